@@ -90,10 +90,10 @@ fn stage(root: &Path, pages: &Files, book: &Path) -> anyhow::Result<()> {
     }
     for (page, text) in pages {
         // From docs/design/, one `../` stays inside docs/.
-        let to_docs: String = "../".repeat(page.matches('/').count() - 1);
-        let to_root: String = format!("]({to_docs}../");
+        let to_docs = "../".repeat(page.matches('/').count() - 1);
+        let to_root = format!("]({to_docs}../");
         put(page, text.replace(&to_root, &format!("]({to_docs}")).as_bytes())?;
-        let outside: Regex = pattern(&format!("{}([^)#]+)", regex::escape(&to_root)));
+        let outside = pattern(&format!("{}([^)#]+)", regex::escape(&to_root)));
         for path in captures(&outside, text) {
             let mut content = fs::read(root.join(path)).with_context(|| format!("{page} links to {path}"))?;
             if path.ends_with(".md") {

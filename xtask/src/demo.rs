@@ -12,7 +12,6 @@ mod timeline;
 mod tutorial;
 mod work;
 
-use std::ffi::OsString;
 use std::fs::OpenOptions;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -78,7 +77,7 @@ fn migrate(workspace: &Workspace) -> anyhow::Result<bool> {
         println!("The demo needs the packages above.");
         return Ok(false);
     }
-    let programs: PathBuf = workspace.build_programs(&["interop", "lockstep"], Profile::Dev)?;
+    let programs = workspace.build_programs(&["interop", "lockstep"], Profile::Dev)?;
     process::succeeds(Command::new(programs.join("interop")).arg("migrate"))
 }
 
@@ -93,7 +92,7 @@ fn run_in_lab(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<b
         println!("The demo needs the packages above.");
         return Ok(false);
     }
-    let prebuilt: Option<OsString> = std::env::var_os("LOCKSTEP");
+    let prebuilt = std::env::var_os("LOCKSTEP");
     let lockstep = match &prebuilt {
         Some(program) => PathBuf::from(program),
         None => workspace.build_programs(&["lockstep"], Profile::Dev)?.join("lockstep"),
@@ -116,7 +115,7 @@ fn run_in_lab(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<b
             note_speeds();
             if keep {
                 screen.narrate(&lab.how_to_look_around(plot));
-                let address: String = console::start(&lab, plot).context("cannot start the web console")?;
+                let address = console::start(&lab, plot).context("cannot start the web console")?;
                 screen.narrate(&format!("The web console is at {address}"));
             } else {
                 lab.take_down(&screen)?;

@@ -46,7 +46,7 @@ impl Options {
         };
         let named: Option<Format> =
             file.extension().and_then(|extension| Format::from_str(extension.to_str()?, false).ok());
-        let format: Format = self.format.or(named).unwrap_or(Format::Deb);
+        let format = self.format.or(named).unwrap_or(Format::Deb);
         ensure!(
             named.is_none_or(|named| named == format),
             "--output {} contradicts --format: change its extension",
@@ -57,7 +57,7 @@ impl Options {
 
     /// The absolute path to write to. A directory exists afterwards.
     fn destination(&self, default: &Path) -> anyhow::Result<PathBuf> {
-        let path: &Path = self.output.as_deref().unwrap_or(default);
+        let path = self.output.as_deref().unwrap_or(default);
         if names_directory(path) {
             fs::create_dir_all(path).with_context(|| format!("creating {}", path.display()))?;
         }

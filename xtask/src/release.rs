@@ -39,16 +39,16 @@ impl Release {
     /// Returns the path of this earlier release's `lockstep` binary. It is built on first use, and cached
     /// below Cargo's target directory `target`.
     pub fn program(&self, root: &Path, target: &Path) -> anyhow::Result<PathBuf> {
-        let cache: PathBuf = target.join("releases").join(self.name());
-        let program: PathBuf = cache.join("lockstep");
+        let cache = target.join("releases").join(self.name());
+        let program = cache.join("lockstep");
         if program.exists() {
             return Ok(program);
         }
         // An interrupted build resumes: extracted files have the commit's time, so cargo sees no change.
-        let source: PathBuf = cache.join("source");
+        let source = cache.join("source");
         self.extract(root, &source)?;
         println!("building release {} in {}", self.name(), source.display());
-        let mut cargo: Command = process::cargo(&source);
+        let mut cargo = process::cargo(&source);
         cargo.args(["build", "--locked", "-p", "lockstep", "--target-dir", "target"]).envs(CHEAP_PROFILE);
         process::run(&mut cargo)?;
         fs::rename(source.join("target/debug/lockstep"), &program)
@@ -71,7 +71,7 @@ impl Release {
             root.display()
         );
         fs::create_dir_all(source).with_context(|| format!("cannot create {}", source.display()))?;
-        let archive: PathBuf = source.join("source.tar");
+        let archive = source.join("source.tar");
         process::run(git().args(["archive", "--output"]).arg(&archive).arg(self.commit))?;
         process::run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(source))
     }

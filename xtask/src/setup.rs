@@ -75,7 +75,7 @@ impl Missing {
         }
         // The tests include rustfmt and clippy.
         let components = if crates.contains(&NEXTEST) { COMPONENTS } else { &[] };
-        let lacks_old_glibc: bool = rows.iter().any(|row| row.what == "test") && old_glibc::is_missing()?;
+        let lacks_old_glibc = rows.iter().any(|row| row.what == "test") && old_glibc::is_missing()?;
         let wanted = packages.len() + components.len() + crates.len();
         let packages = packages.into_iter().filter(|package| !is_package_installed(package)).collect();
         let components = components.iter().filter(|(_, word)| !has_subcommand(word));

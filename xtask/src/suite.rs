@@ -107,7 +107,7 @@ pub struct InteropOptions {
 /// Runs `cargo xtask interop`: tests Lockstep against upstream software, or against its own earlier releases.
 /// Returns whether all scenarios passed.
 pub fn interop(workspace: &Workspace, name: Option<&str>, options: &InteropOptions) -> anyhow::Result<bool> {
-    let is_release: bool = name == Some(RELEASE);
+    let is_release = name == Some(RELEASE);
     ensure!(
         is_release || (options.old.is_none() && !options.write_fixtures),
         "--old and --write-fixtures are options of `interop {RELEASE}`"
@@ -133,8 +133,8 @@ fn releases(workspace: &Workspace, options: &InteropOptions) -> anyhow::Result<b
     }
     let mut passed = true;
     for release in RELEASES {
-        let old: PathBuf = release.program(workspace.root(), workspace.target_dir())?;
-        let mut interop: Command = scenarios(workspace, Some(RELEASE), options)?;
+        let old = release.program(workspace.root(), workspace.target_dir())?;
+        let mut interop = scenarios(workspace, Some(RELEASE), options)?;
         interop.arg("--old").arg(old);
         if options.write_fixtures {
             interop.arg("--write-fixtures").arg(release.fixtures(workspace.root()));
@@ -163,8 +163,8 @@ fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions
         ..
     } = options;
     // Scenarios use the load generator of the crate `mirror`.
-    let programs: PathBuf = workspace.build_programs(&["interop", "lockstep", "mirror"], Profile::Dev)?;
-    let mut interop: Command = Command::new(programs.join("interop"));
+    let programs = workspace.build_programs(&["interop", "lockstep", "mirror"], Profile::Dev)?;
+    let mut interop = Command::new(programs.join("interop"));
     interop.env("LOCKSTEP", programs.join("lockstep"));
     interop.args(name).args(["--partition", partition]);
     if *quick {

@@ -37,7 +37,7 @@ impl Tool {
     }
 
     fn download(self) -> anyhow::Result<bool> {
-        let program: PathBuf = Path::new("bin").join(self.name);
+        let program = Path::new("bin").join(self.name);
         Ok(conda_create(self.name, &[&format!("{}={}", self.name, self.version)])?
             && symlink(conda_prefix(self.name)?.join(&program), cargo_home()?.join(&program)).is_ok())
     }
@@ -59,7 +59,7 @@ pub fn conda_prefix(name: &str) -> anyhow::Result<PathBuf> {
 
 /// Installs packages of conda-forge in the [`conda_prefix`] of `name`. Returns false if that fails.
 pub fn conda_create(name: &str, packages: &[&str]) -> anyhow::Result<bool> {
-    let mut micromamba: Command = Command::new("micromamba");
+    let mut micromamba = Command::new("micromamba");
     micromamba.args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"]);
     micromamba.arg(conda_prefix(name)?).args(packages).stdin(Stdio::null());
     println!("setup: {}", process::typed(&micromamba));

@@ -52,10 +52,10 @@ pub fn run(workspace: &Workspace, options: &Options) -> anyhow::Result<bool> {
     if !options.no_setup && !setup::quietly("test")? {
         println!("test: continuing without the missing packages; tests that need them are skipped");
     }
-    let tier: Tier = if options.full { Tier::Full } else { Tier::Default };
-    let tests: TestRun<'_> = TestRun::new(workspace, &options.packages, tier);
-    let mut tally: Tally = Tally::default();
-    let mut phases: Phases = Phases::default();
+    let tier = if options.full { Tier::Full } else { Tier::Default };
+    let tests = TestRun::new(workspace, &options.packages, tier);
+    let mut tally = Tally::default();
+    let mut phases = Phases::default();
     if options.packages.is_empty() {
         check_workspace(workspace, &tests, tier, &mut phases, &mut tally)?;
     } else {
@@ -75,7 +75,7 @@ fn check_workspace(
 ) -> anyhow::Result<()> {
     phases.run("build", || checks::build(workspace, tier, tally))?;
     phases.run("unit", || tests.unit(tally))?;
-    let background: Background = Background::start(workspace, tier)?;
+    let background = Background::start(workspace, tier)?;
     phases.run("lab", || lab_tests(workspace, tests, tally))?;
     phases.run("interop", || checks::interop(workspace, tier, tally))?;
     phases.run("rest", || {

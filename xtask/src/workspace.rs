@@ -1,7 +1,6 @@
 //! The cargo workspace: its members, its directories, and building its programs.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::Context;
 use cargo_metadata::{Metadata, MetadataCommand, Package};
@@ -42,9 +41,8 @@ pub struct Workspace {
 
 impl Workspace {
     pub fn load() -> anyhow::Result<Self> {
-        let root: &Path =
-            Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask has no parent directory")?;
-        let metadata: Metadata = MetadataCommand::new()
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask has no parent directory")?;
+        let metadata = MetadataCommand::new()
             .manifest_path(root.join("Cargo.toml"))
             .no_deps()
             .exec()
@@ -75,7 +73,7 @@ impl Workspace {
 
     /// Builds the programs of `packages`, and returns their directory.
     pub fn build_programs(&self, packages: &[&str], profile: Profile) -> anyhow::Result<PathBuf> {
-        let mut cargo: Command = process::cargo(self.root());
+        let mut cargo = process::cargo(self.root());
         cargo.args(["build", "--locked", "--bins", "--profile", profile.name()]);
         for package in packages {
             cargo.args(["--package", package]);

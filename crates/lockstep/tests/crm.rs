@@ -21,13 +21,13 @@ struct Cib(NamedTempFile);
 
 impl Cib {
     fn new() -> Self {
-        let file: NamedTempFile = NamedTempFile::new().unwrap();
+        let file = NamedTempFile::new().unwrap();
         std::fs::write(file.path(), CIB).unwrap();
         Self(file)
     }
 
     fn output(&self, line: &str, input: &str, editor: &str) -> Output {
-        let mut command: Command = Command::new(env!("CARGO_BIN_EXE_lockstep"));
+        let mut command = Command::new(env!("CARGO_BIN_EXE_lockstep"));
         command.arg("crm").args(line.split_whitespace()).env("CIB_file", self.0.path()).env("VISUAL", editor);
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -36,7 +36,7 @@ impl Cib {
     }
 
     fn with_input(&self, line: &str, input: &str) -> String {
-        let output: Output = self.output(line, input, "false");
+        let output = self.output(line, input, "false");
         assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     }
@@ -47,8 +47,8 @@ impl Cib {
 
     /// Asserts that a command fails with this text, and changes nothing.
     fn refuses(&self, line: &str, input: &str, reason: &str) {
-        let before: String = self.run("configure show");
-        let output: Output = self.output(line, input, "false");
+        let before = self.run("configure show");
+        let output = self.output(line, input, "false");
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && error.contains(reason), "{line}: {error}");
         assert_eq!(self.run("configure show"), before);
@@ -62,7 +62,7 @@ impl Cib {
 
 #[test]
 fn a_misspelling_is_refused_only_when_it_is_new() {
-    let cib: Cib = Cib::new();
+    let cib = Cib::new();
     cib.refuses("configure primitive x ocf:lockstep:IPadr2", "", "did you mean `ocf:lockstep:IPaddr2`?");
     cib.refuses("configure primitive x ocf:lockstep:IPaddr2 ipp=192.0.2.1", "", "did you mean `ip`?");
     cib.refuses("resource param running set binfil /bin/true", "", "did you mean `binfile`?");
@@ -77,8 +77,8 @@ fn a_misspelling_is_refused_only_when_it_is_new() {
 
 #[test]
 fn a_script_changes_levels_and_is_stored_whole_or_not_at_all() {
-    let cib: Cib = Cib::new();
-    let script: String = format!(
+    let cib = Cib::new();
+    let script = format!(
         "conf\n group g x\n prim x {ADDRESS}\n primitive y {ADDRESS}\n verify\n commit\n modgroup g add y before x\n rename g site\n\
          up\nconfigure tag both: site running\nres stop both\nnode\n standby b\nexit\nnode standby a\n"
     );
@@ -93,7 +93,7 @@ fn a_script_changes_levels_and_is_stored_whole_or_not_at_all() {
 
 #[test]
 fn a_running_resource_is_neither_renamed_nor_erased_without_force() {
-    let cib: Cib = Cib::new();
+    let cib = Cib::new();
     assert_eq!(cib.run("resource locate running"), "resource running is running on: a\n");
     cib.refuses("configure rename running other", "", "`running` is running");
     cib.refuses("configure erase", "", "`running` is running");
@@ -103,7 +103,7 @@ fn a_running_resource_is_neither_renamed_nor_erased_without_force() {
 
 #[test]
 fn a_ban_survives_a_move_until_it_is_cleared() {
-    let cib: Cib = Cib::new();
+    let cib = Cib::new();
     cib.run("resource ban running a");
     cib.run("resource migrate running b");
     assert!(cib.shown("cli-ban-*").ends_with("-inf: a") && cib.shown("cli-prefer-*").ends_with(" inf: b"));
@@ -115,8 +115,8 @@ fn a_ban_survives_a_move_until_it_is_cleared() {
 
 #[test]
 fn attributes_and_maintenance_are_set_where_they_belong() {
-    let cib: Cib = Cib::new();
-    let script: &str =
+    let cib = Cib::new();
+    let script =
         "configure clone all running\nresource stop all\nresource start running\nresource maintenance all
         resource meta all set priority -5\nresource param running set binfile /bin/true\nnode maintenance a
         node attribute b set site west\nnode utilization b set cpu 4\nmaintenance on";
@@ -132,9 +132,9 @@ fn attributes_and_maintenance_are_set_where_they_belong() {
 
 #[test]
 fn editing_and_loading_touch_only_what_they_name() {
-    let cib: Cib = Cib::new();
+    let cib = Cib::new();
     cib.with_input("configure", &format!("primitive x {ADDRESS}\nprimitive y {ADDRESS}\ngroup g x y"));
-    let before: String = cib.run("configure show xml");
+    let before = cib.run("configure show xml");
     assert!(
         cib.output("configure edit x g", "", "sed -i -e s/192.0.2.1/192.0.2.7/ -e /^group/d")
             .status
@@ -148,7 +148,7 @@ fn editing_and_loading_touch_only_what_they_name() {
 
 #[test]
 fn agents_are_listed_and_described() {
-    let cib: Cib = Cib::new();
+    let cib = Cib::new();
     assert!(
         cib.run("ra classes").lines().any(|line| line.starts_with("ocf / ") && line.contains("lockstep"))
     );
@@ -159,7 +159,7 @@ fn agents_are_listed_and_described() {
 
 #[test]
 fn clearing_a_clone_removes_the_bans_that_name_its_primitive() {
-    let cib: Cib = Cib::new();
+    let cib = Cib::new();
     cib.run("configure clone all running");
     cib.run("resource ban running b");
     cib.run("resource clear all");
@@ -168,8 +168,8 @@ fn clearing_a_clone_removes_the_bans_that_name_its_primitive() {
 
 #[test]
 fn a_clone_on_several_nodes_is_not_moved_from_an_arbitrary_one() {
-    let cib: Cib = Cib::new();
-    let history: &str = &CIB[CIB.find("<lrm id").unwrap()..CIB.find("</node_state>").unwrap()];
+    let cib = Cib::new();
+    let history = &CIB[CIB.find("<lrm id").unwrap()..CIB.find("</node_state>").unwrap()];
     std::fs::write(cib.0.path(), CIB.replace("/></status>", &format!(">{history}</node_state></status>")))
         .unwrap();
     cib.run("configure clone all running");

@@ -1,7 +1,6 @@
 //! `bench drbd-costs`: what a request, a large device and many resources cost the DRBD daemon.
 
 use std::fs::File;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -40,12 +39,12 @@ struct Pair {
 
 impl Pair {
     fn start(segment: &Segment, disk_bytes: u64) -> anyhow::Result<Self> {
-        let directory: TempDir = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
+        let directory = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
         let [first, second] = Host::ALL.map(|seat| {
-            let shared_dir: PathBuf = directory.path().join(seat.name());
-            let disk: PathBuf = shared_dir.with_extension("img");
+            let shared_dir = directory.path().join(seat.name());
+            let disk = shared_dir.with_extension("img");
             File::create(&disk)?.set_len(disk_bytes)?;
-            let mut node: LockstepNode = LockstepNode::start(segment, seat, &shared_dir, &disk)?;
+            let mut node = LockstepNode::start(segment, seat, &shared_dir, &disk)?;
             node.configure(&ResourceConfig::TUTORIAL).map(|()| node)
         });
         Ok(Self { nodes: [first?, second?], _directory: directory })
@@ -53,7 +52,7 @@ impl Pair {
 
     /// Returns the seconds that a script takes on the first node.
     fn time(&mut self, script: &str) -> anyhow::Result<f64> {
-        let begun: Instant = Instant::now();
+        let begun = Instant::now();
         let finished = self.nodes[0].finish(&format!("set -e; {script}"), SCRIPT_TIME_MAX)?;
         ensure!(finished.status == Some(0), "{script}: {}", finished.stderr);
         Ok(begun.elapsed().as_secs_f64())
@@ -66,7 +65,7 @@ impl Pair {
     /// Returns the seconds until all resources are Primary on the first node, without an initial sync.
     fn bring_up(&mut self) -> anyhow::Result<f64> {
         self.on_both("drbdadm create-md --force all")?;
-        let begun: Instant = Instant::now();
+        let begun = Instant::now();
         // The soft limit of a systemd service.
         self.on_both("ulimit -Sn 1024; drbdadm up all")?;
         self.await_all("cstate", "Connected")?;
@@ -85,7 +84,7 @@ impl Pair {
     /// The bytes that the first node's worker has read and written by system calls. Its disk I/O is not among them,
     /// and is not copied.
     fn copied_bytes(&mut self) -> anyhow::Result<f64> {
-        let counts: String = self.nodes[0].run(&format!("sed -n 's/^[rw]char: //p' /proc/{WORKER}/io"))?;
+        let counts = self.nodes[0].run(&format!("sed -n 's/^[rw]char: //p' /proc/{WORKER}/io"))?;
         Ok(counts.lines().map(str::parse::<f64>).sum::<Result<f64, _>>()?)
     }
 
@@ -100,8 +99,8 @@ impl Pair {
 }
 
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
-    let segment: Segment = Segment::enter()?;
-    let mut report: Report = Report::new(effort.seconds);
+    let segment = Segment::enter()?;
+    let mut report = Report::new(effort.seconds);
     let mut add = |what: &str, measured: anyhow::Result<Vec<Figure>>| match measured {
         Ok(figures) => report.figures.extend(
             figures.into_iter().map(|figure| Figure { what: format!("{what}: {}", figure.what), ..figure }),
@@ -118,29 +117,29 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
 }
 
 fn per_request(segment: &Segment) -> anyhow::Result<Vec<Figure>> {
-    let mut pair: Pair = Pair::start(segment, 2 << 30)?;
+    let mut pair = Pair::start(segment, 2 << 30)?;
     pair.bring_up()?;
-    let seconds: f64 = pair.time(&format!("{FIO} --rw=write --bs=1m --iodepth=4 --size=1g --end_fsync=1"))?;
+    let seconds = pair.time(&format!("{FIO} --rw=write --bs=1m --iodepth=4 --size=1g --end_fsync=1"))?;
     let transactions: f64 =
         pair.nodes[0].run("lockstep proc drbd | sed -n 's/.* al:\\([0-9]*\\).*/\\1/p'")?.trim().parse()?;
-    let mut figures: Vec<Figure> = vec![
+    let mut figures = vec![
         Figure::once("a first sequential GiB", transactions, "activity log transactions", None),
         Figure::once("a first sequential GiB", seconds, "s", None),
     ];
     pair.time("mount -t tracefs tracefs /sys/kernel/tracing")?;
     for (kib, depth, count) in [(4, 1, 5000), (4, 32, 20_000), (1024, 4, 500)] {
-        let copied_before: f64 = pair.copied_bytes()?;
-        let counted: String = pair.nodes[0].run(&format!(
+        let copied_before = pair.copied_bytes()?;
+        let counted = pair.nodes[0].run(&format!(
             "perf stat -x, --log-fd 1 -e {} -p {WORKER} -- \
              {FIO} --rw=randwrite --bs={kib}k --iodepth={depth} --size=32m --io_size={}k --norandommap",
             EVENTS.map(|(event, _)| event).join(","),
             kib * count
         ))?;
-        let what: String = format!("a write of {kib} KiB at depth {depth}");
-        let copies: f64 = (pair.copied_bytes()? - copied_before) / f64::from(kib * 1024 * count);
+        let what = format!("a write of {kib} KiB at depth {depth}");
+        let copies = (pair.copied_bytes()? - copied_before) / f64::from(kib * 1024 * count);
         figures.push(Figure::once(what.clone(), copies, "copies", None));
         for (event, unit) in EVENTS {
-            let line: &str = counted.lines().find(|line| line.contains(event)).context(event)?;
+            let line = counted.lines().find(|line| line.contains(event)).context(event)?;
             match line.split(',').next().unwrap_or_default().parse::<f64>() {
                 Ok(total) => figures.push(Figure::once(what.clone(), total / f64::from(count), unit, None)),
                 Err(_) => eprintln!("this machine does not count {unit}"),
@@ -151,17 +150,17 @@ fn per_request(segment: &Segment) -> anyhow::Result<Vec<Figure>> {
 }
 
 fn large_device(segment: &Segment, disk_bytes: u64) -> anyhow::Result<Vec<Figure>> {
-    let mut pair: Pair = Pair::start(segment, disk_bytes)?;
-    let up_s: f64 = pair.bring_up()?;
+    let mut pair = Pair::start(segment, disk_bytes)?;
+    let up_s = pair.bring_up()?;
     // The default log has up to 2 GiB, whose zeroing would hide the discards.
-    let mkfs_s: f64 = pair.time("mkfs.xfs -q -l size=64m /dev/drbd0")?;
+    let mkfs_s = pair.time("mkfs.xfs -q -l size=64m /dev/drbd0")?;
     pair.time(&format!("{FIO} --rw=write --bs=1m --iodepth=128 --size=256m"))?;
     pair.time("drbdadm invalidate-remote r0; drbdadm disconnect r0; drbdadm connect r0")?;
     pair.nodes[1].run("drbdadm adjust r0")?;
     pair.await_all("cstate", "SyncSource")?;
     pair.time("sleep 1")?;
-    let bitmap_mib: f64 = (disk_bytes >> 35) as f64;
-    let figures: Vec<Figure> = vec![
+    let bitmap_mib = (disk_bytes >> 35) as f64;
+    let figures = vec![
         Figure::once("up and Primary", up_s, "s", None),
         Figure::once("mkfs.xfs", mkfs_s, "s", None),
         Figure::once(
@@ -176,9 +175,9 @@ fn large_device(segment: &Segment, disk_bytes: u64) -> anyhow::Result<Vec<Figure
 
 /// The resources are in DRBD 9's syntax.
 fn many_resources(segment: &Segment) -> anyhow::Result<Vec<Figure>> {
-    let mut pair: Pair = Pair::start(segment, 1 << 20)?;
-    let each: String = format!("for n in $(seq 0 {})", RESOURCES - 1);
-    let hosts: String = Host::ALL
+    let mut pair = Pair::start(segment, 1 << 20)?;
+    let each = format!("for n in $(seq 0 {})", RESOURCES - 1);
+    let hosts = Host::ALL
         .map(|seat| {
             format!(
                 "on {} {{ node-id {}; address {}:$((7000 + n)); }}",
@@ -193,12 +192,11 @@ fn many_resources(segment: &Segment) -> anyhow::Result<Vec<Figure>> {
          echo \"resource r$n {{ device minor $n; disk /run/disk$n; {hosts}\n\
          connection-mesh {{ hosts drbd0 drbd1; }} }}\" >/etc/drbd.d/r$n.res; done"
     ))?;
-    let up_s: f64 = pair.bring_up()?;
-    let write: String =
-        format!("{each}; do echo $text$n | dd of=/dev/drbd$n bs=1M conv=sync oflag=direct; done");
+    let up_s = pair.bring_up()?;
+    let write = format!("{each}; do echo $text$n | dd of=/dev/drbd$n bs=1M conv=sync oflag=direct; done");
     pair.time(&format!("text=old; {write}"))?;
-    let peak_mib: f64 = pair.peak_mib()?;
-    let restart_s: f64 = pair.time(&format!("kill -9 {WORKER}; text=new; {write}"))?;
+    let peak_mib = pair.peak_mib()?;
+    let restart_s = pair.time(&format!("kill -9 {WORKER}; text=new; {write}"))?;
     pair.await_all("dstate", "UpToDate/UpToDate")?;
     pair.await_all("cstate", "Connected")?;
     pair.on_both(&format!(

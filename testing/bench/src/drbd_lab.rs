@@ -41,7 +41,7 @@ impl DrbdLab {
                 &format!("mkdir -p /etc/drbd.d; cat >/etc/drbd.d/bench.res <<'END'\n{CONFIGURATION}END"),
             )?;
         }
-        let certificates: String =
+        let certificates =
             lab.sh(HUGE, "cd /root; lockstep tls create made drbd0 drbd1 >&2; tar cz made | base64 -w0")?;
         for server in ["drbd0", "drbd1"] {
             lab.sh(

@@ -133,7 +133,7 @@ fn framing() -> anyhow::Result<Figure> {
         is_alt_mode: false,
     };
     let event = ClientEvent::Completion { lock, result: LockResult::Granted, state: Some(state) };
-    let begun: Instant = Instant::now();
+    let begun = Instant::now();
     for _ in 0..TIMES {
         std::hint::black_box(frame::decode::<ClientRequest>(
             "request",
@@ -154,7 +154,7 @@ fn locks(stage: &Stage, bench: &str) -> anyhow::Result<Vec<Figure>> {
     let ping = stage.lab.inside("a", "ping -q -i 0.002 -c 500 10.1.0.3");
     let average =
         ping.lines().last().and_then(|line| line.split('/').nth(4)).context("ping printed no statistics")?;
-    let round_trip_us: f64 = average.parse::<f64>()? * 1000.0;
+    let round_trip_us = average.parse::<f64>()? * 1000.0;
     let mut other = stage.lab.command("nova", &["ssh", "b", &format!("{bench} plain locks --keep")]);
     let mut other = other.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut line = String::new();

@@ -80,13 +80,13 @@ pub fn with_two_clients(
     selection: &Selection,
     delay_us: Option<u32>,
 ) -> anyhow::Result<Report> {
-    let segment: Segment = Segment::enter()?;
+    let segment = Segment::enter()?;
     selection.gluster.iter().try_for_each(|packages| version::replace(&segment, packages))?;
     two_clients::run(effort, delay_us.map(Delay::new).transpose()?.as_ref())
 }
 
 pub fn at_scale(effort: Effort) -> anyhow::Result<Report> {
-    let _segment: Segment = enter()?;
+    let _segment = enter()?;
     scale::run(effort)
 }
 
@@ -130,7 +130,7 @@ fn run(
     contenders: Vec<Contender>,
     with_client: bool,
 ) -> anyhow::Result<Report> {
-    let segment: Segment = enter()?;
+    let segment = enter()?;
     selection.gluster.iter().try_for_each(|packages| version::replace(&segment, packages))?;
     let mut tables: Vec<Vec<Comparison>> =
         selection.volumes.iter().map(|it| rows(*it, with_client)).collect();

@@ -1,7 +1,6 @@
 //! Two guests that run the kernel's DRBD and Lockstep's in turn, on the same disks.
 
 use std::fs::File;
-use std::path::PathBuf;
 
 use anyhow::Context;
 use interop::drbd_node::DrbdNode;
@@ -41,7 +40,7 @@ impl Pair {
         let segment = Segment::enter()?;
         let directory = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
         let node = |seat: Host| {
-            let disk: PathBuf = directory.path().join(format!("{}.img", seat.name()));
+            let disk = directory.path().join(format!("{}.img", seat.name()));
             File::create(&disk)?.set_len(DISK_MIB << 20)?;
             Node::boot_in(emulator, &segment, seat, &directory.path().join(seat.name()), &disk)
         };
@@ -75,7 +74,7 @@ impl Pair {
     }
 
     pub fn up(&mut self, implementation: Implementation, protocol: char) -> anyhow::Result<()> {
-        let uses_ublk: bool = implementation == Implementation::Ours("ublk");
+        let uses_ublk = implementation == Implementation::Ours("ublk");
         if uses_ublk {
             self.primary().run("modprobe ublk_drv")?;
         }

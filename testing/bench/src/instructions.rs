@@ -28,8 +28,8 @@ const MIRRORS: [(&str, Implementation); 3] = [
 ];
 
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
-    let mut pair: Pair = Pair::boot(Emulator::CountingQemu, &write_script(1))?;
-    let mut races: Vec<Race> = mirror(&mut pair, effort.rounds)?;
+    let mut pair = Pair::boot(Emulator::CountingQemu, &write_script(1))?;
+    let mut races = mirror(&mut pair, effort.rounds)?;
     races.extend(files(pair.primary(), effort.rounds)?);
     Ok(Report { races, ..Report::new(effort.seconds) })
 }
@@ -44,7 +44,7 @@ fn write_script(count: u32) -> String {
 }
 
 fn mirror(pair: &mut Pair, rounds: usize) -> anyhow::Result<Vec<Race>> {
-    let mut races: [Race; 2] = ["Primary", "Secondary"]
+    let mut races = ["Primary", "Secondary"]
         .map(|role| race(format!("a write of 4 KiB, on the {role}"), &MIRRORS.map(|(name, _)| name)));
     for (index, (name, implementation)) in MIRRORS.into_iter().enumerate() {
         pair.up(implementation, 'C').context(name)?;
@@ -65,14 +65,14 @@ fn mirror(pair: &mut Pair, rounds: usize) -> anyhow::Result<Vec<Race>> {
 /// Returns the thousands of instructions on the Primary and on the Secondary.
 fn count_writes(pair: &mut Pair, count: u32) -> anyhow::Result<[f64; 2]> {
     let read = |node: &mut Node| thousands(&node.run(&format!("cat {SCHEDSTAT}"))?);
-    let before: [f64; 2] = [read(pair.primary())?, read(pair.secondary())?];
+    let before = [read(pair.primary())?, read(pair.secondary())?];
     pair.primary().run(&write_script(count))?;
     Ok([read(pair.primary())? - before[0], read(pair.secondary())? - before[1]])
 }
 
 fn files(node: &mut Node, rounds: usize) -> anyhow::Result<Vec<Race>> {
     gfs2::prepare_guest(node)?;
-    let names: [&str; 3] = gfs2::IMPLEMENTATIONS.map(|(name, _)| name);
+    let names = gfs2::IMPLEMENTATIONS.map(|(name, _)| name);
     let mut races: Vec<Race> =
         gfs2::PER_FILE.iter().map(|(what, _)| race(format!("{what}, per file"), &names)).collect();
     for _ in 0..rounds {
@@ -89,14 +89,14 @@ fn files(node: &mut Node, rounds: usize) -> anyhow::Result<Vec<Race>> {
 
 /// Runs in the guest, and prints one line for each workload.
 pub fn count_files(directory: &Path) -> anyhow::Result<()> {
-    let scale: gfs2::Scale = gfs2::Scale { directories: 5, ..gfs2::Scale::default() };
+    let scale = gfs2::Scale { directories: 5, ..gfs2::Scale::default() };
     let read = || {
         rustix::fs::syncfs(std::fs::File::open(directory)?)?;
         std::thread::sleep(SETTLE_TIME);
         thousands(&std::fs::read_to_string(SCHEDSTAT).context(SCHEDSTAT)?)
     };
     for (what, work) in gfs2::PER_FILE {
-        let before: f64 = read()?;
+        let before = read()?;
         work(directory, &scale).context(what)?;
         println!("{}", (read()? - before) / scale.small_files() as f64);
     }
@@ -105,7 +105,6 @@ pub fn count_files(directory: &Path) -> anyhow::Result<()> {
 
 /// Parses the run time of all tasks on the only processor, in microseconds.
 fn thousands(schedstat: &str) -> anyhow::Result<f64> {
-    let field: Option<&str> =
-        schedstat.lines().find_map(|line| line.strip_prefix("cpu0 ")?.split(' ').nth(6));
+    let field = schedstat.lines().find_map(|line| line.strip_prefix("cpu0 ")?.split(' ').nth(6));
     Ok(field.with_context(|| format!("no run time in {SCHEDSTAT}: {schedstat}"))?.parse::<f64>()? / 1000.0)
 }

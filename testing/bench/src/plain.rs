@@ -90,7 +90,7 @@ fn locks(keep: bool) -> anyhow::Result<()> {
             None,
             &ClientRequest::Lock { lock: number, name, mode, flags, wants_bast: false },
         )?;
-        let event: ClientEvent = receive()?;
+        let event = receive()?;
         ensure!(matches!(event, ClientEvent::Completion { result: LockResult::Granted, .. }), "{event:?}");
         Ok(begun.elapsed())
     };

@@ -3,7 +3,7 @@
 //! Each time is that of the whole program: it reads the CIB, schedules, and prints the status and the summary.
 
 use std::fmt::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
@@ -19,28 +19,27 @@ const GROUP_SIZE: usize = 4;
 const SECONDS_MAX: f64 = 1.0;
 
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
-    let directory: tempfile::TempDir = tempfile::tempdir()?;
-    let [cold, running, lost]: [PathBuf; 3] =
-        ["cold", "running", "lost"].map(|name| directory.path().join(name));
+    let directory = tempfile::tempdir()?;
+    let [cold, running, lost] = ["cold", "running", "lost"].map(|name| directory.path().join(name));
     std::fs::write(&cold, cib())?;
     program::output(ours(&cold).args(["--simulate", "--quiet", "--save-output"]).arg(&running))?;
     program::output(ours(&running).args(["--node-fail", "node2", "--quiet", "--save-input"]).arg(&lost))?;
-    let mut report: Report = Report::new(effort.seconds);
+    let mut report = Report::new(effort.seconds);
     for (name, file) in [("cold start", &cold), ("one node lost", &lost)] {
-        let name: String = format!("{NODES} nodes, {PRIMITIVES} resources, {name}");
+        let name = format!("{NODES} nodes, {PRIMITIVES} resources, {name}");
         compare(&name, file, effort.rounds, &mut report)?;
     }
     Ok(report)
 }
 
 fn ours(file: &Path) -> Command {
-    let mut command: Command = Command::new(testing_lab::program());
+    let mut command = Command::new(testing_lab::program());
     command.args(["crm_simulate", "--xml-file"]).arg(file);
     command
 }
 
 fn pacemakers(file: &Path) -> Command {
-    let mut command: Command = Command::new(PACEMAKER);
+    let mut command = Command::new(PACEMAKER);
     // It works on a copy of the CIB, which would go to /var/lib/pacemaker.
     command.arg("--xml-file").arg(file).envs(file.parent().map(|directory| ("CIB_shadow_dir", directory)));
     command
@@ -48,9 +47,9 @@ fn pacemakers(file: &Path) -> Command {
 
 /// The seconds that a run takes, and the sorted lines of its transition summary.
 fn measure(mut command: Command) -> anyhow::Result<(f64, Vec<String>)> {
-    let began: Instant = Instant::now();
-    let output: String = program::output(command.arg("--run"))?;
-    let seconds: f64 = began.elapsed().as_secs_f64();
+    let began = Instant::now();
+    let output = program::output(command.arg("--run"))?;
+    let seconds = began.elapsed().as_secs_f64();
     let lines = output.lines().skip_while(|line| *line != "Transition Summary:").skip(1);
     let mut actions: Vec<String> =
         lines.map(|line| Vec::from_iter(line.split_whitespace()).join(" ")).collect();
@@ -66,14 +65,14 @@ fn compare(name: &str, file: &Path, rounds: usize, report: &mut Report) -> anyho
         goal,
         values: Vec::new(),
     };
-    let (mut own, mut other): (Figure, Figure) =
+    let (mut own, mut other) =
         (figure("Lockstep", Some(Goal::AtMost(SECONDS_MAX))), figure("Pacemaker", None));
     let mut differing: usize = 0;
     for _ in 0..rounds {
-        let (seconds, actions): (f64, Vec<String>) = measure(ours(file))?;
+        let (seconds, actions) = measure(ours(file))?;
         own.values.push(seconds);
         if Path::new(PACEMAKER).exists() {
-            let (seconds, expected): (f64, Vec<String>) = measure(pacemakers(file))?;
+            let (seconds, expected) = measure(pacemakers(file))?;
             other.values.push(seconds);
             let missing = |of: &[String], from: &[String]| {
                 of.iter().filter(|line| from.binary_search(line).is_err()).count()
@@ -86,7 +85,7 @@ fn compare(name: &str, file: &Path, rounds: usize, report: &mut Report) -> anyho
         report.absent.push(format!("{name}: Pacemaker, because {PACEMAKER} is not installed"));
         return Ok(());
     }
-    let ratio: f64 = own.median() / other.median();
+    let ratio = own.median() / other.median();
     report.figures.extend([
         own,
         other,
@@ -122,7 +121,7 @@ fn cib() -> String {
             </instance_attributes></transient_attributes></node_state>"#
         );
     }
-    let mut resources: String = format!(
+    let mut resources = format!(
         r#"<primitive id="fence" class="stonith" type="fence_dummy"/>
         <clone id="storage"><meta_attributes id="storage-m"><nvpair id="storage-i" name="interleave" value="true"/>
         </meta_attributes>{}</clone>
@@ -138,13 +137,13 @@ fn cib() -> String {
             <rsc_colocation id="{then}-with" rsc="{then}" with-rsc="{first}" score="INFINITY"/>"#
         );
     };
-    let mut locations: String = String::new();
+    let mut locations = String::new();
     for group in 0..GROUPS {
         let members: String =
             (0..GROUP_SIZE).map(|member| primitive(&format!("g{group}-{member}"))).collect();
         let _ = writeln!(resources, r#"<group id="g{group}">{members}</group>"#);
         follow(&format!("g{group}"), "storage");
-        let node: usize = group % NODES + 1;
+        let node = group % NODES + 1;
         let _ = writeln!(
             locations,
             r#"<rsc_location id="g{group}-home" rsc="g{group}" node="node{node}" score="50"/>"#

@@ -38,7 +38,7 @@ pub fn run(effort: Effort, emulator: Emulator) -> anyhow::Result<Report> {
 fn rows(effort: Effort, emulator: Emulator) -> anyhow::Result<Vec<Row>> {
     let mut rows = Vec::new();
     let device = Target::Path("/dev/drbd0".to_owned());
-    let mut pair: Pair = Pair::boot(emulator, &format!("fio {}", fio::fill_arguments(&device).join(" ")))?;
+    let mut pair = Pair::boot(emulator, &format!("fio {}", fio::fill_arguments(&device).join(" ")))?;
     let nbd = Target::Nbd { socket: "/run/lockstep/drbd/drbd0.nbd".to_owned(), export: "drbd0".to_owned() };
     for round in 0..effort.rounds {
         let mut measure = |pair: &mut Pair, contender, subject: &Target| -> anyhow::Result<()> {

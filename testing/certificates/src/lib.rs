@@ -4,7 +4,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
@@ -39,12 +39,12 @@ impl Identity {
     /// Makes a key in a new directory below `parent`. The certificate will have `name` as its common name.
     pub fn new(parent: &Path, name: &str, algorithm: &str) -> Result<Self> {
         fs::create_dir_all(parent)?;
-        let directory: PathBuf = parent.join(format!("identity-{}", parent.read_dir()?.count()));
+        let directory = parent.join(format!("identity-{}", parent.read_dir()?.count()));
         fs::create_dir(&directory)?;
         for (file, text) in [("ca.cnf", CA_CONFIGURATION), ("index", ""), ("serial", "01\n")] {
             fs::write(directory.join(file), text)?;
         }
-        let identity: Self = Self { directory, name: name.to_owned() };
+        let identity = Self { directory, name: name.to_owned() };
         identity.openssl(&format!("genpkey {algorithm} -out key.pem"))?;
         Ok(identity)
     }
@@ -59,16 +59,16 @@ impl Identity {
 
     /// Runs `openssl` in this identity's directory. The arguments are separated by spaces.
     pub fn openssl(&self, arguments: &str) -> Result<()> {
-        let mut command: Command = Command::new("openssl");
+        let mut command = Command::new("openssl");
         command.args(arguments.split_whitespace()).current_dir(&self.directory);
-        let output: Output = command.output().context("cannot run openssl")?;
+        let output = command.output().context("cannot run openssl")?;
         ensure!(output.status.success(), "openssl {arguments}: {}", String::from_utf8_lossy(&output.stderr));
         Ok(())
     }
 
     /// Makes the certificate of GlusterFS's guide: self-signed, with only a common name, and `CA:TRUE`.
     pub fn self_signed(self) -> Result<Self> {
-        let name: &str = &self.name;
+        let name = &self.name;
         self.openssl(&format!(
             "req -new -x509 -key key.pem -subj /CN={name} {CURRENT} -out certificate.pem"
         ))?;
@@ -77,7 +77,7 @@ impl Identity {
 
     /// Makes a self-signed certificate of version 1 for the period `validity`.
     pub fn self_signed_for(self, validity: &str) -> Result<Self> {
-        let issuer: Self = self.clone();
+        let issuer = self.clone();
         self.issued_by(&issuer, &format!("-selfsign {validity}"), "")
     }
 
@@ -86,7 +86,7 @@ impl Identity {
     pub fn issued_by(self, issuer: &Self, options: &str, extensions: &str) -> Result<Self> {
         self.openssl(&format!("req -new -key key.pem -subj /CN={} -out request.pem", self.name))?;
         fs::write(issuer.directory.join("extensions"), extensions)?;
-        let extensions: &str = if extensions.is_empty() { "" } else { "-extfile extensions" };
+        let extensions = if extensions.is_empty() { "" } else { "-extfile extensions" };
         let own = self.directory.display();
         issuer.openssl(&format!(
             "ca -batch -config ca.cnf {options} {extensions} -in {own}/request.pem -out {own}/certificate.pem"
@@ -101,7 +101,7 @@ impl Identity {
             self.openssl(&format!("ca -config ca.cnf -revoke {}", identity.certificate().display()))?;
         }
         fs::create_dir_all(directory)?;
-        let list: PathBuf = directory.join(format!("{}.crl", self.name));
+        let list = directory.join(format!("{}.crl", self.name));
         self.openssl(&format!("ca -config ca.cnf -gencrl {options} -out {}", list.display()))?;
         self.openssl(&format!("rehash {}", directory.display()))
     }

@@ -40,7 +40,7 @@ pub fn linearize<O: Object>(start: O, spans: &[Span<O::Operation>]) -> Result<()
     let mut events: Vec<_> = calls.chain(returns).collect();
     // At equal times, calls sort before returns, which allows either order.
     events.sort_unstable();
-    let mut open: [Option<usize>; OVERLAPS_MAX] = [None; OVERLAPS_MAX];
+    let mut open = [None; OVERLAPS_MAX];
     let mut possible = HashSet::from([(start, 0_u64)]);
     for (_, is_return, at) in events {
         if !is_return {

@@ -79,6 +79,6 @@ fn a_local_file_system_is_linearizable() {
     };
     let events = Mutex::new(Vec::new());
     work.run(|event| events.lock().push(event.clone())).unwrap();
-    let summary = check(&events.into_inner().unwrap(), &[]).unwrap();
+    let summary = check(&events.into_inner(), &[]).unwrap();
     assert!(summary.done > 500 && summary.unknown == 0, "{summary:?}");
 }

@@ -1,7 +1,6 @@
 //! The `interop` program, which runs a suite by name.
 
 use std::io::Write;
-use std::ops::Range;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -159,7 +158,7 @@ fn main() -> ExitCode {
         eprintln!("interop: --built is an option of the suite `fstests`");
         return ExitCode::from(2);
     }
-    let seeds: Option<Range<u64>> = seeds.map(|count| from..from.saturating_add(count));
+    let seeds = seeds.map(|count| from..from.saturating_add(count));
     let selection = Selection {
         quick,
         list,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use crate::subprocess::{self, Finished};
+use crate::subprocess::{self};
 
 const INSTALL_SCRIPT: &str = include_str!("qemu/install.sh");
 const INSTALL_TIME_MAX: Duration = Duration::from_secs(1200);
@@ -28,16 +28,16 @@ pub(crate) fn kernel() -> anyhow::Result<PathBuf> {
 
 /// Downloads the guest unless it is there. Call it before entering a private network.
 pub fn install() -> anyhow::Result<()> {
-    let directory: PathBuf = directory()?;
+    let directory = directory()?;
     fs::create_dir_all(&directory)?;
-    let lock: File = File::open(&directory)?;
+    let lock = File::open(&directory)?;
     lock.lock()?;
-    let stamp: PathBuf = directory.join("installed-by");
+    let stamp = directory.join("installed-by");
     if fs::read_to_string(&stamp).is_ok_and(|script| script == INSTALL_SCRIPT) {
         return Ok(());
     }
     eprintln!("unpacking QEMU and Debian's kernel in {}", directory.display());
-    let finished: Finished = subprocess::finish(
+    let finished = subprocess::finish(
         Command::new("sh").args(["-c", INSTALL_SCRIPT]).current_dir(&directory),
         INSTALL_TIME_MAX,
     )?;
@@ -53,10 +53,10 @@ pub(crate) fn command_line(
     shared_dir: &Path,
     disk: &Path,
 ) -> anyhow::Result<Vec<String>> {
-    let guest: PathBuf = directory()?;
+    let guest = directory()?;
     let (guest, shared_dir, disk) = (guest.display(), shared_dir.display(), disk.display());
-    let libraries: String = format!("{guest}/root/usr/lib/x86_64-linux-gnu");
-    let options: String = format!(
+    let libraries = format!("{guest}/root/usr/lib/x86_64-linux-gnu");
+    let options = format!(
         "{libraries}/ld-linux-x86-64.so.2 --library-path {libraries} {guest}/root/usr/bin/qemu-system-x86_64
          -L {guest}/root/usr/share/qemu -L {guest}/root/usr/share/seabios
          -accel tcg -cpu Westmere -m {MEMORY} -nodefaults -no-user-config -display none -no-reboot
@@ -68,7 +68,7 @@ pub(crate) fn command_line(
          -kernel {guest}/vmlinuz -initrd {guest}/initrd -append"
     );
     // An emulated processor does not speculate, and page table isolation would flush its TLB in each system call.
-    let parameters: String = format!(
+    let parameters = format!(
         "console=ttyS1 mitigations=off lockstep_modules={guest}/root/lib/modules {}",
         parameters.join(" ")
     );

@@ -78,7 +78,7 @@ impl Need {
             Self::Program(name) => (subprocess::is_installed(name), format!("no program `{name}`")),
             Self::Path(path) => (Path::new(path).exists(), format!("no {path}")),
             Self::Linux(major, minor) => {
-                let release: String = rustix::system::uname().release().to_string_lossy().into_owned();
+                let release = rustix::system::uname().release().to_string_lossy().into_owned();
                 let numbers = release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok());
                 (numbers.ge([major, minor]), format!("Linux {release} is older than {major}.{minor}"))
             }
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn a_suite_fails_unless_a_scenario_ran() {
-        let scenarios: [Scenario<()>; 2] = [
+        let scenarios = [
             Scenario { name: "skipped", quick: true, needs: &[Need::Path("/nonexistent")], run: |_| Ok(()) },
             Scenario { name: "runs", quick: true, needs: &[], run: |_| Ok(()) },
         ];

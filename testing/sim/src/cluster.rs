@@ -21,7 +21,7 @@ pub(crate) const DRIFT_PERMILLE: u64 = 5;
 
 /// Runs the simulations of membership, of changing settings and of [resources] for one seed. With `tracing`, it prints every event.
 pub fn run(seed: u64, tracing: bool) -> Outcome {
-    let membership: Outcome = run_with_drift(seed, tracing, DRIFT_PERMILLE);
+    let membership = run_with_drift(seed, tracing, DRIFT_PERMILLE);
     let changes =
         |seed, tracing| run_scenario(World::new(seed, tracing, DRIFT_PERMILLE, &SIZES), changes::run);
     let parts: [fn(u64, bool) -> Outcome; 2] = [changes, resources::run];

@@ -54,7 +54,7 @@ pub fn run_with_drift(seed: u64, tracing: bool, drift_permille: u64) -> Outcome 
 /// # Errors
 /// If the file cannot be written.
 pub fn run_and_save_disk(seed: u64, tracing: bool, path: &Path) -> io::Result<Outcome> {
-    let (outcome, world): (Outcome, World) = simulate(seed, tracing, DRIFT_PERMILLE, scenario::run);
+    let (outcome, world) = simulate(seed, tracing, DRIFT_PERMILLE, scenario::run);
     world.workload.site.disk.with(|disk| disk.image().save(path)).map(|()| outcome)
 }
 
@@ -76,6 +76,6 @@ fn simulate(seed: u64, tracing: bool, drift_permille: u64, scenario: fn(&mut Wor
     let mut world = World::new(seed, tracing, setup, stack);
     let fault = crate::catch_panic(|| scenario(&mut world)).or(world.fault.take());
     world.workload.mounts.drain(..).flatten().for_each(|mount| mount.kill(&world.scheduler));
-    let requests: u64 = world.workload.site.progress().calls;
+    let requests = world.workload.site.progress().calls;
     (Outcome { fault, trace_hash: world.trace_hash, events: world.events, requests }, world)
 }

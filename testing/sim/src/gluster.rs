@@ -49,10 +49,10 @@ pub fn run(seed: u64, tracing: bool) -> Outcome {
 
 /// Runs the script that `seed` generates. With `tracing`, a script that fails is shortened first.
 pub fn run_generated_script(seed: u64, tracing: bool) -> Outcome {
-    let (shape, mut steps): (shape::Shape, Vec<String>) = generator::generate(seed);
-    let shrinks: bool = tracing && script::run(&shape, &steps.join("; "), seed, false).0.fault.is_some();
-    let timing: u64 = if shrinks { script::shrink(&shape, &mut steps, seed) } else { seed };
-    let text: String = steps.join("; ");
+    let (shape, mut steps) = generator::generate(seed);
+    let shrinks = tracing && script::run(&shape, &steps.join("; "), seed, false).0.fault.is_some();
+    let timing = if shrinks { script::shrink(&shape, &mut steps, seed) } else { seed };
+    let text = steps.join("; ");
     let (outcome, _) = script::run(&shape, &text, timing, tracing);
     Outcome { fault: outcome.fault.map(|fault| format!("{fault} in: {text}")), ..outcome }
 }

@@ -96,7 +96,7 @@ fn main() -> ExitCode {
 
 /// Runs one seed with tracing, and prints the result.
 fn replay(engine: Engine, seed: u64, disk: Option<&Path>) -> ExitCode {
-    let outcome: Result<sim::Outcome, String> = match (engine, disk) {
+    let outcome = match (engine, disk) {
         (_, None) => Ok(engine.run(seed, true)),
         (Engine::Gfs2, Some(path)) => {
             sim::gfs2::run_and_save_disk(seed, true, path).map_err(|why| format!("{}: {why}", path.display()))

@@ -139,7 +139,7 @@ impl World {
 
     /// Stops the application on `node`, and keeps its unanswered requests for the next worker.
     pub(crate) fn hold_requests(&mut self, node: usize) {
-        let application: &mut Application = &mut self.work.applications[node];
+        let application = &mut self.work.applications[node];
         application.running = false;
         application.held = std::mem::take(&mut application.pending);
     }

@@ -366,7 +366,7 @@ impl World {
                     if self.is_spared
                         && matches!(call.handler, Handler::FencePeer | Handler::InitialSplitBrain)
                     {
-                        let why: String = format!("node {node} runs {}", call.handler.name());
+                        let why = format!("node {node} runs {}", call.handler.name());
                         self.expect(Err(("a_restart_is_harmless", why)));
                     }
                     let (time, status) =
@@ -457,7 +457,7 @@ impl World {
         if before != C::SyncSource && after == C::SyncSource {
             self.became_source(node);
         }
-        let is_rival: bool = self.rival.as_ref().is_some_and(|(rival, _)| *rival == node);
+        let is_rival = self.rival.as_ref().is_some_and(|(rival, _)| *rival == node);
         if is_rival && before != C::SyncTarget && after == C::SyncTarget {
             // The resync overwrites the writes that this node completed while disconnected.
             self.end_orphaned_writes(node);
@@ -511,7 +511,7 @@ impl World {
         if let Some((_, rival_model)) = self.rival.take_if(|(rival, _)| *rival == node) {
             self.abandon_requests(1 - node);
             self.end_orphaned_writes(1 - node);
-            let victim_model: Option<Model> = self.model.replace(rival_model);
+            let victim_model = self.model.replace(rival_model);
             // The victim keeps its data until it is a sync target. If the connection is lost before that, the
             // split brain is resolved anew, and a policy may choose the other way.
             if self.nodes[1 - node].disk_state() != D::Inconsistent {

@@ -1,7 +1,7 @@
 //! Adds what Debian wants to the packages' files, and has cargo-deb archive them.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
@@ -46,7 +46,7 @@ fn stage(repository: &Path, binary: &Path, root: &Path, changelog: String) -> an
     layout::stage(repository, binary, root, COPIED)?;
     // Debian's zsh reads site-functions only in /usr/local.
     fs::rename(root.join("usr/share/zsh/site-functions"), root.join("usr/share/zsh/vendor-completions"))?;
-    let doc: PathBuf = root.join("usr/share/doc/lockstep");
+    let doc = root.join("usr/share/doc/lockstep");
     Content::text(changelog).write(&doc, Path::new("changelog.Debian"))?;
     layout::compress(&[doc.join("changelog"), doc.join("changelog.Debian")])
 }

@@ -30,11 +30,11 @@ impl fmt::Display for Version {
 
 /// Fails if the dynamic linker of glibc `oldest` would refuse `binary`.
 pub fn check(binary: &Path, oldest: &Version) -> anyhow::Result<()> {
-    let mut readelf: Command = Command::new("readelf");
+    let mut readelf = Command::new("readelf");
     readelf.env("LC_ALL", "C").args(["--wide", "--version-info", "--dyn-syms"]).arg(binary);
-    let (is_elf, listing): (bool, String) = process::output(&mut readelf)?;
+    let (is_elf, listing) = process::output(&mut readelf)?;
     ensure!(is_elf, "`{}` failed", process::typed(&readelf));
-    let newer: Vec<&str> = newer_than(oldest, &listing);
+    let newer = newer_than(oldest, &listing);
     ensure!(
         newer.is_empty(),
         "{} would not run on glibc {oldest}, because it needs {}\n\
@@ -49,9 +49,9 @@ pub fn check(binary: &Path, oldest: &Version) -> anyhow::Result<()> {
 /// linker insists on their versions too.
 fn newer_than<'a>(oldest: &Version, listing: &'a str) -> Vec<&'a str> {
     let is_newer = |word: &&str| {
-        let name: Option<&str> = word.rsplit('@').next().and_then(|last| last.strip_prefix("GLIBC_"));
+        let name = word.rsplit('@').next().and_then(|last| last.strip_prefix("GLIBC_"));
         name.is_some_and(|name| {
-            let release: &str = if name == "ABI_DT_RELR" { "2.36" } else { name };
+            let release = if name == "ABI_DT_RELR" { "2.36" } else { name };
             !release.parse::<Version>().is_ok_and(|version| version <= *oldest)
         })
     };

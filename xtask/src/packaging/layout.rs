@@ -30,12 +30,11 @@ const COPIED: &[(&str, &str)] = &[
 
 /// Writes a package's files below `root`, including `own`, the sources and destinations that only it has.
 pub fn stage(repository: &Path, binary: &Path, root: &Path, own: &[(&str, &str)]) -> anyhow::Result<()> {
-    let usr: PathBuf = root.join("usr");
+    let usr = root.join("usr");
     let mut compressed: Vec<PathBuf> = Vec::new();
     for (path, content) in staging::files(repository, binary, Path::new("/usr"))? {
         let place = place(&path)?;
-        let second: Option<PathBuf> =
-            second_product(&path).map(|product| Path::new("lib/lockstep").join(product).join(&path));
+        let second = second_product(&path).map(|product| Path::new("lib/lockstep").join(product).join(&path));
         for place in second.into_iter().chain([place]) {
             content.write(&usr, &place)?;
             if path.starts_with("share/man") {
@@ -76,7 +75,7 @@ fn second_product(path: &Path) -> Option<&'static str> {
 
 /// Whether a file replaces a tool of Pacemaker or Corosync, which pcs runs from /usr/sbin.
 fn is_called_by_pcs(path: &Path) -> bool {
-    let prefixes: [&str; 6] =
+    let prefixes =
         ["sbin/corosync-", "sbin/crm_", "sbin/crmadmin", "sbin/cibadmin", "sbin/attrd_", "sbin/stonith_"];
     prefixes.iter().any(|prefix| path.to_string_lossy().starts_with(prefix))
 }

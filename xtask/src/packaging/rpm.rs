@@ -1,12 +1,10 @@
 //! Adds what Red Hat's distributions want to the packages' files, and has rpmbuild archive them.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use cargo_metadata::Package;
-use tempfile::TempDir;
 
 use super::{Options, glibc, layout};
 use crate::process;
@@ -34,15 +32,15 @@ pub fn build(workspace: &Workspace, binary: &Path, options: &Options) -> anyhow:
         "rpmbuild is missing: `cargo xtask setup package` or `dnf install rpm-build` installs it"
     );
     glibc::check(binary, &options.glibc)?;
-    let package: &Package = workspace.member("lockstep").context("the workspace has no crate `lockstep`")?;
-    let top: TempDir = tempfile::tempdir()?;
-    let stage: PathBuf = top.path().join("SOURCES");
+    let package = workspace.member("lockstep").context("the workspace has no crate `lockstep`")?;
+    let top = tempfile::tempdir()?;
+    let stage = top.path().join("SOURCES");
     layout::stage(workspace.root(), binary, &stage, COPIED)?;
-    let rotation: String = fs::read_to_string(workspace.root().join(layout::LOGROTATE))?;
+    let rotation = fs::read_to_string(workspace.root().join(layout::LOGROTATE))?;
     for (path, directory) in ROTATIONS {
         Content::text(rotation_of(directory, &rotation)?).write(&stage, Path::new(path))?;
     }
-    let mut rpmbuild: Command = Command::new("rpmbuild");
+    let mut rpmbuild = Command::new("rpmbuild");
     rpmbuild
         .args(["-bb", "--quiet", "--nodeps"])
         .arg(workspace.root().join("crates/lockstep/rpm/lockstep.spec"));
@@ -58,9 +56,8 @@ pub fn build(workspace: &Workspace, binary: &Path, options: &Options) -> anyhow:
         rpmbuild.args(["--define", &definition]);
     }
     process::run(&mut rpmbuild)?;
-    let built: fs::DirEntry =
-        fs::read_dir(top.path().join("RPMS"))?.next().context("rpmbuild wrote no RPM")??;
-    let mut output: PathBuf = options.destination(&workspace.target_dir().join("rpm/"))?;
+    let built = fs::read_dir(top.path().join("RPMS"))?.next().context("rpmbuild wrote no RPM")??;
+    let mut output = options.destination(&workspace.target_dir().join("rpm/"))?;
     if output.is_dir() {
         output.push(built.file_name());
     }
@@ -71,7 +68,7 @@ pub fn build(workspace: &Workspace, binary: &Path, options: &Options) -> anyhow:
 
 /// Restricts logrotate's `definition` to the logs in `directory`.
 fn rotation_of(directory: &str, definition: &str) -> anyhow::Result<String> {
-    let (head, body): (&str, &str) = definition.split_once('{').context(layout::LOGROTATE)?;
+    let (head, body) = definition.split_once('{').context(layout::LOGROTATE)?;
     let logs: Vec<&str> = head.split_whitespace().filter(|word| word.starts_with(directory)).collect();
     Ok(format!("{} {{{}", logs.join(" "), body.replace("\tignoreduplicates\n", "")))
 }

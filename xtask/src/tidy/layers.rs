@@ -192,7 +192,7 @@ pub fn is_pure(name: &str) -> bool {
 /// Checks that every member has a layer, and that every dependency between members is permitted.
 pub fn check(members: &[Package], violations: &mut Vec<String>) {
     for package in members {
-        let name: &str = &package.name;
+        let name = &package.name;
         if layer(name).is_none() {
             violations.push(format!("crate `{name}` has no layer: add it to LAYERS in {}", file!()));
         }
@@ -208,7 +208,7 @@ pub fn check(members: &[Package], violations: &mut Vec<String>) {
 /// Returns the text of the architectural rule that forbids the crate `from` to depend on the crate `to`, if
 /// there is one.
 fn violation(from: &str, to: &str) -> Option<&'static str> {
-    let (upper, lower): (Layer, Layer) = (layer(from)?, layer(to)?);
+    let (upper, lower) = (layer(from)?, layer(to)?);
     if upper == Layer::Test {
         return (lower == Layer::Binary).then_some("tests run the binary instead of linking it");
     }

@@ -36,8 +36,8 @@ pub fn check(members: &[Package], violations: &mut Vec<String>) -> anyhow::Resul
 fn check_unsafe(package: &Package, violations: &mut Vec<String>) -> anyhow::Result<()> {
     let read =
         |path: &Path| std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()));
-    let unsafe_code: Regex = Regex::new(r"\bunsafe(\(| \{| fn| impl| extern| trait)")?;
-    let mut has_unsafe: bool = false;
+    let unsafe_code = Regex::new(r"\bunsafe(\(| \{| fn| impl| extern| trait)")?;
+    let mut has_unsafe = false;
     for file in WalkDir::new(package.manifest_path.with_file_name("src")).into_iter().flatten() {
         if file.path().extension().is_some_and(|extension| extension == "rs") {
             has_unsafe |= unsafe_code.is_match(&read(file.path())?);

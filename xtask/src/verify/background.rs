@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{Read, Seek};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use anyhow::Context;
 
@@ -36,8 +36,8 @@ impl Background {
     /// Starts clippy and every simulation as background processes of `cargo xtask test`. `tier` selects how
     /// many seeds each simulation runs.
     pub fn start(workspace: &Workspace, tier: Tier) -> anyhow::Result<Self> {
-        let mut running: Self = Self(Vec::new());
-        let mut clippy: Command = process::cargo(workspace.root());
+        let mut running = Self(Vec::new());
+        let mut clippy = process::cargo(workspace.root());
         clippy.args(["clippy", "--quiet", "--locked", "--workspace", "--all-targets", "--target-dir"]);
         // In the shared directory, the tests' cargo would wait for clippy's lock.
         clippy.arg(workspace.target_dir().join("clippy"));
@@ -48,7 +48,7 @@ impl Background {
                 Tier::Default => (Profile::Dev, few),
                 Tier::Full => (Profile::Ci, many),
             };
-            let mut sim: Command = Command::new(workspace.bin_dir(profile).join("sim"));
+            let mut sim = Command::new(workspace.bin_dir(profile).join("sim"));
             running.spawn(
                 workspace,
                 format!("sim {engine}"),
@@ -59,12 +59,12 @@ impl Background {
     }
 
     fn spawn(&mut self, workspace: &Workspace, name: String, check: &Command) -> anyhow::Result<()> {
-        let output: File = tempfile::tempfile().context("cannot create a temporary file")?;
-        let mut idle: Command = Command::new("chrt");
+        let output = tempfile::tempfile().context("cannot create a temporary file")?;
+        let mut idle = Command::new("chrt");
         idle.args(["--idle", "0"]).arg(check.get_program()).args(check.get_args());
         idle.current_dir(workspace.root()).stdin(Stdio::null());
         idle.stdout(output.try_clone()?).stderr(output.try_clone()?);
-        let child: Child = idle.spawn().context("cannot run `chrt`; install util-linux")?;
+        let child = idle.spawn().context("cannot run `chrt`; install util-linux")?;
         self.0.push(Check { name, child, output });
         Ok(())
     }
@@ -73,7 +73,7 @@ impl Background {
     /// `tally` whether it passed.
     pub fn finish(mut self, tally: &mut Tally) -> anyhow::Result<()> {
         for Check { name, child, output } in &mut self.0 {
-            let status: ExitStatus = child.wait().with_context(|| format!("cannot wait for {name}"))?;
+            let status = child.wait().with_context(|| format!("cannot wait for {name}"))?;
             let mut text: Vec<u8> = Vec::new();
             output.rewind()?;
             output.read_to_end(&mut text)?;

@@ -1,6 +1,5 @@
 //! The steps of `cargo xtask test` that run separate programs.
 
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::ensure;
@@ -32,9 +31,9 @@ const DEFAULT_INTEROP: &[(&str, &str)] = &[
 /// Checks the formatting, and builds every program that `cargo xtask test` runs afterwards. A failed build is
 /// an error, so that no test runs.
 pub fn build(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Result<()> {
-    let mut fmt: Command = process::cargo(workspace.root());
+    let mut fmt = process::cargo(workspace.root());
     tally.check("cargo fmt --check", process::succeeds(fmt.args(["fmt", "--all", "--check"]))?);
-    let mut build: Command = process::cargo(workspace.root());
+    let mut build = process::cargo(workspace.root());
     build.args(["build", "--locked", "--workspace", "--all-targets"]);
     ensure!(process::succeeds(&mut build)?, "the build failed; no test was run");
     if tier == Tier::Full {
@@ -57,9 +56,8 @@ pub fn interop(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::
     };
     for (suite, pattern) in selections {
         println!("-- interop {suite}");
-        let mut interop: Command = program(workspace, "interop", Profile::Dev);
-        let (success, lines): (bool, Vec<String>) =
-            process::tee(interop.args([suite, "--quick", "--only", pattern]))?;
+        let mut interop = program(workspace, "interop", Profile::Dev);
+        let (success, lines) = process::tee(interop.args([suite, "--quick", "--only", pattern]))?;
         tally.scenarios(&format!("interop {suite}"), success, &lines);
     }
     Ok(())
@@ -74,15 +72,14 @@ pub fn conventions(workspace: &Workspace, tally: &mut Tally) -> anyhow::Result<(
 
 /// Replays the corpus of every fuzz target. With `Tier::Full`, it also fuzzes each target for a few seconds.
 pub fn fuzz(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Result<()> {
-    let (profile, seconds): (Profile, &str) = match tier {
+    let (profile, seconds) = match tier {
         Tier::Default => (Profile::Dev, "0"),
         Tier::Full => (Profile::Ci, "3"),
     };
-    let (success, targets): (bool, String) =
-        process::output(program(workspace, "fuzz", profile).arg("--list"))?;
+    let (success, targets) = process::output(program(workspace, "fuzz", profile).arg("--list"))?;
     tally.check("fuzz --list", success);
     for target in targets.lines().filter_map(|line| line.split_whitespace().next()) {
-        let passed: bool =
+        let passed =
             process::succeeds(program(workspace, "fuzz", profile).args([target, "--seconds", seconds]))?;
         tally.check(&format!("fuzz {target}"), passed);
     }
@@ -96,16 +93,15 @@ pub fn book(workspace: &Workspace, tally: &mut Tally) {
         return tally
             .add("book", Outcome::Skipped("mdbook is not installed: `cargo xtask setup book`".to_owned()));
     }
-    let built: anyhow::Result<bool> =
-        crate::book::run(workspace, Some(workspace.bin_dir(Profile::Dev).join("lockstep")));
+    let built = crate::book::run(workspace, Some(workspace.bin_dir(Profile::Dev).join("lockstep")));
     tally.check("book", built.inspect_err(|error| println!("book: {error:#}")).unwrap_or(false));
 }
 
 /// Returns a `Command` for the test program `name`, which [`build`] must have built. Its `LOCKSTEP`
 /// environment variable names the `lockstep` binary to test.
 fn program(workspace: &Workspace, name: &str, profile: Profile) -> Command {
-    let lockstep: PathBuf = workspace.bin_dir(Profile::Dev).join("lockstep");
-    let mut command: Command = Command::new(workspace.bin_dir(profile).join(name));
+    let lockstep = workspace.bin_dir(Profile::Dev).join("lockstep");
+    let mut command = Command::new(workspace.bin_dir(profile).join(name));
     command.current_dir(workspace.root()).stdin(Stdio::null()).env("LOCKSTEP", lockstep);
     command
 }

@@ -15,16 +15,14 @@ pub struct TestCase {
 }
 
 pub fn test_cases(report: &str) -> Result<Vec<TestCase>, roxmltree::Error> {
-    let document: Document<'_> = Document::parse(report)?;
+    let document = Document::parse(report)?;
     Ok(document.descendants().filter(|node| node.has_tag_name("testcase")).map(test_case).collect())
 }
 
 fn test_case(case: Node<'_, '_>) -> TestCase {
-    let failed: bool =
-        case.children().any(|child| child.has_tag_name("failure") || child.has_tag_name("error"));
-    let skipped: Option<String> = case.children().filter_map(|output| output.text()).find_map(skip_reason);
-    let [binary, test]: [&str; 2] =
-        ["classname", "name"].map(|name| case.attribute(name).unwrap_or_default());
+    let failed = case.children().any(|child| child.has_tag_name("failure") || child.has_tag_name("error"));
+    let skipped = case.children().filter_map(|output| output.text()).find_map(skip_reason);
+    let [binary, test] = ["classname", "name"].map(|name| case.attribute(name).unwrap_or_default());
     TestCase {
         name: format!("{binary} {test}"),
         outcome: if failed { Outcome::Failed } else { skipped.map_or(Outcome::Passed, Outcome::Skipped) },
@@ -35,7 +33,7 @@ fn test_case(case: Node<'_, '_>) -> TestCase {
 /// skipped itself, and returns the reason.
 pub fn skip_reason(output: &str) -> Option<String> {
     output.lines().find_map(|line| {
-        let (name, reason): (&str, &str) = line.strip_prefix("skip ")?.split_once(": ")?;
+        let (name, reason) = line.strip_prefix("skip ")?.split_once(": ")?;
         (!name.contains(' ')).then(|| reason.to_owned())
     })
 }

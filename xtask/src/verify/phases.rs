@@ -15,8 +15,8 @@ impl Phases {
         phase: impl FnOnce() -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         println!("\n== {name}");
-        let start: Instant = Instant::now();
-        let result: anyhow::Result<()> = phase();
+        let start = Instant::now();
+        let result = phase();
         self.durations.push((name, start.elapsed()));
         result
     }

@@ -47,7 +47,7 @@ impl Tally {
     /// Adds the test cases of `suite` to the counts of passed, failed and skipped tests. `success` tells
     /// whether the test runner exited successfully.
     pub fn test_cases(&mut self, suite: &str, success: bool, cases: Vec<TestCase>) {
-        let mut results: Self = Self::default();
+        let mut results = Self::default();
         for case in cases {
             results.add(&case.name, case.outcome);
         }
@@ -57,7 +57,7 @@ impl Tally {
     /// Counts an interop suite's scenarios from its output (`ok|FAIL|skip NAME …`). The suite itself fails if its
     /// summary line is missing or has other counts.
     pub fn scenarios(&mut self, suite: &str, success: bool, lines: &[String]) {
-        let mut results: Self = Self::default();
+        let mut results = Self::default();
         for line in lines {
             if let (Some(error), Some((_, errors))) = (line.strip_prefix("    "), results.failed.last_mut()) {
                 errors.push(error.to_owned());
@@ -65,7 +65,7 @@ impl Tally {
             }
             let mut words = line.splitn(3, ' ');
             let (Some(verdict), Some(name)) = (words.next(), words.next()) else { continue };
-            let name: String = format!("{suite} {name}");
+            let name = format!("{suite} {name}");
             match verdict {
                 "ok" => results.add(&name, Outcome::Passed),
                 "FAIL" => results.add(&name, Outcome::Failed),
@@ -73,8 +73,8 @@ impl Tally {
                 _ => {}
             }
         }
-        let summary: Option<&String> = lines.iter().rev().find(|line| !line.trim().is_empty());
-        let is_complete: bool = summary == Some(&results.to_string());
+        let summary = lines.iter().rev().find(|line| !line.trim().is_empty());
+        let is_complete = summary == Some(&results.to_string());
         if !is_complete {
             results.add(&format!("{suite} (the summary line is missing or wrong)"), Outcome::Failed);
         }

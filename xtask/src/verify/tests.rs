@@ -1,7 +1,6 @@
 //! Runs the crates' own tests with cargo-nextest, which can kill a hanging test, or else with `cargo test`.
 
 use std::fs;
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use super::Tier;
@@ -32,9 +31,9 @@ pub struct TestRun<'a> {
 
 impl<'a> TestRun<'a> {
     pub fn new(workspace: &'a Workspace, packages: &'a [String], tier: Tier) -> Self {
-        let mut cargo: Command = process::cargo(workspace.root());
+        let mut cargo = process::cargo(workspace.root());
         cargo.args(["nextest", "--version"]).stdout(Stdio::null()).stderr(Stdio::null());
-        let has_nextest: bool = cargo.status().is_ok_and(|status| status.success());
+        let has_nextest = cargo.status().is_ok_and(|status| status.success());
         Self { workspace, packages, tier, has_nextest }
     }
 
@@ -79,7 +78,7 @@ impl<'a> TestRun<'a> {
     }
 
     fn nextest_command(&self, subcommand: &str, filter: &str) -> Command {
-        let mut cargo: Command = process::cargo(self.workspace.root());
+        let mut cargo = process::cargo(self.workspace.root());
         cargo.args(["nextest", subcommand, "--filterset", filter]);
         if self.tier == Tier::Full {
             cargo.arg("--ignore-default-filter");
@@ -90,10 +89,10 @@ impl<'a> TestRun<'a> {
 
     fn nextest(&self, suite: &str, filter: &str, threads: &str, tally: &mut Tally) -> anyhow::Result<()> {
         // nextest stores its report below the root, wherever cargo's target directory is.
-        let report: PathBuf = self.workspace.root().join("target/nextest/default/junit.xml");
+        let report = self.workspace.root().join("target/nextest/default/junit.xml");
         // An earlier run's report must not count for this run.
         let _ = fs::remove_file(&report);
-        let success: bool = process::succeeds(self.nextest_command("run", filter).args([
+        let success = process::succeeds(self.nextest_command("run", filter).args([
             "--no-tests",
             "pass",
             "--test-threads",
@@ -113,9 +112,9 @@ impl<'a> TestRun<'a> {
 
     /// Counts the tests with `#[ignore]` as skipped. They are missing from nextest's report.
     fn count_ignored(&self, filter: &str, tally: &mut Tally) -> anyhow::Result<()> {
-        let mut list: Command = self.nextest_command("list", filter);
+        let mut list = self.nextest_command("list", filter);
         list.args(["--run-ignored", "only", "--message-format", "oneline", "--cargo-quiet"]);
-        let (_, text): (bool, String) = process::output(&mut list)?;
+        let (_, text) = process::output(&mut list)?;
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
             tally.add(line.trim(), Outcome::Skipped("#[ignore], with its reason in the source".to_owned()));
         }
@@ -123,8 +122,8 @@ impl<'a> TestRun<'a> {
     }
 
     fn cargo_test(&self, tally: &mut Tally) -> anyhow::Result<()> {
-        let cargo: Command = process::cargo(self.workspace.root());
-        let mut timeout: Command = Command::new("timeout");
+        let cargo = process::cargo(self.workspace.root());
+        let mut timeout = Command::new("timeout");
         timeout.current_dir(self.workspace.root()).stdin(Stdio::null());
         timeout.arg(CARGO_TEST_TIMEOUT_S).arg(cargo.get_program()).args([
             "test",
@@ -133,7 +132,7 @@ impl<'a> TestRun<'a> {
         ]);
         self.select(&mut timeout);
         timeout.args(["--", "--show-output", "--test-threads", "1"]);
-        let (success, lines): (bool, Vec<String>) = process::tee(&mut timeout)?;
+        let (success, lines) = process::tee(&mut timeout)?;
         tally.test_cases("tests", success, libtest::test_cases(&lines));
         Ok(())
     }

@@ -1,7 +1,6 @@
 //! Where the agents of each class are installed.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -44,8 +43,8 @@ impl Implementation {
         if agent.class == "stonith" && agent.name == "external/sbd" {
             return Some(Self::Fence(crate::tools::path("fence_external_sbd")));
         }
-        let name: &str = file_name(&agent.name)?;
-        let unit: Option<Self> = systemd::is_unit_name(name).then_some(Self::Unit);
+        let name = file_name(&agent.name)?;
+        let unit = systemd::is_unit_name(name).then_some(Self::Unit);
         match agent.class.as_str() {
             "ocf" => match (file_name(agent.provider.as_deref().unwrap_or("heartbeat"))?, name) {
                 (OWN_PROVIDER, _) => OWN_AGENTS.contains(&name).then_some(Self::Own),
@@ -73,7 +72,7 @@ fn file(directory: &Path, name: &str) -> Option<PathBuf> {
 }
 
 fn fence_directories() -> Vec<PathBuf> {
-    let path: OsString = std::env::var_os("PATH").unwrap_or_default();
+    let path = std::env::var_os("PATH").unwrap_or_default();
     let absolute = std::env::split_paths(&path).filter(|directory| directory.is_absolute());
     absolute.chain([FENCE_AGENTS.into()]).collect()
 }
@@ -90,7 +89,7 @@ fn programs(directory: &Path) -> BTreeSet<String> {
 
 /// The OCF providers on this node, sorted.
 pub fn providers() -> Vec<String> {
-    let mut providers: BTreeSet<String> = entries(Path::new(OCF_PROVIDERS), std::fs::Metadata::is_dir);
+    let mut providers = entries(Path::new(OCF_PROVIDERS), std::fs::Metadata::is_dir);
     providers.extend([OWN_PROVIDER, "pacemaker"].map(str::to_owned));
     providers.into_iter().collect()
 }
@@ -100,11 +99,11 @@ pub fn installed(class: &str, provider: Option<&str>) -> Vec<Agent> {
     if class == "ocf" && provider.is_none() {
         return providers().iter().flat_map(|provider| installed(class, Some(provider))).collect();
     }
-    let provider: Option<&str> = provider.filter(|_| class == "ocf");
+    let provider = provider.filter(|_| class == "ocf");
     let names: BTreeSet<String> = match (class, provider.and_then(file_name)) {
         ("ocf", Some(OWN_PROVIDER)) => OWN_AGENTS.map(str::to_owned).into(),
         ("ocf", Some(provider)) => {
-            let own: Option<String> = (provider == "pacemaker").then(|| "controld".to_owned());
+            let own = (provider == "pacemaker").then(|| "controld".to_owned());
             programs(&Path::new(OCF_PROVIDERS).join(provider)).into_iter().chain(own).collect()
         }
         ("lsb", _) => programs(Path::new(INIT_SCRIPTS)),

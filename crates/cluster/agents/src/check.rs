@@ -49,25 +49,25 @@ pub fn check(agent: &Agent, parameters: &Attributes) -> Result<(), Mistake> {
 }
 
 fn nearest_agent(agent: &Agent) -> Option<String> {
-    let class: &str = conf::nearest(&agent.class, CLASSES)?;
-    let mut agents: Vec<Agent> = installed(class, None);
-    let provider: &str = agent.provider.as_deref().unwrap_or("heartbeat");
+    let class = conf::nearest(&agent.class, CLASSES)?;
+    let mut agents = installed(class, None);
+    let provider = agent.provider.as_deref().unwrap_or("heartbeat");
     let providers = agents.iter().filter_map(|own| own.provider.as_deref());
-    let provider: Option<String> = conf::nearest(provider, providers).map(str::to_owned);
+    let provider = conf::nearest(provider, providers).map(str::to_owned);
     // Of equally near names, the first one wins.
     agents.sort_by_key(|own| own.provider != provider);
     let names: Vec<String> = agents.iter().map(|own| own.name.to_lowercase()).collect();
-    let name: &str = conf::nearest(&agent.name.to_lowercase(), names.iter().map(String::as_str))?;
+    let name = conf::nearest(&agent.name.to_lowercase(), names.iter().map(String::as_str))?;
     agents.iter().find(|own| own.name.to_lowercase() == name).map(Agent::to_string)
 }
 
 fn check_parameters(agent: &Agent, metadata: &Metadata, given: &Attributes) -> Result<(), Mistake> {
-    let is_fence_agent: bool = agent.class == "stonith";
+    let is_fence_agent = agent.class == "stonith";
     let common: Vec<String> =
         if is_fence_agent { fence::cluster_parameters() } else { OCF_PARAMETERS.map(str::to_owned).into() };
     let known = || metadata.parameters.iter().map(|own| &own.name).chain(&common).map(String::as_str);
     let unknown = given.keys().filter(|name| known().all(|own| own != *name)).map(|name| {
-        let nearest: Option<String> = conf::nearest(name, known()).map(str::to_owned);
+        let nearest = conf::nearest(name, known()).map(str::to_owned);
         Mistake::UnknownParameter { agent: agent.to_string(), name: name.clone(), nearest }
     });
     let is_missing = |own: &&Parameter| {

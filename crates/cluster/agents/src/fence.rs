@@ -45,7 +45,7 @@ pub fn execute(
     options: &Attributes,
     timeout: Duration,
 ) -> Result<String, FenceError> {
-    let (agent, ended): (String, ProcessResult) = (name(program), spawn(program, node, options, timeout)?);
+    let (agent, ended) = (name(program), spawn(program, node, options, timeout)?);
     match ended.status {
         Some(status) if status.success() => Ok(ended.output.stdout),
         Some(status) => Err(FenceError::Failed {
@@ -66,12 +66,12 @@ pub fn validate(
     parameters: &Attributes,
     timeout: Duration,
 ) -> Result<ProcessResult, FenceError> {
-    let mut options: Attributes = parameters.clone();
-    let for_cluster: Vec<String> = cluster_parameters();
+    let mut options = parameters.clone();
+    let for_cluster = cluster_parameters();
     options.retain(|name, _| !for_cluster.contains(name));
     options.insert("action".to_owned(), "validate-all".to_owned());
     // Agents insist on a port, which the cluster supplies later.
-    let port: &str = parameters.get("pcmk_host_argument").map_or("port", String::as_str);
+    let port = parameters.get("pcmk_host_argument").map_or("port", String::as_str);
     if port != "none" && !options.contains_key("plug") {
         options.entry(port.to_owned()).or_insert_with(|| "node1".to_owned());
     }
@@ -88,10 +88,10 @@ fn spawn(
     options: &Attributes,
     timeout: Duration,
 ) -> Result<ProcessResult, FenceError> {
-    let mut input: String = node.map(|node| format!("nodename={node}\n")).unwrap_or_default();
+    let mut input = node.map(|node| format!("nodename={node}\n")).unwrap_or_default();
     // A further line could name another action.
     input.extend(options.iter().map(|(key, value)| format!("{key}={value}").replace('\n', " ") + "\n"));
-    let mut command: Command = Command::new(program);
+    let mut command = Command::new(program);
     tools::prefer(&mut command);
     // With this, the agents drop their own timeouts in favour of the caller's.
     command.env("PCMK_service", "pacemaker-fenced");

@@ -61,14 +61,14 @@ pub fn is_unit(agent: &Agent) -> bool {
 }
 
 fn restart_parameters(call: &Call, outcome: &Outcome) -> Option<Vec<String>> {
-    let is_probe: bool = call.action == "monitor" && call.interval.is_zero();
-    let starts: bool = ["start", "migrate_from", "reload", "reload-agent"].contains(&call.action.as_str());
+    let is_probe = call.action == "monitor" && call.interval.is_zero();
+    let starts = ["start", "migrate_from", "reload", "reload-agent"].contains(&call.action.as_str());
     if !(is_probe || starts) || outcome.execution != ExecutionStatus::Done {
         return None;
     }
     // Every probe fills the cache, so that a start during a failover does not have to.
-    let metadata: Metadata = metadata(&call.agent).ok()?;
-    let is_active: bool = [exit_code::SUCCESS, exit_code::RUNNING_PROMOTED].contains(&outcome.exit_code);
+    let metadata = metadata(&call.agent).ok()?;
+    let is_active = [exit_code::SUCCESS, exit_code::RUNNING_PROMOTED].contains(&outcome.exit_code);
     metadata.restart_parameters().filter(|_| starts || is_active)
 }
 
@@ -78,7 +78,7 @@ fn restart_parameters(call: &Call, outcome: &Outcome) -> Option<Vec<String>> {
 /// A node that hung while it had the address may have used it since, which redirects the neighbours to that node.
 pub fn announce(call: &Call) {
     // Lockstep's own agent takes the same parameters, and announces the address in every monitor.
-    let agent: Agent =
+    let agent =
         Agent { class: "ocf".to_owned(), provider: Some("lockstep".to_owned()), name: "IPaddr2".to_owned() };
     run(&Call { agent, action: "monitor".to_owned(), interval: Duration::ZERO, ..call.clone() });
 }

@@ -12,11 +12,11 @@ use crate::{Output, outcome, tools};
 const HEADER_BYTES_MAX: u64 = 16 * 1024;
 
 pub fn run(script: &Path, call: &Call) -> (Outcome, Output) {
-    let action: &str = if call.action == "monitor" { "status" } else { &call.action };
+    let action = if call.action == "monitor" { "status" } else { &call.action };
     if action == "notify" {
         return (outcome::done(exit_code::SUCCESS, ""), Output::default());
     }
-    let mut command: Command = Command::new(script);
+    let mut command = Command::new(script);
     tools::prefer(&mut command);
     let (mut outcome, output) = outcome::execute(command.arg(action), call.timeout, &call.parameters);
     if outcome.execution == cluster_model::ExecutionStatus::Done {

@@ -70,15 +70,14 @@ impl Metadata {
 
     /// The action that applies changed parameters without a restart. Since OCF 1.1, `reload` means something else.
     pub fn reload_action(&self) -> Option<&'static str> {
-        let is_legacy: bool = self.ocf_version.parse::<f32>().is_ok_and(|version| version < 1.1);
-        let name: &'static str =
-            if is_legacy || self.ocf_version.is_empty() { "reload" } else { "reload-agent" };
+        let is_legacy = self.ocf_version.parse::<f32>().is_ok_and(|version| version < 1.1);
+        let name = if is_legacy || self.ocf_version.is_empty() { "reload" } else { "reload-agent" };
         self.action(name).map(|_| name)
     }
 
     /// The parameters that a reload cannot change, or `None` if the agent cannot reload.
     pub fn restart_parameters(&self) -> Option<Vec<String>> {
-        let is_legacy: bool = self.reload_action()? == "reload";
+        let is_legacy = self.reload_action()? == "reload";
         let fixed =
             self.parameters.iter().filter(|own| if is_legacy { own.is_unique } else { !own.is_reloadable });
         Some(fixed.map(|parameter| parameter.name.clone()).collect())
@@ -88,15 +87,15 @@ impl Metadata {
         if is_too_deep(&xml) {
             return Err(format!("elements are nested more than {DEPTH_MAX} deep"));
         }
-        let options: ParsingOptions<'_> = ParsingOptions { allow_dtd: true, ..ParsingOptions::default() };
+        let options = ParsingOptions { allow_dtd: true, ..ParsingOptions::default() };
         let document =
             Document::parse_with_options(xml.trim_start(), options).map_err(|why| why.to_string())?;
-        let root: Node<'_, '_> = document.root_element();
+        let root = document.root_element();
         if !root.has_tag_name("resource-agent") {
             return Err("its root element is not <resource-agent>".to_owned());
         }
         let all = |name: &'static str| root.descendants().filter(move |node| node.has_tag_name(name));
-        let metadata: Self = Self {
+        let metadata = Self {
             xml: String::new(),
             description: root.attribute("shortdesc").map_or_else(|| text(root, "shortdesc"), str::to_owned),
             ocf_version: text(root, "version"),
@@ -163,7 +162,7 @@ pub fn metadata(agent: &Agent) -> Result<Metadata, MetadataError> {
         ocf::prepare(&mut command, agent);
         query(command.env("OCF_RESOURCE_INSTANCE", &agent.name).arg("meta-data"), "")
     };
-    let result: Result<Metadata, String> = match Implementation::of(agent).ok_or_else(missing)? {
+    let result = match Implementation::of(agent).ok_or_else(missing)? {
         Implementation::Own => ask(ocf::own_command(agent)),
         Implementation::Ocf(path) => cached(&path, || ask(Command::new(&path))),
         Implementation::Fence(path) => of_fence_agent(&path),
@@ -186,13 +185,13 @@ pub(crate) fn of_fence_agent(program: &Path) -> Result<Metadata, String> {
 fn cached(program: &Path, ask: impl FnOnce() -> Result<Metadata, String>) -> Result<Metadata, String> {
     type Entry = (Option<SystemTime>, Arc<OnceLock<Result<Metadata, String>>>);
     static CACHE: LazyLock<Mutex<HashMap<Box<Path>, Entry>>> = LazyLock::new(Mutex::default);
-    let modified: Option<SystemTime> = program.metadata().and_then(|file| file.modified()).ok();
+    let modified = program.metadata().and_then(|file| file.modified()).ok();
     let mut cache = CACHE.lock();
-    let entry: &mut Entry = cache.entry(program.into()).or_default();
+    let entry = cache.entry(program.into()).or_default();
     if entry.0 != modified {
         *entry = (modified, Arc::default());
     }
-    let cell: Arc<OnceLock<Result<Metadata, String>>> = entry.1.clone();
+    let cell = entry.1.clone();
     drop(cache);
     cell.get_or_init(ask).clone()
 }

@@ -14,7 +14,7 @@ const FEATURE_SET: &str = "3.16.2";
 const CHECK_LEVEL: &str = "OCF_CHECK_LEVEL";
 
 pub fn own_command(agent: &Agent) -> Command {
-    let mut command: Command = Command::new("/proc/self/exe");
+    let mut command = Command::new("/proc/self/exe");
     command.args(["ocf", &agent.name]);
     command
 }

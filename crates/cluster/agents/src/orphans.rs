@@ -20,7 +20,7 @@ pub fn directory() -> PathBuf {
 
 /// When a live process was started, in ticks since boot (proc_pid_stat(5), field 22).
 fn start_ticks(pid: Pid) -> Option<u64> {
-    let stat: String = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
+    let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     fields.next().filter(|state| *state != "Z")?;
     fields.nth(18)?.parse().ok()
@@ -34,10 +34,8 @@ impl Record {
     /// Creates the marker file for a running agent. Returns `None` if the agent has already exited or the
     /// file cannot be created; the agent runs regardless.
     pub fn new(directory: &Path, pid: Pid, timeout: Duration) -> Option<Self> {
-        let deadline_ns: u64 =
-            boottime_ns().saturating_add(timeout.as_nanos().try_into().unwrap_or(u64::MAX));
-        let path: PathBuf =
-            directory.join(format!("{}-{}-{deadline_ns}", pid.as_raw_nonzero(), start_ticks(pid)?));
+        let deadline_ns = boottime_ns().saturating_add(timeout.as_nanos().try_into().unwrap_or(u64::MAX));
+        let path = directory.join(format!("{}-{}-{deadline_ns}", pid.as_raw_nonzero(), start_ticks(pid)?));
         fs::write(&path, "").ok().map(|()| Self(path))
     }
 
@@ -45,7 +43,7 @@ impl Record {
     /// kills it, as the crashed daemon that started it would have.
     fn await_exit(&self) -> Option<()> {
         let mut fields = self.0.file_name()?.to_str()?.split('-');
-        let pid: Pid = Pid::from_raw(fields.next()?.parse().ok()?)?;
+        let pid = Pid::from_raw(fields.next()?.parse().ok()?)?;
         let (started, deadline_ns): (u64, u64) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
         while start_ticks(pid) == Some(started) {
             if boottime_ns() >= deadline_ns {

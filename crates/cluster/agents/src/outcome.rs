@@ -18,7 +18,7 @@ pub fn done(exit_code: i32, reason: impl Into<String>) -> Outcome {
 }
 
 pub fn not_installed(agent: &Agent) -> Outcome {
-    let reason: String = format!("the resource agent {agent} is not installed");
+    let reason = format!("the resource agent {agent} is not installed");
     Outcome { execution: ExecutionStatus::NotInstalled, ..done(exit_code::INSTALLED, reason) }
 }
 
@@ -31,17 +31,17 @@ pub fn execute(command: &mut Command, timeout: Duration, parameters: &Attributes
     let ended = match run_to_completion(command, "", timeout) {
         Ok(ended) => ended,
         Err(why) => {
-            let (code, execution): (i32, ExecutionStatus) = match why.kind() {
+            let (code, execution) = match why.kind() {
                 io::ErrorKind::NotFound => (exit_code::INSTALLED, ExecutionStatus::NotInstalled),
                 io::ErrorKind::PermissionDenied => (exit_code::PERM, ExecutionStatus::Error),
                 _ => (exit_code::GENERIC, ExecutionStatus::Error),
             };
-            let reason: String = format!("{}: {why}", command.get_program().display());
+            let reason = format!("{}: {why}", command.get_program().display());
             return (Outcome { execution, ..done(code, reason) }, Output::default());
         }
     };
-    let output: String = ended.redacted_output(parameters);
-    let outcome: Outcome = match ended.status.map(|status| (status, status.code())) {
+    let output = ended.redacted_output(parameters);
+    let outcome = match ended.status.map(|status| (status, status.code())) {
         Some((_, Some(code))) => done(code, reason(&output)),
         Some((status, None)) => {
             Outcome { execution: ExecutionStatus::Error, ..done(exit_code::GENERIC, status.to_string()) }
@@ -58,6 +58,6 @@ pub fn reason(output: &str) -> String {
         return printable(rest.lines().next().unwrap_or_default()).chars().take(REASON_CHARS_MAX).collect();
     }
     let lines: Vec<String> = output.lines().map(printable).filter(|line| !line.is_empty()).collect();
-    let line: String = lines.join("; ");
+    let line = lines.join("; ");
     line.chars().skip(line.chars().count().saturating_sub(REASON_CHARS_MAX)).collect()
 }

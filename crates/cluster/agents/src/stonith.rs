@@ -20,7 +20,7 @@ pub fn run(program: Option<&Path>, call: &Call) -> Outcome {
             done(exit_code::NOT_RUNNING, "")
         }
         "monitor" | "start" | "reload" => {
-            let outcome: Outcome = program.map_or_else(Outcome::default, |program| monitor(program, call));
+            let outcome = program.map_or_else(Outcome::default, |program| monitor(program, call));
             if outcome.exit_code == exit_code::SUCCESS {
                 started().insert(call.resource.clone());
             }

@@ -40,7 +40,7 @@ impl ProcessResult {
     pub fn redacted_output(&self, parameters: &BTreeMap<String, String>) -> String {
         let is_secret = |name: &str| SECRET_NAMES.iter().any(|part| name.to_lowercase().contains(part));
         let secrets = parameters.iter().filter(|(name, value)| is_secret(name) && !value.is_empty());
-        let both: String = format!("{}\n{}", self.output.stdout, self.output.stderr).trim().to_owned();
+        let both = format!("{}\n{}", self.output.stdout, self.output.stderr).trim().to_owned();
         secrets.fold(both, |text, (_, value)| text.replace(value, cluster_cib::HIDDEN))
     }
 }
@@ -64,18 +64,18 @@ fn run(
     timeout: Duration,
     record: impl FnOnce(&Child) -> Option<Record>,
 ) -> io::Result<ProcessResult> {
-    let (stdin, stdout, stderr): (File, File, File) = (memory_file()?, memory_file()?, memory_file()?);
+    let (stdin, stdout, stderr) = (memory_file()?, memory_file()?, memory_file()?);
     stdin.write_all_at(input.as_bytes(), 0)?;
     command.stdin(stdin).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
     // A service that the agent starts must not notify systemd in this daemon's name.
-    let mut child: Child = command.env_remove("NOTIFY_SOCKET").process_group(0).spawn()?;
+    let mut child = command.env_remove("NOTIFY_SOCKET").process_group(0).spawn()?;
     let _record = record(&child);
-    let has_exited: io::Result<bool> = exits_within(&child, timeout);
+    let has_exited = exits_within(&child, timeout);
     if !matches!(has_exited, Ok(true)) {
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
     }
-    let status: ExitStatus = child.wait()?;
-    let output: Output = Output { stdout: tail(&stdout)?, stderr: tail(&stderr)? };
+    let status = child.wait()?;
+    let output = Output { stdout: tail(&stdout)?, stderr: tail(&stderr)? };
     Ok(ProcessResult { status: has_exited?.then_some(status), output })
 }
 
@@ -85,9 +85,9 @@ fn memory_file() -> io::Result<File> {
 }
 
 fn tail(file: &File) -> io::Result<String> {
-    let len: u64 = file.metadata()?.len();
+    let len = file.metadata()?.len();
     let mut bytes: Vec<u8> = vec![0; len.min(OUTPUT_BYTES_MAX) as usize];
-    let read: usize = file.read_at(&mut bytes, len.saturating_sub(OUTPUT_BYTES_MAX))?;
+    let read = file.read_at(&mut bytes, len.saturating_sub(OUTPUT_BYTES_MAX))?;
     Ok(String::from_utf8_lossy(&bytes[..read]).into_owned())
 }
 

@@ -80,7 +80,7 @@ impl Unit {
     }
 
     fn path_of(&self, drop_in: &DropIn) -> Option<PathBuf> {
-        let id: &str = Some(self.get("Id")).filter(|id| !id.is_empty() && is_unit_name(id))?;
+        let id = Some(self.get("Id")).filter(|id| !id.is_empty() && is_unit_name(id))?;
         Some(Path::new(RUNTIME_UNITS).join(format!("{id}.d")).join(drop_in.file_name))
     }
 
@@ -105,7 +105,7 @@ struct Job<'a> {
 
 impl Job<'_> {
     fn systemctl(&self, args: &[&str]) -> Result<String, Outcome> {
-        let left: Duration = self.deadline.saturating_duration_since(Instant::now());
+        let left = self.deadline.saturating_duration_since(Instant::now());
         match outcome::execute(Command::new("systemctl").args(args), left, &Attributes::new()) {
             (Outcome { exit_code: 0, .. }, output) => Ok(output.stdout),
             (failed @ Outcome { execution: ExecutionStatus::Done, .. }, _) => {
@@ -116,14 +116,13 @@ impl Job<'_> {
     }
 
     fn show(&self) -> Result<Unit, Outcome> {
-        let properties: &str =
-            "--property=Id,LoadState,ActiveState,Result,Type,Restart,Description,Before,Job";
+        let properties = "--property=Id,LoadState,ActiveState,Result,Type,Restart,Description,Before,Job";
         self.systemctl(&["show", properties, "--", self.name]).map(Unit)
     }
 
     fn settled(&self) -> Result<Unit, Outcome> {
         loop {
-            let unit: Unit = self.show()?;
+            let unit = self.show()?;
             if !unit.get("ActiveState").ends_with("activating") {
                 return Ok(unit);
             }
@@ -135,7 +134,7 @@ impl Job<'_> {
     }
 
     fn monitor(&self) -> Result<(), Outcome> {
-        let unit: Unit = self.settled()?;
+        let unit = self.settled()?;
         if !unit.is_active() {
             return Err(done(exit_code::NOT_RUNNING, unit.describe()));
         }
@@ -162,14 +161,14 @@ impl Job<'_> {
     }
 
     fn start(&self, call: &Call) -> Result<(), Outcome> {
-        let unit: Unit = self.show()?;
+        let unit = self.show()?;
         if unit.is_missing() {
             return Err(outcome::not_installed(&call.agent));
         }
         self.take_control(&unit)?;
         self.systemctl(&["start", "--", self.name])?;
-        let unit: Unit = self.settled()?;
-        let has_done_its_work: bool = unit.get("Type") == "oneshot" && unit.get("Result") == "success";
+        let unit = self.settled()?;
+        let has_done_its_work = unit.get("Type") == "oneshot" && unit.get("Result") == "success";
         if unit.is_active() || has_done_its_work {
             return Ok(());
         }
@@ -177,8 +176,8 @@ impl Job<'_> {
     }
 
     fn stop(&self) -> Result<(), Outcome> {
-        let stopped: Result<String, Outcome> = self.run_stop_job();
-        let unit: Unit = self.settled()?;
+        let stopped = self.run_stop_job();
+        let unit = self.settled()?;
         if unit.is_active() {
             return Err(stopped.err().unwrap_or_else(|| done(exit_code::GENERIC, "still active")));
         }
@@ -248,8 +247,8 @@ pub fn has_shutdown_dependencies() -> bool {
 }
 
 pub fn run(call: &Call) -> Outcome {
-    let job: Job<'_> = Job { name: &call.agent.name, deadline: Instant::now() + call.timeout };
-    let result: Result<(), Outcome> = match call.action.as_str() {
+    let job = Job { name: &call.agent.name, deadline: Instant::now() + call.timeout };
+    let result = match call.action.as_str() {
         "monitor" | "status" => job.monitor(),
         "start" => job.start(call),
         "stop" => job.stop(),
@@ -272,8 +271,8 @@ pub fn description(name: &str) -> Option<String> {
     match (Job { name, deadline: Instant::now() + QUERY_TIMEOUT }).show() {
         Ok(unit) => (!unit.is_missing()).then(|| unit.get("Description").to_owned()),
         Err(_) => {
-            let name: &str = name.strip_suffix(".service").unwrap_or(name);
-            let file: &str = name.split_inclusive('@').next().unwrap_or(name);
+            let name = name.strip_suffix(".service").unwrap_or(name);
+            let file = name.split_inclusive('@').next().unwrap_or(name);
             units().contains(file).then(|| format!("systemd unit {name}"))
         }
     }

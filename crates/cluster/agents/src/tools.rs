@@ -40,12 +40,12 @@ pub fn path(name: &str) -> PathBuf {
 /// # Errors
 /// From the file system.
 pub fn install_tools() -> io::Result<()> {
-    let program: PathBuf = std::fs::read_link("/proc/self/exe")?;
+    let program = std::fs::read_link("/proc/self/exe")?;
     control::create_socket_directory(&directory())?;
     std::fs::create_dir_all(AGENT_STATE)?;
     TOOLS.iter().try_for_each(|name| {
         // Agents of an earlier daemon may still run, so a link is replaced atomically.
-        let new: PathBuf = directory().join(format!(".{name}"));
+        let new = directory().join(format!(".{name}"));
         let _ = std::fs::remove_file(&new);
         std::os::unix::fs::symlink(&program, &new)?;
         std::fs::rename(new, directory().join(name))
@@ -54,7 +54,7 @@ pub fn install_tools() -> io::Result<()> {
 
 /// Makes `command` find the tools, whether it searches `PATH` or `HA_SBIN_DIR`.
 pub fn prefer(command: &mut Command) {
-    let directory: PathBuf = directory();
+    let directory = directory();
     if directory.is_dir() {
         let mut path: OsString = directory.clone().into();
         path.push(":");
@@ -65,8 +65,7 @@ pub fn prefer(command: &mut Command) {
 
 /// Whether the program of this name in `PATH` is Lockstep.
 pub fn is_own(name: &str) -> bool {
-    let path: OsString = std::env::var_os("PATH").unwrap_or_default();
-    let found: Option<PathBuf> =
-        std::env::split_paths(&path).find_map(|directory| directory.join(name).canonicalize().ok());
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let found = std::env::split_paths(&path).find_map(|directory| directory.join(name).canonicalize().ok());
     found.is_some_and(|program| program.ends_with("lockstep"))
 }

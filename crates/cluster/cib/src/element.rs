@@ -71,17 +71,17 @@ impl Element {
     /// # Errors
     /// It is no document, or an attribute's value is in an encoding that it does not declare.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, NotXml> {
-        let declaration: &[u8] = bytes.split(|byte| *byte == b'>').next().unwrap_or_default();
-        let declaration: String = String::from_utf8_lossy(declaration).to_ascii_lowercase();
+        let declaration = bytes.split(|byte| *byte == b'>').next().unwrap_or_default();
+        let declaration = String::from_utf8_lossy(declaration).to_ascii_lowercase();
         let is_latin_1 = declaration.starts_with("<?xml")
             && declaration.split(['"', '\'']).any(|word| ["iso-8859-1", "latin1"].contains(&word));
         let text: String =
             if is_latin_1 { bytes.iter().copied().map(char::from).collect() } else { conf::decode(bytes) };
         // The XML declaration is valid only at the very start.
-        let start: usize = text.len() - text.trim_start().len();
-        let skipped: u32 = text[..start].matches('\n').count() as u32;
-        let text: &str = &text[start..];
-        let root: Self = Self::parse(text).map_err(|why| NotXml { line: why.line + skipped, ..why })?;
+        let start = text.len() - text.trim_start().len();
+        let skipped = text[..start].matches('\n').count() as u32;
+        let text = &text[start..];
+        let root = Self::parse(text).map_err(|why| NotXml { line: why.line + skipped, ..why })?;
         if str::from_utf8(bytes).is_ok() {
             return Ok(root);
         }
@@ -89,8 +89,8 @@ impl Element {
             let is_damaged =
                 |(name, value): &&(String, String)| name != "description" && value.contains(conf::NOT_UTF8);
             if let Some((name, _)) = element.attributes.iter().find(is_damaged) {
-                let line: u32 = text[..element.offset].matches('\n').count() as u32 + 1 + skipped;
-                let reason: String =
+                let line = text[..element.offset].matches('\n').count() as u32 + 1 + skipped;
+                let reason =
                     format!("line {line}: `{name}` of {} is not UTF-8: save the file as UTF-8", element.name);
                 return Err(NotXml { reason, line });
             }
@@ -226,20 +226,20 @@ impl Element {
         // A referenced set or pair may have the same name, so the new value needs a set that outranks it.
         let outranks = |set: &Self| set.get("score") == Some("INFINITY");
         let found = self.children.iter().position(|set| is_plain(set) && (!has_references || outranks(set)));
-        let at: usize = found.unwrap_or_else(|| {
+        let at = found.unwrap_or_else(|| {
             let id = if self.name == "node" {
                 format!("nodes-{}", self.id())
             } else {
                 format!("{}-{tag}", self.id())
             };
-            let set: Self = Self::new(tag).with("id", id);
+            let set = Self::new(tag).with("id", id);
             let at: usize = if has_references { 0 } else { self.children.len() };
             self.children.insert(at, if has_references { set.with("score", "INFINITY") } else { set });
             at
         });
-        let set: &mut Self = &mut self.children[at];
+        let set = &mut self.children[at];
         if !set.children.iter().any(is_named) {
-            let id: String = format!("{}-{name}", set.id());
+            let id = format!("{}-{name}", set.id());
             set.children.push(Self::new("nvpair").with("id", id).with("name", name).with("value", value));
         }
     }
@@ -258,7 +258,7 @@ impl Element {
         f.write_str(">\n")?;
         let mut comments = self.comments.iter().peekable();
         for at in 0..=self.children.len() {
-            let child: Option<&Self> = self.children.get(at);
+            let child = self.children.get(at);
             while let Some((_, comment)) = comments.next_if(|(before, _)| *before <= at || child.is_none()) {
                 writeln!(f, "{:1$}<!--{comment}-->", "", depth * 2 + 2)?;
             }

@@ -7,21 +7,20 @@ use jiff::{SignedDuration, Timestamp, Zoned};
 /// Parses a calendar, ordinal or week date, with an optional time and offset: `2005-01-20`, `2005-020T12:30`,
 /// `2005-W03-4 12:30:00 +01:00`, `20050120T123000Z` or `epoch`. `now` supplies a missing date and time zone.
 pub fn parse_date_time(text: &str, now: &Zoned) -> Option<Zoned> {
-    let text: &str = text.trim();
+    let text = text.trim();
     if text.eq_ignore_ascii_case("epoch") {
         return Some(Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC));
     }
-    let (day, rest): (Date, &str) = if text.starts_with('T') || text.get(2..3) == Some(":") {
+    let (day, rest) = if text.starts_with('T') || text.get(2..3) == Some(":") {
         (now.date(), text.strip_prefix('T').unwrap_or(text))
     } else {
         let (day, rest) = text.split_once(['T', ' ']).unwrap_or((text, ""));
         (date(day)?, rest.trim_start())
     };
-    let (clock, zone): (&str, &str) = rest.split_at(rest.find(['Z', '+', '-', ' ']).unwrap_or(rest.len()));
+    let (clock, zone) = rest.split_at(rest.find(['Z', '+', '-', ' ']).unwrap_or(rest.len()));
     let since_midnight_s: i32 = if clock.is_empty() { 0 } else { clock_s(clock)? };
-    let time: DateTime =
-        DateTime::from(day).checked_add(SignedDuration::from_secs(since_midnight_s.into())).ok()?;
-    let zone: TimeZone = match zone.trim_start().split_at_checked(1) {
+    let time = DateTime::from(day).checked_add(SignedDuration::from_secs(since_midnight_s.into())).ok()?;
+    let zone = match zone.trim_start().split_at_checked(1) {
         None if zone.is_empty() => now.time_zone().clone(),
         Some(("Z", "")) => TimeZone::UTC,
         Some(("+", offset)) => Offset::from_seconds(clock_s(offset)?).ok()?.to_time_zone(),
@@ -44,7 +43,7 @@ fn date(text: &str) -> Option<Date> {
     };
     match parts[..] {
         [year, week, day] if week.starts_with('W') => {
-            let day: Weekday = Weekday::from_monday_one_offset(number(day)?).ok()?;
+            let day = Weekday::from_monday_one_offset(number(day)?).ok()?;
             Some(ISOWeekDate::new(number(year)?, number(&week[1..])?, day).ok()?.date())
         }
         [year, month, day] => Date::new(number(year)?, number(month)?, number(day)?).ok(),
@@ -55,15 +54,15 @@ fn date(text: &str) -> Option<Date> {
 
 /// `12`, `12:30`, `12:30:15` or `123015`, up to `24:00:00`. A fraction of a second is dropped.
 fn clock_s(text: &str) -> Option<i32> {
-    let (text, fraction): (&str, &str) = text.split_once('.').unwrap_or((text, "0"));
+    let (text, fraction) = text.split_once('.').unwrap_or((text, "0"));
     number::<u64>(fraction)?;
     let parts: Vec<&str> = match text.contains(':') {
         true => text.splitn(3, ':').collect(),
         false => text.as_bytes().chunks(2).take(4).map(str::from_utf8).collect::<Result<_, _>>().ok()?,
     };
     let part = |at: usize| parts.get(at).map_or(Some(0), |part| number::<u8>(part)).map(i32::from);
-    let (hours, minutes, seconds): (i32, i32, i32) = (part(0)?, part(1)?, part(2)?);
-    let total_s: i32 = hours * 3600 + minutes * 60 + seconds;
+    let (hours, minutes, seconds) = (part(0)?, part(1)?, part(2)?);
+    let total_s = hours * 3600 + minutes * 60 + seconds;
     ((1..=3).contains(&parts.len()) && minutes < 60 && seconds < 60 && total_s <= 24 * 3600)
         .then_some(total_s)
 }

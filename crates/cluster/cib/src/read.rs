@@ -51,7 +51,7 @@ pub const ACCEPTS_DATA_LOSS: &str = "accepts-data-loss";
 /// Reads a whole `<cib>` as it holds at the time `now`. The result is the same before and after a
 /// [repair](crate::repair).
 pub fn read(cib: &Element, now: &Zoned) -> Reading {
-    let mut reading: Reading = read_without_holds(cib, now);
+    let mut reading = read_without_holds(cib, now);
     reach::hold(&reading.findings, &mut reading.configuration);
     // Only Pacemaker keeps `have-watchdog` up to date.
     reading.configuration.options.has_external_fencing =
@@ -63,7 +63,7 @@ pub fn read(cib: &Element, now: &Zoned) -> Reading {
 /// Like [`read`], but findings hold no resource: the configuration is the one that Pacemaker would act on.
 pub fn read_without_holds(cib: &Element, now: &Zoned) -> Reading {
     let sections = cib.children.iter().filter(|section| section.name != "status");
-    let mut cib: Element = Element {
+    let mut cib = Element {
         name: cib.name.clone(),
         attributes: cib.attributes.clone(),
         children: sections.cloned().collect(),
@@ -75,13 +75,13 @@ pub fn read_without_holds(cib: &Element, now: &Zoned) -> Reading {
         upgrade::upgrade(cib.child_mut("configuration"));
     }
     crate::repair(&mut cib);
-    let mut reader: Reader<'_> = Reader::new(&cib, now);
-    let mut configuration: Configuration = Configuration::default();
-    let mut accepts_data_loss: bool = false;
+    let mut reader = Reader::new(&cib, now);
+    let mut configuration = Configuration::default();
+    let mut accepts_data_loss = false;
     if let Some(section) = reader.child(&cib, "configuration") {
         (configuration.options, accepts_data_loss) = cluster::properties(&mut reader, section);
         configuration.nodes = cluster::nodes(&mut reader, section);
-        let names: resources::Names<'_> = resources::read(&mut reader, section, &mut configuration);
+        let names = resources::read(&mut reader, section, &mut configuration);
         constraints::read(&mut reader, section, names, &mut configuration);
         cluster::warn_of_leased_storage(&mut reader, &configuration);
         if schema(&cib) >= Some(SCHEMA_4) {

@@ -59,9 +59,9 @@ pub const MANDATORY_SECTIONS: [&str; 4] = ["crm_config", "nodes", "resources", "
 /// Makes ids valid and unique, and spells values as the schema demands. Returns a sentence for each change.
 pub fn repair(cib: &mut Element) -> Vec<String> {
     let mut changes: Vec<String> = Vec::new();
-    let is_old: bool = upgrade::is_needed(cib);
+    let is_old = upgrade::is_needed(cib);
     let lacks_masters = schema(cib) >= Some(SCHEMA_4);
-    let configuration: &mut Element = cib.child_mut("configuration");
+    let configuration = cib.child_mut("configuration");
     for section in MANDATORY_SECTIONS {
         if configuration.child(section).is_none() {
             configuration.children.push(Element::new(section));
@@ -107,7 +107,7 @@ fn schema_needed(element: &Element) -> Option<(u32, u32)> {
 
 /// Respells the attributes of an element and of all in it.
 pub(crate) fn respell(element: &mut Element, changes: &mut Vec<String>) {
-    let before: Vec<(String, String)> = element.attributes.clone();
+    let before = element.attributes.clone();
     for (name, value) in &mut element.attributes {
         if let Some(right) = spelling(&element.name, name, value) {
             *value = right;
@@ -123,8 +123,7 @@ pub(crate) fn respell(element: &mut Element, changes: &mut Vec<String>) {
         // crm_verify fails on the deprecated score of an order.
         "rsc_order" => {
             if let Some(score) = element.get("score").and_then(score) {
-                let kind: &str =
-                    element.get("kind").unwrap_or(if score == 0 { "Optional" } else { "Mandatory" });
+                let kind = element.get("kind").unwrap_or(if score == 0 { "Optional" } else { "Mandatory" });
                 element.set("kind", kind.to_owned());
                 element.remove("score");
             }
@@ -142,7 +141,7 @@ pub(crate) fn respell(element: &mut Element, changes: &mut Vec<String>) {
             element.set("value", "off");
         }
         "cluster_property_set" => element.children.retain(|pair| {
-            let name: &str = pair.get("name").unwrap_or_default();
+            let name = pair.get("name").unwrap_or_default();
             let is_empty = pair.get("value") == Some("") && table::find(Scope::Property, name).is_some();
             let is_rejected = is_empty || name == "expected-quorum-votes";
             changes.extend(is_rejected.then(|| format!("the property {name} is removed")));
@@ -198,7 +197,7 @@ fn name_clones(configuration: &mut Element, changes: &mut Vec<String>) {
         clones.extend(inner.map(|inner| (inner.id().to_owned(), clone.id().to_owned())));
     }
     for constraint in &mut configuration.child_mut("constraints").children {
-        let id: String = constraint.id().to_owned();
+        let id = constraint.id().to_owned();
         let direct = constraint
             .attributes
             .iter_mut()
@@ -250,7 +249,7 @@ fn rename(configuration: &mut Element, changes: &mut Vec<String>) {
 impl Ids<'_> {
     /// `proposal` is the id that the element gets if it has no usable one.
     fn visit(&mut self, element: &mut Element, proposal: &str) {
-        let old: String = element.id().to_owned();
+        let old = element.id().to_owned();
         let is_constraint = element.name.starts_with("rsc_") && element.get("id").is_some();
         let needs_none =
             element.get("id-ref").is_some() || element.name == "operations" && element.get("id").is_none();
@@ -259,7 +258,7 @@ impl Ids<'_> {
             false => is_constraint && !is_valid_id(&old),
         };
         if is_wrong {
-            let new: String = self.choose(if is_constraint { &old } else { proposal });
+            let new = self.choose(if is_constraint { &old } else { proposal });
             self.changes.push(format!(
                 "the id `{old}` of a {} is invalid or not unique, and becomes {new}",
                 element.name
@@ -271,7 +270,7 @@ impl Ids<'_> {
         }
         let (is_node, own) = (element.name == "node", element.get("id").unwrap_or(proposal).to_owned());
         for child in &mut element.children {
-            let proposal: String = match child.name.as_str() {
+            let proposal = match child.name.as_str() {
                 "instance_attributes" if is_node => format!("nodes-{own}"),
                 tag if is_node => format!("nodes-{own}-{tag}"),
                 tag => format!("{own}-{}", child.get("name").unwrap_or(tag)),
@@ -285,9 +284,9 @@ impl Ids<'_> {
         if !is_valid_id(&base) {
             base.insert(0, '_');
         }
-        let mut id: String = base.clone();
+        let mut id = base.clone();
         // Counting from the number of ids avoids a quadratic search among many equal proposals.
-        let mut number: usize = self.taken.len();
+        let mut number = self.taken.len();
         while !self.taken.insert(id.clone()) {
             (id, number) = (format!("{base}-{number}"), number + 1);
         }

@@ -43,8 +43,8 @@ pub enum StatusError {
 /// It has a bundle, a remote or guest node, or a ticket constraint.
 pub fn check_schedulable(cib: &Element) -> Result<(), StatusError> {
     for element in cib.descendants() {
-        let is_remote: bool = element.get("type") == Some("remote");
-        let (kind, name): (&'static str, Option<&str>) = match element.name.as_str() {
+        let is_remote = element.get("type") == Some("remote");
+        let (kind, name) = match element.name.as_str() {
             "bundle" => ("bundle", element.get("id")),
             "rsc_ticket" => ("ticket", element.get("ticket")),
             "node" if is_remote => ("remote node", element.get("uname")),

@@ -137,7 +137,7 @@ fn rows_of(scope: Scope<'_>) -> Vec<&'static Row> {
         }
         index
     });
-    let index: &HashMap<Scope<'_>, Vec<&'static Row>> = &INDEX;
+    let index = &INDEX;
     index.get(&scope).cloned().unwrap_or_default()
 }
 

@@ -59,16 +59,16 @@ fn fallback(pairs: Vec<Element>) -> Element {
 
 /// Only the failure stickiness `-INFINITY` has an equivalent: a threshold of one failure.
 fn as_threshold(pair: &Element) -> Option<Element> {
-    let is_ban: bool = pair.get("value").and_then(value::score) == value::score("-INFINITY");
+    let is_ban = pair.get("value").and_then(value::score) == value::score("-INFINITY");
     is_ban.then(|| pair.clone().with("name", "migration-threshold").with("value", "1"))
 }
 
 fn properties(configuration: &mut Element) {
     let mut moved: Vec<(&str, Element)> = Vec::new();
     for set in &mut configuration.child_mut("crm_config").children {
-        let is_conditional: bool = set.child("rule").is_some();
+        let is_conditional = set.child("rule").is_some();
         set.children.retain_mut(|pair| {
-            let name: String = pair.get("name").unwrap_or_default().replace('_', "-");
+            let name = pair.get("name").unwrap_or_default().replace('_', "-");
             if UNDERSCORED.contains(&name.as_str()) {
                 pair.set("name", &name);
             }
@@ -77,7 +77,7 @@ fn properties(configuration: &mut Element) {
             else {
                 return true;
             };
-            let default: Option<Element> = if new == "migration-threshold" {
+            let default = if new == "migration-threshold" {
                 as_threshold(pair)
             } else {
                 Some(pair.clone().with("name", new))
@@ -95,14 +95,14 @@ fn properties(configuration: &mut Element) {
 }
 
 fn resource(element: &mut Element) {
-    let is_device: bool = element.get("class") == Some("stonith");
+    let is_device = element.get("class") == Some("stonith");
     let mut inherited: Vec<Element> = Vec::new();
     for child in &mut element.children {
         match child.name.as_str() {
             "operations" => child.children.iter_mut().for_each(|op| inherited.extend(operation(op))),
             "instance_attributes" if is_device => child.children.iter_mut().for_each(fence_parameter),
             "meta_attributes" => child.children.retain(|pair| {
-                let is_old: bool = is_named(pair, "resource-failure-stickiness")
+                let is_old = is_named(pair, "resource-failure-stickiness")
                     || is_named(pair, "resource_failure_stickiness");
                 is_old
                     .then(|| as_threshold(pair))
@@ -133,15 +133,15 @@ fn operation(op: &mut Element) -> Option<Element> {
         let is_wanted = |pair: &mut Element| names.iter().any(|name| is_named(pair, name));
         sets.flat_map(|set| set.children.extract_if(.., is_wanted)).collect()
     };
-    let options: Vec<Element> = take("instance_attributes", &OPERATION_OPTIONS);
-    let mut requires: Vec<Element> = take("meta_attributes", &["requires"]);
+    let options = take("instance_attributes", &OPERATION_OPTIONS);
+    let mut requires = take("meta_attributes", &["requires"]);
     requires.extend(take("instance_attributes", &["requires"]));
     if !options.is_empty() {
         op.children.push(Element { children: options, ..Element::new("meta_attributes") });
     }
-    let own: Option<Element> =
+    let own =
         op.get("requires").map(|value| Element::new("nvpair").with("name", "requires").with("value", value));
-    let requires: Element = own.or(requires.into_iter().next())?;
+    let requires = own.or(requires.into_iter().next())?;
     if !is_named(op, "start") && !is_named(op, "promote") {
         op.set("requires", requires.get("value").unwrap_or_default());
         return None;

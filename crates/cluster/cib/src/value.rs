@@ -34,7 +34,7 @@ pub fn score(text: &str) -> Option<i32> {
 
 /// The number at the start of a text, which is what Pacemaker makes of a value such as `10x`.
 pub(crate) fn leading_integer(text: &str) -> Option<i64> {
-    let text: &str = text.trim_start();
+    let text = text.trim_start();
     let is_part = |(at, c): &(usize, char)| c.is_ascii_digit() || *at == 0 && matches!(c, '+' | '-');
     text[..text.char_indices().take_while(is_part).count()].parse().ok()
 }
@@ -51,8 +51,8 @@ pub(crate) fn role(text: &str) -> Option<Role> {
 
 /// `10`, `10s`, `500ms`, `2min`, `1h`, or ISO 8601's `PT10S`; in whole milliseconds.
 pub fn duration(text: &str) -> Option<Duration> {
-    let text: String = text.trim().to_ascii_lowercase();
-    let ms: f64 = match text.strip_prefix('p') {
+    let text = text.trim().to_ascii_lowercase();
+    let ms = match text.strip_prefix('p') {
         Some(period) => period_ms(period)?,
         None => {
             let (number, unit) = leading_number(&text)?;
@@ -63,7 +63,7 @@ pub fn duration(text: &str) -> Option<Duration> {
 }
 
 fn leading_number(text: &str) -> Option<(f64, &str)> {
-    let end: usize = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
+    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     Some((text[..end].parse().ok()?, &text[end..]))
 }
 

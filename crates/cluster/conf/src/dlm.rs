@@ -85,15 +85,14 @@ impl DlmSettings {
     /// # Errors
     /// If the file is unreadable, or a setting is unknown, invalid or unsupported.
     pub fn read(files: &dyn Files, path: &Path, overrides: &[(&str, &str)]) -> Result<Self, DlmConfError> {
-        let (mut settings, mut sources): (Self, Sources) = (Self::default(), Sources::new());
+        let (mut settings, mut sources) = (Self::default(), Sources::new());
         match sources.read(files, path) {
             Ok(file) => settings.parse(sources.text(file), path, overrides).map_err(DlmConfError::Setting)?,
             Err(ReadError::System { source, .. }) if source.kind() == ErrorKind::NotFound => {}
             Err(why) => return Err(why.into()),
         }
         for (name, value) in overrides {
-            let option: Result<&DlmOption, String> =
-                DlmOption::find(name).ok_or_else(|| format!("unknown option `{name}`"));
+            let option = DlmOption::find(name).ok_or_else(|| format!("unknown option `{name}`"));
             option
                 .and_then(|option| option.apply(Some(value), &mut settings))
                 .map_err(DlmConfError::Setting)?;
@@ -134,7 +133,7 @@ impl DlmSettings {
     }
 
     fn parse_line(&mut self, line: &str, overrides: &[(&str, &str)]) -> Result<(), String> {
-        let (key, rest): (&str, &str) = line.split_at(line.find([' ', '\t', '=']).unwrap_or(line.len()));
+        let (key, rest) = line.split_at(line.find([' ', '\t', '=']).unwrap_or(line.len()));
         let words: Vec<&str> = rest.split_whitespace().collect();
         let unsupported = |what: &str, why: &str| Err(format!("{what} is unsupported: {why}"));
         match key {
@@ -155,12 +154,12 @@ impl DlmSettings {
             _ => {
                 let Some(option) = DlmOption::find(key) else {
                     let names = DLM_OPTIONS.iter().map(DlmOption::name).chain(devices::KEYWORDS);
-                    let hint: Option<String> =
+                    let hint =
                         nearest(key, names).map(|name| format!("; did you mean `{name}`?"));
                     return Err(format!("unknown option `{key}`{}", hint.unwrap_or_default()));
                 };
-                let value: &str = rest.split('#').next().unwrap_or_default().trim();
-                let value: &str = value.strip_prefix('=').unwrap_or(value).trim_start();
+                let value = rest.split('#').next().unwrap_or_default().trim();
+                let value = value.strip_prefix('=').unwrap_or(value).trim_start();
                 option.apply(Some(value).filter(|value| !value.is_empty()), self)
             }
         }

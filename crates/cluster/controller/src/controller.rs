@@ -158,7 +158,7 @@ impl Controller {
     }
 
     pub fn receive(&mut self, node: &str, report: MemberReport, now: Time) {
-        let was_idle: bool = !self.is_in_transition();
+        let was_idle = !self.is_in_transition();
         let Some(member) = self.members.get_mut(node) else { return };
         let News { succeeded, is_surprising, has_new_attributes, is_futile } = member.receive(report);
         self.awaits_poll = !was_idle;
@@ -237,7 +237,7 @@ impl Controller {
             self.reschedule();
         }
         self.advance(now, &mut orders);
-        let is_finished: bool = self.has_acted && !self.is_in_transition();
+        let is_finished = self.has_acted && !self.is_in_transition();
         if is_finished && self.follow_ups < FOLLOW_UPS_MAX {
             (self.is_outdated, self.follow_ups) = (true, self.follow_ups + 1);
             self.advance(now, &mut orders);
@@ -250,7 +250,7 @@ impl Controller {
             self.schedule(now, orders);
         }
         if let Some(mut transition) = self.current.take() {
-            let before: usize = orders.len();
+            let before = orders.len();
             self.issue(&mut transition, &self.frozen.clone(), orders);
             self.has_acted |= orders.len() > before;
             let is_stop = |order: &Order| matches!(order, Order::Task { task, .. } if task.action_type() == Some(ActionType::Stop));
@@ -271,10 +271,9 @@ impl Controller {
             for resource in
                 member.forgotten().into_iter().filter(|id| self.configuration.primitive(id).is_some())
             {
-                let task: Task =
+                let task =
                     Task::Run { resource, action: ActionType::MONITOR.to_owned(), meta: Attributes::new() };
-                let issued: Issued =
-                    Issued { task: task.clone(), expected_code: exit_code::SUCCESS, action: None };
+                let issued = Issued { task: task.clone(), expected_code: exit_code::SUCCESS, action: None };
                 orders.push(Order::Task { node: node.clone(), number: member.issue(issued), task });
             }
         }
@@ -289,7 +288,7 @@ impl Controller {
         });
         let mut active: BTreeSet<(String, Level)> = BTreeSet::new();
         for (id, instance) in condemned.flat_map(|member| &member.report) {
-            let is_exempt: bool = self.configuration.primitive(id).is_none_or(Primitive::is_fence_device);
+            let is_exempt = self.configuration.primitive(id).is_none_or(Primitive::is_fence_device);
             let levels = [Level::Started, Level::Promoted]
                 .into_iter()
                 .filter(|level| !is_exempt && instance.at_most() >= *level);
@@ -300,7 +299,7 @@ impl Controller {
 
     fn schedule(&mut self, now: Time, orders: &mut Vec<Order>) {
         self.probe_forgotten(orders);
-        let mut configuration: Configuration = as_scheduled(&self.configuration);
+        let mut configuration = as_scheduled(&self.configuration);
         if self.members.values().any(Member::is_of_first_release) {
             let primitives =
                 configuration.resources.iter_mut().flat_map(|resource| resource.primitives_mut());
@@ -349,13 +348,13 @@ impl Controller {
 
     /// Issues the ready actions of a transition, except those in the `frozen` components.
     fn issue(&mut self, transition: &mut Progress, frozen: &HashSet<usize>, orders: &mut Vec<Order>) {
-        let mut gate: Gate<'_> = Gate::new(&self.configuration.options, &self.components, &self.waiting);
+        let mut gate = Gate::new(&self.configuration.options, &self.components, &self.waiting);
         for (node, member) in &self.members {
             member.issued().for_each(|issued| gate.count(node, &issued.task));
         }
-        let mut is_progressing: bool = true;
+        let mut is_progressing = true;
         while std::mem::take(&mut is_progressing) {
-            let mut ready: Vec<usize> = transition.ready();
+            let mut ready = transition.ready();
             ready.sort_by_key(
                 |index| !matches!(transition.kind(*index), ActionKind::Agent(own) if ActionType::of(&own.action) == ActionType::Monitor),
             );
@@ -372,12 +371,12 @@ impl Controller {
                 // The end of an unfencing that is in progress ends this transition.
                 let is_unfencing = |task: &Task| matches!(task, Task::Unfence { .. });
                 let mut issued = self.members.get(&node).into_iter().flat_map(Member::issued);
-                let is_repeated: bool = is_unfencing(&task) && issued.any(|own| is_unfencing(&own.task));
+                let is_repeated = is_unfencing(&task) && issued.any(|own| is_unfencing(&own.task));
                 drop(issued);
                 if self.exceeds_promoted_max(&node, &task) {
                     continue;
                 }
-                let is_frozen: bool =
+                let is_frozen =
                     is_repeated || task.resource().is_some_and(|id| frozen.contains(&self.components.of(id)));
                 let Some(member) =
                     self.members.get_mut(&node).filter(|_| !is_frozen && gate.admits(&node, &task))
@@ -393,8 +392,8 @@ impl Controller {
                     continue;
                 }
                 gate.count(&node, &task);
-                let action: Option<(u64, usize)> = Some((transition.number(), index));
-                let number: u64 = member.issue(Issued { task: task.clone(), expected_code, action });
+                let action = Some((transition.number(), index));
+                let number = member.issue(Issued { task: task.clone(), expected_code, action });
                 orders.push(Order::Task { node, number, task });
             }
         }
@@ -406,7 +405,7 @@ impl Controller {
         else {
             return false;
         };
-        let max: Option<usize> = self
+        let max = self
             .configuration
             .locate(resource)
             .and_then(|(top, _)| top.as_clone())
@@ -414,9 +413,9 @@ impl Controller {
         let mut promoted: usize = 0;
         for (name, member) in self.members.iter().filter(|(name, _)| !self.excluded.contains(*name)) {
             for (id, instance) in member.outlook().into_iter().flatten() {
-                let is_sibling: bool =
+                let is_sibling =
                     primitive_id(&id) == primitive_id(resource) && (name != node || id != resource);
-                let is_promoted: bool =
+                let is_promoted =
                     instance.level == Level::Promoted || instance.running == Some(Verb::Promote);
                 promoted += usize::from(is_sibling && is_promoted);
             }
@@ -457,10 +456,9 @@ impl Controller {
 
 /// An action's node, its task and the expected exit code. `None` if no executor carries it out.
 fn as_task(kind: &ActionKind) -> Option<(String, Task, i32)> {
-    let (node, task): (&String, Task) = match kind {
+    let (node, task) = match kind {
         ActionKind::Agent(AgentAction { resource, node, action, expected_code, meta, .. }) => {
-            let task: Task =
-                Task::Run { resource: resource.clone(), action: action.clone(), meta: meta.clone() };
+            let task = Task::Run { resource: resource.clone(), action: action.clone(), meta: meta.clone() };
             return Some((node.clone(), task, *expected_code));
         }
         ActionKind::ClearFailures { resource, node } => {

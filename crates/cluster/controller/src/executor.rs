@@ -71,7 +71,7 @@ impl Executor {
     }
 
     pub fn configure(&mut self, configuration: Arc<Configuration>, now: Time) {
-        let transient: Attributes = self.attributes.published();
+        let transient = self.attributes.published();
         self.context = self.context.with(configuration, &transient, self.is_coordinator);
         for resource in self.resources.values_mut() {
             self.is_changed |= resource.discard_stale_probe(&self.context);
@@ -99,7 +99,7 @@ impl Executor {
     /// Queues a task. One for an unknown resource ends at once, without effect.
     pub fn submit(&mut self, ticket: Ticket, task: Task, now: Time) {
         self.is_changed = true;
-        let id: String = match task {
+        let id = match task {
             Task::Unfence { attributes } => return self.unfencings.push((ticket, attributes)),
             _ => task.resource().unwrap_or_default().to_owned(),
         };
@@ -120,7 +120,7 @@ impl Executor {
 
     /// Forgets the history of the primitives that a name stands for, or of all, so that they are probed again.
     pub fn clean_up(&mut self, name: Option<&str>, now: Time) {
-        let configuration: &Configuration = self.context.configuration();
+        let configuration = self.context.configuration();
         let members = name.into_iter().flat_map(|name| configuration.primitives_of(name));
         let meant: BTreeSet<&str> = members.map(|primitive| primitive.id.as_str()).chain(name).collect();
         for (id, resource) in &mut self.resources {
@@ -139,8 +139,7 @@ impl Executor {
     /// Records a failure that an administrator or an agent has noticed. Returns false unless the resource is
     /// active and idle.
     pub fn fail(&mut self, id: &str, now: Time) -> bool {
-        let has_failed: bool =
-            self.resources.get_mut(id).is_some_and(|resource| resource.fail(&self.context, now));
+        let has_failed = self.resources.get_mut(id).is_some_and(|resource| resource.fail(&self.context, now));
         self.is_changed |= has_failed;
         has_failed
     }
@@ -155,7 +154,7 @@ impl Executor {
     /// # Errors
     /// If the attribute is malformed, or there is no room for it.
     pub fn set_attribute(&mut self, update: AttributeUpdate, now: Time) -> Result<(), AttributeError> {
-        let name: String = update.name.clone();
+        let name = update.name.clone();
         let before = self.attributes.get(&name).cloned();
         self.attributes.update(update, now.monotonic)?;
         if self.attributes.get(&name) != before.as_ref() {
@@ -179,7 +178,7 @@ impl Executor {
             jobs.push(Job::Unfence);
         }
         for resource in self.resources.values_mut() {
-            let queued: usize = resource.queued();
+            let queued = resource.queued();
             jobs.extend(resource.begin(&self.context, now).map(Job::Agent));
             self.is_changed |= resource.queued() != queued;
         }
@@ -200,7 +199,7 @@ impl Executor {
     /// Takes the outcome of a resource's running call.
     pub fn complete(&mut self, id: &str, outcome: &Outcome, now: Time) -> Completion {
         let Some(resource) = self.resources.get_mut(id) else { return Completion::Unchanged };
-        let completion: Completion = resource.complete(outcome, &self.context, now);
+        let completion = resource.complete(outcome, &self.context, now);
         self.is_changed |= completion != Completion::Unchanged;
         completion
     }
@@ -228,7 +227,7 @@ impl Executor {
         let with_score = |(id, resource): (&String, &LocalResource)| {
             let score =
                 self.attributes.get(&format!("master-{id}")).and_then(|score| score.published.as_deref());
-            let promotion_score: Option<i32> = score.and_then(Score::parse).map(Score::value);
+            let promotion_score = score.and_then(Score::parse).map(Score::value);
             (id.clone(), Instance { promotion_score, ..resource.instance() })
         };
         self.resources.iter().map(with_score).collect()

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_manager_api::{Condition, Instance, Level, NodeAttributes, Report};
+use cluster_manager_api::{Condition, Instance, Level, Report};
 use cluster_model::{Configuration, NoQuorumPolicy, Node, OnFail, Primitive, Requires, Resource, Takeover};
 
 use crate::controller::{Controller, MemberReport, Order};
@@ -55,9 +55,9 @@ impl Halt {
             self.controller.restrict(false, BTreeSet::new(), held.collect());
             self.controller.configure(Arc::new(self.restricted()));
         }
-        let mut attributes: NodeAttributes = executor.attributes();
+        let mut attributes = executor.attributes();
         attributes.retain(|name, _| !["standby", "terminate"].contains(&name.as_str()));
-        let report: MemberReport = MemberReport {
+        let report = MemberReport {
             report: self.without_kept(executor.report()),
             attributes: Some(attributes),
             received: self.received,
@@ -85,10 +85,10 @@ impl Halt {
     pub fn applies_to(&self, executor: &Executor, id: &str, instance: &Instance) -> bool {
         let is_promotable =
             |(resource, _): (&Resource, _)| resource.as_clone().is_some_and(|own| own.is_promotable);
-        let may_stay: bool =
+        let may_stay =
             self.extent == Extent::Demote && executor.configuration().locate(id).is_some_and(is_promotable);
-        let allowed: Level = if may_stay { Level::Started } else { Level::Stopped };
-        let is_stuck: bool = instance.condition == Condition::Stuck;
+        let allowed = if may_stay { Level::Started } else { Level::Stopped };
+        let is_stuck = instance.condition == Condition::Stuck;
         (instance.level > allowed || is_stuck)
             && executor.is_managed(id)
             && !self.kept.contains(primitive_id(id))
@@ -110,7 +110,7 @@ impl Halt {
     }
 
     fn restricted(&self) -> Configuration {
-        let mut configuration: Configuration = (*self.source).clone();
+        let mut configuration = (*self.source).clone();
         configuration.options.is_fencing_enabled = false;
         configuration.options.probes_at_startup = true;
         configuration.options.no_quorum_policy =
@@ -141,11 +141,11 @@ impl Halt {
 /// The lock manager and GFS2 wait for the next write lease. Whatever else depends on storage that obeys the lease
 /// is stopped under every `no-quorum-policy`, because the quorate nodes take it over without fencing.
 pub fn kept_without_quorum(configuration: &Configuration) -> BTreeSet<String> {
-    let on_lease: BTreeSet<&str> = Takeover::new(configuration).on_leased_storage();
-    let policy_keeps: bool =
+    let on_lease = Takeover::new(configuration).on_leased_storage();
+    let policy_keeps =
         matches!(configuration.options.no_quorum_policy, NoQuorumPolicy::Freeze | NoQuorumPolicy::Ignore);
     let is_kept = |primitive: &&Primitive| {
-        let needs_no_quorum: bool = policy_keeps || primitive.options.requires == Some(Requires::Nothing);
+        let needs_no_quorum = policy_keeps || primitive.options.requires == Some(Requires::Nothing);
         primitive.is_lock_manager()
             || mounts_gfs2(primitive)
             || needs_no_quorum && !on_lease.contains(primitive.id.as_str())

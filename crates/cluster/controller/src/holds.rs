@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use cluster_manager_api::{Instance, Level, Report};
-use cluster_model::{Attributes, CloneSet, Configuration, Primitive, Requires, Takeover};
+use cluster_model::{Attributes, Configuration, Primitive, Requires, Takeover};
 use serde::{Deserialize, Serialize};
 
 use crate::{management, primitive_id};
@@ -88,11 +88,10 @@ pub fn left_running(configuration: &Configuration, node: &Attributes, report: &R
 /// The limits of each primitive. A clone without `clone-max` has none but the number of nodes.
 pub fn limits(configuration: &Configuration) -> impl Iterator<Item = Limit<'_>> {
     configuration.resources.iter().flat_map(|resource| {
-        let clone: Option<&CloneSet> = resource.as_clone();
-        let started: usize = clone.map_or(1, |clone| clone.max.unwrap_or(usize::MAX));
-        let promoted: Option<usize> =
-            clone.filter(|clone| clone.is_promotable).map(|clone| clone.promoted_max);
-        let is_anonymous: bool = clone.is_none_or(|clone| !clone.is_unique);
+        let clone = resource.as_clone();
+        let started = clone.map_or(1, |clone| clone.max.unwrap_or(usize::MAX));
+        let promoted = clone.filter(|clone| clone.is_promotable).map(|clone| clone.promoted_max);
+        let is_anonymous = clone.is_none_or(|clone| !clone.is_unique);
         resource.primitives().iter().flat_map(move |Primitive { id, .. }| {
             let levels =
                 [(Level::Started, started)].into_iter().chain(promoted.map(|max| (Level::Promoted, max)));
@@ -136,7 +135,7 @@ impl Situation<'_> {
     /// The managed resources that a detached node has left running.
     fn abandoned<'a>(&self, node: &str, state: &'a AbsenceState) -> Vec<&'a str> {
         let AbsenceState::Detached(running) = state else { return Vec::new() };
-        let attributes: Attributes = self.configuration.node_attributes(node, &Attributes::new(), false);
+        let attributes = self.configuration.node_attributes(node, &Attributes::new(), false);
         let requires_fencing =
             |own: &Primitive| own.options.requires.is_none_or(|requires| requires >= Requires::Fencing);
         let counts = |id: &&String| {
@@ -150,13 +149,13 @@ impl Situation<'_> {
 impl Holds {
     /// As Pacemaker does, this assumes that a lost node may run anything: a start may have been under way there.
     pub fn new(situation: &Situation<'_>, accounted: &Accounted) -> Self {
-        let configuration: &Configuration = situation.configuration;
-        let (mut holds, mut waiting): (Self, BTreeSet<&str>) = (Self::default(), BTreeSet::new());
-        let mut may_run_anything: bool = situation.has_evicted_member;
+        let configuration = situation.configuration;
+        let (mut holds, mut waiting) = (Self::default(), BTreeSet::new());
+        let mut may_run_anything = situation.has_evicted_member;
         for (node, state) in situation.absences.iter().filter(|_| configuration.options.is_fencing_enabled) {
-            let is_unknown: bool = *state == AbsenceState::Lost
+            let is_unknown = *state == AbsenceState::Lost
                 || state.is_unseen() && configuration.options.fences_unseen_nodes;
-            let abandoned: Vec<&str> = situation.abandoned(node, state);
+            let abandoned = situation.abandoned(node, state);
             holds.unclean.extend((is_unknown || !abandoned.is_empty()).then(|| node.clone()));
             may_run_anything |= is_unknown;
             waiting.extend(abandoned);
@@ -168,14 +167,14 @@ impl Holds {
             waiting.extend(Takeover::new(configuration).needing_fencing());
         }
         holds.affects_resources = !waiting.is_empty();
-        let blocked: BTreeSet<&str> = if situation.has_write_lease {
+        let blocked = if situation.has_write_lease {
             BTreeSet::new()
         } else {
             Takeover::new(configuration).on_leased_storage()
         };
         for Limit { id, level, max, is_anonymous } in limits(configuration) {
             // A clone with an instance for every node takes nothing over by starting one.
-            let is_everywhere: bool = level == Level::Started && is_anonymous && max >= situation.node_count;
+            let is_everywhere = level == Level::Started && is_anonymous && max >= situation.node_count;
             let key = || (id.to_owned(), level);
             if blocked.contains(id) || waiting.contains(id) && !is_everywhere && !accounted.0.contains(&key())
             {

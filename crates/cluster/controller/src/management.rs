@@ -17,7 +17,7 @@ pub(crate) fn is_paused(configuration: &Configuration, id: &str, node: &Attribut
 
 /// Whether the cluster may start, stop, promote or demote the resource.
 pub(crate) fn is_managed(configuration: &Configuration, id: &str, node: &Attributes) -> bool {
-    let is_allowed: bool = match configuration.primitive(id) {
+    let is_allowed = match configuration.primitive(id) {
         Some(primitive) => primitive.options.is_managed && !primitive.options.is_held,
         None => configuration.options.stops_orphan_resources && configuration.orphan_options.is_managed,
     };

@@ -119,13 +119,13 @@ impl Message {
             kind @ PLOCK_OWN..=PLOCK_SYNC_WAITER => Body::PlockOwnership(kind),
             kind => return Err(Malformed::Kind { what: "the group message type", found: kind.into() }),
         };
-        let version: Version = Version(header.version.map(U16::get));
+        let version = Version(header.version.map(U16::get));
         Ok(Self { version, from: header.from.get(), lockspace: header.lockspace.get(), body })
     }
 
     /// Serializes the message.
     pub fn encode(&self) -> Vec<u8> {
-        let mut header: Header = Header {
+        let mut header = Header {
             version: self.version.0.map(U16::new),
             from: self.from.into(),
             lockspace: self.lockspace.into(),

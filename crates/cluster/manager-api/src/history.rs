@@ -12,7 +12,7 @@ use crate::report::{Condition, Instance, Level, NodeAttributes, OpResult, Report
 
 /// The hash by which release 0.1.0 notices a changed definition: FNV-1a over the agent and its own parameters.
 pub fn fingerprint(primitive: &Primitive) -> u64 {
-    let agent: &Agent = &primitive.agent;
+    let agent = &primitive.agent;
     let words = [&agent.class, &agent.name].into_iter().chain(&agent.provider);
     let words = words.chain(primitive.own_parameters.iter().flat_map(|(name, value)| [name, value]));
     words.flat_map(|word| word.bytes().chain([0])).fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
@@ -32,7 +32,7 @@ pub fn member_status(
     let mut transient: Attributes = published.collect();
     // Pacemaker has the time of the request here, and takes any value but 0 as true.
     transient.extend(is_leaving.then(|| ("shutdown".to_owned(), "1".to_owned())));
-    let seen_by_rules: Attributes = configuration.node_attributes(&node.name, &transient, false);
+    let seen_by_rules = configuration.node_attributes(&node.name, &transient, false);
     let primitives: HashMap<&str, &Primitive> =
         configuration.primitives().map(|primitive| (primitive.id.as_str(), primitive)).collect();
     let mut resources: Vec<ResourceHistory> = Vec::new();
@@ -78,10 +78,9 @@ pub fn absent_status(node: &Node) -> NodeStatus {
 /// Adds a record for each change of role that is in progress, as Pacemaker's `record-pending` does.
 pub(crate) fn add_pending(status: &mut NodeStatus, report: &Report) {
     for history in &mut status.resources {
-        let running: Option<Verb> = report.get(&history.id).and_then(|instance| instance.running);
+        let running = report.get(&history.id).and_then(|instance| instance.running);
         let Some(verb) = running.filter(|verb| *verb != Verb::Monitor) else { continue };
-        let latest: Option<&OperationRecord> =
-            history.operations.iter().find(|record| record.interval_ms == 0);
+        let latest = history.operations.iter().find(|record| record.interval_ms == 0);
         history.operations.push(OperationRecord {
             action: verb.name().to_owned(),
             call_id: -1,
@@ -113,7 +112,7 @@ fn add_attributes(attributes: &mut Attributes, id: &str, instance: &Instance) {
         attributes.entry(format!("master-{id}")).or_insert_with(|| Score::new(score.into()).to_string());
     }
     let Some(failure) = instance.failure.as_ref().filter(|_| instance.failures > 0) else { return };
-    let key: String = format!("{id}#{}_{}", failure.operation.name(), failure.interval_ms);
+    let key = format!("{id}#{}_{}", failure.operation.name(), failure.interval_ms);
     attributes.insert(format!("fail-count-{key}"), Score::new(instance.failures.into()).to_string());
     attributes.insert(format!("last-failure-{key}"), failure.at_s.to_string());
 }
@@ -125,7 +124,7 @@ fn from_summary(
     primitive: Option<&Primitive>,
     node: &Attributes,
 ) -> Option<ResourceHistory> {
-    let is_inactive: bool = instance.at_most() == Level::Stopped;
+    let is_inactive = instance.at_most() == Level::Stopped;
     if instance.condition == Condition::Unknown || primitive.is_none() && is_inactive {
         return None;
     }
@@ -134,14 +133,14 @@ fn from_summary(
         Some(primitive) => Some(current_digest(primitive, verb, interval_ms, node)),
         None => Some("outdated".to_owned()),
     };
-    let (verb, exit_code): (Verb, i32) = match (instance.level, instance.condition) {
+    let (verb, exit_code) = match (instance.level, instance.condition) {
         (Level::Stopped, Condition::Absent) => (Verb::Monitor, exit_code::INSTALLED),
         (Level::Stopped, _) if instance.failure.is_some() => (Verb::Stop, exit_code::SUCCESS),
         (Level::Stopped, _) => (Verb::Monitor, exit_code::NOT_RUNNING),
         (Level::Started, _) => (Verb::Start, exit_code::SUCCESS),
         (Level::Promoted, _) => (Verb::Promote, exit_code::SUCCESS),
     };
-    let last: OperationRecord = OperationRecord {
+    let last = OperationRecord {
         action: verb.name().to_owned(),
         call_id: 2,
         exit_code,
@@ -164,15 +163,15 @@ fn from_summary(
 }
 
 fn current_digest(primitive: &Primitive, verb: Verb, interval_ms: u64, node: &Attributes) -> String {
-    let operation: Option<&Operation> = primitive.operation(verb.name(), Duration::from_millis(interval_ms));
-    let mut parameters: Attributes = operation.map(|own| evaluate(&own.parameters, node)).unwrap_or_default();
+    let operation = primitive.operation(verb.name(), Duration::from_millis(interval_ms));
+    let mut parameters = operation.map(|own| evaluate(&own.parameters, node)).unwrap_or_default();
     parameters.extend(evaluate(&primitive.parameters, node));
-    let timeout: Duration = operation.map_or(Operation::DEFAULT_TIMEOUT, |own| own.timeout);
+    let timeout = operation.map_or(Operation::DEFAULT_TIMEOUT, |own| own.timeout);
     digest::of_operation(&parameters, interval_ms, timeout.as_millis() as u64)
 }
 
 fn failure_record(failure: &OpResult, level: Level) -> OperationRecord {
-    let expected: i32 = match (failure.operation, failure.interval_ms, level) {
+    let expected = match (failure.operation, failure.interval_ms, level) {
         (Verb::Monitor, 0, _) => exit_code::NOT_RUNNING,
         (Verb::Monitor, _, Level::Promoted) => exit_code::RUNNING_PROMOTED,
         _ => exit_code::SUCCESS,

@@ -64,7 +64,7 @@ impl Status {
     /// What the daemon's scheduler sees. Unclean nodes are cleanly down in it: what may still run on them is in
     /// [`Self::awaiting_fencing`].
     pub fn scheduler_input(&self, configuration: &Configuration) -> (Configuration, cluster_model::Status) {
-        let mut section: cluster_model::Status = self.section(configuration);
+        let mut section = self.section(configuration);
         for (status, node) in section.nodes.iter_mut().zip(&configuration.nodes) {
             if !self.reports.contains_key(&node.name) {
                 *status = absent_status(node);
@@ -75,11 +75,11 @@ impl Status {
     }
 
     fn node_status(&self, configuration: &Configuration, node: &Node) -> NodeStatus {
-        let none: NodeAttributes = NodeAttributes::new();
-        let name: &String = &node.name;
+        let none = NodeAttributes::new();
+        let name = &node.name;
         if let Some(report) = self.reports.get(name) {
-            let attributes: &NodeAttributes = self.attributes.get(name).unwrap_or(&none);
-            let mut status: NodeStatus =
+            let attributes = self.attributes.get(name).unwrap_or(&none);
+            let mut status =
                 member_status(configuration, node, report, attributes, self.leaving.contains(name));
             add_pending(&mut status, report);
             return status;
@@ -96,7 +96,7 @@ impl Status {
 /// The configuration with which the daemon calls the scheduler. Pacemaker starts nothing while fencing is enabled
 /// and no fence device exists. Lockstep does, and lets resources wait for a lost node to be confirmed off.
 pub fn as_scheduled(configuration: &Configuration) -> Configuration {
-    let mut scheduled: Configuration = configuration.clone();
+    let mut scheduled = configuration.clone();
     scheduled.options.is_fencing_enabled &= configuration.options.has_external_fencing
         || configuration.primitives().any(Primitive::is_fence_device);
     scheduled

@@ -50,7 +50,7 @@ impl Definition {
     /// `node` holds the [node's attributes](Configuration::node_attributes). `None` for an unknown id.
     pub fn new(configuration: &Configuration, id: &str, node: &Attributes) -> Option<Self> {
         let (resource, primitive) = configuration.locate(id)?;
-        let mut meta: Attributes = with_underscores(&primitive.options.meta);
+        let mut meta = with_underscores(&primitive.options.meta);
         for (name, attribute) in [("on_node", "#uname"), ("on_node_uuid", "#id")] {
             meta.extend(node.get(attribute).map(|value| (name.to_owned(), value.clone())));
         }
@@ -70,20 +70,20 @@ impl Definition {
     }
 
     pub fn call(&self, action: &str, interval: Duration) -> Call {
-        let default: Operation = Operation::new(action);
-        let operation: &Operation = self.primitive.operation(action, interval).unwrap_or(&default);
-        let mut parameters: Attributes = evaluate(&operation.parameters, &self.node);
+        let default = Operation::new(action);
+        let operation = self.primitive.operation(action, interval).unwrap_or(&default);
+        let mut parameters = evaluate(&operation.parameters, &self.node);
         parameters.extend(self.parameters());
         // As in Pacemaker, a probe without an `<op>` of its own has the timeout of the most frequent monitor.
         let monitors =
             self.primitive.operations.iter().filter(|own| own.name == "monitor" && own.id.is_some());
-        let is_implicit_probe: bool = action == "monitor" && operation.id.is_none();
-        let timeout: Duration = monitors
+        let is_implicit_probe = action == "monitor" && operation.id.is_none();
+        let timeout = monitors
             .filter(|_| is_implicit_probe)
             .min_by_key(|own| own.interval)
             .unwrap_or(operation)
             .timeout;
-        let mut meta: Attributes = self.meta.clone();
+        let mut meta = self.meta.clone();
         meta.extend(with_underscores(&operation.meta));
         meta.insert("name".to_owned(), action.to_owned());
         meta.insert("interval".to_owned(), interval.as_millis().to_string());
@@ -106,11 +106,10 @@ fn with_underscores(meta: &Attributes) -> Attributes {
 
 /// The scheduler numbers anonymous instances. Until it has, the node's position in the CIB stands in.
 fn clone_meta(configuration: &Configuration, clone: &CloneSet, id: &str, node: &Attributes) -> Attributes {
-    let max: usize = clone.max.unwrap_or(configuration.nodes.len());
-    let position: Option<usize> =
-        configuration.nodes.iter().position(|own| node.get("#uname") == Some(&own.name));
+    let max = clone.max.unwrap_or(configuration.nodes.len());
+    let position = configuration.nodes.iter().position(|own| node.get("#uname") == Some(&own.name));
     let number: Option<usize> = id.rsplit_once(':').and_then(|(_, number)| number.parse().ok());
-    let mut meta: Vec<(&str, String)> = vec![
+    let mut meta = vec![
         ("clone", number.unwrap_or(position.unwrap_or_default() % max.max(1)).to_string()),
         ("clone_max", max.to_string()),
         ("clone_node_max", clone.node_max.to_string()),
@@ -119,7 +118,7 @@ fn clone_meta(configuration: &Configuration, clone: &CloneSet, id: &str, node: &
     ];
     if clone.is_promotable {
         meta.extend(["promoted_max", "master_max"].map(|name| (name, clone.promoted_max.to_string())));
-        let per_node: String = clone.promoted_node_max.to_string();
+        let per_node = clone.promoted_node_max.to_string();
         meta.extend(["promoted_node_max", "master_node_max"].map(|name| (name, per_node.clone())));
     }
     meta.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()

@@ -8,9 +8,9 @@ use crate::options::PlacementStrategy;
 /// A number for the id of every resource. Resources have the same one if a chain of orders, colocations, groups and
 /// clones links them, or if they compete for the capacity of nodes.
 pub fn components(configuration: &Configuration) -> HashMap<String, usize> {
-    let positions: HashMap<&str, usize> = configuration.positions();
+    let positions = configuration.positions();
     let position = |id: &str| positions.get(id).or_else(|| positions.get(id.rsplit_once(':')?.0)).copied();
-    let shares_capacity: bool = configuration.options.placement_strategy != PlacementStrategy::Default;
+    let shares_capacity = configuration.options.placement_strategy != PlacementStrategy::Default;
     let mut parents: Vec<usize> =
         (0..configuration.resources.len()).map(|at| if shares_capacity { 0 } else { at }).collect();
     let orders = configuration.orders.iter();
@@ -21,7 +21,7 @@ pub fn components(configuration: &Configuration) -> HashMap<String, usize> {
     for (one, other) in
         orders.chain(colocations).filter_map(|(one, other)| position(one).zip(position(other)))
     {
-        let (one, other): (usize, usize) = (root(&mut parents, one), root(&mut parents, other));
+        let (one, other) = (root(&mut parents, one), root(&mut parents, other));
         parents[one.max(other)] = one.min(other);
     }
     positions.iter().map(|(id, at)| ((*id).to_owned(), root(&mut parents, *at))).collect()

@@ -97,11 +97,11 @@ impl Configuration {
     /// What rules see of a node: its permanent attributes, the transient ones that override them, and the
     /// built-in ones.
     pub fn node_attributes(&self, name: &str, transient: &Attributes, is_dc: bool) -> Attributes {
-        let node: Option<&Node> = self.node(name);
-        let mut attributes: Attributes = node.map(|node| node.attributes.clone()).unwrap_or_default();
+        let node = self.node(name);
+        let mut attributes = node.map(|node| node.attributes.clone()).unwrap_or_default();
         attributes.extend(transient.clone());
         let cluster: Option<&String> = self.options.cluster_name.as_ref();
-        let built_in: [(&str, Option<String>); 6] = [
+        let built_in = [
             ("#uname", Some(name.to_owned())),
             ("#id", node.map(|node| node.id.clone())),
             ("#kind", Some("cluster".to_owned())),

@@ -7,7 +7,7 @@ use crate::rule::Attributes;
 
 /// The digest of these parameters.
 pub fn of(parameters: &Attributes) -> String {
-    let mut text: String = " <parameters".to_owned();
+    let mut text = " <parameters".to_owned();
     for (name, value) in parameters {
         text += &format!(" {name}=\"{}\"", escape(value, Style::Attribute));
     }
@@ -18,14 +18,14 @@ pub fn of(parameters: &Attributes) -> String {
 /// The `op-digest` of an operation. `parameters` are the resource's and the operation's own. Only a recurring
 /// operation's digest covers its timeout.
 pub fn of_operation(parameters: &Attributes, interval_ms: u64, timeout_ms: u64) -> String {
-    let mut covered: Attributes = parameters.clone();
+    let mut covered = parameters.clone();
     covered.extend((interval_ms > 0).then(|| ("CRM_meta_timeout".to_owned(), timeout_ms.to_string())));
     of(&covered)
 }
 
 /// The `op-restart-digest`, which covers only the parameters that a reload cannot change.
 pub fn for_restart(parameters: &Attributes, names: &[String]) -> String {
-    let mut covered: Attributes = parameters.clone();
+    let mut covered = parameters.clone();
     covered.retain(|name, _| names.contains(name));
     of(&covered)
 }

@@ -75,7 +75,7 @@ impl Rule {
             Self::All(rules) => rules.iter().all(|rule| rule.matches(node, setting)),
             Self::Any(rules) => rules.iter().any(|rule| rule.matches(node, setting)),
             Self::Attribute(test) => {
-                let value: Option<String> = match test.source {
+                let value = match test.source {
                     ValueSource::Literal => test.value.clone(),
                     source => test.value.as_deref().and_then(|name| setting(source, name)),
                 };
@@ -87,8 +87,8 @@ impl Rule {
 
 impl AttributeTest {
     fn holds(&self, actual: Option<&str>, wanted: Option<&str>) -> bool {
-        let order: Option<Ordering> = actual.zip(wanted).map(|(actual, wanted)| self.compare(actual, wanted));
-        let is_equal: bool = order.map_or(actual == wanted, Ordering::is_eq);
+        let order = actual.zip(wanted).map(|(actual, wanted)| self.compare(actual, wanted));
+        let is_equal = order.map_or(actual == wanted, Ordering::is_eq);
         match self.comparison {
             Comparison::Defined => actual.is_some(),
             Comparison::NotDefined => actual.is_none(),
@@ -103,12 +103,12 @@ impl AttributeTest {
 
     /// Values that do not parse as their type are compared as strings.
     fn compare(&self, actual: &str, wanted: &str) -> Ordering {
-        let default: ValueType = match self.comparison {
+        let default = match self.comparison {
             Comparison::Equal | Comparison::NotEqual => ValueType::String,
             _ if actual.contains('.') || wanted.contains('.') => ValueType::Number,
             _ => ValueType::Integer,
         };
-        let typed: Option<Ordering> = match self.value_type.unwrap_or(default) {
+        let typed = match self.value_type.unwrap_or(default) {
             ValueType::String => None,
             ValueType::Integer => integer(actual).zip(integer(wanted)).map(|(a, b)| a.cmp(&b)),
             ValueType::Number => number(actual).zip(number(wanted)).and_then(|(a, b)| a.partial_cmp(&b)),
@@ -120,7 +120,7 @@ impl AttributeTest {
 
 /// Text after the digits is ignored, so `12.9` is 12.
 fn integer(text: &str) -> Option<i64> {
-    let text: &str = text.trim_start();
+    let text = text.trim_start();
     let is_part = |(at, c): &(usize, char)| c.is_ascii_digit() || *at == 0 && matches!(c, '+' | '-');
     text[..text.char_indices().take_while(is_part).count()].parse().ok()
 }

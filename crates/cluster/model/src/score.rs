@@ -20,9 +20,9 @@ impl Score {
 
     /// Parses a whole number or `[+-]INFINITY`.
     pub fn parse(text: &str) -> Option<Self> {
-        let text: &str = text.trim();
-        let magnitude: &str = text.strip_prefix(['+', '-']).unwrap_or(text);
-        let is_number: bool = !magnitude.is_empty() && magnitude.bytes().all(|byte| byte.is_ascii_digit());
+        let text = text.trim();
+        let magnitude = text.strip_prefix(['+', '-']).unwrap_or(text);
+        let is_number = !magnitude.is_empty() && magnitude.bytes().all(|byte| byte.is_ascii_digit());
         let score: Self = match magnitude {
             _ if is_number => magnitude.parse().map_or(Self::INFINITY, Self::new),
             _ if magnitude.eq_ignore_ascii_case("INFINITY") => Self::INFINITY,

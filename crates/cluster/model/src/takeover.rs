@@ -70,8 +70,8 @@ impl<'a> Takeover<'a> {
     /// Follows groups, orders and mandatory colocations to what is below each primitive.
     pub fn new(configuration: &'a Configuration) -> Self {
         let primitives: Vec<&Primitive> = configuration.primitives().collect();
-        let none: Vec<Vec<usize>> = vec![Vec::new(); primitives.len()];
-        let mut takeover: Self = Self { primitives, writes: Vec::new(), needed: none.clone(), above: none };
+        let none = vec![Vec::new(); primitives.len()];
+        let mut takeover = Self { primitives, writes: Vec::new(), needed: none.clone(), above: none };
         let mut names: HashMap<&str, Members> = HashMap::new();
         for resource in &configuration.resources {
             takeover.add(resource, &mut names);
@@ -84,7 +84,7 @@ impl<'a> Takeover<'a> {
                 let Some((upper, lower)) = find(&order.then.resource).zip(find(&first.resource)) else {
                     continue;
                 };
-                let is_upward: bool = brings_up(first.action) && brings_up(order.then.action);
+                let is_upward = brings_up(first.action) && brings_up(order.then.action);
                 takeover.link(
                     upper,
                     lower,
@@ -101,17 +101,16 @@ impl<'a> Takeover<'a> {
             let Some((upper, lower)) = find(&dependent.resource).zip(find(&primary.resource)) else {
                 continue;
             };
-            let is_about_active: bool = ![dependent.role, primary.role].contains(&Some(Role::Stopped));
+            let is_about_active = ![dependent.role, primary.role].contains(&Some(Role::Stopped));
             takeover.link(upper, lower, is_about_active && colocation.node_attribute.is_none());
         }
         takeover
     }
 
     fn add(&mut self, resource: &'a Resource, names: &mut HashMap<&'a str, Members>) {
-        let inner: &Resource = resource.as_clone().map_or(resource, |clone| &clone.child);
-        let is_chain: bool =
-            !matches!(inner, Resource::Group(group) if !(group.is_ordered && group.is_colocated));
-        let indices: Range<usize> = self.writes.len()..self.writes.len() + resource.primitives().len();
+        let inner = resource.as_clone().map_or(resource, |clone| &clone.child);
+        let is_chain = !matches!(inner, Resource::Group(group) if !(group.is_ordered && group.is_colocated));
+        let indices = self.writes.len()..self.writes.len() + resource.primitives().len();
         names.extend(
             [resource.id(), inner.id()].map(|id| (id, Members { indices: indices.clone(), is_chain })),
         );
@@ -135,7 +134,7 @@ impl<'a> Takeover<'a> {
 
     /// The primitives that must not start while a node is unclean: they, or something below them, could still write there.
     pub fn needing_fencing(&self) -> BTreeSet<&'a str> {
-        let mut needs: Vec<bool> = self.with_dependents(|index| !self.obeys_lease(index));
+        let mut needs = self.with_dependents(|index| !self.obeys_lease(index));
         for (index, primitive) in self.primitives.iter().enumerate() {
             needs[index] &= requires_fencing(primitive) && !primitive.is_fence_device();
         }
@@ -149,16 +148,16 @@ impl<'a> Takeover<'a> {
 
     /// That storage, and everything that has it below.
     pub fn on_leased_storage(&self) -> BTreeSet<&'a str> {
-        let is_on_it: Vec<bool> = self.with_dependents(|index| self.is_leased_storage(index));
+        let is_on_it = self.with_dependents(|index| self.is_leased_storage(index));
         self.ids(|index| is_on_it[index])
     }
 
     /// The primitives that may keep running on a node that returns unfenced: neither they nor anything below them was
     /// taken over. `is_elsewhere` tells which ones another node runs in its place nevertheless.
     pub fn not_taken_over(&self, is_elsewhere: impl Fn(&str) -> bool) -> BTreeSet<&'a str> {
-        let needing_fencing: BTreeSet<&str> = self.needing_fencing();
-        let is_taken: Vec<bool> = self.with_dependents(|index| {
-            let id: &String = &self.primitives[index].id;
+        let needing_fencing = self.needing_fencing();
+        let is_taken = self.with_dependents(|index| {
+            let id = &self.primitives[index].id;
             !self.primitives[index].is_fence_device()
                 && (!needing_fencing.contains(id.as_str()) || is_elsewhere(id))
         });
@@ -192,7 +191,7 @@ impl<'a> Takeover<'a> {
             Writes::Drbd | Writes::SharedFileSystem | Writes::Nowhere => true,
             Writes::ToDrbd => self.stands_on(index, |lower| self.writes[lower] == Writes::Drbd),
             Writes::ToPath(path) => self.stands_on(index, |lower| {
-                let lower: &Primitive = self.primitives[lower];
+                let lower = self.primitives[lower];
                 lower.agent.name == "Filesystem"
                     && parameter(lower, "directory")
                         .is_some_and(|point| !point.is_empty() && path.starts_with(point))
@@ -204,7 +203,7 @@ impl<'a> Takeover<'a> {
 
     /// Whether a primitive cannot run without such another one.
     fn stands_on(&self, index: usize, is_wanted: impl Fn(usize) -> bool) -> bool {
-        let (mut seen, mut pending): (BTreeSet<usize>, Vec<usize>) = (BTreeSet::from([index]), vec![index]);
+        let (mut seen, mut pending) = (BTreeSet::from([index]), vec![index]);
         while let Some(upper) = pending.pop() {
             for &lower in &self.needed[upper] {
                 if is_wanted(lower) {
@@ -255,7 +254,7 @@ fn classify(primitive: &Primitive, is_cloned: bool) -> Writes<'_> {
         return Writes::ToStorageBelow;
     }
     let data = DATA_PARAMETERS.iter().find(|(known, _)| is_ocf && *known == agent);
-    let data: Option<&Path> = data.map(|(_, name)| Path::new(parameter(name)));
+    let data = data.map(|(_, name)| Path::new(parameter(name)));
     let is_plain =
         |path: &&Path| path.is_absolute() && path.components().all(|part| part != Component::ParentDir);
     data.filter(is_plain).map_or(Writes::Unknown, Writes::ToPath)

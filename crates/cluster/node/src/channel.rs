@@ -86,7 +86,7 @@ impl Channels {
     /// # Errors
     /// If the connection or the handshake fails or times out.
     pub fn connect(&self, address: SocketAddr) -> io::Result<Channel> {
-        let channel: Channel = self.connect_without_linger(address)?;
+        let channel = self.connect_without_linger(address)?;
         channel.to.socket().set_resetting(false)?;
         Ok(channel)
     }
@@ -127,7 +127,7 @@ impl Channels {
     }
 
     fn handshake(&self, socket: Arc<dyn Socket>, side: Side, ticket: Option<Ticket>) -> io::Result<Channel> {
-        let (mode, peer): (Mode, IpAddr) = (self.tls.mode(), socket.peer_address()?.ip().to_canonical());
+        let (mode, peer) = (self.tls.mode(), socket.peer_address()?.ip().to_canonical());
         let [mut own, mut other]: [[u8; GREETING_BYTES]; 2] = Default::default();
         getrandom::fill(&mut own).expect("the kernel has random numbers");
         if mode != Mode::Off {
@@ -146,7 +146,7 @@ impl Channels {
         } else {
             (Connection::in_clear(socket), Arc::clone(&self.codec))
         };
-        let greetings: Vec<u8> = if side == Side::Client { [own, other] } else { [other, own] }.concat();
+        let greetings = if side == Side::Client { [own, other] } else { [other, own] }.concat();
         let (to, from) = frames::split(connection, &codec, &greetings, side, ticket);
         Ok(Channel { to, from, mode })
     }
@@ -159,8 +159,7 @@ impl Channels {
         let socket = Arc::clone(channel.to.socket());
         let peer = socket.peer_address()?.ip().to_canonical();
 
-        let link: Arc<Link> =
-            Arc::new(Link { socket, peer, uses_tls: channel.to.uses_tls(), mode: channel.mode });
+        let link = Arc::new(Link { socket, peer, uses_tls: channel.to.uses_tls(), mode: channel.mode });
         self.links.lock().push(Arc::downgrade(&link));
         Ok(link)
     }
@@ -181,7 +180,7 @@ impl Channels {
     /// # Errors
     /// The last address with its failure.
     pub fn probe(&self, addresses: &[SocketAddr]) -> Result<(), String> {
-        let mut failure: String = String::new();
+        let mut failure = String::new();
         for address in addresses {
             match self.connect_without_linger(*address) {
                 Ok(_) => return Ok(()),
@@ -194,7 +193,7 @@ impl Channels {
     /// Closes the registered channels without TLS whenever this node's mode changes, so that they are negotiated again.
     pub fn follow_mode(&self, shutdown: &Shutdown) {
         while !shutdown.is_set() {
-            let mode: Mode = self.tls.mode();
+            let mode = self.tls.mode();
             for link in self.links().iter().filter(|link| !link.uses_tls && link.mode != mode) {
                 link.socket.shutdown();
             }

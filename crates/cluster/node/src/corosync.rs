@@ -61,8 +61,7 @@ unsafe fn list<'a, T>(first: *const T, len: usize) -> &'a [T] {
 
 /// Waits up to `timeout` until one of the sockets has events.
 pub fn wait(sockets: &[BorrowedFd<'_>], timeout: Duration) {
-    let timeout: Timespec =
-        Timespec { tv_sec: timeout.as_secs() as i64, tv_nsec: timeout.subsec_nanos().into() };
+    let timeout = Timespec { tv_sec: timeout.as_secs() as i64, tv_nsec: timeout.subsec_nanos().into() };
     let mut polled: Vec<PollFd<'_>> =
         sockets.iter().map(|socket| PollFd::new(socket, PollFlags::IN)).collect();
     // After a signal, the caller only looks for events early.

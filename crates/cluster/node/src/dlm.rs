@@ -196,13 +196,13 @@ impl DlmService {
     /// Fails, and logs why, if another node could have the lockspace under the other protocol. It asks Corosync,
     /// so the caller must not hold the state's lock.
     fn check_protocols(&self, lockspace: &str) -> Result<(), ProtocolError> {
-        let result: Result<(), ProtocolError> = match self.protocol {
+        let result = match self.protocol {
             Protocol::Controld(_) => protocol::exclude_coordinated(),
             Protocol::CoordinatedOnCorosync => protocol::exclude_controld(lockspace),
             Protocol::Coordinated => Ok(()),
         };
         result.inspect_err(|why| {
-            let notice: Notice = Notice::Refused { lockspace: lockspace.to_owned(), why: why.to_string() };
+            let notice = Notice::Refused { lockspace: lockspace.to_owned(), why: why.to_string() };
             controld::log(notice, &mut self.state());
         })
     }
@@ -241,7 +241,7 @@ impl DlmService {
 
     /// Sends the current write lease to the clients that write to shared storage.
     fn send_write_lease(&self, state: &State) {
-        let lease: Vec<u8> = frame::encode("event", &ClientEvent::WriteLease(self.lease_deadline(state)))
+        let lease = frame::encode("event", &ClientEvent::WriteLease(self.lease_deadline(state)))
             .expect("a write lease is serializable");
         let clients =
             state.manager.clients_needing_recovery().filter_map(|client| state.clients.get(&client));
@@ -429,7 +429,7 @@ impl State {
 
     /// Closes all sockets. Returns the thread that still has to leave Corosync's groups, if any.
     fn end_run(&mut self) -> Option<JoinHandle<()>> {
-        let run: Running = self.run.take()?;
+        let run = self.run.take()?;
         (run.stop_clients)();
         run.listeners.iter().for_each(|listener| listener.stop());
         self.connections.values().for_each(|(_, queue)| queue.shutdown());

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_api::dlm::admin::{Reply, Request};
-use cluster_conf::{DLM_CONF, DlmArguments, DlmConfError, DlmSettings};
+use cluster_conf::{DLM_CONF, DlmArguments, DlmSettings};
 use conf::FileSystem;
 use control::{Server, readiness};
 use tracing::level_filters::LevelFilter;
@@ -28,7 +28,7 @@ const READY: &str = "\0";
 
 /// Runs `dlm_controld` with the arguments that follow the command name.
 pub fn dlm_controld(args: Vec<OsString>) -> ExitCode {
-    let arguments: DlmArguments = match DlmArguments::parse(args) {
+    let arguments = match DlmArguments::parse(args) {
         Ok(arguments) => arguments,
         Err(error) => {
             // The reader may have closed the pipe.
@@ -37,16 +37,15 @@ pub fn dlm_controld(args: Vec<OsString>) -> ExitCode {
         }
     };
     let mut starter: Option<PipeWriter> = None;
-    let settings: Result<DlmSettings, DlmConfError> =
-        DlmSettings::read(&FileSystem, Path::new(DLM_CONF), &arguments.overrides());
-    let result: Result<(), DaemonError> = settings.map_err(DaemonError::from).and_then(|settings| {
+    let settings = DlmSettings::read(&FileSystem, Path::new(DLM_CONF), &arguments.overrides());
+    let result = settings.map_err(DaemonError::from).and_then(|settings| {
         if !settings.foreground {
             starter = Some(daemonize()?);
         }
         run(settings, &mut starter)
     });
     let Err(why) = result else { return ExitCode::SUCCESS };
-    let message: String = format!("dlm_controld: {}\n", why.to_string().trim_end());
+    let message = format!("dlm_controld: {}\n", why.to_string().trim_end());
     match starter {
         Some(mut starter) => drop(starter.write_all(message.as_bytes())),
         None => eprint!("{message}"),
@@ -57,14 +56,14 @@ pub fn dlm_controld(args: Vec<OsString>) -> ExitCode {
 /// Continues in a child process with a session of its own. The parent exits as soon as the returned pipe is
 /// closed: with 0 after [`READY`], and otherwise with the error message that it has read.
 fn daemonize() -> io::Result<PipeWriter> {
-    let (mut reader, writer): (io::PipeReader, PipeWriter) = io::pipe()?;
+    let (mut reader, writer) = io::pipe()?;
     // SAFETY: the process has no other thread yet.
     match unsafe { libc::fork() } {
         -1 => Err(io::Error::last_os_error()),
         0 => {
             rustix::process::setsid()?;
             std::env::set_current_dir("/")?;
-            let null: File = File::options().read(true).write(true).open("/dev/null")?;
+            let null = File::options().read(true).write(true).open("/dev/null")?;
             rustix::stdio::dup2_stdin(&null)?;
             rustix::stdio::dup2_stdout(&null)?;
             rustix::stdio::dup2_stderr(&null)?;
@@ -72,7 +71,7 @@ fn daemonize() -> io::Result<PipeWriter> {
         }
         _ => {
             drop(writer);
-            let mut message: String = String::new();
+            let mut message = String::new();
             reader.read_to_string(&mut message)?;
             match message.as_str() {
                 READY => std::process::exit(0),
@@ -85,9 +84,9 @@ fn daemonize() -> io::Result<PipeWriter> {
 }
 
 fn start_log(settings: &DlmSettings, is_detached: bool) {
-    let is_verbose: bool = settings.daemon_debug || settings.debug_logfile || settings.plock_debug;
-    let log: logging::Log = logging::Log::new("lockstep-dlm_controld");
-    let log: logging::Log = if is_detached { log.or_default_file() } else { log };
+    let is_verbose = settings.daemon_debug || settings.debug_logfile || settings.plock_debug;
+    let log = logging::Log::new("lockstep-dlm_controld");
+    let log = if is_detached { log.or_default_file() } else { log };
     if let Err(error) = log.level(if is_verbose { LevelFilter::DEBUG } else { LevelFilter::INFO }).start() {
         eprintln!("dlm_controld: {error}");
     }
@@ -100,8 +99,8 @@ fn run(settings: DlmSettings, starter: &mut Option<PipeWriter>) -> Result<(), Da
     start_log(&settings, starter.is_some());
     real_time::lock_memory();
     let is_signalled = Shutdown::on_signal()?;
-    let server: Server = bind(&cluster_conf::dlm_admin_socket())?;
-    let result: Result<(), DaemonError> = serve(&server, settings, &is_signalled, starter);
+    let server = bind(&cluster_conf::dlm_admin_socket())?;
+    let result = serve(&server, settings, &is_signalled, starter);
     let _ = std::fs::remove_file(cluster_conf::dlm_admin_socket());
     result
 }
@@ -112,7 +111,7 @@ fn serve(
     is_signalled: &Shutdown,
     starter: &mut Option<PipeWriter>,
 ) -> Result<(), DaemonError> {
-    let me: u32 = ClusterInfo::read(&settings)?.options.me;
+    let me = ClusterInfo::read(&settings)?.options.me;
     let dlm =
         DlmService::new(Arc::new(System::default()), me, Protocol::Controld(settings), [].into(), || {
             (u64::MAX, 0)
@@ -120,8 +119,8 @@ fn serve(
     if let Reply::Refused(why) = dlm.handle_request(Request::Start) {
         return Err(DaemonError::LockManager(why));
     }
-    let reporter: Arc<DlmService> = Arc::clone(&dlm);
-    let _registration: observe::Registration =
+    let reporter = Arc::clone(&dlm);
+    let _registration =
         observe::serve(observe::Program::Cluster, "", move || reporter.report(|address| address.to_string()));
     readiness::notify("READY=1");
     if let Some(mut starter) = starter.take() {

@@ -57,9 +57,9 @@ pub fn dlm_stonith(args: Vec<OsString>) -> ExitCode {
 }
 
 fn fence(mut line: CommandLine) -> Result<(), StonithError> {
-    let mut input: String = String::new();
+    let mut input = String::new();
     if line.node.is_none() {
-        let read: std::io::Result<usize> = std::io::stdin().take(INPUT_BYTES_MAX).read_to_string(&mut input);
+        let read = std::io::stdin().take(INPUT_BYTES_MAX).read_to_string(&mut input);
         read.map_err(|why| StonithError::Input(why.to_string()))?;
     }
     for text in input.lines() {
@@ -70,7 +70,7 @@ fn fence(mut line: CommandLine) -> Result<(), StonithError> {
             _ => return Err(invalid()),
         }
     }
-    let node: u32 = line.node.ok_or(StonithError::Input(input))?;
+    let node = line.node.ok_or(StonithError::Input(input))?;
     if call_daemon(&Request::Status).is_ok() {
         await_cluster_daemon(node, line.fail_time)
     } else {
@@ -83,9 +83,9 @@ fn fence(mut line: CommandLine) -> Result<(), StonithError> {
 fn await_cluster_daemon(node: u32, fail_time: Option<i64>) -> Result<(), StonithError> {
     let age_s =
         |failed: i64| u64::try_from(jiff::Timestamp::now().as_second().saturating_sub(failed)).unwrap_or(0);
-    let earliest_s: u64 = fail_time
+    let earliest_s = fail_time
         .map_or(0, |failed| os::clock::boottime().as_secs().saturating_sub(age_s(failed) + NOTICE_DELAY_S));
-    let began: Instant = Instant::now();
+    let began = Instant::now();
     while let (Ok(Reply::Status(status)), true) = (call_daemon(&Request::Status), began.elapsed() < TIMEOUT) {
         let is_lost =
             |other: &NodeStatus| other.id == node && !other.is_member && other.times.lost_s >= earliest_s;
@@ -101,7 +101,7 @@ fn ask_pacemaker(node: u32, fail_time: Option<i64>) -> Result<(), StonithError> 
     // The sonames of Pacemaker 2 and 3.
     let library: *mut c_void = open(c"libstonithd.so.26").or_else(|_| open(c"libstonithd.so.56"))?;
     // SAFETY: the types match crm/stonith-ng.h, and both functions take a null name beside a node id.
-    let code: c_int = unsafe {
+    let code = unsafe {
         let last_fenced: unsafe extern "C" fn(u32, *const c_char, bool) -> i64 =
             find(library, c"stonith_api_time")?;
         let kick: unsafe extern "C" fn(u32, *const c_char, c_int, bool) -> c_int =

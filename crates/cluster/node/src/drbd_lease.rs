@@ -35,13 +35,13 @@ pub fn status(daemon: &mut Option<Client>, resource: &str) -> Option<ResourceSta
 
 /// Keeps `daemon` connected for the next call.
 pub fn call(daemon: &mut Option<Client>, command: &Command) -> Option<Response> {
-    let mut client: Client = daemon.take().or_else(|| {
+    let mut client = daemon.take().or_else(|| {
         // This node may not use DRBD at all.
         let mut client = Client::connect(&run_directory().join(SOCKET), REPLY_TIMEOUT).ok()?;
         client.set_answer_timeout(Some(REPLY_TIMEOUT)).ok()?;
         Some(client)
     })?;
-    let response: Response = client.call(command).ok()?;
+    let response = client.call(command).ok()?;
     *daemon = Some(client);
     Some(response)
 }

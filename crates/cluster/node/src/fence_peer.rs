@@ -76,7 +76,7 @@ pub enum FencePeerError {
 pub fn run() -> Result<ExitCode, FencePeerError> {
     let mut peer = Peer::new(host_from_environment().ok_or(FencePeerError::NoPeer)?);
     let (began, mut daemon) = (Instant::now(), None);
-    let mut next_request: Instant = began;
+    let mut next_request = began;
     loop {
         let drbd = drbd_lease::status(&mut daemon, &peer.host().resource);
         if drbd.as_ref().is_some_and(is_connected) {
@@ -164,7 +164,7 @@ fn waits_for_fencing(drbd: &ResourceStatus) -> bool {
 /// Whether the DRBD peer is still a cluster member but has not reconnected in time, and so must be fenced. A
 /// lost node does not count, because the cluster fences it anyway.
 fn is_overdue(status: &Status, peer: &NodeStatus, waited: Duration) -> bool {
-    let delay: Duration = if status.node > peer.id { FENCE_RACE_DELAY } else { Duration::ZERO };
+    let delay = if status.node > peer.id { FENCE_RACE_DELAY } else { Duration::ZERO };
     peer.is_member && status.write_lease_ms.is_some() && waited >= RECONNECT_TIMEOUT + delay
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use observe::{Subject, condition};
 use threads::{Instant, Mutex, MutexGuard};
-use tls::{Context, Encryptor, Mode, NodeTls, Session, Stream};
+use tls::{Encryptor, Mode, NodeTls, Session, Stream};
 
 use crate::host::{Socket, SocketIo};
 
@@ -87,13 +87,12 @@ impl PeerTls {
     }
 
     fn try_handshake(&self, mut socket: TcpStream, side: Side) -> io::Result<Stream> {
-        let context: Arc<Context> =
-            self.node.context().inspect_err(|_| _ = socket.write(&Session::NOT_READY_ALERT))?;
+        let context = self.node.context().inspect_err(|_| _ = socket.write(&Session::NOT_READY_ALERT))?;
         if side == Side::Client {
-            let mut stream: Stream = Stream::new(socket, Some(&context))?;
+            let mut stream = Stream::new(socket, Some(&context))?;
             stream.read_exact(&mut [0; ACCEPTED.len()]).map(|()| stream)
         } else {
-            let mut stream: Stream = Stream::accept(socket, &context)?;
+            let mut stream = Stream::accept(socket, &context)?;
             stream.write_all(&ACCEPTED).map(|()| stream)
         }
     }
@@ -102,7 +101,7 @@ impl PeerTls {
     pub fn report(&self, subject: &mut Subject, links: &[(IpAddr, bool)], name: impl Fn(IpAddr) -> String) {
         self.node.report(subject, links.iter().map(|(peer, is_encrypted)| (name(*peer), *is_encrypted)));
         for (peer, (_, why)) in self.failures().iter() {
-            let peer: String = name(*peer);
+            let peer = name(*peer);
             subject.raise_for(&condition::TLS_FAILED, &peer, format!("with {peer}: {why}"));
         }
     }

@@ -17,10 +17,9 @@ pub fn lock_memory() {
 
 /// Under a limit, an allocation would fail later. With a limit of zero, only a daemon that is exempt can lock at all.
 fn lock_without_limit() -> io::Result<()> {
-    let limit: Rlimit = getrlimit(Resource::Memlock);
+    let limit = getrlimit(Resource::Memlock);
     setrlimit(Resource::Memlock, Rlimit { current: limit.current.map(|_| 0), ..limit })?;
-    let locked: rustix::io::Result<()> =
-        mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT);
+    let locked = mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT);
     setrlimit(Resource::Memlock, limit)?;
     Ok(locked?)
 }
@@ -30,7 +29,7 @@ pub fn raise_priority() {
     // SAFETY: all zeroes are a valid `sched_param`, whose other fields depend on the C library.
     let mut parameter: libc::sched_param = unsafe { std::mem::zeroed() };
     parameter.sched_priority = PRIORITY;
-    let policy: libc::c_int = libc::SCHED_RR | libc::SCHED_RESET_ON_FORK;
+    let policy = libc::SCHED_RR | libc::SCHED_RESET_ON_FORK;
     // SAFETY: the kernel only reads `parameter`. musl has no working wrapper for this call.
     if unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, policy, &raw const parameter) } != 0 {
         tracing::info!(error = %io::Error::last_os_error(), "real-time priority is not granted; load can delay heartbeats");

@@ -3,7 +3,7 @@
 use cluster_api::{fencing, membership};
 use cluster_cib::{Element, HIDDEN, read, redact};
 use cluster_manager_api::{Reply, fingerprint};
-use cluster_model::{Configuration, Primitive, Score};
+use cluster_model::{Primitive, Score};
 use control::{Access, Role};
 use jiff::Zoned;
 
@@ -45,7 +45,7 @@ pub fn resources(request: &cluster_manager_api::Request) -> Access {
     use cluster_manager_api::Request::{
         Adjust, CleanUp, Configure, Fail, Fence, PrecedeShutdown, Score, SetAttribute, Status,
     };
-    let role: Role = match request {
+    let role = match request {
         Status => Role::View,
         Adjust(_) | CleanUp { .. } => Role::Operate,
         // The CIB names programs that run as root on every node. Attributes and failures can get a node fenced.
@@ -58,10 +58,10 @@ pub fn resources(request: &cluster_manager_api::Request) -> Access {
 /// Removes secrets from the resource manager's `reply`, unless the client has the admin role.
 pub fn redacted(mut reply: Reply, role: Role) -> Reply {
     let (Reply::Status(status), true) = (&mut reply, role < Role::Admin) else { return reply };
-    let mut cib: Element = Element::parse(&status.cib).unwrap_or_else(|_| cluster_cib::empty());
-    let real: Configuration = read(&cib, &Zoned::now()).configuration;
+    let mut cib = Element::parse(&status.cib).unwrap_or_else(|_| cluster_cib::empty());
+    let real = read(&cib, &Zoned::now()).configuration;
     redact(&mut cib);
-    let shown: Configuration = read(&cib, &Zoned::now()).configuration;
+    let shown = read(&cib, &Zoned::now()).configuration;
     status.cib = cib.to_string();
     for attributes in status.attributes.values_mut() {
         attributes.retain(|_, attribute| attribute.published.is_some());
@@ -74,7 +74,7 @@ pub fn redacted(mut reply: Reply, role: Role) -> Reply {
     // Digests and fingerprints would confirm a guessed password. Clients only need to know whether they are current.
     for (id, instance) in status.reports.values_mut().chain(status.unclean.values_mut()).flatten() {
         let is_current = |real: &Primitive| fingerprint(real) == instance.fingerprint;
-        let is_current: bool = real.primitive(id).is_some_and(is_current);
+        let is_current = real.primitive(id).is_some_and(is_current);
         instance.fingerprint = shown.primitive(id).filter(|_| is_current).map_or(0, fingerprint);
         instance.history = None;
         if let Some(failure) = &mut instance.failure {

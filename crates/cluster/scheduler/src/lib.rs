@@ -46,7 +46,7 @@ pub fn explain(configuration: &Configuration, status: &Status, now_s: i64) -> Tr
 
 fn decide(mut cluster: Cluster<'_>) -> Transition {
     assignment::assign(&mut cluster);
-    let mut plan: Plan<'_> = Plan::new(cluster);
+    let mut plan = Plan::new(cluster);
     plan.order_by_configuration();
     plan.add_actions();
     plan.settle_orders();

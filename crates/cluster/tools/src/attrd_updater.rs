@@ -6,9 +6,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgAction, Parser};
-use cluster_api::membership::NodeStatus;
 use cluster_cib::Element;
-use cluster_manager_api::{AttributeUpdate, Status};
+use cluster_manager_api::AttributeUpdate;
 
 use crate::manager;
 use crate::tool::attribute_set::{increment, incremented};
@@ -86,9 +85,8 @@ pub fn attrd_updater(args: Vec<OsString>) -> ExitCode {
 
 impl CommandLine {
     fn execute(&self, output: &mut Output) -> Result<(), Failure> {
-        let named: Option<&str> =
-            self.node.as_deref().filter(|name| !["", "auto", "localhost"].contains(name));
-        let node: NodeStatus = tool::cluster_node(&tool::membership()?, named)?;
+        let named = self.node.as_deref().filter(|name| !["", "auto", "localhost"].contains(name));
+        let node = tool::cluster_node(&tool::membership()?, named)?;
         let Some(name) = self.name.as_deref().filter(|_| !self.refresh) else { return Ok(()) };
         let current = || Ok::<_, Failure>(values(name)?.remove(&node.name));
         let value: Option<String> = match self.update.as_ref().or(self.update_both.as_ref()) {
@@ -101,15 +99,14 @@ impl CommandLine {
             None if self.delete => return Ok(()),
             None => return self.print(name, &node.name, output),
         };
-        let delay_ms: Option<u64> = self.delay.map(|delay| delay.as_millis() as u64);
-        let update: AttributeUpdate =
-            AttributeUpdate { name: name.to_owned(), value, delay_ms, is_private: self.private };
+        let delay_ms = self.delay.map(|delay| delay.as_millis() as u64);
+        let update = AttributeUpdate { name: name.to_owned(), value, delay_ms, is_private: self.private };
         manager::call(&manager::attribute_request(&node.name, update)?)?;
         Ok(())
     }
 
     fn print(&self, name: &str, node: &str, output: &mut Output) -> Result<(), Failure> {
-        let mut values: BTreeMap<String, String> = values(name)?;
+        let mut values = values(name)?;
         if values.is_empty() {
             return Err(Failure::new(
                 exit::CONFIG,
@@ -130,12 +127,11 @@ impl CommandLine {
 
 /// The latest value of an attribute, by the names of the nodes that have one.
 fn values(name: &str) -> Result<BTreeMap<String, String>, Failure> {
-    let status: Status = manager::status()?;
+    let status = manager::status()?;
     let mut values: BTreeMap<String, String> = BTreeMap::new();
     // Fail counts and some promotion scores are derived from the resources' reports.
     if ["fail-count-", "last-failure-", "master-"].iter().any(|prefix| name.starts_with(prefix)) {
-        let configuration: cluster_model::Configuration =
-            cluster_cib::read(&manager::cib(&status)?, &jiff::Zoned::now()).configuration;
+        let configuration = cluster_cib::read(&manager::cib(&status)?, &jiff::Zoned::now()).configuration;
         let nodes = status.section(&configuration).nodes.into_iter();
         values.extend(nodes.filter_map(|mut node| Some((node.name, node.attributes.remove(name)?))));
     }

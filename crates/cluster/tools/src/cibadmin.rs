@@ -156,7 +156,7 @@ impl CommandLine {
             ));
         }
         if self.features {
-            let build: &str = env!("CARGO_PKG_VERSION");
+            let build = env!("CARGO_PKG_VERSION");
             output.line(format!(
                 "Pacemaker {} (Build: lockstep-{build}): corosync-ge-2 systemd",
                 tool::PACEMAKER_VERSION
@@ -166,7 +166,7 @@ impl CommandLine {
         } else if self.query {
             self.print(&manager::query()?, output)?;
         } else {
-            let input: Option<Element> = tool::read_xml(
+            let input = tool::read_xml(
                 self.xml_file.as_deref(),
                 self.xml_text.as_deref(),
                 self.xml_pipe,
@@ -186,7 +186,7 @@ impl CommandLine {
     }
 
     fn print(&self, cib: &Element, output: &mut Output) -> Result<(), Failure> {
-        let paths: Vec<xpath::Path> = self.target().require(cib)?;
+        let paths = self.target().require(cib)?;
         if self.node_path {
             paths.iter().for_each(|path| output.line(xpath::spell(cib, path)));
             return Ok(());
@@ -206,15 +206,15 @@ impl CommandLine {
 
     fn edit(&self, cib: &mut Element, input: Option<&Element>) -> Result<(), Failure> {
         let needed = || input.ok_or_else(|| Failure::usage("Please supply XML to process with -X, -x or -p"));
-        let had_duplicate: bool = cluster_cib::duplicate_id(cib).is_some();
-        let (target, sections): (Target<'_>, Vec<&str>) = (self.target(), mandatory_sections(cib));
+        let had_duplicate = cluster_cib::duplicate_id(cib).is_some();
+        let (target, sections) = (self.target(), mandatory_sections(cib));
         if self.create {
             edit::create(cib, target, needed()?)?;
         } else if self.modify {
             edit::modify(cib, target, needed()?, self.allow_create)?;
         } else if self.replace {
             // Release 0.1.0 loaded a file whatever its version, which is how its backups are restored.
-            let accepts_older: bool = self.xml_file.is_some() && manager::file().is_none();
+            let accepts_older = self.xml_file.is_some() && manager::file().is_none();
             edit::replace(cib, target, needed()?, accepts_older)?;
         } else if self.patch {
             patch::apply(cib, needed()?)?;
@@ -233,7 +233,7 @@ impl CommandLine {
             edit::delete(cib, target, needed()?)?;
         }
         if let Some(lost) = sections.into_iter().find(|section| !mandatory_sections(cib).contains(section)) {
-            let why: String =
+            let why =
                 format!("Update does not conform to the configured schema: the section `{lost}` is required");
             return Err(Failure::new(exit::CONFIG, why));
         }
@@ -255,7 +255,7 @@ fn mandatory_sections(cib: &Element) -> Vec<&'static str> {
 
 /// A CIB without any configuration.
 pub fn empty(schema: &str) -> Element {
-    let mut cib: Element = cluster_cib::empty().with("validate-with", schema).with("epoch", "1");
+    let mut cib = cluster_cib::empty().with("validate-with", schema).with("epoch", "1");
     cib.child_mut("status");
     cib
 }

@@ -56,7 +56,7 @@ pub fn command_line() -> clap::Command {
 }
 
 pub fn corosync_cmapctl(args: Vec<OsString>) -> ExitCode {
-    let status: Option<Status> = status();
+    let status = status();
     if let Some(original) = corosync_original::find(PROGRAM, status.as_ref()) {
         return exit_status(PROGRAM, Err(Command::new(original).args(args).exec()));
     }
@@ -73,7 +73,7 @@ pub fn corosync_cmapctl(args: Vec<OsString>) -> ExitCode {
 
 fn set(words: &[String]) -> CommandResult {
     if words != CANCEL_WAIT_FOR_ALL {
-        let supported: String = CANCEL_WAIT_FOR_ALL.join(" ");
+        let supported = CANCEL_WAIT_FOR_ALL.join(" ");
         return Err(format!("cannot set `{}`: only `{supported}` is supported", words.join(" ")).into());
     }
     Ok(daemon::change_membership(&Request::CancelWaitForAll)?)
@@ -81,7 +81,7 @@ fn set(words: &[String]) -> CommandResult {
 
 /// Returns whether all that was asked for exists.
 fn show(options: &CommandLine, keys: &Keys) -> bool {
-    let everything: [String; 1] = [String::new()];
+    let everything = [String::new()];
     let asked: &[String] = if options.keys.is_empty() { &everything } else { &options.keys };
     asked.iter().all(|wanted| {
         let matches = |key: &String| if options.get { key == wanted } else { key.starts_with(wanted) };
@@ -101,7 +101,7 @@ fn show(options: &CommandLine, keys: &Keys) -> bool {
 }
 
 fn keys(status: &Status) -> Keys {
-    let mut keys: Keys = Keys::new();
+    let mut keys = Keys::new();
     let mut add =
         |key: &str, kind, value: &dyn ToString| drop(keys.insert(key.to_owned(), (kind, value.to_string())));
     for (key, value) in &status.settings {
@@ -129,7 +129,7 @@ fn keys(status: &Status) -> Keys {
         (node.id == status.node).then(|| add("nodelist.local_node_pos", "u32", &position));
         add(&format!("nodelist.node.{position}.name"), "str", &node.name);
         add(&format!("nodelist.node.{position}.nodeid"), "u32", &node.id);
-        let mut addresses: String = String::new();
+        let mut addresses = String::new();
         for (link, (address, _)) in node.links.iter().enumerate() {
             add(&format!("nodelist.node.{position}.ring{link}_addr"), "str", address);
             addresses += &format!("r({link}) ip({address}) ");

@@ -41,7 +41,7 @@ pub fn crm(args: Vec<OsString>) -> ExitCode {
         .iter()
         .filter(|name| *name != "live")
         .for_each(|name| manager::use_file(&manager::shadow_file(name)));
-    let mut shell: Shell = Shell::new(line.options);
+    let mut shell = Shell::new(line.options);
     let done: CommandResult = match (&line.level, &line.file) {
         (Some(level), None) if level.entered().is_none() => shell.run(level).and_then(|()| shell.commit()),
         (Some(level), Some(_)) if level.entered().is_none() => Err("give either --file or a command".into()),
@@ -54,10 +54,10 @@ pub fn crm(args: Vec<OsString>) -> ExitCode {
 
 /// Waits until the cluster has nothing left to do. A CIB file has no cluster.
 fn settle() -> CommandResult {
-    let began: Instant = Instant::now();
+    let began = Instant::now();
     while manager::file().is_none() && !manager::is_settled(&manager::status()?) {
         if began.elapsed() > SETTLE_TIMEOUT {
-            let seconds: u64 = SETTLE_TIMEOUT.as_secs();
+            let seconds = SETTLE_TIMEOUT.as_secs();
             return Err(format!("the cluster has not settled after {seconds} s; see `crm status`").into());
         }
         std::thread::sleep(POLL_INTERVAL);

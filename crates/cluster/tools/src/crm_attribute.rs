@@ -122,7 +122,7 @@ pub fn crm_master(args: Vec<OsString>) -> ExitCode {
 }
 
 pub fn crm_standby(args: Vec<OsString>) -> ExitCode {
-    let line: CommandLine = CommandLine { name: Some("standby".to_owned()), ..tool::parse(&args) };
+    let line = CommandLine { name: Some("standby".to_owned()), ..tool::parse(&args) };
     let in_section = |section: Section, default: Option<&str>| CommandLine {
         lifetime: line.lifetime.or(line.section).or(Some(section)),
         default: default.map(str::to_owned),
@@ -160,17 +160,17 @@ impl CommandLine {
             properties::list(self.all, output);
             return Ok(());
         }
-        let resource: Option<String> = self.promoted_resource()?;
+        let resource = self.promoted_resource()?;
         let name: Option<String> = resource.as_ref().map(|id| format!("master-{id}")).or(self.name.clone());
-        let section: Section = match self.lifetime.or(self.section) {
+        let section = match self.lifetime.or(self.section) {
             Some(Section::Tickets) => return Err(Failure::unsupported("a ticket")),
             Some(section) => section,
             None if resource.is_some() => Section::Status,
             None if self.node.is_some() || self.utilization => Section::Nodes,
             None => Section::CrmConfig,
         };
-        let location: Location = Location::new(section, self.node.as_deref(), self.utilization)?;
-        let selector: Selector<'_> = Selector {
+        let location = Location::new(section, self.node.as_deref(), self.utilization)?;
+        let selector = Selector {
             tag: location.tag(),
             set_id: self
                 .set_name
@@ -186,7 +186,7 @@ impl CommandLine {
                 "--pattern can only query attributes, or change those with --lifetime reboot",
             ));
         }
-        let is_absolute: bool = self.update.as_ref().is_none_or(|value| increment("value", value).is_none());
+        let is_absolute = self.update.as_ref().is_none_or(|value| increment("value", value).is_none());
         match name.as_deref() {
             Some(name) if section == Section::Status && is_absolute && manager::file().is_none() => {
                 self.send_transient(name, resource)
@@ -197,9 +197,8 @@ impl CommandLine {
 
     /// Agents do this in every monitor, so it does not read the CIB.
     fn send_transient(&self, name: &str, resource: Option<String>) -> Result<(), Failure> {
-        let membership: cluster_api::membership::Status = tool::membership()?;
-        let node: cluster_api::membership::NodeStatus =
-            tool::cluster_node(&membership, self.node.as_deref())?;
+        let membership = tool::membership()?;
+        let node = tool::cluster_node(&membership, self.node.as_deref())?;
         let request: Request = match resource {
             Some(resource) if node.id == membership.node => {
                 let score = |text: &String| {
@@ -210,7 +209,7 @@ impl CommandLine {
             }
             _ if self.delete && !node.is_member => return Ok(()),
             _ => {
-                let update: AttributeUpdate = AttributeUpdate {
+                let update = AttributeUpdate {
                     name: name.to_owned(),
                     value: self.update.clone(),
                     delay_ms: None,
@@ -231,7 +230,7 @@ impl CommandLine {
     }
 
     fn print(&self, location: &Location, selector: Selector<'_>, output: &mut Output) -> Result<(), Failure> {
-        let mut cib: Element = manager::query()?;
+        let mut cib = manager::query()?;
         let (owner, _) = location.owner(&mut cib)?;
         let mut pairs: Vec<(&str, &str)> = self
             .matches(selector, owner)
@@ -244,13 +243,13 @@ impl CommandLine {
         }
         let id: String = self.id.as_ref().map(|id| format!("id={id}")).unwrap_or_default();
         for (name, value) in pairs {
-            let scope: &str = location.scope();
+            let scope = location.scope();
             output.line(if self.quiet {
                 value.to_owned()
             } else {
                 format!("scope={scope} {id} name={name} value={value}")
             });
-            let mut element: Element = Element::new("attribute").with("name", name).with("value", value);
+            let mut element = Element::new("attribute").with("name", name).with("value", value);
             element.attributes.extend(self.id.clone().map(|id| ("id".to_owned(), id)));
             output.element(element.with("scope", scope));
         }
@@ -263,9 +262,9 @@ impl CommandLine {
         selector: Selector<'_>,
         output: &mut Output,
     ) -> Result<(), Failure> {
-        let deleted: Vec<Element> = manager::transact(|cib| {
+        let deleted = manager::transact(|cib| {
             // A deletion that finds nothing must not leave an empty section behind.
-            let mut edited: Element = cib.clone();
+            let mut edited = cib.clone();
             let (owner, set_id) = location.owner(&mut edited)?;
             let ids: Vec<Option<String>> = match self.pattern {
                 Some(_) => {
@@ -286,7 +285,7 @@ impl CommandLine {
             Ok::<_, Failure>(deleted)
         })?;
         for pair in deleted.iter().filter(|_| !self.quiet) {
-            let name: &str = pair.get("name").unwrap_or_default();
+            let name = pair.get("name").unwrap_or_default();
             output.line(format!(
                 "Deleted {} {}: id={} name={name}",
                 location.scope(),

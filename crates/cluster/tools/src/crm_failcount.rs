@@ -54,18 +54,16 @@ pub fn crm_failcount(args: Vec<OsString>) -> ExitCode {
 
 impl CommandLine {
     fn execute(&self, output: &mut Output) -> Result<(), Failure> {
-        let (snapshot, node): (Snapshot, String) =
-            (Snapshot::load()?, tool::node_name(self.node.as_deref())?);
+        let (snapshot, node) = (Snapshot::load()?, tool::node_name(self.node.as_deref())?);
         snapshot.configuration().node(&node).ok_or_else(|| Failure::no_node(&node))?;
-        let id: &str = base_name(&self.resource);
+        let id = base_name(&self.resource);
         if snapshot.instances(id).is_empty() {
             return Err(Failure::not_found(format!("Resource '{id}' not found")));
         }
         let members =
             snapshot.configuration().primitives_of(id).iter().map(|primitive| primitive.id.as_str());
-        let operation: Option<(&str, Duration)> =
-            self.operation.as_deref().map(|name| (name, self.interval.unwrap_or_default()));
-        let filter: FailureFilter<'_> =
+        let operation = self.operation.as_deref().map(|name| (name, self.interval.unwrap_or_default()));
+        let filter =
             FailureFilter { primitives: Some(members.chain([id]).collect()), node: Some(&node), operation };
         if self.delete {
             clean_up(&snapshot, &filter)?;
@@ -75,9 +73,9 @@ impl CommandLine {
             return Ok(());
         }
         let counts = snapshot.status().nodes.iter().flat_map(|own: &NodeStatus| filter.counts(own));
-        let total: Score =
+        let total =
             counts.filter_map(|(_, count)| Score::parse(count)).fold(Score::ZERO, |sum, count| sum + count);
-        let key: String =
+        let key =
             operation.map(|(name, interval)| format!("#{name}_{}", interval.as_millis())).unwrap_or_default();
         output.line(if self.quiet {
             total.to_string()

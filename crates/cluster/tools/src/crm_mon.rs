@@ -27,16 +27,15 @@ pub fn command_line() -> clap::Command {
 }
 
 pub fn crm_mon(args: Vec<OsString>) -> ExitCode {
-    let args: Vec<OsString> = arguments::normalize(args);
+    let args = arguments::normalize(args);
     let (line, matches) = refused_options::parse::<CommandLine>(&args);
     line.xml_file.iter().for_each(|path| manager::use_file(path));
-    let options: Options = line.options(&matches);
+    let options = line.options(&matches);
     let is_once = line.one_shot || line.as_xml || line.simple_status;
     if line.daemonize && !is_once {
         return exit_status(background::run(&line, &options, &args).map(|()| 0));
     }
-    let interval: Option<Duration> =
-        line.interval.or(std::io::stdout().is_terminal().then_some(DEFAULT_INTERVAL));
+    let interval = line.interval.or(std::io::stdout().is_terminal().then_some(DEFAULT_INTERVAL));
     let is_console = line.format() == Format::Console && !line.disable_ncurses && line.file().is_none();
     let interval = interval.filter(|_| is_console && !is_once);
     if line.external_agent.is_some() && !is_once {
@@ -80,9 +79,9 @@ fn render(line: &CommandLine, options: &Options, args: &[OsString]) -> (String, 
 
 /// The text to print, and the exit status.
 fn output(snapshot: &Snapshot, line: &CommandLine, options: &Options, args: &[OsString]) -> (String, u8) {
-    let (options, mistakes): (Options, Vec<UnknownName>) = with_filters(snapshot, line, options);
+    let (options, mistakes) = with_filters(snapshot, line, options);
     mistakes.iter().for_each(|mistake| eprintln!("crm_mon: warning: {mistake}"));
-    let text: String = match line.format() {
+    let text = match line.format() {
         _ if line.simple_status => {
             return match display::one_line(&snapshot.view(&options)) {
                 Ok(text) => (text + "\n", 0),
@@ -90,7 +89,7 @@ fn output(snapshot: &Snapshot, line: &CommandLine, options: &Options, args: &[Os
             };
         }
         _ if line.as_xml => {
-            let root: Element = Element::new("crm_mon").with("version", tool::PACEMAKER_VERSION);
+            let root = Element::new("crm_mon").with("version", tool::PACEMAKER_VERSION);
             Element { children: display::status_xml(snapshot, &options), ..root }.to_string()
         }
         Format::Xml => {
@@ -104,7 +103,7 @@ fn output(snapshot: &Snapshot, line: &CommandLine, options: &Options, args: &[Os
 }
 
 fn failure(why: &Failure, line: &CommandLine, args: &[OsString]) -> (String, u8) {
-    let message: String = format!("crm_mon: {}", why.message.trim_end());
+    let message = format!("crm_mon: {}", why.message.trim_end());
     if line.simple_status {
         return (format!("CLUSTER CRIT: {why}\n"), 2);
     }
@@ -117,10 +116,10 @@ fn failure(why: &Failure, line: &CommandLine, args: &[OsString]) -> (String, u8)
 
 /// Resolves `--node` and `--resource`. As in Pacemaker, a name that matches nothing selects nothing.
 fn with_filters(snapshot: &Snapshot, line: &CommandLine, options: &Options) -> (Options, Vec<UnknownName>) {
-    let (mut options, mut mistakes): (Options, Vec<UnknownName>) = (options.clone(), Vec::new());
+    let (mut options, mut mistakes) = (options.clone(), Vec::new());
     let configuration = snapshot.configuration();
     if let Some(name) = line.node.as_deref().filter(|name| *name != "*") {
-        let tagged: Option<Vec<&str>> = snapshot.tagged(name);
+        let tagged = snapshot.tagged(name);
         let is_meant = |node: &&Node| {
             node.name.eq_ignore_ascii_case(name) || tagged.iter().flatten().any(|id| *id == node.id)
         };
@@ -131,8 +130,8 @@ fn with_filters(snapshot: &Snapshot, line: &CommandLine, options: &Options) -> (
         options.nodes = Some(nodes);
     }
     if let Some(id) = line.resource.as_deref().filter(|id| *id != "*") {
-        let tagged: Option<Vec<&str>> = snapshot.tagged(id);
-        let is_unknown: bool = tagged.is_none() && snapshot.instances(id).is_empty();
+        let tagged = snapshot.tagged(id);
+        let is_unknown = tagged.is_none() && snapshot.instances(id).is_empty();
         mistakes.extend(is_unknown.then(|| UnknownName::resource(id, configuration)));
         options.resources = Some(tagged.unwrap_or(vec![id]).into_iter().map(str::to_owned).collect());
     }
@@ -141,11 +140,11 @@ fn with_filters(snapshot: &Snapshot, line: &CommandLine, options: &Options) -> (
 
 /// Runs until it is interrupted or its output is closed. It outlasts a restart of the daemon.
 fn refresh(line: &CommandLine, options: &Options, interval: Duration) -> ExitCode {
-    let mut output: std::io::Stdout = std::io::stdout();
+    let mut output = std::io::stdout();
     loop {
         let text: String = match Snapshot::load_with_history().map_err(Failure::from) {
             Ok(snapshot) => {
-                let (options, mistakes): (Options, Vec<UnknownName>) = with_filters(&snapshot, line, options);
+                let (options, mistakes) = with_filters(&snapshot, line, options);
                 let warnings: String =
                     mistakes.iter().map(|mistake| format!("Warning: {mistake}\n")).collect();
                 warnings + &display::status_text(&snapshot, &options)
@@ -167,8 +166,7 @@ fn refresh(line: &CommandLine, options: &Options, interval: Duration) -> ExitCod
 /// Redraws a terminal from its top left corner. A height of zero is unknown.
 fn screen(text: &str, height: usize) -> String {
     let mut lines: Vec<&str> = text.lines().collect();
-    let hint: String =
-        format!("({} more lines: use `crm_mon -1 | less`)", (lines.len() + 2).saturating_sub(height));
+    let hint = format!("({} more lines: use `crm_mon -1 | less`)", (lines.len() + 2).saturating_sub(height));
     // The last row stays free for the cursor.
     if height > 2 && lines.len() >= height {
         lines.truncate(height - 2);
@@ -184,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_long_status_is_cut_to_the_terminal() {
-        let drawn: String = screen("1\n2\n3\n4\n5\n6\n", 5);
+        let drawn = screen("1\n2\n3\n4\n5\n6\n", 5);
         assert_eq!(drawn.matches('\n').count(), 4);
         assert!(drawn.contains("3\n\x1b[2K(3 more lines"), "{drawn:?}");
         assert_eq!(screen("1\n2\n", 0), "\x1b[H\x1b[2K1\n\x1b[2K2\n\x1b[J");

@@ -58,7 +58,7 @@ pub fn crm_node(args: Vec<OsString>) -> ExitCode {
 
 impl CommandLine {
     fn execute(&self, output: &mut Output) -> Result<(), Failure> {
-        let status: Status = tool::membership()?;
+        let status = tool::membership()?;
         if let Some(node) = &self.remove {
             return if self.force { remove(&status, node) } else { Err(Failure::dangerous()) };
         }
@@ -78,8 +78,8 @@ impl CommandLine {
         } else if self.cluster_id {
             output.line(status.node.to_string());
         } else {
-            let id: u32 = self.name_for_id.unwrap_or(status.node);
-            let node: Option<&NodeStatus> = status.nodes.iter().find(|node| node.id == id);
+            let id = self.name_for_id.unwrap_or(status.node);
+            let node = status.nodes.iter().find(|node| node.id == id);
             output.line(
                 &node
                     .ok_or_else(|| Failure::new(exit::NO_HOST, format!("there is no node with the id {id}")))?
@@ -98,8 +98,7 @@ fn remove(status: &Status, name: &str) -> Result<(), Failure> {
         ));
     }
     manager::transact(|cib| {
-        let nodes: &mut Vec<cluster_cib::Element> =
-            &mut cib.child_mut("configuration").child_mut("nodes").children;
+        let nodes = &mut cib.child_mut("configuration").child_mut("nodes").children;
         nodes.retain(|node| {
             node.id() != name && node.get("uname").is_none_or(|own| !own.eq_ignore_ascii_case(name))
         });

@@ -11,8 +11,8 @@ mod queries;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use cluster_model::{Attributes, CloneSet, Node, Resource};
-use cluster_scheduler::{NodeState, ResourceState};
+use cluster_model::{Attributes, CloneSet, Resource};
+use cluster_scheduler::ResourceState;
 
 use crate::display::Snapshot;
 use crate::tool::{self, Failure, Output};
@@ -31,8 +31,8 @@ pub fn crm_resource(args: Vec<OsString>) -> ExitCode {
 }
 
 fn execute(line: &CommandLine, output: &mut Output) -> Result<(), Failure> {
-    let command: &arguments::Command = &line.command;
-    let action: Option<agent::Action<'_>> = agent::Action::of(command);
+    let command = &line.command;
+    let action = agent::Action::of(command);
     if command.digests {
         return Err(Failure::unsupported("--digests"));
     } else if let Some((name, _)) =
@@ -61,7 +61,7 @@ fn execute(line: &CommandLine, output: &mut Output) -> Result<(), Failure> {
 }
 
 fn execute_on(context: &Context<'_>, output: &mut Output) -> Result<(), Failure> {
-    let command: &arguments::Command = &context.line.command;
+    let command = &context.line.command;
     if let Some(name) = &command.get_parameter {
         parameters::get(context, name, output)
     } else if let Some(name) = &command.set_parameter {
@@ -105,7 +105,7 @@ struct Context<'a> {
 
 impl<'a> Context<'a> {
     fn load(line: &'a CommandLine) -> Result<Self, Failure> {
-        let snapshot: Snapshot = Snapshot::load()?;
+        let snapshot = Snapshot::load()?;
         if let Some(id) = line.resource.as_ref().filter(|id| snapshot.instances(id).is_empty()) {
             return Err(Failure::not_found(format!("Resource '{id}' not found")));
         }
@@ -127,7 +127,7 @@ impl<'a> Context<'a> {
 
     /// The name of the node that `--node` names, as the configuration spells it.
     fn node(&self) -> Option<&str> {
-        let node: &Node = self.snapshot.configuration().node(self.line.node.as_ref()?)?;
+        let node = self.snapshot.configuration().node(self.line.node.as_ref()?)?;
         Some(&node.name)
     }
 
@@ -144,11 +144,11 @@ impl<'a> Context<'a> {
     fn places(&self, id: &str) -> Vec<(&str, bool)> {
         let mut places: Vec<(&str, bool)> = Vec::new();
         for resource in self.snapshot.instances(id) {
-            let is_clone: bool = matches!(resource.kind, cluster_scheduler::ResourceKind::Clone { .. });
+            let is_clone = matches!(resource.kind, cluster_scheduler::ResourceKind::Clone { .. });
             let instances: &[ResourceState] =
                 if is_clone { &resource.children } else { std::slice::from_ref(resource) };
             for instance in instances {
-                let is_promoted: bool = crate::display::is_promoted(instance);
+                let is_promoted = crate::display::is_promoted(instance);
                 places.extend(instance.running_on.iter().map(|node| (node.as_str(), is_promoted)));
             }
         }
@@ -157,7 +157,7 @@ impl<'a> Context<'a> {
 
     /// What rules see of a node.
     fn attributes_of(&self, name: &str) -> Attributes {
-        let node: Option<&NodeState> = self.snapshot.state().nodes.iter().find(|node| node.name == name);
+        let node = self.snapshot.state().nodes.iter().find(|node| node.name == name);
         node.map(|node| node.attributes.clone()).unwrap_or_default()
     }
 

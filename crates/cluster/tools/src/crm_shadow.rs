@@ -1,7 +1,6 @@
 //! `crm_shadow`: copies of the CIB in which changes are prepared. crmsh's `cib` commands use them.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{ArgAction, ArgGroup, Parser};
@@ -81,7 +80,7 @@ pub fn crm_shadow(args: Vec<OsString>) -> ExitCode {
 }
 
 fn load(name: &str) -> Result<Element, Failure> {
-    let path: PathBuf = manager::shadow_file(name);
+    let path = manager::shadow_file(name);
     Ok(tool::read_xml(Some(&path), None, false, exit::NO_SUCH_OBJECT)?.unwrap_or_default())
 }
 
@@ -98,8 +97,8 @@ impl CommandLine {
             self.prepare(name)?;
             output.line(format!("To use the shadow, run:\n  CIB_shadow={name} ; export CIB_shadow"));
         } else if let Some(name) = &self.commit {
-            let shadow: Element = load(name)?;
-            let configuration: &Element = shadow
+            let shadow = load(name)?;
+            let configuration = shadow
                 .child("configuration")
                 .ok_or_else(|| Failure::new(exit::CONFIG, "the shadow has no <configuration>"))?;
             manager::transact_live(|cib| {
@@ -107,11 +106,11 @@ impl CommandLine {
                 Ok::<_, Failure>(())
             })?;
         } else if let Some(name) = &self.delete {
-            let path: PathBuf = manager::shadow_file(name);
+            let path = manager::shadow_file(name);
             std::fs::remove_file(&path)
                 .map_err(|why| Failure::not_found(format!("{}: {why}", path.display())))?;
         } else {
-            let name: String = std::env::var("CIB_shadow")
+            let name = std::env::var("CIB_shadow")
                 .map_err(|_| Failure::not_found("No active shadow configuration defined"))?;
             output.line(match (self.which, self.file) {
                 (true, _) => name,
@@ -123,7 +122,7 @@ impl CommandLine {
     }
 
     fn prepare(&self, name: &str) -> Result<(), Failure> {
-        let path: PathBuf = manager::shadow_file(name);
+        let path = manager::shadow_file(name);
         if self.switch.is_some() {
             load(name).map(drop)
         } else if self.reset.is_none() && !self.force && path.exists() {

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use cluster_cib::Element;
 use cluster_model::Status;
-use cluster_scheduler::{ClusterState, Transition, explain, observe, schedule, summary};
+use cluster_scheduler::{Transition, explain, observe, schedule, summary};
 use jiff::{Timestamp, Zoned, tz::TimeZone};
 
 use crate::display::{self, Item, LoadError, NodeName, Options, Snapshot, Source, UnknownName, View};
@@ -24,9 +24,9 @@ pub fn command_line() -> clap::Command {
 }
 
 pub fn crm_simulate(args: Vec<OsString>) -> ExitCode {
-    let line: CommandLine = tool::parse(&args);
-    let mut text: String = String::new();
-    let result: Result<(), Failure> = run(&line, &mut text);
+    let line = tool::parse(&args);
+    let mut text = String::new();
+    let result = run(&line, &mut text);
     display::print(&text);
     result.map_or_else(
         |why| {
@@ -38,40 +38,40 @@ pub fn crm_simulate(args: Vec<OsString>) -> ExitCode {
 }
 
 fn run(line: &CommandLine, text: &mut String) -> Result<(), Failure> {
-    let source: Source = match &line.xml_file {
+    let source = match &line.xml_file {
         Some(path) => Source::file(path)?,
         None if line.xml_pipe => Source::file(Path::new("-"))?,
         None => Source::live()?,
     };
     cluster_cib::check_schedulable(source.cib()).map_err(LoadError::from)?;
-    let (now, time_notice): (Zoned, String) = effective_time(line, source.cib())?;
-    let snapshot: Snapshot = source.read(&now)?;
+    let (now, time_notice) = effective_time(line, source.cib())?;
+    let snapshot = source.read(&now)?;
     let reading = snapshot.reading();
     let findings = reading.findings.iter().map(ToString::to_string);
     findings.chain(reading.warnings.iter().cloned()).for_each(warn);
-    let mut report: Report<'_> = Report { line, snapshot: &snapshot, time_notice, text };
+    let mut report = Report { line, snapshot: &snapshot, time_notice, text };
     report.current_status();
 
-    let mut simulation: Simulation<'_> =
+    let mut simulation =
         Simulation::new(snapshot.configuration(), snapshot.status().clone(), snapshot.now_s());
-    let events: Vec<Item> = suppose(line, &mut simulation)?;
+    let events = suppose(line, &mut simulation)?;
     if !events.is_empty() {
         report.list("Performing Requested Modifications", events);
         report.time();
     }
     save_cib(line.save_input.as_deref(), &snapshot, simulation.status())?;
 
-    let is_simulated: bool = line.simulate || !line.op_fail.is_empty();
-    let has_graph: bool = line.save_graph.is_some() || line.save_dotfile.is_some();
+    let is_simulated = line.simulate || !line.op_fail.is_empty();
+    let has_graph = line.save_graph.is_some() || line.save_dotfile.is_some();
     if is_simulated || has_graph || line.run || line.show_scores || line.show_utilization {
         let decide = if line.show_scores { explain } else { schedule };
-        let transition: Transition = decide(snapshot.configuration(), simulation.status(), snapshot.now_s());
+        let transition = decide(snapshot.configuration(), simulation.status(), snapshot.now_s());
         transition.warnings.iter().cloned().for_each(warn);
         report.decision(&transition);
         save(line.save_graph.as_deref(), || graph::xml(&transition, snapshot.configuration()).to_string())?;
         save(line.save_dotfile.as_deref(), || graph::dot(&transition))?;
         if is_simulated {
-            let steps: Vec<Step> = simulation.execute(&transition, &line.op_fail)?;
+            let steps = simulation.execute(&transition, &line.op_fail)?;
             report.execution(&transition, &steps, simulation.status());
         }
     }
@@ -85,7 +85,7 @@ fn warn(warning: String) {
 /// The time to schedule for, and the line that announces it if it is not the present.
 fn effective_time(line: &CommandLine, cib: &Element) -> Result<(Zoned, String), Failure> {
     if let Some(text) = &line.set_datetime {
-        let time: Zoned = cluster_cib::parse_date_time(text, &Zoned::now()).ok_or_else(|| {
+        let time = cluster_cib::parse_date_time(text, &Zoned::now()).ok_or_else(|| {
             Failure::usage(format!("`{text}` is not an ISO 8601 time, such as 2026-03-01T22:30:00"))
         })?;
         return Ok((time, format!("Setting effective cluster time: {text}\n")));
@@ -93,8 +93,7 @@ fn effective_time(line: &CommandLine, cib: &Element) -> Result<(Zoned, String), 
     let recorded = || Timestamp::from_second(cib.get("execution-date")?.parse().ok()?).ok();
     Ok(match recorded() {
         Some(time) => {
-            let notice: String =
-                format!("Using the original execution date of: {}\n", time.strftime("%F %TZ"));
+            let notice = format!("Using the original execution date of: {}\n", time.strftime("%F %TZ"));
             (time.to_zoned(TimeZone::UTC), notice)
         }
         None => (Zoned::now(), String::new()),
@@ -136,7 +135,7 @@ fn save(path: Option<&Path>, content: impl FnOnce() -> String) -> Result<(), Fai
 
 fn save_cib(path: Option<&Path>, snapshot: &Snapshot, status: &Status) -> Result<(), Failure> {
     let Some(path) = path else { return Ok(()) };
-    let mut cib: Element = snapshot.cib().clone();
+    let mut cib = snapshot.cib().clone();
     cluster_cib::write_status(&mut cib, status);
     tool::save(path, &cib)
 }
@@ -151,7 +150,7 @@ struct Report<'a> {
 
 impl Report<'_> {
     fn options(&self) -> Options {
-        let mut options: Options = Options { shows_detail: self.line.verbose > 0, ..Options::full() };
+        let mut options = Options { shows_detail: self.line.verbose > 0, ..Options::full() };
         options.sections.clear();
         options
     }
@@ -180,7 +179,7 @@ impl Report<'_> {
     }
 
     fn status(&mut self, heading: &str, view: &View<'_>) {
-        let sections: [Option<Item>; 5] = [
+        let sections = [
             view.node_section(),
             view.resource_section(NodeName::Shown),
             self.line.show_attrs.then(|| view.attribute_section()).flatten(),
@@ -193,8 +192,8 @@ impl Report<'_> {
     }
 
     fn current_status(&mut self) {
-        let options: Options = self.options();
-        let view: View<'_> = self.snapshot.view(&options);
+        let options = self.options();
+        let view = self.snapshot.view(&options);
         self.time();
         let counts = view.counts();
         if let Some(notice) = view.management_notice() {
@@ -210,8 +209,8 @@ impl Report<'_> {
     }
 
     fn decision(&mut self, transition: &Transition) {
-        let options: Options = self.options();
-        let view: View<'_> = self.snapshot.view(&options);
+        let options = self.options();
+        let view = self.snapshot.view(&options);
         let mut lines: Vec<String> = Vec::new();
         if self.line.show_scores {
             lines.extend(scores::scores(transition, &view));
@@ -238,8 +237,8 @@ impl Report<'_> {
         }
         self.time();
         self.print("\n");
-        let state: ClusterState = observe(self.snapshot.configuration(), status, self.snapshot.now_s());
-        let options: Options = self.options();
+        let state = observe(self.snapshot.configuration(), status, self.snapshot.now_s());
+        let options = self.options();
         self.status(
             "Revised Cluster Status",
             &View::new(self.snapshot.configuration(), status, &state, &options),

@@ -28,8 +28,8 @@ pub fn command_line() -> clap::Command {
 pub fn crm_ticket(args: Vec<OsString>) -> ExitCode {
     let line: CommandLine = tool::parse(&args);
     tool::run("crm_ticket", &args, &OutputOptions::default(), |_| {
-        let cib: cluster_cib::Element = manager::query()?;
-        let has_tickets: bool =
+        let cib = manager::query()?;
+        let has_tickets =
             cib.descendants().iter().any(|own| ["ticket_state", "rsc_ticket"].contains(&own.name.as_str()));
         if has_tickets || !line.others.is_empty() {
             let option = line.others.first().map(|word| format!("{word}: ")).unwrap_or_default();

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{ArgAction, Parser};
-use cluster_cib::{Element, Reading};
 
 use crate::manager;
 use crate::tool::{self, Failure, OutputOptions, exit};
@@ -48,7 +47,7 @@ pub fn crm_verify(args: Vec<OsString>) -> ExitCode {
 
 impl CommandLine {
     fn execute(&self) -> Result<(), Failure> {
-        let cib: Element = match tool::read_xml(
+        let cib = match tool::read_xml(
             self.xml_file.as_deref(),
             self.xml_text.as_deref(),
             self.xml_pipe,
@@ -64,12 +63,11 @@ impl CommandLine {
         if let Some(path) = &self.save_xml {
             tool::save(path, &cib)?;
         }
-        let reading: Reading = cluster_cib::read(&cib, &jiff::Zoned::now());
+        let reading = cluster_cib::read(&cib, &jiff::Zoned::now());
         if self.verbose > 0 {
             reading.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         }
-        let duplicate: Option<String> =
-            cluster_cib::duplicate_id(&cib).map(|id| format!("the id `{id}` is not unique"));
+        let duplicate = cluster_cib::duplicate_id(&cib).map(|id| format!("the id `{id}` is not unique"));
         let errors: String =
             manager::findings(&reading).chain(duplicate).map(|error| format!("\nerror: {error}")).collect();
         if errors.is_empty() {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use clap::{ArgAction, ArgGroup, Parser};
 use cluster_cib::Element;
-use cluster_manager_api::Status;
 
 use crate::manager;
 use crate::tool::{self, Failure, Output, OutputOptions, exit};
@@ -68,13 +67,13 @@ pub fn crmadmin(args: Vec<OsString>) -> ExitCode {
 
 impl CommandLine {
     fn print_state(&self, node: &str, output: &mut Output) -> Result<(), Failure> {
-        let status: Status = manager::status()?;
+        let status = manager::status()?;
         // A lost node stays a member until its token times out, but does not answer.
-        let is_reachable: bool = tool::cluster_node(&tool::membership()?, Some(node))?.is_reachable;
+        let is_reachable = tool::cluster_node(&tool::membership()?, Some(node))?.is_reachable;
         if !status.reports.contains_key(node) || !is_reachable && tool::node_name(None)? != node {
             return Err(Failure::new(exit::TIMEOUT, format!("no reply from {node}")));
         }
-        let state: &str = match status.coordinator.as_deref() {
+        let state = match status.coordinator.as_deref() {
             None => "S_ELECTION",
             Some(coordinator) if coordinator != node => "S_NOT_DC",
             Some(_) if manager::is_settled(&status) => "S_IDLE",
@@ -91,7 +90,7 @@ impl CommandLine {
     }
 
     fn print_coordinator(&self, output: &mut Output) -> Result<(), Failure> {
-        let name: String = manager::status()?
+        let name = manager::status()?
             .coordinator
             .ok_or_else(|| Failure::new(exit::TIMEOUT, "there is no coordinator yet"))?;
         output.line(if self.quiet { name.clone() } else { format!("Designated Controller is: {name}") });
@@ -100,11 +99,11 @@ impl CommandLine {
     }
 
     fn print_nodes(&self, output: &mut Output) -> Result<(), Failure> {
-        let mut cib: Element = manager::query()?;
-        let is_wanted: bool = self.nodes.iter().any(|kind| kind == "all" || kind == "cluster");
-        let mut list: Element = Element::new("nodes");
+        let mut cib = manager::query()?;
+        let is_wanted = self.nodes.iter().any(|kind| kind == "all" || kind == "cluster");
+        let mut list = Element::new("nodes");
         for node in cib.child_mut("configuration").child_mut("nodes").all("node").filter(|_| is_wanted) {
-            let (name, id): (&str, &str) = (node.get("uname").unwrap_or_default(), node.id());
+            let (name, id) = (node.get("uname").unwrap_or_default(), node.id());
             output.line(match (self.quiet, self.bash_export) {
                 (true, _) => name.to_owned(),
                 (false, true) => format!("export {name}={id}"),

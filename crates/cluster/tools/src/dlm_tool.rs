@@ -130,7 +130,7 @@ fn run(command: Command) -> CommandResult {
             let Reply::Resources(resources) = call(&Request::Resources(name))? else {
                 return Err(RequestError::UnexpectedReply.into());
             };
-            let own: u32 = crate::status()
+            let own = crate::status()
                 .map(|status| status.node)
                 .or_else(|| Some(controld_status()?.node))
                 .unwrap_or(0);

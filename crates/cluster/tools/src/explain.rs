@@ -47,20 +47,20 @@ pub fn command_line() -> clap::Command {
 }
 
 pub fn explain(args: Vec<OsString>) -> ExitCode {
-    let line: CommandLine = cli::parse(args, 2);
+    let line = cli::parse(args, 2);
     crate::exit_status("lockstep cluster explain", explanation(&line).map(|text| display::print(&text)))
 }
 
 fn explanation(line: &CommandLine) -> Result<String, Error> {
-    let source: Source = line.xml_file.as_deref().map_or_else(Source::live, Source::file)?;
+    let source = line.xml_file.as_deref().map_or_else(Source::live, Source::file)?;
     if line.xml_file.is_some() {
         cluster_cib::check_schedulable(source.cib()).map_err(LoadError::from)?;
     }
-    let snapshot: Snapshot = source.read(&Zoned::now())?;
-    let options: Options = Options::full();
-    let (configuration, status): (Configuration, Status) = snapshot.scheduler_input();
-    let configuration: Configuration = as_scheduled(&configuration);
-    let id: Option<&str> = line.resource.as_deref();
+    let snapshot = source.read(&Zoned::now())?;
+    let options = Options::full();
+    let (configuration, status) = snapshot.scheduler_input();
+    let configuration = as_scheduled(&configuration);
+    let id = line.resource.as_deref();
     let subject: Vec<&Primitive> = match id {
         Some(id) => configuration.primitives_of(base_name(id)).iter().collect(),
         None => configuration.primitives().collect(),
@@ -68,15 +68,15 @@ fn explanation(line: &CommandLine) -> Result<String, Error> {
     if let Some(id) = id.filter(|_| subject.is_empty()) {
         return Err(UnknownName::resource(id, &configuration).into());
     }
-    let transition: Transition = cluster_scheduler::explain(&configuration, &status, snapshot.now_s());
-    let cluster: Cluster<'_> = Cluster {
+    let transition = cluster_scheduler::explain(&configuration, &status, snapshot.now_s());
+    let cluster = Cluster {
         snapshot: &snapshot,
         view: snapshot.view(&options),
         configuration: &configuration,
         status,
         transition,
     };
-    let paragraphs: Vec<String> = match &line.if_lost {
+    let paragraphs = match &line.if_lost {
         Some(node) => loss::explain(&cluster, &subject, node, id.is_some())?,
         None => cluster.present(base_name(id.unwrap_or_default()), &subject),
     };
@@ -94,11 +94,10 @@ struct Cluster<'a> {
 
 impl Cluster<'_> {
     fn present(&self, id: &str, subject: &[&Primitive]) -> Vec<String> {
-        let reasons: Vec<(&str, String)> = display::reasons(self.snapshot, &self.view);
-        let mut state: String = self.introduction(id, subject);
+        let reasons = display::reasons(self.snapshot, &self.view);
+        let mut state = self.introduction(id, subject);
         for primitive in subject {
-            let reason: Option<&String> =
-                reasons.iter().find(|(id, _)| *id == primitive.id).map(|(_, reason)| reason);
+            let reason = reasons.iter().find(|(id, _)| *id == primitive.id).map(|(_, reason)| reason);
             state += &self.situation(primitive, reason);
         }
         for change in &self.transition.changes {
@@ -106,13 +105,12 @@ impl Cluster<'_> {
                 state += &format!("The cluster first fences {node}: {reason}.\n");
             }
         }
-        let mut paragraphs: Vec<String> = vec![state];
+        let mut paragraphs = vec![state];
         // A group's first member chooses the node, and the others follow it if they can.
         let is_kept_out =
             |primitive: &Primitive| placements(&self.transition, primitive).all(|own| own.node.is_none());
-        let first_kept_out: Option<&Primitive> =
-            subject.iter().copied().find(|primitive| is_kept_out(primitive));
-        let leader: Option<&Primitive> = self.view.top(id).and_then(|top| top.primitives().first());
+        let first_kept_out = subject.iter().copied().find(|primitive| is_kept_out(primitive));
+        let leader = self.view.top(id).and_then(|top| top.primitives().first());
         let mut deciding: Vec<&Primitive> =
             [leader, subject.first().copied(), first_kept_out].into_iter().flatten().collect();
         deciding.dedup_by_key(|primitive| &primitive.id);
@@ -130,13 +128,13 @@ impl Cluster<'_> {
             Resource::Clone(_) => "clone",
             _ => "group",
         };
-        let inner: &Resource = top.as_clone().map_or(top, |clone| &clone.child);
+        let inner = top.as_clone().map_or(top, |clone| &clone.child);
         let members: Vec<&str> = subject.iter().map(|primitive| primitive.id.as_str()).collect();
-        let what: String = match self.view.primitive(id) {
+        let what = match self.view.primitive(id) {
             Some(primitive) => format!("a resource of type {}", primitive.agent),
             None => format!("a {} of {}", kind(if top.id() == id { top } else { inner }), list(&members)),
         };
-        let mut parents: Vec<&Resource> = vec![inner, top];
+        let mut parents = vec![inner, top];
         parents.dedup_by_key(|parent| parent.id());
         let parents = parents.iter().filter(|parent| top.id() != id && parent.id() != id);
         let parents: String =
@@ -150,7 +148,7 @@ impl Cluster<'_> {
 
     /// Where a primitive is, as the rest of a sentence: "runs on a and b".
     fn whereabouts(&self, primitive: &Primitive) -> String {
-        let instances: Vec<&ResourceState> = self.instances(primitive);
+        let instances = self.instances(primitive);
         let is_online = |node: &str| self.view.node(node).is_some_and(|node| node.is_online);
         let verb = |instance: &ResourceState, node: &str| match instance.role {
             _ if !is_online(node) => "may still run on the lost node",
@@ -167,13 +165,13 @@ impl Cluster<'_> {
 
     /// Where a primitive is, what is about to change, and what is in its way.
     fn situation(&self, primitive: &Primitive, reason: Option<&String>) -> String {
-        let mut text: String = format!("{} {}.\n", primitive.id, self.whereabouts(primitive));
+        let mut text = format!("{} {}.\n", primitive.id, self.whereabouts(primitive));
         let changes: Vec<String> = changes(&self.transition, primitive).collect();
         let obstacle: Option<&String> =
             placements(&self.transition, primitive).find_map(|own| own.obstacle.as_ref());
-        let is_active: bool = self.instances(primitive).iter().any(|instance| instance.role > Role::Stopped);
-        let is_placed: bool = placements(&self.transition, primitive).any(|own| own.node.is_some());
-        let reason: Option<&String> = reason
+        let is_active = self.instances(primitive).iter().any(|instance| instance.role > Role::Stopped);
+        let is_placed = placements(&self.transition, primitive).any(|own| own.node.is_some());
+        let reason = reason
             .filter(|reason| !reason.starts_with(display::DUE))
             .or(obstacle.filter(|_| !is_active || !is_placed));
         text.extend(changes.iter().map(|change| format!("  Next:   {change}\n")));
@@ -186,7 +184,7 @@ impl Cluster<'_> {
         let counts = counts.filter(|own| own.count.value() > 0);
         let counts: Vec<String> = counts.map(|own| format!("{} on {}", own.count, own.node)).collect();
         if !counts.is_empty() {
-            let (counts, id): (String, &str) = (counts.join(", "), &primitive.id);
+            let (counts, id) = (counts.join(", "), &primitive.id);
             text += &format!("  Fail count: {counts}. `crm resource cleanup {id}` clears it.\n");
         }
         text
@@ -208,7 +206,7 @@ fn changes<'t>(transition: &'t Transition, primitive: &'t Primitive) -> impl Ite
         {
             let reason: String =
                 reason.as_ref().map(|reason| format!(", due to {reason}")).unwrap_or_default();
-            let blocked: &str = if *is_blocked { "; this is blocked" } else { "" };
+            let blocked = if *is_blocked { "; this is blocked" } else { "" };
             Some(format!("{} ({}){reason}{blocked}", verb.to_lowercase(), details.trim()))
         }
         _ => None,

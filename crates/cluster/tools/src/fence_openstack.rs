@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 use clap::CommandFactory;
 
 use crate::CommandResult;
-use account::Account;
 use cloud::{Cloud, CloudError, Server};
 use http::Http;
 use options::{Action, Options};
@@ -40,7 +39,7 @@ pub fn command_line() -> clap::Command {
 /// Runs `fence_openstack` with the given arguments, or with options from standard input if there are none.
 pub fn fence_openstack(mut args: Vec<OsString>) -> ExitCode {
     if args.is_empty() {
-        let mut text: String = String::new();
+        let mut text = String::new();
         if let Err(why) = std::io::stdin().take(INPUT_BYTES_MAX).read_to_string(&mut text) {
             return crate::exit_status("fence_openstack", Err(format!("standard input: {why}")));
         }
@@ -54,7 +53,7 @@ fn run_action(options: &Options) -> CommandResult<ExitCode> {
     match options.action {
         Action::Metadata => print!("{}", options::metadata()),
         Action::ValidateAll => {
-            let account: Account = options.account()?;
+            let account = options.account()?;
             account.credentials().and(account.require("auth_url"))?;
         }
         Action::Monitor => log_in(options)?.check()?,
@@ -66,18 +65,18 @@ fn run_action(options: &Options) -> CommandResult<ExitCode> {
             }
         }
         Action::Status => {
-            let (_, servers): (Cloud, Vec<Server>) = find_servers(options)?;
-            let is_off: bool = servers.iter().all(Server::is_off);
+            let (_, servers) = find_servers(options)?;
+            let is_off = servers.iter().all(Server::is_off);
             println!("Status: {}", if is_off { "OFF" } else { "ON" });
             return Ok(if is_off { ExitCode::from(OFF) } else { ExitCode::SUCCESS });
         }
         Action::On => {
-            let (cloud, mut servers): (Cloud, Vec<Server>) = find_servers(options)?;
+            let (cloud, mut servers) = find_servers(options)?;
             power_on(&cloud, &mut servers, options)?;
         }
         Action::Off | Action::Reboot => {
             sleep(Duration::from_secs(options.delay));
-            let (cloud, mut servers): (Cloud, Vec<Server>) = find_servers(options)?;
+            let (cloud, mut servers) = find_servers(options)?;
             servers.iter_mut().try_for_each(|server| set_power_and_wait(&cloud, server, false, options))?;
             // The servers were powered off, so fencing has succeeded.
             if options.action == Action::Reboot
@@ -91,8 +90,8 @@ fn run_action(options: &Options) -> CommandResult<ExitCode> {
 }
 
 fn log_in(options: &Options) -> CommandResult<Cloud> {
-    let account: Account = options.account()?;
-    let http: Http = Http {
+    let account = options.account()?;
+    let http = Http {
         timeout: Duration::from_secs(options.apitimeout),
         cacert: account.cacert().map(str::to_owned),
         is_insecure: !account.verifies_certificates(),
@@ -101,28 +100,28 @@ fn log_in(options: &Options) -> CommandResult<Cloud> {
 }
 
 fn find_servers(options: &Options) -> CommandResult<(Cloud, Vec<Server>)> {
-    let (plugs, cloud): (Vec<&str>, Cloud) = (options.plugs()?, log_in(options)?);
-    let servers: Vec<Server> = plugs.into_iter().map(|plug| cloud.find(plug)).collect::<Result<_, _>>()?;
+    let (plugs, cloud) = (options.plugs()?, log_in(options)?);
+    let servers = plugs.into_iter().map(|plug| cloud.find(plug)).collect::<Result<_, _>>()?;
     Ok((cloud, servers))
 }
 
 fn power_on(cloud: &Cloud, servers: &mut [Server], options: &Options) -> CommandResult {
     let mut attempt =
         || servers.iter_mut().try_for_each(|server| set_power_and_wait(cloud, server, true, options));
-    let first: CommandResult = attempt();
+    let first = attempt();
     (1..options.retry_on).fold(first, |result, _| result.or_else(|_| attempt()))
 }
 
 /// Powers a server on or off, and waits until the cloud reports the new state. Errors that may pass do not end
 /// the wait.
 fn set_power_and_wait(cloud: &Cloud, server: &mut Server, is_on: bool, options: &Options) -> CommandResult {
-    let wanted: &str = if is_on { "ACTIVE" } else { "SHUTOFF" };
-    let has_fencer: bool = std::env::var_os("PCMK_service").is_some_and(|name| name == "pacemaker-fenced");
-    let is_limited: bool = options.power_timeout > 0
+    let wanted = if is_on { "ACTIVE" } else { "SHUTOFF" };
+    let has_fencer = std::env::var_os("PCMK_service").is_some_and(|name| name == "pacemaker-fenced");
+    let is_limited = options.power_timeout > 0
         && !options.disable_timeout.as_deref().map_or(has_fencer, cluster_cib::is_yes);
-    let interval: Duration = options.stonith_status_sleep.map_or(POLL_INTERVAL, Duration::from_secs);
+    let interval = options.stonith_status_sleep.map_or(POLL_INTERVAL, Duration::from_secs);
     let (began, mut is_accepted, mut conflicts): (Instant, bool, u32) = (Instant::now(), false, 0);
-    let mut obstacle: String = String::new();
+    let mut obstacle = String::new();
     let mut tolerate = |why: CloudError| {
         obstacle = format!("; the last error was: {why}");
         if why.is_transient() { Ok(()) } else { Err(why) }

@@ -3,14 +3,13 @@
 use cluster_api::fencing::{Action, Event, EventState, Reply, Request};
 use cluster_api::membership;
 use cluster_cib::Element;
-use control::Client;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::daemon::{self, RequestError};
 
 pub fn call(request: Request) -> Result<Reply, RequestError> {
-    let mut client: Client = daemon::connect(&cluster_conf::socket())?;
+    let mut client = daemon::connect(&cluster_conf::socket())?;
     // The daemon limits each agent's time, but only it knows how many agents a request needs.
     let _ = client.set_answer_timeout(None);
     match client.call(&membership::Request::Fencing(request))? {
@@ -33,7 +32,7 @@ pub fn seconds(event: &Event) -> i64 {
 }
 
 pub fn format_time(event: &Event, format: &str) -> String {
-    let time: Timestamp = Timestamp::from_microsecond(event.changed_us).unwrap_or_default();
+    let time = Timestamp::from_microsecond(event.changed_us).unwrap_or_default();
     time.to_zoned(TimeZone::system()).strftime(format).to_string()
 }
 
@@ -43,17 +42,17 @@ fn completed(event: &Event) -> Option<String> {
 
 /// `is_full` is for lists of all events, as opposed to only the latest one of each kind.
 pub fn event_line(event: &Event, is_full: bool) -> String {
-    let action: &str = match event.action {
+    let action = match event.action {
         Action::Reboot => "reboot",
         Action::Off => "turning off",
         Action::On => "unfencing",
     };
-    let (state, label): (&str, &str) = match event.state {
+    let (state, label) = match event.state {
         EventState::Pending => ("pending", ""),
         EventState::Failed => ("failed", "last-failed"),
         EventState::Succeeded => ("successful", "last-successful"),
     };
-    let mut line: String = format!("{action} of {} {state}", event.target);
+    let mut line = format!("{action} of {} {state}", event.target);
     line.extend((!event.reason.is_empty()).then(|| format!(" ({})", event.reason)));
     line += ": ";
     line.extend(event.delegate.as_ref().map(|delegate| format!("delegate={delegate}, ")));
@@ -66,12 +65,12 @@ pub fn event_line(event: &Event, is_full: bool) -> String {
 
 /// A `<fence_event>`.
 pub fn event_xml(event: &Event) -> Element {
-    let status: &str = match event.state {
+    let status = match event.state {
         EventState::Pending => "pending",
         EventState::Failed => "failed",
         EventState::Succeeded => "success",
     };
-    let attributes: [(&str, Option<String>); 8] = [
+    let attributes = [
         ("action", Some(event.action.name().to_owned())),
         ("target", Some(event.target.clone())),
         ("client", Some(event.client.clone())),

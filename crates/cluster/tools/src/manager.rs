@@ -58,8 +58,8 @@ pub fn cib(status: &Status) -> Result<Element, RequestError> {
 /// # Errors
 /// If the cluster is still forming.
 pub fn cib_with_status(status: &Status) -> Result<Element, RequestError> {
-    let mut cib: Element = cib(status)?;
-    let nodes: &mut Element = cib.child_mut("configuration").child_mut("nodes");
+    let mut cib = cib(status)?;
+    let nodes = cib.child_mut("configuration").child_mut("nodes");
     let is_missing =
         |nodes: &Element, name: &str| nodes.all("node").all(|node| node.get("uname") != Some(name));
     if status.nodes.iter().any(|name| is_missing(nodes, name)) {
@@ -71,7 +71,7 @@ pub fn cib_with_status(status: &Status) -> Result<Element, RequestError> {
             }
         }
     }
-    let section: cluster_model::Status = status.section(&read(&cib, &Zoned::now()).configuration);
+    let section = status.section(&read(&cib, &Zoned::now()).configuration);
     write_status(&mut cib, &section);
     Ok(cib)
 }
@@ -127,10 +127,10 @@ fn commit<T, E: From<RequestError>>(
 ) -> Result<T, E> {
     cib_file::refuse_remote()?;
     if let Some(path) = file() {
-        let file: CibFile = CibFile::lock(&path)?;
-        let mut changed: Element = file.cib().clone();
-        let result: T = edit(&mut changed)?;
-        let warnings: Vec<String> = check(file.cib(), &mut changed, shown)?;
+        let file = CibFile::lock(&path)?;
+        let mut changed = file.cib().clone();
+        let result = edit(&mut changed)?;
+        let warnings = check(file.cib(), &mut changed, shown)?;
         file.store(changed)?;
         print_warnings(&warnings);
         return Ok(result);
@@ -142,18 +142,17 @@ fn commit_live<T, E: From<RequestError>>(
     shown: Warnings,
     mut edit: impl FnMut(&mut Element) -> Result<T, E>,
 ) -> Result<T, E> {
-    let began: Instant = Instant::now();
+    let began = Instant::now();
     let mut pause_ms: u64 = 10;
     loop {
-        let outcome: Result<(T, Vec<String>), RequestError> =
-            match status().and_then(|status| cib_with_status(&status)) {
-                Ok(current) => {
-                    let mut changed: Element = current.clone();
-                    let result: T = edit(&mut changed)?;
-                    submit(&current, changed, shown).map(|warnings| (result, warnings))
-                }
-                Err(why) => Err(why),
-            };
+        let outcome = match status().and_then(|status| cib_with_status(&status)) {
+            Ok(current) => {
+                let mut changed = current.clone();
+                let result = edit(&mut changed)?;
+                submit(&current, changed, shown).map(|warnings| (result, warnings))
+            }
+            Err(why) => Err(why),
+        };
         match outcome {
             Ok((result, warnings)) => {
                 print_warnings(&warnings);
@@ -171,9 +170,9 @@ fn commit_live<T, E: From<RequestError>>(
 
 /// Sends the daemon the requests that turn `current` into `changed`. Returns the warnings.
 fn submit(current: &Element, mut changed: Element, shown: Warnings) -> Result<Vec<String>, RequestError> {
-    let requests: Vec<Request> = status_change::requests(current, &changed)?;
-    let warnings: Vec<String> = check(current, &mut changed, shown)?;
-    let (before, after): (String, String) = (stored(current).to_string(), stored(&changed).to_string());
+    let requests = status_change::requests(current, &changed)?;
+    let warnings = check(current, &mut changed, shown)?;
+    let (before, after) = (stored(current).to_string(), stored(&changed).to_string());
     if before != after {
         call(&Request::Configure { epoch: version(current)[1], cib: after })?;
     }
@@ -189,14 +188,14 @@ fn check(current: &Element, changed: &mut Element, shown: Warnings) -> Result<Ve
     if shown == Warnings::New && stored(current) == stored(changed) {
         return Ok(Vec::new());
     }
-    let mut warnings: Vec<String> = repair(changed);
+    let mut warnings = repair(changed);
     // The daemon validates too, but during an upgrade it may be an older one that does not.
     validate_change(current, changed)?;
     let remarks = |cib: &Element| {
-        let reading: Reading = read(cib, &Zoned::now());
+        let reading = read(cib, &Zoned::now());
         Vec::from_iter(reading.warnings.iter().cloned().chain(findings(&reading)))
     };
-    let known: Vec<String> = if shown == Warnings::New { remarks(current) } else { Vec::new() };
+    let known = if shown == Warnings::New { remarks(current) } else { Vec::new() };
     warnings.extend(remarks(changed).into_iter().filter(|remark| !known.contains(remark)));
     Ok(warnings)
 }
@@ -238,6 +237,6 @@ pub fn findings(reading: &Reading) -> impl Iterator<Item = String> {
 /// Whether the cluster is idle: it has a coordinator, no resource operation is running, and none is due,
 /// apart from those that wait for fencing.
 pub fn is_settled(status: &Status) -> bool {
-    let is_running: bool = status.reports.values().flatten().any(|(_, instance)| instance.running.is_some());
+    let is_running = status.reports.values().flatten().any(|(_, instance)| instance.running.is_some());
     status.coordinator.is_some() && !status.cib.is_empty() && !status.is_in_transition && !is_running
 }

@@ -98,7 +98,7 @@ pub fn corosync_quorumtool(args: Vec<OsString>) -> ExitCode {
         }
         return exit_status(PROGRAM, daemon::change_membership(&Request::ExpectVotes(votes)));
     }
-    let mut shown: String = String::new();
+    let mut shown = String::new();
     while let Some(status) = status() {
         if options.list && !options.status {
             print!("\n{}", members(&status, &options));
@@ -164,7 +164,7 @@ fn members(status: &Status, options: &CommandLine) -> String {
         "Votes",
         column("Qdevice")
     );
-    let device: &str = match (status.witness_votes, status.has_witness) {
+    let device = match (status.witness_votes, status.has_witness) {
         (None, _) => "NR",
         (Some(_), true) => "A,V,NMW",
         (Some(_), false) => "NA,NV,NMW",
@@ -176,7 +176,7 @@ fn members(status: &Status, options: &CommandLine) -> String {
     for node in nodes {
         let shown: usize = if options.with_all_links { node.links.len() } else { 1 };
         let addresses: Vec<&str> = node.links.iter().take(shown).map(|(address, _)| &**address).collect();
-        let name: String = if options.with_addresses { addresses.join(",") } else { node.name.clone() };
+        let name = if options.with_addresses { addresses.join(",") } else { node.name.clone() };
         let local = if node.id == status.node { " (local)" } else { "" };
         // Writing to a String does not fail.
         let _ =

@@ -5,7 +5,7 @@ mod tests;
 
 use std::ffi::OsString;
 
-use clap::{Arg, ArgMatches, Command, Parser};
+use clap::{Arg, ArgMatches, Parser};
 
 use crate::tool::{self, exit};
 
@@ -42,8 +42,8 @@ fn refused_by(program: &str) -> impl Iterator<Item = (&'static str, Option<char>
 
 /// Exits after help and after a usage error.
 pub fn parse<P: Parser>(args: &[OsString]) -> (P, ArgMatches) {
-    let command: Command = tool::command::<P>();
-    let program: String = command.get_name().to_owned();
+    let command = tool::command::<P>();
+    let program = command.get_name().to_owned();
     let hidden = |(name, letter)| Arg::new(name).long(name).short(letter).num_args(0..=1).hide(true);
     let command = command.args(refused_by(&program).map(hidden));
     // The option is named even if the rest of the line is incomplete without it.
@@ -54,6 +54,6 @@ pub fn parse<P: Parser>(args: &[OsString]) -> (P, ArgMatches) {
         eprintln!("{program}: Pacemaker's option --{name} is unsupported; see `{program} --help`");
         std::process::exit(exit::USAGE.into());
     }
-    let matches: ArgMatches = cli::matches(command, args, exit::USAGE);
+    let matches = cli::matches(command, args, exit::USAGE);
     (P::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()), matches)
 }

@@ -31,12 +31,12 @@ impl FromStr for OperationSpec {
 
     fn from_str(text: &str) -> Result<Self, MalformedSpec> {
         let parse = || {
-            let (key, result): (&str, &str) = text.split_once('@')?;
-            let (node, code): (&str, &str) = result.rsplit_once('=')?;
-            let (key, interval): (&str, &str) = key.rsplit_once('_')?;
+            let (key, result) = text.split_once('@')?;
+            let (node, code) = result.rsplit_once('=')?;
+            let (key, interval) = key.rsplit_once('_')?;
             let migration =
                 |action: &'static str| Some((key.strip_suffix(action)?.strip_suffix('_')?, action));
-            let (resource, action): (&str, &str) =
+            let (resource, action) =
                 migration("migrate_to").or(migration("migrate_from")).or(key.rsplit_once('_'))?;
             Some(Self {
                 resource: resource.to_owned(),
@@ -89,7 +89,7 @@ impl<'a> Simulation<'a> {
     }
 
     pub fn bring_up(&mut self, name: &str) -> Result<(), UnknownName> {
-        let node: &mut NodeStatus = self.node(name)?;
+        let node = self.node(name)?;
         (node.is_member, node.has_controller) = (Some(true), true);
         (node.join, node.expected) = (Some(Join::Member), Some(Join::Member));
         Ok(())
@@ -97,7 +97,7 @@ impl<'a> Simulation<'a> {
 
     /// The node has shut down or was fenced, so nothing runs there.
     pub fn take_down(&mut self, name: &str) -> Result<(), UnknownName> {
-        let node: &mut NodeStatus = self.node(name)?;
+        let node = self.node(name)?;
         (node.is_member, node.has_controller) = (Some(false), false);
         (node.join, node.expected) = (Some(Join::Down), Some(Join::Down));
         node.attributes.clear();
@@ -124,7 +124,7 @@ impl<'a> Simulation<'a> {
     /// Records the result of an operation that was expected to succeed.
     pub fn inject(&mut self, spec: &OperationSpec) -> Result<(), UnknownName> {
         self.check(spec)?;
-        let action: AgentAction = AgentAction {
+        let action = AgentAction {
             resource: self.history_id(&spec.resource).to_owned(),
             node: spec.node.clone(),
             action: spec.action.clone(),
@@ -146,16 +146,16 @@ impl<'a> Simulation<'a> {
         transition: &Transition,
         failures: &[OperationSpec],
     ) -> Result<Vec<Step>, UnknownName> {
-        let mut is_done: Vec<bool> = vec![false; transition.actions.len()];
+        let mut is_done = vec![false; transition.actions.len()];
         let mut waiting: Vec<usize> = (0..transition.actions.len()).collect();
         let mut steps: Vec<Step> = Vec::new();
         loop {
-            let before: usize = steps.len();
+            let before = steps.len();
             for &index in &waiting {
                 if !transition.actions[index].inputs.iter().all(|&input| is_done[input]) {
                     continue;
                 }
-                let failure: Option<i32> = self.apply(&transition.actions[index].kind, failures)?;
+                let failure = self.apply(&transition.actions[index].kind, failures)?;
                 steps.push(Step { action: index, failure });
                 if failure.is_some() {
                     return Ok(steps);
@@ -179,8 +179,7 @@ impl<'a> Simulation<'a> {
                         && (&spec.action, spec.interval_ms) == (&action.action, interval_ms(action))
                         && spec.node.eq_ignore_ascii_case(&action.node)
                 };
-                let code: i32 =
-                    failures.iter().find(is_meant).map_or(action.expected_code, |spec| spec.exit_code);
+                let code = failures.iter().find(is_meant).map_or(action.expected_code, |spec| spec.exit_code);
                 self.record(action, code)?;
                 return Ok((code != action.expected_code).then_some(code));
             }
@@ -188,8 +187,8 @@ impl<'a> Simulation<'a> {
                 !record.is_last_failure && record.interval_ms == interval_ms(action)
             })?,
             ActionKind::Fence(fence) if fence.action == "on" => {
-                let now: String = self.now_s.to_string();
-                let attributes: &mut Attributes = &mut self.node(&fence.node)?.attributes;
+                let now = self.now_s.to_string();
+                let attributes = &mut self.node(&fence.node)?.attributes;
                 attributes.extend(fence.attributes.clone());
                 attributes.insert("#node-unfenced".to_owned(), now);
             }
@@ -197,8 +196,7 @@ impl<'a> Simulation<'a> {
             ActionKind::ClearFailures { resource, node } => {
                 self.forget(node, resource, |record| record.is_last_failure)?;
                 self.node(node)?.attributes.retain(|name, _| {
-                    let key: Option<&str> =
-                        name.strip_prefix("fail-count-").or(name.strip_prefix("last-failure-"));
+                    let key = name.strip_prefix("fail-count-").or(name.strip_prefix("last-failure-"));
                     key.and_then(|key| key.split('#').next()) != Some(resource)
                 });
             }
@@ -225,12 +223,11 @@ impl<'a> Simulation<'a> {
     fn node(&mut self, name: &str) -> Result<&mut NodeStatus, UnknownName> {
         let Node { id, name, .. } =
             self.configuration.node(name).ok_or_else(|| UnknownName::node(name, self.configuration))?;
-        let nodes: &mut Vec<NodeStatus> = &mut self.status.nodes;
-        let index: usize =
-            nodes.iter().position(|node| node.id == *id || node.name == *name).unwrap_or_else(|| {
-                nodes.push(NodeStatus { id: id.clone(), name: name.clone(), ..NodeStatus::default() });
-                nodes.len() - 1
-            });
+        let nodes = &mut self.status.nodes;
+        let index = nodes.iter().position(|node| node.id == *id || node.name == *name).unwrap_or_else(|| {
+            nodes.push(NodeStatus { id: id.clone(), name: name.clone(), ..NodeStatus::default() });
+            nodes.len() - 1
+        });
         Ok(&mut nodes[index])
     }
 
@@ -247,13 +244,13 @@ impl<'a> Simulation<'a> {
     }
 
     fn record(&mut self, action: &AgentAction, code: i32) -> Result<(), UnknownName> {
-        let (configuration, now_s): (&Configuration, i64) = (self.configuration, self.now_s);
-        let primitive: Option<&Primitive> = self.primitive(&action.resource);
-        let node: &mut NodeStatus = self.node(&action.node)?;
-        let id: String = existing_id(node, &action.resource).to_owned();
-        let has_failed: bool = code != action.expected_code;
-        let is_reload: bool = action.action.starts_with("reload") && !has_failed;
-        let mut record: OperationRecord = OperationRecord {
+        let (configuration, now_s) = (self.configuration, self.now_s);
+        let primitive = self.primitive(&action.resource);
+        let node = self.node(&action.node)?;
+        let id = existing_id(node, &action.resource).to_owned();
+        let has_failed = code != action.expected_code;
+        let is_reload = action.action.starts_with("reload") && !has_failed;
+        let mut record = OperationRecord {
             action: if is_reload { "start".to_owned() } else { action.action.clone() },
             interval_ms: interval_ms(action),
             exit_code: code,
@@ -269,17 +266,17 @@ impl<'a> Simulation<'a> {
             ..OperationRecord::default()
         };
         if has_failed {
-            let key: String = format!("{}#{}_{}", action.resource, record.action, record.interval_ms);
-            let count: &mut String = node.attributes.entry(format!("fail-count-{key}")).or_default();
+            let key = format!("{}#{}_{}", action.resource, record.action, record.interval_ms);
+            let count = node.attributes.entry(format!("fail-count-{key}")).or_default();
             *count = (Score::parse(count).unwrap_or_default() + Score::new(1)).to_string();
             node.attributes.insert(format!("last-failure-{key}"), now_s.to_string());
         }
-        let index: usize = node.resources.iter().position(|own| own.id == id).unwrap_or_else(|| {
+        let index = node.resources.iter().position(|own| own.id == id).unwrap_or_else(|| {
             let agent = primitive.map(|primitive| primitive.agent.clone()).unwrap_or_default();
             node.resources.push(ResourceHistory { id, agent, ..ResourceHistory::default() });
             node.resources.len() - 1
         });
-        let records: &mut Vec<OperationRecord> = &mut node.resources[index].operations;
+        let records = &mut node.resources[index].operations;
         record.call_id = records.iter().map(|own| own.call_id).fold(0, i64::max).saturating_add(1);
         if !has_failed || record.interval_ms == 0 {
             let is_replaced = |own: &OperationRecord| {
@@ -306,7 +303,7 @@ fn is_history_of(history: &ResourceHistory, id: &str) -> bool {
 /// The id of the history that an action continues. Of several, that is one in which the resource is active.
 fn existing_id<'n>(node: &'n NodeStatus, id: &'n str) -> &'n str {
     let is_inactive = |history: &&ResourceHistory| {
-        let latest: Option<&OperationRecord> = history.operations.iter().max_by_key(|record| record.call_id);
+        let latest = history.operations.iter().max_by_key(|record| record.call_id);
         latest.is_none_or(|own| {
             own.action == "stop" || own.interval_ms == 0 && own.exit_code == exit_code::NOT_RUNNING
         })
@@ -325,14 +322,13 @@ fn operation_digest(
     action: &AgentAction,
     node: &NodeStatus,
 ) -> String {
-    let attributes: Attributes = configuration.node_attributes(&node.name, &node.attributes, false);
+    let attributes = configuration.node_attributes(&node.name, &node.attributes, false);
     // The scheduler compares a one-off operation's digest with the parameters of a start.
-    let name: &str = if action.interval.is_zero() { "start" } else { &action.action };
-    let operation: Option<&Operation> = primitive.operation(name, action.interval);
-    let mut parameters: Attributes =
-        operation.map(|own| evaluate(&own.parameters, &attributes)).unwrap_or_default();
+    let name = if action.interval.is_zero() { "start" } else { &action.action };
+    let operation = primitive.operation(name, action.interval);
+    let mut parameters = operation.map(|own| evaluate(&own.parameters, &attributes)).unwrap_or_default();
     parameters.extend(evaluate(&primitive.parameters, &attributes));
-    let timeout: Duration = operation.map_or(Operation::DEFAULT_TIMEOUT, |own| own.timeout);
+    let timeout = operation.map_or(Operation::DEFAULT_TIMEOUT, |own| own.timeout);
     digest::of_operation(&parameters, interval_ms(action), timeout.as_millis().try_into().unwrap_or(u64::MAX))
 }
 

@@ -3,12 +3,10 @@
 mod arguments;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use cluster_agents::ProcessResult;
-use cluster_agents::fence::{self, FenceError};
+use cluster_agents::fence::{self};
 use cluster_api::fencing::{Action, Event, EventState, Order, Reply, Request};
 use cluster_api::membership::{self, NodeStatus};
 use cluster_cib::Element;
@@ -38,8 +36,8 @@ pub fn command_line() -> clap::Command {
 pub fn stonith_admin(args: Vec<OsString>) -> ExitCode {
     let arguments: Arguments = tool::parse(&args);
     tool::run(PROGRAM, &args, &arguments.output, |output| {
-        let mut report: Report = Report::default();
-        let result: Result<(), Failure> = run(&arguments, &mut report);
+        let mut report = Report::default();
+        let result = run(&arguments, &mut report);
         report.lines.into_iter().for_each(|line| output.line(line));
         report.xml.into_iter().for_each(|element| output.element(element));
         result
@@ -48,13 +46,13 @@ pub fn stonith_admin(args: Vec<OsString>) -> ExitCode {
 
 fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Failure> {
     if let Some(option) = arguments.unsupported() {
-        let why: String = format!("{option} is unsupported: configure fence devices and levels in the CIB");
+        let why = format!("{option} is unsupported: configure fence devices and levels in the CIB");
         return Err(Failure::new(UNIMPLEMENTED, why));
     }
     let (command, timeout_ms) = (&arguments.command, arguments.timeout);
     let orders =
         [(&command.fence, Action::Off), (&command.reboot, Action::Reboot), (&command.unfence, Action::On)];
-    let agent: Agent = Agent {
+    let agent = Agent {
         class: "stonith".to_owned(),
         provider: None,
         name: arguments.agent.clone().unwrap_or_default(),
@@ -81,7 +79,7 @@ fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Failure> {
     } else if let Some(device) = command.query.clone() {
         ask(Request::Monitor { device, timeout_ms })?;
     } else if command.metadata {
-        let xml: String = cluster_agents::metadata(&agent)
+        let xml = cluster_agents::metadata(&agent)
             .map_err(|why| Failure::new(NO_SUCH_OBJECT, why.to_string()))?
             .xml;
         *report = Report {
@@ -110,16 +108,15 @@ fn ask(request: Request) -> Result<Vec<String>, Failure> {
 }
 
 fn list_xml(title: &str, children: Vec<Element>) -> Element {
-    let mut list: Element =
-        Element::new("list").with("name", title).with("count", children.len().to_string());
+    let mut list = Element::new("list").with("name", title).with("count", children.len().to_string());
     list.children = children;
     list
 }
 
 fn list(mut names: Vec<String>, title: &str, noun: &str, is_quiet: bool) -> Report {
     let item = |name: &String| Element::new("item").with("name", "device").with_text(name);
-    let xml: Element = list_xml(title, names.iter().map(item).collect());
-    let total: String = format!("{} {noun}{} found", names.len(), if names.len() == 1 { "" } else { "s" });
+    let xml = list_xml(title, names.iter().map(item).collect());
+    let total = format!("{} {noun}{} found", names.len(), if names.len() == 1 { "" } else { "s" });
     names.extend((!is_quiet).then_some(total));
     Report { lines: names, xml: Some(xml) }
 }
@@ -130,28 +127,27 @@ fn has_succeeded(event: &Event, target: &str) -> bool {
 
 fn fence(arguments: &Arguments, target: &str, action: Action) -> Result<(), Failure> {
     if arguments.tolerance > 0 {
-        let since_us: i64 = jiff::Timestamp::now().as_microsecond() - arguments.tolerance as i64 * 1000;
-        let latest: Option<Event> =
-            fencing::history(false)?.into_iter().find(|event| has_succeeded(event, target));
+        let since_us = jiff::Timestamp::now().as_microsecond() - arguments.tolerance as i64 * 1000;
+        let latest = fencing::history(false)?.into_iter().find(|event| has_succeeded(event, target));
         if latest.is_some_and(|event| event.action == action && event.changed_us >= since_us) {
             return Ok(());
         }
     }
-    let order: Order = Order {
+    let order = Order {
         target: target.to_owned(),
         action,
         delay_ms: u64::try_from(arguments.delay).ok().map(|seconds| seconds * 1000),
         timeout_ms: Some(arguments.timeout).filter(|timeout| *timeout > 0),
         client: format!("{}.{}", arguments.tag.as_deref().unwrap_or(PROGRAM), std::process::id()),
     };
-    let verb: &str = if action == Action::On { "unfence" } else { "fence" };
+    let verb = if action == Action::On { "unfence" } else { "fence" };
     ask(Request::Fence(order))
         .map(drop)
         .map_err(|why| Failure::new(why.status, format!("cannot {verb} {target}: {why}")))
 }
 
 fn find_node(wanted: &str, is_id: bool) -> Result<NodeStatus, Failure> {
-    let status: membership::Status = tool::membership()?;
+    let status = tool::membership()?;
     let is_it = |node: &NodeStatus| {
         if is_id { node.id.to_string() == wanted } else { node.name.eq_ignore_ascii_case(wanted) }
     };
@@ -173,7 +169,7 @@ fn history(arguments: &Arguments, node: Option<&str>) -> Result<Report, Failure>
         ));
     }
     lines.extend(arguments.broadcast.then(|| "gather fencing-history from all nodes".to_owned()));
-    let mut events: Vec<Event> = fencing::history(arguments.broadcast)?;
+    let mut events = fencing::history(arguments.broadcast)?;
     events.retain(|event| node.is_none_or(|node| event.target.eq_ignore_ascii_case(node)));
     if arguments.verbose == 0 || arguments.quiet {
         events = events.into_iter().filter(|event| event.state == EventState::Succeeded).take(1).collect();
@@ -191,13 +187,13 @@ fn history(arguments: &Arguments, node: Option<&str>) -> Result<Report, Failure>
 }
 
 fn last(arguments: &Arguments, node: &str) -> Result<Report, Failure> {
-    let name: String = if arguments.as_node_id { find_node(node, true)?.name } else { node.to_owned() };
-    let events: Vec<Event> = fencing::history(false)?;
+    let name = if arguments.as_node_id { find_node(node, true)?.name } else { node.to_owned() };
+    let events = fencing::history(false)?;
     let Some(event) = events.iter().find(|event| has_succeeded(event, &name) && event.action != Action::On)
     else {
         return Ok(Report { lines: vec![format!("Node {node} has never been fenced")], xml: None });
     };
-    let when: String = fencing::format_time(event, "%F %T %:z");
+    let when = fencing::format_time(event, "%F %T %:z");
     Ok(Report {
         lines: vec![format!("Node {node} last fenced at: {}", fencing::format_time(event, "%a %b %e %T %Y"))],
         xml: Some(Element::new("last-fenced").with("target", node).with("when", when)),
@@ -211,7 +207,7 @@ fn parameters(arguments: &Arguments) -> Result<Attributes, Failure> {
         Ok((name.to_owned(), value.to_owned()))
     });
     let inherited = arguments.env_option.iter().map(|name| {
-        let variable: String = format!("OCF_RESKEY_{name}");
+        let variable = format!("OCF_RESKEY_{name}");
         Ok((
             name.clone(),
             std::env::var(&variable).map_err(|why| Failure::usage(format!("{variable}: {why}")))?,
@@ -222,25 +218,24 @@ fn parameters(arguments: &Arguments) -> Result<Attributes, Failure> {
 
 fn validate(arguments: &Arguments, agent: &Agent, report: &mut Report) -> Result<(), Failure> {
     let (parameters, timeout) = (parameters(arguments)?, Duration::from_millis(arguments.timeout));
-    let program: Option<PathBuf> = fence::program(agent);
-    let ended: Option<Result<ProcessResult, FenceError>> =
-        program.map(|program| fence::validate(&program, &parameters, timeout));
+    let program = fence::program(agent);
+    let ended = program.map(|program| fence::validate(&program, &parameters, timeout));
     let (status, message): (u8, String) = match ended {
         None => (NO_SUCH_OBJECT, format!("Agent {} not found", agent.name)),
         Some(Err(why)) => (ERROR, why.to_string()),
         Some(Ok(ended)) => {
-            let status: u8 = ended.status.map_or(TIMEOUT, |status| if status.success() { 0 } else { ERROR });
+            let status = ended.status.map_or(TIMEOUT, |status| if status.success() { 0 } else { ERROR });
             (status, ended.redacted_output(&parameters))
         }
     };
-    let mut command: Element = Element::new("command").with("code", status.to_string());
+    let mut command = Element::new("command").with("code", status.to_string());
     command.children.extend(
         (!message.is_empty()).then(|| Element::new("output").with("source", "stderr").with_text(&message)),
     );
-    let mut xml: Element =
+    let mut xml =
         Element::new("validate").with("agent", &agent.name).with("valid", (status == 0).to_string());
     xml.children.push(command);
-    let verdict: String =
+    let verdict =
         format!("Validation of {} {}", agent.name, if status == 0 { "succeeded" } else { "failed" });
     let lines = [verdict, message].into_iter().filter(|line| !arguments.quiet && !line.is_empty());
     *report = Report { lines: lines.collect(), xml: Some(xml) };

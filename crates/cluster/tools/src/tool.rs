@@ -52,8 +52,7 @@ pub fn command<P: Parser>() -> Command {
     static VERSION: LazyLock<String> = LazyLock::new(|| {
         format!("{PACEMAKER_VERSION}\nImplemented by Lockstep {}", env!("CARGO_PKG_VERSION"))
     });
-    let help: Arg =
-        Arg::new("help-all").short('?').long("help-all").aliases(HELP_GROUPS).action(ArgAction::Help);
+    let help = Arg::new("help-all").short('?').long("help-all").aliases(HELP_GROUPS).action(ArgAction::Help);
     P::command()
         .args_override_self(true)
         .display_name("Pacemaker")
@@ -80,8 +79,8 @@ pub fn run(
     options: &OutputOptions,
     action: impl FnOnce(&mut Output) -> Result<(), Failure>,
 ) -> ExitCode {
-    let mut output: Output = Output::new(options);
-    let result: Result<(), Failure> = action(&mut output);
+    let mut output = Output::new(options);
+    let result = action(&mut output);
     output.finish(program, args, result)
 }
 
@@ -156,6 +155,6 @@ pub fn give_up_after(program: &'static str, timeout: Duration) {
 /// Writes a CIB to a file that only its owner can read, as it holds the fence devices' passwords.
 pub fn save(path: &Path, cib: &Element) -> Result<(), Failure> {
     let opened = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
-    let written: std::io::Result<()> = opened.and_then(|mut file| file.write_all(cib.to_string().as_bytes()));
+    let written = opened.and_then(|mut file| file.write_all(cib.to_string().as_bytes()));
     written.map_err(|why| Failure::new(exit::CANNOT_CREATE, format!("{}: {why}", path.display())))
 }

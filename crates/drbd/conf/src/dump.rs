@@ -2,9 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::model::{
-    Address, Config, Global, Host, HostSelector, MetaDisk, Resource, Sections, Setting, Volume,
-};
+use super::model::{Address, Config, Host, HostSelector, MetaDisk, Resource, Sections, Setting, Volume};
 use crate::indented::Indented;
 use crate::v9;
 
@@ -88,7 +86,7 @@ pub(crate) fn write_aligned(out: &mut Indented, name: &str, value: &str) {
 }
 
 fn write_global(out: &mut Indented, config: &Config, is_verbose: bool) {
-    let global: &Global = &config.global;
+    let global = &config.global;
     let usage_count = global.usage_count.as_deref().filter(|&answer| answer != "ask");
     let refresh = global.dialog_refresh.filter(|&seconds| seconds != 1);
     let has_settings = global.disable_ip_verification

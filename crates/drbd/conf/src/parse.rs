@@ -167,9 +167,9 @@ impl<'a> Parser<'a> {
     fn common_statements(&mut self, span: Span) -> Result<Sections, Diagnostic> {
         self.expect('{')?;
         // Each section may appear once in the configuration's `common`, and once in that of each template.
-        let outer: Unique = std::mem::take(&mut self.unique);
-        let mut resource: Resource = Resource::new(Word { text: "common".into(), span }, span);
-        let parsed: Result<(), Diagnostic> = self.resource_statements(&mut resource, Scope::Common);
+        let outer = std::mem::take(&mut self.unique);
+        let mut resource = Resource::new(Word { text: "common".into(), span }, span);
+        let parsed = self.resource_statements(&mut resource, Scope::Common);
         self.unique = outer;
         for host in &resource.hosts {
             self.findings.push(
@@ -190,7 +190,7 @@ impl<'a> Parser<'a> {
         };
         self.report(named);
         let span = self.expect('{')?;
-        let mut resource: Resource = Resource::new(name, span);
+        let mut resource = Resource::new(name, span);
         self.resource_statements(&mut resource, Scope::Resource)?;
         self.claim_unsupported(&resource);
         self.resources.push(resource);

@@ -55,7 +55,7 @@ impl Parser<'_> {
         }
         let span = span.to(names.last().map_or(span, |name| name.span));
         let is_stacked = matches!(selector, HostSelector::StackedOn(_));
-        let stated_address: Option<Address> = address.clone();
+        let stated_address = address.clone();
         let mut host = Host {
             selector,
             names,

@@ -110,7 +110,7 @@ impl Parser<'_> {
         }
         if let Some(option) = v9::options::find(word).filter(|option| option.definition.section == section) {
             self.note_version_9(token.span);
-            let setting: Option<Setting> = self.setting_of(&option.definition, token.span)?;
+            let setting = self.setting_of(&option.definition, token.span)?;
             return Ok(setting.and_then(|setting| self.if_supported(setting)));
         }
         if let Some(option) = options::find_negated(section, word) {
@@ -138,11 +138,11 @@ impl Parser<'_> {
 
     /// Reports a setting that needs a feature of DRBD 9, and returns any other.
     fn if_supported(&mut self, setting: Setting) -> Option<Setting> {
-        let missing: Option<&str> =
+        let missing =
             v9::options::find(setting.option.name).and_then(|option| option.missing_for(&setting.value));
         let Some(missing) = missing else { return Some(setting) };
         if !self.tolerates(setting.span) {
-            let message: String = format!("`{} {}` is not supported", setting.option.name, setting.value);
+            let message = format!("`{} {}` is not supported", setting.option.name, setting.value);
             self.findings.push(Diagnostic::error(message, setting.span, "").help(missing));
         }
         None

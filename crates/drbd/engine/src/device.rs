@@ -167,7 +167,7 @@ impl Device {
 
     /// Describes a lock or request that is still outstanding, or returns `None` if the device is idle.
     pub fn leftovers(&self) -> Option<&'static str> {
-        let kinds: [(bool, &'static str); 7] = [
+        let kinds = [
             (!self.locks.is_idle() || !self.gate.is_idle(), "a locked range"),
             (self.disk_ops.count() != 0, "a disk operation"),
             (self.peer_writes.count() != 0, "a write of the peer"),

@@ -132,7 +132,7 @@ impl Resource {
         if self.devices.contains_key(&volume) {
             return false;
         }
-        let device: Device = Device::new(volume, minor, self.connection.state());
+        let device = Device::new(volume, minor, self.connection.state());
         self.devices.insert(volume, device);
         true
     }
@@ -252,7 +252,7 @@ impl Resource {
     /// Describes a lock, socket or request that is still outstanding. Tests use it to check that an idle
     /// resource leaks nothing.
     pub fn leftovers(&self) -> Option<String> {
-        let kinds: [(bool, &str); 4] = [
+        let kinds = [
             (self.connection.sockets.unidentified_since().is_some(), "an unidentified socket"),
             (!self.connection.transfer_log.is_empty(), "unconfirmed epochs"),
             (!self.frozen.is_empty(), "frozen writes"),
@@ -274,8 +274,8 @@ impl Resource {
 
     /// Returns the time at which the driver must send [`Event::Timeout`] if no other event arrives first.
     pub fn deadline(&self) -> Option<Instant> {
-        let now: Instant = self.ctx.now;
-        let lease_expiry: Option<Instant> = self.lease.until.filter(|until| *until >= now);
+        let now = self.ctx.now;
+        let lease_expiry = self.lease.until.filter(|until| *until >= now);
         let of_devices = self.devices.values().flat_map(|d| {
             let cooling: Option<Instant> = d.disk.as_ref().and_then(|disk| disk.activity_log.next_cooling());
             [
@@ -287,7 +287,7 @@ impl Resource {
                 cooling,
             ]
         });
-        let of_resource: [Option<Instant>; 4] = [
+        let of_resource = [
             self.restart_grace_deadline(),
             self.connection_deadline(),
             self.connection.idle_epoch_deadline(),

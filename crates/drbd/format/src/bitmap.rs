@@ -106,14 +106,14 @@ impl Bitmap {
 
     /// Returns the first bit in `from..to` that equals `is_set`.
     fn find(&self, mut from: u64, to: u64, is_set: bool) -> Option<u64> {
-        let to: u64 = to.min(self.bits);
+        let to = to.min(self.bits);
         let (invert, count_without): (u64, u64) = if is_set { (0, 0) } else { (!0, Page::BITS) };
         while from < to {
             if self.pages[(from / Page::BITS) as usize].count() == count_without {
                 from = (from + 1).next_multiple_of(Page::BITS);
                 continue;
             }
-            let rest: u64 = (self.word((from / 64) as usize) ^ invert) >> (from % 64);
+            let rest = (self.word((from / 64) as usize) ^ invert) >> (from % 64);
             if rest != 0 {
                 return Some(from + u64::from(rest.trailing_zeros())).filter(|&bit| bit < to);
             }
@@ -146,14 +146,14 @@ impl Bitmap {
 
     /// Sets or clears the bits in `from..to`, and returns the number that changed.
     fn change_bits(&mut self, mut from: u64, to: u64, is_set: bool) -> u64 {
-        let (to, before): (u64, u64) = (to.min(self.bits), self.set);
+        let (to, before) = (to.min(self.bits), self.set);
         while from < to {
             if from.is_multiple_of(Page::BITS) && to - from >= Page::BITS {
                 self.replace_page((from / Page::BITS) as usize, Page::uniform(is_set));
                 from += Page::BITS;
                 continue;
             }
-            let (at, end): (usize, u64) = ((from / 64) as usize, (from + 1).next_multiple_of(64).min(to));
+            let (at, end) = ((from / 64) as usize, (from + 1).next_multiple_of(64).min(to));
             let mask: u64 = !0 >> (64 - (end - from)) << (from % 64);
             self.replace(at, if is_set { self.word(at) | mask } else { self.word(at) & !mask });
             from = end;
@@ -172,7 +172,7 @@ impl Bitmap {
     /// Replaces the 64-bit bitmap word at index `at`, updates the number of set bits, and marks its page
     /// dirty if it changed.
     fn replace(&mut self, at: usize, word: u64) {
-        let old: u64 = self.word(at);
+        let old = self.word(at);
         if word != old {
             self.pages[at / WORDS_PER_PAGE].set_word(at % WORDS_PER_PAGE, word);
             self.set = self.set - u64::from(old.count_ones()) + u64::from(word.count_ones());
@@ -229,7 +229,7 @@ impl Bitmap {
     pub fn resized(&self, sectors: u64) -> Self {
         let mut new = Self::of_device(sectors);
         new.set_all();
-        let whole: usize = (self.bits.min(new.bits) / Page::BITS) as usize;
+        let whole = (self.bits.min(new.bits) / Page::BITS) as usize;
         for (at, page) in self.pages[..whole].iter().enumerate() {
             new.replace_page(at, page.clone());
         }
@@ -278,7 +278,7 @@ impl Bitmap {
             return;
         }
         let mut words: [u64; WORDS_PER_PAGE] = [0; _];
-        let indexes: std::ops::Range<usize> = page as usize * WORDS_PER_PAGE..self.words() as usize;
+        let indexes = page as usize * WORDS_PER_PAGE..self.words() as usize;
         for ((word, chunk), at) in words.iter_mut().zip(bytes.chunks(8)).zip(indexes) {
             *word = word_of(chunk) & self.valid(at);
         }

@@ -102,7 +102,7 @@ pub fn open_disk(disk: &Path, meta_disk: &Path, index: MetaIndex) -> Result<(Ope
     let (superblock, layout) =
         attach::read_superblock(&mut read, index.into(), meta_bytes, data.bytes).map_err(failed)?;
     let sizes = DiskSizes { data_bytes: data.bytes, meta_bytes };
-    let block_bytes: u32 = data.block_bytes;
+    let block_bytes = data.block_bytes;
     let discard_granularity_bytes: u32 =
         Granules::of(&data.file).map_or(0, |granules| granules.bytes().try_into().unwrap_or(u32::MAX));
     let found = attach::read_disk_state(

@@ -136,7 +136,7 @@ fn run_supervisor() -> ExitCode {
 fn raise_file_limit() {
     const WANTED: u64 = 1 << 15;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let current: Option<u64> = current.map(|current| current.max(WANTED).min(maximum.unwrap_or(u64::MAX)));
+    let current = current.map(|current| current.max(WANTED).min(maximum.unwrap_or(u64::MAX)));
     // A soft limit within the hard limit is never refused.
     let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
 }
@@ -201,7 +201,7 @@ fn run_worker() -> ExitCode {
 }
 
 fn serve() -> io::Result<()> {
-    let device_kind: DeviceKind = DeviceKind::from_environment()?;
+    let device_kind = DeviceKind::from_environment()?;
     // The supervisor may be from a release that did not do this.
     raise_file_limit();
     let run = run_directory();
@@ -266,7 +266,7 @@ fn stop_on_signal(mut signals: Signals, registry: &Registry, stopper: &control::
         let mut reported = String::new();
         loop {
             let Err(error) = registry.down_all() else { return stopper.stop() };
-            let still_up: String = error.to_string();
+            let still_up = error.to_string();
             if still_up != reported {
                 tracing::error!(resources = still_up, "cannot stop while devices are in use; unmount them");
                 readiness::notify(&format!("STATUS=in use: {still_up}"));

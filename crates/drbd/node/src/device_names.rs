@@ -28,7 +28,7 @@ impl DeviceNames {
     /// Adds the drbd/by-res symlink. Without a volume number, the resource's name is the symlink rather than
     /// a directory.
     pub fn by_resource(self, resource: &str, volume: Option<u16>) -> Self {
-        let mut link: PathBuf = Path::new("drbd/by-res").join(resource);
+        let mut link = Path::new("drbd/by-res").join(resource);
         link.extend(volume.map(|volume| volume.to_string()));
         self.with(Some(link))
     }
@@ -82,7 +82,7 @@ impl DeviceNames {
         if self.belong_to_kernel_drbd() {
             return Vec::new();
         }
-        let mut warnings: Vec<String> = self.link();
+        let mut warnings = self.link();
         if let Err(error) = front::reserve_node(&self.node()) {
             tracing::warn!(?error, "cannot create the device node of a Secondary");
             warnings.push(format!("cannot create the device node of a Secondary: {error}"));
@@ -107,7 +107,7 @@ impl DeviceNames {
     }
 
     fn link_one(&self, link: &Path) -> io::Result<()> {
-        let path: PathBuf = self.dev.join(link);
+        let path = self.dev.join(link);
         if path.symlink_metadata().is_ok_and(|found| found.is_file()) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
@@ -115,7 +115,7 @@ impl DeviceNames {
         // A relative target also works where /dev is mounted at another path.
         let mut target: PathBuf = link.components().skip(1).map(|_| Path::new("..")).collect();
         target.push(self.device());
-        let staged: PathBuf = path.with_file_name(format!(".{}.new", self.device()));
+        let staged = path.with_file_name(format!(".{}.new", self.device()));
         let _ = std::fs::remove_file(&staged);
         std::os::unix::fs::symlink(target, &staged)?;
         std::fs::rename(&staged, &path).inspect_err(|_| drop(std::fs::remove_file(&staged)))
@@ -145,9 +145,8 @@ impl DeviceNames {
             return;
         }
         for link in self.links.iter().filter(|link| !staying.links.contains(link)) {
-            let path: PathBuf = self.dev.join(link);
-            let leads_here: bool =
-                std::fs::read_link(&path).is_ok_and(|target| target.ends_with(self.device()));
+            let path = self.dev.join(link);
+            let leads_here = std::fs::read_link(&path).is_ok_and(|target| target.ends_with(self.device()));
             if !leads_here || std::fs::remove_file(&path).is_err() {
                 continue;
             }
@@ -165,8 +164,8 @@ impl DeviceNames {
 fn move_aside(path: &Path) -> Option<String> {
     path.symlink_metadata().ok().filter(|found| found.is_file())?;
     let mut names = (1_u32..).map(|number| PathBuf::from(format!("{}.stray-{number}", path.display())));
-    let new_name: PathBuf = names.find(|name| name.symlink_metadata().is_err())?;
-    let outcome: String = match std::fs::rename(path, &new_name) {
+    let new_name = names.find(|name| name.symlink_metadata().is_err())?;
+    let outcome = match std::fs::rename(path, &new_name) {
         Ok(()) => format!("it is kept as {} until the next reboot", new_name.display()),
         Err(error) => format!("move it away ({error})"),
     };

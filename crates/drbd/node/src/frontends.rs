@@ -175,7 +175,7 @@ impl Frontends {
                 DeviceKind::Ublk => ublk_device::open(context, geometry).map(BlockDevice::Ublk),
             }
         };
-        let device: BlockDevice = open_device().inspect_err(|_| context.abandon_device())?;
+        let device = open_device().inspect_err(|_| context.abandon_device())?;
         context.serve_nbd(listen(&nbd_path(run, minor)), geometry, ServiceMode::Normal);
         Ok(Self { device })
     }
@@ -194,7 +194,7 @@ impl Frontends {
     ) -> io::Result<Self> {
         let InheritedFrontends { device, nbd } = inherited;
         let abandon = |_: &io::Error| context.abandon_device();
-        let (device, size_bytes): (BlockDevice, u64) = match device {
+        let (device, size_bytes) = match device {
             InheritedDevice::Loop { fuse, device } => {
                 let (resumed, size_bytes) =
                     loop_device::resume(context, fuse, &device, service).inspect_err(abandon)?;
@@ -222,7 +222,7 @@ impl Frontends {
     fn release_device(self, minor: u32) -> Result<(), CloseError> {
         match self.device {
             BlockDevice::Loop(device) => device.release_and_reserve().map_err(|error| {
-                let frontends: Box<Self> = Box::new(Self { device: BlockDevice::Loop(error.device) });
+                let frontends = Box::new(Self { device: BlockDevice::Loop(error.device) });
                 match error.why {
                     LoopError::Busy { .. } => CloseError::InUse(frontends),
                     why => CloseError::Failed(frontends, io::Error::other(why)),
@@ -241,7 +241,7 @@ impl Frontends {
     /// [`CloseError`], which returns the frontends unchanged.
     pub fn close(self, context: &FrontendContext<'_>) -> Result<(), CloseError> {
         let FrontendContext { run, minor, handover, .. } = *context;
-        let is_mounted: bool = matches!(self.device, BlockDevice::Loop(_));
+        let is_mounted = matches!(self.device, BlockDevice::Loop(_));
         self.release_device(minor)?;
         handover.remove(&format!("loop/{minor}"));
         handover.remove(&format!("nbd/{minor}"));

@@ -126,7 +126,7 @@ impl ResourceRecord {
 
     /// The device node and symlinks of a minor under /dev.
     pub fn names(&self, minor: u32) -> DeviceNames {
-        let volume: Option<u16> = self.minors.get(&minor).map(|&(volume, _)| volume);
+        let volume = self.minors.get(&minor).map(|&(volume, _)| volume);
         DeviceNames::new(Path::new(DEV), minor)
             .by_resource(&self.name, volume.filter(|_| !self.implicit.contains(&minor)))
             .by_disk(self.last_disks.get(&minor).map(PathBuf::as_path))

@@ -138,7 +138,7 @@ impl PeerSocket {
         if cork {
             rustix::net::sockopt::set_tcp_cork(&self.fd, false)?;
         }
-        let is_empty: bool = match sent {
+        let is_empty = match sent {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => false,
             sent => sent?,
         };
@@ -147,7 +147,7 @@ impl PeerSocket {
     }
 
     fn flush_queue(&mut self) -> io::Result<bool> {
-        let mut has_encoded: bool = false;
+        let mut has_encoded = false;
         while let Some(first) = self.queue.front_mut() {
             if let Segment::Bitmap(packets) = first {
                 if has_encoded {
@@ -167,7 +167,7 @@ impl PeerSocket {
                 *slot = IoSlice::new(&bytes[std::mem::take(&mut skip)..]);
                 count += 1;
             }
-            let written: usize = match &mut self.encryption {
+            let written = match &mut self.encryption {
                 Some(encryption) => encryption.write(&self.fd, &slices[..count])?,
                 None => rustix::io::retry_on_intr(|| rustix::io::writev(&self.fd, &slices[..count]))?,
             };
@@ -199,7 +199,7 @@ impl PeerSocket {
         if let Some(encryption) = &mut self.encryption {
             return encryption.read(&self.fd, space);
         }
-        let length: usize = rustix::io::read(&self.fd, &mut *space)?;
+        let length = rustix::io::read(&self.fd, &mut *space)?;
         if !std::mem::replace(&mut self.has_received, true) && tls::is_tls_record(&space[..length]) {
             let _ = self.fd.send(&tls::Session::MISMATCH_ALERT);
             return Err(tls::Error::PeerUsesTls.into());

@@ -133,12 +133,12 @@ impl Reactor {
     /// # Errors
     /// If the epoll instance or the eventfd cannot be created.
     pub fn new() -> io::Result<Self> {
-        let uring: Option<Uring> = Uring::new()
+        let uring = Uring::new()
             .inspect_err(
                 |error| tracing::info!(%error, "io_uring is not available; using threads for disk I/O"),
             )
             .ok();
-        let epoll: OwnedFd = epoll::create(CreateFlags::CLOEXEC)?;
+        let epoll = epoll::create(CreateFlags::CLOEXEC)?;
         let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
         epoll::add(&epoll, &*wake, EventData::new_u64(THREADS_KEY), EventFlags::IN)?;
         let (sender, from_threads) = channel();
@@ -197,7 +197,7 @@ impl Reactor {
         if self.uring.is_none() || !has_slot || range.bytes() < zero_copy::BYTES_MIN {
             return false;
         }
-        let index: usize = self.insert(Entry::ZeroCopy {
+        let index = self.insert(Entry::ZeroCopy {
             token,
             disk: Rc::clone(disk),
             read: ZeroCopyRead::new(pages, range),
@@ -212,7 +212,7 @@ impl Reactor {
         }
         let Entry::Disk { disk, op, done_bytes, .. } = &mut self.entries[index] else { return };
         let ended = || {
-            let results: ResultSender = self.results.clone();
+            let results = self.results.clone();
             move |result| results.send((index, result))
         };
         let mut transfer = |call: Transfer, buffer: Option<&Buffer>| match &mut self.uring {
@@ -222,7 +222,7 @@ impl Reactor {
             }
             None => disk.transfer(call, ended()),
         };
-        let queued: io::Result<()> = match op {
+        let queued = match op {
             DiskOp::Read { offset, buffer } => {
                 let (rest, offset) = (&mut buffer[*done_bytes..], *offset + *done_bytes as u64);
                 transfer(Transfer::Read { into: rest.as_mut_ptr(), len: rest.len(), offset }, Some(buffer))
@@ -285,7 +285,7 @@ impl Reactor {
     /// # Errors
     /// From io_uring_enter(2) and epoll_wait(2), except for `EINTR`.
     pub fn wait(&mut self, timeout: Option<Duration>, out: &mut Vec<Completion>) -> io::Result<()> {
-        let mut ended: Vec<CallResult> = std::mem::take(&mut self.finished);
+        let mut ended = std::mem::take(&mut self.finished);
         self.events.clear();
         match &mut self.uring {
             Some(uring) => {

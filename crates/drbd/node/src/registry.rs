@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use drbd_api::admin::{Command, Refusal, ResourceOptions, Response};
 use drbd_api::status::DeviceStatus;
 use drbd_engine::event::AdminCommand;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::event_log::EventLog;
 use crate::frontends::{DeviceKind, FrontendContext, Frontends, Geometry, StandbyDevice};

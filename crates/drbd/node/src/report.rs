@@ -26,7 +26,7 @@ impl Reporter {
 
     /// Like [`Self::subjects`], with the state of the link's encryption.
     pub fn report(&mut self, resource: &ResourceStatus, is_encrypted: bool) -> Vec<Subject> {
-        let mut subjects: Vec<Subject> = self.subjects(resource);
+        let mut subjects = self.subjects(resource);
         let Some(peer) = resource.addresses.map(|(_, peer)| peer.ip().to_string()) else { return subjects };
         for subject in &mut subjects {
             if resource.connection.is_connected() {

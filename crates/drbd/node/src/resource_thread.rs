@@ -282,8 +282,8 @@ impl ResourceThread {
         let connect = ports.connecting.as_ref().map(ConnectAttempt::time_left);
         let listen =
             (ports.listening.is_some() && ports.listener.is_none()).then_some(Duration::from_secs(1));
-        let pause: Option<Duration> = ports.frontends.values().filter_map(ServedFrontend::pause_left).min();
-        let unread: Option<Duration> = self.sockets_with_unread().next().map(|_| Duration::ZERO);
+        let pause = ports.frontends.values().filter_map(ServedFrontend::pause_left).min();
+        let unread = self.sockets_with_unread().next().map(|_| Duration::ZERO);
         [engine, connect, listen, pause, unread].into_iter().flatten().min()
     }
 

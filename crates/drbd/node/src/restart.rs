@@ -59,8 +59,7 @@ impl Policy {
     }
 
     fn obstacle_of(self, device: &DeviceStatus) -> Option<Obstacle> {
-        let sides: [(Role, DiskState); 2] =
-            [(device.role, device.disk), (device.peer_role, device.peer_disk)];
+        let sides = [(device.role, device.disk), (device.peer_role, device.peer_disk)];
         if sides.iter().any(|&(role, disk)| role == Role::Primary && disk != DiskState::UpToDate) {
             Some(Obstacle::PrimaryWithoutData)
         } else if !self.is_strict() {
@@ -73,7 +72,7 @@ impl Policy {
             // A sync target may be a peer that has just restarted, and is about to be promoted.
             sides.iter().any(|&(_, disk)| disk != DiskState::UpToDate).then_some(Obstacle::OutOfSync)
         } else {
-            let must_fence: bool = self.fences && device.role == Role::Primary;
+            let must_fence = self.fences && device.role == Role::Primary;
             (must_fence && device.peer_disk > DiskState::Outdated).then_some(Obstacle::PeerNotFenced)
         }
     }
@@ -107,9 +106,9 @@ impl Policy {
         }
         // Nothing would stop another Primary that has continued without this node. A bitmap UUID shows that it is
         // this node that has continued.
-        let [_, bitmap_uuid, ..]: [u64; 4] = device.uuids;
-        let may_be_stale: bool = self.allows_two_primaries && !self.fences && bitmap_uuid == 0;
-        let has_waited: bool = device.connection == ConnectionState::StandAlone || elapsed >= PEER_TIMEOUT;
+        let [_, bitmap_uuid, ..] = device.uuids;
+        let may_be_stale = self.allows_two_primaries && !self.fences && bitmap_uuid == 0;
+        let has_waited = device.connection == ConnectionState::StandAlone || elapsed >= PEER_TIMEOUT;
         device.peer_disk <= DiskState::Outdated || has_waited && !may_be_stale
     }
 }

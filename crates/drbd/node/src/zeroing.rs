@@ -62,7 +62,7 @@ impl Granules {
         let limit =
             |name: &str| number(&format!("queue/{name}")).or_else(|| number(&format!("../queue/{name}")));
         limit("discard_max_bytes").filter(|&bytes| bytes != 0)?;
-        let bytes: u64 = limit("discard_granularity")?.max(units::SECTOR_BYTES);
+        let bytes = limit("discard_granularity")?.max(units::SECTOR_BYTES);
         Some(Self { bytes, offset: number("discard_alignment").unwrap_or(0) % bytes })
     }
 
@@ -74,8 +74,8 @@ impl Granules {
     /// Shrinks `range` to the boundaries of the disk's discard granularity. Returns `None` if nothing is
     /// left.
     fn within(self, range: &Range<u64>) -> Option<Range<u64>> {
-        let start: u64 = range.start.saturating_sub(self.offset).next_multiple_of(self.bytes) + self.offset;
-        let end: u64 = range.end.checked_sub(self.offset)? / self.bytes * self.bytes + self.offset;
+        let start = range.start.saturating_sub(self.offset).next_multiple_of(self.bytes) + self.offset;
+        let end = range.end.checked_sub(self.offset)? / self.bytes * self.bytes + self.offset;
         (start < end).then_some(start..end)
     }
 }
@@ -103,7 +103,7 @@ impl ZeroableDisk for File {
     }
 
     fn discard(&self, range: &Range<u64>) -> io::Result<()> {
-        let span: [u64; 2] = [range.start, range.end - range.start];
+        let span = [range.start, range.end - range.start];
         // SAFETY: BLKDISCARD reads two 64-bit numbers.
         Ok(unsafe { rustix::ioctl::ioctl(self, Setter::<BLKDISCARD, [u64; 2]>::new(span)) }?)
     }
@@ -142,7 +142,7 @@ impl Zeroing {
     /// # Errors
     /// If the disk reports an I/O error.
     pub fn zero(&self, disk: &impl ZeroableDisk, range: Range<u64>, may_unmap: bool) -> io::Result<()> {
-        let granules: Option<Granules> = *self.granules.get_or_init(|| disk.granules());
+        let granules = *self.granules.get_or_init(|| disk.granules());
         let Some(whole) = granules.filter(|_| may_unmap).and_then(|granules| granules.within(&range)) else {
             return zero_without_discard(disk, &range, may_unmap);
         };
@@ -159,15 +159,15 @@ impl Zeroing {
     /// Discards a byte range that is aligned to the disk's discard granularity. Returns whether the range is
     /// now known to read as zeroes.
     fn discard(&self, disk: &impl ZeroableDisk, range: &Range<u64>) -> io::Result<bool> {
-        let is_long: bool = range.end - range.start >= TRUSTED_BYTES;
-        let known: Option<bool> = self.discards_leave_zeroes.get().copied();
+        let is_long = range.end - range.start >= TRUSTED_BYTES;
+        let known = self.discards_leave_zeroes.get().copied();
         // A full thin pool rejects the probe's write, but must still get the discard.
-        let is_probe: bool = is_long && known.is_none() && prepare_probe_block(disk, range.start).is_ok();
+        let is_probe = is_long && known.is_none() && prepare_probe_block(disk, range.start).is_ok();
         disk.discard(range)?;
         if is_probe {
             let mut block = Buffer::new(PROBE_BYTES);
             disk.read(&mut block, range.start)?;
-            let leaves_zeroes: bool = is_zero(&block);
+            let leaves_zeroes = is_zero(&block);
             if self.discards_leave_zeroes.set(leaves_zeroes).is_ok() && !leaves_zeroes {
                 tracing::warn!("discards leave data on the backing device, so zeroes are written over it");
             }
@@ -211,7 +211,7 @@ fn zero_without_discard(disk: &impl ZeroableDisk, range: &Range<u64>, may_unmap:
 fn overwrite_data(disk: &impl ZeroableDisk, range: &Range<u64>) -> io::Result<()> {
     let mut buffer = Buffer::new(PIECE_BYTES as usize);
     for (offset, len) in pieces(range) {
-        let piece: &mut [u8] = &mut buffer[..len];
+        let piece = &mut buffer[..len];
         let (first, last) = match disk.read(piece, offset) {
             Ok(()) => {
                 let has_data = |block: &[u8]| !is_zero(block);
@@ -224,7 +224,7 @@ fn overwrite_data(disk: &impl ZeroableDisk, range: &Range<u64>) -> io::Result<()
             // Writing may repair an unreadable block.
             Err(_) => (0, len / block::ALIGNMENT_BYTES),
         };
-        let data: Range<usize> = first * block::ALIGNMENT_BYTES..len.min((last + 1) * block::ALIGNMENT_BYTES);
+        let data = first * block::ALIGNMENT_BYTES..len.min((last + 1) * block::ALIGNMENT_BYTES);
         piece[data.clone()].fill(0);
         disk.write(&piece[data.clone()], offset + data.start as u64)?;
     }
@@ -232,7 +232,7 @@ fn overwrite_data(disk: &impl ZeroableDisk, range: &Range<u64>) -> io::Result<()
 }
 
 fn pieces(range: &Range<u64>) -> impl Iterator<Item = (u64, usize)> {
-    let end: u64 = range.end;
+    let end = range.end;
     range.clone().step_by(PIECE_BYTES as usize).map(move |at| (at, (end - at).min(PIECE_BYTES) as usize))
 }
 

@@ -246,7 +246,7 @@ fn notify(resource: &str) -> u8 {
     }
     // The device's users must be able to stop, even if its I/O is waiting for the peer. Lockstep's daemon says when
     // that may be so. A planned demotion can still be called off, and the Primary must then not fail its I/O.
-    let is_planned: bool =
+    let is_planned =
         std::env::var_os("OCF_RESKEY_CRM_meta_members").is_some() && notify_variable("is_halt").is_empty();
     if what == ("pre".into(), "demote".into()) && is_about("demote", &own_name()) && !is_planned {
         let minor = status(resource).and_then(|status| Some(status.devices.first()?.minor));

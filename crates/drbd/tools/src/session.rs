@@ -106,7 +106,7 @@ impl Session {
             if let Some(status) = ended
                 && let None = Self::open()?
             {
-                let stderr: String = std::fs::read_to_string(&error_path).unwrap_or_default();
+                let stderr = std::fs::read_to_string(&error_path).unwrap_or_default();
                 return Err(SessionError::Start(StartError::Exited { status, stderr }));
             }
             if Instant::now() > deadline {

@@ -148,7 +148,7 @@ impl<'a> Entries<'a> {
         let (record, name) = (dirent.record_bytes.get() as usize, dirent.name_bytes.get() as usize);
         let is_valid = record >= DIRENT_BYTES && record.is_multiple_of(8) && record <= rest.len();
         if !is_valid {
-            let expected: String = format!("{DIRENT_BYTES} to {}, a multiple of 8", rest.len());
+            let expected = format!("{DIRENT_BYTES} to {}, a multiple of 8", rest.len());
             return Err(Malformed::new(PLACE, "de_rec_len", record, expected));
         }
         if dirent.inum.addr == 0 || dirent.inum.formal_ino == 0 {

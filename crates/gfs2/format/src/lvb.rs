@@ -84,7 +84,7 @@ impl ControlLvb {
 
     /// The IDs of the journals that need recovery.
     pub fn journals(&self) -> impl Iterator<Item = u32> + use<> {
-        let bitmap: [u8; 24] = self.journals;
+        let bitmap = self.journals;
         (0..Self::JOURNALS_MAX).filter(move |jid| bitmap[*jid as usize / 8] >> (jid % 8) & 1 == 1)
     }
 

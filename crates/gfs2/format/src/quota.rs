@@ -35,7 +35,7 @@ impl QuotaId {
 
     /// The ID whose record has this index in the `quota` file.
     pub fn from_index(index: u64) -> Option<Self> {
-        let id: u32 = u32::try_from(index / 2).ok()?;
+        let id = u32::try_from(index / 2).ok()?;
         Some(if index.is_multiple_of(2) { Self::User(id) } else { Self::Group(id) })
     }
 

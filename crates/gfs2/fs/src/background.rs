@@ -44,7 +44,7 @@ impl FileSystem {
     }
 
     fn job<W: Work>(self: &Arc<Self>, work: W) -> impl FnOnce() + Send + use<W> {
-        let fs: Arc<Self> = Arc::clone(self);
+        let fs = Arc::clone(self);
         move || {
             if let Err(why) = work(&fs) {
                 fs.withdraw(why.to_string());

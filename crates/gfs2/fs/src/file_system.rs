@@ -54,7 +54,7 @@ pub struct FileSystem {
 impl FileSystem {
     /// Creates a file system that can only read: it has no journal, no glocks and an empty cache.
     pub(crate) fn new(device: Arc<dyn Device>, geometry: Geometry, memory_bytes: u64) -> Self {
-        let blocks_max: usize = (memory_bytes >> geometry.block.shift()).max(1024) as usize;
+        let blocks_max = (memory_bytes >> geometry.block.shift()).max(1024) as usize;
         Self {
             device,
             core: Mutex::new(Core::new(geometry.clone(), blocks_max)),
@@ -72,22 +72,20 @@ impl FileSystem {
         }
     }
 
-    /// Locks the in-core state. Fails after a withdraw, and withdraws if a thread panicked under the mutex.
+    /// Locks the in-core state. Fails after a withdraw.
     pub(crate) fn core(&self) -> Result<MutexGuard<'_, Core>, Error> {
         self.check_not_withdrawn()?;
-        self.core
-            .lock()
-            .map_err(|_| self.withdraw("a thread panicked in the middle of an operation".to_owned()))
+        Ok(self.core.lock())
     }
 
-    /// Locks the in-core state even after a withdraw or a panic, for bookkeeping that must not fail.
+    /// Locks the in-core state even after a withdraw, for bookkeeping that must not fail.
     pub(crate) fn core_unchecked(&self) -> MutexGuard<'_, Core> {
         self.core.lock()
     }
 
     /// Blocks until `is_ready` holds for the write gate.
     pub(crate) fn wait_for_gate(&self, is_ready: impl Fn(&WriteGate) -> bool) -> Result<(), Error> {
-        let mut core: MutexGuard<'_, Core> = self.core()?;
+        let mut core = self.core()?;
         while !is_ready(&core.gate) {
             core = self.gate_changed.wait_timeout(core, WITHDRAW_POLL_INTERVAL).0;
             self.check_not_withdrawn()?;

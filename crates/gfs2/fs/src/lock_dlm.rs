@@ -155,8 +155,8 @@ impl LockDlm {
         // A refusal may end the connection at once, so a failure to send shows only when receiving.
         let _ = connection.send(&ClientRequest::Join(lockspace.to_owned()));
         let _ = connection.send(&ClientRequest::RequireRecovery);
-        let mut state: State = State::default();
-        let membership: Membership = loop {
+        let mut state = State::default();
+        let membership = loop {
             match connection.receive().ok_or(JoinError::Disconnected)? {
                 ClientEvent::Joined { slot, has_kernel_peers, can_resume } => {
                     break Membership { slot, has_kernel_peers, can_resume };
@@ -182,7 +182,7 @@ impl LockDlm {
         received: Vec<ClientEvent>,
     ) -> Result<Arc<Self>, JoinError> {
         let Membership { slot, has_kernel_peers, can_resume } = membership;
-        let dlm: Arc<Self> = Arc::new(Self {
+        let dlm = Arc::new(Self {
             connection,
             slot,
             has_kernel_peers,
@@ -193,7 +193,7 @@ impl LockDlm {
             recovery_changed: Condvar::new(),
             lease_renewed: Condvar::new(),
         });
-        let reader: Arc<Self> = Arc::clone(&dlm);
+        let reader = Arc::clone(&dlm);
         threads::spawn_named("dlm-reader", move || reader.receive_events(received))?;
         Ok(dlm)
     }
@@ -239,7 +239,7 @@ impl LockDlm {
 
     /// Returns false if the connection has ended already.
     fn disconnect(&self, status: Status) -> bool {
-        let mut state: MutexGuard<'_, State> = self.state();
+        let mut state = self.state();
         if !state.is_connected() {
             return false;
         }
@@ -257,7 +257,7 @@ impl LockDlm {
         changed: &Condvar,
         mut poll: impl FnMut(&mut State) -> Option<T>,
     ) -> Result<T, Errno> {
-        let mut state: MutexGuard<'_, State> = self.state();
+        let mut state = self.state();
         while state.is_connected() {
             if let Some(value) = poll(&mut state) {
                 return Ok(value);
@@ -269,8 +269,8 @@ impl LockDlm {
 
     fn receive_events(&self, received: Vec<ClientEvent>) {
         for event in received.into_iter().chain(std::iter::from_fn(|| self.connection.receive())) {
-            let mut state: MutexGuard<'_, State> = self.state();
-            let changed: &Condvar = match event {
+            let mut state = self.state();
+            let changed = match event {
                 ClientEvent::Completion { lock, result, state: lksb } => {
                     state
                         .completions
@@ -284,7 +284,7 @@ impl LockDlm {
                 ClientEvent::Blocking { lock, mode } => {
                     let Some(name) = state.locks.name(lock) else { continue };
                     // The kernel does direct I/O in CW mode, which conflicts with PR.
-                    let is_shared: bool = matches!(mode, Mode::Nl | Mode::Cr | Mode::Pr);
+                    let is_shared = matches!(mode, Mode::Nl | Mode::Cr | Mode::Pr);
                     state
                         .basts
                         .push_back((name, if is_shared { LockMode::Shared } else { LockMode::Exclusive }));

@@ -400,7 +400,7 @@ fn next_difference(before: Option<&[u8]>, after: &[u8], from: usize) -> Option<s
             == 0
     };
     let lines = after[from..].as_chunks::<LINE>().0.iter();
-    let equal: usize = match before {
+    let equal = match before {
         Some(before) => lines
             .zip(before[from..].as_chunks::<LINE>().0)
             .take_while(|(new, old)| is_equal(new, old))

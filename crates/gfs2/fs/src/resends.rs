@@ -27,7 +27,7 @@ pub enum Delivery {
 impl Delivery {
     /// Classifies the resent request with the ID `request`. `completed` has the requests in the redo log.
     pub fn of_resent(request: u64, completed: &FxHashSet<u64>, handover: Option<&dyn HandoverStore>) -> Self {
-        let is_begun: bool =
+        let is_begun =
             completed.contains(&request) || handover.is_some_and(|handover| handover.has_write(request));
         if is_begun { Self::Begun } else { Self::Resent }
     }
@@ -54,7 +54,7 @@ impl Drop for ResendGuard<'_> {
 impl Resends {
     /// Records that a request has been read. Drop the result after the reply.
     pub fn begin(&self, delivery: Delivery) -> Option<ResendGuard<'_>> {
-        let count: &AtomicU32 = match delivery {
+        let count = match delivery {
             Delivery::Resent => &self.resent,
             Delivery::Begun => &self.begun,
             Delivery::New => {
@@ -76,7 +76,7 @@ impl Resends {
         while times_idle < 2 {
             threads::sleep(POLL_INTERVAL);
             polls = polls.saturating_add(1);
-            let is_idle: bool = (self.has_seen_new_request.load(SeqCst) || !has_requests())
+            let is_idle = (self.has_seen_new_request.load(SeqCst) || !has_requests())
                 && self.begun.load(SeqCst) == 0
                 && (self.resent.load(SeqCst) == 0 || polls > POLLS_MAX);
             times_idle = if is_idle { times_idle + 1 } else { 0 };

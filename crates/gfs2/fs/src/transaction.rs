@@ -22,7 +22,6 @@ use crate::error::{Abort, Attempt};
 use crate::glock::name::{LockMode, LockName};
 use crate::inode::file::ReadSegment;
 use crate::redo::WriteMarker;
-use crate::statfs::counters::Statfs;
 use crate::transaction::cache::{Buffer, BufferState};
 use crate::transaction::data_write::{DataWrite, WriteSource};
 use crate::transaction::dirty_data::BufferedWrites;
@@ -81,8 +80,8 @@ impl Transaction<'_> {
         payload: &[u8],
         operation: impl FnOnce(&mut Transaction<'_>) -> Attempt<T>,
     ) -> Attempt<Completed<T>> {
-        let attempt: u64 = core.begin_attempt();
-        let statfs: Statfs = core.statfs;
+        let attempt = core.begin_attempt();
+        let statfs = core.statfs;
         let mut tx = Transaction {
             core: &mut *core,
             now: OnceCell::new(),
@@ -94,9 +93,9 @@ impl Transaction<'_> {
             inode: 0,
         };
         let result = tx.ensure_rindex().and_then(|()| operation(&mut tx)).and_then(|value| {
-            let new_blocks: Vec<u64> = std::mem::take(&mut tx.buffered_blocks);
-            let buffered: BufferedWrites = tx.core.dirty_data.take_from(&mut tx.writes, new_blocks, payload);
-            let is_logged: bool = !tx.undo.is_empty() || !buffered.parts.is_empty();
+            let new_blocks = std::mem::take(&mut tx.buffered_blocks);
+            let buffered = tx.core.dirty_data.take_from(&mut tx.writes, new_blocks, payload);
+            let is_logged = !tx.undo.is_empty() || !buffered.parts.is_empty();
             let record = if is_logged { tx.admit(&buffered)? } else { None };
             // The one block is the dinode, with its new times.
             let overwritten = tx.rewritten.filter(|_| tx.undo.len() == 1 && buffered.parts.is_empty());
@@ -106,7 +105,7 @@ impl Transaction<'_> {
                 tx.core.dirty_data.apply(&buffered, log.generation());
                 tx.core.overwrites.record(overwritten, log.generation());
             }
-            let writes: Vec<DataWrite> = std::mem::take(&mut tx.writes);
+            let writes = std::mem::take(&mut tx.writes);
             Ok(Completed { value, writes, overwritten, record })
         });
         if result.is_err() {

@@ -7,7 +7,7 @@ mod queue;
 use std::cell::Cell;
 use std::time::Duration;
 
-use threads::{Instant, Mutex, MutexGuard};
+use threads::{Instant, Mutex};
 
 use crate::error::Error;
 use crate::file_system::FileSystem;
@@ -91,7 +91,7 @@ impl UnlinkedInodes {
         if IS_DELETE_WORKER.get() {
             return true;
         }
-        let since: Instant = *since.get_or_insert_with(|| {
+        let since = *since.get_or_insert_with(|| {
             self.queue.wait_for_forgets(ALLOCATION_FORGET_TIMEOUT);
             Instant::now()
         });
@@ -148,7 +148,7 @@ impl FileSystem {
         }
         if self.unlinked.queue.is_referenced(ino) {
             // Without exact counts, this FORGET may have cancelled a lookup whose reply the kernel has yet to see.
-            let is_exact: bool = !self.has_inherited_lookups(ino);
+            let is_exact = !self.has_inherited_lookups(ino);
             self.unlinked.queue.delete_after(if is_exact { Duration::ZERO } else { VERIFY_DELAY }, ino);
         }
     }
@@ -183,7 +183,7 @@ impl FileSystem {
     }
 
     fn try_delete_all(&self) -> Vec<(u64, IopenBusy)> {
-        let _deleting: MutexGuard<'_, ()> = self.unlinked.deleting.lock();
+        let _deleting = self.unlinked.deleting.lock();
         self.try_delete_each(self.unlinked.queue.take_all())
     }
 
@@ -211,12 +211,12 @@ impl FileSystem {
             }
             return;
         }
-        let _deleting: MutexGuard<'_, ()> = self.unlinked.deleting.lock();
-        let is_due: bool = self.unlinked.queue.remove_referenced(ino);
+        let _deleting = self.unlinked.deleting.lock();
+        let is_due = self.unlinked.queue.remove_referenced(ino);
         if is_due && let Err(busy) = self.try_delete(ino) {
-            let may_have_old_peers: bool = self.is_shared() && !self.cluster.has_kernel_peers();
+            let may_have_old_peers = self.is_shared() && !self.cluster.has_kernel_peers();
             if let Some((delay, attempts)) = next_attempt(busy, deletion.attempts, may_have_old_peers) {
-                let released: Option<Instant> = deletion.released.filter(|_| delay < LATE_RETRY_DELAY);
+                let released = deletion.released.filter(|_| delay < LATE_RETRY_DELAY);
                 self.unlinked.queue.examine_after(delay, ino, Deletion { attempts, released });
             }
         }
@@ -232,8 +232,8 @@ impl FileSystem {
             return;
         }
         self.clear_lookup_counts().into_iter().for_each(|ino| self.unlinked.queue.add_referenced(ino));
-        let mut left: Vec<(u64, IopenBusy)> = self.try_delete_all();
-        let deadline: Instant = Instant::now() + UNMOUNT_TIMEOUT;
+        let mut left = self.try_delete_all();
+        let deadline = Instant::now() + UNMOUNT_TIMEOUT;
         // A node may have failed just before the unmount.
         let mut scanned: usize = 0;
         while (scanned < UNMOUNT_SCAN_GROUPS_MIN || Instant::now() < deadline)
@@ -242,7 +242,7 @@ impl FileSystem {
             left.extend(self.try_delete_each(found));
             scanned += 1;
         }
-        let since: Instant = Instant::now();
+        let since = Instant::now();
         loop {
             // The demote worker may have added inodes meanwhile.
             left.into_iter().for_each(|(ino, _)| self.unlinked.queue.add_referenced(ino));
@@ -282,7 +282,7 @@ fn next_attempt(busy: IopenBusy, attempts: usize, may_have_old_peers: bool) -> O
     match busy {
         IopenBusy::Local => Some((LOCAL_RETRY_DELAY, attempts)),
         IopenBusy::Remote => {
-            let late: Option<Duration> = may_have_old_peers.then_some(LATE_RETRY_DELAY);
+            let late = may_have_old_peers.then_some(LATE_RETRY_DELAY);
             RETRY_DELAYS.get(attempts).copied().or(late).map(|delay| (delay, attempts + 1))
         }
     }

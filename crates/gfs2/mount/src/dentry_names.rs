@@ -35,7 +35,7 @@ struct Known {
 impl State {
     /// Takes a name from its inode, and returns that inode.
     fn remove(&mut self, dentry: &Dentry) -> Option<u64> {
-        let node: u64 = self.owners.remove(dentry)?;
+        let node = self.owners.remove(dentry)?;
         self.nodes.get_mut(&node)?.names.retain(|other| other != dentry);
         Some(node)
     }
@@ -61,7 +61,7 @@ impl DentryNames {
 
     /// Records the effect of a successful request, other than READDIRPLUS, on the kernel's dentries.
     pub fn observe(&self, request: &Request<'_>, answer: &Answer) {
-        let dir: u64 = request.node;
+        let dir = request.node;
         match (request.operation, answer) {
             (
                 Operation::Lookup(name)
@@ -95,7 +95,7 @@ impl DentryNames {
     /// Records that the kernel is told that `name` in `dir` is `node`. Node 0 is a negative entry.
     fn add_lookup(&self, dir: u64, name: &OsStr, node: u64) {
         if node != 0 {
-            let mut state: MutexGuard<'_, State> = self.state();
+            let mut state = self.state();
             state.insert((dir, name.to_owned()), node);
             state.nodes.entry(node).or_default().lookups += 1;
             state.pruning.iter_mut().for_each(|pruning| pruning.looked_up(node));
@@ -103,8 +103,8 @@ impl DentryNames {
     }
 
     fn rename(&self, from: Dentry, to: Dentry, is_exchange: bool) {
-        let mut state: MutexGuard<'_, State> = self.state();
-        let (moved, replaced): (Option<u64>, Option<u64>) = (state.remove(&from), state.remove(&to));
+        let mut state = self.state();
+        let (moved, replaced) = (state.remove(&from), state.remove(&to));
         for (dentry, node) in [(to, moved), (from, replaced.filter(|_| is_exchange))] {
             if let Some(node) = node {
                 state.insert(dentry, node);
@@ -113,7 +113,7 @@ impl DentryNames {
     }
 
     fn forget(&self, node: u64, times: u64) {
-        let mut state: MutexGuard<'_, State> = self.state();
+        let mut state = self.state();
         let Some(known) = state.nodes.get_mut(&node) else { return };
         known.lookups = known.lookups.saturating_sub(times);
         if known.lookups == 0 {

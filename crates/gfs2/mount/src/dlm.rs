@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use cluster_api::dlm::{ClientEvent, ClientRequest};
 use control::{Client, frame};
 use gfs2_fs::DlmConnection;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustix::io::Errno;
 
 pub use claim::{LockTableInUse, claim};
@@ -34,10 +34,10 @@ pub struct DlmSocket {
 impl DlmSocket {
     /// Also returns a descriptor that keeps the connection open.
     fn new(client: Client) -> Result<(Self, OwnedFd), JoinError> {
-        let stream: UnixStream = client.into_stream();
+        let stream = client.into_stream();
         stream.set_write_timeout(Some(PATIENCE)).map_err(|_| JoinError::NotRunning)?;
         let copy = || stream.try_clone().map_err(|_| JoinError::NotRunning);
-        let (reader, descriptor): (UnixStream, UnixStream) = (copy()?, copy()?);
+        let (reader, descriptor) = (copy()?, copy()?);
         Ok((
             Self { reader: Mutex::new(BufReader::new(reader)), stream, sending: Mutex::new(()) },
             descriptor.into(),
@@ -66,12 +66,12 @@ impl DlmConnection for DlmSocket {
         for request in requests {
             frames.extend(frame::encode("request", request).map_err(|_| Errno::SHUTDOWN)?);
         }
-        let _sending: MutexGuard<'_, ()> = self.sending.lock();
+        let _sending = self.sending.lock();
         (&self.stream).write_all(&frames).map_err(|_| Errno::SHUTDOWN)
     }
 
     fn receive(&self) -> Option<ClientEvent> {
-        let mut reader: MutexGuard<'_, BufReader<UnixStream>> = self.reader.lock();
+        let mut reader = self.reader.lock();
         frame::decode("DLM event", &frame::receive(&mut *reader, "DLM event", None).ok()?).ok()
     }
 

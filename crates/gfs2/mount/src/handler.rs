@@ -119,8 +119,8 @@ impl Handler {
         let Mounted { fs, completed, shared, is_restartable } = mounted;
         let (root, statistics) = (fs.root()?, fs.statfs()?);
         let flags = AtomicU32::new(request.flags.bits());
-        let is_shared: bool = shared.is_some();
-        let caches_dentries: bool = !is_shared || may_cache_dentries(&notifier, request);
+        let is_shared = shared.is_some();
+        let caches_dentries = !is_shared || may_cache_dentries(&notifier, request);
         let first_handle: u64 = shared
             .as_ref()
             .map_or_else(uptime_ns, |shared| shared.handover.first_id().max(UNIQUE_HANDLE_MIN));
@@ -211,9 +211,9 @@ impl Handler {
     pub fn serve(&self, call: Call) {
         let request = call.request();
         self.traffic.count(&request.operation);
-        let _timer: Option<supervisor::mount::RequestTimer<'_>> = self.traffic.time(&request.operation);
+        let _timer = self.traffic.time(&request.operation);
         // A wait for a file lock may last for ever, and FORGET and INTERRUPT do not keep the order of requests.
-        let is_ordered: bool = !matches!(
+        let is_ordered = !matches!(
             request.operation,
             Operation::Setlkw(_) | Operation::Forget(_) | Operation::BatchForget(_) | Operation::Interrupt(_)
         );
@@ -236,7 +236,7 @@ impl Handler {
         }
         let is_synchronous = is_non_idempotent(&request.operation).then(|| self.is_synchronous(&request));
         let _reply_guard = self.fs.begin_reply();
-        let outcome: Outcome = Caller::of(&request).with_quota_privilege(|| self.answer_once(&request));
+        let outcome = Caller::of(&request).with_quota_privilege(|| self.answer_once(&request));
         if let (Some(shared), Ok(answer)) = (&self.shared, &outcome) {
             shared.names.observe(&request, answer);
         }

@@ -64,7 +64,7 @@ impl HandoverTable {
             |kind: u64| io::Error::new(io::ErrorKind::InvalidData, format!("unknown record of kind {kind}"));
         let slots =
             table.iter().map(|(slot, record)| Ok((decode(record).ok_or_else(|| unknown(record[0]))?, slot)));
-        let slots: FxHashMap<HandoverKey, Slot> = slots.collect::<io::Result<_>>()?;
+        let slots = slots.collect::<io::Result<_>>()?;
         Ok(Self(Mutex::new(Records { table, slots })))
     }
 
@@ -80,7 +80,7 @@ impl HandoverTable {
 
 impl HandoverStore for HandoverTable {
     fn get(&self, key: HandoverKey) -> Option<u64> {
-        let records: MutexGuard<'_, Records> = self.records();
+        let records = self.records();
         records.slots.get(&key).map(|slot| records.table.get(*slot)[VALUE])
     }
 
@@ -94,14 +94,14 @@ impl HandoverStore for HandoverTable {
 
     fn remove(&self, key: HandoverKey) -> Option<u64> {
         let Records { table, slots } = &mut *self.records();
-        let slot: Slot = slots.remove(&key)?;
-        let value: u64 = table.get(slot)[VALUE];
+        let slot = slots.remove(&key)?;
+        let value = table.get(slot)[VALUE];
         table.remove(slot);
         Some(value)
     }
 
     fn entries(&self) -> Vec<(HandoverKey, u64)> {
-        let records: MutexGuard<'_, Records> = self.records();
+        let records = self.records();
         records.slots.iter().map(|(key, slot)| (*key, records.table.get(*slot)[VALUE])).collect()
     }
 }

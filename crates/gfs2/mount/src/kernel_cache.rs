@@ -9,7 +9,7 @@ use gfs2_fs::{CacheInvalidator, PAGES_THREAD};
 use threads::ThreadPool;
 
 use crate::attributes::node_id;
-use crate::dentry_names::{Dentry, DentryNames};
+use crate::dentry_names::DentryNames;
 use crate::options::MountRequest;
 
 /// Sends the FUSE notifications that drop cached attributes, dentries and pages before a glock is released.
@@ -69,7 +69,7 @@ impl CacheInvalidator for KernelCache {
 
     fn evict_inode(&self, ino: u64) {
         let (notifier, node) = (self.notifier.clone(), node_id(ino, self.root));
-        let names: Vec<Dentry> = self.names.of(node);
+        let names = self.names.of(node);
         // These wait for the directory's lock and for the writeback of mapped pages, so they get their own thread.
         spawn_notification(move || {
             for (dir, name) in names {

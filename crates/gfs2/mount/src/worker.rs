@@ -64,7 +64,7 @@ impl Inherited {
     /// stored with the supervisor. Without a previous worker or a supervisor, the result contains only
     /// `request`.
     fn restore(supervisor: Option<&mut Supervisor>, request: &MountRequest) -> Result<Self, WorkerError> {
-        let mut inherited: Self =
+        let mut inherited =
             Self { session: None, locks: None, redo: None, control_socket: None, request: request.clone() };
         for stored in supervisor.map_or(Ok(Vec::new()), Supervisor::restore).map_err(supervisor_failed)? {
             match stored.name.as_str() {
@@ -125,7 +125,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
     if let Some(supervisor) = supervisor.as_mut().filter(|_| session.is_none()) {
         supervisor.remove(shared::LOCKS).map_err(supervisor_failed)?;
     }
-    let locks: Option<HandoverRecord> = locks.filter(|_| session.is_some());
+    let locks = locks.filter(|_| session.is_some());
     let redo = match inherited_redo.filter(|_| session.is_some()) {
         _ if request.over_io_uring => None,
         Some(inherited_redo) => Some(
@@ -189,7 +189,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
         }
         None => Box::new(device),
     };
-    let resumed: Option<Server> =
+    let resumed =
         session.map(resume_session).transpose().map_err(system("cannot resume the FUSE session"))?;
     let mounted: Mounted = match (&shared, locks.zip(resumed.as_ref()).zip(supervisor.as_mut())) {
         (Some(_), Some(((locks, server), supervisor))) => shared::resume(
@@ -209,7 +209,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
             Mounted { fs: Arc::new(fs), completed, shared: None, is_restartable: !request.over_io_uring }
         }
     };
-    let is_restartable: bool = mounted.is_restartable;
+    let is_restartable = mounted.is_restartable;
     if let Some(supervisor) = supervisor.as_mut().filter(|_| !is_restartable) {
         supervisor.store(NOT_RESTARTABLE, &[], &[]).map_err(supervisor_failed)?;
     }
@@ -227,7 +227,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
             server
         }
         None => {
-            let server: Server = mount(&request, caller, mounted.fs.statfs()?.block_bytes, shared.is_some())?;
+            let server = mount(&request, caller, mounted.fs.statfs()?.block_bytes, shared.is_some())?;
             if let Some(state) = &mounted.shared {
                 mounted.fs.set_invalidator(KernelCache::new(
                     server.notifier(),
@@ -252,7 +252,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
 
     let notifier = server.notifier();
     if let Some(state) = &mounted.shared {
-        let inodes_max: usize = (inode_bytes / BYTES_PER_SHARED_INODE).max(1) as usize;
+        let inodes_max = (inode_bytes / BYTES_PER_SHARED_INODE).max(1) as usize;
         state
             .names
             .limit(Pruning::start(inodes_max, notifier.clone()).map_err(system("cannot start a thread"))?);
@@ -318,7 +318,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
 /// Returns the lock table name if the superblock or the options select `lock_dlm`.
 fn lock_table(request: &MountRequest) -> Result<Option<String>, WorkerError> {
     let device = FileDevice::open(&request.device, false).map_err(system("cannot open the device"))?;
-    let own: Option<String> = match gfs2_fs::lock_table(&device) {
+    let own = match gfs2_fs::lock_table(&device) {
         Err(OpenError::Damaged(gfs2_fs::Error::Disk(why))) if device.is_read_only().unwrap_or(false) => {
             return Err(WorkerError::Unreadable(why));
         }

@@ -8,7 +8,6 @@ use std::process::ExitCode;
 use block::mountinfo::Mount;
 use block::{FileDevice, Topology};
 use clap::{ArgAction, Command};
-use gfs2_format::BlockSize;
 use gfs2_format::rgrp_plan::Stripe;
 use gfs2_fs::admin::{Reply, Request};
 
@@ -110,7 +109,7 @@ pub fn gfs2_grow(args: Vec<OsString>) -> ExitCode {
 fn grow(place: &Path, mount: &Mount, is_test: bool, level: i32) -> Result<bool, CommandError> {
     let failed = |why: std::io::Error| CommandError::Io(PathBuf::from(&mount.source), why);
     let status = rustix::fs::statfs(&mount.point).map_err(|errno| failed(errno.into()))?;
-    let block: BlockSize = mounted::block_size(mount, &status)?;
+    let block = mounted::block_size(mount, &status)?;
     let topology = FileDevice::open(Path::new(&mount.source), false).and_then(|device| device.topology());
     let stripe = topology
         .map_err(failed)?

@@ -128,7 +128,7 @@ fn add(place: &Path, new: &NewJournals, matches: &ArgMatches) -> Result<String, 
 fn check_fit(mount: &Mount, new: &NewJournals) -> Result<BlockSize, CommandError> {
     let status = rustix::fs::statfs(&mount.point)
         .map_err(|errno| CommandError::Io(PathBuf::from(&mount.point), errno.into()))?;
-    let block: BlockSize = mounted::block_size(mount, &status)?;
+    let block = mounted::block_size(mount, &status)?;
     let geometry = Geometry::new(block);
     let of = |mib: u32| blocks_for(&geometry, (u64::from(mib) << 20) >> block.shift());
     let each = 2 + of(new.quota_change_mib) + of(new.journal_mib);

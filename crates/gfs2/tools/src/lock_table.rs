@@ -73,7 +73,7 @@ mod tests {
             (&format!("{}:b", long(33)), Some("cluster name is too long")),
             (&format!("a:{}", long(31)), Some("file system name is too long")),
         ] {
-            let expected: Option<String> = fault.map(|fault| format!("Invalid lock table: {fault}"));
+            let expected = fault.map(|fault| format!("Invalid lock table: {fault}"));
             assert_eq!(check(table).err().map(|why| why.to_string()), expected, "{table}");
         }
     }

@@ -152,7 +152,7 @@ impl<'a> Reader<'a> {
     /// If an indirect block is unreadable or invalid.
     pub fn content_blocks(&self, inode: &Inode) -> Result<Vec<(u64, u64)>, ReadError> {
         let mut seen = HashSet::new();
-        let mut level: Vec<(u64, u64)> = nonzero_pointers(&inode.body, 0);
+        let mut level = nonzero_pointers(&inode.body, 0);
         for _ in 1..inode.dinode.height.get() {
             let mut below = Vec::new();
             for (index, block) in level.into_iter().filter(|(_, block)| seen.insert(*block)) {

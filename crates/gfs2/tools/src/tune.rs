@@ -196,7 +196,7 @@ impl Changes {
         }
         if let Some(text) = &self.format {
             let format = text.parse().ok().filter(|format| Superblock::FORMATS.contains(format));
-            let format: u32 = format.ok_or_else(|| wrong(format!("Invalid format option '{text}'")))?;
+            let format = format.ok_or_else(|| wrong(format!("Invalid format option '{text}'")))?;
             if format < superblock.fs_format.get() {
                 return Err(wrong("Regressing the filesystem format is not supported".to_owned()));
             }

@@ -93,7 +93,7 @@ impl Geometry {
     /// With the message of GlusterFS's CLI.
     pub fn check(self) -> Result<(), Refusal> {
         let Self::Dispersed { disperse_count, redundancy_count } = self else { return Ok(()) };
-        let limit: u32 = disperse_count.div_ceil(2);
+        let limit = disperse_count.div_ceil(2);
         if !(1..limit).contains(&redundancy_count) {
             return Refusal::new(format!(
                 "redundancy must be greater than or equal to 1 and less than {limit} for a disperse {disperse_count} volume"

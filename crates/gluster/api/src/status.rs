@@ -38,7 +38,7 @@ impl PeerStatus {
             "Connected to Peer",
             "Peer is connected and Accepted",
         ];
-        let number: u32 = self.unjoined_state.unwrap_or(PEER_IN_CLUSTER);
+        let number = self.unjoined_state.unwrap_or(PEER_IN_CLUSTER);
         (number, NAMES.get(number as usize).unwrap_or(&"Invalid State"))
     }
 }

@@ -157,7 +157,7 @@ impl Volume {
     /// # Errors
     /// If no daemons should be running.
     pub fn require_self_heal(&self) -> Result<(), Refusal> {
-        let name: &str = &self.name;
+        let name = &self.name;
         if self.state != VolumeState::Started {
             return Refusal::new(format!("Volume {name} is not started."));
         }
@@ -240,14 +240,13 @@ impl Volume {
 
     /// The volume's settings that Lockstep does not support.
     pub fn findings(&self) -> Vec<Finding> {
-        let mut found: Vec<Finding> =
-            findings::find(FileKind::Info, self.preserved.iter().chain(&self.options));
+        let mut found = findings::find(FileKind::Info, self.preserved.iter().chain(&self.options));
         if self.has_quota() && self.quota.is_none() {
-            let setting: Option<Unsupported> = UNCOUNTED_QUOTA.check(format_args!("{QUOTA}=on"));
+            let setting = UNCOUNTED_QUOTA.check(format_args!("{QUOTA}=on"));
             found.extend(setting.map(|setting| Finding { setting, component: Component::Bricks }));
         }
         if self.thin_arbiter.is_some() && self.subvolume_count() > THIN_ARBITER_SETS_MAX {
-            let setting: Option<Unsupported> = MISPLACED_THIN_ARBITER.check("thin_arbiter_count=1");
+            let setting = MISPLACED_THIN_ARBITER.check("thin_arbiter_count=1");
             found.extend(setting.map(|setting| Finding { setting, component: Component::Clients }));
         }
         let stray = self.options.iter().filter(|(key, _)| key.starts_with("ta-brick-"));
@@ -265,7 +264,7 @@ impl Volume {
 
     /// The unsupported settings that are unsafe to ignore and prevent this component from serving the volume.
     pub fn blocking_findings(&self, component: Component) -> Vec<Finding> {
-        let mut findings: Vec<Finding> = self.findings();
+        let mut findings = self.findings();
         findings.retain(|finding| finding.setting.risk == Risk::Unsafe && finding.component >= component);
         findings
     }

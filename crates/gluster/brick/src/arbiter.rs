@@ -37,7 +37,7 @@ impl Brick {
             Ok(Success::with_xdata(PrePost { pre: attributes.clone(), post: attributes }, xdata)
                 .with_op_ret(size))
         };
-        let outcome: Outcome<PrePost> = match request {
+        let outcome = match request {
             Request::Write(write) => self.with_write_delegation(fake_write(), call, write),
             _ => fake_write(),
         };

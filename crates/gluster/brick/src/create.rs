@@ -85,7 +85,7 @@ impl Brick {
         let attributes = self.touch(call, &Object::Open(Arc::clone(&fd)), gfid, TimeScope::Inode)?;
         let parent_post = self.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;
         self.invalidate_others(call.client.id, directory.gfid, UP_TIMES, &parent_post, &[]);
-        let xdata: Dict<'static> = echo(&request.xdata, &Object::Open(Arc::clone(&fd)));
+        let xdata = echo(&request.xdata, &Object::Open(Arc::clone(&fd)));
         let opener = Opener { pid: call.caller.pid, flags: request.flags };
         let fd = call.client.fd_table.add(OpenFile::new(gfid, fd, false, opener), &self.open_inodes)?;
         Ok(Success::with_xdata(Created { attributes, fd, parent_pre, parent_post }, xdata))
@@ -121,7 +121,7 @@ impl Brick {
         xdata: &Dict<'_>,
         name: &[u8],
     ) -> Result<Option<Fd>> {
-        let fd: Fd = unnamed_file(call, directory, flags, mode)?;
+        let fd = unnamed_file(call, directory, flags, mode)?;
         let object = Object::Open(Arc::clone(&fd));
         self.init_xattrs(call, &object, directory, name, gfid, xdata)?;
         Ok(self.publish(&object, &gfid, directory, name)?.then_some(fd))
@@ -138,7 +138,7 @@ impl Brick {
     ) -> Result<bool> {
         let file = object.pin()?;
         self.tree.add_file(gfid, &file)?;
-        let linked: Result<()> = file.link(&directory.fd, name);
+        let linked = file.link(&directory.fd, name);
         if linked.is_err() {
             self.tree.remove(gfid)?;
         }
@@ -333,7 +333,7 @@ pub fn set_name_xattrs(object: &Object, directory: &Directory, name: &[u8], xdat
 /// The part of a MKNOD's xdata that applies to an existing inode. Another name for a link file must not reset its state,
 /// such as the version and size of a migration's dispersed destination.
 fn xdata_for_existing<'a>(object: &Object, xdata: &Dict<'a>) -> Dict<'a> {
-    let mut kept: Dict<'a> = xdata.clone();
+    let mut kept = xdata.clone();
     if xdata.contains(brick::LINK_TO) {
         let is_stored = |name: &str| name != brick::LINK_TO && matches!(object.xattr(name), Ok(Some(_)));
         kept.pairs.retain(|(key, _)| !std::str::from_utf8(key).is_ok_and(is_stored));

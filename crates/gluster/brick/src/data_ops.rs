@@ -132,12 +132,12 @@ impl Brick {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::RDONLY)?;
         let size = request.size.min(READ_BYTES_MAX) as usize;
         // Spliced pages show later changes until the client has received them. Its lease delays those of other clients.
-        let splices: bool = size >= SPLICED_BYTES_MIN && self.leases.is_held(call.client.id, &request.gfid);
-        let payload: Payload = match splices.then(|| fd.splice(request.offset, size)).flatten() {
+        let splices = size >= SPLICED_BYTES_MIN && self.leases.is_held(call.client.id, &request.gfid);
+        let payload = match splices.then(|| fd.splice(request.offset, size)).flatten() {
             Some((pipe, length)) => Payload::Pages(pipe, length),
             None => Payload::Bytes(fd.read(request.offset, size)?),
         };
-        let length: usize = payload.len();
+        let length = payload.len();
         let attributes = self.touch(call, &Object::Open(fd), request.gfid, TimeScope::Inode)?;
         let is_end = request.offset + length as u64 >= attributes.size;
         let reply = ReadReply {
@@ -255,8 +255,8 @@ impl Brick {
         let object = Object::Open(Arc::clone(&fd));
         let _write_guard = self.write_locks.lock_if_needed(&gfid, request_xdata);
         // GlusterFS 11 returns no pre-op attributes here, and its client needs equal replies from a disperse set.
-        let omits_pre: bool = self.policy().is_release_11 && object.xattr("trusted.ec.config")?.is_some();
-        let mut done: Success<PrePost> = self.with_pre_post(call, &object, gfid, || {
+        let omits_pre = self.policy().is_release_11 && object.xattr("trusted.ec.config")?.is_some();
+        let mut done = self.with_pre_post(call, &object, gfid, || {
             fd.allocate(flags, offset, size).inspect_err(|errno| self.notice_full_disk(*errno))
         })?;
         if omits_pre {

@@ -143,18 +143,18 @@ impl Debugging {
         request: &Request<'_>,
         serve: impl FnOnce(&Request<'_>) -> Response,
     ) -> Response {
-        let procedure: Fop = request.procedure();
+        let procedure = request.procedure();
         // A client forgets a descriptor whatever the reply, so the brick must close it.
-        let is_exempt: bool = matches!(procedure, Fop::Release | Fop::ReleaseDir);
+        let is_exempt = matches!(procedure, Fop::Release | Fop::ReleaseDir);
         if let Some(delays) = policy.delays.filter(|_| !is_exempt)
             && delays.operations.contains(procedure)
             && is_drawn(delays.percent)
         {
             std::thread::sleep(delays.duration);
         }
-        let fault: Option<Fault> =
+        let fault =
             policy.errors.filter(|_| !is_exempt).and_then(|errors| self.draw_fault(&errors, procedure));
-        let response: Response = match (fault, request) {
+        let response = match (fault, request) {
             (Some(Fault::Error(errno)), _) => error_response(request, errno),
             (Some(Fault::ShortWrite), Request::Write(write)) => {
                 serve(&Request::Write(Write { size: write.size / 2, ..write.clone() }))
@@ -178,7 +178,7 @@ impl Debugging {
             state.next_failure = state.eligible + u64::from(fastrand::u32(FAILURE_DISTANCE));
         }
         state.eligible += 1;
-        let is_faulted: bool = errors.percent.map_or(state.eligible == state.next_failure, is_drawn);
+        let is_faulted = errors.percent.map_or(state.eligible == state.next_failure, is_drawn);
         state.faulted += u64::from(is_faulted);
         is_faulted.then_some(errors.fault)
     }
@@ -218,8 +218,7 @@ impl Debugging {
 /// One line with a call's origin, subject and result. It never has file data or xattr values.
 fn describe(call: &Call<'_>, request: &Request<'_>, response: &Response) -> String {
     let (operation, caller) = (OPERATIONS[request.procedure().operation()], call.caller);
-    let mut line: String =
-        format!("{operation} client={} pid={} uid={}", call.client.id.0, caller.pid, caller.uid);
+    let mut line = format!("{operation} client={} pid={} uid={}", call.client.id.0, caller.pid, caller.uid);
     let mut names = request.footprint().into_iter().flat_map(|reach| reach.names()).peekable();
     if names.peek().is_none()
         && let Some(gfid) = subject(request)
@@ -227,7 +226,7 @@ fn describe(call: &Call<'_>, request: &Request<'_>, response: &Response) -> Stri
         let _ = write!(line, " gfid={}", Uuid::from_bytes(gfid));
     }
     for (parent, name) in names {
-        let name: &[u8] = &name[..name.len().min(NAME_BYTES_MAX)];
+        let name = &name[..name.len().min(NAME_BYTES_MAX)];
         let _ = write!(line, " entry={}/{}", Uuid::from_bytes(parent), name.escape_ascii());
     }
     let status = |reply: &[u8]| {
@@ -313,13 +312,13 @@ mod tests {
 
     #[test]
     fn the_history_has_the_latest_calls_without_their_data() {
-        let operations: Operations = only("ftruncate").complement();
+        let operations = only("ftruncate").complement();
         let trace = Some(TracePolicy { operations, is_logged: false, keeps_history: true });
         let policy = DebugPolicy { trace, ..DebugPolicy::default() };
         let Some(brick) = with("the_history_has_the_latest_calls_without_their_data", policy) else { return };
         let file = brick.create("a\nb");
         assert_eq!((brick.write(file, b"secret"), brick.truncate(file)), (Ok(6), Ok(0)));
-        let dump: String = brick.statedump();
+        let dump = brick.statedump();
         let calls: Vec<&str> = dump.lines().filter_map(|line| line.strip_prefix("FOP=")).collect();
         let (root, gfid) = (Uuid::from_u128(1), Uuid::from_bytes(file.gfid));
         assert_eq!(

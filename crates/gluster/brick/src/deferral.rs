@@ -10,7 +10,7 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Create, Created, Linked, MkDir, PrePost, Request};
 use gluster_format::iatt::{Iatt, Times};
 use gluster_format::{Gfid, brick};
-use rustix::fs::{AtFlags, Mode, OFlags, Stat, Timespec, Timestamps, XattrFlags};
+use rustix::fs::{AtFlags, Mode, OFlags, Timespec, Timestamps, XattrFlags};
 use rustix::io::{Errno, Result};
 
 use crate::admission::error_response;
@@ -25,7 +25,7 @@ use crate::{Brick, Call, Response};
 impl Brick {
     /// Returns `None` for a request that is to be executed as usual.
     pub(crate) fn serve_deferred(&self, call: &Call<'_>, request: &Request<'_>) -> Option<Response> {
-        let (parent, name, xdata): (&Gfid, &[u8], &Dict<'_>) = match request {
+        let (parent, name, xdata) = match request {
             Request::Create(it) => (&it.parent, &it.name, &it.xdata),
             Request::MkDir(it) => (&it.parent, &it.name, &it.xdata),
             Request::Unlink(it) => (&it.parent, &it.name, &it.xdata),
@@ -54,11 +54,11 @@ impl Brick {
 
     /// Creates a file that gets its name only when it is complete, and therefore needs no dirty mark.
     fn create_filled(&self, call: &Call<'_>, request: &Create<'_>) -> Outcome<Created> {
-        let directory: Arc<Directory> = self.parent(&request.parent, &request.name)?;
-        let gfid: Gfid = gfid_request(&request.xdata).ok_or(Errno::PERM)?;
-        let flags: OFlags = OFlags::from_bits_retain(request.flags) & OPEN_FILE_FLAGS;
-        let mut fd: Fd = unnamed_file(call, &directory, flags, Mode::from_raw_mode(request.mode & 0o777))?;
-        let object: Object = Object::Open(Arc::clone(&fd));
+        let directory = self.parent(&request.parent, &request.name)?;
+        let gfid = gfid_request(&request.xdata).ok_or(Errno::PERM)?;
+        let flags = OFlags::from_bits_retain(request.flags) & OPEN_FILE_FLAGS;
+        let mut fd = unnamed_file(call, &directory, flags, Mode::from_raw_mode(request.mode & 0o777))?;
+        let object = Object::Open(Arc::clone(&fd));
         // The first xattrs are stored in the inode, and this one is read most often.
         object.set_xattr(brick::GFID, &gfid, XattrFlags::empty())?;
         self.fill(&fd, &request.xdata)?;
@@ -81,8 +81,8 @@ impl Brick {
         request: &Create<'_>,
         gfid: Gfid,
     ) -> Result<Pinned> {
-        let file: Pinned = self.inode(&gfid)?.pin()?;
-        let named: Option<Gfid> = self.resolve(&directory.gfid, &request.name)?;
+        let file = self.inode(&gfid)?.pin()?;
+        let named = self.resolve(&directory.gfid, &request.name)?;
         if named.is_some_and(|other| other != gfid) {
             return Err(Errno::EXIST);
         }
@@ -95,7 +95,7 @@ impl Brick {
 
     fn fill(&self, fd: &Fd, xdata: &Dict<'_>) -> Result<()> {
         let Some(Value::Iatt(wanted)) = xdata.get(ATTRIBUTES_KEY) else { return Err(Errno::INVAL) };
-        let contents: &[u8] = xdata.get(CONTENTS_KEY).and_then(Value::as_bytes).unwrap_or_default();
+        let contents = xdata.get(CONTENTS_KEY).and_then(Value::as_bytes).unwrap_or_default();
         let mut written: usize = if self.policy().is_arbiter { contents.len() } else { 0 };
         while written < contents.len() {
             match fd
@@ -107,7 +107,7 @@ impl Brick {
             }
         }
         let Iatt { mode, uid, gid, atime, mtime, ctime, atime_nsec, mtime_nsec, ctime_nsec, .. } = **wanted;
-        let found: Stat = fd.stat(EMPTY_PATH)?;
+        let found = fd.stat(EMPTY_PATH)?;
         if (found.st_uid, found.st_gid) != (uid, gid) {
             let given = |id: u32| (id != u32::MAX).then_some(id);
             fd.chown(given(uid), given(gid))?;
@@ -121,12 +121,12 @@ impl Brick {
                 last_modification: Timespec { tv_sec: mtime, tv_nsec: mtime_nsec.into() },
             })?;
         }
-        let times: Times = Times { atime, mtime, ctime, atime_nsec, mtime_nsec, ctime_nsec };
+        let times = Times { atime, mtime, ctime, atime_nsec, mtime_nsec, ctime_nsec };
         fd.set_xattr(EMPTY_PATH, brick::MDATA, &brick::encode_mdata(&times), XattrFlags::empty())
     }
 
     fn ensure_directory(&self, call: &Call<'_>, request: &MkDir<'_>, gfid: Gfid) -> Outcome<Linked> {
-        let directory: Arc<Directory> = self.parent(&request.parent, &request.name)?;
+        let directory = self.parent(&request.parent, &request.name)?;
         match self.tree.entry(&directory, &request.name) {
             Ok((object, Some(found))) if found == gfid => {
                 set_name_xattrs(&object, &directory, &request.name, &request.xdata)?;

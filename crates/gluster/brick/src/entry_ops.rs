@@ -47,7 +47,7 @@ impl Brick {
         if request.name.is_empty() || is_itself {
             let gfid = if is_itself { request.parent } else { request.gfid };
             let found = self.inode(&gfid).or_else(|errno| {
-                let is_requested: bool = request.xdata.contains(brick::UNLINKED_LOOKUP);
+                let is_requested = request.xdata.contains(brick::UNLINKED_LOOKUP);
                 is_requested.then(|| self.open_inodes.any_object(&gfid)).flatten().ok_or(errno)
             });
             let object = found.map_err(|errno| if errno == Errno::STALE { Errno::NOENT } else { errno })?;
@@ -179,7 +179,7 @@ impl Brick {
             let _credentials = CredentialsGuard::assume(call.caller);
             file.link(&directory.fd, &request.new_name)
         };
-        let linked: Result<()> = link().or_else(|errno| match errno {
+        let linked = link().or_else(|errno| match errno {
             Errno::EXIST if self.replace_link_file(&directory, &request.new_name, &request.xdata)? => link(),
             _ => Err(errno),
         });
@@ -257,8 +257,8 @@ impl Brick {
         if request.xdata.contains("unlink-only-if-dht-linkto-file") && !is_link_file(&object)? {
             return Err(Errno::BUSY.into());
         }
-        let kept: Option<TrashLink> = self.link_into_trash(call, &directory, &request.name, &stat);
-        let unlinked: Result<()> = {
+        let kept = self.link_into_trash(call, &directory, &request.name, &stat);
+        let unlinked = {
             let _credentials = CredentialsGuard::assume(call.caller);
             directory.fd.unlink(&request.name, AtFlags::empty())
         };
@@ -334,7 +334,7 @@ impl Brick {
             Err(error) => return Err(error.into()),
         };
         // If both names refer to the same inode, rename(2) does nothing.
-        let is_same: bool = victim.as_ref().is_some_and(|(_, other)| *other == Some(gfid));
+        let is_same = victim.as_ref().is_some_and(|(_, other)| *other == Some(gfid));
         let rename = || {
             let _credentials = CredentialsGuard::assume(call.caller);
             old.fd.rename(&request.old_name, &*new.fd, &request.new_name)

@@ -247,7 +247,7 @@ impl FdTable {
 
     /// Removes all files of a disconnected client and returns them.
     pub fn clear(&self, opened: &OpenInodes) -> Vec<Arc<OpenFile>> {
-        let files: Vec<Option<Arc<OpenFile>>> = std::mem::take(&mut *self.all());
+        let files = std::mem::take(&mut *self.all());
         files.into_iter().flatten().inspect(|file| opened.remove(file)).collect()
     }
 }

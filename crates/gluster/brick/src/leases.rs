@@ -94,7 +94,7 @@ impl Incoming<'_> {
     /// Recalls the conflicting leases and suspends the request until they are returned. Returns `None` if no
     /// lease conflicts.
     fn wait_for_recalls(&self, table: &mut LeaseTable, inodes: &[Gfid], effect: Effect) -> Option<Response> {
-        let call: &Call<'_> = self.call;
+        let call = self.call;
         let conflicting: Vec<_> =
             inodes.iter().filter(|gfid| table.recall(call.client.id, **gfid, effect)).collect();
         Some(self.park(table, **conflicting.first()?))
@@ -186,7 +186,7 @@ impl Brick {
                 (self.run(incoming), self.build_statement(incoming, &reach, grants))
             }
             _ if matches!(incoming.request, Request::ReadDirP(_)) => {
-                let response: Response = self.list_after_writers(incoming);
+                let response = self.list_after_writers(incoming);
                 if response.reply.is_none() {
                     return (response, Statement::default());
                 }
@@ -299,7 +299,7 @@ impl Brick {
         for ParkedCall { client, xid, call, is_compound, survey } in parked {
             let (caller, request, payload) = call.unpack().expect("the brick encoded this call itself");
             let call = &Call { caller: &caller, client: &client };
-            let incoming: &Incoming<'_> = &Incoming { call, xid, request: &request, payload, is_compound };
+            let incoming = &Incoming { call, xid, request: &request, payload, is_compound };
             let (mut answer, mut statement) = serve(incoming);
             if let Some((survey, waits)) = survey {
                 answer.reply = answer.reply.filter(|_| self.survey(incoming, &survey, waits, &mut statement));
@@ -311,8 +311,8 @@ impl Brick {
                 unblocked.extend(self.release_client(&client));
             } else if let Some(reply) = answer.reply {
                 let failure = |_| error_response(&request, Errno::IO).reply.unwrap_or_default();
-                let reply: Vec<u8> = answer.payload.append_to(reply).unwrap_or_else(failure);
-                let reply: Vec<u8> = if is_compound { statement.encode_with_reply(&reply) } else { reply };
+                let reply = answer.payload.append_to(reply).unwrap_or_else(failure);
+                let reply = if is_compound { statement.encode_with_reply(&reply) } else { reply };
                 unblocked.push(PendingReply { client: client.id, xid, reply });
             }
         }

@@ -245,7 +245,7 @@ impl Brick {
             files.current,
             files.peak
         );
-        let pending: usize = self.index.pending_count(usize::MAX);
+        let pending = self.index.pending_count(usize::MAX);
         text += &format!("[xlator.features.index.{volume}-index]\nxattrop-pending-count={pending}\n\n");
         for ((gfid, count), number) in self.open_inodes.counts().into_iter().zip(1..) {
             let (directory, gfid) = (self.config.directory.display(), uuid::Uuid::from_bytes(gfid));

@@ -205,7 +205,7 @@ impl Locks {
     ) -> Result<(LockResult, Option<PosixLock>), Errno> {
         let (gfid, fd, requested) = (request.gfid, request.fd, &request.range);
         let command = LockCommand::of(request.command).ok_or(Errno::INVAL)?;
-        let is_mandatory: bool = request.xdata.number(LOCK_MODE).is_some_and(|mode| mode & 1 != 0);
+        let is_mandatory = request.xdata.number(LOCK_MODE).is_some_and(|mode| mode & 1 != 0);
         let kind = LockKind::of(requested.kind).ok_or(Errno::INVAL)?;
         let range = Range::from_wire(requested).ok_or(Errno::INVAL)?;
         let (client, is_acquiring) = (owner.client, kind != LockKind::Unlock);

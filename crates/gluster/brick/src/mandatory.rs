@@ -69,7 +69,7 @@ impl Brick {
             let _exclusive = self.mandatory.io.write();
             return execute();
         }
-        let accesses: Vec<FileAccess> = self.accesses(request);
+        let accesses = self.accesses(request);
         if accesses.is_empty() || call.caller.pid < 0 {
             return execute();
         }

@@ -31,7 +31,7 @@ impl Brick {
     pub(crate) fn names(&self, file: &Object, stat: &Stat) -> Result<Vec<(Gfid, Vec<u8>)>> {
         let mut names: Vec<(Gfid, Vec<u8>)> = Vec::new();
         for key in file.xattr_names()?.iter().filter(|key| key.starts_with(brick::GFID2PATH)) {
-            let value: Vec<u8> = file.xattr(key)?.unwrap_or_default();
+            let value = file.xattr(key)?.unwrap_or_default();
             let (Some(parent), Some(name)) = (value.get(..36), value.get(37..)) else { continue };
             let Ok(parent) = Uuid::try_parse_ascii(parent).map(Uuid::into_bytes) else { continue };
             let found = self.parent(&parent, name).and_then(|directory| directory.fd.stat(name));
@@ -45,13 +45,13 @@ impl Brick {
 
 /// The number of names that a file has in `parent`, according to its `trusted.pgfid` xattr.
 pub fn name_count(file: &Object, parent: &Gfid) -> Result<u32> {
-    let value: Option<Vec<u8>> = file.xattr(&quota::parent_count(parent))?;
+    let value = file.xattr(&quota::parent_count(parent))?;
     Ok(value.and_then(|value| value.try_into().ok()).map_or(0, u32::from_be_bytes))
 }
 
 /// Adds `change` to [`name_count`]. The caller must hold the ledger.
 pub fn count_name(file: &Object, parent: &Gfid, change: i32) -> Result<()> {
-    let (key, old): (String, u32) = (quota::parent_count(parent), name_count(file, parent)?);
+    let (key, old) = (quota::parent_count(parent), name_count(file, parent)?);
     match old.saturating_add_signed(change) {
         new if new == old => Ok(()),
         0 => file.remove_xattr(&key),

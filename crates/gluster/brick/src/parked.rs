@@ -69,7 +69,7 @@ impl Brick {
     /// link in `.glusterfs/unlink`. `name_key` is the gfid2path xattr of its last name.
     pub(crate) fn park(&self, gfid: &Gfid, name_key: &str) -> Result<()> {
         let Some(object) = self.open_inodes.object(gfid) else { return Ok(()) };
-        let is_link_file: bool = is_link_file(&object)?;
+        let is_link_file = is_link_file(&object)?;
         let (root, path) =
             (Arc::clone(&self.tree.root.fd), format!("{UNLINK_DIRECTORY}/{}", Uuid::from_bytes(*gfid)));
         object.pin()?.link(&root, path.as_bytes())?;
@@ -80,8 +80,7 @@ impl Brick {
     /// Fails with ENOENT, like link(2), for a deleted file, which its parked link would otherwise bring back.
     pub(crate) fn refuse_deleted(&self, object: &Object, gfid: &Gfid) -> Result<()> {
         // Self-heal may have created another inode with the gfid.
-        let is_deleted: bool =
-            self.open_inodes.is_deleted(gfid) && object.stat()?.st_nlink < LINKS_OF_ONE_NAME;
+        let is_deleted = self.open_inodes.is_deleted(gfid) && object.stat()?.st_nlink < LINKS_OF_ONE_NAME;
         if is_deleted { Err(Errno::NOENT) } else { Ok(()) }
     }
 

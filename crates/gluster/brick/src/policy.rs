@@ -186,8 +186,7 @@ impl Brick {
                 SetupError::System("cannot create or rename the trash directory", path, errno)
             })?;
         }
-        let recalls: bool =
-            !policy.allows_leases() || self.policy().allows_deferral() && !policy.allows_deferral();
+        let recalls = !policy.allows_leases() || self.policy().allows_deferral() && !policy.allows_deferral();
         *self.policy.0.write() = Arc::new(policy);
         if recalls {
             self.leases.recall_all();

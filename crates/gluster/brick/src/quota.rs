@@ -80,8 +80,7 @@ impl Brick {
         }
         *warned_at = Some(Instant::now());
         drop(warned_at);
-        let path: Vec<u8> =
-            self.path(gfid).unwrap_or_else(|_| format!("/<{}>", Uuid::from_bytes(*gfid)).into());
+        let path = self.path(gfid).unwrap_or_else(|_| format!("/<{}>", Uuid::from_bytes(*gfid)).into());
         tracing::warn!("quota of {}{}: {fault}", self.root_path().display(), path.escape_ascii());
     }
 }

@@ -79,7 +79,7 @@ impl Brick {
         if request.fd != gluster_format::fop::ANONYMOUS_FD {
             return call.client.fd_table.get(request.fd);
         }
-        let object: Object = self.directory(&request.gfid)?.object();
+        let object = self.directory(&request.gfid)?.object();
         let directory = object.pin()?;
         let _credentials = crate::credentials::CredentialsGuard::assume(call.caller);
         let fd = directory.open(rustix::fs::OFlags::RDONLY | rustix::fs::OFlags::DIRECTORY)?;

@@ -31,11 +31,11 @@ impl RemovedDirectories {
 impl Brick {
     /// Records that `directory` has been removed from `parent`.
     pub(crate) fn note_removed_directory(&self, parent: Gfid, name: &[u8], directory: &Gfid) -> Result<()> {
-        let mut parents: MutexGuard<'_, BTreeMap<Gfid, Names>> = self.removed_directories.parents();
+        let mut parents = self.removed_directories.parents();
         parents.remove(directory);
-        let names: &mut Names = parents.entry(parent).or_default();
+        let names = parents.entry(parent).or_default();
         names.insert(name.to_vec());
-        let excess: Option<Gfid> = if names.len() > NAMES_PER_PARENT_MAX {
+        let excess = if names.len() > NAMES_PER_PARENT_MAX {
             Some(parent)
         } else {
             parents.keys().find(|other| **other != parent).filter(|_| parents.len() > PARENTS_MAX).copied()
@@ -54,7 +54,7 @@ impl Brick {
             Err(Errno::NOENT | Errno::STALE) => {}
             found => found?.fd.sync(SyncScope::Inode)?,
         }
-        let mut parents: MutexGuard<'_, BTreeMap<Gfid, Names>> = self.removed_directories.parents();
+        let mut parents = self.removed_directories.parents();
         parents.entry(*parent).or_default().retain(|name| !flushed.contains(name));
         parents.retain(|_, names| !names.is_empty());
         Ok(())

@@ -139,7 +139,7 @@ impl Brick {
         let check = |fd: i64, gfid: &Gfid| {
             // The handler reports a missing file.
             let Ok(file) = self.inode_of_fd(call, fd, gfid) else { return Ok(()) };
-            let may_delete: bool = policy.is_deletable && matches!(request, Request::Unlink(_));
+            let may_delete = policy.is_deletable && matches!(request, Request::Unlink(_));
             match self.advance_state(policy, &file, *gfid)? {
                 Some(state) if state.is_retained() || !may_delete => Err(Errno::ROFS),
                 _ => Ok(()),
@@ -180,7 +180,7 @@ impl Brick {
         match State::read(file)? {
             None => {
                 let created: Option<i64> = text(file, CREATED)?.and_then(|text| text.parse().ok());
-                let idle_s: i64 = now.saturating_sub(created.ok_or(Errno::ROFS)?.max(mtime));
+                let idle_s = now.saturating_sub(created.ok_or(Errno::ROFS)?.max(mtime));
                 (idle_s >= policy.commit_period_s).then(|| self.commit(policy, file)).transpose()
             }
             Some(state) if state.is_retained() && now >= atime => {
@@ -196,7 +196,7 @@ impl Brick {
     /// The atime comes first, so that a crash cannot leave a retention that has already expired.
     fn commit(&self, policy: &RetentionPolicy, file: &Object) -> Result<State> {
         self.set_atime(file, now_s().saturating_add(policy.period_s))?;
-        let flags: u32 = COMMITTED | RETAINED | if policy.is_enterprise { ENTERPRISE } else { 0 };
+        let flags = COMMITTED | RETAINED | if policy.is_enterprise { ENTERPRISE } else { 0 };
         let state = State { flags, period_s: policy.period_s, commit_period_s: policy.commit_period_s };
         state.write(file).map(|()| state)
     }
@@ -221,17 +221,17 @@ impl Brick {
         (new, valid): (&Iatt, i32),
         apply: impl FnOnce(i32) -> Result<()>,
     ) -> Result<()> {
-        let policy: RetentionPolicy = match self.retention_for(call) {
+        let policy = match self.retention_for(call) {
             Some(policy) if file.xattr(ELIGIBLE)?.is_some() => policy,
             _ => return apply(valid),
         };
-        let retained: Option<State> = State::read(file)?.filter(|state| state.is_retained());
+        let retained = State::read(file)?.filter(|state| state.is_retained());
         if let Some(state) = retained.filter(|_| valid & ATIME != 0) {
             if new.atime < if state.flags & ENTERPRISE == 0 { pre.mtime } else { pre.atime } {
                 return Err(Errno::ROFS);
             }
             apply(valid & !MTIME)?;
-            let period_s: i64 = state.period_s.saturating_add(new.atime.saturating_sub(pre.atime));
+            let period_s = state.period_s.saturating_add(new.atime.saturating_sub(pre.atime));
             return State { period_s, ..state }.write(file);
         }
         apply(valid)?;

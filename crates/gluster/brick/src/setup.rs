@@ -141,7 +141,7 @@ impl Brick {
     /// Flushes the directory removals that an earlier process had postponed. Flushing a new change commits the file
     /// system's journal, without the wait for all file data that syncfs(2) has.
     fn commit_journal(tree: &HandleTree) -> Result<(), Errno> {
-        let internal: Fd = tree.root.fd.open_directory(brick::INTERNAL_DIR.as_bytes())?;
+        let internal = tree.root.fd.open_directory(brick::INTERNAL_DIR.as_bytes())?;
         internal.chmod(Mode::from_raw_mode(internal.stat(EMPTY_PATH)?.st_mode))?;
         internal.sync(SyncScope::Inode)
     }

@@ -42,7 +42,7 @@ pub struct ReserveState {
 
 impl ReserveState {
     fn update(&self, reserve: Reserve, disk: &StatVfs) {
-        let reserved: u64 = reserve.blocks(disk);
+        let reserved = reserve.blocks(disk);
         self.is_reached.store(reserved > 0 && disk.f_bfree <= reserved, Ordering::Relaxed);
     }
 

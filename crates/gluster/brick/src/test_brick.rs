@@ -51,8 +51,8 @@ pub fn status(reply: &[u8]) -> Result<i32> {
 impl TestBrick {
     /// Returns `None` if the test must be skipped.
     pub fn new(test: &str, policy: Policy) -> Option<Self> {
-        let directory: TempDir = is_root(test).then(|| tempfile::tempdir().unwrap())?;
-        let brick: Brick = Brick::open(options(&directory), policy).unwrap();
+        let directory = is_root(test).then(|| tempfile::tempdir().unwrap())?;
+        let brick = Brick::open(options(&directory), policy).unwrap();
         Some(Self { brick, directory, client: Client::new(ClientId(1)), caller: Cell::new((7, b"")) })
     }
 
@@ -71,7 +71,7 @@ impl TestBrick {
         let (flags, xdata) = ((OFlags::CREATE | OFlags::RDWR).bits(), gfid_xdata(Uuid::new_v4().as_bytes()));
         let request =
             Create { parent: ROOT, flags, mode: 0o644, umask: 0, name: name.as_bytes().into(), xdata };
-        let reply: Vec<u8> = self.send(&Request::Create(request), &[]).reply.unwrap();
+        let reply = self.send(&Request::Create(request), &[]).reply.unwrap();
         assert_eq!(status(&reply), Ok(0));
         let created: Created = Reply::read(&mut Reader::new(&reply)).unwrap().body;
         File { gfid: created.attributes.gfid, fd: created.fd as i64 }

@@ -164,7 +164,7 @@ fn a_number_is_stored_as_decimal_text() {
     let brick_dir = tempfile::tempdir().expect("a temporary directory");
     let served = Brick::open(options(&brick_dir), Policy::default()).expect("a brick");
     let (caller, client) = (Caller::default(), Client::new(ClientId(1)));
-    let name: &str = "trusted.glusterfs.dht.commithash";
+    let name = "trusted.glusterfs.dht.commithash";
     let values = Dict::from_iter([(name.as_bytes(), Value::Uint(42))]);
     let request = SetXattr { gfid: ROOT, values, ..SetXattr::default() };
     assert!(served.setxattr(&Call { caller: &caller, client: &client }, &request).is_ok());
@@ -219,7 +219,7 @@ fn a_changed_xattr_is_invalidated_and_counted() {
     let invalidation_timeout = Some(std::time::Duration::from_secs(600));
     let policy = Policy { invalidation_timeout, ..Policy::default() };
     let Some(served) = TestBrick::new("a_changed_xattr_is_invalidated_and_counted", policy) else { return };
-    let gfid: Gfid = served.create("file").gfid;
+    let gfid = served.create("file").gfid;
     served.record_access(ClientId(2), gfid);
     let values = Dict::from_iter([(&b"trusted.a"[..], Value::text("1"))]);
     let response = served.send(&Request::SetXattr(SetXattr { gfid, values, ..SetXattr::default() }), &[]);
@@ -231,7 +231,7 @@ fn a_changed_xattr_is_invalidated_and_counted() {
 #[test]
 fn a_directory_that_was_removed_on_the_brick_is_not_found_by_gfid() {
     let Some(served) = TestBrick::new("a_directory_that_was_removed", Policy::default()) else { return };
-    let gfid: Gfid = Uuid::new_v4().into_bytes();
+    let gfid = Uuid::new_v4().into_bytes();
     let (name, xdata) = (b"gone"[..].into(), gfid_xdata(&gfid));
     let mkdir = Request::MkDir(MkDir { parent: ROOT, mode: 0o755, name, xdata, ..MkDir::default() });
     let lookup = Request::Lookup(Lookup { gfid, ..Lookup::default() });
@@ -253,7 +253,7 @@ fn a_deleted_file_is_listed_while_it_is_open_and_cannot_get_a_name() {
     );
     assert_eq!((served.write(file, b"data"), listed()), (Ok(4), 1));
     let link = Link { gfid: file.gfid, new_parent: ROOT, new_name: name.into(), ..Link::default() };
-    let mut xdata: Dict<'_> = gfid_xdata(&file.gfid);
+    let mut xdata = gfid_xdata(&file.gfid);
     xdata.push(crate::admission::INTERNAL_FOP.as_bytes(), Value::text("yes"));
     let mknod = MkNod { parent: ROOT, name: name.into(), xdata, ..MkNod::default() };
     assert_eq!(

@@ -27,7 +27,7 @@ pub fn check_blame(file: &Object, changes: &Dict<'_>) -> Result<()> {
     let is_set = |counters: &[u8]| counters.iter().any(|&byte| byte != 0);
     let mut blamed: usize = 0;
     for (key, change) in &changes.pairs {
-        let stored: Option<Vec<u8>> = file.xattr(std::str::from_utf8(key).map_err(|_| Errno::INVAL)?)?;
+        let stored = file.xattr(std::str::from_utf8(key).map_err(|_| Errno::INVAL)?)?;
         blamed += usize::from(change.as_bytes().is_some_and(is_set) || stored.as_deref().is_some_and(is_set));
     }
     if blamed > 1 { Err(Errno::INVAL) } else { Ok(()) }

@@ -23,8 +23,8 @@ use crate::disk::{EMPTY_PATH, Fd};
 use crate::entry_ops::LINKS_OF_ONE_NAME;
 use crate::handle::{Directory, is_valid_name};
 use crate::migration::is_link_file;
-use crate::object::{Object, Pinned};
-use crate::{Brick, Call, Policy};
+use crate::object::Object;
+use crate::{Brick, Call};
 
 const TRASH_GFID: Gfid = 5_u128.to_be_bytes();
 
@@ -104,13 +104,13 @@ impl TrashLink {
 impl Brick {
     /// Creates the trash directories, or renames the existing one to its configured name.
     pub(crate) fn prepare_trash(&self, policy: &TrashPolicy) -> Result<()> {
-        let (root, name): (&Directory, &[u8]) = (&self.tree.root, policy.directory.as_bytes());
+        let (root, name) = (&self.tree.root, policy.directory.as_bytes());
         match self.tree.directory(&TRASH_GFID).and_then(|_| self.tree.location(&TRASH_GFID)) {
             Ok((ROOT, old)) if old == name => {}
             // A rename would replace an empty directory, whose handle would then be left behind.
             Ok(_) if root.fd.stat(name).is_ok() => return Err(Errno::EXIST),
             Ok((parent, old)) => {
-                let parent: Arc<Directory> = self.directory(&parent)?;
+                let parent = self.directory(&parent)?;
                 let _guard = self.inode_locks.lock(&TRASH_GFID);
                 self.tree
                     .move_directory(&TRASH_GFID, (&ROOT, name), || parent.fd.rename(&old, &*root.fd, name))?;
@@ -119,7 +119,7 @@ impl Brick {
         }
         if policy.keeps_internal && self.tree.directory(&INTERNAL_TRASH_GFID).is_err() {
             // The name may belong to a directory that a user made earlier, with a gfid of its own.
-            let gfid: Gfid = self.resolve(&ROOT, name)?.ok_or(Errno::NOENT)?;
+            let gfid = self.resolve(&ROOT, name)?.ok_or(Errno::NOENT)?;
             self.make_fixed_directory(&*self.directory(&gfid)?, INTERNAL_NAME, &INTERNAL_TRASH_GFID)?;
         }
         Ok(())
@@ -154,13 +154,13 @@ impl Brick {
         name: &[u8],
         stat: &Stat,
     ) -> Option<TrashLink> {
-        let policy: Arc<Policy> = self.policy();
+        let policy = self.policy();
         let trash: &TrashPolicy = policy.trash.as_ref().filter(|trash| trash.applies_to(call, stat))?;
         {
             let _credentials = CredentialsGuard::assume(call.caller);
             parent.fd.access(Access::WRITE_OK | Access::EXEC_OK).ok()?;
         }
-        let (file, gfid): (Object, Option<Gfid>) = self.tree.entry(parent, name).ok()?;
+        let (file, gfid) = self.tree.entry(parent, name).ok()?;
         // The gfid of a link file lives on in another subvolume. One that has data is the source of a migration.
         if is_link_file(&file).ok()? {
             self.keep_copy(trash, call, (gfid.filter(|_| stat.st_size > 0)?, &file, stat));
@@ -184,15 +184,15 @@ impl Brick {
         let names = self.names(file, stat).ok().filter(|_| trash.applies_to(call, stat));
         let Some((parent, name)) = names.and_then(|mut names| names.pop()) else { return };
         let copy = |directory: &Fd, kept: &[u8]| {
-            let copy: Fd = directory.open(b".", OFlags::TMPFILE | OFlags::WRONLY, Mode::RUSR)?;
+            let copy = directory.open(b".", OFlags::TMPFILE | OFlags::WRONLY, Mode::RUSR)?;
             copy_data(&file.pin()?.open(OFlags::RDONLY)?, &copy, stat.st_size as u64)?;
             copy_permissions(file, &copy, 0o777)?;
             // GlusterFS's client hangs on a file without a gfid that is not on the brick to which its name hashes.
             let digest = Sha256::new().chain_update(gfid).chain_update(kept).finalize();
-            let gfid: Gfid =
+            let gfid =
                 Builder::from_random_bytes(std::array::from_fn(|at| digest[at])).into_uuid().into_bytes();
             copy.set_xattr(EMPTY_PATH, brick::GFID, &gfid, XattrFlags::CREATE)?;
-            let copy: Pinned = Object::Open(copy).pin()?;
+            let copy = Object::Open(copy).pin()?;
             self.tree.add_file(&gfid, &copy)?;
             copy.link(directory, kept).or_else(|errno| self.tree.remove(&gfid).and(Err(errno)))
         };
@@ -201,19 +201,19 @@ impl Brick {
 
     /// The regular file that a request makes shorter, if the caller may do so.
     fn file_to_cut(&self, call: &Call<'_>, request: &Request<'_>) -> Option<(Gfid, Object, Stat)> {
-        let (fd, gfid, size): (Option<i64>, Gfid, u64) = match request {
+        let (fd, gfid, size) = match request {
             Request::Truncate(r) => (None, r.gfid, r.offset),
             Request::FTruncate(r) => (Some(r.fd), r.gfid, r.offset),
             Request::Open(r) if has_open_flags(r.flags, OFlags::TRUNC) => (None, r.gfid, 0),
             _ => return None,
         };
-        let file: Object = self.inode_of_fd(call, fd.unwrap_or(ANONYMOUS_FD), &gfid).ok()?;
+        let file = self.inode_of_fd(call, fd.unwrap_or(ANONYMOUS_FD), &gfid).ok()?;
         if fd.is_none() {
-            let inode: Pinned = file.pin().ok()?;
+            let inode = file.pin().ok()?;
             let _credentials = CredentialsGuard::assume(call.caller);
             inode.fd().access(Access::WRITE_OK).ok()?;
         }
-        let stat: Stat = file.stat().ok()?;
+        let stat = file.stat().ok()?;
         (FileType::from_raw_mode(stat.st_mode).is_file() && stat.st_size as u64 > size)
             .then_some((gfid, file, stat))
     }
@@ -227,15 +227,14 @@ impl Brick {
         (parent, name): (&Gfid, &[u8]),
         make: impl Fn(&Fd, &[u8]) -> Result<()>,
     ) -> Option<TrashLink> {
-        let path: Vec<u8> = self.tree.path(parent).ok().filter(|path| trash.covers(path))?;
-        let sent: Option<i64> = call.caller.time.map(|time| time.s as i64).filter(|&second| second > 0);
-        let time: Timestamp =
-            sent.and_then(|second| Timestamp::from_second(second).ok()).unwrap_or_else(Timestamp::now);
-        let stamp: String = time.strftime("_%F_%H%M%S_+0000").to_string();
+        let path = self.tree.path(parent).ok().filter(|path| trash.covers(path))?;
+        let sent = call.caller.time.map(|time| time.s as i64).filter(|&second| second > 0);
+        let time = sent.and_then(|second| Timestamp::from_second(second).ok()).unwrap_or_else(Timestamp::now);
+        let stamp = time.strftime("_%F_%H%M%S_+0000").to_string();
         let kept = self.mirror_directories(trash, call, &path).and_then(|directory| {
             for version in 0..VERSIONS_MAX {
-                let suffix: String = if version == 0 { String::new() } else { format!(".{version}") };
-                let name: Vec<u8> = [name, stamp.as_bytes(), suffix.as_bytes()].concat();
+                let suffix = if version == 0 { String::new() } else { format!(".{version}") };
+                let name = [name, stamp.as_bytes(), suffix.as_bytes()].concat();
                 if directory.stat(&name).is_err() {
                     return make(&directory, &name).map(|()| TrashLink { directory, name });
                 }
@@ -243,7 +242,7 @@ impl Brick {
             Err(Errno::EXIST)
         });
         if let Err(errno) = &kept {
-            let file: Vec<u8> = [&path, name].concat();
+            let file = [&path, name].concat();
             let root = self.root_path().display();
             tracing::warn!("cannot keep {root}{} in the trash: {errno}", file.escape_ascii());
         }
@@ -253,8 +252,8 @@ impl Brick {
     /// Opens the directory of the trash that stands for the one at `path`. Creates missing directories with the
     /// permissions of their originals, so that the trash shows a file only to users who could see it before.
     fn mirror_directories(&self, trash: &TrashPolicy, call: &Call<'_>, path: &[u8]) -> Result<Fd> {
-        let mut original: Fd = Arc::clone(&self.tree.root.fd);
-        let mut mirror: Fd = original.open_directory(trash.directory.as_bytes())?;
+        let mut original = Arc::clone(&self.tree.root.fd);
+        let mut mirror = original.open_directory(trash.directory.as_bytes())?;
         if call.caller.pid < 0 {
             mirror = mirror.open_directory(INTERNAL_NAME)?;
         }
@@ -284,7 +283,7 @@ fn ensure_directory(parent: &Fd, name: &[u8], mode: Mode) -> Result<(Fd, bool)> 
 
 /// Copies the owner, the access ACL, and the bits of the mode that are in `mask`.
 fn copy_permissions(from: &Object, to: &Fd, mask: u32) -> Result<()> {
-    let stat: Stat = from.stat()?;
+    let stat = from.stat()?;
     to.chown(Some(stat.st_uid), Some(stat.st_gid))?;
     if let Ok(Some(acl)) = from.xattr(ACCESS_ACL) {
         to.set_xattr(EMPTY_PATH, ACCESS_ACL, &acl, XattrFlags::empty())?;

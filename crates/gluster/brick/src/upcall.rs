@@ -110,7 +110,7 @@ impl UpcallRegistry {
             .iter()
             .filter(|(other, accessed_at)| *other != client && now.duration_since(*accessed_at) < timeout);
         let upcalls: Vec<Upcall> = others.map(|(other, _)| upcall(*other)).collect();
-        let count: usize = upcalls.len();
+        let count = upcalls.len();
         state.upcalls.extend(upcalls);
         count
     }

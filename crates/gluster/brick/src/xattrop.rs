@@ -45,7 +45,7 @@ impl Brick {
         request_xdata: &Dict<'_>,
     ) -> Outcome<Values<'static>> {
         let guard = self.inode_locks.lock(&gfid);
-        let is_thin_arbiter: bool = self.policy().is_thin_arbiter;
+        let is_thin_arbiter = self.policy().is_thin_arbiter;
         if is_thin_arbiter {
             thin_arbiter::check_blame(object, changes)?;
         }

@@ -233,8 +233,8 @@ impl Brick {
         if PATHINFO.contains(&name) {
             let base = self.config.directory.display();
             let path = String::from_utf8_lossy(&self.paths(object, gfid)?).into_owned();
-            let id: Option<Uuid> = self.config.server.filter(|_| self.policy().names_server_by_uuid);
-            let server: String = id.map_or_else(|| self.config.host.clone(), |id| id.to_string());
+            let id = self.config.server.filter(|_| self.policy().names_server_by_uuid);
+            let server = id.map_or_else(|| self.config.host.clone(), |id| id.to_string());
             return Ok(Value::text(format!("<POSIX({base}):{server}:{base}{path}>")));
         }
         if PATH.contains(&name) {
@@ -282,7 +282,7 @@ impl Brick {
 
     /// Answers `glusterfs.ancestry.path`. As in upstream, a file has it only if the brick counts parents.
     pub(crate) fn ancestry_path(&self, object: &Object, gfid: Gfid) -> Result<Vec<u8>> {
-        let mut paths: Vec<u8> = self.paths(object, gfid)?;
+        let mut paths = self.paths(object, gfid)?;
         if !paths.ends_with(b"/") && !self.policy().counts_parents {
             return Err(Errno::NODATA);
         }

@@ -24,7 +24,7 @@ impl Bursts {
     /// Counts a change, and returns whether it is part of a burst.
     pub fn note_change(&mut self, pid: i32, now: Duration) -> bool {
         let Some(threshold) = self.threshold else { return false };
-        let (count, latest): &mut (u32, Duration) = self.threads.get_or_insert_mut(pid, || (0, now));
+        let (count, latest) = self.threads.get_or_insert_mut(pid, || (0, now));
         *count = if now.abs_diff(*latest) > PAUSE_MAX { 1 } else { count.saturating_add(1) };
         *latest = now;
         *count > threshold

@@ -26,7 +26,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::bursts::Bursts;
 use crate::{Buffer, BufferStore, Errno, Handle, Inode, Resources, Spawner, Volume};
-use log::{Done, Log, Operation};
+use log::Log;
 use record::Record;
 pub(crate) use record::{Effect, pinned_by};
 use views::Views;
@@ -71,7 +71,7 @@ pub(crate) struct Exclusion<'a>(&'a Deferral, Gfid);
 
 impl Drop for Exclusion<'_> {
     fn drop(&mut self) {
-        let excluded: &mut Vec<Gfid> = &mut self.0.state().excluded;
+        let excluded = &mut self.0.state().excluded;
         if let Some(at) = excluded.iter().position(|gfid| *gfid == self.1) {
             excluded.swap_remove(at);
         }
@@ -80,7 +80,7 @@ impl Drop for Exclusion<'_> {
 
 impl Deferral {
     pub fn new(volume: Arc<Volume>, is_enabled: bool, resources: &Resources) -> Arc<Self> {
-        let state: State = State {
+        let state = State {
             log: Log::default(),
             views: Views::new(Arc::clone(&volume)),
             bursts: Bursts::new(resources.defers_after.filter(|_| is_enabled)),
@@ -109,14 +109,14 @@ impl Deferral {
 
     /// Waits until those operations have reached the bricks or have failed.
     pub async fn drain(&self, gfid: Gfid) {
-        let pending: Vec<Done> = self.state().log.hurry(|operation| operation.touches(&gfid));
+        let pending = self.state().log.hurry(|operation| operation.touches(&gfid));
         join_all(pending).await;
     }
 
     /// Like [`Self::drain`], for an operation that changes the inode or its entries.
     pub async fn exclude(&self, gfid: Gfid) -> Exclusion<'_> {
         self.state().excluded.push(gfid);
-        let exclusion: Exclusion<'_> = Exclusion(self, gfid);
+        let exclusion = Exclusion(self, gfid);
         self.drain(gfid).await;
         self.state().views.forget(&gfid);
         exclusion
@@ -134,7 +134,7 @@ impl Deferral {
 
     /// Waits for a new file that has data, so that close(2) can report its loss.
     pub async fn close(&self, handle: &Handle) {
-        let gfid: Gfid = handle.inode.gfid;
+        let gfid = handle.inode.gfid;
         self.state().log.note_closed(&gfid);
         if self.state().views.get(&gfid).is_some_and(|file| file.attributes().size > 0) {
             self.drain(gfid).await;
@@ -148,7 +148,7 @@ impl Deferral {
 
     /// An inode's attributes, if they are known. Otherwise the bricks have them when this returns.
     pub async fn attributes(&self, gfid: Gfid) -> Option<Iatt> {
-        let known: Option<Iatt> = self.state().views.valid(&gfid).map(|view| view.attributes().clone());
+        let known = self.state().views.valid(&gfid).map(|view| view.attributes().clone());
         if known.is_none() {
             self.drain(gfid).await;
         }
@@ -157,8 +157,8 @@ impl Deferral {
 
     /// The result of a lookup, if it is known. Otherwise the bricks have the name when this returns.
     pub async fn lookup(&self, parent: Gfid, name: &[u8]) -> Option<Result<(Arc<Inode>, Iatt), Errno>> {
-        let pending: Vec<Done> = {
-            let state: &mut State = &mut self.state();
+        let pending = {
+            let state = &mut self.state();
             match state.views.resolve(&parent, name).map(|found| found.map(|gfid| state.views.valid(&gfid))) {
                 Some(None) => return Some(Err(Errno::NOENT)),
                 Some(Some(Some(view))) => {
@@ -175,32 +175,31 @@ impl Deferral {
     fn submit(self: &Arc<Self>, state: &mut State, record: Record, handle: Option<Arc<Handle>>) {
         pinned_by(&record.header()).for_each(|gfid| state.views.pin(&gfid));
         let (sequence, turn) = state.log.push(record);
-        let this: Arc<Self> = Arc::clone(self);
+        let this = Arc::clone(self);
         self.spawner.spawn(async move || {
             turn.await;
             this.complete(sequence, handle.as_deref()).await;
         });
         if !std::mem::replace(&mut state.has_timer, true) {
-            let this: Arc<Self> = Arc::clone(self);
+            let this = Arc::clone(self);
             self.spawner.spawn(async move || this.run_timer().await);
         }
     }
 
     async fn run_timer(&self) {
         while self.state().has_timer {
-            let older: u64 = self.state().log.next_sequence();
+            let older = self.state().log.next_sequence();
             let _ = self.volume.transport().sleep(DELAY).await;
-            let state: &mut State = &mut self.state();
+            let state = &mut self.state();
             state.log.hurry(|operation| !operation.is_open() || operation.sequence() < older);
             state.has_timer = state.log.has_waiting();
         }
     }
 
     async fn complete(&self, sequence: u64, handle: Option<&Handle>) {
-        let record: Record = self.state().log.start(sequence);
-        let header: Header<'_> = record.header();
-        let outcome: Result<(), Errno> =
-            Box::pin(self.volume.apply_deferred(&header, &record.effect(), handle)).await;
+        let record = self.state().log.start(sequence);
+        let header = record.header();
+        let outcome = Box::pin(self.volume.apply_deferred(&header, &record.effect(), handle)).await;
         if let Some((errno, handle)) = outcome.err().zip(handle) {
             handle.writer.fail(header.gfid, errno);
         }
@@ -209,9 +208,9 @@ impl Deferral {
         self.state().views.note_completed(&header, outcome.is_ok());
         // A successor must not repeat the operation once a lease has been returned.
         self.retire(record, outcome);
-        let state: &mut State = &mut self.state();
+        let state = &mut self.state();
         pinned.iter().for_each(|gfid| state.views.unpin(gfid));
-        let ended: Operation = state.log.finish(sequence);
+        let ended = state.log.finish(sequence);
         if kind == Kind::RmDir || kind == Kind::Create && !ended.is_open() {
             self.volume.end_write_delegation(gfid);
         }
@@ -220,7 +219,7 @@ impl Deferral {
     fn retire(&self, record: Record, outcome: Result<(), Errno>) {
         if let Err(errno) = outcome {
             let Header { kind, parent, name, .. } = record.header();
-            let path: Vec<u8> = self.volume.path(parent, Some(&name));
+            let path = self.volume.path(parent, Some(&name));
             tracing::error!(path = %path.escape_ascii(), operation = ?kind, "cannot complete a deferred operation: {errno:?}");
             self.state().failures.get_or_insert(parent, || errno);
         }
@@ -229,7 +228,7 @@ impl Deferral {
 
     /// Completes the operations that a dead process had deferred, and removes their buffers from `inherited`.
     pub fn replay(&self, inherited: &mut Vec<Box<dyn Buffer>>) -> impl Future<Output = ()> + use<'_> {
-        let records: Vec<Record> = Record::inherit(inherited);
+        let records = Record::inherit(inherited);
         let pinned: Vec<Gfid> = records.iter().flat_map(|record| pinned_by(&record.header())).collect();
         async move {
             for set in self.volume.subvolumes() {
@@ -239,8 +238,7 @@ impl Deferral {
                 tracing::info!("replaying {} deferred operations", records.len());
             }
             for record in records {
-                let outcome: Result<(), Errno> =
-                    self.volume.apply_deferred(&record.header(), &record.effect(), None).await;
+                let outcome = self.volume.apply_deferred(&record.header(), &record.effect(), None).await;
                 self.retire(record, outcome);
             }
             for set in self.volume.subvolumes() {

@@ -17,7 +17,7 @@ impl Reserve {
     /// Parses `10%`, `10` or `5GB`. A plain number below 100 is a percentage
     /// (`gf_string2percent_or_bytesize`).
     fn parse(text: &str) -> Option<Self> {
-        let (number, unit): (f64, String) = number_and_unit(text)?;
+        let (number, unit) = number_and_unit(text)?;
         match &*unit {
             "%" => Some(Self::Percent(number)),
             "" if number < 100.0 => Some(Self::Percent(number)),
@@ -35,15 +35,15 @@ impl Reserve {
 }
 
 fn number_and_unit(text: &str) -> Option<(f64, String)> {
-    let digits: &str = text.trim_end_matches(|letter: char| !letter.is_ascii_digit());
+    let digits = text.trim_end_matches(|letter: char| !letter.is_ascii_digit());
     Some((digits.trim().parse().ok()?, text[digits.len()..].trim().to_ascii_uppercase()))
 }
 
 /// Parses a size such as `4096` or `64MB` (`gf_string2bytesize_range`).
 pub(crate) fn parse_size(text: &str) -> Option<u64> {
-    let (number, unit): (f64, String) = number_and_unit(text)?;
-    let prefix: &str = unit.strip_suffix('B').unwrap_or(&unit);
-    let power: usize = ["", "K", "M", "G", "T", "P"].iter().position(|known| *known == prefix)?;
+    let (number, unit) = number_and_unit(text)?;
+    let prefix = unit.strip_suffix('B').unwrap_or(&unit);
+    let power = ["", "K", "M", "G", "T", "P"].iter().position(|known| *known == prefix)?;
     Some((number * 1024_f64.powi(power as i32)) as u64)
 }
 
@@ -68,7 +68,7 @@ impl Preference {
                 || it.alias == name
                 || it.bricks.iter().any(|brick| graph.bricks[*brick].name == name)
         };
-        let found: Option<usize> = graph.subvolumes.iter().position(is_named);
+        let found = graph.subvolumes.iter().position(is_named);
         if found.is_none() {
             tracing::warn!("local-volume-name: the volume has no subvolume {name}; files are placed by hash");
         }
@@ -137,7 +137,7 @@ impl DhtOptions {
     }
 
     pub fn state(&self) -> TranslatorState {
-        let mut state: TranslatorState = TranslatorState::new("cluster/dht", &self.name);
+        let mut state = TranslatorState::new("cluster/dht", &self.name);
         state.add("subvol_cnt", self.is_decommissioned.len());
         state.add("use-readdirp", u8::from(self.forces_readdirp));
         state

@@ -57,7 +57,6 @@ use gluster_erasure::{CHUNK_BYTES, Code};
 use gluster_format::Gfid;
 use gluster_format::fop::{Reply, Request, StatFs};
 use gluster_format::rpc::Caller;
-use parking_lot::{Mutex, MutexGuard};
 
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -65,7 +64,7 @@ use crate::connection_snapshot::ConnectionSnapshot;
 use crate::healer_client::HealerClient;
 use crate::state::TranslatorState;
 use crate::transport::{RawReply, Transport};
-use answers::{Answers, encode};
+use answers::encode;
 
 pub(crate) use entries::REMOVED_DIRECTORY;
 pub(crate) use layer::Dispersal;
@@ -154,7 +153,7 @@ impl DisperseSet {
 
     /// Logs damage to an inode, with its path according to one of `bricks`.
     async fn report(&self, gfid: Gfid, bricks: BrickSet, what: &str) {
-        let path: Vec<u8> = self.healer(bricks.iter().next().unwrap_or_default()).path(gfid).await;
+        let path = self.healer(bricks.iter().next().unwrap_or_default()).path(gfid).await;
         tracing::warn!("{}: {} is damaged: {what}", self.name, path.escape_ascii());
     }
 
@@ -215,11 +214,11 @@ impl DisperseSet {
 
     /// The space of the set is that of its smallest brick, times the number of data bricks.
     async fn statfs(&self, caller: &Caller<'_>, request: &Request<'_>) -> Result<RawReply, Errno> {
-        let answers: Answers = self.send(&self.snapshot(), self.all(), caller, |_| request.clone()).await;
+        let answers = self.send(&self.snapshot(), self.all(), caller, |_| request.clone()).await;
         answers.require(self.data_bricks())?;
         let replies = answers.decoded::<Reply<'_, StatFs>>().into_iter().map(|(_, reply)| reply);
         let least_free = |reply: &Reply<'_, StatFs>| reply.body.bavail.saturating_mul(reply.body.frsize);
-        let mut fullest: Reply<'_, StatFs> = replies.min_by_key(least_free).ok_or(Errno::IO)?;
+        let mut fullest = replies.min_by_key(least_free).ok_or(Errno::IO)?;
         // A quota's figures are already those of the whole volume.
         if !fullest.xdata.contains("quota-deem-statfs") {
             for blocks in [&mut fullest.body.blocks, &mut fullest.body.bfree, &mut fullest.body.bavail] {
@@ -246,8 +245,8 @@ impl DisperseSet {
 
     /// The set's section of a statedump, in the format of `ec_dump_private`.
     pub fn state(&self) -> TranslatorState {
-        let (bricks, up): (usize, BrickSet) = (self.numbers.len(), self.snapshot().still_connected());
-        let mut state: TranslatorState = TranslatorState::new("cluster/disperse", &self.name);
+        let (bricks, up) = (self.numbers.len(), self.snapshot().still_connected());
+        let mut state = TranslatorState::new("cluster/disperse", &self.name);
         state.add("up", u8::from(up.len() >= self.data_bricks()));
         state.add("nodes", bricks);
         state.add("redundancy", self.redundancy());

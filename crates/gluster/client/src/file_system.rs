@@ -23,7 +23,6 @@ use crate::{
     Allocation, DirEntry, DirStream, Errno, Graph, Handle, Inode, ReadBytes, SetAttributes, Spawner,
     TranslatorState, Volume,
 };
-use buffering::Exclusion;
 
 /// Setting this xattr on a directory removes it with everything below it.
 const REMOVE_TREE: &[u8] = b"glusterfs.dht.nuke";
@@ -63,18 +62,18 @@ impl Deref for FileSystem {
 impl FileSystem {
     /// Puts the layers that `graph` has above DHT on top of `volume`, which was built from the same graph.
     pub fn new(graph: &Graph, volume: Arc<Volume>, resources: &Resources) -> Self {
-        let spawner: &Spawner = &resources.spawner;
+        let spawner = &resources.spawner;
         let sharding = graph
             .shard
             .clone()
             .map(|options| Arc::new(Sharding::new(Arc::clone(&volume), options, spawner.clone())));
         volume.enable_background_heals();
         // A delegation covers one copy of one inode, which neither shards nor fragments are.
-        let writes_behind: bool = graph.writes_behind && !graph.is_sharded() && !graph.is_dispersed();
-        let write_behind: Arc<WriteBehind> = WriteBehind::new(Arc::clone(&volume), writes_behind, resources);
-        let quick_read: Option<QuickRead> = (graph.prefetches_files && !graph.is_sharded())
+        let writes_behind = graph.writes_behind && !graph.is_sharded() && !graph.is_dispersed();
+        let write_behind = WriteBehind::new(Arc::clone(&volume), writes_behind, resources);
+        let quick_read = (graph.prefetches_files && !graph.is_sharded())
             .then(|| QuickRead::new(Arc::clone(&volume), spawner.clone()));
-        let deferral: Arc<Deferral> = Deferral::new(Arc::clone(&volume), writes_behind, resources);
+        let deferral = Deferral::new(Arc::clone(&volume), writes_behind, resources);
         Self { volume, sharding, write_behind, deferral, quick_read }
     }
 
@@ -124,7 +123,7 @@ impl FileSystem {
         inode: Arc<Inode>,
         flags: u32,
     ) -> Result<Arc<Handle>, Errno> {
-        let _exclusion: Exclusion<'_> = self.exclude(inode.gfid).await;
+        let _exclusion = self.exclude(inode.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.open(caller, inode, flags)).await,
             None => self.volume.open(caller, inode, flags).await,
@@ -175,7 +174,7 @@ impl FileSystem {
         if let Some(changed) = self.deferral.set_attributes(caller, inode, changes).await {
             return Ok(changed);
         }
-        let _exclusion: Exclusion<'_> = self.exclude(inode.gfid).await;
+        let _exclusion = self.exclude(inode.gfid).await;
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.set_attributes(caller, changes)).await,
             None => self.volume.set_attributes(caller, inode, changes).await,
@@ -187,7 +186,7 @@ impl FileSystem {
     /// # Errors
     /// Those of [`Volume::truncate`], and EIO if the file is damaged.
     pub async fn truncate(&self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
-        let _exclusion: Exclusion<'_> = self.exclude(inode.gfid).await;
+        let _exclusion = self.exclude(inode.gfid).await;
         match self.file((inode, None)).await? {
             Some(file) => Box::pin(file.truncate(caller, size)).await,
             None => self.volume.truncate(caller, inode, size).await,
@@ -204,7 +203,7 @@ impl FileSystem {
         handle: &Handle,
         size: u64,
     ) -> Result<Iatt, Errno> {
-        let _exclusion: Exclusion<'_> = self.exclude(handle.inode.gfid).await;
+        let _exclusion = self.exclude(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.truncate(caller, size)).await,
             None => self.volume.truncate_open(caller, handle, size).await,
@@ -245,7 +244,7 @@ impl FileSystem {
         offset: u64,
         bytes: &[u8],
     ) -> Result<Iatt, Errno> {
-        let _exclusion: Exclusion<'_> = self.exclude(handle.inode.gfid).await;
+        let _exclusion = self.exclude(handle.inode.gfid).await;
         handle.writer.check_write()?;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.write(caller, offset, bytes)).await,
@@ -273,7 +272,7 @@ impl FileSystem {
         }
         // The file may be deleted, or the caller squashed. Anonymous descriptors are only the second choice, because
         // bricks refuse them once their reserve is reached.
-        let _exclusion: Exclusion<'_> = self.exclude(handle.inode.gfid).await;
+        let _exclusion = self.exclude(handle.inode.gfid).await;
         let target = (&handle.inode, None);
         let written = match self.file(target).await? {
             Some(file) => Box::pin(file.write(caller, offset, bytes)).await,
@@ -294,7 +293,7 @@ impl FileSystem {
     /// # Errors
     /// Those of [`Volume::finish_append`], and EIO if the file is damaged.
     pub async fn finish_append(&self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
-        let _exclusion: Exclusion<'_> = self.exclude(handle.inode.gfid).await;
+        let _exclusion = self.exclude(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.finish_append(offset, bytes)).await,
             None => self.volume.finish_append(handle, offset, bytes).await,
@@ -312,7 +311,7 @@ impl FileSystem {
         what: Allocation,
         range: (u64, u64),
     ) -> Result<(), Errno> {
-        let _exclusion: Exclusion<'_> = self.exclude(handle.inode.gfid).await;
+        let _exclusion = self.exclude(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.allocate(caller, what, range)).await,
             None => self.volume.allocate(caller, handle, what, range).await,
@@ -343,7 +342,7 @@ impl FileSystem {
     /// Those of [`Volume::fsync`], and EIO if the file is damaged.
     pub async fn fsync(&self, caller: &Caller<'_>, handle: &Handle, data_only: bool) -> Result<(), Errno> {
         self.drain(handle.inode.gfid).await;
-        let synced: Result<(), Errno> = match self.open_file(handle).await? {
+        let synced = match self.open_file(handle).await? {
             Some(file) => Box::pin(file.fsync(caller, data_only)).await,
             None => self.volume.fsync(caller, handle, data_only).await,
         };
@@ -441,8 +440,7 @@ impl FileSystem {
         value: Option<&[u8]>,
         flags: u32,
     ) -> Result<(), Errno> {
-        let _exclusion: Exclusion<'_> =
-            self.exclude(if name == REMOVE_TREE { ALL } else { inode.gfid }).await;
+        let _exclusion = self.exclude(if name == REMOVE_TREE { ALL } else { inode.gfid }).await;
         if inode.is_directory() {
             // Bricks do not delegate a directory that has an ACL.
             self.volume.end_write_delegation(inode.gfid);
@@ -465,8 +463,8 @@ impl FileSystem {
     /// # Errors
     /// ENOTDIR if the inode is not a directory.
     pub fn open_dir(&self, directory: Arc<Inode>) -> Result<DirStream, Errno> {
-        let has_shards: bool = self.sharding.is_some() && directory.gfid == ROOT;
-        let listing: DirStream = self.volume.open_dir(directory)?;
+        let has_shards = self.sharding.is_some() && directory.gfid == ROOT;
+        let listing = self.volume.open_dir(directory)?;
         Ok(if has_shards { listing.hiding(SHARD_DIRECTORY.name) } else { listing })
     }
 
@@ -493,11 +491,11 @@ impl FileSystem {
 
     /// The inode and attributes of a listed entry, if they can be trusted without a lookup.
     pub fn resolve_entry(&self, named: &DirEntry) -> Option<(Arc<Inode>, Iatt)> {
-        let inode: Arc<Inode> = self.volume.inode_of_entry(named)?;
+        let inode = self.volume.inode_of_entry(named)?;
         if self.write_behind.is_buffered(&inode.gfid) {
             return None;
         }
-        let attributes: Iatt = match &self.sharding {
+        let attributes = match &self.sharding {
             Some(sharding) => sharding.attributes_of_entry(&inode, named)?,
             None => named.attributes.clone(),
         };

@@ -122,7 +122,7 @@ impl<'a> Node<'a> {
 
     fn children(self) -> Result<Vec<Self>, Unsupported> {
         let find = |name: &String| {
-            let at: usize = self.earlier.iter().position(|volume| volume.name == *name)?;
+            let at = self.earlier.iter().position(|volume| volume.name == *name)?;
             Self::last(&self.earlier[..=at])
         };
         let found: Option<Vec<Self>> = self.volume.subvolumes.iter().map(find).collect();
@@ -166,11 +166,11 @@ impl Graph {
     pub fn of(translators: &[Volume]) -> Result<Self, Unsupported> {
         let mut top =
             Node::last(translators).ok_or_else(|| Unsupported::Below("volume".to_owned()))?.effective()?;
-        let opens_behind: bool = translators.iter().any(|it| it.kind == "performance/open-behind");
+        let opens_behind = translators.iter().any(|it| it.kind == "performance/open-behind");
         let is_active = |kind: &str| {
             translators.iter().any(|it| it.kind == kind && it.flag("pass-through") != Some(true))
         };
-        let stamps_reads: bool =
+        let stamps_reads =
             translators.iter().any(|it| it.kind == "features/utime" && it.flag("noatime") == Some(false));
         let mut graph = Self {
             opens_behind,
@@ -207,11 +207,11 @@ impl Graph {
     }
 
     fn add(&mut self, named: Node<'_>) -> Result<(), Unsupported> {
-        let node: Node<'_> = named.effective()?;
+        let node = named.effective()?;
         let (name, alias) = (node.volume.name.clone(), named.volume.name.clone());
         let mut subvolume = Subvolume { name, alias, ..Subvolume::default() };
-        let is_dispersed: bool = node.volume.kind == "cluster/disperse";
-        let bricks: Vec<Node<'_>> = match &*node.volume.kind {
+        let is_dispersed = node.volume.kind == "cluster/disperse";
+        let bricks = match &*node.volume.kind {
             _ if !self.subvolumes.is_empty() && is_dispersed != self.is_dispersed() => {
                 return Err(node.unsupported());
             }
@@ -225,7 +225,7 @@ impl Graph {
         };
         subvolume.changelog_keys = changelog_keys(&subvolume.replicate, &bricks)?;
         for brick in bricks {
-            let brick: Node<'_> = brick.effective()?;
+            let brick = brick.effective()?;
             if brick.volume.kind != "protocol/client" {
                 return Err(brick.unsupported());
             }
@@ -251,7 +251,7 @@ impl Graph {
         subvolume.bricks.pop();
         subvolume.replicate.subvolumes.pop();
         subvolume.thin_arbiter = Some((index, file));
-        let client: &mut Volume = &mut self.bricks[index];
+        let client = &mut self.bricks[index];
         client.options.push((THIN_ARBITER.to_owned(), "on".to_owned()));
         if client.get("remote-port").is_none() {
             client.options.push(("remote-port".to_owned(), THIN_ARBITER_PORT.to_owned()));

@@ -215,7 +215,7 @@ impl Handle {
     pub(crate) fn is_reopen_due(&self) -> bool {
         const INTERVAL: u32 = 64;
         let mut opened = self.opened();
-        let is_degraded: bool = opened.fds.is_open() && opened.fds.contains(&ANONYMOUS_FD);
+        let is_degraded = opened.fds.is_open() && opened.fds.contains(&ANONYMOUS_FD);
         opened.degraded_uses = opened.degraded_uses.wrapping_add(is_degraded.into());
         is_degraded && opened.degraded_uses.is_multiple_of(INTERVAL)
     }
@@ -223,8 +223,8 @@ impl Handle {
     /// The timestamp for a write: `now`, or that of a write which is still in flight. Bricks then skip most updates of the
     /// stored times, each of which locks the inode against direct I/O. The write must keep the result until it ends.
     pub(crate) fn write_time(&self, now: CallTime) -> Arc<CallTime> {
-        let shared: &mut Weak<CallTime> = &mut self.opened().write_time;
-        let own: Arc<CallTime> = Arc::new(shared.upgrade().map_or(now, |running| *running));
+        let shared = &mut self.opened().write_time;
+        let own = Arc::new(shared.upgrade().map_or(now, |running| *running));
         if shared.strong_count() == 0 {
             *shared = Arc::downgrade(&own);
         }

@@ -53,10 +53,10 @@ impl HealerClient {
     }
 
     pub async fn call(&self, request: Request<'_>) -> Result<RawReply, Errno> {
-        let creates: bool = matches!(request, Request::MkNod(_) | Request::MkDir(_));
-        let pid: i32 = if creates { SELF_HEALD_PID } else { HEALER_PID };
+        let creates = matches!(request, Request::MkNod(_) | Request::MkDir(_));
+        let pid = if creates { SELF_HEALD_PID } else { HEALER_PID };
         let receiver = self.transport.call(self.number, &Caller { pid, ..Caller::default() }, &request, &[]);
-        let reply: RawReply = receiver.await.map_err(|_| Errno::NOTCONN)?;
+        let reply = receiver.await.map_err(|_| Errno::NOTCONN)?;
         reply.status().map(|()| reply)
     }
 
@@ -67,7 +67,7 @@ impl HealerClient {
             name: key.as_bytes().into(),
             ..GetXattr::default()
         };
-        let answer: RawReply = self.call(Request::GetXattr(request)).await?;
+        let answer = self.call(Request::GetXattr(request)).await?;
         let values = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values;
         values.get(key).and_then(Value::as_bytes).map(<[u8]>::to_vec).ok_or(Errno::IO)
     }
@@ -105,8 +105,8 @@ impl HealerClient {
 
     /// Finds a name of an inode. Returns one for which `is_last_resort` holds only if the inode has no other.
     pub async fn locate(&self, gfid: Gfid, is_last_resort: impl Fn(&Dentry) -> bool) -> Option<Dentry> {
-        let path: Vec<u8> = self.path(gfid).await;
-        let found: Option<Dentry> = self.follow(&path, gfid, &is_last_resort).await;
+        let path = self.path(gfid).await;
+        let found = self.follow(&path, gfid, &is_last_resort).await;
         if found.is_some() || !path.starts_with(b"/") {
             return found;
         }
@@ -120,11 +120,10 @@ impl HealerClient {
         gfid: Gfid,
         is_last_resort: impl Fn(&Dentry) -> bool,
     ) -> Option<Dentry> {
-        let (mut entry, mut fallback, mut reached): (Option<Dentry>, Option<Dentry>, Gfid) =
-            (None, None, ROOT);
+        let (mut entry, mut fallback, mut reached) = (None, None, ROOT);
         for name in path.strip_prefix(b"/")?.split(|byte| *byte == b'/') {
             // The paths of several hard links are joined by colons.
-            let mut ends_path: bool = name.ends_with(b":");
+            let mut ends_path = name.ends_with(b":");
             for name in [Some(name), name.strip_suffix(b":")].into_iter().flatten() {
                 if let Ok(found) = self.lookup(reached, name).await {
                     ends_path &= !name.ends_with(b":");
@@ -157,9 +156,9 @@ impl HealerClient {
     }
 
     pub async fn open_directory(&self, gfid: Gfid) -> Result<DirectoryReader, Errno> {
-        let connection: Option<u32> = self.transport.connection(self.number);
-        let answer: RawReply = self.call(Request::OpenDir(OpenDir { gfid, ..OpenDir::default() })).await?;
-        let fd: i64 = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+        let connection = self.transport.connection(self.number);
+        let answer = self.call(Request::OpenDir(OpenDir { gfid, ..OpenDir::default() })).await?;
+        let fd = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
         Ok(DirectoryReader { brick: self.clone(), connection, gfid, fd, offset: 0 })
     }
 }
@@ -187,8 +186,8 @@ impl DirectoryReader {
 
     /// Reads the next batch of names. Returns `None` at the end.
     pub async fn next_names(&mut self) -> Result<Option<Vec<Vec<u8>>>, Errno> {
-        let answer: RawReply = self.brick.call(Request::ReadDir(self.request()?)).await?;
-        let entries: Vec<Entry<'_>> = answer.decode::<Reply<'_, Listing<Entry<'_>>>>()?.0.body.0;
+        let answer = self.brick.call(Request::ReadDir(self.request()?)).await?;
+        let entries = answer.decode::<Reply<'_, Listing<Entry<'_>>>>()?.0.body.0;
         let Some(last) = entries.last() else { return Ok(None) };
         self.offset = last.offset;
         Ok(Some(entries.iter().map(|entry| entry.name.to_vec()).filter(|name| !is_dot(name)).collect()))
@@ -196,8 +195,8 @@ impl DirectoryReader {
 
     /// Reads the next batch of names with their attributes. Returns `None` at the end.
     pub async fn next_entries(&mut self) -> Result<Option<Vec<(Vec<u8>, Iatt)>>, Errno> {
-        let answer: RawReply = self.brick.call(Request::ReadDirP(self.request()?)).await?;
-        let entries: Vec<EntryPlus<'_>> = answer.decode::<Reply<'_, Listing<EntryPlus<'_>>>>()?.0.body.0;
+        let answer = self.brick.call(Request::ReadDirP(self.request()?)).await?;
+        let entries = answer.decode::<Reply<'_, Listing<EntryPlus<'_>>>>()?.0.body.0;
         let Some(last) = entries.last() else { return Ok(None) };
         self.offset = last.offset;
         let named = entries.into_iter().map(|entry| (entry.name.to_vec(), entry.attributes));

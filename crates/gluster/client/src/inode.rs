@@ -96,7 +96,7 @@ impl Inode {
 
     /// Adds a newly opened file to this inode's list of open files.
     pub(crate) fn register_handle(&self, handle: &Arc<Handle>) {
-        let handles: &mut Vec<Weak<Handle>> = &mut self.handles.lock();
+        let handles = &mut self.handles.lock();
         handles.retain(|known| known.strong_count() > 0);
         handles.push(Arc::downgrade(handle));
     }

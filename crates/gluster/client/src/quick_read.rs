@@ -76,9 +76,8 @@ impl ListingOrder {
     /// Returns the files to prefetch: none for a single read, and none while half of the window is still ahead.
     fn note_read(&mut self, gfid: &Gfid) -> Vec<Gfid> {
         let Some(position) = self.unread.remove(gfid) else { return Vec::new() };
-        let is_near: bool =
-            self.last_read.replace(position).is_some_and(|last| last.abs_diff(position) <= WINDOW);
-        let at: usize = position - self.first;
+        let is_near = self.last_read.replace(position).is_some_and(|last| last.abs_diff(position) <= WINDOW);
+        let at = position - self.first;
         self.files[at].1 = true;
         if !is_near || self.files.range(at..).take(WINDOW / 2).all(|(_, is_requested)| *is_requested) {
             return Vec::new();
@@ -92,7 +91,7 @@ impl ListingOrder {
 
 impl QuickRead {
     pub fn new(volume: Arc<Volume>, spawner: Spawner) -> Self {
-        let state: State = State { order: ListingOrder::default(), fetched: LruCache::sparse(FETCHED_MAX) };
+        let state = State { order: ListingOrder::default(), fetched: LruCache::sparse(FETCHED_MAX) };
         Self { volume, spawner, state: state.into() }
     }
 
@@ -108,13 +107,13 @@ impl QuickRead {
 
     /// Serves a read from prefetched data if possible, and prefetches the files that follow this one.
     pub async fn read(&self, inode: &Inode, offset: u64, size: u32) -> Option<ReadBytes> {
-        let following: Vec<Gfid> = self.state().order.note_read(&inode.gfid);
+        let following = self.state().order.note_read(&inode.gfid);
         following.iter().filter_map(|gfid| self.volume.cached_inode(gfid)).for_each(|it| self.fetch(it));
         let Fetch { since, epoch, subvolume, contents } = self.state().fetched.get(&inode.gfid)?.clone();
-        let contents: Arc<ReadBytes> = contents.await.ok()?;
-        let is_current: bool = (epoch, subvolume) == (self.volume.transport().epoch(), inode.subvolume())
+        let contents = contents.await.ok()?;
+        let is_current = (epoch, subvolume) == (self.volume.transport().epoch(), inode.subvolume())
             && self.volume.subvolumes()[subvolume].is_unchanged_since(&inode.gfid, since);
-        let rest: &[u8] = contents.bytes().get(usize::try_from(offset).ok()?..).unwrap_or_default();
+        let rest = contents.bytes().get(usize::try_from(offset).ok()?..).unwrap_or_default();
         if !is_current || rest.len() <= size as usize {
             self.state().fetched.pop(&inode.gfid);
         }
@@ -126,10 +125,10 @@ impl QuickRead {
             return;
         }
         let (sender, receiver) = oneshot::channel::<Arc<ReadBytes>>();
-        let (since, epoch): (LogicalTime, u64) = (LogicalTime::now(), self.volume.transport().epoch());
-        let fetch: Fetch = Fetch { since, epoch, subvolume: inode.subvolume(), contents: receiver.shared() };
+        let (since, epoch) = (LogicalTime::now(), self.volume.transport().epoch());
+        let fetch = Fetch { since, epoch, subvolume: inode.subvolume(), contents: receiver.shared() };
         self.state().fetched.put(inode.gfid, fetch);
-        let volume: Arc<Volume> = Arc::clone(&self.volume);
+        let volume = Arc::clone(&self.volume);
         self.spawner.spawn(async move || {
             // The application's own read reports any error.
             if let Ok(read) =

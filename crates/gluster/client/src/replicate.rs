@@ -181,7 +181,7 @@ impl Replicate {
     pub fn is_served_by(&self, is_usable: impl Fn(usize) -> bool) -> bool {
         let usable: BrickSet =
             self.all().iter().filter(|replica| is_usable(self.bricks[*replica].number)).collect();
-        let is_arbitrated: bool = usable == self.all()
+        let is_arbitrated = usable == self.all()
             || self.thin_arbiter.as_ref().is_none_or(|arbiter| is_usable(arbiter.number));
         is_arbitrated && self.has_quorum(usable) && !usable.intersection(self.data_bricks()).is_empty()
     }

@@ -282,7 +282,7 @@ impl Session {
     /// Handles a brick's recall of the lease on `gfid`, and returns the leases to give back. Call
     /// [`Session::return_lease`] for each as soon as no other cache, such as the kernel's, relies on it.
     pub fn recall(&mut self, now: Duration, gfid: Gfid) -> Vec<Gfid> {
-        let others: usize = self.sweep.note_recall(now, &gfid);
+        let others = self.sweep.note_recall(now, &gfid);
         let mut ended: Vec<Gfid> = Vec::from_iter(self.end_lease(gfid));
         while others > 0
             && ended.len() <= others

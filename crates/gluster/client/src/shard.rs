@@ -28,7 +28,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use gluster_format::volfile;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::dht_options::parse_size;
 use crate::{Spawner, TranslatorState, Volume};
@@ -56,7 +56,7 @@ impl ShardOptions {
         const BLOCK_SIZE: &str = "shard-block-size";
         let count =
             |key: &'static str, default: &str| translator.get(key).unwrap_or(default).parse().or(Err(key));
-        let block_size: Option<u64> = parse_size(translator.get(BLOCK_SIZE).unwrap_or("64MB"));
+        let block_size = parse_size(translator.get(BLOCK_SIZE).unwrap_or("64MB"));
         Ok(Self {
             domain: translator.name.clone(),
             block_size: block_size
@@ -80,7 +80,7 @@ pub(crate) struct Sharding {
 
 impl Sharding {
     pub fn new(volume: Arc<Volume>, options: ShardOptions, spawner: Spawner) -> Self {
-        let cache: shards::ShardCache = shards::ShardCache::new(options.cached_max);
+        let cache = shards::ShardCache::new(options.cached_max);
         Self {
             volume,
             options,
@@ -92,7 +92,7 @@ impl Sharding {
     }
 
     pub fn state(&self) -> TranslatorState {
-        let mut state: TranslatorState = TranslatorState::new("features/shard", &self.options.domain);
+        let mut state = TranslatorState::new("features/shard", &self.options.domain);
         state.add("shard-block-size", self.options.block_size);
         state.add("inode-count", self.cache.lock().shard_count());
         state.add("lru-max-limit", self.options.cached_max);
@@ -101,7 +101,7 @@ impl Sharding {
 
     /// The number of cached shards and internal directories.
     pub fn cached_inodes(&self) -> usize {
-        let cache: MutexGuard<'_, shards::ShardCache> = self.cache.lock();
+        let cache = self.cache.lock();
         cache.shard_count() + cache.internal_directory_count()
     }
 }

@@ -106,7 +106,7 @@ impl Volume {
     /// Creates the volume that `graph` describes. `bricks` maps each brick of the graph to its transport
     /// number.
     pub fn new(graph: &Graph, bricks: &[usize], transport: Arc<dyn Transport>) -> Self {
-        let dispersal: Option<Arc<Dispersal>> = Dispersal::new(graph, bricks, &transport);
+        let dispersal = Dispersal::new(graph, bricks, &transport);
         let replicate = |(at, subvolume): (usize, &Subvolume)| {
             Arc::new_cyclic(|this| match &dispersal {
                 Some(dispersal) => Replicate::new(
@@ -159,7 +159,7 @@ impl Volume {
     /// # Errors
     /// ENODATA unless the volume is dispersed, or the heal's error.
     pub async fn heal_fragments(&self, inode: &Inode) -> Result<String, Errno> {
-        let all: &[Arc<DisperseSet>] = self.dispersal.as_ref().ok_or(Errno::NODATA)?.sets();
+        let all = self.dispersal.as_ref().ok_or(Errno::NODATA)?.sets();
         let mut lines: Vec<String> = Vec::new();
         for set in if inode.is_directory() { all } else { &all[inode.subvolume()..][..1] } {
             lines.push(set.heal_on_request(inode.gfid).await?);

@@ -17,17 +17,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_channel::oneshot;
 use futures_util::future::{Either, join_all, select};
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{CallTime, Caller};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::handle::{O_APPEND, O_DIRECT, O_DSYNC};
 use crate::replicate::Replicate;
 use crate::{Errno, Handle, Inode, Resources, SetAttributes, Spawner, Volume};
-use change::{Change, Operation, Origin};
+use change::{Operation, Origin};
 pub use failure::WriteFailure;
 pub(crate) use failure::WriterState;
 use queue::Queue;
@@ -66,7 +65,7 @@ pub(crate) struct Exclusion<'a>(&'a WriteBehind, Gfid);
 
 impl Drop for Exclusion<'_> {
     fn drop(&mut self) {
-        let excluded: &mut Vec<Gfid> = &mut self.0.state.lock().excluded;
+        let excluded = &mut self.0.state.lock().excluded;
         if let Some(at) = excluded.iter().position(|gfid| *gfid == self.1) {
             excluded.swap_remove(at);
         }
@@ -106,7 +105,7 @@ impl WriteBehind {
     /// Waits until the file's buffered changes have reached the bricks or have failed.
     pub async fn exclude(&self, gfid: Gfid) -> Exclusion<'_> {
         self.state.lock().excluded.push(gfid);
-        let exclusion: Exclusion<'_> = Exclusion(self, gfid);
+        let exclusion = Exclusion(self, gfid);
         while let Some(progress) = self.with_queue(&gfid, Queue::close) {
             let _ = progress.await;
         }
@@ -146,7 +145,7 @@ impl WriteBehind {
         offset: u64,
         bytes: &[u8],
     ) -> Result<Option<Iatt>, Errno> {
-        let inode: &Arc<Inode> = &handle.inode;
+        let inode = &handle.inode;
         while let Some(Some(room)) = self.with_queue(&inode.gfid, |it| it.is_full().then(|| it.progress())) {
             let _ = room.await;
         }
@@ -157,11 +156,11 @@ impl WriteBehind {
         }
         handle.writer.set_pid(Some(caller.pid));
         // A brick ignores the offset on a descriptor with `O_APPEND`, and the write could not be repeated.
-        let appends: bool = handle.flags & O_APPEND != 0;
-        let origin: Origin = Origin { handle: (!appends).then(|| Arc::clone(handle)), ..self.origin(caller) };
+        let appends = handle.flags & O_APPEND != 0;
+        let origin = Origin { handle: (!appends).then(|| Arc::clone(handle)), ..self.origin(caller) };
         let write =
             |file: &Iatt| Some(Operation::Write { offset: if appends { file.size } else { offset }, bytes });
-        let expected: Option<Iatt> = self.push(inode, origin, write);
+        let expected = self.push(inode, origin, write);
         if expected.is_none() {
             self.replicas(inode).want_write_delegation(inode.gfid);
         }
@@ -176,7 +175,7 @@ impl WriteBehind {
         inode: &Arc<Inode>,
         changes: &SetAttributes,
     ) -> Option<Iatt> {
-        let is_writer: bool = inode.handles().iter().any(|handle| handle.writer.pid() == Some(caller.pid));
+        let is_writer = inode.handles().iter().any(|handle| handle.writer.pid() == Some(caller.pid));
         if !self.defers
             || inode.is_directory()
             || changes.mode.is_some_and(|mode| mode & SPECIAL_MODE_BITS != 0)
@@ -192,7 +191,7 @@ impl WriteBehind {
     }
 
     fn origin(&self, caller: &Caller<'_>) -> Origin {
-        let (s, nsec): (u64, u32) = self.volume.transport().now();
+        let (s, nsec) = self.volume.transport().now();
         Origin { time: caller.time.or(Some(CallTime { s, nsec, changes: 0 })), ..Origin::default() }
     }
 
@@ -203,19 +202,19 @@ impl WriteBehind {
         origin: Origin,
         decide: impl FnOnce(&Iatt) -> Option<Operation<'a>>,
     ) -> Option<Iatt> {
-        let (gfid, replicas): (Gfid, &Arc<Replicate>) = (inode.gfid, self.replicas(inode));
-        let state: &mut State = &mut self.state.lock();
+        let (gfid, replicas) = (inode.gfid, self.replicas(inode));
+        let state = &mut self.state.lock();
         if state.is_stopped || state.excluded.contains(&gfid) {
             return None;
         }
         let push = |queue: &mut Queue| {
-            let file: &Iatt = Some(queue.attributes()).filter(|file| file.mode & SPECIAL_MODE_BITS == 0)?;
+            let file = Some(queue.attributes()).filter(|file| file.mode & SPECIAL_MODE_BITS == 0)?;
             queue.push(&*self.store, decide(file)?, origin).then(|| queue.attributes().clone())
         };
         if let Some(queue) = state.queues.get_mut(&gfid) {
             return replicas.may_buffer_more(&gfid).then(|| push(queue))?;
         }
-        let mut queue: Queue = Queue::new(replicas.pin(gfid)?);
+        let mut queue = Queue::new(replicas.pin(gfid)?);
         let Some(expected) = push(&mut queue) else {
             replicas.unpin(&gfid);
             return None;
@@ -228,21 +227,21 @@ impl WriteBehind {
 
     /// Sends a file's changes until none is left, and then removes its queue.
     async fn flush(&self, inode: &Arc<Inode>, replicas: &Replicate) {
-        let gfid: &Gfid = &inode.gfid;
+        let gfid = &inode.gfid;
         // The number of changes that have waited for the whole delay.
         let mut overdue: usize = 0;
         loop {
-            let due: Option<oneshot::Receiver<()>> = self.with_queue(gfid, Queue::until_due).flatten();
+            let due = self.with_queue(gfid, Queue::until_due).flatten();
             if let Some(due) = due.filter(|_| self.defers && overdue == 0)
                 && let Either::Right(_) = select(due, self.volume.transport().sleep(DELAY)).await
             {
                 overdue = self.with_queue(gfid, |queue| queue.len()).unwrap_or_default();
             }
-            let mut batch: Vec<Change> = self.with_queue(gfid, Queue::take_batch).unwrap_or_default();
+            let mut batch = self.with_queue(gfid, Queue::take_batch).unwrap_or_default();
             overdue = overdue.saturating_sub(batch.len());
-            let outcome: Result<(), Errno> = change::apply(&self.volume, inode, &batch).await;
-            let state: &mut State = &mut self.state.lock();
-            let queue: &mut Queue = state.queues.get_mut(gfid).expect("only this task removes the queue");
+            let outcome = change::apply(&self.volume, inode, &batch).await;
+            let state = &mut self.state.lock();
+            let queue = state.queues.get_mut(gfid).expect("only this task removes the queue");
             match outcome {
                 Ok(()) => queue.finish_batch(batch),
                 Err(errno) => {

@@ -87,20 +87,19 @@ pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
         };
         return options::unsupported_in(node).into_iter().map(name).collect();
     }
-    let translator: Option<Unsupported> =
-        translator_support(&node.kind).and_then(|class| class.check(&node.kind));
+    let translator = translator_support(&node.kind).and_then(|class| class.check(&node.kind));
     let unknown = Support::Unsupported(Unsafe, "Lockstep does not know this option");
     let check = |(name, value): &(String, String)| {
-        let kind: &str = base(&node.kind);
+        let kind = base(&node.kind);
         // Omit the value: an option that `volume set` does not know may hold a secret.
-        let setting: String = match settable(kind, name) {
+        let setting = match settable(kind, name) {
             Some(option) => format!("{}={value}", option.key),
             None => format!("option {name} of {}", node.kind),
         };
         if let Some(problem) = validation_error(kind, name, value) {
             // The default applies instead. It can allow a split brain, cut files differently, or drop TLS.
-            let is_unsafe: bool = name.starts_with("quorum-") || name.contains("ssl") || kind == SHARD;
-            let risk: Risk = if is_unsafe { Unsafe } else { Degraded };
+            let is_unsafe = name.starts_with("quorum-") || name.contains("ssl") || kind == SHARD;
+            let risk = if is_unsafe { Unsafe } else { Degraded };
             return Some(Unsupported { setting, reason: format!("its value is invalid: {problem}"), risk });
         }
         support(&node.kind, name, value).unwrap_or(unknown).check(setting)
@@ -127,7 +126,7 @@ pub fn check_override(pattern: &str, name: &str, value: &str) -> Result<(), Over
     // The performance translators accept any option, so an unknown option counts as theirs only if the
     // pattern names one of them.
     let has_option = |kind: &&str| {
-        let is_named: bool = kind.split_once('/').is_some_and(|(_, suffix)| pattern.contains(suffix));
+        let is_named = kind.split_once('/').is_some_and(|(_, suffix)| pattern.contains(suffix));
         !kind.starts_with("performance/") || is_named || settable(kind, name).is_some()
     };
     let mut kinds = STORAGE_TRANSLATORS.into_iter().chain([NUFA]).chain(OTHER_TRANSLATORS).filter(has_option);

@@ -36,8 +36,8 @@ pub struct Finding {
 impl Finding {
     /// Describes the unsupported setting, if this key of a store file is unsupported with this value.
     pub fn of(file: FileKind, key: &str, value: &str) -> Option<Self> {
-        let setting: Unsupported = file.support(key, value)?.check(format_args!("{key}={value}"))?;
-        let component: Component = match (file, key) {
+        let setting = file.support(key, value)?.check(format_args!("{key}={value}"))?;
+        let component = match (file, key) {
             (FileKind::Daemon | FileKind::Options, _) => Component::Management,
             (_, "cluster.dht-xattr-name") => Component::Clients,
             _ => Component::Bricks,
@@ -72,8 +72,8 @@ pub fn unknown_keys(file: FileKind, pairs: &[(String, String)]) -> Vec<Unsupport
 /// If any setting is unsupported.
 pub fn check_set(typed: &[(String, String)]) -> Result<(), Refusal> {
     let check = |(typed, value): &(String, String)| {
-        let key: &str = options::key(typed).ok()?;
-        let is_valid: bool = options::all().all(|option| option.key != key || option.check(value).is_ok());
+        let key = options::key(typed).ok()?;
+        let is_valid = options::all().all(|option| option.key != key || option.check(value).is_ok());
         Finding::of(FileKind::Info, key, value).filter(|_| is_valid)
     };
     let found: Vec<Finding> = typed.iter().filter_map(check).collect();

@@ -47,7 +47,7 @@ pub fn read_peer(file: &StoreFile) -> Result<(Peer, u32), Refusal> {
     let id = file.get("uuid").and_then(|id| Uuid::try_parse(id).ok());
     let id = id.ok_or_else(|| Refusal("`uuid=` is missing or is not a UUID".into()))?;
     let state: Option<u32> = file.get("state").and_then(|state| state.parse().ok());
-    let state: u32 = state.ok_or_else(|| Refusal("`state=` is missing or is not a number".into()))?;
+    let state = state.ok_or_else(|| Refusal("`state=` is missing or is not a number".into()))?;
     let names = file.0.iter().filter(|(key, _)| key.starts_with("hostname")).map(|(_, name)| name.clone());
     Ok((Peer { id, names: names.collect() }, state))
 }
@@ -73,16 +73,16 @@ pub fn read_options(file: &StoreFile) -> (Vec<(String, String)>, u32) {
 
 /// Generates `vols/VOLUME/info`.
 pub fn volume(volume: &Volume, release: Release) -> StoreFile {
-    let mut file: StoreFile = standard_fields(volume, op_versions(volume));
+    let mut file = standard_fields(volume, op_versions(volume));
     if !volume.preserved.is_empty() {
         restore_fields(&mut file, volume);
     }
     if let Some(record) = &volume.quota {
         replace_or_append(&mut file, "quota-version", &record.xattr_version.to_string());
     }
-    let mut file: StoreFile = with_options_and_bricks(file, volume, release);
+    let mut file = with_options_and_bricks(file, volume, release);
     if let Some(BrickSpec { host, path }) = &volume.thin_arbiter {
-        let at: usize = file.0.iter().position(|(key, _)| key == "disperse_count").unwrap_or_default();
+        let at = file.0.iter().position(|(key, _)| key == "disperse_count").unwrap_or_default();
         file.0.insert(at, (THIN_ARBITER_COUNT.to_owned(), "1".to_owned()));
         file.push(THIN_ARBITER_BRICK, format!("{host}:{}", path_in_name(path)));
     }
@@ -191,7 +191,7 @@ fn standard_fields(volume: &Volume, (op_version, client_op_version): (u32, u32))
 /// Updates a server-specific store file: takes the keys that Lockstep writes from `new`, and keeps all others
 /// from `old`.
 pub fn merged(kind: FileKind, old: &StoreFile, new: &StoreFile) -> StoreFile {
-    let mut file: StoreFile = old.clone();
+    let mut file = old.clone();
     // The keys of a finished task must disappear.
     file.0.retain(|(key, _)| kind != FileKind::NodeState || !kind.is_written(key) || new.get(key).is_some());
     for (key, value) in new.0.iter().filter(|(key, _)| old.0.is_empty() || kind.is_written(key)) {
@@ -247,7 +247,7 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
     let number =
         |key: &str| info.get(key).and_then(|value| value.parse::<u32>().ok()).ok_or_else(|| missing(key));
     let text = |key: &str| info.get(key).map(str::to_owned).ok_or_else(|| missing(key));
-    let geometry: Geometry = if number("type")? == volume_type::DISPERSE {
+    let geometry = if number("type")? == volume_type::DISPERSE {
         Geometry::Dispersed {
             disperse_count: number("disperse_count")?,
             redundancy_count: number("redundancy_count")?,
@@ -320,7 +320,7 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
         if number(THIN_ARBITER_COUNT)? != 1 || geometry != Geometry::replicated(2) {
             return Err(missing(THIN_ARBITER_COUNT));
         }
-        let line: String = text(THIN_ARBITER_BRICK)?;
+        let line = text(THIN_ARBITER_BRICK)?;
         let spec = |file: &StoreFile| {
             Some(BrickSpec { host: file.get("hostname")?.into(), path: file.get("path")?.into() })
         };

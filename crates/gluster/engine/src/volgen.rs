@@ -115,7 +115,7 @@ impl<'a> Graph<'a> {
             } else {
                 option.name
             };
-            let is_port: bool = name == "ta-remote-port";
+            let is_port = name == "ta-remote-port";
             let is_thin_arbiter = |node: &Node| self.volume.bricks.iter().all(|brick| brick.id != node.name);
             for node in self.nodes.iter_mut().filter(|node| node.kind == option.translator) {
                 if !is_port || is_thin_arbiter(node) {

@@ -31,17 +31,17 @@ pub const fn multiply(a: u8, b: u8) -> u8 {
 
 /// Inverts a square matrix by Gauss-Jordan elimination. Returns `None` if it is singular.
 pub fn invert(mut rows: Vec<Vec<u8>>) -> Option<Vec<Vec<u8>>> {
-    let size: usize = rows.len();
+    let size = rows.len();
     for (index, row) in rows.iter_mut().enumerate() {
         row.extend((0..size).map(|column| u8::from(column == index)));
     }
     for column in 0..size {
-        let found: usize = (column..size).find(|row| rows[*row][column] != 0)?;
+        let found = (column..size).find(|row| rows[*row][column] != 0)?;
         rows.swap(column, found);
-        let scale: u8 = POWERS[255 - logarithm(rows[column][column])];
+        let scale = POWERS[255 - logarithm(rows[column][column])];
         let pivot: Vec<u8> = rows[column].iter().map(|element| multiply(*element, scale)).collect();
         for row in &mut rows {
-            let factor: u8 = row[column];
+            let factor = row[column];
             row.iter_mut().zip(&pivot).for_each(|(element, pivot)| *element ^= multiply(factor, *pivot));
         }
         rows[column] = pivot;

@@ -42,7 +42,7 @@ impl Instructions {
 
     /// The instruction sets of this processor, narrowest first.
     pub fn supported() -> Vec<Self> {
-        let wider: &[(Width, bool)] = &[
+        let wider = &[
             #[cfg(target_arch = "x86_64")]
             (Width::Avx2, std::arch::is_x86_feature_detected!("avx2")),
             #[cfg(target_arch = "x86_64")]
@@ -154,20 +154,20 @@ mod x86 {
 /// the one with x. The eight planes stay in registers throughout.
 #[inline(always)]
 fn combine<L: Lane>(row: &Row, inputs: &[&Chunk], output: &mut Vec<u8>) {
-    let mut result: Chunk = [0; CHUNK_BYTES];
+    let mut result = [0; CHUNK_BYTES];
     for lane in 0..WORD_BYTES / L::BYTES {
         let bytes_of = |plane: usize| {
-            let start: usize = plane * WORD_BYTES + lane * L::BYTES;
+            let start = plane * WORD_BYTES + lane * L::BYTES;
             start..start + L::BYTES
         };
-        let mut sum: [L; 8] = [L::load(&[0; WORD_BYTES][..L::BYTES]); 8];
+        let mut sum = [L::load(&[0; WORD_BYTES][..L::BYTES]); 8];
         for &mask in row.0.iter().rev() {
             // x⁸ = x⁴ + x³ + x² + 1
-            let [b0, b1, b2, b3, b4, b5, b6, b7]: [L; 8] = sum;
+            let [b0, b1, b2, b3, b4, b5, b6, b7] = sum;
             sum = [b7, b0, b1.xor(b7), b2.xor(b7), b3.xor(b7), b4, b5, b6];
-            let mut remaining: u16 = mask;
+            let mut remaining = mask;
             while remaining != 0 {
-                let input: &Chunk = inputs[remaining.trailing_zeros() as usize];
+                let input = inputs[remaining.trailing_zeros() as usize];
                 for (plane, bits) in sum.iter_mut().enumerate() {
                     *bits = bits.xor(L::load(&input[bytes_of(plane)]));
                 }

@@ -36,8 +36,8 @@ impl Code {
     /// Returns `None` unless the redundancy is at least 1 and less than half of the bricks, and there are at
     /// most [`DATA_BRICKS_MAX`] data bricks.
     pub fn new(bricks: usize, redundancy: usize, instructions: Instructions) -> Option<Self> {
-        let data_bricks: usize = bricks.checked_sub(redundancy)?;
-        let is_valid: bool = (1..data_bricks).contains(&redundancy) && data_bricks <= DATA_BRICKS_MAX;
+        let data_bricks = bricks.checked_sub(redundancy)?;
+        let is_valid = (1..data_bricks).contains(&redundancy) && data_bricks <= DATA_BRICKS_MAX;
         let row = |brick: usize| Row::new(&coefficients(brick, data_bricks));
         is_valid.then(|| Self { data_bricks, rows: (0..bricks).map(row).collect(), instructions })
     }
@@ -57,7 +57,7 @@ impl Code {
     /// Unless `stripes` consists of whole stripes and all of `bricks` exist.
     pub fn encode(&self, stripes: &[u8], bricks: &[usize]) -> Vec<Vec<u8>> {
         assert!(stripes.len().is_multiple_of(self.stripe_bytes()), "only whole stripes can be encoded");
-        let fragment_bytes: usize = stripes.len() / self.data_bricks;
+        let fragment_bytes = stripes.len() / self.data_bricks;
         let mut fragments: Vec<Vec<u8>> = bricks.iter().map(|_| Vec::with_capacity(fragment_bytes)).collect();
         let mut inputs: Vec<&Chunk> = Vec::with_capacity(self.data_bricks);
         for stripe in stripes.chunks_exact(self.stripe_bytes()) {
@@ -77,11 +77,11 @@ impl Code {
     /// chunks.
     pub fn decode(&self, fragments: &[(usize, &[u8])], stripes: &mut Vec<u8>) {
         assert_eq!(fragments.len(), self.data_bricks, "decoding takes one fragment per data brick");
-        let chunks: usize = fragments[0].1.len() / CHUNK_BYTES;
+        let chunks = fragments[0].1.len() / CHUNK_BYTES;
         assert!(fragments.iter().all(|(_, bytes)| bytes.len() == chunks * CHUNK_BYTES), "uneven fragments");
         let matrix: Vec<Vec<u8>> =
             fragments.iter().map(|(brick, _)| coefficients(*brick, self.data_bricks)).collect();
-        let inverse: Vec<Vec<u8>> = field::invert(matrix).expect("the fragments are from different bricks");
+        let inverse = field::invert(matrix).expect("the fragments are from different bricks");
         let rows: Vec<Row> = inverse.iter().map(|row| Row::new(row)).collect();
         let mut inputs: Vec<&Chunk> = Vec::with_capacity(self.data_bricks);
         stripes.reserve(chunks * self.stripe_bytes());
@@ -97,7 +97,7 @@ impl Code {
 
 /// One row of the Vandermonde matrix: the descending powers of `brick + 1`.
 fn coefficients(brick: usize, data_bricks: usize) -> Vec<u8> {
-    let point: u8 = brick as u8 + 1;
+    let point = brick as u8 + 1;
     let ascending = std::iter::successors(Some(1), |power: &u8| Some(field::multiply(*power, point)));
     let mut row: Vec<u8> = ascending.take(data_bricks).collect();
     row.reverse();

@@ -30,7 +30,7 @@ pub enum Kind {
 
 impl<'a> Xdr<'a> for Kind {
     fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
-        let number: u32 = u32::read(from)?;
+        let number = u32::read(from)?;
         [Self::Create, Self::MkDir, Self::Unlink, Self::RmDir, Self::SetAttr]
             .into_iter()
             .find(|kind| *kind as u32 == number)

@@ -6,9 +6,9 @@ pub const HOLD_WRITES: &str = "lockstep.dht.hold-writes";
 
 /// Splits `VOLUME-replicate-N` or `VOLUME-disperse-N`, with any `:SUFFIX`, into the parts before and after N.
 fn around_set_number(domain: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (name, suffix): (&[u8], &[u8]) =
+    let (name, suffix) =
         domain.split_at(domain.iter().position(|byte| *byte == b':').unwrap_or(domain.len()));
-    let stem: &[u8] = &name[..=name.iter().rposition(|byte| !byte.is_ascii_digit())?];
+    let stem = &name[..=name.iter().rposition(|byte| !byte.is_ascii_digit())?];
     (stem.ends_with(b"-replicate-") || stem.ends_with(b"-disperse-")).then_some((stem, suffix))
 }
 

@@ -89,7 +89,7 @@ impl Usage {
 
     /// Encodes the value for a directory, or without the directory count for another inode.
     pub fn encode(self, is_directory: bool) -> Vec<u8> {
-        let words: &[i64] = &[self.bytes, self.files, self.directories][..2 + usize::from(is_directory)];
+        let words = &[self.bytes, self.files, self.directories][..2 + usize::from(is_directory)];
         words.iter().flat_map(|word| word.to_be_bytes()).collect()
     }
 }
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn names_carry_the_version_unless_it_is_zero() {
         assert_eq!(versioned(SIZE, 0), SIZE);
-        let name: &str = "trusted.glusterfs.quota.00000000-0000-0000-0000-000000000001.contri.2";
+        let name = "trusted.glusterfs.quota.00000000-0000-0000-0000-000000000001.contri.2";
         assert_eq!(contribution(&crate::ROOT, 2), name);
     }
 }

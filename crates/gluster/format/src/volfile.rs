@@ -167,13 +167,13 @@ fn tokenize(text: &str) -> Result<Vec<Token>, Malformed> {
                         Some('"') => break,
                         Some('\\') => quoted.extend(rest.next()),
                         None => {
-                            let start: &str = quoted.lines().next().unwrap_or_default();
+                            let start = quoted.lines().next().unwrap_or_default();
                             return Err(malformed(format!("\"{start} on line {line}"), "a closing quote"));
                         }
                         Some(c) => quoted.push(c),
                     }
                 }
-                let breaks: usize = quoted.matches('\n').count();
+                let breaks = quoted.matches('\n').count();
                 words.push(Token { text: quoted, line, is_quoted: true });
                 line += breaks;
             }
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_quoted_value_can_span_lines() {
-        let start: &str = "volume a\n type b\n option c \"one\ntwo";
+        let start = "volume a\n type b\n option c \"one\ntwo";
         assert_eq!(parse(&format!("{start}\" end-volume")).unwrap()[0].get("c"), Some("one\ntwo"));
         assert_eq!(parse(&format!("{start}\" three")).unwrap_err().found, "`three` on line 4");
         assert_eq!(parse(start).unwrap_err().found, "\"one on line 3");

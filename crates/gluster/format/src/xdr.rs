@@ -35,7 +35,7 @@ impl<'a> Reader<'a> {
 
     #[cold]
     fn truncated(&self, bytes: usize) -> Malformed {
-        let found: String = format!("{bytes} bytes long, of which only {} are present", self.rest.len());
+        let found = format!("{bytes} bytes long, of which only {} are present", self.rest.len());
         self.malformed(found, "a record long enough to hold it")
     }
 

@@ -205,9 +205,9 @@ impl BrickConnections {
         purpose: CompoundPurpose<'_>,
         payload: &[u8],
     ) -> oneshot::Receiver<RawReply> {
-        let stamped: Option<Caller<'_>> = self.restamp(caller, purpose);
+        let stamped = self.restamp(caller, purpose);
         let caller: &Caller<'_> = stamped.as_ref().unwrap_or(caller);
-        let exempt: Option<Caller<'_>> = (self.is_squash_exempt.load(Relaxed) && caller.pid >= 0)
+        let exempt = (self.is_squash_exempt.load(Relaxed) && caller.pid >= 0)
             .then(|| Caller { pid: NO_ROOT_SQUASH_PID, ..caller.clone() });
         let caller: &Caller<'_> = exempt.as_ref().unwrap_or(caller);
         self.current(brick).map_or_else(|| oneshot::channel().1, |to| to.call(caller, purpose, payload))

@@ -31,7 +31,7 @@ impl Copiers {
         let (sender, receiver) = channel::<Job>();
         let receiver: Arc<Mutex<Receiver<Job>>> = Arc::new(receiver.into());
         for _ in 0..count {
-            let jobs: Arc<Mutex<Receiver<Job>>> = Arc::clone(&receiver);
+            let jobs = Arc::clone(&receiver);
             let work = move || std::iter::from_fn(|| jobs.lock().recv().ok()).for_each(|job| job());
             std::thread::Builder::new().name("copier".to_owned()).spawn(work)?;
         }

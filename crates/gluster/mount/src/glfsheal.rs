@@ -241,8 +241,8 @@ fn connect(arguments: &Arguments<'_>) -> Result<(Arc<Volume>, Vec<Brick>), Failu
             });
         }
     }
-    let is_general: bool = matches!(arguments.operation, Operation::List(Listing::All | Listing::Summary));
-    let is_for_replicas: bool = !is_general && !matches!(arguments.operation, Operation::MarkEmpty(_));
+    let is_general = matches!(arguments.operation, Operation::List(Listing::All | Listing::Summary));
+    let is_for_replicas = !is_general && !matches!(arguments.operation, Operation::MarkEmpty(_));
     if bricks.is_empty() || is_for_replicas && graph.is_dispersed() {
         let kind = if is_general { "replicate/disperse" } else { "replicate" };
         let message = format!(

@@ -3,7 +3,6 @@
 mod other_daemons;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
@@ -83,7 +82,7 @@ pub fn command_line() -> Command {
     let long = |name: &'static str| Arg::new(name).long(name);
     let flag = |name: &'static str| long(name).action(ArgAction::SetTrue);
     let like = |name: &'static str, mount_option: &str| {
-        let help: String = format!("Like the mount option {mount_option}");
+        let help = format!("Like the mount option {mount_option}");
         long(name).value_name("VALUE").action(ArgAction::Append).allow_negative_numbers(true).help(help)
     };
     let switch = |name| like(name, name).num_args(0..=1).require_equals(true).default_missing_value("yes");
@@ -125,16 +124,15 @@ pub fn glusterfs(args: Vec<OsString>) -> ExitCode {
 }
 
 fn run(words: &[String]) -> Result<ExitCode, Failure> {
-    let matches: ArgMatches = cli::matches(command_line(), words, ARGUMENT_ERROR);
+    let matches = cli::matches(command_line(), words, ARGUMENT_ERROR);
     if !matches.contains_id("DIRECTORY") {
         return other_daemons::start(&matches).map_err(|why| (USAGE_ERROR, why));
     }
-    let here: PathBuf = std::env::current_dir().unwrap_or_default();
-    let mount_words: Vec<String> = mount_words(&matches).map_err(|why| (ARGUMENT_ERROR, why))?;
-    let request: MountRequest =
-        MountRequest::read(&cli::matches(crate::command_line(), &mount_words, USAGE_ERROR))
-            .map_err(|why| (ARGUMENT_ERROR, why.to_string()))?
-            .relative_to(&here);
+    let here = std::env::current_dir().unwrap_or_default();
+    let mount_words = mount_words(&matches).map_err(|why| (ARGUMENT_ERROR, why))?;
+    let request = MountRequest::read(&cli::matches(crate::command_line(), &mount_words, USAGE_ERROR))
+        .map_err(|why| (ARGUMENT_ERROR, why.to_string()))?
+        .relative_to(&here);
     if let Some(mistake) = request.mistakes.first() {
         return Err((ARGUMENT_ERROR, mistake.to_string()));
     }
@@ -147,7 +145,7 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
         };
     }
     if let Some(path) = matches.get_one::<String>("pid-file") {
-        let written: Result<(), String> = write_pid_file(path, std::process::id());
+        let written = write_pid_file(path, std::process::id());
         written.inspect_err(|why| notify_helper(why)).map_err(|why| (USAGE_ERROR, why))?;
     }
     crate::use_upstream_process_name();
@@ -180,7 +178,7 @@ fn mount_words(matches: &ArgMatches) -> Result<Vec<String>, String> {
             if name == "use-readdirp" && gluster_format::volfile::boolean(value).is_none() {
                 return Err(format!("--{name}: `{value}` is neither yes nor no"));
             }
-            let is_bare: bool = value == "yes" && !TABLE.takes_value(mount_option);
+            let is_bare = value == "yes" && !TABLE.takes_value(mount_option);
             let option =
                 |part: &str| if is_bare { mount_option.into() } else { format!("{mount_option}={part}") };
             options.extend(value.split(',').map(option));

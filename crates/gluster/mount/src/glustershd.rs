@@ -92,16 +92,16 @@ fn serve(arguments: &Arguments) -> Result<(), DaemonError> {
     }
     log.start().map_err(DaemonError::Log)?;
     let mut signals = Signals::new([SIGUSR1]).map_err(DaemonError::Signals)?;
-    let (host, port): (&str, u16) = (&arguments.volfile_server, arguments.volfile_server_port);
+    let (host, port) = (&arguments.volfile_server, arguments.volfile_server_port);
     let volumes = Volumes::new((host.to_owned(), port), arguments.server_id, arguments.all_volumes);
-    let mut instance: String = String::new();
+    let mut instance = String::new();
     if let Some(path) = &arguments.volfile {
         instance = path.display().to_string();
         volumes.start_only(&instance, None, &volfile::load(path).map_err(DaemonError::at(path))?)?;
     } else if let Some(key) = &arguments.volfile_id {
         instance = key.trim_start_matches("shd/").to_owned();
         // This is not a client's volfile: it has the credentials for full access to the bricks.
-        let text: String = Glusterd::connect(host, port, None)
+        let text = Glusterd::connect(host, port, None)
             .and_then(|mut glusterd| glusterd.volfile(key))
             .map_err(|cause| DaemonError::FetchVolfile { server: host.to_owned(), cause })?;
         volumes.start_only(&instance, Some(key), &text)?;

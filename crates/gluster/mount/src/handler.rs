@@ -155,7 +155,7 @@ impl Handler {
         server: &Server,
         store: &mut HandoverStore,
     ) -> std::io::Result<Self> {
-        let options: Options = request.options;
+        let options = request.options;
         let nodes = Arc::new(Nodes::new(
             store.table("nodes")?,
             Pruning::start(options.inodes_max, server.notifier())?,
@@ -165,7 +165,7 @@ impl Handler {
         if let Some(root) = root {
             nodes.register_root(&root);
         }
-        let has_ring: bool = server.negotiated().flags.contains(InitFlags::OVER_IO_URING);
+        let has_ring = server.negotiated().flags.contains(InitFlags::OVER_IO_URING);
         Ok(Self {
             // Only the reactor can commit a reply to the ring.
             copiers: if has_ring { Copiers::default() } else { connections.copiers() },
@@ -217,20 +217,20 @@ impl Handler {
             _ => {}
         }
         self.traffic.count(&request.operation);
-        let _timer: Option<supervisor::mount::RequestTimer<'_>> = self.traffic.time(&request.operation);
+        let _timer = self.traffic.time(&request.operation);
         if self.is_refused_by_hold(&request) {
             return call.answer(Err(Errno::IO));
         }
         if self.is_gfid_access(&request) {
-            let outcome: Outcome = Box::pin(self.answer_gfid_access(&request)).await;
+            let outcome = Box::pin(self.answer_gfid_access(&request)).await;
             return call.answer(outcome);
         }
         if meta::NODES.contains(&request.node) && !matches!(request.operation, Operation::BatchForget(_)) {
-            let outcome: Outcome = self.answer_meta(&request);
+            let outcome = self.answer_meta(&request);
             return call.answer(outcome);
         }
         if commands::is_command(&request) {
-            let outcome: Outcome = Box::pin(self.run_command(&request)).await;
+            let outcome = Box::pin(self.run_command(&request)).await;
             return call.answer(outcome);
         }
         if matches!(request.operation, Operation::Fsync(_)) {

@@ -65,7 +65,7 @@ impl HandoverStore {
         {
             return Ok(fd);
         }
-        let fd: OwnedFd = memfd_create(name, MemfdFlags::CLOEXEC)?;
+        let fd = memfd_create(name, MemfdFlags::CLOEXEC)?;
         self.save(name, &[], &[fd.as_fd()])?;
         Ok(fd)
     }

@@ -78,7 +78,7 @@ pub fn mount_health(args: Vec<OsString>) -> ExitCode {
 }
 
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let listener: TcpListener = TcpListener::bind(address)?;
+    let listener = TcpListener::bind(address)?;
     rustix::net::listen(&listener, gluster_rpc::LISTEN_BACKLOG)?;
     Ok(listener)
 }

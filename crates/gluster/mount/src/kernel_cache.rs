@@ -176,7 +176,7 @@ impl KernelCache {
         inodes: &[Gfid],
     ) -> bool {
         // A recall either precedes this, and ends the coverage, or finds the entry.
-        let is_tracked: bool = self.page_sources.lock().add(node, inodes, pending.since);
+        let is_tracked = self.page_sources.lock().add(node, inodes, pending.since);
         let is_covered =
             |inode| connections.leased_until(inode, pending.since).is_none_or(|until| until > uptime());
         is_tracked && inodes.iter().all(is_covered)
@@ -251,7 +251,7 @@ impl KernelCache {
 
     /// Runs `work`, which sends FUSE notifications and may use no other descriptor, in the background.
     fn spawn_notifier(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
-        let kernel: Arc<Self> = Arc::clone(self);
+        let kernel = Arc::clone(self);
         run_in(&self.notifiers, move || work(&kernel));
     }
 
@@ -262,23 +262,23 @@ impl KernelCache {
     }
 
     fn entries(&self, is_meant: impl Fn(&Gfid) -> bool) -> Vec<CachedEntry> {
-        let now: Duration = uptime();
+        let now = uptime();
         self.cached.lock().iter().filter(|it| is_meant(&it.gfid) && !it.has_expired(now)).cloned().collect()
     }
 
     /// Invalidates all attributes and dentries in the background.
     pub fn invalidate_metadata(self: &Arc<Self>) {
-        let all: Invalidation = Invalidation { entries: self.entries(|_| true), ..Invalidation::default() };
+        let all = Invalidation { entries: self.entries(|_| true), ..Invalidation::default() };
         self.start(Vec::new(), all, Arc::new(|_| {}));
     }
 
     /// Invalidates the attributes, pages and dentries of `inodes` in the background, and passes each to `then`.
     pub fn invalidate(self: &Arc<Self>, inodes: Vec<Gfid>, then: Invalidated) {
         let meant: FxHashSet<&Gfid> = inodes.iter().collect();
-        let entries: Vec<CachedEntry> = self.entries(|gfid| meant.contains(gfid));
+        let entries = self.entries(|gfid| meant.contains(gfid));
         let mut pages: Vec<(Gfid, u64)> = Vec::new();
         for gfid in &inodes {
-            let dependents: Vec<u64> = self.page_sources.lock().take_dependents(gfid);
+            let dependents = self.page_sources.lock().take_dependents(gfid);
             pages.extend(dependents.into_iter().chain(self.nodes.find(gfid)).map(|node| (*gfid, node)));
         }
         self.start(inodes, Invalidation { entries, pages }, then);
@@ -288,7 +288,7 @@ impl KernelCache {
         if work.entries.is_empty() && work.pages.is_empty() {
             return then(&inodes);
         }
-        let (kernel, work): (Arc<Self>, Arc<Invalidation>) = (Arc::clone(self), Arc::new(work));
+        let (kernel, work) = (Arc::clone(self), Arc::new(work));
         run_in(&self.waiters, move || {
             if kernel.complete(Arc::clone(&work)) || inodes.len() < 2 {
                 return then(&inodes);
@@ -309,7 +309,7 @@ impl KernelCache {
     /// Blocks until the kernel has dropped everything, or the entries have timed out. Returns false if a notification is
     /// still blocked.
     fn complete(self: &Arc<Self>, work: Arc<Invalidation>) -> bool {
-        let settled_at: Duration =
+        let settled_at =
             work.entries.iter().map(|it| *it.answered_at.wait() + REPLY_GRACE).max().unwrap_or_default();
         std::thread::sleep(settled_at.saturating_sub(uptime()));
         let (done, wait) = channel::<()>();
@@ -318,7 +318,7 @@ impl KernelCache {
                 let _ = done.send(());
             }
         });
-        let outcome: Result<(), RecvTimeoutError> = wait.recv_timeout(KERNEL_CACHE_MAX);
+        let outcome = wait.recv_timeout(KERNEL_CACHE_MAX);
         if outcome == Err(RecvTimeoutError::Disconnected) {
             std::thread::sleep((settled_at + KERNEL_CACHE_MAX).saturating_sub(uptime()));
         }

@@ -5,7 +5,7 @@
 
 use std::fs::DirBuilder;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -43,10 +43,10 @@ pub struct LocalBricks {
 
 /// Splits a graph into the client's translators and those of each brick.
 fn split(translators: Vec<Translator>, port: u16, password: &str) -> (Vec<Translator>, Vec<Vec<Translator>>) {
-    let (mut client, mut bricks): (Vec<Translator>, Vec<Vec<Translator>>) = (Vec::new(), Vec::new());
+    let (mut client, mut bricks) = (Vec::new(), Vec::new());
     for translator in translators {
         let is_above = |brick: &&mut Vec<Translator>| {
-            let top: Option<&String> = brick.last().map(|top| &top.name);
+            let top = brick.last().map(|top| &top.name);
             ON_BRICK.contains(&&*translator.kind) && translator.subvolumes.iter().eq(top)
         };
         match bricks.iter_mut().find(is_above) {
@@ -56,8 +56,8 @@ fn split(translators: Vec<Translator>, port: u16, password: &str) -> (Vec<Transl
         }
     }
     for brick in bricks.iter_mut().rev() {
-        let name: String = brick[brick.len() - 1].name.clone();
-        let connection: Translator = Translator::new(&name, "protocol/client")
+        let name = brick[brick.len() - 1].name.clone();
+        let connection = Translator::new(&name, "protocol/client")
             .option("remote-host", Ipv4Addr::LOCALHOST.to_string())
             .option("remote-port", port.to_string())
             .option("remote-subvolume", &name)
@@ -90,31 +90,29 @@ impl LocalBricks {
         let Some(translators) = parsed.filter(|all| all.iter().any(|it| it.kind == POSIX)) else {
             return Ok(None);
         };
-        let address: SocketAddr = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+        let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
         let (client, bricks) = split(translators, address.port(), &Uuid::new_v4().to_string());
-        let directory: PathBuf =
-            Path::new("/var/run/gluster").join(format!("local-bricks.{}", Uuid::new_v4()));
+        let directory = Path::new("/var/run/gluster").join(format!("local-bricks.{}", Uuid::new_v4()));
         DirBuilder::new().recursive(true).create("/var/run/gluster")?;
         DirBuilder::new().mode(0o700).create(&directory)?;
-        let mut this: Self = Self { directory, process: None };
+        let mut this = Self { directory, process: None };
         write(&this.client_volfile(), &client)?;
-        let mut command: Command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(std::env::current_exe()?);
         command.arg0("lockstep").args(["glusterfsd", "--listen", &address.to_string()]);
         // A volume is mounted even if its log cannot be opened.
         command
             .args(log_file.parent().filter(|it| it.is_dir()).iter().flat_map(|_| ["-l".as_ref(), log_file]));
         for (number, brick) in bricks.iter().enumerate() {
-            let path: PathBuf = this.directory.join(format!("{number}.vol"));
+            let path = this.directory.join(format!("{number}.vol"));
             write(&path, brick)?;
             command.arg("-f").arg(path);
         }
-        let errors: PathBuf = this.directory.join("errors");
+        let errors = this.directory.join("errors");
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(std::fs::File::create(&errors)?);
-        let (process, started): (&mut Child, Instant) =
-            (this.process.insert(command.spawn()?), Instant::now());
+        let (process, started) = (this.process.insert(command.spawn()?), Instant::now());
         while TcpStream::connect(address).is_err() {
             if process.try_wait()?.is_some() || started.elapsed() > START_TIMEOUT {
-                let why: String = std::fs::read_to_string(&errors)?;
+                let why = std::fs::read_to_string(&errors)?;
                 return Err(io::Error::other(format!("its bricks did not start: {}", why.trim())));
             }
             std::thread::sleep(Duration::from_millis(10));

@@ -158,8 +158,8 @@ fn get_spec(
             format!("{host} has no volume `{volume}`, or refuses to send its volfile: {why}"),
         ));
     }
-    let xdata: Dict<'_> = Dict::deserialize(&reply.xdata).unwrap_or_default();
-    let peers: String = String::from_utf8_lossy(xdata.text(PEERS_KEY).unwrap_or_default()).into_owned();
+    let xdata = Dict::deserialize(&reply.xdata).unwrap_or_default();
+    let peers = String::from_utf8_lossy(xdata.text(PEERS_KEY).unwrap_or_default()).into_owned();
     Ok(Specification {
         text: conf::decode(&reply.spec),
         peers,
@@ -178,7 +178,7 @@ pub fn watch(
     mut text: String,
     mount: &impl Follower,
 ) {
-    let mut servers: VolfileServers = VolfileServers::new(servers, port);
+    let mut servers = VolfileServers::new(servers, port);
     let mut watch_server = |servers: &mut VolfileServers, address: &Address| -> io::Result<()> {
         let mut server = Server::connect(&address.0, address.1, family)?;
         // Losing the server ends the pause too.
@@ -213,7 +213,7 @@ pub fn watch(
     };
     let mut reported: HashMap<String, String> = HashMap::new();
     while let Some(address) = servers.next() {
-        let server: &str = &address.0;
+        let server = &address.0;
         match watch_server(&mut servers, &address) {
             // Unlike a server that is down, a refusal does not end without the administrator.
             Err(why) if why.kind() == io::ErrorKind::PermissionDenied => {

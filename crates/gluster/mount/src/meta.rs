@@ -47,11 +47,10 @@ fn node_with(path: &str, content: &Content) -> u64 {
 impl Tree {
     /// Builds the tree for numbered graphs, of which the last is the current one and has the `states`.
     pub fn new(graphs: &[(u64, Vec<Translator>)], states: &[TranslatorState]) -> Self {
-        let mut tree: Self = Self { paths: vec![(NAME.to_owned(), Content::Directory)] };
-        let version: String =
-            format!("{{\n  \"Package Version\": \"Lockstep {}\"\n}}", env!("CARGO_PKG_VERSION"));
+        let mut tree = Self { paths: vec![(NAME.to_owned(), Content::Directory)] };
+        let version = format!("{{\n  \"Package Version\": \"Lockstep {}\"\n}}", env!("CARGO_PKG_VERSION"));
         tree.add_file("version", &version);
-        let all: String = tree.add(NAME, "graphs", Content::Directory);
+        let all = tree.add(NAME, "graphs", Content::Directory);
         let Some(((number, translators), earlier)) = graphs.split_last() else { return tree };
         tree.add(&all, "active", Content::Link(number.to_string()));
         tree.add_graph(&all, *number, translators, states);
@@ -64,7 +63,7 @@ impl Tree {
     /// Adds a file of one or more lines below [`NAME`], and the directories that lead to it.
     pub fn add_file(&mut self, path: &str, text: &str) {
         for (end, _) in path.match_indices('/') {
-            let directory: String = format!("{NAME}/{}", &path[..end]);
+            let directory = format!("{NAME}/{}", &path[..end]);
             if !self.paths.iter().any(|(known, _)| *known == directory) {
                 self.paths.push((directory, Content::Directory));
             }
@@ -74,7 +73,7 @@ impl Tree {
 
     /// Adds `root`, which stands for upstream's translator `mount/fuse`.
     pub fn add_root(&mut self, mount_point: &str, state: &TranslatorState) {
-        let root: Translator = Translator::new("root", "mount/fuse").option("mountpoint", mount_point);
+        let root = Translator::new("root", "mount/fuse").option("mountpoint", mount_point);
         self.add_translator(NAME, &root, Some(state));
     }
 
@@ -85,7 +84,7 @@ impl Tree {
         translators: &[Translator],
         states: &[TranslatorState],
     ) {
-        let graph: String = self.add(graphs, &number.to_string(), Content::Directory);
+        let graph = self.add(graphs, &number.to_string(), Content::Directory);
         for translator in translators {
             self.add_translator(&graph, translator, states.iter().find(|it| it.name == translator.name));
         }
@@ -95,17 +94,17 @@ impl Tree {
     }
 
     fn add_translator(&mut self, graph: &str, translator: &Translator, state: Option<&TranslatorState>) {
-        let directory: String = self.add(graph, &translator.name, Content::Directory);
+        let directory = self.add(graph, &translator.name, Content::Directory);
         self.add(&directory, "name", line(&translator.name));
         self.add(&directory, "type", line(&translator.kind));
         let fields = state.iter().flat_map(|state| &state.fields);
         let private: String = fields.map(|(key, value)| format!("{key} = {value}\n")).collect();
         self.add(&directory, "private", Content::File(private));
-        let options: String = self.add(&directory, "options", Content::Directory);
+        let options = self.add(&directory, "options", Content::Directory);
         for (key, value) in translator.options.iter().filter(|(key, _)| !SECRETS.contains(&key.as_str())) {
             self.add(&options, key, line(value));
         }
-        let subvolumes: String = self.add(&directory, "subvolumes", Content::Directory);
+        let subvolumes = self.add(&directory, "subvolumes", Content::Directory);
         for (index, name) in translator.subvolumes.iter().enumerate() {
             self.add(&subvolumes, &index.to_string(), Content::Link(format!("../../{}", file_name(name))));
         }
@@ -113,7 +112,7 @@ impl Tree {
 
     /// Adds an entry to `directory`, and returns its path.
     fn add(&mut self, directory: &str, name: &str, content: Content) -> String {
-        let path: String = format!("{directory}/{}", file_name(name));
+        let path = format!("{directory}/{}", file_name(name));
         self.paths.push((path.clone(), content));
         path
     }

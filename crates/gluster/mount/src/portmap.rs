@@ -26,7 +26,7 @@ pub static BRICK_PORTS: OnceLock<Mutex<Table<2>>> = OnceLock::new();
 /// If `glusterd` is unreachable and no port is known, or the brick is not running.
 pub fn brick_port(host: &str, path: &str, family: Option<Family>) -> io::Result<u16> {
     let queried = ask_port_map(host, path, family);
-    let Some(mut ports) = BRICK_PORTS.get().map(crate::sync::locked) else { return queried };
+    let Some(mut ports) = BRICK_PORTS.get().map(Mutex::lock) else { return queried };
     let brick = xxh64(format!("{host}:{path}").as_bytes(), 0).max(1);
     let known = ports.iter().find(|(_, record)| record[0] == brick);
     match (&queried, known) {
@@ -55,7 +55,7 @@ fn ask_port_map(host: &str, path: &str, family: Option<Family>) -> io::Result<u1
     let mut arguments = Vec::new();
     PortByBrick { brick: path.as_bytes().into() }.write(&mut arguments);
     let procedure = (PORTMAP.0, PORTMAP.1, Portmap::PortByBrick as u32);
-    let answer: Vec<u8> = match with_tls_advice(&mut stream, MANAGEMENT_TLS_ADVICE, |stream| {
+    let answer = match with_tls_advice(&mut stream, MANAGEMENT_TLS_ADVICE, |stream| {
         call(stream, 1, procedure, &arguments)
     }) {
         Err(why) if why.kind() == io::ErrorKind::InvalidData && is_brick(host, family) => return Ok(PORT),

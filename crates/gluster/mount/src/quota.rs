@@ -83,9 +83,9 @@ fn run(arguments: &Arguments) -> Result<(), DaemonError> {
         .file(arguments.log_file.as_deref())
         .start()
         .map_err(DaemonError::Log)?;
-    let text: String = volfile::load(&arguments.volfile).map_err(DaemonError::at(&arguments.volfile))?;
+    let text = volfile::load(&arguments.volfile).map_err(DaemonError::at(&arguments.volfile))?;
     let connections = BrickConnections::new("quota").map_err(DaemonError::Threads)?;
-    let volfile: Volfile = Volfile::read(&text, &Overrides::default())?;
+    let volfile = Volfile::read(&text, &Overrides::default())?;
     let (volume, numbers) = volfile.build(&connections)?;
     let (Crawl { brick, task_file }, purpose) = match &arguments.task {
         Task::Count(crawl) => (crawl, QuotaCrawl::Count),
@@ -93,13 +93,13 @@ fn run(arguments: &Arguments) -> Result<(), DaemonError> {
         Task::Query => {
             let query: QuotaQuery =
                 serde_json::from_reader(std::io::stdin().lock()).map_err(DaemonError::Query)?;
-            let rows: Result<Vec<QuotaRow>, i32> = answer(&volume, query).map_err(|errno| errno.0);
+            let rows = answer(&volume, query).map_err(|errno| errno.0);
             serde_json::to_writer(std::io::stdout(), &rows).map_err(DaemonError::Query)?;
             println!();
             return Ok(());
         }
     };
-    let position: Option<usize> = volfile.graph().bricks.iter().position(|own| own.name == *brick);
+    let position = volfile.graph().bricks.iter().position(|own| own.name == *brick);
     crawl(&volume, numbers[position.ok_or_else(|| DaemonError::NoBrick(brick.clone()))?], brick, purpose);
     task_file
         .as_deref()
@@ -108,7 +108,7 @@ fn run(arguments: &Arguments) -> Result<(), DaemonError> {
 
 /// Repeats the crawl of one brick until it succeeds.
 fn crawl(volume: &Volume, number: usize, brick: &str, purpose: QuotaCrawl) {
-    let mut pause: Duration = RETRY_PAUSES.0;
+    let mut pause = RETRY_PAUSES.0;
     loop {
         match block_on(volume.crawl_for_quota(number, purpose)) {
             Ok(inodes) => return tracing::info!(brick, ?purpose, inodes, "quota crawl finished"),
@@ -128,7 +128,7 @@ fn figures(found: &DirectoryQuota, kind: LimitKind) -> QuotaFigures {
 }
 
 fn answer(volume: &Volume, query: QuotaQuery) -> Result<Vec<QuotaRow>, Errno> {
-    let until: Instant = Instant::now() + RELOAD_TIMEOUT;
+    let until = Instant::now() + RELOAD_TIMEOUT;
     while !block_on(volume.is_counted()) {
         if Instant::now() > until {
             return Err(Errno::AGAIN);
@@ -137,14 +137,14 @@ fn answer(volume: &Volume, query: QuotaQuery) -> Result<Vec<QuotaRow>, Errno> {
     }
     match query {
         QuotaQuery::SetLimit(kind, gfid, limit) => {
-            let limit: Option<Limit> = limit.map(|(hard, soft_percent)| Limit { hard, soft_percent });
+            let limit = limit.map(|(hard, soft_percent)| Limit { hard, soft_percent });
             block_on(volume.set_quota_limit(gfid.into_bytes(), kind.xattr(), limit)).map(|()| Vec::new())
         }
         QuotaQuery::ByPath(kind, paths) => {
             let find =
                 async |path: &str| volume.directory_quota(volume.directory_at(path.as_bytes()).await?).await;
             let row = |path: String| {
-                let found: Result<DirectoryQuota, Errno> = block_on(find(&path));
+                let found = block_on(find(&path));
                 (path, found.map(|found| figures(&found, kind)).map_err(|errno| errno.0))
             };
             Ok(paths.into_iter().map(row).collect())
@@ -152,7 +152,7 @@ fn answer(volume: &Volume, query: QuotaQuery) -> Result<Vec<QuotaRow>, Errno> {
         QuotaQuery::ByGfid(kind, gfids) => {
             let row = async |gfid: Uuid| match volume.directory_quota(gfid.into_bytes()).await {
                 Ok(found) if found.limit(kind.xattr()).is_some() => {
-                    let path: String = String::from_utf8_lossy(&volume.quota_path(&found).await).into_owned();
+                    let path = String::from_utf8_lossy(&volume.quota_path(&found).await).into_owned();
                     Some((path, Ok(figures(&found, kind))))
                 }
                 // A directory stays recorded after it has been deleted.

@@ -66,7 +66,7 @@ pub fn quotad(args: Vec<OsString>) -> ExitCode {
 
 /// GlusterFS's `glusterd` replaces the daemon after a hand-back, and finds it only by this lock.
 fn lock_pid_file(path: &Path) -> io::Result<File> {
-    let mut file: File = File::options().create(true).write(true).truncate(false).open(path)?;
+    let mut file = File::options().create(true).write(true).truncate(false).open(path)?;
     fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive)?;
     file.set_len(0)?;
     writeln!(file, "{}", std::process::id()).map(|()| file)
@@ -76,14 +76,14 @@ fn serve(arguments: &Arguments) -> Result<(), DaemonError> {
     logging::Log::new("quotad").file(arguments.log_file.as_deref()).start().map_err(DaemonError::Log)?;
     let mut signals = Signals::new([SIGHUP]).map_err(DaemonError::Signals)?;
     let lock = |path: &Path| lock_pid_file(path).map_err(DaemonError::at(path));
-    let _pid_file: Option<File> = arguments.pid_file.as_deref().map(lock).transpose()?;
-    let socket: &Path = &arguments.socket_file;
+    let _pid_file = arguments.pid_file.as_deref().map(lock).transpose()?;
+    let socket = &arguments.socket_file;
     // Remove the socket left by a previous process.
     let _ = std::fs::remove_file(socket);
     let listener = Listener::Unix(control::bind_private(socket).map_err(DaemonError::at(socket))?);
     let server = Server::new(Aggregator(Volumes::default()), vec![listener]).map_err(DaemonError::Threads)?;
     let load = || {
-        let text: String = volfile::load(&arguments.volfile).map_err(DaemonError::at(&arguments.volfile))?;
+        let text = volfile::load(&arguments.volfile).map_err(DaemonError::at(&arguments.volfile))?;
         server.service.0.load(&text)
     };
     load()?;

@@ -205,7 +205,7 @@ impl Meter {
 
 /// Replaces the state file atomically. Data safety does not depend on it, so a failure is only logged.
 fn save(path: &Path, state: &NodeState) {
-    let durability: Durability =
+    let durability =
         if state.status == TaskStatus::InProgress { Durability::Unsynced } else { Durability::Synced };
     let saved = AtomicFile::create(path, "mover", DEFAULT_MODE).and_then(|mut staged| {
         staged.file().write_all(state.store().to_string().as_bytes())?;

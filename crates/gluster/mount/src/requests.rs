@@ -42,18 +42,17 @@ pub fn serve(
     reactor: &Arc<Reactor>,
 ) -> io::Result<()> {
     let (ended, end) = channel();
-    let mount: Arc<Mount> =
+    let mount =
         Arc::new(Mount { handler, background: Some(background).into(), reactor: Arc::clone(reactor), ended });
     if let Some(ring) = server.ring()? {
-        let descriptor: OwnedFd = ring.as_fd().try_clone_to_owned()?;
+        let descriptor = ring.as_fd().try_clone_to_owned()?;
         let source: Arc<dyn Source> =
             Arc::new(Requests { descriptor, channel: Mutex::new(ring), mount: Arc::clone(&mount) });
         reactor.watch(Arc::clone(&source))?;
         reactor.flush_soon(source);
     }
     server.stop_blocking()?;
-    let device: OwnedFd =
-        server.descriptors().next().expect("a session has a descriptor").try_clone_to_owned()?;
+    let device = server.descriptors().next().expect("a session has a descriptor").try_clone_to_owned()?;
     reactor.watch(Arc::new(Requests {
         descriptor: fuse::raise_descriptor(device),
         channel: Mutex::new(server),
@@ -108,8 +107,8 @@ impl Requests<Ring> {
 impl Source for Requests<Ring> {
     fn ready(self: Arc<Self>, start: Start<'_>) {
         self.mount.start_background(start);
-        let received: io::Result<bool> = self.channel.lock().receive(|call| {
-            let this: Arc<Self> = Arc::clone(&self);
+        let received = self.channel.lock().receive(|call| {
+            let this = Arc::clone(&self);
             start(Box::pin(self.mount.task(call).map(move |()| this.submit_soon())));
         });
         match received {

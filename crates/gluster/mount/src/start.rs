@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use block::mountinfo::{self, Mount};
+use block::mountinfo::{self};
 use rustix::io::Errno;
 use rustix::ioctl::{NoArg, ioctl};
 use rustix::process::Signal;
@@ -97,7 +97,7 @@ pub fn run_supervisor(request: &MountRequest, base: &Path, words: &[String]) -> 
     // Lowering the score needs a capability that the daemon does not keep. Workers inherit it.
     let scored = request.oom_score.map(|score| std::fs::write("/proc/self/oom_score_adj", score.to_string()));
     // The bricks need capabilities of their own, too.
-    let bricks: Option<LocalBricks> = match request.servers.is_empty() {
+    let bricks = match request.servers.is_empty() {
         true => LocalBricks::start(Path::new(&request.source), &log_file(request))
             .inspect_err(|why| notify_helper(&why.to_string()))
             .map_err(|why| (FAILED, why.to_string()))?,
@@ -177,7 +177,7 @@ fn check_and_launch(request: &MountRequest, daemon: &[&str], words: &[String]) -
 /// Whether a GlusterFS volume is mounted on `directory`.
 fn is_mounted(directory: &Path) -> bool {
     let Ok(directory) = std::fs::canonicalize(directory) else { return false };
-    let mounts: Vec<Mount> = mountinfo::own().unwrap_or_default();
+    let mounts = mountinfo::own().unwrap_or_default();
     mounts.iter().any(|mount| Path::new(&mount.point) == directory && mount.kind == "fuse.glusterfs")
 }
 

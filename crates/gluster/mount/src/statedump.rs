@@ -20,12 +20,12 @@ pub fn states(
     volume: &Volume,
     connections: &BrickConnections,
 ) -> Vec<TranslatorState> {
-    let mut sets: Vec<TranslatorState> = volume.translator_states();
+    let mut sets = volume.translator_states();
     let state_of = |translator: &Translator| -> Option<TranslatorState> {
-        let name: String = translator.name.clone();
+        let name = translator.name.clone();
         if translator.kind == "protocol/client" {
-            let connected: String = u8::from(connections.is_connected(translator)).to_string();
-            let section: String = format!("xlator.protocol.client.{name}.priv");
+            let connected = u8::from(connections.is_connected(translator)).to_string();
+            let section = format!("xlator.protocol.client.{name}.priv");
             return Some(TranslatorState {
                 section,
                 name,
@@ -39,8 +39,8 @@ pub fn states(
 
 /// Writes a statedump that is named after the process `pid`. A failure is logged.
 pub fn write(pid: u32, states: &[TranslatorState]) {
-    let now: Timestamp = Timestamp::now();
-    let name: String = format!("glusterdump.{pid}.dump.{}", now.as_second());
+    let now = Timestamp::now();
+    let name = format!("glusterdump.{pid}.dump.{}", now.as_second());
     if let Err(why) = create(&name).and_then(|mut file| file.write_all(text(now, states).as_bytes())) {
         tracing::warn!("cannot write a statedump to {DIRECTORY}: {why}");
     }
@@ -59,8 +59,8 @@ pub fn time_text(time: Timestamp) -> String {
 }
 
 fn text(now: Timestamp, states: &[TranslatorState]) -> String {
-    let time: String = time_text(now);
-    let mut text: String = format!("DUMP-START-TIME: {time}\n\n");
+    let time = time_text(now);
+    let mut text = format!("DUMP-START-TIME: {time}\n\n");
     for state in states {
         text += &format!("[{}]\n", state.section);
         text.extend(state.fields.iter().map(|(key, value)| format!("{key}={value}\n")));

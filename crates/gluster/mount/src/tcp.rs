@@ -2,12 +2,12 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
 use gluster_rpc::TlsConfig;
 use mount_options::glusterfs::Family;
-use tls::{Context, Stream};
+use tls::Stream;
 
 /// The timeout for connecting, and for each blocking read or write.
 pub const IO_TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ pub static SECURE_MANAGEMENT: OnceLock<bool> = OnceLock::new();
 /// As [`connect`].
 pub fn connect_glusterd(host: &str, port: u16, family: Option<Family>) -> io::Result<Stream> {
     static DEFAULT_FILES: LazyLock<TlsConfig> = LazyLock::new(TlsConfig::default);
-    let is_secure: bool = match SECURE_MANAGEMENT.get() {
+    let is_secure = match SECURE_MANAGEMENT.get() {
         Some(is_secure) => *is_secure,
         None => gluster_rpc::secure_access()?.is_some(),
     };
@@ -83,7 +83,7 @@ fn connect_with(
     tls: Option<&TlsConfig>,
     open: impl Fn(SocketAddr) -> io::Result<TcpStream>,
 ) -> io::Result<Stream> {
-    let context: Option<Arc<Context>> = tls.map(TlsConfig::context).transpose()?;
+    let context = tls.map(TlsConfig::context).transpose()?;
     let mut last = io::Error::new(io::ErrorKind::NotFound, format!("{host} has no address"));
     let mut addresses: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
     // `auth.allow` may list a client's addresses of one family only.

@@ -29,7 +29,7 @@ impl Overrides {
         if let Some(top) = &self.top {
             let missing =
                 || Findings::refusal(format!("volume-name={top}"), "the volfile has no such translator");
-            let at: usize = translators.iter().position(|node| node.name == *top).ok_or_else(missing)?;
+            let at = translators.iter().position(|node| node.name == *top).ok_or_else(missing)?;
             translators.truncate(at + 1);
         }
         for TranslatorOption { pattern, name, value } in &self.options {
@@ -133,7 +133,7 @@ impl Volfile {
     /// # Errors
     /// If it is malformed or has a translator that the client lacks.
     pub fn read_structure(text: &str, overrides: &Overrides) -> Result<Self, Findings> {
-        let mut translators: Vec<Translator> = volfile::parse(text).map_err(client::Unsupported::from)?;
+        let mut translators = volfile::parse(text).map_err(client::Unsupported::from)?;
         overrides.apply(&mut translators)?;
         let findings = Findings::of(&translators);
         let graph: Graph = match Graph::of(&translators) {
@@ -142,13 +142,12 @@ impl Volfile {
             Err(why) => return Err(why.into()),
         };
         let of_kind = |kind: &'static str| translators.iter().filter(move |node| node.kind == kind);
-        let times: TimestampMode = match of_kind("features/utime").next().map(|node| node.flag("noatime")) {
+        let times = match of_kind("features/utime").next().map(|node| node.flag("noatime")) {
             None => TimestampMode::None,
             Some(Some(false)) => TimestampMode::OfChangesAndReads,
             Some(_) => TimestampMode::OfChanges,
         };
-        let is_read_only: bool =
-            of_kind("features/read-only").any(|node| node.flag("read-only") == Some(true));
+        let is_read_only = of_kind("features/read-only").any(|node| node.flag("read-only") == Some(true));
         Ok(Self { translators, graph, findings, times, is_read_only })
     }
 
@@ -185,7 +184,7 @@ impl Volfile {
         for found in self.findings.0.iter().filter(|found| found.risk == Risk::Degraded) {
             tracing::warn!("the volume is served without a setting: {found}");
         }
-        let mut graph: Graph = self.graph.clone();
+        let mut graph = self.graph.clone();
         for subvolume in graph.subvolumes.iter_mut().filter(|_| connections.subdirectory.get().is_some()) {
             // The anonymous inode directory belongs in the volume's real root, which a subdirectory mount
             // cannot reach.
@@ -208,8 +207,7 @@ impl Volfile {
         resources: &Resources,
     ) -> Result<(Arc<FileSystem>, Vec<usize>), DaemonError> {
         if self.graph.is_sharded() && connections.subdirectory.get().is_some() {
-            let reason: &str =
-                "the bricks allow this client only a subdirectory, which does not contain /.shard";
+            let reason = "the bricks allow this client only a subdirectory, which does not contain /.shard";
             return Err(Findings::refusal("features.shard", reason).into());
         }
         let (volume, bricks) = self.build(connections)?;

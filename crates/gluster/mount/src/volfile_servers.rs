@@ -22,7 +22,7 @@ impl VolfileServers {
 
     /// Returns the server to try next, or `None` if there is none.
     pub fn next(&mut self) -> Option<Address> {
-        let at: usize = self.next.checked_rem(self.named.len() + self.learned.len())?;
+        let at = self.next.checked_rem(self.named.len() + self.learned.len())?;
         self.next = at + 1;
         self.named.iter().chain(&self.learned).nth(at).cloned()
     }

@@ -14,7 +14,6 @@ use futures_executor::block_on;
 use gluster_client::{Errno, FileSystem, Inode, Resources, Spawner, inodes_to_reclaim};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
-use mount_options::Mistake;
 use observe::condition;
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1};
 use signal_hook::iterator::Signals;
@@ -49,9 +48,9 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     let stored = store.volfile().map_err(DaemonError::Supervisor)?;
     let text = stored.map_or_else(|| fetch_volfile(request, &mut wait), Ok)?;
     let read = if store.is_successor { Volfile::read_structure } else { Volfile::read };
-    let volfile: Volfile = read(&text, &request.overrides)?;
+    let volfile = read(&text, &request.overrides)?;
     store.save_volfile(&text).map_err(DaemonError::Supervisor)?;
-    let held_text: Option<String> = store.held_volfile().map_err(DaemonError::Supervisor)?;
+    let held_text = store.held_volfile().map_err(DaemonError::Supervisor)?;
     let connections = BrickConnections::new(&request.volume).map_err(DaemonError::Threads)?;
     connections.keep_volume();
     connections.start_copiers(request.copy_threads).map_err(DaemonError::Threads)?;
@@ -69,8 +68,7 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
         );
     }
     let (spawner, background) = Spawner::new();
-    let resources: Resources =
-        Resources { spawner, buffers: Arc::new(buffers), defers_after: request.defers_after() };
+    let resources = Resources { spawner, buffers: Arc::new(buffers), defers_after: request.defers_after() };
     let (volume, subdirectory) = connect(request, &volfile, &connections, &store, &resources, &mut wait)?;
     let (server, root) = match store.session().map_err(DaemonError::Resume)? {
         Some(server) if server.negotiated().flags.contains(InitFlags::OVER_IO_URING) => {
@@ -81,7 +79,7 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
         }
         Some(server) => (server, None),
         None => {
-            let root: Gfid = root_or_deferred(request, &volume, subdirectory, &connections, &mut wait)?;
+            let root = root_or_deferred(request, &volume, subdirectory, &connections, &mut wait)?;
             (attach(request, volfile.is_read_only())?, Some(root))
         }
     };
@@ -135,7 +133,7 @@ fn register_status(
     let instance = directory.to_string_lossy().into_owned();
     let (handler, connections, source) =
         (Arc::clone(handler), Arc::clone(connections), request.source.clone());
-    let mistakes: Vec<Mistake> = request.mistakes.clone();
+    let mistakes = request.mistakes.clone();
     let report = move || {
         let mut subject = connections.describe(handler.traffic.subject(&directory, "glusterfs", &source));
         handler.findings().raise(&mut subject);
@@ -184,7 +182,7 @@ fn connect<'a>(
 /// Fetches the volfile from the first server that provides it, or reads it from the source path.
 fn fetch_volfile(request: &MountRequest, wait: &mut StartupWait<'_>) -> Result<String, DaemonError> {
     if request.servers.is_empty() {
-        let path: &Path = request.volfile.as_deref().unwrap_or(Path::new(&request.source));
+        let path = request.volfile.as_deref().unwrap_or(Path::new(&request.source));
         return volfile::load(path).map_err(DaemonError::SourceVolfile);
     }
     loop {

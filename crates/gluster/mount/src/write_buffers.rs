@@ -22,8 +22,7 @@ impl WriteBuffers {
     pub fn open(store: &mut HandoverStore) -> io::Result<(Self, Vec<Box<dyn Buffer>>)> {
         let (mut slabs, mut inherited): (Vec<Arc<Slab>>, Vec<SlabBuffer>) = Default::default();
         for (name, count, bytes) in SLABS {
-            let (slab, left): (Arc<Slab>, Vec<SlabBuffer>) =
-                Slab::open(store.memory(name)?, count, HEADER_BYTES + bytes)?;
+            let (slab, left) = Slab::open(store.memory(name)?, count, HEADER_BYTES + bytes)?;
             slabs.push(slab);
             inherited.extend(left);
         }
@@ -33,8 +32,7 @@ impl WriteBuffers {
 
 impl BufferStore for WriteBuffers {
     fn allocate(&self, data_bytes: usize) -> Option<Box<dyn Buffer>> {
-        let slab: &Arc<Slab> =
-            self.0.iter().find(|slab| slab.capacity() >= HEADER_BYTES as usize + data_bytes)?;
+        let slab = self.0.iter().find(|slab| slab.capacity() >= HEADER_BYTES as usize + data_bytes)?;
         slab.allocate().map(SharedBuffer::boxed)
     }
 }

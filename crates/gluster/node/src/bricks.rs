@@ -165,10 +165,8 @@ impl BrickService {
     /// # Errors
     /// If a file cannot be written.
     pub fn write_statedumps(&self, default: &Path) -> io::Result<()> {
-        let settings: String =
-            std::fs::read_to_string(default.join("glusterdump.options")).unwrap_or_default();
-        let chosen: Option<&Path> =
-            settings.lines().find_map(|line| line.strip_prefix("path=")).map(Path::new);
+        let settings = std::fs::read_to_string(default.join("glusterdump.options")).unwrap_or_default();
+        let chosen = settings.lines().find_map(|line| line.strip_prefix("path=")).map(Path::new);
         let now = Timestamp::now();
         let time = now.strftime("%F %T.%6f +0000");
         for (number, entry) in self.bricks.iter().enumerate() {
@@ -185,7 +183,7 @@ impl BrickService {
             let mut options = std::fs::File::options();
             options.write(true).create(true).truncate(true).mode(0o600);
             let policy = served.access_policy();
-            let directory: &Path = chosen.or(policy.statedump_directory.as_deref()).unwrap_or(default);
+            let directory = chosen.or(policy.statedump_directory.as_deref()).unwrap_or(default);
             options.open(directory.join(name))?.write_all(text.as_bytes())?;
         }
         Ok(())
@@ -234,7 +232,7 @@ impl BrickService {
         };
         let default_caller = Caller::default();
         let caller = call.caller.as_ref().unwrap_or(&default_caller);
-        let mapped: Option<Caller<'_>> = self.bricks[*number].export.access_policy().map(caller, *is_trusted);
+        let mapped = self.bricks[*number].export.access_policy().map(caller, *is_trusted);
         let caller = mapped.as_ref().unwrap_or(caller);
         let origin = gluster_brick::Call { caller, client: &session.client };
         let started = Instant::now();
@@ -293,7 +291,7 @@ impl Service for BrickService {
 
     fn call(&self, connection: &Arc<Connection<Session>>, call: &Call<'_>, mut from: Reader<'_>) -> Outcome {
         let (program, version, procedure) = call.procedure;
-        let pending: &PendingCalls = &connection.session().pending;
+        let pending = &connection.session().pending;
         let served = match ((program, version), procedure) {
             (program::FOP, _) => return pending.track(call, || self.serve_fop(connection, call, from)),
             _ if call.procedure == lease::COMPOUND => {
@@ -326,7 +324,7 @@ impl Service for BrickService {
 
     /// The inodes of a lock or a change have usually just been looked up, so that it needs no disk access.
     fn is_brief(&self, call: &Call<'_>, mut arguments: Reader<'_>) -> bool {
-        let procedure: Option<Fop> = match call.procedure {
+        let procedure = match call.procedure {
             lease::COMPOUND => {
                 lease::Compound::read(&mut arguments).ok().and_then(|compound| compound.procedure)
             }

@@ -135,7 +135,7 @@ pub fn glusterd(args: Vec<OsString>) -> ExitCode {
         if !arguments.no_daemon {
             return daemonize(&args, &settings);
         }
-        let program: PathBuf = std::env::current_exe()?;
+        let program = std::env::current_exe()?;
         match daemon::serve(&arguments, settings)? {
             Ending::Exit => Ok(()),
             Ending::Restart => {

@@ -114,7 +114,7 @@ pub fn glusterfsd(args: Vec<OsString>) -> ExitCode {
 
 /// Lockstep has no helper programs, so this finds those that Debian's or Red Hat's packages have installed.
 fn print_helper_directory() -> anyhow::Result<()> {
-    let debian: String = format!("/usr/lib/{}-linux-gnu/glusterfs", std::env::consts::ARCH);
+    let debian = format!("/usr/lib/{}-linux-gnu/glusterfs", std::env::consts::ARCH);
     let found = ["/usr/libexec/glusterfs", &debian].into_iter().find(|path| Path::new(path).is_dir());
     println!("{}", found.context("GlusterFS's helper programs are not installed")?);
     Ok(())
@@ -145,11 +145,11 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
     let loader = Loader { host: hostname.clone(), server: arguments.server_id };
     let bricks: anyhow::Result<Vec<BrickSlot>> =
         arguments.volfiles.iter().map(|path| loader.open(path, |_| Ok(()))).collect();
-    let bricks: Vec<BrickSlot> = bricks?;
+    let bricks = bricks?;
     // Install the handlers first: glusterd may send SIGHUP as soon as the port is open.
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP, SIGUSR1])?;
-    let port: u16 = arguments.xlator_option.or(arguments.brick_port).unwrap_or(arguments.listen.port());
-    let address: SocketAddr = SocketAddr::new(arguments.listen.ip(), port);
+    let port = arguments.xlator_option.or(arguments.brick_port).unwrap_or(arguments.listen.port());
+    let address = SocketAddr::new(arguments.listen.ip(), port);
     let listener = TcpListener::bind(address).with_context(|| address.to_string())?;
     tracing::info!("listening at {}", listener.local_addr()?);
     if let Some((path, first)) = arguments.pid_file.as_ref().zip(bricks.first()) {

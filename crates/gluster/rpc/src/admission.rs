@@ -42,9 +42,9 @@ impl Admission {
         if self.waiting.values().map(BTreeSet::len).sum::<usize>() <= self.waiting_max {
             return None;
         }
-        let (&busiest, ids): (&IpAddr, &BTreeSet<u64>) =
+        let (&busiest, ids) =
             self.waiting.iter().max_by_key(|(_, ids)| (ids.len(), Reverse(ids.first().copied())))?;
-        let oldest: u64 = *ids.first()?;
+        let oldest = *ids.first()?;
         self.leave(oldest, busiest);
         Some(oldest)
     }
@@ -54,7 +54,7 @@ impl Admission {
     /// # Errors
     /// The limit, if it has been reached. The connection goes on waiting.
     pub(crate) fn establish(&mut self, id: u64, address: IpAddr, is_identified: bool) -> Result<(), usize> {
-        let limit: usize = self.established_max - if is_identified { 0 } else { self.established_max / 16 };
+        let limit = self.established_max - if is_identified { 0 } else { self.established_max / 16 };
         if self.established.len() >= limit && !self.established.contains(&id) {
             return Err(limit);
         }
@@ -83,7 +83,7 @@ impl Admission {
 
     fn stop_waiting(&mut self, id: u64, address: IpAddr) -> bool {
         let Some(ids) = self.waiting.get_mut(&address) else { return false };
-        let was_waiting: bool = ids.remove(&id);
+        let was_waiting = ids.remove(&id);
         if ids.is_empty() {
             self.waiting.remove(&address);
         }

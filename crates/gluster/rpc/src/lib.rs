@@ -22,7 +22,6 @@ use std::sync::Arc;
 use gluster_format::record::RECORD_BYTES_MAX;
 use gluster_format::rpc::{AcceptError, Call, Reply};
 use gluster_format::xdr::Reader;
-use parking_lot::{Mutex, MutexGuard};
 
 pub use connection::Connection;
 pub use listener::{LISTEN_BACKLOG, Listener};

@@ -70,8 +70,7 @@ impl<S: Service> Server<S> {
         let shutdown = eventfd(0, EventfdFlags::CLOEXEC)?;
         epoll::add(&epoll, &shutdown, EventData::new_u64(SHUTDOWN_TOKEN), EventFlags::IN)?;
         let connections = Mutex::default();
-        let descriptors: usize =
-            getrlimit(Resource::Nofile).current.map_or(usize::MAX, |limit| limit as usize);
+        let descriptors = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |limit| limit as usize);
         Ok(Self {
             service,
             epoll,
@@ -162,7 +161,7 @@ impl<S: Service> Server<S> {
             return self.disconnect(&connection);
         }
         let has_ended = flags.intersects(EventFlags::HUP | EventFlags::ERR | EventFlags::RDHUP);
-        let is_busy: bool = connection.flush();
+        let is_busy = connection.flush();
         if is_busy && !has_ended {
             return;
         }
@@ -175,7 +174,7 @@ impl<S: Service> Server<S> {
         if connection.refs.fetch_update(Ordering::AcqRel, Ordering::Acquire, retain).is_err() {
             return;
         }
-        let mut replies: Replies = Vec::new();
+        let mut replies = Vec::new();
         for turn in 1..=BATCH_MAX {
             if !self.serve_record(&connection, (spare, &mut replies), has_ended, turn < BATCH_MAX) {
                 break;
@@ -194,7 +193,7 @@ impl<S: Service> Server<S> {
         may_go_on: bool,
     ) -> bool {
         static ENDED: LogLimit = LogLimit::new();
-        let id: u64 = connection.id;
+        let id = connection.id;
         if connection.is_anonymous() {
             // The connection keeps this buffer, which another client's call may have enlarged.
             *spare = Vec::new();
@@ -214,8 +213,8 @@ impl<S: Service> Server<S> {
                 self.disconnect(connection);
             }
             Received::Record(record, has_more) => {
-                let is_brief: bool = (has_more || !replies.is_empty()) && self.is_brief(&record);
-                let goes_on: bool = has_more && is_brief && may_go_on;
+                let is_brief = (has_more || !replies.is_empty()) && self.is_brief(&record);
+                let goes_on = has_more && is_brief && may_go_on;
                 if !is_brief {
                     connection.send_batch(replies.drain(..));
                 }
@@ -234,7 +233,7 @@ impl<S: Service> Server<S> {
     }
 
     fn is_brief(&self, record: &[u8]) -> bool {
-        let mut arguments: Reader<'_> = Reader::new(record);
+        let mut arguments = Reader::new(record);
         matches!(Message::read(&mut arguments), Ok(Message::Call(call)) if self.service.is_brief(&call, arguments))
     }
 
@@ -265,7 +264,7 @@ impl<S: Service> Server<S> {
             Outcome::Rejected(why) => connection.send(&[&header(call.xid, Err(why))]),
             Outcome::ProtocolViolation(why) => close_for_violation(connection, &why),
             Outcome::StartTls(context) => {
-                let session: Option<tls::Session> = context
+                let session = context
                     .and_then(|context| context.accept())
                     .inspect_err(|why| log_refusal(connection.peer, why))
                     .ok();
@@ -314,7 +313,7 @@ fn close_for_violation<S>(connection: &Connection<S>, why: &str) {
 fn log_refusal(peer: Option<SocketAddr>, why: &tls::Error) {
     static REFUSALS: LogLimit = LogLimit::new();
     if REFUSALS.admits(peer, why) {
-        let address: String = peer.map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
+        let address = peer.map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
         tracing::warn!("no TLS connection with the client at {address}: {why}");
     }
 }

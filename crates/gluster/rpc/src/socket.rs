@@ -83,7 +83,7 @@ impl Socket {
     /// Ends the connection in both directions.
     pub fn shutdown(&self) {
         if let Some(mut session) =
-            self.session.get().map(Box::as_ref).map(lock).filter(|session| !session.is_handshaking())
+            self.session.get().map(|session| session.lock()).filter(|session| !session.is_handshaking())
         {
             session.close();
             let _ = session.send(&mut Wire(self.as_fd()));
@@ -112,7 +112,7 @@ impl Socket {
             bytes.reserve(wanted + 2 * TLS_RECORD_BYTES);
         }
         CIPHERTEXT.with_borrow_mut(|ciphertext| {
-            let room: usize = (wanted + TLS_RECORD_BYTES).min(TLS_BATCH_BYTES);
+            let room = (wanted + TLS_RECORD_BYTES).min(TLS_BATCH_BYTES);
             let read = rustix::net::recv(self, &mut ciphertext[..room], RecvFlags::DONTWAIT);
             let (length, progress) = interpret(read.map(|(length, _)| length), room)?;
             self.decrypt(&mut session.lock(), &ciphertext[..length], bytes).map(|()| progress)
@@ -120,8 +120,8 @@ impl Socket {
     }
 
     fn decrypt(&self, session: &mut Session, ciphertext: &[u8], bytes: &mut Vec<u8>) -> io::Result<()> {
-        let was_handshaking: bool = session.is_handshaking();
-        let decrypted: Result<(), tls::Error> = session.decrypt(ciphertext, bytes);
+        let was_handshaking = session.is_handshaking();
+        let decrypted = session.decrypt(ciphertext, bytes);
         if matches!(decrypted, Err(tls::Error::PeerInClear)) {
             self.send_alert(&Session::MISMATCH_ALERT);
         } else if was_handshaking || decrypted.is_err() {
@@ -142,7 +142,7 @@ impl Socket {
     /// Sends as much of `parts` as the socket takes. Returns that length, and whether some of it still waits as
     /// ciphertext, which the next call sends first.
     pub(crate) fn send<const N: usize>(&self, parts: [&[u8]; N]) -> io::Result<(usize, bool)> {
-        let mut wire: Wire<'_> = Wire(self.as_fd());
+        let mut wire = Wire(self.as_fd());
         let Some(session) = self.session.get() else {
             return Ok((unless_full(wire.write_vectored(&parts.map(IoSlice::new)))?.unwrap_or(0), false));
         };
@@ -153,8 +153,8 @@ impl Socket {
             if unless_full(session.send(&mut wire))?.is_none() {
                 return Ok((taken, true));
             }
-            let mut room: usize = TLS_BATCH_BYTES;
-            let batch: [IoSlice<'_>; N] = rest.each_mut().map(|part| {
+            let mut room = TLS_BATCH_BYTES;
+            let batch = rest.each_mut().map(|part| {
                 let (now, later) = part.split_at(part.len().min(room));
                 (*part, room) = (later, room - now.len());
                 IoSlice::new(now)
@@ -196,7 +196,7 @@ impl Write for Wire<'_> {
     }
 
     fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        let flags: SendFlags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
         Ok(rustix::net::sendmsg(self.0, parts, &mut SendAncillaryBuffer::default(), flags)?)
     }
 

@@ -36,7 +36,7 @@ impl Inbox {
     /// Any socket or TLS error, or `UnexpectedEof` if the peer has closed the connection.
     pub fn receive(&mut self, socket: &Socket) -> io::Result<Progress> {
         // Grow the buffer with the data received, not with the length that the peer announces.
-        let room: usize = self.end.saturating_sub(self.bytes.len()).min(1 << 20) + AHEAD_BYTES;
+        let room = self.end.saturating_sub(self.bytes.len()).min(1 << 20) + AHEAD_BYTES;
         socket.receive(&mut self.bytes, room)
     }
 
@@ -174,7 +174,7 @@ impl Outbox {
         mut length: usize,
     ) -> io::Result<()> {
         // Otherwise the next writability event flushes the queue.
-        let may_send: bool = self.is_empty();
+        let may_send = self.is_empty();
         self.compact();
         self.bytes.extend([&record::mark(first.len() + second.len() + length), first, second].concat());
         if may_send && !socket.is_encrypted() {

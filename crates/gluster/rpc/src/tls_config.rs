@@ -69,7 +69,7 @@ impl TlsConfig {
     fn settings(&self, directory: &Path, management_depth: Option<usize>) -> Result<Settings, Error> {
         let path =
             |name: &str, file: &str| self.get(name).map_or_else(|| directory.join(file), PathBuf::from);
-        let depth: Option<usize> = self.get("cert-depth").map(parse_depth).transpose()?;
+        let depth = self.get("cert-depth").map(parse_depth).transpose()?;
         Ok(Settings {
             certificate: path("own-cert", FILES[0]),
             key: path("private-key", FILES[1]),
@@ -117,8 +117,7 @@ pub fn secure_access() -> Result<Option<usize>, Error> {
 
 /// The depth in the text of `secure-access`, where 0 stands for the default.
 fn depth_in(text: &str) -> Result<usize, Error> {
-    let value: Option<&str> =
-        text.lines().find_map(|line| line.strip_prefix("option transport.socket.ssl-cert-depth"));
+    let value = text.lines().find_map(|line| line.strip_prefix("option transport.socket.ssl-cert-depth"));
     value.map_or(Ok(0), |value| parse_depth(value.trim())).map(|depth| depth.max(DEFAULT_DEPTH))
 }
 

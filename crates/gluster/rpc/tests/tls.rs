@@ -9,8 +9,7 @@ use certificates::{ECDSA, Identity};
 use gluster_format::rpc::{Call, Message};
 use gluster_format::xdr::Reader;
 use gluster_rpc::{
-    Connection, Inbox, Listener, Outbox, Outcome, Server, Service, Socket, TLS_OPTION_PREFIX, TlsConfig,
-    client,
+    Connection, Listener, Outbox, Outcome, Server, Service, Socket, TLS_OPTION_PREFIX, TlsConfig, client,
 };
 use tempfile::TempDir;
 use tls::{Error, Stream};
@@ -105,7 +104,7 @@ fn records_of_every_size_arrive_whole_through_full_sockets() {
     let mut stream = site.connect();
     assert_eq!(client::call(&mut stream, 1, PROCEDURE, b"echo").unwrap(), b"hostecho");
     socket2::SockRef::from(stream.socket()).set_send_buffer_size(32 << 10).unwrap();
-    let (socket, mut inbox): (Socket, Inbox) = Socket::from_stream(stream).unwrap();
+    let (socket, mut inbox) = Socket::from_stream(stream).unwrap();
     let mut outbox = Outbox::default();
     let sizes = [0, 1, 16_340, 16_384, 262_100, 262_144, 1 << 20].repeat(5);
     let payload = |xid: usize| (0..sizes[xid]).map(|at| (at % 251 + xid) as u8).collect::<Vec<u8>>();

@@ -24,7 +24,7 @@ impl DisperseOptions {
     /// # Errors
     /// If the keyword is repeated, or its count is invalid.
     pub fn read<'a>(&mut self, keyword: &str, words: &'a [&'a str]) -> Result<&'a [&'a str], Failure> {
-        let is_repeated: bool = match keyword {
+        let is_repeated = match keyword {
             "disperse" => std::mem::replace(&mut self.has_keyword, true),
             "disperse-data" => self.data.is_some(),
             _ => self.redundancy.is_some(),
@@ -60,7 +60,7 @@ impl DisperseOptions {
         confirm: impl Fn(&str) -> Result<(), Failure>,
     ) -> Result<Geometry, Failure> {
         let confirm = |question: &str| confirm(question).map_err(|_| usage_error());
-        let (bricks, given): (u32, Option<u32>) = match (self.bricks, self.data, self.redundancy) {
+        let (bricks, given) = match (self.bricks, self.data, self.redundancy) {
             (Some(bricks), Some(data), Some(redundancy)) if bricks != data + redundancy => {
                 return refused(format!(
                     "Disperse count({bricks}) should be equal to sum of disperse-data count({data}) and redundancy \
@@ -82,7 +82,7 @@ impl DisperseOptions {
             (None, None, _) if count < 3 => return refused("number of bricks must be greater than 2"),
             (bricks, None, redundancy) => (bricks.unwrap_or(count), redundancy),
         };
-        let redundancy_count: u32 = given.map_or_else(|| choose_redundancy(bricks, confirm), Ok)?;
+        let redundancy_count = given.map_or_else(|| choose_redundancy(bricks, confirm), Ok)?;
         let geometry = Geometry::Dispersed { disperse_count: bricks, redundancy_count };
         geometry.check().or_else(|refusal| refused(refusal.0))?;
         if given.is_some() && !(bricks - redundancy_count).is_power_of_two() {
@@ -97,7 +97,7 @@ impl DisperseOptions {
 
 /// Chooses the redundancy that makes the number of data bricks, and so the stripe size, a power of two.
 fn choose_redundancy(bricks: u32, confirm: impl Fn(&str) -> Result<(), Failure>) -> Result<u32, Failure> {
-    let redundancy: u32 = bricks - (1 << (bricks - 1).ilog2());
+    let redundancy = bricks - (1 << (bricks - 1).ilog2());
     if 2 * redundancy >= bricks {
         confirm(
             "There isn't an optimal redundancy value for this configuration. Do you want to create the volume with \

@@ -79,10 +79,9 @@ pub fn own_id(gluster: &Cli) -> Result<String, Failure> {
 /// If the server has volumes or peers, or `glusterd` does not return.
 pub fn reset_own_id(gluster: &Cli) -> Result<String, Failure> {
     gluster.confirm("Resetting uuid changes the uuid of local glusterd. Do you want to continue?")?;
-    let old: String = own_id(gluster)?;
-    let mut refusal: Option<String> =
-        gluster.execute(&Request::ResetIdentity)?.err().map(|refusal| refusal.0);
-    let until: Instant = Instant::now() + RESTART_TIMEOUT;
+    let old = own_id(gluster)?;
+    let mut refusal = gluster.execute(&Request::ResetIdentity)?.err().map(|refusal| refusal.0);
+    let until = Instant::now() + RESTART_TIMEOUT;
     while refusal.is_none() && !own_id(gluster).is_ok_and(|new| new != old) {
         refusal =
             (Instant::now() > until).then(|| "glusterd has not returned with a new uuid: see its log".into());

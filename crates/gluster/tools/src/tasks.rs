@@ -91,7 +91,7 @@ fn kind(task: &NodeState) -> &'static str {
 /// The task section of `volume status`.
 pub fn summary(task: &NodeState) -> String {
     let field = |key: &str, value: &str| format!("{key:<20} : {value:<20}\n");
-    let id: String = task.reset.map_or_else(|| task.id.to_string(), |_| "None".to_owned());
+    let id = task.reset.map_or_else(|| task.id.to_string(), |_| "None".to_owned());
     let mut summary = field("Task", kind(task)) + &field("ID", &id);
     if !task.leaving.is_empty() {
         let lines = std::iter::once("Removed bricks:").chain(task.leaving.iter().map(String::as_str));

@@ -19,7 +19,7 @@ const RULE: &str = "------------------------------------------------------------
 
 fn count(volume: &Volume) -> String {
     let (bricks, sets) = (volume.bricks.len(), volume.subvolume_count());
-    let (size, extra): (u32, u32) = match volume.geometry {
+    let (size, extra) = match volume.geometry {
         Geometry::Replicated { replicas: ..=1, .. } => return bricks.to_string(),
         Geometry::Replicated { replicas, has_arbiter: false } => {
             return format!("{sets} x {replicas} = {bricks}");

@@ -10,7 +10,7 @@ mod rebalancing;
 mod set;
 mod status;
 
-use gluster_api::{BrickSpec, Geometry, Request};
+use gluster_api::{Geometry, Request};
 
 use crate::bricks::{self, ReplicaOptions};
 use crate::session::{Cli, Failure, usage_error};
@@ -180,8 +180,7 @@ fn clear_locks(gluster: &Cli, name: &str, path: &str, about: &[&str]) -> Result<
         println!("Error parsing options");
         return Err(usage_error());
     };
-    let locks: String =
-        only.iter().fold(format!("t{lock_type}.k{kind}"), |locks, only| format!("{locks}.{only}"));
+    let locks = only.iter().fold(format!("t{lock_type}.k{kind}"), |locks, only| format!("{locks}.{only}"));
     match gluster.execute(&Request::ClearLocks { volume: name.to_owned(), path: path.to_owned(), locks })? {
         Ok(summary) => Ok(format!("Volume clear-locks successful\n{}\n", summary.unwrap_or_default())),
         Err(refusal) => Err(Failure::Refused(format!("Volume clear-locks unsuccessful\n{refusal}"))),
@@ -216,8 +215,8 @@ fn create(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Failure> 
         };
         return execute_on_volume(gluster, &request, "create", "volCreate", name, &done);
     }
-    let bricks: Vec<BrickSpec> = bricks::parse_bricks(words)?;
-    let geometry: Geometry = match disperse {
+    let bricks = bricks::parse_bricks(words)?;
+    let geometry = match disperse {
         Some(counts) => counts.geometry(bricks.len() as u32, |question| gluster.confirm(question))?,
         None => Geometry::Replicated { replicas: replicas.unwrap_or(1), has_arbiter },
     };

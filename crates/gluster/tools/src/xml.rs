@@ -108,8 +108,8 @@ pub fn info(volumes: &[&Volume], is_of_one: bool) -> String {
 fn volume_info(volume: &Volume) -> Node {
     /// The offset that upstream's `get_vol_type` adds for a volume of several sets.
     const DISTRIBUTED: u32 = 5;
-    let has_sets: bool = volume.is_redundant() && volume.subvolume_count() > 1;
-    let number: u32 = volume.type_number() + if has_sets { DISTRIBUTED } else { 0 };
+    let has_sets = volume.is_redundant() && volume.subvolume_count() > 1;
+    let number = volume.type_number() + if has_sets { DISTRIBUTED } else { 0 };
     let (disperse_count, redundancy_count) = volume.geometry.disperse_counts();
     // libxml2 writes mixed content on one line.
     let brick = |(index, brick): (usize, &gluster_api::Brick)| {
@@ -202,7 +202,7 @@ pub fn process_fields(status: &ProcessStatus) -> Vec<Node> {
 }
 
 fn process(status: &ProcessStatus, view: StatusView) -> Node {
-    let mut nodes: Vec<Node> = process_fields(status);
+    let mut nodes = process_fields(status);
     if let (StatusView::Disks, Some(disk)) = (view, &status.disk) {
         nodes.extend([
             text("sizeTotal", disk.total_bytes),

@@ -68,8 +68,8 @@ pub fn write(page: &mut Page) {
         for row in table::rows() {
             let (section, preposition, contexts) = place(row.scope());
             if section == index {
-                let names: String = Vec::from_iter(row.names()).join(", ");
-                let contexts: String = contexts.replace(' ', ", ");
+                let names = Vec::from_iter(row.names()).join(", ");
+                let contexts = contexts.replace(' ', ", ");
                 let term =
                     if contexts.is_empty() { names } else { format!("{names} ({preposition} {contexts})") };
                 page.define(term, description(row));
@@ -94,7 +94,7 @@ fn place(scope: Scope<'static>) -> (usize, &'static str, &'static str) {
 }
 
 fn description(row: &Row) -> String {
-    let mut text: String = row.support().to_string();
+    let mut text = row.support().to_string();
     if matches!(row.support(), Support::Unsupported(Risk::Unsafe, _)) {
         text += " Unsafe.";
     }

@@ -57,7 +57,7 @@ fn store(page: &mut Page) {
 }
 
 fn describe(support: Support, accepted: &[&str]) -> String {
-    let mut text: String = support.to_string();
+    let mut text = support.to_string();
     if !accepted.is_empty() {
         text += &format!(" Accepted: `{}`.", accepted.join("`, `"));
     }

@@ -132,7 +132,7 @@ pub fn running() -> anyhow::Result<Vec<Daemon>> {
 
 /// Whether a program of this name runs, Lockstep's or another, outside containers and lab servers.
 pub fn has_process_named(name: &str) -> bool {
-    let namespace: Option<PathBuf> = fs::read_link("/proc/self/ns/pid").ok();
+    let namespace = fs::read_link("/proc/self/ns/pid").ok();
     fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path()).any(|process| {
         fs::read_to_string(process.join("comm")).is_ok_and(|own| own.trim_end() == name)
             && fs::read_link(process.join("ns/pid")).ok() == namespace

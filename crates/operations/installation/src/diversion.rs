@@ -57,14 +57,14 @@ fn displace(path: &Path, source: &Path) -> anyhow::Result<()> {
         remove_if_present(&original(path))?;
         fs::hard_link(path, original(path))?;
     }
-    let staged: PathBuf = hidden(path, "new");
+    let staged = hidden(path, "new");
     remove_if_present(&staged)?;
     symlink(source, &staged)?;
     Ok(fs::rename(staged, path)?)
 }
 
 fn restore(path: &Path, is_linked: bool) -> anyhow::Result<()> {
-    let original: PathBuf = original(path);
+    let original = original(path);
     if !is_linked && is_present(path) {
         remove_if_present(&original)
     } else if is_present(&original) {

@@ -116,10 +116,10 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
     let before = &record.products & &known;
     let mut after = match command {
         Command::Enable { selection, force } => {
-            let wants_pcs: bool = selection.products.iter().any(|name| name == PCS);
+            let wants_pcs = selection.products.iter().any(|name| name == PCS);
             let mut added = &selection.resolve(&known)? - &before;
             added.retain(|name| name != PCS || wants_pcs);
-            let has_cluster: bool = before.contains("cluster") || added.contains("cluster");
+            let has_cluster = before.contains("cluster") || added.contains("cluster");
             ensure!(
                 has_cluster || !wants_pcs,
                 "`pcs` needs `cluster`: run `lockstep links enable cluster pcs`"
@@ -211,9 +211,8 @@ fn files<'a>(products: impl IntoIterator<Item = &'a String>) -> anyhow::Result<B
         for entry in WalkDir::new(&tree) {
             let source = entry?.into_path();
             let relative = source.strip_prefix(&tree)?;
-            let is_diverted: bool =
-                tree.ends_with(PCS) || relative.to_string_lossy().starts_with("sbin/mount.");
-            let prefix: &str = match is_diverted {
+            let is_diverted = tree.ends_with(PCS) || relative.to_string_lossy().starts_with("sbin/mount.");
+            let prefix = match is_diverted {
                 true => "/",
                 false if relative.starts_with("lib/ocf") => "/usr",
                 false => "/usr/local",

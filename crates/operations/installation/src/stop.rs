@@ -10,7 +10,6 @@ use anyhow::{Context, bail, ensure};
 use clap::{CommandFactory, Parser};
 use cluster_cib::{Element, read};
 use cluster_manager_api::{Reply, Request};
-use cluster_model::Configuration;
 use control::Client;
 use jiff::Zoned;
 use rustix::mount::{UnmountFlags, unmount};
@@ -130,7 +129,7 @@ fn cluster_directories() -> Vec<PathBuf> {
         Err(_) => Ok(None),
     });
     let Ok(Some(cib)) = cib else { return Vec::new() };
-    let configuration: Configuration = read(&cib, &Zoned::now()).configuration;
+    let configuration = read(&cib, &Zoned::now()).configuration;
     let file_systems = configuration.primitives().filter(|primitive| primitive.agent.name == "Filesystem");
     let sets = file_systems.flat_map(|primitive| &primitive.parameters);
     sets.filter_map(|set| set.values.get("directory").map(PathBuf::from)).collect()

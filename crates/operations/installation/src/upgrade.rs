@@ -110,7 +110,7 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
             systemctl(&["restart", &unit])?;
         }
         Kind::Quota => {
-            let has_glusterd: bool = daemons::running()?.iter().any(|other| other.kind == Kind::Glusterd);
+            let has_glusterd = daemons::running()?.iter().any(|other| other.kind == Kind::Glusterd);
             ensure!(has_glusterd, "glusterd is not running, and would not restart it");
             daemons::terminate(|other| other.pid == daemon.pid)?;
         }

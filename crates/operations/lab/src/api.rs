@@ -82,7 +82,7 @@ fn listen(lab: &Lab, init: Process, port: u16) -> io::Result<()> {
     let listener = netns::inside(pidfd.as_fd(), bind)?;
     let lab = lab.clone();
     let handle = move |request: Request| -> Reply {
-        let lab: Lab = lab.clone();
+        let lab = lab.clone();
         // Starting a server takes seconds, during which clients must still be able to poll its status.
         Reply::Deferred(Box::new(move || route(&lab, &request, port)))
     };
@@ -103,10 +103,9 @@ fn route(lab: &Lab, request: &Request, port: u16) -> Response {
     let path: Vec<&str> = request.path().split('/').filter(|part| !part.is_empty()).collect();
     match (request.method(), &path[..]) {
         ("POST", ["v3", "auth", "tokens"]) => {
-            let url: String = format!("http://127.0.0.1:{port}/v2.1");
-            let endpoint: Value = json!({ "interface": "public", "region": "lab", "url": url });
-            let body: Value =
-                json!({ "token": { "catalog": [{ "type": "compute", "endpoints": [endpoint] }] } });
+            let url = format!("http://127.0.0.1:{port}/v2.1");
+            let endpoint = json!({ "interface": "public", "region": "lab", "url": url });
+            let body = json!({ "token": { "catalog": [{ "type": "compute", "endpoints": [endpoint] }] } });
             json_response(Status::Created, &body).with_header("X-Subject-Token", TOKEN)
         }
         (_, ["v2.1", ..]) if request.header("X-Auth-Token") != Some(TOKEN) => error_response(

@@ -131,7 +131,7 @@ pub fn set(lab: &Lab, server: &Server, ahead_ms: i64) -> Result<()> {
         install_library(&path.with_extension("so"))?;
         let write = || -> io::Result<()> {
             path.parent().map_or(Ok(()), fs::create_dir_all)?;
-            let line: String = format!("{:+.3}\n", ahead_ms as f64 / 1e3);
+            let line = format!("{:+.3}\n", ahead_ms as f64 / 1e3);
             atomic_file::replace(&path, line.as_bytes(), DEFAULT_MODE, Durability::Unsynced)
         };
         write().context(|| format!("write {}", path.display()))?;

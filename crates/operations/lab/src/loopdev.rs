@@ -10,7 +10,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use block::loop_ioctl::{self, LO_FLAGS_DIRECT_IO, LO_FLAGS_PARTSCAN, LoopConfig, LoopInfo};
+use block::loop_ioctl::{self, LO_FLAGS_DIRECT_IO, LO_FLAGS_PARTSCAN, LoopConfig};
 use units::SectorRange;
 
 /// How often to retry when another process takes the free loop device first.
@@ -46,7 +46,7 @@ impl Binding {
         let is_current = || self.device.sequence() == self.sequence;
         let Some(bound_to) = self.device.backing_file().filter(|_| is_current()) else { return Ok(()) };
         // An open device cannot be rebound, so the second check stays valid until the ioctl.
-        let cleared: io::Result<()> = self
+        let cleared = self
             .device
             .open(false)
             .and_then(|node| if is_current() { loop_ioctl::clear(&node) } else { Ok(()) });
@@ -54,7 +54,7 @@ impl Binding {
             Err(error) if error.raw_os_error() != Some(libc::ENXIO) => return Err(error),
             _ => {}
         }
-        let deadline: Instant = Instant::now() + timeout;
+        let deadline = Instant::now() + timeout;
         while is_current() && self.device.backing_file().as_ref() == Some(&bound_to) {
             if Instant::now() > deadline {
                 return Err(io::Error::from(io::ErrorKind::ResourceBusy));
@@ -94,12 +94,11 @@ impl LoopDevice {
         // disk.
         let partscan = if partitions_need_partscan() { LO_FLAGS_PARTSCAN } else { 0 };
         let flags = partscan | if direct_io { LO_FLAGS_DIRECT_IO } else { 0 };
-        let config: LoopConfig = LoopConfig::new(file.as_raw_fd(), 512, flags);
+        let config = LoopConfig::new(file.as_raw_fd(), 512, flags);
         let mut attempts: u32 = 0;
         loop {
-            let device: Self = Self(loop_ioctl::free_device(&control)?);
-            let bound: io::Result<()> =
-                device.open(true).and_then(|node| loop_ioctl::configure(&node, &config));
+            let device = Self(loop_ioctl::free_device(&control)?);
+            let bound = device.open(true).and_then(|node| loop_ioctl::configure(&node, &config));
             attempts += 1;
             match bound {
                 Ok(()) => return Ok(device),
@@ -152,7 +151,7 @@ impl LoopDevice {
         if !file.to_string_lossy().contains(&volume.to_string()) {
             return Ok(());
         }
-        let mut info: LoopInfo = loop_ioctl::status(&node)?;
+        let mut info = loop_ioctl::status(&node)?;
         if info.lo_flags & LO_FLAGS_PARTSCAN != 0 {
             return Ok(());
         }

@@ -1,9 +1,8 @@
 //! Partition table parsing (MBR with logical partitions, and GPT), because the host's kernel may lack it.
 
-use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 
-use mbrman::{MBRHeader, MBRPartitionEntry};
+use mbrman::MBRHeader;
 use units::{SECTOR_BYTES, SectorRange};
 
 use crate::loopdev::{KernelPartition, LoopDevice};
@@ -79,7 +78,7 @@ fn logical_partitions<D: Read + Seek>(
     let mut number = FIRST_LOGICAL;
     while slices.len() < PARTITIONS_MAX {
         let Some(header) = header_at(disk, record)? else { break };
-        let own: &MBRPartitionEntry = &header.partition_1;
+        let own = &header.partition_1;
         let sectors = SectorRange::new(record + u64::from(own.starting_lba), own.sectors.into());
         if own.is_used() && own.sectors > 0 && sectors.end() <= extended.end() && own.starting_lba > 0 {
             slices.push(TableEntry { number, sectors });
@@ -144,7 +143,7 @@ impl<D> io::Write for ReadOnly<'_, D> {
 
 /// Reads a loop device's partition table. Blocks if the disk hangs.
 pub fn table_of(device: LoopDevice) -> io::Result<Vec<TableEntry>> {
-    let mut disk: File = device.open(false)?;
+    let mut disk = device.open(false)?;
     let disk_sectors = disk.seek(SeekFrom::End(0))? / SECTOR_BYTES;
     read_table(&mut disk, disk_sectors)
 }

@@ -117,7 +117,7 @@ pub fn file(lab: &Lab, volume: &Volume) -> PathBuf {
 /// Connects to the store (the daemon that serves the lab's volumes), or returns `None` if it is not running.
 fn connect(lab: &Lab) -> Result<Option<Client>> {
     let attempt = || Client::connect(&lab.store_socket(), CONNECT_TIMEOUT);
-    let connected: std::result::Result<Client, ControlError> = attempt().or_else(|error| match error {
+    let connected = attempt().or_else(|error| match error {
         // The daemon died during the greeting. Now either its successor listens, or nothing does.
         ControlError::Closed { .. } | ControlError::Transfer { .. } => attempt(),
         error => Err(error),

@@ -10,7 +10,7 @@ pub mod manager;
 use std::ffi::CString;
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rustix::mount::{MountFlags, mount};
@@ -133,7 +133,7 @@ pub fn wait_until_up(lab: &Lab, server: &Server) -> Result<()> {
 }
 
 fn boot_error(lab: &Lab, server: &Server, why: &str) -> Error {
-    let log: PathBuf = lab.server_dir(server.id).join("console.log");
+    let log = lab.server_dir(server.id).join("console.log");
     // systemd's last console line usually names the host limit that it hit.
     let console = fs::read(&log).unwrap_or_default();
     let message = last_line(&console).map_or(String::new(), |line| format!(" ({line})"));

@@ -100,7 +100,7 @@ fn obstacles(report: &Report, product: Product) -> impl Iterator<Item = &Finding
                 | Code::ProgramMissing
                 | Code::HostUnfit
         );
-        let concerns: bool = match (product, finding.product) {
+        let concerns = match (product, finding.product) {
             // The cluster daemon contains the lock manager, but ignores the settings of `dlm_controld`.
             (Product::Cluster, Some(Product::Dlm)) => finding.needs_kernel_dlm,
             // An unreadable CIB may hide another user of the kernel's DLM.

@@ -133,7 +133,7 @@ pub fn render(status: &Status, format: Format) -> String {
     for family in families() {
         let Some(samples) = series.0.get(family.name) else { continue };
         let (sample_name, kind) = sample_name_and_type(family);
-        let name: String = if is_open { family_name(family) } else { sample_name.clone() };
+        let name = if is_open { family_name(family) } else { sample_name.clone() };
         text += &format!("# HELP {name} {}\n# TYPE {name} {kind}\n", family.help);
         if is_open && let Some((_, unit @ ("bytes" | "seconds" | "ratio"))) = name.rsplit_once('_') {
             text += &format!("# UNIT {name} {unit}\n");

@@ -22,7 +22,7 @@ pub fn serve(
     timeout: Duration,
     mut handle: impl FnMut(&str, &str) -> Response,
 ) -> io::Result<()> {
-    let config: Config = Config {
+    let config = Config {
         head_bytes_max: REQUEST_BYTES_MAX,
         headers_max: HEADERS_MAX,
         body_bytes_max: 0,

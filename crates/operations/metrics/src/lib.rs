@@ -123,7 +123,7 @@ fn select(reports: &Reports, wanted: Option<&str>) -> Result<Status, Error> {
     let status = reports.of_daemons(|daemon| daemon.program.to_string() == wanted || name(daemon) == wanted);
     if status.daemons.is_empty() {
         let names: Vec<_> = reports.host.daemons.iter().map(|queried| name(&queried.daemon)).collect();
-        let available: String = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        let available = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
         return Err(Error::UnknownDaemon { wanted: wanted.to_owned(), available });
     }
     Ok(status)

@@ -65,7 +65,7 @@ pub fn read<S>(option: &str) -> Option<Reading<S>> {
         return Some(Ok(None));
     }
     if LABELS.contains(&name) {
-        let label: &str = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(value);
+        let label = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(value);
         return Some(if label.is_empty() || label.contains('"') {
             Err("an SELinux label".into())
         } else {

@@ -101,7 +101,7 @@ pub static TABLE: Table<Setting> = Table::new(&[
         "hostdata=jid=N",
         "Use journal N (default 0); lock_dlm takes the first free one",
         |value| {
-            let jid: Option<&str> = value.split(':').find_map(|part| part.strip_prefix("jid="));
+            let jid = value.split(':').find_map(|part| part.strip_prefix("jid="));
             own(Setting::Journal(jid.and_then(|jid| jid.parse().ok()).ok_or("jid=N")?))
         },
     ),

@@ -158,8 +158,7 @@ impl<S> Table<S> {
 
     fn read_one(&self, option: &str) -> Result<Option<Effect<S>>, Mistake> {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        let reading: Option<Reading<S>> =
-            self.row(name).map(|row| row.read(value)).or_else(|| generic::read(option));
+        let reading = self.row(name).map(|row| row.read(value)).or_else(|| generic::read(option));
         reading.ok_or_else(|| Mistake::Unknown(option.to_owned()))?.map_err(|fault| match fault {
             Fault::Expected(expected) => Mistake::Value { option: option.to_owned(), expected },
             Fault::Unsupported(risk, reason) => {
@@ -171,7 +170,7 @@ impl<S> Table<S> {
 
 /// Splits an option list at commas outside double quotes, as mount(8) does. SELinux labels contain commas.
 fn split(list: &str) -> impl Iterator<Item = &str> {
-    let mut is_quoted: bool = false;
+    let mut is_quoted = false;
     let separates = move |character: char| {
         is_quoted ^= character == '"';
         character == ',' && !is_quoted

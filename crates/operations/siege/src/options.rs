@@ -89,8 +89,8 @@ impl Options {
     /// Returns the URL from the command line, or those in `--file`. The list is never empty.
     pub fn urls(&self) -> Result<Vec<Uri>, UrlFileError> {
         let Some(path) = &self.file else { return Ok(self.url.iter().cloned().collect()) };
-        let mut text: String = String::new();
-        let bytes: usize = File::open(path)
+        let mut text = String::new();
+        let bytes = File::open(path)
             .and_then(|file| file.take(URL_FILE_BYTES_MAX + 1).read_to_string(&mut text))
             .map_err(|source| UrlFileError::Read { path: path.clone(), source })?;
         if bytes as u64 > URL_FILE_BYTES_MAX {

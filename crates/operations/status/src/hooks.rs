@@ -217,7 +217,7 @@ mod tests {
         let arguments = Arguments { directory: directory.path().into(), timeout: Duration::from_secs(2) };
         chmod(directory.path(), 0o755);
         let failures: Vec<String> = dispatch(&arguments, &event).iter().map(ToString::to_string).collect();
-        let failures: String = failures.join("\n").replace(&format!("{}/", directory.path().display()), "");
+        let failures = failures.join("\n").replace(&format!("{}/", directory.path().display()), "");
         assert_eq!(
             Vec::from_iter(failures.lines()),
             [

@@ -1,6 +1,5 @@
 //! A certificate authority with a P-256 key.
 
-use jiff::civil::Date;
 use jiff::tz::Offset;
 use jiff::{Timestamp, ToSpan};
 use rcgen::{
@@ -23,17 +22,17 @@ pub struct Authority {
 /// The validity starts yesterday, which allows for slow clocks, and ends at a midnight.
 fn parameters(name: &str, host_names: Vec<String>, days: u16) -> anyhow::Result<CertificateParams> {
     let midnight = |days: i32| -> anyhow::Result<_> {
-        let date: Date = Offset::UTC.to_datetime(Timestamp::now()).date().checked_add(days.days())?;
+        let date = Offset::UTC.to_datetime(Timestamp::now()).date().checked_add(days.days())?;
         Ok(date_time_ymd(date.year().into(), date.month() as u8, date.day() as u8))
     };
-    let mut parameters: CertificateParams = CertificateParams::new(host_names)?;
+    let mut parameters = CertificateParams::new(host_names)?;
     parameters.distinguished_name.push(DnType::CommonName, name);
     (parameters.not_before, parameters.not_after) = (midnight(-1)?, midnight(i32::from(days) + 1)?);
     Ok(parameters)
 }
 
 fn authority_parameters(name: &str) -> anyhow::Result<CertificateParams> {
-    let mut parameters: CertificateParams = parameters(name, Vec::new(), AUTHORITY_DAYS)?;
+    let mut parameters = parameters(name, Vec::new(), AUTHORITY_DAYS)?;
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(parameters)
@@ -41,8 +40,8 @@ fn authority_parameters(name: &str) -> anyhow::Result<CertificateParams> {
 
 impl Authority {
     pub fn generate(name: String) -> anyhow::Result<Self> {
-        let key: KeyPair = KeyPair::generate()?;
-        let certificate: String = authority_parameters(&name)?.self_signed(&key)?.pem();
+        let key = KeyPair::generate()?;
+        let certificate = authority_parameters(&name)?.self_signed(&key)?.pem();
         Ok(Self { name, key: key.serialize_pem(), certificate })
     }
 
@@ -53,15 +52,14 @@ impl Authority {
 
     /// A new key and its certificate in PEM format.
     pub fn issue(&self, node: &str, days: u16) -> anyhow::Result<String> {
-        let issuer: Issuer<'_, KeyPair> =
-            Issuer::new(authority_parameters(&self.name)?, KeyPair::from_pem(&self.key)?);
-        let mut parameters: CertificateParams = parameters(node, vec![node.to_owned()], days)?;
+        let issuer = Issuer::new(authority_parameters(&self.name)?, KeyPair::from_pem(&self.key)?);
+        let mut parameters = parameters(node, vec![node.to_owned()], days)?;
         parameters.is_ca = IsCa::ExplicitNoCa;
         parameters.use_authority_key_identifier_extension = true;
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         parameters.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let key: KeyPair = KeyPair::generate()?;
+        let key = KeyPair::generate()?;
         Ok(key.serialize_pem() + &parameters.signed_by(&key, &issuer)?.pem())
     }
 }

@@ -34,7 +34,7 @@ pub fn write(path: &Path, contents: &[u8], readers: Readers) -> anyhow::Result<(
         Readers::All => (0o644, None),
     };
     let replace = || -> io::Result<()> {
-        let mut new: AtomicFile = AtomicFile::create(path, "new", 0o600)?;
+        let mut new = AtomicFile::create(path, "new", 0o600)?;
         fchown(&*new.file(), None, group)?;
         new.file().set_permissions(Permissions::from_mode(mode))?;
         new.file().write_all(contents)?;

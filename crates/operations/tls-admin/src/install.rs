@@ -1,7 +1,7 @@
 //! `install`, `require` and `prefer`: changes to a node's TLS directory.
 
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
@@ -16,28 +16,28 @@ const UNCHANGED: &str = "unchanged";
 
 /// Passes only files with which a node would accept itself.
 fn usable(loaded: Result<Arc<Context>, tls::Error>) -> io::Result<Arc<Context>> {
-    let context: Arc<Context> = loaded?;
+    let context = loaded?;
     context.check_validity(std::time::SystemTime::now())?;
     context.try_handshake(&context).map(|()| context)
 }
 
 pub fn install(source: &Path, node: &NodeTls, force: bool) -> anyhow::Result<String> {
-    let offered: NodeTls = NodeTls::new(source);
+    let offered = NodeTls::new(source);
     let unusable = || {
         format!("{} is not a usable copy of a node's directory from `lockstep tls create`", source.display())
     };
-    let new: Arc<Context> = usable(offered.context()).with_context(unusable)?;
+    let new = usable(offered.context()).with_context(unusable)?;
     ensure!(
         offered.mode() != Mode::Required || node.mode() == Mode::Required,
         "`install` does not set the mode: remove {}, and run `lockstep tls require` afterwards",
         source.join(REQUIRED_FILE).display()
     );
     // A node trusts an authority before it presents a certificate from it.
-    let mut wanted: Vec<(&str, Readers)> = vec![(AUTHORITIES_FILE, Readers::All), (NODE_FILE, Readers::None)];
-    let mut console: Option<Arc<Context>> = node.console_context().ok();
+    let mut wanted = vec![(AUTHORITIES_FILE, Readers::All), (NODE_FILE, Readers::None)];
+    let mut console = node.console_context().ok();
     if [CONSOLE_FILE, CONSOLE_AUTHORITIES_FILE].iter().any(|name| source.join(name).exists()) {
         console = Some(usable(offered.console_context()).with_context(unusable)?);
-        let viewers: Readers = Role::View.gid().map_or(Readers::None, Readers::Group);
+        let viewers = Role::View.gid().map_or(Readers::None, Readers::Group);
         wanted.extend([(CONSOLE_AUTHORITIES_FILE, Readers::All), (CONSOLE_FILE, viewers)]);
     }
     ensure!(
@@ -50,10 +50,9 @@ pub fn install(source: &Path, node: &NodeTls, force: bool) -> anyhow::Result<Str
         )?;
     }
     files::create_directory(node.directory(), 0o755)?;
-    let mut has_changed: bool = false;
+    let mut has_changed = false;
     for (name, readers) in wanted {
-        let (contents, target): (Vec<u8>, PathBuf) =
-            (files::read(&source.join(name))?, node.directory().join(name));
+        let (contents, target) = (files::read(&source.join(name))?, node.directory().join(name));
         has_changed |= !files::read(&target).is_ok_and(|old| old == contents);
         files::write(&target, &contents, readers)?;
     }
@@ -70,7 +69,7 @@ pub fn require(node: &NodeTls, force: bool) -> anyhow::Result<String> {
     if node.mode() == Mode::Required {
         return Ok(UNCHANGED.to_owned());
     }
-    let obstacles: Vec<String> = if force { Vec::new() } else { links::obstacles() };
+    let obstacles = if force { Vec::new() } else { links::obstacles() };
     ensure!(
         obstacles.is_empty(),
         "not all links use TLS yet:\n  {}\nInstall certificates on all nodes and set `tls yes` in drbd.conf, or use --force.",
@@ -81,7 +80,7 @@ pub fn require(node: &NodeTls, force: bool) -> anyhow::Result<String> {
 }
 
 pub fn prefer(node: &NodeTls) -> anyhow::Result<String> {
-    let path: PathBuf = node.directory().join(REQUIRED_FILE);
+    let path = node.directory().join(REQUIRED_FILE);
     match std::fs::remove_file(&path) {
         Ok(()) => Ok("this node no longer requires TLS".to_owned()),
         Err(why) if why.kind() == ErrorKind::NotFound => Ok(UNCHANGED.to_owned()),

@@ -1,6 +1,6 @@
 //! `create` and `rotate`: the directory with a cluster's authorities and a subdirectory for each node.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ struct State {
 
 impl Generation {
     fn new() -> anyhow::Result<Self> {
-        let id: u32 = uuid::Uuid::new_v4().as_fields().0;
+        let id = uuid::Uuid::new_v4().as_fields().0;
         let generate = |purpose: &str| Authority::generate(format!("Lockstep {purpose} authority {id:08x}"));
         Ok(Self { node: generate("node")?, console: generate("console")? })
     }
@@ -40,9 +40,8 @@ impl Generation {
 
 impl State {
     fn read(directory: &Path) -> anyhow::Result<Self> {
-        let path: PathBuf = directory.join(STATE_FILE);
-        let bytes: Vec<u8> =
-            files::read(&path).context("name the directory that `lockstep tls create` has made")?;
+        let path = directory.join(STATE_FILE);
+        let bytes = files::read(&path).context("name the directory that `lockstep tls create` has made")?;
         serde_json::from_slice(&bytes)
             .with_context(|| format!("{} is damaged; restore it from a backup", path.display()))
     }
@@ -52,7 +51,7 @@ impl State {
     }
 
     fn issue(&self, directory: &Path, node: &str, days: u16) -> anyhow::Result<()> {
-        let own: PathBuf = directory.join(node);
+        let own = directory.join(node);
         files::create_directory(&own, 0o700)?;
         let write = |identity: &str, authorities: &str, pick: fn(&Generation) -> &Authority| {
             let trusted = self.previous.iter().chain([&self.issuing]).chain(&self.next);
@@ -70,7 +69,7 @@ impl State {
 }
 
 fn check_name(node: &str) -> anyhow::Result<()> {
-    let is_valid: bool = node.starts_with(|c: char| c.is_ascii_alphanumeric())
+    let is_valid = node.starts_with(|c: char| c.is_ascii_alphanumeric())
         && node.chars().all(|c| c.is_ascii_alphanumeric() || "-._:".contains(c))
         && node.len() <= NAME_BYTES_MAX
         && node != STATE_FILE;
@@ -85,7 +84,7 @@ fn check_name(node: &str) -> anyhow::Result<()> {
 fn known_nodes(directory: &Path) -> anyhow::Result<Vec<String>> {
     let mut nodes: Vec<String> = Vec::new();
     for entry in directory.read_dir().with_context(|| format!("cannot list {}", directory.display()))? {
-        let name: String = entry?.file_name().to_string_lossy().into_owned();
+        let name = entry?.file_name().to_string_lossy().into_owned();
         if directory.join(&name).join(NODE_FILE).exists() {
             check_name(&name)?;
             nodes.push(name);
@@ -96,7 +95,7 @@ fn known_nodes(directory: &Path) -> anyhow::Result<Vec<String>> {
 }
 
 fn instructions(directory: &Path, nodes: &[String]) -> String {
-    let files: PathBuf = directory.join("NODE");
+    let files = directory.join("NODE");
     format!(
         "Copy {} to each of {}, and run `lockstep tls install` on the copy.",
         files.display(),
@@ -107,8 +106,8 @@ fn instructions(directory: &Path, nodes: &[String]) -> String {
 pub fn create(directory: &Path, nodes: &[String], days: u16) -> anyhow::Result<String> {
     nodes.iter().try_for_each(|node| check_name(node))?;
     files::create_directory(directory, 0o700)?;
-    let path: PathBuf = directory.join(STATE_FILE);
-    let mut text: String = String::new();
+    let path = directory.join(STATE_FILE);
+    let mut text = String::new();
     if !path.exists() {
         ensure!(
             known_nodes(directory)?.is_empty(),
@@ -119,14 +118,14 @@ pub fn create(directory: &Path, nodes: &[String], days: u16) -> anyhow::Result<S
         text =
             format!("Created {}. Keep it secret; it is needed to add nodes and to renew.\n", path.display());
     }
-    let state: State = State::read(directory)?;
+    let state = State::read(directory)?;
     nodes.iter().try_for_each(|node| state.issue(directory, node, days))?;
     Ok(text + &instructions(directory, nodes))
 }
 
 /// Keeps a node's files of the last step, in case the node has missed it.
 fn keep_previous(own: &Path) -> anyhow::Result<()> {
-    let kept: PathBuf = own.join("previous");
+    let kept = own.join("previous");
     files::create_directory(&kept, 0o700)?;
     [AUTHORITIES_FILE, NODE_FILE, CONSOLE_AUTHORITIES_FILE, CONSOLE_FILE]
         .iter()
@@ -134,11 +133,11 @@ fn keep_previous(own: &Path) -> anyhow::Result<()> {
 }
 
 pub fn rotate(directory: &Path, days: u16) -> anyhow::Result<String> {
-    let mut state: State = State::read(directory)?;
-    let nodes: Vec<String> = known_nodes(directory)?;
+    let mut state = State::read(directory)?;
+    let nodes = known_nodes(directory)?;
     ensure!(!nodes.is_empty(), "{} has no nodes; name them with `lockstep tls create`", directory.display());
-    let again: &str = "When all nodes have done so, run `lockstep tls rotate` again.";
-    let (step, then): (&str, &str) = if let Some(next) = state.next.take() {
+    let again = "When all nodes have done so, run `lockstep tls rotate` again.";
+    let (step, then) = if let Some(next) = state.next.take() {
         state.previous = Some(std::mem::replace(&mut state.issuing, next));
         ("2 of 3: the new authority has issued the certificates", again)
     } else if state.previous.take().is_some() {

@@ -81,8 +81,8 @@ pub fn command_line() -> clap::Command {
 }
 
 pub fn main(args: Vec<OsString>) -> ExitCode {
-    let node: &NodeTls = NodeTls::system();
-    let result: anyhow::Result<String> = match cli::parse(args, USAGE) {
+    let node = NodeTls::system();
+    let result = match cli::parse(args, USAGE) {
         Command::Create { directory, nodes, validity } => issue::create(&directory, &nodes, validity.days),
         Command::Rotate { directory, validity } => issue::rotate(&directory, validity.days),
         Command::Install { source, force } => install::install(&source, node, force),

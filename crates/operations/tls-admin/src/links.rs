@@ -22,7 +22,7 @@ fn peer_count(subject: &Subject) -> usize {
 
 /// A line for each link or fault, and whether it describes a working TLS link.
 fn findings() -> Vec<(String, bool)> {
-    let subjects: Vec<Subject> = Reports::collect(TIMEOUT).of_daemons(|_| true).subjects;
+    let subjects = Reports::collect(TIMEOUT).of_daemons(|_| true).subjects;
     let mut found: Vec<(String, bool)> = Vec::new();
     for subject in &subjects {
         let mut add = |text: &str, is_good: bool| {
@@ -54,7 +54,7 @@ pub fn obstacles() -> Vec<String> {
 
 /// The output of `lockstep tls status`.
 pub fn describe(node: &NodeTls) -> String {
-    let mut lines: Vec<String> = vec![format!("mode: {}", node.mode().name())];
+    let mut lines = vec![format!("mode: {}", node.mode().name())];
     match node.context().map(|context| context.summary()) {
         _ if node.mode() == Mode::Off => {}
         Ok(Summary { name, issuer, expires, authorities }) => {

@@ -32,11 +32,10 @@ impl Gate {
     pub fn refuse_foreign(&self, request: &Request) -> Option<Response> {
         // With a password, a rebound name gains nothing: the token is stored for the real origin only.
         if matches!(self, Self::LocalUsers(_)) && !request.header("Host").is_some_and(is_loopback_name) {
-            let advice: &str =
-                "without a password, the console answers only as localhost, 127.0.0.1 or [::1]";
+            let advice = "without a password, the console answers only as localhost, 127.0.0.1 or [::1]";
             return Some(Response::error(Status::Forbidden, advice));
         }
-        let is_foreign: bool = matches!(request.header("Sec-Fetch-Site"), Some("cross-site" | "same-site"));
+        let is_foreign = matches!(request.header("Sec-Fetch-Site"), Some("cross-site" | "same-site"));
         (is_foreign && request.path() != "/")
             .then(|| Response::error(Status::Forbidden, "other sites may not use the console"))
     }
@@ -76,7 +75,7 @@ fn token(request: &Request) -> &str {
 
 /// Any port is accepted, because a tunnel may change it.
 fn is_loopback_name(host: &str) -> bool {
-    let name: &str =
+    let name =
         host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
     name.eq_ignore_ascii_case("localhost")
         || name.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())

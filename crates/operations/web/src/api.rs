@@ -1,15 +1,12 @@
 //! The data of each page. It is private to the embedded scripts, and changes with them.
 
-use std::sync::Arc;
-
 use http_server::{Request, Response, Status};
-use parking_lot::{Mutex, MutexGuard};
-use serde_json::{Value, json};
+use parking_lot::Mutex;
+use serde_json::json;
 
 use crate::board::Board;
 use crate::gzip;
 use crate::history::WHOLE_CLUSTER;
-use crate::picture::Picture;
 
 const RECENT_EVENTS: usize = 8;
 const DETAIL_EVENTS: usize = 30;
@@ -20,11 +17,10 @@ static BUILDING: Mutex<()> = Mutex::new(());
 
 /// With `after=REVISION`, waits for the next picture.
 pub fn answer(request: &Request, board: &Board) -> Response {
-    let (revision, picture): (u64, Arc<Picture>) =
-        board.next(request.query("after").and_then(|text| text.parse().ok()));
-    let _building: MutexGuard<'_, ()> = BUILDING.lock();
-    let id: String = request.query("id").unwrap_or_default();
-    let mut page: Value = match request.path() {
+    let (revision, picture) = board.next(request.query("after").and_then(|text| text.parse().ok()));
+    let _building = BUILDING.lock();
+    let id = request.query("id").unwrap_or_default();
+    let mut page = match request.path() {
         "/api/overview" => json!({
             "rows": picture.rows(None),
             "problems": picture.problems(None),
@@ -47,7 +43,7 @@ pub fn answer(request: &Request, board: &Board) -> Response {
     page["revision"] = revision.into();
     page["summary"] = picture.summary();
     if request.header("Accept-Encoding").is_some_and(|accepted| accepted.contains("gzip")) {
-        let body: Vec<u8> = gzip::compress(page.to_string().as_bytes());
+        let body = gzip::compress(page.to_string().as_bytes());
         return Response::from_bytes(Status::Ok, "application/json", body.into())
             .with_header("Content-Encoding", "gzip");
     }

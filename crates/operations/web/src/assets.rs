@@ -22,9 +22,9 @@ const FILES: &[(&str, &str)] = embedded!(
 );
 
 pub fn find(path: &str) -> Option<Response> {
-    let path: &str = if path == "/" { "/index.html" } else { path };
-    let (_, text): &(&str, &str) = FILES.iter().find(|(name, _)| *name == path)?;
-    let content_type: &str = match path.rsplit('.').next()? {
+    let path = if path == "/" { "/index.html" } else { path };
+    let (_, text) = FILES.iter().find(|(name, _)| *name == path)?;
+    let content_type = match path.rsplit('.').next()? {
         "html" => "text/html; charset=utf-8",
         "css" => "text/css; charset=utf-8",
         "svg" => "image/svg+xml",

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use serde_json::Value;
 
-use crate::collect::{Collector, Source};
+use crate::collect::Collector;
 use crate::history::History;
 use crate::picture::Picture;
 
@@ -23,21 +23,19 @@ pub struct Board {
 
 impl Board {
     pub fn start(collector: Arc<Collector>) -> Arc<Self> {
-        let current: Mutex<(u64, Arc<Picture>)> =
-            Mutex::new((0, Arc::new(Picture::new(&collector.sources()))));
-        let board: Arc<Self> =
-            Arc::new(Self { collector, current, changed: Condvar::new(), history: Mutex::default() });
-        let own: Arc<Self> = Arc::clone(&board);
+        let current = Mutex::new((0, Arc::new(Picture::new(&collector.sources()))));
+        let board = Arc::new(Self { collector, current, changed: Condvar::new(), history: Mutex::default() });
+        let own = Arc::clone(&board);
         std::thread::spawn(move || own.run());
         board
     }
 
     fn run(&self) {
         for revision in 1.. {
-            let (begun, changes): (Instant, u64) = (Instant::now(), self.collector.contact_changes());
+            let (begun, changes) = (Instant::now(), self.collector.contact_changes());
             self.collector.discover();
-            let sources: Vec<Source> = self.collector.sources();
-            let picture: Arc<Picture> = Arc::new(Picture::new(&sources));
+            let sources = self.collector.sources();
+            let picture = Arc::new(Picture::new(&sources));
             *self.current.lock() = (revision, Arc::clone(&picture));
             self.changed.notify_all();
             self.history.lock().record(Instant::now(), picture.readings());

@@ -18,14 +18,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use demand::Demand;
 use local::Local;
 use peer::Peer;
 pub use peer::{Contact, Source};
 pub use share::serve as share;
-pub use snapshot::{Finding, Notice, Report, Snapshot};
+#[cfg(test)]
+pub use snapshot::Snapshot;
+pub use snapshot::{Finding, Notice, Report};
 pub use target::{Target, brick_host, brick_path, host_of, labelled};
 
 pub const SHARE_PORT: u16 = 9956;
@@ -52,10 +54,10 @@ pub struct Collector {
 impl Collector {
     pub fn start(targets: Vec<Target>, default_port: u16) -> io::Result<Arc<Self>> {
         let (peers, viewers, contact_changes) = Default::default();
-        let collector: Arc<Self> =
+        let collector =
             Arc::new(Self { local: Local::start()?, peers, default_port, viewers, contact_changes });
         for target in targets {
-            let name: String = target.name().to_owned();
+            let name = target.name().to_owned();
             collector
                 .peers
                 .lock()
@@ -81,7 +83,7 @@ impl Collector {
 
     /// This node, then every target. Several may lead to the same node.
     pub fn sources(&self) -> Vec<Source> {
-        let mut sources: Vec<Source> = vec![Source::local(self.local.report())];
+        let mut sources = vec![Source::local(self.local.report())];
         sources.extend(self.peers.lock().values().map(|entry| entry.peer.source()));
         sources
     }
@@ -96,21 +98,21 @@ impl Collector {
 
     /// Starts to ask the nodes that the reports mention, and forgets those that are no longer mentioned.
     pub fn discover(self: &Arc<Self>) {
-        let sources: Vec<Source> = self.sources();
+        let sources = self.sources();
         let mentioned: BTreeSet<Target> =
             (sources.iter().filter(|source| source.contact == Contact::Answering))
                 .filter_map(|source| source.report.as_ref())
                 .flat_map(|report| report.mentioned().iter().cloned())
                 .collect();
-        let mut peers: MutexGuard<'_, BTreeMap<String, Entry>> = self.peers.lock();
+        let mut peers = self.peers.lock();
         peers.retain(|_, entry| entry.mentioned.is_none_or(|at| at.elapsed() < RETENTION));
         for target in mentioned {
-            let has_room: bool = peers.len() < TARGETS_MAX;
+            let has_room = peers.len() < TARGETS_MAX;
             match peers.get_mut(target.name()) {
                 // A name whose address has changed expires, and is then found again.
                 Some(Entry { peer, mentioned: Some(at) }) if *peer.target() == target => *at = Instant::now(),
                 None if has_room => {
-                    let name: String = target.name().to_owned();
+                    let name = target.name().to_owned();
                     peers.insert(
                         name,
                         Entry { peer: Peer::start(target, self), mentioned: Some(Instant::now()) },

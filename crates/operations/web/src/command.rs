@@ -77,12 +77,12 @@ impl Arguments {
     }
 
     fn tls(&self) -> Result<Option<TlsSource>, Error> {
-        let chain: PathBuf = match &self.certificate {
+        let chain = match &self.certificate {
             Some(path) => path.clone(),
             None if self.is_loopback() => return Ok(None),
             None => NodeTls::system().console_settings().certificate,
         };
-        let key: PathBuf = self.key.clone().unwrap_or_else(|| chain.clone());
+        let key = self.key.clone().unwrap_or_else(|| chain.clone());
         access::certificate_source(chain, key).map(Some).map_err(|why| Error::NoCertificate(why.into()))
     }
 
@@ -109,7 +109,7 @@ pub fn command_line() -> clap::Command {
 
 pub fn web(args: Vec<OsString>) -> ExitCode {
     let arguments: Arguments = cli::parse(args, 2);
-    let outcome: Result<(), Error> =
+    let outcome =
         if arguments.set_password { arguments.password_file().set_from_input() } else { serve(arguments) };
     outcome
         .inspect_err(|error| eprintln!("lockstep web: {error}"))
@@ -123,20 +123,19 @@ fn bind(address: SocketAddr) -> Result<(SocketAddr, TcpListener), Error> {
 }
 
 fn serve(arguments: Arguments) -> Result<(), Error> {
-    let password: Option<PasswordFile> = arguments.required_password()?;
-    let tls: Option<TlsSource> = arguments.tls()?;
+    let password = arguments.required_password()?;
+    let tls = arguments.tls()?;
     arguments.check_nodes()?;
-    let (address, listener): (SocketAddr, TcpListener) = bind(arguments.listen)?;
-    let shared: Option<(SocketAddr, TcpListener)> = arguments.share.map(bind).transpose()?;
+    let (address, listener) = bind(arguments.listen)?;
+    let shared = arguments.share.map(bind).transpose()?;
     if let Err(error) = logging::Log::new("lockstep-web").start() {
         eprintln!("lockstep web: {error}");
     }
     raise_descriptor_limit();
     let port: u16 = shared.as_ref().map_or(SHARE_PORT, |(address, _)| address.port());
-    let collector: Arc<Collector> = Collector::start(arguments.nodes, port).map_err(Error::Events)?;
-    let board: Arc<Board> = Board::start(Arc::clone(&collector));
-    let mut banner: String =
-        format!("The console is at http{}://{address}/\n", if tls.is_some() { "s" } else { "" });
+    let collector = Collector::start(arguments.nodes, port).map_err(Error::Events)?;
+    let board = Board::start(Arc::clone(&collector));
+    let mut banner = format!("The console is at http{}://{address}/\n", if tls.is_some() { "s" } else { "" });
     let (ended, first_end) = mpsc::channel::<Result<(), Error>>();
     if let Some((address, listener)) = shared {
         banner += &format!("Other nodes collect from {address}\n");
@@ -160,6 +159,6 @@ fn spawn_server(
 /// Two full ports, and two sockets to each of hundreds of bricks, exceed the usual soft limit.
 fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let maximum: Option<u64> = getrlimit(Resource::Nofile).maximum;
+    let maximum = getrlimit(Resource::Nofile).maximum;
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }

@@ -36,7 +36,7 @@ impl History {
             .collect();
         for (id, reading) in readings.into_iter().chain(gaps) {
             if self.0.contains_key(&id) || !reading.is_empty() && self.0.len() < SERIES_MAX {
-                let points: &mut VecDeque<(Instant, Reading)> = self.0.entry(id).or_default();
+                let points = self.0.entry(id).or_default();
                 if points.back().is_none_or(|(at, _)| now - *at >= STEP_MIN) {
                     points.push_back((now, reading));
                 }
@@ -47,8 +47,7 @@ impl History {
     /// The points' ages in seconds, and the values of each channel that has any. A missing value is null.
     pub fn series(&self, id: &str, now: Instant) -> Value {
         let points = || self.0.get(id).into_iter().flatten();
-        let mut series: Value =
-            json!({ "age": Vec::from_iter(points().map(|(at, _)| (now - *at).as_secs_f64())) });
+        let mut series = json!({ "age": Vec::from_iter(points().map(|(at, _)| (now - *at).as_secs_f64())) });
         for (index, (name, ..)) in CHANNELS.iter().enumerate() {
             if points().any(|(_, reading)| reading.get(index).is_some()) {
                 series[name] = points().map(|(_, reading)| reading.get(index)).collect();

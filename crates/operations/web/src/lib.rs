@@ -21,6 +21,4 @@ mod picture;
 mod rates;
 mod site;
 
-use parking_lot::{Mutex, MutexGuard};
-
 pub use command::{command_line, web};

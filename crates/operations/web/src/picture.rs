@@ -37,7 +37,7 @@ enum Focus<'a> {
 impl Picture {
     /// The first source is this node.
     pub fn new(sources: &[Source]) -> Self {
-        let nodes: Nodes = Nodes::new(sources);
+        let nodes = Nodes::new(sources);
         Self { objects: objects::merge(&nodes), nodes }
     }
 
@@ -65,8 +65,8 @@ impl Picture {
         {
             return self.of_kind(Kind::Volume).find(|volume| volume::has_brick(volume, brick));
         }
-        let source: &str = mount.get("source");
-        let by_name: Option<&str> = source.strip_prefix("/dev/drbd/by-res/");
+        let source = mount.get("source");
+        let by_name = source.strip_prefix("/dev/drbd/by-res/");
         self.of_kind(Kind::Mirror).filter(|_| !source.is_empty()).find(|mirror| {
             mirror.on(mount.node()).is_some_and(|end| {
                 end.get("device") == source
@@ -77,12 +77,12 @@ impl Picture {
 
     /// The current rates by id, the most important first.
     pub fn readings(&self) -> Vec<(String, Reading)> {
-        let mut total: Reading = Reading::default();
+        let mut total = Reading::default();
         let mut servers: Vec<(String, Reading)> =
             self.nodes.iter().map(|node| (node.id(), Reading::default())).collect();
         let (mut objects, mut bricks) = <(Vec<(String, Reading)>, Vec<(String, Reading)>)>::default();
         for object in &self.objects {
-            let mut reading: Reading = Reading::default();
+            let mut reading = Reading::default();
             for view in object.live().filter(|view| !view.rates().whole.is_empty()) {
                 reading = reading.merged(&view.rates().whole);
                 servers[view.node()].1 = servers[view.node()].1.plus(&view.rates().whole);

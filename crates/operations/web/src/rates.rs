@@ -87,14 +87,14 @@ pub fn between(before: &[Subject], subjects: &[Subject], seconds: f32) -> Vec<Ra
     let before: BTreeMap<(Kind, &str), &[Sample]> =
         before.iter().map(|old| ((old.kind, &*old.name), &*old.samples)).collect();
     let rates = |subject: &Subject| {
-        let earlier: &[Sample] = before.get(&(subject.kind, &subject.name)).copied().unwrap_or_default();
+        let earlier = before.get(&(subject.kind, &subject.name)).copied().unwrap_or_default();
         of_subject(earlier, subject, seconds)
     };
     subjects.iter().map(rates).collect()
 }
 
 fn of_subject(earlier: &[Sample], subject: &Subject, seconds: f32) -> Rates {
-    let mut rates: Rates = Rates::default();
+    let mut rates = Rates::default();
     if subject.kind == Kind::Mirror {
         let speed: Option<u64> = subject
             .progress
@@ -106,7 +106,7 @@ fn of_subject(earlier: &[Sample], subject: &Subject, seconds: f32) -> Rates {
     for (channel, (_, metric, _)) in CHANNELS.iter().enumerate() {
         let Some(metric) = metric else { continue };
         for sample in subject.samples.iter().filter(|sample| sample.name == metric.name) {
-            let value: Option<f32> = match metric.kind {
+            let value = match metric.kind {
                 MetricType::Gauge => Some(sample.value as f32),
                 MetricType::Counter => {
                     (earlier.iter().find(|old| old.name == sample.name && old.labels == sample.labels))

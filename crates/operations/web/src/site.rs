@@ -38,7 +38,7 @@ pub fn serve(
     gate: Gate,
     board: &Arc<Board>,
 ) -> io::Result<()> {
-    let gate: Arc<Gate> = Arc::new(gate);
+    let gate = Arc::new(gate);
     let handle = |request: Request| route(request, &gate, board);
     match tls {
         Some(tls) => http_server::serve_tls(listener, &HTTP, tls, None, handle),
@@ -54,7 +54,7 @@ fn route(request: Request, gate: &Arc<Gate>, board: &Arc<Board>) -> Reply {
         // On this thread, so that only one hash at a time takes memory.
         ("POST" | "DELETE", "/session") => gate.change_session(&request),
         ("GET" | "HEAD", path) if path.starts_with("/api/") => {
-            let (gate, board): (Arc<Gate>, Arc<Board>) = (Arc::clone(gate), Arc::clone(board));
+            let (gate, board) = (Arc::clone(gate), Arc::clone(board));
             return Reply::Deferred(Box::new(move || {
                 gate.refuse(&request).unwrap_or_else(|| api::answer(&request, &board).keep_alive())
             }));

@@ -50,7 +50,7 @@ struct Pool {
 fn pool_for(len: usize) -> Option<(&'static Class, MutexGuard<'static, Pool>)> {
     static POOLS: [Mutex<Pool>; CLASSES.len()] =
         [const { Mutex::new(Pool { permanent: Vec::new(), spare: Vec::new(), numbered: 0 }) }; _];
-    let index: usize = CLASSES.iter().position(|class| len <= class.capacity)?;
+    let index = CLASSES.iter().position(|class| len <= class.capacity)?;
     Some((&CLASSES[index], POOLS[index].lock()))
 }
 
@@ -62,18 +62,18 @@ fn layout(capacity: usize) -> Layout {
 impl Allocation {
     /// Returns memory with a capacity of at least `len`.
     pub(crate) fn take(len: usize) -> Self {
-        let (capacity, number): (usize, Option<u16>) = match pool_for(len) {
+        let (capacity, number) = match pool_for(len) {
             Some((class, mut pool)) => {
                 if let Some(free) = pool.permanent.pop().or_else(|| pool.spare.pop()) {
                     return free;
                 }
-                let number: Option<u16> = class.numbers.clone().nth(pool.numbered);
+                let number = class.numbers.clone().nth(pool.numbered);
                 pool.numbered += usize::from(number.is_some());
                 (class.capacity, number)
             }
             None => (len.next_multiple_of(ALIGNMENT_BYTES), None),
         };
-        let layout: Layout = layout(capacity);
+        let layout = layout(capacity);
         // SAFETY: the layout's size is not zero, because it includes the headroom.
         let Some(base) = NonNull::new(unsafe { alloc_zeroed(layout) }) else { handle_alloc_error(layout) };
         Self { base, capacity, number }

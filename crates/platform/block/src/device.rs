@@ -131,7 +131,7 @@ impl FileDevice {
     /// # Errors
     /// If the device does not support direct I/O.
     pub fn shared(self) -> io::Result<Self> {
-        let sector_bytes: Option<u64> = self.topology()?.map(|topology| topology.logical_sector_bytes);
+        let sector_bytes = self.topology()?.map(|topology| topology.logical_sector_bytes);
         match sector_bytes.filter(|bytes| *bytes > 0 && self.direct.is_some()) {
             Some(bytes) => Ok(Self { shared_sector_bytes: Some(bytes as usize), ..self }),
             None => Err(io::Error::new(io::ErrorKind::Unsupported, "the device does not support direct I/O")),
@@ -139,7 +139,7 @@ impl FileDevice {
     }
 
     fn check_within(&self, offset: u64, len: usize) -> io::Result<()> {
-        let end: u64 = offset.saturating_add(len as u64);
+        let end = offset.saturating_add(len as u64);
         if end > self.size_bytes() && end > self.measure()? {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -155,15 +155,15 @@ impl FileDevice {
         sector_bytes: usize,
     ) -> io::Result<(Buffer, u64, usize)> {
         let within = (offset % sector_bytes as u64) as usize;
-        let start: u64 = offset - within as u64;
-        let all: usize = (within + len).next_multiple_of(sector_bytes);
+        let start = offset - within as u64;
+        let all = (within + len).next_multiple_of(sector_bytes);
         self.check_within(start, all)?;
         Ok((Buffer::new(all), start, within))
     }
 
     /// The direct descriptor, if a transfer is large and aligned. The kernel keeps it coherent with the buffered one.
     fn direct_for(&self, bytes: &[u8], offset: u64) -> Option<&File> {
-        let is_direct: bool = bytes.len() >= DIRECT_BYTES_MIN && is_aligned(bytes, offset, ALIGNMENT_BYTES);
+        let is_direct = bytes.len() >= DIRECT_BYTES_MIN && is_aligned(bytes, offset, ALIGNMENT_BYTES);
         self.direct.as_ref().filter(|_| is_direct)
     }
 
@@ -265,9 +265,8 @@ impl Device for FileDevice {
     }
 
     fn descriptor_for(&self, offset: u64, len: usize) -> Option<BorrowedFd<'_>> {
-        let is_whole: bool =
-            offset.is_multiple_of(ALIGNMENT_BYTES as u64) && len.is_multiple_of(ALIGNMENT_BYTES);
-        let is_direct: bool = self.shared_sector_bytes.is_some() || is_whole && len >= DIRECT_BYTES_MIN;
+        let is_whole = offset.is_multiple_of(ALIGNMENT_BYTES as u64) && len.is_multiple_of(ALIGNMENT_BYTES);
+        let is_direct = self.shared_sector_bytes.is_some() || is_whole && len >= DIRECT_BYTES_MIN;
         Some(self.direct.as_ref().filter(|_| is_direct).unwrap_or(&self.file).as_fd())
     }
 

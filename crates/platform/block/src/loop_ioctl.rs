@@ -138,15 +138,15 @@ pub fn remove_partition(device: &File, number: u32) -> io::Result<()> {
 
 fn blkpg(device: &File, operation: libc::c_int, number: u32, sectors: SectorRange) -> io::Result<()> {
     let bytes = |value: u64| i64::try_from(value).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput));
-    let mut partition: BlkpgPartition = BlkpgPartition {
+    let mut partition = BlkpgPartition {
         start_bytes: bytes(sectors.byte_offset())?,
         length_bytes: bytes(sectors.bytes())?,
         number: number as libc::c_int,
         device_name: [0; 64],
         volume_name: [0; 64],
     };
-    let data_len: libc::c_int = size_of::<BlkpgPartition>() as libc::c_int;
-    let mut argument: BlkpgArg = BlkpgArg { operation, flags: 0, data_len, data: &raw mut partition };
+    let data_len = size_of::<BlkpgPartition>() as libc::c_int;
+    let mut argument = BlkpgArg { operation, flags: 0, data_len, data: &raw mut partition };
     // SAFETY: BLKPG reads one blkpg_ioctl_arg and the blkpg_partition that it points to. Both have the
     // kernel's layout and outlive the call.
     checked(unsafe { libc::ioctl(device.as_raw_fd(), BLKPG, &raw mut argument) }).map(drop)

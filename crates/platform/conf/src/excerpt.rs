@@ -24,9 +24,9 @@ impl SourceCode for Excerpts<'_> {
         lines_before: usize,
         lines_after: usize,
     ) -> Result<Box<dyn SpanContents<'a> + 'a>, MietteError> {
-        let (skipped_lines, skipped_bytes): (usize, usize) =
+        let (skipped_lines, skipped_bytes) =
             self.sources.line_before(self.file, span.offset(), lines_before + 1);
-        let rest: &[u8] = &self.sources.shown(self.file).as_bytes()[skipped_bytes..];
+        let rest = &self.sources.shown(self.file).as_bytes()[skipped_bytes..];
         let within: SourceSpan = (span.offset() - skipped_bytes, span.len()).into();
         let found: Box<dyn SpanContents<'a> + 'a> = rest.read_span(&within, lines_before, lines_after)?;
         Ok(Box::new(MietteSpanContents::new_named(

@@ -105,7 +105,7 @@ impl Sources {
     /// The 0-based number and the offset of the line that is up to `lines` lines above the byte `offset`.
     pub(crate) fn line_before(&self, file: FileId, offset: usize, lines: usize) -> (usize, usize) {
         let line_starts: &[usize] = &self.files[file.0 as usize].line_starts;
-        let line: usize = line_starts.partition_point(|&start| start <= offset).saturating_sub(lines);
+        let line = line_starts.partition_point(|&start| start <= offset).saturating_sub(lines);
         (line, line.checked_sub(1).map_or(0, |previous| line_starts[previous]))
     }
 

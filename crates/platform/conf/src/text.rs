@@ -8,7 +8,7 @@ pub const NOT_UTF8: char = char::REPLACEMENT_CHARACTER;
 ///
 /// Comments may be in any encoding that extends ASCII, so bytes that are not UTF-8 become [`NOT_UTF8`].
 pub fn decode(bytes: &[u8]) -> String {
-    let text: String = match bytes {
+    let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
         [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),

@@ -53,7 +53,7 @@ impl Role {
     }
 
     fn gid_in(self, group_file: &str) -> Option<u32> {
-        let prefix: String = self.group() + ":";
+        let prefix = self.group() + ":";
         group_file.lines().find_map(|line| line.strip_prefix(&prefix))?.split(':').nth(1)?.parse().ok()
     }
 

@@ -215,8 +215,7 @@ impl FuseFile {
 
     fn list(&self, read: &ReadIn) -> Directory {
         let mut directory = Directory::new(read.size);
-        let entries: [(u64, &OsStr); 3] =
-            [(ROOT_ID, OsStr::new(".")), (ROOT_ID, OsStr::new("..")), (FILE_ID, &self.name)];
+        let entries = [(ROOT_ID, OsStr::new(".")), (ROOT_ID, OsStr::new("..")), (FILE_ID, &self.name)];
         for ((ino, name), next_offset) in entries.into_iter().zip(1..) {
             if next_offset > read.offset && !directory.push(&Entry { ino, next_offset, kind: 0, name }) {
                 break;
@@ -373,13 +372,12 @@ impl Frontend for FuseFile {
 
     /// Fails with `NotConnected` once the file system is unmounted or its connection aborted.
     fn poll(&mut self, requests: &mut Vec<Request>) -> io::Result<()> {
-        let mut batch: Batch = Batch::default();
+        let mut batch = Batch::default();
         loop {
             match self.session.receive()? {
                 Received::Message(message) => {
-                    let request: Option<Request> = self.handle_message(message)?;
-                    let has_room: bool =
-                        batch.add(request.as_ref().map_or(0, |request| request.op.data_bytes()));
+                    let request = self.handle_message(message)?;
+                    let has_room = batch.add(request.as_ref().map_or(0, |request| request.op.data_bytes()));
                     requests.extend(request);
                     if !has_room {
                         break;
@@ -413,7 +411,7 @@ impl Frontend for FuseFile {
     }
 
     fn send_replies(&mut self) {
-        let sent: io::Result<()> = self.write_replies.send(self.session.transport());
+        let sent = self.write_replies.send(self.session.transport());
         self.log_if_unsent(sent);
     }
 }

@@ -79,7 +79,7 @@ impl StagedNode {
     /// Opens a device by its number, because a container's /dev lacks the kernel's node.
     pub(crate) fn open(self, kind: FileType, device: u64, access: Access) -> Result<File, LoopError> {
         self.make_private(kind, device)?;
-        let writes: bool = access == Access::ReadWrite;
+        let writes = access == Access::ReadWrite;
         File::options().read(true).write(writes).open(&self.0).map_err(failed("open", &self.0))
     }
 
@@ -105,7 +105,7 @@ impl Drop for StagedNode {
 /// The id of the `disk` group. Reads /etc/group directly, because a failover must not wait for a directory
 /// service.
 fn disk_group() -> Option<u32> {
-    let groups: Vec<u8> = std::fs::read("/etc/group").ok()?;
+    let groups = std::fs::read("/etc/group").ok()?;
     String::from_utf8_lossy(&groups).lines().find_map(|line| {
         let mut fields = line.split(':');
         fields.next().filter(|&name| name == GROUP)?;

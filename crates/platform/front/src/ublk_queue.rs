@@ -1,6 +1,5 @@
 //! Presents a device through ublk.
 
-use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
@@ -35,11 +34,11 @@ impl UblkQueue {
     /// # Errors
     /// If the device is gone or has another server.
     pub fn open(device: Device, node: &Path) -> io::Result<Self> {
-        let number: u64 = device.queue_number()?;
-        let file: File = StagedNode::beside(node)
+        let number = device.queue_number()?;
+        let file = StagedNode::beside(node)
             .and_then(|staged| staged.open(FileType::CharacterDevice, number, Access::ReadWrite))
             .map_err(io::Error::other)?;
-        let size_bytes: Arc<AtomicU64> = Arc::new(device.geometry()?.size_bytes.into());
+        let size_bytes = Arc::new(device.geometry()?.size_bytes.into());
         Ok(Self { device, queue: Queue::new(file)?, size_bytes, in_flight: InFlight::new() })
     }
 
@@ -68,13 +67,13 @@ impl AsFd for UblkQueue {
 
 impl Frontend for UblkQueue {
     fn poll(&mut self, requests: &mut Vec<Request>) -> io::Result<()> {
-        let mut batch: Batch = Batch::default();
+        let mut batch = Batch::default();
         // The requests of a dropped queue wait for a recovery, which only a new worker starts.
         for request in self.queue.receive(|bytes| batch.add(bytes)).expect("the kernel accepts ublk commands")
         {
             match self.validate(&request) {
                 Ok(op) => {
-                    let payload: Option<Buffer> =
+                    let payload =
                         if let Operation::Write(data) = request.operation { Some(data) } else { None };
                     requests.push(Request { id: self.in_flight.insert(request.tag), op, payload });
                 }

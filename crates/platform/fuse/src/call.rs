@@ -4,7 +4,6 @@ use std::io::IoSlice;
 use std::sync::Arc;
 
 use block::Buffer;
-use parking_lot::MutexGuard;
 use rustix::io::Errno;
 
 use crate::abi::opcode;
@@ -105,9 +104,8 @@ impl Call {
             ReplyChannel::Ring(slot) => {
                 // Keep the message until `read` returns, so that a panic in it fails the request.
                 let message: &mut Message = self.message.as_mut().expect("not answered yet");
-                let mut pages: Option<MutexGuard<'_, Pages>> = slot.pages(message);
-                let outcome: Result<usize, Errno> =
-                    read(message.payload_mut(size as usize), pages.as_deref_mut());
+                let mut pages = slot.pages(message);
+                let outcome = read(message.payload_mut(size as usize), pages.as_deref_mut());
                 drop(pages);
                 self.reply_state = ReplyState::Sent;
                 slot.reply_in_place(self.message.take().expect("not answered yet"), outcome);

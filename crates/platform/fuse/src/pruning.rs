@@ -46,7 +46,7 @@ impl Pruning {
         if self.limit == 0 || self.order.put(node, ()).is_some() || self.order.len() <= self.limit {
             return;
         }
-        let count: usize = BATCH.min(self.limit.div_ceil(4));
+        let count = BATCH.min(self.limit.div_ceil(4));
         self.added += 1;
         // Four offers for each new inode make up for those that are in use.
         if self.added * 4 >= count {

@@ -68,10 +68,10 @@ pub fn serve(
     let _ = sched_setaffinity(None, &processor);
 
     let (sender, replies) = sync_channel::<Reply>(1);
-    let pages: Arc<Mutex<Pages>> = Arc::new(Mutex::new(Pages::new(pool.is_some())?));
-    let zero_copy: Option<(Pool, Arc<Mutex<Pages>>)> = pool.map(|pool| (pool, Arc::clone(&pages)));
-    let mut entry: Entry = Entry::new(queue, negotiated, zero_copy, move |reply| drop(sender.send(reply)));
-    let mut command: squeue::Entry128 = entry.register(device);
+    let pages = Arc::new(Mutex::new(Pages::new(pool.is_some())?));
+    let zero_copy = pool.map(|pool| (pool, Arc::clone(&pages)));
+    let mut entry = Entry::new(queue, negotiated, zero_copy, move |reply| drop(sender.send(reply)));
+    let mut command = entry.register(device);
     loop {
         // SAFETY: an entry's memory is never freed.
         if !has_request(unsafe { locked(&pages).fetch(&command) }?)? {

@@ -137,11 +137,11 @@ impl Server {
         let (handler, negotiated) = (&handler, self.negotiated());
         let queues = if negotiated.flags.contains(InitFlags::OVER_IO_URING) { ring::queues()? } else { 0 };
         let processors = thread::available_parallelism().map_or(1, usize::from);
-        let readers: &Readers = &Readers::new(processors.clamp(*READERS.start(), *READERS.end()));
+        let readers = &Readers::new(processors.clamp(*READERS.start(), *READERS.end()));
         let failure: OnceLock<io::Error> = OnceLock::new();
         let queue_threads = (THREADS.end() / processors).clamp(*QUEUE_THREADS.start(), *QUEUE_THREADS.end());
         // With larger pages, the kernel's buffers and reads would exceed `max_write_bytes`.
-        let has_pools: bool =
+        let has_pools =
             negotiated.flags.contains(InitFlags::IO_URING_BUFPOOL) && rustix::param::page_size() == 4096;
         let add_pool = |queue: u16| match has_pools {
             true => ring::Pool::add(
@@ -157,7 +157,7 @@ impl Server {
             let (mut threads, failure) = (Vec::new(), &failure);
             for number in 0..usize::from(queues) * queue_threads {
                 let (queue, device) = ((number / queue_threads) as u16, self.sessions[0].transport().clone());
-                let pool: Option<ring::Pool> = pools[usize::from(queue)];
+                let pool = pools[usize::from(queue)];
                 let thread = thread::Builder::new().name(format!("fuse/cpu{queue}"));
                 threads.push(
                     thread.spawn_scoped(scope, move || {
@@ -191,7 +191,7 @@ fn serve<'scope>(
     failure: &'scope OnceLock<io::Error>,
 ) {
     while readers.join() {
-        let received: io::Result<Received> = loop {
+        let received = loop {
             match session.receive() {
                 // Nothing limits the number of FORGETs, so they must not start threads.
                 Ok(Received::Message(message)) if message.is_forget() => {
@@ -200,7 +200,7 @@ fn serve<'scope>(
                 other => break other,
             }
         };
-        let needs_thread: bool = readers.leave();
+        let needs_thread = readers.leave();
         match received {
             Ok(Received::Message(message)) => {
                 if needs_thread {

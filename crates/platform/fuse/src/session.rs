@@ -140,15 +140,15 @@ impl<T: Transport> Session<T> {
     fn receive_once(&self) -> io::Result<Message> {
         let large_bytes =
             (self.negotiated.max_write_bytes.min(MAX_WRITE_BYTES_MAX) as usize).max(SMALL_BYTES);
-        let (mut small, mut large): (Buffer, Buffer) = (Buffer::new(SMALL_BYTES), Buffer::new(large_bytes));
+        let (mut small, mut large) = (Buffer::new(SMALL_BYTES), Buffer::new(large_bytes));
         let mut parts = [
             IoSliceMut::new(
                 &mut small.with_headroom_mut(WRITE_HEADROOM_BYTES)[..WRITE_HEADROOM_BYTES + SMALL_BYTES],
             ),
             IoSliceMut::new(&mut large.with_headroom_mut(0)[SMALL_BYTES..large_bytes]),
         ];
-        let len: usize = self.transport.receive(&mut parts)?;
-        let in_small: usize = WRITE_HEADROOM_BYTES + SMALL_BYTES;
+        let len = self.transport.receive(&mut parts)?;
+        let in_small = WRITE_HEADROOM_BYTES + SMALL_BYTES;
         if len <= in_small {
             return Ok(Message::new(small, WRITE_HEADROOM_BYTES, len, self.negotiated.flags));
         }

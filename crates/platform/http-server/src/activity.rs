@@ -4,7 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -48,7 +48,7 @@ impl Activity {
     pub async fn expiry(&self) {
         let (Timeout::Total(timeout) | Timeout::Idle(timeout)) = self.timeout;
         loop {
-            let left: Duration = match *self.state() {
+            let left = match *self.state() {
                 (Phase::Deferred, _) => timeout,
                 (_, since) => timeout.saturating_sub(since.elapsed()),
             };
@@ -76,8 +76,8 @@ impl AsyncRead for WatchedStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before: usize = buffer.filled().len();
-        let outcome: Poll<io::Result<()>> = Pin::new(&mut self.stream).poll_read(context, buffer);
+        let before = buffer.filled().len();
+        let outcome = Pin::new(&mut self.stream).poll_read(context, buffer);
         if buffer.filled().len() > before && matches!(self.activity.timeout, Timeout::Idle(_)) {
             self.activity.state().1 = Instant::now();
         }

@@ -10,7 +10,6 @@ use futures_util::future::select;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONNECTION, HeaderValue};
-use hyper::http::request::Parts;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -18,9 +17,9 @@ use rustls::server::Acceptor;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
+use tokio_rustls::LazyConfigAcceptor;
 
-use crate::activity::{Activity, Phase, WatchedStream};
+use crate::activity::{Activity, Phase};
 use crate::{Config, Reply, Request, Response, Status, TlsSource};
 
 /// hyper panics at a smaller buffer.
@@ -43,7 +42,7 @@ pub struct Service {
 
 impl Service {
     pub fn new(config: Config, tls: Option<TlsSource>, handler: mpsc::Sender<Call>) -> Self {
-        let threads: Semaphore = Semaphore::new(config.connections_max.min(Semaphore::MAX_PERMITS));
+        let threads = Semaphore::new(config.connections_max.min(Semaphore::MAX_PERMITS));
         Self { config, tls, handler, threads: Arc::new(threads) }
     }
 
@@ -56,12 +55,11 @@ impl Service {
         stream.set_nodelay(true)?;
         // A silent client gets no buffers.
         stream.readable().await?;
-        let stream: WatchedStream = activity.watch(stream);
+        let stream = activity.watch(stream);
         let Some(tls) = &self.tls else { return self.serve(stream, client, activity).await };
-        let hello: StartHandshake<WatchedStream> =
-            LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let Some(config) = tls() else { return Ok(()) };
-        let stream: tokio_rustls::server::TlsStream<WatchedStream> = hello.into_stream(config).await?;
+        let stream = hello.into_stream(config).await?;
         self.serve(stream, client, activity).await
     }
 
@@ -71,7 +69,7 @@ impl Service {
         client: SocketAddr,
         activity: &Activity,
     ) -> io::Result<()> {
-        let opened: Instant = Instant::now();
+        let opened = Instant::now();
         http1::Builder::new()
             .half_close(true)
             .title_case_headers(true)
@@ -95,26 +93,25 @@ impl Service {
         activity: &Activity,
         opened: Instant,
     ) -> io::Result<hyper::Response<Full<Bytes>>> {
-        let (head, mut incoming): (Parts, Incoming) = request.into_parts();
+        let (head, mut incoming) = request.into_parts();
         let mut body: Vec<u8> = Vec::new();
         while body.len() < self.config.body_bytes_max
             && let Some(frame) = incoming.frame().await
         {
-            let data: Bytes = frame.map_err(io::Error::other)?.into_data().unwrap_or_default();
+            let data = frame.map_err(io::Error::other)?.into_data().unwrap_or_default();
             body.extend(&data[..data.len().min(self.config.body_bytes_max - body.len())]);
         }
         let (sender, reply) = oneshot::channel::<Reply>();
         self.handler.send((Request::new(head, body, client), sender)).await.map_err(io::Error::other)?;
-        let reply: Reply = reply.await.map_err(io::Error::other)?;
-        let response: Response = match reply {
+        let reply = reply.await.map_err(io::Error::other)?;
+        let response = match reply {
             Reply::Immediate(response) => response,
             Reply::Deferred(work) => self.defer(work, activity).await?,
         };
         if response.is_kept_alive() {
             activity.enter(Phase::KeptAlive);
         }
-        let mut encoded: hyper::Response<Full<Bytes>> =
-            response.encode(&self.config).map_err(io::Error::other)?;
+        let mut encoded = response.encode(&self.config).map_err(io::Error::other)?;
         if opened.elapsed() >= CONNECTION_AGE_MAX {
             encoded.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -139,7 +136,7 @@ impl Service {
             let _ = sender.send(work());
             drop(permit);
         })?;
-        let response: Response = response.await.map_err(io::Error::other)?;
+        let response = response.await.map_err(io::Error::other)?;
         activity.enter(Phase::Anonymous);
         Ok(response)
     }

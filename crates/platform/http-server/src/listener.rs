@@ -36,12 +36,12 @@ pub fn run(
 ) -> io::Result<()> {
     listener.set_nonblocking(true)?;
     rustix::net::listen(listener, BACKLOG)?;
-    let runtime: Runtime = Builder::new_current_thread().enable_all().build()?;
+    let runtime = Builder::new_current_thread().enable_all().build()?;
     let (handler, mut calls) = mpsc::channel::<Call>(16);
-    let service: Arc<Service> = Arc::new(Service::new(*config, tls, handler));
-    let mut connections: Connections = Connections::new();
+    let service = Arc::new(Service::new(*config, tls, handler));
+    let mut connections = Connections::new();
     runtime.block_on(async {
-        let listener: TcpListener = TcpListener::from_std(listener.try_clone()?)?;
+        let listener = TcpListener::from_std(listener.try_clone()?)?;
         let answer = async {
             while let Some((request, reply)) = calls.recv().await {
                 // The client may be gone.
@@ -82,9 +82,8 @@ async fn accept(
                 if connections.len() >= config.connections_max {
                     displace(connections);
                 }
-                let activity: Arc<Activity> = Arc::new(Activity::new(config.timeout));
-                let task: JoinHandle<()> =
-                    tokio::spawn(Arc::clone(service).run(stream, client, Arc::clone(&activity)));
+                let activity = Arc::new(Activity::new(config.timeout));
+                let task = tokio::spawn(Arc::clone(service).run(stream, client, Arc::clone(&activity)));
                 connections.push_back((task, activity));
                 // Otherwise a burst would displace connections before they are read.
                 tokio::task::yield_now().await;
@@ -97,7 +96,7 @@ async fn accept(
 
 /// Closes the oldest anonymous connection. The newer half is spared, so that a new client has time to authenticate.
 fn displace(connections: &mut Connections) {
-    let anonymous: Option<usize> = (connections.iter().take(connections.len() / 2))
+    let anonymous = (connections.iter().take(connections.len() / 2))
         .position(|(_, activity)| activity.phase() == Phase::Anonymous);
     if let Some((task, _)) = connections.remove(anonymous.unwrap_or(0)) {
         task.abort();

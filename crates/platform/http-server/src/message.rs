@@ -62,8 +62,8 @@ impl Request {
 
     /// Returns the decoded value of the first query parameter with this name.
     pub fn query(&self, name: &str) -> Option<String> {
-        let query: &str = self.head.uri.query()?;
-        let value: &str = query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
+        let query = self.head.uri.query()?;
+        let value = query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
         Some(decode(&value.replace('+', " ")))
     }
 
@@ -124,7 +124,7 @@ impl Response {
     }
 
     pub(crate) fn encode(self, config: &Config) -> hyper::http::Result<hyper::Response<Full<Bytes>>> {
-        let mut builder: Builder = Builder::new()
+        let mut builder = Builder::new()
             .status(self.status.code())
             .header(CONTENT_TYPE, self.content_type)
             .header(CONTENT_LENGTH, self.body.len());

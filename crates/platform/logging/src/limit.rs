@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 const PERIOD: Duration = Duration::from_secs(60);
 
@@ -21,16 +21,15 @@ impl LogLimit {
 
     /// Whether to log `reason` about a caller. Its port does not make a message different.
     pub fn admits(&self, caller: Option<SocketAddr>, reason: impl ToString) -> bool {
-        let mut hasher: DefaultHasher = DefaultHasher::new();
+        let mut hasher = DefaultHasher::new();
         (caller.map(|caller| caller.ip()), reason.to_string()).hash(&mut hasher);
         self.admits_at(Instant::now(), hasher.finish())
     }
 
     fn admits_at(&self, now: Instant, message: u64) -> bool {
-        let mut recent: MutexGuard<'_, Vec<(Instant, u64)>> = self.0.lock();
+        let mut recent = self.0.lock();
         recent.retain(|(at, _)| now.duration_since(*at) < PERIOD);
-        let is_admitted: bool =
-            recent.len() < MESSAGES_MAX && recent.iter().all(|(_, other)| *other != message);
+        let is_admitted = recent.len() < MESSAGES_MAX && recent.iter().all(|(_, other)| *other != message);
         if is_admitted {
             recent.push((now, message));
         }

@@ -209,10 +209,10 @@ impl NbdDisk {
         from: &[u8],
         into: &mut [u8],
     ) -> io::Result<()> {
-        let error: u32 = with_retries(|| {
-            let mut socket: UnixStream =
+        let error = with_retries(|| {
+            let mut socket =
                 connection.take().map_or_else(|| connect(&self.path).map(|(socket, _)| socket), Ok)?;
-            let error: u32 = exchange(&mut socket, head, from, into)?;
+            let error = exchange(&mut socket, head, from, into)?;
             *connection = Some(socket);
             Ok(error)
         })?;

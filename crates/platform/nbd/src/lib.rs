@@ -40,7 +40,7 @@ pub fn socket_of(device: &Path, sockets: &Path) -> Option<PathBuf> {
     let number = device.metadata().ok()?.rdev();
     let (major, minor) = (rustix::fs::major(number), rustix::fs::minor(number));
     let sysfs: PathBuf = format!("/sys/dev/block/{major}:{minor}").into();
-    let socket: PathBuf = match std::fs::read_to_string(sysfs.join("loop/backing_file")) {
+    let socket = match std::fs::read_to_string(sysfs.join("loop/backing_file")) {
         Ok(file) => socket_beside(Path::new(file.trim_end_matches('\n'))),
         Err(_) => socket_link(sockets, sysfs.read_link().ok()?.file_name()?).read_link().ok()?,
     };

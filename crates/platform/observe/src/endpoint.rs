@@ -72,7 +72,7 @@ impl Endpoint {
     /// Registers this process, replacing a crashed predecessor.
     pub(crate) fn create(daemon: Daemon) -> io::Result<(Self, Server)> {
         let (directory, server) = Self::bind(&daemon)?;
-        let mut staged: AtomicFile = AtomicFile::create(&directory.join(IDENTITY), "new", 0o600)?;
+        let mut staged = AtomicFile::create(&directory.join(IDENTITY), "new", 0o600)?;
         staged.file().write_all(&serde_json::to_vec(&daemon)?)?;
         staged.file().set_permissions(Permissions::from_mode(0o644))?;
         staged.commit(Durability::Unsynced)?;

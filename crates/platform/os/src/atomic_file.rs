@@ -19,7 +19,7 @@ pub enum Durability {
 
 /// Replaces `path` with a file of the given mode and contents.
 pub fn replace(path: &Path, contents: &[u8], mode: u32, durability: Durability) -> io::Result<()> {
-    let mut file: AtomicFile = AtomicFile::create(path, "new", mode)?;
+    let mut file = AtomicFile::create(path, "new", mode)?;
     file.file().write_all(contents)?;
     file.commit(durability)
 }
@@ -39,9 +39,8 @@ impl AtomicFile {
     /// Starts replacing `target` atomically, by creating a temporary file whose path is `target` with its
     /// extension replaced by `extension`.
     pub fn create(target: &Path, extension: &str, mode: u32) -> io::Result<Self> {
-        let temporary: PathBuf = target.with_extension(extension);
-        let file: File =
-            File::options().write(true).create(true).truncate(true).mode(mode).open(&temporary)?;
+        let temporary = target.with_extension(extension);
+        let file = File::options().write(true).create(true).truncate(true).mode(mode).open(&temporary)?;
         Ok(Self { file, temporary, target: target.to_owned() })
     }
 
@@ -58,7 +57,7 @@ impl AtomicFile {
         }
         self.file.sync_all()?;
         fs::rename(&self.temporary, &self.target)?;
-        let directory: Option<&Path> = self.target.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let directory = self.target.parent().filter(|parent| !parent.as_os_str().is_empty());
         File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
     }
 }

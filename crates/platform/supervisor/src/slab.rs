@@ -39,18 +39,18 @@ impl Slab {
     /// # Errors
     /// From ftruncate(2) and mmap(2), or if the memfd has another size.
     pub fn open(fd: OwnedFd, count: usize, capacity: u32) -> io::Result<(Arc<Self>, Vec<SlabBuffer>)> {
-        let file: File = File::from(fd);
-        let stride: usize = (size_of::<Header>() + capacity as usize).next_multiple_of(align_of::<Header>());
-        let bytes: usize = count.checked_mul(stride).ok_or(io::ErrorKind::InvalidInput)?;
+        let file = File::from(fd);
+        let stride = (size_of::<Header>() + capacity as usize).next_multiple_of(align_of::<Header>());
+        let bytes = count.checked_mul(stride).ok_or(io::ErrorKind::InvalidInput)?;
         if ![0, bytes as u64].contains(&file.metadata()?.len()) {
             return Err(io::Error::other("the previous worker's buffers have another size"));
         }
         file.set_len(bytes as u64)?;
-        let access: ProtFlags = ProtFlags::READ | ProtFlags::WRITE;
+        let access = ProtFlags::READ | ProtFlags::WRITE;
         // SAFETY: the kernel chooses the address, so nothing is overlaid.
         let base: *mut u8 =
             unsafe { mmap(std::ptr::null_mut(), bytes, access, MapFlags::SHARED, &file, 0)? }.cast();
-        let slab: Arc<Self> = Arc::new(Self { base, count, stride, free: Mutex::default() });
+        let slab = Arc::new(Self { base, count, stride, free: Mutex::default() });
         let (unused, left): (Vec<SlabBuffer>, Vec<SlabBuffer>) = (0..count)
             .map(|index| SlabBuffer { slab: Arc::clone(&slab), index })
             .partition(|it| it.bytes().is_empty());
@@ -98,16 +98,16 @@ impl SlabBuffer {
     }
 
     pub fn bytes(&self) -> &[u8] {
-        let length: usize = (self.header().length.load(Acquire) as usize).min(self.slab.capacity());
+        let length = (self.header().length.load(Acquire) as usize).min(self.slab.capacity());
         // SAFETY: the range lies within this buffer, which changes only through `&mut self`.
         unsafe { std::slice::from_raw_parts(self.data(), length) }
     }
 
     /// Appends all of `parts`, or nothing if they do not fit or the process is killed.
     pub fn append(&mut self, parts: &[&[u8]]) -> bool {
-        let mut length: usize = self.bytes().len();
+        let mut length = self.bytes().len();
         // SAFETY: the range is this buffer's, and `&mut self` excludes other references to it.
-        let all: &mut [u8] = unsafe { std::slice::from_raw_parts_mut(self.data(), self.slab.capacity()) };
+        let all = unsafe { std::slice::from_raw_parts_mut(self.data(), self.slab.capacity()) };
         for part in parts {
             let Some(room) = all[length..].get_mut(..part.len()) else { return false };
             room.copy_from_slice(part);

@@ -186,7 +186,7 @@ fn serve_worker(
     stuck: &dyn Fn(&[&str]) -> StuckPolicy,
 ) -> io::Result<ExitStatus> {
     let pid = Pid::from_child(child);
-    let pidfd: OwnedFd = rustix::process::pidfd_open(pid, PIDFD_THREAD)
+    let pidfd = rustix::process::pidfd_open(pid, PIDFD_THREAD)
         .or_else(|_| rustix::process::pidfd_open(pid, PidfdFlags::empty()))?;
     let mut connected = true;
     loop {
@@ -197,7 +197,7 @@ fn serve_worker(
         }
         // Many kernels report only the exit of all threads, so the main thread's state is polled too.
         rustix::io::retry_on_intr(|| rustix::event::poll(&mut fds, Some(&POLL_INTERVAL)))?;
-        let died: bool = !fds[0].revents().is_empty() || is_zombie(child);
+        let died = !fds[0].revents().is_empty() || is_zombie(child);
         for signal in signals.take_pending()? {
             // If the worker is already dead, that is detected below.
             let _ = rustix::process::pidfd_send_signal(&pidfd, signal);
@@ -217,13 +217,13 @@ fn serve_worker(
 
 /// Whether the main thread of `child` has exited.
 fn is_zombie(child: &Child) -> bool {
-    let stat: String = std::fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap_or_default();
+    let stat = std::fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with('Z'))
 }
 
 /// Whether all threads that `child` has left, apart from its main thread, are called `name`.
 fn has_only_threads_named(child: &Child, name: &str) -> bool {
-    let main: String = child.id().to_string();
+    let main = child.id().to_string();
     let is_named = |task: std::fs::DirEntry| {
         task.file_name() == *main
             || std::fs::read_to_string(task.path().join("comm")).is_ok_and(|comm| comm.trim_end() == name)
@@ -238,7 +238,7 @@ fn wait_for_exit(child: &mut Child, stuck: impl FnOnce() -> StuckPolicy) -> io::
     if let Some(status) = wait_with_timeout(child, THREAD_EXIT_GRACE)? {
         return Ok(status);
     }
-    let timeout: Duration = match stuck() {
+    let timeout = match stuck() {
         StuckPolicy::Wait => return child.wait(),
         StuckPolicy::WaitExceptFor(name) => {
             while !has_only_threads_named(child, name) {

@@ -69,9 +69,9 @@ impl Condvar {
         timeout: Duration,
         mut condition: impl FnMut(&mut T) -> bool,
     ) -> TimedResult<'a, T> {
-        let start: Instant = Instant::now();
+        let start = Instant::now();
         while condition(&mut guard) {
-            let left: Duration = timeout.saturating_sub(start.elapsed());
+            let left = timeout.saturating_sub(start.elapsed());
             if left.is_zero() {
                 return (guard, WaitTimeoutResult(true));
             }
@@ -89,7 +89,7 @@ impl Condvar {
     ) -> TimedResult<'a, T> {
         let mutex = guard.unlock.0;
         drop(guard);
-        let result: WaitTimeoutResult = WaitTimeoutResult(!task::block(self.as_wait(), timeout));
+        let result = WaitTimeoutResult(!task::block(self.as_wait(), timeout));
         (mutex.lock(), result)
     }
 

@@ -45,7 +45,7 @@ impl<T: 'static> LocalKey<T> {
 
     #[cold]
     fn value_of_task(&'static self) -> Option<Rc<dyn Any>> {
-        let key: usize = std::ptr::from_ref(self).addr();
+        let key = std::ptr::from_ref(self).addr();
         state::with(|state| state.local(key, || Rc::new((self.initial)())))
     }
 }

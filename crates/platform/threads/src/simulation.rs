@@ -13,7 +13,7 @@ use std::marker::PhantomData;
 use std::rc::Rc;
 use std::time::Duration;
 
-use state::{State, TaskId, Wait};
+use state::{State, Wait};
 use task::{Resume, Step};
 
 /// How often each task of a killed process is resumed. A destructor may have to wait for another task's mutex.
@@ -62,7 +62,7 @@ impl Scheduler {
     /// connects the process to the rest of the simulation must be cut first.
     pub fn kill(&self, process: Process) {
         for _ in 0..KILL_ROUNDS {
-            let tasks: Vec<TaskId> = state::with(|state| state.tasks_of(process));
+            let tasks = state::with(|state| state.tasks_of(process));
             if tasks.is_empty() {
                 return;
             }
@@ -98,7 +98,7 @@ impl Scheduler {
     /// Lists what each task waits for, and where. With `directory`, adds the frames of its stack whose source files
     /// have that text in their paths, which needs debug information.
     pub fn describe(&self, directory: Option<&str>) -> String {
-        let mut text: String = String::new();
+        let mut text = String::new();
         for id in state::with(|state| state.tasks()) {
             text += &state::with(|state| state.describe(id));
             text.push('\n');
@@ -106,9 +106,9 @@ impl Scheduler {
             let Step::Backtrace(backtrace) = task::resume(id, Resume::Report) else { continue };
             let lines: Vec<&str> = backtrace.lines().map(str::trim).collect();
             for pair in lines.windows(2) {
-                let function: Option<&str> = pair[0].split_once(": ").map(|(_, function)| function);
+                let function = pair[0].split_once(": ").map(|(_, function)| function);
                 if let (Some(function), Some((_, place))) = (function, pair[1].split_once(directory)) {
-                    let name: &str = function.split_once('<').map_or(function, |(name, _)| name);
+                    let name = function.split_once('<').map_or(function, |(name, _)| name);
                     writeln!(text, "    {place} {name}").expect("a string accepts any text");
                 }
             }

@@ -43,14 +43,14 @@ fn select(list: &str) -> Vec<SupportedCipherSuite> {
     let mut chosen: Vec<SupportedCipherSuite> = Vec::new();
     let mut banned: Vec<SupportedCipherSuite> = Vec::new();
     for rule in list.split([':', ',', ' ', ';']) {
-        let words: &str = rule.strip_prefix(['!', '-', '+']).unwrap_or(rule);
+        let words = rule.strip_prefix(['!', '-', '+']).unwrap_or(rule);
         let is_matched = |names: &str| {
             words
                 .split('+')
                 .all(|word| names.split(' ').chain(ALIASES_OF_ALL.split(' ')).any(|it| it == word))
         };
         for (suite, _) in tls12_suites().into_iter().filter(|(_, names)| is_matched(names)) {
-            let at: Option<usize> = chosen.iter().position(|other| *other == suite);
+            let at = chosen.iter().position(|other| *other == suite);
             match (rule.chars().next(), at) {
                 (Some('!'), _) => banned.push(suite),
                 (Some('-'), Some(at)) => _ = chosen.remove(at),
@@ -66,7 +66,7 @@ fn select(list: &str) -> Vec<SupportedCipherSuite> {
 
 /// The algorithms to offer. As in OpenSSL, the cipher list does not apply to TLS 1.3.
 pub(crate) fn provider(cipher_list: Option<&str>, curve: Option<&str>) -> Result<CryptoProvider, Error> {
-    let mut cipher_suites: Vec<SupportedCipherSuite> = vec![
+    let mut cipher_suites = vec![
         cipher_suite::TLS13_AES_128_GCM_SHA256,
         cipher_suite::TLS13_AES_256_GCM_SHA384,
         cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,

@@ -27,14 +27,14 @@ const UNDERSTOOD: [ObjectIdentifier; 5] = [
 
 /// The contents of a DER sequence, without its header.
 fn contents(sequence: &[u8]) -> der::Result<&[u8]> {
-    let any: AnyRef<'_> = AnyRef::from_der(sequence)?;
+    let any = AnyRef::from_der(sequence)?;
     any.tag().assert_eq(Tag::Sequence)?;
     Ok(any.value())
 }
 
 /// The encoded elements of a DER sequence.
 pub(crate) fn elements(sequence: &[u8]) -> der::Result<Vec<&[u8]>> {
-    let mut reader: SliceReader<'_> = SliceReader::new(contents(sequence)?)?;
+    let mut reader = SliceReader::new(contents(sequence)?)?;
     let mut found: Vec<&[u8]> = Vec::new();
     while !reader.is_finished() {
         found.push(reader.tlv_bytes()?);
@@ -90,8 +90,7 @@ fn common_name(name: &Name) -> String {
 
 /// A distinguished name for messages. The peer chooses it, so control characters are escaped.
 pub(crate) fn describe_name(name: &Name) -> String {
-    let text: String =
-        Some(common_name(name)).filter(|it| !it.is_empty()).unwrap_or_else(|| name.to_string());
+    let text = Some(common_name(name)).filter(|it| !it.is_empty()).unwrap_or_else(|| name.to_string());
     text.escape_debug().take(200).collect()
 }
 
@@ -121,8 +120,8 @@ pub(crate) struct Certificate {
 
 impl Certificate {
     pub fn parse(bytes: &[u8]) -> der::Result<Self> {
-        let signed: Signed = Signed::parse(bytes)?;
-        let fields: TbsCertificate = TbsCertificate::from_der(&signed.content)?;
+        let signed = Signed::parse(bytes)?;
+        let fields = TbsCertificate::from_der(&signed.content)?;
         Ok(Self {
             der: bytes.to_vec().into(),
             public_key: fields.subject_public_key_info().to_der()?,
@@ -164,9 +163,9 @@ impl Certificate {
         message: &[u8],
         signature: &[u8],
     ) -> bool {
-        let parts: Vec<&[u8]> = elements(&self.public_key).unwrap_or_default();
+        let parts = elements(&self.public_key).unwrap_or_default();
         let Some(Ok(kind)) = parts.first().map(|kind| contents(kind)) else { return false };
-        let key: &[u8] = self.fields.subject_public_key_info().subject_public_key.raw_bytes();
+        let key = self.fields.subject_public_key_info().subject_public_key.raw_bytes();
         algorithms
             .filter(|algorithm| *algorithm.public_key_alg_id() == *kind)
             .any(|algorithm| algorithm.verify_signature(key, message, signature).is_ok())
@@ -190,8 +189,7 @@ impl Certificate {
 
     /// Checks the validity period against `now`, the time since the Unix epoch.
     pub fn check_validity(&self, now: Duration) -> Result<(), Rejection> {
-        let (from, until): (Time, Time) =
-            (self.fields.validity().not_before, self.fields.validity().not_after);
+        let (from, until) = (self.fields.validity().not_before, self.fields.validity().not_after);
         if now < from.to_unix_duration() {
             Err(Rejection::NotYetValid(describe_time(from)))
         } else if now > until.to_unix_duration() {

@@ -18,7 +18,7 @@ use rustls::{AlertDescription, ClientConfig, ClientConnection, ServerConfig, Ser
 
 use crate::algorithms;
 use crate::certificate::{Certificate, describe_time};
-use crate::error::{self, Error, Rejection};
+use crate::error::{self, Error};
 use crate::files::{Files, Settings};
 use crate::revocation::RevocationList;
 use crate::session::Session;
@@ -42,12 +42,12 @@ impl Loader {
     /// # Errors
     /// If a file is missing or unusable, or a setting is unsupported.
     pub fn load(&self, settings: &Settings) -> Result<Arc<Context>, Error> {
-        let files: Files = Files::read(settings)?;
+        let files = Files::read(settings)?;
         let mut last = self.0.lock();
         if let Some((_, _, context)) = last.as_ref().filter(|last| (&last.0, &last.1) == (settings, &files)) {
             return Ok(Arc::clone(context));
         }
-        let context: Arc<Context> = Arc::new(Context::new(settings, &files)?);
+        let context = Arc::new(Context::new(settings, &files)?);
         *last = Some((settings.clone(), files, Arc::clone(&context)));
         Ok(context)
     }
@@ -77,18 +77,16 @@ pub struct Context {
 
 impl Context {
     fn new(settings: &Settings, files: &Files) -> Result<Self, Error> {
-        let provider: CryptoProvider =
-            algorithms::provider(settings.cipher_list.as_deref(), settings.curve.as_deref())?;
-        let store: TrustStore = trust_store(settings, files)?;
-        let mut others: Vec<Certificate> = files.certificate.certificates()?;
-        let certificate: Certificate = others.remove(0);
+        let provider = algorithms::provider(settings.cipher_list.as_deref(), settings.curve.as_deref())?;
+        let store = trust_store(settings, files)?;
+        let mut others = files.certificate.certificates()?;
+        let certificate = others.remove(0);
         let key: Arc<dyn SigningKey> =
             provider.key_provider.load_private_key(files.key.private_key()?).map_err(|_| {
                 files.key.error("it must be RSA of 2048 to 4096 bits, ECDSA on P-256 or P-384, or Ed25519")
             })?;
         if key.public_key().is_some_and(|public| *public != *certificate.public_key) {
-            let why: String =
-                format!("it does not belong to the certificate {}", settings.certificate.display());
+            let why = format!("it does not belong to the certificate {}", settings.certificate.display());
             return Err(files.key.error(why));
         }
         let above: Vec<&Certificate> =
@@ -111,7 +109,7 @@ impl Context {
     /// # Errors
     /// If it has expired by then, or is not valid yet.
     pub fn check_validity(&self, time: SystemTime) -> Result<(), Error> {
-        let time: Duration = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let time = time.duration_since(UNIX_EPOCH).unwrap_or_default();
         self.certificate.check_validity(time).map_err(|why| Error::OwnCertificate {
             name: self.certificate.name(),
             path: self.path.clone(),
@@ -121,7 +119,7 @@ impl Context {
 
     /// Adds a condition about `item` to `subject` if a host's files are unusable, or its certificate ends soon.
     pub fn raise(loaded: Result<Arc<Self>, Error>, subject: &mut Subject, item: &str) {
-        let now: SystemTime = SystemTime::now();
+        let now = SystemTime::now();
         match loaded.and_then(|context| context.check_validity(now).map(|()| context)) {
             Err(why) => subject.raise_for(&condition::TLS_UNUSABLE, item, why.to_string()),
             Ok(context) if context.check_validity(now + EXPIRY_NOTICE).is_err() => {
@@ -139,9 +137,8 @@ impl Context {
 
     /// Describes an authority above this host's certificate that has expired by `time`.
     fn authority_fault(&self, time: SystemTime) -> Option<String> {
-        let time: Duration = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let why: Rejection =
-            self.store.search(&self.intermediates, time, false).verify(&self.certificate).err()?;
+        let time = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let why = self.store.search(&self.intermediates, time, false).verify(&self.certificate).err()?;
         why.is_expiry().then(|| {
             Error::OwnCertificate { name: self.certificate.name(), path: self.path.clone(), why }.to_string()
         })
@@ -149,7 +146,7 @@ impl Context {
 
     /// Says when this host's certificate ends.
     pub fn describe_expiry(&self) -> String {
-        let end: String = describe_time(self.certificate.fields.validity().not_after);
+        let end = describe_time(self.certificate.fields.validity().not_after);
         format!(
             "the TLS certificate '{}' in {} expires on {end}",
             self.certificate.name(),
@@ -169,7 +166,7 @@ impl Context {
 
     /// Whether this host's authorities lead to the certificate of `other`.
     pub fn trusts(&self, other: &Self) -> bool {
-        let now: Duration = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         self.store.search(&other.intermediates, now, false).verify(&other.certificate).is_ok()
     }
 
@@ -206,7 +203,7 @@ impl Context {
     }
 
     fn client_config_with(&self, verifier: Arc<Verifier>) -> Result<Arc<ClientConfig>, Error> {
-        let mut config: ClientConfig = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
+        let mut config = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()
             .map_err(Error::Protocol)?
             .dangerous()
@@ -217,7 +214,7 @@ impl Context {
     }
 
     fn server_config_with(&self, verifier: Arc<dyn ClientCertVerifier>) -> Result<Arc<ServerConfig>, Error> {
-        let mut config: ServerConfig = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
+        let mut config = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()
             .map_err(Error::Protocol)?
             .with_client_cert_verifier(verifier)
@@ -233,10 +230,9 @@ impl Context {
     /// # Errors
     /// If rustls rejects the algorithms.
     pub fn connect(self: &Arc<Self>, server: IpAddr) -> Result<Session, Error> {
-        let verifier: Arc<Verifier> = Verifier::new(&self.store);
-        let config: Arc<ClientConfig> = self.client_config_with(Arc::clone(&verifier))?;
-        let connection: ClientConnection =
-            ClientConnection::new(config, ServerName::from(server)).map_err(Error::Protocol)?;
+        let verifier = Verifier::new(&self.store);
+        let config = self.client_config_with(Arc::clone(&verifier))?;
+        let connection = ClientConnection::new(config, ServerName::from(server)).map_err(Error::Protocol)?;
         Ok(Session::new(connection.into(), Arc::clone(self), verifier))
     }
 
@@ -245,9 +241,9 @@ impl Context {
     /// # Errors
     /// If rustls rejects the algorithms.
     pub fn accept(self: &Arc<Self>) -> Result<Session, Error> {
-        let verifier: Arc<Verifier> = Verifier::new(&self.store);
-        let config: Arc<ServerConfig> = self.server_config_with(Arc::clone(&verifier) as _)?;
-        let connection: ServerConnection = ServerConnection::new(config).map_err(Error::Protocol)?;
+        let verifier = Verifier::new(&self.store);
+        let config = self.server_config_with(Arc::clone(&verifier) as _)?;
+        let connection = ServerConnection::new(config).map_err(Error::Protocol)?;
         Ok(Session::new(connection.into(), Arc::clone(self), verifier))
     }
 

@@ -46,7 +46,7 @@ pub(crate) struct PemFile {
 
 impl PemFile {
     fn read(role: &'static str, path: &Path) -> Result<Self, Error> {
-        let mut file: Self = Self { role, path: path.to_owned(), bytes: Vec::new() };
+        let mut file = Self { role, path: path.to_owned(), bytes: Vec::new() };
         let read = |bytes: &mut Vec<u8>| {
             // Opening a FIFO would block.
             if !path.metadata()?.is_file() {
@@ -76,7 +76,7 @@ impl PemFile {
     ) -> Result<Vec<T>, Error> {
         let each = Der::pem_slice_iter(&self.bytes).enumerate().map(|(index, der)| {
             let malformed = |why: String| self.error(format!("entry {} is malformed: {why}", index + 1));
-            let der: Der = der.map_err(|why| malformed(describe(&why)))?;
+            let der = der.map_err(|why| malformed(describe(&why)))?;
             parse(der.as_ref()).map_err(|why| malformed(why.to_string()))
         });
         each.collect()
@@ -84,7 +84,7 @@ impl PemFile {
 
     /// The file's certificates, of which there is at least one.
     pub fn certificates(&self) -> Result<Vec<Certificate>, Error> {
-        let found: Vec<Certificate> = self.parse_all::<CertificateDer<'_>, _>(Certificate::parse)?;
+        let found = self.parse_all::<CertificateDer<'_>, _>(Certificate::parse)?;
         if found.is_empty() { Err(self.error("it holds no certificate in PEM format")) } else { Ok(found) }
     }
 
@@ -120,7 +120,7 @@ pub fn read_identity(
     chain: &Path,
     key: &Path,
 ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), Error> {
-    let certificates: Vec<Certificate> = PemFile::read("certificate", chain)?.certificates()?;
+    let certificates = PemFile::read("certificate", chain)?.certificates()?;
     let chain = certificates.into_iter().map(|certificate| certificate.der);
     Ok((chain.collect(), PemFile::read("private key", key)?.private_key()?))
 }
@@ -137,14 +137,14 @@ pub(crate) struct Files {
 
 impl Files {
     pub fn read(settings: &Settings) -> Result<Self, Error> {
-        let certificate: PemFile = PemFile::read("certificate", &settings.certificate)?;
+        let certificate = PemFile::read("certificate", &settings.certificate)?;
         // A file with both is read once, so that replacing it never yields half of each pair.
-        let key: PemFile = if settings.key == settings.certificate {
+        let key = if settings.key == settings.certificate {
             PemFile { role: "private key", ..certificate.clone() }
         } else {
             PemFile::read("private key", &settings.key)?
         };
-        let mut files: Self = Self {
+        let mut files = Self {
             certificate,
             key,
             authorities: vec![PemFile::read("list of authorities", &settings.authorities)?],
@@ -165,7 +165,7 @@ impl Files {
 fn entries(directory: &Path) -> Result<Vec<PathBuf>, Error> {
     let listed: io::Result<Vec<PathBuf>> =
         directory.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-    let mut paths: Vec<PathBuf> = match listed {
+    let mut paths = match listed {
         Err(why) if why.kind() == io::ErrorKind::NotFound => Vec::new(),
         listed => listed.map_err(|why| Error::File {
             role: "directory of revocation lists",
@@ -180,7 +180,7 @@ fn entries(directory: &Path) -> Result<Vec<PathBuf>, Error> {
 
 /// The letters between the dot and the number in a name that `openssl rehash` makes, such as `9d66eef0.r0`.
 fn hashed_suffix(path: &Path) -> Option<&str> {
-    let (hash, suffix): (&str, &str) = path.file_name()?.to_str()?.split_once('.')?;
-    let letters: &str = suffix.trim_end_matches(|c: char| c.is_ascii_digit());
+    let (hash, suffix) = path.file_name()?.to_str()?.split_once('.')?;
+    let letters = suffix.trim_end_matches(|c: char| c.is_ascii_digit());
     (hash.len() == 8 && hash.chars().all(|c| c.is_ascii_hexdigit()) && letters != suffix).then_some(letters)
 }

@@ -33,8 +33,8 @@ impl Stream {
     /// # Errors
     /// If no descriptor is left.
     pub fn split(self) -> io::Result<(Encryptor, Reader)> {
-        let (socket, session, unread): (TcpStream, Option<Session>, Vec<u8>) = self.into_parts()?;
-        let session: Option<Arc<Mutex<Session>>> = session.map(|session| Arc::new(Mutex::new(session)));
+        let (socket, session, unread) = self.into_parts()?;
+        let session = session.map(|session| Arc::new(Mutex::new(session)));
         Ok((Encryptor(session.clone()), Reader { socket, session, unread: Cursor::new(unread) }))
     }
 }
@@ -66,7 +66,7 @@ impl Read for Reader {
         let Some(session) = &self.session else { return self.socket.read(buffer) };
         while self.unread.position() == self.unread.get_ref().len() as u64 {
             let mut ciphertext: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
-            let length: usize = self.socket.read(&mut ciphertext)?;
+            let length = self.socket.read(&mut ciphertext)?;
             if length == 0 {
                 break;
             }

@@ -134,9 +134,9 @@ impl NodeTls {
     /// Records in `subject` whether the link to each named peer is encrypted, and what is wrong with this node's
     /// certificate. A peer may be named repeatedly, and is in the clear if any of its connections is.
     pub fn report(&self, subject: &mut Subject, links: impl IntoIterator<Item = (String, bool)>) {
-        let mode: Mode = self.mode();
+        let mode = self.mode();
         subject.set(MODE_PROPERTY, mode.name());
-        let has_certificate: bool = mode != Mode::Off;
+        let has_certificate = mode != Mode::Off;
         if has_certificate {
             Context::raise(self.context(), subject, NODE_FILE);
         }

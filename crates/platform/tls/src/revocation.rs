@@ -29,13 +29,13 @@ impl RevocationList {
     /// Parses a list of version 1 or 2. `openssl ca -gencrl` writes version 1 unless it numbers its lists, and
     /// `x509_cert` reads only version 2.
     pub fn parse(bytes: &[u8]) -> der::Result<Self> {
-        let signed: Signed = Signed::parse(bytes)?;
-        let mut fields: Vec<&[u8]> = elements(&signed.content)?;
+        let signed = Signed::parse(bytes)?;
+        let mut fields = elements(&signed.content)?;
         fields.retain(|field| !field.starts_with(&[INTEGER]));
         let [_algorithm, issuer, issued, ref optional @ ..] = fields[..] else {
             return Err(der::ErrorKind::Failed.into());
         };
-        let entries: Vec<RevokedCert> = match optional.iter().find(|field| field.starts_with(&[SEQUENCE])) {
+        let entries = match optional.iter().find(|field| field.starts_with(&[SEQUENCE])) {
             Some(entries) => Vec::from_der(entries)?,
             None => Vec::new(),
         };
@@ -62,7 +62,7 @@ impl RevocationList {
 
     /// Refuses a certificate of this list's issuer if it is listed.
     pub fn check(&self, certificate: &Certificate) -> Result<(), Rejection> {
-        let revoked: Option<&Time> = self.revoked.get(certificate.fields.serial_number().as_bytes());
+        let revoked = self.revoked.get(certificate.fields.serial_number().as_bytes());
         revoked.map_or(Ok(()), |at| Err(Rejection::Revoked(describe_time(*at))))
     }
 }

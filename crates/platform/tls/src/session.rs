@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, IoSlice, Write};
 use std::sync::Arc;
 
-use rustls::{Connection, IoState};
+use rustls::Connection;
 
 use crate::certificate::Certificate;
 use crate::context::Context;
@@ -79,11 +79,11 @@ impl Session {
                 Ok(_) => {}
                 Err(why) => return Err(Error::Protocol(rustls::Error::General(why.to_string()))),
             }
-            let state: IoState = self.connection.process_new_packets().map_err(|why| self.explain(why))?;
+            let state = self.connection.process_new_packets().map_err(|why| self.explain(why))?;
             if state.plaintext_bytes_to_read() > 0 {
                 let mut reader = self.connection.reader();
                 while let Ok(chunk @ [_, ..]) = reader.fill_buf() {
-                    let length: usize = chunk.len();
+                    let length = chunk.len();
                     plaintext.extend_from_slice(chunk);
                     reader.consume(length);
                 }
@@ -97,8 +97,8 @@ impl Session {
     /// # Errors
     /// If rustls accepts only some of it.
     pub fn encrypt(&mut self, parts: &[IoSlice<'_>]) -> io::Result<()> {
-        let accepted: usize = self.connection.writer().write_vectored(parts)?;
-        let is_whole: bool = accepted == parts.iter().map(|part| part.len()).sum::<usize>();
+        let accepted = self.connection.writer().write_vectored(parts)?;
+        let is_whole = accepted == parts.iter().map(|part| part.len()).sum::<usize>();
         if is_whole { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
     }
 

@@ -33,7 +33,7 @@ impl Stream {
     /// # Errors
     /// If the handshake fails or times out. The error then wraps an [`Error`].
     pub fn new(socket: TcpStream, context: Option<&Arc<Context>>) -> io::Result<Self> {
-        let server: std::net::IpAddr = socket.peer_addr()?.ip();
+        let server = socket.peer_addr()?.ip();
         Self::start(socket, context.map(|context| context.connect(server)).transpose()?)
     }
 
@@ -46,9 +46,9 @@ impl Stream {
     }
 
     fn start(socket: TcpStream, session: Option<Session>) -> io::Result<Self> {
-        let mut stream: Self = Self { socket, session, unread: Vec::new() };
+        let mut stream = Self { socket, session, unread: Vec::new() };
         if stream.session.is_some() {
-            let timeout: Option<Duration> = stream.socket.read_timeout()?;
+            let timeout = stream.socket.read_timeout()?;
             stream.handshake().map_err(|why| match why.kind() {
                 ErrorKind::WouldBlock | ErrorKind::TimedOut => Error::TimedOut.into(),
                 ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
@@ -62,10 +62,10 @@ impl Stream {
     }
 
     fn handshake(&mut self) -> io::Result<()> {
-        let deadline: Instant = Instant::now() + HANDSHAKE_TIMEOUT;
+        let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
         self.flush()?;
         while self.session.as_ref().is_some_and(Session::is_handshaking) {
-            let left: Duration = deadline.saturating_duration_since(Instant::now());
+            let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return Err(ErrorKind::TimedOut.into());
             }
@@ -81,7 +81,7 @@ impl Stream {
     /// Reads from the socket once, and decrypts. Returns the number of bytes read.
     fn receive(&mut self) -> io::Result<usize> {
         let mut ciphertext: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
-        let length: usize = loop {
+        let length = loop {
             match self.socket.read(&mut ciphertext) {
                 Err(why) if why.kind() == ErrorKind::Interrupted => {}
                 read => break read?,
@@ -134,7 +134,7 @@ impl Read for Stream {
             return self.socket.read(buffer);
         }
         while self.unread.is_empty() && self.receive()? > 0 {}
-        let length: usize = self.unread.as_slice().read(buffer)?;
+        let length = self.unread.as_slice().read(buffer)?;
         self.unread.drain(..length);
         Ok(length)
     }
@@ -143,7 +143,7 @@ impl Read for Stream {
 impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let Some(session) = &mut self.session else { return self.socket.write(bytes) };
-        let chunk: &[u8] = &bytes[..bytes.len().min(CHUNK_BYTES)];
+        let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
         session.encrypt(&[IoSlice::new(chunk)])?;
         self.flush().map(|()| chunk.len())
     }

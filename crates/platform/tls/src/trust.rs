@@ -92,7 +92,7 @@ impl Search<'_> {
                 Err(why) => _ = first_failure.get_or_insert(why),
             }
         }
-        let issuer: String = certificate.issuer_name();
+        let issuer = certificate.issuer_name();
         Err(first_failure.unwrap_or_else(|| match named[..] {
             [] => Rejection::UnknownIssuer { issuer, authorities: self.store.path.clone() },
             _ => Rejection::BadSignature(issuer),
@@ -106,7 +106,7 @@ impl Search<'_> {
         issuer: &Certificate,
         level: usize,
     ) -> Result<(), Rejection> {
-        let is_root: bool = issuer.is_self_signed();
+        let is_root = issuer.is_self_signed();
         if !is_root {
             self.steps.set(self.steps.get() + 1);
             if level >= self.store.depth.min(CHAIN_MAX) || self.steps.get() > STEPS_MAX {

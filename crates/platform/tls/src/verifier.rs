@@ -31,7 +31,7 @@ impl Verifier {
     }
 
     fn reject(&self, name: String, why: Rejection) -> rustls::Error {
-        let alert: CertificateError = why.alert();
+        let alert = why.alert();
         let _ = self.rejection.set(Error::PeerCertificate { name, why });
         alert.into()
     }
@@ -62,7 +62,7 @@ impl Verifier {
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         let of_scheme = SIGNATURES.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
         let algorithms = of_scheme.flat_map(|(_, algorithms)| algorithms.iter().copied());
-        let is_valid: bool = self.parse(der)?.has_signed(algorithms, message, signed.signature());
+        let is_valid = self.parse(der)?.has_signed(algorithms, message, signed.signature());
         is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
     }
 
@@ -72,7 +72,7 @@ impl Verifier {
         der: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let key: Vec<u8> = self.parse(der)?.public_key;
+        let key = self.parse(der)?.public_key;
         rustls::crypto::verify_tls13_signature_with_raw_key(message, &key.into(), signed, &SIGNATURES)
     }
 }

@@ -35,17 +35,17 @@ pub struct Geometry {
 
 /// Runs a command. `argument` is the structure that the command reads or fills, or `()`.
 fn run<T: FromBytes + IntoBytes>(operation: u32, dev_id: u32, data: u64, argument: T) -> io::Result<T> {
-    let control: File = File::options().read(true).write(true).open(CONTROL)?;
+    let control = File::options().read(true).write(true).open(CONTROL)?;
     let mut ring: IoUring<squeue::Entry128> = IoUring::builder().build(1)?;
     let argument: *mut T = Box::into_raw(Box::new(argument));
-    let (len, addr): (u16, u64) = (size_of::<T>() as u16, argument as u64);
+    let (len, addr) = (size_of::<T>() as u16, argument as u64);
     let command = ControlCommand { dev_id, queue_id: u16::MAX, len, addr, data, unused: 0 };
     let mut bytes: [u8; 80] = [0; _];
     bytes[..size_of::<ControlCommand>()].copy_from_slice(command.as_bytes());
     let entry = opcode::UringCmd80::new(types::Fd(control.as_raw_fd()), operation).cmd(bytes).build();
     // SAFETY: `argument` is freed only after the completion, and is leaked if there is none.
     unsafe { ring.submission().push(&entry) }.map_err(io::Error::other)?;
-    let deadline: Instant = Instant::now() + COMMAND_TIMEOUT;
+    let deadline = Instant::now() + COMMAND_TIMEOUT;
     let result: i32 = loop {
         if let Some(completion) = ring.completion().next() {
             break completion.result();
@@ -59,7 +59,7 @@ fn run<T: FromBytes + IntoBytes>(operation: u32, dev_id: u32, data: u64, argumen
         }
     };
     // SAFETY: the pointer is from `into_raw`, the kernel has finished with it, and any bytes are a valid `T`.
-    let argument: T = *unsafe { Box::from_raw(argument) };
+    let argument = *unsafe { Box::from_raw(argument) };
     if result < 0 { Err(io::Error::from_raw_os_error(-result)) } else { Ok(argument) }
 }
 
@@ -68,7 +68,7 @@ fn run<T: FromBytes + IntoBytes>(operation: u32, dev_id: u32, data: u64, argumen
 /// # Errors
 /// Names what is missing.
 pub fn check_support() -> io::Result<()> {
-    let offered: u64 = run(abi::GET_FEATURES, ANY_ID, 0, 0).map_err(|error| {
+    let offered = run(abi::GET_FEATURES, ANY_ID, 0, 0).map_err(|error| {
         io::Error::new(
             error.kind(),
             format!("{CONTROL}: {error}; it needs the module ublk_drv, and io_uring"),
@@ -111,8 +111,8 @@ impl Device {
             ublksrv_flags: cookie,
             ..DeviceInfo::default()
         };
-        let device: Self = Self { id: run(abi::ADD_DEV, ANY_ID, 0, info)?.dev_id, cookie };
-        let shift: u8 = geometry.block_bytes.trailing_zeros() as u8;
+        let device = Self { id: run(abi::ADD_DEV, ANY_ID, 0, info)?.dev_id, cookie };
+        let shift = geometry.block_bytes.trailing_zeros() as u8;
         let params = Params {
             len: size_of::<Params>() as u32,
             types: abi::PARAM_BASIC | if geometry.discards { abi::PARAM_DISCARD } else { 0 },
@@ -150,7 +150,7 @@ impl Device {
     }
 
     fn info(self) -> io::Result<DeviceInfo> {
-        let info: DeviceInfo = run(abi::GET_DEV_INFO, self.id, 0, DeviceInfo::default())?;
+        let info = run(abi::GET_DEV_INFO, self.id, 0, DeviceInfo::default())?;
         if info.ublksrv_flags == self.cookie { Ok(info) } else { Err(Errno::NODEV.into()) }
     }
 
@@ -192,7 +192,7 @@ impl Device {
 
     /// Waits until this process serves the queue. Then creates the block device, or ends its recovery.
     pub fn start(self) -> io::Result<()> {
-        let is_new: bool = self.info()?.state == abi::STATE_DEAD;
+        let is_new = self.info()?.state == abi::STATE_DEAD;
         self.run(if is_new { abi::START_DEV } else { abi::END_USER_RECOVERY }, std::process::id().into(), ())
     }
 
@@ -201,7 +201,7 @@ impl Device {
     /// # Errors
     /// EBUSY until the kernel has released the previous server's queue; ENODEV if that server stopped the device.
     pub fn begin_recovery(self) -> io::Result<()> {
-        let info: DeviceInfo = self.info()?;
+        let info = self.info()?;
         if info.state == abi::STATE_DEAD {
             return Err(Errno::NODEV.into());
         }

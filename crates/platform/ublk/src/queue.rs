@@ -40,7 +40,7 @@ impl Pages {
 }
 
 fn command(file: &File, operation: u32, tag: u16, result: i32, addr: u64) -> squeue::Entry {
-    let command: [u8; 16] = zerocopy::transmute!(IoCommand { q_id: 0, tag, result, addr });
+    let command = zerocopy::transmute!(IoCommand { q_id: 0, tag, result, addr });
     opcode::UringCmd16::new(types::Fd(file.as_raw_fd()), operation).cmd(command).build()
 }
 
@@ -81,14 +81,13 @@ impl Queue {
     /// # Errors
     /// From io_uring_setup(2) and mmap(2).
     pub fn new(file: File) -> io::Result<Self> {
-        let ring: IoUring =
-            IoUring::builder().setup_coop_taskrun().setup_submit_all().build(2 * u32::from(DEPTH))?;
+        let ring = IoUring::builder().setup_coop_taskrun().setup_submit_all().build(2 * u32::from(DEPTH))?;
         // SAFETY: the kernel chooses the address, so nothing is overlaid.
         let descriptors: *const IoDescriptor = unsafe {
             mmap(std::ptr::null_mut(), DESCRIPTORS_BYTES, ProtFlags::READ, MapFlags::SHARED, &file, 0)?
         }
         .cast();
-        let mut queue: Self = Self { ring, file: Arc::new(file), descriptors };
+        let mut queue = Self { ring, file: Arc::new(file), descriptors };
         (0..DEPTH).for_each(|tag| queue.push_command(abi::FETCH_REQ, tag, 0));
         Ok(queue)
     }
@@ -100,7 +99,7 @@ impl Queue {
     }
 
     fn push_command(&mut self, operation: u32, tag: u16, result: i32) {
-        let entry: squeue::Entry = command(&self.file, operation, tag, result, 0).user_data(tag.into());
+        let entry = command(&self.file, operation, tag, result, 0).user_data(tag.into());
         // SAFETY: the command refers to no memory.
         unsafe { self.ring.submission().push(&entry) }.expect("each tag has at most one command");
     }
@@ -133,7 +132,7 @@ impl Queue {
         let mut requests: Vec<Request> = Vec::new();
         loop {
             let Some(completion) = self.ring.completion().next() else { return Ok(requests) };
-            let tag: u16 = completion.user_data() as u16;
+            let tag = completion.user_data() as u16;
             match completion.result() {
                 abi::RES_OK => requests.extend(self.decode(tag)),
                 // The device has been stopped.
@@ -155,8 +154,8 @@ impl Queue {
     /// Fails the request and returns `None` if it cannot be served.
     fn decode(&mut self, tag: u16) -> Option<Request> {
         let IoDescriptor { op_flags, nr_sectors, start_sector, .. } = self.descriptor(tag);
-        let len_bytes: u64 = u64::from(nr_sectors) * 512;
-        let operation: Option<Operation> = match op_flags as u8 {
+        let len_bytes = u64::from(nr_sectors) * 512;
+        let operation = match op_flags as u8 {
             abi::OP_READ => Some(Operation::Read),
             abi::OP_WRITE => self.copy_of_write(tag, len_bytes).map(Operation::Write),
             abi::OP_FLUSH => Some(Operation::Flush),
@@ -177,7 +176,7 @@ impl Queue {
     /// unless its [`Pages`] have been filled.
     pub fn complete(&mut self, Tag(tag): Tag, outcome: Result<Option<Buffer>, Errno>) {
         let IoDescriptor { op_flags, nr_sectors, .. } = self.descriptor(tag);
-        let len: usize = nr_sectors as usize * 512;
+        let len = nr_sectors as usize * 512;
         let copies = |data: &[u8]| self.file.write_all_at(data, abi::data_offset(tag)).is_ok();
         let result: i32 = match (op_flags as u8, outcome) {
             (_, Err(errno)) => -errno.raw_os_error(),

@@ -15,7 +15,7 @@ pub enum Style {
 }
 
 pub fn escape(text: &str, style: Style) -> String {
-    let mut escaped: String = String::with_capacity(text.len());
+    let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match (character, style) {
             ('&', _) => escaped.push_str("&amp;"),

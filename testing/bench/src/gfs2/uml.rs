@@ -45,15 +45,14 @@ pub fn race(
     node.run("cp /mailbox/tree.tar /tmp")?;
 
     let makers = IMPLEMENTATIONS.map(|(maker, _)| maker);
-    let place: &str = if emulator == Emulator::Qemu { "in QEMU: " } else { "in User Mode Linux: " };
+    let place = if emulator == Emulator::Qemu { "in QEMU: " } else { "in User Mode Linux: " };
     let mut races = super::warm_races(place, &makers);
     for round in 0..rounds {
         for turn in 0..IMPLEMENTATIONS.len() {
             let index = (turn + round) % IMPLEMENTATIONS.len();
             // The large file does not fit into the node's memory.
             let large_mib: usize = if makers[index] == FLOOR { 0 } else { amount.large_mib };
-            let command: String =
-                format!("bench files $top /tmp/tree.tar {} {large_mib}", amount.directories);
+            let command = format!("bench files $top /tmp/tree.tar {} {large_mib}", amount.directories);
             super::take_values(&mut races, index, &run_mounted(&mut node, index, &command)?)?;
         }
     }
@@ -74,8 +73,8 @@ pub fn prepare_guest(node: &mut Node) -> anyhow::Result<()> {
 
 /// Returns the output of `command`, with a new file system of the implementation `index` on `$top`.
 pub fn run_mounted(node: &mut Node, index: usize, command: &str) -> anyhow::Result<String> {
-    let (name, mount): (&str, &str) = IMPLEMENTATIONS[index];
-    let script: String = format!(
+    let (name, mount) = IMPLEMENTATIONS[index];
+    let script = format!(
         "set -e; PATH=$PATH:/run/ours; top=/run/top\n\
          mkfs.gfs2 -O -q -p lock_nolock -J 32 /dev/ubda >&2; {mount}\n\
          {command}; umount $top"

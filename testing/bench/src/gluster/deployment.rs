@@ -88,7 +88,7 @@ impl Deployment {
                 bricks.join(" ")
             ),
         )?;
-        let files: TempDir = tempfile::tempdir()?;
+        let files = tempfile::tempdir()?;
         for option in layout.options(files.path())? {
             pool.run(0, &format!("gluster --mode=script volume set webData {option}"))?;
         }
@@ -116,7 +116,7 @@ impl Deployment {
             // Before the heal, which may not end.
             let begun = Instant::now();
             self.pool.run(0, "gluster volume heal webData info")?;
-            let info_s: f64 = begun.elapsed().as_secs_f64();
+            let info_s = begun.elapsed().as_secs_f64();
             values.extend([self.heal()?, info_s]);
         }
         Ok(values)
@@ -219,7 +219,7 @@ impl Deployment {
 
 /// Runs a shell script in the benchmarked mount and returns its duration in seconds.
 pub fn seconds(pool: &Pool, script: &str) -> anyhow::Result<f64> {
-    let timed: String =
+    let timed =
         format!("cd /mnt/webData; b=$(date +%s%N)\n{{ {script}\n}} > /run/said\necho $(($(date +%s%N) - b))");
     let ns: f64 = pool.run_at_client(&timed)?.trim().parse().context("nanoseconds")?;
     Ok(ns / 1e9)

@@ -34,8 +34,7 @@ impl Layout {
             Self::Replicated | Self::Dispersed => Ok(Vec::new()),
             Self::Sharded => Ok(vec!["features.shard on".to_owned()]),
             Self::Tls => {
-                let words: &str =
-                    "req -new -x509 -newkey rsa:2048 -nodes -subj /CN=bench -keyout key -out pem";
+                let words = "req -new -x509 -newkey rsa:2048 -nodes -subj /CN=bench -keyout key -out pem";
                 let made = Command::new("openssl").args(words.split(' ')).current_dir(directory).output()?;
                 ensure!(made.status.success(), "openssl: {}", String::from_utf8_lossy(&made.stderr));
                 let files = [("own-cert", "pem"), ("private-key", "key"), ("ca-list", "pem")]

@@ -15,7 +15,7 @@ mfschunkserver -c /run/chunks.cfg start";
 
 /// Starts a chunk server on each server and the master on the first, and mounts the file system at each of `mounts`.
 pub fn deploy(servers: usize, mounts: &[&str]) -> anyhow::Result<Pool> {
-    let pool: Pool = Pool::start(&vec![Implementation::Lockstep; servers])?;
+    let pool = Pool::start(&vec![Implementation::Lockstep; servers])?;
     pool.run(0, MASTER)?;
     for server in 0..servers {
         pool.stop_glusterd(server)?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use interop::suites::gluster_servers::{Implementation, Pool};
+use interop::suites::gluster_servers::Implementation;
 
 use super::deployment::Deployment;
 use super::layout::Layout;
@@ -40,10 +40,10 @@ const CASES: [Case; 8] = [
 ];
 
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
-    let mut tables: [Vec<Figure>; CASES.len()] = CASES.each_ref().map(Case::figures);
+    let mut tables = CASES.each_ref().map(Case::figures);
     for round in 1..=effort.rounds {
         for (case, figures) in CASES.iter().zip(&mut tables) {
-            let values: Vec<f64> = case.measure(effort).with_context(|| case.label())?;
+            let values = case.measure(effort).with_context(|| case.label())?;
             ensure!(values.len() == figures.len(), "{}: unexpected results {values:?}", case.label());
             eprintln!("round {round}, {}: {values:.1?}", case.label());
             figures.iter_mut().zip(values).for_each(|(figure, value)| figure.values.push(value));
@@ -70,9 +70,8 @@ impl Case {
     }
 
     fn measure(&self, effort: Effort) -> anyhow::Result<Vec<f64>> {
-        let deployment: Deployment =
-            Deployment::start_on(self.servers, OURS, Layout::Replicated, BRICKS_IN_MEMORY)?;
-        let pool: &Pool = deployment.pool();
+        let deployment = Deployment::start_on(self.servers, OURS, Layout::Replicated, BRICKS_IN_MEMORY)?;
+        let pool = deployment.pool();
         effort.limit_mbit.map_or(Ok(()), |mbit| pool.limit_client(mbit))?;
         pool.run_at_client(&format!(
             "umount /mnt/webData; cat > /run/scale.py <<'END'\n{}END",
@@ -89,11 +88,10 @@ impl Case {
                 pool.run_at_client(&format!("umount {} && sleep 2", mounts.join(" ")))?;
                 mount_all()?;
             }
-            let (directory, count): (&str, usize) =
+            let (directory, count) =
                 if operation.ends_with("dir") { ("directories", DIRECTORIES) } else { ("files", self.files) };
-            let line: String =
-                format!("python3 /run/scale.py {operation} {directory} {count} {}", mounts.join(" "));
-            let printed: String = pool.run_at_client_within(&line, STEP_TIME_MAX)?;
+            let line = format!("python3 /run/scale.py {operation} {directory} {count} {}", mounts.join(" "));
+            let printed = pool.run_at_client_within(&line, STEP_TIME_MAX)?;
             values.extend(printed.split_whitespace().filter_map(|word| word.parse::<f64>().ok()));
         }
         Ok(values)

@@ -68,7 +68,7 @@ const WORKLOADS: [(&str, Work); 11] = [
 
 pub fn run(effort: Effort, delay: Option<&Delay>) -> anyhow::Result<Report> {
     let row = |(what, work): &(&str, Work)| {
-        let is_rate: bool = matches!(work, Work::Fio(_));
+        let is_rate = matches!(work, Work::Fio(_));
         let entrants: Vec<(&str, Vec<f64>)> = SYSTEMS.map(|(name, _)| (name, Vec::new())).into();
         Race {
             what: (*what).to_owned(),
@@ -82,14 +82,14 @@ pub fn run(effort: Effort, delay: Option<&Delay>) -> anyhow::Result<Report> {
     for round in 0..effort.rounds {
         // Each round starts with another system.
         for system in (round..round + SYSTEMS.len()).map(|turn| turn % SYSTEMS.len()) {
-            let (name, contender): (&str, Option<Contender>) = SYSTEMS[system];
-            let values: Vec<f64> = deploy_and_measure(contender, effort, delay).context(name)?;
+            let (name, contender) = SYSTEMS[system];
+            let values = deploy_and_measure(contender, effort, delay).context(name)?;
             eprintln!("round {} {name}: {values:.0?}", round + 1);
             races.iter_mut().zip(values).for_each(|(race, value)| race.entrants[system].1.push(value));
         }
     }
     let mean = |(peer, goal): (&str, f64)| {
-        let logarithm: f64 = races.iter().map(|race| race.ratio(peer).ln()).sum::<f64>() / races.len() as f64;
+        let logarithm = races.iter().map(|race| race.ratio(peer).ln()).sum::<f64>() / races.len() as f64;
         Figure::once(
             format!("geometric mean against {peer}"),
             logarithm.exp(),
@@ -108,7 +108,7 @@ fn deploy_and_measure(
     let Some(contender @ Contender::Volume { client, .. }) = contender else {
         return measure(&moosefs::deploy(Layout::Replicated.servers(), &[FIRST, SECOND])?, effort, delay);
     };
-    let deployment: Deployment = Deployment::start(contender, Layout::Replicated, "")?;
+    let deployment = Deployment::start(contender, Layout::Replicated, "")?;
     deployment.pool().mount_at("webData", SECOND, client)?;
     measure(deployment.pool(), effort, delay)
 }
@@ -122,9 +122,8 @@ fn measure(pool: &Pool, effort: Effort, delay: Option<&Delay>) -> anyhow::Result
     let one = |work: &Work| match work {
         Work::Script(script) => Ok(1000.0 * seconds(pool, &format!("set -e; second={SECOND}; {script}"))?),
         Work::Fio(workload) => {
-            let words: Vec<String> =
-                fio::run_arguments(&Target::Path(format!("{FIRST}/big")), *workload, effort.seconds);
-            let report: String = pool.run_at_client(&format!("fio {} --size=256m", words.join(" ")))?;
+            let words = fio::run_arguments(&Target::Path(format!("{FIRST}/big")), *workload, effort.seconds);
+            let report = pool.run_at_client(&format!("fio {} --size=256m", words.join(" ")))?;
             anyhow::Ok(fio::parse_report(&report, *workload)?.iops)
         }
     };

@@ -11,7 +11,7 @@ const SPACE: &str = "test";
 /// Fuzz target: splits the input into messages, each after its length in two bytes. Checks that each is
 /// unchanged by encoding and decoding, and delivers it in both groups of a node that joins a lockspace.
 pub fn run(mut input: &[u8]) {
-    let mut controld: Controld = Controld::new(Options {
+    let mut controld = Controld::new(Options {
         me: 1,
         nodes: vec![1, 2],
         is_two_node: true,
@@ -25,10 +25,10 @@ pub fn run(mut input: &[u8]) {
     });
     let (mut manager, mut outputs, mut actions) = (Manager::with_kernel_peers(1), Vec::new(), Vec::new());
     manager.handle_request(1, ClientRequest::Join(SPACE.to_owned()), &mut outputs);
-    let mut step: Step<'_> =
+    let mut step =
         Step { now: Time::default(), manager: &mut manager, outputs: &mut outputs, actions: &mut actions };
-    let groups: [Group; 2] = [Group::Daemon, Group::Lockspace(SPACE.to_owned())];
-    let change: ConfigChange = ConfigChange { members: vec![1, 2], left: Vec::new(), joined: vec![1] };
+    let groups = [Group::Daemon, Group::Lockspace(SPACE.to_owned())];
+    let change = ConfigChange { members: vec![1, 2], left: Vec::new(), joined: vec![1] };
     controld.handle(Event::ConfigChange(Group::Daemon, change.clone()), &mut step);
     while let Some((length, rest)) = input.split_first_chunk() {
         let bytes: &[u8];

@@ -27,21 +27,19 @@ impl StatfsError {
 pub fn check_only_unwritten(report: &str, is_statfs_excused: bool) -> anyhow::Result<()> {
     let unwritten: BTreeSet<i64> =
         numbers(report, r"Found invalid inode at block (\d+)").into_iter().collect();
-    let blocks: Vec<i64> = numbers(report, r"[Bb]lock (\d+) \(");
+    let blocks = numbers(report, r"[Bb]lock (\d+) \(");
     let leaked: BTreeSet<i64> = blocks.into_iter().filter(|block| !unwritten.contains(block)).collect();
     ensure!(leaked.is_empty(), "the blocks {leaked:?} are leaked, and are not unwritten inodes");
-    let count: i64 = i64::try_from(unwritten.len())?;
+    let count = i64::try_from(unwritten.len())?;
     for (name, expected) in [("free", count), ("Inode", -count)] {
-        let pairs: Vec<i64> =
-            numbers(report, &format!(r"{name} count inconsistent: is (\d+) should be (\d+)"));
+        let pairs = numbers(report, &format!(r"{name} count inconsistent: is (\d+) should be (\d+)"));
         let error: i64 = pairs.chunks(2).map(|pair| pair[1] - pair[0]).sum();
         ensure!(
             error == expected,
             "the resource groups' {name} counts are off by {error}, not by {expected}"
         );
     }
-    let (error, expected): (StatfsError, StatfsError) =
-        (StatfsError::of(report), StatfsError { total: 0, free: count, dinodes: -count });
+    let (error, expected) = (StatfsError::of(report), StatfsError { total: 0, free: count, dinodes: -count });
     ensure!(is_statfs_excused || error == expected, "the statfs file has {error:?}, not {expected:?}");
     Ok(())
 }
@@ -53,7 +51,7 @@ pub fn nameless_inodes(report: &str) -> Vec<u64> {
 
 /// The groups of all matches of `pattern`.
 fn numbers(report: &str, pattern: &str) -> Vec<i64> {
-    let pattern: Regex = Regex::new(pattern).expect("the pattern is valid");
+    let pattern = Regex::new(pattern).expect("the pattern is valid");
     let groups =
         pattern.captures_iter(report).flat_map(|found| found.iter().skip(1).flatten().collect::<Vec<_>>());
     groups.map(|group| group.as_str().parse().unwrap_or(i64::MAX)).collect()

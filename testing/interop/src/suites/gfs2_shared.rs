@@ -134,9 +134,8 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
 }
 
 fn formatted_pair(left: &mut Reusable) -> anyhow::Result<Stage> {
-    let plan: TestPlan = TestPlan { nodes: 2, kinds: &[], fault: &NOTHING };
-    let stage: Stage =
-        left.stage.take().filter(|stage| stage.is_for(&plan)).unwrap_or_else(|| Stage::up(&plan));
+    let plan = TestPlan { nodes: 2, kinds: &[], fault: &NOTHING };
+    let stage = left.stage.take().filter(|stage| stage.is_for(&plan)).unwrap_or_else(|| Stage::up(&plan));
     stage.format(8).map(|()| stage)
 }
 
@@ -158,8 +157,8 @@ fn copy_beside_its_original(left: &mut Reusable) -> anyhow::Result<()> {
 
 /// The data of a small file lies in its dinode, so only a commit brings it to the disk.
 fn synchronous_writes(left: &mut Reusable) -> anyhow::Result<()> {
-    let stage: Stage = formatted_pair(left)?;
-    let cases: [(&str, &str); 6] = [
+    let stage = formatted_pair(left)?;
+    let cases = [
         ("rw", "touch flagged && chattr +S flagged && echo $text >>flagged"),
         ("rw", "setfattr -n user.name -v $text flagged"),
         ("rw", "echo $text | dd of=a oflag=dsync"),
@@ -169,10 +168,9 @@ fn synchronous_writes(left: &mut Reusable) -> anyhow::Result<()> {
     ];
     for (number, (options, script)) in cases.into_iter().enumerate() {
         stage.mount_with(0, options);
-        let text: String = format!("synchronous-{number}");
+        let text = format!("synchronous-{number}");
         stage.lab.inside("a", &format!("cd /clustered && text={text} && {script}"));
-        let is_durable: bool =
-            Command::new("grep").args(["-qF", &text]).arg(stage.disk()).status()?.success();
+        let is_durable = Command::new("grep").args(["-qF", &text]).arg(stage.disk()).status()?.success();
         stage.unmount(0);
         anyhow::ensure!(is_durable, "with -o {options}, `{script}` did not reach the disk");
     }
@@ -230,7 +228,7 @@ fn stale_sizes(left: &mut Reusable) -> anyhow::Result<()> {
 
 /// Another node's renames are seen at once, of directories too, and with default options they detach no mount.
 fn submounts(left: &mut Reusable) -> anyhow::Result<()> {
-    let stage: Stage = formatted_pair(left)?;
+    let stage = formatted_pair(left)?;
     stage.mount(0);
     stage.mount_with(1, "nosubmounts");
     let on = |server: &str, script: &str| stage.lab.inside(server, &format!("cd /clustered && {script}"));

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use tempfile::TempDir;
 
 use super::gluster_servers::cases::Volumes;
 use super::gluster_servers::{GlusterContext, Implementation, Pool, run_all, scenario};
@@ -41,13 +40,13 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
 }
 
 fn play(script: &str) -> anyhow::Result<()> {
-    let directory: TempDir = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     std::fs::write(
         directory.path().join("story.sh"),
         [include_str!("gluster_bricks/stage.sh"), script].concat(),
     )?;
     std::fs::write(directory.path().join("launch.py"), include_str!("gluster_bricks/launch.py"))?;
-    let line: String = format!("bash {}/story.sh {}", directory.path().display(), lockstep::path().display());
+    let line = format!("bash {}/story.sh {}", directory.path().display(), lockstep::path().display());
     let Finished { status, stdout, stderr } =
         Pool::start(&[Implementation::GlusterFs])?.finish_within(0, &line, SCRIPT_TIMEOUT)?;
     ensure!(status == Some(0), "status {status:?}\n{stdout}{stderr}");

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use tempfile::TempDir;
 
 use super::gluster_servers::cases::Volumes;
 use super::gluster_servers::{GlusterContext, Implementation, Pool, run_all, scenario};
@@ -80,17 +79,17 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
 }
 
 fn play(script: &str, servers: Implementation, (data, redundancy): (u32, u32)) -> anyhow::Result<()> {
-    let directory: TempDir = tempfile::tempdir()?;
-    let story: String = [include_str!("gluster_disperse/stage.sh"), script].concat();
+    let directory = tempfile::tempdir()?;
+    let story = [include_str!("gluster_disperse/stage.sh"), script].concat();
     std::fs::write(directory.path().join("story.sh"), story)?;
     std::fs::write(directory.path().join("change.py"), include_str!("gluster_disperse/change.py"))?;
     std::fs::write(directory.path().join("records.py"), include_str!("gluster_disperse/records.py"))?;
     for (name, case) in CASES {
         std::fs::write(directory.path().join(format!("case-{name}.sh")), case)?;
     }
-    let servers_word: &str = if servers == Lockstep { "ours" } else { "theirs" };
+    let servers_word = if servers == Lockstep { "ours" } else { "theirs" };
     // fsx and pjdfstest are on the caller's path only.
-    let line: String = format!(
+    let line = format!(
         "PATH=\"$PATH:{}\" bash {}/story.sh {} {servers_word} {data} {redundancy}",
         std::env::var("PATH")?,
         directory.path().display(),

@@ -57,15 +57,15 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
 /// Runs `script` on the client of a volume `v` with two replicas and these `settings`. The script finds the volume
 /// mounted by Lockstep's client on /mnt/lockstep. Afterwards both bricks must have the same files.
 fn run_script(servers: Implementation, settings: &str, script: &str) -> anyhow::Result<()> {
-    let site: Site = Site::start(&[servers; 2], Trust::SelfSigned)?;
+    let site = Site::start(&[servers; 2], Trust::SelfSigned)?;
     site.serve_replicas_with(settings)?;
     site.mount(Lockstep)?;
     site.run(Host::Client, &format!("mkdir /run/work; cd /run/work; set -x\n{script}"))?;
     site.wait_until_healed()?;
-    let listing: &str =
+    let listing =
         "cd /srv/brick; find . -path ./.glusterfs -prune -o -type f -print0 | sort -z | xargs -0 md5sum";
     let [first, second] = [0, 1].map(|number| site.run(Host::Server(number), listing));
-    let (first, second): (String, String) = (first?, second?);
+    let (first, second) = (first?, second?);
     anyhow::ensure!(first == second && first.contains("./"), "the bricks differ:\n{first}\n{second}");
     Ok(())
 }

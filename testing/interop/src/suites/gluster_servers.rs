@@ -19,7 +19,7 @@ pub(super) mod volume;
 
 use std::fs;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -453,7 +453,7 @@ fn write_lines(directory: &Path, first: u64, stop: &AtomicBool) -> anyhow::Resul
     const FILES: u64 = 5;
     let mut number = first;
     while !stop.load(Ordering::Relaxed) {
-        let path: PathBuf = directory.join(format!("lines-{}", number % FILES));
+        let path = directory.join(format!("lines-{}", number % FILES));
         let mut file = fs::File::options().create(true).append(true).open(&path)?;
         writeln!(file, "{number}")
             .and_then(|()| file.sync_all())

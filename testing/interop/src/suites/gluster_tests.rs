@@ -7,7 +7,6 @@ mod runner;
 mod tap;
 mod totals;
 
-use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, bail};
@@ -18,7 +17,6 @@ use crate::uml::Segment;
 
 use catalog::Script;
 use runner::{Replaced, Runner};
-use tap::Outcome;
 use totals::{Totals, Verdict};
 
 const NEEDS: Need = Need::All(&[
@@ -42,7 +40,7 @@ const SCRIPTS_PER_PROCESSOR: usize = 3;
 
 /// Runs the selected test scripts from GlusterFS's source tree, and returns whether the run succeeded.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
-    let source: &Path = (selection.source.as_deref())
+    let source = (selection.source.as_deref())
         .filter(|source| source.join("tests/include.rc").is_file())
         .context("no source tree of GlusterFS: `git clone --depth 1 --branch v10.3 https://github.com/gluster/glusterfs DIR`, then `--source DIR`")?;
     let scripts: Vec<Script> = selection.pick(catalog::scripts(source)?, |script| &script.name).collect();
@@ -54,24 +52,24 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
         bail!("{missing}");
     }
     // The namespaces ensure that all servers die with this process.
-    let _segment: Segment = Segment::enter()?;
-    let directory: PathBuf = std::env::temp_dir().join("lockstep-gluster-tests");
-    let runner: Runner = Runner::new(source, &directory)?;
+    let _segment = Segment::enter()?;
+    let directory = std::env::temp_dir().join("lockstep-gluster-tests");
+    let runner = Runner::new(source, &directory)?;
     let queue = Mutex::new(scripts.iter());
     let next = || queue.lock().next();
     let totals: Mutex<Totals> = Mutex::default();
-    let processors: usize = std::thread::available_parallelism()?.get();
+    let processors = std::thread::available_parallelism()?.get();
     std::thread::scope(|scope| {
         for _ in 0..processors * SCRIPTS_PER_PROCESSOR {
             scope.spawn(|| {
                 while let Some(script) = next() {
-                    let verdict: Verdict = judge_and_print(&runner, script, selection);
+                    let verdict = judge_and_print(&runner, script, selection);
                     totals.lock().add(&script.name, verdict);
                 }
             });
         }
     });
-    let totals: Totals = totals.into_inner();
+    let totals = totals.into_inner();
     if selection.quick {
         println!(
             "\nThe scripts that passed on Lockstep were not run on GlusterFS, and count as passing there."
@@ -82,10 +80,10 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
 }
 
 fn judge_and_print(runner: &Runner, script: &Script, selection: &Selection) -> Verdict {
-    let started: Instant = Instant::now();
-    let (verdict, remark): (Verdict, String) =
+    let started = Instant::now();
+    let (verdict, remark) =
         judge(runner, script, selection).unwrap_or_else(|error| (Verdict::Failed, format!("{error:#}")));
-    let word: &str = match verdict {
+    let word = match verdict {
         Verdict::Excluded | Verdict::FailsOnOriginal => "skip",
         Verdict::KnownFailure => "known",
         Verdict::Failed => "FAIL",
@@ -99,14 +97,14 @@ fn judge(runner: &Runner, script: &Script, selection: &Selection) -> anyhow::Res
     if let Some(exclusion) = script.exclusion {
         return Ok((Verdict::Excluded, format!("needs {exclusion}")));
     }
-    let replaced: Replaced = if selection.original_client { Replaced::Servers } else { Replaced::All };
-    let ours: Outcome = runner.run(&script.name, replaced)?;
+    let replaced = if selection.original_client { Replaced::Servers } else { Replaced::All };
+    let ours = runner.run(&script.name, replaced)?;
     if (ours.fault.is_some() || !selection.quick)
         && let Some(fault) = runner.run_on_original(&script.name)?.fault
     {
         return Ok((Verdict::FailsOnOriginal, format!("fails on GlusterFS: {fault}")));
     }
-    let is_known: bool = MANUAL.contains(&format!("`{}`", script.name));
+    let is_known = MANUAL.contains(&format!("`{}`", script.name));
     Ok(match &ours.fault {
         None => (Verdict::Passed, ours.to_string()),
         Some(fault) if is_known => (Verdict::KnownFailure, format!("{ours} {fault}")),

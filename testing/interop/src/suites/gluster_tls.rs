@@ -63,7 +63,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
 }
 
 fn both_clients(servers: Implementation, trust: Trust, has_secure_access: bool) -> anyhow::Result<()> {
-    let site: Site = Site::start(&[servers; 2], trust)?;
+    let site = Site::start(&[servers; 2], trust)?;
     if has_secure_access {
         site.secure_management()?;
     }
@@ -73,7 +73,7 @@ fn both_clients(servers: Implementation, trust: Trust, has_secure_access: bool) 
 
 /// GlusterFS on a distribution with OpenSSL 1.0 has no TLS 1.3. Here OpenSSL's configuration sets that limit.
 fn with_tls_1_2(servers: Implementation) -> anyhow::Result<()> {
-    let site: Site = Site::start(&[servers; 2], Trust::Authority)?;
+    let site = Site::start(&[servers; 2], Trust::Authority)?;
     site.on_all_hosts(
         r"printf 'openssl_conf=a\n[a]\nssl_conf=b\n[b]\nsystem_default=c\n[c]\nMaxProtocol=TLSv1.2\n' >/etc/ssl/openssl.cnf",
     )?;
@@ -89,7 +89,7 @@ fn with_tls_1_2(servers: Implementation) -> anyhow::Result<()> {
 
 /// The self-heal daemon, `glfsheal` and the rebalance process all connect with TLS.
 fn heals_and_rebalances() -> anyhow::Result<()> {
-    let site: Site = Site::start(&[Lockstep; 2], Trust::Authority)?;
+    let site = Site::start(&[Lockstep; 2], Trust::Authority)?;
     site.secure_management()?;
     site.serve_replicas()?;
     site.mount(Lockstep)?;
@@ -99,7 +99,7 @@ fn heals_and_rebalances() -> anyhow::Result<()> {
     site.run(Host::Server(1), "gluster volume start v force")?;
     site.expect(Host::Server(1), "gluster volume heal v; cat /srv/brick/f* | wc -l", "40")?;
     site.wait_until_healed()?;
-    let more: String = BRICKS.join(" ").replace("brick", "more");
+    let more = BRICKS.join(" ").replace("brick", "more");
     site.run(
         Host::Server(0),
         &format!("gluster volume add-brick v {more}; gluster volume rebalance v start"),
@@ -113,7 +113,7 @@ fn heals_and_rebalances() -> anyhow::Result<()> {
 /// Both clients stay mounted while a pool with TLS changes hands, and work at every stage.
 fn there_and_back() -> anyhow::Result<()> {
     const P_521: &str = "-algorithm EC -pkeyopt ec_paramgen_curve:P-521";
-    let site: Site = Site::start(&[GlusterFs; 2], Trust::SelfSigned)?;
+    let site = Site::start(&[GlusterFs; 2], Trust::SelfSigned)?;
     site.secure_management()?;
     site.serve_replicas()?;
     let install = |host: Host, identity: &Identity| {
@@ -124,7 +124,7 @@ fn there_and_back() -> anyhow::Result<()> {
     site.exchange_files()?;
     site.restart_glusterd(&[Lockstep; 2])?;
     site.run(Host::Server(0), "gluster adopt")?;
-    let unsupported: Identity = Identity::new(&site.scratch("keys"), "gluster-00", P_521)?;
+    let unsupported = Identity::new(&site.scratch("keys"), "gluster-00", P_521)?;
     install(Host::Server(0), &unsupported)?;
     site.expect(Host::Server(0), &format!("gluster adopt {}", BRICKS[0]), "/etc/v.key: it must be RSA of")?;
     install(Host::Server(0), site.identity(Host::Server(0)))?;
@@ -156,7 +156,7 @@ fn there_and_back() -> anyhow::Result<()> {
 
 /// Follows GlusterFS's guide under mounted clients, and `lockstep status` names what is left to do.
 fn turned_on_and_off() -> anyhow::Result<()> {
-    let site: Site = Site::start(&[Lockstep; 2], Trust::SelfSigned)?;
+    let site = Site::start(&[Lockstep; 2], Trust::SelfSigned)?;
     site.serve_replicas()?;
     site.restart_with("gluster volume reset v server.ssl; gluster volume reset v client.ssl")?;
     site.exchange_files()?;
@@ -173,7 +173,7 @@ fn turned_on_and_off() -> anyhow::Result<()> {
     site.restart_with("true")?;
     site.exchange_files()?;
     for host in site.hosts() {
-        let status: String = site.status(host)?;
+        let status = site.status(host)?;
         ensure!(!status.contains("tls-"), "{host:?}: {status}");
     }
     site.run(Host::Client, "umount /mnt/glusterfs")?;

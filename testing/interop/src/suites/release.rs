@@ -41,11 +41,11 @@ struct Release {
 
 impl Release {
     fn new(selection: &Selection) -> anyhow::Result<Self> {
-        let old: PathBuf = selection
+        let old = selection
             .old
             .clone()
             .context("no old release: run `cargo xtask interop release`, or give `--old PROGRAM`")?;
-        let current: PathBuf = lockstep::path();
+        let current = lockstep::path();
         let read = |path: &Path| std::fs::read(path).with_context(|| path.display().to_string());
         ensure!(
             read(&old)? != read(&current)?,
@@ -57,7 +57,7 @@ impl Release {
 
     fn stored(&self, kind: &stored::Kind) {
         let scratch = tempfile::tempdir().expect("a temporary directory");
-        let directory: &Path = self.fixtures.as_deref().unwrap_or(scratch.path());
+        let directory = self.fixtures.as_deref().unwrap_or(scratch.path());
         kind.store(&self.old, directory);
         kind.open(directory);
     }

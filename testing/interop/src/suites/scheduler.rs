@@ -64,9 +64,8 @@ fn compare(seeds: Range<u64>, choice: &Choice) -> anyhow::Result<()> {
     let simulators = Simulators::new(Judge::new(choice.packages.as_deref())?)?;
     let (mut agreeing, mut unexpected): (u64, Vec<u64>) = (0, Vec::new());
     for seed in seeds.clone() {
-        let cib: Element = generate::generate(seed, &simulators).with_context(|| format!("seed {seed}"))?;
-        let difference: Difference =
-            simulators.compare(&cib, true).with_context(|| format!("seed {seed}"))?;
+        let cib = generate::generate(seed, &simulators).with_context(|| format!("seed {seed}"))?;
+        let difference = simulators.compare(&cib, true).with_context(|| format!("seed {seed}"))?;
         agreeing += u64::from(difference.is_empty());
         match (known::reason(seed, simulators.judge()), difference.is_empty()) {
             (None, true) => continue,
@@ -93,7 +92,7 @@ fn report(
     simulators: &Simulators,
 ) -> anyhow::Result<()> {
     if shrinks {
-        let has_failed: bool = difference.failure.is_some();
+        let has_failed = difference.failure.is_some();
         let differs = |smaller: &Element| {
             simulators
                 .compare(smaller, false)
@@ -102,8 +101,8 @@ fn report(
         cib = shrink::shrink(cib, differs);
         difference = simulators.compare(&cib, true)?;
     }
-    let directory: PathBuf = std::env::temp_dir().join("lockstep-scheduler");
-    let file: PathBuf = directory.join(format!("{seed}.xml"));
+    let directory = std::env::temp_dir().join("lockstep-scheduler");
+    let file = directory.join(format!("{seed}.xml"));
     std::fs::create_dir_all(&directory)?;
     std::fs::write(&file, cib.to_string())?;
     println!("    seed {seed} differs: TZ=UTC crm_simulate -t '{}' -Rx {}", cluster::NOW, file.display());

@@ -10,7 +10,6 @@ use tempfile::TempDir;
 use crate::drbd_node::DrbdNode;
 use crate::qemu;
 use crate::scenario::{self, Need, Scenario, Selection};
-use crate::subprocess::Finished;
 use crate::tutorial::{DISK_BYTES, Host, ResourceConfig, USABLE_BYTES};
 use crate::uml::{Emulator, KERNEL, MAILBOX, Node, Segment};
 
@@ -60,7 +59,7 @@ struct Stage {
 }
 
 fn call(node: &mut Node, function: &str) -> anyhow::Result<()> {
-    let finished: Finished = node.finish(&format!("{SCRIPT}\n{function}"), SCRIPT_TIME_MAX)?;
+    let finished = node.finish(&format!("{SCRIPT}\n{function}"), SCRIPT_TIME_MAX)?;
     ensure!(finished.status == Some(0), "{function}:\n{}{}", finished.stderr, finished.stdout);
     Ok(())
 }
@@ -71,16 +70,16 @@ impl Stage {
     }
 
     fn boot(&self, emulator: Emulator, seat: Host) -> anyhow::Result<Node> {
-        let shared_dir: PathBuf = self.directory.path().join(seat.name());
-        let mut node: Node = Node::boot_in(emulator, &self.segment, seat, &shared_dir, &self.disk(seat))?;
+        let shared_dir = self.directory.path().join(seat.name());
+        let mut node = Node::boot_in(emulator, &self.segment, seat, &shared_dir, &self.disk(seat))?;
         node.configure(&CONFIG)?;
         Ok(node)
     }
 
     fn boot_ours(&self) -> anyhow::Result<Node> {
-        let mut node: Node = self.boot(Emulator::Qemu, Host::First)?;
+        let mut node = self.boot(Emulator::Qemu, Host::First)?;
         node.install_lockstep()?;
-        let rules: &str = include_str!("../../../../crates/lockstep/units/65-lockstep-drbd.rules");
+        let rules = include_str!("../../../../crates/lockstep/units/65-lockstep-drbd.rules");
         fs::write(node.shared_dir().join("rules"), rules)?;
         node.run(&format!("cp {MAILBOX}/rules /etc/udev/rules.d/65-lockstep-drbd.rules"))?;
         call(&mut node, "prepare")?;
@@ -102,7 +101,7 @@ impl Stage {
     }
 
     fn play(&mut self, function: &str) -> anyhow::Result<()> {
-        let nodes: [Node; 2] = self.take_nodes()?;
+        let nodes = self.take_nodes()?;
         self.finish(nodes, function)
     }
 
@@ -120,7 +119,7 @@ impl Stage {
         call(&mut ours, "start_load")?;
         drop(kernel);
         call(&mut ours, "finish_load_alone")?;
-        let mut kernel: Node = self.boot(Emulator::UserModeLinux, Host::Second)?;
+        let mut kernel = self.boot(Emulator::UserModeLinux, Host::Second)?;
         kernel.run("drbdadm up r0")?;
         self.finish([ours, kernel], "in_sync")
     }
@@ -129,7 +128,7 @@ impl Stage {
     fn power_cut(&mut self) -> anyhow::Result<()> {
         let [mut ours, mut kernel] = self.take_nodes()?;
         call(&mut ours, "start_synced_files")?;
-        let list: PathBuf = ours.shared_dir().join("synced");
+        let list = ours.shared_dir().join("synced");
         drop(ours);
         fs::copy(list, kernel.shared_dir().join("synced"))?;
         kernel.await_state("WFConnection *")?;
@@ -137,7 +136,7 @@ impl Stage {
             "set -e; drbdadm primary r0; mount -t ext4 /dev/drbd0 /mnt; md5sum --check --quiet {MAILBOX}/synced\n\
              umount /mnt; e2fsck -fn /dev/drbd0; drbdadm secondary r0"
         ))?;
-        let ours: Node = self.boot_ours()?;
+        let ours = self.boot_ours()?;
         self.finish([ours, kernel], "rejoin")
     }
 }
@@ -147,7 +146,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
         return scenario::run(SCENARIOS, selection, || anyhow::bail!("not root"));
     }
     qemu::install()?;
-    let segment: Segment = Segment::enter()?;
+    let segment = Segment::enter()?;
     scenario::run(SCENARIOS, selection, || {
         Ok(Stage { nodes: None, segment, directory: tempfile::tempdir()? })
     })

@@ -207,8 +207,8 @@ fn command_line(
         address.split('.').map(str::parse).collect::<Result<_, _>>().context("an IPv4 address")?;
     let hex: Vec<String> = octets.iter().skip(1).map(|octet| format!("{octet:02x}")).collect();
     let exe = std::env::current_exe()?;
-    let mac: String = format!("52:54:00:{}", hex.join(":"));
-    let mut parameters: Vec<String> = vec![
+    let mac = format!("52:54:00:{}", hex.join(":"));
+    let mut parameters = vec![
         "quiet".to_owned(),
         "panic=-1".to_owned(),
         format!("{GUEST_VARIABLE}={name}"),
@@ -216,14 +216,14 @@ fn command_line(
     ];
     if emulator != Emulator::UserModeLinux {
         parameters.push(format!("lockstep_init={}", exe.display()));
-        let mut words: Vec<String> = qemu::command_line(&parameters, &tap(name), &mac, directory, disk)?;
+        let mut words = qemu::command_line(&parameters, &tap(name), &mac, directory, disk)?;
         if emulator == Emulator::CountingQemu {
             words.extend(["-icount", "shift=0"].map(str::to_owned));
         }
         return Ok(words);
     }
     let directory = directory.display();
-    let own: Vec<String> = vec![
+    let own = vec![
         KERNEL.to_owned(),
         format!("mem={MEMORY}"),
         format!("umid={name}"),

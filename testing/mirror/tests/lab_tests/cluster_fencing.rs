@@ -76,7 +76,7 @@ impl Cluster {
     /// Takes the calls that the agent has logged on all nodes, as `EXECUTOR: ACTION TARGET`.
     fn calls(&self) -> Vec<String> {
         let of = |(server, _): &(&str, &str)| {
-            let log: String = self.lab.inside(server, "sort /run/fenced; : > /run/fenced");
+            let log = self.lab.inside(server, "sort /run/fenced; : > /run/fenced");
             log.lines().map(|line| format!("{server}: {line}")).collect::<Vec<_>>()
         };
         self.nodes.iter().flat_map(of).collect()

@@ -63,7 +63,7 @@ fn resources_migrate_reload_and_follow_attributes() {
          primitive shard ocf:pacemaker:Dummy
          clone shards shard meta globally-unique=true clone-max=4 clone-node-max=2",
     );
-    let shards: String = NODES.map(|(server, _)| lab.inside(server, "ls /run | grep Dummy-shard")).join("\n");
+    let shards = NODES.map(|(server, _)| lab.inside(server, "ls /run | grep Dummy-shard")).join("\n");
     let mut shards: Vec<&str> = shards.split_whitespace().collect();
     shards.sort_unstable();
     assert_eq!(shards, [0, 1, 2, 3].map(|number| format!("Dummy-shard:{number}.state")));

@@ -17,7 +17,7 @@ fn start(test: &'static str, needs: &[&str]) -> Option<Pair> {
         eprintln!("skip {test}: no {missing}");
         return None;
     }
-    let pair: Pair = can_run(test).then(|| Pair::bare(PairOptions::small(test)))?;
+    let pair = can_run(test).then(|| Pair::bare(PairOptions::small(test)))?;
     cluster::configure_with_witness(&pair.lab, &NODES, None);
     for server in SERVERS {
         pair.lab.inside(server, include_str!("front_ends/prepare.sh"));
@@ -40,7 +40,7 @@ fn write_web_site(pair: &Pair) {
 }
 
 fn run(pair: &Pair, script: &str) {
-    let checks: &str = include_str!("front_ends/checks.sh");
+    let checks = include_str!("front_ends/checks.sh");
     pair.lab.inside("drbd0", &format!("cat > /root/script <<'END_OF_SCRIPT'\n{checks}{script}END_OF_SCRIPT"));
     pair.lab.inside("drbd0", "cd /root && bash script");
 }
@@ -49,7 +49,7 @@ fn run(pair: &Pair, script: &str) {
 fn the_tools_serve_agents_on_all_nodes_at_once() {
     let Some(pair) = start("tools", &[]) else { return };
     run(&pair, include_str!("front_ends/tools.sh"));
-    let burst: &str = "seq 8 | xargs -P 8 -I N crm_attribute -l forever -n burst-N -v 1";
+    let burst = "seq 8 | xargs -P 8 -I N crm_attribute -l forever -n burst-N -v 1";
     std::thread::scope(|scope| {
         for server in SERVERS {
             scope.spawn(|| pair.lab.inside(server, burst));

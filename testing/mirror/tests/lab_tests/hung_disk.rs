@@ -53,7 +53,7 @@ fn a_primary_without_data_fails_flushes_and_can_be_demoted() {
     if !can_run("a_primary_without_data_fails_flushes_and_can_be_demoted") {
         return;
     }
-    let pair: Pair = Pair::mirrored(PairOptions::small("nodata"), MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions::small("nodata"), MIRROR_LOAD);
     pair.lab.inside("drbd0", &format!("drbdadm detach r0 && {WRITE} && sync /dev/drbd0"));
     pair.lab.inside("drbd1", "drbdadm disconnect --force r0");
     pair.await_state("drbd0", "WFConnection", "Primary/Unknown", "Diskless/DUnknown");

@@ -42,7 +42,7 @@ fn start_writers(pair: &Pair, resource: &str) {
 #[track_caller]
 fn await_writes(pair: &Pair) {
     for server in SERVERS {
-        let before: usize = pair.lab.inside(server, "cat /run/acked").lines().count();
+        let before = pair.lab.inside(server, "cat /run/acked").lines().count();
         pair.lab.wait_until(RECOVERY_MAX, server, &format!("test $(wc -l < /run/acked) -gt {}", before + 1));
     }
     for server in SERVERS {

@@ -18,8 +18,8 @@ pub fn run(seed: u64, tracing: bool) -> Outcome {
 
 /// Without `holds`, the coordinator does not wait for a lost node's fencing, which the checks must detect.
 pub fn run_with(seed: u64, tracing: bool, holds: bool) -> Outcome {
-    let mut world: World = World::new(seed, tracing, holds);
-    let panicked: Option<String> = crate::catch_panic(|| faults::run(&mut world));
-    let outcome: Outcome = world.outcome();
+    let mut world = World::new(seed, tracing, holds);
+    let panicked = crate::catch_panic(|| faults::run(&mut world));
+    let outcome = world.outcome();
     Outcome { fault: panicked.or(outcome.fault), ..outcome }
 }

@@ -14,19 +14,19 @@ use super::site::Site;
 
 /// Checks that a snapshot of the frozen disk would need no recovery.
 pub fn check_frozen(site: &Site) -> Result<(), Damage> {
-    let device: ImageDevice = ImageDevice::new(site.disk.with(|disk| disk.image().clone()));
+    let device = ImageDevice::new(site.disk.with(|disk| disk.image().clone()));
     fsck::check_journals(&Reader::new(&device)?)
 }
 
 /// Checks the structure of the unmounted disk, and has the oracle check its names and data.
 pub fn check(site: &Site) -> Result<(), Damage> {
-    let device: ImageDevice = ImageDevice::new(site.disk.with(|disk| disk.image().clone()));
-    let reader: Reader<'_> = Reader::new(&device)?;
-    let has_quotas: bool = site.plan.options.quota != QuotaMode::Off;
+    let device = ImageDevice::new(site.disk.with(|disk| disk.image().clone()));
+    let reader = Reader::new(&device)?;
+    let has_quotas = site.plan.options.quota != QuotaMode::Off;
     fsck::check(&reader, Expectations { has_quotas, leaked_blocks_max: site.progress().interrupted_grows })?;
     site.history.with(|history| {
         // No mount is healthy any more, so it does not matter to which one the call belongs.
-        let call: CallId = history.begin(0);
+        let call = history.begin(0);
         Audit { reader: &reader, plan: &site.plan, history, call }.check_directory(&reader.path("/")?)
     })
 }
@@ -48,8 +48,8 @@ impl Audit<'_> {
         for (name, inum) in
             self.reader.names(directory)?.iter().filter(|(name, _)| name != "." && name != "..")
         {
-            let number: Option<u32> = self.plan.number_of(name.as_bytes());
-            let inode: Inode = self.reader.inode(inum.addr.get())?;
+            let number = self.plan.number_of(name.as_bytes());
+            let inode = self.reader.inode(inum.addr.get())?;
             tags.insert(
                 number.ok_or_else(|| Damage(format!("no call made the name {name}")))?,
                 tag_of(&inode),
@@ -57,7 +57,7 @@ impl Audit<'_> {
             if inode.dinode.is_directory() { self.check_directory(&inode)? } else { self.check_file(&inode)? }
         }
         for name in 0..self.plan.names {
-            let tag: Tag = tags.get(&name).copied().unwrap_or(0);
+            let tag = tags.get(&name).copied().unwrap_or(0);
             self.history
                 .read(self.call, Object::Entries(tag_of(directory)), name..name + 1, tag)
                 .map_err(Damage)?;
@@ -66,8 +66,8 @@ impl Audit<'_> {
     }
 
     fn check_file(&mut self, file: &Inode) -> Result<(), Damage> {
-        let (size, mode): (u64, u32) = (file.dinode.size.get(), file.dinode.mode.get());
-        let bytes: Vec<u8> = self.reader.read_prefix(file, cells::offset_of(CELLS))?;
+        let (size, mode) = (file.dinode.size.get(), file.dinode.mode.get());
+        let bytes = self.reader.read_prefix(file, cells::offset_of(CELLS))?;
         cells::read_attributes(self.history, self.call, tag_of(file), size, mode).map_err(Damage)?;
         cells::read_data(self.history, self.call, tag_of(file), 0, &bytes).map_err(Damage)
     }

@@ -32,7 +32,7 @@ pub fn fill(stamp: u32, cells: u32) -> Vec<u8> {
 
 /// The stamp that `bytes` repeats.
 pub fn stamp_of(bytes: &[u8]) -> Result<u32, String> {
-    let first: Option<&[u8; 4]> = bytes.first_chunk().filter(|_| bytes[4..] == bytes[..bytes.len() - 4]);
+    let first = bytes.first_chunk().filter(|_| bytes[4..] == bytes[..bytes.len() - 4]);
     first
         .map(|first| u32::from_le_bytes(*first))
         .ok_or_else(|| format!("reads bytes that no call wrote: {bytes:x?}"))
@@ -65,7 +65,7 @@ pub fn read_attributes(
     if !size.is_multiple_of(CELL_BYTES) {
         return Err(format!("sees the size {size} in #{file}, which no call set"));
     }
-    let end: u32 = count(size).min(CELLS);
+    let end = count(size).min(CELLS);
     history.read(call, Object::Extent(file), end.saturating_sub(1)..end, 1)?;
     history.read(call, Object::Extent(file), end..(end + 1).min(CELLS), 0)?;
     history.read(call, Object::Mode(file), 0..1, mode & PERMISSIONS)

@@ -3,8 +3,6 @@
 //! Every node sees a write once it has completed. It becomes durable when its node flushes, or when another
 //! mount reads or writes the block. Until then, a power cut of its node may undo it, block by block.
 
-use std::ops::Range;
-
 use rustc_hash::FxHashMap;
 
 use super::image::{Content, Image};
@@ -92,7 +90,7 @@ impl Disk {
 
     /// Applies a change, unless `complete_all` has done so. Returns whether it was still in flight.
     pub fn complete(&mut self, number: u64) -> bool {
-        let index: Option<usize> = self.in_flight.iter().position(|request| request.number == number);
+        let index = self.in_flight.iter().position(|request| request.number == number);
         index.map(|index| self.in_flight.remove(index)).map(|request| self.apply(&request)).is_some()
     }
 
@@ -105,18 +103,16 @@ impl Disk {
 
     fn apply(&mut self, request: &Request) {
         self.counter += 1;
-        let (by, blocks): (Initiator, Range<u64>) =
-            (request.by, self.image.blocks(request.offset, request.change.length()));
+        let (by, blocks) = (request.by, self.image.blocks(request.offset, request.change.length()));
         for addr in blocks {
-            let before: Content = self.image.content(addr);
+            let before = self.image.content(addr);
             if matches!(request.change, Change::Discard(_)) {
                 if before.is_empty() {
                     continue;
                 }
                 self.image.set_content(addr, Content::default());
             }
-            let volatile: &mut Volatile =
-                self.volatile.entry(addr).or_insert(Volatile { by, replaced: Vec::new() });
+            let volatile = self.volatile.entry(addr).or_insert(Volatile { by, replaced: Vec::new() });
             if std::mem::replace(&mut volatile.by, by) != by {
                 volatile.replaced.clear();
             }
@@ -142,13 +138,13 @@ impl Disk {
     /// Loses a random part of a node's volatile writes, and returns the addresses of the affected blocks.
     pub fn cut_power(&mut self, node: usize, rng: &mut Rng) -> Vec<u64> {
         self.complete_all(node);
-        let loss_percent: u64 = rng.pick(&[10, 50, 50, 100]);
+        let loss_percent = rng.pick(&[10, 50, 50, 100]);
         let mut lost: Vec<(u64, Volatile)> =
             self.volatile.extract_if(|_, volatile| volatile.by.node == node).collect();
         lost.sort_by_key(|(addr, _)| *addr);
         lost.retain(|_| rng.chance(loss_percent));
         for (addr, volatile) in &mut lost {
-            let index: usize = rng.below(volatile.replaced.len() as u64) as usize;
+            let index = rng.below(volatile.replaced.len() as u64) as usize;
             self.image.set_content(*addr, volatile.replaced.swap_remove(index).1);
         }
         lost.into_iter().map(|(addr, _)| addr).collect()

@@ -50,7 +50,7 @@ struct Census<'a> {
 /// Checks the directory trees, block maps, bitmaps, counters and journals.
 pub fn check(reader: &Reader<'_>, expectations: Expectations) -> Checked {
     check_journals(reader)?;
-    let mut census: Census<'_> =
+    let mut census =
         Census { reader, owners: vec![0; reader.device_blocks() as usize], inodes: BTreeMap::new() };
     for top in [reader.superblock.root_dir, reader.superblock.master_dir] {
         census.visit(top, top)?;
@@ -64,7 +64,7 @@ pub fn check(reader: &Reader<'_>, expectations: Expectations) -> Checked {
 
 /// Checks that no journal needs recovery.
 pub fn check_journals(reader: &Reader<'_>) -> Checked {
-    let jindex: Inode = reader.system_file("jindex")?;
+    let jindex = reader.system_file("jindex")?;
     for (name, inum) in reader.names(&jindex)?.iter().filter(|(name, _)| name.starts_with("journal")) {
         if find_head(reader, &reader.inode(inum.addr.get())?)?.flags.get() & UNMOUNT == 0 {
             return Err(Damage(format!("{name} is dirty")));
@@ -77,11 +77,11 @@ pub fn check_journals(reader: &Reader<'_>) -> Checked {
 fn find_head(reader: &Reader<'_>, journal: &Inode) -> Checked<LogHeader> {
     let mut head: Option<LogHeader> = None;
     for (index, addr) in reader.content_blocks(journal)? {
-        let block: Vec<u8> = reader.block(addr)?;
+        let block = reader.block(addr)?;
         if BlockKind::of(&block) != Some(BlockKind::LogHeader) {
             continue;
         }
-        let header: LogHeader =
+        let header =
             LogHeader::read(&block, index as u32).map_err(|why| Damage(format!("block {addr}: {why}")))?;
         if head.is_some_and(|head| head.sequence.get() > header.sequence.get()) {
             break;

@@ -112,14 +112,14 @@ impl History {
 
     /// Ends the calls that a mount was in when its process ended.
     pub fn end_mount(&mut self, mount: u64) {
-        let now: u64 = self.tick();
+        let now = self.tick();
         for call in self.calls.iter_mut().filter(|call| call.mount == mount as usize) {
             call.end = call.end.min(now);
         }
     }
 
     pub fn begin(&mut self, mount: u64) -> CallId {
-        let start: u64 = self.tick();
+        let start = self.tick();
         self.calls.push(Call {
             mount: mount as usize,
             start,
@@ -162,13 +162,12 @@ impl History {
         if self.is_possible(register, seen, &mut vec![call]) {
             return Ok(());
         }
-        let mut text: String =
-            format!("sees {seen:?} in {register:?} at {}, after", self.calls[call.0].start);
+        let mut text = format!("sees {seen:?} in {register:?} at {}, after", self.calls[call.0].start);
         let accesses: Vec<&Access> = self.accesses_to(register).collect();
         for access in &accesses[accesses.len().saturating_sub(6)..] {
             let Call { mount, start, end, .. } = self.calls[access.call.0];
-            let verb: &str = if access.is_write { "wrote" } else { "saw" };
-            let end: String = if end == u64::MAX { String::new() } else { end.to_string() };
+            let verb = if access.is_write { "wrote" } else { "saw" };
+            let end = if end == u64::MAX { String::new() } else { end.to_string() };
             text += &format!(" [{start}..{end}: mount {mount} {verb} {:?}]", access.value);
         }
         Err(text)
@@ -183,7 +182,7 @@ impl History {
         value: u32,
     ) -> Result<(), String> {
         indexes.clone().try_for_each(|index| self.check(call, (object, index), Seen::Is(value)))?;
-        let access: Access = Access { call, indexes, value: Value::Is(value), is_write: false };
+        let access = Access { call, indexes, value: Value::Is(value), is_write: false };
         self.accesses.entry(object).or_default().push(access);
         Ok(())
     }
@@ -193,27 +192,25 @@ impl History {
     }
 
     fn is_certain(&self, call: &Call) -> bool {
-        let mount: &Mount = &self.mounts[call.mount];
+        let mount = &self.mounts[call.mount];
         !call.has_failed && (call.end < mount.synced_until || mount.link.is_healthy())
     }
 
     /// Whether the last call of `readers` can have seen this. The others are renames that pass the value on.
     fn is_possible(&self, register: Register, seen: Seen, readers: &mut Vec<CallId>) -> bool {
-        let reader: &Call = &self.calls[readers[readers.len() - 1].0];
+        let reader = &self.calls[readers[readers.len() - 1].0];
         let mut superseded_until: u64 = 0;
         for access in self.accesses_to(register) {
-            let call: &Call = &self.calls[access.call.0];
-            let agrees: bool =
-                !access.is_write && matches!(access.value, Value::Is(value) if seen.admits(value));
+            let call = &self.calls[access.call.0];
+            let agrees = !access.is_write && matches!(access.value, Value::Is(value) if seen.admits(value));
             if !agrees && call.end < reader.start && call.start > superseded_until && self.is_certain(call) {
                 superseded_until = call.start;
             }
         }
         superseded_until == 0 && seen.admits(0)
             || self.accesses_to(register).any(|access| {
-                let call: &Call = &self.calls[access.call.0];
-                let is_source: bool =
-                    access.is_write && call.end > superseded_until && call.start < reader.end;
+                let call = &self.calls[access.call.0];
+                let is_source = access.is_write && call.end > superseded_until && call.start < reader.end;
                 is_source
                     && !readers.contains(&access.call)
                     && self.can_store(access, register, seen, readers)
@@ -225,7 +222,7 @@ impl History {
             return seen.admits(value);
         }
         readers.push(write.call);
-        let can_store: bool = match write.value {
+        let can_store = match write.value {
             Value::MovedTo(target) => {
                 seen.admits(0)
                     || self.is_possible(register, seen, readers) && self.is_possible(target, seen, readers)

@@ -70,11 +70,11 @@ impl Image {
 
     pub fn read(&self, mut into: &mut [u8], mut offset: u64) {
         while !into.is_empty() {
-            let within: usize = offset as usize % self.block_bytes;
+            let within = offset as usize % self.block_bytes;
             let (part, rest) = into.split_at_mut(into.len().min(self.block_bytes - within));
-            let content: Option<&Content> = self.find(offset / self.block_bytes as u64);
-            let stored: &[u8] = content.and_then(|content| content.get(within..)).unwrap_or_default();
-            let length: usize = stored.len().min(part.len());
+            let content = self.find(offset / self.block_bytes as u64);
+            let stored = content.and_then(|content| content.get(within..)).unwrap_or_default();
+            let length = stored.len().min(part.len());
             part[..length].copy_from_slice(&stored[..length]);
             part[length..].fill(0);
             offset += part.len() as u64;
@@ -84,7 +84,7 @@ impl Image {
 
     pub fn write(&mut self, mut from: &[u8], mut offset: u64) {
         while !from.is_empty() {
-            let within: usize = offset as usize % self.block_bytes;
+            let within = offset as usize % self.block_bytes;
             let (part, rest) = from.split_at(from.len().min(self.block_bytes - within));
             let content: Content = if part.len() == self.block_bytes {
                 trim(part)
@@ -102,7 +102,7 @@ impl Image {
 
     /// Writes the image to a sparse file.
     pub fn save(&self, path: &Path) -> io::Result<()> {
-        let file: File = File::create(path)?;
+        let file = File::create(path)?;
         file.set_len(self.size_bytes)?;
         self.blocks(0, self.size_bytes)
             .try_for_each(|addr| file.write_all_at(&self.content(addr), addr * self.block_bytes as u64))
@@ -110,7 +110,7 @@ impl Image {
 }
 
 fn trim(block: &[u8]) -> Content {
-    let last: Option<usize> = block.as_chunks().0.iter().rposition(|chunk| *chunk != ZEROES);
+    let last = block.as_chunks().0.iter().rposition(|chunk| *chunk != ZEROES);
     last.map_or_else(Content::default, |last| block[..(last + 1) * ZEROES.len()].into())
 }
 

@@ -155,7 +155,7 @@ impl Link {
     pub fn receive(&self) -> Option<ClientEvent> {
         self.readable.wait_for(|| {
             self.state.with(|state| {
-                let event: Option<ClientEvent> = state.events.pop_front();
+                let event = state.events.pop_front();
                 (event.is_some() || !state.is_open()).then_some(event)
             })
         })
@@ -214,7 +214,7 @@ impl Link {
     /// Returns whether a disk request that begins now fails.
     pub fn take_disk_error(&self, is_write: bool) -> bool {
         self.state.with(|state| {
-            let fails: bool = state.disk_fault == Some(DiskFault::AllRequests)
+            let fails = state.disk_fault == Some(DiskFault::AllRequests)
                 || state.disk_fault.take_if(|_| is_write).is_some();
             state.has_disk_error |= fails;
             fails

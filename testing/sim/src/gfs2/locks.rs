@@ -36,8 +36,8 @@ pub struct LockWatch {
 
 impl LockWatch {
     fn find(&mut self, id: LockId) -> Option<(&mut Resource, usize)> {
-        let resource: &mut Resource = self.resources.get_mut(self.names.get(&id)?)?;
-        let index: usize = resource.locks.iter().position(|lock| lock.id == id)?;
+        let resource = self.resources.get_mut(self.names.get(&id)?)?;
+        let index = resource.locks.iter().position(|lock| lock.id == id)?;
         Some((resource, index))
     }
 
@@ -49,11 +49,11 @@ impl LockWatch {
 
     /// Notes a request that a mount has sent.
     pub fn note_request(&mut self, link: &Arc<Link>, request: &ClientRequest) {
-        let mount: u64 = link.initiator.mount;
+        let mount = link.initiator.mount;
         let (id, wanted, flags, lvb): (LockId, Mode, Flags, &Lvb) = match request {
             ClientRequest::Lock { lock, name, flags, .. } => {
                 let (id, name): (LockId, Rc<[u8]>) = ((mount, *lock), name[..].into());
-                let lock: Lock =
+                let lock =
                     Lock { link: Arc::clone(link), id, mode: Mode::Nl, reads_lvb: flags.has(Flags::VALBLK) };
                 self.resources.entry(Rc::clone(&name)).or_default().locks.push(lock);
                 self.names.insert(id, name);
@@ -64,7 +64,7 @@ impl LockWatch {
             _ => return,
         };
         let Some((resource, index)) = self.find(id) else { return };
-        let lock: &mut Lock = &mut resource.locks[index];
+        let lock = &mut resource.locks[index];
         if lock.mode == Mode::Ex && flags.has(Flags::VALBLK) && !link.may_be_evicted() {
             resource.lvb = Some((*lvb, Arc::clone(link)));
         } else if lock.mode == Mode::Ex && flags.has(Flags::VALBLK) {
@@ -85,14 +85,14 @@ impl LockWatch {
     /// Notes and checks an event that a lock manager sends to a mount.
     pub fn check_event(&mut self, link: &Link, event: &ClientEvent) -> Result<(), String> {
         let ClientEvent::Completion { lock, result, state } = event else { return Ok(()) };
-        let id: LockId = (link.initiator.mount, *lock);
+        let id = (link.initiator.mount, *lock);
         let Some((resource, index)) = self.find(id) else { return Ok(()) };
         let Some(state) = state else {
             resource.locks.swap_remove(index);
             self.names.remove(&id);
             return Ok(());
         };
-        let mode: Mode = state.mode.unwrap_or(Mode::Nl);
+        let mode = state.mode.unwrap_or(Mode::Nl);
         resource.locks[index].mode = mode;
         if *result != LockResult::Granted || !link.is_healthy() {
             return Ok(());
@@ -100,10 +100,10 @@ impl LockWatch {
         let conflicts =
             |other: &&Lock| other.id != id && !other.mode.is_compatible_with(mode) && other.link.is_healthy();
         // A resource loses its value block along with its last lock, and a failed mount's may not have arrived.
-        let is_valid: bool = resource.locks[index].reads_lvb && mode >= Mode::Pr && !state.is_lvb_invalid;
+        let is_valid = resource.locks[index].reads_lvb && mode >= Mode::Pr && !state.is_lvb_invalid;
         let latest: Option<&Lvb> =
             resource.lvb.as_ref().filter(|(_, by)| by.is_healthy()).map(|(lvb, _)| lvb);
-        let wrong: String = if let Some(other) = resource.locks.iter().find(conflicts) {
+        let wrong = if let Some(other) = resource.locks.iter().find(conflicts) {
             format!("which conflicts with mount {} holding it in {:?}", other.id.0, other.mode)
         } else if is_valid && state.lvb != [0; LVB_BYTES] && latest.is_some_and(|latest| *latest != state.lvb)
         {

@@ -30,8 +30,8 @@ pub const LOCKSPACE: &str = "gfs2";
 
 /// The main thread of the applications' process. It also runs the administrator's commands.
 pub fn main(site: &Arc<Site>, link: &Arc<Link>, supervisor: &Rc<Supervisor>, mut rng: Rng) {
-    let session: Rc<Session> = Rc::new(Session::new(site, link, supervisor, supervisor.wait_for_mount()));
-    let mut is_read_only: bool = false;
+    let session = Rc::new(Session::new(site, link, supervisor, supervisor.wait_for_mount()));
+    let mut is_read_only = false;
     while run_workers(&session, is_read_only, &mut rng) == Command::Remount {
         is_read_only = !is_read_only;
         session.remount(is_read_only);
@@ -51,11 +51,11 @@ fn exit(site: &Site, link: &Arc<Link>, result: Result<(), String>) {
 
 /// Runs the workers until there is a command, and returns that once they have closed their files.
 fn run_workers(session: &Rc<Session>, is_read_only: bool, rng: &mut Rng) -> Command {
-    let link: &Link = &session.link;
-    let running: Rc<Cell<u64>> = Rc::new(Cell::new(session.site.plan.workers));
+    let link = &session.link;
+    let running = Rc::new(Cell::new(session.site.plan.workers));
     for _ in 0..running.get() {
-        let worker: Worker = Worker::new(Rc::clone(session), is_read_only, Rng::new(rng.next(), 0));
-        let (session, running): (Rc<Session>, Rc<Cell<u64>>) = (Rc::clone(session), Rc::clone(&running));
+        let worker = Worker::new(Rc::clone(session), is_read_only, Rng::new(rng.next(), 0));
+        let (session, running) = (Rc::clone(session), Rc::clone(&running));
         spawn("worker", move || {
             worker.run();
             running.set(running.get() - 1);

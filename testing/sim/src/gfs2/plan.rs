@@ -40,13 +40,13 @@ pub struct Plan {
 
 impl Plan {
     pub fn new(nodes: u64, rng: &mut Rng) -> Self {
-        let template: Template = Template {
+        let template = Template {
             block_bytes: rng.pick(&[1024, 4096]),
             journals: nodes as u32,
             journals_wrap: nodes <= 3 && rng.chance(4),
             is_nearly_full: nodes <= 3 && rng.chance(15),
         };
-        let options: Options = Options {
+        let options = Options {
             quota: rng.pick(&[
                 QuotaMode::Off,
                 QuotaMode::Off,
@@ -81,7 +81,7 @@ impl Plan {
 
     /// The name with this number.
     pub fn name(&self, number: u32) -> Vec<u8> {
-        let mut name: Vec<u8> = vec![b'_'; self.name_bytes];
+        let mut name = vec![b'_'; self.name_bytes];
         name[0] = b'a' + number as u8;
         name
     }

@@ -11,7 +11,7 @@ use super::disk::Initiator;
 use super::link::{Lifeline, Link};
 use super::lock_socket::LockSocket;
 use super::mount::supervisor::Supervisor;
-use super::site::{Notice, Site};
+use super::site::Notice;
 use super::stack::{Event, Stack};
 use super::{World, mount};
 use crate::cluster::faults::Faulty;
@@ -77,15 +77,15 @@ impl World {
         }
         let link = Arc::new(Link::new(Initiator { node: at, mount: self.workload.started_mounts }));
         self.workload.started_mounts += 1;
-        let site: Arc<Site> = Arc::clone(&self.workload.site);
+        let site = Arc::clone(&self.workload.site);
         site.history.with(|history| history.add_mount(Arc::clone(&link)));
         site.trace(&link, || "starts".to_owned());
-        let (own, rng): (Arc<Link>, Rng) = (Arc::clone(&link), Rng::new(self.workload.rng.next(), 31));
-        let name: String = format!("mount {} on {at}", link.initiator.mount);
+        let (own, rng) = (Arc::clone(&link), Rng::new(self.workload.rng.next(), 31));
+        let name = format!("mount {} on {at}", link.initiator.mount);
         let permille = self.rack.machine(at, |machine| machine.clock_permille);
         let supervisor: Rc<Supervisor> = Rc::default();
-        let shared: Rc<Supervisor> = Rc::clone(&supervisor);
-        let applications: Process =
+        let shared = Rc::clone(&supervisor);
+        let applications =
             self.scheduler.start(&name, permille, move || mount::main(&site, &own, &shared, rng));
         self.workload.mounts[at] = Some(Mount { link, supervisor, applications, server: None });
         self.start_server(at);
@@ -97,10 +97,9 @@ impl World {
         if !link.is_hung_up() {
             self.rack.add_lock_client(at, Arc::new(LockSocket::new(Arc::clone(site), link.lifeline())));
         }
-        let name: String = format!("server of mount {} on {at}", link.initiator.mount);
-        let (site, link, supervisor): (Arc<Site>, Arc<Link>, Rc<Supervisor>) =
-            (Arc::clone(site), Arc::clone(link), Rc::clone(supervisor));
-        let rng: Rng = Rng::new(rng.next(), 32);
+        let name = format!("server of mount {} on {at}", link.initiator.mount);
+        let (site, link, supervisor) = (Arc::clone(site), Arc::clone(link), Rc::clone(supervisor));
+        let rng = Rng::new(rng.next(), 32);
         let main = move || mount::server::main(&site, &link, &supervisor, rng);
         *server =
             Some(self.scheduler.start(&name, self.rack.machine(at, |machine| machine.clock_permille), main));
@@ -128,7 +127,7 @@ impl World {
     /// Ends a node's mount, if it has one, and schedules the next.
     pub fn end_mount(&mut self, at: usize, is_clean: bool) {
         let Some(mount) = self.workload.mounts[at].take() else { return };
-        let link: Arc<Link> = Arc::clone(&mount.link);
+        let link = Arc::clone(&mount.link);
         self.workload.site.trace(&link, || "has ended".to_owned());
         self.workload.failed_mounts += u64::from(!is_clean);
         // A process ends only after its disk requests.
@@ -136,7 +135,7 @@ impl World {
         self.workload.site.history.with(|history| history.end_mount(link.initiator.mount));
         mount.kill(&self.scheduler);
         link.close();
-        let delay: u64 = self.workload.rng.pick(&[MS, 100 * MS, S]);
+        let delay = self.workload.rng.pick(&[MS, 100 * MS, S]);
         self.mount_after(delay, at);
     }
 
@@ -184,7 +183,7 @@ impl World {
         } else {
             self.trace(|| {
                 let name = |lock: &u64| self.workload.locks.name(client, *lock);
-                let what: String = match &event {
+                let what = match &event {
                     ClientEvent::Completion { lock, result, .. } => format!("{} is {result:?}", name(lock)),
                     ClientEvent::Blocking { lock, mode } => format!("{} blocks {mode:?}", name(lock)),
                     other => format!("{other:?}"),

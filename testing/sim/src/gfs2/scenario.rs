@@ -119,8 +119,8 @@ pub fn run_partitions(world: &mut World) {
 
 fn inject(world: &mut World) {
     if world.fault.is_none() {
-        let restarts: bool = world.workload.site.plan.has_restarts && world.rng.chance(50);
-        let step: Step = if restarts { kill_servers } else { world.rng.pick(&STEPS) };
+        let restarts = world.workload.site.plan.has_restarts && world.rng.chance(50);
+        let step = if restarts { kill_servers } else { world.rng.pick(&STEPS) };
         step(world);
         world.apply_pauses();
     }
@@ -134,20 +134,20 @@ fn begin_round(world: &mut World) {
 
 /// Runs a random number of events. Unlike a random time, this usually ends while the nodes are busy.
 fn run_events(world: &mut World, token: u64) {
-    let bound: u64 = world.rng.pick(&[100, 600, 3000]);
-    let end: u64 = world.events + world.rng.below(bound);
+    let bound = world.rng.pick(&[100, 600, 3000]);
+    let end = world.events + world.rng.below(bound);
     world.run_until(token, |world| world.events >= end);
 }
 
 /// Runs until shortly after a mount was told to recover journals.
 fn run_into_recovery(world: &mut World, token: u64) {
-    let (recoveries, mounts): (u64, u64) = (world.workload.recoveries, world.workload.started_mounts);
-    let waits_for_mount: bool = world.rng.chance(30);
+    let (recoveries, mounts) = (world.workload.recoveries, world.workload.started_mounts);
+    let waits_for_mount = world.rng.chance(30);
     world.run_until(4 * token, |world| {
         world.workload.recoveries > recoveries || waits_for_mount && world.workload.started_mounts > mounts
     });
-    let bound: u64 = world.rng.pick(&[50, 400]);
-    let end: u64 = world.events + world.rng.below(bound);
+    let bound = world.rng.pick(&[50, 400]);
+    let end = world.events + world.rng.below(bound);
     world.run_until(token, |world| world.events >= end);
 }
 
@@ -162,16 +162,16 @@ fn kill_daemon(world: &mut World) {
 /// Cuts a node's power just after one of the next disk writes, which is usually in the middle of a commit, a
 /// checkpoint or a journal's recovery.
 fn cut_writer(world: &mut World) {
-    let at: usize = run_until_write(world);
+    let at = run_until_write(world);
     world.power_off(at);
-    let delay: u64 = world.rng.pick(&[10 * MS, S]);
+    let delay = world.rng.pick(&[10 * MS, S]);
     world.boot_after(delay, at);
 }
 
 /// Runs until one of the next disk writes has completed, and returns the node that made it.
 fn run_until_write(world: &mut World) -> usize {
-    let bound: u64 = world.rng.pick(&[4, 20]);
-    let writes: u64 = world.workload.site.progress().writes + 1 + world.rng.below(bound);
+    let bound = world.rng.pick(&[4, 20]);
+    let writes = world.workload.site.progress().writes + 1 + world.rng.below(bound);
     let token = world.token_ns();
     world.run_until(token, |world| world.workload.site.progress().writes >= writes);
     world.workload.site.progress().last_writer
@@ -183,21 +183,20 @@ fn random_node(world: &mut World) -> usize {
 
 /// Kills a random node's mount without a clean unmount.
 fn kill_mount(world: &mut World) {
-    let at: usize = random_node(world);
+    let at = random_node(world);
     world.end_mount(at, false);
 }
 
 /// Makes a random mount get I/O errors, so that it withdraws.
 fn fail_disk(world: &mut World) {
-    let (at, fault): (usize, DiskFault) =
-        (random_node(world), world.rng.pick(&[DiskFault::NextWrite, DiskFault::AllRequests]));
+    let (at, fault) = (random_node(world), world.rng.pick(&[DiskFault::NextWrite, DiskFault::AllRequests]));
     world.workload.mounts[at].iter().for_each(|mount| mount.link.set_disk_fault(Some(fault)));
 }
 
 /// Kills a few FUSE servers in a row: often one that has just written, or one that is resuming.
 fn kill_servers(world: &mut World) {
     let token = world.token_ns();
-    let mut at: usize = random_node(world);
+    let mut at = random_node(world);
     loop {
         if world.rng.chance(40) {
             at = run_until_write(world);
@@ -223,7 +222,7 @@ fn remount(world: &mut World) {
 }
 
 fn give(world: &mut World, command: Command) {
-    let at: usize = random_node(world);
+    let at = random_node(world);
     if let Some(mount) = &world.workload.mounts[at] {
         world.workload.site.trace(&mount.link, || format!("is told to {command:?}"));
         mount.link.give(command);
@@ -247,7 +246,7 @@ fn settle(world: &mut World, token: u64) {
     world.workload.site.progress.with(|progress| progress.is_finishing = true);
     begin_round(world);
     let deadline = world.time() + SETTLE_TOKENS * token * world.layout.nodes.len() as u64 + SETTLE_CALLS_NS;
-    let mut finished: Result<bool, String> = Ok(false);
+    let mut finished = Ok(false);
     while finished == Ok(false) && world.fault.is_none() {
         finished = finish(world, token, deadline);
     }
@@ -272,18 +271,18 @@ fn finish(world: &mut World, token: u64, deadline: u64) -> Result<bool, String> 
     }
     let nodes = world.layout.nodes.len();
     // Silence for this long shows that the scans for unlinked inodes have ended.
-    let silence_ns: u64 = (nodes as u64 + GROUPS_MAX) * SCAN_INTERVAL_NS;
+    let silence_ns = (nodes as u64 + GROUPS_MAX) * SCAN_INTERVAL_NS;
     wait(world, token, deadline, "the nodes do not finish their calls", |world| {
         let is_ready = |link: &&Link| link.is_idle() && link.is_healthy() && !link.has_command();
-        let is_silent: bool = world.time() > world.workload.site.progress().last_request_ns + silence_ns;
+        let is_silent = world.time() > world.workload.site.progress().last_request_ns + silence_ns;
         is_silent && world.workload.links().filter(is_ready).count() == nodes
     })?;
-    let failed_mounts: u64 = world.workload.failed_mounts;
+    let failed_mounts = world.workload.failed_mounts;
     world.workload.is_unmounting = true;
     for at in world.layout.nodes.clone() {
         let link: Option<Arc<Link>> = world.workload.mounts[at].as_ref().map(|mount| Arc::clone(&mount.link));
         link.into_iter().for_each(|link| link.give(Command::Unmount));
-        let stagger_ns: u64 = world.rng.pick(&[0, 0, MS, 50 * MS]);
+        let stagger_ns = world.rng.pick(&[0, 0, MS, 50 * MS]);
         world.run_until(stagger_ns, |_| false);
     }
     wait(world, token, deadline, "the nodes do not finish unmounting", |world| {

@@ -49,11 +49,11 @@ impl Template {
     }
 
     fn make(self) -> Image {
-        let block: BlockSize = BlockSize::new(self.block_bytes).expect("the plan has a valid block size");
+        let block = BlockSize::new(self.block_bytes).expect("the plan has a valid block size");
         let blocks_per_mib: u64 = (1 << 20) >> block.shift();
-        let journal_blocks: u64 = u64::from(JOURNAL_MIB_MIN) * blocks_per_mib;
+        let journal_blocks = u64::from(JOURNAL_MIB_MIN) * blocks_per_mib;
         let head: u64 = if self.journals_wrap { journal_blocks - WRAP_BLOCKS } else { 0 };
-        let mut wanted: NewFileSystem = NewFileSystem {
+        let mut wanted = NewFileSystem {
             block,
             blocks: u64::from(self.journals) * (journal_blocks + blocks_per_mib) + ROOM_MIB * blocks_per_mib,
             journals: self.journals,
@@ -74,12 +74,11 @@ impl Template {
             let sizes: Vec<u64> = (0..wanted.blocks).collect();
             wanted.blocks = sizes.partition_point(|blocks| !fits(*blocks)) as u64 + TIGHT_BLOCKS;
         }
-        let device: ImageDevice = ImageDevice::new(Image::new(block.bytes(), wanted.blocks << block.shift()));
-        let layout: make::Image = make::Image::new(&wanted).expect("the system files fit");
+        let device = ImageDevice::new(Image::new(block.bytes(), wanted.blocks << block.shift()));
+        let layout = make::Image::new(&wanted).expect("the system files fit");
         layout.write(&device, drop).expect("the layout is within the image");
         // The scheduler's clock gives the same timestamps in every process.
-        let scheduler: Scheduler =
-            Scheduler::new(0, Timing { preemptions_permille: 0, switch_ns: 0, stall_ns: 0 });
+        let scheduler = Scheduler::new(0, Timing { preemptions_permille: 0, switch_ns: 0, stall_ns: 0 });
         set_quotas(device.clone()).expect("a new file system takes quotas");
         drop(scheduler);
         device.image().seal()
@@ -87,7 +86,7 @@ impl Template {
 }
 
 fn set_quotas(device: ImageDevice) -> Result<(), gfs2_fs::OpenError> {
-    let options: Options = Options { is_nolock: true, quota: QuotaMode::Account, ..Options::default() };
+    let options = Options { is_nolock: true, quota: QuotaMode::Account, ..Options::default() };
     let fs = FileSystem::open(Box::new(device), &options)?;
     for id in USERS.into_iter().flat_map(|user| [QuotaId::User(user), QuotaId::Group(user)]) {
         fs.set_quota_usage(id, QUOTA_BASE)?;

@@ -11,7 +11,6 @@ use super::cells::CELLS;
 use super::mount::file_locks::FileLock;
 use super::mount::kernel::Inode;
 use super::mount::session::{Outcome, Session};
-use super::site::Progress;
 use super::template::{QUOTA_BASE, USERS};
 use crate::rng::Rng;
 
@@ -118,17 +117,17 @@ impl Worker {
 
     /// Makes calls in each round. Returns after the last round, when the mount has a command, or on EIO.
     pub fn run(mut self) {
-        let session: Rc<Session> = Rc::clone(&self.session);
+        let session = Rc::clone(&self.session);
         let mut last_round: Option<u64> = None;
         loop {
             session.link.changed.wait_until(|| {
-                let is_new: bool = last_round != Some(session.site.progress().round);
+                let is_new = last_round != Some(session.site.progress().round);
                 is_new || session.link.has_command() || session.link.is_disconnected()
             });
-            let progress: Progress = session.site.progress();
+            let progress = session.site.progress();
             last_round = Some(progress.round);
             for _ in 0..session.site.plan.calls_per_round {
-                let kind: Kind =
+                let kind =
                     self.rng.pick(if self.is_read_only { &READING_KINDS } else { &session.site.plan.kinds });
                 if session.link.has_command() || self.perform(&session, kind) == Err(Errno::IO) {
                     return;
@@ -159,7 +158,7 @@ impl Worker {
             Kind::Mkdir => self.create(FileType::Directory),
             Kind::Link => session.link(&self.file()?, (&self.directory()?, self.name())).map(drop),
             Kind::Unlink => {
-                let (directory, name): (Inode, u32) = (self.directory()?, self.name());
+                let (directory, name) = (self.directory()?, self.name());
                 session.unlink((&directory, name), &session.lookup((&directory, name))?.ok_or(Errno::NOENT)?)
             }
             Kind::Rename => self.rename(),
@@ -198,7 +197,7 @@ impl Worker {
     }
 
     fn file_lock(&mut self) -> FileLock {
-        let start: u64 = self.rng.below(3);
+        let start = self.rng.below(3);
         FileLock {
             bytes: self.rng.chance(50).then(|| start..start + 1 + self.rng.below(3)),
             is_exclusive: self.rng.chance(70),
@@ -209,19 +208,19 @@ impl Worker {
 
     /// A cell, often near the start, where a small file is stuffed into its dinode.
     fn cell(&mut self) -> u32 {
-        let bound: u32 = self.rng.pick(&[1, 6, CELLS]);
+        let bound = self.rng.pick(&[1, 6, CELLS]);
         self.rng.below(bound.into()) as u32
     }
 
     fn cells(&mut self, length_max: u32) -> Range<u32> {
-        let (first, length_max): (u32, u32) = (self.cell(), self.rng.pick(&[1, length_max, length_max]));
+        let (first, length_max) = (self.cell(), self.rng.pick(&[1, length_max, length_max]));
         first..(first + 1 + self.rng.below(length_max.into()) as u32).min(CELLS)
     }
 
     fn directory(&mut self) -> Outcome<Inode> {
-        let mut directory: Inode = self.session.kernel.root();
+        let mut directory = self.session.kernel.root();
         for _ in 0..DEPTH_MAX {
-            let name: u32 = self.name();
+            let name = self.name();
             if !self.session.site.plan.kinds.contains(&Kind::Mkdir) || self.rng.chance(30) {
                 break;
             }
@@ -239,8 +238,8 @@ impl Worker {
         if !self.open_files.is_empty() && self.rng.chance(60) {
             return Ok(self.open_files[self.rng.below(self.open_files.len() as u64) as usize].clone());
         }
-        let (directory, name, user): (Inode, u32, u32) = (self.directory()?, self.name(), self.user());
-        let file: Inode = match self.session.lookup((&directory, name))? {
+        let (directory, name, user) = (self.directory()?, self.name(), self.user());
+        let file = match self.session.lookup((&directory, name))? {
             Some(found) if found.is_directory => return Err(Errno::ISDIR),
             Some(found) => found,
             None if self.is_read_only => return Err(Errno::NOENT),
@@ -263,19 +262,19 @@ impl Worker {
     }
 
     fn create(&mut self, kind: FileType) -> Outcome {
-        let (directory, name, user): (Inode, u32, u32) = (self.directory()?, self.name(), self.user());
+        let (directory, name, user) = (self.directory()?, self.name(), self.user());
         self.session.create((&directory, name), kind, user).map(drop)
     }
 
     fn rename(&mut self) -> Outcome {
-        let (from, old_name): (Inode, u32) = (self.directory()?, self.name());
-        let (to, new_name): (Inode, u32) = (self.directory()?, self.name());
-        let _moved: Inode = self.session.lookup((&from, old_name))?.ok_or(Errno::NOENT)?;
-        let victim: Option<Inode> = self.session.lookup((&to, new_name))?;
+        let (from, old_name) = (self.directory()?, self.name());
+        let (to, new_name) = (self.directory()?, self.name());
+        let _moved = self.session.lookup((&from, old_name))?.ok_or(Errno::NOENT)?;
+        let victim = self.session.lookup((&to, new_name))?;
         if (from.ino, old_name) == (to.ino, new_name) {
             return Ok(());
         }
-        let how: RenameMode = self.rng.pick(&[
+        let how = self.rng.pick(&[
             RenameMode::Replace,
             RenameMode::Replace,
             RenameMode::NoReplace,

@@ -18,7 +18,7 @@ impl Runner {
     pub fn check_at_rest(&mut self) {
         self.heal_marked(self.remaining_bricks());
         self.heal_unmarked();
-        let has_shrunk: bool = self.shape.rebalance.is_some()
+        let has_shrunk = self.shape.rebalance.is_some()
             && self.finish_rebalance()
             && self.shape.rebalance == Some(Rebalance::RemoveBrick);
         // One reader has taken part in the workload and has warm caches; the other has never looked up a
@@ -49,7 +49,7 @@ impl Runner {
             );
         }
         drop(world);
-        let bricks: usize = self.shape.bricks() - usize::from(has_shrunk) * self.shape.replicas();
+        let bricks = self.shape.bricks() - usize::from(has_shrunk) * self.shape.replicas();
         if self.shape.is_dispersed() {
             // Reading has marked the fragments that a power cut had left stale. The readers' locks time out first.
             self.wait(2 * S);
@@ -63,7 +63,7 @@ impl Runner {
     /// no file may be missing afterwards. Returns whether the volume has its final topology.
     fn finish_rebalance(&mut self) -> bool {
         let world = self.world.lock();
-        let may_commit: bool = self.shape.rebalance == Some(Rebalance::RemoveBrick)
+        let may_commit = self.shape.rebalance == Some(Rebalance::RemoveBrick)
             && world.is_rebalanced
             && world.is_drained(self.shape.subvolumes - 1);
         drop(world);
@@ -108,11 +108,11 @@ impl Runner {
             }
             let mut is_clean = true;
             for brick in 0..bricks {
-                let mut marked: Vec<Id> = self.world.lock().marked(brick);
+                let mut marked = self.world.lock().marked(brick);
                 if round >= ROUNDS_MAX && !marked.is_empty() {
                     // A mount's background task may be in a transaction, which ends with its eager lock.
                     self.wait(2 * S);
-                    let later: Vec<Id> = self.world.lock().marked(brick);
+                    let later = self.world.lock().marked(brick);
                     marked.retain(|inode| later.contains(inode));
                 }
                 if !marked.is_empty() {
@@ -203,7 +203,7 @@ impl Mount {
                 }
                 let Some(found) = self.lookup(&directory, name).await? else { continue };
                 names.push((name, found.id()));
-                let mut outcome: Result<(), Errno> = self.stat(&found).await;
+                let mut outcome = self.stat(&found).await;
                 if outcome.is_ok() && found.inode.is_directory() {
                     directories.push(found.clone());
                 } else if outcome.is_ok() {

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use gluster_client::Errno;
-
 use super::MS;
 use super::blocks::BLOCKS;
 use super::disk::{Image, Node};
@@ -26,15 +24,14 @@ pub fn file_size(node: &Node) -> Option<u64> {
 impl World {
     /// The registers of the blocks that share a stripe with one of `blocks`.
     fn stripe_mates(&self, file: Id, blocks: Range<u32>) -> impl Iterator<Item = Key> {
-        let per_stripe: u32 = self.shape.stripe_bytes() / self.shape.block_bytes;
-        let whole: Range<u32> =
-            blocks.start / per_stripe * per_stripe..blocks.end.next_multiple_of(per_stripe);
+        let per_stripe = self.shape.stripe_bytes() / self.shape.block_bytes;
+        let whole = blocks.start / per_stripe * per_stripe..blocks.end.next_multiple_of(per_stripe);
         (whole.start..whole.end.min(BLOCKS)).map(move |at| Key::Block(file, at))
     }
 
     /// Whether a power cut came before the growth of a file to block `at` was synced.
     pub fn may_have_lost_growth(&self, file: Id, at: u32) -> bool {
-        let covers: Key = Key::Covers(file, at);
+        let covers = Key::Covers(file, at);
         self.history.is_exposed(covers)
             && self.history.possible(covers, View::since(self.now)).contains(&NOTHING)
     }
@@ -85,19 +82,18 @@ impl Runner {
         for subvolume in 0..self.shape.subvolumes {
             let mut bricks: Vec<usize> = self.shape.bricks_of(subvolume).collect();
             for _ in 0..self.shape.redundancy() {
-                let brick: usize = bricks.swap_remove(world.rng.below(bricks.len() as u64) as usize);
+                let brick = bricks.swap_remove(world.rng.below(bricks.len() as u64) as usize);
                 (0..self.shape.clients()).for_each(|client| world.cut(client, brick));
             }
         }
         drop(world);
         self.wait(20 * MS);
-        let walked: Result<BTreeMap<Key, Id>, Errno> = self.run_job(0, "reading without spares", Mount::walk);
-        let found: BTreeMap<Key, Id> =
-            walked.unwrap_or_else(|errno| panic!("{errno:?} without spare bricks"));
+        let walked = self.run_job(0, "reading without spares", Mount::walk);
+        let found = walked.unwrap_or_else(|errno| panic!("{errno:?} without spare bricks"));
         for (key, value) in expected {
             // Only a listing of all bricks shows that a name is absent.
-            let other: Option<&Id> = found.get(key).or(matches!(key, Key::Name(..)).then_some(&NOTHING));
-            let is_unsynced: bool = self.world.lock().may_be_torn_unnoticed(*key);
+            let other = found.get(key).or(matches!(key, Key::Name(..)).then_some(&NOTHING));
+            let is_unsynced = self.world.lock().may_be_torn_unnoticed(*key);
             assert!(
                 other == Some(value) || is_unsynced,
                 "{key:?} is {value}, but {other:?} without spare bricks"

@@ -6,20 +6,18 @@ mod operations;
 use operations::{Namespace, Operation};
 
 use super::script::volume;
-use super::shape::Replication::{self, Arbiter, Dispersed, Single, Three, TwoAuto};
+use super::shape::Replication::{Arbiter, Dispersed, Single, Three, TwoAuto};
 use super::shape::{Rebalance, Shape};
-use super::workload::Action::{
-    self, Chmod, Link, Mkdir, Rename, RenameDirectory, Rmdir, SetXattr, Unlink, Write,
-};
+use super::workload::Action::{Chmod, Link, Mkdir, Rename, RenameDirectory, Rmdir, SetXattr, Unlink, Write};
 use crate::rng::Rng;
 
 fn choose_shape(rng: &mut Rng) -> Shape {
-    let replication: Replication = match rng.chance(70) {
+    let replication = match rng.chance(70) {
         true => rng.pick(&[Three, Arbiter, Dispersed(2, 1)]),
         false => rng.pick(&[Single, TwoAuto, TwoAuto, Dispersed(3, 2)]),
     };
-    let subvolumes: usize = rng.pick(if replication == Single { &[2, 3] } else { &[1, 1, 1, 2] });
-    let mut shape: Shape = volume(subvolumes, replication);
+    let subvolumes = rng.pick(if replication == Single { &[2, 3] } else { &[1, 1, 1, 2] });
+    let mut shape = volume(subvolumes, replication);
     shape.rebalance =
         (subvolumes > 1 && rng.chance(55)).then(|| rng.pick(&[Rebalance::AddBrick, Rebalance::RemoveBrick]));
     if rng.chance(20) {
@@ -27,7 +25,7 @@ fn choose_shape(rng: &mut Rng) -> Shape {
     } else if shape.is_dispersed() && rng.chance(60) {
         shape.block_bytes = shape.stripe_bytes();
     }
-    let any: [Action; 9] = [Write, Rename, Unlink, Link, Chmod, SetXattr, Mkdir, Rmdir, RenameDirectory];
+    let any = [Write, Rename, Unlink, Link, Chmod, SetXattr, Mkdir, Rmdir, RenameDirectory];
     shape.actions = match rng.below(10) {
         _ if shape.shard_bytes.is_some() && rng.chance(60) => vec![Write, Write],
         0..3 => vec![Rename, Rename, Unlink],
@@ -53,9 +51,9 @@ struct Generator {
 
 /// The volume and the steps of a seed's script.
 pub fn generate(seed: u64) -> (Shape, Vec<String>) {
-    let mut rng: Rng = Rng::new(seed, 7);
-    let shape: Shape = choose_shape(&mut rng);
-    let mut generator: Generator = Generator {
+    let mut rng = Rng::new(seed, 7);
+    let shape = choose_shape(&mut rng);
+    let mut generator = Generator {
         faults_left: rng.within(3, 6),
         is_rolling: shape.replicas() > 2 && rng.chance(30),
         rng,
@@ -78,7 +76,7 @@ impl Generator {
     }
 
     fn spends_fault(&mut self, percent: u64) -> bool {
-        let spends: bool = self.faults_left > 0 && self.rng.chance(percent);
+        let spends = self.faults_left > 0 && self.rng.chance(percent);
         self.faults_left -= u64::from(spends);
         spends
     }
@@ -88,17 +86,17 @@ impl Generator {
     }
 
     fn change(&mut self, new_percent: u64) -> Operation {
-        let action: Action = self.rng.pick(&self.shape.actions);
+        let action = self.rng.pick(&self.shape.actions);
         self.namespace.change(&mut self.rng, action, new_percent)
     }
 
     fn prepare(&mut self) {
         if self.rng.chance(45) {
-            let mkdir: Operation = self.namespace.change(&mut self.rng, Mkdir, 100);
+            let mkdir = self.namespace.change(&mut self.rng, Mkdir, 100);
             self.add(&mkdir, true);
         }
         for _ in 0..self.rng.within(1, 3) {
-            let operation: Operation = self.change(70);
+            let operation = self.change(70);
             self.add(&operation, true);
         }
         if self.shape.rebalance.is_some() {
@@ -110,7 +108,7 @@ impl Generator {
 
     fn operation(&mut self) -> Operation {
         if self.shape.rebalance.is_some() && self.rng.chance(35) {
-            let call: &str =
+            let call =
                 self.rng.pick(&["MkNod", "Truncate", "Write", "Fsync #", "SetAttr", "RemoveXattr", "Unlink"]);
             Operation { client: 3, text: "rebalance".into(), decisive_call: Some(call), calls: 35 }
         } else if !self.rng.chance(if self.was_interrupted { 45 } else { 12 }) {
@@ -141,7 +139,7 @@ impl Generator {
             self.has_outage = false;
         }
         if !self.has_outage && self.spends_fault(if self.shape.replicas() > 1 { percent } else { 10 }) {
-            let (brick, clients): (u64, &str) = (self.brick(), if self.rng.chance(15) { " c0" } else { "" });
+            let (brick, clients) = (self.brick(), if self.rng.chance(15) { " c0" } else { "" });
             self.steps.push(format!("cut b{brick}{clients}"));
             self.has_outage = true;
         }
@@ -150,7 +148,7 @@ impl Generator {
     /// Adds an operation, and perhaps faults. Early operations mostly succeed, so that later ones have a target.
     fn add_round(&mut self, is_late: bool) {
         self.vary_outage();
-        let operation: Operation = self.operation();
+        let operation = self.operation();
         self.was_interrupted = self.spends_fault(match (self.is_rolling, is_late) {
             (true, _) => 15,
             (_, true) => 75,
@@ -160,15 +158,15 @@ impl Generator {
             if self.rng.chance(25) {
                 return self.interrupt_twice(&operation);
             }
-            let copies: usize = self.shape.replicas() << usize::from(self.shape.shard_bytes.is_some());
-            let fault: String = self.fault(operation.client);
+            let copies = self.shape.replicas() << usize::from(self.shape.shard_bytes.is_some());
+            let fault = self.fault(operation.client);
             self.steps.push(match operation.decisive_call.filter(|_| self.rng.chance(70)) {
                 Some(call) => format!("on {call}: {fault}"),
                 None => format!("within {}: {fault}", operation.calls * copies as u64),
             });
         }
         // A volume has one rebalance at a time.
-        let waits: bool = operation.client == 3 || self.rng.chance(88);
+        let waits = operation.client == 3 || self.rng.chance(88);
         self.add(&operation, waits);
     }
 
@@ -181,17 +179,17 @@ impl Generator {
                 None => format!("wait {} &", self.rng.below(8 * operation.calls)),
             },
         );
-        let brick: u64 = self.brick();
+        let brick = self.brick();
         match self.rng.below(5) {
             0 if std::mem::take(&mut self.has_outage) => self.steps.push("mend &".into()),
             0 | 1 => self.steps.push(format!("kill b{brick} &")),
             2 => self.steps.push(format!("power b{brick} &")),
             _ => {
-                let rival: Operation = self.change(0);
+                let rival = self.change(0);
                 self.add(&rival, false);
             }
         }
-        let fault: String = self.fault(operation.client);
+        let fault = self.fault(operation.client);
         self.steps.push(format!("within {}: {fault}", self.rng.pick(&[3, 9, 20])));
     }
 }

@@ -212,13 +212,13 @@ impl History {
     /// Records that a lookup may have given the gfid `inode` to a directory that a MKDIR left under `name`. If
     /// the gfid is new, the directory starts with the mode of that MKDIR.
     pub fn adopt(&mut self, client: usize, span: Range<u64>, name: Key, inode: Id) {
-        let adoption: Id = self.begin(client, span.start, vec![(name, Value::Is(inode))]);
+        let adoption = self.begin(client, span.start, vec![(name, Value::Is(inode))]);
         self.end(adoption, span.end, false);
         if !self.operations[inode as usize - 1].writes.is_empty() {
             return;
         }
         for (_, mode) in self.mkdir_modes.clone().into_iter().filter(|(other, _)| *other == name) {
-            let initial: Id = self.begin(client, 0, vec![(Key::Mode(inode), Value::Is(mode))]);
+            let initial = self.begin(client, 0, vec![(Key::Mode(inode), Value::Is(mode))]);
             self.end(initial, 0, false);
         }
     }

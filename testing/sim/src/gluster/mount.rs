@@ -68,12 +68,12 @@ fn file_system(transport: &SimTransport, graph: &Graph, spawner: &Spawner) -> Rc
     let number = |brick: &volfile::Volume| brick.get("remote-subvolume")?.parse().ok();
     let bricks: Option<Vec<usize>> = graph.bricks.iter().map(number).collect();
     let volume = Arc::new(Volume::new(graph, &bricks.expect("numbers"), Arc::new(transport.clone())));
-    let defers_after: Option<u32> = {
-        let world: &mut World = &mut transport.world.lock();
+    let defers_after = {
+        let world = &mut transport.world.lock();
         world.links[transport.client].volume = Arc::downgrade(&volume);
         world.shape.defers_after
     };
-    let resources: Resources =
+    let resources =
         Resources { spawner: spawner.clone(), buffers: Arc::new(transport.clone()), defers_after };
     Rc::new(FileSystem::new(graph, volume, &resources))
 }
@@ -186,7 +186,7 @@ impl Mount {
     /// AFR learns only at a lookup that another client has left a brick stale.
     pub fn view(&self, found: &Found) -> impl Fn() -> View {
         let now = self.now();
-        let is_replicated: bool = self.world().shape.is_replicated();
+        let is_replicated = self.world().shape.is_replicated();
         move || View {
             since: if is_replicated && self.world().had_fault { found.at } else { now },
             own: Some((self.transport.client, now)),
@@ -360,8 +360,8 @@ impl Mount {
 
     async fn read_blocks(&self, found: &Found, handle: &Handle, blocks: Range<u32>) -> Result<(), Errno> {
         let view = self.view(found);
-        let block_bytes: u32 = self.world().shape.block_bytes;
-        let bytes: u32 = (blocks.end - blocks.start) * block_bytes;
+        let block_bytes = self.world().shape.block_bytes;
+        let bytes = (blocks.end - blocks.start) * block_bytes;
         let read = self.volume().read(&self.caller, handle, self.offset(blocks.start), bytes).await?;
         for (nth, at) in (0..).zip(blocks) {
             self.observe("read", Key::Block(found.id(), at), view(), writer(read.bytes(), nth, block_bytes));

@@ -36,7 +36,7 @@ impl Replica {
             block_bytes: world.shape.block_bytes,
             ..Self::default()
         };
-        let has_contents: bool = !world.shape.is_arbiter(brick);
+        let has_contents = !world.shape.is_arbiter(brick);
         world.servers[brick].disk.inspect(|image| {
             replica.add(image, ROOT, has_contents);
             replica.add_shards(image, has_contents);
@@ -77,7 +77,7 @@ impl Replica {
         }
         self.registers.insert(Key::Mode(own), (node.mode ^ MODE) & 0o777);
         for attribute in Attribute::ALL {
-            let value: &[u8] = node.xattr(attribute.name()).unwrap_or_default();
+            let value = node.xattr(attribute.name()).unwrap_or_default();
             self.registers.insert(Key::Xattr(own, attribute), number(value));
         }
         if node.kind().is_dir() {
@@ -91,7 +91,7 @@ impl Replica {
             }
         } else if let Some(size) = file_size(node) {
             // A fragment shows only that the file is there, and its size.
-            let size: u64 = recorded_size(node).unwrap_or(size);
+            let size = recorded_size(node).unwrap_or(size);
             for at in 0..BLOCKS {
                 self.registers.insert(Key::Block(own, at), NOTHING);
                 self.registers.insert(Key::Covers(own, at), (size > (at * self.block_bytes).into()).into());

@@ -40,7 +40,7 @@ impl Process {
 
     fn start(&self, job: impl AsyncFnOnce(&Mount) + 'static) {
         let (mount, running) = (Rc::clone(&self.mount), Rc::clone(&self.jobs));
-        let replayed: Shared<LocalBoxFuture<'static, ()>> = self.replayed.clone();
+        let replayed = self.replayed.clone();
         self.spawn(async move {
             replayed.await;
             mount.gate.enter().await;
@@ -71,8 +71,8 @@ impl Runner {
     fn process(&self, client: usize) -> Process {
         let (spawner, background) = Spawner::new();
         let mount = Mount::new(SimTransport { world: self.world.clone(), client }, &self.graph, &spawner);
-        let mount: Rc<Mount> = Rc::new(mount);
-        let successor: Rc<Mount> = Rc::clone(&mount);
+        let mount = Rc::new(mount);
+        let successor = Rc::clone(&mount);
         let replayed = async move { successor.replay().await }.boxed_local().shared();
         let process = Process { pool: LocalPool::new(), mount, spawner, jobs: Rc::default(), replayed };
         process.spawn(background.run());
@@ -102,7 +102,7 @@ impl Runner {
     }
 
     fn await_buffers(&mut self) {
-        let until: u64 = self.world.lock().now + JOB_TIMEOUT;
+        let until = self.world.lock().now + JOB_TIMEOUT;
         while !self.world.lock().write_buffers.is_empty() {
             assert!(self.step(until), "a write buffer is never freed");
         }

@@ -80,9 +80,9 @@ pub fn volume(subvolumes: usize, replication: Replication) -> Shape {
 /// the script schedules were triggered.
 pub fn run(shape: &Shape, script: &str, timing: u64, is_traced: bool) -> (Outcome, bool) {
     let leasing: u64 = if timing.is_multiple_of(2) || shape.is_dispersed() { 0 } else { u64::MAX };
-    let world: SharedWorld = SharedWorld::new(Shape { leasing, ..shape.clone() }, timing, is_traced);
-    let mut is_complete: bool = false;
-    let outcome: Outcome = simulate(&world, |runner| {
+    let world = SharedWorld::new(Shape { leasing, ..shape.clone() }, timing, is_traced);
+    let mut is_complete = false;
+    let outcome = simulate(&world, |runner| {
         is_complete = runner.run_script(script);
         runner.finish("the script");
     });
@@ -96,7 +96,7 @@ pub fn shrink(shape: &Shape, steps: &mut Vec<String>, mut timing: u64) -> u64 {
         if steps[at].ends_with("remount") {
             continue;
         }
-        let shorter: String = [&steps[..at], &steps[at + 1..]].concat().join("; ");
+        let shorter = [&steps[..at], &steps[at + 1..]].concat().join("; ");
         let fails = |timing: &u64| run(shape, &shorter, *timing, false).0.fault.is_some();
         if let Some(failing) = std::iter::once(timing).chain(0..SHRINK_TIMINGS).find(fails) {
             timing = failing;
@@ -134,7 +134,7 @@ impl Runner {
         self.world.lock().injects_faults = true;
         for step in script.split([';', '\n']).map(str::trim).filter(|step| !step.is_empty()) {
             self.world.lock().note(|| format!("## {step}"));
-            let words: Vec<&str> = words(step);
+            let words = words(step);
             match words[0] {
                 "on" | "within" => is_complete &= self.world.lock().arm_fault(step),
                 "until" => is_complete &= self.wait_for(words[1..].join(" ")),
@@ -200,7 +200,7 @@ impl World {
             }
             ["sync", brick] => self.servers[number(brick)].disk.write_back(),
             ["unindex", brick] => {
-                let entry: String = format!(".glusterfs/indices/xattrop/{}", Uuid::from_bytes(ROOT));
+                let entry = format!(".glusterfs/indices/xattrop/{}", Uuid::from_bytes(ROOT));
                 self.servers[number(brick)]
                     .disk
                     .mount()
@@ -232,7 +232,7 @@ impl World {
                 }
             }
             ["stall", client, brick] => {
-                let connection: usize = self.links[number(client)].to[number(brick)].expect("a connection");
+                let connection = self.links[number(client)].to[number(brick)].expect("a connection");
                 self.connections[connection].arrivals[TO_BRICK] = self.now + 500 * MS;
             }
             ["kill", client] if client.starts_with('c') => self.kill_client(number(client)),
@@ -265,7 +265,7 @@ impl Mount {
             ["heal", brick, ref full @ ..] => {
                 let (brick, replicas) = (number(brick), self.world().shape.replicas());
                 let place = BrickPosition { subvolume: brick / replicas, replica: brick % replicas };
-                let failures: u64 = self.volume().heal(place, !full.is_empty()).await?.failed;
+                let failures = self.volume().heal(place, !full.is_empty()).await?.failed;
                 if failures == 0 { Ok(()) } else { Err(Errno::AGAIN) }
             }
             ["List"] => self.list(&self.look_up_root().await?).await.map(drop),

@@ -164,7 +164,7 @@ impl Shape {
             change: None,
             takes_locks: false,
         };
-        let dispersal: &mut Rng = &mut Rng::new(seed, 4);
+        let dispersal = &mut Rng::new(seed, 4);
         if dispersal.chance(30) {
             shape.dispersed(dispersal)
         } else if shape.buffers_writes() && dispersal.chance(40) {
@@ -176,7 +176,7 @@ impl Shape {
 
     fn hasty(mut self, rng: &mut Rng) -> Self {
         self.actions.extend([Action::Mkdir, Action::Rmdir, Action::Unlink].repeat(3));
-        let subvolumes: usize = self.subvolumes.max(rng.pick(&[1, 2]));
+        let subvolumes = self.subvolumes.max(rng.pick(&[1, 2]));
         Self {
             is_hasty: true,
             leasing: u64::MAX,
@@ -189,10 +189,9 @@ impl Shape {
     }
 
     fn dispersed(self, rng: &mut Rng) -> Self {
-        let (data, redundancy): (usize, usize) =
-            rng.pick(&[(2, 1), (2, 1), (2, 1), (3, 1), (3, 2), (4, 2), (4, 2)]);
-        let stripe: u32 = (data * CHUNK_BYTES) as u32;
-        let block_bytes: u32 = rng.pick(&[NUMBER_BYTES, stripe / 2, stripe]);
+        let (data, redundancy) = rng.pick(&[(2, 1), (2, 1), (2, 1), (3, 1), (3, 2), (4, 2), (4, 2)]);
+        let stripe = (data * CHUNK_BYTES) as u32;
+        let block_bytes = rng.pick(&[NUMBER_BYTES, stripe / 2, stripe]);
         Self {
             replication: Replication::Dispersed(data, redundancy),
             subvolumes: self.subvolumes.min(2),
@@ -319,7 +318,7 @@ impl Shape {
             text += &format!(" option decommissioned-bricks {}\n", subvolumes[self.subvolumes - 1]);
         }
         text += &format!(" subvolumes {}\nend-volume\n", subvolumes.join(" "));
-        let mut top: &str = "v-dht";
+        let mut top = "v-dht";
         if let Some(bytes) = self.shard_bytes.filter(|_| !self.shards_late || phase != Phase::Before) {
             text += &format!(
                 "volume v-shard\n type features/shard\n option shard-block-size {bytes}\n \

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use gluster_client::Errno;
 use gluster_format::brick;
 
 use super::S;
@@ -50,12 +49,11 @@ pub struct InternalFile<'a> {
 /// The shards and markers on one brick, without link files.
 pub fn internal_files(image: &Image) -> impl Iterator<Item = InternalFile<'_>> {
     internal_directories(image).flat_map(|directory| &image.nodes[directory].entries).filter_map(|entry| {
-        let name: &str = str::from_utf8(&entry.name).ok()?;
+        let name = str::from_utf8(&entry.name).ok()?;
         let (gfid, index) =
             name.split_once('.').map_or((name, None), |(gfid, index)| (gfid, index.parse().ok()));
-        let (node, file): (&Node, Id) =
-            (&image.nodes[entry.inode], id(gfid.parse::<uuid::Uuid>().ok()?.as_bytes()));
-        let own: Id = id_of(node).unwrap_or_default();
+        let (node, file) = (&image.nodes[entry.inode], id(gfid.parse::<uuid::Uuid>().ok()?.as_bytes()));
+        let own = id_of(node).unwrap_or_default();
         (node.mode & 0o7777 != 0o1000).then_some(InternalFile { node, own, file, index })
     })
 }
@@ -82,7 +80,7 @@ impl World {
                     let gfid = node.xattr(brick::GFID).and_then(|gfid| gfid.try_into().ok());
                     named.extend(gfid.map(id));
                     if let Some((gfid, size)) = gfid.zip(recorded_size(node)) {
-                        let largest: &mut u64 = sizes.entry(id(gfid)).or_default();
+                        let largest = sizes.entry(id(gfid)).or_default();
                         *largest = size.max(*largest);
                     }
                 }
@@ -96,8 +94,7 @@ impl World {
                 return true;
             }
             // A listing may miss a marker whose creation or removal was interrupted. No shard depends on it.
-            let is_partial: bool =
-                markers.iter().filter(|other| *other == file).count() < self.shape.replicas();
+            let is_partial = markers.iter().filter(|other| *other == file).count() < self.shape.replicas();
             if index.is_none() && self.had_fault && is_partial {
                 return false;
             }
@@ -119,7 +116,7 @@ impl World {
 impl Runner {
     /// Looks up a name, as a real mount does soon after its start, and waits for the deletions that this resumes.
     pub fn resume_deletions(&mut self) {
-        let found: Result<(), Errno> = self.run_job(0, "resuming deletions", async |mount| {
+        let found = self.run_job(0, "resuming deletions", async |mount| {
             mount
                 .volume()
                 .lookup(&mount.caller, &mount.root().await?.inode, &[FILES[0] as u8])
@@ -142,7 +139,7 @@ impl Runner {
         self.resume_deletions();
         let world = self.world.lock();
         // Markers and sizes are not flushed before the shards that they lead to.
-        let leaked: Vec<_> = if world.had_power_cut { Vec::new() } else { world.leaked(bricks, shard_bytes) };
+        let leaked = if world.had_power_cut { Vec::new() } else { world.leaked(bricks, shard_bytes) };
         assert!(leaked.is_empty(), "leaked (brick, file, shard or marker): {leaked:?}");
     }
 }

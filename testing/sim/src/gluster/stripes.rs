@@ -1,7 +1,5 @@
 //! Finds the stripes of dispersed files whose fragments on the disks do not confirm each other.
 
-use std::ops::Range;
-
 use gluster_erasure::{CHUNK_BYTES, Code, Instructions};
 use gluster_format::Gfid;
 use gluster_format::brick::GFID;
@@ -55,7 +53,7 @@ impl World {
         let read = |row: usize, image: &Image| {
             let copies = image.nodes.iter().filter(|node| node.xattr(GFID) == Some(&gfid[..]));
             let node = copies.max_by_key(|node| node.names > 0)?;
-            let version: u64 = u64::from_be_bytes(*node.xattr("trusted.ec.version")?.first_chunk()?);
+            let version = u64::from_be_bytes(*node.xattr("trusted.ec.version")?.first_chunk()?);
             Some(Fragment { row, version, data: node.data.clone() })
         };
         reachable
@@ -68,13 +66,13 @@ impl World {
         let owner = |image: &Image| {
             internal_files(image).find(|it| it.own == inode).and_then(|it| Some((it.file, it.index?)))
         };
-        let (file, index): (Id, u32) = self.servers[brick].disk.inspect(owner).unwrap_or((inode, 0));
-        let (stripe_bytes, block_bytes): (u32, u32) = (self.shape.stripe_bytes(), self.shape.block_bytes);
-        let bytes: Range<u32> = match self.shape.shard_bytes.filter(|_| index > 0) {
+        let (file, index) = self.servers[brick].disk.inspect(owner).unwrap_or((inode, 0));
+        let (stripe_bytes, block_bytes) = (self.shape.stripe_bytes(), self.shape.block_bytes);
+        let bytes = match self.shape.shard_bytes.filter(|_| index > 0) {
             Some(shard_bytes) => index * shard_bytes..(index + 1) * shard_bytes,
             None => stripe * stripe_bytes..(stripe + 1) * stripe_bytes,
         };
-        let blocks: Range<u32> = bytes.start / block_bytes..bytes.end.div_ceil(block_bytes).min(BLOCKS);
+        let blocks = bytes.start / block_bytes..bytes.end.div_ceil(block_bytes).min(BLOCKS);
         blocks.map(move |at| Key::Block(file, at))
     }
 
@@ -82,18 +80,18 @@ impl World {
     /// it, or from the fragments' lengths, after which it stores a journal.
     pub fn note_unconfirmed_stripes(&mut self, client: usize, brick: usize, request: &Request<'_>) {
         let chunks = |bytes: u64| (bytes / CHUNK_BYTES as u64) as u32;
-        let (gfid, read): (Gfid, Option<Range<u32>>) = match request {
+        let (gfid, read) = match request {
             Request::Read(it) => (it.gfid, Some(chunks(it.offset)..chunks(it.offset + u64::from(it.size)))),
             Request::SetXattr(it) if it.values.contains(JOURNAL) => (it.gfid, None),
             Request::FSetXattr(it) if it.values.contains(JOURNAL) => (it.gfid, None),
             _ => return,
         };
-        let code: Code =
+        let code =
             Code::new(self.shape.replicas(), self.shape.redundancy(), Instructions::BASELINE).expect("a set");
-        let fragments: Vec<Fragment> = self.fragments(client, brick, &gfid);
+        let fragments = self.fragments(client, brick, &gfid);
         for stripe in read.clone().unwrap_or(0..BLOCKS) {
-            let reaching: usize = fragments.iter().filter_map(|it| it.chunk(stripe as usize)).count();
-            let is_unconfirmed: bool = match read {
+            let reaching = fragments.iter().filter_map(|it| it.chunk(stripe as usize)).count();
+            let is_unconfirmed = match read {
                 Some(_) => !is_confirmed(&code, &fragments, stripe as usize),
                 None => 0 < reaching && reaching < fragments.len(),
             };

@@ -96,7 +96,7 @@ fn short(gfid: &Gfid) -> String {
 
 fn path(parent: &Gfid, name: &[u8]) -> String {
     // A shard's name is a gfid and an index.
-    let (gfid, index): (&[u8], &[u8]) = name.split_at(name.len().min(uuid::fmt::Hyphenated::LENGTH));
+    let (gfid, index) = name.split_at(name.len().min(uuid::fmt::Hyphenated::LENGTH));
     let name = uuid::Uuid::try_parse_ascii(gfid)
         .map_or_else(|_| word(name), |gfid| short(gfid.as_bytes()) + &word(index));
     format!("{}/{name}", short(parent))

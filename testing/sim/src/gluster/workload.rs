@@ -308,7 +308,7 @@ impl Mount {
             });
         }
         let at = self.random(BLOCKS.into()) as u32;
-        let action: Action = {
+        let action = {
             let world = &mut *self.world();
             world.rng.pick(&world.shape.actions)
         };
@@ -334,7 +334,7 @@ impl Mount {
         // The first write is never buffered.
         let uses_max: u64 =
             if self.world().shape.buffers_writes() || self.world().shape.takes_locks { 8 } else { 4 };
-        let is_hasty: bool = self.world().shape.is_hasty;
+        let is_hasty = self.world().shape.is_hasty;
         let random_count =
             || if is_hasty && self.random(2) == 0 { self.random(2) } else { 1 + self.random(uses_max) };
         let mut unconfirmed: Vec<Id> = Vec::new();
@@ -395,19 +395,19 @@ impl Mount {
                 .map(drop),
             FileOp::Sync { data_only } => {
                 let begun = self.now();
-                let writes: Vec<Id> = std::mem::take(unconfirmed);
+                let writes = std::mem::take(unconfirmed);
                 volume.fsync(caller, handle, data_only).await?;
                 self.confirm(&writes);
                 self.world().note(|| format!("-- #{} is synced", file.id()));
                 // A client flushes only the shards that it has written.
-                let only_by: Option<usize> = self.world().shape.shard_bytes.map(|_| self.client());
+                let only_by = self.world().shape.shard_bytes.map(|_| self.client());
                 self.world().history.synced(file.id(), begun, only_by);
                 Ok(())
             }
             FileOp::Write(at) => {
                 let mut writes = vec![(Key::Block(file.id(), at), Value::Own)];
                 writes.extend((0..=at).map(|at| (Key::Covers(file.id(), at), Value::Is(1))));
-                let block_bytes: u32 = self.world().shape.block_bytes;
+                let block_bytes = self.world().shape.block_bytes;
                 self.record(writes, async |own| {
                     volume.write_buffered(caller, handle, offset(at), &contents(own, block_bytes)).await
                 })

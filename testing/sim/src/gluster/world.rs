@@ -325,7 +325,7 @@ impl World {
             Event::Restart { client } => {
                 self.links[client].is_alive = true;
                 self.effects.push((client, Effect::Restarted));
-                let wanted: Vec<Gfid> = self.write_buffers.inodes_to_reclaim(client);
+                let wanted = self.write_buffers.inodes_to_reclaim(client);
                 for brick in 0..self.servers.len() {
                     self.connect_reclaiming(client, brick, &wanted);
                 }
@@ -341,7 +341,7 @@ impl World {
         let Server { disk, brick: Some(served), .. } = &self.servers[*brick] else { return };
         let before = disk.changes();
         let call = Call { caller: &message.caller, client: peer };
-        let mut fills_landfill: bool = false;
+        let mut fills_landfill = false;
         let (answer, broken) = match message.procedure {
             Some(procedure) => {
                 let mut from = Reader::new(&message.arguments);
@@ -391,7 +391,7 @@ impl World {
         self.maybe_inject_fault(connection, changes);
         self.notify(answer.upcalls);
         if let Some(reply) = answer.reply {
-            let reply: Vec<u8> = answer.payload.append_to(reply).expect("a simulated disk has no pipes");
+            let reply = answer.payload.append_to(reply).expect("a simulated disk has no pipes");
             self.deliver_to_client(connection, Event::Reply(connection, message.xid, reply));
         }
         self.grant(answer.unblocked);
@@ -478,8 +478,7 @@ impl World {
     }
 
     pub fn connect(&mut self, client: usize, brick: usize) {
-        let wanted: Vec<Gfid> =
-            self.links[client].volume.upgrade().map(|it| it.pinned_on(brick)).unwrap_or_default();
+        let wanted = self.links[client].volume.upgrade().map(|it| it.pinned_on(brick)).unwrap_or_default();
         self.connect_reclaiming(client, brick, &wanted);
     }
 
@@ -492,8 +491,8 @@ impl World {
             return;
         }
         (links.to[brick], links.epoch) = (Some(number), links.epoch + 1);
-        let peer: Client = Client::new(ClientId(number as u64));
-        let session: Option<Session> =
+        let peer = Client::new(ClientId(number as u64));
+        let session =
             self.shape.has_leases(client, brick).then(|| self.start_session((client, brick), &peer, wanted));
         self.connections.push(Connection {
             client,
@@ -518,8 +517,7 @@ impl World {
             }
         }
         let served: &Brick = self.servers[brick].brick.as_ref().expect("the brick runs");
-        let (reclaimed, unblocked): (Vec<Gfid>, Vec<PendingReply>) =
-            served.attach_mount(peer, self.write_buffers.mount_id(client), wanted);
+        let (reclaimed, unblocked) = served.attach_mount(peer, self.write_buffers.mount_id(client), wanted);
         self.grant(unblocked);
         Session::new(REVISION).with_reclaimed(&reclaimed)
     }

@@ -76,7 +76,7 @@ impl World {
         self.kill_client(client);
         self.note(|| format!("== c{client} loses power"));
         self.write_buffers.power_cuts.push(client);
-        let end: u64 = self.horizon(client);
+        let end = self.horizon(client);
         for (_, stored) in self.write_buffers.stored.extract_if(.., |_, it| it.client == client) {
             stored.operations.iter().for_each(|id| self.history.end(*id, end, false));
         }
@@ -101,7 +101,7 @@ struct SimBuffer {
 impl SimTransport {
     /// The buffers that the client's previous process has left.
     pub fn inherited_buffers(&self) -> Vec<Box<dyn Buffer>> {
-        let world: &World = &self.world.lock();
+        let world = &self.world.lock();
         let own = world.write_buffers.stored.iter().filter(|(_, it)| it.client == self.client);
         own.rev().map(|(number, stored)| self.buffer(*number, stored.bytes.clone())).collect()
     }
@@ -129,16 +129,16 @@ impl Buffer for SimBuffer {
     }
 
     fn append(&mut self, parts: [&[u8]; 2]) -> bool {
-        let world: &mut World = &mut self.world.lock();
-        let operation: Id = world.creator.expect("an application's operation is running");
-        let stored: &mut Stored = world.stored(self.number);
+        let world = &mut self.world.lock();
+        let operation = world.creator.expect("an application's operation is running");
+        let stored = world.stored(self.number);
         if stored.operations.len() == APPENDS_MAX {
             return false;
         }
         self.bytes.extend(parts.concat());
         stored.bytes.clone_from(&self.bytes);
         stored.operations.push(operation);
-        let client: usize = stored.client;
+        let client = stored.client;
         world.note(|| format!("-- c{client} buffers {operation}"));
         if world.links[client].to.iter().flatten().any(|at| world.connections[*at].is_powerless) {
             world.stored(self.number).is_exposed = true;
@@ -152,22 +152,21 @@ impl Buffer for SimBuffer {
     }
 
     fn set_failure(&mut self, errno: Errno) {
-        let world: &mut World = &mut self.world.lock();
-        let stored: &mut Stored = world.stored(self.number);
+        let world = &mut self.world.lock();
+        let stored = world.stored(self.number);
         stored.failure = Some(errno);
-        let is_entry: bool = Header::read(&mut Reader::new(&stored.bytes)).is_ok();
-        let (client, file, is_exposed): (usize, Id, bool) =
-            (stored.client, id(&stored.gfid()), stored.is_exposed);
-        let operations: Vec<Id> = std::mem::take(&mut stored.operations);
+        let is_entry = Header::read(&mut Reader::new(&stored.bytes)).is_ok();
+        let (client, file, is_exposed) = (stored.client, id(&stored.gfid()), stored.is_exposed);
+        let operations = std::mem::take(&mut stored.operations);
         world.note(|| format!("-- c{client} gives up {operations:?}: {errno:?}"));
-        let is_removed: bool =
+        let is_removed =
             !is_entry && matches!(errno, Errno::NOENT | Errno::STALE) && world.history.is_condemned(file);
         let lacks_space = !is_entry && errno == Errno::NOSPC && world.had_full_disk;
         assert!(
             is_exposed || is_removed || lacks_space,
             "c{client} loses a buffered change of #{file}: {errno:?}"
         );
-        let end: u64 = world.horizon(client);
+        let end = world.horizon(client);
         operations.into_iter().for_each(|id| world.history.end(id, end, false));
     }
 

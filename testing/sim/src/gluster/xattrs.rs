@@ -28,7 +28,7 @@ impl Attribute {
 
 impl Mount {
     pub async fn set_xattr(&self, found: &Found, attribute: Attribute) -> Result<(), Errno> {
-        let name: &[u8] = attribute.name().as_bytes();
+        let name = attribute.name().as_bytes();
         let run = async |own: Id| {
             self.volume().set_xattr(&self.caller, &found.inode, name, Some(&own.to_be_bytes()), 0).await
         };
@@ -54,7 +54,7 @@ impl Mount {
                 continue;
             }
             let view = self.view(found);
-            let value: Id =
+            let value =
                 match self.volume().xattrs(&self.caller, &found.inode, attribute.name().as_bytes()).await {
                     Err(Errno::NODATA) => NOTHING,
                     values => number(&values?[0].1),

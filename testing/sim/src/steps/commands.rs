@@ -96,7 +96,7 @@ impl World {
     /// if it failed because the node's consent was lost with the connection. `before` is the node's previous
     /// connection state.
     pub(crate) fn follow_invalidation(&mut self, node: usize, before: C) {
-        let after: C = self.nodes[node].connection();
+        let after = self.nodes[node].connection();
         self.invalidated[node] |= after == C::StartingSyncT;
         if self.invalidated[node]
             && before < C::Connected

@@ -5,7 +5,6 @@ use std::time::Duration;
 use drbd_api::admin::ReplicationProtocol;
 use drbd_api::status::ResourceStatus;
 use drbd_engine::event::AdminCommand;
-use drbd_format::meta::MetaFlags;
 use drbd_format::names::ConnectionState as C;
 use drbd_format::wire::PROTOCOL_MAX;
 use drbd_node::restart::{self, Policy, RECOVERY_MAX};
@@ -83,7 +82,7 @@ impl World {
 
     /// To the peer this looks like a crashed worker, but the node has lost the writes that it had not flushed.
     fn reboot_at_once(&mut self) {
-        let node: usize = self.rng.below(2) as usize;
+        let node = self.rng.below(2) as usize;
         self.drop_sockets(node, false);
         self.power_cut(node);
         self.up(node);
@@ -93,14 +92,14 @@ impl World {
 
     /// Replaces one worker, or both at about the same time.
     fn replace_workers(&mut self) {
-        let first: usize = self.rng.below(2) as usize;
-        let mut stages: [Stage; 2] = [Stage::Serving; 2];
-        let mut due: [u64; 2] = [self.now.get(); 2];
+        let first = self.rng.below(2) as usize;
+        let mut stages = [Stage::Serving; 2];
+        let mut due = [self.now.get(); 2];
         stages[first] = self.rng.pick(&[Stage::Doomed, Stage::Outdated]);
         stages[1 - first] = self.rng.pick(&[Stage::Doomed, Stage::Outdated, Stage::Serving, Stage::Serving]);
-        let longest: u64 = self.rng.pick(&[MS, 50 * MS, S]);
+        let longest = self.rng.pick(&[MS, 50 * MS, S]);
         due[1 - first] += self.rng.below(longest);
-        let deadline: u64 = self.now.get() + 2 * RECOVERY_MAX.as_nanos() as u64;
+        let deadline = self.now.get() + 2 * RECOVERY_MAX.as_nanos() as u64;
         while let Some(node) = (0..2).filter(|&n| stages[n] != Stage::Serving).min_by_key(|&n| due[n]) {
             self.run_for(due[node].saturating_sub(self.now.get()));
             if self.fault.is_some() || self.now.get() > deadline {
@@ -113,8 +112,8 @@ impl World {
     }
 
     fn advance(&mut self, node: usize, stage: Stage) -> Stage {
-        let policy: Policy = self.policy();
-        let status: Option<ResourceStatus> = self.status_of(node);
+        let policy = self.policy();
+        let status = self.status_of(node);
         let is_connected = |node: usize| self.nodes[node].connection() >= C::Connected;
         match stage {
             Stage::Doomed => self.end_worker(node),
@@ -135,8 +134,8 @@ impl World {
             },
             Stage::Gone => self.start_worker(node),
             Stage::Waiting(since) => {
-                let elapsed: Duration = Duration::from_nanos(self.now.get() - since);
-                let is_due: bool =
+                let elapsed = Duration::from_nanos(self.now.get() - since);
+                let is_due =
                     self.nodes[node].device().is_some_and(|device| policy.should_promote(&device, elapsed));
                 if is_due && self.serve_again(node) { Stage::Serving } else { stage }
             }
@@ -153,19 +152,18 @@ impl World {
     }
 
     fn start_worker(&mut self, node: usize) -> Stage {
-        let since: u64 = self.now.get();
+        let since = self.now.get();
         self.start_daemon(node);
         self.attach(node);
-        let flags: MetaFlags = self.nodes[node].flags_at_attach;
-        let is_serving: bool =
-            !self.policy().needs_peer(restart::was_degraded(flags)) && self.serve_again(node);
+        let flags = self.nodes[node].flags_at_attach;
+        let is_serving = !self.policy().needs_peer(restart::was_degraded(flags)) && self.serve_again(node);
         self.connect(node, false);
         if is_serving { Stage::Serving } else { Stage::Waiting(since) }
     }
 
     fn serve_again(&mut self, node: usize) -> bool {
-        let promotion: AdminCommand = AdminCommand::Primary { volume: VOLUME, force: false };
-        let is_primary: bool = matches!(self.run_command(node, promotion), Some(Ok(_)));
+        let promotion = AdminCommand::Primary { volume: VOLUME, force: false };
+        let is_primary = matches!(self.run_command(node, promotion), Some(Ok(_)));
         if is_primary {
             self.resend_requests(node);
             self.start_work(node);

@@ -85,7 +85,7 @@ impl Device {
     /// If the parameters leave any doubt that the device would fence the right node.
     pub fn new(id: &str, program: &Path, parameters: &Attributes) -> Result<Self, DeviceError> {
         let invalid = |name: &str, expected| DeviceError::InvalidValue { name: name.to_owned(), expected };
-        let known: Vec<String> = cluster_parameters();
+        let known = cluster_parameters();
         for (name, value) in parameters {
             if name.to_ascii_lowercase().starts_with("pcmk") && !known.contains(name) {
                 return Err(DeviceError::UnknownParameter(name.clone()));
@@ -95,23 +95,23 @@ impl Device {
             }
         }
         let get = |name: &str| parameters.get(name).map(String::as_str);
-        let map: Option<&str> = get("pcmk_host_map");
-        let ports: BTreeMap<String, String> = host_map::parse(map.unwrap_or_default())
+        let map = get("pcmk_host_map");
+        let ports = host_map::parse(map.unwrap_or_default())
             .ok_or_else(|| invalid("pcmk_host_map", "a list such as a:1;b:2,3"))?;
-        let list: Option<&str> = get("pcmk_host_list").or(get("hostlist"));
-        let mut listed: BTreeSet<String> = host_map::names(list.unwrap_or_default());
+        let list = get("pcmk_host_list").or(get("hostlist"));
+        let mut listed = host_map::names(list.unwrap_or_default());
         listed.extend(ports.keys().cloned());
-        let is_listed: bool = list.or(map).is_some();
-        let mut device: Self = Self {
+        let is_listed = list.or(map).is_some();
+        let mut device = Self {
             id: id.to_owned(),
             program: program.to_owned(),
             parameters: parameters.clone(),
             ports,
             host_check: HostCheck::All,
         };
-        let has_fixed_port: bool = ["plug", "port", "uuid"].iter().any(|name| device.is_fixed(name));
-        let check: Option<String> = get("pcmk_host_check").map(str::to_ascii_lowercase);
-        let names_no_port: bool = has_fixed_port || check.is_some() && device.host_argument().is_none();
+        let has_fixed_port = ["plug", "port", "uuid"].iter().any(|name| device.is_fixed(name));
+        let check = get("pcmk_host_check").map(str::to_ascii_lowercase);
+        let names_no_port = has_fixed_port || check.is_some() && device.host_argument().is_none();
         device.host_check = match check.as_deref() {
             Some("none") => HostCheck::All,
             Some("static-list") => HostCheck::StaticList(listed),
@@ -162,7 +162,7 @@ impl Device {
     }
 
     fn host_argument(&self) -> Option<&str> {
-        let name: &str = match self.get("pcmk_host_argument") {
+        let name = match self.get("pcmk_host_argument") {
             Some("none") => return None,
             Some(name) => name,
             None if self.is_fixed("plug") => return None,
@@ -173,7 +173,7 @@ impl Device {
 
     fn action_name<'a>(&'a self, action: &'a str) -> &'a str {
         // The deprecated parameter `action` replaces both ways of fencing, unless it is the default.
-        let legacy: Option<&str> =
+        let legacy =
             self.get("action").filter(|name| *name != "reboot" && ["reboot", "off"].contains(&action));
         self.get(&format!("pcmk_{action}_action")).or(legacy).unwrap_or(action)
     }
@@ -181,11 +181,11 @@ impl Device {
     /// The shortest and the longest wait before fencing `node`.
     pub fn delay(&self, node: &str) -> (Duration, Duration) {
         let of_node = || {
-            let delays: BTreeMap<String, String> = host_map::parse(self.get("pcmk_delay_base")?)?;
+            let delays = host_map::parse(self.get("pcmk_delay_base")?)?;
             cluster_cib::duration(delays.get(&node.to_ascii_lowercase())?)
         };
-        let base: Duration = self.duration("pcmk_delay_base").or_else(of_node).unwrap_or_default();
-        let max: Duration = self.duration("pcmk_delay_max").unwrap_or(base);
+        let base = self.duration("pcmk_delay_base").or_else(of_node).unwrap_or_default();
+        let max = self.duration("pcmk_delay_max").unwrap_or(base);
         (base.min(max), max)
     }
 
@@ -213,11 +213,11 @@ impl Device {
         node_id: Option<u32>,
         timeout: Duration,
     ) -> Result<(), FenceError> {
-        let metadata: Metadata = self.metadata().unwrap_or_default();
+        let metadata = self.metadata().unwrap_or_default();
         // A device that cuts a node off from its storage cannot reboot it.
-        let cannot_reboot: bool = metadata.action("reboot").is_none() && metadata.action("off").is_some();
-        let action: &str = if self.action_name(action) == "reboot" && cannot_reboot { "off" } else { action };
-        let mut options: Attributes = self.options(action, Some((node, &metadata)));
+        let cannot_reboot = metadata.action("reboot").is_none() && metadata.action("off").is_some();
+        let action = if self.action_name(action) == "reboot" && cannot_reboot { "off" } else { action };
+        let mut options = self.options(action, Some((node, &metadata)));
         if let Some(id) = node_id.filter(|_| metadata.parameter("nodeid").is_some()) {
             options.entry("nodeid".to_owned()).or_insert_with(|| id.to_string());
         }
@@ -229,7 +229,7 @@ impl Device {
     /// # Errors
     /// If all attempts fail.
     pub fn monitor(&self, timeout: Duration) -> Result<(), FenceError> {
-        let options: Attributes = self.options("monitor", None);
+        let options = self.options("monitor", None);
         self.retry("monitor", timeout, |left| execute(&self.program, None, &options, left).map(drop))
     }
 
@@ -238,9 +238,8 @@ impl Device {
     /// # Errors
     /// If all attempts fail.
     pub fn list(&self, timeout: Duration) -> Result<BTreeSet<String>, FenceError> {
-        let options: Attributes = self.options("list", None);
-        let text: String =
-            self.retry("list", timeout, |left| execute(&self.program, None, &options, left))?;
+        let options = self.options("list", None);
+        let text = self.retry("list", timeout, |left| execute(&self.program, None, &options, left))?;
         Ok(host_map::names(&text)
             .into_iter()
             .filter(|word| !["on", "off"].contains(&word.as_str()))
@@ -252,7 +251,7 @@ impl Device {
     /// # Errors
     /// If the device reports neither on nor off.
     pub fn status(&self, node: &str, timeout: Duration) -> Result<(), FenceError> {
-        let options: Attributes = self.options("status", Some((node, &self.metadata().unwrap_or_default())));
+        let options = self.options("status", Some((node, &self.metadata().unwrap_or_default())));
         self.retry("status", timeout, |left| match execute(&self.program, Some(node), &options, left) {
             Err(FenceError::Failed { status, .. }) if status.code() == Some(STATUS_OFF) => Ok(()),
             result => result.map(drop),
@@ -260,7 +259,7 @@ impl Device {
     }
 
     fn options(&self, action: &str, target: Option<(&str, &Metadata)>) -> Attributes {
-        let mut options: Attributes = self.parameters.clone();
+        let mut options = self.parameters.clone();
         options.retain(|name, _| !name.starts_with("pcmk_") && !GENERAL_PARAMETERS.contains(&name.as_str()));
         options.retain(|name, value| value != "dynamic" || !["plug", "port"].contains(&name.as_str()));
         options.insert("action".to_owned(), self.action_name(action).to_owned());
@@ -271,9 +270,9 @@ impl Device {
                 .or_insert_with(|| crate::tools::path("sbd").display().to_string());
         }
         if let Some(((node, metadata), name)) = target.zip(self.host_argument()) {
-            let knows_only_plug: bool =
+            let knows_only_plug =
                 metadata.parameter("port").is_none() && metadata.parameter("plug").is_some();
-            let name: &str =
+            let name =
                 if knows_only_plug && self.get("pcmk_host_argument").is_none() { "plug" } else { name };
             options.insert(name.to_owned(), self.port(node).to_owned());
         }
@@ -286,12 +285,12 @@ impl Device {
         timeout: Duration,
         attempt: impl Fn(Duration) -> Result<T, FenceError>,
     ) -> Result<T, FenceError> {
-        let (began, timeout): (Instant, Duration) = (Instant::now(), self.timeout(action, timeout));
+        let (began, timeout) = (Instant::now(), self.timeout(action, timeout));
         let attempts: Option<u32> =
             self.get(&format!("pcmk_{action}_retries")).and_then(|text| text.parse().ok());
-        let mut result: Result<T, FenceError> = attempt(timeout);
+        let mut result = attempt(timeout);
         for _ in 1..attempts.unwrap_or(ATTEMPTS) {
-            let has_time: bool = began.elapsed() + RETRY_PAUSE < timeout.mul_f64(RETRY_SHARE);
+            let has_time = began.elapsed() + RETRY_PAUSE < timeout.mul_f64(RETRY_SHARE);
             if !has_time || !matches!(result, Err(FenceError::Failed { .. })) {
                 break;
             }

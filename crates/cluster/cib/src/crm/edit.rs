@@ -21,7 +21,7 @@ pub fn update(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), Edi
     statements.sort_by_key(|statement| statement.name == "fencing-topology");
     let configuration = cib.child_mut("configuration");
     while !statements.is_empty() {
-        let count: usize = statements.len();
+        let count = statements.len();
         let mut postponed: Vec<(Element, String)> = Vec::new();
         for statement in statements {
             match missing_member(configuration, &statement) {
@@ -48,9 +48,9 @@ pub fn update(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), Edi
 /// As [`update`].
 pub fn define(cib: &mut Element, statements: Vec<Element>) -> Result<(), EditError> {
     let mut others: Vec<Element> = Vec::new();
-    let nodes: &mut Element = cib.child_mut("configuration").child_mut("nodes");
+    let nodes = cib.child_mut("configuration").child_mut("nodes");
     for statement in statements {
-        let is_mergeable: bool = statement.name == "node"
+        let is_mergeable = statement.name == "node"
             && statement.attributes.iter().all(|(name, _)| ["id", "uname"].contains(&name.as_str()))
             && statement
                 .children
@@ -81,10 +81,10 @@ pub fn replace_selected(
     names: &[String],
     statements: Vec<Element>,
 ) -> Result<(), EditError> {
-    let mut kept: Vec<Element> = objects(cib.child_mut("configuration"));
+    let mut kept = objects(cib.child_mut("configuration"));
     let redefined: BTreeSet<_> = statements.iter().map(|new| (section_of(&new.name), name_of(new))).collect();
     kept.retain(|old| {
-        let is_selected: bool = names.iter().any(|name| name == name_of(old));
+        let is_selected = names.iter().any(|name| name == name_of(old));
         has_crm_syntax(old) && !is_selected && !redefined.contains(&(section_of(&old.name), name_of(old)))
     });
     replace(cib, [kept, statements].concat())
@@ -96,11 +96,11 @@ pub fn replace_selected(
 /// # Errors
 /// As [`update`]; nothing has changed then.
 pub fn replace(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), EditError> {
-    let mut new: Element = cib.clone();
-    let before: &Element = cib.child_mut("configuration");
-    let old: Vec<Element> = objects(before);
-    let all: Element = Element::new("all").with_children(statements.iter().chain(&old).cloned());
-    let referenced: BTreeSet<&str> = referenced(&all);
+    let mut new = cib.clone();
+    let before = cib.child_mut("configuration");
+    let old = objects(before);
+    let all = Element::new("all").with_children(statements.iter().chain(&old).cloned());
+    let referenced = referenced(&all);
     let old: BTreeMap<_, &Element> =
         old.iter().map(|old| ((section_of(&old.name), name_of(old)), old)).collect();
     for statement in &mut statements {
@@ -111,7 +111,7 @@ pub fn replace(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), Ed
     }
     // An XML document also has the objects that stay anyway.
     statements.retain(|new| has_crm_syntax(new) || old.get(&(None, name_of(new))) != Some(&new));
-    let configuration: &mut Element = new.child_mut("configuration");
+    let configuration = new.child_mut("configuration");
     configuration.children.retain(|section| !has_crm_syntax(section));
     configuration
         .children
@@ -122,7 +122,7 @@ pub fn replace(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), Ed
     // The scheduler places resources of equal priority in the order of the CIB.
     let old_resources = before.all("resources").flat_map(|section| &section.children);
     let positions: BTreeMap<&str, usize> = old_resources.map(Element::id).zip(0..).collect();
-    let resources: &mut Vec<Element> = &mut new.child_mut("configuration").child_mut("resources").children;
+    let resources = &mut new.child_mut("configuration").child_mut("resources").children;
     resources.sort_by_key(|resource| positions.get(resource.id()).copied().unwrap_or(usize::MAX));
     *cib = new;
     Ok(())
@@ -134,7 +134,7 @@ fn apply(configuration: &mut Element, mut statement: Element) -> Result<(), Edit
     }
     let name =
         section_of(&statement.name).ok_or_else(|| EditError::UnsupportedElement(statement.name.clone()))?;
-    let section: &mut Element = configuration.child_mut(name);
+    let section = configuration.child_mut(name);
     match name {
         "crm_config" => merge(section, "cib-bootstrap-options", statement),
         "rsc_defaults" => statement.children.into_iter().for_each(|set| merge(section, "rsc-options", set)),
@@ -198,7 +198,7 @@ fn is_plain(set: &Element) -> bool {
 
 /// Adds a set of options to a section. A set without an id changes each option where it is, and an empty value removes it.
 fn merge(section: &mut Element, default_id: &str, mut new: Element) {
-    let tag: String = new.name.clone();
+    let tag = new.name.clone();
     if new.get("id").is_none() && new.attributes.is_empty() && is_plain(&new) {
         for pair in std::mem::take(&mut new.children) {
             let (name, value) =
@@ -252,7 +252,7 @@ fn missing_member(configuration: &Element, statement: &Element) -> Option<String
 
 /// Replaces the names of members by the members.
 fn adopt_members(section: &mut Element, statement: &mut Element) {
-    let id: String = statement.id().to_owned();
+    let id = statement.id().to_owned();
     for member in statement.children.iter_mut().filter(|child| child.name == MEMBER) {
         let take = |from: &mut Element| {
             let at =

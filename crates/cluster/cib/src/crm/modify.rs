@@ -19,8 +19,8 @@ pub enum Position {
 /// # Errors
 /// There is none of such a name, and nothing has changed.
 pub fn delete(cib: &mut Element, ids: &[&str]) -> Result<(), EditError> {
-    let before: Element = cib.child_mut("configuration").clone();
-    let mut configuration: Element = before.clone();
+    let before = cib.child_mut("configuration").clone();
+    let mut configuration = before.clone();
     for id in ids {
         let is_it = |object: &Element| {
             object.get("id") == Some(id) || object.name == "node" && name_of(object) == *id
@@ -44,7 +44,7 @@ pub fn delete(cib: &mut Element, ids: &[&str]) -> Result<(), EditError> {
 
 /// False if that has emptied a group or clone.
 fn delete_member(container: &mut Element, id: &str) -> bool {
-    let count: usize = container.children.len();
+    let count = container.children.len();
     container
         .children
         .retain_mut(|child| !child.is_resource() || child.id() != id && delete_member(child, id));
@@ -53,7 +53,7 @@ fn delete_member(container: &mut Element, id: &str) -> bool {
 
 /// Removes the nodes, or else everything but the nodes.
 pub fn erase(cib: &mut Element, nodes: bool) {
-    let configuration: &mut Element = cib.child_mut("configuration");
+    let configuration = cib.child_mut("configuration");
     configuration.children.retain(|section| (section.name == "nodes") != nodes);
     repair(cib);
 }
@@ -63,7 +63,7 @@ pub fn erase(cib: &mut Element, nodes: bool) {
 /// # Errors
 /// There is no such object, or the new id is invalid or taken.
 pub fn rename(cib: &mut Element, old: &str, new: &str) -> Result<(), EditError> {
-    let configuration: &mut Element = cib.child_mut("configuration");
+    let configuration = cib.child_mut("configuration");
     if !repair::is_valid_id(new) {
         return Err(EditError::InvalidId(new.to_owned()));
     }
@@ -86,8 +86,7 @@ fn group<'a>(resources: &'a mut Element, id: &str) -> Result<&'a mut Element, Ed
 }
 
 fn index_of(group: &Element, member: &str) -> Result<usize, EditError> {
-    let index: Option<usize> =
-        group.children.iter().position(|child| child.is_resource() && child.id() == member);
+    let index = group.children.iter().position(|child| child.is_resource() && child.id() == member);
     index.ok_or_else(|| EditError::NoMember { group: group.id().to_owned(), member: member.to_owned() })
 }
 
@@ -96,17 +95,16 @@ fn index_of(group: &Element, member: &str) -> Result<usize, EditError> {
 /// # Errors
 /// The group or the neighbour does not exist, or the primitive is not a top-level one.
 pub fn add_member(cib: &mut Element, id: &str, member: &str, position: &Position) -> Result<(), EditError> {
-    let resources: &mut Element = cib.child_mut("configuration").child_mut("resources");
-    let old: &Element = group(resources, id)?;
-    let index: usize = match position {
+    let resources = cib.child_mut("configuration").child_mut("resources");
+    let old = group(resources, id)?;
+    let index = match position {
         Position::Last => old.children.iter().rposition(Element::is_resource).map_or(0, |last| last + 1),
         Position::Before(neighbour) => index_of(old, neighbour)?,
         Position::After(neighbour) => index_of(old, neighbour)? + 1,
     };
-    let free: Option<usize> =
-        resources.children.iter().position(|own| own.name == "primitive" && own.id() == member);
+    let free = resources.children.iter().position(|own| own.name == "primitive" && own.id() == member);
     let unavailable = || EditError::UnavailableMember { container: id.to_owned(), member: member.to_owned() };
-    let primitive: Element = resources.children.remove(free.ok_or_else(unavailable)?);
+    let primitive = resources.children.remove(free.ok_or_else(unavailable)?);
     group(resources, id)?.children.insert(index, primitive);
     Ok(())
 }
@@ -116,13 +114,13 @@ pub fn add_member(cib: &mut Element, id: &str, member: &str, position: &Position
 /// # Errors
 /// The group has no such member, or no other.
 pub fn remove_member(cib: &mut Element, id: &str, member: &str) -> Result<(), EditError> {
-    let resources: &mut Element = cib.child_mut("configuration").child_mut("resources");
-    let group: &mut Element = group(resources, id)?;
-    let index: usize = index_of(group, member)?;
+    let resources = cib.child_mut("configuration").child_mut("resources");
+    let group = group(resources, id)?;
+    let index = index_of(group, member)?;
     if group.all("primitive").count() == 1 {
         return Err(EditError::LastMember { group: id.to_owned(), member: member.to_owned() });
     }
-    let primitive: Element = group.children.remove(index);
+    let primitive = group.children.remove(index);
     resources.children.push(primitive);
     Ok(())
 }
@@ -132,11 +130,9 @@ pub fn remove_member(cib: &mut Element, id: &str, member: &str) -> Result<(), Ed
 /// # Errors
 /// There is no such primitive, its operations are another's, or it has that operation already.
 pub fn add_operation(cib: &mut Element, id: &str, op: Element) -> Result<(), EditError> {
-    let found: Option<&mut Element> = find_object_mut(cib.child_mut("configuration"), id);
-    let found: Option<&mut Element> =
-        found.filter(|own| ["primitive", "template"].contains(&own.name.as_str()));
-    let operations: &mut Element =
-        found.ok_or_else(|| EditError::NoPrimitive(id.to_owned()))?.child_mut("operations");
+    let found = find_object_mut(cib.child_mut("configuration"), id);
+    let found = found.filter(|own| ["primitive", "template"].contains(&own.name.as_str()));
+    let operations = found.ok_or_else(|| EditError::NoPrimitive(id.to_owned()))?.child_mut("operations");
     if let Some(shared) = operations.get("id-ref") {
         return Err(EditError::SharedOperations { resource: id.to_owned(), shared: shared.to_owned() });
     }

@@ -37,9 +37,9 @@ pub(super) fn objects(configuration: &Element) -> Vec<Element> {
     let section = |name: &'static str| configuration.all(name).flat_map(|section| &section.children);
     let mut resources: Vec<Element> = Vec::new();
     for resource in section("resources") {
-        let mut pending: Vec<&Element> = vec![resource];
+        let mut pending = vec![resource];
         while let Some(element) = pending.pop() {
-            let mut object: Element = element.clone();
+            let mut object = element.clone();
             if element.is_resource() {
                 pending.extend(element.children.iter().filter(|child| child.is_resource()).rev());
                 for member in object.children.iter_mut().filter(|child| child.is_resource()) {
@@ -83,7 +83,7 @@ pub(super) fn referenced(configuration: &Element) -> BTreeSet<&str> {
 
 /// An object without what makes no difference: generated ids, defaults, spelling and the order of unlike children.
 pub(super) fn shape(object: &Element, referenced: &BTreeSet<&str>) -> Element {
-    let mut object: Element = object.clone();
+    let mut object = object.clone();
     if object.name == "master" {
         object.name = "clone".to_owned();
         object.set_pair("meta_attributes", "promotable", Some("true"));
@@ -94,12 +94,12 @@ pub(super) fn shape(object: &Element, referenced: &BTreeSet<&str>) -> Element {
 }
 
 fn simplify(element: &mut Element, referenced: &BTreeSet<&str>) {
-    let is_date: bool = ["date_spec", "duration"].contains(&element.name.as_str());
+    let is_date = ["date_spec", "duration"].contains(&element.name.as_str());
     if (repair::is_anonymous(element) || is_date) && !referenced.contains(element.id()) {
         element.remove("id");
     }
     // On an order, `require-all` has a default that depends on the clone.
-    let is_order: bool = element.name == "rsc_order";
+    let is_order = element.name == "rsc_order";
     element
         .attributes
         .retain(|(name, value)| !DEFAULTS.contains(&(name, value)) || is_order && name != "kind");

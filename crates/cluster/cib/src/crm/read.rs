@@ -57,7 +57,7 @@ pub fn is_keyword(word: &str) -> bool {
 /// # Errors
 /// The first that cannot be understood.
 pub fn read(sources: &Sources, file: FileId) -> Result<Vec<Element>, Diagnostic> {
-    let mut lines: Vec<Line> = lines(sources.text(file), file)?;
+    let mut lines = lines(sources.text(file), file)?;
     lines.retain(|line| !matches!(line.words(), [only] if SESSION.contains(&only.text.as_str())));
     read_lines(&lines)
 }
@@ -76,7 +76,7 @@ pub fn read_lines(lines: &[Line]) -> Result<Vec<Element>, Diagnostic> {
         if let Some(word) = words.iter().find(|word| word.text.contains("\x1b[")) {
             return Err(word.error("the text has a terminal's colour codes", "save it without them"));
         }
-        let element: Element = statement(words)?;
+        let element = statement(words)?;
         let is_named =
             matches!(section_of(&element.name), Some("resources" | "constraints" | "tags" | "alerts"));
         if is_named && !ids.insert(element.id().to_owned()) {
@@ -97,7 +97,7 @@ pub(super) fn statement(words: &[Word]) -> Result<Element, Diagnostic> {
         "group" => container("group", keyword, rest),
         "clone" => container("clone", keyword, rest),
         "ms" | "master" => {
-            let mut clone: Element = container("clone", keyword, rest)?;
+            let mut clone = container("clone", keyword, rest)?;
             clone.set_pair("meta_attributes", "promotable", Some("true"));
             Ok(clone)
         }
@@ -123,7 +123,7 @@ pub(super) fn statement(words: &[Word]) -> Result<Element, Diagnostic> {
             )
             .help("commands can be given to `crm configure` on its standard input")),
         other => {
-            let error: Diagnostic =
+            let error =
                 keyword.error(format!("unknown keyword `{other}`"), "a statement begins with a keyword");
             Err(match conf::nearest(other, KEYWORDS.iter().copied()) {
                 Some(nearest) => error.help(format!("did you mean `{nearest}`?")),
@@ -138,11 +138,10 @@ fn xml(word: &Word) -> Result<Element, Diagnostic> {
         element.offset = 0;
         element.children.iter_mut().for_each(forget_offsets);
     }
-    let mut element: Element =
+    let mut element =
         Element::parse(&word.text).map_err(|why| word.error("this is not XML", why.to_string()))?;
     if section_of(&element.name).is_none() {
-        let expected: &str =
-            "a node, a resource, a constraint, a tag, an alert or a set of options is expected";
+        let expected = "a node, a resource, a constraint, a tag, an alert or a set of options is expected";
         return Err(word.error(format!("`xml` with <{}> is unsupported", element.name), expected));
     }
     forget_offsets(&mut element);
@@ -157,10 +156,10 @@ fn node(keyword: &Word, mut words: &[Word]) -> Result<Element, Diagnostic> {
         (id, words) = (Some(given), rest);
     }
     let (name, rest) = words.split_first().ok_or_else(|| keyword.lacks("a node's name"))?;
-    let typed: Option<(&str, &str)> =
+    let typed =
         name.text.rsplit_once(':').filter(|(_, kind)| ["member", "normal", "ping", "remote"].contains(kind));
     let name: &str = typed.map_or(&name.text, |(name, _)| name);
-    let mut node: Element = Element::new("node").with("id", id.unwrap_or(name)).with("uname", name);
+    let mut node = Element::new("node").with("id", id.unwrap_or(name)).with("uname", name);
     if let Some((_, kind @ ("ping" | "remote"))) = typed {
         node.set("type", kind);
     }
@@ -170,8 +169,8 @@ fn node(keyword: &Word, mut words: &[Word]) -> Result<Element, Diagnostic> {
 
 fn primitive(tag: &str, keyword: &Word, words: &[Word]) -> Result<Element, Diagnostic> {
     let [id, agent, rest @ ..] = words else { return Err(keyword.lacks("a name and an agent")) };
-    let primitive: Element = Element::new(tag).with("id", id.id()?);
-    let mut primitive: Element = match agent.text.split(':').collect::<Vec<&str>>()[..] {
+    let primitive = Element::new(tag).with("id", id.id()?);
+    let mut primitive = match agent.text.split(':').collect::<Vec<&str>>()[..] {
         [template] if template.starts_with('@') && tag == "primitive" => {
             primitive.with("template", &template[1..])
         }
@@ -183,7 +182,7 @@ fn primitive(tag: &str, keyword: &Word, words: &[Word]) -> Result<Element, Diagn
             primitive.with("class", "ocf").with("provider", provider).with("type", name)
         }
         _ => {
-            let expected: &str = "a name such as `ocf:heartbeat:IPaddr2` or `systemd:nginx` is expected";
+            let expected = "a name such as `ocf:heartbeat:IPaddr2` or `systemd:nginx` is expected";
             return Err(agent.error(format!("`{}` is not a valid agent name", agent.text), expected));
         }
     };
@@ -193,10 +192,9 @@ fn primitive(tag: &str, keyword: &Word, words: &[Word]) -> Result<Element, Diagn
 
 fn container(tag: &str, keyword: &Word, words: &[Word]) -> Result<Element, Diagnostic> {
     let (id, rest) = words.split_first().ok_or_else(|| keyword.lacks("a name"))?;
-    let end: Option<usize> =
-        rest.iter().position(|word| word.is("params") || word.is("meta") || word.text.contains('='));
+    let end = rest.iter().position(|word| word.is("params") || word.is("meta") || word.text.contains('='));
     let (members, rest) = rest.split_at(end.unwrap_or(rest.len()));
-    let mut element: Element = Element::new(tag).with("id", id.id()?);
+    let mut element = Element::new(tag).with("id", id.id()?);
     sections(&mut element, "meta_attributes", rest)?;
     match (tag, members) {
         (_, []) => return Err(id.lacks("a member")),
@@ -212,11 +210,11 @@ fn container(tag: &str, keyword: &Word, words: &[Word]) -> Result<Element, Diagn
 /// `NAME[:] ID…`
 fn tag(keyword: &Word, words: &[Word]) -> Result<Element, Diagnostic> {
     let (name, members) = words.split_first().ok_or_else(|| keyword.lacks("a name"))?;
-    let name: Word = name.part(name.text.strip_suffix(':').unwrap_or(&name.text));
+    let name = name.part(name.text.strip_suffix(':').unwrap_or(&name.text));
     if members.is_empty() {
         return Err(name.lacks("a member"));
     }
     let references = members.iter().map(|member| Ok(Element::new("obj_ref").with("id", member.id()?)));
-    let children: Vec<Element> = references.collect::<Result<_, Diagnostic>>()?;
+    let children = references.collect::<Result<_, Diagnostic>>()?;
     Ok(Element { children, ..Element::new("tag") }.with("id", name.id()?))
 }

@@ -31,7 +31,7 @@ pub(super) fn redirect(element: &mut Element, old: &str, new: &str) {
 /// An `id-ref` in a statement may name a resource or a constraint. It then means that object's first set, list of
 /// operations or rule.
 pub(super) fn resolve_objects(configuration: &mut Element) {
-    let all: Vec<&Element> = configuration.descendants();
+    let all = configuration.descendants();
     let wanted: BTreeSet<(String, String)> = all
         .iter()
         .filter_map(|element| Some((element.get("id-ref")?.to_owned(), element.name.clone())))
@@ -41,9 +41,9 @@ pub(super) fn resolve_objects(configuration: &mut Element) {
     }
     let mut found: BTreeMap<(String, String), String> = BTreeMap::new();
     visit(configuration, &mut |object| {
-        let id: String = object.id().to_owned();
+        let id = object.id().to_owned();
         for child in &mut object.children {
-            let key: (String, String) = (id.clone(), child.name.clone());
+            let key = (id.clone(), child.name.clone());
             if wanted.contains(&key) && child.name != "nvpair" && child.name != object.name {
                 if child.get("id").or(child.get("id-ref")).is_none() {
                     child.set("id", format!("{id}-{}", child.name));
@@ -78,7 +78,7 @@ pub(super) fn drop_references(
     };
     // An emptied tag goes, then the constraints on it, then the permissions on those.
     for name in ["tags", "constraints", "acls"] {
-        let gone: BTreeSet<String> = &ids(before) - &ids(configuration);
+        let gone = &ids(before) - &ids(configuration);
         for section in configuration.children.iter_mut().filter(|section| section.name == name) {
             section.children.retain_mut(|object| !prunable(object) || prune(object, &gone));
         }
@@ -87,11 +87,11 @@ pub(super) fn drop_references(
 
 /// False if the element refers to something that is gone, or has lost all that it lists.
 fn prune(element: &mut Element, gone: &BTreeSet<String>) -> bool {
-    let names: &[&str] = referring(element);
+    let names = referring(element);
     let lists = |element: &Element| {
         ["resource_set", "resource_ref", "obj_ref"].iter().any(|tag| element.child(tag).is_some())
     };
-    let listed: bool = lists(element);
+    let listed = lists(element);
     element.children.retain_mut(|child| prune(child, gone));
     listed == lists(element) && !names.iter().filter_map(|name| element.get(name)).any(|id| gone.contains(id))
 }

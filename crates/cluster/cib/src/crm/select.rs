@@ -26,9 +26,9 @@ pub fn excerpt(cib: &Element, selectors: &[&str]) -> Element {
                 .for_each(|inner| collect(inner, names, kept)),
         }
     }
-    let mut excerpt: Element = cib.clone();
+    let mut excerpt = cib.clone();
     excerpt.child_mut("status").children.clear();
-    let names: Vec<String> = select(cib, selectors);
+    let names = select(cib, selectors);
     for section in excerpt.child_mut("configuration").children.iter_mut().filter(|_| !selectors.is_empty()) {
         if section.name != "fencing-topology" || !names.iter().any(|name| name == name_of(section)) {
             std::mem::take(&mut section.children)
@@ -71,8 +71,8 @@ fn names(object: &Element, id: &str) -> bool {
 
 fn matches_pattern(name: &str, pattern: &str) -> bool {
     let Some((before, suffix)) = pattern.rsplit_once('*') else { return name == pattern };
-    let (prefix, middle): (&str, &str) = before.split_once('*').unwrap_or((before, ""));
-    let rest: Option<&str> = name.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));
+    let (prefix, middle) = before.split_once('*').unwrap_or((before, ""));
+    let rest = name.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));
     rest.and_then(|rest| middle.split('*').try_fold(rest, |rest, part| Some(rest.split_once(part)?.1)))
         .is_some()
 }

@@ -27,7 +27,7 @@ type Referenced<'a> = BTreeSet<&'a str>;
 /// An object that its words would not reproduce is shown as an `xml` statement, so that editing and loading lose nothing.
 pub fn show(cib: &Element, selectors: &[&str]) -> String {
     let Some(configuration) = cib.child("configuration") else { return String::new() };
-    let referenced: Referenced<'_> = referenced(configuration);
+    let referenced = referenced(configuration);
     let line = |object: &Element| {
         if !has_crm_syntax(object) {
             return format!(
@@ -36,18 +36,18 @@ pub fn show(cib: &Element, selectors: &[&str]) -> String {
                 object.id()
             );
         }
-        let text: String = statement(object, &referenced);
-        let again: Option<Element> = words::lines(&text, FileId::default())
+        let text = statement(object, &referenced);
+        let again = words::lines(&text, FileId::default())
             .ok()
             .and_then(|all| read::statement(all.first()?.words()).ok());
-        let is_one_line: bool = !text.replace(CONTINUED, "").contains(['\n', '\r']);
+        let is_one_line = !text.replace(CONTINUED, "").contains(['\n', '\r']);
         if is_one_line && again.is_some_and(|again| shape(&again, &referenced) == shape(object, &referenced))
         {
             return text + "\n";
         }
         format!("xml {}\n", object.to_string().trim_end().replace('\n', " \\\n"))
     };
-    let all: Vec<Element> = objects(configuration);
+    let all = objects(configuration);
     all.iter().filter(|object| is_selected(object, selectors, &all)).map(line).collect()
 }
 
@@ -77,13 +77,13 @@ fn weight(score: &str) -> &str {
 }
 
 fn statement(element: &Element, referenced: &Referenced<'_>) -> String {
-    let id: &str = element.id();
+    let id = element.id();
     let members = |tag: &str| element.all(tag).map(|member| format!(" {}", member.id())).collect::<String>();
-    let is_ms: bool = element.name == "master"
+    let is_ms = element.name == "master"
         || element.name == "clone" && element.pair("meta_attributes", "promotable") == Some("true");
     let head: String = match element.name.as_str() {
         "node" => {
-            let kind: Option<&str> = element.get("type").filter(|kind| ["ping", "remote"].contains(kind));
+            let kind = element.get("type").filter(|kind| ["ping", "remote"].contains(kind));
             format!(
                 "node {id}: {}{}",
                 name_of(element),
@@ -110,7 +110,7 @@ fn statement(element: &Element, referenced: &Referenced<'_>) -> String {
                 .collect();
         }
     };
-    let sections: Vec<String> = attributes::sections(element, is_ms, referenced);
+    let sections = attributes::sections(element, is_ms, referenced);
     [vec![head + &options(element, &["description"])], sections].concat().join(CONTINUED)
 }
 

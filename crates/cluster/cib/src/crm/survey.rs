@@ -35,18 +35,17 @@ pub fn survey(text: &str) -> Result<Vec<Statement>, Diagnostic> {
             || word.text.ends_with(['#', '$'])
     };
     let read = |line: &Line| {
-        let words: &[Word] = line.words();
+        let words = line.words();
         let words = &words[words.iter().position(|word| !is_prefix(word))?..];
         let (first, offset) = (words[0].text.as_str(), words[0].span.start);
         if SESSION.split(' ').any(|command| command == first) {
             return None;
         }
-        let keyword: Option<&str> =
+        let keyword =
             [KEYWORDS, UNSUPPORTED, EDITING, &["set"]].concat().into_iter().find(|known| *known == first);
-        let whole: Option<Element> = statement(words).ok();
-        let is_supported: bool = whole.is_some() || EDITING.contains(&first);
-        let mut element: Option<Element> =
-            whole.or_else(|| simplified(words)).map(|element| Element { offset, ..element });
+        let whole = statement(words).ok();
+        let is_supported = whole.is_some() || EDITING.contains(&first);
+        let mut element = whole.or_else(|| simplified(words)).map(|element| Element { offset, ..element });
         if let Some(agent) =
             element.as_mut().filter(|own| own.get("class") == Some("ocf") && own.get("provider").is_none())
         {

@@ -10,7 +10,7 @@ use support::Risk;
 
 use super::ACCEPTS_DATA_LOSS;
 use super::pairs::{Pairs, Sets};
-use super::reader::{Reader, Setting};
+use super::reader::Reader;
 use super::rules::Subject;
 use crate::dialect::Dialect;
 use crate::element::Element;
@@ -21,12 +21,11 @@ const FENCE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The options, and [`ACCEPTS_DATA_LOSS`].
 pub fn properties<'a>(reader: &mut Reader<'a>, section: &'a Element) -> (ClusterOptions, bool) {
-    let config: Option<&Element> = reader.child(section, "crm_config");
-    let pairs: Pairs<'a> =
-        Sets::read(reader, config.as_slice(), "cluster_property_set", Some(Scope::Property))
-            .pairs(reader, &Subject::default());
+    let config = reader.child(section, "crm_config");
+    let pairs = Sets::read(reader, config.as_slice(), "cluster_property_set", Some(Scope::Property))
+        .pairs(reader, &Subject::default());
     let fences_concurrently = reader.dialect() == Dialect::V3;
-    let mut options: ClusterOptions =
+    let mut options =
         ClusterOptions { fence_timeout: FENCE_TIMEOUT, fences_concurrently, ..ClusterOptions::default() };
     // Pacemaker 3's name of a property follows the one that it replaces.
     for (names, flag) in [
@@ -87,7 +86,7 @@ pub fn properties<'a>(reader: &mut Reader<'a>, section: &'a Element) -> (Cluster
 
 /// The quorate nodes take over a mirror without fencing, so no policy can keep it running on the others.
 pub fn warn_of_leased_storage(reader: &mut Reader<'_>, configuration: &Configuration) {
-    let policy: &str = match configuration.options.no_quorum_policy {
+    let policy = match configuration.options.no_quorum_policy {
         NoQuorumPolicy::Freeze => "freeze",
         NoQuorumPolicy::Ignore => "ignore",
         _ => return,
@@ -131,19 +130,18 @@ pub fn nodes<'a>(reader: &mut Reader<'a>, section: &'a Element) -> Vec<Node> {
 }
 
 fn node<'a>(reader: &mut Reader<'a>, element: &'a Element) -> Option<Node> {
-    let kind: Option<&str> = reader.choice(element, "type");
+    let kind = reader.choice(element, "type");
     let subject: Subject<'_> = Subject::default();
-    let attributes: Pairs<'a> =
-        Sets::read(reader, &[element], "instance_attributes", Some(Scope::NodeAttribute))
-            .pairs(reader, &subject);
+    let attributes = Sets::read(reader, &[element], "instance_attributes", Some(Scope::NodeAttribute))
+        .pairs(reader, &subject);
     attributes.flag(reader, "standby");
     attributes.flag(reader, "maintenance");
     attributes.take_all(reader, |name| {
         name == "site-name" || name.starts_with("#health") || name.starts_with("master-")
     });
-    let utilization: Pairs<'a> = Sets::read(reader, &[element], "utilization", None).pairs(reader, &subject);
-    let [id, name]: [Option<Setting<'a>>; 2] = ["id", "uname"].map(|name| reader.required(element, name));
-    let node: Node = Node {
+    let utilization = Sets::read(reader, &[element], "utilization", None).pairs(reader, &subject);
+    let [id, name] = ["id", "uname"].map(|name| reader.required(element, name));
+    let node = Node {
         id: id?.value.to_owned(),
         name: name?.value.to_owned(),
         is_ping: kind == Some("ping"),

@@ -20,12 +20,12 @@ struct Terms<'a> {
 
 impl<'a> Constraints<'a, '_> {
     pub fn colocation(&mut self, element: &'a Element) {
-        let score: Option<Score> = self.reader.score_of(element);
+        let score = self.reader.score_of(element);
         if score.is_none() && element.all("resource_set").all(|set| set.get("score").is_none()) {
             self.reader.warn(element, &element.name, "it has no score, and so no effect");
         }
-        let influence: Option<bool> = self.reader.flag(element, "influence");
-        let terms: Terms<'a> = Terms {
+        let influence = self.reader.flag(element, "influence");
+        let terms = Terms {
             element,
             score: score.unwrap_or_default(),
             roles: [None; 2],
@@ -35,14 +35,12 @@ impl<'a> Constraints<'a, '_> {
         if element.child("resource_set").is_some() {
             return self.colocate_sets(terms);
         }
-        let roles: [Option<Role>; 2] =
-            ["rsc-role", "with-rsc-role"].map(|name| self.colocated_role(element, name));
-        let node_attribute: Option<&str> =
-            self.reader.attribute(element, "node-attribute").map(|own| own.value);
-        let dependents: Vec<Member> = self.members(element, "rsc", Some("rsc-instance"));
-        let primaries: Vec<Member> = self.members(element, "with-rsc", Some("with-rsc-instance"));
+        let roles = ["rsc-role", "with-rsc-role"].map(|name| self.colocated_role(element, name));
+        let node_attribute = self.reader.attribute(element, "node-attribute").map(|own| own.value);
+        let dependents = self.members(element, "rsc", Some("rsc-instance"));
+        let primaries = self.members(element, "with-rsc", Some("with-rsc-instance"));
         if self.names_a_list(element, "rsc") && self.names_a_list(element, "with-rsc") {
-            let reason: String = "only one side may be a tag or template; use resource sets".to_owned();
+            let reason = "only one side may be a tag or template; use resource sets".to_owned();
             return self.reader.invalid(element, &element.name, Risk::Unsafe, reason);
         }
         self.colocate(Terms { roles, node_attribute, ..terms }, product(&dependents, &primaries));
@@ -54,12 +52,12 @@ impl<'a> Constraints<'a, '_> {
     }
 
     fn colocate_sets(&mut self, terms: Terms<'a>) {
-        let sets: Vec<Set<'a>> = self.sets(terms.element);
+        let sets = self.sets(terms.element);
         let mut previous: Option<(&Set<'a>, Option<Role>)> = None;
         for set in &sets {
-            let role: Option<Role> = self.colocated_role(set.element, "role");
-            let score: Score = self.reader.score_of(set.element).unwrap_or(terms.score);
-            let is_listed: bool = self.reader.choice(set.element, "ordering") == Some("listed");
+            let role = self.colocated_role(set.element, "role");
+            let score = self.reader.score_of(set.element).unwrap_or(terms.score);
+            let is_listed = self.reader.choice(set.element, "ordering") == Some("listed");
             self.disregard(set, &["action", "require-all", "kind"]);
             if set.sequential != Some(false) {
                 self.colocate_within(Terms { score, roles: [role; 2], ..terms }, &set.members, is_listed);
@@ -90,7 +88,7 @@ impl<'a> Constraints<'a, '_> {
     }
 
     fn colocate<'m>(&mut self, terms: Terms<'a>, pairs: impl Iterator<Item = (&'m Member, &'m Member)>) {
-        let node_attribute: Option<&str> = terms.node_attribute.filter(|name| *name != "#uname");
+        let node_attribute = terms.node_attribute.filter(|name| *name != "#uname");
         for (dependent, primary) in pairs {
             if terms.score == Score::ZERO
                 || !self.has_room(terms.element, &dependent.id, &primary.id)

@@ -42,12 +42,12 @@ pub fn read<'a>(
     names: Names<'a>,
     configuration: &mut Configuration,
 ) {
-    let mut constraints: Constraints<'a, '_> = Constraints { reader, configuration, names, pairs: 0 };
+    let mut constraints = Constraints { reader, configuration, names, pairs: 0 };
     constraints.tags(section);
     let Some(section) = constraints.reader.child(section, "constraints") else { return };
     for element in &section.children {
         let Configuration { locations, colocations, orders, .. } = &*constraints.configuration;
-        let before: [usize; 3] = [locations.len(), colocations.len(), orders.len()];
+        let before = [locations.len(), colocations.len(), orders.len()];
         match element.name.as_str() {
             "rsc_location" => constraints.location(element),
             "rsc_colocation" => constraints.colocation(element),
@@ -85,22 +85,21 @@ impl<'a> Constraints<'a, '_> {
     fn tags(&mut self, section: &'a Element) {
         let Some(tags) = self.reader.child(section, "tags") else { return };
         for tag in self.reader.children(tags, "tag") {
-            let members: Vec<&Element> = self.reader.children(tag, "obj_ref");
+            let members = self.reader.children(tag, "obj_ref");
             self.names.lists.entry(tag.id()).or_insert(members.into_iter().map(Element::id).collect());
         }
     }
 
     /// Whether the rules of the constraint's `<lifetime>`, if it has one, hold.
     fn is_alive(&mut self, constraint: &'a Element) -> bool {
-        let lifetime: Option<&Element> = self.reader.child(constraint, "lifetime");
-        let condition: Option<Condition<'a>> =
-            lifetime.and_then(|own| Condition::any_rule_of(self.reader, own));
+        let lifetime = self.reader.child(constraint, "lifetime");
+        let condition = lifetime.and_then(|own| Condition::any_rule_of(self.reader, own));
         condition.is_none_or(|own| own.bind(self.reader, &Subject::default()) == Rule::Constant(true))
     }
 
     /// The resources that an attribute names. `instance` is the attribute that may select one instance of a clone.
     pub fn members(&mut self, element: &'a Element, name: &'a str, instance: Option<&'a str>) -> Vec<Member> {
-        let instance: Option<Setting<'a>> = instance.and_then(|name| self.reader.attribute(element, name));
+        let instance = instance.and_then(|name| self.reader.attribute(element, name));
         let Some(Setting { value: id, .. }) = self.reader.required(element, name) else { return Vec::new() };
         let ids: Vec<&str> = match self.names.lists.get(id).filter(|_| !self.names.resources.contains_key(id))
         {
@@ -118,14 +117,14 @@ impl<'a> Constraints<'a, '_> {
     fn member(&mut self, element: &'a Element, id: &str, instance: Option<Setting<'a>>) -> Option<Member> {
         let find = |id: &str| self.names.resources.get(id).copied();
         let numbered = || {
-            let (base, number): (&str, &str) = id.rsplit_once(':')?;
+            let (base, number) = id.rsplit_once(':')?;
             number
                 .parse::<u32>()
                 .ok()
                 .and(find(base))
                 .filter(|named| named.clone.is_some_and(|(own, _)| own != base))
         };
-        let (id, named): (String, Named<'a>) = match (find(id), instance) {
+        let (id, named) = match (find(id), instance) {
             (Some(named @ Named { clone: Some((_, child)), .. }), Some(number)) => {
                 (format!("{child}:{}", number.value), named)
             }
@@ -147,11 +146,11 @@ impl<'a> Constraints<'a, '_> {
     fn report_unknown(&mut self, element: &'a Element, id: &str) -> Option<Member> {
         match self.reader.by_id(id).filter(|other| ["bundle", "primitive"].contains(&&*other.name)) {
             Some(other) => {
-                let reason: &str = "a constraint can only name resources outside bundles";
+                let reason = "a constraint can only name resources outside bundles";
                 self.reader.unsupported(element, format!("{} {id}", other.name), Risk::Unsafe, reason);
             }
             None => {
-                let reason: String = format!("there is no resource `{id}`");
+                let reason = format!("there is no resource `{id}`");
                 self.reader.report(element, Fault::UnknownResource, Risk::Unsafe, id, reason);
             }
         }
@@ -170,7 +169,7 @@ impl<'a> Constraints<'a, '_> {
                     self.reader.attribute(element, name);
                 }
             }
-            let references: Vec<&Element> = self.reader.children(element, "resource_ref");
+            let references = self.reader.children(element, "resource_ref");
             if references.is_empty() {
                 self.reader.invalid(element, "resource_set", Risk::Degraded, "it has no members".to_owned());
             }
@@ -200,7 +199,7 @@ impl<'a> Constraints<'a, '_> {
     pub fn has_room(&mut self, constraint: &'a Element, one: &str, other: &str) -> bool {
         self.pairs += 1;
         if self.pairs > PAIRS_MAX {
-            let reason: String = format!("the constraints relate more than {PAIRS_MAX} pairs");
+            let reason = format!("the constraints relate more than {PAIRS_MAX} pairs");
             self.reader.unsupported(constraint, &constraint.name, Risk::Unsafe, &reason);
         }
         self.pairs <= PAIRS_MAX && self.reader.has_room_for(constraint.id().len() + one.len() + other.len())

@@ -30,21 +30,21 @@ const FIELDS: [Field; 10] = [
 
 /// Whether a `<date_expression>` holds now; `None` if it is reported as invalid.
 pub fn holds<'a>(reader: &mut Reader<'a>, element: &'a Element) -> Option<bool> {
-    let operation: &str = match reader.attribute(element, "operation") {
+    let operation = match reader.attribute(element, "operation") {
         Some(operation) => reader.word(operation)?,
         None => "in_range",
     };
     let mut bound = |name: &'a str| {
-        let setting: Setting<'a> = reader.required(element, name)?;
+        let setting = reader.required(element, name)?;
         Some(time(reader, setting)?.timestamp().as_second())
     };
-    let range_s: RangeInclusive<i64> = match operation {
+    let range_s = match operation {
         "date_spec" => return matches_spec(reader, element),
         "gt" => bound("start")? + 1..=i64::MAX,
         "lt" => i64::MIN..=bound("end")? - 1,
         _ => range_s(reader, element)?,
     };
-    let now_s: i64 = reader.now().timestamp().as_second();
+    let now_s = reader.now().timestamp().as_second();
     if now_s < *range_s.start() {
         reader.expire_at(*range_s.start());
     } else if now_s <= *range_s.end() && *range_s.end() < i64::MAX {
@@ -54,22 +54,22 @@ pub fn holds<'a>(reader: &mut Reader<'a>, element: &'a Element) -> Option<bool> 
 }
 
 pub fn time<'a>(reader: &mut Reader<'a>, setting: Setting<'a>) -> Option<Zoned> {
-    let now: &Zoned = reader.now();
-    let expected: &str = "an ISO 8601 date, such as 2030-01-31 or 2030-01-31 18:00:00 +01:00,";
+    let now = reader.now();
+    let expected = "an ISO 8601 date, such as 2030-01-31 or 2030-01-31 18:00:00 +01:00,";
     reader.parse(setting, Risk::Unsafe, expected, |text| parse_date_time(text, now))
 }
 
 fn range_s<'a>(reader: &mut Reader<'a>, element: &'a Element) -> Option<RangeInclusive<i64>> {
     let [start, end] =
         ["start", "end"].map(|name| reader.attribute(element, name).map(|own| time(reader, own)));
-    let (start, end): (Option<Zoned>, Option<Zoned>) = match (start, end, reader.child(element, "duration")) {
+    let (start, end) = match (start, end, reader.child(element, "duration")) {
         (Some(None), ..) | (_, Some(None), _) => return None,
         (None, None, _) => {
             reader.invalid(element, &element.name, Risk::Unsafe, "it has neither start nor end".to_owned());
             return None;
         }
         (Some(Some(start)), None, Some(duration)) => {
-            let end: Zoned = after(reader, &start, duration)?;
+            let end = after(reader, &start, duration)?;
             (Some(start), Some(end))
         }
         (start, end, duration) => {
@@ -95,7 +95,7 @@ fn after<'a>(reader: &mut Reader<'a>, start: &Zoned, duration: &'a Element) -> O
         ("minutes", Span::try_minutes),
         ("seconds", Span::try_seconds),
     ];
-    let mut end: Zoned = start.clone();
+    let mut end = start.clone();
     for (name, unit) in units {
         if let Some(setting) = reader.attribute(duration, name) {
             end = reader.parse(
@@ -114,8 +114,8 @@ fn matches_spec<'a>(reader: &mut Reader<'a>, expression: &'a Element) -> Option<
         reader.invalid(expression, &expression.name, Risk::Unsafe, "it has no date_spec".to_owned());
         return None;
     };
-    let now: &Zoned = reader.now();
-    let mut holds: bool = true;
+    let now = reader.now();
+    let mut holds = true;
     for (name, value_at, lasts_s) in FIELDS {
         let Some(setting) = reader.attribute(spec, name) else { continue };
         let range: RangeInclusive<i16> =
@@ -128,7 +128,7 @@ fn matches_spec<'a>(reader: &mut Reader<'a>, expression: &'a Element) -> Option<
 
 /// `5`, `1-5`, `5-` or `-5`.
 fn range(text: &str) -> Option<RangeInclusive<i16>> {
-    let (low, high): (&str, &str) = text.split_once('-').unwrap_or((text, text));
+    let (low, high) = text.split_once('-').unwrap_or((text, text));
     let bound =
         |text: &str, open: i16| if text.trim().is_empty() { Some(open) } else { text.trim().parse().ok() };
     Some(bound(low, i16::MIN)?..=bound(high, i16::MAX)?).filter(|range| *range != (i16::MIN..=i16::MAX))

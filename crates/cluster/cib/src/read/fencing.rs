@@ -7,7 +7,7 @@ use cluster_model::{Configuration, FenceLevel, FenceTarget, host_map};
 use support::Risk;
 
 use super::pairs::Pairs;
-use super::reader::{Reader, Setting};
+use super::reader::Reader;
 use super::rules;
 use crate::element::Element;
 use crate::table::{self, Scope};
@@ -26,15 +26,15 @@ pub fn check_device<'a>(reader: &mut Reader<'a>, element: &'a Element, pairs: &P
     pairs.text(reader, "provides");
     check_targets(reader, element, pairs);
     // The deprecated parameter `action` replaces both ways of fencing.
-    let legacy: Option<&str> = pairs.text(reader, "action");
+    let legacy = pairs.text(reader, "action");
     for action in ACTIONS {
         pairs.duration(reader, &format!("pcmk_{action}_timeout"));
         pairs.count(reader, &format!("pcmk_{action}_retries"), Risk::Degraded);
-        let name: Option<&str> = pairs.text(reader, &format!("pcmk_{action}_action")).or(legacy);
+        let name = pairs.text(reader, &format!("pcmk_{action}_action")).or(legacy);
         if let ("reboot" | "off", Some(name @ ("on" | "status" | "monitor" | "list" | "metadata"))) =
             (action, name)
         {
-            let reason: &str = "this action succeeds without fencing the node";
+            let reason = "this action succeeds without fencing the node";
             reader.unsupported(element, format!("the fencing action {name}"), Risk::Unsafe, reason);
         }
     }
@@ -68,17 +68,17 @@ fn check_targets<'a>(reader: &mut Reader<'a>, element: &'a Element, pairs: &Pair
     pairs.value(reader, "pcmk_host_map", |reader, map| {
         reader.parse(map, Risk::Unsafe, "a list such as a:1;b:2,3", host_map::parse)
     });
-    let check: Option<&str> = pairs.word(reader, "pcmk_host_check");
-    let argument: Option<&str> = pairs.text(reader, "pcmk_host_argument");
+    let check = pairs.word(reader, "pcmk_host_check");
+    let argument = pairs.text(reader, "pcmk_host_argument");
     let mut has = |name: &str| pairs.text(reader, name).is_some();
-    let is_listed: bool = ["pcmk_host_list", "pcmk_host_map", "hostlist"].map(&mut has).contains(&true);
-    let has_fixed_port: bool = ["plug", "port", "uuid"].map(&mut has).contains(&true);
-    let passes_no_port: bool = argument.is_some_and(|name| name == "none" || has(name));
+    let is_listed = ["pcmk_host_list", "pcmk_host_map", "hostlist"].map(&mut has).contains(&true);
+    let has_fixed_port = ["plug", "port", "uuid"].map(&mut has).contains(&true);
+    let passes_no_port = argument.is_some_and(|name| name == "none" || has(name));
     if !is_listed
         && !matches!(check, Some("none" | "static-list"))
         && (has_fixed_port || check.is_some() && passes_no_port)
     {
-        let reason: &str = "it would act on the same port for every node; add pcmk_host_list";
+        let reason = "it would act on the same port for every node; add pcmk_host_list";
         reader.unsupported(element, "a fence device without a host list", Risk::Unsafe, reason);
     }
 }
@@ -95,20 +95,20 @@ pub fn topology<'a>(
     if configuration.primitives().all(|primitive| primitive.agent.name != "fence_watchdog") {
         known.extend(configuration.options.watchdog_timeout.map(|_| "watchdog"));
     }
-    let levels: Vec<&Element> = reader.children(topology, "fencing-level");
+    let levels = reader.children(topology, "fencing-level");
     levels.into_iter().filter_map(|element| level(reader, element, &known)).collect()
 }
 
 fn level<'a>(reader: &mut Reader<'a>, element: &'a Element, known: &HashSet<&str>) -> Option<FenceLevel> {
     let in_range = |text: &str| text.parse::<u32>().ok().filter(|index| (1..=LEVELS_MAX).contains(index));
-    let index: Option<u32> = reader
+    let index = reader
         .required(element, "index")
         .and_then(|index| reader.parse(index, Risk::Unsafe, "a number from 1 to 9", in_range));
-    let list: Option<Setting<'a>> = reader.required(element, "devices");
+    let list = reader.required(element, "devices");
     let devices: Vec<String> =
         list.iter().flat_map(|list| list.value.split(',')).map(str::to_owned).collect();
     for id in devices.iter().filter(|id| !known.contains(id.as_str())) {
-        let reason: String = "there is no fence device with this id".to_owned();
+        let reason = "there is no fence device with this id".to_owned();
         reader.invalid(element, format!("device {id}"), Risk::Degraded, reason);
     }
     Some(FenceLevel { target: target(reader, element)?, index: index?, devices })
@@ -121,7 +121,7 @@ fn target<'a>(reader: &mut Reader<'a>, level: &'a Element) -> Option<FenceTarget
             return Some(FenceTarget::Pattern(pattern.value.to_owned()));
         }
         if let Some(name) = reader.attribute(level, "target-attribute") {
-            let value: String = reader.required(level, "target-value")?.value.to_owned();
+            let value = reader.required(level, "target-value")?.value.to_owned();
             return Some(FenceTarget::Attribute { name: name.value.to_owned(), value });
         }
     }

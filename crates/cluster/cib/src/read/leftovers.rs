@@ -34,12 +34,11 @@ fn inside<'a>(reader: &mut Reader<'a>, element: &'a Element) {
             Some(Support::NoEffect(_)) => {}
             Some(Support::Unsupported(risk, reason)) => reader.unsupported(child, &child.name, risk, reason),
             Some(Support::Implemented) => {
-                let reason: String =
-                    format!("this {} cannot have it together with its other contents", element.name);
+                let reason = format!("this {} cannot have it together with its other contents", element.name);
                 reader.invalid(child, &child.name, Risk::Unsafe, reason);
             }
             None => {
-                let reason: String = format!("Pacemaker's schema has no such element in {}", element.name);
+                let reason = format!("Pacemaker's schema has no such element in {}", element.name);
                 reader.unsupported(child, &child.name, Risk::Unsafe, &reason);
             }
         }
@@ -53,19 +52,17 @@ fn attribute<'a>(reader: &mut Reader<'a>, setting: Setting<'a>) {
         Some((_, Support::Unsupported(risk, reason))) => reader.unsupported(element, setting, risk, reason),
         // The daemon reads the version of the document.
         Some((Support::Implemented, _)) if element.name != "cib" => {
-            let reason: String =
-                format!("this {} cannot have it together with its other contents", element.name);
+            let reason = format!("this {} cannot have it together with its other contents", element.name);
             reader.invalid(element, name, Risk::Unsafe, reason);
         }
         Some(_) => check_syntax(reader, scope, setting),
         None => {
-            let hint: String = table::misspelt(scope, name)
+            let hint = table::misspelt(scope, name)
                 .map(|known| format!("; did you mean {known}?"))
                 .unwrap_or_default();
-            let reason: String =
-                format!("Pacemaker's schema has no such attribute of {}{hint}", element.name);
+            let reason = format!("Pacemaker's schema has no such attribute of {}{hint}", element.name);
             // An attribute of the root says nothing about resources.
-            let risk: Risk = if element.name == "cib" { Risk::Degraded } else { Risk::Unsafe };
+            let risk = if element.name == "cib" { Risk::Degraded } else { Risk::Unsafe };
             reader.unsupported(element, name, risk, &reason);
         }
     }
@@ -90,7 +87,7 @@ fn pair<'a>(reader: &mut Reader<'a>, scope: Scope<'a>, setting: Setting<'a>) {
         return reader.warn(element, name, "it has an effect only on a clone");
     }
     // Pacemaker ignores an unknown name, too. A fence device, however, could then act on the wrong node.
-    let risk: Risk = if scope == Scope::FenceParameter { Risk::Unsafe } else { Risk::Degraded };
+    let risk = if scope == Scope::FenceParameter { Risk::Unsafe } else { Risk::Degraded };
     match (table::misspelt(scope, name), scope) {
         (Some(known), _) => {
             reader.unsupported(

@@ -3,7 +3,7 @@
 use cluster_model::{
     AttributeTest, Comparison, Discovery, Location, LocationScore, Role, Rule, Score, ValueSource,
 };
-use regex::{Captures, Regex};
+use regex::Captures;
 
 use super::constraints::Constraints;
 use super::reader::Setting;
@@ -32,16 +32,16 @@ struct Placing<'a> {
 
 impl<'a> Constraints<'a, '_> {
     pub fn location(&mut self, element: &'a Element) {
-        let discovery: Discovery = match self.reader.choice(element, "resource-discovery") {
+        let discovery = match self.reader.choice(element, "resource-discovery") {
             Some("never") => Discovery::Never,
             Some("exclusive") => Discovery::Exclusive,
             _ => Discovery::Always,
         };
-        let placing: Placing<'a> = Placing { element, places: self.places(element), discovery };
-        let own_role: Option<Role> = self.reader.choice(element, "role").and_then(role);
+        let placing = Placing { element, places: self.places(element), discovery };
+        let own_role = self.reader.choice(element, "role").and_then(role);
         if element.child("resource_set").is_some() {
             for set in self.sets(element) {
-                let role: Option<Role> = self.reader.choice(set.element, "role").and_then(role).or(own_role);
+                let role = self.reader.choice(set.element, "role").and_then(role).or(own_role);
                 self.disregard(&set, &["action", "require-all", "ordering", "score", "kind"]);
                 set.members.iter().for_each(|member| self.place(&placing, &member.id, role, None));
             }
@@ -58,18 +58,17 @@ impl<'a> Constraints<'a, '_> {
 
     fn places(&mut self, element: &'a Element) -> Vec<Place<'a>> {
         if element.child("rule").is_none() || element.get("node").is_some() {
-            let node: Option<Setting<'a>> = self.reader.required(element, "node");
-            let score: Option<Score> =
-                self.reader.required(element, "score").and_then(|_| self.reader.score_of(element));
+            let node = self.reader.required(element, "node");
+            let score = self.reader.required(element, "score").and_then(|_| self.reader.score_of(element));
             return node.zip(score).map(|(node, score)| Place::Node(node.value, score)).into_iter().collect();
         }
         self.reader.children(element, "rule").into_iter().filter_map(|rule| self.rule(rule)).collect()
     }
 
     fn rule(&mut self, reference: &'a Element) -> Option<Place<'a>> {
-        let rule: &Element = self.reader.resolve(reference)?;
-        let condition: Condition<'a> = Condition::read(self.reader, rule);
-        let weight: Weight<'a> = match rule.get("score-attribute").filter(|_| rule.get("score").is_none()) {
+        let rule = self.reader.resolve(reference)?;
+        let condition = Condition::read(self.reader, rule);
+        let weight = match rule.get("score-attribute").filter(|_| rule.get("score").is_none()) {
             Some(attribute) => Weight::Attribute(attribute),
             None => {
                 Weight::Score(self.reader.required(rule, "score").and_then(|_| self.reader.score_of(rule))?)
@@ -85,8 +84,8 @@ impl<'a> Constraints<'a, '_> {
 
     /// A pattern is matched against the top-level resources. A leading `!` inverts it.
     fn place_matching(&mut self, placing: &Placing<'a>, setting: Setting<'a>, role: Option<Role>) {
-        let inverted: Option<&str> = setting.value.strip_prefix('!');
-        let pattern: Option<Regex> = rules::pattern(self.reader, setting, inverted.unwrap_or(setting.value));
+        let inverted = setting.value.strip_prefix('!');
+        let pattern = rules::pattern(self.reader, setting, inverted.unwrap_or(setting.value));
         let Some(pattern) = pattern else { return };
         let ids = self.configuration.resources.iter().map(|resource| resource.id());
         let ids = ids.take_while(|id| self.reader.has_room_for(id.len()));
@@ -104,22 +103,21 @@ impl<'a> Constraints<'a, '_> {
         role: Option<Role>,
         submatches: Option<&Captures<'_>>,
     ) {
-        let subject: Subject<'_> = Subject { has_node: true, submatches, ..Subject::default() };
+        let subject = Subject { has_node: true, submatches, ..Subject::default() };
         // An instance passes through these roles on its way to any other, so they do not restrict the constraint.
-        let role_of_all: Option<Role> = role.filter(|role| !matches!(role, Role::Started | Role::Unpromoted));
+        let role_of_all = role.filter(|role| !matches!(role, Role::Started | Role::Unpromoted));
         for place in &placing.places {
             let (Place::Node(name, _) | Place::Rule { id: name, .. }) = place;
             if !self.has_room(placing.element, resource, name) {
                 return;
             }
-            let (score, role): (LocationScore, Option<Role>) = match place {
+            let (score, role) = match place {
                 Place::Node(node, score) => {
                     (LocationScore::Node { node: (*node).to_owned(), score: *score }, role_of_all)
                 }
                 Place::Rule { id, condition, role, weight } => {
-                    let (id, rule): (String, Rule) =
-                        ((*id).to_owned(), condition.bind(self.reader, &subject));
-                    let score: LocationScore = match weight {
+                    let (id, rule) = ((*id).to_owned(), condition.bind(self.reader, &subject));
+                    let score = match weight {
                         Weight::Score(score) => LocationScore::Rule { id, rule, score: *score },
                         Weight::Attribute(name) if self.reader.has_room_for(name.len()) => {
                             let attribute = subject.expand(self.reader, name);

@@ -21,7 +21,7 @@ pub fn options<'a>(reader: &mut Reader<'a>, pairs: &Pairs<'a>, is_promotable: bo
     // The scheduler reads these two from the text.
     pairs.word(reader, "provides");
     pairs.flag(reader, "critical");
-    let threshold: Score = pairs.score(reader, "migration-threshold").unwrap_or(Score::INFINITY);
+    let threshold = pairs.score(reader, "migration-threshold").unwrap_or(Score::INFINITY);
     let meta = pairs.effective(reader);
     ResourceOptions {
         priority: pairs.score(reader, "priority").unwrap_or_default(),
@@ -106,13 +106,13 @@ impl CloneOptions {
         let mut count = |name: &str| pairs.count(reader, name, Risk::Unsafe);
         let (max, node_max, min) =
             (count("clone-max"), count("clone-node-max").unwrap_or(1), count("clone-min"));
-        let promoted_max: usize = count("promoted-max").or(count("master-max")).unwrap_or(1);
-        let promoted_node_max: usize = count("promoted-node-max").or(count("master-node-max")).unwrap_or(1);
+        let promoted_max = count("promoted-max").or(count("master-max")).unwrap_or(1);
+        let promoted_node_max = count("promoted-node-max").or(count("master-node-max")).unwrap_or(1);
         let is_unique =
             pairs.flag(reader, "globally-unique").unwrap_or(node_max > 1 && reader.dialect() == Dialect::V3);
         if let Some(setting) = pairs.setting(reader, "clone-node-max").filter(|_| node_max > 1 && !is_unique)
         {
-            let reason: String = "only a clone with globally-unique=true runs twice on a node".to_owned();
+            let reason = "only a clone with globally-unique=true runs twice on a node".to_owned();
             reader.invalid(setting.element, setting, Risk::Degraded, reason);
         }
         Self {

@@ -23,8 +23,8 @@ const OPTIONS: [&str; 7] =
     ["timeout", "enabled", "on-fail", "start-delay", "interval-origin", "record-pending", "role"];
 
 pub fn defaults<'a>(reader: &mut Reader<'a>, section: &'a Element) -> Sets<'a> {
-    let owner: Option<&Element> = reader.child(section, "op_defaults");
-    let sets: Sets<'a> = Sets::read(reader, owner.as_slice(), "meta_attributes", Some(OP));
+    let owner = reader.child(section, "op_defaults");
+    let sets = Sets::read(reader, owner.as_slice(), "meta_attributes", Some(OP));
     // The defaults are checked even if there is no resource.
     operation(reader, "monitor", Duration::ZERO, &sets.possible_pairs(), true);
     sets
@@ -44,16 +44,14 @@ pub fn read<'a>(
     let mut operations: Vec<Operation> = Vec::new();
     let mut seen: HashSet<(&str, Duration)> = HashSet::new();
     for op in elements(reader, owners) {
-        let interval: Option<Duration> =
-            reader.attribute(op, "interval").and_then(|own| reader.duration(own));
-        let (name, interval): (Option<Setting<'a>>, Duration) =
-            (reader.required(op, "name"), interval.unwrap_or_default());
+        let interval = reader.attribute(op, "interval").and_then(|own| reader.duration(own));
+        let (name, interval) = (reader.required(op, "name"), interval.unwrap_or_default());
         let Some(name) = name.filter(|name| reader.has_room_for(name.value.len() + op.id().len())) else {
             reader.skip(op);
             continue;
         };
         check_action(reader, name, interval);
-        let subject: Subject<'_> =
+        let subject =
             Subject { agent: Some(agent), operation: Some((name.value, interval)), ..Subject::default() };
         let mut meta = Sets::read(reader, &[op], "meta_attributes", Some(OP)).pairs(reader, &subject);
         if reader.dialect() < Dialect::V2_1_7 {
@@ -62,12 +60,12 @@ pub fn read<'a>(
         } else {
             refuse_options_by_node(reader, op);
         }
-        let pairs: Pairs<'a> = Pairs::of(OPTIONS.into_iter().filter_map(|name| reader.attribute(op, name)))
+        let pairs = Pairs::of(OPTIONS.into_iter().filter_map(|name| reader.attribute(op, name)))
             .before(&meta)
             .before(&defaults.pairs(reader, &subject));
-        let parameters: Sets<'a> = Sets::read(reader, &[op], "instance_attributes", Some(OP));
+        let parameters = Sets::read(reader, &[op], "instance_attributes", Some(OP));
         check_parameters(reader, op, &parameters.possible_pairs());
-        let operation: Operation = Operation {
+        let operation = Operation {
             id: Some(op.id().to_owned()),
             role: reader.choice(op, "role").and_then(role),
             parameters: parameters.for_nodes(reader),
@@ -85,9 +83,9 @@ pub fn read<'a>(
     for name in
         Operation::STANDARD_ACTIONS.into_iter().filter(|name| !seen.contains(&(*name, Duration::ZERO)))
     {
-        let subject: Subject<'_> =
+        let subject =
             Subject { agent: Some(agent), operation: Some((name, Duration::ZERO)), ..Subject::default() };
-        let pairs: Pairs<'a> = defaults.pairs(reader, &subject);
+        let pairs = defaults.pairs(reader, &subject);
         operations.push(Operation {
             is_enabled: true,
             ..operation(reader, name, Duration::ZERO, &pairs, is_fencing_enabled)
@@ -129,9 +127,9 @@ fn operation<'a>(
     is_fencing_enabled: bool,
 ) -> Operation {
     pairs.flag(reader, "record-pending");
-    let delay: Option<Duration> = pairs.duration(reader, "start-delay");
-    let origin: Option<Zoned> = pairs.value(reader, "interval-origin", dates::time);
-    let timeout: Option<Duration> = pairs.duration(reader, "timeout").filter(|timeout| !timeout.is_zero());
+    let delay = pairs.duration(reader, "start-delay");
+    let origin = pairs.value(reader, "interval-origin", dates::time);
+    let timeout = pairs.duration(reader, "timeout").filter(|timeout| !timeout.is_zero());
     Operation {
         interval,
         timeout: timeout.unwrap_or(Operation::DEFAULT_TIMEOUT),
@@ -145,8 +143,8 @@ fn operation<'a>(
 
 /// The time from `now` until the next multiple of `interval` before or after `origin`.
 fn delay_until_next(origin: &Zoned, interval: Duration, now: &Zoned) -> Option<Duration> {
-    let ahead_s: i64 = origin.timestamp().as_second() - now.timestamp().as_second();
-    let delay_s: i64 = ahead_s.checked_rem_euclid(interval.as_secs().try_into().ok()?)?;
+    let ahead_s = origin.timestamp().as_second() - now.timestamp().as_second();
+    let delay_s = ahead_s.checked_rem_euclid(interval.as_secs().try_into().ok()?)?;
     Some(Duration::from_secs(delay_s.unsigned_abs()))
 }
 
@@ -157,7 +155,7 @@ fn on_fail<'a>(
     pairs: &Pairs<'a>,
     is_fencing_enabled: bool,
 ) -> Option<OnFail> {
-    let on_fail: OnFail = match pairs.word(reader, "on-fail")? {
+    let on_fail = match pairs.word(reader, "on-fail")? {
         "ignore" => OnFail::Ignore,
         "demote" => OnFail::Demote,
         "restart-container" => OnFail::RestartContainer,
@@ -168,10 +166,10 @@ fn on_fail<'a>(
         "fence" => OnFail::Fence,
         _ => OnFail::Restart,
     };
-    let setting: Setting<'a> = pairs.setting(reader, "on-fail")?;
+    let setting = pairs.setting(reader, "on-fail")?;
     // A default for all operations is not wrong just because it cannot apply to one of them.
-    let is_own: bool = setting.element.name == "op";
-    let reason: &str = match (on_fail, action) {
+    let is_own = setting.element.name == "op";
+    let reason = match (on_fail, action) {
         (OnFail::Fence, _) if !is_fencing_enabled => "it needs stonith-enabled=true",
         (OnFail::Restart | OnFail::Stop | OnFail::Standby, "stop") if is_own => {
             "after a failed stop, only block, fence and ignore are possible"
@@ -188,7 +186,7 @@ fn on_fail<'a>(
 /// Misspelt options are left to be reported.
 fn check_parameters<'a>(reader: &mut Reader<'a>, op: &'a Element, pairs: &Pairs<'a>) {
     for option in pairs.take_all(reader, |name| table::find(OP, name).is_some()) {
-        let reason: String = "it is an option of the operation, not a parameter".to_owned();
+        let reason = "it is an option of the operation, not a parameter".to_owned();
         reader.invalid(op, option.name, Risk::Degraded, reason);
     }
     pairs.take_all(reader, |name| table::misspelt(OP, name).is_none());
@@ -196,7 +194,7 @@ fn check_parameters<'a>(reader: &mut Reader<'a>, op: &'a Element, pairs: &Pairs<
 
 /// An agent may have actions of its own, which the cluster calls only if they recur.
 fn check_action<'a>(reader: &mut Reader<'a>, name: Setting<'a>, interval: Duration) {
-    let scope: Scope<'_> = Scope::Value("op/name");
+    let scope = Scope::Value("op/name");
     if name.value != "monitor" && Operation::STANDARD_ACTIONS.contains(&name.value) && !interval.is_zero() {
         reader.invalid(name.element, "interval", Risk::Degraded, "this action cannot recur".to_owned());
     }
@@ -205,7 +203,7 @@ fn check_action<'a>(reader: &mut Reader<'a>, name: Setting<'a>, interval: Durati
     }
     match table::misspelt(scope, name.value) {
         Some(known) => {
-            let reason: String = format!("there is no such action; did you mean {known}?");
+            let reason = format!("there is no such action; did you mean {known}?");
             reader.unsupported(name.element, "op", Risk::Degraded, &reason);
         }
         None if interval.is_zero() => reader.warn(name.element, "op", "the cluster never calls this action"),

@@ -19,7 +19,7 @@ struct Terms<'a> {
 
 impl<'a> Constraints<'a, '_> {
     pub fn order(&mut self, element: &'a Element) {
-        let terms: Terms<'a> = Terms {
+        let terms = Terms {
             element,
             kind: self.kind(element).unwrap_or(OrderKind::Mandatory),
             symmetrical: self.reader.flag(element, "symmetrical"),
@@ -32,17 +32,15 @@ impl<'a> Constraints<'a, '_> {
         if element.child("resource_set").is_some() {
             return self.order_sets(Terms { requires_all: None, ..terms });
         }
-        let first_action: OrderedAction =
-            self.action(element, "first-action").unwrap_or(OrderedAction::Start);
-        let actions: [OrderedAction; 2] =
-            [first_action, self.action(element, "then-action").unwrap_or(first_action)];
-        let first: Vec<Member> = self.members(element, "first", Some("first-instance"));
-        let then: Vec<Member> = self.members(element, "then", Some("then-instance"));
+        let first_action = self.action(element, "first-action").unwrap_or(OrderedAction::Start);
+        let actions = [first_action, self.action(element, "then-action").unwrap_or(first_action)];
+        let first = self.members(element, "first", Some("first-instance"));
+        let then = self.members(element, "then", Some("then-instance"));
         self.order_pairs(Terms { actions, ..terms }, product(&first, &then));
     }
 
     fn kind(&mut self, element: &'a Element) -> Option<OrderKind> {
-        let score: Option<Score> = self.reader.score_of(element);
+        let score = self.reader.score_of(element);
         match self.reader.choice(element, "kind") {
             Some("Optional") => Some(OrderKind::Optional),
             Some("Serialize") => Some(OrderKind::Serialize),
@@ -62,16 +60,15 @@ impl<'a> Constraints<'a, '_> {
     }
 
     fn order_sets(&mut self, terms: Terms<'a>) {
-        let sets: Vec<Set<'a>> = self.sets(terms.element);
+        let sets = self.sets(terms.element);
         let mut previous: Option<(&Set<'a>, OrderedAction, bool)> = None;
         for set in &sets {
-            let action: OrderedAction = self.action(set.element, "action").unwrap_or(OrderedAction::Start);
-            let requires_all: bool = self.reader.flag(set.element, "require-all") != Some(false)
+            let action = self.action(set.element, "action").unwrap_or(OrderedAction::Start);
+            let requires_all = self.reader.flag(set.element, "require-all") != Some(false)
                 || matches!(action, OrderedAction::Stop | OrderedAction::Demote);
-            let kind: OrderKind = self.kind(set.element).unwrap_or(terms.kind);
+            let kind = self.kind(set.element).unwrap_or(terms.kind);
             self.disregard(set, &["role", "ordering"]);
-            let (within, members): (Terms<'a>, &[Member]) =
-                (Terms { kind, actions: [action; 2], ..terms }, &set.members);
+            let (within, members) = (Terms { kind, actions: [action; 2], ..terms }, &set.members);
             if kind == OrderKind::Serialize {
                 self.order_pairs(
                     within,
@@ -84,7 +81,7 @@ impl<'a> Constraints<'a, '_> {
             else {
                 continue;
             };
-            let between: Terms<'a> = Terms { actions: [first_action, action], ..terms };
+            let between = Terms { actions: [first_action, action], ..terms };
             if needs_all {
                 // Between sets, Pacemaker relates all members unless `sequential` is spelled out.
                 let first: &[Member] =
@@ -115,7 +112,7 @@ impl<'a> Constraints<'a, '_> {
             !member.is_promotable && matches!(action, OrderedAction::Promote | OrderedAction::Demote)
         };
         if first.iter().all(|one| is_futile(one, first_action)) || is_futile(then, then_action) {
-            let remark: &str =
+            let remark =
                 "it has no effect, because it orders the promotion of a resource that is not promotable";
             self.reader.warn(element, &element.name, remark);
         }

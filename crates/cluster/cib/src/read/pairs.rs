@@ -57,7 +57,7 @@ impl<'a> Sets<'a> {
         // Of sets with the same score, Pacemaker prefers the last.
         ranked.reverse();
         ranked.sort_by_key(|(is_first, score, _)| Reverse((*is_first, *score)));
-        let sets: Self = Self(ranked.into_iter().map(|(.., set)| Set::read(reader, set)).collect());
+        let sets = Self(ranked.into_iter().map(|(.., set)| Set::read(reader, set)).collect());
         if let Some(scope) = scope {
             sets.0.iter().flat_map(|set| &set.pairs).for_each(|pair| reader.offer(scope, *pair));
             if owners.len() == 1 {
@@ -83,7 +83,7 @@ impl<'a> Sets<'a> {
             if !reader.has_room_for(0) {
                 break;
             }
-            let is_active: bool =
+            let is_active =
                 set.condition.as_ref().is_none_or(|own| own.bind(reader, subject) == Rule::Constant(true));
             let fitting = set.pairs.iter().take_while(|_| reader.has_room_for(0));
             pairs.extend(fitting.map(|setting| Pair { setting: *setting, is_active }));
@@ -99,7 +99,7 @@ impl<'a> Sets<'a> {
 
     /// The sets, to be evaluated for each node.
     pub fn for_nodes(&self, reader: &mut Reader<'a>) -> Vec<AttributeSet> {
-        let subject: Subject<'_> = Subject { has_node: true, ..Subject::default() };
+        let subject = Subject { has_node: true, ..Subject::default() };
         let mut sets: Vec<AttributeSet> = Vec::new();
         for set in &self.0 {
             if !reader.has_room_for(0) {
@@ -126,9 +126,9 @@ impl<'a> Set<'a> {
 }
 
 fn pair<'a>(reader: &mut Reader<'a>, element: &'a Element) -> Option<Setting<'a>> {
-    let target: &Element = reader.resolve(element)?;
-    let name: &str = reader.attribute(element, "name").or_else(|| reader.required(target, "name"))?.value;
-    let value: &str = reader.attribute(target, "value")?.value;
+    let target = reader.resolve(element)?;
+    let name = reader.attribute(element, "name").or_else(|| reader.required(target, "name"))?.value;
+    let value = reader.attribute(target, "value")?.value;
     (!value.eq_ignore_ascii_case("#default")).then_some(Setting { element, name, value })
 }
 
@@ -191,7 +191,7 @@ impl<'a> Pairs<'a> {
         for Pair { setting, is_active } in self.0.iter().filter(|pair| pair.setting.name == name) {
             reader.take(*setting);
             if !setting.value.is_empty() {
-                let parsed: Option<T> = parse(reader, *setting);
+                let parsed = parse(reader, *setting);
                 found = found.or(is_active.then_some(parsed));
             }
         }

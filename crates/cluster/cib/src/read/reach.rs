@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use cluster_model::{Configuration, OrderKind, Primitive, Resource, ResourceOptions};
+use cluster_model::{Configuration, OrderKind, Primitive, Resource};
 use support::{Risk, Unsupported};
 
 use super::reader::{Address, Reader};
@@ -31,7 +31,7 @@ struct Dependencies<'c> {
 
 impl<'c> Dependencies<'c> {
     fn new(configuration: &'c Configuration) -> Self {
-        let mut graph: Self = Self { positions: configuration.positions(), edges: BTreeSet::new() };
+        let mut graph = Self { positions: configuration.positions(), edges: BTreeSet::new() };
         let orders = configuration.orders.iter().filter(|order| order.kind == OrderKind::Mandatory);
         let orders =
             orders.flat_map(|order| order.first.iter().map(|first| (&first.resource, &order.then.resource)));
@@ -71,9 +71,8 @@ pub fn findings(reader: &Reader<'_>, configuration: &Configuration) -> Vec<Findi
     let mut dependencies: Option<Dependencies<'_>> = None;
     let mut listed: usize = 0;
     for problem in reader.problems() {
-        let position: usize = *positions.entry(&problem.what).or_insert_with(|| {
-            let offset: Option<usize> =
-                reader.lineage(problem.element).map(|own| own.offset).find(|offset| *offset > 0);
+        let position = *positions.entry(&problem.what).or_insert_with(|| {
+            let offset = reader.lineage(problem.element).map(|own| own.offset).find(|offset| *offset > 0);
             let (what, fault, offset) = (problem.what.clone(), problem.fault, offset.unwrap_or_default());
             findings.push(Finding {
                 what,
@@ -85,15 +84,15 @@ pub fn findings(reader: &Reader<'_>, configuration: &Configuration) -> Vec<Findi
             });
             findings.len() - 1
         });
-        let finding: &mut Finding = &mut findings[position];
+        let finding = &mut findings[position];
         finding.uses += 1;
         if problem.what.risk == Risk::Degraded || listed > LISTED_MAX {
             continue;
         }
-        let mut reach: Reach<'_> = reach(reader, problem.element);
-        let graph: &Dependencies<'_> = dependencies.get_or_insert_with(|| Dependencies::new(configuration));
+        let mut reach = reach(reader, problem.element);
+        let graph = dependencies.get_or_insert_with(|| Dependencies::new(configuration));
         let named = reach.defined.iter().chain(&reach.constrained).filter_map(|id| graph.position(id));
-        let mut affected: BTreeSet<usize> = graph.with_dependents(named.collect());
+        let mut affected = graph.with_dependents(named.collect());
         listed += match reach.is_cluster_wide || reach.is_topology {
             true => graph.positions.len(),
             false => affected.iter().map(|at| configuration.resources[*at].primitives().len()).sum(),
@@ -119,7 +118,7 @@ pub fn hold(findings: &[Finding], configuration: &mut Configuration) {
     let held: HashSet<&String> = findings.iter().flat_map(|finding| &finding.held).collect();
     let doubted: HashSet<&String> = findings.iter().flat_map(|finding| &finding.doubted).collect();
     for resource in &mut configuration.resources {
-        let is_held: bool = resource.primitives().iter().any(|primitive| held.contains(&primitive.id));
+        let is_held = resource.primitives().iter().any(|primitive| held.contains(&primitive.id));
         for Primitive { id, options, .. } in resource.primitives_mut() {
             (options.is_held, options.is_doubtful) = (is_held, doubted.contains(id));
         }
@@ -128,7 +127,7 @@ pub fn hold(findings: &[Finding], configuration: &mut Configuration) {
 }
 
 fn hold_collective(resource: &mut Resource, is_held: bool) {
-    let options: &mut ResourceOptions = match resource {
+    let options = match resource {
         Resource::Primitive(_) => return,
         Resource::Group(group) => &mut group.options,
         Resource::Clone(clone) => {
@@ -142,14 +141,14 @@ fn hold_collective(resource: &mut Resource, is_held: bool) {
 fn reach<'a>(reader: &Reader<'a>, element: &'a Element) -> Reach<'a> {
     let mut reach: Reach<'a> = Reach::default();
     let mut seen: HashSet<Address> = HashSet::new();
-    let mut pending: Vec<&Element> = vec![element];
+    let mut pending = vec![element];
     while let Some(element) = pending.pop() {
         if !seen.insert(element) {
             continue;
         }
         pending.extend(reader.lineage(element).flat_map(|outer| reader.referrers(outer)));
         let is_owner = |outer: &&Element| {
-            let is_constraint: bool =
+            let is_constraint =
                 outer.name.starts_with("rsc_") && !["rsc_defaults", "rsc_expression"].contains(&&*outer.name);
             is_constraint
                 || outer.is_resource()
@@ -159,7 +158,7 @@ fn reach<'a>(reader: &Reader<'a>, element: &'a Element) -> Reach<'a> {
             None => reach.is_cluster_wide = true,
             Some(owner) if owner.name == "fencing-topology" => reach.is_topology = true,
             Some(owner) if owner.name.starts_with("rsc_") => {
-                let named: BTreeSet<&str> = named(reader, owner);
+                let named = named(reader, owner);
                 reach.is_cluster_wide |= named.is_empty();
                 reach.constrained.extend(named);
             }

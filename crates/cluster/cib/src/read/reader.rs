@@ -68,7 +68,7 @@ pub struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub fn new(cib: &'a Element, now: &'a Zoned) -> Self {
-        let mut reader: Self = Self {
+        let mut reader = Self {
             cib,
             dialect: Dialect::of(cib),
             now,
@@ -87,8 +87,7 @@ impl<'a> Reader<'a> {
             warnings: BTreeSet::new(),
         };
         reader.parents.extend(cib.children.iter().map(|child| (child as Address, cib)));
-        let elements: Vec<&Element> =
-            cib.child("configuration").map(Element::descendants).unwrap_or_default();
+        let elements = cib.child("configuration").map(Element::descendants).unwrap_or_default();
         for element in &elements {
             reader.parents.extend(element.children.iter().map(|child| (child as Address, *element)));
             if let Some(id) = element.get("id-ref").or(element.get("template")) {
@@ -100,7 +99,7 @@ impl<'a> Reader<'a> {
             if let Some(first) = reader.by_id.get(element.id()) {
                 let risk =
                     if first.is_resource() && element.is_resource() { Risk::Unsafe } else { Risk::Degraded };
-                let reason: String = format!("it is a duplicate: a {} has the same id", first.name);
+                let reason = format!("it is a duplicate: a {} has the same id", first.name);
                 reader.record(element, Fault::Invalid, risk, what(), reason);
                 continue;
             }
@@ -135,7 +134,7 @@ impl<'a> Reader<'a> {
         let Some(room_bytes) = self.room_bytes else { return false };
         self.room_bytes = room_bytes.checked_sub(ITEM_BYTES + text_bytes);
         if self.room_bytes.is_none() {
-            let reason: String = format!(
+            let reason = format!(
                 "its defaults, templates, references and sets expand to more than {} MiB",
                 EXPANSION_BYTES_MAX >> 20
             );
@@ -183,7 +182,7 @@ impl<'a> Reader<'a> {
     }
 
     pub fn attribute(&mut self, element: &'a Element, name: &'a str) -> Option<Setting<'a>> {
-        let value: &str = element.get(name)?;
+        let value = element.get(name)?;
         self.attributes.insert((element, name));
         Some(Setting { element, name, value })
     }
@@ -229,7 +228,7 @@ impl<'a> Reader<'a> {
         expected: &str,
         parse: impl Fn(&str) -> Option<T>,
     ) -> Option<T> {
-        let parsed: Option<T> = parse(setting.value);
+        let parsed = parse(setting.value);
         if parsed.is_none() {
             self.invalid(setting.element, setting, risk, format!("{expected} is expected"));
         }
@@ -316,7 +315,7 @@ impl<'a> Reader<'a> {
         let is_in_alert = self.lineage(element).any(|outer| outer.name == "alerts")
             && self.lineage(element).all(|outer| self.referrers(outer).is_empty());
         let risk = if is_in_alert { Risk::Degraded } else { risk };
-        let what: Unsupported = Unsupported { setting, reason, risk };
+        let what = Unsupported { setting, reason, risk };
         if self.reported.insert((element, what.clone())) {
             self.problems.push(Problem { element, what, fault });
         }
@@ -332,9 +331,9 @@ impl<'a> Reader<'a> {
 
     /// `what`, followed by the object that has it. The text must not change with ids that a repair can replace.
     fn locate(&self, element: &'a Element, what: impl fmt::Display) -> String {
-        let mut text: String = what.to_string();
+        let mut text = what.to_string();
         for owner in self.lineage(element) {
-            let name: String = match owner.name.as_str() {
+            let name = match owner.name.as_str() {
                 "op" => format!("op {}", owner.get("name").unwrap_or_default()),
                 "node" => format!("node {}", owner.get("uname").unwrap_or(owner.id())),
                 "rsc_defaults" | "op_defaults" | "crm_config" | "fencing-topology" => owner.name.clone(),

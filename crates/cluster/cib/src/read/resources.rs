@@ -2,9 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use cluster_model::{
-    Agent, AttributeSet, CloneSet, Configuration, Group, Primitive, Resource, ResourceOptions, Rule,
-};
+use cluster_model::{Agent, AttributeSet, Configuration, Group, Primitive, Resource, Rule};
 use support::{Risk, Support};
 
 use super::meta::{self, CloneOptions};
@@ -55,15 +53,14 @@ pub fn read<'a>(
     section: &'a Element,
     configuration: &mut Configuration,
 ) -> Names<'a> {
-    let owner: Option<&Element> = reader.child(section, "rsc_defaults");
-    let defaults: Sets<'a> =
-        Sets::read(reader, owner.as_slice(), "meta_attributes", Some(Scope::Meta("rsc_defaults")));
-    let pairs: Pairs<'a> = defaults.pairs(reader, &Subject::default());
+    let owner = reader.child(section, "rsc_defaults");
+    let defaults = Sets::read(reader, owner.as_slice(), "meta_attributes", Some(Scope::Meta("rsc_defaults")));
+    let pairs = defaults.pairs(reader, &Subject::default());
     configuration.orphan_options = meta::options(reader, &pairs, false);
     CloneOptions::read(reader, &pairs, false);
-    let op_defaults: Sets<'a> = operations::defaults(reader, section);
+    let op_defaults = operations::defaults(reader, section);
     let Some(list) = reader.child(section, "resources") else { return Names::default() };
-    let is_fencing_enabled: bool = configuration.options.is_fencing_enabled;
+    let is_fencing_enabled = configuration.options.is_fencing_enabled;
     let mut resources = Resources {
         reader,
         defaults,
@@ -87,15 +84,14 @@ impl<'a> Resources<'a, '_> {
     fn resource(&mut self, element: &'a Element, parent: &Parent<'a, '_>) -> Option<Resource> {
         self.reader.enter(element);
         self.reader.required(element, "id");
-        let mut named: Named<'a> =
-            Named { clone: parent.clone, is_promotable: parent.is_promotable, is_critical: true };
+        let mut named = Named { clone: parent.clone, is_promotable: parent.is_promotable, is_critical: true };
         // A second definition is reported as a duplicate, and the first is held. All other resources stay in the
         // model even if their ids clash, or they would be stopped as orphans.
         if element.name == "primitive" && !self.primitives.insert(element.id()) {
             self.reader.skip(element);
             return None;
         }
-        let resource: Resource = match element.name.as_str() {
+        let resource = match element.name.as_str() {
             "primitive" => Resource::Primitive(self.primitive(element, parent)),
             "group" => Resource::Group(self.group(element, parent)),
             _ => self.clone_set(element, &mut named)?,
@@ -110,8 +106,8 @@ impl<'a> Resources<'a, '_> {
         if self.reader.is_exhausted() {
             return Pairs::default();
         }
-        let subject: Subject<'_> = Subject { agent: Some(agent), ..Subject::default() };
-        let scope: Option<Scope<'a>> = owners.last().map(|owner| Scope::Meta(&owner.name));
+        let subject = Subject { agent: Some(agent), ..Subject::default() };
+        let scope = owners.last().map(|owner| Scope::Meta(&owner.name));
         Sets::read(self.reader, owners, "meta_attributes", scope)
             .pairs(self.reader, &subject)
             .before(&parent.meta)
@@ -119,10 +115,10 @@ impl<'a> Resources<'a, '_> {
     }
 
     fn clone_set(&mut self, element: &'a Element, named: &mut Named<'a>) -> Option<Resource> {
-        let pairs: Pairs<'a> = self.meta(&[element], &Agent::default(), &Parent::default());
-        let own: CloneOptions = CloneOptions::read(self.reader, &pairs, element.name == "master");
-        let mut options: ResourceOptions = meta::options(self.reader, &pairs, own.is_promotable());
-        let parameters: Sets<'a> = Sets::read(self.reader, &[element], "instance_attributes", None);
+        let pairs = self.meta(&[element], &Agent::default(), &Parent::default());
+        let own = CloneOptions::read(self.reader, &pairs, element.name == "master");
+        let mut options = meta::options(self.reader, &pairs, own.is_promotable());
+        let parameters = Sets::read(self.reader, &[element], "instance_attributes", None);
         let Some(child) =
             element.children.iter().find(|child| ["primitive", "group"].contains(&&*child.name))
         else {
@@ -130,19 +126,19 @@ impl<'a> Resources<'a, '_> {
             return None;
         };
         (named.clone, named.is_promotable) = (Some((element.id(), child.id())), own.is_promotable());
-        let parent: Parent<'a, '_> = Parent {
+        let parent = Parent {
             meta: pairs,
             parameters: vec![&parameters],
             clone: named.clone,
             is_promotable: named.is_promotable,
         };
-        let child: Resource = self.resource(child, &parent)?;
+        let child = self.resource(child, &parent)?;
         options.notifies |= child.primitives().iter().any(|primitive| needs_notifications(&primitive.agent));
-        let mut clone: CloneSet = own.into_clone(element, options, child);
+        let mut clone = own.into_clone(element, options, child);
         // Only these classes tell an agent which instance it is.
         let is_numbered = |primitive: &Primitive| matches!(&*primitive.agent.class, "ocf" | "stonith");
         if clone.is_unique && !clone.child.primitives().iter().all(is_numbered) {
-            let reason: String = "only clones of OCF and fence agents can be unique".to_owned();
+            let reason = "only clones of OCF and fence agents can be unique".to_owned();
             self.reader.invalid(element, "globally-unique", Risk::Degraded, reason);
             (clone.is_unique, clone.node_max) = (false, 1);
         }
@@ -150,14 +146,14 @@ impl<'a> Resources<'a, '_> {
     }
 
     fn group(&mut self, element: &'a Element, parent: &Parent<'a, '_>) -> Group {
-        let pairs: Pairs<'a> = self.meta(&[element], &Agent::default(), parent);
-        let options: ResourceOptions = meta::options(self.reader, &pairs, parent.is_promotable);
+        let pairs = self.meta(&[element], &Agent::default(), parent);
+        let options = meta::options(self.reader, &pairs, parent.is_promotable);
         let [is_ordered, is_colocated] =
             ["ordered", "collocated"].map(|name| pairs.flag(self.reader, name) != Some(false));
-        let own: Sets<'a> = Sets::read(self.reader, &[element], "instance_attributes", None);
+        let own = Sets::read(self.reader, &[element], "instance_attributes", None);
         let parameters: Vec<&Sets<'a>> =
             [&own].into_iter().chain(parent.parameters.iter().copied()).collect();
-        let parent: Parent<'a, '_> = Parent { meta: pairs, parameters, ..*parent };
+        let parent = Parent { meta: pairs, parameters, ..*parent };
         let mut members: Vec<Primitive> = Vec::new();
         for member in element.all("primitive") {
             if let Some(Resource::Primitive(primitive)) = self.resource(member, &parent) {
@@ -167,22 +163,22 @@ impl<'a> Resources<'a, '_> {
         if element.child("primitive").is_none() {
             self.reader.invalid(element, &element.name, Risk::Degraded, "it has no members".to_owned());
         }
-        let description: Option<String> = element.get("description").map(str::to_owned);
+        let description = element.get("description").map(str::to_owned);
         Group { id: element.id().to_owned(), description, options, is_ordered, is_colocated, members }
     }
 
     fn primitive(&mut self, element: &'a Element, parent: &Parent<'a, '_>) -> Primitive {
-        let template: Option<&Element> = self.template(element);
+        let template = self.template(element);
         let owners: Vec<&Element> = template.into_iter().chain([element]).collect();
-        let agent: Agent = match template.is_none() && element.get("template").is_some() {
+        let agent = match template.is_none() && element.get("template").is_some() {
             true => Agent::default(),
             false => self.agent(element, template.unwrap_or(element), parent.is_promotable),
         };
-        let pairs: Pairs<'a> = self.meta(&owners, &agent, parent);
-        let mut options: ResourceOptions = meta::options(self.reader, &pairs, parent.is_promotable);
+        let pairs = self.meta(&owners, &agent, parent);
+        let mut options = meta::options(self.reader, &pairs, parent.is_promotable);
         options.notifies |= parent.clone.is_some() && needs_notifications(&agent);
-        let is_device: bool = agent.class == "stonith";
-        let own: Sets<'a> = Sets::read(
+        let is_device = agent.class == "stonith";
+        let own = Sets::read(
             self.reader,
             &owners,
             "instance_attributes",
@@ -198,12 +194,12 @@ impl<'a> Resources<'a, '_> {
         } else {
             meta::check(self.reader, &pairs, parent.is_promotable, self.is_fencing_enabled);
             if is_device && !self.reader.is_exhausted() {
-                let possible: Pairs<'a> =
+                let possible =
                     all().fold(Pairs::default(), |nearer, sets| nearer.before(&sets.possible_pairs()));
                 fencing::check_device(self.reader, element, &possible);
             }
         }
-        let utilization: Pairs<'a> =
+        let utilization =
             Sets::read(self.reader, &owners, "utilization", None).pairs(self.reader, &Subject::default());
         let utilization =
             AttributeSet { rule: Rule::Constant(true), values: utilization.amounts(self.reader) };
@@ -231,10 +227,8 @@ impl<'a> Resources<'a, '_> {
     }
 
     fn template(&mut self, element: &'a Element) -> Option<&'a Element> {
-        let name: Setting<'a> =
-            (element.name == "primitive").then(|| self.reader.attribute(element, "template"))??;
-        let template: Option<&Element> =
-            self.reader.by_id(name.value).filter(|found| found.name == "template");
+        let name = (element.name == "primitive").then(|| self.reader.attribute(element, "template"))??;
+        let template = self.reader.by_id(name.value).filter(|found| found.name == "template");
         match template.and(self.names.lists.get_mut(name.value)) {
             Some(users) => users.push(element.id()),
             None => self.reader.invalid(
@@ -250,15 +244,15 @@ impl<'a> Resources<'a, '_> {
     /// `source` is the element itself, or its template.
     fn agent(&mut self, element: &'a Element, source: &'a Element, is_promotable: bool) -> Agent {
         let [class, name] = ["class", "type"].map(|name| self.reader.required(source, name));
-        let provider: Option<Setting<'a>> = self.reader.attribute(source, "provider");
-        let is_known: bool = class.and_then(|class| self.reader.word(class)).is_some();
+        let provider = self.reader.attribute(source, "provider");
+        let is_known = class.and_then(|class| self.reader.word(class)).is_some();
         let text = |setting: Setting<'_>| setting.value.to_owned();
-        let agent: Agent = Agent {
+        let agent = Agent {
             class: class.map(text).unwrap_or_default(),
             provider: provider.map(text),
             name: name.map(text).unwrap_or_default(),
         };
-        let name: String = agent.to_string();
+        let name = agent.to_string();
         if source.name == "template" && !self.reader.has_room_for(name.len()) {
             return Agent::default();
         }

@@ -45,9 +45,9 @@ impl Subject<'_> {
     pub fn expand(&self, reader: &mut Reader<'_>, name: &str) -> String {
         let Some(submatches) = self.submatches else { return name.to_owned() };
         let mut parts = name.split('%');
-        let mut expanded: String = parts.next().unwrap_or_default().to_owned();
+        let mut expanded = parts.next().unwrap_or_default().to_owned();
         for part in parts {
-            let (head, tail): (&str, &str) = match part.chars().next().and_then(|c| c.to_digit(10)) {
+            let (head, tail) = match part.chars().next().and_then(|c| c.to_digit(10)) {
                 Some(number) => {
                     (submatches.get(number as usize).map_or("", |found| found.as_str()), &part[1..])
                 }
@@ -64,7 +64,7 @@ impl Subject<'_> {
 impl<'a> Condition<'a> {
     /// True if one of the rules in `owner` is; `None` if it has none.
     pub fn any_rule_of(reader: &mut Reader<'a>, owner: &'a Element) -> Option<Self> {
-        let rules: Vec<&Element> = reader.children(owner, "rule");
+        let rules = reader.children(owner, "rule");
         let rules: Vec<Self> = rules.into_iter().map(|rule| Self::read(reader, rule)).collect();
         (!rules.is_empty()).then_some(Self::Any(rules))
     }
@@ -76,7 +76,7 @@ impl<'a> Condition<'a> {
     fn nested(reader: &mut Reader<'a>, reference: &'a Element, outer: &mut Vec<Address>) -> Self {
         let Some(rule) = reader.resolve(reference) else { return Self::Constant(false) };
         if outer.contains(&(rule as Address)) || outer.len() == DEPTH_MAX {
-            let reason: String = format!("it contains itself, or is nested more than {DEPTH_MAX} deep");
+            let reason = format!("it contains itself, or is nested more than {DEPTH_MAX} deep");
             reader.invalid(reference, "rule", Risk::Unsafe, reason);
             return Self::Constant(false);
         }
@@ -93,7 +93,7 @@ impl<'a> Condition<'a> {
             if !reader.has_room_for(child.attributes.iter().map(|(_, value)| value.len()).sum()) {
                 break;
             }
-            let term: Option<Self> = match child.name.as_str() {
+            let term = match child.name.as_str() {
                 "rule" => Some(Self::nested(reader, child, outer)),
                 "expression" => attribute_test(reader, child).map(Self::Attribute),
                 "date_expression" => dates::holds(reader, child).map(Self::Constant),
@@ -124,7 +124,7 @@ impl<'a> Condition<'a> {
     }
 
     fn operation(reader: &mut Reader<'a>, element: &'a Element) -> Option<Self> {
-        let interval: Option<Duration> = match reader.attribute(element, "interval") {
+        let interval = match reader.attribute(element, "interval") {
             Some(interval) => Some(reader.duration(interval)?),
             None => None,
         };
@@ -183,28 +183,27 @@ fn combine(terms: impl Iterator<Item = Rule>, neutral: bool, join: fn(Vec<Rule>)
 }
 
 fn attribute_test<'a>(reader: &mut Reader<'a>, element: &'a Element) -> Option<AttributeTest> {
-    let attribute: String = reader.required(element, "attribute")?.value.to_owned();
-    let comparison: Comparison =
-        match reader.required(element, "operation").and_then(|own| reader.word(own))? {
-            "defined" => Comparison::Defined,
-            "not_defined" => Comparison::NotDefined,
-            "eq" => Comparison::Equal,
-            "ne" => Comparison::NotEqual,
-            "lt" => Comparison::Less,
-            "lte" => Comparison::LessOrEqual,
-            "gt" => Comparison::Greater,
-            _ => Comparison::GreaterOrEqual,
-        };
-    let value: Option<Setting<'a>> = match comparison {
+    let attribute = reader.required(element, "attribute")?.value.to_owned();
+    let comparison = match reader.required(element, "operation").and_then(|own| reader.word(own))? {
+        "defined" => Comparison::Defined,
+        "not_defined" => Comparison::NotDefined,
+        "eq" => Comparison::Equal,
+        "ne" => Comparison::NotEqual,
+        "lt" => Comparison::Less,
+        "lte" => Comparison::LessOrEqual,
+        "gt" => Comparison::Greater,
+        _ => Comparison::GreaterOrEqual,
+    };
+    let value = match comparison {
         Comparison::Defined | Comparison::NotDefined => reader.attribute(element, "value"),
         _ => reader.required(element, "value"),
     };
-    let source: ValueSource = match reader.choice(element, "value-source") {
+    let source = match reader.choice(element, "value-source") {
         Some("param") => ValueSource::Parameter,
         Some("meta") => ValueSource::Meta,
         _ => ValueSource::Literal,
     };
-    let value_type: Option<ValueType> = reader.choice(element, "type").map(|word| match word {
+    let value_type = reader.choice(element, "type").map(|word| match word {
         "integer" => ValueType::Integer,
         "number" => ValueType::Number,
         "version" => ValueType::Version,

@@ -2,9 +2,7 @@
 
 use std::str::FromStr;
 
-use cluster_model::{
-    Agent, Attributes, ExecutionStatus, Join, NodeStatus, OperationRecord, ResourceHistory, Status,
-};
+use cluster_model::{Agent, Attributes, Join, NodeStatus, OperationRecord, ResourceHistory, Status};
 
 use super::{EXECUTIONS, JOINS, StatusError};
 use crate::element::Element;
@@ -28,7 +26,7 @@ pub fn read_status(cib: &Element) -> Result<Status, StatusError> {
 
 fn node(state: &Element) -> Result<NodeStatus, StatusError> {
     let join = |name: &str| -> Option<Join> {
-        let text: &str = state.get(name)?;
+        let text = state.get(name)?;
         JOINS.into_iter().find(|(_, own)| own.eq_ignore_ascii_case(text)).map(|(join, _)| join)
     };
     // Since Pacemaker 2.1.7 these attributes hold the time of joining, or zero.
@@ -77,9 +75,9 @@ fn record(op: &Element) -> Result<OperationRecord, StatusError> {
         let names = op.get(list).unwrap_or_default().split_whitespace().map(str::to_owned);
         text(digest).map(|digest| (names.collect(), digest))
     };
-    let code: i32 = number(op, "op-status")?.unwrap_or_default();
-    let execution: Option<ExecutionStatus> = EXECUTIONS.into_iter().find(|known| *known as i32 == code);
-    let key: Option<(i64, i32, &str)> = op.get("transition-key").and_then(transition_key);
+    let code = number(op, "op-status")?.unwrap_or_default();
+    let execution = EXECUTIONS.into_iter().find(|known| *known as i32 == code);
+    let key = op.get("transition-key").and_then(transition_key);
     Ok(OperationRecord {
         is_last_failure: op.id().ends_with("_last_failure_0"),
         action: text("operation").ok_or_else(|| invalid(op, "operation", "the name of an action"))?,
@@ -108,7 +106,7 @@ fn transition_key(text: &str) -> Option<(i64, i32, &str)> {
 }
 
 fn number<T: FromStr>(op: &Element, attribute: &'static str) -> Result<Option<T>, StatusError> {
-    let text: Option<&str> = op.get(attribute).map(str::trim).filter(|text| !text.is_empty());
+    let text = op.get(attribute).map(str::trim).filter(|text| !text.is_empty());
     text.map(|text| text.parse().map_err(|_| invalid(op, attribute, "a whole number"))).transpose()
 }
 

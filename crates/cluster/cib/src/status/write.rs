@@ -42,7 +42,7 @@ fn node(node: &NodeStatus) -> Element {
         Some(since_s) if is_member => since_s.to_string(),
         _ => is_member.to_string(),
     };
-    let mut state: Element = element(
+    let mut state = element(
         "node_state",
         [
             ("id", Some(node.id.clone())),
@@ -68,7 +68,7 @@ fn node(node: &NodeStatus) -> Element {
         let sets = sets.into_iter().flatten();
         state.children.push(containing(Element::new("transient_attributes").with("id", &node.id), sets));
     }
-    let resources: Element =
+    let resources =
         containing(Element::new("lrm_resources"), node.resources.iter().map(|own| history(own, node)));
     containing(state, [containing(Element::new("lrm").with("id", &node.id), [resources])])
 }
@@ -77,11 +77,10 @@ fn history(history: &ResourceHistory, node: &NodeStatus) -> Element {
     let ResourceHistory { id, agent, operations, locked_since_s } = history;
     let is_single = |record: &&OperationRecord| !record.is_last_failure && record.interval_ms == 0;
     // As an unsigned number, the call id of a pending action is the greatest.
-    let last: Option<&OperationRecord> =
-        operations.iter().filter(is_single).max_by_key(|own| own.call_id.cast_unsigned());
+    let last = operations.iter().filter(is_single).max_by_key(|own| own.call_id.cast_unsigned());
     let records = operations.iter().map(|own| {
-        let key: String = format!("{id}_{}_{}", own.action, own.interval_ms);
-        let id: String = match last {
+        let key = format!("{id}_{}_{}", own.action, own.interval_ms);
+        let id = match last {
             _ if own.is_last_failure => format!("{id}_last_failure_0"),
             Some(last) if std::ptr::eq(last, own) => format!("{id}_last_0"),
             _ => key.clone(),
@@ -103,8 +102,8 @@ fn record(record: &OperationRecord, id: String, key: String, node: &str) -> Elem
         .transition
         .as_ref()
         .map_or((0, NO_COORDINATOR), |(number, coordinator)| (*number, coordinator));
-    let transition: String = format!("0:{number}:{}:{coordinator}", record.expected_code.unwrap_or(-1));
-    let execution: i32 = record.execution as i32;
+    let transition = format!("0:{number}:{}:{coordinator}", record.expected_code.unwrap_or(-1));
+    let execution = record.execution as i32;
     let names = |(names, _): &(Vec<String>, String)| format!(" {} ", names.join(" "));
     // Old records have a restart digest of all parameters, and no list.
     let is_listed = |(names, digest): &&(Vec<String>, String)| {

@@ -1,7 +1,7 @@
 //! The language of crm shell, judged by crm shell itself.
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 
 use cluster_cib::crm::{self, Position};
 use cluster_cib::{EditError, Element, empty};
@@ -14,7 +14,7 @@ const CRMSH: &str = "/usr/lib/python3/dist-packages/crmsh";
 const EVERYTHING: &str = include_str!("everything.crm");
 
 fn base() -> Element {
-    let mut base: Element = empty().with("validate-with", "pacemaker-3.9");
+    let mut base = empty().with("validate-with", "pacemaker-3.9");
     base.child_mut("status");
     base
 }
@@ -25,10 +25,10 @@ fn loaded_by_crmsh(text: &str) -> Element {
     let (file, script) = (directory.path().join("cib.xml"), directory.path().join("text.crm"));
     std::fs::write(&file, base().to_string()).unwrap();
     std::fs::write(&script, text).unwrap();
-    let main: &str = "import sys; from crmsh import log; log.setup_logging(); from crmsh import main; sys.exit(main.run())";
-    let mut command: Command = Command::new("/usr/bin/python3");
+    let main = "import sys; from crmsh import log; log.setup_logging(); from crmsh import main; sys.exit(main.run())";
+    let mut command = Command::new("/usr/bin/python3");
     command.args(["-c", main, "--force", "configure", "load", "update"]).arg(&script);
-    let output: Output = command.env("CIB_file", &file).env("HOME", directory.path()).output().unwrap();
+    let output = command.env("CIB_file", &file).env("HOME", directory.path()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     parse_file(&file)
 }
@@ -50,9 +50,9 @@ fn crmsh_gives_the_same_text_the_same_meaning_and_reads_what_is_shown() {
     if !is_installed("crmsh_gives_the_same_text_the_same_meaning_and_reads_what_is_shown", CRMSH) {
         return;
     }
-    let ours: Element = updated(base(), EVERYTHING);
+    let ours = updated(base(), EVERYTHING);
     for text in [EVERYTHING, &crm::show(&ours, &[])] {
-        let theirs: Vec<String> = meaning(&loaded_by_crmsh(text));
+        let theirs = meaning(&loaded_by_crmsh(text));
         for (ours, theirs) in meaning(&ours).iter().zip(&theirs) {
             assert_eq!(ours, theirs);
         }
@@ -62,11 +62,11 @@ fn crmsh_gives_the_same_text_the_same_meaning_and_reads_what_is_shown() {
 
 #[test]
 fn everything_is_shown_in_words_and_read_back() {
-    let ours: Element = updated(base(), EVERYTHING);
-    let shown: String = crm::show(&ours, &[]);
+    let ours = updated(base(), EVERYTHING);
+    let shown = crm::show(&ours, &[]);
     assert_eq!(shown.lines().filter(|line| line.starts_with("xml")).count(), 0, "{shown}");
     assert_eq!(meaning(&updated(base(), &shown)), meaning(&ours));
-    let mut replaced: Element = ours.clone();
+    let mut replaced = ours.clone();
     crm::replace(&mut replaced, statements(&shown).unwrap()).unwrap();
     assert_eq!(meaning(&replaced), meaning(&ours));
     crm::replace(&mut replaced, crm::statements_of(&ours)).unwrap();
@@ -83,7 +83,7 @@ fn what_crmsh_has_no_words_for_is_shown_as_xml() {
         "xml <rsc_location id='x' rsc='a'><rule id='r' score='1'><rule id-ref='s'/></rule></rsc_location>",
         "primitive x Dummy params fake='two\nlines'",
     ] {
-        let shown: String = crm::show(&cib(text), &["x"]);
+        let shown = crm::show(&cib(text), &["x"]);
         assert!(shown.starts_with("xml <"), "{shown}");
         assert_eq!(cib(&shown), cib(text));
     }
@@ -112,28 +112,28 @@ fn mistakes_are_refused_by_name() {
         ("order o ( a b ) sequential=true c", "`sequential` has no set"),
         ("tag t:", "`t` without a member"),
     ] {
-        let why: String = statements(text).expect_err(text);
+        let why = statements(text).expect_err(text);
         assert!(why.contains(named), "{why}");
     }
 }
 
 #[test]
 fn no_damaged_statement_causes_a_panic() {
-    let text: String = EVERYTHING.replace("\\\n", " ");
+    let text = EVERYTHING.replace("\\\n", " ");
     let lines: Vec<&str> = text.lines().collect();
     let vocabulary: Vec<&str> = text.split_whitespace().collect();
     let mut random = fastrand::Rng::with_seed(1);
     for _ in 0..3000 {
         let mut words: Vec<&str> = random.choice(&lines).unwrap().split(' ').collect();
-        let at: usize = random.usize(..words.len());
+        let at = random.usize(..words.len());
         match random.u8(..3) {
             0 => words.truncate(at),
             1 => drop(words.remove(at)),
             _ => words[at] = random.choice(&vocabulary).unwrap(),
         }
-        let mut cib: Element = empty();
+        let mut cib = empty();
         if statements(&words.join(" ")).is_ok_and(|read| crm::update(&mut cib, read).is_ok()) {
-            let shown: String = crm::show(&cib, &[]);
+            let shown = crm::show(&cib, &[]);
             assert!(statements(&shown).is_ok(), "{words:?} is shown as {shown}");
         }
     }
@@ -141,7 +141,7 @@ fn no_damaged_statement_causes_a_panic() {
 
 #[test]
 fn a_conditional_option_leaves_the_others_unconditional() {
-    let shown: Vec<String> =
+    let shown =
         meaning(&cib("property stonith-enabled=true\nproperty rule date gt 2030-01-01 batch-limit=1"));
     assert_eq!(
         shown,
@@ -154,16 +154,16 @@ fn a_conditional_option_leaves_the_others_unconditional() {
 
 #[test]
 fn a_typed_node_keeps_its_other_attributes() {
-    let mut cib: Element = cib("node 1: a attributes standby=on");
+    let mut cib = cib("node 1: a attributes standby=on");
     crm::define(&mut cib, statements("node a utilization cpu=4").unwrap()).unwrap();
     assert_eq!(meaning(&cib), ["node 1: a attributes standby=on utilization cpu=4"]);
 }
 
 #[test]
 fn a_renamed_object_keeps_its_references() {
-    let text: &str = "node n\nprimitive old stonith:fence_x\nprimitive b Dummy\ntag t old\norder o b old b\nlocation l old 1: n
+    let text = "node n\nprimitive old stonith:fence_x\nprimitive b Dummy\ntag t old\norder o b old b\nlocation l old 1: n
         fencing_topology b,old";
-    let mut renamed: Element = cib(text);
+    let mut renamed = cib(text);
     crm::rename(&mut renamed, "old", "new").unwrap();
     assert_eq!(meaning(&renamed), meaning(&cib(&text.replace("old", "new"))));
     assert_eq!(crm::rename(&mut renamed, "new", "l"), Err(EditError::IdInUse("l".to_owned())));
@@ -171,8 +171,7 @@ fn a_renamed_object_keeps_its_references() {
 
 #[test]
 fn members_join_and_leave_a_group() {
-    let mut cib: Element =
-        cib("primitive a A\nprimitive b B\nprimitive c C\ngroup g a meta priority=1\nclone all g");
+    let mut cib = cib("primitive a A\nprimitive b B\nprimitive c C\ngroup g a meta priority=1\nclone all g");
     assert!(matches!(crm::remove_member(&mut cib, "g", "a"), Err(EditError::LastMember { .. })));
     crm::add_member(&mut cib, "g", "b", &Position::Last).unwrap();
     crm::add_member(&mut cib, "g", "c", &Position::Before("b".to_owned())).unwrap();
@@ -183,7 +182,7 @@ fn members_join_and_leave_a_group() {
 
 #[test]
 fn selectors_choose_objects() {
-    let cib: Element =
+    let cib =
         cib("primitive ip1 IPaddr2\nprimitive db D\nms dbs db\ntag t dbs\norder o dbs ip1\nproperty a=1");
     for (selector, expected) in [
         ("i*1", "ip1"),

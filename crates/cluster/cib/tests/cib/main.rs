@@ -55,7 +55,7 @@ fn read(cib: &Element) -> Reading {
 
 /// The configuration of a CIB that must have no finding.
 fn accepted(cib: &Element) -> Configuration {
-    let reading: Reading = read(cib);
+    let reading = read(cib);
     assert!(reading.findings.is_empty(), "{:?}", reading.findings);
     reading.configuration
 }
@@ -66,7 +66,7 @@ fn set(start: &str, rule: &str, pairs: &str) -> String {
         pair.split_once('=').map(|(name, value)| format!("<nvpair name='{name}' value='{value}'/>"))
     };
     let pairs: String = pairs.split(' ').filter_map(pair).collect();
-    let rule: String = if rule.is_empty() { String::new() } else { format!("<rule score='0'>{rule}</rule>") };
+    let rule = if rule.is_empty() { String::new() } else { format!("<rule score='0'>{rule}</rule>") };
     format!("<{start}>{rule}{pairs}</{}>", start.split(' ').next().unwrap())
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_cib::{Element, crm, repair};
-use cluster_model::{Attributes, Configuration, OnFail, Primitive, Requires, Score, TargetRole, evaluate};
+use cluster_model::{Attributes, OnFail, Primitive, Requires, Score, TargetRole, evaluate};
 
 use crate::{accepted, cib, read, set, with_xml};
 
@@ -113,7 +113,7 @@ fn a_cib_of_pacemaker_1_is_upgraded() {
         set("instance_attributes", "", "on-fail=block"),
     );
     let mut old = Element::parse(&text).unwrap();
-    let configuration: Configuration = accepted(&old);
+    let configuration = accepted(&old);
     let Primitive { options, operations, .. } = configuration.primitive("x").unwrap();
     assert!(!configuration.options.is_fencing_enabled && !options.is_managed);
     assert_eq!([options.stickiness.unwrap(), options.migration_threshold], [6, 1].map(Score::new));

@@ -16,7 +16,7 @@ impl DlmArguments {
     /// # Errors
     /// If an option is unknown or lacks its value, and for `--help` and `--version`.
     pub fn parse(args: Vec<OsString>) -> Result<Self, clap::Error> {
-        let command: Command = dlm_controld_command_line().bin_name("dlm_controld").no_binary_name(true);
+        let command = dlm_controld_command_line().bin_name("dlm_controld").no_binary_name(true);
         command.try_get_matches_from(attach_flag_values(args)).map(Self)
     }
 
@@ -31,7 +31,7 @@ impl DlmArguments {
 /// The clap definition of `dlm_controld`, from the table of its options.
 pub fn dlm_controld_command_line() -> Command {
     let argument = |option: &DlmOption| {
-        let argument: Arg =
+        let argument =
             Arg::new(option.name()).long(option.name()).short(option.letter()).help(option.description());
         match option.value() {
             DlmValue::Flag => {

@@ -34,7 +34,7 @@ pub struct DlmFenceAgent {
 
 impl Device {
     fn agent_for(&self, node: NodeId) -> Option<DlmFenceAgent> {
-        let mut arguments: Vec<String> = self.arguments.clone();
+        let mut arguments = self.arguments.clone();
         if self.name.is_some() {
             arguments.extend_from_slice(&self.connections.iter().find(|(other, _)| *other == node)?.1);
         } else if !arguments.iter().any(|argument| argument.starts_with("node=")) {
@@ -94,7 +94,7 @@ impl DlmFencing {
         let connected: Vec<(&Device, DlmFenceAgent)> =
             self.devices.iter().filter_map(|device| Some((device, device.agent_for(node)?))).collect();
         if connected.is_empty() {
-            let arguments: Vec<String> = vec![format!("node={node}")];
+            let arguments = vec![format!("node={node}")];
             return vec![vec![DlmFenceAgent { program: DEFAULT_AGENT.to_owned(), arguments }]];
         }
         connected

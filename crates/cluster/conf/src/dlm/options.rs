@@ -106,8 +106,8 @@ impl DlmOption {
     }
 
     pub(super) fn apply(&self, text: Option<&str>, settings: &mut DlmSettings) -> Result<(), String> {
-        let name: &str = self.name;
-        let text: Option<String> = text.map(str::to_ascii_lowercase);
+        let name = self.name;
+        let text = text.map(str::to_ascii_lowercase);
         let value: u32 = match (self.value, text.as_deref()) {
             (DlmValue::Flag, None) | (DlmValue::Protocol, Some("tcp" | "0")) => 1,
             (_, None) => return Err(format!("`{name}` needs a value")),

@@ -71,11 +71,11 @@ impl<'a> Gate<'a> {
     pub fn admits(&mut self, node: &str, task: &Task) -> bool {
         let Task::Run { resource, action, meta } = task else { return true };
         // Agents prepare for an action when they are told of it, so that must wait too.
-        let is_advance_notice: bool = meta.get("notify_type").is_some_and(|phase| phase == "pre");
+        let is_advance_notice = meta.get("notify_type").is_some_and(|phase| phase == "pre");
         let action = ActionType::of(action);
         let announced = meta.get("notify_operation").filter(|_| is_advance_notice);
         let subject = announced.map_or(action, |name| ActionType::of(name));
-        let component: usize = self.components.of(resource);
+        let component = self.components.of(resource);
         let count =
             |counts: &HashMap<String, usize>, node: &str| counts.get(node).copied().unwrap_or_default();
         let is_within = |count: usize, limit: Option<usize>| limit.is_none_or(|limit| count < limit.max(1));

@@ -98,7 +98,7 @@ impl Member {
     }
 
     pub fn issue(&mut self, issued: Issued) -> u64 {
-        let number: u64 = self.next_number();
+        let number = self.next_number();
         self.issued.insert(number, issued);
         number
     }
@@ -121,7 +121,7 @@ impl Member {
 
     /// Its report, with the tasks that it has not received yet.
     pub fn outlook(&self) -> Option<Report> {
-        let mut report: Report = self.latest.as_ref()?.report.clone();
+        let mut report = self.latest.as_ref()?.report.clone();
         for Issued { task, .. } in self.issued() {
             if let Some((id, action)) =
                 task.resource().zip(task.action_type().filter(|action| action.affects_state()))
@@ -134,14 +134,14 @@ impl Member {
 
     pub fn status(&self, configuration: &Configuration, node: &Node) -> Option<NodeStatus> {
         let MemberReport { report, attributes, is_leaving, .. } = self.latest.as_ref()?;
-        let none: NodeAttributes = NodeAttributes::new();
+        let none = NodeAttributes::new();
         Some(member_status(configuration, node, report, attributes.as_ref().unwrap_or(&none), *is_leaving))
     }
 
     pub fn receive(&mut self, mut new: MemberReport) -> News {
         let has_ended = |number: &u64, issued: &mut Issued| {
             let is_running = |id: &str| new.report.get(id).is_some_and(|instance| instance.running.is_some());
-            let is_pending: bool = match &new.pending {
+            let is_pending = match &new.pending {
                 Some(pending) => pending.contains(number),
                 None => issued.task.resource().is_some_and(is_running),
             };
@@ -152,10 +152,10 @@ impl Member {
             let probed = ended.iter().filter(|issued| issued.task.action_type() == Some(ActionType::Monitor));
             self.unknown_to_it.extend(probed.filter_map(|issued| issued.task.resource()).map(str::to_owned));
             self.unknown_to_it.retain(|id| !new.report.contains_key(id));
-            let absent: Instance = Instance { condition: Condition::Absent, ..Instance::default() };
+            let absent = Instance { condition: Condition::Absent, ..Instance::default() };
             new.report.extend(self.unknown_to_it.iter().map(|id| (id.clone(), absent.clone())));
         }
-        let news: News = match &self.latest {
+        let news = match &self.latest {
             Some(old) => compare(old, &new, &ended),
             None => News { is_surprising: true, ..News::default() },
         };
@@ -165,15 +165,15 @@ impl Member {
 }
 
 fn compare(old: &MemberReport, new: &MemberReport, ended: &[Issued]) -> News {
-    let unknown: Instance = Instance::unknown();
+    let unknown = Instance::unknown();
     let both = |id: &str| [old, new].map(|member| member.report.get(id).unwrap_or(&unknown));
     let state = |instance: &Instance| (instance.level, instance.condition);
     let is_unchanged =
         |[old, new]: [&Instance; 2]| (old.failures, &old.failure) == (new.failures, &new.failure);
-    let mut news: News = News::default();
+    let mut news = News::default();
     let mut foreseen: BTreeSet<&str> = BTreeSet::new();
     for issued in ended {
-        let id: &str = issued.task.resource().unwrap_or_default();
+        let id = issued.task.resource().unwrap_or_default();
         let [before, after] = both(id);
         if has_succeeded(issued, before, after) {
             news.succeeded.extend(issued.action);
@@ -190,7 +190,7 @@ fn compare(old: &MemberReport, new: &MemberReport, ended: &[Issued]) -> News {
         let all = member.attributes.iter().flatten();
         all.filter_map(|(name, attribute)| Some((name.clone(), attribute.published.clone()?))).collect()
     };
-    let are_attributes_changed: bool = published(old) != published(new);
+    let are_attributes_changed = published(old) != published(new);
     news.is_futile &= !are_attributes_changed;
     let ids = || old.report.keys().chain(new.report.keys());
     news.has_new_attributes = are_attributes_changed

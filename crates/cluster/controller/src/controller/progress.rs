@@ -18,7 +18,7 @@ pub(super) struct Progress {
 
 impl Progress {
     pub fn new(number: u64, actions: Vec<Action>) -> Self {
-        let mut outputs: Vec<Vec<usize>> = vec![Vec::new(); actions.len()];
+        let mut outputs = vec![Vec::new(); actions.len()];
         for (index, action) in actions.iter().enumerate() {
             action.inputs.iter().for_each(|input| outputs[*input].push(index));
         }

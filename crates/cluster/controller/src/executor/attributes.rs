@@ -51,12 +51,12 @@ impl AttributeStore {
         if value.is_some() && used + bytes(&name, &value) > BYTES_MAX {
             return Err(AttributeError::Full(name));
         }
-        let entry: &mut Entry = self.0.entry(name).or_default();
+        let entry = self.0.entry(name).or_default();
         entry.is_private |= is_private;
         entry.delay = delay_ms.map_or(entry.delay, Duration::from_millis).min(DELAY_MAX);
         entry.attribute.value = value;
-        let due: Instant = now + entry.delay;
-        let is_changed: bool = entry.attribute.value != entry.attribute.published;
+        let due = now + entry.delay;
+        let is_changed = entry.attribute.value != entry.attribute.published;
         entry.due = is_changed.then(|| entry.due.map_or(due, |earlier| earlier.min(due)));
         self.publish(now);
         Ok(())
@@ -64,7 +64,7 @@ impl AttributeStore {
 
     /// Publishes the values whose delay is over. Returns whether there were any.
     pub fn publish(&mut self, now: Instant) -> bool {
-        let mut is_changed: bool = false;
+        let mut is_changed = false;
         for entry in self.0.values_mut() {
             if entry.due.take_if(|due| *due <= now).is_some() {
                 entry.attribute.published = entry.attribute.value.clone().filter(|_| !entry.is_private);

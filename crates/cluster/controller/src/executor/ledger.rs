@@ -44,7 +44,7 @@ pub(super) struct Ledger {
 
 impl Ledger {
     pub fn new() -> Self {
-        let summary: Instance = Instance::unknown();
+        let summary = Instance::unknown();
         Self {
             summary,
             started: None,
@@ -106,7 +106,7 @@ impl Ledger {
 
     /// Forgets the history. The level stays as a hint for a node that must stop everything.
     pub fn reset(&mut self) {
-        let summary: Instance = Instance { level: self.summary.level, ..Instance::unknown() };
+        let summary = Instance { level: self.summary.level, ..Instance::unknown() };
         *self = Self { summary, started: self.started.take(), ..Self::new() };
     }
 
@@ -128,14 +128,14 @@ impl Ledger {
 
     /// Drops the results of recurring operations that do not run any more.
     pub fn retain_recurring(&mut self, is_running: impl Fn(&OperationRecord) -> bool) -> bool {
-        let before: usize = self.recurring.len();
+        let before = self.recurring.len();
         self.recurring.retain(is_running);
         self.recurring.len() != before
     }
 
     /// Takes in a call's result. Returns `None` if nothing has changed, else whether the call failed.
     pub fn record(&mut self, entry: &Entry<'_>) -> Option<bool> {
-        let mut record: OperationRecord = self.new_record(entry);
+        let mut record = self.new_record(entry);
         let is_same = |earlier: &OperationRecord| {
             (&earlier.action, earlier.interval_ms) == (&record.action, record.interval_ms)
         };
@@ -151,9 +151,9 @@ impl Ledger {
             exit_reason: String::new(),
             ..record.clone()
         });
-        let has_failed: bool = has_failed(&record);
+        let has_failed = has_failed(&record);
         let operation = entry.definition.primitive().operation(&entry.call.action, entry.call.interval);
-        let is_ignored: bool = operation.is_some_and(|operation| operation.on_fail == Some(OnFail::Ignore));
+        let is_ignored = operation.is_some_and(|operation| operation.on_fail == Some(OnFail::Ignore));
         self.summarize(&record, has_failed && (!is_ignored || is_probe(&record)));
         if has_failed && !is_missing_here(&record) {
             self.count_failure(entry, &record, is_ignored);
@@ -180,7 +180,7 @@ impl Ledger {
             ActionType::Reload if has_failed => {}
             ActionType::Reload => {
                 for earlier in self.activation.iter_mut().chain(&mut self.role_change) {
-                    let call: Call = entry.definition.call(&earlier.action, Duration::ZERO);
+                    let call = entry.definition.call(&earlier.action, Duration::ZERO);
                     stamp(earlier, &call, entry.outcome.restart_parameters.as_ref());
                 }
             }
@@ -199,9 +199,9 @@ impl Ledger {
 
     fn new_record(&self, entry: &Entry<'_>) -> OperationRecord {
         let Entry { call, outcome, .. } = entry;
-        let interval_ms: u64 = call.interval.as_millis() as u64;
+        let interval_ms = call.interval.as_millis() as u64;
         let ends = call.meta.get("migrate_source").zip(call.meta.get("migrate_target"));
-        let mut record: OperationRecord = OperationRecord {
+        let mut record = OperationRecord {
             action: call.action.clone(),
             interval_ms,
             call_id: entry.call_id,
@@ -223,12 +223,12 @@ impl Ledger {
     /// Updates the level and the condition.
     fn summarize(&mut self, record: &OperationRecord, has_failed: bool) {
         let (was, action) = (self.summary.level, ActionType::of(&record.action));
-        let code: i32 = plain_code(record);
-        let is_refusal: bool = matches!(code, ARGS | PERM | INSTALLED | CONFIGURED);
-        let is_promoted: bool = matches!(code, RUNNING_PROMOTED | FAILED_PROMOTED);
-        let (level, condition): (Level, Condition) = match (action, has_failed) {
+        let code = plain_code(record);
+        let is_refusal = matches!(code, ARGS | PERM | INSTALLED | CONFIGURED);
+        let is_promoted = matches!(code, RUNNING_PROMOTED | FAILED_PROMOTED);
+        let (level, condition) = match (action, has_failed) {
             (ActionType::Monitor, false) if is_probe(record) => {
-                let active: Level = if is_promoted { Level::Promoted } else { Level::Started };
+                let active = if is_promoted { Level::Promoted } else { Level::Started };
                 (if code == NOT_RUNNING { Level::Stopped } else { active }, Condition::Good)
             }
             // Until its stop, the source of a migration counts as active.
@@ -242,17 +242,17 @@ impl Ledger {
             (_, true) if is_promoted => (Level::Promoted, Condition::Failed),
             (_, true) => (was.max(Level::Started), Condition::Failed),
         };
-        let was_failed: bool = self.summary.condition == Condition::Failed;
+        let was_failed = self.summary.condition == Condition::Failed;
         self.summary.is_recovering = was_failed && action == ActionType::Stop && !has_failed;
         // One monitor's success does not outweigh the failure of another, or of an action.
         let mut others = self.activation.iter().chain(&self.role_change).chain(&self.recurring);
-        let stays_failed: bool = was_failed && record.interval_ms > 0 && others.any(self::has_failed);
+        let stays_failed = was_failed && record.interval_ms > 0 && others.any(self::has_failed);
         self.summary.level = level;
         self.summary.condition = if stays_failed { Condition::Failed } else { condition };
     }
 
     fn count_failure(&mut self, entry: &Entry<'_>, record: &OperationRecord, is_ignored: bool) {
-        let infinity: u32 = Score::INFINITY.value().unsigned_abs();
+        let infinity = Score::INFINITY.value().unsigned_abs();
         let action = ActionType::of(&record.action);
         let increment: u32 = match action {
             _ if is_ignored => 0,
@@ -304,7 +304,7 @@ fn is_expected(record: &OperationRecord) -> bool {
 
 /// A probe may find a resource in any role.
 fn has_failed(record: &OperationRecord) -> bool {
-    let is_found: bool =
+    let is_found =
         record.execution == ExecutionStatus::Done && matches!(plain_code(record), SUCCESS | RUNNING_PROMOTED);
     !(is_expected(record) || is_probe(record) && is_found)
 }

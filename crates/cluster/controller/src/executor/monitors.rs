@@ -33,15 +33,15 @@ impl Monitors {
 
     /// Replaces the monitors by those of a level. Unchanged ones keep their timers.
     pub fn arm(&mut self, definition: &Definition, level: Level, now: Instant) {
-        let mut earlier: Vec<Monitor> = std::mem::take(&mut self.0);
+        let mut earlier = std::mem::take(&mut self.0);
         for operation in recurring(definition, level) {
-            let call: Call = definition.call(&operation.name, operation.interval);
+            let call = definition.call(&operation.name, operation.interval);
             let is_same = |monitor: &Monitor| {
-                let own: &Call = &monitor.call;
+                let own = &monitor.call;
                 (&own.action, own.interval, own.timeout, &own.parameters)
                     == (&call.action, call.interval, call.timeout, &call.parameters)
             };
-            let delay: Duration = operation.start_delay.max(operation.interval.min(FIRST_RUN_DELAY));
+            let delay = operation.start_delay.max(operation.interval.min(FIRST_RUN_DELAY));
             self.0.push(match earlier.iter().position(is_same) {
                 Some(at) => Monitor { call, ..earlier.swap_remove(at) },
                 None => Monitor { call, due: Some(now + delay), has_run: false },
@@ -56,7 +56,7 @@ impl Monitors {
     /// Takes the monitor that has been due for longest.
     pub fn take_due(&mut self, now: Instant) -> Option<Call> {
         let due = self.0.iter_mut().filter(|monitor| monitor.due.is_some_and(|due| due <= now));
-        let monitor: &mut Monitor = due.min_by_key(|monitor| monitor.due)?;
+        let monitor = due.min_by_key(|monitor| monitor.due)?;
         monitor.due = None;
         Some(monitor.call.clone())
     }

@@ -27,7 +27,7 @@ pub(super) struct Context {
 
 impl Context {
     pub fn new(node: &str, configuration: Arc<Configuration>, transient: &Attributes, is_dc: bool) -> Self {
-        let attributes: Attributes = configuration.node_attributes(node, transient, is_dc);
+        let attributes = configuration.node_attributes(node, transient, is_dc);
         Self { node: node.to_owned(), configuration, attributes, last_call_id: Cell::new(0) }
     }
 
@@ -165,7 +165,7 @@ impl LocalResource {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        let next: Option<Instant> = self.queue.front().map(|queued| queued.due);
+        let next = self.queue.front().map(|queued| queued.due);
         next.or(self.monitors.deadline()).filter(|_| self.running.is_none())
     }
 
@@ -173,16 +173,16 @@ impl LocalResource {
         if ticket.is_none() && self.queue.back().is_some_and(|last| last.task == task) {
             return;
         }
-        let definition: Option<Definition> = context.definition(&self.id);
+        let definition = context.definition(&self.id);
         let operation = definition.as_ref().zip(task.action());
         let operation = operation.and_then(|(own, action)| own.primitive().operation(action, Duration::ZERO));
-        let due: Instant = now + operation.map_or(Duration::ZERO, |operation| operation.start_delay);
+        let due = now + operation.map_or(Duration::ZERO, |operation| operation.start_delay);
         self.queue.push_back(Queued { ticket, task, definition, due });
     }
 
     /// Returns whether any task was dropped.
     pub fn withdraw(&mut self, origin: Origin) -> bool {
-        let before: usize = self.queue.len();
+        let before = self.queue.len();
         self.queue.retain(|queued| queued.ticket.is_none_or(|ticket| ticket.origin != origin));
         self.queue.len() != before
     }
@@ -190,7 +190,7 @@ impl LocalResource {
     /// Begins the next task or the next due monitor.
     pub fn begin(&mut self, context: &Context, now: Time) -> Option<Call> {
         // A hung monitor must not delay a cleanup. Its result is discarded.
-        let is_in_task: bool = self.running.as_ref().is_some_and(|running| running.ticket.is_some());
+        let is_in_task = self.running.as_ref().is_some_and(|running| running.ticket.is_some());
         while !is_in_task
             && let Some(queued) = self.queue.pop_front_if(|queued| queued.task.action().is_none())
         {
@@ -206,7 +206,7 @@ impl LocalResource {
                     None => return self.begin(context, now),
                 },
                 None if self.queue.is_empty() => {
-                    let call: Call = self.monitors.take_due(now.monotonic)?;
+                    let call = self.monitors.take_due(now.monotonic)?;
                     (None, call, context.definition(&self.id).or_else(|| self.started().cloned())?)
                 }
                 None => return None,
@@ -220,8 +220,8 @@ impl LocalResource {
     }
 
     fn forget(&mut self, task: &Task, context: &Context, now: Instant) {
-        let summary: &Instance = self.ledger.summary();
-        let is_inactive: bool = summary.level == Level::Stopped && summary.condition != Condition::Stuck;
+        let summary = self.ledger.summary();
+        let is_inactive = summary.level == Level::Stopped && summary.condition != Condition::Stuck;
         match (task, context.configuration.primitive(&self.id)) {
             (_, None) if is_inactive => self.is_forgotten = true,
             (_, None) => self.ledger.assume_active(),
@@ -234,7 +234,7 @@ impl LocalResource {
     /// `None` if there is nothing to call.
     fn prepare(&mut self, queued: &Queued) -> Option<(Call, Definition)> {
         let Task::Run { action, meta, .. } = &queued.task else { return None };
-        let summary: &Instance = self.ledger.summary();
+        let summary = self.ledger.summary();
         let action_type = ActionType::of(action);
         // The coordinator and a local halt may both have asked for it.
         if action_type == ActionType::Demote
@@ -243,8 +243,8 @@ impl LocalResource {
         {
             return None;
         }
-        let definition: Definition = queued.definition.as_ref().or(self.started())?.clone();
-        let mut call: Call = definition.call(action, Duration::ZERO);
+        let definition = queued.definition.as_ref().or(self.started())?.clone();
+        let mut call = definition.call(action, Duration::ZERO);
         // A resource is taken down with the parameters that it was started with, but with today's timeout.
         let keeps_parameters = matches!(
             action_type,
@@ -272,7 +272,7 @@ impl LocalResource {
     }
 
     fn record(&mut self, running: &Running, outcome: &Outcome, context: &Context, now: Time) -> Completion {
-        let recorded: Option<bool> = self.ledger.record(&Entry {
+        let recorded = self.ledger.record(&Entry {
             call: &running.call,
             definition: &running.definition,
             outcome,
@@ -287,9 +287,9 @@ impl LocalResource {
     }
 
     pub fn fail(&mut self, context: &Context, now: Time) -> bool {
-        let is_idle: bool = self.level() > Level::Stopped && self.next_verb().is_none();
+        let is_idle = self.level() > Level::Stopped && self.next_verb().is_none();
         let Some(definition) = self.started().filter(|_| is_idle).cloned() else { return false };
-        let outcome: Outcome = Outcome {
+        let outcome = Outcome {
             exit_code: exit_code::GENERIC,
             reason: "Simulated failure".to_owned(),
             ..Outcome::default()
@@ -302,14 +302,14 @@ impl LocalResource {
 
     /// Returns whether anything has expired. A failed stop does not.
     pub fn expire_failures(&mut self, context: &Context, now: Time) -> bool {
-        let summary: &Instance = self.ledger.summary();
+        let summary = self.ledger.summary();
         let Some(failure) = summary.failure.as_ref().filter(|_| summary.condition != Condition::Stuck) else {
             return false;
         };
-        let age_s: u64 = u64::try_from(now.unix_s).unwrap_or_default().saturating_sub(failure.at_s);
+        let age_s = u64::try_from(now.unix_s).unwrap_or_default().saturating_sub(failure.at_s);
         let has_expired =
             |primitive: &Primitive| (1..=age_s).contains(&primitive.options.failure_timeout.as_secs());
-        let is_due: bool =
+        let is_due =
             self.next_verb().is_none() && context.configuration.primitive(&self.id).is_some_and(has_expired);
         if is_due {
             self.ledger.clear_failures();
@@ -321,12 +321,11 @@ impl LocalResource {
     /// That an inactive resource was probed says nothing once it has been removed or has another agent. Returns
     /// whether that is so.
     pub fn discard_stale_probe(&mut self, context: &Context) -> bool {
-        let summary: &Instance = self.ledger.summary();
-        let is_inactive: bool = summary.at_most() == Level::Stopped && self.next_verb().is_none();
-        let configured: Option<&Primitive> =
-            context.configuration.primitive(&self.id).filter(|_| is_inactive);
-        let probed: Option<&Primitive> = self.started().map(Definition::primitive).filter(|_| is_inactive);
-        let is_stale: bool = configured.map(|own| &own.agent) != probed.map(|own| &own.agent);
+        let summary = self.ledger.summary();
+        let is_inactive = summary.at_most() == Level::Stopped && self.next_verb().is_none();
+        let configured = context.configuration.primitive(&self.id).filter(|_| is_inactive);
+        let probed = self.started().map(Definition::primitive).filter(|_| is_inactive);
+        let is_stale = configured.map(|own| &own.agent) != probed.map(|own| &own.agent);
         if is_stale {
             self.is_forgotten = true;
             self.ledger.reset();
@@ -341,15 +340,15 @@ impl LocalResource {
         }) {
             return false;
         }
-        let summary: &Instance = self.ledger.summary();
-        let is_paused: bool = management::is_paused(&context.configuration, &self.id, &context.attributes);
-        let is_watched: bool = match summary.condition {
+        let summary = self.ledger.summary();
+        let is_paused = management::is_paused(&context.configuration, &self.id, &context.attributes);
+        let is_watched = match summary.condition {
             Condition::Good => !self.ledger.has_migrated(),
             // A monitor that has found a failure goes on, to notice a repair by hand.
             Condition::Failed => self.ledger.has_failed_monitor(),
             Condition::Unknown | Condition::Stuck | Condition::Absent => false,
         };
-        let current: Option<Definition> = context.definition(&self.id).filter(|_| is_watched && !is_paused);
+        let current = context.definition(&self.id).filter(|_| is_watched && !is_paused);
         // Until a restart or a reload, new parameters would describe something that does not run.
         let started = self.started().filter(|_| summary.level > Level::Stopped);
         match (&current, started) {

@@ -72,7 +72,7 @@ impl Step<'_> {
             Group::Daemon => 0,
             Group::Lockspace(name) => cluster_format::dlm::lockspace_id(name),
         };
-        let message: Message = Message { version: SUPPORTED[0], from: me, lockspace, body };
+        let message = Message { version: SUPPORTED[0], from: me, lockspace, body };
         self.actions.push(Action::Multicast(group, message));
     }
 }
@@ -118,7 +118,7 @@ impl Controld {
     fn receive(&mut self, group: Group, from: NodeId, bytes: &[u8], step: &mut Step<'_>) {
         let is_in_use =
             |message: &Message| group == Group::Daemon || message.version.0[..2] == SUPPORTED[0].0[..2];
-        let body: Result<Body, String> = match Message::decode(bytes) {
+        let body = match Message::decode(bytes) {
             Ok(message) if message.from != from => Err(format!("it claims to be from node {}", message.from)),
             Ok(message) if !is_in_use(&message) => Err(format!("it has protocol {}", message.version)),
             Ok(message) => Ok(message.body),

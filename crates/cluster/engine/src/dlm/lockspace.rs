@@ -436,7 +436,7 @@ impl Lockspace {
 
     /// IDs wrap around after weeks of heavy use. 0 means no lock.
     fn next_lock_id(&self) -> u32 {
-        let mut id: u32 = self.last_lock_id.wrapping_add(1);
+        let mut id = self.last_lock_id.wrapping_add(1);
         while id == 0 || self.locks.contains_key(&id) {
             id = id.wrapping_add(1);
         }

@@ -175,13 +175,13 @@ fn changes_of_all(
     let first_with = |is_meant: &dyn Fn(&LockspaceReport) -> bool| {
         lockspaces.iter().find(|(_, reports)| reports.values().any(is_meant)).map(|(name, _)| *name)
     };
-    let admitting: Option<&str> = first_with(&is_joining).or_else(|| first_with(&is_waiting));
+    let admitting = first_with(&is_joining).or_else(|| first_with(&is_waiting));
     let mut commands: BTreeMap<&str, BTreeMap<NodeId, LockspaceCommand>> = BTreeMap::new();
     for (name, reports) in &mut lockspaces {
         reports.retain(|_, report| Some(*name) == admitting || !is_waiting(report));
         commands.insert(name, changes(reports));
     }
-    let are_others_busy: bool =
+    let are_others_busy =
         commands.iter().any(|(name, changes)| Some(*name) != admitting && !changes.is_empty());
     let admits = |command: &LockspaceCommand| matches!(command, LockspaceCommand::Start { new, .. } if !new.is_empty());
     commands.retain(|name, changes| {

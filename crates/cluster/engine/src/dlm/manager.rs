@@ -142,14 +142,14 @@ impl Manager {
                     out.extend(to_notify.map(|(id, _)| Output::Event(*id, ClientEvent::NodeFailed)));
                 }
                 let mut effects = Vec::new();
-                let departed_slots: Vec<u16> = entry.lockspace.start(members, &new, &mut effects);
+                let departed_slots = entry.lockspace.start(members, &new, &mut effects);
                 for (id, client) in &mut entry.clients {
                     let event: Option<ClientEvent> =
                         client.recovery_watch.as_mut().and_then(|watch| watch.start(&departed_slots));
                     out.extend(event.map(|event| Output::Event(*id, event)));
                 }
                 if self.has_kernel_peers {
-                    let members: Vec<NodeId> = entry.lockspace.members().to_vec();
+                    let members = entry.lockspace.members().to_vec();
                     self.open_kernel_sessions(&members, &new);
                 } else {
                     self.restart_sessions(name, &lost, &new, initial_sequence);
@@ -227,7 +227,7 @@ impl Manager {
             return self.run_deferred(&name, out);
         }
         let Some(name) = self.clients.get(&client).cloned() else {
-            let is_resume: bool = matches!(request, ClientRequest::Resume(_));
+            let is_resume = matches!(request, ClientRequest::Resume(_));
             return out.push(refusal(
                 client,
                 if is_resume { &RequestError::NotResumable } else { &RequestError::NotJoined },
@@ -279,7 +279,7 @@ impl Manager {
 
     /// Handles a packet from a peer: acknowledges it and passes it to its lockspace.
     pub fn receive(&mut self, from: NodeId, packet: Packet, out: &mut Vec<Output>) {
-        let has_session: bool = match self.has_kernel_peers {
+        let has_session = match self.has_kernel_peers {
             true => self.midcomms.contains_key(&from),
             false => self.shares_lockspace_with(from),
         };
@@ -438,10 +438,10 @@ impl Manager {
 
     /// If the lockspace is running, confirms pending joins and executes the deferred requests in order.
     fn run_deferred(&mut self, name: &str, out: &mut Vec<Output>) {
-        let has_kernel_peers: bool = self.has_kernel_peers;
+        let has_kernel_peers = self.has_kernel_peers;
         loop {
             let entry = self.entry_mut(name);
-            let is_admitted: bool = !has_kernel_peers || entry.group.is_admitted;
+            let is_admitted = !has_kernel_peers || entry.group.is_admitted;
             if !entry.is_started || !is_admitted || entry.must_leave || !entry.lockspace.is_running() {
                 return;
             }
@@ -449,7 +449,7 @@ impl Manager {
                 entry.generation = entry.lockspace.generation();
                 entry.last_running_members = entry.lockspace.members().to_vec();
             }
-            let joined: ClientEvent =
+            let joined =
                 ClientEvent::Joined { slot: entry.lockspace.slot(), has_kernel_peers, can_resume: true };
             for (id, client) in &mut entry.clients {
                 if !std::mem::replace(&mut client.has_joined, true) {
@@ -510,7 +510,7 @@ impl Manager {
                     effects.extend(further);
                 }
                 Effect::Blocking(number, mode) => {
-                    let entry: &mut LockspaceEntry = self.entry_mut(name);
+                    let entry = self.entry_mut(name);
                     let Some(&(id, lock)) = entry.owners.get(&number) else { continue };
                     entry.clients.entry(id).and_modify(|client| client.resume.record_bast(lock, mode));
                     out.push(Output::Event(id, ClientEvent::Blocking { lock, mode }));

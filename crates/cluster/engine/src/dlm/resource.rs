@@ -308,12 +308,12 @@ impl LockQueues {
     /// waits for a lock behind it would wait for ever.
     fn order_recovered_conversions(&mut self) {
         let blocks = |holder: &Lock, waiter: &Lock| {
-            let modes: Option<(Mode, Mode)> = holder.granted.zip(waiter.requested);
+            let modes = holder.granted.zip(waiter.requested);
             holder.id != waiter.id
                 && modes.is_some_and(|(granted, wanted)| !granted.is_compatible_with(wanted))
         };
         for next in 0..self.converting.len() {
-            let rest: &mut [Lock] = &mut self.converting[next..];
+            let rest = &mut self.converting[next..];
             if let Some(at) = rest.iter().position(|waiter| !rest.iter().any(|holder| blocks(holder, waiter)))
             {
                 rest[..=at].rotate_right(1);

@@ -401,7 +401,7 @@ fn a_node_that_rejoins_at_once_leaves_no_stale_locks() {
         while cluster.decide() {}
         cluster.settle();
         let has = |id: u32, client| {
-            let node: &Node = &cluster.nodes[id as usize - 1];
+            let node = &cluster.nodes[id as usize - 1];
             node.clients[&client].locks.values().any(|(_, mode, _)| *mode == Some(Mode::Ex))
         };
         assert!(has(1, 1) != has(3, 3), "name {names}: exactly one waiter holds it now");
@@ -529,7 +529,7 @@ fn packets_from_an_evicted_node_are_ignored() {
     for names in 10..20 {
         cluster.lock(2, 2, names, Mode::Ex);
     }
-    let repeated: Vec<Packet> = cluster.node(2).manager.unacked(1);
+    let repeated = cluster.node(2).manager.unacked(1);
     assert!(!repeated.is_empty(), "some of these names have their master or directory on node 1");
     cluster.lose(2);
     cluster.settle();

@@ -56,13 +56,13 @@ struct InfoBytes {
 impl ChangeReport {
     pub(super) fn decode(header: &Header, bytes: &[u8]) -> Result<Self, Malformed> {
         let (info, rest): (InfoBytes, &[u8]) = read("a membership change", bytes)?;
-        let (ids, id_bytes): (usize, usize) = (info.ids.get() as usize, info.id_bytes.get() as usize);
+        let (ids, id_bytes) = (info.ids.get() as usize, info.id_bytes.get() as usize);
         if ids > MEMBERS_MAX || id_bytes < size_of::<U32>() || rest.len() / id_bytes < ids {
             return Err(Malformed::Size { what: "the members of a change", bytes: rest.len() });
         }
         let member = |entry: &[u8]| read::<U32>("a member", entry).map(|(node, _)| node.get());
-        let [members, joined, removed, failed]: [u32; 4] = info.counts.map(U32::get);
-        let flags: u32 = header.flags.get();
+        let [members, joined, removed, failed] = info.counts.map(U32::get);
+        let flags = header.flags.get();
         Ok(Self {
             sequence: header.data.get(),
             is_joining: flags & JOINING != 0,
@@ -81,7 +81,7 @@ impl ChangeReport {
             (flag(self.is_joining, JOINING) | flag(self.has_plocks, HAVE_PLOCKS) | flag(self.is_nack, NACK))
                 .into();
         let ChangeCounts { members, joined, removed, failed }: ChangeCounts = self.counts;
-        let info: InfoBytes = InfoBytes {
+        let info = InfoBytes {
             info_bytes: (size_of::<InfoBytes>() as u32).into(),
             id_bytes: (size_of::<U32>() as u32).into(),
             ids: (self.members.len() as u32).into(),

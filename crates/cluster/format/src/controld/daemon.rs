@@ -36,7 +36,7 @@ pub struct Protocol {
 impl Protocol {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let (fields, _): ([[U16; 4]; 4], &[u8]) = read("a protocol message", bytes)?;
-        let versions: [Version; 4] = fields.map(|[a, b, c, _]| Version([a, b, c].map(U16::get)));
+        let versions = fields.map(|[a, b, c, _]| Version([a, b, c].map(U16::get)));
         let given: usize = if versions[2].0[0] == 0 { 2 } else { 4 };
         if versions[..given].iter().any(|version| version.0.contains(&0)) {
             return Err(Malformed::Kind { what: "a part of a protocol version", found: 0 });
@@ -49,8 +49,8 @@ impl Protocol {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let run: [Version; 2] = self.run.unwrap_or_default();
-        let mut fields: [[U16; 4]; 4] =
+        let run = self.run.unwrap_or_default();
+        let mut fields =
             [self.max[0], self.max[1], run[0], run[1]].map(|Version([a, b, c])| [a, b, c, 0].map(U16::new));
         fields[2][3] = U16::new(if self.is_stateful { STATEFUL } else { 0 });
         fields.as_bytes().to_vec()
@@ -104,7 +104,7 @@ impl FenceReport {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let report: FenceBytes = FenceBytes {
+        let report = FenceBytes {
             version: 0.into(),
             flags: self.flags.into(),
             node: self.node.into(),

@@ -129,7 +129,7 @@ impl PlockRequest {
 
     pub(super) fn encode(&self, lockspace: u32) -> Vec<u8> {
         let Plock { inode, start, end, owner, node, pid, exclusive }: Plock = self.lock;
-        let info: InfoBytes = InfoBytes {
+        let info = InfoBytes {
             version: INFO_VERSION.map(U32::new),
             operation: match self.operation {
                 PlockOperation::Try | PlockOperation::Wait => LOCK,
@@ -156,12 +156,11 @@ impl PlockRequest {
 impl PlocksData {
     pub(super) fn decode(sequence: u32, bytes: &[u8]) -> Result<Self, Malformed> {
         let (resource, rest): (ResourceBytes, &[u8]) = read("a file's plocks", bytes)?;
-        let (locks, _): (&[LockBytes], &[u8]) =
-            <[LockBytes]>::ref_from_prefix_with_elems(rest, resource.locks.get() as usize)
-                .map_err(|_| Malformed::Size { what: "a list of plocks", bytes: rest.len() })?;
+        let (locks, _) = <[LockBytes]>::ref_from_prefix_with_elems(rest, resource.locks.get() as usize)
+            .map_err(|_| Malformed::Size { what: "a list of plocks", bytes: rest.len() })?;
         let lock = |&LockBytes { start, end, owner, pid, node, exclusive, waiting, .. }: &LockBytes| {
             let exclusive: U32 = u32::from(exclusive != 0).into();
-            let lock: Plock = Plock { inode: resource.inode, start, end, owner, node, pid, exclusive };
+            let lock = Plock { inode: resource.inode, start, end, owner, node, pid, exclusive };
             Ok((checked(lock)?, waiting != 0))
         };
         Ok(Self {
@@ -174,17 +173,17 @@ impl PlocksData {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let resource: ResourceBytes = ResourceBytes {
+        let resource = ResourceBytes {
             inode: self.inode.into(),
             owning_node: self.owning_node.into(),
             locks: (self.locks.len() as u32).into(),
             flags: U32::new(if self.is_continued { CONTINUED } else { 0 }),
             pad: 0.into(),
         };
-        let mut bytes: Vec<u8> = resource.as_bytes().to_vec();
+        let mut bytes = resource.as_bytes().to_vec();
         for &(Plock { start, end, owner, node, pid, exclusive, .. }, is_waiting) in &self.locks {
-            let (exclusive, waiting): (u8, u8) = (u8::from(exclusive != 0), u8::from(is_waiting));
-            let lock: LockBytes = LockBytes { start, end, owner, pid, node, exclusive, waiting, pad: [0; 6] };
+            let (exclusive, waiting) = (u8::from(exclusive != 0), u8::from(is_waiting));
+            let lock = LockBytes { start, end, owner, pid, node, exclusive, waiting, pad: [0; 6] };
             bytes.extend_from_slice(lock.as_bytes());
         }
         bytes

@@ -77,9 +77,9 @@ impl ChannelSender {
     /// # Errors
     /// If the connection is closed or the write times out.
     pub fn send<T: Serialize>(&mut self, message: &T) -> io::Result<()> {
-        let associated_data: Vec<u8> = self.direction.next_associated_data();
-        let sealed: Vec<u8> = self.direction.codec.seal(&associated_data, &serde_json::to_vec(message)?);
-        let frame: Vec<u8> = [&(sealed.len() as u32).to_be_bytes()[..], &sealed].concat();
+        let associated_data = self.direction.next_associated_data();
+        let sealed = self.direction.codec.seal(&associated_data, &serde_json::to_vec(message)?);
+        let frame = [&(sealed.len() as u32).to_be_bytes()[..], &sealed].concat();
         self.socket.write_all(&self.encryptor.encrypt(&frame)?)
     }
 
@@ -103,10 +103,10 @@ impl ChannelReceiver {
     /// # Errors
     /// If the connection closes, or the message is oversized, malformed or fails authentication.
     pub fn receive<T: DeserializeOwned>(&mut self) -> io::Result<T> {
-        let ticket: Option<Ticket> = self.ticket.take();
+        let ticket = self.ticket.take();
         let mut length: [u8; 4] = [0; 4];
         self.reader.read_exact(&mut length)?;
-        let length: u32 = u32::from_be_bytes(length);
+        let length = u32::from_be_bytes(length);
         if length > ticket.as_ref().map_or(MESSAGE_BYTES_MAX, |_| FIRST_MESSAGE_BYTES_MAX) {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -116,7 +116,7 @@ impl ChannelReceiver {
         let mut sealed: Vec<u8> = Vec::new();
         // Grow the buffer as data arrives, instead of trusting the announced length.
         (&mut self.reader).take(length.into()).read_to_end(&mut sealed)?;
-        let associated_data: Vec<u8> = self.direction.next_associated_data();
+        let associated_data = self.direction.next_associated_data();
         let plain = self.direction.codec.unseal(&associated_data, &sealed);
         Ok(serde_json::from_slice(&plain.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?)?)
     }

@@ -20,7 +20,7 @@ impl Channels {
     pub fn survey(&self, peers: impl Fn() -> Vec<Vec<SocketAddr>>) {
         let mut passed: Option<(Vec<Vec<SocketAddr>>, Instant)> = None;
         loop {
-            let peers: Vec<Vec<SocketAddr>> = if self.tls.mode() == Mode::Off { Vec::new() } else { peers() };
+            let peers = if self.tls.mode() == Mode::Off { Vec::new() } else { peers() };
             if passed.as_ref().is_none_or(|(those, at)| *those != peers || at.elapsed() >= SETTLED_INTERVAL) {
                 let attempt = |address: &SocketAddr| {
                     Some((address.ip(), self.connect_without_linger(*address).ok()?.to.uses_tls()))

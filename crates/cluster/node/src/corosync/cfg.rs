@@ -59,7 +59,7 @@ impl Cfg {
     pub fn connect() -> Result<Self, CorosyncError> {
         let library: *mut c_void = open(c"libcfg.so.7")?;
         // SAFETY: the types match corosync/cfg.h for this soname.
-        let functions: Functions = unsafe {
+        let functions = unsafe {
             Functions {
                 initialize: find(library, c"corosync_cfg_initialize")?,
                 replyto_shutdown: find(library, c"corosync_cfg_replyto_shutdown")?,
@@ -90,7 +90,7 @@ impl Cfg {
 
     /// Answers a request to shut Corosync down, if one has arrived. Returns whether one had.
     pub fn answer_shutdown_request(&self, agrees: bool) -> Result<bool, CorosyncError> {
-        let is_requested: bool = self.connection.dispatch(|| IS_SHUTDOWN_REQUESTED.take())?;
+        let is_requested = self.connection.dispatch(|| IS_SHUTDOWN_REQUESTED.take())?;
         if is_requested {
             // SAFETY: the handle is valid. If Corosync misses the answer, it does not shut down.
             unsafe { (self.functions.replyto_shutdown)(self.connection.handle(), agrees.into()) };
@@ -110,7 +110,7 @@ impl Cfg {
     pub fn addresses(&self, node: u32) -> Result<Vec<IpAddr>, CorosyncError> {
         let (mut count, mut all): (c_int, [NodeAddress; LINKS_MAX]) = Default::default();
         // SAFETY: the library writes the count, and at most `LINKS_MAX` addresses.
-        let code: c_int = unsafe {
+        let code = unsafe {
             (self.functions.get_node_addrs)(
                 self.connection.handle(),
                 node,

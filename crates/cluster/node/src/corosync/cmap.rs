@@ -24,17 +24,17 @@ impl Cmap {
         // SAFETY: the types match corosync/cmap.h for this soname, and the out-pointer refers to a live integer.
         unsafe {
             let initialize: unsafe extern "C" fn(*mut u64) -> c_int = find(library, c"cmap_initialize")?;
-            let connection: Connection = Connection::open(library, "cmap", |handle| initialize(handle))?;
+            let connection = Connection::open(library, "cmap", |handle| initialize(handle))?;
             Ok(Self { get: find(library, c"cmap_get")?, connection })
         }
     }
 
     fn bytes(&self, key: &str) -> Result<Option<Vec<u8>>, CorosyncError> {
-        let key: CString = CString::new(key).expect("keys contain no NUL");
+        let key = CString::new(key).expect("keys contain no NUL");
         let (mut value, mut len, mut kind): (Vec<u8>, usize, c_int) =
             (vec![0; VALUE_BYTES_MAX], VALUE_BYTES_MAX, 0);
         // SAFETY: the library writes at most `len` bytes of the value, and then its length and type.
-        let code: c_int = unsafe {
+        let code = unsafe {
             (self.get)(self.connection.handle(), key.as_ptr(), value.as_mut_ptr(), &mut len, &mut kind)
         };
         if code == NO_SUCH_KEY {

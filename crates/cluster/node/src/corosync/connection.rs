@@ -40,8 +40,7 @@ impl Connection {
             let (dispatch, finalize) = (find(library, &name("dispatch"))?, find(library, &name("finalize"))?);
             let mut handle: u64 = 0;
             checked("connecting", initialize(&mut handle))?;
-            let mut connection: Self =
-                Self { handle, socket: -1, dispatch, finalize, _one_thread: PhantomData };
+            let mut connection = Self { handle, socket: -1, dispatch, finalize, _one_thread: PhantomData };
             checked("socket", fd_get(handle, &mut connection.socket))?;
             Ok(connection)
         }
@@ -61,8 +60,8 @@ impl Connection {
     /// connection is lost, so that no event is left for another connection of this thread.
     pub(super) fn dispatch<T>(&self, take: impl FnOnce() -> T) -> Result<T, CorosyncError> {
         // SAFETY: the handle is valid, and the callbacks run on this thread.
-        let code: c_int = unsafe { (self.dispatch)(self.handle, DISPATCH_ALL) };
-        let events: T = take();
+        let code = unsafe { (self.dispatch)(self.handle, DISPATCH_ALL) };
+        let events = take();
         accepted("events", code).map(|_| events)
     }
 }

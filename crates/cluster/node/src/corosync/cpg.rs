@@ -112,7 +112,7 @@ unsafe extern "C" fn on_change(
     joined_len: usize,
 ) {
     // SAFETY: guaranteed by the contract of `cpg_confchg_fn_t`.
-    let [members, left, joined]: [&[Address]; 3] =
+    let [members, left, joined] =
         unsafe { [list(members, members_len), list(left, left_len), list(joined, joined_len)] };
     let process = |address: &Address| (address.node, address.process);
     let reason = |address: &Address| match address.reason {
@@ -156,7 +156,7 @@ impl ProcessGroup {
     pub fn connect(name: &[u8]) -> Result<Self, CorosyncError> {
         let library: *mut c_void = open(c"libcpg.so.4")?;
         // SAFETY: the types match corosync/cpg.h for this soname.
-        let functions: Functions = unsafe {
+        let functions = unsafe {
             Functions {
                 model_initialize: find(library, c"cpg_model_initialize")?,
                 join: find(library, c"cpg_join")?,
@@ -168,8 +168,8 @@ impl ProcessGroup {
         };
         let mut bytes: [u8; NAME_BYTES_MAX] = [0; NAME_BYTES_MAX];
         bytes[..name.len()].copy_from_slice(name);
-        let name: Name = Name { len: name.len() as u32, bytes };
-        let mut model: Model = Model {
+        let name = Name { len: name.len() as u32, bytes };
+        let mut model = Model {
             model: MODEL_V1,
             deliver: on_message,
             change: on_change,
@@ -177,7 +177,7 @@ impl ProcessGroup {
             flags: INITIAL_RING,
         };
         // SAFETY: the pointers have the expected types and outlive the call. The library copies the model.
-        let connection: Connection = unsafe {
+        let connection = unsafe {
             Connection::open(library, "cpg", |handle| {
                 (functions.model_initialize)(handle, MODEL_V1, &mut model, ptr::null_mut())
             })?
@@ -199,8 +199,7 @@ impl ProcessGroup {
 
     /// The nodes that have a member of the group, whether or not this connection has joined it.
     pub fn nodes(&self) -> Result<Vec<u32>, CorosyncError> {
-        let (mut all, mut count): ([Address; MEMBERS_MAX], c_int) =
-            ([Address::default(); MEMBERS_MAX], MEMBERS_MAX as c_int);
+        let (mut all, mut count) = ([Address::default(); MEMBERS_MAX], MEMBERS_MAX as c_int);
         // SAFETY: the library only reads the name, and writes the count and at most `MEMBERS_MAX` addresses.
         checked("a group's members", unsafe {
             (self.functions.membership_get)(
@@ -228,8 +227,7 @@ impl ProcessGroup {
     /// Sends a message to all members, including this one. Returns `false` if Corosync is busy and the caller
     /// must retry.
     pub fn multicast(&self, message: &[u8]) -> Result<bool, CorosyncError> {
-        let bytes: libc::iovec =
-            libc::iovec { iov_base: message.as_ptr().cast_mut().cast(), iov_len: message.len() };
+        let bytes = libc::iovec { iov_base: message.as_ptr().cast_mut().cast(), iov_len: message.len() };
         // SAFETY: the library only reads the message, and only during the call.
         accepted("a message", unsafe {
             (self.functions.mcast_joined)(self.connection.handle(), AGREED, &bytes, 1)

@@ -31,7 +31,7 @@ thread_local! {
 /// `members` must point to `len` node ids.
 unsafe extern "C" fn on_quorum(_: u64, is_quorate: u32, ring: u64, len: u32, members: *const u32) {
     // SAFETY: guaranteed by the contract of `quorum_notification_fn_t`.
-    let members: Vec<u32> = unsafe { list(members, len as usize) }.to_vec();
+    let members = unsafe { list(members, len as usize) }.to_vec();
     EVENTS.with_borrow_mut(|all| all.push(QuorumEvent { is_quorate: is_quorate != 0, ring, members }));
 }
 
@@ -52,7 +52,7 @@ impl Quorum {
     pub fn connect() -> Result<Self, CorosyncError> {
         let library: *mut c_void = open(c"libquorum.so.5")?;
         // SAFETY: the types match corosync/quorum.h for this soname.
-        let functions: Functions = unsafe {
+        let functions = unsafe {
             Functions {
                 initialize: find(library, c"quorum_initialize")?,
                 trackstart: find(library, c"quorum_trackstart")?,
@@ -61,7 +61,7 @@ impl Quorum {
         };
         let (mut kind, notify): (u32, Notify) = (0, on_quorum);
         // SAFETY: the pointers have the expected types and outlive the call. The library copies the callback.
-        let connection: Connection = unsafe {
+        let connection = unsafe {
             Connection::open(library, "quorum", |handle| (functions.initialize)(handle, &notify, &mut kind))?
         };
         // SAFETY: the handle is valid.

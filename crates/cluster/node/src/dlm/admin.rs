@@ -9,7 +9,7 @@ use cluster_api::dlm::ClientRequest;
 use cluster_api::dlm::admin::{LockspaceStatus, PlockStatus, Reply, Request};
 use cluster_format::NodeId;
 use control::ControlError;
-use threads::{Instant, JoinHandle, MutexGuard};
+use threads::Instant;
 
 use super::controld::{ClusterInfo, ClusterInfoError, GroupState, UnfenceError, unfence};
 use super::protocol::ProtocolError;
@@ -79,7 +79,7 @@ impl DlmService {
         if self.is_running() {
             return Ok(());
         }
-        let info: Option<ClusterInfo> = self.settings().map(ClusterInfo::read).transpose()?;
+        let info = self.settings().map(ClusterInfo::read).transpose()?;
         self.settings().iter().try_for_each(|settings| unfence(&settings.fencing, self.me))?;
         let groups: Option<GroupState> = info.as_ref().map(GroupState::new).transpose()?;
         let mut state = self.state();
@@ -104,13 +104,10 @@ impl DlmService {
         let number = state.runs;
         (state.groups, state.was_abandoned) = (groups, false);
         info.iter().for_each(|info| state.reachability = Reachability::new(info.token, info.consensus));
-        let corosync_thread: Option<JoinHandle<()>> =
-            self.settings().cloned().zip(info).map(|(settings, info)| {
-                let dlm: Arc<Self> = Arc::clone(self);
-                threads::spawn_joinable("corosync", move || {
-                    dlm.follow_corosync(number, &settings, info.token)
-                })
-            });
+        let corosync_thread = self.settings().cloned().zip(info).map(|(settings, info)| {
+            let dlm = Arc::clone(self);
+            threads::spawn_joinable("corosync", move || dlm.follow_corosync(number, &settings, info.token))
+        });
         state.run = Some(Running { number, listeners: listeners.clone(), stop_clients, corosync_thread });
         state.log_event("the lock manager has started".to_owned());
         drop(state);
@@ -120,7 +117,7 @@ impl DlmService {
         }
         let dlm = Arc::clone(self);
         threads::spawn(move || dlm.run_timers(number));
-        let dlm: Arc<Self> = Arc::clone(self);
+        let dlm = Arc::clone(self);
         threads::spawn(move || dlm.upgrade_connections(number));
 
         Ok(())
@@ -158,7 +155,7 @@ impl DlmService {
             }
             state = self.changed.wait_timeout(state, RETRY_INTERVAL).0;
         }
-        let corosync_thread: Option<JoinHandle<()>> = state.end_run();
+        let corosync_thread = state.end_run();
         drop(state);
         if let Some(thread) = corosync_thread {
             thread.join();
@@ -185,7 +182,7 @@ impl DlmService {
     }
 
     fn acknowledge_fencing(self: &Arc<Self>, node: NodeId) -> Result<(), AdminError> {
-        let mut state: MutexGuard<'_, State> = self.state();
+        let mut state = self.state();
         match self.drive_groups(&mut state, |controld, step| controld.acknowledge_fencing(node, step)) {
             Some(true) => Ok(()),
             Some(false) => Err(AdminError::NoFencingNeeded(node)),

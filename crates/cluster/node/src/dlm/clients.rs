@@ -68,7 +68,7 @@ impl DlmService {
         let mut incoming = BufReader::new(Requests { stream, may_time_out: false });
         while let Some(bytes) = self.next_request(&mut incoming) {
             queue.wait_for_space();
-            let request: Result<ClientRequest, String> = self.accept_request(&bytes);
+            let request = self.accept_request(&bytes);
             // A batch of locks or unlocks gets one write of replies, and one to each other node.
             let more: Vec<ClientRequest> = match request {
                 Ok(ClientRequest::Lock { .. } | ClientRequest::Unlock { .. }) => {
@@ -125,7 +125,7 @@ impl DlmService {
 
     /// Decodes a request, or says why the client is refused.
     fn accept_request(&self, bytes: &[u8]) -> Result<ClientRequest, String> {
-        let request: ClientRequest = frame::decode("request", bytes).map_err(|why| why.to_string())?;
+        let request = frame::decode("request", bytes).map_err(|why| why.to_string())?;
         if let ClientRequest::Join(name) = &request {
             self.check_protocols(name).map_err(|why| why.to_string())?;
         }
@@ -135,10 +135,9 @@ impl DlmService {
 
 /// Takes the next request if it has been read completely, and asks for a new lock or releases one.
 fn take_buffered_lock(incoming: &mut BufReader<Requests>) -> Option<ClientRequest> {
-    let mut rest: &[u8] = incoming.buffer();
-    let request: ClientRequest =
-        frame::decode("request", &frame::receive(&mut rest, "request", None).ok()?).ok()?;
-    let length: usize = incoming.buffer().len() - rest.len();
+    let mut rest = incoming.buffer();
+    let request = frame::decode("request", &frame::receive(&mut rest, "request", None).ok()?).ok()?;
+    let length = incoming.buffer().len() - rest.len();
     matches!(request, ClientRequest::Lock { .. } | ClientRequest::Unlock { .. }).then(|| {
         incoming.consume(length);
         request

@@ -62,18 +62,18 @@ impl DlmService {
     /// Accepts connections from other nodes until the socket is shut down.
     pub(super) fn listen(self: &Arc<Self>, listener: &dyn Listener) {
         let is_tls_port = listener.address().port() == self.tls_port();
-        let refusals: LogLimit = LogLimit::new();
+        let refusals = LogLimit::new();
         while let Some((socket, caller)) = listener.accept() {
             let is_caller =
                 |(node, addresses): (&NodeId, &Vec<IpAddr>)| addresses.contains(&caller).then_some(*node);
-            let found: Option<NodeId> = self.state().addresses.iter().find_map(is_caller);
+            let found = self.state().addresses.iter().find_map(is_caller);
             let Some(node) = found.filter(|node| *node != self.me) else {
                 if refusals.admits(None, caller) {
                     tracing::warn!(%caller, "rejected a DLM connection from a host that is not a cluster node; check the firewall for port 21064");
                 }
                 continue;
             };
-            let dlm: Arc<Self> = Arc::clone(self);
+            let dlm = Arc::clone(self);
             match (is_tls_port, self.tls.mode()) {
                 (true, Mode::Off) => _ = socket.send(&Session::MISMATCH_ALERT, false),
                 (false, Mode::Required) => self.tls.failed(caller, &tls::Error::PeerInClear),
@@ -104,8 +104,8 @@ impl DlmService {
         if state.run.is_none() || !state.connecting.insert((node, may_fall_back)) {
             return;
         }
-        let dlm: Arc<Self> = Arc::clone(self);
-        let addresses: Vec<IpAddr> = state.addresses.get(&node).cloned().unwrap_or_default();
+        let dlm = Arc::clone(self);
+        let addresses = state.addresses.get(&node).cloned().unwrap_or_default();
         // The kernel accepts a connection only from the address that Corosync has for this node.
         let own = self.settings().and_then(|_| state.addresses.get(&self.me)?.first().copied());
         let source = own.map_or(Source::Any, Source::Address);
@@ -118,7 +118,7 @@ impl DlmService {
     }
 
     fn dial(&self, source: Source, peer: IpAddr, may_fall_back: bool) -> Option<Connection> {
-        let (mode, port): (Mode, u16) = (self.tls.mode(), self.tls_port());
+        let (mode, port) = (self.tls.mode(), self.tls_port());
         if mode != Mode::Off {
             match self
                 .host
@@ -143,7 +143,7 @@ impl DlmService {
     /// after its replacement works: a kernel peer does not retransmit after an orderly close.
     pub(super) fn upgrade_connections(self: &Arc<Self>, run: u64) {
         while self.state().is_in_run(run) {
-            let mode: Mode = self.tls.mode();
+            let mode = self.tls.mode();
             let mut state = self.state();
             let in_clear = state.connections.values().filter(|(_, queue)| !queue.uses_tls());
             for node in in_clear.map(|(node, _)| *node).collect::<BTreeSet<NodeId>>() {

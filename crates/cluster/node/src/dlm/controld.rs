@@ -6,13 +6,12 @@ mod groups;
 mod notices;
 
 use std::net::IpAddr;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use cluster_api::dlm::admin::ControldStatus;
 use cluster_conf::DlmSettings;
-use cluster_engine::dlm::Output;
 use cluster_engine::dlm::controld::{Action, Controld, Event, Step, Time};
 use cluster_format::NodeId;
 use rustix::event::{EventfdFlags, eventfd};
@@ -98,11 +97,11 @@ impl DlmService {
         act: impl FnOnce(&mut Controld, &mut Step<'_>) -> T,
     ) -> Option<T> {
         let groups: &mut GroupState = state.groups.as_mut()?;
-        let wall_s: u64 = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs());
-        let (now, mut outputs): (Time, Vec<Output>) = (Time { monotonic: now(), wall_s }, Vec::new());
-        let mut step: Step<'_> =
+        let wall_s = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs());
+        let (now, mut outputs) = (Time { monotonic: now(), wall_s }, Vec::new());
+        let mut step =
             Step { now, manager: &mut state.manager, outputs: &mut outputs, actions: &mut groups.actions };
-        let result: T = act(&mut groups.controld, &mut step);
+        let result = act(&mut groups.controld, &mut step);
         self.perform(state, outputs);
         Some(result)
     }
@@ -124,7 +123,7 @@ impl DlmService {
         let Some(waker) = self.state().groups.as_ref().map(|groups| Arc::clone(&groups.waker)) else {
             return Ok(());
         };
-        let mut session: Session = Session {
+        let mut session = Session {
             quorum: patiently(Quorum::connect)?,
             cfg: patiently(Cfg::connect)?,
             groups: Groups::new(settings.plock_debug),
@@ -134,15 +133,14 @@ impl DlmService {
             last_ping: Instant(0),
         };
         loop {
-            let is_busy: bool = !session.groups.flush()?;
-            let mut sockets: Vec<BorrowedFd<'_>> =
-                vec![waker.as_fd(), session.quorum.socket(), session.cfg.socket()];
+            let is_busy = !session.groups.flush()?;
+            let mut sockets = vec![waker.as_fd(), session.quorum.socket(), session.cfg.socket()];
             sockets.extend(session.groups.sockets());
             corosync::wait(&sockets, if is_busy { BUSY_INTERVAL } else { RETRY_INTERVAL });
             let _ = rustix::io::read(&*waker, &mut [0; 8]);
-            let answered_at: Option<Instant> = session.ping()?;
-            let events: Vec<Event> = session.events()?;
-            let addresses: Vec<(NodeId, IpAddr)> = session.resolve_addresses();
+            let answered_at = session.ping()?;
+            let events = session.events()?;
+            let addresses = session.resolve_addresses();
             let mut state = self.state();
             if !state.is_in_run(number) {
                 drop(state);
@@ -170,7 +168,7 @@ impl DlmService {
 impl Session {
     /// Checks now and then that Corosync answers. Returns when it was asked, if it has.
     fn ping(&mut self) -> Result<Option<Instant>, CorosyncError> {
-        let asked_at: Instant = now();
+        let asked_at = now();
         if asked_at < self.last_ping + RETRY_INTERVAL {
             return Ok(None);
         }
@@ -198,7 +196,7 @@ impl Session {
     fn resolve_addresses(&mut self) -> Vec<(NodeId, IpAddr)> {
         let mut resolved: Vec<(NodeId, IpAddr)> = Vec::new();
         self.unresolved.retain(|node| {
-            let address: Option<IpAddr> = self.cfg.addresses(*node).ok().and_then(|all| all.first().copied());
+            let address = self.cfg.addresses(*node).ok().and_then(|all| all.first().copied());
             resolved.extend(address.map(|address| (*node, address)));
             address.is_none()
         });
@@ -228,7 +226,7 @@ impl Session {
     fn serve_cfg(&mut self) -> Result<(), CorosyncError> {
         // Any other failure means that the node has gone already.
         self.to_kill.retain(|node| self.cfg.kill(*node).is_err_and(|why| why.is_temporary()));
-        let agrees: bool = !self.groups.has_lockspaces();
+        let agrees = !self.groups.has_lockspaces();
         if self.cfg.answer_shutdown_request(agrees)? && !agrees {
             tracing::info!("refused to let Corosync shut down while a lockspace is in use");
         }
@@ -240,7 +238,7 @@ impl Session {
 pub(super) fn patiently<T>(
     mut request: impl FnMut() -> Result<T, CorosyncError>,
 ) -> Result<T, CorosyncError> {
-    let deadline: Instant = now() + Duration::from_secs(10);
+    let deadline = now() + Duration::from_secs(10);
     loop {
         match request() {
             Err(why) if why.is_temporary() && now() < deadline => std::thread::sleep(RETRY_INTERVAL),

@@ -33,7 +33,7 @@ impl DlmService {
     /// it every `RETRY_INTERVAL`.
     pub(super) fn watch_peers(self: &Arc<Self>, state: &mut State) {
         let (is_on_corosync, may_lock) = (state.groups.is_some(), self.may_lock(state));
-        let lockspaces: Vec<LockspaceStatus> = state.manager.status();
+        let lockspaces = state.manager.status();
         let is_member = |node: &NodeId| lockspaces.iter().any(|status| status.report.members.contains(node));
         // Members stay connected, because a firewall may let only one of them open a connection.
         let is_watched =
@@ -55,7 +55,7 @@ impl DlmService {
                 peers.clear(node);
             }
         }
-        let overdue: Vec<NodeId> = peers.tick(&unconnected, RETRY_INTERVAL);
+        let overdue = peers.tick(&unconnected, RETRY_INTERVAL);
         let (timeout_s, mut to_probe) = (peers.timeout().as_secs(), peers.nodes_to_probe());
         if !is_on_corosync {
             // Without a write lease, nothing else would notice that a rejected member's port has been opened.
@@ -65,7 +65,7 @@ impl DlmService {
         }
         to_probe.into_iter().for_each(|node| self.connect(state, node));
         for node in overdue {
-            let tls_failure: Option<String> =
+            let tls_failure =
                 state.addresses.get(&node).into_iter().flatten().find_map(|peer| self.tls.failure(peer));
             if !is_on_corosync {
                 let port = self.port();
@@ -76,7 +76,7 @@ impl DlmService {
                 self.drive(state, |manager, out| manager.refuse_joins_with(node, &why, out));
                 continue;
             }
-            let why: String = tls_failure.unwrap_or_else(|| format!(
+            let why = tls_failure.unwrap_or_else(|| format!(
                 "its DLM has not answered on TCP port {} for {timeout_s} s. It probably uses SCTP, which is unsupported; set protocol=tcp in /etc/dlm/dlm.conf on all nodes. Otherwise check the port and the firewall. Stop Corosync on this node before that one unmounts, or its kernel may hang",
                 self.port()
             ));
@@ -105,7 +105,7 @@ impl DlmService {
         if ticket.is_none() && is_member && !self.is_on_corosync() {
             queue.send(&state.manager.greeting(node).encode());
         }
-        let number: u64 = state.allocate_id();
+        let number = state.allocate_id();
         state.connections.insert(number, (node, queue));
         if ticket.is_none() {
             state.admit(number);
@@ -119,7 +119,7 @@ impl DlmService {
             if let Malformed::Version(version) = why
                 && self.state().count_understood(node) == 0
             {
-                let advice: &str = if version == VERSION_3_1 { "; it needs Linux 5.14 or later" } else { "" };
+                let advice = if version == VERSION_3_1 { "; it needs Linux 5.14 or later" } else { "" };
                 self.state().reject_peer(node, &format!("{why}{advice}"));
             }
         }
@@ -162,7 +162,7 @@ impl DlmService {
             }
             bytes.copy_within(read..filled, 0);
             filled -= read;
-            let is_admitted_now: bool = ticket.take_if(|_| !packets.is_empty()).is_some();
+            let is_admitted_now = ticket.take_if(|_| !packets.is_empty()).is_some();
             let mut state = self.state();
             if is_admitted_now && state.count_understood(node) >= CONNECTIONS_PER_NODE_MAX {
                 return Ok(());

@@ -42,17 +42,16 @@ fn nodes_in(group: &str) -> Result<Vec<NodeId>, CorosyncError> {
 /// For a node with `dlm_controld`'s protocol: fails if a cluster daemon has the coordinator's.
 pub(super) fn exclude_coordinated() -> Result<(), ProtocolError> {
     // A daemon may start or exit between two queries.
-    let (before, daemons, after): (Vec<NodeId>, Vec<NodeId>, Vec<NodeId>) =
+    let (before, daemons, after) =
         (nodes_in(CONTROLD_GROUP)?, nodes_in(DAEMON_GROUP)?, nodes_in(CONTROLD_GROUP)?);
-    let other: Option<NodeId> =
-        daemons.into_iter().find(|node| !before.contains(node) && !after.contains(node));
+    let other = daemons.into_iter().find(|node| !before.contains(node) && !after.contains(node));
     other.map_or(Ok(()), |node| Err(ProtocolError::Coordinated(node)))
 }
 
 /// For a node with the coordinator's protocol: fails if a cluster daemon has `dlm_controld`'s, or if any
 /// `dlm_controld` has the lockspace. The kernel's may have others, as for lvmlockd.
 pub(super) fn exclude_controld(lockspace: &str) -> Result<(), ProtocolError> {
-    let mut others: Vec<NodeId> = nodes_in(CONTROLD_GROUP)?;
+    let mut others = nodes_in(CONTROLD_GROUP)?;
     if lockspace.len() <= LOCKSPACE_NAME_BYTES_MAX {
         others.extend(nodes_in(&format!("{}\0", lockspace_group(lockspace)))?);
     }

@@ -14,7 +14,7 @@ use super::DlmService;
 impl DlmService {
     /// One entry of `lockstep status` for each lockspace, with its counts and links. `name` names a peer.
     pub fn report(&self, name: impl Fn(IpAddr) -> String) -> Vec<Subject> {
-        let (mut subjects, links): (Vec<Subject>, Vec<(IpAddr, bool)>) = (self.count(), self.links());
+        let (mut subjects, links) = (self.count(), self.links());
         let late = self.late_peers();
         for subject in &mut subjects {
             self.tls.report(subject, &links, &name);

@@ -27,7 +27,7 @@ fn member((node, process): Process) -> Member {
 }
 
 fn join(name: &str) -> Result<ProcessGroup, CorosyncError> {
-    let group: ProcessGroup = ProcessGroup::connect(name.as_bytes())?;
+    let group = ProcessGroup::connect(name.as_bytes())?;
     while !group.join()? {
         threads::sleep(RETRY_INTERVAL);
     }
@@ -95,9 +95,9 @@ impl Node {
     }
 
     fn follow(&self, has_dlm_controld: bool, shutdown: &Shutdown) -> Result<(), CorosyncError> {
-        let quorum: Quorum = Quorum::connect()?;
-        let marker: Option<ProcessGroup> = has_dlm_controld.then(|| join(CONTROLD_GROUP)).transpose()?;
-        let group: ProcessGroup = join(DAEMON_GROUP)?;
+        let quorum = Quorum::connect()?;
+        let marker = has_dlm_controld.then(|| join(CONTROLD_GROUP)).transpose()?;
+        let group = join(DAEMON_GROUP)?;
         let known = group.own_node()?;
         if known != self.id {
             return Err(CorosyncError::NodeId { actual: known, configured: self.id });
@@ -166,7 +166,7 @@ impl Node {
     /// After the start-up timeout, fences the nodes outside the cluster that were lost or whose departure no
     /// member saw. With `startup-fencing=false`, the latter count as fenced instead.
     fn fence_unseen_nodes(&self) {
-        let is_trusting: bool = !self.state().options.fences_unseen_nodes;
+        let is_trusting = !self.state().options.fences_unseen_nodes;
         for (node, state) in self.membership().absence_states {
             if state.is_unseen() && is_trusting {
                 self.mark_fenced(Member { node, incarnation: UNKNOWN_INCARNATION });

@@ -118,7 +118,7 @@ impl Node {
 
         let before = std::mem::replace(&mut state.fencing.devices, Arc::clone(&devices));
         drop(state);
-        let (own, timeout): (&str, Duration) = (self.own_name(), configuration.options.fence_timeout);
+        let (own, timeout) = (self.own_name(), configuration.options.fence_timeout);
         for device in devices.usable_by(own).filter(|device| before.get(device.id(), own) != Some(device)) {
             let (runner, device) = (Arc::clone(&self.runner), device.clone());
             threads::spawn(move || runner.prepare(&device, timeout));
@@ -148,7 +148,7 @@ impl Node {
     /// # Errors
     /// The last failure, or that no device is configured.
     pub fn fence_self(&self) -> Result<(), FencingError> {
-        let action: &str = self.state().options.fence_action;
+        let action = self.state().options.fence_action;
         self.fence_member(self.own_name(), action, Duration::ZERO)
     }
 
@@ -164,7 +164,7 @@ impl Node {
     }
 
     fn order(&self, target: &str, action: &str, delay: Duration) -> Order {
-        let named: Option<Action> = [Action::Off, Action::On].into_iter().find(|own| own.name() == action);
+        let named = [Action::Off, Action::On].into_iter().find(|own| own.name() == action);
         Order {
             target: target.to_owned(),
             action: named.unwrap_or(Action::Reboot),
@@ -176,8 +176,7 @@ impl Node {
 
     /// A node cannot see its own fencing through, so it asks another member to direct that.
     fn carry_out(&self, order: &Order) -> Result<(), FencingError> {
-        let is_suicide: bool =
-            order.action != Action::On && order.target.eq_ignore_ascii_case(self.own_name());
+        let is_suicide = order.action != Action::On && order.target.eq_ignore_ascii_case(self.own_name());
         for peer in self.members().into_iter().filter(|peer| is_suicide && peer.node != self.id) {
             if let Some(PeerReply::Directed(result)) =
                 self.receive(self.send(peer, PeerRequest::Direct(order.clone())))
@@ -194,7 +193,7 @@ impl Node {
         state.times.entry(member.node).or_default().fenced_s = now().0 / 1_000_000_000;
         state.absences.mark_fenced(member);
         // In a larger cluster the node may restart, and form a quorum with other absent ones.
-        let counts_as_off: bool =
+        let counts_as_off =
             state.absences.incarnation(member.node) == Some(member) && state.backend.rule().is_pair();
         self.drive(&mut state, |backend, now, out| {
             // The node may have rejoined meanwhile. The mark would then excuse its next loss.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use cluster_api::fencing::{Action, Event, EventState, Order};
 use cluster_engine::Event as MembershipEvent;
-use cluster_format::{Member, NodeId};
+use cluster_format::NodeId;
 use threads::Instant;
 
 use super::{AbsenceState, FencingError, Node, State};
@@ -49,8 +49,8 @@ impl Node {
         if state.member_ids().contains(&node) {
             return Err(Refusal::IsMember(node));
         }
-        let absent: Member = state.absences.incarnation(node).ok_or(Refusal::Unknown(node))?;
-        let last_seen: Option<Member> = state.backend.last_incarnation(node);
+        let absent = state.absences.incarnation(node).ok_or(Refusal::Unknown(node))?;
+        let last_seen = state.backend.last_incarnation(node);
         drop(state);
         self.require_silence(node)?;
         self.mark_fenced(absent);

@@ -4,7 +4,6 @@
 //! therefore holds the lease up, but only while an absent node may still be running.
 
 use cluster_engine::Event;
-use cluster_format::ViewId;
 
 use super::{AbsenceState, Node, POLL_INTERVAL, State};
 use crate::saver::Saver;
@@ -15,7 +14,7 @@ impl Node {
     /// Runs until the shutdown flag is set.
     pub fn persist_views(&self, store: ViewStore, shutdown: &Shutdown) {
         let saver = Saver::spawn(store.path().to_owned(), move |view| store.write(&[*view]));
-        let mut submitted: ViewId = self.state().persisted_view;
+        let mut submitted = self.state().persisted_view;
         while !shutdown.is_set() {
             let is_same =
                 |state: &mut State| state.backend.last_write_view().is_none_or(|view| view == submitted);
@@ -26,7 +25,7 @@ impl Node {
             }
             let saved = saver.wait(self.token());
             let mut state = self.state();
-            let may_proceed: bool =
+            let may_proceed =
                 saved.is_ok() || state.backend.view().id == submitted && state.are_absent_nodes_gone();
             state.unsaved_view = saved.err();
             if may_proceed && state.persisted_view != submitted {

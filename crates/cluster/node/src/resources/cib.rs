@@ -33,7 +33,7 @@ impl Cib {
     /// Reads the CIB again if a date expression may have changed its value. Returns whether it did.
     pub fn refresh(&mut self, node: &Node) -> bool {
         let is_due = |until_s: i64| until_s <= clock::timestamp().as_second();
-        let is_outdated: bool = self.configuration.valid_until_s.is_some_and(is_due);
+        let is_outdated = self.configuration.valid_until_s.is_some_and(is_due);
         if is_outdated {
             *self = Self::new(std::mem::take(&mut self.element), node);
         }

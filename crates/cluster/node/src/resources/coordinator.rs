@@ -104,7 +104,7 @@ impl Coordinator {
 
     /// Coordinates each view that has this node as its coordinator, until the shutdown flag is set.
     pub fn run(&self, shutdown: &Shutdown) {
-        let mut membership: MembershipStatus = self.node.membership();
+        let mut membership = self.node.membership();
         while !shutdown.is_set() {
             if membership.is_coordinator {
                 self.coordinate(membership.clone(), shutdown);
@@ -120,7 +120,7 @@ impl Coordinator {
         let is_over = Shutdown::default();
         self.connect(&membership, &inbox, &is_over);
         let names = || membership.members.keys();
-        let mut term: Term<'_> = Term {
+        let mut term = Term {
             coordinator: self,
             inbox,
             followers: names().map(|name| (name.clone(), Follower::default())).collect(),
@@ -161,7 +161,7 @@ impl Term<'_> {
             let first = events.recv_timeout(timer.map_or(POLL_INTERVAL, |timer| timer.min(POLL_INTERVAL)));
             let queued: Vec<Event> =
                 first.into_iter().chain(events.try_iter().take(EVENTS_PER_ROUND_MAX)).collect();
-            let membership: MembershipStatus = self.coordinator.node.membership();
+            let membership = self.coordinator.node.membership();
             if membership.view != self.membership.view {
                 return;
             }
@@ -186,15 +186,15 @@ impl Term<'_> {
     fn reset_follower(&mut self, name: String, to: Option<ChannelSender>) {
         self.lockspaces.reset_member(self.coordinator.id_of(&name));
         self.controller.reset_member(&name);
-        let why: String = format!("the connection to `{name}` was lost: try again");
-        let earlier: Option<Follower> = self.followers.insert(name, Follower { to, ..Follower::default() });
+        let why = format!("the connection to `{name}` was lost: try again");
+        let earlier = self.followers.insert(name, Follower { to, ..Follower::default() });
         for requester in earlier.into_iter().flat_map(|earlier| earlier.awaiting_report.into_values()) {
             self.reply(requester, Reply::Refused(why.clone()));
         }
     }
 
     fn handle_message(&mut self, name: &str, message: MemberMessage) {
-        let id: u32 = self.coordinator.id_of(name);
+        let id = self.coordinator.id_of(name);
         let Some(follower) = self.followers.get_mut(name) else { return };
         match message {
             MemberMessage::Request(request_id, request) => {
@@ -229,13 +229,11 @@ impl Term<'_> {
                 if follower.absences != absence_states {
                     (follower.absences, follower.sent_absent) = (absence_states, None);
                 }
-                let has_recovered: bool =
-                    std::mem::replace(&mut follower.is_evicted, is_evicted) && !is_evicted;
+                let has_recovered = std::mem::replace(&mut follower.is_evicted, is_evicted) && !is_evicted;
                 let answered: Vec<(u64, Requester)> =
                     follower.awaiting_report.extract_if(..=number, |_, _| true).collect();
                 self.lockspaces.set_evicted(id, is_evicted);
-                let report: MemberReport =
-                    MemberReport { report, attributes, received: number, pending, is_leaving };
+                let report = MemberReport { report, attributes, received: number, pending, is_leaving };
                 self.controller.receive(name, report, now());
                 answered.into_iter().for_each(|(_, requester)| self.reply(requester, Reply::Done));
                 for follower in self.followers.values_mut().filter(|_| has_recovered) {
@@ -281,14 +279,13 @@ impl Term<'_> {
         if !self.followers.iter().all(has_reported) {
             return;
         }
-        let has_lease: bool = self.membership.has_write_lease && self.membership.is_agreed;
+        let has_lease = self.membership.has_write_lease && self.membership.is_agreed;
         let configuration = self.synchronize_cib();
         if has_lease && !self.awaits_startup_fencing(configuration.as_deref()) {
             self.update_lockspaces();
         }
         let Some(configuration) = configuration else { return };
-        let has_quorum: bool =
-            has_lease || !configuration.options.is_fencing_enabled && self.awaits_fencing();
+        let has_quorum = has_lease || !configuration.options.is_fencing_enabled && self.awaits_fencing();
         self.is_acting = has_quorum || self.acts_without_quorum(&configuration);
         let evicted = self.followers.iter().filter(|(_, follower)| follower.is_evicted);
         let evicted: BTreeSet<String> = evicted.map(|(name, _)| name.clone()).collect();
@@ -297,7 +294,7 @@ impl Term<'_> {
             members.filter_map(|name| Some((name.clone(), self.controller.outlook(name)?))).collect();
         // This precedes the replies: a node may be stopped as soon as `crm` has turned maintenance on.
         self.judge_absent(&configuration, &members, has_quorum);
-        let is_saved: bool = self.followers.values().any(|follower| !follower.is_unsaved);
+        let is_saved = self.followers.values().any(|follower| !follower.is_unsaved);
         for requester in std::mem::take(&mut self.awaiting_cib) {
             self.reply(requester, if is_saved { Reply::Done } else { Reply::Refused(UNSAVED.to_owned()) });
         }
@@ -325,7 +322,7 @@ impl Term<'_> {
     fn synchronize_cib(&mut self) -> Option<Arc<Configuration>> {
         if self.cib.is_none() {
             let all = self.followers.values().filter_map(|follower| {
-                let cib: Element = Element::parse(follower.cib.as_ref()?).ok()?;
+                let cib = Element::parse(follower.cib.as_ref()?).ok()?;
                 Some((version(&cib), !follower.is_stale, cib))
             });
             let (_, _, mut newest) = all.max_by_key(|(version, is_current, _)| (*version, *is_current))?;
@@ -339,7 +336,7 @@ impl Term<'_> {
         if cib.refresh(&self.coordinator.node) {
             self.controller.configure(Arc::clone(cib.configuration()));
         }
-        let mut is_agreed: bool = true;
+        let mut is_agreed = true;
         for follower in
             self.followers.values_mut().filter(|follower| follower.cib.as_deref() != Some(cib.text()))
         {
@@ -353,7 +350,7 @@ impl Term<'_> {
     }
 
     fn adopt(&mut self, element: Element) {
-        let cib: Cib = Cib::new(element, &self.coordinator.node);
+        let cib = Cib::new(element, &self.coordinator.node);
         let known: BTreeSet<String> = self.cib.iter().flat_map(Cib::remarks).collect();
         cib.remarks()
             .filter(|warning| !known.contains(warning))
@@ -364,10 +361,10 @@ impl Term<'_> {
 
     /// Enters the members that the CIB does not list, as Pacemaker does. Returns whether there were any.
     fn add_members(&self, cib: &mut Element) -> bool {
-        let mut is_changed: bool = false;
+        let mut is_changed = false;
         for (id, name) in self.coordinator.node.names().filter(|(_, name)| self.followers.contains_key(name))
         {
-            let nodes: &mut Element = cib.child_mut("configuration").child_mut("nodes");
+            let nodes = cib.child_mut("configuration").child_mut("nodes");
             if !nodes.all("node").any(|node| node.get("uname") == Some(&name)) {
                 // The node may have replaced another under the same id.
                 match nodes.children.iter_mut().find(|node| node.id() == id.to_string()) {

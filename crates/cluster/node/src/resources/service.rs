@@ -94,8 +94,8 @@ impl ResourceService {
     ) -> Result<Arc<Self>, ServiceError> {
         node.host().prepare_agents().map_err(ServiceError::Agents)?;
         let store = Store::new(node.host().clone());
-        let cib: Cib = Cib::new(store.read()?, &node);
-        let mut state: State = State {
+        let cib = Cib::new(store.read()?, &node);
+        let mut state = State {
             executor: Executor::new(node.own_name(), Arc::clone(cib.configuration())),
             cib,
             is_stale: false,
@@ -140,7 +140,7 @@ impl ResourceService {
             if self.start_jobs(&mut state) {
                 self.changed.notify_all();
             }
-            let timer: Option<Duration> = state.executor.deadline().map(|at| at.since(now().monotonic));
+            let timer = state.executor.deadline().map(|at| at.since(now().monotonic));
             state = self.wait(state, timer.map_or(POLL_INTERVAL, |timer| timer.min(POLL_INTERVAL)));
         }
     }

@@ -11,7 +11,7 @@ impl<'a> Plan<'a> {
         task: Task<'a>,
         is_required: bool,
     ) -> ActionId {
-        let milestone: ActionId = self.add(Some(resource), task, None);
+        let milestone = self.add(Some(resource), task, None);
         self[milestone].is_pseudo = true;
         self[milestone].is_required = is_required;
         milestone
@@ -19,7 +19,7 @@ impl<'a> Plan<'a> {
 
     /// The steps that a group or a clone can take.
     pub fn steps(&self, resource: ResourceId) -> &'static [Step] {
-        let all: &[Step] = &[Step::Start, Step::Stop, Step::Promote, Step::Demote];
+        let all = &[Step::Start, Step::Stop, Step::Promote, Step::Demote];
         if self.cluster.root(resource).is_promotable() { all } else { &all[..2] }
     }
 
@@ -31,14 +31,14 @@ impl<'a> Plan<'a> {
     }
 
     pub(super) fn add_clone_milestones(&mut self, clone: ResourceId) {
-        let instances: Vec<ResourceId> = self.cluster[clone].children.clone();
+        let instances = self.cluster[clone].children.clone();
         if self.cluster[clone].clone_set().is_some_and(|set| set.is_ordered) {
             self.chain_instances(&instances);
         }
         for &step in self.steps(clone) {
-            let is_taken: bool = self.takes(clone, Task::Do(step));
-            let begin: ActionId = self.add_milestone(clone, Task::Do(step), is_taken);
-            let end: ActionId = self.add_milestone(clone, Task::Done(step), is_taken);
+            let is_taken = self.takes(clone, Task::Do(step));
+            let begin = self.add_milestone(clone, Task::Do(step), is_taken);
+            let end = self.add_milestone(clone, Task::Done(step), is_taken);
             match step {
                 Step::Start => {
                     self[end].is_runnable = is_taken || self.cluster.any_in(clone, |own| own.is_active())
@@ -55,7 +55,7 @@ impl<'a> Plan<'a> {
             }
         }
         if self.cluster[clone].options.notifies {
-            let steps: [Step; 4] = [Step::Demote, Step::Stop, Step::Start, Step::Promote];
+            let steps = [Step::Demote, Step::Stop, Step::Start, Step::Promote];
             for (index, &earlier) in steps.iter().enumerate() {
                 for &later in &steps[index + 1..] {
                     let (first, then) =
@@ -71,7 +71,7 @@ impl<'a> Plan<'a> {
         if !self.cluster[resource].is_primitive() {
             return self.cluster[resource].children.iter().any(|&child| self.takes(child, task));
         }
-        let may_be_unrunnable: bool = task != START && task != STOP;
+        let may_be_unrunnable = task != START && task != STOP;
         self.all(resource, task)
             .any(|own| self[own].is_required && (self[own].is_runnable || may_be_unrunnable))
     }

@@ -4,7 +4,7 @@
 use cluster_model::{ExecutionStatus, OperationRecord, Score};
 
 use super::recurring::Monitor;
-use super::{ActionId, DEMOTE, Plan, Reason, START, STOP, Task};
+use super::{DEMOTE, Plan, Reason, START, STOP, Task};
 use crate::cluster::{History, NodeId, Resource, ResourceId};
 use crate::ordering::Link;
 use crate::status::Drift;
@@ -36,9 +36,9 @@ impl<'a> Plan<'a> {
 
     fn compare_history(&mut self, history: &History<'a>) {
         let History { resource, node, .. } = *history;
-        let own: &Resource<'a> = &self.cluster[resource];
+        let own = &self.cluster[resource];
         // Old Pacemakers left histories under several instance numbers on a node.
-        let is_active: bool =
+        let is_active =
             own.running_on.contains(&node) && own.history_id.is_none_or(|id| id == history.entry.id);
         if own.is_orphan && own.is_unique {
             return self.delete_history(resource, node);
@@ -58,9 +58,8 @@ impl<'a> Plan<'a> {
             return;
         }
         for &record in &history.current {
-            let is_paused: bool =
-                self.cluster[resource].is_in_maintenance || self.cluster[node].is_in_maintenance;
-            let has_changed: bool = match &*record.action {
+            let is_paused = self.cluster[resource].is_in_maintenance || self.cluster[node].is_in_maintenance;
+            let has_changed = match &*record.action {
                 _ if record.interval_ms > 0 && is_paused => {
                     self.cancel(resource, node, record);
                     false
@@ -93,7 +92,7 @@ impl<'a> Plan<'a> {
             }
             return true;
         }
-        let has_changed: bool = self.drift(resource, node, record) != Drift::None;
+        let has_changed = self.drift(resource, node, record) != Drift::None;
         if has_changed {
             self.unfence_for_device(resource, node, "Device parameters changed (reschedule)");
         }
@@ -114,7 +113,7 @@ impl<'a> Plan<'a> {
             }
             Drift::NeedsRestart => {
                 self.unfence_for_device(resource, node, "Device parameters changed");
-                let start: ActionId = self.want(resource, START, self.cluster[resource].node, true);
+                let start = self.want(resource, START, self.cluster[resource].node, true);
                 self[start].reason.get_or_insert(CHANGED);
             }
         }
@@ -129,7 +128,7 @@ impl<'a> Plan<'a> {
         if is_start_pending {
             self.want(resource, STOP, Some(node), true);
         } else {
-            let reload: ActionId = self.want(resource, Task::Reload, Some(node), true);
+            let reload = self.want(resource, Task::Reload, Some(node), true);
             self[reload].reason = Some(CHANGED);
             for task in [STOP, DEMOTE] {
                 self.order(reload, (resource, task), Link::SEQUENCE | Link::SUPERSEDES_FIRST);
@@ -138,15 +137,14 @@ impl<'a> Plan<'a> {
     }
 
     fn cancel(&mut self, resource: ResourceId, node: NodeId, record: &'a OperationRecord) {
-        let cancel: ActionId =
-            self.want(resource, Task::Cancel(&record.action, record.interval_ms), Some(node), true);
+        let cancel = self.want(resource, Task::Cancel(&record.action, record.interval_ms), Some(node), true);
         self.order((resource, STOP), cancel, Link::SEQUENCE);
     }
 
     /// A failed resource keeps its history until the administrator has seen it.
     fn delete_history(&mut self, resource: ResourceId, node: NodeId) {
         if !self.cluster[resource].is_failed && self.cluster[node].is_clean() {
-            let delete: ActionId = self.want(resource, Task::DeleteHistory, Some(node), true);
+            let delete = self.want(resource, Task::DeleteHistory, Some(node), true);
             // Any instance of an anonymous clone may be the next to use this history.
             for user in self.cluster.primitives(self.cluster.with_equals(resource)) {
                 if self.cluster[user].name == self.cluster[resource].name {

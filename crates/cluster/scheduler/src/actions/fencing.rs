@@ -3,18 +3,18 @@
 use cluster_model::Requires;
 
 use super::{ActionId, DEMOTE, Phase, Plan, Reason, START, STOP, Step, Task};
-use crate::cluster::{Node, NodeId, Resource, ResourceId};
+use crate::cluster::{NodeId, ResourceId};
 use crate::ordering::Link;
 
 impl<'a> Plan<'a> {
     pub(super) fn add_node_actions(&mut self) {
-        let primitives: Vec<ResourceId> = self.cluster.all_primitives();
-        let manages_anything: bool = self.cluster.resources.iter().any(|resource| resource.is_managed);
+        let primitives = self.cluster.all_primitives();
+        let manages_anything = self.cluster.resources.iter().any(|resource| resource.is_managed);
         let mut others: Vec<ActionId> = Vec::new();
         let mut own: Option<ActionId> = None;
         for node in self.cluster.node_ids() {
-            let is_unclean: bool = self.cluster[node].is_unclean();
-            let action: ActionId = if is_unclean && manages_anything && self.cluster.can_fence(node) {
+            let is_unclean = self.cluster[node].is_unclean();
+            let action = if is_unclean && manages_anything && self.cluster.can_fence(node) {
                 self.fence(node, &primitives)
             } else if self.cluster[node].is_online && self.cluster[node].is_shutting_down {
                 self.shut_down(node, &primitives)
@@ -47,7 +47,7 @@ impl<'a> Plan<'a> {
     }
 
     fn fence(&mut self, node: NodeId, primitives: &[ResourceId]) -> ActionId {
-        let fence: ActionId = self.node_action(node, Task::Fence);
+        let fence = self.node_action(node, Task::Fence);
         self[fence].is_required = true;
         self[fence].reason = self.cluster[node].unclean_reason.clone().map(Reason::Fencing);
         for &primitive in primitives {
@@ -60,12 +60,12 @@ impl<'a> Plan<'a> {
     }
 
     fn hold_starts(&mut self, primitive: ResourceId, node: NodeId, fence: ActionId) {
-        let own: &Resource<'a> = &self.cluster[primitive];
-        let is_known: bool = own.known_on.contains(&node)
+        let own = &self.cluster[primitive];
+        let is_known = own.known_on.contains(&node)
             || own
                 .parent
                 .is_some_and(|parent| !own.is_unique && self.cluster[parent].known_on.contains(&node));
-        let may_be_active_there: bool = own.scores.get(node).is_some() && !is_known;
+        let may_be_active_there = own.scores.get(node).is_some() && !is_known;
         for action in self.actions_of(primitive).to_vec() {
             match self.requirement(primitive, self[action].task) {
                 Requires::Fencing | Requires::Unfencing => self.connect(fence, action, Link::SEQUENCE),
@@ -97,18 +97,18 @@ impl<'a> Plan<'a> {
                 }
             }
             if task == STOP {
-                let announcement: Task<'a> = Task::Announce(Phase::Post, Step::Stop);
+                let announcement = Task::Announce(Phase::Post, Step::Stop);
                 self.order(fence, (self.cluster[primitive].root, announcement), Link::SEQUENCE);
             }
         }
     }
 
     fn shut_down(&mut self, node: NodeId, primitives: &[ResourceId]) -> ActionId {
-        let shutdown: ActionId = self.node_action(node, Task::Shutdown);
+        let shutdown = self.node_action(node, Task::Shutdown);
         self[shutdown].is_required = true;
         for &primitive in primitives {
-            let own: &Resource<'a> = &self.cluster[primitive];
-            let is_left_running: bool = own.is_in_maintenance
+            let own = &self.cluster[primitive];
+            let is_left_running = own.is_in_maintenance
                 || self.cluster[node].is_in_maintenance
                 || !own.is_managed && !own.is_blocked;
             if let Some(stop) = self.find(primitive, STOP, Some(node)).filter(|_| !is_left_running) {
@@ -122,9 +122,9 @@ impl<'a> Plan<'a> {
     /// Orders a start or a probe after its node's unfencing, if the resource needs that.
     pub(super) fn await_unfencing(&mut self, action: ActionId, link: Link) {
         let Some((resource, node)) = self[action].resource.zip(self[action].node) else { return };
-        let own: &Resource<'a> = &self.cluster[resource];
+        let own = &self.cluster[resource];
         if own.requires == Requires::Unfencing || own.is_fence_device() && self.cluster.uses_unfencing {
-            let unfence: ActionId = self.node_action(node, Task::Unfence);
+            let unfence = self.node_action(node, Task::Unfence);
             self.connect(unfence, action, link);
             if self.cluster[node].attribute("#node-unfenced").is_none_or(|time| time == "0") {
                 self.unfence(
@@ -142,9 +142,9 @@ impl<'a> Plan<'a> {
     }
 
     fn unfence(&mut self, node: NodeId, reason: String) {
-        let own: &Node<'a> = &self.cluster[node];
+        let own = &self.cluster[node];
         if own.is_clean() && !own.is_shutting_down && self.cluster.can_fence(node) {
-            let unfence: ActionId = self.node_action(node, Task::Unfence);
+            let unfence = self.node_action(node, Task::Unfence);
             self[unfence].is_required = true;
             self[unfence].reason.get_or_insert(Reason::Fencing(reason));
         }

@@ -14,7 +14,7 @@ mod recurring;
 
 use cluster_model::{NoQuorumPolicy, Requires, Role};
 
-use crate::cluster::{Cluster, Node, NodeId, Resource, ResourceId};
+use crate::cluster::{Cluster, NodeId, ResourceId};
 use crate::ordering::{Edge, Order};
 pub use action::{Action, ActionId, DEMOTE, PROMOTE, Phase, Reason, START, STOP, Step, Task};
 use recurring::Monitor;
@@ -98,7 +98,7 @@ impl<'a> Plan<'a> {
 
     /// Adds an action that is optional and runnable.
     pub fn add(&mut self, resource: Option<ResourceId>, task: Task<'a>, node: Option<NodeId>) -> ActionId {
-        let id: ActionId = ActionId(self.actions.len());
+        let id = ActionId(self.actions.len());
         self.actions.push(Action::new(resource, task, node));
         match (resource, node) {
             (Some(resource), _) if task == Task::Probe => self.probes[resource.0].push(id),
@@ -111,8 +111,7 @@ impl<'a> Plan<'a> {
 
     /// Finds or adds an action that belongs to a node and to no resource.
     pub fn node_action(&mut self, node: NodeId, task: Task<'a>) -> ActionId {
-        let existing: Option<ActionId> =
-            self.by_node[node.0].iter().copied().find(|&own| self[own].task == task);
+        let existing = self.by_node[node.0].iter().copied().find(|&own| self[own].task == task);
         existing.unwrap_or_else(|| self.add(None, task, Some(node)))
     }
 
@@ -124,16 +123,14 @@ impl<'a> Plan<'a> {
         node: Option<NodeId>,
         is_required: bool,
     ) -> ActionId {
-        let id: ActionId =
-            self.find(resource, task, node).unwrap_or_else(|| self.add(Some(resource), task, node));
-        let is_watching: bool = matches!(task, Task::Recurring(..) | Task::Cancel(..));
+        let id = self.find(resource, task, node).unwrap_or_else(|| self.add(Some(resource), task, node));
+        let is_watching = matches!(task, Task::Recurring(..) | Task::Cancel(..));
         self[id].is_required =
             (self[id].is_required || is_required) && (is_watching || self.cluster[resource].is_managed);
         if !self[id].is_pseudo {
-            let host: Option<&Node<'a>> = self[id].node.map(|node| &self.cluster[node]);
-            let is_reachable: bool = host.is_some_and(|host| host.is_online && !host.is_pending);
-            let objection: Option<&'static str> =
-                self.quorum_objection(resource, task).filter(|_| is_reachable);
+            let host = self[id].node.map(|node| &self.cluster[node]);
+            let is_reachable = host.is_some_and(|host| host.is_online && !host.is_pending);
+            let objection = self.quorum_objection(resource, task).filter(|_| is_reachable);
             self[id].is_runnable = is_reachable && objection.is_none();
             if let Some(text) = objection {
                 self[id].reason = Some(Reason::Text(text));
@@ -148,7 +145,7 @@ impl<'a> Plan<'a> {
     }
 
     fn quorum_objection(&self, resource: ResourceId, task: Task<'a>) -> Option<&'static str> {
-        let own: &Resource<'a> = &self.cluster[resource];
+        let own = &self.cluster[resource];
         let stays_as_it_is = || {
             own.running_on.iter().any(|&node| self.cluster[node].is_online || self.cluster[node].is_unclean())
                 && own.next_role <= Some(own.role)

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use cluster_model::{Attributes, Role};
 
 use super::{ActionId, Phase, Plan, START, STOP, Step, Task};
-use crate::cluster::{NodeId, Resource, ResourceId};
+use crate::cluster::{NodeId, ResourceId};
 use crate::ordering::Link;
 
 /// The milestones around one round of notifications, and the variables that its calls get.
@@ -45,7 +45,7 @@ impl<'a> Plan<'a> {
         event: ActionId,
     ) -> (ActionId, ActionId) {
         let [begin, end] = [Task::Announce(phase, step), Task::Announced(phase, step)].map(|task| {
-            let milestone: ActionId = self.add_milestone(resource, task, self[event].is_required);
+            let milestone = self.add_milestone(resource, task, self[event].is_required);
             self[milestone].is_runnable = self[event].is_runnable;
             milestone
         });
@@ -55,17 +55,17 @@ impl<'a> Plan<'a> {
 
     /// If an order blocks the clone's stop, the surviving instances still learn what fencing has stopped.
     fn announce_fencing(&mut self, clone: ResourceId, primitives: &[ResourceId], node: NodeId) {
-        let fence: ActionId = self.node_action(node, Task::Fence);
-        let mut lost: Entries = self.takers(primitives, Step::Stop);
+        let fence = self.node_action(node, Task::Fence);
+        let mut lost = self.takers(primitives, Step::Stop);
         lost.retain(|&(_, host)| host == Some(node));
         if lost.is_empty() || !self[fence].is_required {
             return;
         }
-        let milestones: (ActionId, ActionId) = self.add_round(clone, Phase::Post, Step::Stop, fence);
+        let milestones = self.add_round(clone, Phase::Post, Step::Stop, fence);
         self.connect(fence, milestones.0, Link::SEQUENCE);
-        let mut variables: Attributes = self.variables(clone, primitives);
+        let mut variables = self.variables(clone, primitives);
         self.list(&mut variables, "stop", lost);
-        let round: Round = Round::new(Phase::Post, Step::Stop, milestones, &Rc::new(variables));
+        let round = Round::new(Phase::Post, Step::Stop, milestones, &Rc::new(variables));
         for &primitive in primitives {
             self.notify(primitive, &round);
         }
@@ -80,15 +80,15 @@ impl<'a> Plan<'a> {
     }
 
     fn notify_clone(&mut self, clone: ResourceId) {
-        let primitives: Vec<ResourceId> = self.cluster.primitives(clone);
-        let variables: Rc<Attributes> = Rc::new(self.variables(clone, &primitives));
+        let primitives = self.cluster.primitives(clone);
+        let variables = Rc::new(self.variables(clone, &primitives));
         for &step in self.steps(clone) {
             for &primitive in &primitives {
                 for action in self.all(primitive, Task::Do(step)).collect::<Vec<ActionId>>() {
                     self[action].meta.push(Rc::clone(&variables));
                 }
             }
-            let is_taken: bool = !self.takers(&primitives, step).is_empty();
+            let is_taken = !self.takers(&primitives, step).is_empty();
             for phase in [Phase::Pre, Phase::Post] {
                 let find = |task: Task<'a>| self.find(clone, task, None);
                 let Some((begin, end)) =
@@ -99,7 +99,7 @@ impl<'a> Plan<'a> {
                 self[begin].is_required |= is_taken;
                 self[end].is_required |= is_taken;
                 if is_taken || step == Step::Stop {
-                    let round: Round = Round::new(phase, step, (begin, end), &variables);
+                    let round = Round::new(phase, step, (begin, end), &variables);
                     for &primitive in &primitives {
                         self.notify(primitive, &round);
                     }
@@ -118,7 +118,7 @@ impl<'a> Plan<'a> {
 
     /// An instance is notified wherever it is active at the time.
     fn notify(&mut self, primitive: ResourceId, round: &Round) {
-        let own: &Resource<'a> = &self.cluster[primitive];
+        let own = &self.cluster[primitive];
         let required = |task: Task<'a>| self.find(primitive, task, None).filter(|&own| self[own].is_required);
         let is_fenced = |node: NodeId| {
             self.cluster[node].is_unclean()
@@ -136,8 +136,7 @@ impl<'a> Plan<'a> {
         };
         for node in nodes {
             if self.cluster[node].is_online && self[round.begin].is_runnable {
-                let call: ActionId =
-                    self.add(Some(primitive), Task::Notify(round.phase, round.step), Some(node));
+                let call = self.add(Some(primitive), Task::Notify(round.phase, round.step), Some(node));
                 self[call].is_required = self[round.begin].is_required;
                 self[call].is_runnable = !self.cluster[node].is_pending;
                 self[call].meta = round.meta.clone();
@@ -169,7 +168,7 @@ impl<'a> Plan<'a> {
     }
 
     fn variables(&self, clone: ResourceId, primitives: &[ResourceId]) -> Attributes {
-        let mut variables: Attributes = Attributes::new();
+        let mut variables = Attributes::new();
         for step in [Step::Start, Step::Stop, Step::Promote, Step::Demote] {
             self.list(&mut variables, Task::Do(step).name(), self.takers(primitives, step));
         }
@@ -210,7 +209,7 @@ impl<'a> Plan<'a> {
 
 impl Round {
     fn new(phase: Phase, step: Step, (begin, end): (ActionId, ActionId), variables: &Rc<Attributes>) -> Self {
-        let own: [(&str, &str); 4] = [
+        let own = [
             ("notify_type", phase.name()),
             ("notify_operation", Task::Do(step).name()),
             ("notify_key_type", phase.name()),
@@ -223,6 +222,6 @@ impl Round {
 
 /// Agents expect a single space for an empty list.
 fn words<'w>(words: impl Iterator<Item = &'w str>) -> String {
-    let text: String = words.collect::<Vec<&str>>().join(" ");
+    let text = words.collect::<Vec<&str>>().join(" ");
     if text.is_empty() { " ".to_owned() } else { text }
 }

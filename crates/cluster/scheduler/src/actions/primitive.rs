@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
-use cluster_model::{Attributes, MultipleActive, NoQuorumPolicy, Requires, Role, Score};
+use cluster_model::{MultipleActive, NoQuorumPolicy, Requires, Role, Score};
 
-use super::{ActionId, DEMOTE, PROMOTE, Plan, Reason, START, STOP, Task};
+use super::{DEMOTE, PROMOTE, Plan, Reason, START, STOP, Task};
 use crate::cluster::{Demand, Kind, NodeId, Resource, ResourceId};
 use crate::ordering::Link;
 
@@ -32,14 +32,14 @@ impl<'a> Plan<'a> {
                     continue;
                 }
             };
-            let action: ActionId = self.want(resource, task, Some(node), true);
+            let action = self.want(resource, task, Some(node), true);
             self[action].ends_migration |= demand == Demand::StopAfterMigration(node);
         }
-        let is_removed: bool = matches!(self.cluster[resource].kind, Kind::Removed(_));
+        let is_removed = matches!(self.cluster[resource].kind, Kind::Removed(_));
         if is_removed && self.cluster.configuration.options.stops_orphan_resources {
             for node in self.cluster.node_ids() {
                 if self.cluster[node].is_online && self.cluster.fail_count(resource, node) != Score::ZERO {
-                    let clear: ActionId = self.want(resource, Task::ClearFailures, Some(node), true);
+                    let clear = self.want(resource, Task::ClearFailures, Some(node), true);
                     self.order(clear, (resource, STOP), Link::SEQUENCE);
                 }
             }
@@ -47,12 +47,12 @@ impl<'a> Plan<'a> {
     }
 
     pub(super) fn add_primitive_actions(&mut self, resource: ResourceId) {
-        let next_role: Role = self.final_role(resource);
+        let next_role = self.final_role(resource);
         self.cluster[resource].next_role = Some(next_role);
         let Resource { role, node, is_blocked, .. } = self.cluster[resource];
-        let course: Course = self.course(resource);
+        let course = self.course(resource);
         if self.cluster[resource].is_start_pending {
-            let start: ActionId = self.want(resource, START, node, false);
+            let start = self.want(resource, START, node, false);
             self[start].is_kept = true;
         }
         if role == Role::Promoted {
@@ -75,21 +75,20 @@ impl<'a> Plan<'a> {
     }
 
     fn final_role(&self, resource: ResourceId) -> Role {
-        let own: &Resource<'a> = &self.cluster[resource];
-        let role: Role =
-            own.next_role.unwrap_or(if own.node.is_some() { Role::Started } else { Role::Stopped });
-        let may_not_be_promoted: bool = self.cluster.quorum_policy() == NoQuorumPolicy::Demote
+        let own = &self.cluster[resource];
+        let role = own.next_role.unwrap_or(if own.node.is_some() { Role::Started } else { Role::Stopped });
+        let may_not_be_promoted = self.cluster.quorum_policy() == NoQuorumPolicy::Demote
             && own.requires > Requires::Nothing
             && own.is_managed;
         if may_not_be_promoted && own.role >= Role::Unpromoted { role.min(Role::Unpromoted) } else { role }
     }
 
     fn course(&mut self, resource: ResourceId) -> Course {
-        let own: &Resource<'a> = &self.cluster[resource];
-        let path: Option<(NodeId, NodeId)> = self.cluster.current_node(resource).zip(own.node);
-        let moves: bool = path.is_some_and(|(from, to)| from != to) && own.next_role > Some(Role::Stopped);
-        let is_fit: bool = own.allows_migration && own.is_managed && !own.is_failed && !own.is_start_pending;
-        let mut course: Course = Course {
+        let own = &self.cluster[resource];
+        let path = self.cluster.current_node(resource).zip(own.node);
+        let moves = path.is_some_and(|(from, to)| from != to) && own.next_role > Some(Role::Stopped);
+        let is_fit = own.allows_migration && own.is_managed && !own.is_failed && !own.is_start_pending;
+        let mut course = Course {
             must_restart: moves,
             migrates: moves && is_fit && path.is_some_and(|(from, _)| !self.cluster[from].is_unclean()),
             ..Course::default()
@@ -108,12 +107,12 @@ impl<'a> Plan<'a> {
                 self.cluster[resource].partial_migration = None;
             }
         } else if self.cluster.is_multiply_active(resource) {
-            let policy: MultipleActive = own.options.multiple_active;
+            let policy = own.options.multiple_active;
             course.must_restart |=
                 matches!(policy, MultipleActive::StopStart | MultipleActive::StopUnexpected);
             course.spared = own.node.filter(|_| policy == MultipleActive::StopUnexpected);
             course.migrates = false;
-            let warning: String = format!("{} is active on {} nodes", own.id, own.running_on.len());
+            let warning = format!("{} is active on {} nodes", own.id, own.running_on.len());
             self.cluster.warn(warning);
         }
         course
@@ -127,7 +126,7 @@ impl<'a> Plan<'a> {
             self.demote(resource, true, None);
         }
         // Only an agent outside a promotable clone that claims to be promoted has to go back to `Started`.
-        let is_reset: bool = role > Role::Started && next_role == Role::Started;
+        let is_reset = role > Role::Started && next_role == Role::Started;
         if next_role == Role::Stopped || is_reset {
             self.stop(resource, true, None);
         }
@@ -148,12 +147,12 @@ impl<'a> Plan<'a> {
     }
 
     fn stop(&mut self, resource: ResourceId, is_required: bool, spared: Option<NodeId>) {
-        let arrival: Option<NodeId> = self.cluster[resource].partial_migration.map(|(_, target)| target);
+        let arrival = self.cluster[resource].partial_migration.map(|(_, target)| target);
         for node in self.cluster[resource].running_on.clone() {
             if Some(node) == spared || Some(node) == arrival {
                 continue;
             }
-            let stop: ActionId = self.want(resource, STOP, Some(node), is_required);
+            let stop = self.want(resource, STOP, Some(node), is_required);
             if self.cluster[resource].node.is_none() {
                 self[stop].reason = Some(Reason::Text("node availability"));
             } else if spared.is_some() {
@@ -161,24 +160,24 @@ impl<'a> Plan<'a> {
             }
             self[stop].is_runnable &= self.cluster[resource].is_managed;
             if self.cluster[resource].requires == Requires::Unfencing {
-                let unfence: ActionId = self.node_action(node, Task::Unfence);
+                let unfence = self.node_action(node, Task::Unfence);
                 self.connect(stop, unfence, Link::INVERSE);
             }
         }
     }
 
     fn start(&mut self, resource: ResourceId, is_required: bool, spared: Option<NodeId>) {
-        let node: Option<NodeId> = self.cluster[resource].node;
-        let start: ActionId = self.want(resource, START, node, false);
+        let node = self.cluster[resource].node;
+        let start = self.want(resource, START, node, false);
         self.await_unfencing(start, Link::REQUIRES_THEN);
         self[start].is_required |= is_required && self[start].is_runnable;
         self[start].is_pseudo |= spared.is_some() && node == spared;
     }
 
     fn promote(&mut self, resource: ResourceId, is_required: bool, spared: Option<NodeId>) {
-        let node: Option<NodeId> = self.cluster[resource].node;
+        let node = self.cluster[resource].node;
         if self.find(resource, START, node).is_none_or(|start| self[start].is_runnable) {
-            let promote: ActionId = self.want(resource, PROMOTE, node, is_required);
+            let promote = self.want(resource, PROMOTE, node, is_required);
             self[promote].is_pseudo |= spared.is_some() && node == spared;
         } else if let Some(promote) = self.find(resource, PROMOTE, node) {
             self[promote].is_runnable = false;
@@ -191,14 +190,13 @@ impl<'a> Plan<'a> {
         else {
             return;
         };
-        let start: ActionId = self.want(resource, START, Some(target), false);
-        let stop: ActionId = self.want(resource, STOP, Some(source), false);
-        let has_left: bool = self.cluster[resource].partial_migration.is_some();
-        let departure: Option<ActionId> =
-            (!has_left).then(|| self.want(resource, Task::MigrateTo, Some(source), false));
-        let arrival: ActionId = self.want(resource, Task::MigrateFrom, Some(target), false);
+        let start = self.want(resource, START, Some(target), false);
+        let stop = self.want(resource, STOP, Some(source), false);
+        let has_left = self.cluster[resource].partial_migration.is_some();
+        let departure = (!has_left).then(|| self.want(resource, Task::MigrateTo, Some(source), false));
+        let arrival = self.want(resource, Task::MigrateFrom, Some(target), false);
         let names = [("migrate_source", source), ("migrate_target", target)];
-        let meta: Rc<Attributes> =
+        let meta =
             Rc::new(names.map(|(key, node)| (key.to_owned(), self.cluster[node].name.to_owned())).into());
         for action in departure.into_iter().chain([arrival]) {
             self[action].meta.push(Rc::clone(&meta));
@@ -207,7 +205,7 @@ impl<'a> Plan<'a> {
             self[action].is_migratable = true;
         }
         self[start].is_pseudo = true;
-        let step: Link = Link::SEQUENCE | Link::MIGRATION_STEP;
+        let step = Link::SEQUENCE | Link::MIGRATION_STEP;
         self.order((resource, Task::Probe), departure.unwrap_or(arrival), Link::SEQUENCE);
         if let Some(departure) = departure {
             self.order(departure, arrival, step);

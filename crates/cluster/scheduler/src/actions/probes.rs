@@ -2,8 +2,8 @@
 
 use cluster_model::{Role, exit_code};
 
-use super::{ActionId, Plan, START, Task};
-use crate::cluster::{NodeId, Resource, ResourceId};
+use super::{Plan, START, Task};
+use crate::cluster::{NodeId, ResourceId};
 use crate::ordering::Link;
 
 impl<'a> Plan<'a> {
@@ -21,12 +21,11 @@ impl<'a> Plan<'a> {
     }
 
     fn probe(&mut self, resource: ResourceId, node: NodeId) {
-        let own: &Resource<'a> = &self.cluster[resource];
+        let own = &self.cluster[resource];
         if own.is_clone() && !own.is_unique {
             // One instance stands for all.
             let instances = || own.children.iter().copied();
-            let known: Option<ResourceId> =
-                instances().find(|&one| self.cluster[one].known_on.contains(&node));
+            let known = instances().find(|&one| self.cluster[one].known_on.contains(&node));
             let assigned = || instances().find(|&one| self.cluster.location(one) == Some(node));
             if let Some(instance) = known.or_else(assigned).or(instances().next()) {
                 self.probe(instance, node);
@@ -46,9 +45,9 @@ impl<'a> Plan<'a> {
     }
 
     fn add_probe(&mut self, resource: ResourceId, node: NodeId) {
-        let probe: ActionId = self.add(Some(resource), Task::Probe, Some(node));
-        let own: &Resource<'a> = &self.cluster[resource];
-        let gate: ResourceId = if self.cluster.root(resource).is_clone() { own.root } else { resource };
+        let probe = self.add(Some(resource), Task::Probe, Some(node));
+        let own = &self.cluster[resource];
+        let gate = if self.cluster.root(resource).is_clone() { own.root } else { resource };
         self[probe].expected_code = match own.role {
             _ if !own.running_on.contains(&node) => exit_code::NOT_RUNNING,
             Role::Promoted => exit_code::RUNNING_PROMOTED,
@@ -58,7 +57,7 @@ impl<'a> Plan<'a> {
         self[probe].is_runnable = !self.cluster[node].is_pending;
         self.await_unfencing(probe, Link::SEQUENCE);
         // A probe that cannot run prevents a first start, but does not stop what is active.
-        let prevents_start: bool = !self[probe].is_runnable && !self.cluster[gate].is_active();
+        let prevents_start = !self[probe].is_runnable && !self.cluster[gate].is_active();
         self.order(
             probe,
             (gate, START),

@@ -20,14 +20,13 @@ pub struct Monitor<'a> {
 
 impl<'a> Plan<'a> {
     pub(super) fn add_recurring_actions(&mut self, resource: ResourceId) {
-        let own: &Resource<'a> = &self.cluster[resource];
+        let own = &self.cluster[resource];
         if own.is_blocked || own.is_in_maintenance {
             return;
         }
-        let runs: bool = own.next_role != Some(Role::Stopped) || !own.is_managed;
-        let host: Option<NodeId> = own.node.filter(|&node| runs && !self.cluster[node].is_in_maintenance);
-        let start: Option<(ActionId, NodeId)> =
-            host.map(|node| (self.want(resource, START, host, false), node));
+        let runs = own.next_role != Some(Role::Stopped) || !own.is_managed;
+        let host = own.node.filter(|&node| runs && !self.cluster[node].is_in_maintenance);
+        let start = host.map(|node| (self.want(resource, START, host, false), node));
         let mut seen: Vec<(&str, u64)> = Vec::new();
         for operation in self.cluster[resource].operations() {
             let key: (&'a str, u64) =
@@ -58,19 +57,18 @@ impl<'a> Plan<'a> {
         node: NodeId,
     ) {
         let Resource { role, next_role, is_managed, .. } = self.cluster[resource];
-        let surviving: Option<Monitor<'a>> =
-            self.monitor(resource, node, key).filter(|_| !self[start].is_required);
-        let is_promoted: bool = next_role == Some(Role::Promoted);
+        let surviving = self.monitor(resource, node, key).filter(|_| !self[start].is_required);
+        let is_promoted = next_role == Some(Role::Promoted);
         if operation.role.map_or(is_promoted, |own| Some(own) != next_role) {
             if surviving.is_some() {
-                let cancel: ActionId = self.want(resource, Task::Cancel(key.0, key.1), Some(node), true);
-                let change: Task<'a> = if role == Role::Promoted { DEMOTE } else { PROMOTE };
+                let cancel = self.want(resource, Task::Cancel(key.0, key.1), Some(node), true);
+                let change = if role == Role::Promoted { DEMOTE } else { PROMOTE };
                 self.order(cancel, (resource, change), Link::NEEDS_FIRST);
             }
             return;
         }
-        let is_required: bool = surviving.is_none_or(|monitor| monitor.is_outdated);
-        let monitor: ActionId = self.want(resource, Task::Recurring(key.0, key.1), Some(node), is_required);
+        let is_required = surviving.is_none_or(|monitor| monitor.is_outdated);
+        let monitor = self.want(resource, Task::Recurring(key.0, key.1), Some(node), is_required);
         self[monitor].is_runnable &= self[start].is_runnable && self.cluster[node].is_clean();
         if is_promoted {
             self[monitor].expected_code = exit_code::RUNNING_PROMOTED;
@@ -80,7 +78,7 @@ impl<'a> Plan<'a> {
                 self.order((resource, task), monitor, Link::REQUIRES_THEN | Link::NEEDS_FIRST);
             }
             if is_promoted || role == Role::Promoted {
-                let change: Task<'a> = if is_promoted { PROMOTE } else { DEMOTE };
+                let change = if is_promoted { PROMOTE } else { DEMOTE };
                 self.order((resource, change), monitor, Link::SEQUENCE | Link::NEEDS_FIRST);
             }
         }
@@ -93,17 +91,16 @@ impl<'a> Plan<'a> {
             return;
         }
         for node in self.cluster.node_ids() {
-            let existing: Option<Monitor<'a>> = self.monitor(resource, node, key);
+            let existing = self.monitor(resource, node, key);
             if Some(node) == host {
                 if existing.is_some() {
-                    let cancel: ActionId = self.want(resource, Task::Cancel(key.0, key.1), host, true);
+                    let cancel = self.want(resource, Task::Cancel(key.0, key.1), host, true);
                     self.order(cancel, (resource, START), Link::NEEDS_FIRST);
                 }
                 continue;
             }
-            let is_required: bool = existing.is_none_or(|monitor| monitor.is_outdated);
-            let monitor: ActionId =
-                self.want(resource, Task::Recurring(key.0, key.1), Some(node), is_required);
+            let is_required = existing.is_none_or(|monitor| monitor.is_outdated);
+            let monitor = self.want(resource, Task::Recurring(key.0, key.1), Some(node), is_required);
             self[monitor].expected_code = exit_code::NOT_RUNNING;
             self[monitor].is_runnable &=
                 self.cluster[node].is_clean() && !self.cluster[node].is_in_maintenance;

@@ -10,7 +10,7 @@ use cluster_model::{CloneSet, Score};
 
 use super::Assigner;
 use super::influence::Influence;
-use crate::cluster::{Cause, NodeId, Resource, ResourceId, Scores, Stage};
+use crate::cluster::{Cause, NodeId, ResourceId, Scores, Stage};
 
 /// An instance's claim to be assigned early. The lesser value goes first.
 #[derive(Default, Eq, Ord, PartialEq, PartialOrd)]
@@ -44,12 +44,12 @@ impl<'a> Assigner<'_, 'a> {
         }
         for link in self[clone].dependents.clone() {
             if self.has_influence(link, clone) {
-                let how: Influence = Influence { spares_nodes: true, ..Influence::default() };
+                let how = Influence { spares_nodes: true, ..Influence::default() };
                 let (own, dependent) = (self[clone].scores.clone(), self.colocations[link].dependent);
                 self[clone].scores = self.influenced(own, dependent, link, how);
             }
         }
-        let mut instances: Vec<ResourceId> = self[clone].children.clone();
+        let mut instances = self[clone].children.clone();
         instances.sort_by_cached_key(|&instance| self.rank(instance, None));
         let parts = instances.iter().filter(|_| set.is_unique).flat_map(|&instance| self.family(instance));
         let own_scores: HashMap<ResourceId, Scores> =
@@ -67,10 +67,10 @@ impl<'a> Assigner<'_, 'a> {
 
     /// The preferences of `excluded`, and of what lies behind it, do not count.
     pub(super) fn rank(&mut self, instance: ResourceId, excluded: Option<ResourceId>) -> Rank {
-        let own: &Resource<'a> = &self[instance];
-        let current: Option<NodeId> = self.current_node(instance);
-        let kept: Option<NodeId> = current.filter(|&node| own.scores.permits(node));
-        let mut rank: Rank = Rank {
+        let own = &self[instance];
+        let current = self.current_node(instance);
+        let kept = current.filter(|&node| own.scores.permits(node));
+        let mut rank = Rank {
             is_multiply_active: own.running_on.len() > 1,
             is_on_banned_node: current != kept,
             priority: Reverse(own.priority),
@@ -94,9 +94,9 @@ impl<'a> Assigner<'_, 'a> {
         node: NodeId,
         excluded: Option<ResourceId>,
     ) -> Score {
-        let clone: ResourceId = self[instance].root;
-        let mut scores: Scores = Scores::new(self.nodes.len(), None);
-        let is_leaving: bool = !self[node].is_online || self[node].is_shutting_down;
+        let clone = self[instance].root;
+        let mut scores = Scores::new(self.nodes.len(), None);
+        let is_leaving = !self[node].is_online || self[node].is_shutting_down;
         scores.set(node, if is_leaving { Score::MINUS_INFINITY } else { Score::ZERO });
         let how = Influence { is_binding: true, excluded, ..Influence::default() };
         for link in self[clone].primaries.clone() {
@@ -104,7 +104,7 @@ impl<'a> Assigner<'_, 'a> {
         }
         for link in self[clone].dependents.clone() {
             if self.has_influence(link, instance) {
-                let dependent: ResourceId = self.colocations[link].dependent;
+                let dependent = self.colocations[link].dependent;
                 scores = self.influenced(scores, dependent, link, Influence { spares_nodes: true, ..how });
             }
         }
@@ -112,10 +112,9 @@ impl<'a> Assigner<'_, 'a> {
     }
 
     fn distribute(&mut self, clone: ResourceId, set: &CloneSet, instances: &[ResourceId]) {
-        let max: usize = self.clone_max(clone);
-        let available: usize =
-            self[clone].scores.iter().filter(|&(node, _)| self[node].is_available()).count();
-        let share: usize = max.checked_div(available).unwrap_or_default().max(1);
+        let max = self.clone_max(clone);
+        let available = self[clone].scores.iter().filter(|&(node, _)| self[node].is_available()).count();
+        let share = max.checked_div(available).unwrap_or_default().max(1);
         let mut spread = Spread { clone, node_max: set.node_max, counts: vec![0; self.nodes.len()] };
         // A blocked instance cannot leave its node, so no other instance may take its place.
         let is_blocked =
@@ -124,7 +123,7 @@ impl<'a> Assigner<'_, 'a> {
             .filter_map(|instance| Some((instance, self.current_node(instance)?)))
             .collect();
         blocked.iter().for_each(|(_, node)| spread.counts[node.0] += 1);
-        let mut placed: usize = blocked.len();
+        let mut placed = blocked.len();
         for &instance in instances {
             if let Some(node) = self.current_node(instance)
                 && !blocked.contains(&(instance, node))
@@ -137,7 +136,7 @@ impl<'a> Assigner<'_, 'a> {
             }
         }
         for (instance, node) in blocked {
-            let reserved: usize = spread.counts[node.0];
+            let reserved = spread.counts[node.0];
             spread.counts[node.0] -= 1;
             self.place_instance(&mut spread, instance, None);
             spread.counts[node.0] = reserved;
@@ -239,7 +238,7 @@ impl<'a> Assigner<'_, 'a> {
 
     fn ban_unsuitable_nodes(&mut self, spread: &Spread, instance: ResourceId) {
         for node in self.node_ids() {
-            let cause: Cause<'a> = match () {
+            let cause = match () {
                 () if self[instance].scores.get(node).is_none() => continue,
                 () if self[instance].is_orphan => Cause::CloneMax,
                 () if !self[node].is_available() => Cause::NodeState,

@@ -3,12 +3,12 @@
 use cluster_model::{CloneSet, Role, Score};
 
 use super::Assigner;
-use crate::cluster::{Cause, Cluster, Colocation, Kind, NodeId, Note, ResourceId, Scores, Stage};
+use crate::cluster::{Cause, Cluster, Kind, NodeId, Note, ResourceId, Stage};
 
 impl<'a> Assigner<'_, 'a> {
     /// Applies a colocation to a primitive or a clone's instance. `primary` is the colocation's, or a part of it.
     pub(super) fn follow(&mut self, dependent: ResourceId, primary: ResourceId, link: usize) {
-        let is_mandatory: bool = self.colocations[link].score == Score::INFINITY;
+        let is_mandatory = self.colocations[link].score == Score::INFINITY;
         if let Kind::Group(group) = self[dependent].kind {
             let count: usize = if group.is_colocated { 1 } else { usize::MAX };
             for member in self[dependent].children.clone().into_iter().take(count) {
@@ -30,7 +30,7 @@ impl<'a> Assigner<'_, 'a> {
                 }
             }
             Kind::Group(_) if is_mandatory => {
-                let warning: String = format!(
+                let warning = format!(
                     "nothing can be colocated with {}, whose members are not colocated",
                     self[primary].name
                 );
@@ -50,28 +50,27 @@ impl<'a> Assigner<'_, 'a> {
 
     /// Whether the roles that the colocation names let it affect the dependent's node.
     pub(super) fn roles_apply(&self, dependent: ResourceId, primary: ResourceId, link: usize) -> bool {
-        let colocation: &Colocation<'a> = &self.colocations[link];
+        let colocation = &self.colocations[link];
         [(colocation.dependent_role, dependent), (colocation.primary_role, primary)]
             .into_iter()
             .all(|(role, resource)| role.is_none() || role == self[resource].next_role)
     }
 
     fn follow_primitive(&mut self, dependent: ResourceId, primary: ResourceId, link: usize) {
-        let colocation: Colocation<'a> = self.colocations[link];
+        let colocation = self.colocations[link];
         if self.is_placed(dependent) {
             if self.root(dependent).is_promotable() && colocation.dependent_role >= Some(Role::Unpromoted) {
                 self.follow_in_role(dependent, primary, link);
             }
             return;
         }
-        let target: Option<NodeId> = self[primary].node;
+        let target = self[primary].node;
         if !self.roles_apply(dependent, primary, link) || target.is_none() && colocation.score < Score::ZERO {
             return;
         }
-        let mut scores: Scores = self[dependent].scores.clone();
+        let mut scores = self[dependent].scores.clone();
         for (node, _) in self[dependent].scores.iter() {
-            let is_together: bool =
-                target.is_some_and(|target| self.are_alike(colocation.attribute, node, target));
+            let is_together = target.is_some_and(|target| self.are_alike(colocation.attribute, node, target));
             if is_together && colocation.score < Score::INFINITY {
                 scores.add(node, colocation.score);
             } else if !is_together && (target.is_none() || colocation.score == Score::INFINITY) {
@@ -85,9 +84,9 @@ impl<'a> Assigner<'_, 'a> {
 
     /// Changes an assigned instance's preference for promotion.
     fn follow_in_role(&mut self, instance: ResourceId, primary: ResourceId, link: usize) {
-        let colocation: Colocation<'a> = self.colocations[link];
+        let colocation = self.colocations[link];
         let Some(own) = self[instance].node else { return };
-        let is_for_promoted: bool = colocation.dependent_role == Some(Role::Promoted);
+        let is_for_promoted = colocation.dependent_role == Some(Role::Promoted);
         if colocation.primary_role.is_some() && colocation.primary_role != self[primary].next_role {
             return;
         }
@@ -96,7 +95,7 @@ impl<'a> Assigner<'_, 'a> {
                 self.add_priority(instance, Score::MINUS_INFINITY, Cause::Primary(link));
             }
         } else {
-            let score: Score = if is_for_promoted { colocation.score } else { -colocation.score };
+            let score = if is_for_promoted { colocation.score } else { -colocation.score };
             self.add_priority(instance, score, Cause::Primary(link));
         }
     }
@@ -113,8 +112,8 @@ impl<'a> Assigner<'_, 'a> {
     }
 
     fn follow_clone(&mut self, dependent: ResourceId, clone: ResourceId, set: &CloneSet, link: usize) {
-        let colocation: Colocation<'a> = self.colocations[link];
-        let is_mandatory: bool = colocation.score == Score::INFINITY;
+        let colocation = self.colocations[link];
+        let is_mandatory = colocation.score == Score::INFINITY;
         if let Some(role) = colocation.primary_role.filter(|_| set.is_promotable) {
             if !self.is_placed(dependent) {
                 return self.follow_instances_in_role(dependent, clone, role, link);
@@ -128,7 +127,7 @@ impl<'a> Assigner<'_, 'a> {
                 return;
             }
         }
-        let own_set: Option<&CloneSet> = self[colocation.dependent].clone_set();
+        let own_set = self[colocation.dependent].clone_set();
         if own_set.is_some_and(|own| own.is_interleaved && own.node_max == set.node_max) {
             match self.partner(dependent, clone, None) {
                 Some(partner) => self.follow(dependent, partner, link),
@@ -157,12 +156,12 @@ impl<'a> Assigner<'_, 'a> {
         role: Role,
         link: usize,
     ) {
-        let colocation: Colocation<'a> = self.colocations[link];
+        let colocation = self.colocations[link];
         let instances =
             self[clone].children.iter().filter(|&&instance| self.next_role(instance) == Some(role));
         let hosts: Vec<(ResourceId, NodeId)> =
             instances.filter_map(|&instance| Some((instance, self.location(instance)?))).collect();
-        let mut scores: Scores = self[dependent].scores.clone();
+        let mut scores = self[dependent].scores.clone();
         if colocation.score < Score::INFINITY {
             for (node, _) in self[dependent].scores.iter() {
                 for _ in hosts.iter().filter(|&&(_, host)| self.are_alike(colocation.attribute, node, host)) {
@@ -175,7 +174,7 @@ impl<'a> Assigner<'_, 'a> {
             for &(instance, host) in
                 hosts.iter().filter(|&&(_, host)| self[dependent].scores.get(host).is_some())
             {
-                let first: ResourceId = self[instance].children.first().copied().unwrap_or(instance);
+                let first = self[instance].children.first().copied().unwrap_or(instance);
                 scores.add(host, self[first].scores.get(host).unwrap_or_default());
             }
             self.replace_scores(dependent, scores, Cause::Primary(link));
@@ -211,8 +210,8 @@ impl Cluster<'_> {
                 && !self.any_in(instance, |own| own.is_blocked)
         });
         let mut hosted = candidates.filter_map(|instance| Some((instance, self.location(instance)?)));
-        let scores: &Scores = &self[resource].scores;
-        let found: Option<(ResourceId, NodeId)> = match self.location(resource) {
+        let scores = &self[resource].scores;
+        let found = match self.location(resource) {
             Some(node) => hosted.find(|&(_, host)| host == node),
             None => hosted
                 .filter(|&(_, host)| scores.get(host).is_some())

@@ -12,7 +12,7 @@ impl Assigner<'_, '_> {
         group: &Group,
         preferred: Option<NodeId>,
     ) -> Option<NodeId> {
-        let members: Vec<ResourceId> = self[id].children.clone();
+        let members = self[id].children.clone();
         let mut first_node: Option<NodeId> = None;
         for &member in &members {
             first_node = first_node.or(self.assign(member, preferred));

@@ -63,9 +63,8 @@ impl<'a> Assigner<'_, 'a> {
 
     /// The resource's own scores with those of its primaries.
     pub(super) fn scores_with_primaries(&mut self, resource: ResourceId) -> Scores {
-        let how: Influence = Influence { follows_primaries: true, ..Influence::default() };
-        let last: Option<ResourceId> =
-            self[resource].children.last().copied().filter(|_| self[resource].is_group());
+        let how = Influence { follows_primaries: true, ..Influence::default() };
+        let last = self[resource].children.last().copied().filter(|_| self[resource].is_group());
         let origin = last.unwrap_or(resource);
         let mut steps = Vec::new();
         if self.has_usable_node(&self[origin].scores) {
@@ -84,7 +83,7 @@ impl<'a> Assigner<'_, 'a> {
         let mut is_on_path: HashSet<ResourceId> = path.into_iter().collect();
         // Nodes that `spares_nodes` has rescued. They take no further scores until the rescuing branch ends.
         let mut spared: Vec<NodeId> = Vec::new();
-        let mut budget: usize = MAX_STEPS_EACH.min(self.influence_steps);
+        let mut budget = MAX_STEPS_EACH.min(self.influence_steps);
         while let Some(step) = steps.pop() {
             let (source, is_binding) = match step {
                 Step::Enter { source, .. } if is_on_path.contains(&source.resource) => continue,
@@ -97,14 +96,13 @@ impl<'a> Assigner<'_, 'a> {
             };
             let resource = source.resource;
             // A group speaks through its first member, on which all others depend.
-            let member: Option<ResourceId> =
-                self[resource].children.first().copied().filter(|_| self[resource].is_group());
+            let member = self[resource].children.first().copied().filter(|_| self[resource].is_group());
             if member.is_none() {
                 let (merged, newly_spared) = self.merge(&scores, &spared, source, how);
                 let is_usable = |(node, score): (NodeId, Score)| {
                     score >= Score::ZERO && self[node].is_available() && !newly_spared.contains(&node)
                 };
-                let leaves_a_node: bool = merged.iter().any(is_usable);
+                let leaves_a_node = merged.iter().any(is_usable);
                 if leaves_a_node || is_binding {
                     scores = merged;
                     spared = if leaves_a_node { newly_spared } else { Vec::new() };
@@ -118,7 +116,7 @@ impl<'a> Assigner<'_, 'a> {
             if let Some(member) = member {
                 steps.push(Step::Enter { source: Source { resource: member, ..source }, is_binding });
             } else if budget > 0 {
-                let before: usize = steps.len();
+                let before = steps.len();
                 self.push_neighbours(&mut steps, resource, source.factor, how);
                 budget = budget.saturating_sub(steps.len() - before);
                 self.influence_steps = self.influence_steps.saturating_sub(steps.len() - before);
@@ -148,15 +146,15 @@ impl<'a> Assigner<'_, 'a> {
         how: Influence,
     ) -> (Scores, Vec<NodeId>) {
         let Source { link, factor, .. } = source;
-        let mut merged: Scores = scores.clone();
-        let mut spared: Vec<NodeId> = spared.to_vec();
+        let mut merged = scores.clone();
+        let mut spared = spared.to_vec();
         for (node, own) in scores.iter() {
-            let theirs: Score = self.best_score_near(source, node);
+            let theirs = self.best_score_near(source, node);
             if factor < 0.0 && theirs < Score::ZERO && !self.makes_way(link, theirs) || spared.contains(&node)
             {
                 continue;
             }
-            let sum: Score = own + scale(theirs, factor);
+            let sum = own + scale(theirs, factor);
             if !how.spares_nodes || sum >= Score::ZERO || own < Score::ZERO {
                 merged.set(node, sum);
             } else if own > Score::ZERO {
@@ -207,6 +205,6 @@ fn weight(score: Score) -> f32 {
 
 /// A preference never vanishes by rounding. As in Pacemaker, what is left of it has the sign of the colocation.
 fn scale(score: Score, factor: f32) -> Score {
-    let exact: f32 = factor * score.value() as f32;
+    let exact = factor * score.value() as f32;
     Score::new(if exact != 0.0 && exact.abs() < 0.5 { factor.signum() } else { exact.round() } as i64)
 }

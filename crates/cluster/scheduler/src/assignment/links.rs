@@ -115,7 +115,7 @@ impl<'a> Assigner<'_, 'a> {
         }
         if matches!(self[resource].kind, Kind::Group(group) if group.is_colocated) {
             for pair in self[resource].children.clone().windows(2) {
-                let critical: Option<&String> = self[pair[1]].options.meta.get("critical");
+                let critical = self[pair[1]].options.meta.get("critical");
                 let is_critical = !critical.is_some_and(|value| is_false(value));
                 self.colocations.push(implied(pair[1], pair[0], is_critical));
             }

@@ -5,7 +5,7 @@ use cluster_model::{
 };
 
 use super::Assigner;
-use crate::cluster::{Cause, Cluster, Demand, Kind, NodeId, Resource, ResourceId};
+use crate::cluster::{Cause, Cluster, Demand, Kind, NodeId, ResourceId};
 
 impl<'a> Assigner<'_, 'a> {
     pub(super) fn score_nodes(&mut self) {
@@ -14,7 +14,7 @@ impl<'a> Assigner<'_, 'a> {
         }
         self.apply_shutdown_locks();
         self.apply_health();
-        let primitives: Vec<ResourceId> = self.all_primitives();
+        let primitives = self.all_primitives();
         for &primitive in &primitives {
             self.apply_stickiness(primitive);
         }
@@ -35,7 +35,7 @@ impl<'a> Assigner<'_, 'a> {
         else {
             return;
         };
-        let scores: Vec<(NodeId, Score)> = self.evaluate_location(resource, &location.score);
+        let scores = self.evaluate_location(resource, &location.score);
         if location.role == Some(Role::Promoted) {
             let entries = scores.iter().map(|&(node, score)| (resource, node, score, &*location.id));
             return self.promotion_locations.extend(entries);
@@ -75,7 +75,7 @@ impl<'a> Assigner<'_, 'a> {
     }
 
     fn matches(&self, rule: &Rule, resource: ResourceId, node: NodeId) -> bool {
-        let own: &Resource<'a> = &self[resource];
+        let own = &self[resource];
         rule.matches(&self[node].attributes, &|source, name| match source {
             ValueSource::Meta => own.options.meta.get(name).cloned(),
             _ => evaluate(&own.primitive()?.parameters, &self[node].attributes).remove(name),
@@ -84,19 +84,18 @@ impl<'a> Assigner<'_, 'a> {
 
     /// A node attribute as a score. As in Pacemaker, text after a number is ignored.
     pub(super) fn parse_score(&self, value: &str) -> Score {
-        let color: Option<usize> =
-            ["green", "yellow", "red"].iter().position(|own| value.eq_ignore_ascii_case(own));
+        let color = ["green", "yellow", "red"].iter().position(|own| value.eq_ignore_ascii_case(own));
         let number = || value.trim().split(|c: char| !c.is_ascii_digit() && !matches!(c, '+' | '-')).next();
-        let by_color: Option<Score> = color.map(|color| self.configuration.options.health_colors[color]);
+        let by_color = color.map(|color| self.configuration.options.health_colors[color]);
         by_color.or_else(|| Score::parse(value)).or_else(|| Score::parse(number()?)).unwrap_or_default()
     }
 
     /// In a colocated group only the first member gets the score. Otherwise it would count once for each member.
     fn prefer(&mut self, resource: ResourceId, node: NodeId, score: Score, cause: Cause<'a>) {
         self.add_own_score(resource, node, score, cause);
-        let is_colocated: bool = matches!(self[resource].kind, Kind::Group(group) if group.is_colocated);
+        let is_colocated = matches!(self[resource].kind, Kind::Group(group) if group.is_colocated);
         for index in 0..self[resource].children.len() {
-            let share: Score = if is_colocated && index > 0 { Score::ZERO } else { score };
+            let share = if is_colocated && index > 0 { Score::ZERO } else { score };
             self.prefer(self[resource].children[index], node, share, cause);
         }
     }
@@ -107,8 +106,8 @@ impl<'a> Assigner<'_, 'a> {
         }
         for node in self.node_ids() {
             let indicators = self[node].attributes.iter().filter(|(name, _)| name.starts_with("#health"));
-            let base: Score = self.configuration.options.health_base;
-            let health: Score = indicators.fold(base, |sum, (_, value)| sum + self.parse_score(value));
+            let base = self.configuration.options.health_base;
+            let health = indicators.fold(base, |sum, (_, value)| sum + self.parse_score(value));
             for root in self.roots.clone() {
                 if health > Score::ZERO || health < Score::ZERO && !self[root].options.allows_unhealthy_nodes
                 {
@@ -119,8 +118,8 @@ impl<'a> Assigner<'_, 'a> {
     }
 
     fn apply_stickiness(&mut self, primitive: ResourceId) {
-        let own: &Resource<'a> = &self[primitive];
-        let stickiness: Score = own.options.stickiness.unwrap_or(Score::new(own.instance.is_some().into()));
+        let own = &self[primitive];
+        let stickiness = own.options.stickiness.unwrap_or(Score::new(own.instance.is_some().into()));
         if let [node] = own.running_on[..]
             && own.is_managed
             && stickiness > Score::ZERO
@@ -131,8 +130,8 @@ impl<'a> Assigner<'_, 'a> {
     }
 
     fn apply_threshold(&mut self, primitive: ResourceId, node: NodeId) {
-        let own: &Resource<'a> = &self[primitive];
-        let threshold: Score = own.options.migration_threshold;
+        let own = &self[primitive];
+        let threshold = own.options.migration_threshold;
         if threshold <= Score::ZERO
             || own.is_failure_ignored
             || own.demands.contains(&Demand::ClearFailures(node))
@@ -140,8 +139,8 @@ impl<'a> Assigner<'_, 'a> {
             return;
         }
         let contents = own.contents.iter().map(|&content| self.fail_count(content, node));
-        let count: Score = contents.fold(self.fail_count(primitive, node), |sum, count| sum + count);
-        let scope: ResourceId = self.with_equals(primitive);
+        let count = contents.fold(self.fail_count(primitive, node), |sum, count| sum + count);
+        let scope = self.with_equals(primitive);
         if count >= threshold && self[scope].scores.get(node) != Some(Score::MINUS_INFINITY) {
             self.ban(scope, node, Cause::Threshold(primitive, count));
         }

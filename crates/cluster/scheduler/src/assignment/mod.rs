@@ -34,7 +34,7 @@ struct Assigner<'c, 'a> {
 }
 
 pub fn assign(cluster: &mut Cluster<'_>) {
-    let mut assigner: Assigner<'_, '_> = Assigner {
+    let mut assigner = Assigner {
         cluster,
         depth: 0,
         influence_steps: influence::MAX_STEPS,
@@ -65,7 +65,7 @@ impl Assigner<'_, '_> {
         }
         self[resource].stage = Stage::Assigning;
         self.depth += 1;
-        let node: Option<NodeId> = match self[resource].kind {
+        let node = match self[resource].kind {
             Kind::Primitive(_) | Kind::Removed(_) => self.assign_primitive(resource, preferred),
             Kind::Group(group) => self.assign_group(resource, group, preferred),
             Kind::Clone(set) => {
@@ -87,16 +87,16 @@ impl Assigner<'_, '_> {
             }
             self.assign(primary, None);
         } else if self[primary].stage == Stage::Unassigned {
-            let warning: String = format!("the cycle of colocations with {} is too long", self[primary].id);
+            let warning = format!("the cycle of colocations with {} is too long", self[primary].id);
             self.warn(warning);
         }
     }
 
     /// The top-level resources on which `start` depends, each after those on which it depends in turn.
     fn unassigned_primaries_first(&self, start: ResourceId) -> Vec<ResourceId> {
-        let mut is_seen: Vec<bool> = vec![false; self.resources.len()];
+        let mut is_seen = vec![false; self.resources.len()];
         let mut ordered: Vec<ResourceId> = Vec::new();
-        let mut stack: Vec<(ResourceId, bool)> = vec![(start, false)];
+        let mut stack = vec![(start, false)];
         while let Some((root, is_expanded)) = stack.pop() {
             if is_expanded {
                 ordered.push(root);

@@ -26,7 +26,7 @@ impl<'a> Assigner<'_, 'a> {
             primaries.into_iter().for_each(|link| self.follow_primary(resource, link));
             dependents.into_iter().for_each(|link| self.heed_dependent(resource, link));
         }
-        let role: Role = self[resource].role;
+        let role = self[resource].role;
         if self[resource].next_role == Some(Role::Stopped) {
             self.ban_everywhere(resource, Cause::Stopped);
         } else if self[resource].next_role > Some(role) && self.quorum_policy() == NoQuorumPolicy::Freeze {
@@ -41,7 +41,7 @@ impl<'a> Assigner<'_, 'a> {
         } else if self.configuration.options.stops_all_resources {
             self.settle(resource, None);
         } else if !self.is_placed(resource) {
-            let roomiest: Option<NodeId> = self.ban_full_nodes(resource);
+            let roomiest = self.ban_full_nodes(resource);
             self.settle(resource, self.best_node(resource, preferred.or(roomiest)));
         }
         self[resource].node
@@ -70,15 +70,15 @@ impl<'a> Assigner<'_, 'a> {
     }
 
     fn best_node(&self, resource: ResourceId, preferred: Option<NodeId>) -> Option<NodeId> {
-        let scores: &Scores = &self[resource].scores;
-        let current: Option<NodeId> = self.current_node(resource);
+        let scores = &self[resource].scores;
+        let current = self.current_node(resource);
         let usable = self.node_ids().filter(|&node| scores.permits(node) && self[node].is_available());
-        let best: NodeId = usable.min_by(|&one, &other| self.compare_nodes(scores, one, other, current))?;
+        let best = usable.min_by(|&one, &other| self.compare_nodes(scores, one, other, current))?;
         let is_as_good = |&node: &NodeId| self[node].is_available() && scores.get(node) == scores.get(best);
         // The instances of a unique clone that could stay have been kept already; the others are to spread out.
-        let is_unique_instance: bool =
+        let is_unique_instance =
             self[resource].is_unique && self[resource].parent.is_some_and(|parent| self[parent].is_clone());
-        let stays: bool = !is_unique_instance && scores.get(best) > Some(Score::ZERO);
+        let stays = !is_unique_instance && scores.get(best) > Some(Score::ZERO);
         preferred.filter(is_as_good).or(current.filter(|_| stays).filter(is_as_good)).or(Some(best))
     }
 

@@ -9,7 +9,7 @@ use cluster_model::{CloneSet, NoQuorumPolicy, Role, Score};
 
 use super::Assigner;
 use super::influence::Influence;
-use crate::cluster::{Cause, Colocation, NodeId, Note, Resource, ResourceId, difference};
+use crate::cluster::{Cause, Colocation, NodeId, Note, ResourceId, difference};
 
 impl<'a> Assigner<'_, 'a> {
     /// Instances are drawn to the nodes on which they could be promoted.
@@ -17,7 +17,7 @@ impl<'a> Assigner<'_, 'a> {
         for instance in self[clone].children.clone() {
             for node in self.node_ids() {
                 if self[instance].scores.get(node).is_some() && self[node].is_available() {
-                    let score: Score = self.agents_score(instance, node).unwrap_or_default();
+                    let score = self.agents_score(instance, node).unwrap_or_default();
                     if score > Score::ZERO {
                         self.add_own_score(instance, node, score, Cause::PromotionScore);
                     }
@@ -29,7 +29,7 @@ impl<'a> Assigner<'_, 'a> {
 
     /// The sum of the node attributes `master-…` of the instance's primitives.
     fn agents_score(&self, resource: ResourceId, node: NodeId) -> Option<Score> {
-        let own: &Resource<'a> = &self[resource];
+        let own = &self[resource];
         if own.is_group() {
             return own
                 .children
@@ -48,13 +48,12 @@ impl<'a> Assigner<'_, 'a> {
             return None;
         }
         let attribute = |id: &str| self[node].attribute(&["master-", id].concat());
-        let value: &str =
-            attribute(own.history_id.unwrap_or(&own.id)).or_else(|| attribute(own.agent_id()))?;
+        let value = attribute(own.history_id.unwrap_or(&own.id)).or_else(|| attribute(own.agent_id()))?;
         Some(self.parse_score(value))
     }
 
     pub(super) fn choose_roles(&mut self, clone: ResourceId, set: &CloneSet) {
-        let mut instances: Vec<ResourceId> = self[clone].children.clone();
+        let mut instances = self[clone].children.clone();
         for &instance in &instances {
             self.rate(clone, instance);
         }
@@ -66,14 +65,14 @@ impl<'a> Assigner<'_, 'a> {
             (Reverse(claim), self.rank(instance, Some(clone)))
         });
         self[clone].children.clone_from(&instances);
-        let is_managed: bool = self[clone].is_managed;
+        let is_managed = self[clone].is_managed;
         let mut promoted: Vec<NodeId> = Vec::new();
         for instance in instances {
             let has_room = |&node: &NodeId| {
-                let local: usize = promoted.iter().filter(|&&other| other == node).count();
+                let local = promoted.iter().filter(|&&other| other == node).count();
                 !is_managed || promoted.len() < set.promoted_max && local < set.promoted_node_max
             };
-            let node: Option<NodeId> = self.promotable_on(instance).filter(has_room);
+            let node = self.promotable_on(instance).filter(has_room);
             promoted.extend(node);
             for part in self.family(instance) {
                 self[part].next_role = match node {
@@ -88,12 +87,12 @@ impl<'a> Assigner<'_, 'a> {
     /// Finds an assigned instance's own preference for promotion.
     fn rate(&mut self, clone: ResourceId, instance: ResourceId) {
         let Some(node) = self.location(instance) else { return };
-        let next_role: Option<Role> = self.next_role(instance);
+        let next_role = self.next_role(instance);
         match next_role {
             // Without a score from the agent, only a location can get it promoted.
             None | Some(Role::Started) => {
                 self[instance].priority = Score::ZERO;
-                let score: Score = self.agents_score(instance, node).unwrap_or(Score::new(-1));
+                let score = self.agents_score(instance, node).unwrap_or(Score::new(-1));
                 self.add_priority(instance, score, Cause::PromotionScore);
             }
             Some(Role::Stopped | Role::Unpromoted) => self[instance].priority = Score::MINUS_INFINITY,
@@ -108,7 +107,7 @@ impl<'a> Assigner<'_, 'a> {
         for link in self[instance].primaries.clone() {
             self.follow(instance, self.colocations[link].primary, link);
         }
-        let stays_promoted: bool = next_role == Some(Role::Promoted);
+        let stays_promoted = next_role == Some(Role::Promoted);
         self[instance].promotion_score =
             Some(if stays_promoted { Score::INFINITY } else { self[instance].priority });
     }
@@ -120,7 +119,7 @@ impl<'a> Assigner<'_, 'a> {
             .filter_map(|instance| Some((instance, self.location(instance)?)))
             .collect();
         for &(instance, node) in &candidates {
-            let score: Score = self[instance].promotion_score.unwrap_or_default();
+            let score = self[instance].promotion_score.unwrap_or_default();
             self[clone].scores.add(node, score);
         }
         for link in self[clone].dependents.clone() {
@@ -165,9 +164,9 @@ impl<'a> Assigner<'_, 'a> {
                 false => self.role(part) == Role::Promoted,
             })
         };
-        let is_frozen: bool =
+        let is_frozen =
             self.quorum_policy() == NoQuorumPolicy::Freeze && self.role(instance) < Role::Promoted;
-        let is_wanted: bool = self[instance].promotion_score >= Some(Score::ZERO) && !is_frozen;
+        let is_wanted = self[instance].promotion_score >= Some(Score::ZERO) && !is_frozen;
         self.location(instance).filter(|_| is_wanted && self.family(instance).into_iter().all(is_eligible))
     }
 }

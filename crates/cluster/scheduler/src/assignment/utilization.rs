@@ -13,15 +13,15 @@ type Amounts = BTreeMap<String, i64>;
 impl<'a> Assigner<'_, 'a> {
     /// Capacity goes first to higher priorities, then to what scores best where it runs, then to what scores best.
     pub(super) fn sort_roots_by_scores(&mut self) {
-        let neutral: Scores = Scores::new(self.nodes.len(), Some(Score::ZERO));
+        let neutral = Scores::new(self.nodes.len(), Some(Score::ZERO));
         let mut nodes: Vec<NodeId> = self.node_ids().collect();
         // Comparing capacities is not transitive, which sorting requires. So nodes go by how many beat them.
         nodes.sort_by_cached_key(|&node| {
             self.node_ids().filter(|&rival| self.compare_nodes(&neutral, rival, node, None).is_lt()).count()
         });
-        let mut roots: Vec<ResourceId> = self.roots.clone();
+        let mut roots = self.roots.clone();
         roots.sort_by_cached_key(|&root| {
-            let scores: Scores = self.scores_with_primaries(root);
+            let scores = self.scores_with_primaries(root);
             let score = |node: Option<NodeId>| {
                 node.and_then(|node| scores.get(node)).unwrap_or(Score::MINUS_INFINITY)
             };
@@ -48,7 +48,7 @@ impl<'a> Assigner<'_, 'a> {
         }
         let is_usable = |&node: &NodeId| self[primitive].scores.permits(node) && self[node].is_available();
         let nodes: Vec<NodeId> = self.node_ids().filter(is_usable).collect();
-        let mut needs: Amounts = self.needs(&self.unassigned_companions(primitive));
+        let mut needs = self.needs(&self.unassigned_companions(primitive));
         let mut roomiest: Option<NodeId> = None;
         if !nodes.iter().any(|&node| fits(&needs, &self[node])) {
             needs = self.needs(&[primitive]);
@@ -64,10 +64,10 @@ impl<'a> Assigner<'_, 'a> {
     }
 
     fn needs(&self, primitives: &[ResourceId]) -> Amounts {
-        let mut sum: Amounts = Amounts::new();
+        let mut sum = Amounts::new();
         for primitive in primitives.iter().filter_map(|&id| self[id].primitive()) {
             for (name, amount) in evaluate(&primitive.utilization, &Attributes::new()) {
-                let total: &mut i64 = sum.entry(name).or_default();
+                let total = sum.entry(name).or_default();
                 *total = total.saturating_add(amount.trim().parse().unwrap_or_default());
             }
         }
@@ -76,8 +76,8 @@ impl<'a> Assigner<'_, 'a> {
 
     /// The primitive, and the unassigned primitives that mandatory colocations tie to its node.
     fn unassigned_companions(&self, primitive: ResourceId) -> Vec<ResourceId> {
-        let mut tied: HashSet<ResourceId> = HashSet::from([primitive]);
-        let mut open: Vec<ResourceId> = vec![primitive];
+        let mut tied = HashSet::from([primitive]);
+        let mut open = vec![primitive];
         while let Some(resource) = open.pop() {
             let mut neighbours: Vec<ResourceId> = match self[resource].kind {
                 Kind::Group(group) if group.is_colocated => self[resource].children.clone(),
@@ -86,11 +86,9 @@ impl<'a> Assigner<'_, 'a> {
             };
             for &link in self[resource].primaries.iter().chain(&self[resource].dependents) {
                 let Colocation { dependent, primary, score, .. } = self.colocations[link];
-                let other: ResourceId =
-                    if self[resource].primaries.contains(&link) { primary } else { dependent };
+                let other = if self[resource].primaries.contains(&link) { primary } else { dependent };
                 // What depends on a clone may run beside any instance.
-                let is_loose: bool =
-                    self[resource].is_clone() && other == dependent && !self[other].is_clone();
+                let is_loose = self[resource].is_clone() && other == dependent && !self[other].is_clone();
                 if score == Score::INFINITY && !is_loose && self.roles_apply(dependent, primary, link) {
                     neighbours.push(other);
                 }

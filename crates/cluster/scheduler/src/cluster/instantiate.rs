@@ -29,7 +29,7 @@ impl<'a> Cluster<'a> {
             options.requires == Some(Requires::Unfencing)
                 || options.meta.get("provides").is_some_and(|value| value == "unfencing")
         };
-        let mut cluster: Self = Self {
+        let mut cluster = Self {
             configuration,
             status,
             now_s,
@@ -51,7 +51,7 @@ impl<'a> Cluster<'a> {
             warnings: Vec::new(),
         };
         for resource in &configuration.resources {
-            let root: ResourceId = cluster.instantiate(resource, None, None);
+            let root = cluster.instantiate(resource, None, None);
             cluster.roots.push(root);
         }
         let resources: &[Resource<'a>] = &cluster.resources;
@@ -67,8 +67,7 @@ impl<'a> Cluster<'a> {
 
     /// Adds an instance beyond `clone-max`, to stand for one that is active nevertheless.
     pub fn add_orphan_instance(&mut self, clone: ResourceId, set: &'a CloneSet) -> ResourceId {
-        let instance: ResourceId =
-            self.instantiate(&set.child, Some(clone), Some(self[clone].children.len()));
+        let instance = self.instantiate(&set.child, Some(clone), Some(self[clone].children.len()));
         for member in self.family(instance) {
             self[member].is_orphan = true;
         }
@@ -76,8 +75,8 @@ impl<'a> Cluster<'a> {
     }
 
     pub fn add_orphan(&mut self, history: &'a ResourceHistory) -> ResourceId {
-        let options: &'a ResourceOptions = &self.configuration.orphan_options;
-        let orphan: ResourceId = self.add(&history.id, Kind::Removed(&history.agent), options, None, None);
+        let options = &self.configuration.orphan_options;
+        let orphan = self.add(&history.id, Kind::Removed(&history.agent), options, None, None);
         self[orphan].is_orphan = true;
         self.roots.push(orphan);
         if self.configuration.options.stops_orphan_resources {
@@ -94,12 +93,12 @@ impl<'a> Cluster<'a> {
         parent: Option<ResourceId>,
         instance: Option<usize>,
     ) -> ResourceId {
-        let kind: Kind<'a> = match resource {
+        let kind = match resource {
             model::Resource::Primitive(primitive) => Kind::Primitive(primitive),
             model::Resource::Group(group) => Kind::Group(group),
             model::Resource::Clone(clone) => Kind::Clone(clone),
         };
-        let id: ResourceId = self.add(resource.id(), kind, resource.options(), parent, instance);
+        let id = self.add(resource.id(), kind, resource.options(), parent, instance);
         match kind {
             Kind::Group(group) => {
                 for member in &group.members {
@@ -120,11 +119,10 @@ impl<'a> Cluster<'a> {
     }
 
     fn instance_count(&mut self, clone: &CloneSet) -> usize {
-        let node_count: usize = self.nodes.len().max(1);
-        let wanted: usize = clone.max.unwrap_or(node_count);
-        let room: usize = MAX_RESOURCES.min(MAX_SCORES / node_count).saturating_sub(self.resources.len());
-        let limit: usize =
-            (room / (clone.child.primitives().len() + 1)).clamp(1, MAX_INSTANCES.max(node_count));
+        let node_count = self.nodes.len().max(1);
+        let wanted = clone.max.unwrap_or(node_count);
+        let room = MAX_RESOURCES.min(MAX_SCORES / node_count).saturating_sub(self.resources.len());
+        let limit = (room / (clone.child.primitives().len() + 1)).clamp(1, MAX_INSTANCES.max(node_count));
         if wanted > limit {
             self.warn(format!("clone {} is limited to {limit} instances; lower its clone-max", clone.id));
         }
@@ -139,12 +137,11 @@ impl<'a> Cluster<'a> {
         parent: Option<ResourceId>,
         instance: Option<usize>,
     ) -> ResourceId {
-        let id: ResourceId = ResourceId(self.resources.len());
-        let root: ResourceId = parent.map_or(id, |parent| self[parent].root);
-        let root_kind: Kind<'a> = parent.map_or(kind, |_| self[root].kind);
-        let is_in_maintenance: bool =
-            options.is_in_maintenance || self.configuration.options.is_in_maintenance;
-        let initial: Option<Score> = self.configuration.options.is_symmetric.then_some(Score::ZERO);
+        let id = ResourceId(self.resources.len());
+        let root = parent.map_or(id, |parent| self[parent].root);
+        let root_kind = parent.map_or(kind, |_| self[root].kind);
+        let is_in_maintenance = options.is_in_maintenance || self.configuration.options.is_in_maintenance;
+        let initial = self.configuration.options.is_symmetric.then_some(Score::ZERO);
         self.resources.push(Resource {
             id: instance.map_or_else(|| name.to_owned(), |number| format!("{name}:{number}")),
             name,
@@ -206,8 +203,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn requirement(&self, resource: &Resource<'a>) -> Requires {
-        let cannot_be_unfenced: bool =
-            resource.is_fence_device() || !self.configuration.options.is_fencing_enabled;
+        let cannot_be_unfenced = resource.is_fence_device() || !self.configuration.options.is_fencing_enabled;
         match resource.options.requires {
             None | Some(Requires::Unfencing) if cannot_be_unfenced => Requires::Quorum,
             Some(requires) => requires,
@@ -218,8 +214,7 @@ impl<'a> Cluster<'a> {
 
     fn link_containers(&mut self) {
         for id in self.resource_ids() {
-            let container: Option<ResourceId> =
-                self[id].options.meta.get("container").and_then(|name| self.find(name));
+            let container = self[id].options.meta.get("container").and_then(|name| self.find(name));
             if let Some(container) = container.filter(|&container| container != id && self[id].is_primitive())
             {
                 self[id].container = Some(container);

@@ -93,7 +93,7 @@ impl<'a> Cluster<'a> {
 
     /// The resource and everything in it, parents first.
     pub fn family(&self, resource: ResourceId) -> Vec<ResourceId> {
-        let mut family: Vec<ResourceId> = vec![resource];
+        let mut family = vec![resource];
         for &child in &self[resource].children {
             family.push(child);
             family.extend(&self[child].children);
@@ -102,7 +102,7 @@ impl<'a> Cluster<'a> {
     }
 
     pub fn primitives(&self, resource: ResourceId) -> Vec<ResourceId> {
-        let mut family: Vec<ResourceId> = self.family(resource);
+        let mut family = self.family(resource);
         family.retain(|&member| self[member].is_primitive());
         family
     }
@@ -134,7 +134,7 @@ impl<'a> Cluster<'a> {
 
     /// The node to which it is assigned, unless its primitives are assigned to several.
     pub fn location(&self, resource: ResourceId) -> Option<NodeId> {
-        let own: &Resource<'a> = &self[resource];
+        let own = &self[resource];
         let mut nodes = own.children.iter().filter_map(|&child| self.location(child));
         match nodes.next() {
             Some(first) => nodes.all(|node| node == first).then_some(first),
@@ -144,9 +144,9 @@ impl<'a> Cluster<'a> {
 
     /// The node that counts as its present one, even if it is active on several.
     pub fn current_node(&self, resource: ResourceId) -> Option<NodeId> {
-        let own: &Resource<'a> = &self[resource];
+        let own = &self[resource];
         let mut nodes = own.running_on.iter().copied();
-        let preferred: Option<NodeId> = match own.partial_migration {
+        let preferred = match own.partial_migration {
             Some((source, _)) => nodes.find(|&node| node == source),
             None if own.needs_fencing() => None,
             None => nodes.find(|&node| self[node].is_clean()),
@@ -156,14 +156,13 @@ impl<'a> Cluster<'a> {
 
     /// A resource that needs no fencing does not count as active on a lost node.
     pub fn is_multiply_active(&self, resource: ResourceId) -> bool {
-        let own: &Resource<'a> = &self[resource];
+        let own = &self[resource];
         own.running_on.iter().filter(|&&node| own.needs_fencing() || self[node].is_clean()).count() > 1
     }
 
     /// The policy that is in force. With quorum there is none.
     pub fn quorum_policy(&self) -> NoQuorumPolicy {
-        let may_self_fence: bool =
-            self.configuration.options.is_fencing_enabled && self.status.has_lost_quorum;
+        let may_self_fence = self.configuration.options.is_fencing_enabled && self.status.has_lost_quorum;
         match self.configuration.options.no_quorum_policy {
             _ if self.status.has_quorum => NoQuorumPolicy::Ignore,
             NoQuorumPolicy::Suicide if !may_self_fence => NoQuorumPolicy::Stop,

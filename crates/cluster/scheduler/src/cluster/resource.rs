@@ -166,7 +166,7 @@ impl<'a> Resource<'a> {
     }
 
     pub fn operation(&self, name: &str, interval_ms: u64) -> Option<&'a Operation> {
-        let interval: Duration = Duration::from_millis(interval_ms);
+        let interval = Duration::from_millis(interval_ms);
         self.operations().find(|operation| operation.interval == interval && operation.name == name)
     }
 

@@ -88,7 +88,7 @@ impl<'a> Cluster<'a> {
 
     /// Adds to the score of this resource alone.
     pub fn add_own_score(&mut self, resource: ResourceId, node: NodeId, score: Score, cause: Cause<'a>) {
-        let is_banned: bool = self[resource].scores.get(node) == Some(Score::MINUS_INFINITY);
+        let is_banned = self[resource].scores.get(node) == Some(Score::MINUS_INFINITY);
         self[resource].scores.add(node, score);
         if !is_banned || self.detail == Detail::AllScores {
             self.note(resource, Note { node, score, is_for_promotion: false, cause });
@@ -116,7 +116,7 @@ impl<'a> Cluster<'a> {
     /// Replaces the resource's scores, and notes the differences.
     pub fn replace_scores(&mut self, resource: ResourceId, scores: Scores, cause: Cause<'a>) {
         for (node, new) in scores.iter() {
-            let old: Score = self[resource].scores.get(node).unwrap_or_default();
+            let old = self[resource].scores.get(node).unwrap_or_default();
             if new != old {
                 self.note(
                     resource,

@@ -9,7 +9,7 @@ use cluster_model::Role;
 use super::Link;
 use super::propagation::{Outlook, Propagation};
 use crate::actions::{Action, ActionId, DEMOTE, Phase, START, STOP, Step, Task};
-use crate::cluster::{Cause, Cluster, NodeId, ResourceId};
+use crate::cluster::{Cause, NodeId, ResourceId};
 
 /// The step to which a milestone belongs.
 pub fn step_of(task: Task<'_>) -> Option<Step> {
@@ -45,7 +45,7 @@ impl<'a> Propagation<'_, 'a> {
 
     /// The outlook of `first` for an action on `node`. Only the clone's instance there can make that action required.
     pub(super) fn outlook_from(&mut self, first: ActionId, node: Option<NodeId>) -> Outlook {
-        let overall: Outlook = self.outlook(first, None);
+        let overall = self.outlook(first, None);
         if node.is_none() || !self.plan[first].resource.is_some_and(|own| self.plan.cluster[own].is_clone()) {
             return overall;
         }
@@ -58,18 +58,18 @@ impl<'a> Propagation<'_, 'a> {
         let Some(resource) = resource.filter(|_| self.is_collective(action)) else {
             return Outlook { is_required, is_runnable };
         };
-        let is_group: bool = self.plan.cluster[resource].is_group();
-        let mut sum: Outlook = Outlook { is_required: false, is_runnable: is_group };
+        let is_group = self.plan.cluster[resource].is_group();
+        let mut sum = Outlook { is_required: false, is_runnable: is_group };
         for index in 0..self.plan.cluster[resource].children.len() {
-            let child: ResourceId = self.plan.cluster[resource].children[index];
-            let inner: Task<'a> = self.task_within(task, child);
+            let child = self.plan.cluster[resource].children[index];
+            let inner = self.task_within(task, child);
             let Some(own) =
                 self.plan.find(child, inner, node.filter(|_| self.plan.cluster[child].is_primitive()))
             else {
                 sum.is_runnable &= !is_group || inner == STOP || inner == DEMOTE;
                 continue;
             };
-            let part: Outlook = self.outlook(own, node);
+            let part = self.outlook(own, node);
             sum.is_required |= part.is_required;
             if !is_group {
                 sum.is_runnable |= part.is_runnable;
@@ -102,10 +102,10 @@ impl<'a> Propagation<'_, 'a> {
             return self.interleave(rule, (first, first_clone), (then, then_clone));
         }
         self.apply_directly(rule, first, outlook, then);
-        let passes_on: bool = rule != Link::SEQUENCE && rule != Link::INVERSE;
+        let passes_on = rule != Link::SEQUENCE && rule != Link::INVERSE;
         let Some(resource) = self.plan[then].resource.filter(|_| passes_on) else { return };
         for index in 0..self.plan.cluster[resource].children.len() {
-            let child: ResourceId = self.plan.cluster[resource].children[index];
+            let child = self.plan.cluster[resource].children[index];
             if let Some(own) = self.plan.find(child, self.plan[then].task, node)
                 && (self.plan.cluster[resource].is_group() || self.outlook(own, node).is_runnable)
             {
@@ -119,12 +119,12 @@ impl<'a> Propagation<'_, 'a> {
         let Action { resource: Some(base), task: task @ (STOP | DEMOTE), .. } = self.plan[then] else {
             return;
         };
-        let (step, lowest): (Step, Role) = match step_of(self.plan[first].task) {
+        let (step, lowest) = match step_of(self.plan[first].task) {
             Some(step @ Step::Stop) => (step, Role::Started),
             Some(step @ Step::Demote) => (step, Role::Promoted),
             _ => return,
         };
-        let cluster: &Cluster<'a> = &self.plan.cluster;
+        let cluster = &self.plan.cluster;
         let dependents = self.plan[first].resource.into_iter().flat_map(|own| cluster.primitives(own));
         // What is held under a blocked primitive holds its own base in turn.
         let is_prevented = |&action: &ActionId| {
@@ -140,7 +140,7 @@ impl<'a> Propagation<'_, 'a> {
         if nodes.is_empty() {
             return;
         }
-        let is_local: bool = self.interleaved_clones(first, then).is_some();
+        let is_local = self.interleaved_clones(first, then).is_some();
         let steps = cluster.primitives(base).into_iter().flat_map(|own| self.plan.all(own, task));
         let is_held = |&own: &ActionId| {
             !self.plan[own].is_pseudo
@@ -153,10 +153,10 @@ impl<'a> Propagation<'_, 'a> {
 
     /// `interleave` counts on the clone that depends on the other, which on the way down is `first`.
     fn interleaved_clones(&self, first: ActionId, then: ActionId) -> Option<(ResourceId, ResourceId)> {
-        let cluster: &Cluster<'a> = &self.plan.cluster;
+        let cluster = &self.plan.cluster;
         let (one, other) = self.plan[first].resource.zip(self.plan[then].resource)?;
-        let dependent: ResourceId = if matches!(self.plan[then].task, STOP | DEMOTE) { one } else { other };
-        let are_clones: bool = one != other && cluster[one].is_clone() && cluster[other].is_clone();
+        let dependent = if matches!(self.plan[then].task, STOP | DEMOTE) { one } else { other };
+        let are_clones = one != other && cluster[one].is_clone() && cluster[other].is_clone();
         (are_clones && cluster[dependent].is_interleaved()).then_some((one, other))
     }
 
@@ -166,12 +166,12 @@ impl<'a> Propagation<'_, 'a> {
         (first, first_clone): (ActionId, ResourceId),
         (then, then_clone): (ActionId, ResourceId),
     ) {
-        let is_way_down: bool = matches!(
+        let is_way_down = matches!(
             self.plan[first].task,
             Task::Done(Step::Stop | Step::Demote) | Task::Announced(Phase::Post, Step::Stop | Step::Demote)
         );
         for instance in self.plan.cluster[then_clone].children.clone() {
-            let partner: Option<ResourceId> = match is_way_down {
+            let partner = match is_way_down {
                 true => self.present_partner(instance, first_clone),
                 false => self.plan.cluster.partner(instance, first_clone, None),
             };
@@ -181,13 +181,12 @@ impl<'a> Propagation<'_, 'a> {
                 }
                 continue;
             };
-            let own_first: Option<ActionId> =
-                self.plan.find(partner, self.task_within(self.plan[first].task, partner), None);
+            let own_first = self.plan.find(partner, self.task_within(self.plan[first].task, partner), None);
             if let Some((own_first, own_then)) =
                 own_first.zip(self.plan.find(instance, self.plan[then].task, None))
             {
                 self.plan.connect(own_first, own_then, rule);
-                let outlook: Outlook = self.outlook(own_first, None);
+                let outlook = self.outlook(own_first, None);
                 self.apply(rule, own_first, outlook, own_then, None);
             }
         }
@@ -195,7 +194,7 @@ impl<'a> Propagation<'_, 'a> {
 
     /// The instance of `clone` that is now active on the same node.
     fn present_partner(&self, instance: ResourceId, clone: ResourceId) -> Option<ResourceId> {
-        let cluster: &Cluster<'a> = &self.plan.cluster;
+        let cluster = &self.plan.cluster;
         let [node] = cluster[instance].running_on[..] else { return cluster.partner(instance, clone, None) };
         let mut candidates = cluster[clone].children.iter().copied();
         candidates.find(|&other| {

@@ -3,7 +3,7 @@
 use cluster_model::{self as model, OrderKind, OrderSide, Role, Score};
 
 use super::Link;
-use crate::actions::{ActionId, DEMOTE, PROMOTE, Plan, START, STOP, Step, Task};
+use crate::actions::{DEMOTE, PROMOTE, Plan, START, STOP, Step, Task};
 use crate::cluster::{Colocation, ResourceId};
 
 impl<'a> Plan<'a> {
@@ -26,10 +26,10 @@ impl<'a> Plan<'a> {
         let firsts: Vec<(ResourceId, Step)> = order.first.iter().filter_map(resolve).collect();
         let Some((then, then_step)) = resolve(&order.then) else { return };
         let Some(&(first, first_step)) = firsts.first() else { return };
-        let is_symmetrical: bool = order.is_symmetrical && order.kind != OrderKind::Serialize;
-        let restarts: bool =
+        let is_symmetrical = order.is_symmetrical && order.kind != OrderKind::Serialize;
+        let restarts =
             order.kind == OrderKind::Optional && self.cluster[then].options.restarts_with_dependencies;
-        let link: Link = Link::SEQUENCE
+        let link = Link::SEQUENCE
             | match (order.kind, first_step) {
                 (OrderKind::Mandatory, _) if !is_symmetrical => Link::ONE_WAY,
                 (OrderKind::Mandatory, Step::Start | Step::Promote) => {
@@ -39,7 +39,7 @@ impl<'a> Plan<'a> {
                 _ if restarts => Link::REQUIRES_THEN,
                 _ => Link::NONE,
             };
-        let minimum: usize = self.cluster[first].clone_set().map_or(0, |set| match order.requires_all {
+        let minimum = self.cluster[first].clone_set().map_or(0, |set| match order.requires_all {
             _ if set.min > 0 => set.min,
             Some(false) => 1,
             _ => 0,
@@ -54,8 +54,8 @@ impl<'a> Plan<'a> {
             self.order((first, Task::Do(first_step)), (then, Task::Do(then_step)), link);
         }
         if is_symmetrical {
-            let is_binding: bool = order.kind == OrderKind::Mandatory || restarts;
-            let link: Link = if is_binding { Link::SEQUENCE | Link::INVERSE } else { Link::SEQUENCE };
+            let is_binding = order.kind == OrderKind::Mandatory || restarts;
+            let link = if is_binding { Link::SEQUENCE | Link::INVERSE } else { Link::SEQUENCE };
             for (first, first_step) in firsts {
                 self.order((then, opposite(then_step)), (first, opposite(first_step)), link);
             }
@@ -70,7 +70,7 @@ impl<'a> Plan<'a> {
         (then, step): (ResourceId, Step),
         link: Link,
     ) {
-        let enough: ActionId = self.add(None, Task::Enough(id, minimum), None);
+        let enough = self.add(None, Task::Enough(id, minimum), None);
         self[enough].is_pseudo = true;
         for &(first, step) in firsts {
             self.order((first, Task::Do(step)), enough, Link::COUNTED | Link::KEEPS_THEN);

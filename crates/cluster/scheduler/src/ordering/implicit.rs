@@ -37,19 +37,19 @@ impl<'a> Plan<'a> {
             }
         }
         if let Some(node) = node.filter(|_| requires == Requires::Unfencing) {
-            let unfence: ActionId = self.node_action(node, Task::Unfence);
+            let unfence = self.node_action(node, Task::Unfence);
             self.order(unfence, (id, START), Link::REQUIRES_THEN);
         }
-        let uses_capacity: bool = self.cluster[id].primitive().is_some_and(|own| !own.utilization.is_empty());
+        let uses_capacity = self.cluster[id].primitive().is_some_and(|own| !own.utilization.is_empty());
         if uses_capacity
             && self.cluster.configuration.options.placement_strategy != PlacementStrategy::Default
         {
             for node in self.cluster[id].running_on.clone() {
-                let freed: ActionId = self.capacity_freed(node);
+                let freed = self.capacity_freed(node);
                 self.order((id, STOP), freed, Link::CAPACITY | Link::SAME_NODE);
             }
             if let Some(node) = node {
-                let freed: ActionId = self.capacity_freed(node);
+                let freed = self.capacity_freed(node);
                 self.order(freed, (id, START), Link::CAPACITY | Link::SAME_NODE);
                 self.order(freed, (id, Task::MigrateTo), Link::CAPACITY);
             }
@@ -62,7 +62,7 @@ impl<'a> Plan<'a> {
     }
 
     fn capacity_freed(&mut self, node: NodeId) -> ActionId {
-        let freed: ActionId = self.node_action(node, Task::CapacityFreed);
+        let freed = self.node_action(node, Task::CapacityFreed);
         self[freed].is_pseudo = true;
         self[freed].is_required = true;
         freed
@@ -72,19 +72,19 @@ impl<'a> Plan<'a> {
         self.order_own(id, STOP, STOPPED, Link::NEEDS_FIRST);
         self.order_own(id, STOPPED, START, Link::SEQUENCE);
         self.order_own(id, START, STARTED, Link::NEEDS_FIRST);
-        let is_promotable: bool = self.cluster.root(id).is_promotable();
+        let is_promotable = self.cluster.root(id).is_promotable();
         let count: usize = if is_promotable { 2 } else { 1 };
         let (ups, downs) = (&[Step::Start, Step::Promote][..count], &[Step::Stop, Step::Demote][..count]);
-        let mandatory: Link = Link::REQUIRES_THEN | Link::NEEDS_FIRST;
-        let members: Vec<ResourceId> = self.cluster[id].children.clone();
+        let mandatory = Link::REQUIRES_THEN | Link::NEEDS_FIRST;
+        let members = self.cluster[id].children.clone();
         for (index, &member) in members.iter().enumerate() {
             self.order_within(member);
             let (is_first, is_last) =
                 (group.is_ordered && index == 0, group.is_ordered && index + 1 == members.len());
             for &step in downs {
-                let begin: Link = if is_last { Link::REQUIRES_THEN } else { Link::NONE };
+                let begin = if is_last { Link::REQUIRES_THEN } else { Link::NONE };
                 self.order((id, Task::Do(step)), (member, Task::Do(step)), begin | Link::KEEPS_FIRST);
-                let end: Link = if is_first { Link::REQUIRES_THEN } else { Link::KEEPS_THEN };
+                let end = if is_first { Link::REQUIRES_THEN } else { Link::KEEPS_THEN };
                 self.order((member, Task::Do(step)), (id, Task::Done(step)), end);
             }
             for &step in ups {
@@ -118,7 +118,7 @@ impl<'a> Plan<'a> {
     /// milestones only put the two in sequence.
     pub(super) fn await_demotions(&mut self, id: ResourceId) {
         let Some(set) = self.cluster[id].clone_set().filter(|set| set.is_promotable) else { return };
-        let instances: Vec<ResourceId> = self.cluster[id].children.clone();
+        let instances = self.cluster[id].children.clone();
         let was_promoted = |&&instance: &&ResourceId| self.cluster.role(instance) == Role::Promoted;
         let is_rising = |&&instance: &&ResourceId| {
             !was_promoted(&&instance) && self.cluster.next_role(instance) == Some(Role::Promoted)
@@ -166,7 +166,7 @@ impl<'a> Plan<'a> {
             }
             if let Some(previous) = previous.replace(instance).filter(|_| set.is_ordered) {
                 for &step in self.steps(id) {
-                    let is_up: bool = matches!(step, Step::Start | Step::Promote);
+                    let is_up = matches!(step, Step::Start | Step::Promote);
                     let (first, then) = if is_up { (previous, instance) } else { (instance, previous) };
                     self.order((first, Task::Do(step)), (then, Task::Do(step)), Link::SEQUENCE);
                 }

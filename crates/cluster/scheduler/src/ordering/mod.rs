@@ -59,7 +59,7 @@ impl<'a> Plan<'a> {
     }
 
     pub fn settle_orders(&mut self) {
-        let orders: Vec<Order<'a>> = std::mem::take(&mut self.orders);
+        let orders = std::mem::take(&mut self.orders);
         for order in &orders {
             self.resolve(order);
         }
@@ -73,7 +73,7 @@ impl<'a> Plan<'a> {
     }
 
     pub fn order(&mut self, first: impl Into<Side<'a>>, then: impl Into<Side<'a>>, link: Link) {
-        let order: Order<'a> = Order { first: first.into(), then: then.into(), link };
+        let order = Order { first: first.into(), then: then.into(), link };
         self.orders.push(order);
         if let (Side::Task(first, first_task), Side::Task(then, then_task)) = (order.first, order.then) {
             self.order_migrations((first, first_task), (then, then_task));
@@ -89,7 +89,7 @@ impl<'a> Plan<'a> {
         if first != then
             && !existing.any(|edge| edge.first == first && edge.then == then && edge.link.has(link))
         {
-            let index: usize = self.edges.len();
+            let index = self.edges.len();
             self.edges.push(Edge { first, then, link });
             self[first].after.push(index);
             self[then].before.push(index);
@@ -102,13 +102,13 @@ impl<'a> Plan<'a> {
         (first, first_task): (ResourceId, Task<'a>),
         (then, then_task): (ResourceId, Task<'a>),
     ) {
-        let is_related: bool =
+        let is_related =
             first == then || self.cluster.is_inside(first, then) || self.cluster.is_inside(then, first);
         if !self.cluster[then].allows_migration || is_related {
             return;
         }
-        let does_first_migrate: bool = self.cluster[first].allows_migration;
-        let link: Link = match (first_task, then_task) {
+        let does_first_migrate = self.cluster[first].allows_migration;
+        let link = match (first_task, then_task) {
             (START, START) | (STOP, STOP) if does_first_migrate => {
                 Link::SEQUENCE | Link::UNLESS_FIRST_MIGRATES
             }
@@ -139,8 +139,8 @@ impl<'a> Plan<'a> {
     }
 
     fn resolve(&mut self, order: &Order<'a>) {
-        let is_internal: bool = self.resource_of(order.first) == self.resource_of(order.then);
-        let mut firsts: Vec<ActionId> = self.actions_at(order.first);
+        let is_internal = self.resource_of(order.first) == self.resource_of(order.then);
+        let mut firsts = self.actions_at(order.first);
         // An action that will not happen gets an unrunnable stand-in, unless its result holds already.
         if let Side::Task(resource, task) = order.first
             && firsts.is_empty()
@@ -154,7 +154,7 @@ impl<'a> Plan<'a> {
         }
         for then in self.actions_at(order.then) {
             for &first in &firsts {
-                let ends_migration: bool = is_internal && self[first].ends_migration;
+                let ends_migration = is_internal && self[first].ends_migration;
                 self.connect(
                     first,
                     then,
@@ -168,9 +168,9 @@ impl<'a> Plan<'a> {
     fn stop_dependents_before_failed_instances(&mut self) {
         for index in 0..self.edges.len() {
             let Edge { first, then, link } = self.edges[index];
-            let is_demotion: bool = link.has(Link::INVERSE) && self[then].task == DEMOTE;
+            let is_demotion = link.has(Link::INVERSE) && self[then].task == DEMOTE;
             // A migration's stop follows the promotion on its target, which follows all stops.
-            let migrates: bool = self[first].is_migratable && !self[first].is_pseudo;
+            let migrates = self[first].is_migratable && !self[first].is_pseudo;
             let Some(clone) = self[then].resource.filter(|_| is_demotion && !migrates) else {
                 continue;
             };
@@ -197,7 +197,7 @@ impl<'a> Plan<'a> {
             {
                 continue;
             }
-            let announced: Option<ActionId> = self.find(resource, Task::Announced(Phase::Post, step), None);
+            let announced = self.find(resource, Task::Announced(Phase::Post, step), None);
             if let Some(end) = announced.or_else(|| self.find(resource, Task::Done(step), None)) {
                 self.edges[index].link = Link::NONE;
                 self.connect(end, then, link);

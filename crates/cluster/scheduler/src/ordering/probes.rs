@@ -36,13 +36,12 @@ impl<'a> Plan<'a> {
             Side::Action(action) => (self[action].resource, self[action].task),
             Side::Task(resource, task) => (Some(resource), task),
         };
-        let other: Option<ResourceId> = self.resource_of(order.then);
+        let other = self.resource_of(order.then);
         let Some(resource) = resource.filter(|_| task == STOP && resource != other) else { return };
         if other.is_some() && self.cluster[resource].container == other {
             return;
         }
-        let conditions: Link =
-            order.link.only(Link::SAME_NODE | Link::CAPACITY | Link::UNLESS_FIRST_MIGRATES);
+        let conditions = order.link.only(Link::SAME_NODE | Link::CAPACITY | Link::UNLESS_FIRST_MIGRATES);
         for probe in self.actions_at(Side::Task(resource, Task::Probe)) {
             for then in self.actions_at(order.then) {
                 if self[then].task != Task::Shutdown || self[then].node == self[probe].node {
@@ -58,7 +57,7 @@ impl<'a> Plan<'a> {
 
     /// While a clone cannot be probed somewhere, its active instances stay and no others start.
     fn hold_new_instances(&mut self, resource: ResourceId, probe: ActionId) {
-        let clone: ResourceId = self.cluster[resource].root;
+        let clone = self.cluster[resource].root;
         if self[probe].is_runnable || !self.cluster[clone].is_clone() {
             return;
         }
@@ -76,10 +75,10 @@ impl<'a> Plan<'a> {
         let mut seen: HashSet<ActionId> = open.iter().copied().collect();
         let mut found: Vec<ActionId> = Vec::new();
         while let Some(action) = open.pop() {
-            let owner: Option<ResourceId> = self[action].resource;
+            let owner = self[action].resource;
             if let Some(owner) = owner.filter(|&owner| owner != probed && self.cluster[owner].is_primitive())
             {
-                let undo: Option<Task<'a>> = match self[action].task {
+                let undo = match self[action].task {
                     START => Some(STOP),
                     PROMOTE => Some(DEMOTE),
                     _ => None,
@@ -90,9 +89,8 @@ impl<'a> Plan<'a> {
                         .filter(|&own| !self[own].is_pseudo),
                 );
             }
-            let partner: Option<Option<ResourceId>> = (owner
-                .filter(|&owner| self.cluster[owner].is_interleaved()))
-            .map(|clone| self.cluster.partner(probed, clone, None));
+            let partner = (owner.filter(|&owner| self.cluster[owner].is_interleaved()))
+                .map(|clone| self.cluster.partner(probed, clone, None));
             let leads_inward = |then: ActionId| {
                 self[then].resource.is_some_and(|child| {
                     let Resource { parent, .. } = self.cluster[child];

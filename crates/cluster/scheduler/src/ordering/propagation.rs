@@ -6,7 +6,7 @@ use cluster_model::{Role, Score};
 
 use super::{Edge, Link};
 use crate::actions::{Action, ActionId, PROMOTE, Plan, Reason, START, STOP, Task};
-use crate::cluster::{Cluster, Colocation, NodeId, Resource, ResourceId};
+use crate::cluster::{Colocation, NodeId, ResourceId};
 
 /// The meanings that have an effect of their own, in the order in which they are applied.
 const RULES: [Link; 9] = [
@@ -40,9 +40,8 @@ pub struct Propagation<'p, 'a> {
 impl Plan<'_> {
     pub(super) fn propagate(&mut self) {
         let blocked: Vec<ActionId> = self.action_ids().filter(|&action| !self[action].is_runnable).collect();
-        let is_dirty: Vec<bool> = vec![false; self.actions.len()];
-        let mut propagation: Propagation<'_, '_> =
-            Propagation { plan: self, dirty: Vec::new(), is_dirty, blocked };
+        let is_dirty = vec![false; self.actions.len()];
+        let mut propagation = Propagation { plan: self, dirty: Vec::new(), is_dirty, blocked };
         for action in propagation.plan.action_ids().rev() {
             propagation.revisit(action);
             propagation.drain();
@@ -83,10 +82,10 @@ impl<'a> Propagation<'_, 'a> {
         if let (Some(resource), Task::Do(step) | Task::Done(step)) =
             (self.plan[action].resource, self.plan[action].task)
         {
-            let mut outer: Option<ResourceId> = self.plan.cluster[resource].parent;
+            let mut outer = self.plan.cluster[resource].parent;
             while let Some(collective) = outer {
                 for index in 0..self.plan.actions_of(collective).len() {
-                    let milestone: ActionId = self.plan.actions_of(collective)[index];
+                    let milestone = self.plan.actions_of(collective)[index];
                     if super::collective::step_of(self.plan[milestone].task) == Some(step) {
                         self.revisit_with_successors(milestone);
                     }
@@ -141,8 +140,8 @@ impl<'a> Propagation<'_, 'a> {
                 self.plan[first].is_superseded = true;
                 self.plan[first].is_required = false;
             }
-            let node: Option<NodeId> = self.node_of(then);
-            let outlook: Outlook = self.outlook_from(first, node);
+            let node = self.node_of(then);
+            let outlook = self.outlook_from(first, node);
             runnable_count += usize::from(link.has(Link::COUNTED) && outlook.is_runnable);
             for rule in RULES.into_iter().filter(|&rule| link.has(rule)) {
                 self.apply(rule, first, outlook, then, node);
@@ -158,7 +157,7 @@ impl<'a> Propagation<'_, 'a> {
     }
 
     fn is_stuck_stop(&self, action: ActionId) -> bool {
-        let own: &Action<'a> = &self.plan[action];
+        let own = &self.plan[action];
         own.task == STOP
             && !own.is_runnable
             && own.resource.is_some_and(|id| self.plan.cluster[id].is_blocked)
@@ -167,7 +166,7 @@ impl<'a> Propagation<'_, 'a> {
     /// Applies one meaning to the two actions themselves.
     pub(super) fn apply_directly(&mut self, rule: Link, first: ActionId, outlook: Outlook, then: ActionId) {
         let Action { is_required, is_runnable, is_migratable, resource, .. } = self.plan[then];
-        let owner: Option<&Resource<'a>> = resource.map(|resource| &self.plan.cluster[resource]);
+        let owner = resource.map(|resource| &self.plan.cluster[resource]);
         match rule {
             Link::REQUIRES_THEN if outlook.is_required && !self.plan[first].is_migratable => {
                 self.require(then, Some(first))
@@ -183,7 +182,7 @@ impl<'a> Propagation<'_, 'a> {
                 self.require(first, Some(then));
             }
             Link::RESTART => {
-                let must_stop: bool = !is_runnable
+                let must_stop = !is_runnable
                     && resource == self.plan[first].resource
                     && owner.is_some_and(|own| own.is_managed);
                 if is_required || must_stop {
@@ -224,7 +223,7 @@ impl<'a> Propagation<'_, 'a> {
 
     /// Whether the resource is already in the state to which the action leads.
     fn has_nothing_to_do(&self, action: ActionId) -> bool {
-        let own: &Action<'a> = &self.plan[action];
+        let own = &self.plan[action];
         own.resource.is_none_or(|resource| match own.task {
             STOP => self.plan.cluster.role(resource) == Role::Stopped,
             START => {
@@ -241,23 +240,23 @@ impl<'a> Propagation<'_, 'a> {
         else {
             return;
         };
-        let root: &Resource<'a> = self.plan.cluster.root(resource);
+        let root = self.plan.cluster.root(resource);
         let is_blocked = |&child: &ResourceId| {
             self.plan.find(child, task, None).is_some_and(|own| !self.plan[own].is_runnable)
         };
         if root.dependents.is_empty() {
             return;
         }
-        let is_blocked_everywhere: bool = root.children.iter().all(is_blocked);
+        let is_blocked_everywhere = root.children.iter().all(is_blocked);
         // The other instances of a clone cannot stand in for one that fails to arrive on a node.
-        let cluster: &Cluster<'a> = &self.plan.cluster;
+        let cluster = &self.plan.cluster;
         let is_vacant = |node: &NodeId| {
             root.children.iter().all(|&child| {
-                let is_arriving: bool = cluster.location(child) == Some(*node) && !is_blocked(&child);
+                let is_arriving = cluster.location(child) == Some(*node) && !is_blocked(&child);
                 !is_arriving && !cluster[child].running_on.contains(node)
             })
         };
-        let vacant: Option<NodeId> =
+        let vacant =
             self.plan[action].node.filter(|node| root.is_clone() && task == START && is_vacant(node));
         if !is_blocked_everywhere && vacant.is_none() {
             return;
@@ -268,9 +267,9 @@ impl<'a> Propagation<'_, 'a> {
             if score < Score::INFINITY || task == PROMOTE && primary_role != Some(Role::Promoted) {
                 continue;
             }
-            let task: Task<'a> = if dependent_role == Some(Role::Promoted) { PROMOTE } else { START };
+            let task = if dependent_role == Some(Role::Promoted) { PROMOTE } else { START };
             for part in self.plan.cluster.family(dependent) {
-                let node: Option<NodeId> = vacant.filter(|_| !is_blocked_everywhere);
+                let node = vacant.filter(|_| !is_blocked_everywhere);
                 if let Some(own) = self.plan.find(part, task, node).filter(|&own| self.plan[own].is_runnable)
                 {
                     self.plan[own].reason = Some(Reason::ColocatedWith(resource));

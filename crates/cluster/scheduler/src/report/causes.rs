@@ -7,8 +7,8 @@ use crate::cluster::{Cause, Cluster, Colocation, Node, Note, ResourceId};
 
 /// For example "the start of fs on node1".
 pub fn action_name(plan: &Plan<'_>, id: ActionId) -> String {
-    let task: Task<'_> = plan[id].task;
-    let noun: &str = match task {
+    let task = plan[id].task;
+    let noun = match task {
         Task::Do(step) | Task::Done(step) | Task::Announce(_, step) | Task::Announced(_, step) => {
             match Task::Do(step).name() {
                 "promote" => "promotion",
@@ -24,7 +24,7 @@ pub fn action_name(plan: &Plan<'_>, id: ActionId) -> String {
         }
         _ => task.name(),
     };
-    let resource: Option<&str> = plan[id].resource.map(|resource| plan.cluster[resource].name);
+    let resource = plan[id].resource.map(|resource| plan.cluster[resource].name);
     match (resource, plan[id].node.map(|node| plan.cluster[node].name)) {
         (Some(resource), Some(node)) => format!("the {noun} of {resource} on {node}"),
         (resource, node) => format!("the {noun} of {}", resource.or(node).unwrap_or_default()),
@@ -33,7 +33,7 @@ pub fn action_name(plan: &Plan<'_>, id: ActionId) -> String {
 
 /// Why no resource may be assigned to the node.
 pub fn node_state(node: &Node<'_>) -> Option<&'static str> {
-    let states: [(bool, &str); 8] = [
+    let states = [
         (node.is_ping, "the node only counts for quorum"),
         (node.is_unclean(), "the node must be fenced"),
         (!node.is_online, "the node is offline"),
@@ -47,7 +47,7 @@ pub fn node_state(node: &Node<'_>) -> Option<&'static str> {
 }
 
 pub fn cause(cluster: &Cluster<'_>, resource: ResourceId, note: &Note<'_>) -> String {
-    let is_against: bool = note.score < Score::ZERO;
+    let is_against = note.score < Score::ZERO;
     match note.cause {
         Cause::Location(id) if is_against => format!("location {id} keeps it away"),
         Cause::Location(id) => format!("location {id} prefers the node"),
@@ -62,7 +62,7 @@ pub fn cause(cluster: &Cluster<'_>, resource: ResourceId, note: &Note<'_>) -> St
         }
         Cause::Primary(link) => primary(cluster, &cluster.colocations[link], is_against),
         Cause::Dependent(link) => {
-            let colocation: &Colocation<'_> = &cluster.colocations[link];
+            let colocation = &cluster.colocations[link];
             format!(
                 "the scores of {}, which depends on it ({})",
                 cluster[colocation.dependent].name,
@@ -101,7 +101,7 @@ pub fn cause(cluster: &Cluster<'_>, resource: ResourceId, note: &Note<'_>) -> St
 }
 
 fn primary(cluster: &Cluster<'_>, colocation: &Colocation<'_>, is_against: bool) -> String {
-    let role: &str = match colocation.primary_role {
+    let role = match colocation.primary_role {
         Some(Role::Promoted) => "the promoted ",
         Some(Role::Unpromoted) => "the unpromoted ",
         _ => "",
@@ -126,9 +126,8 @@ fn origin(cluster: &Cluster<'_>, colocation: &Colocation<'_>) -> String {
 }
 
 fn failure(record: &OperationRecord) -> String {
-    let action: &str =
-        if record.action == "monitor" && record.interval_ms == 0 { "probe" } else { &record.action };
-    let result: &str = match record.execution {
+    let action = if record.action == "monitor" && record.interval_ms == 0 { "probe" } else { &record.action };
+    let result = match record.execution {
         ExecutionStatus::Timeout => "timed out",
         ExecutionStatus::NotInstalled => "not installed",
         _ => exit_code::describe(record.exit_code),

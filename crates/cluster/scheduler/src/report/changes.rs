@@ -19,7 +19,7 @@ struct Line {
 
 pub fn list(plan: &Plan<'_>, primitives: &[ResourceId]) -> Vec<Change> {
     let node_change = |action: &Action<'_>| {
-        let node: String = plan.cluster[action.node?].name.to_owned();
+        let node = plan.cluster[action.node?].name.to_owned();
         match action.task {
             Task::Fence | Task::Unfence => {
                 let (action, reason) = super::graph::fencing(&plan.cluster, action);
@@ -50,7 +50,7 @@ pub fn summary(changes: &[Change]) -> Vec<String> {
         Change::Fence { node, action, reason } => Some(format!("Fence ({action}) {node} '{reason}'")),
         Change::Shutdown { .. } => None,
         Change::Resource { verb, resource, details, reason, is_blocked } => {
-            let remark: String = match (reason, is_blocked) {
+            let remark = match (reason, is_blocked) {
                 (Some(reason), true) => format!("  due to {reason} (blocked)"),
                 (Some(reason), false) => format!("  due to {reason}"),
                 (None, true) => "  blocked".to_owned(),
@@ -67,7 +67,7 @@ fn current_role(resource: &Resource<'_>) -> Role {
 }
 
 fn lines(plan: &Plan<'_>, id: ResourceId) -> Vec<Line> {
-    let own: &Resource<'_> = &plan.cluster[id];
+    let own = &plan.cluster[id];
     let (from, to) = (plan.cluster.current_node(id), own.node);
     if !own.is_managed || from.is_none() && (to.is_none() || own.is_orphan) {
         return Vec::new();
@@ -77,13 +77,13 @@ fn lines(plan: &Plan<'_>, id: ResourceId) -> Vec<Line> {
     let [start, promote, demote] = [START, PROMOTE, DEMOTE].map(|task| {
         plan.all(id, task).find(|&own| to.is_none() || plan[own].node.is_none() || plan[own].node == to)
     });
-    let cannot_start: bool = start.is_some_and(|start| !plan[start].is_runnable);
-    let stop: Option<ActionId> = plan.find(id, STOP, from).or_else(|| plan.find(id, STOP, None));
-    let moves: bool = from.zip(to).is_some_and(|(from, to)| from != to);
-    let reloads: bool = required(plan.find(id, Task::Reload, None)).is_some();
+    let cannot_start = start.is_some_and(|start| !plan[start].is_runnable);
+    let stop = plan.find(id, STOP, from).or_else(|| plan.find(id, STOP, None));
+    let moves = from.zip(to).is_some_and(|(from, to)| from != to);
+    let reloads = required(plan.find(id, Task::Reload, None)).is_some();
     let line = |verb: &'static str, action: Option<ActionId>| Line { verb, from, to, action, cause: action };
     let stop_line = |node: Option<NodeId>, stop: Option<ActionId>| {
-        let cause: Option<ActionId> = stop.filter(|&stop| plan[stop].reason.is_some()).or(start).or(stop);
+        let cause = stop.filter(|&stop| plan[stop].reason.is_some()).or(start).or(stop);
         Line { verb: "Stop", from: node, to: None, action: stop, cause }
     };
     let single: Line = if role == next_role {
@@ -128,12 +128,12 @@ fn lines(plan: &Plan<'_>, id: ResourceId) -> Vec<Line> {
 }
 
 fn describe(plan: &Plan<'_>, id: ResourceId, line: Line) -> Option<Change> {
-    let own: &Resource<'_> = &plan.cluster[id];
+    let own = &plan.cluster[id];
     let (role, next_role) = (current_role(own), own.next_role.unwrap_or(Role::Stopped));
-    let shows_roles: bool = role > Role::Started || next_role > Role::Unpromoted;
+    let shows_roles = role > Role::Started || next_role > Role::Unpromoted;
     let name = |node: Option<NodeId>| node.map(|node| plan.cluster[node].name);
-    let stays: bool = line.to.is_none() || line.from == line.to && role == next_role;
-    let details: String = match (name(line.from), name(line.to)) {
+    let stays = line.to.is_none() || line.from == line.to && role == next_role;
+    let details = match (name(line.from), name(line.to)) {
         (None, to) if shows_roles => format!("{role} -> {next_role} {}", to?),
         (None, to) => to?.to_owned(),
         (Some(from), _) if stays && shows_roles => format!("{role} {from}"),

@@ -26,8 +26,8 @@ pub struct Graph {
 impl Graph {
     pub fn new(plan: &Plan<'_>, warnings: &mut Vec<String>) -> Self {
         let is_wanted: Vec<bool> = plan.actions.iter().map(|action| is_wanted(plan, action)).collect();
-        let count: usize = plan.actions.len();
-        let mut graph: Self =
+        let count = plan.actions.len();
+        let mut graph =
             Self { inputs: vec![Vec::new(); count], positions: vec![None; count], sequence: Vec::new() };
         let mut yielding: Vec<Edge> = Vec::new();
         for &edge in plan
@@ -65,8 +65,8 @@ impl Graph {
     }
 
     fn waits_for(&self, action: ActionId, other: ActionId) -> bool {
-        let mut is_seen: Vec<bool> = vec![false; self.inputs.len()];
-        let mut open: Vec<ActionId> = vec![action];
+        let mut is_seen = vec![false; self.inputs.len()];
+        let mut open = vec![action];
         while let Some(next) = open.pop() {
             open.extend(
                 self.inputs[next.0].iter().filter(|input| !std::mem::replace(&mut is_seen[input.0], true)),
@@ -77,7 +77,7 @@ impl Graph {
 
     fn sort(&mut self, is_wanted: &[bool]) {
         let mut missing: Vec<usize> = self.inputs.iter().map(Vec::len).collect();
-        let mut successors: Vec<Vec<usize>> = vec![Vec::new(); missing.len()];
+        let mut successors = vec![Vec::new(); missing.len()];
         for (index, inputs) in self.inputs.iter().enumerate() {
             inputs.iter().for_each(|input| successors[input.0].push(index));
         }
@@ -100,10 +100,10 @@ impl Graph {
 
     fn describe_cycle(&self, plan: &Plan<'_>, is_wanted: &[bool]) -> Option<String> {
         let is_stuck = |action: &ActionId| is_wanted[action.0] && !self.contains(*action);
-        let mut visits: Vec<Option<ActionId>> = vec![None; is_wanted.len()];
+        let mut visits = vec![None; is_wanted.len()];
         for origin in plan.action_ids().filter(is_stuck) {
             let mut path: Vec<ActionId> = Vec::new();
-            let mut next: Option<ActionId> = Some(origin);
+            let mut next = Some(origin);
             while let Some(action) = next.filter(|action| visits[action.0].is_none()) {
                 visits[action.0] = Some(origin);
                 path.push(action);
@@ -139,9 +139,9 @@ impl Graph {
 }
 
 fn is_wanted(plan: &Plan<'_>, action: &actions::Action<'_>) -> bool {
-    let is_watching: bool = matches!(action.task, Task::Probe | Task::Recurring(..) | Task::Cancel(..));
-    let is_allowed: bool = is_watching || !is_unmanaged(plan, action);
-    let has_node: bool = action.is_pseudo
+    let is_watching = matches!(action.task, Task::Probe | Task::Recurring(..) | Task::Cancel(..));
+    let is_allowed = is_watching || !is_unmanaged(plan, action);
+    let has_node = action.is_pseudo
         || action.resource.is_none()
         || action.node.is_some_and(|node| plan.cluster[node].is_clean());
     action.is_runnable && (action.is_required || action.is_kept) && is_allowed && has_node
@@ -155,13 +155,13 @@ fn is_unmanaged(plan: &Plan<'_>, action: &actions::Action<'_>) -> bool {
 /// Whether `then` must wait. If `first` is not wanted, it then waits for ever.
 fn holds(plan: &Plan<'_>, &Edge { first, then, link }: &Edge, is_first_wanted: bool) -> bool {
     let (first, then) = (&plan[first], &plan[then]);
-    let is_elsewhere: bool = first.node.zip(then.node).is_some_and(|(one, other)| one != other);
-    let is_void: bool = link == Link::NONE
+    let is_elsewhere = first.node.zip(then.node).is_some_and(|(one, other)| one != other);
+    let is_void = link == Link::NONE
         || link.has(Link::SAME_NODE) && (is_elsewhere || !first.is_required)
         || first.is_migratable && link.has(Link::UNLESS_FIRST_MIGRATES)
         // The stop that ends a migration does not interrupt the service.
         || first.is_migratable && first.task == STOP && link == Link::SEQUENCE;
-    let is_binding: bool = link.has_any(
+    let is_binding = link.has_any(
         Link::REQUIRES_THEN
             | Link::NEEDS_FIRST
             | Link::INVERSE
@@ -170,15 +170,15 @@ fn holds(plan: &Plan<'_>, &Edge { first, then, link }: &Edge, is_first_wanted: b
             | Link::ONE_WAY
             | Link::SAME_NODE,
     );
-    let is_missed: bool = first.is_required && (!first.is_runnable || !is_unmanaged(plan, first));
+    let is_missed = first.is_required && (!first.is_runnable || !is_unmanaged(plan, first));
     !is_void && (is_first_wanted || is_binding && is_missed)
 }
 
 fn kind(plan: &Plan<'_>, action: &actions::Action<'_>) -> ActionKind {
-    let cluster: &Cluster<'_> = &plan.cluster;
-    let node: String = action.node.map(|node| cluster[node].name.to_owned()).unwrap_or_default();
-    let owner: Option<&Resource<'_>> = action.resource.map(|resource| &cluster[resource]);
-    let resource: String = owner.map(|own| own.agent_id().to_owned()).unwrap_or_default();
+    let cluster = &plan.cluster;
+    let node = action.node.map(|node| cluster[node].name.to_owned()).unwrap_or_default();
+    let owner = action.resource.map(|resource| &cluster[resource]);
+    let resource = owner.map(|own| own.agent_id().to_owned()).unwrap_or_default();
     let call = |resource: String, node: String, interval_ms: u64| {
         let mut meta: Attributes = action.meta.iter().flat_map(|part| Attributes::clone(part)).collect();
         meta.extend(
@@ -200,7 +200,7 @@ fn kind(plan: &Plan<'_>, action: &actions::Action<'_>) -> ActionKind {
         },
         Task::Fence | Task::Unfence => {
             let (verb, reason) = fencing(cluster, action);
-            let delay: Duration = action
+            let delay = action
                 .node
                 .filter(|_| action.task == Task::Fence)
                 .map_or(Duration::ZERO, |node| fence_delay(cluster, node));
@@ -224,8 +224,7 @@ fn kind(plan: &Plan<'_>, action: &actions::Action<'_>) -> ActionKind {
 
 /// The fence agent's action, and the reason for it.
 pub fn fencing(cluster: &Cluster<'_>, action: &actions::Action<'_>) -> (&'static str, String) {
-    let verb: &str =
-        if action.task == Task::Unfence { "on" } else { cluster.configuration.options.fence_action };
+    let verb = if action.task == Task::Unfence { "on" } else { cluster.configuration.options.fence_action };
     match &action.reason {
         Some(Reason::Fencing(reason)) => (verb, reason.clone()),
         _ => (verb, String::new()),
@@ -233,7 +232,7 @@ pub fn fencing(cluster: &Cluster<'_>, action: &actions::Action<'_>) -> (&'static
 }
 
 fn pseudo_name(action: &actions::Action<'_>, owner: Option<&Resource<'_>>, node: &str) -> String {
-    let id: &str = owner.map_or("", |own| if own.is_primitive() { own.agent_id() } else { &own.id });
+    let id = owner.map_or("", |own| if own.is_primitive() { own.agent_id() } else { &own.id });
     match action.task {
         Task::Announce(phase, step) => {
             format!("{id}_{}_notify_{}_0", phase.name(), phase.milestone(step).name())
@@ -249,10 +248,9 @@ fn pseudo_name(action: &actions::Action<'_>, owner: Option<&Resource<'_>>, node:
 
 /// In a split without a majority, the node with the most important resources is fenced late, so that it wins.
 fn fence_delay(cluster: &Cluster<'_>, target: NodeId) -> Duration {
-    let delay: Duration = cluster.configuration.options.priority_fencing_delay;
+    let delay = cluster.configuration.options.priority_fencing_delay;
     let members = || cluster.node_ids().filter(|&node| !cluster[node].is_ping);
-    let has_majority: bool =
-        members().filter(|&node| cluster[node].is_online).count() > members().count() / 2;
+    let has_majority = members().filter(|&node| cluster[node].is_online).count() > members().count() / 2;
     if delay.is_zero() || !cluster[target].is_lost || has_majority {
         return Duration::ZERO;
     }
@@ -263,8 +261,8 @@ fn fence_delay(cluster: &Cluster<'_>, target: NodeId) -> Duration {
             priorities[node.0] += priority + i64::from(resource.role == Role::Promoted);
         }
     }
-    let own: i64 = priorities[target.0];
-    let is_top: bool =
+    let own = priorities[target.0];
+    let is_top =
         members().all(|node| priorities[node.0] <= own) && members().any(|node| priorities[node.0] < own);
     if is_top { delay } else { Duration::ZERO }
 }

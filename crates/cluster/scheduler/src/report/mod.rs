@@ -7,15 +7,14 @@ mod placements;
 mod state;
 
 use crate::actions::Plan;
-use crate::cluster::ResourceId;
 use crate::transition::Transition;
 pub use changes::summary;
 pub use state::state;
 
 pub fn transition(plan: &Plan<'_>) -> Transition {
-    let primitives: Vec<ResourceId> = plan.cluster.all_primitives();
-    let mut warnings: Vec<String> = plan.cluster.warnings.clone();
-    let graph: graph::Graph = graph::Graph::new(plan, &mut warnings);
+    let primitives = plan.cluster.all_primitives();
+    let mut warnings = plan.cluster.warnings.clone();
+    let graph = graph::Graph::new(plan, &mut warnings);
     Transition {
         actions: graph.actions(plan),
         changes: changes::list(plan, &primitives),

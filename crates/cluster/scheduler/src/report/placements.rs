@@ -1,6 +1,6 @@
 //! Where each primitive ends up, and what keeps it from running or from being promoted.
 
-use cluster_model::{CloneSet, NoQuorumPolicy, Role, Score, TargetRole};
+use cluster_model::{NoQuorumPolicy, Role, Score, TargetRole};
 
 use super::causes::{action_name, cause, node_state};
 use super::graph::Graph;
@@ -9,7 +9,7 @@ use crate::cluster::{Cause, Cluster, Detail, NodeId, Note, Resource, ResourceId}
 use crate::transition::{Contribution, NodeScore, Placement};
 
 pub fn list(plan: &Plan<'_>, graph: &Graph, primitives: &[ResourceId]) -> Vec<Placement> {
-    let cluster: &Cluster<'_> = &plan.cluster;
+    let cluster = &plan.cluster;
     let placement = |&id: &ResourceId| Placement {
         resource: cluster[id].id.clone(),
         name: cluster[id].name.to_owned(),
@@ -79,19 +79,19 @@ fn contributions(cluster: &Cluster<'_>, id: ResourceId) -> Vec<Contribution> {
 
 /// Why the node is out of the question, whatever its score.
 fn exclusion(cluster: &Cluster<'_>, id: ResourceId, node: NodeId) -> Option<&'static str> {
-    let is_opted_in: bool = cluster[id].scores.get(node).is_some();
+    let is_opted_in = cluster[id].scores.get(node).is_some();
     node_state(&cluster[node])
         .or((!is_opted_in).then_some("no location allows it there, and symmetric-cluster is false"))
 }
 
 fn obstacle(plan: &Plan<'_>, graph: &Graph, id: ResourceId) -> Option<String> {
-    let cluster: &Cluster<'_> = &plan.cluster;
-    let own: &Resource<'_> = &cluster[id];
+    let cluster = &plan.cluster;
+    let own = &cluster[id];
     if own.node.is_none() {
         return Some(why_unassigned(cluster, id));
     }
     let blockage = |task: Task<'static>, is_needed: bool| {
-        let action: ActionId = plan.find(id, task, own.node)?;
+        let action = plan.find(id, task, own.node)?;
         ((is_needed || plan[action].is_required) && !graph.contains(action))
             .then(|| why_blocked(plan, graph, action))
     };
@@ -121,7 +121,7 @@ fn why_unmanaged(cluster: &Cluster<'_>, own: &Resource<'_>) -> &'static str {
 }
 
 fn why_unassigned(cluster: &Cluster<'_>, id: ResourceId) -> String {
-    let own: &Resource<'_> = &cluster[id];
+    let own = &cluster[id];
     if own.options.target_role == TargetRole::Stopped {
         return "its target-role is Stopped".to_owned();
     } else if !own.is_managed {
@@ -137,7 +137,7 @@ fn why_unassigned(cluster: &Cluster<'_>, id: ResourceId) -> String {
     }
     let mut groups: Vec<(String, Vec<&str>)> = Vec::new();
     for node in cluster.node_ids() {
-        let text: String = match (exclusion(cluster, id, node), worst[node.0]) {
+        let text = match (exclusion(cluster, id, node), worst[node.0]) {
             (Some(text), _) => text.to_owned(),
             (None, Some(note)) => cause(cluster, id, note),
             (None, None) => "its score is negative".to_owned(),
@@ -167,7 +167,7 @@ fn why_unassigned(cluster: &Cluster<'_>, id: ResourceId) -> String {
 fn why_blocked(plan: &Plan<'_>, graph: &Graph, action: ActionId) -> String {
     let is_unrunnable = |&first: &ActionId| !plan[first].is_runnable;
     let inputs = || plan[action].before.iter().map(|&edge| plan.edges[edge].first);
-    let culprit: Option<ActionId> = match plan[action].reason {
+    let culprit = match plan[action].reason {
         _ if plan[action].is_runnable => graph.missing_input(action),
         Some(Reason::Text("no quorum" | "quorum freeze")) => return "the cluster has no quorum".to_owned(),
         Some(Reason::ColocatedWith(other)) => {
@@ -184,7 +184,7 @@ fn why_blocked(plan: &Plan<'_>, graph: &Graph, action: ActionId) -> String {
 
 /// `None` unless the clone has fewer promoted instances than it should.
 fn why_unpromoted(cluster: &Cluster<'_>, id: ResourceId) -> Option<String> {
-    let set: &CloneSet = cluster.root(id).clone_set().filter(|set| set.is_promotable)?;
+    let set = cluster.root(id).clone_set().filter(|set| set.is_promotable)?;
     let promoted =
         cluster.root(id).children.iter().filter(|&&one| cluster.next_role(one) == Some(Role::Promoted));
     if promoted.count() >= set.promoted_max {

@@ -2,12 +2,12 @@
 
 use cluster_model::Score;
 
-use crate::cluster::{Cluster, History, Kind, Node, NodeId, Resource, ResourceId};
+use crate::cluster::{Cluster, History, Kind, Node, NodeId, ResourceId};
 use crate::state::{ClusterState, FailCount, FailedAction, NodeState, ResourceKind, ResourceState};
 
 pub fn state(cluster: &Cluster<'_>) -> ClusterState {
     let fail_count = |&History { resource, node, entry, .. }: &History<'_>| {
-        let count: Score = cluster.fail_count(resource, node);
+        let count = cluster.fail_count(resource, node);
         (count != Score::ZERO).then(|| FailCount {
             resource: entry.id.clone(),
             node: cluster[node].name.to_owned(),
@@ -48,7 +48,7 @@ fn node_state(node: &Node<'_>) -> NodeState {
 }
 
 fn resource_state(cluster: &Cluster<'_>, id: ResourceId) -> ResourceState {
-    let own: &Resource<'_> = &cluster[id];
+    let own = &cluster[id];
     let names = |nodes: &[NodeId]| nodes.iter().map(|&node| cluster[node].name.to_owned()).collect();
     ResourceState {
         id: own.id.clone(),

@@ -22,9 +22,9 @@ impl Cluster<'_> {
         {
             return Drift::NeedsRestart;
         }
-        let operation: Option<&Operation> = self[resource].operation(&record.action, record.interval_ms);
-        let timeout_ms: u128 = operation.map_or(Operation::DEFAULT_TIMEOUT, |own| own.timeout).as_millis();
-        let current: String =
+        let operation = self[resource].operation(&record.action, record.interval_ms);
+        let timeout_ms = operation.map_or(Operation::DEFAULT_TIMEOUT, |own| own.timeout).as_millis();
+        let current =
             digest::of_operation(&parameters, record.interval_ms, timeout_ms.try_into().unwrap_or(u64::MAX));
         match &record.digest {
             Some(recorded) if *recorded == current => Drift::None,
@@ -43,7 +43,7 @@ impl Cluster<'_> {
     ) -> bool {
         record.secure.as_ref().is_some_and(|(private, recorded)| {
             let (mut parameters, _) = self.parameters_of(resource, node, record);
-            let is_device: bool = self[resource].is_fence_device();
+            let is_device = self[resource].is_fence_device();
             let is_for_fencer = |name: &str| is_device && (name.starts_with("pcmk_") || name == "provides");
             parameters.retain(|name, _| !private.contains(name) && !is_for_fencer(name));
             *recorded == digest::of(&parameters)
@@ -57,11 +57,11 @@ impl Cluster<'_> {
         node: NodeId,
         record: &OperationRecord,
     ) -> (Attributes, bool) {
-        let attributes: &Attributes = &self[node].attributes;
-        let operation: Option<&Operation> = self[resource].operation(&record.action, record.interval_ms);
-        let mut parameters: Attributes =
+        let attributes = &self[node].attributes;
+        let operation = self[resource].operation(&record.action, record.interval_ms);
+        let mut parameters =
             operation.map(|operation| evaluate(&operation.parameters, attributes)).unwrap_or_default();
-        let has_own: bool = !parameters.is_empty();
+        let has_own = !parameters.is_empty();
         if let Some(primitive) = self[resource].primitive() {
             parameters.extend(evaluate(&primitive.parameters, attributes));
         }

@@ -7,7 +7,7 @@ use cluster_model::{ExecutionStatus, OnFail, Operation, OperationRecord, Role, S
 
 use super::Drift;
 use super::records::is_probe;
-use crate::cluster::{Cause, Cluster, Demand, FailureTally, NodeId, Resource, ResourceId};
+use crate::cluster::{Cause, Cluster, Demand, FailureTally, NodeId, ResourceId};
 
 /// `on-fail` with its defaults applied, in ascending severity.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
@@ -62,18 +62,17 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) fn response_to(&self, resource: ResourceId, record: &OperationRecord) -> Response {
-        let own: &Resource<'a> = &self[resource];
-        let has_fencing: bool = self.configuration.options.is_fencing_enabled;
+        let own = &self[resource];
+        let has_fencing = self.configuration.options.is_fencing_enabled;
         // The `on-fail` of a disabled operation still applies to the failures that it has left behind.
-        let interval: Duration = Duration::from_millis(record.interval_ms);
-        let operation: Option<&Operation> =
-            own.primitive().and_then(|primitive| primitive.operation(&record.action, interval));
+        let interval = Duration::from_millis(record.interval_ms);
+        let operation = own.primitive().and_then(|primitive| primitive.operation(&record.action, interval));
         let watches_promoted = |operation: &Operation| {
             operation.name == "monitor"
                 && operation.role == Some(Role::Promoted)
                 && !operation.interval.is_zero()
         };
-        let mut on_fail: Option<OnFail> = operation.and_then(|operation| operation.on_fail);
+        let mut on_fail = operation.and_then(|operation| operation.on_fail);
         if record.action == "demote" && on_fail.is_none() {
             let mut settings = own.operations().filter(|op| watches_promoted(op)).filter_map(|op| op.on_fail);
             on_fail = settings.find(|&setting| setting != OnFail::Demote);
@@ -127,7 +126,7 @@ impl<'a> Cluster<'a> {
                 self[node].is_standby_on_fail = true;
             }
             Response::Fence => {
-                let reason: String = format!("{} failed there", self[resource].id);
+                let reason = format!("{} failed there", self[resource].id);
                 self[node].mark_unclean(reason);
             }
         }
@@ -140,8 +139,8 @@ impl<'a> Cluster<'a> {
 
     /// Failures expire together, once the last of them is older than `failure-timeout`.
     pub fn fail_count(&self, resource: ResourceId, node: NodeId) -> Score {
-        let tally: FailureTally = self.failures(resource, node);
-        let expiry_s: Option<i64> = tally.last_s.and_then(|last_s| self.expiry_s(resource, last_s));
+        let tally = self.failures(resource, node);
+        let expiry_s = tally.last_s.and_then(|last_s| self.expiry_s(resource, last_s));
         if expiry_s.is_some_and(|expiry_s| self.now_s > expiry_s) { Score::ZERO } else { tally.count }
     }
 
@@ -152,13 +151,13 @@ impl<'a> Cluster<'a> {
 
     /// Whether the record is too old to count as a failure. Also demands that outdated failures be cleared.
     pub(super) fn expire(&mut self, resource: ResourceId, node: NodeId, record: &OperationRecord) -> bool {
-        let mut is_expired: bool = false;
+        let mut is_expired = false;
         if let Some(expiry_s) = record.changed_s.and_then(|changed_s| self.expiry_s(resource, changed_s)) {
-            let tally: FailureTally = self.failures(resource, node);
+            let tally = self.failures(resource, node);
             if tally.count != Score::ZERO && self.is_blocking_failure(resource, record) {
                 self[resource].failure_timeout = Duration::ZERO;
             }
-            let still_counts: bool = self.fail_count(resource, node) != Score::ZERO;
+            let still_counts = self.fail_count(resource, node) != Score::ZERO;
             if still_counts
                 && let Some(end_s) = tally.last_s.and_then(|last_s| self.expiry_s(resource, last_s))
             {
@@ -169,7 +168,7 @@ impl<'a> Cluster<'a> {
                 self[resource].demand(Demand::ClearFailures(node));
             }
         }
-        let may_be_cured: bool = record.is_last_failure && matches!(&*record.action, "start" | "monitor");
+        let may_be_cured = record.is_last_failure && matches!(&*record.action, "start" | "monitor");
         if !is_expired
             && may_be_cured
             && record.digest.is_some()
@@ -177,7 +176,7 @@ impl<'a> Cluster<'a> {
         {
             self[resource].demand(Demand::ClearFailures(node));
         }
-        let is_finding: bool = is_probe(record)
+        let is_finding = is_probe(record)
             && matches!(
                 record.exit_code,
                 SUCCESS | NOT_RUNNING | RUNNING_PROMOTED | DEGRADED | DEGRADED_PROMOTED
@@ -187,7 +186,7 @@ impl<'a> Cluster<'a> {
 
     /// A failure with `on-fail=block` waits for the administrator, so it never expires.
     fn is_blocking_failure(&self, resource: ResourceId, record: &OperationRecord) -> bool {
-        let operation: Option<&Operation> = self[resource].operation(&record.action, record.interval_ms);
+        let operation = self[resource].operation(&record.action, record.interval_ms);
         record.execution != ExecutionStatus::Pending
             && record.expected_code != Some(record.exit_code)
             && operation.is_some_and(|operation| operation.on_fail == Some(OnFail::Block))

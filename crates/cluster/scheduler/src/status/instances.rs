@@ -11,11 +11,11 @@ impl<'a> Cluster<'a> {
     pub(super) fn owner_of(&mut self, node: NodeId, entry: &'a ResourceHistory) -> ResourceId {
         let name: &str = entry.id.rsplit_once(':').map_or(&entry.id, |(name, _)| name);
         let anonymous: Option<(ResourceId, &'a CloneSet, usize)> = self.find(name).and_then(|clone| {
-            let set: &'a CloneSet = self[clone].clone_set().filter(|set| !set.is_unique)?;
+            let set = self[clone].clone_set().filter(|set| !set.is_unique)?;
             Some((clone, set, set.child.primitives().iter().position(|member| member.id == name)?))
         });
-        let owner: ResourceId = if let Some((clone, set, position)) = anonymous {
-            let instance: ResourceId = match self.free_instance(clone, position, node) {
+        let owner = if let Some((clone, set, position)) = anonymous {
+            let instance = match self.free_instance(clone, position, node) {
                 Some(instance) => instance,
                 None => self.add_orphan_instance(clone, set),
             };
@@ -46,9 +46,9 @@ impl<'a> Cluster<'a> {
     fn free_instance(&self, clone: ResourceId, position: usize, node: NodeId) -> Option<ResourceId> {
         let mut local: Option<ResourceId> = None;
         let mut inactive: Option<ResourceId> = None;
-        let mut is_duplicate: bool = false;
+        let mut is_duplicate = false;
         for &instance in &self[clone].children {
-            let member: ResourceId = self.member_at(instance, position);
+            let member = self.member_at(instance, position);
             match self.occupied_node(instance) {
                 Some(occupied) if occupied != node => {}
                 Some(_) if self[member].is_active() => is_duplicate = true,
@@ -60,9 +60,9 @@ impl<'a> Cluster<'a> {
                 None => {}
             }
         }
-        let instance: ResourceId = local.or(inactive.filter(|_| !is_duplicate))?;
+        let instance = local.or(inactive.filter(|_| !is_duplicate))?;
         // An instance that needs no fencing may start elsewhere at once, so a lost node must not hold its number.
-        let must_yield: bool = !self[self.member_at(instance, position)].needs_fencing()
+        let must_yield = !self[self.member_at(instance, position)].needs_fencing()
             && !self[node].is_clean()
             && self.clone_max(clone) != self.nodes.len();
         (!must_yield).then_some(instance)
@@ -70,8 +70,7 @@ impl<'a> Cluster<'a> {
 
     /// The node on which any part of the instance is active or has an action in progress.
     fn occupied_node(&self, instance: ResourceId) -> Option<NodeId> {
-        let own: Option<NodeId> =
-            self[instance].running_on.first().copied().or(self[instance].pending.map(|(_, node)| node));
+        let own = self[instance].running_on.first().copied().or(self[instance].pending.map(|(_, node)| node));
         own.or_else(|| self[instance].children.iter().find_map(|&member| self.occupied_node(member)))
     }
 }

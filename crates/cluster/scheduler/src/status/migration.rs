@@ -34,7 +34,7 @@ impl<'a> End<'a> {
 
     /// Compares with its own step of the migration if there is one, because call ids are more exact than times.
     fn has_newer_state(&self, own_step: Option<&OperationRecord>, other_step: &OperationRecord) -> bool {
-        let event: &OperationRecord = own_step.unwrap_or(other_step);
+        let event = own_step.unwrap_or(other_step);
         let found_stopped = |record: &OperationRecord| {
             record.action == "monitor"
                 && record.exit_code == exit_code::NOT_RUNNING
@@ -48,9 +48,9 @@ impl<'a> Replay<'_, 'a> {
     /// `record` is a successful `migrate_to`.
     pub(super) fn apply_migration(&mut self, record: &'a OperationRecord) {
         let Some((source, target)) = self.ends(record) else { return };
-        let arrival: Option<&OperationRecord> = target.step("migrate_from", record);
-        let has_source_moved_on: bool = source.has_acted_since(record, true);
-        let has_target_moved_on: bool = target.has_newer_state(arrival, record);
+        let arrival = target.step("migrate_from", record);
+        let has_source_moved_on = source.has_acted_since(record, true);
+        let has_target_moved_on = target.has_newer_state(arrival, record);
         if has_source_moved_on && (arrival.is_some() || has_target_moved_on) {
             return;
         }
@@ -59,7 +59,7 @@ impl<'a> Replay<'_, 'a> {
             return self.cluster[self.resource].demand(Demand::StopAfterMigration(self.node));
         }
         self.role = Some(Role::Started);
-        let has_arrival_failed: bool = arrival.is_some_and(|step| step.execution != ExecutionStatus::Pending);
+        let has_arrival_failed = arrival.is_some_and(|step| step.execution != ExecutionStatus::Pending);
         if !has_arrival_failed && target.node.is_some() && target.is_unknown() {
             // The probe of the target will tell.
             return;
@@ -83,9 +83,9 @@ impl<'a> Replay<'_, 'a> {
     pub(super) fn apply_failed_migration(&mut self, record: &'a OperationRecord) {
         let Some((source, target)) = self.ends(record) else { return };
         self.role = Some(Role::Started);
-        let is_departure: bool = record.action == "migrate_to";
+        let is_departure = record.action == "migrate_to";
         let (other, action) = if is_departure { (&target, "migrate_from") } else { (&source, "migrate_to") };
-        let step: Option<&OperationRecord> = other.step(action, record).filter(|step| is_success(step));
+        let step = other.step(action, record).filter(|step| is_success(step));
         if !other.is_unknown() && !other.has_newer_state(step, record) {
             if let Some(node) = other.node {
                 self.cluster.mark_active(self.resource, node);
@@ -97,9 +97,9 @@ impl<'a> Replay<'_, 'a> {
 
     fn ends(&self, record: &OperationRecord) -> Option<(End<'a>, End<'a>)> {
         let (source, target) = record.migration.as_ref()?;
-        let id: &str = self.cluster[self.resource].agent_id();
+        let id = self.cluster[self.resource].agent_id();
         let end = |name: &str| {
-            let node: Option<NodeId> = self.cluster.find_node(name);
+            let node = self.cluster.find_node(name);
             let mut histories =
                 node.and_then(|node| self.cluster[node].status).into_iter().flat_map(|own| &own.resources);
             End {

@@ -25,8 +25,7 @@ pub fn interpret<'a>(
     now_s: i64,
     detail: Detail,
 ) -> Cluster<'a> {
-    let mut cluster: Cluster<'a> =
-        Cluster::new(configuration, status, nodes::read(configuration, status), now_s, detail);
+    let mut cluster = Cluster::new(configuration, status, nodes::read(configuration, status), now_s, detail);
     nodes::apply_pending_timeout(&mut cluster);
     nodes::apply_suicide_policy(&mut cluster);
     for state in &status.nodes {
@@ -56,20 +55,20 @@ pub fn interpret<'a>(
 
 impl<'a> Cluster<'a> {
     fn read_history(&mut self, node: NodeId, entry: &'a ResourceHistory) {
-        let resource: ResourceId = self.owner_of(node, entry);
-        let records: Vec<_> = records::in_order(&entry.operations);
-        let mut replay: Replay<'_, 'a> = Replay::new(self, resource, node, entry);
+        let resource = self.owner_of(node, entry);
+        let records = records::in_order(&entry.operations);
+        let mut replay = Replay::new(self, resource, node, entry);
         for record in &records {
             replay.apply(record);
         }
         let Replay { role, recovery, expired, .. } = replay;
-        let current: Vec<_> = records::since_last_start(&records).to_vec();
+        let current = records::since_last_start(&records).to_vec();
         self.histories.push(History { resource, node, entry, current, expired });
         if role.is_some() {
             self.mark_known(resource, node);
         }
         if role == Some(Role::Stopped) && self.root(resource).is_promotable() {
-            let name: &'a str = self[resource].name;
+            let name = self[resource].name;
             self[node].stopped_promotables.insert(name);
         }
         self.conclude(resource, node, role.unwrap_or(Role::Stopped), recovery);
@@ -89,14 +88,14 @@ impl<'a> Cluster<'a> {
 
     /// Applies the result of one node's history.
     fn conclude(&mut self, resource: ResourceId, node: NodeId, role: Role, recovery: Recovery<'a>) {
-        let is_active: bool = role > Role::Stopped;
+        let is_active = role > Role::Stopped;
         self[resource].role = self[resource].role.max(role);
         if is_active && !self[node].is_online && !self[node].is_in_maintenance && self[resource].is_managed {
-            let reason: String = format!("{} is thought to be active there", self[resource].id);
+            let reason = format!("{} is thought to be active there", self[resource].id);
             self[node].mark_unclean(reason);
         }
         // Fencing recovers everything on the node.
-        let recovery: Recovery<'a> = if self[node].is_unclean() { Recovery::NONE } else { recovery };
+        let recovery = if self[node].is_unclean() { Recovery::NONE } else { recovery };
         self.recover(resource, node, is_active, recovery);
         if is_active {
             self.mark_active(resource, node);
@@ -137,7 +136,7 @@ impl<'a> Cluster<'a> {
         match self[resource].options.multiple_active {
             MultipleActive::StopOnly => self.ban_everywhere(resource, Cause::MultipleActive),
             MultipleActive::Block => {
-                let group: Option<ResourceId> = self[resource].parent.filter(|&parent| {
+                let group = self[resource].parent.filter(|&parent| {
                     self[parent].is_group() && self[parent].options.multiple_active == MultipleActive::Block
                 });
                 for member in self.primitives(group.unwrap_or(resource)) {

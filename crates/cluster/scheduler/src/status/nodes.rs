@@ -43,12 +43,11 @@ pub fn apply_pending_timeout(cluster: &mut Cluster<'_>) {
 
 fn read_one<'a>(configuration: &Configuration, status: &'a Status, configured: &'a model::Node) -> Node<'a> {
     let by_name = || status.nodes.iter().find(|state| state.name.eq_ignore_ascii_case(&configured.name));
-    let state: Option<&NodeStatus> =
-        status.nodes.iter().find(|state| state.id == configured.id).or_else(by_name);
-    let is_dc: bool = status.dc_id.as_ref() == Some(&configured.id);
-    let none: Attributes = Attributes::new();
-    let transient: &Attributes = state.map_or(&none, |state| &state.attributes);
-    let mut node: Node<'a> = Node {
+    let state = status.nodes.iter().find(|state| state.id == configured.id).or_else(by_name);
+    let is_dc = status.dc_id.as_ref() == Some(&configured.id);
+    let none = Attributes::new();
+    let transient = state.map_or(&none, |state| &state.attributes);
+    let mut node = Node {
         id: &configured.id,
         name: &configured.name,
         status: state,
@@ -94,10 +93,10 @@ fn judge_with_fencing(node: &mut Node<'_>, state: &NodeStatus) {
         return node.mark_unclean("peer has not been seen by the cluster");
     };
     node.is_online = is_member;
-    let is_doomed: bool = node
+    let is_doomed = node
         .attribute("terminate")
         .is_some_and(|value| is_true(value) || value.starts_with(|c: char| matches!(c, '1'..='9')));
-    let shows_life: bool = is_member || state.has_controller;
+    let shows_life = is_member || state.has_controller;
     if state.join == Some(Join::Banned) {
         node.mark_unclean("peer failed Pacemaker membership criteria");
     } else if !is_doomed && matches!(state.expected, None | Some(Join::Down)) {
@@ -130,9 +129,9 @@ fn tally_failures(attributes: &Attributes) -> HashMap<&str, FailureTally> {
         } else {
             continue;
         };
-        let id: &str = subject.split_once('#').map_or(subject, |(id, _)| id);
+        let id = subject.split_once('#').map_or(subject, |(id, _)| id);
         for key in [Some(id), id.rsplit_once(':').map(|(name, _)| name)].into_iter().flatten() {
-            let tally: &mut FailureTally = tallies.entry(key).or_default();
+            let tally = tallies.entry(key).or_default();
             tally.count += count;
             tally.last_s = tally.last_s.max(last_s);
         }

@@ -8,7 +8,7 @@ pub fn in_order(records: &[OperationRecord]) -> Vec<&OperationRecord> {
         records.iter().rev().partition(|record| record.call_id < 0);
     ordered.sort_by_key(|record| (record.call_id, record.changed_s));
     for record in pending {
-        let later: Option<usize> = ordered.iter().position(|other| is_newer(other, record, true));
+        let later = ordered.iter().position(|other| is_newer(other, record, true));
         ordered.insert(later.unwrap_or(ordered.len()), record);
     }
     ordered
@@ -34,14 +34,14 @@ pub fn is_newer(record: &OperationRecord, other: &OperationRecord, is_same_node:
 /// The records that describe the resource's present activation.
 pub fn since_last_start<'r, 'a>(ordered: &'r [&'a OperationRecord]) -> &'r [&'a OperationRecord] {
     let last = |actions: &[&str]| ordered.iter().rposition(|record| actions.contains(&&*record.action));
-    let stop: Option<usize> = ordered
+    let stop = ordered
         .iter()
         .rposition(|record| record.action == "stop" && record.execution == ExecutionStatus::Done);
     let found_active = |&index: &usize| {
         ordered[index].action == "monitor"
             && matches!(ordered[index].exit_code, exit_code::SUCCESS | exit_code::RUNNING_PROMOTED)
     };
-    let start: Option<usize> = last(&["start", "migrate_from"])
+    let start = last(&["start", "migrate_from"])
         .or_else(|| last(&["promote", "demote"]))
         .or_else(|| (stop.unwrap_or_default()..ordered.len()).find(found_active));
     if start < stop { &[] } else { &ordered[start.unwrap_or_default()..] }

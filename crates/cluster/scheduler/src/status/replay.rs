@@ -56,12 +56,12 @@ impl<'c, 'a> Replay<'c, 'a> {
         if record.action == "notify" {
             return;
         }
-        let is_expired: bool = record.execution != ExecutionStatus::NotInstalled
+        let is_expired = record.execution != ExecutionStatus::NotInstalled
             && self.cluster.expire(self.resource, self.node, record);
         if is_unprobeable(record) {
             return self.apply_unprobeable(record, is_expired);
         }
-        let code: i32 = match record.exit_code {
+        let code = match record.exit_code {
             DEGRADED if record.action == "monitor" => SUCCESS,
             DEGRADED_PROMOTED if record.action == "monitor" => RUNNING_PROMOTED,
             code => code,
@@ -77,7 +77,7 @@ impl<'c, 'a> Replay<'c, 'a> {
                 return self.expired.push(record);
             }
         }
-        let verdict: Verdict = self.judge(record, code);
+        let verdict = self.judge(record, code);
         match record.execution {
             ExecutionStatus::Cancelled => {}
             ExecutionStatus::Pending => self.apply_pending(record),
@@ -109,7 +109,7 @@ impl<'c, 'a> Replay<'c, 'a> {
             ExecutionStatus::FatalError => return Verdict::FatalFailure,
             _ => return Verdict::SoftFailure,
         }
-        let is_expected: bool = record.expected_code == Some(code);
+        let is_expected = record.expected_code == Some(code);
         if matches!(code, RUNNING_PROMOTED | FAILED_PROMOTED | DEGRADED_PROMOTED) {
             self.role = Some(Role::Promoted);
         }
@@ -159,7 +159,7 @@ impl<'c, 'a> Replay<'c, 'a> {
         let is_same_operation = |failure: &OperationRecord| {
             failure.action == record.action && failure.interval_ms == record.interval_ms
         };
-        let (role, heals): (Option<Role>, bool) = match &*record.action {
+        let (role, heals) = match &*record.action {
             _ if code == NOT_RUNNING => (self.role, true),
             "start" | "migrate_from" => (Some(Role::Started), true),
             "stop" => (Some(Role::Stopped), true),
@@ -178,8 +178,8 @@ impl<'c, 'a> Replay<'c, 'a> {
     }
 
     fn apply_failure(&mut self, record: &'a OperationRecord, code: i32, verdict: Verdict) {
-        let mut response: Response = self.cluster.response_to(self.resource, record);
-        let is_tolerated: bool =
+        let mut response = self.cluster.response_to(self.resource, record);
+        let is_tolerated =
             response == Response::Ignore || response == Response::RestartContainer && record.action == "stop";
         if is_tolerated && record.execution != ExecutionStatus::NotInstalled {
             self.apply_success(record, record.expected_code.unwrap_or(SUCCESS));
@@ -207,15 +207,15 @@ impl<'c, 'a> Replay<'c, 'a> {
             "demote" => self.role = Some(Role::Unpromoted),
             _ => {}
         }
-        let is_absent: bool = is_probe(record) && code == INSTALLED;
+        let is_absent = is_probe(record) && code == INSTALLED;
         self.role = if is_absent { Some(Role::Stopped) } else { self.role.max(Some(Role::Started)) };
-        let scope: ResourceId = self.cluster.with_equals(self.resource);
+        let scope = self.cluster.with_equals(self.resource);
         if response == Response::Stop || verdict == Verdict::FatalFailure {
             self.cluster.ban_everywhere(scope, Cause::Failure(record));
         } else if verdict == Verdict::HardFailure {
             self.cluster.ban(scope, self.node, Cause::Failure(record));
         }
-        let next_role: &mut Option<Role> = &mut self.cluster[self.resource].next_role;
+        let next_role = &mut self.cluster[self.resource].next_role;
         if response == Response::Stop {
             *next_role = (*next_role).max(Some(Role::Stopped));
         } else if record.action == "promote" {
@@ -231,7 +231,7 @@ impl<'c, 'a> Replay<'c, 'a> {
     fn list_as_failed(&mut self, record: &'a OperationRecord) {
         let mut own = (self.cluster.failed_actions.iter().rev())
             .take_while(|(entry, _, _)| std::ptr::eq(*entry, self.entry));
-        let is_listed: bool =
+        let is_listed =
             own.any(|(_, _, other)| other.action == record.action && other.interval_ms == record.interval_ms);
         if !is_listed && self.cluster[self.node].is_online {
             self.cluster.failed_actions.push((self.entry, self.node, record));

@@ -13,10 +13,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cluster_cib::{Element, crm};
+use cluster_cib::crm;
 use cluster_model::{
-    Agent, Attributes, Configuration, Join, NodeStatus, Operation, OperationRecord, Primitive,
-    ResourceHistory, Status, digest, evaluate, exit_code,
+    Attributes, Configuration, Join, NodeStatus, OperationRecord, ResourceHistory, Status, digest, evaluate,
+    exit_code,
 };
 use cluster_scheduler::{ActionKind, Transition};
 use conf::Sources;
@@ -38,15 +38,15 @@ impl Cluster {
         text += &configuration.split(';').map(|line| line.trim().to_owned() + "\n").collect::<String>();
         let mut sources = Sources::new();
         let file = sources.add(Path::new("case"), text).unwrap();
-        let mut cib: Element = cluster_cib::empty();
+        let mut cib = cluster_cib::empty();
         let statements =
             crm::read(&sources, file).unwrap_or_else(|why| panic!("{}", why.render(&sources, false)));
         for statements in statements.chunk_by(|_, next| next.name != "cluster_property_set") {
             crm::update(&mut cib, statements.to_vec()).unwrap();
         }
         let now = jiff::Timestamp::from_second(NOW_S).unwrap().to_zoned(jiff::tz::TimeZone::UTC);
-        let configuration: Configuration = cluster_cib::read(&cib, &now).configuration;
-        let status: Status = Status {
+        let configuration = cluster_cib::read(&cib, &now).configuration;
+        let status = Status {
             has_quorum: !status.contains("MINORITY"),
             has_lost_quorum: status.contains("MINORITY"),
             dc_id: Some("1".to_owned()),
@@ -61,7 +61,7 @@ impl Cluster {
     }
 
     pub fn schedule(&self) -> Transition {
-        let transition: Transition = cluster_scheduler::schedule(&self.configuration, &self.status, NOW_S);
+        let transition = cluster_scheduler::schedule(&self.configuration, &self.status, NOW_S);
         for (index, action) in transition.actions.iter().enumerate() {
             assert!(action.inputs.iter().all(|&input| input < index), "{action:?} precedes an input");
         }
@@ -70,8 +70,8 @@ impl Cluster {
 }
 
 fn node(configuration: &Configuration, number: usize, part: &str) -> NodeStatus {
-    let is_up: bool = !part.contains("LOST");
-    let mut node: NodeStatus = NodeStatus {
+    let is_up = !part.contains("LOST");
+    let mut node = NodeStatus {
         id: number.to_string(),
         name: format!("n{number}"),
         is_member: Some(is_up),
@@ -96,17 +96,17 @@ fn node(configuration: &Configuration, number: usize, part: &str) -> NodeStatus 
 
 fn add_history(node: &mut NodeStatus, configuration: &Configuration, word: &str) {
     let (id, steps) = word.split_once(':').unwrap_or((word, "start"));
-    let primitive: Option<&Primitive> = configuration.primitive(id);
+    let primitive = configuration.primitive(id);
     let mut operations: Vec<OperationRecord> = Vec::new();
     for (step, call_id) in steps.split(',').zip(1..) {
         let (action, failure) =
             step.split_once('/').map_or((step, None), |(action, code)| (action, code.parse().ok()));
         let mut monitors =
             primitive.into_iter().flat_map(|own| &own.operations).filter(|own| !own.interval.is_zero());
-        let monitor: Option<&Operation> = monitors.next_back().filter(|_| action == "monitor");
-        let interval_ms: u64 = monitor.map_or(Duration::ZERO, |own| own.interval).as_millis() as u64;
-        let is_promoted: bool = operations.iter().any(|record| record.action == "promote");
-        let expected: i32 = match action {
+        let monitor = monitors.next_back().filter(|_| action == "monitor");
+        let interval_ms = monitor.map_or(Duration::ZERO, |own| own.interval).as_millis() as u64;
+        let is_promoted = operations.iter().any(|record| record.action == "promote");
+        let expected = match action {
             "probe" => exit_code::NOT_RUNNING,
             "monitor" if is_promoted => exit_code::RUNNING_PROMOTED,
             _ => exit_code::SUCCESS,
@@ -127,12 +127,12 @@ fn add_history(node: &mut NodeStatus, configuration: &Configuration, word: &str)
             ..OperationRecord::default()
         });
         if failure.is_some() && action != "probe" {
-            let count: &str = if matches!(action, "start" | "stop") { "INFINITY" } else { "1" };
+            let count = if matches!(action, "start" | "stop") { "INFINITY" } else { "1" };
             node.attributes.insert(format!("fail-count-{id}#{action}_{interval_ms}"), count.to_owned());
             node.attributes.insert(format!("last-failure-{id}#{action}_{interval_ms}"), FAILED_S.to_string());
         }
     }
-    let agent: Agent = primitive.map(|own| own.agent.clone()).unwrap_or_default();
+    let agent = primitive.map(|own| own.agent.clone()).unwrap_or_default();
     node.resources.push(ResourceHistory { id: id.to_owned(), agent, operations, locked_since_s: None });
 }
 
@@ -142,7 +142,7 @@ pub fn summary(transition: &Transition) -> String {
         cluster_scheduler::Change::Fence { node, action, .. } => format!("Fence {action} {node}"),
         cluster_scheduler::Change::Shutdown { node } => format!("Shutdown {node}"),
         cluster_scheduler::Change::Resource { verb, resource, details, is_blocked, .. } => {
-            let name: &str = resource.split(':').next().unwrap();
+            let name = resource.split(':').next().unwrap();
             format!("{verb} {name} {details}{}", if *is_blocked { " blocked" } else { "" })
         }
     };
@@ -153,7 +153,7 @@ pub fn summary(transition: &Transition) -> String {
 pub fn label(kind: &ActionKind) -> Option<String> {
     Some(match kind {
         ActionKind::Agent(call) => {
-            let action: String = match &*call.action {
+            let action = match &*call.action {
                 "monitor" if call.interval.is_zero() => "probe".to_owned(),
                 "notify" => format!("{}-{}", call.meta["notify_type"], call.meta["notify_operation"]),
                 action => action.to_owned(),

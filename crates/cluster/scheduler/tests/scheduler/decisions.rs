@@ -11,7 +11,7 @@ const FENCE: &str = "primitive st stonith:fence_dummy";
 pub fn check(base: &str, cases: &[(&str, &str, &str)]) {
     let mut differences: Vec<String> = Vec::new();
     for (more, status, expected) in cases {
-        let actual: String = summary(&Cluster::new(&format!("{base}; {more}"), status).schedule());
+        let actual = summary(&Cluster::new(&format!("{base}; {more}"), status).schedule());
         if actual != *expected {
             differences.push(format!("{more} [{status}]\n  expected: {expected}\n  actual:   {actual}"));
         }
@@ -84,7 +84,7 @@ fn colocations_and_orders_tie_resources_together() {
 
 #[test]
 fn failures_are_recovered_as_configured() {
-    let failed: &str = "a:start,monitor/1 |";
+    let failed = "a:start,monitor/1 |";
     check(
         "",
         &[
@@ -114,8 +114,8 @@ fn failures_are_recovered_as_configured() {
 #[test]
 fn a_change_that_the_agent_can_reload_needs_no_restart() {
     for (fixed, expected) in [("y", "Reload a n1"), ("x", "Restart a n1")] {
-        let mut cluster: Cluster = Cluster::new("primitive a Dummy params x=1", "a:start* |");
-        let unchanged: String = cluster_model::digest::of(&Default::default());
+        let mut cluster = Cluster::new("primitive a Dummy params x=1", "a:start* |");
+        let unchanged = cluster_model::digest::of(&Default::default());
         cluster.status.nodes[0].resources[0].operations[0].restart =
             Some((vec![fixed.to_owned()], unchanged));
         assert_eq!(summary(&cluster.schedule()), expected);
@@ -124,7 +124,7 @@ fn a_change_that_the_agent_can_reload_needs_no_restart() {
 
 #[test]
 fn the_expiry_of_a_failure_is_rechecked() {
-    let cluster: Cluster = Cluster::new(&format!("{A} meta failure-timeout=200"), "a:start,monitor/1 |");
+    let cluster = Cluster::new(&format!("{A} meta failure-timeout=200"), "a:start,monitor/1 |");
     assert_eq!(cluster.schedule().recheck_s, Some(NOW_S + 101));
 }
 
@@ -191,10 +191,10 @@ fn clones_spread_their_instances() {
 
 #[test]
 fn unique_instances_do_not_trade_places() {
-    let configuration: &str = "primitive u Dummy; clone c u meta globally-unique=true clone-max=3 clone-node-max=2; \
+    let configuration = "primitive u Dummy; clone c u meta globally-unique=true clone-max=3 clone-node-max=2; \
          location l c 500: n1; primitive d Dummy meta resource-stickiness=100; colocation w inf: d c";
     let changes = |more: &str| {
-        let mut cluster: Cluster = Cluster::new(&format!("{configuration}; {more}"), "u0 u2 | u1 d");
+        let mut cluster = Cluster::new(&format!("{configuration}; {more}"), "u0 u2 | u1 d");
         for history in cluster.status.nodes.iter_mut().flat_map(|node| &mut node.resources) {
             if let Some(number) = history.id.strip_prefix('u').filter(|number| !number.is_empty()) {
                 history.id = format!("u:{number}");
@@ -210,7 +210,7 @@ fn unique_instances_do_not_trade_places() {
 
 #[test]
 fn the_best_instance_is_promoted() {
-    let follower: &str =
+    let follower =
         "primitive f Dummy; colocation c inf: f ms:Promoted; order o Mandatory: ms:promote f:start";
     check(
         MS,
@@ -246,7 +246,7 @@ fn migrations_are_begun_continued_and_cleaned_up() {
 
 #[test]
 fn capacity_goes_to_the_highest_priority() {
-    let base: &str = "property placement-strategy=utilization; node 1: n1 utilization cpu=2; node 2: n2 utilization cpu=1; \
+    let base = "property placement-strategy=utilization; node 1: n1 utilization cpu=2; node 2: n2 utilization cpu=1; \
                       primitive a Dummy utilization cpu=2";
     check(
         base,

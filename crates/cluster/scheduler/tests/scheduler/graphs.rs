@@ -18,12 +18,12 @@ fn waits_for(transition: &Transition, then: usize, first: usize) -> bool {
 
 /// `chains` names all actions. In `x < y`, y waits for x; `,` separates the chains.
 fn check(configuration: &str, status: &str, chains: &str) {
-    let transition: Transition = Cluster::new(configuration, status).schedule();
+    let transition = Cluster::new(configuration, status).schedule();
     let mut expected: Vec<&str> =
         chains.split([',', '<']).map(str::trim).filter(|own| !own.is_empty()).collect();
     expected.sort_unstable();
     expected.dedup();
-    let mut actual: Vec<String> = labels(&transition);
+    let mut actual = labels(&transition);
     actual.sort_unstable();
     assert_eq!(actual, expected);
     let position = |name: &str| {
@@ -120,7 +120,7 @@ fn an_expired_failure_is_cleared() {
 
 #[test]
 fn a_migration_ends_with_a_stop_on_the_source() {
-    let configuration: &str = "primitive v Dummy meta allow-migrate=true; location l v 5: n2";
+    let configuration = "primitive v Dummy meta allow-migrate=true; location l v 5: n2";
     check(configuration, "v |", "v migrate_to n1 < v migrate_from n2 < v stop n1");
     check(configuration, "v:start,migrate_to |", "v migrate_from n2 < v stop n1");
     check(configuration, "v:start,migrate_to | v:migrate_from", "v stop n1");
@@ -146,53 +146,52 @@ fn a_restart_under_a_promoted_instance_takes_its_dependents_along() {
 
 #[test]
 fn nothing_stops_under_a_blocked_resource() {
-    let base: &str = "primitive b Dummy meta target-role=Stopped; primitive a Dummy";
+    let base = "primitive b Dummy meta target-role=Stopped; primitive a Dummy";
     check(&format!("{base}; order o Mandatory: b a"), "b a:start,stop/1", "");
     check(&format!("{base}; clone c a; order o Mandatory: b c"), "b a:start,stop/1", "");
     check(&format!("{base}; group g a; order o Mandatory: b g"), "b a:start,stop/1", "");
     check(&format!("{base}; clone c b; order o Mandatory: c a"), "b a:start,stop/1", "");
     check(&format!("{base}; group g b; order o Mandatory: g a"), "b a:start,stop/1", "");
-    let between: &str = "primitive m Dummy; clone c m; order o Mandatory: b c; order p Mandatory: c a";
+    let between = "primitive m Dummy; clone c m; order o Mandatory: b c; order p Mandatory: c a";
     check(&format!("{base}; {between}"), "b m a:start,stop/1", "");
 }
 
 #[test]
 fn a_blocked_member_keeps_its_cloned_group_promoted() {
-    let configuration: &str = "primitive p Stateful; primitive q Stateful op monitor interval=9 role=Promoted on-fail=block; \
+    let configuration = "primitive p Stateful; primitive q Stateful op monitor interval=9 role=Promoted on-fail=block; \
          group g p q; clone ms g meta promotable=true; location l ms role=Promoted 500: n2";
     check(configuration, "p:start,promote q:start,promote,monitor/9 master-p=5 | p q master-p=5", "");
 }
 
 #[test]
 fn a_blocked_member_does_not_displace_another_instance_of_its_group() {
-    let configuration: &str = "primitive p Dummy; primitive q Dummy; group g p q; clone c g";
+    let configuration = "primitive p Dummy; primitive q Dummy; group g p q; clone c g";
     check(configuration, "p q:start,stop/1 | p q", "");
 }
 
 #[test]
 fn dependents_stop_before_an_instance_whose_probe_has_failed() {
-    let configuration: String = format!("{MS} target-role=Stopped; {FOLLOWER}");
+    let configuration = format!("{MS} target-role=Stopped; {FOLLOWER}");
     check(&configuration, "p:probe/1 f", "f stop n1 < p stop n1");
 }
 
 #[test]
 fn nothing_is_promoted_while_a_blocked_dependent_prevents_the_demotion() {
-    let constraints: &str = "colocation c inf: d ms:Promoted; order o Mandatory: ms:promote d:start";
+    let constraints = "colocation c inf: d ms:Promoted; order o Mandatory: ms:promote d:start";
     for (dependent, id) in [
         ("primitive d Dummy", "d"),
         ("primitive f Dummy; clone d f", "f"),
         ("primitive f Dummy; group d f", "f"),
     ] {
-        let configuration: String =
-            format!("{MS}; {dependent}; {constraints}; location l ms role=Promoted -inf: n1");
-        let status: String = format!("p:promote {id}:start,stop/1 master-p=5 | p master-p=5");
+        let configuration = format!("{MS}; {dependent}; {constraints}; location l ms role=Promoted -inf: n1");
+        let status = format!("p:promote {id}:start,stop/1 master-p=5 | p master-p=5");
         check(&configuration, &status, "");
     }
 }
 
 #[test]
 fn instances_are_notified_around_each_step() {
-    let configuration: &str = "primitive a Dummy; clone c a meta notify=true";
+    let configuration = "primitive a Dummy; clone c a meta notify=true";
     check(
         configuration,
         "a |",
@@ -203,7 +202,7 @@ fn instances_are_notified_around_each_step() {
         "st a | LOST a",
         "a pre-stop n1 < a post-stop n1, reboot n2 < a post-stop n1",
     );
-    let transition: Transition = Cluster::new(configuration, "a |").schedule();
+    let transition = Cluster::new(configuration, "a |").schedule();
     let after =
         transition.actions.iter().find(|own| label(&own.kind).is_some_and(|name| name == "a post-start n2"));
     let ActionKind::Agent(call) = &after.unwrap().kind else { panic!("not an agent's action") };
@@ -216,7 +215,7 @@ fn instances_are_notified_around_each_step() {
 #[test]
 fn the_node_with_more_priority_is_fenced_later() {
     let delay_s = |status: &str| {
-        let configuration: &str = "property priority-fencing-delay=15; primitive a Dummy meta priority=1; primitive st stonith:fence_dummy";
+        let configuration = "property priority-fencing-delay=15; primitive a Dummy meta priority=1; primitive st stonith:fence_dummy";
         Cluster::new(configuration, status).schedule().actions.iter().find_map(|action| match &action.kind {
             ActionKind::Fence(fence) => Some(fence.delay.as_secs()),
             _ => None,
@@ -230,8 +229,8 @@ fn the_node_with_more_priority_is_fenced_later() {
 
 #[test]
 fn a_cycle_of_orders_is_left_out_with_a_warning() {
-    let configuration: &str = "primitive a Dummy; primitive b Dummy; primitive c Dummy; order o Mandatory: a b; order p Mandatory: b a";
-    let transition: Transition = Cluster::new(configuration, "").schedule();
+    let configuration = "primitive a Dummy; primitive b Dummy; primitive c Dummy; order o Mandatory: a b; order p Mandatory: b a";
+    let transition = Cluster::new(configuration, "").schedule();
     assert_eq!(labels(&transition), ["c start n1"]);
     assert!(transition.warnings[0].contains("cycle"), "{:?}", transition.warnings);
     assert!(transition.placements[0].obstacle.is_some());

@@ -1,22 +1,21 @@
 //! Configurations that could exhaust the stack, the memory or the time.
 
-use cluster_model::{Colocation, Primitive, Resource};
+use cluster_model::{Primitive, Resource};
 use cluster_scheduler::Transition;
 
 use crate::cluster::Cluster;
 
 /// `count` primitives, in which the first of each pair is colocated with the second.
 fn colocated(count: usize, pairs: impl Iterator<Item = (usize, usize)>) -> Cluster {
-    let mut cluster: Cluster =
-        Cluster::new("primitive a Dummy; primitive b Dummy; colocation c inf: a b", "|");
-    let primitive: Primitive = cluster.configuration.primitive("a").unwrap().clone();
-    let pattern: Colocation = cluster.configuration.colocations[0].clone();
+    let mut cluster = Cluster::new("primitive a Dummy; primitive b Dummy; colocation c inf: a b", "|");
+    let primitive = cluster.configuration.primitive("a").unwrap().clone();
+    let pattern = cluster.configuration.colocations[0].clone();
     let named =
         |number: usize| Resource::Primitive(Primitive { id: format!("r{number}"), ..primitive.clone() });
     cluster.configuration.resources = (0..count).map(named).collect();
     cluster.configuration.colocations.clear();
     for (dependent, primary) in pairs {
-        let mut colocation: Colocation = pattern.clone();
+        let mut colocation = pattern.clone();
         colocation.dependent.resource = format!("r{dependent}");
         colocation.primary.resource = format!("r{primary}");
         cluster.configuration.colocations.push(colocation);
@@ -41,8 +40,7 @@ fn a_web_of_colocations_does_not_take_exponential_time() {
 
 #[test]
 fn clone_max_is_limited() {
-    let transition: Transition =
-        Cluster::new("primitive a Dummy; clone c a meta clone-max=900", "|").schedule();
+    let transition = Cluster::new("primitive a Dummy; clone c a meta clone-max=900", "|").schedule();
     assert_eq!((transition.placements.len(), transition.changes.len()), (256, 2));
     assert!(transition.warnings[0].contains("clone-max"));
 }

@@ -1,13 +1,12 @@
 //! What the scheduler says about its decisions, and about the present state.
 
 use cluster_model::{Role, Score};
-use cluster_scheduler::{ClusterState, Transition};
 
 use crate::cluster::{Cluster, FAILED_S, NOW_S};
 
 #[test]
 fn whatever_does_not_run_has_an_obstacle() {
-    let promotable: &str = "clone ms a meta promotable=true";
+    let promotable = "clone ms a meta promotable=true";
     for (meta, more, status, expected) in [
         ("target-role=Stopped", "", "", "its target-role is Stopped"),
         ("is-managed=false", "", "", "it is unmanaged (is-managed=false)"),
@@ -51,11 +50,11 @@ fn whatever_does_not_run_has_an_obstacle() {
             "it is not promoted: location l keeps it away",
         ),
     ] {
-        let configuration: String = format!(
+        let configuration = format!(
             "primitive a Dummy op monitor interval=10 meta priority=0 {meta}; \
              primitive off Dummy meta target-role=Stopped; {more}"
         );
-        let transition: Transition = Cluster::new(&configuration, status).schedule();
+        let transition = Cluster::new(&configuration, status).schedule();
         let placement = transition.placements.iter().find(|own| own.name == "a").unwrap();
         assert_eq!(placement.obstacle.as_deref(), Some(expected));
     }
@@ -63,12 +62,12 @@ fn whatever_does_not_run_has_an_obstacle() {
 
 #[test]
 fn the_contributions_add_up_to_the_scores() {
-    let cluster: Cluster = Cluster::new(
+    let cluster = Cluster::new(
         "primitive a Dummy meta resource-stickiness=7; primitive b Dummy; location l a 20: n1; location m b 50: n2; \
          colocation c inf: b a",
         "a b |",
     );
-    let transition: Transition = cluster_scheduler::explain(&cluster.configuration, &cluster.status, NOW_S);
+    let transition = cluster_scheduler::explain(&cluster.configuration, &cluster.status, NOW_S);
     let contributions = transition.placements[0].contributions.iter();
     assert_eq!(
         contributions.map(|own| format!("{} {} {}", own.node, own.score, own.cause)).collect::<Vec<String>>(),
@@ -84,8 +83,8 @@ fn the_contributions_add_up_to_the_scores() {
 
 #[test]
 fn the_summary_has_pacemakers_columns() {
-    let configuration: &str = "primitive address Dummy; primitive b Dummy meta target-role=Stopped";
-    let transition: Transition = Cluster::new(configuration, "address b standby=on |").schedule();
+    let configuration = "primitive address Dummy; primitive b Dummy meta target-role=Stopped";
+    let transition = Cluster::new(configuration, "address b standby=on |").schedule();
     assert_eq!(
         cluster_scheduler::summary(&transition.changes),
         [
@@ -97,11 +96,11 @@ fn the_summary_has_pacemakers_columns() {
 
 #[test]
 fn the_state_shows_roles_failures_and_lost_nodes() {
-    let cluster: Cluster = Cluster::new(
+    let cluster = Cluster::new(
         "primitive p Stateful op monitor interval=10; clone ms p meta promotable=true; primitive st stonith:fence_dummy",
         "p:start,monitor/1 | LOST p:promote",
     );
-    let state: ClusterState = cluster_scheduler::observe(&cluster.configuration, &cluster.status, NOW_S);
+    let state = cluster_scheduler::observe(&cluster.configuration, &cluster.status, NOW_S);
     assert_eq!([state.nodes[0].is_unclean, state.nodes[1].is_unclean], [false, true]);
     let clone = state.resources.iter().find(|own| own.id == "ms").unwrap();
     let instances: Vec<_> =

@@ -46,7 +46,7 @@ impl Target<'_> {
     }
 
     fn first(self, cib: &mut Element) -> Result<&mut Element, Failure> {
-        let paths: Vec<Path> = self.require(cib)?;
+        let paths = self.require(cib)?;
         Ok(xpath::element_mut(cib, &paths[0]))
     }
 
@@ -68,7 +68,7 @@ pub fn create(cib: &mut Element, target: Target<'_>, input: &Element) -> Result<
     if matches!(target, Target::Whole) {
         return Err(Failure::not_found("--create needs --scope or --xpath"));
     }
-    let parent: &mut Element = target.first_or_new(cib)?;
+    let parent = target.first_or_new(cib)?;
     let objects: &[Element] =
         if input.name == parent.name { &input.children } else { std::slice::from_ref(input) };
     for object in objects {
@@ -89,7 +89,7 @@ pub fn modify(
     input: &Element,
     may_create: bool,
 ) -> Result<(), Failure> {
-    let scope: &mut Element = if may_create { target.first_or_new(cib)? } else { target.first(cib)? };
+    let scope = if may_create { target.first_or_new(cib)? } else { target.first(cib)? };
     match xpath::search(scope, &|element| is_named_by(element, input)) {
         Some(path) => merge(xpath::element_mut(scope, &path), input),
         None if may_create => scope.children.push(input.clone()),
@@ -119,21 +119,21 @@ pub fn replace(
     match target {
         Target::Whole if input.name == "cib" => return replace_whole(cib, input, accepts_older),
         Target::Section(name) if input.name == "cib" => {
-            let paths: Vec<Path> =
+            let paths =
                 target.require(input).map_err(|_| missing(&format!("section `{name}` in the input")))?;
             *target.first_or_new(cib)? = xpath::element(input, &paths[0]).clone();
         }
         Target::Section(name) if input.name == name => *target.first_or_new(cib)? = input.clone(),
         Target::XPath(_) => {
-            let found: &mut Element = target.first(cib)?;
+            let found = target.first(cib)?;
             if found.name == "cib" {
                 return replace_whole(found, input, accepts_older);
             }
             *found = input.clone();
         }
         Target::Whole | Target::Section(_) => {
-            let scope: &mut Element = target.first(cib)?;
-            let path: Option<Path> = xpath::search(scope, &|element| is_named_by(element, input));
+            let scope = target.first(cib)?;
+            let path = xpath::search(scope, &|element| is_named_by(element, input));
             *xpath::element_mut(scope, &path.ok_or_else(|| missing(&describe(input)))?) = input.clone();
         }
     }
@@ -145,7 +145,7 @@ fn replace_whole(cib: &mut Element, input: &Element, accepts_older: bool) -> Res
     if input.name != "cib" || input.child("configuration").is_none() {
         return Err(Failure::new(exit::CONFIG, "expected a <cib> with a <configuration>"));
     }
-    let is_older: bool = manager::version(input)[..2] < manager::version(cib)[..2];
+    let is_older = manager::version(input)[..2] < manager::version(cib)[..2];
     match (is_older, accepts_older) {
         (true, false) => return Err(RequestError::Older.into()),
         (true, true) => tool::warn("the file has an older epoch than the configuration that it replaces"),
@@ -157,7 +157,7 @@ fn replace_whole(cib: &mut Element, input: &Element, accepts_older: bool) -> Res
         return Ok(());
     }
     let is_record = |name: &str| {
-        let support: Option<Support> = table::find(Scope::Attribute("cib"), name).map(Row::support);
+        let support = table::find(Scope::Attribute("cib"), name).map(Row::support);
         matches!(support, Some(Support::Implemented | Support::NoEffect(_)))
     };
     cib.attributes.retain(|(name, _)| is_record(name));
@@ -167,7 +167,7 @@ fn replace_whole(cib: &mut Element, input: &Element, accepts_older: bool) -> Res
     for (name, value) in input.attributes.iter().filter(|(name, _)| is_taken(name)) {
         cib.set(name, value);
     }
-    let status: Option<Element> = cib.child("status").cloned();
+    let status = cib.child("status").cloned();
     cib.children =
         input.children.iter().filter(|child| child.name != "status").cloned().chain(status).collect();
     Ok(())
@@ -175,7 +175,7 @@ fn replace_whole(cib: &mut Element, input: &Element, accepts_older: bool) -> Res
 
 /// Deletes the first element that has the tag and all attributes of `input`. It is no error if there is none.
 pub fn delete(cib: &mut Element, target: Target<'_>, input: &Element) -> Result<(), Failure> {
-    let scope: &mut Element = target.first(cib)?;
+    let scope = target.first(cib)?;
     let objects: &[Element] =
         if input.name == scope.name { &input.children } else { std::slice::from_ref(input) };
     for object in objects {
@@ -189,7 +189,7 @@ pub fn delete(cib: &mut Element, target: Target<'_>, input: &Element) -> Result<
 }
 
 pub fn delete_selected(cib: &mut Element, expression: &str, is_for_all: bool) -> Result<(), Failure> {
-    let mut paths: Vec<Path> = xpath::select(cib, expression)?;
+    let mut paths = xpath::select(cib, expression)?;
     paths.truncate(if is_for_all { usize::MAX } else { 1 });
     // Removing the last one first keeps the other paths valid.
     paths.iter().rev().try_for_each(|path| remove(cib, path))

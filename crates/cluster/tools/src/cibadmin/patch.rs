@@ -20,18 +20,18 @@ pub fn apply(cib: &mut Element, patch: &Element) -> Result<(), Failure> {
         return Err(Failure::unsupported("a patch other than <diff format=\"2\">"));
     }
     check_version(cib, patch)?;
-    let mut patch: Element = patch.clone();
+    let mut patch = patch.clone();
     comments_to_elements(&mut patch);
     comments_to_elements(cib);
     // A position is that in the result, so elements are placed last, from the first position on.
     let mut placements: Vec<(usize, &Element)> = Vec::new();
     for change in patch.all("change") {
         let position: Option<usize> = change.get("position").and_then(|number| number.parse().ok());
-        let place: usize = position.unwrap_or(usize::MAX);
+        let place = position.unwrap_or(usize::MAX);
         match change.get("operation").unwrap_or_default() {
             "delete" => resolve(cib, change, position).map_or(Ok(()), |path| remove(cib, &path))?,
             "modify" => {
-                let path: Path = resolve(cib, change, None)?;
+                let path = resolve(cib, change, None)?;
                 modify(xpath::element_mut(cib, &path), change)?;
             }
             "move" => {
@@ -48,9 +48,9 @@ pub fn apply(cib: &mut Element, patch: &Element) -> Result<(), Failure> {
             reposition(cib, change, position)?;
             continue;
         }
-        let path: Path = resolve(cib, change, None)?;
-        let siblings: &mut Vec<Element> = &mut xpath::element_mut(cib, &path).children;
-        let at: usize = position.min(siblings.len());
+        let path = resolve(cib, change, None)?;
+        let siblings = &mut xpath::element_mut(cib, &path).children;
+        let at = position.min(siblings.len());
         siblings.splice(at..at, change.children.iter().cloned());
     }
     elements_to_comments(cib);
@@ -60,7 +60,7 @@ pub fn apply(cib: &mut Element, patch: &Element) -> Result<(), Failure> {
 fn check_version(cib: &Element, patch: &Element) -> Result<(), Failure> {
     let version = |name: &str| Some(manager::version(patch.child("version")?.child(name)?));
     let (Some(source), Some(target)) = (version("source"), version("target")) else { return Ok(()) };
-    let current: [u64; 3] = manager::version(cib);
+    let current = manager::version(cib);
     if source > current {
         Err(failed("it is based on a later version of the CIB"))
     } else if source < current || target <= current {
@@ -72,16 +72,16 @@ fn check_version(cib: &Element, patch: &Element) -> Result<(), Failure> {
 
 /// Follows a change's path, whose steps are `tag` or `tag[@id='ID']`. `position` tells comments apart.
 fn resolve(cib: &Element, change: &Element, position: Option<usize>) -> Result<Path, Failure> {
-    let text: &str = change.get("path").unwrap_or_default();
+    let text = change.get("path").unwrap_or_default();
     let absent = || failed(&format!("there is no {text}"));
-    let mut path: Path = Path::new();
+    let mut path = Path::new();
     for step in text.strip_prefix("/cib").ok_or_else(absent)?.split('/').skip(1) {
-        let (tag, id): (&str, Option<&str>) = match step.split_once("[@id='") {
+        let (tag, id) = match step.split_once("[@id='") {
             Some((tag, rest)) => (tag, Some(rest.strip_suffix("']").ok_or_else(absent)?)),
             None => (step, None),
         };
         let mut children = xpath::element(cib, &path).children.iter().enumerate();
-        let found: Option<usize> = children.position(|(index, child)| {
+        let found = children.position(|(index, child)| {
             child.name == tag
                 && id.is_none_or(|id| child.id() == id)
                 && (tag != COMMENT || position.is_none_or(|position| index == position))
@@ -92,8 +92,7 @@ fn resolve(cib: &Element, change: &Element, position: Option<usize>) -> Result<P
 }
 
 fn modify(element: &mut Element, change: &Element) -> Result<(), Failure> {
-    let list: &Element =
-        change.child("change-list").ok_or_else(|| failed("a modification has no <change-list>"))?;
+    let list = change.child("change-list").ok_or_else(|| failed("a modification has no <change-list>"))?;
     for attribute in list.all("change-attr") {
         match (attribute.get("name"), attribute.get("operation"), attribute.get("value")) {
             (Some(name), Some("set"), Some(value)) => element.set(name, value),
@@ -105,10 +104,10 @@ fn modify(element: &mut Element, change: &Element) -> Result<(), Failure> {
 }
 
 fn reposition(cib: &mut Element, change: &Element, position: usize) -> Result<(), Failure> {
-    let path: Path = resolve(cib, change, None)?;
+    let path = resolve(cib, change, None)?;
     let (index, parent) = path.split_last().ok_or_else(|| failed("<cib> cannot be moved"))?;
-    let siblings: &mut Vec<Element> = &mut xpath::element_mut(cib, parent).children;
-    let moved: Element = siblings.remove(*index);
+    let siblings = &mut xpath::element_mut(cib, parent).children;
+    let moved = siblings.remove(*index);
     siblings.insert(position.min(siblings.len()), moved);
     Ok(())
 }

@@ -44,12 +44,11 @@ pub fn select(root: &Element, expression: &str) -> Result<Vec<Path>, Failure> {
     let invalid = |why: uppsala::XmlError| {
         Failure::not_found(format!("cannot evaluate the XPath `{expression}`: {why}"))
     };
-    let text: String = root.to_string();
-    let mut document: Document<'_> = uppsala::parse(&text).map_err(invalid)?;
+    let text = root.to_string();
+    let mut document = uppsala::parse(&text).map_err(invalid)?;
     document.prepare_xpath();
-    let evaluator: XPathEvaluator = XPathEvaluator::new().with_max_node_visits(NODE_VISITS_MAX);
-    let nodes: Vec<NodeId> =
-        evaluator.select_nodes(&document, document.root(), expression).map_err(invalid)?;
+    let evaluator = XPathEvaluator::new().with_max_node_visits(NODE_VISITS_MAX);
+    let nodes = evaluator.select_nodes(&document, document.root(), expression).map_err(invalid)?;
     let mut paths: Vec<Path> = nodes.into_iter().map(|node| path_of(&document, node)).collect();
     paths.sort();
     paths.dedup();
@@ -57,7 +56,7 @@ pub fn select(root: &Element, expression: &str) -> Result<Vec<Path>, Failure> {
 }
 
 fn path_of(document: &Document<'_>, mut node: NodeId) -> Path {
-    let mut path: Path = Path::new();
+    let mut path = Path::new();
     while let Some(parent) = document.parent(node).filter(|parent| *parent != document.root()) {
         let mut siblings =
             document.children(parent).into_iter().filter(|child| document.element(*child).is_some());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster_agents::{CLASSES, Metadata, Mistake, installed, is_installed, providers};
+use cluster_agents::{CLASSES, Mistake, installed, is_installed, providers};
 use cluster_model::{Agent, Attributes};
 
 use super::arguments::Agents;
@@ -68,15 +68,15 @@ fn info(agent: &Agent) -> CommandResult<Vec<String>> {
     if let Err(unknown @ Mistake::UnknownAgent { .. }) = cluster_agents::check(agent, &Attributes::new()) {
         return Err(unknown.into());
     }
-    let metadata: Metadata = cluster_agents::metadata(agent)?;
-    let mut lines: Vec<String> = vec![format!("{} ({agent})", metadata.description)];
+    let metadata = cluster_agents::metadata(agent)?;
+    let mut lines = vec![format!("{} ({agent})", metadata.description)];
     if !metadata.parameters.is_empty() {
         lines.push("\nParameters (*: required, []: default):\n".to_owned());
     }
     for parameter in metadata.parameters.iter().filter(|parameter| !parameter.is_deprecated) {
         let default: Option<&String> = parameter.default.as_ref().filter(|default| !default.is_empty());
-        let default: String = default.map(|default| format!(" [{default}]")).unwrap_or_default();
-        let mark: &str = if parameter.is_required { "*" } else { "" };
+        let default = default.map(|default| format!(" [{default}]")).unwrap_or_default();
+        let mark = if parameter.is_required { "*" } else { "" };
         lines.push(
             format!("{}{mark}{default}: {}", parameter.name, parameter.description).trim_end().to_owned(),
         );

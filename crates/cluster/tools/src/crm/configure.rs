@@ -4,11 +4,11 @@ use std::fmt::Display;
 use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::process::{Command, ExitStatus};
+use std::process::Command;
 
+use cluster_cib::Element;
 use cluster_cib::crm::{self, Position};
-use cluster_cib::{Element, Reading};
-use conf::{FileId, Sources};
+use conf::Sources;
 use jiff::Zoned;
 use tempfile::NamedTempFile;
 
@@ -32,7 +32,7 @@ pub fn run(shell: &mut Shell, command: &Configure) -> CommandResult {
         }
         Configure::Edit(selection) => return edit(shell, &selection.words),
         Configure::Load { method, file } => {
-            let statements: Vec<Element> = parse(file, &read_file(file)?)?;
+            let statements = parse(file, &read_file(file)?)?;
             if statements.is_empty() {
                 eprintln!("WARNING: {file} defines nothing");
             }
@@ -48,8 +48,8 @@ pub fn run(shell: &mut Shell, command: &Configure) -> CommandResult {
             Edit::Rename { old: old.clone(), new: new.clone() }
         }
         Configure::Modgroup { group, action, member, side, neighbour } => {
-            let (group, member): (String, String) = (group.clone(), member.clone());
-            let position: Position = match (side.as_deref(), neighbour.clone()) {
+            let (group, member) = (group.clone(), member.clone());
+            let position = match (side.as_deref(), neighbour.clone()) {
                 (Some("before"), Some(neighbour)) => Position::Before(neighbour),
                 (_, Some(neighbour)) => Position::After(neighbour),
                 (_, None) => Position::Last,
@@ -82,18 +82,16 @@ pub fn expand_keyword(word: &str) -> &str {
 /// The statement on a command line, whose words the shell has already unquoted.
 fn statement(words: &[String]) -> CommandResult<Vec<Element>> {
     let Some((keyword, rest)) = words.split_first() else { return Ok(Vec::new()) };
-    let keyword: &str = expand_keyword(keyword);
+    let keyword = expand_keyword(keyword);
     let word = |word: &String| if keyword == "xml" { word.replace('\n', " ") } else { crm::quoted(word) };
     let text: String = [vec![crm::quoted(keyword)], rest.iter().map(word).collect()].concat().join(" ");
     parse("this command", text.as_bytes())
 }
 
 fn monitor(resource: &str, times: &str) -> Edit {
-    let (interval, timeout): (&str, Option<&str>) =
-        times.split_once(':').map_or((times, None), |(a, b)| (a, Some(b)));
-    let (id, role): (&str, Option<&str>) =
-        resource.split_once(':').map_or((resource, None), |(a, b)| (a, Some(b)));
-    let mut op: Element = Element::new("op").with("name", "monitor").with("interval", interval);
+    let (interval, timeout) = times.split_once(':').map_or((times, None), |(a, b)| (a, Some(b)));
+    let (id, role) = resource.split_once(':').map_or((resource, None), |(a, b)| (a, Some(b)));
+    let mut op = Element::new("op").with("name", "monitor").with("interval", interval);
     timeout.inspect(|timeout| op.set("timeout", *timeout));
     role.inspect(|role| op.set("role", *role));
     Edit::AddOperation { resource: id.to_owned(), op }
@@ -101,7 +99,7 @@ fn monitor(resource: &str, times: &str) -> Edit {
 
 /// The cluster would stop a primitive whose id disappears.
 fn refuse_if_running(shell: &Shell, is_affected: impl Fn(&str) -> bool) -> CommandResult {
-    let snapshot: Snapshot = Snapshot::load()?;
+    let snapshot = Snapshot::load()?;
     let is_running =
         |id: &&str| snapshot.instances(id).iter().any(|instance| !instance.running_on.is_empty());
     let ids = snapshot.configuration().primitives().map(|primitive| primitive.id.as_str());
@@ -123,23 +121,23 @@ pub fn read_file(name: &str) -> CommandResult<Vec<u8>> {
 
 /// The statements in a text, or those that define the objects in an XML document.
 fn parse(name: &str, bytes: &[u8]) -> CommandResult<Vec<Element>> {
-    let text: String = conf::decode(bytes);
+    let text = conf::decode(bytes);
     if text.trim_start().starts_with('<') {
         return Ok(crm::statements_of(&Element::from_bytes(bytes).map_err(|why| format!("{name}: {why}"))?));
     }
-    let mut sources: Sources = Sources::new();
-    let file: FileId = sources.add(Path::new(name), text).map_err(|why| format!("{name}: {why}"))?;
+    let mut sources = Sources::new();
+    let file = sources.add(Path::new(name), text).map_err(|why| format!("{name}: {why}"))?;
     crm::read(&sources, file).map_err(|why| why.render(&sources, false).into())
 }
 
 /// Whether the words of a selection ask for XML, and its selectors.
 fn selectors(words: &[String]) -> (bool, Vec<&str>) {
-    let is_xml: bool = words.first().is_some_and(|first| first == "xml");
+    let is_xml = words.first().is_some_and(|first| first == "xml");
     (is_xml, words.iter().skip(is_xml.into()).map(String::as_str).collect())
 }
 
 fn render(cib: &Element, words: &[String]) -> CommandResult<String> {
-    let (is_xml, selectors): (bool, Vec<&str>) = selectors(words);
+    let (is_xml, selectors) = selectors(words);
     match selectors.first() {
         Some(missing) if !missing.contains([':', '*']) && crm::select(cib, &selectors).is_empty() => {
             Err(format!("there is no object `{missing}` in the configuration").into())
@@ -151,7 +149,7 @@ fn render(cib: &Element, words: &[String]) -> CommandResult<String> {
 
 fn save(cib: &Element, words: &[String]) -> CommandResult {
     let (file, selection) = words.split_last().ok_or("`save` needs a file")?;
-    let text: String = render(cib, selection)?;
+    let text = render(cib, selection)?;
     // The configuration contains the fence devices' passwords.
     let saved = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(file);
     saved
@@ -160,7 +158,7 @@ fn save(cib: &Element, words: &[String]) -> CommandResult {
 }
 
 fn verify(shell: &Shell) -> CommandResult {
-    let reading: Reading = cluster_cib::read(&shell.preview()?, &Zoned::now());
+    let reading = cluster_cib::read(&shell.preview()?, &Zoned::now());
     shell.check()?.iter().chain(&reading.warnings).for_each(|warning| eprintln!("WARNING: {warning}"));
     let findings: Vec<String> = manager::findings(&reading).collect();
     if findings.is_empty() { Ok(()) } else { Err(findings.join("\n").into()) }
@@ -168,14 +166,14 @@ fn verify(shell: &Shell) -> CommandResult {
 
 /// Only the objects that were shown are replaced, so that changes made meanwhile to others survive.
 fn edit(shell: &mut Shell, words: &[String]) -> CommandResult {
-    let cib: Element = shell.preview()?;
-    let (is_xml, selectors): (bool, Vec<&str>) = selectors(words);
-    let before: String = render(&cib, words)?;
-    let file: NamedTempFile =
+    let cib = shell.preview()?;
+    let (is_xml, selectors) = selectors(words);
+    let before = render(&cib, words)?;
+    let file =
         tempfile::Builder::new().prefix("crm").suffix(if is_xml { ".xml" } else { ".crm" }).tempfile()?;
     std::fs::write(file.path(), &before)?;
     run_editor(file.path())?;
-    let after: Vec<u8> = std::fs::read(file.path())?;
+    let after = std::fs::read(file.path())?;
     if after == before.as_bytes() {
         return Ok(());
     }
@@ -190,11 +188,11 @@ fn edit(shell: &mut Shell, words: &[String]) -> CommandResult {
 }
 
 fn run_editor(path: &Path) -> CommandResult {
-    let editor: String =
+    let editor =
         ["VISUAL", "EDITOR"].iter().find_map(|name| std::env::var(name).ok()).unwrap_or("vi".to_owned());
     // Run the editor through the shell, because the variable may include arguments.
     let edited = Command::new("sh").args(["-c", &format!("{editor} \"$1\""), "sh"]).arg(path).status();
-    let edited: ExitStatus = edited.map_err(|why| format!("{editor}: {why}"))?;
+    let edited = edited.map_err(|why| format!("{editor}: {why}"))?;
     if edited.success() { Ok(()) } else { Err(format!("{editor}: {edited}; nothing has changed").into()) }
 }
 

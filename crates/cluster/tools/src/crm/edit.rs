@@ -43,7 +43,7 @@ impl Edit {
 /// Chooses the provider of OCF agents that name none. `show` leaves out `heartbeat`, so an existing resource keeps
 /// that provider even on a node that lacks its agent.
 fn with_providers(statements: &[Element], cib: &Element) -> Vec<Element> {
-    let mut existing: Vec<&Element> = cib.descendants();
+    let mut existing = cib.descendants();
     existing.retain(|element| element.get("provider") == Some("heartbeat"));
     let complete = |statement: &Element| {
         let is_same = |old: &&Element| old.id() == statement.id() && old.get("type") == statement.get("type");

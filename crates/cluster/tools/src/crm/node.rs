@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 
-use cluster_cib::{EditError, Element};
+use cluster_cib::EditError;
 use cluster_manager_api::{Adjustment, Request};
 
 use super::arguments::{Access, Attribute, Node};
@@ -65,8 +65,8 @@ fn standby(words: &[String]) -> CommandResult {
 
 fn online(node: String) -> CommandResult {
     adjust(Adjustment::Standby(node.clone(), false))?;
-    let snapshot: Snapshot = Snapshot::load()?;
-    let is_transient: bool =
+    let snapshot = Snapshot::load()?;
+    let is_transient =
         snapshot.status().nodes.iter().any(|own| own.name == node && own.attributes.contains_key("standby"));
     if is_transient { transient_standby(&node, "--delete") } else { Ok(()) }
 }
@@ -80,9 +80,9 @@ fn transient_standby(node: &str, action: &str) -> CommandResult {
 
 fn set_maintenance(names: &[String], value: &str) -> CommandResult {
     Ok(manager::change(|cib| {
-        let nodes: &mut Vec<Element> = &mut cib.child_mut("configuration").child_mut("nodes").children;
+        let nodes = &mut cib.child_mut("configuration").child_mut("nodes").children;
         for name in names {
-            let node: Option<&mut Element> = nodes.iter_mut().find(|node| node.get("uname") == Some(name));
+            let node = nodes.iter_mut().find(|node| node.get("uname") == Some(name));
             node.ok_or_else(|| EditError::NoNode(name.clone()))?.set_pair(
                 "instance_attributes",
                 "maintenance",
@@ -95,7 +95,7 @@ fn set_maintenance(names: &[String], value: &str) -> CommandResult {
 
 /// `kind` is the option of `crm_attribute` that selects the set.
 fn access(attribute: &Attribute, kind: &str) -> CommandResult {
-    let action: String = match (attribute.access, attribute.new_value()?) {
+    let action = match (attribute.access, attribute.new_value()?) {
         (_, Some(value)) => format!("--update={value}"),
         (Access::Delete, None) => "--delete".to_owned(),
         (_, None) => "--query".to_owned(),
@@ -121,7 +121,7 @@ fn show(only: Option<&str>) -> CommandResult {
             .map(|node| (node.name.clone(), node.is_online, node.is_unclean))
             .collect(),
         None => {
-            let status: cluster_manager_api::Status = manager::status()?;
+            let status = manager::status()?;
             let state = |name: &String| {
                 (name.clone(), status.reports.contains_key(name), status.unclean.contains_key(name))
             };
@@ -133,7 +133,7 @@ fn show(only: Option<&str>) -> CommandResult {
         return Err(EditError::NoNode(name.to_owned()).into());
     }
     for (name, is_online, is_unclean) in states {
-        let absent: &str = if is_unclean { "UNCLEAN (offline)" } else { "OFFLINE" };
+        let absent = if is_unclean { "UNCLEAN (offline)" } else { "OFFLINE" };
         display::print(&format!("{name}: {}\n", if is_online { "online" } else { absent }));
     }
     Ok(())

@@ -47,9 +47,9 @@ fn untagged(cib: &Element, ids: &[String]) -> Result<Vec<String>, EditError> {
     let is_resource = |id: &&str| all.iter().any(|element| element.is_resource() && element.id() == *id);
     let mut resources: Vec<String> = Vec::new();
     for id in ids {
-        let tag: Option<&&Element> = all.iter().find(|element| element.name == "tag" && element.id() == id);
+        let tag = all.iter().find(|element| element.name == "tag" && element.id() == id);
         let named: Vec<&str> = tag.map_or(vec![id], |tag| tag.children.iter().map(Element::id).collect());
-        let count: usize = resources.len();
+        let count = resources.len();
         resources.extend(named.into_iter().filter(is_resource).map(str::to_owned));
         if resources.len() == count {
             return Err(EditError::NoResource(id.clone()));
@@ -60,12 +60,11 @@ fn untagged(cib: &Element, ids: &[String]) -> Result<Vec<String>, EditError> {
 
 /// Like [`untagged`], with a clone in place of the resource that it clones: a stopped clone would keep that stopped.
 fn targets(ids: &[String]) -> CommandResult<Vec<String>> {
-    let cib: Element = manager::query()?;
-    let mut clones: Vec<&Element> = cib.descendants();
+    let cib = manager::query()?;
+    let mut clones = cib.descendants();
     clones.retain(|element| ["clone", "master"].contains(&element.name.as_str()));
     let outermost = |id: String| {
-        let clone: Option<&&Element> =
-            clones.iter().find(|clone| clone.children.iter().any(|inner| inner.id() == id));
+        let clone = clones.iter().find(|clone| clone.children.iter().any(|inner| inner.id() == id));
         clone.map_or(id, |clone| clone.id().to_owned())
     };
     Ok(untagged(&cib, ids)?.into_iter().map(outermost).collect())
@@ -73,11 +72,11 @@ fn targets(ids: &[String]) -> CommandResult<Vec<String>> {
 
 /// Stops resources, and restores the target roles that they and their members had.
 fn restart(ids: &[String]) -> CommandResult {
-    let mut cib: Element = manager::query()?;
+    let mut cib = manager::query()?;
     let role = |resource: &Element| resource.pair("meta_attributes", "target-role").map(str::to_owned);
     let mut roles: Vec<(String, Option<String>)> = Vec::new();
     for id in ids {
-        let resource: &Element = find_resource(&mut cib, id)?;
+        let resource = find_resource(&mut cib, id)?;
         let inner: Vec<&Element> =
             resource.descendants().into_iter().skip(1).filter(|inner| inner.is_resource()).collect();
         // Setting a group's role replaces those of its members, so members with roles of their own are restarted directly.
@@ -90,7 +89,7 @@ fn restart(ids: &[String]) -> CommandResult {
     roles
         .iter()
         .try_for_each(|(id, _)| adjust(Adjustment::TargetRole(id.clone(), Some("Stopped".to_owned()))))?;
-    let stopped: CommandResult = settle();
+    let stopped = settle();
     roles.into_iter().try_for_each(|(id, role)| adjust(Adjustment::TargetRole(id, role)))?;
     stopped
 }
@@ -102,10 +101,10 @@ pub fn set_maintenance(id: &str, is_on: bool) -> CommandResult {
             clear_members(member);
         }
     }
-    let ids: Vec<String> = targets(&[id.to_owned()])?;
+    let ids = targets(&[id.to_owned()])?;
     Ok(manager::change(|cib| {
         for id in &ids {
-            let resource: &mut Element = find_resource(cib, id)?;
+            let resource = find_resource(cib, id)?;
             resource.set_pair("meta_attributes", "maintenance", Some(&is_on.to_string()));
             clear_members(resource);
         }
@@ -114,10 +113,10 @@ pub fn set_maintenance(id: &str, is_on: bool) -> CommandResult {
 }
 
 fn relocate(relocation: &Relocation, is_ban: bool) -> CommandResult {
-    let (id, snapshot): (&str, Snapshot) = (&relocation.target.id, Snapshot::load()?);
-    let (mut node, mut options): (Option<&str>, Vec<String>) = (None, Vec::new());
+    let (id, snapshot) = (&relocation.target.id, Snapshot::load()?);
+    let (mut node, mut options) = (None, Vec::new());
     for word in &relocation.words {
-        let is_node: bool = snapshot.configuration().node(word).is_some();
+        let is_node = snapshot.configuration().node(word).is_some();
         match word.as_str() {
             "force" if !is_node => options.push("--force".to_owned()),
             _ if !is_node && word.starts_with('P') => options.push(format!("--lifetime={word}")),
@@ -135,7 +134,7 @@ fn relocate(relocation: &Relocation, is_ban: bool) -> CommandResult {
         element.id().starts_with(&format!("cli-ban-{id}-on-")) && element.get("role").is_some()
     };
     // `crm_resource` knows which of a clone's nodes is meant, if any.
-    let is_ambiguous: bool = node.is_none() && nodes_of(&snapshot, id)?.len() > 1;
+    let is_ambiguous = node.is_none() && nodes_of(&snapshot, id)?.len() > 1;
     if is_ban
         || is_ambiguous
         || !options.is_empty()
@@ -144,7 +143,7 @@ fn relocate(relocation: &Relocation, is_ban: bool) -> CommandResult {
         options.extend([if is_ban { "--ban" } else { "--move" }.to_owned(), format!("--resource={id}")]);
         return delegate(crm_resource, options.into_iter().chain(node.map(|node| format!("--node={node}"))));
     }
-    let place: Move = match node {
+    let place = match node {
         Some(node) => Move::To(node.to_owned()),
         None => {
             let not_running = || format!("`{id}` is not running: name the destination node");
@@ -178,8 +177,8 @@ fn fail_count(attribute: &Attribute) -> CommandResult {
 
 fn check_spelling(parameter: &Attribute, is_forced: bool) -> CommandResult {
     let Some(value) = parameter.new_value()? else { return Ok(()) };
-    let before: Element = manager::query()?;
-    let mut after: Element = before.clone();
+    let before = manager::query()?;
+    let mut after = before.clone();
     find_resource(&mut after, &parameter.owner)?.set_pair(
         "instance_attributes",
         &parameter.name,
@@ -191,12 +190,12 @@ fn check_spelling(parameter: &Attribute, is_forced: bool) -> CommandResult {
 
 /// `kind` is the option of `crm_resource` that selects another set than the parameters.
 fn access(attribute: &Attribute, kind: Option<&str>) -> CommandResult {
-    let action: &str = match attribute.access {
+    let action = match attribute.access {
         Access::Show => "get",
         Access::Set => "set",
         Access::Delete => "delete",
     };
-    let mut arguments: Vec<String> =
+    let mut arguments =
         vec![format!("--resource={}", attribute.owner), format!("--{action}-parameter={}", attribute.name)];
     arguments.extend(attribute.new_value()?.map(|value| format!("--parameter-value={value}")));
     delegate(crm_resource, arguments.into_iter().chain(kind.map(str::to_owned)))
@@ -204,7 +203,7 @@ fn access(attribute: &Attribute, kind: Option<&str>) -> CommandResult {
 
 fn print_locations(snapshot: &Snapshot, ids: &[String]) -> CommandResult {
     for id in untagged(snapshot.cib(), ids)? {
-        let nodes: BTreeSet<String> = nodes_of(snapshot, &id)?;
+        let nodes = nodes_of(snapshot, &id)?;
         if nodes.is_empty() {
             display::print(&format!("resource {id} is NOT running\n"));
         }

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use clap::Parser;
 use cluster_cib::crm::{self, Line};
-use conf::{FileId, Sources};
+use conf::Sources;
 
 use super::arguments::{Configure, Level, SessionCommand, without_load_format};
 use super::configure::{expand_keyword, read_file};
@@ -39,13 +39,13 @@ enum Step {
 }
 
 pub fn run(shell: Shell, level: Option<&'static str>, file: Option<&str>) -> CommandResult {
-    let is_interactive: bool = file.is_none() && std::io::stdin().is_terminal();
-    let is_configuration: bool = level == CONFIGURE && !is_interactive;
-    let mut session: Session = Session { shell, level, is_interactive, is_configuration, has_ended: false };
+    let is_interactive = file.is_none() && std::io::stdin().is_terminal();
+    let is_configuration = level == CONFIGURE && !is_interactive;
+    let mut session = Session { shell, level, is_interactive, is_configuration, has_ended: false };
     if is_interactive {
         session.converse()?;
     } else {
-        let name: &str = file.filter(|name| *name != "-").unwrap_or("standard input");
+        let name = file.filter(|name| *name != "-").unwrap_or("standard input");
         session.execute(name, conf::decode(&read_file(file.unwrap_or("-"))?))?;
     }
     if is_configuration && session.shell.options().i_accept_data_loss {
@@ -59,8 +59,8 @@ impl Session {
         while !self.has_ended
             && let Some(text) = self.prompt()?
         {
-            let count: usize = self.shell.pending_count();
-            let mut result: CommandResult = self.execute("this command", text);
+            let count = self.shell.pending_count();
+            let mut result = self.execute("this command", text);
             if result.is_ok() && self.shell.pending_count() > count {
                 result = self.shell.check().map(drop);
             }
@@ -74,11 +74,11 @@ impl Session {
 
     /// Reads a line and its continuations. `None` at the end of the input.
     fn prompt(&self) -> std::io::Result<Option<String>> {
-        let mut prompt: String = format!("crm(live){}# ", self.level.unwrap_or_default());
-        let mut text: String = String::new();
+        let mut prompt = format!("crm(live){}# ", self.level.unwrap_or_default());
+        let mut text = String::new();
         loop {
             write!(std::io::stderr(), "{prompt}")?;
-            let length: usize = std::io::stdin().read_line(&mut text)?;
+            let length = std::io::stdin().read_line(&mut text)?;
             if length == 0 || !text.trim_end_matches([' ', '\t', '\r']).ends_with("\\\n") {
                 return Ok(Some(text).filter(|text| !text.is_empty()));
             }
@@ -87,12 +87,12 @@ impl Session {
     }
 
     fn execute(&mut self, name: &str, text: String) -> CommandResult {
-        let mut sources: Sources = Sources::new();
-        let file: FileId = sources.add(Path::new(name), text).map_err(|why| format!("{name}: {why}"))?;
+        let mut sources = Sources::new();
+        let file = sources.add(Path::new(name), text).map_err(|why| format!("{name}: {why}"))?;
         // A statement may name the members that a later one defines.
         let mut statements: Vec<Line> = Vec::new();
         for line in crm::lines(sources.text(file), file).map_err(|why| why.render(&sources, false))? {
-            let is_waiting: bool = !statements.is_empty() || self.shell.pending_count() > 0;
+            let is_waiting = !statements.is_empty() || self.shell.pending_count() > 0;
             match self
                 .interpret(&line)
                 .map_err(|why| line.error(why, "in this command").render(&sources, false))?
@@ -146,21 +146,21 @@ impl Session {
 }
 
 fn parse(level: Option<&str>, line: &Line) -> Result<Step, String> {
-    let words: Vec<&str> = line.texts();
+    let words = line.texts();
     if level == CONFIGURE && crm::is_keyword(words[0]) {
         return Ok(Step::Statement(line.clone()));
     }
     let arguments: Vec<OsString> = level.iter().chain(&words).map(OsString::from).collect();
     match SessionCommand::try_parse_from(without_load_format(arguments)).map(|command| command.level) {
         Ok(Level::Configure { command: Some(Configure::Statement(rest)) }) => {
-            let start: usize = words.len() - rest.len();
+            let start = words.len() - rest.len();
             Ok(Step::Statement(line.statement_at(start, expand_keyword(words[start]))))
         }
         Ok(level) => Ok(Step::Command(level)),
         Err(help) if !help.use_stderr() => Ok(Step::Help(help.to_string())),
         Err(why) => {
-            let text: String = why.to_string();
-            let cause: &str =
+            let text = why.to_string();
+            let cause =
                 text.trim_start_matches("error: ").split("For more information").next().unwrap_or_default();
             Err(cause.split_whitespace().collect::<Vec<&str>>().join(" "))
         }

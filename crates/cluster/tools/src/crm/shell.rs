@@ -56,7 +56,7 @@ impl Shell {
 
     fn set_maintenance(&mut self, command: &Maintenance) -> CommandResult {
         let (Maintenance::On { resource } | Maintenance::Off { resource }) = command;
-        let is_on: bool = matches!(command, Maintenance::On { .. });
+        let is_on = matches!(command, Maintenance::On { .. });
         if let Some(id) = resource {
             return resource::set_maintenance(id, is_on);
         }
@@ -83,15 +83,15 @@ impl Shell {
 
     /// The CIB as a commit would leave it.
     pub fn preview(&self) -> CommandResult<Element> {
-        let mut cib: Element = manager::query()?;
+        let mut cib = manager::query()?;
         self.apply(&mut cib)?;
         Ok(cib)
     }
 
     /// Fails if a pending change is impossible, or misspells an agent or a parameter. Returns the warnings.
     pub fn check(&self) -> CommandResult<Vec<String>> {
-        let before: Element = manager::query()?;
-        let mut after: Element = before.clone();
+        let before = manager::query()?;
+        let mut after = before.clone();
         self.apply(&mut after)?;
         Ok(spelling::check(&before, &after, self.options.force)?)
     }
@@ -101,7 +101,7 @@ impl Shell {
         if self.pending.is_empty() {
             return Ok(());
         }
-        let stored: CommandResult = self.check().and_then(|warnings| {
+        let stored = self.check().and_then(|warnings| {
             warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
             Ok(manager::change(|cib| self.apply(cib))?)
         });
@@ -124,6 +124,6 @@ impl Shell {
 }
 
 fn property(name: &str, value: bool) -> Element {
-    let pair: Element = Element::new("nvpair").with("name", name).with("value", value.to_string());
+    let pair = Element::new("nvpair").with("name", name).with("value", value.to_string());
     Element::new("cluster_property_set").with_children([pair])
 }

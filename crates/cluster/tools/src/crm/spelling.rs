@@ -21,12 +21,11 @@ struct Usage {
 /// Returns the warnings. A name is refused only if a right one is near: otherwise the agent may exist on other nodes,
 /// or its metadata may be incomplete.
 pub fn check(before: &Element, after: &Element, is_forced: bool) -> Result<Vec<String>, Misspellings> {
-    let old: BTreeMap<&str, Usage> = usages(before);
-    let (mut refusals, mut warnings): (Vec<String>, Vec<String>) = (Vec::new(), Vec::new());
+    let old = usages(before);
+    let (mut refusals, mut warnings) = (Vec::new(), Vec::new());
     for (id, usage) in usages(after) {
         if let Some(mistake) = new_mistake(usage, old.get(id)) {
-            let list: &mut Vec<String> =
-                if mistake.is_misspelling() && !is_forced { &mut refusals } else { &mut warnings };
+            let list = if mistake.is_misspelling() && !is_forced { &mut refusals } else { &mut warnings };
             list.push(format!("{id}: {mistake}"));
         }
     }
@@ -34,7 +33,7 @@ pub fn check(before: &Element, after: &Element, is_forced: bool) -> Result<Vec<S
 }
 
 fn new_mistake(mut usage: Usage, old: Option<&Usage>) -> Option<Mistake> {
-    let old: Option<&Usage> = old.filter(|old| old.agent == usage.agent);
+    let old = old.filter(|old| old.agent == usage.agent);
     if let Some(old) = old {
         usage.parameters.retain(|name, _| !old.parameters.contains_key(name));
         usage.parameters.first_key_value()?;
@@ -54,19 +53,19 @@ fn usages(cib: &Element) -> BTreeMap<&str, Usage> {
         .collect();
     let mut usages: BTreeMap<&str, Usage> = BTreeMap::new();
     for top in &resources {
-        let parts: Vec<&Element> = top.descendants();
-        let inherits: bool = parts.iter().any(|part| {
+        let parts = top.descendants();
+        let inherits = parts.iter().any(|part| {
             part.get("id-ref").is_some()
                 || part.name != "primitive" && part.child("instance_attributes").is_some()
         });
         for own in parts.into_iter().filter(|part| ["primitive", "template"].contains(&part.name.as_str())) {
-            let template: Option<&Element> =
+            let template =
                 own.get("template").and_then(|id| resources.iter().find(|other| other.id() == id)).copied();
             let part = |name: &str| template.unwrap_or(own).get(name).map(str::to_owned);
             let (Some(class), Some(name)) = (part("class"), part("type")) else { continue };
             let pairs =
                 own.pairs("instance_attributes").map(|(name, value)| (name.to_owned(), value.to_owned()));
-            let usage: Usage = Usage {
+            let usage = Usage {
                 agent: Agent { class, provider: part("provider"), name },
                 parameters: pairs.collect(),
                 is_complete: !inherits && template.is_none() && own.name == "primitive",

@@ -30,7 +30,7 @@ impl Location {
         if is_utilization && section != Section::Nodes {
             return Err(Failure::unsupported("--utilization of anything but a node with --lifetime forever"));
         }
-        let is_of_node: bool = matches!(section, Section::Nodes | Section::Status);
+        let is_of_node = matches!(section, Section::Nodes | Section::Status);
         Ok(Self { section, node: is_of_node.then(|| tool::node_name(node)).transpose()?, is_utilization })
     }
 
@@ -63,25 +63,24 @@ impl Location {
     /// The element that holds the attribute sets, which is added if necessary, and the id for a new set.
     pub fn owner<'a>(&self, cib: &'a mut Element) -> Result<(&'a mut Element, String), Failure> {
         let Some(name) = &self.node else {
-            let prefix: &str =
-                if self.section == Section::CrmConfig { "cib-bootstrap" } else { self.scope() };
+            let prefix = if self.section == Section::CrmConfig { "cib-bootstrap" } else { self.scope() };
             return Ok((cib.child_mut("configuration").child_mut(self.scope()), format!("{prefix}-options")));
         };
         let is_named = |node: &Element| node.get("uname").is_some_and(|own| own.eq_ignore_ascii_case(name));
-        let nodes: &Element = cib.child_mut("configuration").child_mut("nodes");
-        let at: usize = nodes.children.iter().position(is_named).ok_or_else(|| Failure::no_node(name))?;
-        let id: String = nodes.children[at].id().to_owned();
+        let nodes = cib.child_mut("configuration").child_mut("nodes");
+        let at = nodes.children.iter().position(is_named).ok_or_else(|| Failure::no_node(name))?;
+        let id = nodes.children[at].id().to_owned();
         if self.section == Section::Nodes {
-            let suffix: &str = if self.is_utilization { "-utilization" } else { "" };
-            let node: &mut Element = &mut cib.child_mut("configuration").child_mut("nodes").children[at];
+            let suffix = if self.is_utilization { "-utilization" } else { "" };
+            let node = &mut cib.child_mut("configuration").child_mut("nodes").children[at];
             return Ok((node, format!("nodes-{id}{suffix}")));
         }
-        let states: &mut Vec<Element> = &mut cib.child_mut("status").children;
-        let at: usize = states.iter().position(is_named).unwrap_or_else(|| {
+        let states = &mut cib.child_mut("status").children;
+        let at = states.iter().position(is_named).unwrap_or_else(|| {
             states.push(Element::new("node_state").with("id", &id).with("uname", name));
             states.len() - 1
         });
-        let attributes: &mut Element = states[at].child_mut("transient_attributes");
+        let attributes = states[at].child_mut("transient_attributes");
         attributes.set("id", &id);
         Ok((attributes, format!("status-{id}")))
     }

@@ -173,7 +173,7 @@ fn section_names() -> String {
 }
 
 fn section_name(name: &str) -> Result<String, String> {
-    let is_known: bool = ["all", "none", "default"].contains(&name)
+    let is_known = ["all", "none", "default"].contains(&name)
         || name.starts_with("bans:")
         || Section::NAMES.iter().any(|(own, _)| *own == name);
     is_known
@@ -214,8 +214,8 @@ impl CommandLine {
 
     /// The display's options, apart from the filters, which depend on the CIB's tags.
     pub fn options(&self, matches: &ArgMatches) -> Options {
-        let default: BTreeSet<Section> = if self.is_xml() { Section::all() } else { Section::usual() };
-        let mut options: Options = Options {
+        let default = if self.is_xml() { Section::all() } else { Section::usual() };
+        let mut options = Options {
             sections: default.clone(),
             shows_inactive: self.inactive || self.is_xml(),
             shows_detail: self.show_detail,
@@ -227,7 +227,7 @@ impl CommandLine {
             ..Options::default()
         };
         for (is_included, name) in self.section_changes(matches) {
-            let (name, prefix): (&str, Option<&str>) =
+            let (name, prefix) =
                 name.split_once(':').map_or((name, None), |(name, prefix)| (name, Some(prefix)));
             prefix.into_iter().for_each(|prefix| prefix.clone_into(&mut options.ban_prefix));
             let named: BTreeSet<Section> = match name {
@@ -250,7 +250,7 @@ impl CommandLine {
 
     /// Whether each named section is added or removed: first by the flags, then from left to right.
     fn section_changes(&self, matches: &ArgMatches) -> Vec<(bool, &str)> {
-        let flags: [(bool, (bool, &str)); 8] = [
+        let flags = [
             (self.failcounts, (true, "failcounts")),
             (self.operations || self.timing_details, (true, "operations")),
             (self.show_node_attributes, (true, "attributes")),

@@ -23,7 +23,7 @@ pub struct Action<'a> {
 
 impl<'a> Action<'a> {
     pub fn of(command: &'a Command) -> Option<Self> {
-        let actions: [(Option<&str>, &str, &str); 6] = [
+        let actions = [
             (command.validate.as_deref(), "validate", "validate-all"),
             (command.force_check.as_deref(), "force-check", "monitor"),
             (command.force_start.then_some(""), "force-start", "start"),
@@ -42,15 +42,15 @@ fn print_names<'a>(list: Element, tag: &str, names: impl IntoIterator<Item = &'a
 }
 
 pub fn list_standards(output: &mut Output) {
-    let list: Element = Element::new("list")
+    let list = Element::new("list")
         .with("name", "standards")
         .with("count", cluster_agents::CLASSES.len().to_string());
     print_names(list, "item", cluster_agents::CLASSES, output);
 }
 
 pub fn list_providers(agent: Option<&str>, output: &mut Output) -> Result<(), Failure> {
-    let mut providers: Vec<String> = cluster_agents::providers();
-    let mut list: Element = Element::new("providers").with("standard", "ocf");
+    let mut providers = cluster_agents::providers();
+    let mut list = Element::new("providers").with("standard", "ocf");
     if let Some(name) = agent {
         list = Element::new("providers").with("for", name);
         providers.retain(|provider| {
@@ -65,21 +65,20 @@ pub fn list_providers(agent: Option<&str>, output: &mut Output) -> Result<(), Fa
 }
 
 pub fn list_agents(wanted: &str, output: &mut Output) -> Result<(), Failure> {
-    let (class, provider): (&str, Option<&str>) =
+    let (class, provider) =
         wanted.split_once(':').map_or((wanted, None), |(class, provider)| (class, Some(provider)));
-    let mut agents: Vec<Agent> = cluster_agents::installed(class, provider);
-    let is_installed: bool = !agents.is_empty();
+    let mut agents = cluster_agents::installed(class, provider);
+    let is_installed = !agents.is_empty();
     if provider == Some("lockstep") {
         // pcs refuses a short name such as `Filesystem` if two providers list it.
-        let others: Vec<Agent> = cluster_agents::installed(class, None);
+        let others = cluster_agents::installed(class, None);
         agents.retain(|own| others.iter().all(|other| other.name != own.name || other == own));
     }
     if !is_installed {
-        let provider: String =
-            provider.map(|provider| format!(" and provider '{provider}'")).unwrap_or_default();
+        let provider = provider.map(|provider| format!(" and provider '{provider}'")).unwrap_or_default();
         return Err(Failure::new(exit::ERROR, format!("No agents found for standard '{class}'{provider}")));
     }
-    let mut list: Element = Element::new("agents").with("standard", class);
+    let mut list = Element::new("agents").with("standard", class);
     provider.inspect(|provider| list.set("provider", *provider));
     print_names(list, "agent", BTreeSet::from_iter(agents.iter().map(|agent| agent.name.as_str())), output);
     Ok(())
@@ -87,24 +86,24 @@ pub fn list_agents(wanted: &str, output: &mut Output) -> Result<(), Failure> {
 
 pub fn show_metadata(name: &str, output: &mut Output) -> Result<(), Failure> {
     let invalid = || Failure::not_found(format!("'{name}' is not a valid agent specification"));
-    let (class, rest): (&str, &str) = name.split_once(':').ok_or_else(invalid)?;
-    let (provider, agent): (Option<&str>, &str) = match class {
+    let (class, rest) = name.split_once(':').ok_or_else(invalid)?;
+    let (provider, agent) = match class {
         "ocf" => rest.split_once(':').map(|(provider, agent)| (Some(provider), agent)).ok_or_else(invalid)?,
         _ => (None, rest),
     };
-    let agent: Agent =
+    let agent =
         Agent { class: class.to_owned(), provider: provider.map(str::to_owned), name: agent.to_owned() };
     let failed = |why: cluster_agents::MetadataError| {
         Failure::not_found(format!("Metadata query for {name} failed: {why}"))
     };
-    let xml: String = cluster_agents::metadata(&agent).map_err(failed)?.xml.clone();
+    let xml = cluster_agents::metadata(&agent).map_err(failed)?.xml.clone();
     output.line(&xml);
     output.element(Element::new("metadata").with_text(xml));
     Ok(())
 }
 
 pub fn run(line: &CommandLine, action: &Action<'_>, output: &mut Output) -> Result<(), Failure> {
-    let mut call: Call = match (&line.class, &line.agent) {
+    let mut call = match (&line.class, &line.agent) {
         (Some(class), Some(name)) => unconfigured_call(
             Agent { class: class.clone(), provider: line.provider.clone(), name: name.clone() },
             action,
@@ -120,20 +119,20 @@ pub fn run(line: &CommandLine, action: &Action<'_>, output: &mut Output) -> Resu
     call.timeout = line.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(call.timeout);
     let (outcome, printed) = cluster_agents::run_with_output(&call);
 
-    let (code, meaning): (i32, &str) = (outcome.exit_code, exit_code::describe(outcome.exit_code));
-    let reason: Option<&String> = Some(&outcome.reason).filter(|reason| code != 0 && !reason.is_empty());
+    let (code, meaning) = (outcome.exit_code, exit_code::describe(outcome.exit_code));
+    let reason = Some(&outcome.reason).filter(|reason| code != 0 && !reason.is_empty());
     let subject: String = line.resource.as_ref().map(|id| format!(" for {id}")).unwrap_or_default();
-    let result: String = match outcome.execution {
+    let result = match outcome.execution {
         ExecutionStatus::Done => format!("returned {code} ({meaning}"),
         other => format!("could not be executed ({}", other.describe()),
     };
-    let detail: String = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+    let detail = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
     output.line(format!("Operation {}{subject} ({}) {result}{detail})", action.option, call.agent));
     let streams = [("stdout", &printed.stdout), ("stderr", &printed.stderr)];
     let streams: Vec<(&str, &String)> = streams.into_iter().filter(|(_, text)| !text.is_empty()).collect();
     streams.iter().for_each(|(_, text)| output.line(format!("{text}\n")));
 
-    let mut element: Element = Element::new("resource-agent-action").with("action", action.option);
+    let mut element = Element::new("resource-agent-action").with("action", action.option);
     element = element.with("class", &call.agent.class).with("type", &call.agent.name);
     line.resource.as_ref().inspect(|id| element.set("rsc", *id));
     call.agent.provider.as_ref().inspect(|provider| element.set("provider", *provider));
@@ -141,8 +140,7 @@ pub fn run(line: &CommandLine, action: &Action<'_>, output: &mut Output) -> Resu
         .overrides
         .iter()
         .map(|(name, value)| Element::new("override").with("name", name).with("value", value));
-    let mut status: Element =
-        Element::new("agent-status").with("code", code.to_string()).with("message", meaning);
+    let mut status = Element::new("agent-status").with("code", code.to_string()).with("message", meaning);
     status.set("execution_code", (outcome.execution as i32).to_string());
     status.set("execution_message", outcome.execution.describe());
     reason.inspect(|reason| status.set("reason", *reason));
@@ -178,21 +176,20 @@ fn unconfigured_call(agent: Agent, action: &Action<'_>) -> Result<Call, Failure>
 }
 
 fn configured_call(context: &Context<'_>, action: &Action<'_>) -> Result<Call, Failure> {
-    let id: &str = context.id()?;
-    let configuration: &cluster_model::Configuration = context.snapshot.configuration();
-    let instance: &str =
-        match context.clone_around(id).filter(|clone| clone.id == id).map(|clone| &*clone.child) {
-            Some(Resource::Primitive(Primitive { id, .. })) => id,
-            _ => context.resource()?,
-        };
-    let node: String = tool::node_name(None)?;
-    let attributes: Attributes = context.attributes_of(&node);
-    let definition: Definition = Definition::new(configuration, instance, &attributes)
+    let id = context.id()?;
+    let configuration = context.snapshot.configuration();
+    let instance = match context.clone_around(id).filter(|clone| clone.id == id).map(|clone| &*clone.child) {
+        Some(Resource::Primitive(Primitive { id, .. })) => id,
+        _ => context.resource()?,
+    };
+    let node = tool::node_name(None)?;
+    let attributes = context.attributes_of(&node);
+    let definition = Definition::new(configuration, instance, &attributes)
         .ok_or_else(|| Failure::unsupported(&format!("--{} for a group or an orphan", action.option)))?;
-    let is_risky: bool =
+    let is_risky =
         ["start", "promote", "demote"].contains(&action.name) && context.clone_around(id).is_some();
     if is_risky && !context.line.force && !context.places(id).is_empty() {
-        let message: String = format!(
+        let message = format!(
             "It is not safe to {} {id} here: the cluster claims it is already active; see --force",
             action.option
         );

@@ -26,10 +26,10 @@ struct Walk<'a> {
 }
 
 pub fn print(context: &Context<'_>, output: &mut Output) -> Result<(), Failure> {
-    let id: &str = context.id()?;
-    let id: &str = context.top(id).filter(|_| !context.line.force).map_or(id, |top| top.id());
-    let is_recursive: bool = context.line.recursive || context.line.command.stack;
-    let mut walk: Walk<'_> = Walk { context, is_recursive, visited: BTreeSet::new(), elements: Vec::new() };
+    let id = context.id()?;
+    let id = context.top(id).filter(|_| !context.line.force).map_or(id, |top| top.id());
+    let is_recursive = context.line.recursive || context.line.command.stack;
+    let mut walk = Walk { context, is_recursive, visited: BTreeSet::new(), elements: Vec::new() };
     let mut items: Vec<Item> = Vec::from_iter(walk.locations(id));
     for direction in [Direction::Dependents, Direction::Primaries] {
         walk.visited.clear();
@@ -46,7 +46,7 @@ impl<'a> Walk<'a> {
         let nodes = self.context.snapshot.state().nodes.iter();
         let scores = nodes.filter_map(|node| {
             let holds = |rule: &cluster_model::Rule| rule.matches(&node.attributes, &|_, _| None);
-            let score: Score = match &location.score {
+            let score = match &location.score {
                 LocationScore::Node { node: name, score } => {
                     name.eq_ignore_ascii_case(&node.name).then_some(*score)?
                 }
@@ -70,7 +70,7 @@ impl<'a> Walk<'a> {
                     "Node {node} (score={score}, id={}, rsc={resource})",
                     location.id
                 )));
-                let element: Element = Element::new("rsc_location").with("node", node).with("rsc", resource);
+                let element = Element::new("rsc_location").with("node", node).with("rsc", resource);
                 self.elements.push(element.with("id", &location.id).with("score", score.to_string()));
             }
         }
@@ -81,7 +81,7 @@ impl<'a> Walk<'a> {
         self.visited.insert(resource);
         let mut items: Vec<Item> = Vec::new();
         for colocation in &self.context.snapshot.configuration().colocations {
-            let (own, other, relation): (&ConstraintSide, &ConstraintSide, &str) = match direction {
+            let (own, other, relation) = match direction {
                 Direction::Dependents => (&colocation.primary, &colocation.dependent, "needs"),
                 Direction::Primaries => (&colocation.dependent, &colocation.primary, "with"),
             };
@@ -93,7 +93,7 @@ impl<'a> Walk<'a> {
                 continue;
             }
             self.elements.push(element(colocation));
-            let role: String =
+            let role =
                 role(&colocation.primary).map(|role| format!("{relation} role={role}, ")).unwrap_or_default();
             let mut details: Vec<Item> = Vec::from_iter(self.locations(name));
             if self.is_recursive && depth < DEPTH_MAX {
@@ -104,7 +104,7 @@ impl<'a> Walk<'a> {
                 details,
             ));
         }
-        let heading: String = match direction {
+        let heading = match direction {
             Direction::Dependents => format!("Resources colocated with {resource}"),
             Direction::Primaries => format!("Resources {resource} is colocated with"),
         };
@@ -118,7 +118,7 @@ fn role(side: &ConstraintSide) -> Option<Role> {
 
 fn element(colocation: &Colocation) -> Element {
     let Colocation { id, dependent, primary, score, .. } = colocation;
-    let mut element: Element = Element::new("rsc_colocation").with("id", id).with("rsc", &dependent.resource);
+    let mut element = Element::new("rsc_colocation").with("id", id).with("rsc", &dependent.resource);
     element = element.with("with-rsc", &primary.resource).with("score", score.to_string());
     colocation.node_attribute.as_ref().inspect(|name| element.set("node-attribute", *name));
     role(dependent).inspect(|role| element.set("rsc-role", role.to_string()));

@@ -35,8 +35,8 @@ impl FailureFilter<'_> {
     /// The selected fail counts of a node, each with its resource's id.
     pub fn counts<'n>(&self, node: &'n NodeStatus) -> impl Iterator<Item = (&'n str, &'n str)> {
         node.attributes.iter().filter_map(move |(name, count)| {
-            let name: &str = name.strip_prefix("fail-count-")?;
-            let (id, key): (&str, &str) = name.split_once('#').unwrap_or((name, ""));
+            let name = name.strip_prefix("fail-count-")?;
+            let (id, key) = name.split_once('#').unwrap_or((name, ""));
             self.matches(&node.name, id, key).then_some((id, count.as_str()))
         })
     }
@@ -57,7 +57,7 @@ pub fn clean_up(snapshot: &Snapshot, filter: &FailureFilter<'_>) -> Result<(), F
     for node in snapshot.status().nodes.iter().filter(|node| node.has_controller) {
         failed.extend(filter.counts(node).map(|(id, _)| (base_name(id), node.name.as_str())));
         for action in snapshot.state().failed_actions.iter().filter(|action| action.node == node.name) {
-            let key: String = format!("{}_{}", action.record.action, action.record.interval_ms);
+            let key = format!("{}_{}", action.record.action, action.record.interval_ms);
             failed.extend(
                 filter
                     .matches(&node.name, &action.resource, &key)
@@ -72,18 +72,16 @@ pub fn clean_up(snapshot: &Snapshot, filter: &FailureFilter<'_>) -> Result<(), F
 
 /// `--cleanup` and `--refresh`.
 pub fn forget(context: &Context<'_>, output: &mut Output) -> Result<(), Failure> {
-    let line: &CommandLine = context.line;
-    let id: Option<&str> =
-        context.id().ok().map(|id| context.top(id).filter(|_| !line.force).map_or(id, |top| top.id()));
+    let line = context.line;
+    let id = context.id().ok().map(|id| context.top(id).filter(|_| !line.force).map_or(id, |top| top.id()));
     let primitives: Option<Vec<&str>> =
         id.map(|id| match context.snapshot.configuration().primitives_of(id) {
             [] => vec![id],
             configured => configured.iter().map(|primitive| primitive.id.as_str()).collect(),
         });
-    let node: Option<&str> = context.node();
-    let operation: Option<(&str, Duration)> =
-        line.operation.as_deref().map(|name| (name, line.interval.unwrap_or_default()));
-    let filter: FailureFilter<'_> = FailureFilter { primitives, node, operation };
+    let node = context.node();
+    let operation = line.operation.as_deref().map(|name| (name, line.interval.unwrap_or_default()));
+    let filter = FailureFilter { primitives, node, operation };
     if line.command.refresh {
         send(&Request::CleanUp { resource: id.map(str::to_owned), node: node.map(str::to_owned) })?;
     } else {
@@ -103,15 +101,15 @@ pub fn forget(context: &Context<'_>, output: &mut Output) -> Result<(), Failure>
 }
 
 pub fn fail(context: &Context<'_>) -> Result<(), Failure> {
-    let id: &str = context.id()?;
+    let id = context.id()?;
     if context.snapshot.configuration().primitive(id).is_none() {
         return Err(Failure::usage(format!("only a primitive can fail, and {id} is none")));
     }
-    let node: String = match (context.node(), &context.places(context.resource()?)[..]) {
+    let node = match (context.node(), &context.places(context.resource()?)[..]) {
         (Some(node), _) | (None, &[(node, _)]) => node.to_owned(),
         (None, _) => tool::node_name(None)?,
     };
-    let is_unique: bool = context.clone_around(id).is_some_and(|clone| clone.is_unique);
+    let is_unique = context.clone_around(id).is_some_and(|clone| clone.is_unique);
     send(&Request::Fail { resource: if is_unique { context.resource()? } else { id }.to_owned(), node })
 }
 
@@ -120,8 +118,8 @@ pub fn delete(context: &Context<'_>) -> Result<(), Failure> {
         parent.children.retain(|child| child.name != tag || child.id() != id);
         parent.children.iter_mut().for_each(|child| remove(child, tag, id));
     }
-    let id: &str = context.id()?;
-    let tag: &str = context
+    let id = context.id()?;
+    let tag = context
         .line
         .resource_type
         .as_deref()
@@ -144,7 +142,7 @@ pub fn wait(line: &CommandLine) -> Result<(), Failure> {
 fn settle(deadline: Instant, is_verbose: bool) -> Result<(), Failure> {
     let mut shown: Vec<String> = Vec::new();
     loop {
-        let status: Status = match manager::status() {
+        let status = match manager::status() {
             // The coordinator is changing.
             Err(RequestError::Refused(_)) => Status::default(),
             status => status?,
@@ -188,12 +186,12 @@ fn stop(cib: &mut Element, id: &str) -> Result<Vec<(String, Option<String>)>, Fa
 }
 
 pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure> {
-    let id: &str = context.id()?;
+    let id = context.id()?;
     let is_running = |context: &Context<'_>| {
         context.places(id).iter().any(|(node, _)| context.node().is_none_or(|wanted| wanted == *node))
     };
     if !is_running(context) {
-        let place: String = context.node().map_or("anywhere".to_owned(), |node| format!("on {node}"));
+        let place = context.node().map_or("anywhere".to_owned(), |node| format!("on {node}"));
         return Err(Failure::not_found(format!("{id} is not running {place} and so cannot be restarted")));
     } else if manager::file().is_some() {
         return Err(Failure::unsupported("--restart with a CIB file"));
@@ -203,14 +201,12 @@ pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure
             format!("{id} is not managed and so cannot be restarted"),
         ));
     }
-    let ban: Option<(&str, &str)> =
-        context.clone_around(id).map(|clone| clone.id.as_str()).zip(context.node());
-    let (roles, earlier_ban): (Vec<(String, Option<String>)>, Option<Element>) =
-        manager::transact(|cib| match ban {
-            Some((clone, node)) => Ok((Vec::new(), moving::add_ban(cib, clone, node))),
-            None => stop(cib, id).map(|roles| (roles, None)),
-        })?;
-    let deadline: Instant = deadline(context.line);
+    let ban = context.clone_around(id).map(|clone| clone.id.as_str()).zip(context.node());
+    let (roles, earlier_ban) = manager::transact(|cib| match ban {
+        Some((clone, node)) => Ok((Vec::new(), moving::add_ban(cib, clone, node))),
+        None => stop(cib, id).map(|roles| (roles, None)),
+    })?;
+    let deadline = deadline(context.line);
     let expect = |should_run: bool, verb: &str| {
         settle(deadline, false)?;
         match is_running(&Context::load(context.line)?) == should_run {
@@ -218,7 +214,7 @@ pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure
             false => Err(Failure::new(exit::ERROR, format!("{id} did not {verb}; see `crm status`"))),
         }
     };
-    let stopped: Result<(), Failure> = expect(false, "stop");
+    let stopped = expect(false, "stop");
     manager::transact(|cib| {
         ban.inspect(|(clone, node)| moving::lift_ban(cib, clone, node, earlier_ban.as_ref()));
         for (id, role) in &roles {

@@ -1,7 +1,6 @@
 //! `--move`, `--ban` and `--clear`, which manage the location constraints `cli-prefer-*` and `cli-ban-*`.
 
 use cluster_cib::Element;
-use cluster_model::CloneSet;
 use jiff::{Span, Zoned};
 
 use super::Context;
@@ -27,13 +26,13 @@ struct Terms<'a> {
 
 impl Terms<'_> {
     fn ban(&self, node: &str) -> Element {
-        let id: String = ban_id(self.resource, node);
-        let inner: [String; 3] = ["rule", "expr", "lifetime"].map(|part| format!("{id}-{part}"));
+        let id = ban_id(self.resource, node);
+        let inner = ["rule", "expr", "lifetime"].map(|part| format!("{id}-{part}"));
         self.location(id, inner, node, "-INFINITY")
     }
 
     fn preference(&self, node: &str) -> Element {
-        let inner: [String; 3] =
+        let inner =
             ["rule", "expr", "lifetime-end"].map(|part| format!("cli-prefer-{part}-{}", self.resource));
         self.location(format!("cli-prefer-{}", self.resource), inner, node, "INFINITY")
     }
@@ -45,15 +44,14 @@ impl Terms<'_> {
         node: &str,
         score: &str,
     ) -> Element {
-        let location: Element =
+        let location =
             Element::new("rsc_location").with("id", id).with("rsc", self.resource).with("role", self.role);
         let Some(end) = &self.end else { return location.with("node", node).with("score", score) };
-        let is_node: Element = Element::new("expression").with("id", node_id).with("attribute", "#uname");
-        let is_node: Element = is_node.with("operation", "eq").with("value", node).with("type", "string");
-        let is_early: Element =
+        let is_node = Element::new("expression").with("id", node_id).with("attribute", "#uname");
+        let is_node = is_node.with("operation", "eq").with("value", node).with("type", "string");
+        let is_early =
             Element::new("date_expression").with("id", date_id).with("operation", "lt").with("end", end);
-        let rule: Element =
-            Element::new("rule").with("id", rule_id).with("score", score).with("boolean-op", "and");
+        let rule = Element::new("rule").with("id", rule_id).with("score", score).with("boolean-op", "and");
         location.with_children([rule.with_children([is_node, is_early])])
     }
 }
@@ -61,8 +59,8 @@ impl Terms<'_> {
 /// Calendar units count as in the calendar. Pacemaker also accepts forms such as `P10S`, which are not ISO 8601.
 fn end_of(lifetime: &str) -> Result<String, Failure> {
     let lenient = || Span::try_from(cluster_cib::duration(lifetime)?).ok();
-    let span: Option<Span> = lifetime.parse().ok().or_else(lenient).filter(|_| lifetime.starts_with('P'));
-    let end: Zoned = span.and_then(|span| Zoned::now().checked_add(span).ok()).ok_or_else(|| {
+    let span = lifetime.parse().ok().or_else(lenient).filter(|_| lifetime.starts_with('P'));
+    let end = span.and_then(|span| Zoned::now().checked_add(span).ok()).ok_or_else(|| {
         Failure::usage(format!(
             "Invalid duration specified: {lifetime}; expected ISO 8601, such as PT10M or P1D"
         ))
@@ -80,8 +78,8 @@ fn put(cib: &mut Element, constraint: &Element) {
 
 /// Bans a resource from a node. Returns the earlier ban that this one replaces, for [`lift_ban`].
 pub fn add_ban(cib: &mut Element, resource: &str, node: &str) -> Option<Element> {
-    let ban: Element = Terms { resource, role: "Started", end: None }.ban(node);
-    let earlier: Option<Element> = constraints(cib).iter().find(|old| old.id() == ban.id()).cloned();
+    let ban = Terms { resource, role: "Started", end: None }.ban(node);
+    let earlier = constraints(cib).iter().find(|old| old.id() == ban.id()).cloned();
     put(cib, &ban);
     earlier
 }
@@ -98,19 +96,18 @@ fn remove(cib: &mut Element, id: &str) {
 }
 
 pub fn relocate(context: &Context<'_>, output: &mut Output) -> Result<(), Failure> {
-    let id: &str = context.id()?;
-    let clone: Option<&CloneSet> = context.clone_around(id);
-    let is_promotable: bool = clone.is_some_and(|clone| clone.is_promotable);
-    let is_for_promotion: bool = context.line.promoted && is_promotable;
+    let id = context.id()?;
+    let clone = context.clone_around(id);
+    let is_promotable = clone.is_some_and(|clone| clone.is_promotable);
+    let is_for_promotion = context.line.promoted && is_promotable;
     if context.line.promoted && !is_promotable {
         context.inform(output, format!("Ignoring --promoted option: {id} is not promotable"));
     }
-    let end: Option<String> = context.line.lifetime.as_deref().map(end_of).transpose()?;
+    let end = context.line.lifetime.as_deref().map(end_of).transpose()?;
     end.as_ref().inspect(|end| context.inform(output, format!("Migration will take effect until: {end}")));
-    let terms: Terms<'_> =
-        Terms { resource: id, role: if is_for_promotion { "Promoted" } else { "Started" }, end };
+    let terms = Terms { resource: id, role: if is_for_promotion { "Promoted" } else { "Started" }, end };
 
-    let active: Vec<(&str, bool)> = context.places(id);
+    let active = context.places(id);
     let promoted: Vec<&str> =
         active.iter().filter(|(_, is_promoted)| *is_promoted).map(|(node, _)| *node).collect();
     let current: Option<&str> = match (&active[..], &promoted[..]) {
@@ -129,9 +126,9 @@ pub fn relocate(context: &Context<'_>, output: &mut Output) -> Result<(), Failur
         Some(node) => (Some(node), current.filter(|current| context.line.force && *current != node)),
         None if current.is_some() => (None, current),
         None => {
-            let promoted: String =
+            let promoted =
                 if is_promotable { format!(" (promoted in {})", promoted.len()) } else { String::new() };
-            let count: usize = active.len();
+            let count = active.len();
             return Err(Failure::usage(format!(
                 "Resource '{id}' not moved: active in {count} locations{promoted}.\nName a node with --node."
             )));
@@ -146,8 +143,7 @@ pub fn relocate(context: &Context<'_>, output: &mut Output) -> Result<(), Failur
         Ok::<_, Failure>(())
     })?;
     if let Some(node) = banned {
-        let (ban, activity): (String, &str) =
-            (ban_id(id, node), if is_for_promotion { "being promoted" } else { "running" });
+        let (ban, activity) = (ban_id(id, node), if is_for_promotion { "being promoted" } else { "running" });
         context.inform(output, format!("WARNING: Creating rsc_location constraint '{ban}' with a score of -INFINITY for resource {id} on {node}."));
         context.inform(output, format!("\tIt keeps {id} from {activity} on {node}, even as the last node, until it is cleared or expires."));
     }
@@ -155,14 +151,14 @@ pub fn relocate(context: &Context<'_>, output: &mut Output) -> Result<(), Failur
 }
 
 pub fn clear(context: &Context<'_>, output: &mut Output) -> Result<(), Failure> {
-    let resource: Option<&str> = if context.line.expired { context.id().ok() } else { Some(context.id()?) };
-    let now: Zoned = Zoned::now();
+    let resource = if context.line.expired { context.id().ok() } else { Some(context.id()?) };
+    let now = Zoned::now();
     let is_wanted = |constraint: &Element| {
-        let parts: Vec<&Element> = constraint.descendants();
-        let expression: Option<&str> =
+        let parts = constraint.descendants();
+        let expression =
             parts.iter().find(|part| part.name == "expression").and_then(|part| part.get("value"));
-        let node: &str = constraint.get("node").or(expression).unwrap_or_default();
-        let is_preference: bool = constraint.id().starts_with("cli-prefer-");
+        let node = constraint.get("node").or(expression).unwrap_or_default();
+        let is_preference = constraint.id().starts_with("cli-prefer-");
         let is_of = |id: &str| {
             constraint.id() == format!("cli-prefer-{id}")
                 || constraint.id() == ban_id(id, node)

@@ -1,7 +1,7 @@
 //! The commands that get, set and delete a resource's parameters, meta-attributes and utilization.
 
 use cluster_cib::{Element, find_resource};
-use cluster_model::{Attributes, Colocation, Primitive, Score, evaluate};
+use cluster_model::{Colocation, Score, evaluate};
 
 use super::Context;
 use crate::manager;
@@ -9,7 +9,7 @@ use crate::tool::attribute_set::{Selector, Updated};
 use crate::tool::{Failure, Output};
 
 fn selector<'a>(context: &Context<'a>, name: &'a str) -> Selector<'a> {
-    let tag: &str = match (context.line.meta, context.line.utilization) {
+    let tag = match (context.line.meta, context.line.utilization) {
         (true, _) => "meta_attributes",
         (_, true) => "utilization",
         _ => "instance_attributes",
@@ -23,20 +23,19 @@ fn selector<'a>(context: &Context<'a>, name: &'a str) -> Selector<'a> {
 }
 
 pub fn get(context: &Context<'_>, name: &str, output: &mut Output) -> Result<(), Failure> {
-    let id: &str = context.id()?;
-    let node: Attributes =
-        context.places(id).first().map(|(node, _)| context.attributes_of(node)).unwrap_or_default();
-    let primitive: Option<&Primitive> = context.snapshot.configuration().primitive(id);
-    let mut cib: Element = context.snapshot.cib().clone();
-    let effective: Option<String> = match primitive {
+    let id = context.id()?;
+    let node = context.places(id).first().map(|(node, _)| context.attributes_of(node)).unwrap_or_default();
+    let primitive = context.snapshot.configuration().primitive(id);
+    let mut cib = context.snapshot.cib().clone();
+    let effective = match primitive {
         Some(primitive) if context.line.meta => primitive.options.meta.get(name).cloned(),
         Some(primitive) if context.line.utilization => evaluate(&primitive.utilization, &node).remove(name),
         Some(primitive) => evaluate(&primitive.parameters, &node).remove(name),
         None => None,
     };
     // The model leaves out what has no effect on a primitive, such as its clone's own options.
-    let owners: [Option<&str>; 2] = [Some(id), context.top(id).map(cluster_model::Resource::id)];
-    let tag: &str = selector(context, name).tag;
+    let owners = [Some(id), context.top(id).map(cluster_model::Resource::id)];
+    let tag = selector(context, name).tag;
     let mut owners = owners.into_iter().flatten().filter(|_| primitive.is_none() || context.line.meta);
     let written =
         || owners.find_map(|id| find_resource(&mut cib, id).ok()?.pair(tag, name).map(str::to_owned));
@@ -45,7 +44,7 @@ pub fn get(context: &Context<'_>, name: &str, output: &mut Output) -> Result<(),
         return Ok(());
     };
     output.line(&value);
-    let item: Element = Element::new("item").with("name", name).with_text(value);
+    let item = Element::new("item").with("name", name).with_text(value);
     output.element(Element::new("list").with("name", "attributes").with("count", "1").with_children([item]));
     Ok(())
 }
@@ -60,7 +59,7 @@ fn targets(
     notes: &mut Vec<String>,
 ) -> Result<Vec<String>, Failure> {
     let resource: &Element = find_resource(cib, id)?;
-    let name: &str = selector.name.unwrap_or_default();
+    let name = selector.name.unwrap_or_default();
     let has_it = |resource: &&Element| resource.is_resource() && !selector.find(resource).is_empty();
     if context.line.force {
         return Ok(vec![id.to_owned()]);
@@ -85,7 +84,7 @@ fn targets(
 
 /// `id`, followed by the resources that want to run with it, directly or not.
 fn with_dependents<'a>(colocations: &'a [Colocation], id: &'a str) -> Vec<&'a str> {
-    let mut found: Vec<&str> = vec![id];
+    let mut found = vec![id];
     let mut next: usize = 0;
     while let Some(primary) = found.get(next).copied() {
         for colocation in
@@ -101,14 +100,13 @@ fn with_dependents<'a>(colocations: &'a [Colocation], id: &'a str) -> Vec<&'a st
 }
 
 pub fn set(context: &Context<'_>, name: &str, output: &mut Output) -> Result<(), Failure> {
-    let value: Option<&str> = context.line.parameter_value.as_deref().filter(|value| !value.is_empty());
-    let value: &str = value.ok_or_else(|| Failure::usage("You need to supply a value with the -v option"))?;
-    let is_recursive: bool = context.line.recursive && context.line.meta;
+    let value = context.line.parameter_value.as_deref().filter(|value| !value.is_empty());
+    let value = value.ok_or_else(|| Failure::usage("You need to supply a value with the -v option"))?;
+    let is_recursive = context.line.recursive && context.line.meta;
     let colocations: &[Colocation] =
         if is_recursive { &context.snapshot.configuration().colocations } else { &[] };
-    let (ids, selector): (Vec<&str>, Selector<'_>) =
-        (with_dependents(colocations, context.id()?), selector(context, name));
-    let notes: Vec<String> = manager::transact(|cib| {
+    let (ids, selector) = (with_dependents(colocations, context.id()?), selector(context, name));
+    let notes = manager::transact(|cib| {
         let mut notes: Vec<String> = Vec::new();
         for id in &ids {
             for target in targets(context, cib, (id, selector), "update", &mut notes)? {
@@ -117,7 +115,7 @@ pub fn set(context: &Context<'_>, name: &str, output: &mut Output) -> Result<(),
                     &format!("{target}-{}", selector.tag),
                     value,
                 )?;
-                let set: String = set_id.map(|id| format!(" set={id}")).unwrap_or_default();
+                let set = set_id.map(|id| format!(" set={id}")).unwrap_or_default();
                 notes.push(format!("Set '{target}' option: id={id}{set} name={name} value={value}"));
             }
         }
@@ -128,11 +126,11 @@ pub fn set(context: &Context<'_>, name: &str, output: &mut Output) -> Result<(),
 }
 
 pub fn delete(context: &Context<'_>, name: &str, output: &mut Output) -> Result<(), Failure> {
-    let (id, selector): (&str, Selector<'_>) = (context.id()?, selector(context, name));
-    let notes: Vec<String> = manager::transact(|cib| {
+    let (id, selector) = (context.id()?, selector(context, name));
+    let notes = manager::transact(|cib| {
         let mut notes: Vec<String> = Vec::new();
         for target in targets(context, cib, (id, selector), "delete", &mut notes)? {
-            let deleted: Option<Element> = selector.delete(find_resource(cib, &target)?)?;
+            let deleted = selector.delete(find_resource(cib, &target)?)?;
             notes.extend(
                 deleted.map(|pair| format!("Deleted '{target}' option: id={} name={name}", pair.id())),
             );

@@ -5,22 +5,22 @@ use cluster_model::{OperationRecord, Resource, ResourceHistory, TargetRole};
 use cluster_scheduler::ResourceState;
 
 use super::Context;
-use crate::display::{NodeName, Options, View, base_name, format_time, primitives};
+use crate::display::{NodeName, Options, base_name, format_time, primitives};
 use crate::tool::{Failure, Output};
 
 /// `--list` and `--list-raw`.
 pub fn list(context: &Context<'_>, output: &mut Output) -> Result<(), Failure> {
     let resources: &[ResourceState] = &context.snapshot.state().resources;
-    let options: Options = Options::full();
-    let view: View<'_> = context.snapshot.view(&options);
+    let options = Options::full();
+    let view = context.snapshot.view(&options);
     if context.line.command.list_raw {
         let ids = resources
             .iter()
             .flat_map(primitives)
             .map(|primitive| Element::new("item").with_text(&primitive.id));
-        let list: Element = Element::new("list").with("name", "resources").with_children(ids);
+        let list = Element::new("list").with("name", "resources").with_children(ids);
         list.children.iter().for_each(|item| output.line(&item.text));
-        let count: String = list.children.len().to_string();
+        let count = list.children.len().to_string();
         output.element(list.with("count", count));
     } else {
         view.resource_section(NodeName::Hidden).inspect(|section| output.line(section.render(0)));
@@ -34,16 +34,16 @@ pub fn list(context: &Context<'_>, output: &mut Output) -> Result<(), Failure> {
 }
 
 pub fn locate(context: &Context<'_>, output: &mut Output) -> Result<(), Failure> {
-    let id: &str = context.resource()?;
-    let mut list: Element = Element::new("nodes").with("resource", id);
+    let id = context.resource()?;
+    let mut list = Element::new("nodes").with("resource", id);
     for (node, is_promoted) in context.places(id) {
-        let role: &str = if is_promoted { " Promoted" } else { "" };
+        let role = if is_promoted { " Promoted" } else { "" };
         output.line(if context.line.quiet {
             node.to_owned()
         } else {
             format!("resource {id} is running on: {node}{role}")
         });
-        let element: Element = Element::new("node").with_text(node);
+        let element = Element::new("node").with_text(node);
         list.children.push(if is_promoted { element.with("state", "promoted") } else { element });
     }
     if list.children.is_empty() && !context.line.quiet {
@@ -55,18 +55,18 @@ pub fn locate(context: &Context<'_>, output: &mut Output) -> Result<(), Failure>
 
 /// `--query-xml` and `--query-xml-raw`.
 pub fn configuration(context: &Context<'_>, output: &mut Output) -> Result<(), Failure> {
-    let mut cib: Element = context.snapshot.cib().clone();
-    let mut xml: Element = find_resource(&mut cib, context.id()?)?.clone();
+    let mut cib = context.snapshot.cib().clone();
+    let mut xml = find_resource(&mut cib, context.id()?)?.clone();
     let mut templates = cib.child_mut("configuration").child_mut("resources").all("template");
     if let Some(template) =
         templates.find(|own| context.line.command.query_xml && xml.get("template") == Some(own.id()))
     {
         xml = expanded(template, xml);
     }
-    let options: Options = Options::default();
-    let view: View<'_> = context.snapshot.view(&options);
-    let mut text: String = String::new();
-    let mut result: Element = Element::new("resource_config");
+    let options = Options::default();
+    let view = context.snapshot.view(&options);
+    let mut text = String::new();
+    let mut result = Element::new("resource_config");
     if let Some(state) = context.snapshot.instances(context.resource()?).first() {
         view.resource(state, NodeName::Shown, false).inspect(|item| text = item.render_plain());
         result.children.push(view.resource_xml(state, false));
@@ -78,8 +78,7 @@ pub fn configuration(context: &Context<'_>, output: &mut Output) -> Result<(), F
 
 /// A primitive's own operation replaces the template's with the same name and role.
 fn expanded(template: &Element, primitive: Element) -> Element {
-    let mut result: Element =
-        Element { name: primitive.name.clone(), ..template.clone() }.with("id", primitive.id());
+    let mut result = Element { name: primitive.name.clone(), ..template.clone() }.with("id", primitive.id());
     for child in primitive.children {
         match result.children.iter_mut().find(|own| own.name == "operations" && child.name == own.name) {
             Some(operations) => {
@@ -97,16 +96,16 @@ fn expanded(template: &Element, primitive: Element) -> Element {
 }
 
 pub fn why(context: &Context<'_>, output: &mut Output) {
-    let node: Option<&str> = context.node();
+    let node = context.node();
     let mut explain = |id: &str| {
-        let is_running: bool = context.places(id).iter().any(|(own, _)| node.is_none_or(|node| node == *own));
-        let place: String = node.map(|node| format!(" on host {node}")).unwrap_or_default();
+        let is_running = context.places(id).iter().any(|(own, _)| node.is_none_or(|node| node == *own));
+        let place = node.map(|node| format!(" on host {node}")).unwrap_or_default();
         output.line(format!("Resource {id} is {}running{place}", if is_running { "" } else { "not " }));
         (is_running, check(context, base_name(id), output))
     };
-    let mut reason: Element = Element::new("reason");
+    let mut reason = Element::new("reason");
     if let Some(id) = &context.line.resource {
-        let (is_running, check): (bool, Element) = explain(id);
+        let (is_running, check) = explain(id);
         match node {
             Some(node) if is_running => reason.set("running_on", node),
             Some(_) => {}
@@ -123,8 +122,8 @@ pub fn why(context: &Context<'_>, output: &mut Output) {
             None => tops.collect(),
         };
         let resources = listed.into_iter().map(|resource| {
-            let (is_running, check): (bool, Element) = explain(&resource.id);
-            let mut element: Element =
+            let (is_running, check) = explain(&resource.id);
+            let mut element =
                 Element::new("resource").with("id", &resource.id).with("running", is_running.to_string());
             node.inspect(|node| element.set("host", *node));
             element.with_children([check])
@@ -137,10 +136,9 @@ pub fn why(context: &Context<'_>, output: &mut Output) {
 /// Prints the settings that keep a resource from running, or else the obstacles that the daemon reports.
 fn check(context: &Context<'_>, id: &str, output: &mut Output) -> Element {
     let Some(top) = context.top(id) else { return Element::new("check").with("id", id) };
-    let (name, mut check): (&str, Element) = (top.id(), Element::new("check").with("id", top.id()));
-    let primitive: Option<&cluster_model::Primitive> = context.snapshot.configuration().primitive(id);
-    let options: &cluster_model::ResourceOptions =
-        primitive.map_or(top.options(), |primitive| &primitive.options);
+    let (name, mut check) = (top.id(), Element::new("check").with("id", top.id()));
+    let primitive = context.snapshot.configuration().primitive(id);
+    let options = primitive.map_or(top.options(), |primitive| &primitive.options);
     match options.target_role {
         TargetRole::Stopped => {
             output.line(format!("Configuration specifies '{name}' should remain stopped"));
@@ -175,28 +173,26 @@ fn records(history: &ResourceHistory, is_complete: bool) -> Vec<&OperationRecord
     let begins = |record: &&OperationRecord| {
         record.interval_ms == 0 && ["start", "stop", "monitor"].contains(&record.action.as_str())
     };
-    let first: usize = records.iter().rposition(begins).filter(|_| !is_complete).unwrap_or_default();
+    let first = records.iter().rposition(begins).filter(|_| !is_complete).unwrap_or_default();
     records.split_off(first)
 }
 
 pub fn operations(context: &Context<'_>, output: &mut Output) {
-    let options: Options = Options::full();
-    let view: View<'_> = context.snapshot.view(&options);
-    let mut list: Element = Element::new("operations");
+    let options = Options::full();
+    let view = context.snapshot.view(&options);
+    let mut list = Element::new("operations");
     let nodes = context.snapshot.status().nodes.iter().filter(|node| node.has_controller);
     for node in nodes.filter(|node| context.node().is_none_or(|wanted| wanted == node.name)) {
         for history in
             node.resources.iter().filter(|own| context.line.resource.as_ref().is_none_or(|id| *id == own.id))
         {
-            let (id, node): (&str, &str) = (&history.id, &node.name);
-            let state: Option<&ResourceState> = context.snapshot.instances(id).first().copied();
-            let heading: String =
-                state.map_or(id.to_owned(), |state| view.primitive_line(state, NodeName::Hidden));
+            let (id, node) = (&history.id, &node.name);
+            let state = context.snapshot.instances(id).first().copied();
+            let heading = state.map_or(id.to_owned(), |state| view.primitive_line(state, NodeName::Hidden));
             for record in records(history, context.line.command.list_all_operations) {
                 let OperationRecord { call_id, exit_code, took_ms, .. } = record;
-                let key: String = format!("{id}_{}_{}", record.action, record.interval_ms);
-                let (time, status): (Option<String>, &str) =
-                    (record.changed_s.map(format_time), record.execution.describe());
+                let key = format!("{id}_{}_{}", record.action, record.interval_ms);
+                let (time, status) = (record.changed_s.map(format_time), record.execution.describe());
                 let timing: String = time
                     .as_ref()
                     .map(|time| format!(", last-rc-change='{time}', exec={took_ms}ms"))
@@ -204,7 +200,7 @@ pub fn operations(context: &Context<'_>, output: &mut Output) {
                 output.line(format!(
                     "{heading}: {key} (node={node}, call={call_id}, rc={exit_code}{timing}): {status}"
                 ));
-                let mut element: Element = Element::new("operation").with("op", key).with("node", node);
+                let mut element = Element::new("operation").with("op", key).with("node", node);
                 element = element
                     .with("call", call_id.to_string())
                     .with("rc", exit_code.to_string())

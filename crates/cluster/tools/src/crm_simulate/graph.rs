@@ -9,7 +9,7 @@ use crate::simulation::interval_ms;
 /// An action's line below "Executing Cluster Transition".
 pub fn describe(action: &ActionKind) -> String {
     let call = |action: &AgentAction, name: &str| {
-        let interval: String = match interval_ms(action) {
+        let interval = match interval_ms(action) {
             0 => String::new(),
             ms => format!("={ms}"),
         };
@@ -51,7 +51,7 @@ fn label(action: &ActionKind) -> Label<'_> {
         ActionKind::Unlock { resource, node } => ("crm_event", "lrm_delete", resource, node, 0),
         ActionKind::Pseudo { name, resource } => {
             let operation = || name.strip_prefix(resource.as_ref()?)?.strip_prefix('_')?.strip_suffix("_0");
-            let operation: &str = operation().unwrap_or(name);
+            let operation = operation().unwrap_or(name);
             return Label { tag: "pseudo_event", operation, key: name.clone(), node: None, resource: None };
         }
         ActionKind::Fence(fence) => {
@@ -61,7 +61,7 @@ fn label(action: &ActionKind) -> Label<'_> {
             return node_event("do_shutdown", format!("do_shutdown-{node}"), node);
         }
     };
-    let key: String = format!("{resource}_{operation}_{interval}");
+    let key = format!("{resource}_{operation}_{interval}");
     Label { tag, operation, key, node: Some(node), resource: Some(resource) }
 }
 
@@ -72,7 +72,7 @@ fn node_event<'a>(operation: &'a str, key: String, node: &'a str) -> Label<'a> {
 pub fn xml(transition: &Transition, configuration: &Configuration) -> Element {
     let reference = |index: usize| {
         let Label { tag, operation, key, node, .. } = label(&transition.actions[index].kind);
-        let element: Element = Element::new(tag)
+        let element = Element::new(tag)
             .with("id", index.to_string())
             .with("operation", operation)
             .with("operation_key", key);
@@ -83,7 +83,7 @@ pub fn xml(transition: &Transition, configuration: &Configuration) -> Element {
     };
     let parent = |tag: &str, children: Vec<Element>| Element { children, ..Element::new(tag) };
     let synapse = |(index, action): (usize, &Action)| {
-        let event: Element = Element { children: details(&action.kind, configuration), ..reference(index) };
+        let event = Element { children: details(&action.kind, configuration), ..reference(index) };
         let inputs = action.inputs.iter().map(|&input| parent("trigger", vec![reference(input)]));
         parent("synapse", vec![parent("action_set", vec![event]), parent("inputs", inputs.collect())])
             .with("id", index.to_string())
@@ -96,8 +96,8 @@ pub fn xml(transition: &Transition, configuration: &Configuration) -> Element {
 
 /// An action's `<primitive>` and `<attributes>`. Parameters are left out, because they may be secret.
 fn details(action: &ActionKind, configuration: &Configuration) -> Vec<Element> {
-    let primitive: Option<Element> = label(action).resource.map(|id| {
-        let mut element: Element = Element::new("primitive").with("id", id);
+    let primitive = label(action).resource.map(|id| {
+        let mut element = Element::new("primitive").with("id", id);
         if let Some(Primitive { agent, .. }) = configuration.primitive(id) {
             element.set("class", &agent.class);
             agent.provider.iter().for_each(|provider| element.set("provider", provider));
@@ -105,7 +105,7 @@ fn details(action: &ActionKind, configuration: &Configuration) -> Vec<Element> {
         }
         element
     });
-    let mut attributes: Element = Element::new("attributes");
+    let mut attributes = Element::new("attributes");
     match action {
         ActionKind::Agent(action) | ActionKind::Cancel(action) => {
             attributes.set("CRM_meta_interval", interval_ms(action).to_string());
@@ -120,7 +120,7 @@ fn details(action: &ActionKind, configuration: &Configuration) -> Vec<Element> {
 pub fn dot(transition: &Transition) -> String {
     let name = |action: &Action| {
         let Label { key, node, .. } = label(&action.kind);
-        let name: String = match &action.kind {
+        let name = match &action.kind {
             ActionKind::Fence(fence) => format!("stonith '{}' {}", fence.action, fence.node),
             ActionKind::Shutdown { node } => format!("do_shutdown {node}"),
             // A resource may get several notifications on one node.
@@ -133,9 +133,9 @@ pub fn dot(transition: &Transition) -> String {
         format!("{name:?}")
     };
     let names: Vec<String> = transition.actions.iter().map(name).collect();
-    let mut text: String = " digraph \"g\" {\n".to_owned();
+    let mut text = " digraph \"g\" {\n".to_owned();
     for (action, name) in transition.actions.iter().zip(&names) {
-        let color: &str = if matches!(action.kind, ActionKind::Pseudo { .. }) { "orange" } else { "black" };
+        let color = if matches!(action.kind, ActionKind::Pseudo { .. }) { "orange" } else { "black" };
         text += &format!("{name} [ style=bold color=\"green\" fontcolor=\"{color}\"]\n");
     }
     for (action, name) in transition.actions.iter().zip(&names) {

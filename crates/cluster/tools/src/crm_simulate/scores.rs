@@ -10,8 +10,8 @@ use crate::display::{View, base_name};
 /// Scripts select these lines by the names of Pacemaker's functions, so they are kept.
 pub fn scores(transition: &Transition, view: &View<'_>) -> Vec<String> {
     let line = |NodeScore { resource, node, score, is_for_promotion }: &NodeScore| {
-        let node: &str = node.as_deref().unwrap_or("none");
-        let stage: &str = match view.top(resource) {
+        let node = node.as_deref().unwrap_or("none");
+        let stage = match view.top(resource) {
             _ if *is_for_promotion => return format!("{resource} promotion score on {node}: {score}"),
             _ if view.primitive(resource).is_some() => "pcmk__primitive_assign",
             Some(Resource::Clone(clone)) if clone.id == base_name(resource) => "pcmk__clone_allocate",
@@ -41,11 +41,11 @@ pub fn utilization(transition: &Transition, view: &View<'_>) -> Vec<String> {
     let capacities = |word: &str, free: &BTreeMap<&str, Amounts>| -> Vec<String> {
         free.iter().map(|(node, amounts)| format!("{word}: {node} capacity:{}", listed(amounts))).collect()
     };
-    let mut lines: Vec<String> = capacities("Original", &free);
+    let mut lines = capacities("Original", &free);
     for placement in &transition.placements {
         let node = placement.node.as_ref().and_then(|name| view.node(name));
         let Some((node, primitive)) = node.zip(view.primitive(&placement.name)) else { continue };
-        let used: Amounts = amounts(&evaluate(&primitive.utilization, &node.attributes));
+        let used = amounts(&evaluate(&primitive.utilization, &node.attributes));
         let (resource, name): (&str, &str) = (&placement.resource, &node.name);
         lines.push(format!("pcmk__finalize_assignment: {resource} utilization on {name}:{}", listed(&used)));
         for (name, left) in free.get_mut(name).into_iter().flatten() {

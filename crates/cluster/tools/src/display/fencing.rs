@@ -19,7 +19,7 @@ fn shown<'a>(history: &'a [Event], options: &Options) -> Vec<&'a Event> {
             && later.any(|own| own.state == event.state || own.state == EventState::Succeeded)
     };
     let is_shown = |(index, event): &(usize, &Event)| {
-        let section: Section = match event.state {
+        let section = match event.state {
             EventState::Failed => Section::FencingFailed,
             EventState::Pending => Section::FencingPending,
             EventState::Succeeded => Section::FencingSucceeded,
@@ -35,7 +35,7 @@ fn shown<'a>(history: &'a [Event], options: &Options) -> Vec<&'a Event> {
 pub fn sections(history: &[Event], options: &Options) -> [Option<Item>; 2] {
     let (failed, others): (Vec<&Event>, Vec<&Event>) =
         shown(history, options).into_iter().partition(|event| event.state == EventState::Failed);
-    let heading: &str =
+    let heading =
         if options.has(Section::FencingSucceeded) { "Fencing History" } else { "Pending Fencing Actions" };
     [("Failed Fencing Actions", failed), (heading, others)].map(|(heading, events)| {
         let lines = events.into_iter().map(|event| Item::line(event_line(event, options.shows_all_fencing)));

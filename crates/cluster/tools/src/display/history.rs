@@ -43,18 +43,18 @@ impl<'a> View<'a> {
             record.action == "notify"
                 || action_name(record) == "probe" && record.exit_code == exit_code::NOT_RUNNING
         };
-        let has_operations: bool = self.options.has(Section::Operations);
+        let has_operations = self.options.has(Section::Operations);
         let mut operations: Vec<&OperationRecord> =
             resource.operations.iter().filter(|record| has_operations && !is_routine(record)).collect();
         // A pending operation has the call id -1, and is the latest.
         operations.sort_by_key(|record| (record.call_id < 0, record.call_id));
-        let id: &str = self.printable_id(&resource.id);
-        let failures: Option<&FailCount> = self
+        let id = self.printable_id(&resource.id);
+        let failures = self
             .state
             .fail_counts
             .iter()
             .find(|count| count.node == node && self.printable_id(&count.resource) == id);
-        let migration_threshold: Option<Score> =
+        let migration_threshold =
             self.primitive(&resource.id).map(|primitive| primitive.options.migration_threshold);
         (!operations.is_empty() || failures.is_some() && !has_operations).then_some(History {
             id,
@@ -65,7 +65,7 @@ impl<'a> View<'a> {
     }
 
     pub fn history_section(&self) -> Item {
-        let has_operations: bool = self.options.has(Section::Operations);
+        let has_operations = self.options.has(Section::Operations);
         let resource = |history: &History<'_>| match has_operations {
             true => Item::list(
                 heading(history),
@@ -80,7 +80,7 @@ impl<'a> View<'a> {
     }
 
     fn operation(&self, record: &OperationRecord) -> Item {
-        let mut details: String = String::new();
+        let mut details = String::new();
         if record.interval_ms > 0 {
             details += &format!(" interval=\"{}ms\"", record.interval_ms);
         }
@@ -91,7 +91,7 @@ impl<'a> View<'a> {
             }
             details += &format!(" rc={} ({})", record.exit_code, exit_code::describe(record.exit_code));
         }
-        let colon: &str = if details.is_empty() { "" } else { ":" };
+        let colon = if details.is_empty() { "" } else { ":" };
         Item::line(format!("({}) {}{colon}{details}", record.call_id, action_name(record)))
     }
 
@@ -110,7 +110,7 @@ impl<'a> View<'a> {
 
 fn heading(history: &History<'_>) -> String {
     let Some(threshold) = history.migration_threshold else { return format!("{}: orphan", history.id) };
-    let mut text: String = format!("{}: migration-threshold={}", history.id, threshold.value());
+    let mut text = format!("{}: migration-threshold={}", history.id, threshold.value());
     if let Some(FailCount { count, last_failure_s, .. }) = history.failures {
         text.extend((*count > Score::ZERO).then(|| format!(" fail-count={}", count.value())));
         text.extend(last_failure_s.map(|at_s| format!(" last-failure='{}'", format_time(at_s))));
@@ -127,12 +127,12 @@ pub fn operation_key(failed: &FailedAction) -> String {
 }
 
 fn failure_sentence(FailedAction { resource, node, record }: &FailedAction) -> String {
-    let mut text: String = format!("{resource} ");
+    let mut text = format!("{resource} ");
     if record.interval_ms > 0 {
         text += &format!("{}-interval ", format_duration(record.interval_ms));
     }
     text += &format!("{} on {node} ", action_name(record));
-    let (result, status): (&str, &str) = (exit_code::describe(record.exit_code), record.execution.describe());
+    let (result, status) = (exit_code::describe(record.exit_code), record.execution.describe());
     text += &match (record.execution, record.exit_reason.as_str()) {
         (ExecutionStatus::Done, "") => format!("returned '{result}'"),
         (ExecutionStatus::Done, reason) => format!("returned '{result}' ({reason})"),
@@ -149,8 +149,7 @@ fn failure_sentence(FailedAction { resource, node, record }: &FailedAction) -> S
 fn recorded_failure(failed: &FailedAction) -> String {
     let FailedAction { node, record, .. } = failed;
     let OperationRecord { exit_code: code, call_id, exit_reason, took_ms, .. } = record;
-    let mut text: String =
-        format!("{} on {node} '{}' ({code})", operation_key(failed), exit_code::describe(*code));
+    let mut text = format!("{} on {node} '{}' ({code})", operation_key(failed), exit_code::describe(*code));
     text += &format!(": call={call_id}, status='{}'", record.execution.describe());
     if !exit_reason.is_empty() {
         text += &format!(", exitreason='{exit_reason}'");
@@ -171,15 +170,14 @@ pub fn format_time(at_s: i64) -> String {
 }
 
 pub fn format_iso_time(at_s: i64) -> String {
-    let time: Zoned = local_time(at_s);
+    let time = local_time(at_s);
     time.strftime(if time.offset().is_zero() { "%F %TZ" } else { "%F %T %:z" }).to_string()
 }
 
 /// Such as `160ms`, `2s` or `1m1.234s`.
 fn format_duration(duration_ms: u64) -> String {
-    let (seconds, ms): (u64, u64) = (duration_ms / 1000, duration_ms % 1000);
-    let parts: [(u64, &str); 3] =
-        [(seconds / 86_400, "d"), (seconds / 3600 % 24, "h"), (seconds / 60 % 60, "m")];
+    let (seconds, ms) = (duration_ms / 1000, duration_ms % 1000);
+    let parts = [(seconds / 86_400, "d"), (seconds / 3600 % 24, "h"), (seconds / 60 % 60, "m")];
     let whole: String = parts.iter().filter(|(n, _)| *n > 0).map(|(n, unit)| format!("{n}{unit}")).collect();
     match (seconds % 60, ms) {
         (0, 0) => whole,

@@ -24,8 +24,8 @@ impl From<UnknownName> for Failure {
 impl UnknownName {
     pub fn new<'a>(kind: &'static str, name: &str, known: impl Iterator<Item = &'a str>) -> Self {
         let known: Vec<&str> = known.collect();
-        let same: Option<&str> = known.iter().copied().find(|own| own.eq_ignore_ascii_case(name));
-        let hint: String = match same.or_else(|| conf::nearest(name, known.iter().copied())) {
+        let same = known.iter().copied().find(|own| own.eq_ignore_ascii_case(name));
+        let hint = match same.or_else(|| conf::nearest(name, known.iter().copied())) {
             Some(nearest) => format!("; did you mean `{nearest}`?"),
             None if (1..=LISTED_MAX).contains(&known.len()) => {
                 format!("; the cluster has {}", known.join(", "))

@@ -1,6 +1,6 @@
 //! Nodes, their attributes, and the constraints that ban resources from them.
 
-use cluster_model::{Attributes, Location, LocationScore, Primitive, Role, Score, ValueSource, evaluate};
+use cluster_model::{Location, LocationScore, Primitive, Role, Score, ValueSource, evaluate};
 use cluster_scheduler::{NodeState, ResourceState};
 
 use super::outline::Item;
@@ -32,7 +32,7 @@ impl<'a> View<'a> {
         let mut items: Vec<Item> = Vec::new();
         let (mut online, mut offline): (Vec<&str>, Vec<&str>) = (Vec::new(), Vec::new());
         for node in self.nodes() {
-            let is_plain: bool =
+            let is_plain =
                 !self.options.shows_detail && !self.options.groups_by_node && self.health(node) == "green";
             match self.node_word(node) {
                 "online" if is_plain => online.push(&node.name),
@@ -62,7 +62,7 @@ impl<'a> View<'a> {
     }
 
     fn node_item(&self, node: &NodeState, word: &str) -> Item {
-        let mut line: String = format!("Node {}: {word}", self.node_label(&node.name));
+        let mut line = format!("Node {}: {word}", self.node_label(&node.name));
         if self.health(node) != "green" {
             line += &format!(" (health is {})", self.health(node).to_uppercase());
         }
@@ -72,7 +72,7 @@ impl<'a> View<'a> {
         if !self.options.groups_by_node {
             return Item::line(line);
         }
-        let resources: Vec<&ResourceState> = self.selected_on(&node.name);
+        let resources = self.selected_on(&node.name);
         let lines: Vec<String> = if self.options.is_brief {
             let counts = by_agent(&resources).into_iter();
             counts.map(|(agent, members)| format!("{}\t({agent}):\tActive ", members.len())).collect()
@@ -84,7 +84,7 @@ impl<'a> View<'a> {
 
     /// The primitive instances on a node that the resource filter lets through, in the order of its history.
     pub fn selected_on(&self, node: &str) -> Vec<&'a ResourceState> {
-        let mut selected: Vec<&ResourceState> = self.running_on(node);
+        let mut selected = self.running_on(node);
         selected.retain(|primitive| self.is_primitive_selected(&primitive.id));
         let histories =
             || self.status.nodes.iter().filter(|own| own.name == node).flat_map(|own| &own.resources);
@@ -97,7 +97,7 @@ impl<'a> View<'a> {
     /// The online nodes that have attributes to show.
     pub fn node_attributes(&self) -> Vec<(&'a NodeState, Vec<NodeAttribute<'a>>)> {
         let attributes = |node: &'a NodeState| -> Vec<NodeAttribute<'a>> {
-            let pings: Vec<(String, i64)> = self.ping_attributes(node);
+            let pings = self.ping_attributes(node);
             let is_hidden = |name: &str| HIDDEN_ATTRIBUTES.iter().any(|prefix| name.starts_with(prefix));
             let shown = node.attributes.iter().filter(|(name, _)| !is_hidden(name));
             let expected = |name: &str| pings.iter().find(|(own, _)| own == name).map(|(_, value)| *value);
@@ -112,11 +112,10 @@ impl<'a> View<'a> {
         let running = self.running_on(&node.name).into_iter().filter_map(|own| self.primitive(&own.name));
         let pings = running.filter(|primitive| matches!(primitive.agent.name.as_str(), "ping" | "pingd"));
         let attribute = |primitive: &Primitive| {
-            let parameters: Attributes = evaluate(&primitive.parameters, &node.attributes);
-            let hosts: usize =
-                parameters.get("host_list").map_or(0, |hosts| hosts.split_whitespace().count());
+            let parameters = evaluate(&primitive.parameters, &node.attributes);
+            let hosts = parameters.get("host_list").map_or(0, |hosts| hosts.split_whitespace().count());
             let multiplier: Option<i64> = parameters.get("multiplier").and_then(|text| text.parse().ok());
-            let name: String = parameters.get("name").map_or("pingd", String::as_str).to_owned();
+            let name = parameters.get("name").map_or("pingd", String::as_str).to_owned();
             (name, multiplier.unwrap_or(1).saturating_mul(hosts as i64))
         };
         pings.map(attribute).collect()
@@ -125,7 +124,7 @@ impl<'a> View<'a> {
     pub fn attribute_section(&self) -> Option<Item> {
         let line = |NodeAttribute { name, value, expected }: NodeAttribute<'_>| {
             let actual: i64 = Score::parse(value).unwrap_or_default().value().into();
-            let verdict: String = match expected {
+            let verdict = match expected {
                 Some(_) if actual <= 0 => "\t: Connectivity is lost".to_owned(),
                 Some(full) if actual < full => format!("\t: Connectivity is degraded (Expected={full})"),
                 _ => String::new(),
@@ -133,7 +132,7 @@ impl<'a> View<'a> {
             Item::line(format!("{name:<32}\t: {value:<10}{verdict}"))
         };
         let nodes = self.node_attributes().into_iter().map(|(node, attributes)| {
-            let heading: String = format!("Node: {}", self.node_label(&node.name));
+            let heading = format!("Node: {}", self.node_label(&node.name));
             Item::list(heading, attributes.into_iter().map(line).collect())
         });
         Item::list_if_any("Node Attributes", nodes.collect())
@@ -142,7 +141,7 @@ impl<'a> View<'a> {
     /// The last constraint and node come first, as in Pacemaker.
     pub fn bans(&self) -> Vec<Ban<'a>> {
         let is_selected = |location: &&Location| {
-            let top: Option<&str> = self.top(&location.resource).map(|top| top.id());
+            let top = self.top(&location.resource).map(|top| top.id());
             self.options.names_resource(&location.resource)
                 || top.is_some_and(|id| self.options.names_resource(id))
         };
@@ -157,7 +156,7 @@ impl<'a> View<'a> {
             ValueSource::Meta => self.resource_options(&location.resource).meta.get(name).cloned(),
             _ => evaluate(&self.primitive(&location.resource)?.parameters, &node.attributes).remove(name),
         };
-        let (id, score): (&str, Score) = match &location.score {
+        let (id, score) = match &location.score {
             LocationScore::Node { node: name, score } if name.eq_ignore_ascii_case(&node.name) => {
                 (&location.id, *score)
             }
@@ -165,20 +164,19 @@ impl<'a> View<'a> {
                 (id, *score)
             }
             LocationScore::Attribute { id, rule, attribute } if rule.matches(&node.attributes, &setting) => {
-                let value: Option<&String> = node.attributes.get(attribute);
+                let value = node.attributes.get(attribute);
                 (id, value.map_or(Some(Score::MINUS_INFINITY), |value| Score::parse(value))?)
             }
             _ => return None,
         };
-        let is_for_promotion: bool = location.role == Some(Role::Promoted);
-        let ban: Ban<'a> =
-            Ban { id, resource: &location.resource, node: &node.name, score, is_for_promotion };
+        let is_for_promotion = location.role == Some(Role::Promoted);
+        let ban = Ban { id, resource: &location.resource, node: &node.name, score, is_for_promotion };
         (score < Score::ZERO).then_some(ban)
     }
 
     pub fn ban_section(&self) -> Option<Item> {
         let lines = self.bans().into_iter().map(|Ban { id, resource, node, is_for_promotion, .. }| {
-            let role: &str = if is_for_promotion { "in Promoted role " } else { "" };
+            let role = if is_for_promotion { "in Promoted role " } else { "" };
             Item::line(format!("{id}\tprevents {resource} from running {role}on {}", self.node_label(node)))
         });
         Item::list_if_any("Negative Location Constraints", lines.collect())

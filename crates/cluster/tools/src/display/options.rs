@@ -78,7 +78,7 @@ impl Section {
 
     /// What the text has unless options say otherwise.
     pub fn usual() -> BTreeSet<Self> {
-        let below: &[Self] = &[
+        let below = &[
             Self::Nodes,
             Self::Resources,
             Self::Reasons,

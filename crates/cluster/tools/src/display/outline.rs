@@ -30,7 +30,7 @@ impl Item {
 
     /// The text with indentation and bullets. An item at depth 0 has neither.
     pub fn render(&self, depth: usize) -> String {
-        let mut text: String = String::new();
+        let mut text = String::new();
         self.write(&mut text, depth);
         text
     }
@@ -44,8 +44,8 @@ impl Item {
     }
 
     fn write(&self, text: &mut String, depth: usize) {
-        let bullet: &str = if depth == 0 { "" } else { "* " };
-        let colon: &str = if self.has_colon { ":" } else { "" };
+        let bullet = if depth == 0 { "" } else { "* " };
+        let colon = if self.has_colon { ":" } else { "" };
         let _ = writeln!(text, "{:1$}{bullet}{2}{colon}", "", depth * 2, self.text);
         self.children.iter().flatten().for_each(|child| child.write(text, depth + 1));
     }

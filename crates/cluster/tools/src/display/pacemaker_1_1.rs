@@ -14,10 +14,9 @@ const RULE: &str = "============";
 
 /// The header, the nodes and the resources.
 pub fn status(snapshot: &Snapshot, view: &View<'_>) -> String {
-    let (stack, version): (&str, Option<&str>) = snapshot.software();
-    let coordinator: &str = view.coordinator().map_or("NONE", |node| &node.name);
-    let mut text: String =
-        format!("{RULE}\nLast updated: {}\nStack: {stack}\n", format_time(snapshot.now_s()));
+    let (stack, version) = snapshot.software();
+    let coordinator = view.coordinator().map_or("NONE", |node| &node.name);
+    let mut text = format!("{RULE}\nLast updated: {}\nStack: {stack}\n", format_time(snapshot.now_s()));
     let _ = writeln!(text, "Current DC: {coordinator} - {}", view.partition());
     let _ = writeln!(text, "Version: {}", version.unwrap_or("unknown"));
     let _ = writeln!(text, "{0} Nodes configured, {0} expected votes", view.state.nodes.len());
@@ -30,7 +29,7 @@ pub fn status(snapshot: &Snapshot, view: &View<'_>) -> String {
 }
 
 fn resource(text: &mut String, view: &View<'_>, resource: &ResourceState, indent: &str) {
-    let id: &str = &resource.id;
+    let id = &resource.id;
     match &resource.kind {
         ResourceKind::Primitive(Agent { class, provider, name }) => {
             let provider: String =
@@ -42,9 +41,9 @@ fn resource(text: &mut String, view: &View<'_>, resource: &ResourceState, indent
             resource.children.iter().for_each(|member| self::resource(text, view, member, "     "));
         }
         ResourceKind::Clone { is_promotable, .. } => {
-            let (kind, started): (&str, &str) =
+            let (kind, started) =
                 if *is_promotable { ("Master/Slave Set", "Slaves") } else { ("Clone Set", "Started") };
-            let child: &str = view.top(id).and_then(Resource::as_clone).map_or("", |clone| clone.child.id());
+            let child = view.top(id).and_then(Resource::as_clone).map_or("", |clone| clone.child.id());
             let _ = writeln!(text, "{indent}{kind}: {id} [{child}]");
             for word in ["Masters", started, "Stopped"] {
                 let nodes =
@@ -73,7 +72,7 @@ fn clone_word<'w>(
 }
 
 fn state(view: &View<'_>, primitive: &ResourceState) -> String {
-    let word: String = match (primitive.is_failed, primitive.is_blocked) {
+    let word = match (primitive.is_failed, primitive.is_blocked) {
         (true, true) => "FAILED (blocked)".to_owned(),
         (true, false) => "FAILED".to_owned(),
         (false, _) => view.role_word(primitive),

@@ -38,7 +38,7 @@ pub fn reasons<'a>(snapshot: &Snapshot, view: &View<'a>) -> Vec<(&'a str, String
             let Some(shortfall) = shortfall(view, primitive, resource.as_clone(), &instances) else {
                 continue;
             };
-            let reason: Option<String> = reported(snapshot, primitive, &instances)
+            let reason = reported(snapshot, primitive, &instances)
                 .or_else(|| scheduled(&transition, &instances, shortfall));
             found.extend(reason.map(|reason| (primitive.id.as_str(), reason)));
         }
@@ -57,7 +57,7 @@ fn shortfall(
         || instances.iter().filter(|own| own.role > Role::Stopped && own.running_on.iter().any(is_reachable));
     let available =
         view.state.nodes.iter().filter(|node| node.is_online && !node.is_standby && !node.is_ping);
-    let target: TargetRole = primitive.options.target_role;
+    let target = primitive.options.target_role;
     match clone {
         _ if target == TargetRole::Stopped => None,
         _ if running().all(|instance| instance.is_failed) => Some(Shortfall::NotRunning),
@@ -70,8 +70,8 @@ fn shortfall(
             Some(Shortfall::NotPromoted)
         }
         Some(clone) => {
-            let configured: usize = instances.iter().filter(|instance| !instance.is_orphan).count();
-            let room: usize = if clone.is_unique { usize::MAX } else { available.count() };
+            let configured = instances.iter().filter(|instance| !instance.is_orphan).count();
+            let room = if clone.is_unique { usize::MAX } else { available.count() };
             (running().count() < configured.min(room)).then_some(Shortfall::TooFew)
         }
         None => None,
@@ -80,7 +80,7 @@ fn shortfall(
 
 /// What the daemon knows beyond the scheduler's input.
 fn reported(snapshot: &Snapshot, primitive: &Primitive, instances: &[&ResourceState]) -> Option<String> {
-    let daemon: &cluster_manager_api::Status = snapshot.daemon()?;
+    let daemon = snapshot.daemon()?;
     let mut ids = [&primitive.id].into_iter().chain(instances.iter().map(|instance| &instance.id));
     if let Some(obstacle) = ids.find_map(|id| daemon.obstacles.get(id)) {
         return Some(obstacle.clone());
@@ -97,8 +97,7 @@ fn scheduled(transition: &Transition, instances: &[&ResourceState], shortfall: S
     let placements: Vec<&Placement> = transition.placements.iter().filter(|own| own.name == name).collect();
     let is_sound = |own: &&&ResourceState| own.role > Role::Stopped && !own.is_failed;
     let lacks_instance = |node: &String| {
-        let running: usize =
-            instances.iter().filter(is_sound).filter(|own| own.running_on.contains(node)).count();
+        let running = instances.iter().filter(is_sound).filter(|own| own.running_on.contains(node)).count();
         running < placements.iter().filter(|own| own.node.as_ref() == Some(node)).count()
     };
     let is_due = |placement: &&&Placement| match shortfall {
@@ -110,14 +109,13 @@ fn scheduled(transition: &Transition, instances: &[&ResourceState], shortfall: S
     due.sort_by_cached_key(|node| natural_key(node));
     due.dedup();
     if !due.is_empty() {
-        let verb: &str = if shortfall == Shortfall::NotPromoted { "be promoted" } else { "start" };
+        let verb = if shortfall == Shortfall::NotPromoted { "be promoted" } else { "start" };
         let fenced = transition.changes.iter().filter_map(|change| match change {
             Change::Fence { node, action, .. } if *action != "on" => Some(node.as_str()),
             _ => None,
         });
-        let fenced: String = fenced.collect::<Vec<&str>>().join(", ");
-        let condition: String =
-            if fenced.is_empty() { fenced } else { format!(", after the fencing of {fenced}") };
+        let fenced = fenced.collect::<Vec<&str>>().join(", ");
+        let condition = if fenced.is_empty() { fenced } else { format!(", after the fencing of {fenced}") };
         return Some(format!("{DUE} {verb} on {}{condition}", due.join(", ")));
     }
     let is_relevant = |placement: &&&Placement| match shortfall {

@@ -18,13 +18,12 @@ pub enum NodeName {
 impl View<'_> {
     /// `None` where the resources are all listed under their nodes.
     pub fn resource_section(&self, node_name: NodeName) -> Option<Item> {
-        let (heading, if_empty): (&str, &str) =
-            match (self.options.groups_by_node, self.options.shows_inactive) {
-                (true, false) => return None,
-                (true, true) => ("Inactive Resources", "No inactive resources"),
-                (false, true) => ("Full List of Resources", "No resources"),
-                (false, false) => ("Active Resources", "No active resources"),
-            };
+        let (heading, if_empty) = match (self.options.groups_by_node, self.options.shows_inactive) {
+            (true, false) => return None,
+            (true, true) => ("Inactive Resources", "No inactive resources"),
+            (false, true) => ("Full List of Resources", "No resources"),
+            (false, false) => ("Active Resources", "No active resources"),
+        };
         let is_counted = |resource: &&ResourceState| {
             self.options.is_brief
                 && !self.options.groups_by_node
@@ -32,7 +31,7 @@ impl View<'_> {
         };
         let (counted, listed): (Vec<&ResourceState>, Vec<&ResourceState>) =
             self.listed_resources().partition(is_counted);
-        let mut items: Vec<Item> = self.counted_by_agent(&counted, self.options.shows_inactive);
+        let mut items = self.counted_by_agent(&counted, self.options.shows_inactive);
         items.extend(listed.into_iter().filter_map(|resource| self.resource(resource, node_name, false)));
         if items.is_empty() {
             items.push(Item::line(if_empty));
@@ -52,11 +51,10 @@ impl View<'_> {
 
     pub fn primitive_line(&self, primitive: &ResourceState, node_name: NodeName) -> String {
         let nodes: &[String] = &primitive.running_on;
-        let node: Option<&String> =
-            nodes.first().filter(|_| nodes.len() == 1 && node_name == NodeName::Shown);
+        let node = nodes.first().filter(|_| nodes.len() == 1 && node_name == NodeName::Shown);
         let node = node
             .or(primitive.locked_to.as_ref().filter(|_| nodes.is_empty() && node_name == NodeName::Shown));
-        let mut line: String = format!("{}\t({}):\t ", self.printable_id(&primitive.id), agent(primitive));
+        let mut line = format!("{}\t({}):\t ", self.printable_id(&primitive.id), agent(primitive));
         if primitive.is_orphan {
             line += "ORPHANED ";
         }
@@ -67,12 +65,12 @@ impl View<'_> {
         };
         line.extend(node.map(|node| format!(" {node}")));
         if nodes.is_empty() {
-            let probe: Option<i32> = self.failed_probe(&primitive.name, None);
+            let probe = self.failed_probe(&primitive.name, None);
             line.extend(probe.map(|code| format!(" ({}) ", exit_code::describe(code))));
         }
-        let is_unclean: bool =
+        let is_unclean =
             node.and_then(|name| self.node(name)).is_some_and(|node| node.is_unclean && !node.is_online);
-        let is_kept_unpromoted: bool =
+        let is_kept_unpromoted =
             self.target_role(primitive) == TargetRole::Unpromoted && self.is_promotable(primitive);
         line += &flags(&[
             (is_unclean, "UNCLEAN"),
@@ -97,18 +95,18 @@ impl View<'_> {
 
     /// The members of a group that are shown.
     pub fn members<'r>(&self, group: &'r ResourceState, is_in_clone: bool) -> Vec<&'r ResourceState> {
-        let is_whole: bool = is_in_clone || self.options.names_resource(&group.name);
+        let is_whole = is_in_clone || self.options.names_resource(&group.name);
         let members = group.children.iter().filter(|member| is_whole || self.is_selected(member));
         members.filter(|member| !self.is_elsewhere(member)).collect()
     }
 
     fn group(&self, group: &ResourceState, node_name: NodeName, is_in_clone: bool) -> Option<Item> {
-        let mut members: Vec<&ResourceState> = self.members(group, is_in_clone);
-        let all: Vec<&ResourceState> = members.clone();
+        let mut members = self.members(group, is_in_clone);
+        let all = members.clone();
         members.retain(|member| self.options.shows_inactive || self.is_partly_active(member));
-        let hidden: usize = all.len() - members.len();
-        let inactive: String = format!("{} inactive", plural(hidden, "member"));
-        let notes: String = flags(&[
+        let hidden = all.len() - members.len();
+        let inactive = format!("{} inactive", plural(hidden, "member"));
+        let notes = flags(&[
             (hidden > 0, &inactive),
             (!group.is_managed, "unmanaged"),
             (self.is_disabled(group), "disabled"),
@@ -125,7 +123,7 @@ impl View<'_> {
 
     /// The instances of a clone that the filters let through.
     pub fn instances<'r>(&self, clone: &'r ResourceState) -> impl Iterator<Item = &'r ResourceState> {
-        let is_whole: bool = self.options.names_resource(&clone.id);
+        let is_whole = self.options.names_resource(&clone.id);
         let instances = clone.children.iter().filter(move |instance| is_whole || self.is_selected(instance));
         instances.filter(|instance| !self.is_elsewhere(instance))
     }
@@ -140,8 +138,8 @@ impl View<'_> {
         let mut items: Vec<Item> = Vec::new();
         let (mut promoted, mut started): (Vec<&str>, Vec<&str>) = (Vec::new(), Vec::new());
         for instance in self.instances(clone) {
-            let is_active: bool = self.is_partly_active(instance);
-            let is_listed: bool = self.options.shows_detail
+            let is_active = self.is_partly_active(instance);
+            let is_listed = self.options.shows_detail
                 || if is_unique { is_active || !instance.is_orphan } else { self.is_unusual(instance) };
             match instance.running_on.first() {
                 _ if is_listed => items.extend(self.resource(instance, node_name, true)),
@@ -150,26 +148,26 @@ impl View<'_> {
                 _ => {}
             }
         }
-        let active: usize = promoted.len() + started.len();
+        let active = promoted.len() + started.len();
         let started_word: &str = match self.target_role(clone) {
             _ if !is_promotable => "Started",
             TargetRole::Unpromoted => "Unpromoted (target-role)",
             _ => "Unpromoted",
         };
         items.extend([("Promoted", promoted), (started_word, started)].into_iter().filter_map(node_list));
-        let top: Option<&Resource> = self.top(&clone.id);
-        let max: Option<usize> = top.and_then(|top| top.as_clone()?.max);
-        let has_lists: bool = !is_unique && !self.options.shows_detail;
+        let top = self.top(&clone.id);
+        let max = top.and_then(|top| top.as_clone()?.max);
+        let has_lists = !is_unique && !self.options.shows_detail;
         if self.options.shows_inactive && has_lists && max.unwrap_or(self.state.nodes.len()) > active {
             items.extend(self.stopped_instances(clone));
         }
-        let notes: String = flags(&[
+        let notes = flags(&[
             (is_promotable, "promotable"),
             (is_unique, "unique"),
             (!clone.is_managed, "unmanaged"),
             (self.is_disabled(clone), "disabled"),
         ]);
-        let child: &str = top.and_then(Resource::as_clone).map_or("", |clone| clone.child.id());
+        let child = top.and_then(Resource::as_clone).map_or("", |clone| clone.child.id());
         Item::list_if_any(format!("Clone Set: {} [{child}]{notes}", clone.id), items)
     }
 
@@ -193,9 +191,8 @@ impl View<'_> {
         for node in
             self.nodes().filter(|node| is_eligible(&node.name) && !clone.running_on.contains(&node.name))
         {
-            let child: Option<&ResourceState> = clone.children.first();
-            let word: String = match child.and_then(|child| self.failed_probe(&child.name, Some(&node.name)))
-            {
+            let child = clone.children.first();
+            let word = match child.and_then(|child| self.failed_probe(&child.name, Some(&node.name))) {
                 Some(code) => format!("Stopped ({})", exit_code::describe(code)),
                 None if child.is_some_and(|child| self.is_disabled(child)) => "Stopped (disabled)".to_owned(),
                 None => "Stopped".to_owned(),
@@ -213,7 +210,7 @@ impl View<'_> {
             for node in members.iter().flat_map(|member| &member.running_on) {
                 *active.entry(node).or_default() += 1;
             }
-            let total: String = if shows_total { format!("/{}", members.len()) } else { String::new() };
+            let total = if shows_total { format!("/{}", members.len()) } else { String::new() };
             if active.is_empty() {
                 items.push(Item::line(format!("0{total}\t({agent}):\tActive")));
             }

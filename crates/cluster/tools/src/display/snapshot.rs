@@ -96,17 +96,17 @@ impl Source {
         let Self { cib, daemon } = self;
         // Only the daemon holds resources. A file is shown as Pacemaker would treat it.
         let read = if daemon.is_some() { cluster_cib::read } else { cluster_cib::read_without_holds };
-        let mut reading: Reading = read(&cib, now);
-        let now_s: i64 = now.timestamp().as_second();
-        let is_fencing_enabled: bool = reading.configuration.options.is_fencing_enabled;
-        let status: Status = match &daemon {
+        let mut reading = read(&cib, now);
+        let now_s = now.timestamp().as_second();
+        let is_fencing_enabled = reading.configuration.options.is_fencing_enabled;
+        let status = match &daemon {
             Some(daemon) => {
                 adapt_to_daemon(&mut reading.configuration, daemon);
                 daemon.section(&reading.configuration)
             }
             None => cluster_cib::read_status(&cib)?,
         };
-        let state: ClusterState = match &daemon {
+        let state = match &daemon {
             Some(daemon) => observe_daemon(&reading.configuration, &status, daemon, now_s),
             None => observe(&reading.configuration, &status, now_s),
         };
@@ -140,7 +140,7 @@ fn observe_daemon(
     daemon: &cluster_manager_api::Status,
     now_s: i64,
 ) -> ClusterState {
-    let mut configuration: Cow<'_, Configuration> = Cow::Borrowed(configuration);
+    let mut configuration = Cow::Borrowed(configuration);
     if !daemon.unclean.is_empty() && !configuration.options.is_fencing_enabled {
         // Resources count as active on a lost node only while fencing is enabled. A failed stop still only blocks.
         let Configuration { options, resources, .. } = configuration.to_mut();
@@ -152,7 +152,7 @@ fn observe_daemon(
             stop.on_fail = stop.on_fail.filter(|on_fail| *on_fail != OnFail::Fence).or(Some(OnFail::Block));
         }
     }
-    let mut state: ClusterState = observe(&configuration, status, now_s);
+    let mut state = observe(&configuration, status, now_s);
     for node in state.nodes.iter_mut().filter(|node| !node.is_online) {
         // Without quorum, the state of an absent node is unknown.
         node.is_unclean = daemon.unclean.contains_key(&node.name) || !daemon.has_quorum && !node.is_standby;
@@ -180,8 +180,8 @@ impl Snapshot {
 
     /// The same with the fencing history. Files and daemons of release 0.1.0 have none.
     pub fn load_with_history() -> Result<Self, LoadError> {
-        let snapshot: Self = Self::load()?;
-        let history: Option<Vec<Event>> = snapshot.daemon().and_then(|_| fencing::history(false).ok());
+        let snapshot = Self::load()?;
+        let history = snapshot.daemon().and_then(|_| fencing::history(false).ok());
         Ok(Self { fencing_history: history.unwrap_or_default(), ..snapshot })
     }
 
@@ -248,8 +248,7 @@ impl Snapshot {
 
     /// The ids that a tag stands for.
     pub fn tagged(&self, tag: &str) -> Option<Vec<&str>> {
-        let tag: &Element =
-            self.cib.child("configuration")?.child("tags")?.all("tag").find(|own| own.id() == tag)?;
+        let tag = self.cib.child("configuration")?.child("tags")?.all("tag").find(|own| own.id() == tag)?;
         Some(tag.all("obj_ref").map(Element::id).collect())
     }
 

@@ -1,6 +1,6 @@
 //! The whole status as text.
 
-use cluster_model::{ClusterOptions, NoQuorumPolicy};
+use cluster_model::NoQuorumPolicy;
 use cluster_scheduler::NodeState;
 
 use super::history::format_time;
@@ -13,13 +13,12 @@ use super::{fencing, pacemaker_1_1, reasons};
 
 /// The output of `crm_mon --one-shot`.
 pub fn status_text(snapshot: &Snapshot, options: &Options) -> String {
-    let view: View<'_> = snapshot.view(options);
+    let view = snapshot.view(options);
     let section = |section: Section, item: &dyn Fn() -> Option<Item>| {
         options.has(section).then(item).flatten().map(|item| item.render(0))
     };
     // The tutorial dates from 2013 and shows Pacemaker 1.1's output.
-    let mut blocks: Vec<Option<String>> = if std::env::var_os("LOCKSTEP_ERA").is_some_and(|era| era == "2013")
-    {
+    let mut blocks = if std::env::var_os("LOCKSTEP_ERA").is_some_and(|era| era == "2013") {
         vec![Some(pacemaker_1_1::status(snapshot, &view))]
     } else {
         vec![
@@ -45,7 +44,7 @@ pub fn status_text(snapshot: &Snapshot, options: &Options) -> String {
 }
 
 fn summary(snapshot: &Snapshot, view: &View<'_>) -> Option<Item> {
-    let (stack, version): (&str, Option<&str>) = snapshot.software();
+    let (stack, version) = snapshot.software();
     let mut lines: Vec<String> = Vec::new();
     if view.options.has(Section::Stack) {
         lines.push(format!("Stack: {stack}"));
@@ -64,7 +63,7 @@ fn summary(snapshot: &Snapshot, view: &View<'_>) -> Option<Item> {
     }
     if view.options.has(Section::Times) {
         lines.push(format!("Last updated: {}", format_time(snapshot.now_s())));
-        let parts: [(&str, &str); 4] = [
+        let parts = [
             ("", "cib-last-written"),
             (" by ", "update-user"),
             (" via ", "update-client"),
@@ -75,7 +74,7 @@ fn summary(snapshot: &Snapshot, view: &View<'_>) -> Option<Item> {
     }
     if view.options.has(Section::Counts) {
         let Counts { configured, disabled, blocked } = view.counts();
-        let notes: String = flags(&[
+        let notes = flags(&[
             (disabled > 0, &format!("{disabled} DISABLED")),
             (blocked > 0, &format!("{blocked} BLOCKED from further action due to failure")),
         ]);
@@ -89,8 +88,8 @@ fn summary(snapshot: &Snapshot, view: &View<'_>) -> Option<Item> {
 }
 
 fn option_lines(snapshot: &Snapshot) -> [String; 3] {
-    let options: &ClusterOptions = &snapshot.configuration().options;
-    let policy: &str = match options.no_quorum_policy {
+    let options = &snapshot.configuration().options;
+    let policy = match options.no_quorum_policy {
         NoQuorumPolicy::Stop => "Stop ALL resources",
         NoQuorumPolicy::Freeze => "Freeze resources",
         NoQuorumPolicy::Ignore => "Ignore",
@@ -108,7 +107,7 @@ fn option_lines(snapshot: &Snapshot) -> [String; 3] {
 }
 
 fn data_loss_notice(snapshot: &Snapshot) -> Option<String> {
-    let notice: &str = "              *** Several nodes write to the same data without fencing ***\n  \
+    let notice = "              *** Several nodes write to the same data without fencing ***\n  \
         A network partition will cause data loss; this risk was accepted with --i-accept-data-loss\n";
     (snapshot.reading().accepts_data_loss && snapshot.reading().needs_fencing).then(|| notice.to_owned())
 }
@@ -133,8 +132,8 @@ impl View<'_> {
 
     /// The lines that say that the cluster runs no resources, or leaves them alone.
     pub fn management_notice(&self) -> Option<String> {
-        let options: &ClusterOptions = &self.configuration.options;
-        let notice: &str = "              *** Resource management is DISABLED ***\n  \
+        let options = &self.configuration.options;
+        let notice = "              *** Resource management is DISABLED ***\n  \
             The cluster will not attempt to start, stop or recover services\n";
         match options.is_in_maintenance {
             true => Some(notice.to_owned()),
@@ -155,10 +154,9 @@ pub fn one_line(view: &View<'_>) -> Result<String, String> {
     if !warnings.is_empty() {
         return Err(format!("CLUSTER WARN: {}", warnings.join(", ")));
     }
-    let standby: usize = nodes.iter().filter(|node| node.is_standby).count();
-    let maintenance: usize = nodes.iter().filter(|node| node.is_in_maintenance && !node.is_standby).count();
-    let mut parts: Vec<String> =
-        vec![format!("{} online", plural(nodes.len() - standby - maintenance, "node"))];
+    let standby = nodes.iter().filter(|node| node.is_standby).count();
+    let maintenance = nodes.iter().filter(|node| node.is_in_maintenance && !node.is_standby).count();
+    let mut parts = vec![format!("{} online", plural(nodes.len() - standby - maintenance, "node"))];
     parts.extend((standby > 0).then(|| plural(standby, "standby node")));
     parts.extend((maintenance > 0).then(|| plural(maintenance, "maintenance node")));
     parts.push(format!("{} configured", plural(view.counts().configured, "resource instance")));

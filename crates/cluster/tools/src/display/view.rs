@@ -44,7 +44,7 @@ pub fn primitives(resource: &ResourceState) -> impl Iterator<Item = &ResourceSta
 
 /// An id without the number of a clone instance.
 pub fn base_name(id: &str) -> &str {
-    let split: Option<(&str, &str)> = id.rsplit_once(':');
+    let split = id.rsplit_once(':');
     split.filter(|(_, number)| number.parse::<usize>().is_ok()).map_or(id, |(name, _)| name)
 }
 
@@ -61,8 +61,7 @@ impl<'a> View<'a> {
                 configured.insert(outer.id(), Configured { top, options: outer.options(), primitive: None });
             }
             for primitive in top.primitives() {
-                let entry: Configured<'_> =
-                    Configured { top, options: &primitive.options, primitive: Some(primitive) };
+                let entry = Configured { top, options: &primitive.options, primitive: Some(primitive) };
                 configured.insert(&primitive.id, entry);
             }
         }
@@ -111,8 +110,7 @@ impl<'a> View<'a> {
 
     /// The name under which a primitive instance is shown: only those of unique clones have a number.
     pub fn printable_id<'r>(&self, id: &'r str) -> &'r str {
-        let is_anonymous: bool =
-            self.top(id).and_then(Resource::as_clone).is_some_and(|clone| !clone.is_unique);
+        let is_anonymous = self.top(id).and_then(Resource::as_clone).is_some_and(|clone| !clone.is_unique);
         if is_anonymous { base_name(id) } else { id }
     }
 
@@ -186,8 +184,8 @@ impl<'a> View<'a> {
     /// The top-level resources that the resource section shows.
     pub fn listed_resources(&self) -> impl Iterator<Item = &'a ResourceState> {
         self.state.resources.iter().filter(|resource| {
-            let is_active: bool = self.is_partly_active(resource);
-            let is_wanted: bool = match self.options.groups_by_node {
+            let is_active = self.is_partly_active(resource);
+            let is_wanted = match self.options.groups_by_node {
                 true => !self.is_fully_active(resource),
                 false => is_active || self.options.shows_inactive,
             };
@@ -208,7 +206,7 @@ impl<'a> View<'a> {
 
     /// The worst of a node's health attributes, if the cluster heeds them: `red`, `yellow` or `green`.
     pub fn health(&self, node: &NodeState) -> &'static str {
-        let is_heeded: bool = self.configuration.options.health_strategy != HealthStrategy::None;
+        let is_heeded = self.configuration.options.health_strategy != HealthStrategy::None;
         let values = node.attributes.iter().filter(|(name, _)| is_heeded && name.starts_with("#health"));
         let colors: Vec<String> = values
             .map(|(_, value)| match Score::parse(value) {
@@ -233,7 +231,7 @@ impl<'a> View<'a> {
 
 /// Whether a probe found that the primitive cannot run on the node. That counts as stopped, not as a failure.
 pub fn is_unable(record: &OperationRecord) -> bool {
-    let lacks_something: bool = matches!(record.exit_code, exit_code::INSTALLED | exit_code::ARGS)
+    let lacks_something = matches!(record.exit_code, exit_code::INSTALLED | exit_code::ARGS)
         || record.execution == ExecutionStatus::NotInstalled;
     record.action == "monitor" && record.interval_ms == 0 && lacks_something
 }

@@ -1,8 +1,8 @@
 //! The status as XML, valid by Pacemaker's schema `crm_mon` of version 2.25.
 
 use cluster_cib::Element;
-use cluster_model::{ClusterOptions, NoQuorumPolicy, OperationRecord, Score, exit_code};
-use cluster_scheduler::{FailCount, FailedAction, NodeState, ResourceKind, ResourceState};
+use cluster_model::{NoQuorumPolicy, OperationRecord, Score, exit_code};
+use cluster_scheduler::{FailedAction, NodeState, ResourceKind, ResourceState};
 
 use super::fencing;
 use super::history::{History, action_name, format_iso_time, format_time, operation_key};
@@ -14,7 +14,7 @@ use super::view::{Counts, View};
 /// An element from its attributes, of which those without a value are left out.
 macro_rules! element {
     ($tag:literal $(, $name:literal $(= $value:expr)? $(=> $optional:expr)?)* $(,)? $(; $children:expr)?) => {{
-        let mut element: Element = Element::new($tag);
+        let mut element = Element::new($tag);
         $(
             $(element.set($name, $value.to_string());)?
             $($optional.into_iter().for_each(|value| element.set($name, value.to_string()));)?
@@ -26,7 +26,7 @@ macro_rules! element {
 
 /// The elements of `crm_mon`'s result.
 pub fn status_xml(snapshot: &Snapshot, options: &Options) -> Vec<Element> {
-    let view: View<'_> = snapshot.view(options);
+    let view = snapshot.view(options);
     let if_any = |element: Element| (!element.children.is_empty()).then_some(element);
     let section = |section: Section, element: &dyn Fn() -> Option<Element>| {
         options.has(section).then(element).flatten()
@@ -45,18 +45,18 @@ pub fn status_xml(snapshot: &Snapshot, options: &Options) -> Vec<Element> {
 }
 
 fn summary(snapshot: &Snapshot, view: &View<'_>) -> Element {
-    let (stack, version): (&str, Option<&str>) = snapshot.software();
+    let (stack, version) = snapshot.software();
     let header = |name: &str| snapshot.cib().get(name).unwrap_or_default();
     let Counts { configured, disabled, blocked } = view.counts();
-    let options: &ClusterOptions = &view.configuration.options;
-    let policy: &str = match options.no_quorum_policy {
+    let options = &view.configuration.options;
+    let policy = match options.no_quorum_policy {
         NoQuorumPolicy::Stop => "stop",
         NoQuorumPolicy::Freeze => "freeze",
         NoQuorumPolicy::Ignore => "ignore",
         NoQuorumPolicy::Demote => "demote",
         NoQuorumPolicy::Suicide => "suicide",
     };
-    let coordinator: Element = match view.coordinator() {
+    let coordinator = match view.coordinator() {
         Some(node) => element!(
             "current_dc",
             "present" = true,
@@ -68,7 +68,7 @@ fn summary(snapshot: &Snapshot, view: &View<'_>) -> Element {
         ),
         None => element!("current_dc", "present" = false),
     };
-    let parts: [(Section, Element); 7] = [
+    let parts = [
         (Section::Stack, element!("stack", "type" = stack)),
         (Section::Dc, coordinator),
         (Section::Times, element!("last_update", "time" = format_time(snapshot.now_s()))),
@@ -111,8 +111,7 @@ fn summary(snapshot: &Snapshot, view: &View<'_>) -> Element {
 
 impl View<'_> {
     fn node_xml(&self, node: &NodeState) -> Element {
-        let resources: Vec<&ResourceState> =
-            if self.options.groups_by_node { self.selected_on(&node.name) } else { Vec::new() };
+        let resources = if self.options.groups_by_node { self.selected_on(&node.name) } else { Vec::new() };
         element!("node", "name" = node.name, "id" = node.id, "online" = node.is_online, "standby" = node.is_standby,
             "standby_onfail" = node.is_standby_on_fail, "maintenance" = node.is_in_maintenance,
             "pending" = node.is_pending, "unclean" = node.is_unclean, "health" = self.health(node),
@@ -130,8 +129,7 @@ impl View<'_> {
     pub fn resource_xml(&self, resource: &ResourceState, is_in_clone: bool) -> Element {
         let configured =
             |resource: &ResourceState| self.resource_options(&resource.name).meta.get("target-role");
-        let target_role: Option<&String> =
-            configured(resource).or_else(|| configured(resource.children.first()?));
+        let target_role = configured(resource).or_else(|| configured(resource.children.first()?));
         let place = |node: &NodeState| {
             element!("node", "name" = node.name, "id" = node.id, "cached" = node.is_online)
         };
@@ -170,7 +168,7 @@ fn histories(view: &View<'_>) -> Element {
 }
 
 fn history(History { id, migration_threshold, failures, operations }: &History<'_>) -> Element {
-    let failures: Option<&FailCount> = failures.filter(|_| migration_threshold.is_some());
+    let failures = failures.filter(|_| migration_threshold.is_some());
     element!("resource_history", "id" = id, "orphan" = migration_threshold.is_none(),
         "migration-threshold" => migration_threshold.map(|threshold| threshold.value().max(0)),
         "fail-count" => failures.filter(|own| own.count > Score::ZERO).map(|own| own.count.value()),
@@ -188,8 +186,8 @@ fn operation(record: &OperationRecord) -> Element {
 }
 
 fn failure(failed: &FailedAction) -> Element {
-    let record: &OperationRecord = &failed.record;
-    let mut failure: Element = element!(
+    let record = &failed.record;
+    let mut failure = element!(
         "failure",
         "op_key" = operation_key(failed),
         "node" = failed.node,
@@ -200,7 +198,7 @@ fn failure(failed: &FailedAction) -> Element {
         "status" = record.execution.describe()
     );
     if let Some(at_s) = record.changed_s {
-        let timing: Element = element!(
+        let timing = element!(
             "failure",
             "last-rc-change" = format_iso_time(at_s),
             "queued" = 0,

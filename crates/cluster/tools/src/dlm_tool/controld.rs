@@ -7,7 +7,7 @@ use cluster_api::dlm::admin::{
 /// The lines of `dlm_tool ls` for a lockspace that is stopped.
 pub fn pending_change(pending: &PendingChange) -> String {
     let MembersChange { joined, left, failed }: MembersChange = pending.change;
-    let wait: String = match pending.wait {
+    let wait = match pending.wait {
         Wait::Ring => "ringid".to_owned(),
         Wait::Quorum => "quorum".to_owned(),
         Wait::Fencing => "fencing".to_owned(),
@@ -33,7 +33,7 @@ fn cause(cause: FenceCause) -> &'static str {
 
 /// `dlm_tool status`. The process ids of fence agents are not known, so they are 0.
 pub fn summary(status: &ControldStatus, now_s: u64, wall_s: i64) -> String {
-    let mut text: String = format!(
+    let mut text = format!(
         "cluster nodeid {} quorate {} ring seq {} {}\ndaemon now {now_s} fence_pid 0 {}\n",
         status.node,
         u8::from(status.is_quorate),
@@ -56,12 +56,12 @@ pub fn summary(status: &ControldStatus, now_s: u64, wall_s: i64) -> String {
     }
     for ControldNode { id, is_member, added_s, removed_s, fencing, .. } in &status.nodes {
         let FenceStatus { is_unseen, needed_for, actor, failed_s, fenced_s, fenced_wall_s, .. } = fencing;
-        let letter: char = match (is_member, is_unseen) {
+        let letter = match (is_member, is_unseen) {
             (true, _) => 'M',
             (false, true) => 'U',
             (false, false) => 'X',
         };
-        let actor: u32 = actor.filter(|_| needed_for.is_none()).unwrap_or(0);
+        let actor = actor.filter(|_| needed_for.is_none()).unwrap_or(0);
         text += &format!(
             "node {id} {letter} add {added_s} rem {removed_s} fail {failed_s} fence {fenced_s} at {actor} {fenced_wall_s}\n"
         );
@@ -74,7 +74,7 @@ pub fn verbose(status: &ControldStatus, now_s: u64) -> String {
     let lines = |values: &[(&str, u64)]| {
         values.iter().map(|(name, value)| format!("{name}={value}\n")).collect::<String>()
     };
-    let mut text: String = format!("our_nodeid {}\n", status.node);
+    let mut text = format!("our_nodeid {}\n", status.node);
     text += &lines(&[
         ("member_count", status.nodes.iter().filter(|node| node.is_member).count() as u64),
         ("daemon_ringid", status.daemon_ring),

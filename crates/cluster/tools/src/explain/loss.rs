@@ -1,9 +1,7 @@
 //! What the cluster would do if a node failed.
 
-use std::collections::BTreeSet;
-
 use cluster_model::{NoQuorumPolicy, Primitive, Role, Takeover};
-use cluster_scheduler::{ClusterState, NodeState, Placement, ResourceState, Transition, observe, schedule};
+use cluster_scheduler::{ClusterState, NodeState, Placement, Transition, observe, schedule};
 
 use super::{Cluster, Error, changes, clauses, list, placements, scores};
 use crate::display::{UnknownName, primitives};
@@ -22,25 +20,22 @@ pub fn explain(
     name: &str,
     is_named: bool,
 ) -> Result<Vec<String>, Error> {
-    let node: Option<&NodeState> =
-        cluster.view.state.nodes.iter().find(|node| node.name.eq_ignore_ascii_case(name));
-    let node: &NodeState = node.ok_or_else(|| UnknownName::node(name, cluster.configuration))?;
-    let lost: &str = &node.name;
+    let node = cluster.view.state.nodes.iter().find(|node| node.name.eq_ignore_ascii_case(name));
+    let node = node.ok_or_else(|| UnknownName::node(name, cluster.configuration))?;
+    let lost = &node.name;
     if !node.is_online {
         return Err(Error::Offline(lost.to_owned()));
     }
-    let quorum: Quorum = quorum(cluster, lost);
-    let now_s: i64 = cluster.snapshot.now_s();
+    let quorum = quorum(cluster, lost);
+    let now_s = cluster.snapshot.now_s();
     // The daemon also schedules as if the node were down, and delays the starts that need its fencing.
-    let mut simulation: Simulation<'_> =
-        Simulation::new(cluster.configuration, cluster.status.clone(), now_s);
+    let mut simulation = Simulation::new(cluster.configuration, cluster.status.clone(), now_s);
     simulation.take_down(lost)?;
     simulation.set_quorum(quorum.is_kept);
     let decide = if is_named { cluster_scheduler::explain } else { schedule };
-    let transition: Transition = decide(cluster.configuration, simulation.status(), now_s);
+    let transition = decide(cluster.configuration, simulation.status(), now_s);
     simulation.execute(&transition, &[])?;
-    let after: Outcome =
-        Outcome { transition, state: observe(cluster.configuration, simulation.status(), now_s) };
+    let after = Outcome { transition, state: observe(cluster.configuration, simulation.status(), now_s) };
 
     let was_there = |primitive: &Primitive| {
         cluster.instances(primitive).iter().any(|own| own.running_on.contains(&node.name))
@@ -48,9 +43,9 @@ pub fn explain(
     let is_affected = |primitive: &Primitive| {
         was_there(primitive) || changes(&after.transition, primitive).next().is_some()
     };
-    let mut outcome: String = String::new();
+    let mut outcome = String::new();
     for primitive in subject.iter().filter(|primitive| is_named || is_affected(primitive)) {
-        let future: String = match is_affected(primitive) {
+        let future = match is_affected(primitive) {
             true => after.describe(cluster, primitive),
             false => "is not affected".to_owned(),
         };
@@ -64,7 +59,7 @@ pub fn explain(
         .copied()
         .filter(|own| was_there(own) && after.places(cluster, own).iter().any(|(.., is_new)| *is_new))
         .collect();
-    let mut paragraphs: Vec<String> = vec![
+    let mut paragraphs = vec![
         format!("If {lost} were lost:\n{outcome}"),
         format!("{}\n{}", quorum.sentence, takeover(cluster, &taken_over, lost)),
     ];
@@ -83,15 +78,15 @@ fn quorum(cluster: &Cluster<'_>, lost: &str) -> Quorum {
             (status.total_votes().saturating_sub(own), status.needed_votes(), "")
         }
         None => {
-            let left: u32 = nodes.iter().filter(|node| node.is_online && node.name != lost).count() as u32;
+            let left = nodes.iter().filter(|node| node.is_online && node.name != lost).count() as u32;
             match nodes.len() as u32 {
                 2 => (left, 1, ", assuming `two_node` or a witness"),
                 all => (left, all / 2 + 1, ", assuming one vote for each node"),
             }
         }
     };
-    let is_kept: bool = left >= needed;
-    let verdict: &str = match cluster.configuration.options.no_quorum_policy {
+    let is_kept = left >= needed;
+    let verdict = match cluster.configuration.options.no_quorum_policy {
         _ if is_kept => "keeps quorum",
         NoQuorumPolicy::Ignore => "loses quorum, which no-quorum-policy=ignore disregards",
         _ => "loses quorum",
@@ -112,7 +107,7 @@ impl Outcome {
     /// Each node on which a primitive is then active, with its role, and whether it has to be started or promoted
     /// for that.
     fn places(&self, cluster: &Cluster<'_>, primitive: &Primitive) -> Vec<(&str, Role, bool)> {
-        let before: Vec<&ResourceState> = cluster.instances(primitive);
+        let before = cluster.instances(primitive);
         let is_new = |node: &String, role: Role| {
             let mut there = before.iter().filter(|own| own.running_on.contains(node));
             !there.any(|own| own.role == Role::Promoted || role != Role::Promoted)
@@ -124,10 +119,9 @@ impl Outcome {
 
     /// What becomes of a primitive, as the rest of a sentence.
     fn describe(&self, cluster: &Cluster<'_>, primitive: &Primitive) -> String {
-        let is_restarted: bool =
-            changes(&self.transition, primitive).any(|change| change.starts_with("restart"));
-        let places: Vec<(&str, Role, bool)> = self.places(cluster, primitive);
-        let is_moved: bool = cluster.instances(primitive).iter().any(|own| own.role > Role::Stopped);
+        let is_restarted = changes(&self.transition, primitive).any(|change| change.starts_with("restart"));
+        let places = self.places(cluster, primitive);
+        let is_moved = cluster.instances(primitive).iter().any(|own| own.role > Role::Stopped);
         let verb = |role: Role, is_new: bool| match role {
             Role::Promoted if is_new => "would be promoted on",
             Role::Started if is_new && is_moved => "would move to",
@@ -140,9 +134,9 @@ impl Outcome {
         let mut placed: Vec<&Placement> = placements(&self.transition, primitive).collect();
         placed.sort_by_key(|placement| placement.node.is_none());
         let obstacle: Option<&String> = placed.iter().find_map(|placement| placement.obstacle.as_ref());
-        let because: String = obstacle.map(|obstacle| format!(": {obstacle}")).unwrap_or_default();
-        let was_promoted: bool = cluster.instances(primitive).iter().any(|own| own.role == Role::Promoted);
-        let is_promoted: bool = places.iter().any(|(_, role, _)| *role == Role::Promoted);
+        let because = obstacle.map(|obstacle| format!(": {obstacle}")).unwrap_or_default();
+        let was_promoted = cluster.instances(primitive).iter().any(|own| own.role == Role::Promoted);
+        let is_promoted = places.iter().any(|(_, role, _)| *role == Role::Promoted);
         match clauses(places.iter().map(|&(node, role, is_new)| (verb(role, is_new), node)).collect()) {
             None => format!("would NOT run{because}"),
             Some(places) if was_promoted && !is_promoted => format!("{places}, but NOT promoted{because}"),
@@ -153,11 +147,11 @@ impl Outcome {
 
 /// What the primitives that other nodes take over have to wait for.
 fn takeover(cluster: &Cluster<'_>, taken_over: &[&Primitive], lost: &str) -> String {
-    let takeover: Takeover<'_> = Takeover::new(cluster.snapshot.configuration());
-    let needing_fencing: BTreeSet<&str> = takeover.needing_fencing();
+    let takeover = Takeover::new(cluster.snapshot.configuration());
+    let needing_fencing = takeover.needing_fencing();
     let (waiting, leased): (Vec<&str>, Vec<&str>) =
         taken_over.iter().map(|primitive| primitive.id.as_str()).partition(|id| needing_fencing.contains(id));
-    let mut text: String = String::new();
+    let mut text = String::new();
     if !leased.is_empty() {
         text += &format!(
             "No fencing is needed for {}: the takeover begins when the write lease of {lost} has expired.\n",
@@ -167,7 +161,7 @@ fn takeover(cluster: &Cluster<'_>, taken_over: &[&Primitive], lost: &str) -> Str
     if waiting.is_empty() {
         return text;
     }
-    let waiting: String = list(&waiting);
+    let waiting = list(&waiting);
     let devices = cluster.configuration.primitives().filter(|primitive| primitive.is_fence_device());
     let devices: Vec<&str> = devices.map(|device| device.id.as_str()).collect();
     text + &if !cluster.snapshot.is_fencing_enabled() {

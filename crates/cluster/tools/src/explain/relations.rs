@@ -17,14 +17,14 @@ pub fn explain(cluster: &Cluster<'_>, subject: &[&Primitive]) -> String {
         Some(last) => format!("{line}; {id} {}", cluster.whereabouts(last)),
         None => line,
     };
-    let (mut needs, mut needed): (Vec<String>, Vec<String>) = (Vec::new(), Vec::new());
+    let (mut needs, mut needed) = (Vec::new(), Vec::new());
     if let [primitive] = subject
         && let Some(top) = cluster.view.top(&primitive.id)
         && let Resource::Group(group) = top.as_clone().map_or(top, |clone| &clone.child)
         && (group.is_ordered || group.is_colocated)
     {
         for [first, then] in group.members.windows(2).map(|pair| [&pair[0].id, &pair[1].id]) {
-            let line: String = format!("{then} follows {first} in the group {}", group.id);
+            let line = format!("{then} follows {first} in the group {}", group.id);
             if *then == primitive.id {
                 needs.push(with_state(line, first));
             } else if *first == primitive.id {
@@ -66,7 +66,7 @@ fn colocation(Colocation { id, dependent, primary, score, node_attribute, .. }: 
         Some(Role::Unpromoted) => format!("the unpromoted {}", side.resource),
         _ => side.resource.clone(),
     };
-    let relation: &str = match *score {
+    let relation = match *score {
         Score::INFINITY => "must run with",
         Score::MINUS_INFINITY => "must not run with",
         score if score < Score::ZERO => "prefers not to run with",
@@ -74,7 +74,7 @@ fn colocation(Colocation { id, dependent, primary, score, node_attribute, .. }: 
     };
     let scope: String =
         node_attribute.as_ref().map(|name| format!(", by the node attribute {name}")).unwrap_or_default();
-    let weight: String = if score.is_infinite() { String::new() } else { format!(", score {score}") };
+    let weight = if score.is_infinite() { String::new() } else { format!(", score {score}") };
     format!("{} {relation} {}{scope} (colocation {id}{weight})", side(dependent), side(primary))
 }
 
@@ -86,9 +86,9 @@ fn order(Order { id, first, then, kind, .. }: &Order) -> String {
         OrderedAction::Demote => ("is demoted", "has been demoted"),
     };
     let names: Vec<&str> = first.iter().map(|side| side.resource.as_str()).collect();
-    let before: String = format!("{}{}", if names.len() > 1 { "one of " } else { "" }, list(&names));
-    let done: &str = first.first().map_or("", |side| verbs(side.action).1);
-    let (later, acts): (&str, &str) = (&then.resource, verbs(then.action).0);
+    let before = format!("{}{}", if names.len() > 1 { "one of " } else { "" }, list(&names));
+    let done = first.first().map_or("", |side| verbs(side.action).1);
+    let (later, acts) = (&then.resource, verbs(then.action).0);
     match kind {
         OrderKind::Mandatory => format!("{later} {acts} only after {before} {done} (order {id})"),
         OrderKind::Optional => format!("{later} {acts} after {before} {done}, if both are due (order {id})"),

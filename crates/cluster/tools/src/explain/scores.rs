@@ -19,16 +19,14 @@ struct Row<'a> {
 /// The table for its placement and, in a promotable clone, the one for its promotion.
 pub fn tables(transition: &Transition, view: &View<'_>, primitive: &Primitive) -> Vec<String> {
     let instances: Vec<&Placement> = placements(transition, primitive).collect();
-    let id: &str = &primitive.id;
+    let id = &primitive.id;
     let placement = view.state.nodes.iter().filter_map(|node| {
-        let there: Option<&&Placement> = instances.iter().find(|own| own.node.as_ref() == Some(&node.name));
-        let instance: &Placement =
-            there.or(instances.iter().find(|own| own.node.is_none())).or(instances.first())?;
+        let there = instances.iter().find(|own| own.node.as_ref() == Some(&node.name));
+        let instance = there.or(instances.iter().find(|own| own.node.is_none())).or(instances.first())?;
         Some(row(transition, instance, &node.name, there.is_some(), false))
     });
-    let heading: String =
-        format!("Where {id} can run. The highest score wins, and a negative one rules a node out:");
-    let mut tables: Vec<String> = vec![table(&heading, placement.collect())];
+    let heading = format!("Where {id} can run. The highest score wins, and a negative one rules a node out:");
+    let mut tables = vec![table(&heading, placement.collect())];
     if view.top(id).and_then(Resource::as_clone).is_some_and(|clone| clone.is_promotable) {
         let promotion = instances.iter().filter_map(|instance| {
             Some(row(transition, instance, instance.node.as_ref()?, instance.role == Role::Promoted, true))
@@ -53,9 +51,9 @@ fn row<'a>(
             && own.node.as_deref() == Some(node)
             && own.is_for_promotion == is_for_promotion
     });
-    let sum: Score = causes.iter().fold(Score::ZERO, |sum, (score, _)| sum + *score);
+    let sum = causes.iter().fold(Score::ZERO, |sum, (score, _)| sum + *score);
     // The scheduler's own score for a node does not always show that the node is unavailable.
-    let score: Score = total.filter(|_| sum != Score::MINUS_INFINITY).map_or(sum, |total| total.score);
+    let score = total.filter(|_| sum != Score::MINUS_INFINITY).map_or(sum, |total| total.score);
     Row { nodes: vec![node], is_chosen, score, causes }
 }
 
@@ -72,15 +70,15 @@ fn table(heading: &str, mut each: Vec<Row<'_>>) -> String {
     if rows.is_empty() {
         return String::new();
     }
-    let mut text: String = format!("{heading}\n");
+    let mut text = format!("{heading}\n");
     for Row { nodes, is_chosen, score, causes } in &rows {
         text += &format!("  {}: {score}{}\n", list(nodes), if *is_chosen { ", chosen" } else { "" });
         for (score, cause) in causes {
-            let sign: &str = if *score > Score::ZERO { "+" } else { "" };
+            let sign = if *score > Score::ZERO { "+" } else { "" };
             text += &format!("    {:>9}  {cause}\n", format!("{sign}{score}"));
         }
     }
-    let lowest_chosen: Option<Score> = rows.iter().filter(|row| row.is_chosen).map(|row| row.score).min();
+    let lowest_chosen = rows.iter().filter(|row| row.is_chosen).map(|row| row.score).min();
     if rows.iter().any(|row| !row.is_chosen && Some(row.score) == lowest_chosen) {
         text += "  Among equal scores, the cluster spreads the load.\n";
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
@@ -37,7 +37,7 @@ fn is_no(value: &str) -> bool {
 impl Account {
     /// An empty value changes nothing.
     pub fn set(&mut self, name: &str, value: &str) {
-        let name: String = name.trim().to_ascii_lowercase().replace('-', "_").replace("tenant_", "project_");
+        let name = name.trim().to_ascii_lowercase().replace('-', "_").replace("tenant_", "project_");
         self.0.extend((!value.is_empty()).then(|| (name, value.to_owned())));
     }
 
@@ -52,9 +52,8 @@ impl Account {
     /// Takes a cloud from the first clouds.yaml that has it, and its secrets from the secure.yaml beside that.
     pub fn read_cloud(&mut self, name: &str) -> Result<(), AccountError> {
         // A systemd service has no HOME.
-        let user: Option<PathBuf> =
-            std::env::home_dir().map(|home| home.join(".config/openstack/clouds.yaml"));
-        let chosen: Option<PathBuf> = std::env::var_os("OS_CLIENT_CONFIG_FILE").map(PathBuf::from);
+        let user = std::env::home_dir().map(|home| home.join(".config/openstack/clouds.yaml"));
+        let chosen = std::env::var_os("OS_CLIENT_CONFIG_FILE").map(PathBuf::from);
         for path in chosen.into_iter().chain(user).chain(["/etc/openstack/clouds.yaml".into()]) {
             if self.read_yaml(&path, name)? {
                 return self.read_yaml(&path.with_file_name("secure.yaml"), name).map(drop);
@@ -68,9 +67,9 @@ impl Account {
         if !path.is_file() {
             return Ok(false);
         }
-        let text: String = std::fs::read_to_string(path).map_err(|why| file_error(path, why))?;
-        let document: Value = yaml::parse(&text).map_err(|why| file_error(path, why))?;
-        let cloud: &Value = &document["clouds"][name];
+        let text = std::fs::read_to_string(path).map_err(|why| file_error(path, why))?;
+        let document = yaml::parse(&text).map_err(|why| file_error(path, why))?;
+        let cloud = &document["clouds"][name];
         for (name, value) in [cloud, &cloud["auth"]].into_iter().filter_map(Value::as_object).flatten() {
             self.set(name, value.as_str().unwrap_or_default());
         }
@@ -79,11 +78,11 @@ impl Account {
 
     /// Takes the `OS_*` variables that a shell script sets.
     pub fn read_openrc(&mut self, path: &Path) -> Result<(), AccountError> {
-        let script: PathBuf = path.canonicalize().map_err(|why| file_error(path, why))?;
-        let mut shell: Command = Command::new("bash");
+        let script = path.canonicalize().map_err(|why| file_error(path, why))?;
+        let mut shell = Command::new("bash");
         shell.args(["-c", r#"set -a; . "$1" >&2; env -0"#, "openrc"]).arg(script).stdin(Stdio::null());
         shell.env_clear().envs(std::env::vars_os().filter(|(name, _)| name == "PATH" || name == "HOME"));
-        let output: Output = shell.output().map_err(|why| file_error(path, format!("bash: {why}")))?;
+        let output = shell.output().map_err(|why| file_error(path, format!("bash: {why}")))?;
         let variables = String::from_utf8_lossy(&output.stdout);
         for (name, value) in
             variables.split('\0').filter_map(|pair| pair.strip_prefix("OS_")?.split_once('='))
@@ -105,7 +104,7 @@ impl Account {
 
     /// The domain of the `user` or the `project`.
     fn domain(&self, of: &str) -> Value {
-        let id: Option<&str> = self.get(&format!("{of}_domain_id"));
+        let id = self.get(&format!("{of}_domain_id"));
         match (
             id,
             self.get(&format!("{of}_domain_name")),
@@ -125,32 +124,32 @@ impl Account {
 
     /// The body of the request for a token (Identity API v3).
     pub fn credentials(&self) -> Result<Value, AccountError> {
-        let has_secret: bool = self.get("application_credential_secret").is_some();
+        let has_secret = self.get("application_credential_secret").is_some();
         match self.get("auth_type").unwrap_or(if has_secret { "v3applicationcredential" } else { "password" })
         {
             "password" | "v3password" => {
-                let password: &str = self.get("password").ok_or(AccountError::NoPassword)?;
-                let mut user: Value = self.user()?;
+                let password = self.get("password").ok_or(AccountError::NoPassword)?;
+                let mut user = self.user()?;
                 user["password"] = password.into();
-                let project: Value = match self.get("project_id") {
+                let project = match self.get("project_id") {
                     Some(id) => json!({ "id": id }),
                     None => {
                         json!({ "name": self.get("project_name").unwrap_or("admin"), "domain": self.domain("project") })
                     }
                 };
-                let identity: Value = json!({ "methods": ["password"], "password": { "user": user } });
+                let identity = json!({ "methods": ["password"], "password": { "user": user } });
                 Ok(json!({ "auth": { "identity": identity, "scope": { "project": project } } }))
             }
             // An application credential belongs to one project, and the request must not name any.
             "v3applicationcredential" => {
-                let mut credential: Value = match self.get("application_credential_name") {
+                let mut credential = match self.get("application_credential_name") {
                     Some(name) if self.get("application_credential_id").is_none() => {
                         json!({ "name": name, "user": self.user()? })
                     }
                     _ => json!({ "id": self.require("application_credential_id")? }),
                 };
                 credential["secret"] = self.require("application_credential_secret")?.into();
-                let identity: Value =
+                let identity =
                     json!({ "methods": ["application_credential"], "application_credential": credential });
                 Ok(json!({ "auth": { "identity": identity } }))
             }

@@ -69,7 +69,7 @@ pub struct Server {
 impl Server {
     fn read(value: &Value) -> Option<Self> {
         let text = |key: &str| Some(value[key].as_str()?.to_owned());
-        let is_busy: bool = text("OS-EXT-STS:task_state").is_some();
+        let is_busy = text("OS-EXT-STS:task_state").is_some();
         Some(Self { id: text("id")?, name: text("name")?, status: text("status")?, is_busy })
     }
 
@@ -118,10 +118,10 @@ impl Cloud {
     /// # Errors
     /// If the identity service is unreachable or rejects the account, or the catalog has no compute service.
     pub fn log_in(http: Http, account: &Account) -> Result<Self, CloudError> {
-        let credentials: Value = account.credentials()?;
-        let base: &str = account.require("auth_url")?.trim_end_matches('/').trim_end_matches("/v3");
-        let response: Response = send(&http, "POST", &format!("{base}/v3/auth/tokens"), None, &credentials)?;
-        let interface: &str = account.get("interface").unwrap_or("public").trim_end_matches("URL");
+        let credentials = account.credentials()?;
+        let base = account.require("auth_url")?.trim_end_matches('/').trim_end_matches("/v3");
+        let response = send(&http, "POST", &format!("{base}/v3/auth/tokens"), None, &credentials)?;
+        let interface = account.get("interface").unwrap_or("public").trim_end_matches("URL");
         let token = response.header("X-Subject-Token").filter(|_| response.status == 201);
         let token = token.ok_or_else(|| refusal(base, &response))?.to_owned();
         let services = response.body["token"]["catalog"].as_array();
@@ -159,15 +159,15 @@ impl Cloud {
     pub fn servers(&self, name: Option<&str>) -> Result<Vec<Server>, CloudError> {
         // Nova takes the name for a regular expression of its database, in which only a dot is sure to match
         // punctuation.
-        let pattern: Option<String> = name.map(|name| name.replace(|c: char| c.is_ascii_punctuation(), "."));
+        let pattern = name.map(|name| name.replace(|c: char| c.is_ascii_punctuation(), "."));
         let mut servers: Vec<Server> = Vec::new();
         for _ in 0..PAGES_MAX {
             let pairs = [("name", pattern.as_ref()), ("marker", servers.last().map(|server| &server.id))];
             let encode = |(key, value): (&str, Option<&String>)| {
                 Some(format!("{key}={}", utf8_percent_encode(value?, NON_ALPHANUMERIC)))
             };
-            let query: String = pairs.into_iter().filter_map(encode).collect::<Vec<_>>().join("&");
-            let page: Value = self
+            let query = pairs.into_iter().filter_map(encode).collect::<Vec<_>>().join("&");
+            let page = self
                 .request("GET", format!("/servers/detail?{query}").trim_end_matches('?'), &Value::Null)?
                 .body;
             servers.extend(page["servers"].as_array().into_iter().flatten().filter_map(Server::read));
@@ -183,7 +183,7 @@ impl Cloud {
     /// # Errors
     /// If there is none, or the request fails.
     pub fn server(&self, id: &str) -> Result<Server, CloudError> {
-        let found: Option<Server> = match self.request("GET", &format!("/servers/{id}"), &Value::Null) {
+        let found = match self.request("GET", &format!("/servers/{id}"), &Value::Null) {
             Err(CloudError::Rejected { status: 404, .. }) => None,
             response => Server::read(&response?.body["server"]),
         };
@@ -199,7 +199,7 @@ impl Cloud {
             Some(Err(CloudError::NoServer(_))) | None => {}
             Some(result) => return result,
         }
-        let mut servers: Vec<Server> = self.servers(Some(wanted))?;
+        let mut servers = self.servers(Some(wanted))?;
         servers.retain(|server| server.name == wanted);
         match servers.len() {
             0 => Err(CloudError::NoServer(wanted.to_owned())),

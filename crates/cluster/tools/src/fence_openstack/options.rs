@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::process::{Command, Output};
+use std::process::Command;
 
 use clap::{Arg, CommandFactory, Parser, ValueEnum};
 use cluster_cib::Element;
@@ -142,8 +142,7 @@ pub enum Action {
 impl Options {
     /// The servers to act on; never empty.
     pub fn plugs(&self) -> CommandResult<Vec<&str>> {
-        let text: Option<&String> =
-            [&self.uuid, &self.plug, &self.port].into_iter().flatten().find(|own| !own.is_empty());
+        let text = [&self.uuid, &self.plug, &self.port].into_iter().flatten().find(|own| !own.is_empty());
         let plugs = text.into_iter().flat_map(|text| text.split(self.plug_separator)).map(str::trim);
         let plugs: Vec<&str> = plugs.filter(|plug| !plug.is_empty()).collect();
         if plugs.is_empty() {
@@ -155,7 +154,7 @@ impl Options {
 
     /// The other options override what `cloud` or `openrc` names.
     pub fn account(&self) -> CommandResult<Account> {
-        let mut account: Account = Account::default();
+        let mut account = Account::default();
         match (&self.cloud, &self.openrc) {
             (Some(cloud), _) => account.read_cloud(cloud)?,
             (None, Some(openrc)) => account.read_openrc(openrc)?,
@@ -188,13 +187,13 @@ impl Options {
 }
 
 fn run_password_script(script: &str) -> CommandResult<String> {
-    let is_program: bool = std::path::Path::new(script).is_file();
-    let output: std::io::Result<Output> = if is_program {
+    let is_program = std::path::Path::new(script).is_file();
+    let output = if is_program {
         Command::new(script).output()
     } else {
         Command::new("sh").args(["-c", script]).output()
     };
-    let output: Output = output.map_err(|why| format!("password_script: {why}"))?;
+    let output = output.map_err(|why| format!("password_script: {why}"))?;
     match String::from_utf8_lossy(&output.stdout).trim_end_matches('\n') {
         "" => Err(format!("password_script has printed no password ({})", output.status).into()),
         password => Ok(password.to_owned()),
@@ -207,10 +206,10 @@ fn names(option: &Arg) -> impl Iterator<Item = &str> {
 
 /// Converts `name=value` lines to arguments. As with all fence agents, an unknown option only causes a warning.
 pub fn arguments(text: &str) -> Vec<OsString> {
-    let command: clap::Command = Options::command();
+    let command = Options::command();
     let argument = |line: &str| {
         let (name, value) = line.trim().split_once('=')?;
-        let name: String = name.trim().replace('_', "-");
+        let name = name.trim().replace('_', "-");
         let Some(option) = command.get_arguments().find(|option| names(option).any(|own| own == name)) else {
             if !FOR_ALL_AGENTS.contains(&name.as_str()) {
                 eprintln!("fence_openstack: ignoring the unknown option `{name}`");
@@ -228,15 +227,14 @@ pub fn arguments(text: &str) -> Vec<OsString> {
 /// The agent's XML description of its options and actions (FenceAgentAPI).
 pub fn metadata() -> String {
     let text = |tag: &str, text: String| Element::new(tag).with("lang", "en").with_text(text);
-    let (mut parameters, mut actions): (Element, Element) =
-        (Element::new("parameters"), Element::new("actions"));
+    let (mut parameters, mut actions) = (Element::new("parameters"), Element::new("actions"));
     for option in Options::command().get_arguments() {
-        let long: &str = option.get_long().unwrap_or_default();
+        let long = option.get_long().unwrap_or_default();
         let mut keys: Vec<String> = names(option).map(|name| name.replace('-', "_")).collect();
         keys.extend((long == "auth-url" || long.ends_with("-name")).then(|| long.to_owned()));
         for key in keys {
-            let kind: &str = if option.get_action().takes_values() { "string" } else { "boolean" };
-            let mut parameter: Element =
+            let kind = if option.get_action().takes_values() { "string" } else { "boolean" };
+            let mut parameter =
                 Element::new("parameter").with("name", key).with("unique", "0").with("required", "0");
             parameter.children = vec![
                 Element::new("getopt").with("mixed", format!("--{long}")),
@@ -248,9 +246,8 @@ pub fn metadata() -> String {
     }
     let values = Action::value_variants().iter().filter_map(Action::to_possible_value);
     actions.children = values.map(|value| Element::new("action").with("name", value.get_name())).collect();
-    let about: &str = "Fence a server of an OpenStack cloud";
-    let mut root: Element =
-        Element::new("resource-agent").with("name", "fence_openstack").with("shortdesc", about);
+    let about = "Fence a server of an OpenStack cloud";
+    let mut root = Element::new("resource-agent").with("name", "fence_openstack").with("shortdesc", about);
     root.children = vec![text("longdesc", about.to_owned()), parameters, actions];
     format!("<?xml version=\"1.0\" ?>\n{root}")
 }

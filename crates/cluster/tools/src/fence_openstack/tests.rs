@@ -4,6 +4,7 @@ use std::thread::JoinHandle;
 
 use clap::Parser;
 
+use super::account::Account;
 use super::options::arguments;
 use super::*;
 

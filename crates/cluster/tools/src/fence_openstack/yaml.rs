@@ -47,10 +47,10 @@ fn depth(value: &Value) -> usize {
 /// The first document of `text`.
 pub fn parse(text: &str) -> Result<Value, String> {
     let (mut open, mut anchors): (Vec<Open>, BTreeMap<usize, Value>) = Default::default();
-    let mut bytes: usize = text.len();
+    let mut bytes = text.len();
     for event in Parser::new_from_str(text) {
         let (event, _) = event.map_err(|why| why.to_string())?;
-        let (value, anchor): (Value, usize) = match event {
+        let (value, anchor) = match event {
             Event::MappingStart(..) | Event::SequenceStart(..) if open.len() == DEPTH_MAX => {
                 return Err("it is nested too deeply".to_owned());
             }
@@ -64,7 +64,7 @@ pub fn parse(text: &str) -> Result<Value, String> {
             }
             Event::MappingEnd | Event::SequenceEnd => match open.pop() {
                 Some(ended) => {
-                    let anchor: usize = ended.anchor;
+                    let anchor = ended.anchor;
                     (ended.close(), anchor)
                 }
                 None => continue,
@@ -74,7 +74,7 @@ pub fn parse(text: &str) -> Result<Value, String> {
             }
             Event::Scalar(text, _, anchor, _) => (Value::String(text.into_owned()), anchor),
             Event::Alias(anchor) => {
-                let value: Value = anchors.get(&anchor).cloned().unwrap_or_default();
+                let value = anchors.get(&anchor).cloned().unwrap_or_default();
                 bytes += value.to_string().len();
                 if bytes > BYTES_MAX || open.len() + depth(&value) > DEPTH_MAX {
                     return Err("its aliases make it too large".to_owned());

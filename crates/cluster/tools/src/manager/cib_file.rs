@@ -25,13 +25,13 @@ fn variable(name: &str) -> Option<OsString> {
 
 /// The file that the command line, `CIB_shadow` or `CIB_file` selects.
 pub fn file() -> Option<PathBuf> {
-    let shadow: Option<PathBuf> = variable("CIB_shadow").map(|name| shadow_file(&name.to_string_lossy()));
+    let shadow = variable("CIB_shadow").map(|name| shadow_file(&name.to_string_lossy()));
     CHOSEN.get().cloned().or(shadow).or_else(|| variable("CIB_file").map(PathBuf::from))
 }
 
 /// The file of the shadow CIB with this name.
 pub fn shadow_file(name: &str) -> PathBuf {
-    let directory: OsString = variable("CIB_shadow_dir").unwrap_or_else(|| SHADOW_DIRECTORY.into());
+    let directory = variable("CIB_shadow_dir").unwrap_or_else(|| SHADOW_DIRECTORY.into());
     Path::new(&directory).join(format!("shadow.{name}"))
 }
 
@@ -50,8 +50,8 @@ fn file_error(path: &Path, why: &dyn std::fmt::Display) -> RequestError {
 }
 
 pub(super) fn load(path: &Path) -> Result<Element, RequestError> {
-    let bytes: Vec<u8> = std::fs::read(path).map_err(|why| file_error(path, &why))?;
-    let mut cib: Element = Element::from_bytes(&bytes).map_err(|why| file_error(path, &why))?;
+    let bytes = std::fs::read(path).map_err(|why| file_error(path, &why))?;
+    let mut cib = Element::from_bytes(&bytes).map_err(|why| file_error(path, &why))?;
     if cib.name != "cib" {
         return Err(file_error(path, &format!("expected a <cib>, found <{}>", cib.name)));
     }
@@ -68,7 +68,7 @@ pub(super) struct CibFile {
 
 impl CibFile {
     pub(super) fn lock(path: &Path) -> Result<Self, RequestError> {
-        let lock: File = File::open(path).map_err(|why| file_error(path, &why))?;
+        let lock = File::open(path).map_err(|why| file_error(path, &why))?;
         lock.lock().map_err(|why| file_error(path, &why))?;
         Ok(Self { path: path.to_owned(), cib: load(path)?, _lock: lock })
     }
@@ -83,7 +83,7 @@ impl CibFile {
             return Ok(());
         }
         let [admin_epoch, epoch, updates] = version(&self.cib);
-        let is_raised: bool = version(&changed)[..2] > [admin_epoch, epoch][..];
+        let is_raised = version(&changed)[..2] > [admin_epoch, epoch][..];
         if is_raised || stored(&changed) == stored(&self.cib) {
             changed.set("num_updates", updates.saturating_add(1).to_string());
         } else {

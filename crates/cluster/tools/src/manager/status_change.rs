@@ -15,9 +15,9 @@ fn unsupported(what: String) -> RequestError {
 
 /// The requests with the effect of changing the status of `current` to that of `changed`.
 pub(super) fn requests(current: &Element, changed: &Element) -> Result<Vec<Request>, RequestError> {
-    let empty: Element = Element::new("status");
-    let before: &Element = current.child("status").unwrap_or(&empty);
-    let after: &Element = changed.child("status").unwrap_or(&empty);
+    let empty = Element::new("status");
+    let before = current.child("status").unwrap_or(&empty);
+    let after = changed.child("status").unwrap_or(&empty);
     let is_same = |a: &Element, b: &Element| a.name == b.name && a.id() == b.id();
     if let Some(new) = after.children.iter().find(|new| !before.children.iter().any(|old| is_same(old, new)))
     {
@@ -25,7 +25,7 @@ pub(super) fn requests(current: &Element, changed: &Element) -> Result<Vec<Reque
     }
     let mut requests: Vec<Request> = Vec::new();
     for old in &before.children {
-        let node: &str = old.get("uname").unwrap_or_default();
+        let node = old.get("uname").unwrap_or_default();
         match after.children.iter().find(|new| is_same(old, new)) {
             Some(new) if new == old => {}
             Some(new) => requests.extend(for_node(node, old, new)?),
@@ -50,7 +50,7 @@ fn for_node(node: &str, old: &Element, new: &Element) -> Result<Vec<Request>, Re
     if let Some(other) = new.children.iter().find(|child| !is_known(child)) {
         return Err(unsupported(format!("adding <{}>", other.name)));
     }
-    let (had, has): (Vec<&Element>, Vec<&Element>) = (histories(old), histories(new));
+    let (had, has) = (histories(old), histories(new));
     if let Some(edited) = has.iter().find(|history| !had.contains(history)) {
         return Err(unsupported(format!(
             "changing the history of {} other than by deleting all of it",
@@ -59,10 +59,10 @@ fn for_node(node: &str, old: &Element, new: &Element) -> Result<Vec<Request>, Re
     }
     let deleted = had.iter().filter(|history| !has.contains(history));
     let mut requests: Vec<Request> = deleted.map(|history| clean_up(node, history.id())).collect();
-    let (was, is): (Attributes, Attributes) = (attributes(old)?, attributes(new)?);
+    let (was, is) = (attributes(old)?, attributes(new)?);
     for name in BTreeSet::from_iter(was.keys().chain(is.keys())) {
         if was.get(name) != is.get(name) {
-            let update: AttributeUpdate = AttributeUpdate {
+            let update = AttributeUpdate {
                 name: name.clone(),
                 value: is.get(name).cloned(),
                 delay_ms: None,
@@ -125,7 +125,7 @@ mod tests {
 
     fn translated(from: &str, to: &str) -> String {
         assert!(CIB.contains(from));
-        let changed: Element = Element::parse(&CIB.replace(from, to)).unwrap();
+        let changed = Element::parse(&CIB.replace(from, to)).unwrap();
         match super::requests(&Element::parse(CIB).unwrap(), &changed) {
             Ok(requests) => serde_json::to_string(&requests).unwrap(),
             Err(why) => why.to_string(),
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn edits_become_requests_or_are_refused_by_name() {
-        let history: &str = r#"<lrm_resource id="web"><lrm_rsc_op id="o" rc-code="0"/></lrm_resource>"#;
+        let history = r#"<lrm_resource id="web"><lrm_rsc_op id="o" rc-code="0"/></lrm_resource>"#;
         for (from, to, expected) in [
             (r#"value="1""#, r#"value="5""#, r#""node":"a","update":{"name":"pingd","value":"5""#),
             (r#"<nvpair id="p" name="pingd" value="1"/>"#, "", r#""name":"pingd","value":null"#),

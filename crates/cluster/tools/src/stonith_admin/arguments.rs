@@ -113,7 +113,7 @@ pub struct Command {
 impl Arguments {
     /// The first option that concerns a device or level outside the CIB.
     pub fn unsupported(&self) -> Option<&'static str> {
-        let given: [(&str, bool); 6] = [
+        let given = [
             ("--register", self.command.register.is_some()),
             ("--deregister", self.command.deregister.is_some()),
             ("--register-level", self.command.register_level.is_some()),

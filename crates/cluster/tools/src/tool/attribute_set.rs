@@ -46,7 +46,7 @@ impl Selector<'_> {
     }
 
     fn only(&self, owner: &Element) -> Result<Option<(usize, usize)>, Failure> {
-        let positions: Vec<(usize, usize)> = self.positions(owner);
+        let positions = self.positions(owner);
         if positions.len() < 2 {
             return Ok(positions.first().copied());
         }
@@ -54,7 +54,7 @@ impl Selector<'_> {
             format!("\n  Value: {} \t(id={})", pair.get("value").unwrap_or_default(), pair.id())
         };
         let matches: String = self.find(owner).into_iter().map(describe).collect();
-        let name: &str = self.name.unwrap_or_default();
+        let name = self.name.unwrap_or_default();
         Err(Failure::new(
             exit::MULTIPLE,
             format!("Multiple attributes match name={name}; choose one by its id with -i{matches}"),
@@ -64,19 +64,18 @@ impl Selector<'_> {
     /// Sets the only match, or adds a pair to the selected set, or else to the one called `default_set_id`.
     pub fn update(&self, owner: &mut Element, default_set_id: &str, value: &str) -> Result<Updated, Failure> {
         if let Some((set, pair)) = self.only(owner)? {
-            let pair: &mut Element = &mut owner.children[set].children[pair];
+            let pair = &mut owner.children[set].children[pair];
             pair.set("value", incremented("value", pair.get("value"), value));
             return Ok(Updated { id: pair.id().to_owned(), set_id: None });
         }
-        let name: &str = self.name.ok_or_else(|| Failure::usage("a new attribute needs a name"))?;
-        let set_id: &str = self.set_id.unwrap_or(default_set_id);
-        let id: String = self.id.map_or_else(|| xml_id(&format!("{set_id}-{name}")), str::to_owned);
-        let found: Option<usize> =
-            owner.children.iter().position(|set| set.name == self.tag && set.id() == set_id);
-        let at: usize = found.unwrap_or(owner.children.len());
+        let name = self.name.ok_or_else(|| Failure::usage("a new attribute needs a name"))?;
+        let set_id = self.set_id.unwrap_or(default_set_id);
+        let id = self.id.map_or_else(|| xml_id(&format!("{set_id}-{name}")), str::to_owned);
+        let found = owner.children.iter().position(|set| set.name == self.tag && set.id() == set_id);
+        let at = found.unwrap_or(owner.children.len());
         owner.children.extend(found.is_none().then(|| Element::new(self.tag).with("id", set_id)));
-        let pairs: &mut Vec<Element> = &mut owner.children[at].children;
-        let pair: Element = Element::new("nvpair").with("id", &id).with("name", name);
+        let pairs = &mut owner.children[at].children;
+        let pair = Element::new("nvpair").with("id", &id).with("name", name);
         pairs.push(pair.with("value", incremented("value", None, value)));
         Ok(Updated { id, set_id: Some(set_id.to_owned()) })
     }

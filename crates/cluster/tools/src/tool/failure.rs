@@ -41,8 +41,8 @@ impl Failure {
 
 impl From<RequestError> for Failure {
     fn from(error: RequestError) -> Self {
-        let message: String = error.to_string();
-        let status: u8 = match error {
+        let message = error.to_string();
+        let status = match error {
             _ if message.starts_with(control::PERMISSION_DENIED) => exit::INSUFFICIENT_PRIVILEGES,
             RequestError::NotRunning(_) | RequestError::Control(_) | RequestError::Forming => {
                 exit::NOT_CONNECTED

@@ -56,14 +56,12 @@ impl Output {
 
     pub(super) fn finish(self, program: &str, args: &[OsString], result: Result<(), Failure>) -> ExitCode {
         let status: u8 = result.as_ref().map_or_else(|failure| failure.status, |()| 0);
-        let error: Option<String> =
-            result.err().map(|failure| format!("{program}: {}", failure.message.trim_end()));
-        let (text, error): (String, Option<String>) = match self.options.output_as {
+        let error = result.err().map(|failure| format!("{program}: {}", failure.message.trim_end()));
+        let (text, error) = match self.options.output_as {
             Format::Text => (self.text, error),
             Format::Xml => (api_result(program, args, self.elements, status, error).to_string(), None),
         };
-        let written: std::io::Result<()> = match self.options.output_to.filter(|path| path.as_os_str() != "-")
-        {
+        let written = match self.options.output_to.filter(|path| path.as_os_str() != "-") {
             Some(path) => std::fs::write(path, text),
             None => std::io::stdout().write_all(text.as_bytes()),
         };
@@ -90,10 +88,9 @@ pub fn api_result(
         text if text.contains(' ') => format!(" '{text}'"),
         text => format!(" {text}"),
     };
-    let errors: Option<Element> =
+    let errors =
         error.map(|error| Element::new("errors").with_children([Element::new("error").with_text(error)]));
-    let status: Element =
-        Element::new("status").with("code", code.to_string()).with("message", exit::describe(code));
+    let status = Element::new("status").with("code", code.to_string()).with("message", exit::describe(code));
     Element::new("pacemaker-result")
         .with("api-version", API_VERSION)
         .with("request", program.to_owned() + &String::from_iter(args.iter().map(quoted)))

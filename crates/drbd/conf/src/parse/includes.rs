@@ -1,8 +1,8 @@
 //! Parses `include` and `template-file` statements, and the files that they name.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use conf::{Diagnostic, FileId, Lexer, Span, Token, TokenKind};
+use conf::{Diagnostic, Lexer, Span, Token, TokenKind};
 
 use super::Parser;
 use crate::model::{Resource, Sections, Word};
@@ -54,18 +54,18 @@ impl Parser<'_> {
     pub(super) fn template_file(&mut self, resource: &mut Resource, span: Span) -> Result<(), Diagnostic> {
         self.note_version_9(span);
         self.check_once(resource, "template-file statement", span);
-        let name: Word = self.value("a file name")?;
+        let name = self.value("a file name")?;
         self.expect(';')?;
-        let path: PathBuf = self.sources.path(span.file).with_file_name("").join(&name.text);
-        let identity: PathBuf = self.files.identity(&path);
+        let path = self.sources.path(span.file).with_file_name("").join(&name.text);
+        let identity = self.files.identity(&path);
         if !self.templates.contains_key(&identity) {
-            let file: FileId = self
+            let file = self
                 .sources
                 .read(self.files, &path)
                 .map_err(|fault| Diagnostic::error(fault.to_string(), name.span, ""))?;
-            let outer: (Lexer, Span) = (self.lexer, self.previous);
+            let outer = (self.lexer, self.previous);
             (self.lexer, self.previous) = (Lexer::new(file), Span { file, start: 0, end: 0 });
-            let sections: Result<Sections, Diagnostic> = self.template_sections();
+            let sections = self.template_sections();
             (self.lexer, self.previous) = outer;
             self.templates.insert(identity.clone(), sections?);
         }
@@ -74,11 +74,11 @@ impl Parser<'_> {
     }
 
     fn template_sections(&mut self) -> Result<Sections, Diagnostic> {
-        let token: Token = self.peek();
+        let token = self.peek();
         if !self.accept("common") {
             return Err(self.unexpected(token, "`common`, the only section of a template"));
         }
-        let sections: Sections = self.common_statements(token.span)?;
+        let sections = self.common_statements(token.span)?;
         match self.next() {
             Token { kind: TokenKind::End, .. } => Ok(sections),
             token => Err(self.unexpected(token, "the end of the template")),

@@ -19,7 +19,7 @@ impl Parser<'_> {
 
     /// Consumes the next token if it is the keyword `word`.
     pub(crate) fn accept(&mut self, word: &str) -> bool {
-        let is_next: bool = self.peek_is(word);
+        let is_next = self.peek_is(word);
         if is_next {
             self.next();
         }
@@ -27,7 +27,7 @@ impl Parser<'_> {
     }
 
     pub(crate) fn peek_is(&self, word: &str) -> bool {
-        let token: Token = self.peek();
+        let token = self.peek();
         token.kind == TokenKind::Word && self.sources.slice(token.span) == word
     }
 

@@ -23,7 +23,7 @@ impl Parser<'_> {
             resources.iter_mut().for_each(|resource| self.resolve_version_9(resource));
             self.drop_become_primary(&mut resources);
         }
-        let has_errors: bool = !self.findings.iter().all(Diagnostic::is_warning);
+        let has_errors = !self.findings.iter().all(Diagnostic::is_warning);
         for resource in &resources {
             for host in &resource.hosts {
                 // The addresses may be in connections that were refused.

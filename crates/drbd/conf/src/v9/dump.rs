@@ -42,7 +42,7 @@ pub(crate) fn write_sections(out: &mut Indented, sections: &Sections) {
 }
 
 fn write_disk_options(out: &mut Indented, settings: &[Setting]) {
-    let mut sorted: Vec<Setting> = settings.to_vec();
+    let mut sorted = settings.to_vec();
     sorted.sort_by_key(|setting| PEER_DEVICE_OPTIONS.contains(&setting.option.name));
     write_options(out, "disk", &sorted);
 }
@@ -64,7 +64,7 @@ fn node_ids(hosts: &[Host]) -> Vec<u32> {
 }
 
 fn write_host(out: &mut Indented, host: &Host, node_id: u32) {
-    let title: String = match (&host.selector, &host.stated_address) {
+    let title = match (&host.selector, &host.stated_address) {
         (HostSelector::Floating, Some(address)) => address_line("floating", address),
         _ => host_title(host),
     };
@@ -125,12 +125,11 @@ fn write_endpoint(out: &mut Indented, endpoint: &Endpoint, hosts: &[Host]) {
         Endpoint::Host(name) => out.line(format_args!("host {};", name.text)),
         Endpoint::HostPort(name, port) => out.line(format_args!("host {} port {port};", name.text)),
         Endpoint::HostAddress(name, address) => {
-            let indent: usize = out.columns();
+            let indent = out.columns();
             out.line(format_args!("host {}{:indent$}{};", name.text, "", address_line(" address", address)));
         }
         Endpoint::Address(address) => {
-            let host: String =
-                host_of(endpoint, hosts).map_or(String::new(), |index| hosts[index].names_text());
+            let host = host_of(endpoint, hosts).map_or(String::new(), |index| hosts[index].names_text());
             out.line(format_args!("{}; # on {}", address_line("address", address), host.replace(' ', "_")));
         }
     }

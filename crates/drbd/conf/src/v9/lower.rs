@@ -12,7 +12,7 @@ pub fn lower(config: &mut Config) {
     config.common.iter_mut().for_each(move_fencing);
     for resource in &mut config.resources {
         let Extensions { connections, meshes, template } = &mut resource.v9;
-        let connections: Vec<Connection> = std::mem::take(connections);
+        let connections = std::mem::take(connections);
         let of_meshes = std::mem::take(meshes).into_iter().flat_map(|mesh| mesh.net);
         let of_connections = connections.iter().flat_map(|connection| connection.net.iter().cloned());
         of_meshes.chain(of_connections).for_each(|setting| replace(&mut resource.sections.net, setting));

@@ -77,7 +77,7 @@ pub fn find(word: &str) -> Option<&'static Option9> {
 
 /// Looks up the flag that `no-NAME` turns off. DRBD 9 allows this form for every flag.
 pub(crate) fn find_negated(section: Section, word: &str) -> Option<&'static OptionDef> {
-    let name: &str = word.strip_prefix("no-")?;
+    let name = word.strip_prefix("no-")?;
     options::find(section, name)
         .or_else(|| Some(&find(name)?.definition))
         .filter(|option| option.section == section && matches!(option.kind, Kind::Flag { .. }))

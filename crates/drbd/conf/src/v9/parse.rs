@@ -4,7 +4,7 @@ use conf::{Diagnostic, Span, Token};
 
 use super::model::{Connection, ConnectionPath, Endpoint, Mesh, PeerVolume};
 use super::options::PEER_DEVICE_OPTIONS;
-use crate::model::{Host, Resource, Setting, Word};
+use crate::model::{Host, Resource, Setting};
 use crate::options::Section;
 use crate::parse::{Parser, known_text, proxy};
 
@@ -19,8 +19,8 @@ impl Parser<'_> {
     /// Parses `node-id N;` after its keyword.
     pub(crate) fn node_id(&mut self, resource: &str, host: &mut Host, span: Span) -> Result<(), Diagnostic> {
         self.note_version_9(span);
-        let (id, id_span): (u32, Span) = self.integer("node-id", 0, NODE_ID_MAX)?;
-        let once: Result<(), Diagnostic> = match host.node_id.replace((id, span.to(id_span))) {
+        let (id, id_span) = self.integer("node-id", 0, NODE_ID_MAX)?;
+        let once = match host.node_id.replace((id, span.to(id_span))) {
             Some((_, first)) => Err(Diagnostic::error("a second `node-id` for the same host", span, "")
                 .also(first, "first given here")),
             None => self.unique.claim("node-id", &format!("{resource}:{id}"), id_span),
@@ -37,17 +37,16 @@ impl Parser<'_> {
             self.value("`{`")?;
         }
         self.expect('{')?;
-        let mut connection: Connection =
+        let mut connection =
             Connection { paths: Vec::new(), net: Vec::new(), disk: Vec::new(), volumes: Vec::new(), span };
         loop {
-            let token: Token = self.keyword()?;
+            let token = self.keyword()?;
             match self.sources.slice(token.span) {
                 "}" => break,
                 "host" | "address" => {
-                    let endpoint: Option<Endpoint> = self.endpoint(token)?;
+                    let endpoint = self.endpoint(token)?;
                     if !connection.paths.last().is_some_and(|path| path.is_implicit) {
-                        let path: ConnectionPath =
-                            ConnectionPath { is_implicit: true, endpoints: Vec::new(), span };
+                        let path = ConnectionPath { is_implicit: true, endpoints: Vec::new(), span };
                         connection.paths.push(path);
                     }
                     connection.paths.last_mut().expect("just added").endpoints.extend(endpoint);
@@ -69,7 +68,7 @@ impl Parser<'_> {
         self.expect('{')?;
         let mut endpoints: Vec<Endpoint> = Vec::new();
         loop {
-            let token: Token = self.keyword()?;
+            let token = self.keyword()?;
             match self.sources.slice(token.span) {
                 "}" => return Ok(ConnectionPath { is_implicit: false, endpoints, span }),
                 "host" | "address" => endpoints.extend(self.endpoint(token)?),
@@ -83,7 +82,7 @@ impl Parser<'_> {
         let endpoint: Endpoint = if self.sources.slice(token.span) == "address" {
             Endpoint::Address(self.address()?)
         } else {
-            let name: Word = self.value("the name of a host")?;
+            let name = self.value("the name of a host")?;
             if self.accept("address") {
                 Endpoint::HostAddress(name, self.address()?)
             } else if self.accept("port") {
@@ -95,7 +94,7 @@ impl Parser<'_> {
         if !self.accept("via") {
             return self.expect(';').map(|_| Some(endpoint));
         }
-        let span: Span = self.peek().span;
+        let span = self.peek().span;
         if !self.tolerates(span) {
             return Err(proxy(span));
         }
@@ -109,9 +108,9 @@ impl Parser<'_> {
 
     fn peer_device_options(&mut self) -> Result<Vec<Setting>, Diagnostic> {
         self.expect('{')?;
-        let settings: Vec<Setting> = self.options_until_brace(Section::Disk)?;
+        let settings = self.options_until_brace(Section::Disk)?;
         for setting in settings.iter().filter(|setting| !PEER_DEVICE_OPTIONS.contains(&setting.option.name)) {
-            let message: String = format!("`{}` cannot be set for a connection", setting.option.name);
+            let message = format!("`{}` cannot be set for a connection", setting.option.name);
             self.findings.push(Diagnostic::error(message, setting.span, "").help(format!(
                 "move it to the resource's disk section; a connection's has {}",
                 known_text(&PEER_DEVICE_OPTIONS)
@@ -122,12 +121,12 @@ impl Parser<'_> {
 
     /// Parses `volume N { disk { … } }` after its keyword.
     fn peer_volume(&mut self) -> Result<PeerVolume, Diagnostic> {
-        let (number, span): (u32, Span) = self.integer("volume number", 0, u16::MAX.into())?;
+        let (number, span) = self.integer("volume number", 0, u16::MAX.into())?;
         self.expect('{')?;
         if !self.accept("disk") {
             return Err(self.unexpected(self.peek(), "`disk`"));
         }
-        let disk: Vec<Setting> = self.peer_device_options()?;
+        let disk = self.peer_device_options()?;
         self.expect('}')?;
         Ok(PeerVolume { number: number as u16, disk, span })
     }
@@ -136,9 +135,9 @@ impl Parser<'_> {
     pub(crate) fn mesh(&mut self, resource: &mut Resource, span: Span) -> Result<(), Diagnostic> {
         self.note_version_9(span);
         self.expect('{')?;
-        let mut mesh: Mesh = Mesh { hosts: Vec::new(), net: Vec::new(), span };
+        let mut mesh = Mesh { hosts: Vec::new(), net: Vec::new(), span };
         loop {
-            let token: Token = self.keyword()?;
+            let token = self.keyword()?;
             match self.sources.slice(token.span) {
                 "}" => break,
                 "hosts" => {

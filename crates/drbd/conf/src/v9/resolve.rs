@@ -19,7 +19,7 @@ impl Parser<'_> {
         }
         if let Some((span, what)) = excess(resource) {
             if !self.tolerates_in(resource, span) {
-                let message: String = format!("resource {} has {what}", resource.name.text);
+                let message = format!("resource {} has {what}", resource.name.text);
                 self.findings.push(
                     Diagnostic::error(message, span, "")
                         .help("Lockstep mirrors between two nodes, over one connection with one path"),
@@ -30,7 +30,7 @@ impl Parser<'_> {
         let Resource { hosts, v9, .. } = resource;
         let checked = v9.meshes.iter().map(|mesh| check_mesh(mesh, hosts));
         self.findings.extend(checked.filter_map(Result::err));
-        let is_proxied: bool = self.has_unsupported(resource);
+        let is_proxied = self.has_unsupported(resource);
         let Resource { hosts, v9, .. } = resource;
         if let Some(connection) = v9.connections.first()
             && let Err(why) = apply_connection(connection, hosts)
@@ -47,7 +47,7 @@ impl Parser<'_> {
         });
         for sections in self.common.iter_mut().chain(of_resources) {
             if let Some(name) = std::mem::take(&mut sections.become_primary_on).first() {
-                let message: &str = "`become-primary-on` has no effect in a configuration for DRBD 9";
+                let message = "`become-primary-on` has no effect in a configuration for DRBD 9";
                 self.findings
                     .push(Diagnostic::error(message, name.span, "").help("remove it").into_warning());
             }
@@ -60,7 +60,7 @@ fn excess(resource: &Resource) -> Option<(Span, &'static str)> {
     let connections = resource.v9.connections.iter().map(|connection| connection.span);
     let links: Vec<Span> = connections.chain(resource.v9.meshes.iter().map(|mesh| mesh.span)).collect();
     // DRBD 8.4 allows further host sections, of which `--peer` selects one.
-    let of_version_9: Option<Span> =
+    let of_version_9 =
         links.first().copied().or_else(|| resource.hosts.iter().rev().find_map(|host| Some(host.node_id?.1)));
     if resource.hosts.len() > 2 {
         return of_version_9.map(|span| (span, "more than two nodes"));
@@ -84,7 +84,7 @@ fn is_same_host(one: &str, other: &str) -> bool {
 fn host_named(hosts: &[Host], name: &Word) -> Result<usize, Diagnostic> {
     let is_named = |host: &Host| host.names.iter().any(|own| own.text == name.text);
     let is_similar = |host: &Host| host.names.iter().any(|own| is_same_host(&own.text, &name.text));
-    let similar: Option<usize> =
+    let similar =
         hosts.iter().position(is_similar).filter(|first| !hosts[first + 1..].iter().any(is_similar));
     hosts.iter().position(is_named).or(similar).ok_or_else(|| {
         let known: Vec<String> = hosts.iter().map(Host::names_text).collect();
@@ -99,7 +99,7 @@ fn check_mesh(mesh: &Mesh, hosts: &[Host]) -> Result<(), Diagnostic> {
     match (0..hosts.len()).find(|index| !members.contains(index)) {
         None => Ok(()),
         Some(index) => {
-            let message: String = format!("the mesh lacks the host {}", hosts[index].names_text());
+            let message = format!("the mesh lacks the host {}", hosts[index].names_text());
             Err(Diagnostic::error(message, mesh.span, "").help("name both hosts in `hosts`"))
         }
     }

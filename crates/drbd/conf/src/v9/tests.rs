@@ -1,12 +1,8 @@
-use std::path::PathBuf;
-
-use tempfile::TempDir;
-
 use crate::model::{Config, Sections};
 use crate::{dump, load};
 
 fn read(text: &str) -> Result<Config, String> {
-    let directory: TempDir = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("drbd.conf"), text).unwrap();
     load(&directory.path().join("drbd.conf")).map_err(|invalid| invalid.render(false))
 }
@@ -33,12 +29,12 @@ fn only_linstors_placeholder_may_be_the_disk_of_two_volumes() {
 
 #[test]
 fn connections_name_hosts_in_any_case_and_without_their_domain() {
-    let names: [&str; 2] = ["east.lan", "west"];
+    let names = ["east.lan", "west"];
     pair(names, "connection-mesh { hosts east WEST.lan; }").unwrap();
-    let config: Config = pair(names, "connection { host west.lan port 2; host East port 1; }").unwrap();
+    let config = pair(names, "connection { host west.lan port 2; host East port 1; }").unwrap();
     assert_eq!(config.resources[0].hosts[0].address.as_ref().unwrap().port, 1);
     for wrong in ["east.example", "eastern"] {
-        let mesh: String = format!("connection-mesh {{ hosts {wrong} west; }}");
+        let mesh = format!("connection-mesh {{ hosts {wrong} west; }}");
         assert!(pair(names, &mesh).unwrap_err().contains("no host section"));
     }
 }
@@ -46,7 +42,7 @@ fn connections_name_hosts_in_any_case_and_without_their_domain() {
 #[test]
 fn hosts_that_differ_only_in_their_domain_need_exact_names() {
     pair(["db.east", "db"], "connection-mesh { hosts db db.east; }").unwrap();
-    let refusal: String = pair(["db.east", "db.west"], "connection-mesh { hosts db db.west; }").unwrap_err();
+    let refusal = pair(["db.east", "db.west"], "connection-mesh { hosts db db.west; }").unwrap_err();
     assert!(refusal.contains("no host section for `db`"));
 }
 
@@ -58,7 +54,7 @@ fn a_node_needs_its_exact_name_in_a_host_section() {
 
 #[test]
 fn any_flag_can_be_negated_with_a_prefix() {
-    let config: Config = pair(["a", "b"], "net { no-use-rle; } options { no-auto-promote; }").unwrap();
+    let config = pair(["a", "b"], "net { no-use-rle; } options { no-auto-promote; }").unwrap();
     let Sections { net, options, .. } = &config.resources[0].sections;
     assert_eq!((net[0].option.name, &*net[0].value), ("use-rle", "no"));
     assert_eq!((options[0].option.name, &*options[0].value), ("auto-promote", "no"));
@@ -73,13 +69,13 @@ fn the_disconnected_handler_is_refused_as_part_of_version_9() {
 
 #[test]
 fn a_dump_names_the_template_by_its_canonical_path() {
-    let temporary: TempDir = tempfile::tempdir().unwrap();
-    let directory: PathBuf = temporary.path().canonicalize().unwrap();
-    let text: String = resource(0, ["a", "b"], "/dev/sdb", "template-file shared;");
+    let temporary = tempfile::tempdir().unwrap();
+    let directory = temporary.path().canonicalize().unwrap();
+    let text = resource(0, ["a", "b"], "/dev/sdb", "template-file shared;");
     std::fs::create_dir(directory.join("below")).unwrap();
     std::fs::write(directory.join("drbd.conf"), text).unwrap();
     std::fs::write(directory.join("shared"), "common { }").unwrap();
-    let config: Config = load(&directory.join("below/../drbd.conf")).unwrap();
-    let dumped: String = dump::resource(&config, &config.resources[0], "a");
+    let config = load(&directory.join("below/../drbd.conf")).unwrap();
+    let dumped = dump::resource(&config, &config.resources[0], "a");
     assert!(dumped.contains(directory.join("shared").to_str().unwrap()), "{dumped}");
 }

@@ -117,14 +117,14 @@ impl Resource {
         let ring = found.layout.al_size().blocks() as u32;
         let fresh = activity_log.fresh_ring(ring);
         device.counters.al_writes += u64::from(ring);
-        let backing: Backing = Backing {
+        let backing = Backing {
             placement: found.placement,
             layout: found.layout,
             sizes: found.sizes,
             logical_block_bytes: found.logical_block_bytes,
             discard_granularity_bytes: found.discard_granularity_bytes,
         };
-        let crashed_primary: bool = was_primary && (!was_suspended || flags.has(MetaFlags::CRASHED_PRIMARY));
+        let crashed_primary = was_primary && (!was_suspended || flags.has(MetaFlags::CRASHED_PRIMARY));
         device.disk =
             Some(Disk::new(backing, superblock, bitmap, activity_log, options, crashed_primary, decided));
         device.set_fences(device.fencing() != DONT_CARE);

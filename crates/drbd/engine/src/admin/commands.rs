@@ -26,7 +26,7 @@ impl Resource {
                 if let Some(device) = self.devices.get_mut(&volume)
                     && let Some(disk) = &mut device.disk
                 {
-                    let fences: bool = options.fencing != DONT_CARE;
+                    let fences = options.fencing != DONT_CARE;
                     disk.options = options;
                     device.set_fences(fences);
                     return self.reply(ticket, Ok(Vec::new()));

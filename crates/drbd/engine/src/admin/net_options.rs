@@ -49,8 +49,7 @@ impl Resource {
             return self.reply(ticket, Err(refused(code::NO_NET_CONFIG)));
         };
         if old.tls != options.tls {
-            let detail: &str =
-                "`tls` needs a new connection: make one node Secondary, then disconnect and connect";
+            let detail = "`tls` needs a new connection: make one node Secondary, then disconnect and connect";
             return self
                 .reply(ticket, Err(Refusal { code: code::NET_CONFIGURED, detail: detail.to_owned() }));
         }
@@ -130,8 +129,7 @@ impl Resource {
                 return self.go_standalone();
             }
             self.connection.change_options(|options| {
-                let own: &mut String =
-                    if what == "verify-alg" { &mut options.verify_alg } else { &mut options.csums_alg };
+                let own = if what == "verify-alg" { &mut options.verify_alg } else { &mut options.csums_alg };
                 own.clone_from(theirs);
             });
             self.ctx.info(format_args!("using {what}: \"{theirs}\""));

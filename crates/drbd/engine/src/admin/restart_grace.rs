@@ -19,14 +19,14 @@ const RESTART_GRACE: Duration = Duration::from_secs(10);
 impl Resource {
     /// Suspends I/O and delays `fence-peer`, if the connection is ending because another Primary has closed it.
     pub(crate) fn begin_restart_grace(&mut self, why: C) {
-        let are_both_primary: bool = self.role() == Role::Primary && self.peer_role() == Role::Primary;
-        let fences: bool = self.devices.values().any(|device| device.fencing() != DONT_CARE);
-        let is_current: bool = self.devices.values().all(|device| device.state().disk == D::UpToDate);
+        let are_both_primary = self.role() == Role::Primary && self.peer_role() == Role::Primary;
+        let fences = self.devices.values().any(|device| device.fencing() != DONT_CARE);
+        let is_current = self.devices.values().all(|device| device.state().disk == D::UpToDate);
         // Without this feature, a crashed Primary cannot connect to a Primary that has kept its UUID (rule 41).
-        let can_return: bool = self.connection.agreed().features & Features::WSAME != 0;
-        let is_staying: bool = self.demoting.is_none();
+        let can_return = self.connection.agreed().features & Features::WSAME != 0;
+        let is_staying = self.demoting.is_none();
         if why == C::BrokenPipe && are_both_primary && fences && is_current && can_return && is_staying {
-            let seconds: u64 = RESTART_GRACE.as_secs();
+            let seconds = RESTART_GRACE.as_secs();
             self.ctx.info(format_args!(
                 "the other Primary has closed the connection; waiting {seconds} s for it"
             ));

@@ -45,7 +45,7 @@ impl Handlers {
             return None;
         }
         self.last_run += 1;
-        let run: HandlerRun = HandlerRun(self.last_run);
+        let run = HandlerRun(self.last_run);
         self.runs.insert(run, running);
         Some(run)
     }

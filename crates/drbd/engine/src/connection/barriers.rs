@@ -40,7 +40,7 @@ impl Barriers {
     /// Closes the open epoch. Returns the number of the barrier to send, or `None` if the epoch is empty.
     pub fn close_epoch(&mut self, now: Instant, log: &mut TransferLog) -> Option<u32> {
         self.has_completed_write = false;
-        let barrier: u32 = log.close()?;
+        let barrier = log.close()?;
         self.last_sent_at = now;
         Some(barrier)
     }
@@ -49,7 +49,7 @@ impl Barriers {
     /// reached `epoch_writes_max` writes. Without that packet the peer delays flushing such an epoch,
     /// although a request is waiting for it.
     pub fn must_urge(&mut self, log: &TransferLog, epoch_writes_max: usize) -> bool {
-        let is_due: bool = log.newest_closed() != self.urged && log.newest_closed_len() >= epoch_writes_max;
+        let is_due = log.newest_closed() != self.urged && log.newest_closed_len() >= epoch_writes_max;
         if is_due {
             self.urged = log.newest_closed();
         }

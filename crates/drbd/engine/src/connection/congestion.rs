@@ -71,7 +71,7 @@ impl Resource {
     /// In state Ahead, starts the resync once no write to the peer is in flight.
     pub(crate) fn catch_up_if_due(&mut self, volume: u16) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let is_drained: bool =
+        let is_drained =
             self.connection.transfer_log.sectors_of(volume) == 0 && !device.resync_setup.awaits_handler();
         match device.catch_up.poll(
             self.ctx.now,

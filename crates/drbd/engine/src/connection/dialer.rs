@@ -19,16 +19,16 @@ impl Dialer {
     /// Schedules a connection attempt after a short random delay, so that two nodes do not repeat a failed
     /// handshake in unison.
     pub fn retry_soon(&mut self, ctx: &mut Context) {
-        let [random]: [u8; 1] = ctx.random();
+        let [random] = ctx.random();
         self.next_attempt_at = Some(ctx.now + Duration::from_millis(100 + 4 * u64::from(random)));
     }
 
     /// Schedules a connection attempt after `connect-int`, with jitter so that the nodes do not connect at
     /// the same time.
     pub fn retry_later(&mut self, ctx: &mut Context, connect_int_s: u32) {
-        let base_ms: u64 = u64::from(connect_int_s) * 1000;
-        let [random]: [u8; 1] = ctx.random();
-        let jitter_ms: u64 = base_ms * u64::from(random) / 1024;
+        let base_ms = u64::from(connect_int_s) * 1000;
+        let [random] = ctx.random();
+        let jitter_ms = base_ms * u64::from(random) / 1024;
         self.next_attempt_at = Some(ctx.now + Duration::from_millis(base_ms - base_ms / 8 + jitter_ms));
     }
 

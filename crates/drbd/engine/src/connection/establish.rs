@@ -3,8 +3,6 @@
 //! Both nodes listen and connect. The first TCP connection becomes the data socket, and the other node opens
 //! the meta socket. Upstream: `conn_connect`.
 
-use std::net::SocketAddr;
-
 use drbd_api::admin::NetOptions;
 use drbd_format::names::ConnectionState as C;
 use drbd_format::wire::Packet;
@@ -51,9 +49,9 @@ impl Resource {
 
     pub(crate) fn dial(&mut self) {
         let Some(configuration) = self.connection.configuration() else { return };
-        let (local, peer): (SocketAddr, SocketAddr) = (configuration.local, configuration.peer);
-        let sockets: SocketOptions = socket_options(&configuration.options);
-        let needs_socket: bool =
+        let (local, peer) = (configuration.local, configuration.peer);
+        let sockets = socket_options(&configuration.options);
+        let needs_socket =
             self.connection.state() == C::WFConnection && !self.connection.handshake.is_checking_sockets();
         if needs_socket && self.connection.dialer.try_start() {
             self.ctx.out.push(Action::Dial { local, peer, sockets });
@@ -63,7 +61,7 @@ impl Resource {
     /// Schedules the next connection attempt after `connect-int`, with jitter so that the nodes do not
     /// connect in step.
     pub(crate) fn dial_later(&mut self) {
-        let connect_int_s: u32 = self.connection.options().connect_int_s;
+        let connect_int_s = self.connection.options().connect_int_s;
         self.connection.dialer.retry_later(&mut self.ctx, connect_int_s);
     }
 
@@ -113,7 +111,7 @@ impl Resource {
 
     /// Assigns an accepted socket as the data or meta socket, according to its initial packet.
     pub(crate) fn socket_identified(&mut self, socket: SocketId, role: SocketRole) {
-        let is_data: bool = role == SocketRole::Data;
+        let is_data = role == SocketRole::Data;
         self.connection.sockets.remove_unidentified(socket);
         // A socket that arrives during or after the handshake is closed. The exception is a data socket
         // before the peer's first packet: the peer may not know the current data socket, and use the new one.
@@ -121,10 +119,10 @@ impl Resource {
         if is_handshaking && !(is_data && self.connection.handshake.stage() == HandshakeStage::Features) {
             return self.close_socket(socket, false);
         }
-        let has_greater_address: bool = self.connection.configuration().is_some_and(|c| c.local > c.peer);
-        let identified: Identified = self.connection.sockets.identify(socket, role, has_greater_address);
+        let has_greater_address = self.connection.configuration().is_some_and(|c| c.local > c.peer);
+        let identified = self.connection.sockets.identify(socket, role, has_greater_address);
         if identified != Identified::Adopted {
-            let which: &str = if is_data { "S" } else { "M" };
+            let which = if is_data { "S" } else { "M" };
             self.ctx.log(Level::Warning, format_args!("initial packet {which} crossed"));
         }
         match identified {

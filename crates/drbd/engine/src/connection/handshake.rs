@@ -77,7 +77,7 @@ impl Handshake {
     /// If that option is unset, upstream waits for `ping-timeout`. Lockstep does not, because it notices a
     /// closed socket at any stage.
     pub fn check_sockets(&mut self, now: Instant, check_timeout: Duration) -> bool {
-        let is_over: bool = *self.complete_since.get_or_insert(now) + check_timeout <= now;
+        let is_over = *self.complete_since.get_or_insert(now) + check_timeout <= now;
         if is_over {
             self.complete_since = None;
         }
@@ -152,7 +152,7 @@ impl Handshake {
 
     /// Returns the earliest of the handshake's timers.
     pub fn deadline(&self, check_timeout: Duration) -> Option<Instant> {
-        let socket_check: Option<Instant> = self.complete_since.map(|since| since + check_timeout);
+        let socket_check = self.complete_since.map(|since| since + check_timeout);
         [self.stage_deadline, self.standalone_at, socket_check].into_iter().flatten().min()
     }
 }

@@ -32,7 +32,7 @@ impl Keepalive {
 
     /// Returns true if the caller should send a ping, which it should not while one is unanswered.
     pub fn start_ping(&mut self, now: Instant) -> bool {
-        let is_new: bool = self.pinged_at.is_none();
+        let is_new = self.pinged_at.is_none();
         self.pinged_at.get_or_insert(now);
         is_new
     }

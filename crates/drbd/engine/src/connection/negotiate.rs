@@ -2,8 +2,6 @@
 //!
 //! Upstream: `drbd_do_features`, `drbd_do_auth`, `receive_protocol`.
 
-use std::time::Duration;
-
 use drbd_api::admin::{ConnectParams, NetOptions, ReplicationProtocol};
 use drbd_format::auth::CramHmac;
 use drbd_format::names::ConnectionState as C;
@@ -14,7 +12,7 @@ use crate::connection::protocol_version::{PROTOCOL_TENTATIVE, PROTOCOL_VOLUMES};
 use crate::event::{Action, Level};
 use crate::resource::Resource;
 use crate::state::split_brain::convert_peer_policy;
-use crate::time::{Instant, tenths};
+use crate::time::tenths;
 
 /// The longest authentication challenge that is accepted (`CHALLENGE_LEN * 2`).
 const CHALLENGE_BYTES_MAX: usize = 128;
@@ -45,8 +43,8 @@ impl Resource {
     /// Starts the handshake once both sockets have been open for `socket-check-timeout`, and the writes of the
     /// previous connection are durable.
     pub(crate) fn start_handshake_if_ready(&mut self) {
-        let check_timeout: Duration = tenths(self.connection.options().socket_check_timeout_ds);
-        let must_wait: bool = self.awaits_final_flush();
+        let check_timeout = tenths(self.connection.options().socket_check_timeout_ds);
+        let must_wait = self.awaits_final_flush();
         let Self { connection, ctx, .. } = self;
         if !connection.sockets.is_complete() || connection.handshake.stage() != HandshakeStage::Sockets {
             return connection.handshake.cancel_socket_check();
@@ -70,12 +68,12 @@ impl Resource {
     }
 
     pub(crate) fn send_features(&mut self) {
-        let offer: Features = self.connection.codec.offer();
+        let offer = self.connection.codec.offer();
         self.connection.send(&mut self.ctx, 0, Packet::ConnectionFeatures(offer), None);
     }
 
     fn advance_handshake(&mut self, stage: HandshakeStage) {
-        let deadline: Instant = self.ctx.now + self.connection.handshake_timeout();
+        let deadline = self.ctx.now + self.connection.handshake_timeout();
         self.connection.handshake.advance(stage, deadline);
     }
 
@@ -89,8 +87,8 @@ impl Resource {
         if self.connection.handshake.stage() != HandshakeStage::Features {
             return self.protocol_error("unexpected ConnectionFeatures packet after feature negotiation");
         }
-        let offer: Features = self.connection.codec.offer();
-        let own_max: u32 = offer.protocol_max;
+        let offer = self.connection.codec.offer();
+        let own_max = offer.protocol_max;
         let Some(agreed) = Agreed::from_features(&offer, &theirs) else {
             let (low, high) = (theirs.protocol_min, theirs.protocol_max);
             let text = format!(
@@ -111,7 +109,7 @@ impl Resource {
         if self.connection.options().cram_hmac_alg.is_empty() {
             return self.open_connection();
         }
-        let challenge: Vec<u8> = self.connection.handshake.new_challenge(&mut self.ctx);
+        let challenge = self.connection.handshake.new_challenge(&mut self.ctx);
         self.advance_handshake(HandshakeStage::Challenge);
         self.connection.send(&mut self.ctx, 0, Packet::AuthChallenge(challenge), None);
     }

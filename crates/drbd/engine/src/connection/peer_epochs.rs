@@ -98,7 +98,7 @@ impl PeerEpochs {
 
     /// Records that a write of epoch `number` has left the disk. Returns false if its connection is lost.
     pub fn write_finished(&mut self, number: u64) -> bool {
-        let is_known: bool = self.contains(number);
+        let is_known = self.contains(number);
         if is_known {
             self.epochs[(number - self.first) as usize].active -= 1;
         }
@@ -127,11 +127,11 @@ impl PeerEpochs {
         if self.flushing.is_some() {
             return false;
         }
-        let complete: usize = self.epochs.iter().take_while(|e| e.barrier.is_some() && e.active == 0).count();
+        let complete = self.epochs.iter().take_while(|e| e.barrier.is_some() && e.active == 0).count();
         if complete == 0 {
             return false;
         }
-        let may_wait: bool = self.urged_below <= self.first
+        let may_wait = self.urged_below <= self.first
             && complete < FLUSH_EPOCHS_MAX
             && self.epochs.iter().take(complete).all(|epoch| epoch.count as usize >= epoch_writes_max);
         if may_wait && now.since(*self.delayed_since.get_or_insert(now)) < FLUSH_DELAY {
@@ -164,7 +164,7 @@ impl PeerEpochs {
     /// Once all volumes are flushed, removes the flushed epochs and returns their `P_BARRIER_ACK`s.
     pub fn take_confirmations(&mut self) -> Vec<Packet> {
         let Some(below) = self.flushing.take_if(|_| self.flushes_left == 0) else { return Vec::new() };
-        let flushed: usize = (below - self.first) as usize;
+        let flushed = (below - self.first) as usize;
         self.first = below;
         self.epochs
             .drain(..flushed)

@@ -67,7 +67,7 @@ impl SendQueues {
 
     /// Whether the peer reads its acknowledgements, and has left less than `bytes_max` of replies unread.
     pub fn peer_reads_replies(&self, sockets: &Sockets, bytes_max: u64) -> bool {
-        let is_behind: bool = self.is_blocked(sockets.data()) && self.unsent_reply_bytes >= bytes_max;
+        let is_behind = self.is_blocked(sockets.data()) && self.unsent_reply_bytes >= bytes_max;
         !is_behind && !self.is_blocked(sockets.meta())
     }
 

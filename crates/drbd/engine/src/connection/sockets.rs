@@ -104,7 +104,7 @@ impl Sockets {
     /// If both nodes connected at the same time, both apply the same rule: the node with the greater address
     /// keeps its outgoing socket. A socket that was accepted earlier is left over from an abandoned attempt.
     pub fn identify(&mut self, socket: SocketId, role: SocketRole, has_greater_address: bool) -> Identified {
-        let slot: &mut Option<SocketId> = match role {
+        let slot = match role {
             SocketRole::Data => &mut self.data,
             SocketRole::Meta => &mut self.meta,
         };
@@ -122,7 +122,7 @@ impl Sockets {
 
     /// Removes `socket` from the unidentified sockets. Returns false if it was not among them.
     pub fn remove_unidentified(&mut self, socket: SocketId) -> bool {
-        let before: usize = self.unidentified.len();
+        let before = self.unidentified.len();
         self.unidentified.retain(|&(other, _)| other != socket);
         self.unidentified.len() < before
     }

@@ -18,7 +18,7 @@ use crate::connection::send_queues::SendQueues;
 use crate::connection::sockets::Sockets;
 use crate::connection::transfer_log::TransferLog;
 use crate::context::Context;
-use crate::event::{Action, Payload, Slice, SocketId};
+use crate::event::{Action, Payload, Slice};
 use crate::state::pending_change::PendingStateChange;
 use crate::time::{Instant, tenths};
 
@@ -177,7 +177,7 @@ impl Connection {
     /// Returns how long the peer may take for a request (`timeout` times `ko-count`), or `None` if there is no
     /// limit.
     pub fn request_timeout(&self) -> Option<Duration> {
-        let options: &NetOptions = &self.configuration.as_ref()?.options;
+        let options = &self.configuration.as_ref()?.options;
         (options.ko_count != 0).then(|| tenths(options.timeout_ds) * options.ko_count)
     }
 
@@ -232,7 +232,7 @@ impl Connection {
     /// deal with any state change that awaits the peer's consent and any received packets that await a
     /// resize.
     pub fn reset(&mut self, ctx: &mut Context, drain: bool) -> bool {
-        let sockets: Vec<SocketId> = self.sockets.take_all();
+        let sockets = self.sockets.take_all();
         ctx.out.extend(sockets.iter().map(|&socket| Action::Close { socket, drain }));
         self.send_queues = SendQueues::default();
         self.handshake = Handshake::IDLE;
@@ -264,7 +264,7 @@ impl Connection {
     /// Allocates the volume's next sequence number. Writes and acknowledgements share the sequence, so that the
     /// peer can order them although they use different sockets.
     pub fn next_sequence(&mut self, volume: u16) -> u32 {
-        let sequence: &mut u32 = self.sequences.entry(volume).or_default();
+        let sequence = self.sequences.entry(volume).or_default();
         *sequence = sequence.wrapping_add(1);
         *sequence
     }
@@ -287,7 +287,7 @@ impl Connection {
 
     /// Starts a new epoch if the write that is about to be sent needs one.
     pub fn begin_write(&mut self, ctx: &mut Context) {
-        let epoch_writes_max: usize = self.epoch_writes_max();
+        let epoch_writes_max = self.epoch_writes_max();
         if self.barriers.begin_write(ctx.now, &self.transfer_log, epoch_writes_max) {
             self.send_barrier(ctx);
         }
@@ -296,7 +296,7 @@ impl Connection {
     /// Closes the open epoch, unless it is empty, and makes sure that the peer confirms it without delay.
     pub fn flush_epoch(&mut self, ctx: &mut Context) {
         self.send_barrier(ctx);
-        let epoch_writes_max: usize = self.epoch_writes_max();
+        let epoch_writes_max = self.epoch_writes_max();
         if self.barriers.must_urge(&self.transfer_log, epoch_writes_max) {
             self.send(ctx, 0, Packet::UnplugRemote, None);
         }

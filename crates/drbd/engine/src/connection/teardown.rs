@@ -42,7 +42,7 @@ impl Resource {
     }
 
     pub(crate) fn malformed_packet(&mut self, socket: SocketId, why: &str) {
-        let is_unidentified: bool = self.connection.sockets.remove_unidentified(socket);
+        let is_unidentified = self.connection.sockets.remove_unidentified(socket);
         if !is_unidentified || self.connection.sockets.note_foreign_caller() {
             self.ctx.log(Level::Error, format_args!("malformed packet: {why}"));
         }
@@ -94,7 +94,7 @@ impl Resource {
     fn drop_connection(&mut self, why: C, drain: bool) -> bool {
         self.begin_restart_grace(why);
         self.schedule_final_flush();
-        let had_sockets: bool = self.connection.reset(&mut self.ctx, drain);
+        let had_sockets = self.connection.reset(&mut self.ctx, drain);
         let was_open = self.connection.state() >= C::WFReportParams || self.connection.state() == C::TearDown;
         // Every write that the peer has not confirmed as durable is now out of sync.
         if was_open {

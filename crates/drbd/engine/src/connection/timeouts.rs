@@ -10,7 +10,6 @@ use drbd_api::admin::NetOptions;
 use drbd_format::names::ConnectionState as C;
 use drbd_format::wire::Packet;
 
-use crate::connection::Connection;
 use crate::connection::handshake::HandshakeStage;
 use crate::connection::keepalive::Liveness;
 use crate::device::Device;
@@ -86,7 +85,7 @@ impl Resource {
                 return self.lose_connection(C::NetworkFailure);
             }
         }
-        let ping_timeout: Duration = tenths(self.connection.options().ping_timeout_ds);
+        let ping_timeout = tenths(self.connection.options().ping_timeout_ds);
         let missed = |d: &Device| {
             d.peer_writes.awaits_sequence_since().is_some_and(|since| now.since(since) >= ping_timeout)
         };
@@ -103,7 +102,7 @@ impl Resource {
     fn is_request_overdue(&mut self) -> bool {
         let Some(limit) = self.connection.request_timeout() else { return false };
         let Some((since, what)) = self.oldest_unanswered() else { return false };
-        let waited: Duration = self.ctx.now.since(since);
+        let waited = self.ctx.now.since(since);
         if waited >= limit {
             self.log_overdue(what, waited);
         }
@@ -113,7 +112,7 @@ impl Resource {
     /// Returns when the oldest unacknowledged write was sent or, if there is none, an unconfirmed barrier. The
     /// text names the missing answer for the log.
     fn oldest_unanswered(&self) -> Option<(Instant, &'static str)> {
-        let write: Option<Instant> = self.devices.values().filter_map(|d| d.requests.oldest_unacked()).min();
+        let write = self.devices.values().filter_map(|d| d.requests.oldest_unacked()).min();
         let barrier = || self.connection.barriers.awaits_ack_since(&self.connection.transfer_log);
         write.map(|at| (at, "finish a request")).or_else(|| Some((barrier()?, "answer a P_BARRIER")))
     }
@@ -149,7 +148,7 @@ impl Resource {
 
     /// Closes accepted sockets that have not sent their initial packet within the handshake timeout.
     fn close_unidentified_sockets(&mut self) {
-        let timeout: Duration = self.connection.handshake_timeout();
+        let timeout = self.connection.handshake_timeout();
         while let Some(socket) = self.connection.sockets.take_silent(self.ctx.now, timeout) {
             self.close_socket(socket, false);
         }
@@ -157,9 +156,9 @@ impl Resource {
 
     /// Returns when the next of the connection's timers expires.
     pub(crate) fn connection_deadline(&self) -> Option<Instant> {
-        let connection: &Connection = &self.connection;
-        let options: &NetOptions = connection.options();
-        let always: [Option<Instant>; 4] = [
+        let connection = &self.connection;
+        let options = connection.options();
+        let always = [
             connection.dialer.deadline(),
             connection.handshake.deadline(tenths(options.socket_check_timeout_ds)),
             connection.sockets.unidentified_since().map(|since| since + connection.handshake_timeout()),
@@ -168,9 +167,8 @@ impl Resource {
         if connection.configuration().is_none() || !connection.is_open() {
             return always.into_iter().flatten().min();
         }
-        let missing_ack: Option<Instant> =
-            self.devices.values().filter_map(|d| d.peer_writes.awaits_sequence_since()).min();
-        let while_open: [Option<Instant>; 5] = [
+        let missing_ack = self.devices.values().filter_map(|d| d.peer_writes.awaits_sequence_since()).min();
+        let while_open = [
             connection.peer_epochs.flush_due(),
             Some(connection.keepalive.deadline(options)),
             missing_ack.map(|since| since + tenths(options.ping_timeout_ds)),

@@ -178,7 +178,7 @@ impl<T> ActivityLog<T> {
         if admitted.is_empty() {
             return None;
         }
-        let ahead: Vec<u32> = self.extents_ahead(&updates, device_extents);
+        let ahead = self.extents_ahead(&updates, device_extents);
         updates.extend(ahead.iter().map(|&extent| (self.activate(extent, &mut evicted), extent)));
         self.release(&ahead, now);
         let transaction = self.transaction(updates.clone());
@@ -188,9 +188,9 @@ impl<T> ActivityLog<T> {
 
     /// Gives `extent` a free or idle slot and one reference.
     fn activate(&mut self, extent: u32, evicted: &mut Vec<u32>) -> u16 {
-        let slot: u16 = self.free.pop().unwrap_or_else(|| {
+        let slot = self.free.pop().unwrap_or_else(|| {
             let (_, (slot, _)) = self.idle.pop_first().expect("enough idle slots were counted");
-            let old: u32 = self.slots[usize::from(slot)].extent;
+            let old = self.slots[usize::from(slot)].extent;
             self.by_extent.remove(&old);
             evicted.push(old);
             slot
@@ -209,7 +209,7 @@ impl<T> ActivityLog<T> {
         if run < SEQUENTIAL_EXTENTS_MIN {
             return Vec::new();
         }
-        let room: usize = (UPDATES_MAX - updates.len()).min((self.free.len() + self.idle.len()) / 2);
+        let room = (UPDATES_MAX - updates.len()).min((self.free.len() + self.idle.len()) / 2);
         // An extent that this transaction evicts may be among them. It then only moves to another slot.
         (last + 1..device_extents).take(run.min(room)).take_while(|extent| !is_active(extent)).collect()
     }

@@ -37,7 +37,7 @@ impl ExposedData {
 
     /// Whether a local disk with the current UUID `current` holds all data that applications have seen.
     pub fn is_covered_by(&self, current: u64) -> bool {
-        let is_unexposed: bool = self.unexposed.is_some_and(|(new, previous)| {
+        let is_unexposed = self.unexposed.is_some_and(|(new, previous)| {
             is_same_generation(new, current) && is_same_generation(previous, self.uuid)
         });
         !self.is_overtaken && (!self.differs_from(current) || is_unexposed)

@@ -2,7 +2,7 @@
 //! durable.
 
 use drbd_format::bitmap::Bitmap;
-use drbd_format::meta::{MetaFlags, SuperBlock};
+use drbd_format::meta::MetaFlags;
 use drbd_format::names::Role;
 
 use crate::context::Context;
@@ -84,7 +84,7 @@ impl Resource {
         device.refresh_superblock();
         let Some(disk) = &mut device.disk else { return };
         let Some(version) = disk.sync.begin_write() else { return };
-        let superblock: SuperBlock = disk.superblock.clone();
+        let superblock = disk.superblock.clone();
         let steps = vec![MetaStep::Write(vec![MetaBlock::SuperBlock(superblock)]), MetaStep::Flush];
         device.meta_job(ctx, DiskOpKind::SuperBlock(version), steps);
     }
@@ -116,9 +116,10 @@ impl Resource {
             let disk = devices.get(&w.volume).and_then(|d| d.disk.as_ref());
             disk.is_none_or(|disk| disk.sync.is_durable(w.version))
         };
-        let (ready, waiting) = std::mem::take(&mut self.durable_waiters).into_iter().partition(is_stable);
+        let (ready, waiting): (Vec<_>, _) =
+            std::mem::take(&mut self.durable_waiters).into_iter().partition(is_stable);
         self.durable_waiters = waiting;
-        let ready: Vec<DurableWaiter> = ready;
+
         for DurableWaiter { volume, then, .. } in ready {
             match then {
                 OnDurable::Reply { ticket, warnings } => self.reply(ticket, Ok(warnings)),
@@ -152,13 +153,13 @@ impl Resource {
     pub(crate) fn write_activity_log(&mut self, volume: u16) {
         let Self { devices, ctx, connection, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let is_primary: bool = device.state().role == Role::Primary;
+        let is_primary = device.state().role == Role::Primary;
         let Some(disk) = &mut device.disk else { return };
         // A promotion is answered only when the flag is durable, but a Primary's I/O continues through an attach.
         if is_primary && disk.activity_log.is_starving() && !disk.would_apply_activity_log() {
             return;
         }
-        let extents: u32 = (disk.bitmap.bits() / EXTENT_BITS) as u32;
+        let extents = (disk.bitmap.bits() / EXTENT_BITS) as u32;
         let plan =
             disk.activity_log.plan(extents, ctx.now).or_else(|| disk.activity_log.plan_cooling(ctx.now));
         let Some(AlUpdate { transaction, evicted }) = plan else {

@@ -136,8 +136,7 @@ impl ResizeState {
 
     /// Returns true, only once, if a resync waited for both disks and `state` has them.
     pub fn take_resync_after_negotiation(&mut self, state: State) -> bool {
-        let has_disks: bool =
-            [state.disk, state.pdsk].iter().all(|&d| d > D::Negotiating && d != D::DUnknown);
+        let has_disks = [state.disk, state.pdsk].iter().all(|&d| d > D::Negotiating && d != D::DUnknown);
         has_disks && std::mem::take(&mut self.awaits_disks)
     }
 }

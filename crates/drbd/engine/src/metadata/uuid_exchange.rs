@@ -65,7 +65,7 @@ impl UuidExchange {
         input: UuidCompareInput,
     ) -> Option<(Verdict, u32, Uuids)> {
         let peer: &mut Uuids = self.peer.as_mut()?;
-        let (verdict, rule): (Verdict, u32) = compare(own, peer, input);
+        let (verdict, rule) = compare(own, peer, input);
         Some((verdict, rule, *peer))
     }
 

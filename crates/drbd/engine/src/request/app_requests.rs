@@ -83,7 +83,7 @@ impl AppRequests {
 
     /// Takes the oldest queued request if it may start. Only reads may start without `may_write`.
     pub fn next_queued(&mut self, may_write: bool) -> Option<QueuedRequest> {
-        let is_read: bool = matches!(self.queued.front()?.op, IoRequest::Read(_));
+        let is_read = matches!(self.queued.front()?.op, IoRequest::Read(_));
         if is_read || may_write { self.queued.pop_front() } else { None }
     }
 
@@ -100,7 +100,7 @@ impl AppRequests {
         payload: Option<Payload>,
         fragments: impl ExactSizeIterator<Item = (Tag, WriteFragment)>,
     ) {
-        let fragments_left: u32 = fragments.len() as u32;
+        let fragments_left = fragments.len() as u32;
         self.fragments.extend(fragments);
         self.writes
             .insert(request, AppWrite { payload, fragments_left, failed: false, is_local_only: false });
@@ -123,8 +123,8 @@ impl AppRequests {
     /// Removes a finished fragment and adds its result to the application write that it belongs to. Returns
     /// the fragment, and whether it was that write's last one.
     pub fn finish_fragment(&mut self, tag: Tag, state: State) -> Option<(WriteFragment, bool)> {
-        let fragment: WriteFragment = self.fragments.remove(&tag)?;
-        let is_last: bool = self.writes.get_mut(&fragment.request()).is_some_and(|write| {
+        let fragment = self.fragments.remove(&tag)?;
+        let is_last = self.writes.get_mut(&fragment.request()).is_some_and(|write| {
             write.failed |= !fragment.is_safe(state);
             write.is_local_only |= !fragment.reached_peer();
             write.fragments_left -= 1;
@@ -214,7 +214,7 @@ impl AppRequests {
     /// Removes and returns an application read that was forwarded to the peer, once the peer has answered all
     /// of its pieces. Returns `None` until then.
     pub fn finish_remote_read(&mut self, tag: Tag) -> Option<AppRead> {
-        let is_complete: bool = self.reads.get(&tag)?.remote.as_ref()?.is_complete();
+        let is_complete = self.reads.get(&tag)?.remote.as_ref()?.is_complete();
         if is_complete { self.reads.remove(&tag) } else { None }
     }
 
@@ -238,8 +238,8 @@ impl AppRequests {
     /// Removes and returns an application flush if the local disk is done with it and the peer's confirmation
     /// is not outstanding. `is_settled` tells whether an epoch no longer awaits that confirmation.
     pub fn finish_flush(&mut self, tag: Tag, is_settled: impl FnOnce(u32) -> bool) -> Option<AppFlush> {
-        let flush: &AppFlush = self.flushes.get(&tag)?;
-        let is_done: bool = flush.local != IoState::Pending && flush.epoch.is_none_or(is_settled);
+        let flush = self.flushes.get(&tag)?;
+        let is_done = flush.local != IoState::Pending && flush.epoch.is_none_or(is_settled);
         if is_done { self.flushes.remove(&tag) } else { None }
     }
 
@@ -285,7 +285,7 @@ impl AppRequests {
 
     /// Returns when the oldest request that is pending on the local disk was submitted.
     pub fn oldest_at_disk(&self) -> Option<Instant> {
-        let oldest: [Option<Instant>; 3] = [
+        let oldest = [
             self.fragments.values().find_map(WriteFragment::awaits_disk_since),
             self.reads.values().find(|read| read.remote.is_none()).map(|read| read.started_at),
             self.flushes.values().find(|flush| flush.local == IoState::Pending).map(|flush| flush.started_at),
@@ -296,7 +296,7 @@ impl AppRequests {
     /// Names a kind of application request that is still outstanding, such as "a flush", or returns `None` if
     /// all have completed.
     pub fn leftovers(&self) -> Option<&'static str> {
-        let kinds: [(bool, &'static str); 4] = [
+        let kinds = [
             (self.has_fragments() || !self.writes.is_empty(), "an application write"),
             (!self.reads.is_empty(), "an application read"),
             (!self.flushes.is_empty(), "a flush"),

@@ -63,7 +63,7 @@ impl Resource {
     pub(crate) fn drop_unwritten_peer_writes(&mut self, volume: u16) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let OrphanedWrites { dropped, early, conflicting } = device.peer_writes.connection_lost();
-        let (waiting, mut admitted): (Vec<LockOwner>, Vec<LockOwner>) = device
+        let (waiting, mut admitted) = device
             .locks
             .withdraw(|owner| dropped.iter().any(|&(tag, _)| *owner == LockOwner::PeerWrite(tag)));
         for (tag, write) in dropped {

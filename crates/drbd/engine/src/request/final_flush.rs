@@ -41,7 +41,7 @@ impl Resource {
             disk.final_flush = FinalFlush::Done;
             return;
         }
-        let tag: Tag = self.ctx.tag();
+        let tag = self.ctx.tag();
         disk.final_flush = FinalFlush::Issued(tag);
         device.disk_ops.start(tag, DiskOpKind::FinalFlush);
         self.ctx.out.push(Action::Flush { tag, volume });

@@ -46,18 +46,17 @@ impl Resource {
             return;
         }
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let conn: C = device.state().conn;
+        let conn = device.state().conn;
         let is_settled = |epoch: u32| conn == C::Ahead || self.connection.transfer_log.is_settled(epoch);
         let Some(flush) = device.requests.finish_flush(tag, is_settled) else { return };
         let Some(request) = flush.request else { return };
         // Without an UpToDate disk, completed writes may have been lost with the last one.
-        let has_data: bool = device.state().has_current_data();
+        let has_data = device.state().has_current_data();
         if !has_data && self.suspended.no_data {
             return device.requests.requeue(request, IoRequest::Flush);
         }
         // A failed local flush is harmless only if the peer is UpToDate.
-        let is_durable: bool =
-            has_data && (flush.local != IoState::Failed || device.state().pdsk == D::UpToDate);
+        let is_durable = has_data && (flush.local != IoState::Failed || device.state().pdsk == D::UpToDate);
         let outcome = if is_durable { Ok(None) } else { Err(RequestError::Io) };
         self.ctx.out.push(Action::Complete { volume, request, outcome });
     }
@@ -65,8 +64,7 @@ impl Resource {
     /// Completes the flushes whose epochs the peer has confirmed, or that were lost with the connection.
     pub(crate) fn finish_settled_flushes(&mut self) {
         for volume in self.volumes() {
-            let tags: Vec<Tag> =
-                self.devices.get(&volume).map(|d| d.requests.pending_flushes()).unwrap_or_default();
+            let tags = self.devices.get(&volume).map(|d| d.requests.pending_flushes()).unwrap_or_default();
             for tag in tags {
                 self.finish_flush_if_done(volume, tag);
             }

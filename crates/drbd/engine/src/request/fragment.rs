@@ -206,7 +206,7 @@ impl WriteFragment {
     pub fn start(&mut self, now: Instant, has_usable_disk: bool) -> bool {
         self.started = true;
         self.started_at = now;
-        let is_local: bool = has_usable_disk && self.has_extents();
+        let is_local = has_usable_disk && self.has_extents();
         if is_local {
             self.local = IoState::Pending;
         }
@@ -233,7 +233,7 @@ impl WriteFragment {
     /// Marks this fragment's replication as done if it only waited for the send queue to drain (protocol A).
     /// Returns whether it did.
     pub fn send_queue_drained(&mut self) -> bool {
-        let was_queued: bool = self.remote == IoState::Queued;
+        let was_queued = self.remote == IoState::Queued;
         if was_queued {
             self.remote = IoState::Done;
         }
@@ -252,13 +252,13 @@ impl WriteFragment {
             return true;
         }
         let acked_sectors: u64 = self.acked.iter().map(|other| other.count).sum();
-        let is_due: bool = match self.acks_left {
+        let is_due = match self.acks_left {
             // The NegAck follows the RecvAck of the last packet.
             0 => true,
             1 => acked_sectors + range.count == self.range.count,
             _ => acked_sectors + range.count < self.range.count,
         };
-        let is_new: bool = self.acks_left == 0 || !self.acked.iter().any(|other| other.overlaps(range));
+        let is_new = self.acks_left == 0 || !self.acked.iter().any(|other| other.overlaps(range));
         if !(self.started && is_due && is_new && encloses(self.range, range)) {
             return false;
         }
@@ -295,7 +295,7 @@ impl WriteFragment {
 
     /// Returns the parts of the range for which the peer's acknowledgement is outstanding.
     pub fn unacked_ranges(&self) -> Vec<SectorRange> {
-        let is_pending: bool = self.started && self.remote == IoState::Pending;
+        let is_pending = self.started && self.remote == IoState::Pending;
         if is_pending { subtract_ranges(self.range, &self.acked) } else { Vec::new() }
     }
 
@@ -341,7 +341,7 @@ impl WriteFragment {
     /// log extents and is submitted again. Returns whether it was reset. The extents of the first submission
     /// remain owned by the transfer log epoch in which that was sent.
     pub fn restart_if_scheduled(&mut self) -> bool {
-        let restarts: bool = self.needs_restart;
+        let restarts = self.needs_restart;
         if restarts {
             *self = Self {
                 frozen: self.frozen,

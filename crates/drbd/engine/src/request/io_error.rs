@@ -7,7 +7,7 @@ use drbd_format::names::DiskState as D;
 use units::SectorRange;
 
 use crate::device::Device;
-use crate::event::{IoFault, Level, Tag};
+use crate::event::{IoFault, Level};
 use crate::handlers::Handler;
 use crate::resource::Resource;
 use crate::state::State;
@@ -27,7 +27,7 @@ impl Device {
         if timeout_ds == 0 {
             return None;
         }
-        let oldest: Instant =
+        let oldest =
             [self.requests.oldest_at_disk(), self.disk_ops.oldest_meta_job()].into_iter().flatten().min()?;
         Some(oldest + tenths(timeout_ds))
     }
@@ -64,7 +64,7 @@ impl Resource {
     /// Fails all operations pending on a disk that was detached by force, whatever their real outcome will be
     /// (`tl_abort_disk_io`). The driver keeps their buffers, and keeps the device open, until they complete.
     pub(crate) fn abort_disk_io(&mut self, volume: u16) {
-        let hanging: Vec<Tag> = self.devices.get(&volume).map(|d| d.disk_ops.at_disk()).unwrap_or_default();
+        let hanging = self.devices.get(&volume).map(|d| d.disk_ops.at_disk()).unwrap_or_default();
         for tag in hanging {
             self.io_done(tag, Err(IoFault));
         }

@@ -4,8 +4,6 @@
 //! local activity log, or nothing durable records that the local disk lacks it. New requests wait for a stable
 //! state, but an older write may leave the resync gate at any time. (Upstream drains all requests before an attach.)
 
-use units::SectorRange;
-
 use crate::event::Tag;
 use crate::resource::Resource;
 
@@ -17,7 +15,7 @@ impl Resource {
             return false;
         };
         let Some(fragment) = device.requests.fragment(tag).filter(|f| !f.has_extents()) else { return false };
-        let range: SectorRange = fragment.range();
+        let range = fragment.range();
         device.requests.park(tag);
         self.unlock(volume, range);
         self.resume_parked_writes(volume);

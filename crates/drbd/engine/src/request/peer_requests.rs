@@ -122,7 +122,7 @@ impl PeerWrites {
     /// Records and returns the activity log extents that the peer's write `tag` touches. The caller must
     /// acquire them in the activity log.
     pub fn claim_extents(&mut self, tag: Tag) -> Option<&[u32]> {
-        let progress: &mut PeerWriteProgress = self.writes.get_mut(&tag)?;
+        let progress = self.writes.get_mut(&tag)?;
         progress.extents = extents_of(progress.write.range);
         Some(&progress.extents)
     }
@@ -142,7 +142,7 @@ impl PeerWrites {
     /// Returns true, only once, if the write needs a flush first. The caller then submits that flush.
     pub fn start_preflush(&mut self, tag: Tag) -> bool {
         let Some(progress) = self.writes.get_mut(&tag) else { return false };
-        let is_due: bool = std::mem::take(&mut progress.write.flush_first);
+        let is_due = std::mem::take(&mut progress.write.flush_first);
         if is_due {
             progress.steps_left = 1;
         }
@@ -193,7 +193,7 @@ impl PeerWrites {
     /// Takes the oldest of the peer's writes that wait for their turn by sequence number, if all packets with
     /// lower numbers have been processed.
     pub fn next_in_sequence(&mut self, now: Instant) -> Option<Tag> {
-        let sequence: u32 = self.get(*self.early.front()?).map_or(0, |write| write.sequence);
+        let sequence = self.get(*self.early.front()?).map_or(0, |write| write.sequence);
         if seq_greater(sequence.wrapping_sub(1), self.peer_sequence) {
             return None;
         }
@@ -225,7 +225,7 @@ impl PeerWrites {
         if self.conflicting.is_empty() {
             return Vec::new();
         }
-        let unacked: Vec<SectorRange> = unacked();
+        let unacked = unacked();
         let (waiting, resolved): (Vec<Tag>, Vec<Tag>) =
             self.conflicting.iter().partition(|&&tag| self.conflicts(tag, &unacked));
         self.conflicting = waiting;
@@ -238,7 +238,7 @@ impl PeerWrites {
     pub fn connection_lost(&mut self) -> OrphanedWrites {
         let mut dropped: Vec<(Tag, PeerWrite)> = Vec::new();
         self.writes.retain(|&tag, p| {
-            let stays: bool =
+            let stays =
                 p.write.is_peer_diskless || p.write.is_receive_acked || p.written || p.steps_left != 0;
             if !stays {
                 dropped.push((tag, p.write));
@@ -359,7 +359,7 @@ impl PeerReads {
 
     /// Removes the verify reads that wait at the resync gate, and returns their tags.
     pub fn drop_waiting_at_gate(&mut self) -> BTreeSet<Tag> {
-        let waiting: BTreeSet<Tag> = std::mem::take(&mut self.at_gate);
+        let waiting = std::mem::take(&mut self.at_gate);
         self.reads.retain(|tag, _| !waiting.contains(tag));
         waiting
     }

@@ -103,13 +103,13 @@ impl Resource {
             return self.protocol_error("a discard of more extents than the activity log has slots");
         }
         device.counters.received_kib += range.bytes() / 1024;
-        let epoch: u64 = connection.peer_epochs.write_received();
+        let epoch = connection.peer_epochs.write_received();
         if receive_ack {
             let ack = connection.ack(data.sector, bytes as u32, data.block_id);
             connection.send_meta(ctx, volume, Packet::RecvAck(ack));
         }
         let tag = ctx.tag();
-        let write: PeerWrite = PeerWrite {
+        let write = PeerWrite {
             range,
             kind,
             block_id: data.block_id,
@@ -199,30 +199,29 @@ impl Resource {
             return;
         }
         // The resolver's own unacknowledged writes are ordered last, so they stay on the disk.
-        let own: Vec<SectorRange> = if connection.sockets.resolves_conflicts() {
+        let own = if connection.sockets.resolves_conflicts() {
             device.requests.unacked_ranges()
         } else {
             Vec::new()
         };
-        let pieces: Vec<SectorRange> = subtract_ranges(write.range, &own);
-        let mut steps: u32 = pieces.len() as u32;
-        let is_whole: bool = pieces.iter().map(|piece| piece.count).sum::<u64>() == write.range.count;
+        let pieces = subtract_ranges(write.range, &own);
+        let mut steps = pieces.len() as u32;
+        let is_whole = pieces.iter().map(|piece| piece.count).sum::<u64>() == write.range.count;
         if !is_whole && write.kind == (WriteKind::Write { fua: true }) {
             // The local write that replaces part of this FUA write must be durable too. It has completed,
             // because the range lock was free.
             steps += 1;
-            let tag: Tag = ctx.tag();
+            let tag = ctx.tag();
             device.disk_ops.start(tag, op_kind());
             ctx.out.push(Action::Flush { tag, volume });
         }
         for range in pieces {
-            let tag: Tag = ctx.tag();
+            let tag = ctx.tag();
             device.disk_ops.start(tag, op_kind());
             device.counters.disk_written_kib += range.bytes() / 1024;
             device.load.record(range);
-            let offset: u32 = ((range.start - write.range.start) * 512) as u32;
-            let data: Option<Slice> =
-                write.payload.map(|payload| Slice { payload, offset, len: range.bytes() as u32 });
+            let offset = ((range.start - write.range.start) * 512) as u32;
+            let data = write.payload.map(|payload| Slice { payload, offset, len: range.bytes() as u32 });
             ctx.out.push(write.kind.disk_action(tag, volume, range, data, device.discards_zero()));
         }
         if device.peer_writes.submitted(tag, steps) == NextStep::Finish {
@@ -246,7 +245,7 @@ impl Resource {
         let Some(PeerWriteProgress { write, extents, failed, .. }) = device.peer_writes.remove(tag) else {
             return;
         };
-        let outcome: Result<(), IoFault> = if failed { Err(IoFault) } else { Ok(()) };
+        let outcome = if failed { Err(IoFault) } else { Ok(()) };
         device.release_extents(&extents, self.ctx.now);
         let Self { ctx, connection, .. } = self;
         if let Some(payload) = write.payload {
@@ -278,7 +277,7 @@ impl Resource {
     /// from the peer have completed. The epochs are acknowledged to the peer when the flush completes.
     pub(crate) fn acknowledge_epochs(&mut self) {
         let Self { devices, ctx, connection, .. } = self;
-        let epoch_writes_max: usize = connection.epoch_writes_max();
+        let epoch_writes_max = connection.epoch_writes_max();
         if !connection.peer_epochs.begin_flush(ctx.now, epoch_writes_max) {
             return self.confirm_flushed_epochs();
         }

@@ -74,7 +74,7 @@ impl Resource {
     fn begin_zeroing(&mut self, volume: u16, request: IoRequestId, kind: WriteKind, range: SectorRange) {
         let slots: Option<u32> =
             self.devices.get(&volume).and_then(|device| Some(device.disk.as_ref()?.superblock.al_extents));
-        let extents: u64 =
+        let extents =
             u64::from(slots.unwrap_or(0) / 2).clamp(1, DISCARD_BYTES_MAX / SECTOR_BYTES / EXTENT_SECTORS);
         self.begin_write(volume, request, None, kind, split_at_extents(range, extents));
     }

@@ -3,10 +3,9 @@
 //! A write passes three stages before it starts: the resync gate, the activity log, and the range lock on the
 //! disk.
 
-use drbd_api::admin::ReplicationProtocol;
 use drbd_format::activity_log::EXTENT_SECTORS;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
-use drbd_format::wire::{Agreed, BlockAck, Packet};
+use drbd_format::wire::{BlockAck, Packet};
 use units::SectorRange;
 
 use crate::connection::protocol_version::ID_SYNCER;
@@ -17,7 +16,6 @@ use crate::request::fragment::{IoState, WriteFragment, WriteKind};
 use crate::request::range_locks::LockOwner;
 use crate::request::write_packets::{WritePackets, discard_sectors_max, pieces};
 use crate::resource::{DurableWaiter, OnDurable, Resource};
-use crate::state::State;
 
 /// Splits a range at the multiples of `extents` extents.
 pub(crate) fn split_at_extents(range: SectorRange, extents: u64) -> impl Iterator<Item = SectorRange> {
@@ -69,7 +67,7 @@ impl Resource {
     /// peer's writes. That way a peer write never waits for the local activity log.
     pub(crate) fn gate_acquired(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let usable: bool = device.has_usable_disk();
+        let usable = device.has_usable_disk();
         let Some(fragment) = device.requests.fragment_mut(tag) else {
             return self.verify_gate_acquired(volume, tag);
         };
@@ -104,22 +102,21 @@ impl Resource {
         if self.park_if_unlogged(volume, tag) {
             return;
         }
-        let is_fencing: bool = self.waits_for_peer();
+        let is_fencing = self.waits_for_peer();
         let Self { devices, ctx, connection, frozen, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         // The device may have shrunk while the fragment waited. It then reaches neither disk, and fails.
         let fits = device.requests.fragment(tag).is_some_and(|f| f.range().end() <= device.size_sectors());
-        let replicates: bool = fits && device.state().replicates() && connection.is_open();
-        let freezes: bool = fits && is_fencing && !replicates;
-        let usable: bool = fits && device.has_usable_disk();
-        let may_unmap: bool = device.discards_zero();
-        let conn: C = device.state().conn;
-        let payload: Option<Payload> = device.requests.payload_of(tag);
+        let replicates = fits && device.state().replicates() && connection.is_open();
+        let freezes = fits && is_fencing && !replicates;
+        let usable = fits && device.has_usable_disk();
+        let may_unmap = device.discards_zero();
+        let conn = device.state().conn;
+        let payload = device.requests.payload_of(tag);
         let Some(fragment) = device.requests.fragment_mut(tag) else { return };
-        let range: SectorRange = fragment.range();
-        let data: Option<Slice> =
-            payload.map(|payload| Slice { payload, offset: 0, len: range.bytes() as u32 });
-        let is_local: bool = fragment.start(ctx.now, usable);
+        let range = fragment.range();
+        let data = payload.map(|payload| Slice { payload, offset: 0, len: range.bytes() as u32 });
+        let is_local = fragment.start(ctx.now, usable);
         if is_local {
             device.disk_ops.start(tag, DiskOpKind::Fragment);
             device.counters.disk_written_kib += range.bytes() / 1024;
@@ -131,8 +128,7 @@ impl Resource {
                 && conn == C::Ahead
             {
                 for piece in pieces(range, discard_sectors_max(&connection.agreed())) {
-                    let missed: Packet =
-                        Packet::OutOfSync { sector: piece.start, blksize: piece.bytes() as u32 };
+                    let missed = Packet::OutOfSync { sector: piece.start, blksize: piece.bytes() as u32 };
                     connection.send(ctx, volume, missed, None);
                 }
             }
@@ -141,10 +137,9 @@ impl Resource {
             disk.bitmap.set_range(range);
         }
         if replicates {
-            let protocol: ReplicationProtocol = connection.options().protocol;
-            let agreed: Agreed = connection.codec.agreed_for_writes();
-            let packets: WritePackets =
-                WritePackets::for_fragment(fragment, tag, protocol, &agreed, conn.is_syncing());
+            let protocol = connection.options().protocol;
+            let agreed = connection.codec.agreed_for_writes();
+            let packets = WritePackets::for_fragment(fragment, tag, protocol, &agreed, conn.is_syncing());
             fragment.start_remote(protocol, connection.is_full());
             packets.send(ctx, connection, volume, fragment, data);
             device.counters.sent_kib += range.bytes() / 1024;
@@ -166,7 +161,7 @@ impl Resource {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(fragment) = device.requests.fragment_mut(tag) else { return };
         fragment.local_done(outcome);
-        let range: SectorRange = fragment.range();
+        let range = fragment.range();
         if outcome.is_err() {
             self.data_io_failed(volume, range);
         }
@@ -203,7 +198,7 @@ impl Resource {
 
     /// Marks the replication of every application write in flight as failed, after the connection was lost.
     pub(crate) fn fail_remote_writes(&mut self, volume: u16) {
-        let freezes: bool = self.waits_for_peer();
+        let freezes = self.waits_for_peer();
         let Some(device) = self.devices.get_mut(&volume) else { return };
         for tag in device.requests.fail_remote_writes(freezes) {
             self.finish_fragment_if_done(volume, tag);
@@ -213,7 +208,7 @@ impl Resource {
     /// Finishes a write fragment if neither the local disk nor the peer is still working on it.
     pub(crate) fn finish_fragment_if_done(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let state: State = device.state();
+        let state = device.state();
         let Some(fragment) = device.requests.fragment_mut(tag).filter(|f| f.is_finished()) else { return };
         if self.suspended.no_data || self.suspended.fencing {
             fragment.freeze_if_lost(state);
@@ -227,7 +222,7 @@ impl Resource {
         }
         let Some((fragment, is_last)) = device.requests.finish_fragment(tag, state) else { return };
         if fragment.epoch().is_some() {
-            let protocol: ReplicationProtocol = self.connection.options().protocol;
+            let protocol = self.connection.options().protocol;
             self.connection.barriers.write_finished(protocol);
         }
         // The write may complete much later, and a disk that is attached until then would lack it.

@@ -66,7 +66,7 @@ impl WritePackets {
             WriteKind::Discard | WriteKind::Zeroes { .. } => (PacketKind::Data, flags),
         };
         let is_zero_filled = kind == PacketKind::Data && !matches!(fragment.kind(), WriteKind::Write { .. });
-        let sectors_max: u64 = match kind {
+        let sectors_max = match kind {
             PacketKind::Data => u64::from(agreed.bio_bytes_max()) / 512,
             _ if fragment.has_extents() => discard_sectors_max(agreed),
             // Without a local disk, the peer needs an activity log slot for each extent of a packet.
@@ -104,7 +104,7 @@ impl WritePackets {
         connection.begin_write(ctx);
         // All packets of a fragment go into one epoch, so that one barrier acknowledgement covers them.
         for piece in pieces(fragment.range(), self.sectors_max) {
-            let extents: Vec<u32> = fragment.extents_for_packet(piece);
+            let extents = fragment.extents_for_packet(piece);
             fragment.packet_sent(connection.transfer_log.push(SentWrite { volume, range: piece, extents }));
             let (offset, len) = ((piece.start - fragment.range().start) as u32 * 512, piece.bytes() as u32);
             let data = match zeroes {

@@ -103,13 +103,13 @@ impl Resource {
     pub(crate) fn exchange_bitmap_if_due(&mut self, volume: u16) {
         let Self { devices, ctx, connection, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let conn: C = device.state().conn;
+        let conn = device.state().conn;
         if device.resync_setup.awaits_writes(conn) && !device.requests.has_fragments() {
             connection.flush_epoch(ctx);
             device.resync_setup.writes_drained(connection.transfer_log.newest_closed());
         }
         if device.resync_setup.take_bitmap_ready(conn, |epoch| connection.transfer_log.is_settled(epoch)) {
-            let job: Option<Tag> = device.write_bitmap(ctx, DiskOpKind::BitmapBeforeExchange);
+            let job = device.write_bitmap(ctx, DiskOpKind::BitmapBeforeExchange);
             device.resync_setup.await_bitmap_write(job);
         }
     }

@@ -123,7 +123,7 @@ impl Resource {
         let Self { devices, ctx, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         device.set_all_out_of_sync();
-        let job: Option<Tag> = device.write_bitmap(ctx, DiskOpKind::BitmapBeforeFullSync);
+        let job = device.write_bitmap(ctx, DiskOpKind::BitmapBeforeFullSync);
         device.resync_setup.await_bitmap_write(job);
     }
 

@@ -70,7 +70,7 @@ impl Resource {
     pub(crate) fn complete_held_writes(&mut self, volume: u16) {
         let Self { devices, connection, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let is_ahead: bool = device.state().conn == C::Ahead;
+        let is_ahead = device.state().conn == C::Ahead;
         let is_settled = |epoch: u32| is_ahead || connection.transfer_log.is_settled(epoch);
         for request in device.resync_ending.take_settled(is_settled) {
             self.complete_write(volume, request);

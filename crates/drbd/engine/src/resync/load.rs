@@ -19,7 +19,7 @@ impl ApplicationLoad {
     /// Whether applications have done more than [`IDLE_SECTORS`] of I/O since this last returned true. If so,
     /// the count restarts.
     pub fn take_if_busy(&mut self) -> bool {
-        let is_busy: bool = self.sectors > IDLE_SECTORS;
+        let is_busy = self.sectors > IDLE_SECTORS;
         if is_busy {
             self.sectors = 0;
         }

@@ -16,7 +16,6 @@ use crate::handlers::Handler;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::range_locks::LockOwner;
 use crate::resource::Resource;
-use crate::resync::progress::Progress;
 use crate::resync::session::{DataReply, ResyncRequest};
 use crate::state::State;
 use crate::time::Instant;
@@ -32,7 +31,7 @@ impl Device {
     /// Whether the resync should pause, because applications have used the device since the last check and
     /// the resync is faster than `c-min-rate`.
     pub(crate) fn should_throttle_resync(&mut self, now: Instant) -> bool {
-        let (progress, left): (&Progress, u64) = match (&self.verify, &self.resync) {
+        let (progress, left) = match (&self.verify, &self.resync) {
             (Some(verify), _) => (verify.progress(), verify.blocks_left()),
             (None, Some(resync)) => (resync.progress(), self.dirty_blocks()),
             (None, None) => return false,
@@ -48,24 +47,23 @@ impl Resource {
     /// Target: requests the next out-of-sync blocks, as many as the rate and the in-flight limit allow.
     pub(crate) fn request_resync_blocks(&mut self, volume: u16) {
         let Self { devices, ctx, connection, .. } = self;
-        let now: Instant = ctx.now;
+        let now = ctx.now;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let conn: C = device.state().conn;
-        let size_sectors: u64 = device.size_sectors();
+        let conn = device.state().conn;
+        let size_sectors = device.size_sectors();
         let (Some(disk), Some(resync)) = (&device.disk, &mut device.resync) else { return };
         resync.record_progress(now, disk.bitmap.count());
         if conn != C::SyncTarget || !resync.may_request(&disk.sync) {
             return;
         }
-        let is_due: bool = resync.controller().is_due(now);
-        let throttled: bool = is_due && device.should_throttle_resync(now);
+        let is_due = resync.controller().is_due(now);
+        let throttled = is_due && device.should_throttle_resync(now);
         let (Some(disk), Some(resync)) = (&device.disk, &mut device.resync) else { return };
         if is_due {
             resync.step_controller(now, &disk.options, connection.options().max_buffers, throttled);
         }
-        let bytes_max: u32 = connection.agreed().bio_bytes_max();
-        let ranges: Vec<SectorRange> =
-            resync.next_requests(now, disk, size_sectors, bytes_max, &mut device.gate);
+        let bytes_max = connection.agreed().bio_bytes_max();
+        let ranges = resync.next_requests(now, disk, size_sectors, bytes_max, &mut device.gate);
         if resync.take_bitmap_write_due(now) {
             device.write_bitmap(ctx, DiskOpKind::BitmapPages);
         }
@@ -196,7 +194,7 @@ impl Resource {
         let is_detaching = self.is_detaching(volume);
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let left = device.dirty_blocks();
-        let conn: C = device.state().conn;
+        let conn = device.state().conn;
         let Some(resync) = &mut device.resync else { return };
         if !resync.has_copied_all(left) {
             return;
@@ -236,8 +234,7 @@ impl Resource {
         let is_detaching = self.is_detaching(volume);
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let syncing = matches!(device.state().conn, C::SyncTarget | C::PausedSyncT);
-        let is_awaited: bool =
-            syncing && device.resync.as_mut().is_some_and(|resync| resync.end_written(tag));
+        let is_awaited = syncing && device.resync.as_mut().is_some_and(|resync| resync.end_written(tag));
         // If the peer refuses a pending detach, the resync finishes afterwards.
         if is_awaited && !is_detaching {
             self.resync_finished(volume);
@@ -301,7 +298,7 @@ impl Resource {
                 None => dropped.push(request),
             }
         }
-        let (_, admitted): (Vec<LockOwner>, Vec<LockOwner>) = device.locks.withdraw(|owner| {
+        let (_, admitted) = device.locks.withdraw(|owner| {
             dropped
                 .iter()
                 .any(|request| request.has_reply() && *owner == LockOwner::Resync(request.range.start))

@@ -202,8 +202,8 @@ impl Resync {
         packet_bytes_max: u32,
         gate: &mut RangeLocks<Tag>,
     ) -> Vec<SectorRange> {
-        let mut allowed: u64 = self.controller.allowance(now, &disk.options);
-        let mut wrapped: bool = false;
+        let mut allowed = self.controller.allowance(now, &disk.options);
+        let mut wrapped = false;
         let mut ranges: Vec<SectorRange> = Vec::new();
         while self.in_flight_sectors < IN_FLIGHT_SECTORS_MAX && allowed >= BLOCK_SECTORS {
             let Some(first) = disk.bitmap.next_set(self.position) else {
@@ -215,18 +215,18 @@ impl Resync {
                 continue;
             };
             // A thin request always covers a whole discard granule, even beyond the allowance.
-            let longest: u64 = REQUEST_BLOCKS_MAX
+            let longest = REQUEST_BLOCKS_MAX
                 .min(longest_blocks(allowed, &disk.options))
                 .max(self.savings.thin_blocks)
                 .min(u64::from(packet_bytes_max) / 512 / BLOCK_SECTORS)
                 .min(self.savings.longest(first));
-            let mut end: u64 = first + 1;
+            let mut end = first + 1;
             while end < disk.bitmap.bits() && end - first < longest && disk.bitmap.is_set(end) {
                 end += 1;
             }
             self.position = end;
-            let start: u64 = first * BLOCK_SECTORS;
-            let range: SectorRange = SectorRange::new(start, (end * BLOCK_SECTORS).min(size_sectors) - start);
+            let start = first * BLOCK_SECTORS;
+            let range = SectorRange::new(start, (end * BLOCK_SECTORS).min(size_sectors) - start);
             if self.in_flight.values().any(|request| request.range.overlaps(range)) || !gate.try_lock(range) {
                 continue;
             }
@@ -245,7 +245,7 @@ impl Resync {
     /// On the sync target: returns true once per [`BITMAP_INTERVAL`]. The caller should then write the bitmap
     /// to disk, to save the resync's progress.
     pub fn take_bitmap_write_due(&mut self, now: Instant) -> bool {
-        let is_due: bool = now.since(self.bitmap_written) >= BITMAP_INTERVAL;
+        let is_due = now.since(self.bitmap_written) >= BITMAP_INTERVAL;
         if is_due {
             self.bitmap_written = now;
         }
@@ -276,7 +276,7 @@ impl Resync {
     }
 
     fn remove(&mut self, sector: u64) -> Option<ResyncRequest> {
-        let request: ResyncRequest = self.in_flight.remove(&sector)?;
+        let request = self.in_flight.remove(&sector)?;
         self.in_flight_sectors -= request.range.count;
         Some(request)
     }
@@ -297,16 +297,16 @@ impl Resync {
             return DataReply::Invalid;
         };
         request.payload = Some(payload);
-        let range: SectorRange = request.range;
+        let range = request.range;
         self.controller.record_reply(range.count);
         DataReply::Accepted(range)
     }
 
     /// Records that a pending request was answered with zeroes, and returns its range.
     pub fn zeroes_received(&mut self, sector: u64, bytes: u32) -> Option<SectorRange> {
-        let request: &mut ResyncRequest = self.pending(sector, bytes)?;
+        let request = self.pending(sector, bytes)?;
         request.is_zero = true;
-        let range: SectorRange = request.range;
+        let range = request.range;
         self.controller.record_reply(range.count);
         Some(range)
     }
@@ -320,15 +320,15 @@ impl Resync {
     /// Removes a pending request for which no data will arrive, and returns its range.
     pub fn refusal_received(&mut self, sector: u64) -> Option<SectorRange> {
         self.in_flight.get(&sector).filter(|request| !request.has_reply())?;
-        let range: SectorRange = self.remove(sector)?.range;
+        let range = self.remove(sector)?.range;
         self.controller.record_reply(range.count);
         Some(range)
     }
 
     /// Allocates the disk write for the answered request at `sector`. Returns its tag and the request.
     pub fn begin_write(&mut self, ctx: &mut Context, sector: u64) -> Option<(Tag, &ResyncRequest)> {
-        let request: &mut ResyncRequest = self.in_flight.get_mut(&sector).filter(|r| r.has_reply())?;
-        let tag: Tag = ctx.tag();
+        let request = self.in_flight.get_mut(&sector).filter(|r| r.has_reply())?;
+        let tag = ctx.tag();
         request.writing = Some(tag);
         Some((tag, request))
     }

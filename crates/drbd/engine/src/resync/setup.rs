@@ -146,7 +146,7 @@ impl ResyncSetup {
         if conn != C::WFBitMapS {
             self.bitmap_due = None;
         }
-        let is_ready: bool = match self.bitmap_due {
+        let is_ready = match self.bitmap_due {
             Some(BitmapDue::Now) => true,
             Some(BitmapDue::AfterEpoch(epoch)) => is_settled(epoch),
             Some(BitmapDue::AfterWrites) | None => false,

@@ -89,7 +89,7 @@ impl Resource {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let left = device.dirty_blocks();
         let target_disk: Option<&Disk> = device.disk.as_ref().filter(|_| side == C::SyncTarget);
-        let savings: Option<Savings> =
+        let savings =
             target_disk.map(|disk| Savings::of(disk, self.connection.options(), self.connection.agreed()));
         device.resync = Some(Resync::new(now, left, savings.unwrap_or_default()));
         let mut next = State { conn: side, ..device.state() };

@@ -161,7 +161,7 @@ impl Resource {
             ns.conn = C::Behind;
             device.resync_setup.cancel_start();
         }
-        let must_compare: bool = device.resync_setup.take_comparison_request();
+        let must_compare = device.resync_setup.take_comparison_request();
         let compare_now = os.conn < C::Connected
             || (os.conn == C::Connected && (word.disk() == D::Negotiating || os.disk == D::Negotiating))
             || (must_compare && os.conn <= C::Connected)
@@ -245,7 +245,7 @@ impl Resource {
                 // The suspended writes are about to complete on this disk alone. With equal UUIDs, the crashed node
                 // would be the source (rule 40) if this one were demoted and disconnected before the resync starts.
                 self.ctx.info("the peer has crashed; reconnecting with a new current UUID");
-                let lost: Vec<SentWrite> = std::mem::take(&mut self.frozen);
+                let lost = std::mem::take(&mut self.frozen);
                 self.mark_writes_out_of_sync(lost);
                 self.generate_due_uuids();
                 return self.lose_connection(C::NetworkFailure);
@@ -278,7 +278,7 @@ impl Resource {
         }
         // The peer's state can overtake its consent to a detach. A reply would present the disk as usable again,
         // and the peer would start a second handshake.
-        let is_detach_agreed: bool = word.pdsk() == D::Failed && self.is_detaching(volume);
+        let is_detach_agreed = word.pdsk() == D::Failed && self.is_detaching(volume);
         // A target whose source finished first has only the sync UUID, which is about to become obsolete, so
         // it sends nothing. (Upstream sends that UUID, and the source adopts it if it later becomes a
         // target.)

@@ -64,13 +64,13 @@ impl Resource {
         };
         // After a crash with the end of its resync unrecorded, this node would be the source again (rule 34), and
         // would overwrite what the new Primary has written.
-        let must_wait: bool = os.peer != Role::Primary
+        let must_wait = os.peer != Role::Primary
             && ns.peer == Role::Primary
             && device.disk.as_ref().is_some_and(|disk| disk.sync.is_resync_end_pending());
         if reply == code::SUCCESS {
             self.transition(volume, ns);
             if must_wait {
-                let incarnation: u64 = self.connection.incarnation();
+                let incarnation = self.connection.incarnation();
                 return self.when_durable(volume, OnDurable::AgreeToPromotion { incarnation });
             }
         }

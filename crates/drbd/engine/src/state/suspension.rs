@@ -59,14 +59,14 @@ impl Resource {
 
     /// Suspends I/O as `resource-and-stonith` does, whatever the policy is.
     pub(crate) fn suspend_for_fencing(&mut self) {
-        let before: Suspended = self.suspended;
+        let before = self.suspended;
         self.suspended.fencing = true;
         self.log_suspension_change(before);
     }
 
     /// Undoes [`Self::suspend_for_fencing`], and continues without the peer.
     pub(crate) fn resume_unfenced(&mut self) {
-        let before: Suspended = self.suspended;
+        let before = self.suspended;
         self.stop_waiting_for_peer();
         if !self.suspended.any() {
             self.abandon_frozen();
@@ -77,7 +77,7 @@ impl Resource {
     /// Marks the frozen writes even if I/O stays suspended for another reason, because the peer may return from a
     /// power failure. Marks them before the new UUID: if the disk fails first, the peer must not count as complete.
     fn stop_waiting_for_peer(&mut self) {
-        let lost: Vec<SentWrite> = std::mem::take(&mut self.frozen);
+        let lost = std::mem::take(&mut self.frozen);
         self.mark_writes_out_of_sync(lost);
         self.generate_due_uuids();
         self.suspended.fencing = false;
@@ -164,11 +164,11 @@ impl Resource {
     /// still has the acknowledged writes, unless it has lost its disk.
     fn resend_frozen(&mut self) {
         let has_disk = |device: &Device| device.state().pdsk >= D::Inconsistent;
-        let (kept, lost) = std::mem::take(&mut self.frozen)
+        let (kept, lost): (Vec<_>, _) = std::mem::take(&mut self.frozen)
             .into_iter()
             .partition(|sent| self.devices.get(&sent.volume).is_some_and(has_disk));
         self.mark_writes_out_of_sync(lost);
-        let kept: Vec<SentWrite> = kept;
+
         self.release_sent_extents(&kept);
         self.restart_frozen();
         self.finish_settled_flushes();

@@ -2,14 +2,13 @@
 
 use drbd_api::admin::NetOptions;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
-use drbd_format::wire::{UuidFlags, Uuids};
+use drbd_format::wire::UuidFlags;
 
 use crate::context::Context;
 use crate::event::Level;
 use crate::handlers::Handler;
 use crate::metadata::generations::{Generations, UuidCompareInput, Verdict};
 use crate::resource::Resource;
-use crate::state::State;
 use crate::state::split_brain::{SplitBrainInput, is_primary_victim, policy, recover};
 
 /// Returns `options` with all `after-sb` policies set to `disconnect`.
@@ -73,7 +72,7 @@ impl Resource {
     ) -> Option<C> {
         let Self { devices, ctx, connection, .. } = self;
         let device = devices.get_mut(&volume)?;
-        let state: State = device.state();
+        let state = device.state();
         let disk = device.disk.as_mut()?;
 
         let own_disk = if state.disk == D::Negotiating { disk.negotiated() } else { state.disk };
@@ -87,8 +86,7 @@ impl Resource {
             resolves_conflicts: connection.sockets.resolves_conflicts(),
         };
         let before = disk.uuids;
-        let (mut verdict, rule, peer): (Verdict, u32, Uuids) =
-            device.uuid_exchange.compare_with(&mut disk.uuids, input)?;
+        let (mut verdict, rule, peer) = device.uuid_exchange.compare_with(&mut disk.uuids, input)?;
         if disk.uuids != before {
             disk.mark_dirty();
         }

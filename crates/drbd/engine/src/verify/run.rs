@@ -7,8 +7,6 @@
 //!
 //! Upstream: `make_ov_request`, `w_e_end_ov_req`, `w_e_end_ov_reply`, `got_OVResult`, `set_ov_position`.
 
-use std::collections::BTreeSet;
-
 use drbd_format::auth::Digest;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use units::SectorRange;
@@ -76,7 +74,7 @@ impl Device {
 
     fn log_differing_run(&self, ctx: &mut Context, run: Option<SectorRange>) {
         if let Some(SectorRange { start, count }) = run {
-            let minor: u32 = self.minor();
+            let minor = self.minor();
             ctx.log(
                 Level::Error,
                 format_args!("drbd{minor}: Out of sync: start={start}, size={count} (sectors)"),
@@ -133,8 +131,8 @@ impl Resource {
         let Some(device) = devices.get_mut(&volume) else { return };
         device.report_differences(ctx);
         let Some(verify) = &device.verify else { return };
-        let compared: u64 = verify.progress().total.saturating_sub(verify.blocks_left());
-        let (seconds, paused, speed): (u64, u64, u64) = verify.progress().summary(ctx.now, compared);
+        let compared = verify.progress().total.saturating_sub(verify.blocks_left());
+        let (seconds, paused, speed) = verify.progress().summary(ctx.now, compared);
         let minor = device.minor();
         ctx.info(format_args!(
             "drbd{minor}: Online verify done (total {seconds} sec; paused {paused} sec; {speed} K/sec)"
@@ -162,14 +160,13 @@ impl Resource {
         let blocks = device.blocks();
         let Some(verify) = device.verify.take() else { return };
         if let Some(reached) = device.verify_range.continue_after(&verify, blocks) {
-            let minor: u32 = device.minor();
+            let minor = device.minor();
             ctx.info(format_args!("drbd{minor}: Online Verify reached sector {reached}"));
         }
         let VerifyRemains { gates, waiter, requested, digests } = verify.into_remains();
-        let reads: BTreeSet<Tag> = device.peer_reads.drop_waiting_at_gate();
-        let (_, mut admitted): (Vec<Tag>, Vec<Tag>) =
-            device.gate.withdraw(|tag| reads.contains(tag) || waiter == Some(*tag));
-        let (_, owners): (Vec<LockOwner>, Vec<LockOwner>) = device
+        let reads = device.peer_reads.drop_waiting_at_gate();
+        let (_, mut admitted) = device.gate.withdraw(|tag| reads.contains(tag) || waiter == Some(*tag));
+        let (_, owners) = device
             .locks
             .withdraw(|owner| matches!(owner, LockOwner::Verify(sector) if requested.contains(sector)));
         ctx.out.extend(digests.into_iter().map(|payload| Action::Release { payload }));

@@ -47,9 +47,9 @@ impl VerifyRange {
     /// Makes the next online verify continue where `verify` stopped, or start at sector 0 if that covered all
     /// of the device's `blocks`. Returns the sector that an incomplete verify has reached.
     pub fn continue_after(&mut self, verify: &Verify, blocks: u64) -> Option<u64> {
-        let counted: u64 = (blocks - verify.left.min(blocks)) * BLOCK_SECTORS;
-        let reached: u64 = verify.requests.keys().next().map_or(counted, |&first| first.min(counted));
-        let reached: Option<u64> = (verify.left != 0).then_some(reached);
+        let counted = (blocks - verify.left.min(blocks)) * BLOCK_SECTORS;
+        let reached = verify.requests.keys().next().map_or(counted, |&first| first.min(counted));
+        let reached = (verify.left != 0).then_some(reached);
         self.start = reached.unwrap_or(0);
         reached
     }
@@ -130,7 +130,7 @@ pub struct Verify {
 impl Verify {
     /// Starts a verify at sector `from` of a device that has `blocks` blocks.
     pub fn new(now: Instant, from: u64, blocks: u64) -> Self {
-        let total: u64 = blocks - from / BLOCK_SECTORS;
+        let total = blocks - from / BLOCK_SECTORS;
         Self {
             progress: Progress::new(now, total),
             left: total,
@@ -218,20 +218,19 @@ impl Verify {
         size_sectors: u64,
         gate: &mut RangeLocks<Tag>,
     ) -> Vec<SectorRange> {
-        let mut allowed: u64 = self.controller.allowance(ctx.now, options);
+        let mut allowed = self.controller.allowance(ctx.now, options);
         let mut ranges: Vec<SectorRange> = Vec::new();
         while allowed >= BLOCK_SECTORS
             && self.waiting.is_none()
             && (self.position < end || self.is_fresh)
             && self.requests.len() as u64 * BLOCK_SECTORS < IN_FLIGHT_SECTORS_MAX
         {
-            let range: SectorRange =
-                SectorRange::new(self.position, BLOCK_SECTORS.min(size_sectors - self.position));
+            let range = SectorRange::new(self.position, BLOCK_SECTORS.min(size_sectors - self.position));
             self.is_fresh = false;
             self.position += BLOCK_SECTORS;
             self.controller.record_request(range.count);
             allowed -= BLOCK_SECTORS;
-            let tag: Tag = ctx.tag();
+            let tag = ctx.tag();
             if gate.lock(range, tag).is_some() {
                 ranges.push(range);
             } else {
@@ -255,7 +254,7 @@ impl Verify {
     /// Source: attaches the target's digest to its request, and returns the range. Returns `None` if no such
     /// request is pending.
     pub fn digest_received(&mut self, sector: u64, bytes: u32, digest: Payload) -> Option<SectorRange> {
-        let request: &mut VerifyRequest = self.requests.get_mut(&sector)?;
+        let request = self.requests.get_mut(&sector)?;
         if request.digest.is_some() || request.range.bytes() != u64::from(bytes) {
             return None;
         }
@@ -267,7 +266,7 @@ impl Verify {
     /// Source: removes a pending request that the target could not serve, and returns its range.
     pub fn refusal_received(&mut self, sector: u64) -> Option<SectorRange> {
         self.requests.get(&sector).filter(|request| request.digest.is_none())?;
-        let range: SectorRange = self.requests.remove(&sector)?.range;
+        let range = self.requests.remove(&sector)?.range;
         self.controller.record_reply(range.count);
         Some(range)
     }
@@ -275,8 +274,8 @@ impl Verify {
     /// On the verify source: allocates a tag for the local read of the requested block at `sector`. Returns
     /// the tag and the block's range.
     pub fn begin_read(&mut self, ctx: &mut Context, sector: u64) -> Option<(Tag, SectorRange)> {
-        let request: &mut VerifyRequest = self.requests.get_mut(&sector)?;
-        let tag: Tag = ctx.tag();
+        let request = self.requests.get_mut(&sector)?;
+        let tag = ctx.tag();
         request.step = Some(tag);
         Some((tag, request.range))
     }
@@ -285,7 +284,7 @@ impl Verify {
     /// comparison starts, and returns the target's digest. `read` and `comparison` are the operations' tags.
     /// Returns `None` if the read belongs to an aborted verify.
     pub fn begin_comparison(&mut self, sector: u64, read: Tag, comparison: Tag) -> Option<Payload> {
-        let request: &mut VerifyRequest = self.requests.get_mut(&sector).filter(|r| r.step == Some(read))?;
+        let request = self.requests.get_mut(&sector).filter(|r| r.step == Some(read))?;
         request.step = Some(comparison);
         request.digest.take()
     }
@@ -305,7 +304,7 @@ impl Verify {
     /// On the verify source: returns whether to wait, to send the closing ping, or to finish. The ping is
     /// sent once all blocks before sector `end` are compared, and the verify finishes when it is answered.
     pub fn poll_end(&mut self, end: u64, is_ping_pending: bool) -> EndStep {
-        let is_idle: bool = self.requests.is_empty() && self.waiting.is_none();
+        let is_idle = self.requests.is_empty() && self.waiting.is_none();
         if self.ending == Ending::NotYet && !self.is_fresh && self.position >= end && is_idle {
             self.ending = Ending::Due;
         }
@@ -322,7 +321,7 @@ impl Verify {
     /// On the target of an online verify: if this is the source's first request, restarts the verify at its
     /// sector, `start`. `blocks` is the device's size. Returns whether it restarted.
     pub fn adopt_start(&mut self, now: Instant, start: u64, blocks: u64) -> bool {
-        let is_first: bool = self.is_fresh && self.answered.is_empty() && start / BLOCK_SECTORS < blocks;
+        let is_first = self.is_fresh && self.answered.is_empty() && start / BLOCK_SECTORS < blocks;
         if is_first {
             *self = Self { is_fresh: false, ..Self::new(now, start, blocks) };
         }

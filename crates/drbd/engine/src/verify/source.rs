@@ -20,10 +20,10 @@ impl Resource {
         let Self { devices, ctx, connection, .. } = self;
         let Some(device) = devices.get_mut(&volume).filter(|d| d.state().conn == C::VerifyS) else { return };
         let Some(verify) = device.verify.as_ref().filter(|verify| !verify.is_ending()) else { return };
-        let is_due: bool = verify.controller().is_due(ctx.now);
-        let throttled: bool = is_due && device.should_throttle_resync(ctx.now);
-        let size_sectors: u64 = device.size_sectors();
-        let end: u64 = device.verify_range.end(size_sectors, supports_stop_sector(connection));
+        let is_due = verify.controller().is_due(ctx.now);
+        let throttled = is_due && device.should_throttle_resync(ctx.now);
+        let size_sectors = device.size_sectors();
+        let end = device.verify_range.end(size_sectors, supports_stop_sector(connection));
         let (Some(verify), Some(disk)) = (&mut device.verify, &device.disk) else { return };
         if is_due {
             verify.step_controller(ctx.now, &disk.options, connection.options().max_buffers, throttled);
@@ -94,7 +94,7 @@ impl Resource {
         let alg = self.verify_alg();
         let Self { devices, ctx, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let next: Tag = ctx.tag();
+        let next = ctx.tag();
         let digest: Option<Payload> =
             device.verify.as_mut().and_then(|v| v.begin_comparison(range.start, tag, next));
         match (digest, alg, outcome) {
@@ -167,7 +167,7 @@ impl Resource {
         let Some(device) = self.devices.get_mut(&volume).filter(|d| d.state().conn == C::VerifyS) else {
             return;
         };
-        let end: u64 = device.verify_range.end(device.size_sectors(), supports_stop_sector(&self.connection));
+        let end = device.verify_range.end(device.size_sectors(), supports_stop_sector(&self.connection));
         let Some(verify) = &mut device.verify else { return };
         match verify.poll_end(end, self.connection.keepalive.is_ping_pending()) {
             EndStep::Wait => {}

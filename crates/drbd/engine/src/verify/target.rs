@@ -33,7 +33,7 @@ impl Resource {
     /// until the result arrives.
     pub(crate) fn digest_sent(&mut self, volume: u16, range: SectorRange) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let conn: C = device.state().conn;
+        let conn = device.state().conn;
         match device.verify.as_mut().filter(|_| conn == C::VerifyT) {
             Some(verify) => verify.digest_sent(range),
             None => self.release_gate(volume, range),

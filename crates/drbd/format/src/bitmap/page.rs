@@ -27,7 +27,7 @@ impl Page {
     }
 
     pub(super) fn from_words(words: &Words) -> Self {
-        let is_uniform: bool = matches!(words[0], 0 | u64::MAX) && words[1..] == words[..WORDS_PER_PAGE - 1];
+        let is_uniform = matches!(words[0], 0 | u64::MAX) && words[1..] == words[..WORDS_PER_PAGE - 1];
         if is_uniform {
             return Self::uniform(words[0] != 0);
         }
@@ -44,7 +44,7 @@ impl Page {
     }
 
     pub(super) fn set_word(&mut self, at: usize, word: u64) {
-        let old: u64 = std::mem::replace(&mut Arc::make_mut(&mut self.words)[at], word);
+        let old = std::mem::replace(&mut Arc::make_mut(&mut self.words)[at], word);
         self.set = self.set + u64::from(word.count_ones()) - u64::from(old.count_ones());
         if matches!(self.set, 0 | Self::BITS) {
             *self = Self::uniform(self.set != 0);

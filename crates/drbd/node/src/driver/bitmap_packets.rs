@@ -1,7 +1,7 @@
 //! Encodes a bitmap for the peer, one packet at a time.
 
 use drbd_format::bitmap::{Bitmap, BitmapSender};
-use drbd_format::wire::{Agreed, Packet};
+use drbd_format::wire::Agreed;
 
 /// The encoded packets of a snapshot of a bitmap. Without compression they take 32 MiB for each TiB.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ impl Iterator for BitmapPackets {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
-        let packet: Packet = self.sender.next_packet(&self.bitmap, &self.agreed, self.use_rle)?;
+        let packet = self.sender.next_packet(&self.bitmap, &self.agreed, self.use_rle)?;
         let mut bytes: Vec<u8> = Vec::new();
         packet.encode(self.volume, 0, &self.agreed, &mut bytes);
         Some(bytes)

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use block::Buffer;
 use drbd_engine::event::{Event, IoFault, MetaBlock, MetaStep, Tag};
 use drbd_format::activity_log::ring_block;
-use drbd_format::bitmap::Page;
 use drbd_format::meta::Layout;
 
 use super::Driver;
@@ -60,7 +59,7 @@ impl<P: Ports> Driver<P> {
             && let Some((offset, bytes)) = take_write(&self.layouts[&job.volume], &mut job.blocks)
         {
             job.outstanding += 1;
-            let write: DiskOp = DiskOp::Write { offset, data: Chunk::whole(bytes), fua: false };
+            let write = DiskOp::Write { offset, data: Chunk::whole(bytes), fua: false };
             self.ports.submit_disk_op(job.volume, Area::Meta, DiskToken::meta(tag), write);
         }
         if job.outstanding == 0 {
@@ -134,7 +133,7 @@ fn take_write(layout: &Layout, blocks: &mut VecDeque<MetaBlock>) -> Option<(u64,
             (layout.al_offset_bytes + block * BLOCK_BYTES as u64, Buffer::copy_of(&transaction.encode()))
         }
         MetaBlock::BitmapPage { page: first, bits } => {
-            let mut pages: Vec<Page> = vec![bits];
+            let mut pages = vec![bits];
             while pages.len() < PAGES_PER_WRITE_MAX
                 && let Some(MetaBlock::BitmapPage { page, bits }) = blocks.front()
                 && *page == first + pages.len() as u32
@@ -142,9 +141,9 @@ fn take_write(layout: &Layout, blocks: &mut VecDeque<MetaBlock>) -> Option<(u64,
                 pages.push(bits.clone());
                 blocks.pop_front();
             }
-            let mut bytes: Buffer = Buffer::new(pages.len() * BLOCK_BYTES);
+            let mut bytes = Buffer::new(pages.len() * BLOCK_BYTES);
             bytes.as_chunks_mut().0.iter_mut().zip(&pages).for_each(|(into, page)| *into = page.bytes());
-            let offset: u64 = u64::from(first) * BLOCK_BYTES as u64;
+            let offset = u64::from(first) * BLOCK_BYTES as u64;
             assert!(
                 offset + bytes.len() as u64 <= layout.bm_bytes,
                 "the pages from {first} on exceed the bitmap area"

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use front::{Access, FuseFile, LoopDevice, LoopResizer};
@@ -28,12 +28,12 @@ pub(super) fn open(
     let FrontendContext { run, minor, handover, .. } = *context;
     let file =
         FuseFile::mount(&mount_point(run, minor), &names.device(), geometry.size_bytes, Access::ReadWrite)?;
-    let path: PathBuf = file.path();
+    let path = file.path();
     let hidden_holes = (!geometry.discards).then(|| file.block_discards());
     serve_file(context, file, ServiceMode::Normal)?;
     // Binding the loop device reads the FUSE file, so it must not run on the resource's thread, which serves that
     // file.
-    let device: LoopDevice = LoopDevice::bind(&path, &names.node(), geometry.block_bytes, Access::ReadWrite)
+    let device = LoopDevice::bind(&path, &names.node(), geometry.block_bytes, Access::ReadWrite)
         .map_err(io::Error::other)?;
     handover.store(&format!("loop/{minor}"), &device.handover_record(), &[device.descriptor()]);
     if hidden_holes.is_some() {
@@ -51,12 +51,11 @@ pub(super) fn resume(
     device: &(Vec<u8>, OwnedFd),
     service: ServiceMode,
 ) -> io::Result<(LoopDevice, u64)> {
-    let file: FuseFile = FuseFile::resume(fuse.1, &fuse.0)?;
-    let (path, size_bytes): (PathBuf, u64) = (file.path(), file.size_bytes());
+    let file = FuseFile::resume(fuse.1, &fuse.0)?;
+    let (path, size_bytes) = (file.path(), file.size_bytes());
     // Serve the file first: even querying the loop device may send it a request.
     serve_file(context, file, service)?;
-    let mut device: LoopDevice =
-        LoopDevice::resume(device.1.try_clone()?, &device.0).map_err(io::Error::other)?;
+    let mut device = LoopDevice::resume(device.1.try_clone()?, &device.0).map_err(io::Error::other)?;
     if service == ServiceMode::Failing {
         device.ignore_flush_errors();
     }

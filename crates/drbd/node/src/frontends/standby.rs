@@ -52,7 +52,7 @@ impl StandbyDevice {
     }
 
     fn serve(context: &FrontendContext<'_>, device: Device) -> io::Result<Self> {
-        let resizer: Resizer = ublk_device::serve(context, device, ServiceMode::Failing)?;
+        let resizer = ublk_device::serve(context, device, ServiceMode::Failing)?;
         block::set_read_only(open_disk(context, device)?, true)?;
         ublk_device::make_node(context, device)?;
         Ok(Self { device, resizer })
@@ -68,7 +68,7 @@ impl StandbyDevice {
     /// Puts the device into service for a volume that has become Primary.
     pub(super) fn promote(self, context: &FrontendContext<'_>, names: &DeviceNames) -> io::Result<Device> {
         let FrontendContext { minor, thread, handover, .. } = *context;
-        let disk: File = open_disk(context, self.device)?;
+        let disk = open_disk(context, self.device)?;
         // After `blockdev --setrw`, the cache may have taken writes. They must fail while they still can.
         FileDevice::of(disk.try_clone()?)?.drop_cache()?;
         (self.resizer)()?;

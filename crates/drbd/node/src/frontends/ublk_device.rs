@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use front::{UblkQueue, UblkResizer};
+use front::UblkQueue;
 use rustix::io::Errno;
 use ublk::Device;
 
@@ -37,7 +37,7 @@ fn links(run: &Path, minor: u32, device: Device) -> [(PathBuf, PathBuf); 2] {
 }
 
 fn retry_while_busy(timeout: Duration, command: impl Fn() -> io::Result<()>) -> io::Result<()> {
-    let began: Instant = Instant::now();
+    let began = Instant::now();
     loop {
         match command() {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy && began.elapsed() < timeout => {
@@ -56,7 +56,7 @@ fn unless_gone(outcome: io::Result<()>) -> io::Result<()> {
 /// Adds a device that has no block device yet.
 pub(super) fn add(context: &FrontendContext<'_>, geometry: Geometry) -> io::Result<Device> {
     let FrontendContext { run, minor, .. } = *context;
-    let device: Device = Device::add(geometry)?;
+    let device = Device::add(geometry)?;
     std::fs::write(record_path(run, minor), device.record()).inspect_err(|_| drop(device.delete()))?;
     for (link, target) in links(run, minor, device) {
         let _ = std::fs::remove_file(&link);
@@ -71,7 +71,7 @@ pub(super) fn hand_over(context: &FrontendContext<'_>, device: Device) {
 }
 
 pub(super) fn open(context: &FrontendContext<'_>, geometry: Geometry) -> io::Result<Device> {
-    let device: Device = add(context, geometry)?;
+    let device = add(context, geometry)?;
     hand_over(context, device);
     serve(context, device, ServiceMode::Normal)?;
     make_node(context, device).map(|()| device)
@@ -95,17 +95,17 @@ pub(super) fn serve(
     device: Device,
     service: ServiceMode,
 ) -> io::Result<Resizer> {
-    let queue: UblkQueue = UblkQueue::open(device, &context.node())?;
-    let resizer: UblkResizer = queue.resizer();
+    let queue = UblkQueue::open(device, &context.node())?;
+    let resizer = queue.resizer();
     context.serve(device_number(context.minor), queue, service)?;
     device.start()?;
-    let resizer: Resizer = Arc::new(move || unless_gone(resizer.update_size()));
+    let resizer = Arc::new(move || unless_gone(resizer.update_size()));
     context.follow_size(resizer.clone());
     Ok(resizer)
 }
 
 pub(super) fn make_node(context: &FrontendContext<'_>, device: Device) -> io::Result<()> {
-    let (node, number): (PathBuf, u64) = (context.node(), device.disk_number()?);
+    let (node, number) = (context.node(), device.disk_number()?);
     // An existing node stays, because the administrator may have changed its owner and mode.
     if rustix::fs::stat(&node).is_ok_and(|found| found.st_rdev == number) {
         return Ok(());

@@ -39,7 +39,7 @@ impl Encryption {
         let mut taken: usize = 0;
         let mut batch: Vec<IoSlice<'_>> = Vec::with_capacity(parts.len());
         for part in parts {
-            let length: usize = part.len().min(BATCH_BYTES - taken);
+            let length = part.len().min(BATCH_BYTES - taken);
             batch.push(IoSlice::new(&part[..length]));
             taken += length;
         }
@@ -49,7 +49,7 @@ impl Encryption {
     /// Reads from the socket at most once, and fails with `WouldBlock` unless that completes a record with data.
     pub fn read(&mut self, mut socket: &Socket, space: &mut [u8]) -> io::Result<usize> {
         if !self.has_unread() {
-            let length: usize = socket.read(&mut self.ciphertext)?;
+            let length = socket.read(&mut self.ciphertext)?;
             self.plaintext.set_position(0);
             self.plaintext.get_mut().clear();
             if let Err(why) = self.session.decrypt(&self.ciphertext[..length], self.plaintext.get_mut()) {

@@ -35,10 +35,9 @@ impl FixedBuffers {
     pub fn slot_of(&mut self, ring: &Submitter<'_>, buffer: &Buffer) -> Option<u16> {
         let PermanentMemory { number, start, len } =
             buffer.permanent_memory().filter(|_| buffer.len() >= TRANSFER_BYTES_MIN)?;
-        let (state, slot): (&mut Slot, u16) =
-            (&mut self.slots[usize::from(number)], ZERO_COPY_SLOTS + number);
+        let (state, slot) = (&mut self.slots[usize::from(number)], ZERO_COPY_SLOTS + number);
         if *state == Slot::Empty {
-            let memory: libc::iovec = libc::iovec { iov_base: start.cast(), iov_len: len };
+            let memory = libc::iovec { iov_base: start.cast(), iov_len: len };
             // SAFETY: the memory is never freed, and the kernel accesses it only for transfers of a buffer's owner.
             let outcome = unsafe { ring.register_buffers_update(slot.into(), &[memory], None) };
             *state = if outcome.is_ok() { Slot::Registered } else { Slot::Refused };

@@ -40,7 +40,7 @@ impl Uring {
         let uring = IoUring::builder().setup_single_issuer().setup_defer_taskrun().build(ENTRIES)?;
         // A system call filter may allow io_uring_setup(2) and refuse io_uring_enter(2).
         uring.submit()?;
-        let fixed_buffers: FixedBuffers = FixedBuffers::new(&uring.submitter());
+        let fixed_buffers = FixedBuffers::new(&uring.submitter());
         Ok(Self { uring, fixed_buffers, backlog: VecDeque::new(), queued_write_bytes: 0, is_watching: false })
     }
 
@@ -48,12 +48,11 @@ impl Uring {
     /// result under `index`. `buffer` contains the memory of the call.
     pub fn transfer(&mut self, index: usize, file: BorrowedFd<'_>, call: Transfer, buffer: Option<&Buffer>) {
         let fd = types::Fd(file.as_raw_fd());
-        let slot: Option<u16> =
-            buffer.and_then(|buffer| self.fixed_buffers.slot_of(&self.uring.submitter(), buffer));
+        let slot = buffer.and_then(|buffer| self.fixed_buffers.slot_of(&self.uring.submitter(), buffer));
         if let Transfer::Write { len, .. } = call {
             self.queued_write_bytes += len;
         }
-        let sqe: squeue::Entry = match (call, slot) {
+        let sqe = match (call, slot) {
             (Transfer::Read { into, len, offset }, None) => {
                 opcode::Read::new(fd, into, len as u32).offset(offset).build()
             }
@@ -109,7 +108,7 @@ impl Uring {
             self.backlog.push_back(poll.build().user_data(WATCH));
         }
         self.refill();
-        let immediately: bool = !self.backlog.is_empty() || !self.uring.completion().is_empty();
+        let immediately = !self.backlog.is_empty() || !self.uring.completion().is_empty();
         let timespec = timeout.map(types::Timespec::from);
         let outcome = if immediately {
             self.uring.submit()

@@ -58,7 +58,7 @@ impl ZeroCopyRead {
     }
 
     pub fn advance(&mut self, result: io::Result<usize>) -> Progress {
-        let len: usize = self.range.bytes() as usize;
+        let len = self.range.bytes() as usize;
         self.stage = match self.stage {
             Stage::Register if result.is_ok() => Stage::Read,
             Stage::Read => Stage::Unregister { is_filled: result.is_ok_and(|read| read == len) },

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::{Registry, ResourceConfig, ResourceEntry, code, execute, refused};
 use crate::handover::ResourceRecord;
-use crate::resource_thread::{self, Outcome, ResourceThread, ThreadHandle};
+use crate::resource_thread::{self, Outcome, ResourceThread};
 
 impl Registry {
     pub(super) fn new_resource(&self, name: &str, options: ResourceOptions) -> Outcome {
@@ -21,7 +21,7 @@ impl Registry {
             return Ok(Vec::new());
         }
         let record = ResourceRecord { options, ..ResourceRecord::new(name) };
-        let entry: ResourceEntry = self.start(record.clone())?;
+        let entry = self.start(record.clone())?;
         self.handover.store_lease_required(name, false);
         self.handover.store_resource(&record);
         resources.insert(name.to_owned(), entry);
@@ -30,8 +30,8 @@ impl Registry {
 
     /// Starts the thread of a resource and applies its resource options.
     pub(super) fn start(&self, record: ResourceRecord) -> Result<ResourceEntry, Refusal> {
-        let thread: ThreadHandle = ResourceThread::spawn(&record.name, Arc::clone(&self.resync_groups))
-            .map_err(|error| {
+        let thread =
+            ResourceThread::spawn(&record.name, Arc::clone(&self.resync_groups)).map_err(|error| {
                 refused(code::NO_MEMORY, format_args!("cannot start the resource's thread: {error}"))
             })?;
         execute(&thread, AdminCommand::ResourceOptions(record.options.clone()), None)

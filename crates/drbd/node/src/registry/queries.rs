@@ -1,7 +1,5 @@
 //! Status and configuration queries.
 
-use std::collections::BTreeSet;
-
 use drbd_api::admin::{Command, Configuration};
 use drbd_api::status::ResourceStatus;
 use drbd_format::names::DiskState;
@@ -34,7 +32,7 @@ impl Registry {
             .filter_map(|entry| {
                 // Read this before the roles, so that a recovering minor never briefly appears as an ordinary
                 // Secondary.
-                let recovering: BTreeSet<u32> = entry.recovery.waiting();
+                let recovering = entry.recovery.waiting();
                 let mut status = entry.thread.request(resource_thread::ThreadCommand::Status)?;
                 status
                     .devices

@@ -9,7 +9,7 @@ use crate::resource_thread::{self, Outcome, ThreadHandle};
 
 impl Registry {
     pub(super) fn down(&self, resource: &str) -> Outcome {
-        let entry: ResourceEntry = self.find_resource(resource)?;
+        let entry = self.find_resource(resource)?;
         let minors: Vec<u32> = entry.config.lock().record.minors.keys().copied().collect();
         self.keeping_standby(&minors, || self.take_down(resource, &entry))
     }

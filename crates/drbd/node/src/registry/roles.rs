@@ -8,8 +8,7 @@ use drbd_engine::event::AdminCommand;
 use drbd_format::names::DiskState;
 
 use super::{Registry, ResourceConfig, ResourceEntry, code, device_status, execute, refused};
-use crate::device_names::DeviceNames;
-use crate::frontends::{CloseError, FrontendContext, Frontends, Geometry};
+use crate::frontends::{CloseError, Frontends};
 use crate::resource_thread::{Outcome, ThreadHandle};
 
 /// Why the block device and NBD socket that give access to a Primary DRBD device cannot be created.
@@ -29,8 +28,7 @@ impl Registry {
         if entry.recovery.has_failed(minor) {
             self.close_frontends(&entry, &mut config, minor, volume)?;
         }
-        let mut warnings: Vec<String> =
-            execute(&entry.thread, AdminCommand::Primary { volume, force }, None)?;
+        let mut warnings = execute(&entry.thread, AdminCommand::Primary { volume, force }, None)?;
         warnings.extend(config.record.names(minor).link());
         if let Err(error) = self.open_frontends(&entry.thread, &mut config, minor) {
             let _ = execute(&entry.thread, AdminCommand::Secondary { volume }, None);
@@ -88,9 +86,8 @@ impl Registry {
         if device.size_sectors == 0 || config.frontends.contains_key(&minor) {
             return Ok(());
         }
-        let (geometry, names): (Geometry, DeviceNames) =
-            (config.geometry(&device), config.record.names(minor));
-        let context: FrontendContext<'_> = self.frontend_context(thread, minor, device.volume);
+        let (geometry, names) = (config.geometry(&device), config.record.names(minor));
+        let context = self.frontend_context(thread, minor, device.volume);
         if config.standby.get(&minor).is_some_and(|standby| !standby.fits(geometry)) {
             self.remove_standby(thread, config, minor);
         }
@@ -108,7 +105,7 @@ impl Registry {
         minor: u32,
         volume: u16,
     ) -> Result<(), Refusal> {
-        let context: FrontendContext<'_> = self.frontend_context(&entry.thread, minor, volume);
+        let context = self.frontend_context(&entry.thread, minor, volume);
         // Without an UpToDate disk every flush fails, which must not prevent the demotion.
         let has_no_data =
             |device: DeviceStatus| ![device.disk, device.peer_disk].contains(&DiskState::UpToDate);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use drbd_api::status::DeviceStatus;
 
 use super::{Registry, ResourceConfig, ResourceEntry, device_status};
-use crate::frontends::{FrontendContext, StandbyDevice};
+use crate::frontends::StandbyDevice;
 use crate::resource_thread::{Outcome, ThreadHandle};
 
 /// How long all standby devices of a resource may delay a takeover. Those that a stuck worker still holds are replaced.
@@ -22,14 +22,14 @@ impl Registry {
         let Ok((entry, volume)) = self.find_minor(minor) else { return };
         let mut config = entry.config.lock();
         // During a takeover, a waiting minor's device is neither among the frontends nor gone.
-        let has_device: bool = config.frontends.contains_key(&minor)
+        let has_device = config.frontends.contains_key(&minor)
             || config.standby.contains_key(&minor)
             || entry.recovery.waiting().contains(&minor);
-        let is_secondary: bool =
+        let is_secondary =
             config.record.minors.contains_key(&minor) && !config.record.primaries.contains(&minor);
         let is_due = |device: &DeviceStatus| device.size_sectors != 0 && !has_device && is_secondary;
         let Some(device) = device_status(&entry.thread, minor).filter(is_due) else { return };
-        let context: FrontendContext<'_> = self.frontend_context(&entry.thread, minor, volume);
+        let context = self.frontend_context(&entry.thread, minor, volume);
         match StandbyDevice::open(&context, config.geometry(&device)) {
             Ok(standby) => drop(config.standby.insert(minor, standby)),
             Err(error) => log_failure(minor, &error),
@@ -38,7 +38,7 @@ impl Registry {
 
     /// Runs a command that may attach a disk or remove a block device, even if it is then refused.
     pub(super) fn keeping_standby(&self, minors: &[u32], command: impl FnOnce() -> Outcome) -> Outcome {
-        let outcome: Outcome = command();
+        let outcome = command();
         minors.iter().for_each(|&minor| self.open_standby(minor));
         outcome
     }
@@ -49,7 +49,7 @@ impl Registry {
         let (mut config, began) = (entry.config.lock(), Instant::now());
         for (&minor, &device) in devices {
             let Some(&(volume, _)) = config.record.minors.get(&minor) else { continue };
-            let context: FrontendContext<'_> = self.frontend_context(&entry.thread, minor, volume);
+            let context = self.frontend_context(&entry.thread, minor, volume);
             match StandbyDevice::resume(&context, device, RESUME_TIMEOUT.saturating_sub(began.elapsed())) {
                 Ok(standby) => drop(config.standby.insert(minor, standby)),
                 Err(error) => log_failure(minor, &error),

@@ -11,12 +11,11 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use drbd_api::admin::Refusal;
-use drbd_api::status::DeviceStatus;
 use drbd_engine::event::AdminCommand;
 
 use super::{Registry, ResourceConfig, ResourceEntry, device_status, execute};
 use crate::backing;
-use crate::frontends::{self, FrontendContext, Frontends};
+use crate::frontends::{self, Frontends};
 use crate::handover::{InheritedFrontends, InheritedState, ResourceRecord};
 use crate::resource_thread::{self, Outcome, ServiceMode};
 use crate::restart::RECOVERY_MAX;
@@ -92,7 +91,7 @@ impl Registry {
         record: &ResourceRecord,
         has_device: impl Fn(u32) -> bool,
     ) -> Result<ResourceEntry, Refusal> {
-        let entry: ResourceEntry = self.start(record.clone())?;
+        let entry = self.start(record.clone())?;
         self.resources.lock().insert(record.name.clone(), entry.clone());
         for (&minor, &(volume, _)) in &record.minors {
             self.add_volume(&entry, &record.name, minor, volume)?;
@@ -138,8 +137,8 @@ impl Takeover {
         }
         while !waiting.is_empty() && !self.has_expired() {
             waiting.retain(|&(minor, volume)| {
-                let device: Option<DeviceStatus> = device_status(&self.entry.thread, minor);
-                let is_primary: bool = device
+                let device = device_status(&self.entry.thread, minor);
+                let is_primary = device
                     .is_some_and(|device| self.record.policy().should_promote(&device, self.began.elapsed()))
                     && self.promote(minor, volume);
                 if is_primary {
@@ -196,7 +195,7 @@ impl Takeover {
                 Err(RecvTimeoutError::Timeout) => {}
             }
         }
-        let entry: ResourceEntry = self.entry.clone();
+        let entry = self.entry.clone();
         std::thread::spawn(move || undo_late_promotion(&entry, minor, volume, &response));
         false
     }
@@ -204,7 +203,7 @@ impl Takeover {
     /// Resumes I/O on the block device of a minor that is Primary again after a worker restart, or creates a
     /// new block device if the old one is lost.
     fn serve(&mut self, minor: u32, volume: u16) {
-        let entry: ResourceEntry = self.entry.clone();
+        let entry = self.entry.clone();
         let mut config = entry.config.lock();
         self.resume(&mut config, minor, volume, ServiceMode::Normal);
         if let Err(error) = self.registry.open_frontends(&entry.thread, &mut config, minor) {
@@ -221,7 +220,7 @@ impl Takeover {
     /// fails all I/O permanently, because the caches of the device's users may become stale from now on.
     fn fail(&mut self, minor: u32, volume: u16) {
         tracing::error!(minor, "the new worker did not become Primary; the device fails all I/O");
-        let entry: ResourceEntry = self.entry.clone();
+        let entry = self.entry.clone();
         let mut config = entry.config.lock();
         config.record.primaries.remove(&minor);
         self.registry.handover.store_resource(&config.record);
@@ -231,8 +230,8 @@ impl Takeover {
 
     fn resume(&mut self, config: &mut ResourceConfig, minor: u32, volume: u16, service: ServiceMode) {
         let Some(inherited) = self.frontends.remove(&minor) else { return };
-        let context: FrontendContext<'_> = self.registry.frontend_context(&self.entry.thread, minor, volume);
-        let block_bytes: u32 = device_status(context.thread, minor).map_or(512, |device| device.block_bytes);
+        let context = self.registry.frontend_context(&self.entry.thread, minor, volume);
+        let block_bytes = device_status(context.thread, minor).map_or(512, |device| device.block_bytes);
         match Frontends::resume(&context, block_bytes, config.offers_discard(minor), inherited, service) {
             Ok(resumed) => drop(config.frontends.insert(minor, resumed)),
             Err(error) => {

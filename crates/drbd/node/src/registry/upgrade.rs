@@ -19,7 +19,7 @@ impl Registry {
     /// Refuses if an upgrade would now cost applications more than a pause.
     pub(super) fn check_upgrade(&self) -> Outcome {
         for status in self.status() {
-            let policy: Policy = self.find_resource(&status.name)?.config.lock().record.policy();
+            let policy = self.find_resource(&status.name)?.config.lock().record.policy();
             if let Some(obstacle) = policy.obstacle(&status) {
                 return Err(refused(code::RESOURCE_IN_USE, format_args!("{} {obstacle}", status.name)));
             }
@@ -46,7 +46,7 @@ impl Registry {
 }
 
 fn leave_peer(thread: &ThreadHandle, policy: Policy) {
-    let deadline: Instant = Instant::now() + LEAVE_TIMEOUT;
+    let deadline = Instant::now() + LEAVE_TIMEOUT;
     while let Some(command) =
         thread.request(ThreadCommand::Status).and_then(|status| policy.next_before_exit(&status))
         && let Some(left) = deadline.checked_duration_since(Instant::now())

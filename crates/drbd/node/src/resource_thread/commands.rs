@@ -239,10 +239,9 @@ impl ResourceThread {
                 let _ = reply.send(status);
             }
             ThreadCommand::Report(reply) => {
-                let status: ResourceStatus = self.driver.engine.status();
-                let is_encrypted: bool = self.is_encrypted();
-                let mut subjects: Vec<observe::Subject> =
-                    self.driver.ports.reporter.report(&status, is_encrypted);
+                let status = self.driver.engine.status();
+                let is_encrypted = self.is_encrypted();
+                let mut subjects = self.driver.ports.reporter.report(&status, is_encrypted);
                 for (subject, device) in subjects.iter_mut().zip(&status.devices) {
                     let all = self.driver.ports.frontends.values();
                     ServedFrontend::measure(all.filter(|served| served.volume() == device.volume), subject);

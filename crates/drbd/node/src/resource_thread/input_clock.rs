@@ -25,7 +25,7 @@ impl InputClock {
     }
 
     pub fn now(&self) -> Instant {
-        let now: Instant = self.reading.get().unwrap_or_else(|| self.instant_at(boottime_ns()));
+        let now = self.reading.get().unwrap_or_else(|| self.instant_at(boottime_ns()));
         self.reading.set(Some(now));
         now
     }

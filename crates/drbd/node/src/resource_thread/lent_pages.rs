@@ -33,7 +33,7 @@ impl LentPages {
 
     /// Records the end of a disk operation, and returns the completion that has waited for it.
     pub fn take_back(&mut self, from: DiskToken) -> Option<(IoRequestId, Outcome)> {
-        let request: IoRequestId = self.reads.remove(&from)?;
+        let request = self.reads.remove(&from)?;
         Some((request, self.held_back.remove(&request)??))
     }
 }

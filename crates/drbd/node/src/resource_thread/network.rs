@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::Ipv4Addr;
-use std::sync::Arc;
 
 use drbd_engine::event::{Event, SocketId};
 use logging::LogLimit;
@@ -145,9 +144,9 @@ impl ResourceThread {
     /// Starts TLS on a new socket, if the engine has kept it and the resource or the node demands TLS.
     fn start_tls(&mut self, id: u64, outgoing: bool) -> Result<(), tls::Error> {
         let Some(socket) = self.driver.ports.sockets.get_mut(&id) else { return Ok(()) };
-        let node: &NodeTls = NodeTls::system();
+        let node = NodeTls::system();
         if self.driver.engine.wants_tls() || node.mode() == Mode::Required {
-            let context: Arc<tls::Context> = node.context().inspect_err(|_| {
+            let context = node.context().inspect_err(|_| {
                 let _ = rustix::io::write(socket.descriptor(), &tls::Session::NOT_READY_ALERT);
             })?;
             // The server's name is not checked.
@@ -174,8 +173,7 @@ impl ResourceThread {
         let mut left = READ_BYTES_PER_TURN;
         while left > 0 {
             let read = |ports: &mut SystemPorts, space: &mut [u8]| {
-                let read: io::Result<usize> =
-                    ports.sockets.get_mut(&id).ok_or(io::ErrorKind::NotConnected)?.read(space);
+                let read = ports.sockets.get_mut(&id).ok_or(io::ErrorKind::NotConnected)?.read(space);
                 ports.clock.input_received();
                 read
             };

@@ -45,13 +45,12 @@ impl Ports for SystemPorts {
         request: IoRequestId,
         range: SectorRange,
     ) -> bool {
-        let origin: Option<&RequestOrigin> =
-            self.requests.get(&request).filter(|_| !self.lent_pages.contains(request));
+        let origin = self.requests.get(&request).filter(|_| !self.lent_pages.contains(request));
         let Some(pages) = origin.and_then(|origin| self.frontends.get(&origin.frontend)?.pages(origin.id))
         else {
             return false;
         };
-        let is_started: bool = self
+        let is_started = self
             .disks
             .get(&volume)
             .is_some_and(|files| self.reactor.read_into(token, &files.data, range, pages));

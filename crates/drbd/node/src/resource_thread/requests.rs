@@ -3,7 +3,7 @@
 use drbd_engine::event::{Event, IoRequest, IoRequestId};
 use front::{Op, Request};
 
-use super::{RequestOrigin, ResourceThread, SystemPorts};
+use super::{RequestOrigin, ResourceThread};
 
 impl ResourceThread {
     pub(super) fn poll_frontend(&mut self, number: u32) {
@@ -11,8 +11,8 @@ impl ResourceThread {
         let Some(served) = ports.frontends.get_mut(&number).filter(|_| self.draining.is_empty()) else {
             return;
         };
-        let volume: u16 = served.volume();
-        let requests: Vec<Request> = match served.poll(&mut ports.reactor) {
+        let volume = served.volume();
+        let requests = match served.poll(&mut ports.reactor) {
             Ok(requests) => requests,
             Err(error) => {
                 tracing::error!(%error, "a device's frontend failed and is no longer served");
@@ -22,7 +22,7 @@ impl ResourceThread {
         };
         ports.clock.input_received();
         for request in requests {
-            let buffer_bytes: u64 = request.buffer_bytes();
+            let buffer_bytes = request.buffer_bytes();
             let Request { id, op, payload } = request;
             let ports = &mut self.driver.ports;
             ports.request_counter += 1;
@@ -43,7 +43,7 @@ impl ResourceThread {
     /// Sends the replies to the application requests that completed in this iteration of the event loop, in
     /// one batch for each frontend (the server that exposes a DRBD device to applications).
     pub(super) fn send_replies(&mut self) {
-        let ports: &mut SystemPorts = &mut self.driver.ports;
+        let ports = &mut self.driver.ports;
         for served in ports.frontends.values_mut() {
             served.end_turn(&mut ports.reactor, ports.clock.now());
         }

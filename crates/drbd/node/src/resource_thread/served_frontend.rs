@@ -117,7 +117,7 @@ impl ServedFrontend {
 
     /// Records the number and the total time of the requests to a volume's frontends.
     pub fn measure<'a>(frontends: impl Iterator<Item = &'a Self>, subject: &mut observe::Subject) {
-        let (count, time): (u64, Duration) = frontends.fold((0, Duration::ZERO), |(count, time), served| {
+        let (count, time) = frontends.fold((0, Duration::ZERO), |(count, time), served| {
             (count + served.completed, time + served.request_time)
         });
         subject.measure(&observe::metric::MIRROR_REQUESTS, count);
@@ -134,7 +134,7 @@ impl ServedFrontend {
         self.count_time(now);
         if self.pause_left().is_some_and(|left| left.is_zero() || self.in_flight_bytes < IN_FLIGHT_BYTES_MAX)
         {
-            let watched: io::Result<()> = reactor.watch(self.key, self.front.as_fd(), Interest::READ);
+            let watched = reactor.watch(self.key, self.front.as_fd(), Interest::READ);
             self.intake =
                 if watched.is_ok() { Intake::Open } else { Intake::Paused { since: Instant::now() } };
         }

@@ -1,7 +1,7 @@
 //! What the cluster scripts of drbd-utils, such as crm-fence-peer.sh, need in order to run unchanged as handlers.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use control::run_directory;
@@ -29,7 +29,7 @@ fi
 
 /// Prepares `command`, which runs the shell command `handler`.
 pub fn prepare(command: &mut Command, handler: &str, peer: Option<&HostIdentity>) {
-    let has_cluster: bool = run_directory().join("resources.sock").exists();
+    let has_cluster = run_directory().join("resources.sock").exists();
     let path = has_cluster.then(|| {
         // The cluster daemon links its versions of Pacemaker's tools there. Pacemaker's own may be installed too.
         let mut path = OsString::from(run_directory().join("sbin"));
@@ -44,7 +44,7 @@ pub fn prepare(command: &mut Command, handler: &str, peer: Option<&HostIdentity>
     if !(has_cluster || handler.contains("fence-peer.sh")) {
         return;
     }
-    let functions: PathBuf = run_directory().join("drbd/proc-drbd.bash");
+    let functions = run_directory().join("drbd/proc-drbd.bash");
     if is_installed(&functions) {
         command
             .env("BASH_ENV", functions)

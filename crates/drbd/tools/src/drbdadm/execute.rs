@@ -10,7 +10,6 @@ mod startup;
 use drbd_api::admin::{Command, Refusal};
 use drbd_api::status::{DeviceStatus, ResourceStatus};
 use drbd_conf::effective;
-use drbd_conf::model::Setting;
 
 use super::cli::Cli;
 use super::plan::Plan;
@@ -199,7 +198,7 @@ impl<'a> Executor<'a> {
     }
 
     fn warn_about_options_without_effect(&self, step: &Step<'_>) {
-        let (object, settings): (_, &[Setting]) = match step {
+        let (object, settings) = match step {
             Step::NewResource(resource) => (&resource.name.text, &resource.sections.options),
             Step::Attach(of) => (&of.resource.name.text, &of.volume.disk_options),
             Step::Connect(ends, _) => (&ends.resource.name.text, &ends.resource.sections.net),

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use drbd_api::admin::{Configuration, ConfiguredConnection, ConfiguredMinor, NetOptions};
+use drbd_api::admin::{Configuration, ConfiguredConnection, ConfiguredMinor};
 use drbd_api::status::ResourceStatus;
 use drbd_conf::effective;
 use drbd_format::names::{ConnectionState, DiskState};
@@ -167,9 +167,9 @@ impl<'c> Stages<'c> {
             return Ok(());
         };
         let addresses = [ends.local, ends.peer].map(|host| host.address.as_ref().map(|a| a.to_socket_addr()));
-        let wanted: NetOptions = effective::net_options(&selected.resource.sections.net, plan.node);
+        let wanted = effective::net_options(&selected.resource.sections.net, plan.node);
         // Disconnecting two Primaries causes fencing or a split brain, so that change is left for the daemon to refuse.
-        let switches_tls: bool = running.options.tls != wanted.tls && !running.options.allow_two_primaries;
+        let switches_tls = running.options.tls != wanted.tls && !running.options.allow_two_primaries;
         if switches_tls || addresses != [Some(running.local), Some(running.peer)] {
             self.net_prerequisites
                 .push(Step::DisconnectOld(selected.resource, [running.local, running.peer]));

@@ -24,8 +24,8 @@ mod tests {
             (31_885_999, 0, "2026-11-22T08:16:25.031885+00:00 "),
             (0, -12_600, "2026-11-22T04:46:25.000000-03:30 "),
         ] {
-            let zone: TimeZone = TimeZone::fixed(Offset::from_seconds(offset_s).unwrap());
-            let time: Timestamp = Timestamp::new(1_795_335_385, nanoseconds).unwrap();
+            let zone = TimeZone::fixed(Offset::from_seconds(offset_s).unwrap());
+            let time = Timestamp::new(1_795_335_385, nanoseconds).unwrap();
             assert_eq!(format_stamp(&time.to_zoned(zone)), expected);
         }
     }

@@ -32,7 +32,7 @@ const HANDLERS: &[&[&str]] = &[&["split-brain \"notify root\""], &["quorum-lost 
 
 /// A section with some of the options in `groups`, or nothing.
 fn section(rng: &mut Rng, name: &str, groups: &[&[&[&str]]]) -> String {
-    let mut options: Vec<_> = groups.concat();
+    let mut options = groups.concat();
     rng.shuffle(&mut options);
     options.truncate(rng.usize(0..4));
     let chosen: String = options.iter().map(|forms| format!("{}; ", rng.choice(*forms).unwrap())).collect();

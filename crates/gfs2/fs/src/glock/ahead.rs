@@ -1,6 +1,5 @@
 //! Acquires glocks in batches before an operation needs them, if no other node holds them.
 
-use super::name::{LockMode, LockName};
 use crate::error::Error;
 use crate::file_system::FileSystem;
 
@@ -13,9 +12,8 @@ impl FileSystem {
         let Some(dlm) = self.cluster.dlm() else { return Ok(()) };
         let failed = |errno| self.lock_module_failed(errno);
         for batch in blocks.chunks(BATCH_INODES).take_while(|_| dlm.is_recovered()) {
-            let wanted: Vec<(LockName, LockMode)> =
-                self.with_glocks(|glocks| glocks.begin_new_inodes(batch))?;
-            let mut granted: Vec<bool> = dlm.try_lock_all(&wanted).map_err(failed)?;
+            let wanted = self.with_glocks(|glocks| glocks.begin_new_inodes(batch))?;
+            let mut granted = dlm.try_lock_all(&wanted).map_err(failed)?;
             if !dlm.is_recovered() {
                 // A failed node may have held these glocks.
                 wanted.iter().try_for_each(|(name, _)| dlm.unlock(*name)).map_err(failed)?;

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use cluster_api::dlm::Lvb;
 use gfs2_format::quota::QuotaId;
-use threads::{Instant, MutexGuard};
+use threads::Instant;
 
 use super::name::{LockKind, LockMode, LockName};
-use super::table::demote::{DemotePlan, Demotion};
+use super::table::demote::Demotion;
 use crate::error::Error;
 use crate::file_system::{FileSystem, WITHDRAW_POLL_INTERVAL};
 use crate::lock_dlm::LockDlm;
-use crate::transaction::state::Core;
 
 /// The most demotions that are in flight at the lock manager.
 const PIPELINE_DEPTH: usize = 64;
@@ -19,7 +18,7 @@ const PIPELINE_DEPTH: usize = 64;
 impl FileSystem {
     /// Starts the threads that answer other nodes' requests. They end with the connection to the lock manager.
     pub(crate) fn start_glock_threads(self: &Arc<Self>, dlm: &Arc<LockDlm>) {
-        let (for_basts, for_demotions): (Arc<LockDlm>, Arc<LockDlm>) = (Arc::clone(dlm), Arc::clone(dlm));
+        let (for_basts, for_demotions) = (Arc::clone(dlm), Arc::clone(dlm));
         self.spawn("gfs2-bast", move |fs| {
             while let Some((name, mode)) = for_basts.next_bast() {
                 if name == LockName::LIVE {
@@ -28,12 +27,12 @@ impl FileSystem {
                     fs.request_demote(name, mode);
                 }
             }
-            let evicted: Error = fs.lock_module_failed(rustix::io::Errno::SHUTDOWN);
+            let evicted = fs.lock_module_failed(rustix::io::Errno::SHUTDOWN);
             fs.cluster.notify();
             Err(evicted)
         });
         self.spawn("gfs2-demote", move |fs| {
-            let ended: Result<(), Error> = fs.demote_loop(&for_demotions);
+            let ended = fs.demote_loop(&for_demotions);
             // The loop ends after a withdraw, or once this node has left.
             fs.leave_for_recovery(&for_demotions);
             ended
@@ -43,9 +42,9 @@ impl FileSystem {
     /// Records that another node needs this glock in `mode`, and wakes the demote worker. Does not wait for the
     /// demotion.
     pub(crate) fn request_demote(&self, name: LockName, mode: LockMode) {
-        let mut core: MutexGuard<'_, Core> = self.core_unchecked();
+        let mut core = self.core_unchecked();
         let Some(glocks) = core.glocks.as_mut() else { return };
-        let is_referenced: bool = glocks.request_demote(name, mode, Instant::now());
+        let is_referenced = glocks.request_demote(name, mode, Instant::now());
         drop(core);
         self.cluster.notify();
         if is_referenced {
@@ -83,7 +82,7 @@ impl FileSystem {
         let mut changes: Vec<(LockName, Option<LockMode>, Lvb)> = Vec::new();
         let mut quotas_to_sync: Vec<QuotaId> = Vec::new();
         for &Demotion { name, target, is_delete_requested, .. } in batch {
-            let mut core: MutexGuard<'_, Core> = self.core()?;
+            let mut core = self.core()?;
             changes.push((name, target, core.lvb(name)));
             if name.kind == LockKind::Quota && target.is_none() {
                 quotas_to_sync.extend(core.quotas.invalidate(name.number));
@@ -109,12 +108,12 @@ impl FileSystem {
     /// Blocks until at least one requested glock has no holders, marks those glocks as changing and returns
     /// them. Returns `None` once this node has left the lockspace.
     fn next_demotable(self: &Arc<Self>, dlm: &LockDlm) -> Result<Option<Vec<Demotion>>, Error> {
-        let mut core: MutexGuard<'_, Core> = self.core()?;
+        let mut core = self.core()?;
         loop {
             self.check_not_withdrawn()?;
             let Some(glocks) = core.glocks.as_mut().filter(|_| !dlm.has_left()) else { return Ok(None) };
-            let was_behind: bool = glocks.expiry_backlog().is_some();
-            let plan: DemotePlan = glocks.plan_demotions(Instant::now());
+            let was_behind = glocks.expiry_backlog().is_some();
+            let plan = glocks.plan_demotions(Instant::now());
             // Use separate threads: writeback and freezing may need glocks that other nodes release only if this
             // worker keeps demoting.
             for name in plan.page_invalidations {

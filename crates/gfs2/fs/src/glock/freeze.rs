@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use gfs2_format::log::FLUSH_FREEZE;
 use rustix::io::Errno;
-use threads::{Instant, MutexGuard};
+use threads::Instant;
 
 use super::name::{LockMode, LockName};
 use super::table::GlockTable;
@@ -33,7 +33,7 @@ impl FileSystem {
         let Exclusive::Request(before) = self.with_glocks(GlockTable::begin_freeze)? else {
             return Err(Error::Refused(Errno::BUSY));
         };
-        let epoch: Option<u64> = dlm.recovered_epoch();
+        let epoch = dlm.recovered_epoch();
         if let Err(why) = self.merge_replayed_journals().and_then(|()| self.quiesce(Closure::Freeze)) {
             self.with_glocks(|glocks| glocks.finish_change(LockName::FREEZE, before))?;
             self.cluster.notify();
@@ -74,7 +74,7 @@ impl FileSystem {
             quiesced => quiesced?,
         }
         self.relock_freeze_glock(dlm, LockMode::Shared)?;
-        let mut core: MutexGuard<'_, Core> = self.core()?;
+        let mut core = self.core()?;
         core.gate.lift(Closure::Freeze);
         self.resume_mappings(&mut core);
         core.glocks
@@ -88,8 +88,7 @@ impl FileSystem {
 
     /// Releases the glock first: two nodes that both convert from shared to exclusive would deadlock.
     fn relock_freeze_glock(&self, dlm: &LockDlm, mode: LockMode) -> Result<(), Error> {
-        let relocked: Result<(), Errno> =
-            dlm.unlock(LockName::FREEZE).and_then(|()| dlm.lock(LockName::FREEZE, mode));
+        let relocked = dlm.unlock(LockName::FREEZE).and_then(|()| dlm.lock(LockName::FREEZE, mode));
         relocked.map_err(|errno| self.lock_module_failed(errno))
     }
 

@@ -12,7 +12,6 @@ use super::thread::{add_thread_holder, is_held_by_thread, remove_thread_holder};
 use crate::error::Error;
 use crate::file_system::{FileSystem, WITHDRAW_POLL_INTERVAL};
 use crate::lock_dlm::LockDlm;
-use crate::lock_dlm::locks::PendingLock;
 use crate::transaction::state::Core;
 
 /// Beside kernel nodes, how long an operation at first waits for a glock while it holds others.
@@ -86,7 +85,7 @@ struct Acquisition<'a> {
 
 impl<'a> Acquisition<'a> {
     fn new(fs: &'a FileSystem, dlm: &LockDlm) -> Self {
-        let timeout: Option<Duration> = dlm.has_kernel_peers().then_some(FIRST_HOLD_AND_WAIT);
+        let timeout = dlm.has_kernel_peers().then_some(FIRST_HOLD_AND_WAIT);
         Self {
             holders: GlockHolders::empty(fs),
             timeout,
@@ -99,8 +98,8 @@ impl<'a> Acquisition<'a> {
 
     /// How much longer the thread may wait before it must call `back_off`.
     fn time_left(&self) -> Option<Duration> {
-        let timeout: Duration = self.timeout.filter(|_| !self.holders.names.is_empty())?;
-        let timeout: Duration = if self.is_out_of_order { FIRST_HOLD_AND_WAIT } else { timeout };
+        let timeout = self.timeout.filter(|_| !self.holders.names.is_empty())?;
+        let timeout = if self.is_out_of_order { FIRST_HOLD_AND_WAIT } else { timeout };
         Some(timeout.saturating_sub(self.since.elapsed()))
     }
 
@@ -109,7 +108,7 @@ impl<'a> Acquisition<'a> {
             self.holders = GlockHolders::empty(self.holders.fs);
             if !self.is_out_of_order {
                 self.back_offs += 1;
-                let limit: Duration =
+                let limit =
                     if self.back_offs < SHORT_BACK_OFFS { SHORT_HOLD_AND_WAIT_MAX } else { Duration::MAX };
                 self.timeout = self.timeout.map(|timeout| timeout.saturating_mul(2).min(limit));
             }
@@ -155,8 +154,8 @@ impl FileSystem {
             if dlm.has_kernel_peers() {
                 dlm.wait_for_recovery().map_err(failed)?;
             }
-            let mut core: MutexGuard<'_, Core> = self.core()?;
-            let before: Option<LockMode> = match glock_table(&mut core).try_reserve(name) {
+            let mut core = self.core()?;
+            let before = match glock_table(&mut core).try_reserve(name) {
                 Exclusive::Held => return Ok(RecoveryHolder { fs: self, name }),
                 Exclusive::Busy => {
                     self.wait_for_glock_change(core, None);
@@ -165,9 +164,9 @@ impl FileSystem {
                 Exclusive::Request(before) => before,
             };
             drop(core);
-            let mut acquisition: Acquisition<'_> =
+            let mut acquisition =
                 Acquisition { ignores_block: !dlm.has_kernel_peers(), ..Acquisition::new(self, dlm) };
-            let granted: Option<LockMode> =
+            let granted =
                 self.promote(dlm, name, LockMode::Exclusive, before, &mut acquisition).map_err(failed)?;
             if self.with_glocks(|glocks| glocks.finish_reserve(name, granted))? {
                 return Ok(RecoveryHolder { fs: self, name });
@@ -184,7 +183,7 @@ impl FileSystem {
         if required.keys().any(|name| name.kind == LockKind::Iopen) {
             self.yield_to_expiry()?;
         }
-        let mut acquisition: Acquisition<'_> = Acquisition::new(self, dlm);
+        let mut acquisition = Acquisition::new(self, dlm);
         // The glock that was granted after the latest back-off. It is kept while the others are acquired again.
         let mut kept: Option<LockName> = None;
         'again: loop {
@@ -192,11 +191,11 @@ impl FileSystem {
                 if kept == Some(*name) {
                     continue;
                 }
-                let held: usize = acquisition.holders.names.len();
+                let held = acquisition.holders.names.len();
                 acquisition.since = Instant::now();
                 acquisition.is_out_of_order = kept > Some(*name);
-                let is_held: bool = self.acquire(dlm, *name, *mode, &mut acquisition)?;
-                let has_backed_off: bool = acquisition.holders.names.len() < held;
+                let is_held = self.acquire(dlm, *name, *mode, &mut acquisition)?;
+                let has_backed_off = acquisition.holders.names.len() < held;
                 if is_held {
                     acquisition.holders.add(*name);
                 }
@@ -212,10 +211,10 @@ impl FileSystem {
     /// Waits for one round of releases if idle glocks accumulate. The wait is limited, because the demote worker may
     /// itself be waiting for the kernel, and the kernel for this request.
     fn yield_to_expiry(&self) -> Result<(), Error> {
-        let mut core: MutexGuard<'_, Core> = self.core()?;
+        let mut core = self.core()?;
         let Some(backlog) = glock_table(&mut core).expiry_backlog() else { return Ok(()) };
         self.cluster.notify();
-        let since: Instant = Instant::now();
+        let since = Instant::now();
         while glock_table(&mut core).expiry_backlog() == Some(backlog) && since.elapsed() < EXPIRY_WAIT_MAX {
             core = self.cluster.wait(core, EXPIRY_WAIT_MAX.saturating_sub(since.elapsed()));
         }
@@ -229,7 +228,7 @@ impl FileSystem {
 
     /// Acquires the glock of one of this node's own system files exclusively, and keeps it until unmount.
     pub(crate) fn pin_inode_glock(&self, ino: u64) -> Result<(), Error> {
-        let _holders: GlockHolders<'_> = self.acquire_inode_glock(ino, LockMode::Exclusive)?;
+        let _holders = self.acquire_inode_glock(ino, LockMode::Exclusive)?;
         self.with_glocks(|glocks| glocks.pin(LockName::inode(ino)))
     }
 
@@ -243,12 +242,12 @@ impl FileSystem {
         acquisition: &mut Acquisition<'_>,
     ) -> Result<bool, Error> {
         let failed = |errno: Errno| self.lock_module_failed(errno);
-        let is_own: bool = is_held_by_thread(name);
+        let is_own = is_held_by_thread(name);
         loop {
             if acquisition.time_left() == Some(Duration::ZERO) {
                 acquisition.back_off();
             }
-            let mut core: MutexGuard<'_, Core> = self.core()?;
+            let mut core = self.core()?;
             match glock_table(&mut core).try_hold(name, mode, is_own) {
                 Acquire::Held => return Ok(true),
                 Acquire::Wait if !dlm.has_left() => {
@@ -265,19 +264,18 @@ impl FileSystem {
                 dlm.wait_for_recovery().map_err(failed)?;
                 continue;
             }
-            let before: Option<LockMode> = glock_table(&mut core).begin_promote(name);
+            let before = glock_table(&mut core).begin_promote(name);
             drop(core);
-            let granted: Option<LockMode> = if name.kind == LockKind::Iopen {
+            let granted = if name.kind == LockKind::Iopen {
                 dlm.try_lock(name, mode).map(|is_granted| if is_granted { Some(mode) } else { before })
             } else {
                 self.promote(dlm, name, mode, before, acquisition)
             }
             .map_err(failed)?;
             core = self.core()?;
-            let glocks: &mut GlockTable = glock_table(&mut core);
+            let glocks = glock_table(&mut core);
             // Only kernel nodes keep a glock for long.
-            let waited: Duration =
-                if dlm.has_kernel_peers() { acquisition.since.elapsed() } else { Duration::ZERO };
+            let waited = if dlm.has_kernel_peers() { acquisition.since.elapsed() } else { Duration::ZERO };
             glocks.finish_promote(name, mode, granted, Instant::now(), waited);
             if glocks.has_waiters() {
                 self.cluster.notify();
@@ -326,7 +324,7 @@ impl FileSystem {
             self.invalidate_glock(name);
             dlm.unlock(name)?;
         }
-        let pending: PendingLock<'_> = dlm.enqueue(name, mode)?;
+        let pending = dlm.enqueue(name, mode)?;
         if acquisition.time_left().is_some_and(|timeout| !pending.completes_within(timeout)) {
             acquisition.back_off();
         }

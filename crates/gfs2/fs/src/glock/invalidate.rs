@@ -2,9 +2,8 @@
 
 use std::cell::RefCell;
 
-use gfs2_format::dinode::Dinode;
 use gfs2_format::quota::QuotaId;
-use threads::{MutexGuard, thread_local};
+use threads::thread_local;
 
 use super::cluster::CacheInvalidator;
 use super::name::{LockKind, LockName};
@@ -37,7 +36,7 @@ impl Drop for ReplyGuard<'_> {
     fn drop(&mut self) {
         if self.0.is_shared() {
             self.0.release_reply_glocks();
-            let quotas_to_sync: Vec<QuotaId> = REPLY_GLOCKS.take().unwrap_or_default().quotas_to_sync;
+            let quotas_to_sync = REPLY_GLOCKS.take().unwrap_or_default().quotas_to_sync;
             if !std::thread::panicking() {
                 // The periodic sync repeats one that fails.
                 let _ = self.0.sync_quotas_of(&quotas_to_sync);
@@ -72,9 +71,9 @@ impl FileSystem {
     /// those kept for the previous operation. Does nothing unless the thread has a `ReplyGuard`.
     pub(crate) fn hold_reply_glocks(&self, core: &mut Core) {
         let Some(glocks) = core.glocks.as_mut() else { return };
-        let has_waiters: bool = REPLY_GLOCKS.with_borrow_mut(|reply| {
+        let has_waiters = REPLY_GLOCKS.with_borrow_mut(|reply| {
             let Some(reply) = reply else { return false };
-            let has_waiters: bool =
+            let has_waiters =
                 reply.names.drain(..).fold(false, |any, name| glocks.release_holders(name, 1) | any);
             reply.is_cacheable = glocks.hold_for_reply(&mut reply.names);
             has_waiters
@@ -95,7 +94,7 @@ impl FileSystem {
     /// Releases the glocks held for this thread's reply. Must precede any wait for other glocks, to preserve
     /// the lock order.
     pub(crate) fn release_reply_glocks(&self) {
-        let names: Vec<LockName> = REPLY_GLOCKS.with_borrow_mut(|reply| {
+        let names = REPLY_GLOCKS.with_borrow_mut(|reply| {
             let Some(reply) = reply else { return Vec::new() };
             reply.is_cacheable = false;
             std::mem::take(&mut reply.names)
@@ -145,17 +144,17 @@ impl FileSystem {
     /// Drops everything cached under a glock, here and in the kernel, before the glock is released. It must
     /// have no holders and no dirty blocks.
     pub(super) fn invalidate_glock(&self, name: LockName) {
-        let mut core: MutexGuard<'_, Core> = self.core_unchecked();
-        let is_root: bool = name.number == core.root;
-        let was_cached: bool = core.glocks.as_mut().is_some_and(|glocks| {
+        let mut core = self.core_unchecked();
+        let is_root = name.number == core.root;
+        let was_cached = core.glocks.as_mut().is_some_and(|glocks| {
             glocks.take_cached_by_kernel(name) && (is_root || glocks.has_lookups(name.number))
         });
-        let dinode: Option<Dinode> = core.cached_dinode(name.number);
+        let dinode = core.cached_dinode(name.number);
         core.invalidate_glock(name);
         drop(core);
         if name.kind == LockKind::Inode && was_cached {
             // If the dinode is no longer cached, assume that it was a directory.
-            let is_directory: bool = dinode.is_none_or(|dinode| dinode.is_directory());
+            let is_directory = dinode.is_none_or(|dinode| dinode.is_directory());
             self.cluster.with_invalidator(|kernel| kernel.invalidate_inode(name.number, is_directory));
         }
     }

@@ -27,19 +27,19 @@ impl FileSystem {
     /// that is in its way gets a blocking callback, and tries the deletion itself once it has released the glock.
     pub(crate) fn try_lock_iopen_exclusive(&self, ino: u64) -> Result<Result<(), IopenBusy>, Error> {
         let Some(dlm) = self.cluster.dlm() else { return Ok(Ok(())) };
-        let name: LockName = LockName::iopen(ino);
-        let before: Option<LockMode> = match self.with_glocks(|glocks| glocks.try_hold_iopen(name))? {
+        let name = LockName::iopen(ino);
+        let before = match self.with_glocks(|glocks| glocks.try_hold_iopen(name))? {
             Exclusive::Busy => return Ok(Err(IopenBusy::Local)),
             Exclusive::Held => return Ok(Ok(())),
             Exclusive::Request(before) => before,
         };
-        let is_granted: bool =
+        let is_granted =
             dlm.try_lock(name, LockMode::Exclusive).map_err(|errno| self.lock_module_failed(errno))?;
         if !is_granted && before.is_some() {
             // Leave the way clear for the node that closes the file last.
             dlm.unlock(name).map_err(|errno| self.lock_module_failed(errno))?;
         }
-        let granted: Option<LockMode> = is_granted.then_some(LockMode::Exclusive);
+        let granted = is_granted.then_some(LockMode::Exclusive);
         self.with_glocks(|glocks| {
             glocks.finish_promote(name, LockMode::Exclusive, granted, Instant::now(), Duration::ZERO)
         })?;
@@ -50,8 +50,8 @@ impl FileSystem {
     /// Gives up the exclusive iopen glock after a deletion, so that any node can reuse the address.
     pub(crate) fn release_iopen(&self, ino: u64) -> Result<(), Error> {
         let Some(dlm) = self.cluster.dlm() else { return Ok(()) };
-        let name: LockName = LockName::iopen(ino);
-        let target: Option<LockMode> = self.with_glocks(|glocks| glocks.begin_release_iopen(name))?;
+        let name = LockName::iopen(ino);
+        let target = self.with_glocks(|glocks| glocks.begin_release_iopen(name))?;
         dlm.demote(&[(name, target, EMPTY_LVB)]).map_err(|errno| self.lock_module_failed(errno))?;
         self.with_glocks(|glocks| glocks.finish_change(name, target))?;
         self.cluster.notify();

@@ -2,11 +2,10 @@
 
 use cluster_api::dlm::Lvb;
 use gfs2_format::lvb::{QuotaLvb, RgrpLvb};
-use gfs2_format::resource_group::{self, BlockState, RgrpHeader, RindexEntry};
+use gfs2_format::resource_group::{self, BlockState, RgrpHeader};
 
 use super::name::{LockKind, LockName};
 use crate::lock_dlm::EMPTY_LVB;
-use crate::transaction::cache::Block;
 use crate::transaction::state::Core;
 
 impl Core {
@@ -24,10 +23,10 @@ impl Core {
     }
 
     fn rgrp_lvb(&mut self, addr: u64) -> Option<RgrpLvb> {
-        let (index, block): (RindexEntry, Block) = (self.rgrps.at(addr)?, self.cached_block(addr)?);
-        let header: &RgrpHeader = RgrpHeader::check(&block, &index).ok()?;
+        let (index, block) = (self.rgrps.at(addr)?, self.cached_block(addr)?);
+        let header = RgrpHeader::check(&block, &index).ok()?;
         let unlinked_in = |part: u32| {
-            let block: Block = self.cached_block(addr + u64::from(part))?;
+            let block = self.cached_block(addr + u64::from(part))?;
             Some(resource_group::count(
                 &block[index.bitmap_part(part, &self.geometry).1],
                 BlockState::Unlinked,

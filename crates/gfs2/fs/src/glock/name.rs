@@ -83,9 +83,9 @@ impl LockName {
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         use LockKind::{Flock, Inode, Iopen, Journal, NonDisk, Quota, ResourceGroup};
         let number = |digits: &[u8]| u64::from_str_radix(str::from_utf8(digits).ok()?.trim_start(), 16).ok();
-        let (kind, digits): (&[u8], &[u8]) = bytes.split_at_checked(8)?;
-        let kind: u64 = number(kind)?;
-        let kind: LockKind = [NonDisk, Inode, ResourceGroup, Iopen, Flock, Quota, Journal]
+        let (kind, digits) = bytes.split_at_checked(8)?;
+        let kind = number(kind)?;
+        let kind = [NonDisk, Inode, ResourceGroup, Iopen, Flock, Quota, Journal]
             .into_iter()
             .find(|known| *known as u64 == kind)?;
         Some(Self { kind, number: number(digits)? })

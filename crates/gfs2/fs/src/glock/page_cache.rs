@@ -35,16 +35,16 @@ impl FileSystem {
     /// # Errors
     /// EISDIR, EIO.
     pub fn read_for_page_cache(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<ReadExtent, Error> {
-        let name: LockName = LockName::inode(ino);
+        let name = LockName::inode(ino);
         let is_retrying = |core: &mut Core| {
             core.glocks.as_ref().is_some_and(|glocks| glocks.is_retrying_invalidation(name))
         };
         drop(self.cluster.wait_while(self.core()?, READER_BACKOFF, is_retrying));
         let mode = |glocks: &GlockTable| {
-            let mode: LockMode = if glocks.is_mapped(ino) { LockMode::Exclusive } else { LockMode::Shared };
+            let mode = if glocks.is_mapped(ino) { LockMode::Exclusive } else { LockMode::Shared };
             (!glocks.is_page_read_paused(ino, Instant::now())).then_some(mode)
         };
-        let blocks: Range<u64> = self.blocks_of(offset, into.len());
+        let blocks = self.blocks_of(offset, into.len());
         let _guard = self.lock_for_pages(ino, &blocks, mode, |glocks| glocks.note_page_read(name))?;
         self.read_locked(ino, offset, into, &mut |_, _, _| false)
     }
@@ -60,7 +60,7 @@ impl FileSystem {
     ) -> Result<(IoGuard<'_>, GlockHolders<'_>), Error> {
         let wanted = |core: &Core| core.glocks.as_ref().map_or(Some(LockMode::Shared), &mode);
         loop {
-            let mut core: MutexGuard<'_, Core> = self.core()?;
+            let mut core = self.core()?;
             let Some(held) = wanted(&core) else {
                 drop(core);
                 threads::sleep(PAUSE_POLL_INTERVAL);
@@ -68,15 +68,14 @@ impl FileSystem {
             };
             // A mapped file must stay so meanwhile. Otherwise it could keep pages under a shared glock, and a read
             // that still asks for an exclusive one would wait for its own invalidation.
-            let is_mapped: bool = core.glocks.as_mut().is_some_and(|glocks| glocks.keep_mapped(ino));
+            let is_mapped = core.glocks.as_mut().is_some_and(|glocks| glocks.keep_mapped(ino));
             drop(core);
-            let locked: Result<(IoGuard<'_>, GlockHolders<'_>), Error> =
-                self.lock_inode(ino, blocks.clone(), held);
+            let locked = self.lock_inode(ino, blocks.clone(), held);
             if is_mapped {
                 self.remove_mapping(ino);
             }
-            let guard: (IoGuard<'_>, GlockHolders<'_>) = locked?;
-            let mut core: MutexGuard<'_, Core> = self.core()?;
+            let guard = locked?;
+            let mut core = self.core()?;
             if wanted(&core).is_some_and(|needed| needed <= held) {
                 core.glocks.iter_mut().for_each(transition);
                 return Ok(guard);
@@ -107,8 +106,8 @@ impl FileSystem {
     /// Returns whether the kernel may have cached pages of the inode. Always false unless the mount is
     /// shared.
     pub fn has_cached_pages(&self, ino: u64) -> bool {
-        let name: LockName = LockName::inode(ino);
-        let mut core: MutexGuard<'_, Core> = self.core_unchecked();
+        let name = LockName::inode(ino);
+        let mut core = self.core_unchecked();
         let Some(glocks) = core.glocks.as_mut() else { return false };
         if glocks.take_inherited_pages(name) && glocks.request_demote_if_paged(name, LockMode::Exclusive) {
             // One demotion spares all later writes the invalidation of pages that may not exist.
@@ -125,7 +124,7 @@ impl FileSystem {
     pub fn add_mapping(&self, ino: u64) -> Result<(), Error> {
         if self.is_shared() {
             let mode = |glocks: &GlockTable| {
-                let is_paused: bool = glocks.are_mappings_paused(Instant::now())
+                let is_paused = glocks.are_mappings_paused(Instant::now())
                     && glocks.has_cached_pages(LockName::inode(ino));
                 (!is_paused).then_some(LockMode::Exclusive)
             };

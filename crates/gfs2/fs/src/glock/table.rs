@@ -183,7 +183,7 @@ impl GlockTable {
         if mode.is_none() {
             self.glocks.remove(&name);
         } else {
-            let glock: &mut Glock = self.changing(name);
+            let glock = self.changing(name);
             (glock.mode, glock.is_changing) = (mode, false);
         }
     }

@@ -6,7 +6,6 @@ use gfs2_format::dinode::{DINODE_BYTES, Dinode, FileType, Flags};
 use rustix::io::Errno;
 use zerocopy::big_endian::{U16, U32, U64};
 
-use super::extent::Extent;
 use crate::error::{Abort, AtBlock, Attempt};
 use crate::transaction::Transaction;
 use crate::transaction::data_write::WriteSource;
@@ -72,7 +71,7 @@ impl Transaction<'_> {
         while at < end {
             let within = at % size;
             let extent = self.map(ino, at / size, (end - at + within).div_ceil(size))?;
-            let mut len: u64 = (extent.blocks * size - within).min(end - at);
+            let mut len = (extent.blocks * size - within).min(end - at);
             match extent.physical {
                 None => segments.push(ReadSegment::Zeroes(len as usize)),
                 Some(block) if dinode.flags().contains(Flags::JDATA) => {
@@ -82,7 +81,7 @@ impl Transaction<'_> {
                     ));
                 }
                 Some(block) => {
-                    let start: u64 = block * size + within;
+                    let start = block * size + within;
                     segments.extend(self.plan_device_read(start..start + len));
                 }
             }
@@ -248,8 +247,8 @@ impl Transaction<'_> {
     /// Zeroes the last block from the end of the file up to the offset `until`, before the file is extended over that
     /// gap. An append that a crash has undone may have left its data there.
     fn zero_tail(&mut self, ino: u64, until: u64) -> Attempt<()> {
-        let dinode: Dinode = self.regular_dinode(ino)?;
-        let size: u64 = dinode.size.get();
+        let dinode = self.regular_dinode(ino)?;
+        let size = dinode.size.get();
         if dinode.is_stuffed() || until <= size {
             return Ok(());
         }
@@ -259,15 +258,15 @@ impl Transaction<'_> {
     /// Zeroes the first extent of `gap`, which begins at a block boundary beyond the end of the file. Returns the
     /// offset at which to continue.
     pub fn zero_preallocated(&mut self, ino: u64, gap: Range<u64>) -> Attempt<u64> {
-        let size: u64 = self.block_bytes();
-        let is_journaled: bool = self.regular_dinode(ino)?.flags().contains(Flags::JDATA);
-        let extent: Extent = self.map(ino, gap.start / size, (gap.end - gap.start).div_ceil(size))?;
-        let end: u64 = gap.end.min(gap.start + extent.blocks * size);
+        let size = self.block_bytes();
+        let is_journaled = self.regular_dinode(ino)?.flags().contains(Flags::JDATA);
+        let extent = self.map(ino, gap.start / size, (gap.end - gap.start).div_ceil(size))?;
+        let end = gap.end.min(gap.start + extent.blocks * size);
         let Some(block) = extent.physical else { return Ok(end) };
         // A transaction without changes would pass a freeze, and would not be ordered before the next commit.
         self.modify_dinode(ino)?;
         if is_journaled {
-            let end: u64 = end.min(gap.start + size);
+            let end = end.min(gap.start + size);
             return self.zero_partial_block(ino, gap.start..end).map(|()| end);
         }
         self.write_zeroes(block * size..block * size + (end - gap.start));
@@ -330,7 +329,7 @@ impl Transaction<'_> {
             return Err(Abort::Refused(Errno::PERM));
         }
         // Preallocated blocks beyond the end of the file are freed too.
-        let end: u64 = range.end.min(SIZE_MAX);
+        let end = range.end.min(SIZE_MAX);
         let (changed, content) = self.modify_dinode(ino)?;
         changed.set_mtime(now);
         changed.set_ctime(now);

@@ -51,9 +51,9 @@ pub(crate) struct IoGuard<'a> {
 impl InodeIoLocks {
     /// Blocks until the logical `blocks` of inode `ino` are available in `mode`, and locks them.
     pub fn lock(&self, ino: u64, blocks: Range<u64>, mode: LockMode) -> IoGuard<'_> {
-        let mut queue: MutexGuard<'_, Queue> = self.queue();
+        let mut queue = self.queue();
         queue.last_ticket += 1;
-        let request: Request = Request { ticket: queue.last_ticket, ino, blocks, mode };
+        let request = Request { ticket: queue.last_ticket, ino, blocks, mode };
         queue.requests.push(request.clone());
         drop(
             self.released
@@ -69,11 +69,9 @@ impl InodeIoLocks {
 
 impl Drop for IoGuard<'_> {
     fn drop(&mut self) {
-        let mut queue: MutexGuard<'_, Queue> = self.locks.queue();
-        let own: Option<Request> =
-            queue.requests.extract_if(.., |request| request.ticket == self.ticket).next();
-        let has_waiters: bool =
-            own.is_some_and(|own| queue.requests.iter().any(|other| other.waits_for(&own)));
+        let mut queue = self.locks.queue();
+        let own = queue.requests.extract_if(.., |request| request.ticket == self.ticket).next();
+        let has_waiters = own.is_some_and(|own| queue.requests.iter().any(|other| other.waits_for(&own)));
         drop(queue);
         if has_waiters {
             self.locks.released.notify_all();

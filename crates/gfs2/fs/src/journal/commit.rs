@@ -18,7 +18,6 @@ use gfs2_format::BlockSize;
 use gfs2_format::log::{FLUSH_NORMAL, UNMOUNT};
 use rustc_hash::FxHashSet;
 use rustix::io::Errno;
-use threads::MutexGuard;
 
 use super::log::{Batch, HeaderFields, Log};
 use super::writer::FlushGuard;
@@ -37,7 +36,7 @@ const LOG_WRITE_BYTES_MAX: usize = 1 << 20;
 
 /// Copies blocks into one buffer that is aligned for direct I/O.
 fn gather<'a>(blocks: impl ExactSizeIterator<Item = &'a [u8]>, size: BlockSize) -> Buffer {
-    let mut bytes: Buffer = Buffer::new(blocks.len() << size.shift());
+    let mut bytes = Buffer::new(blocks.len() << size.shift());
     bytes.chunks_exact_mut(size.bytes()).zip(blocks).for_each(|(into, block)| into.copy_from_slice(block));
     bytes
 }
@@ -88,8 +87,8 @@ impl FileSystem {
         let core = self.core()?;
         let Some(wanted) = core.log().map(|log| generation(&core, log)) else { return Ok(()) };
         drop(core);
-        let flushes: u64 = self.journal_writer.flush_count();
-        let mut guard: FlushGuard<'_> = self.journal_writer.lock();
+        let flushes = self.journal_writer.flush_count();
+        let mut guard = self.journal_writer.lock();
         if guard.is_durable(wanted) {
             // In-place data writes are durable only if a flush has started since.
             if self.journal_writer.flush_count() > flushes {
@@ -103,7 +102,7 @@ impl FileSystem {
     /// Like `commit`, but does not flush the device if all metadata is durable already.
     pub(crate) fn commit_changes(&self) -> Result<(), Error> {
         let Some(wanted) = self.core()?.log().map(Log::newest_generation) else { return Ok(()) };
-        let mut guard: FlushGuard<'_> = self.journal_writer.lock();
+        let mut guard = self.journal_writer.lock();
         if guard.is_durable(wanted) { Ok(()) } else { self.write_transaction(&mut guard, FLUSH_NORMAL) }
     }
 
@@ -157,7 +156,7 @@ impl FileSystem {
         let size = self.geometry.block;
         let mut blocks: u64 = 0;
         for run in logged.chunks(LOG_WRITE_BYTES_MAX >> size.shift()) {
-            let bytes: Buffer = gather(run.iter().map(|block| &**block), size);
+            let bytes = gather(run.iter().map(|block| &**block), size);
             self.journal_writer.write(&*self.device, size, position + blocks, &bytes)?;
             blocks += run.len() as u64;
         }
@@ -197,19 +196,18 @@ impl FileSystem {
         glocks: &FxHashSet<LockName>,
         changed_in: u64,
     ) -> Result<(), Error> {
-        let mut guard: FlushGuard<'_> = self.journal_writer.lock();
+        let mut guard = self.journal_writer.lock();
         // A change that was rolled back counts too, and the journal may have been closed since.
         if !guard.is_durable(changed_in) && self.core()?.log().is_some_and(Log::is_dirty) {
             self.write_transaction(&mut guard, FLUSH_NORMAL)?;
         }
-        let blocks: Option<Vec<(u64, Block)>> =
-            self.core()?.log().and_then(|log| log.begin_partial_checkpoint(glocks));
+        let blocks = self.core()?.log().and_then(|log| log.begin_partial_checkpoint(glocks));
         if let Some(blocks) = blocks {
             if blocks.is_empty() {
                 return Ok(());
             }
             self.write_blocks(&blocks)?;
-            let batch: Option<Batch> = self.core()?.begin_revoking_commit(&blocks);
+            let batch = self.core()?.begin_revoking_commit(&blocks);
             if let Some(batch) = batch {
                 return self.commit_batch(&mut guard, &batch, FLUSH_NORMAL);
             }
@@ -229,7 +227,7 @@ impl FileSystem {
                 .take(WRITE_BLOCKS_MAX)
                 .take_while(|((addr, _), next)| addr == next)
                 .count();
-            let bytes: Buffer = gather(rest[..run].iter().map(|(_, block)| &**block), size);
+            let bytes = gather(rest[..run].iter().map(|(_, block)| &**block), size);
             let written = self.device.write_at(&bytes, first << size.shift());
             written.map_err(|why| self.withdraw(format!("cannot write block {first}: {why}")))?;
             rest = &rest[run..];
@@ -287,8 +285,7 @@ impl FileSystem {
             let core = self.core()?;
             let is_idle = |core: &mut Core| core.log().is_some() && (core.gate.is_frozen() || !core.is_due());
             // A withdraw wakes no waiters, so poll for it.
-            let core: MutexGuard<'_, Core> =
-                self.journal_writer.wait_while(core, WITHDRAW_POLL_INTERVAL, is_idle);
+            let core = self.journal_writer.wait_while(core, WITHDRAW_POLL_INTERVAL, is_idle);
             if core.log().is_none() {
                 return Ok(());
             }
@@ -309,7 +306,7 @@ impl FileSystem {
         };
         drop(core);
         if wants_commit {
-            let mut guard: FlushGuard<'_> = self.journal_writer.lock();
+            let mut guard = self.journal_writer.lock();
             // A freeze may have committed the transaction and closed the journal meanwhile.
             if self.core()?.log().is_some_and(Log::is_dirty) {
                 self.write_transaction(&mut guard, FLUSH_NORMAL)?;

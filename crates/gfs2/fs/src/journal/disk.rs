@@ -119,7 +119,7 @@ impl Journal {
         let mut at = 0;
         while at < self.blocks {
             // Start with small reads: the head of a little-used journal is near its beginning.
-            let blocks: u32 = at.clamp(CHUNK_BLOCKS / 16, CHUNK_BLOCKS).min(self.blocks - at);
+            let blocks = at.clamp(CHUNK_BLOCKS / 16, CHUNK_BLOCKS).min(self.blocks - at);
             for (block, number) in self.read(device, at, blocks)?.chunks(self.size.bytes()).zip(at..) {
                 let Ok(header) = LogHeader::read(block, number) else { continue };
                 match last {
@@ -196,8 +196,7 @@ impl Journal {
         // A daemon may have died before it flushed its last commit, which must not be lost once it is half replayed.
         device.flush().map_err(|source| self.io_error(source))?;
         // The journal's node may have grown the file system.
-        let device_blocks: u64 =
-            device.measure().map_err(|source| self.io_error(source))? >> self.size.shift();
+        let device_blocks = device.measure().map_err(|source| self.io_error(source))? >> self.size.shift();
         let mut stats = ReplayStats { revokes: revoked.len(), ..ReplayStats::default() };
         self.walk(device, last, |at, block, kind, length, count| {
             let words: Vec<u64> = words(&block[DESCRIPTOR_BYTES..]).collect();

@@ -59,7 +59,7 @@ pub(crate) struct Log {
 impl Log {
     /// Resumes a replayed journal whose newest log header is `last`.
     pub fn new(journal: Journal, last: &LogHeader) -> Self {
-        let head: u64 = u64::from(last.block.get()) + 1;
+        let head = u64::from(last.block.get()) + 1;
         Self {
             journal,
             head,
@@ -217,7 +217,7 @@ impl Log {
         }
         // The flush lock keeps a checkpoint from starting before this commit is durable.
         let mut log = |addr: u64| {
-            let (block, glock): (Block, Option<LockName>) = block(addr);
+            let (block, glock) = block(addr);
             self.logged_at.insert(addr, (self.head, glock));
             self.pending.insert(addr, Arc::clone(&block));
             (addr, block)
@@ -275,7 +275,7 @@ impl Log {
         let mut blocks: Vec<(u64, Block)> =
             covered.map(|(addr, _)| Some((*addr, self.pending(*addr)?))).collect::<Option<_>>()?;
         blocks.sort_unstable_by_key(|(addr, _)| *addr);
-        let others: usize = self.pending.len() - blocks.len();
+        let others = self.pending.len() - blocks.len();
         (blocks.is_empty() || others > 1 + self.partial_checkpoints * PARTIAL_CHECKPOINT_REQUESTS)
             .then_some(blocks)
     }
@@ -283,7 +283,7 @@ impl Log {
     /// Revokes the blocks from `begin_partial_checkpoint`, once they are written. Returns false, without any change, if
     /// the revokes do not fit, or would cancel a change in the running transaction.
     pub fn end_partial_checkpoint(&mut self, blocks: &[(u64, Block)], geometry: &Geometry) -> bool {
-        let needed: u64 = self.blocks_needed(geometry) + revoke_blocks(blocks.len(), geometry) + SPARE_BLOCKS;
+        let needed = self.blocks_needed(geometry) + revoke_blocks(blocks.len(), geometry) + SPARE_BLOCKS;
         if needed > self.free_blocks() || blocks.iter().any(|(addr, _)| self.running.contains_key(addr)) {
             return false;
         }

@@ -82,9 +82,9 @@ impl FileSystem {
 
     fn recover_statfs(&self, node: &NodeFiles, statfs: u64, last: &LogHeader) -> io::Result<()> {
         let (before, this) = (self.read_master_statfs(statfs)?, MergeMarker::new(node, last));
-        let index: usize = node.journal.jid as usize % before.merged.len();
+        let index = node.journal.jid as usize % before.merged.len();
         if before.last_merged != this && before.merged[index] != this {
-            let mut after: MasterStatfs = MasterStatfs {
+            let mut after = MasterStatfs {
                 counters: add_counters(&before.counters, &last.statfs),
                 last_merged: this,
                 ..before

@@ -15,7 +15,6 @@ use threads::{Mutex, MutexGuard};
 
 use crate::error::Error;
 use crate::file_system::FileSystem;
-use crate::glock::holder::RecoveryHolder;
 use crate::glock::name::{LockKind, LockMode, LockName};
 use crate::lock_dlm::LockDlm;
 use crate::lock_dlm::control::CONTROL_POLL_INTERVAL;
@@ -39,10 +38,10 @@ impl ReplayedJournals {
 impl FileSystem {
     /// Starts the thread that recovers journals after each change of members, and then unblocks glocks.
     pub(crate) fn start_recovery_thread(self: &Arc<Self>, dlm: &Arc<LockDlm>) {
-        let dlm: Arc<LockDlm> = Arc::clone(dlm);
+        let dlm = Arc::clone(dlm);
         self.spawn("gfs2-control", move |fs| {
             while let Ok(recovery) = dlm.next_recovery() {
-                let recovered: Result<(), OpenError> = if dlm.has_kernel_peers() {
+                let recovered = if dlm.has_kernel_peers() {
                     fs.recover_through_control_lock(&dlm, &recovery)
                 } else {
                     fs.recover_under_mount_lock(&dlm, &recovery, false).map(|()| fs.rescan_for_unlinked())
@@ -62,10 +61,10 @@ impl FileSystem {
     ) -> Result<(), OpenError> {
         // While a node holds the mount lock, a journal that it cannot lock is in use, not in recovery.
         dlm.lock(LockName::MOUNT, LockMode::Exclusive)?;
-        let files: SystemFiles = self.current_system_files()?;
+        let files = self.current_system_files()?;
         // Lock `statfs` before examining the journals. If a failed node held it, that node's journal is
         // replayed below, and no later failure can affect the file.
-        let statfs: RecoveryHolder<'_> = self.acquire_for_recovery(dlm, LockName::inode(files.statfs))?;
+        let statfs = self.acquire_for_recovery(dlm, LockName::inode(files.statfs))?;
         if takes_own {
             self.take_own_journal(dlm, &files)?;
         }
@@ -86,11 +85,11 @@ impl FileSystem {
     ) -> Result<(), OpenError> {
         // Begin before taking the control lock. A kernel node that gets to a journal first merges its statfs
         // changes without the glock, which can lose another node's.
-        let mut listed: Vec<u32> = recovery.departed();
-        let mut has_departures: bool = false;
+        let mut listed = recovery.departed();
+        let mut has_departures = false;
         while dlm.is_current(recovery) {
             has_departures |= !listed.is_empty();
-            let recovered: Vec<u32> = self.replay_listed_journals(dlm, &listed)?;
+            let recovered = self.replay_listed_journals(dlm, &listed)?;
             let lvb = dlm.update_control(|lvb| recovery.update(lvb, &recovered))?;
             if lvb.is_recovered_at(recovery.generation()) {
                 dlm.end_recovery(recovery);
@@ -121,14 +120,14 @@ impl FileSystem {
     /// Replays the journal of a node that has withdrawn.
     pub(crate) fn recover_withdrawn_node(self: &Arc<Self>) -> Result<(), Error> {
         // A node that is still waiting to mount would keep the journal locked, and never report it as recovered.
-        let recovered: Result<(), Errno> = self.cluster.dlm().map_or(Ok(()), LockDlm::wait_for_recovery);
+        let recovered = self.cluster.dlm().map_or(Ok(()), LockDlm::wait_for_recovery);
         recovered.map_err(|errno| self.lock_module_failed(errno))?;
         self.recover_in_background()
     }
 
     /// Locks this node's journal until unmount, and replays it if its previous user failed.
     pub(crate) fn take_own_journal(&self, dlm: &LockDlm, files: &SystemFiles) -> Result<(), OpenError> {
-        let own: &NodeFiles = files.node(dlm.journal_id())?;
+        let own = files.node(dlm.journal_id())?;
         dlm.lock(LockName::journal(own.journal.jid), LockMode::Exclusive)?;
         self.replay_locked_journal(own, &mut self.replayed.lock()).map(drop)
     }
@@ -143,7 +142,7 @@ impl FileSystem {
         if listed.is_empty() {
             return Ok(Vec::new());
         }
-        let files: SystemFiles = self.current_system_files()?;
+        let files = self.current_system_files()?;
         let mut recovered: Vec<u32> = Vec::new();
         for jid in listed {
             // A node whose slot has no journal cannot have mounted.
@@ -160,8 +159,8 @@ impl FileSystem {
 
     /// Replays another node's journal if it is dirty. Returns false if a node has it locked.
     fn try_replay(&self, dlm: &LockDlm, node: &NodeFiles) -> Result<bool, OpenError> {
-        let jid: u32 = node.journal.jid;
-        let mut replayed: MutexGuard<'_, Vec<(NodeFiles, LogHeader)>> = self.replayed.lock();
+        let jid = node.journal.jid;
+        let mut replayed = self.replayed.lock();
         self.check_not_withdrawn()?;
         if jid == dlm.journal_id() || replayed.iter().any(|(node, _)| node.journal.jid == jid) {
             return Ok(true);
@@ -181,8 +180,8 @@ impl FileSystem {
         node: &NodeFiles,
         replayed: &mut Vec<(NodeFiles, LogHeader)>,
     ) -> Result<bool, OpenError> {
-        let last: LogHeader = self.replay(node, self.cluster.is_spectator())?;
-        let is_dirty: bool = last.flags.get() & UNMOUNT == 0;
+        let last = self.replay(node, self.cluster.is_spectator())?;
+        let is_dirty = last.flags.get() & UNMOUNT == 0;
         if is_dirty {
             replayed.push((node.clone(), node.journal.mark_replayed(&*self.device, &last)?));
         }
@@ -196,8 +195,8 @@ impl FileSystem {
         if self.replayed.lock().is_empty() {
             return Ok(());
         }
-        let statfs: u64 = self.core()?.system_inodes.statfs;
-        let holder: RecoveryHolder<'_> = self.acquire_for_recovery(dlm, LockName::inode(statfs))?;
+        let statfs = self.core()?.system_inodes.statfs;
+        let holder = self.acquire_for_recovery(dlm, LockName::inode(statfs))?;
         self.merge_under_statfs_glock(dlm, statfs).map_err(|why| self.recovery_failed(why))?;
         drop(holder);
         self.release_statfs_glock();
@@ -205,7 +204,7 @@ impl FileSystem {
     }
 
     fn merge_under_statfs_glock(&self, dlm: &LockDlm, statfs: u64) -> Result<(), OpenError> {
-        let mut replayed: MutexGuard<'_, Vec<(NodeFiles, LogHeader)>> = self.replayed.lock();
+        let mut replayed = self.replayed.lock();
         if replayed.is_empty() {
             return Ok(());
         }
@@ -224,7 +223,7 @@ impl FileSystem {
 
     /// Lets other nodes recover this node's journal, and those that it was recovering. It must have stopped writing.
     pub(crate) fn release_journal_locks(&self, dlm: &LockDlm) -> Result<(), Errno> {
-        let mut replayed: MutexGuard<'_, Vec<(NodeFiles, LogHeader)>> = self.replayed.lock();
+        let mut replayed = self.replayed.lock();
         replayed.clear();
         dlm.unlock_all(LockKind::Journal)
     }
@@ -251,7 +250,7 @@ impl FileSystem {
 
     /// A failed node may have used a journal that was added after this node mounted.
     fn current_system_files(&self) -> Result<SystemFiles, OpenError> {
-        let master: u64 = self.core()?.system_inodes.master;
+        let master = self.core()?.system_inodes.master;
         self.read_system_files(master)
     }
 

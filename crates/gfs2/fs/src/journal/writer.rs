@@ -89,7 +89,7 @@ impl JournalWriter {
     /// Records that an operation's file data writes have ended, successfully or not, so that they no longer
     /// delay the commit of transaction `generation`.
     pub fn end_data_writes(&self, generation: u64) {
-        let mut writes: MutexGuard<'_, BTreeMap<u64, usize>> = self.data_writes();
+        let mut writes = self.data_writes();
         if let Some(count) = writes.get_mut(&generation) {
             *count -= 1;
             if *count == 0 {
@@ -111,10 +111,10 @@ impl JournalWriter {
 
     /// Writes whole blocks at a journal position, wrapping around the ring.
     pub fn write(&self, device: &dyn Device, size: BlockSize, position: u64, bytes: &[u8]) -> io::Result<()> {
-        let mut rest: &[u8] = bytes;
-        let blocks: u64 = (bytes.len() >> size.shift()) as u64;
+        let mut rest = bytes;
+        let blocks = (bytes.len() >> size.shift()) as u64;
         for (offset, len) in self.journal()?.byte_ranges(position, blocks) {
-            let (here, more): (&[u8], &[u8]) = rest.split_at(len);
+            let (here, more) = rest.split_at(len);
             device.write_at(here, offset)?;
             rest = more;
         }
@@ -141,7 +141,7 @@ impl JournalWriter {
     /// Wakes the thread that flushes the journal in the background. Returns false if there is none, in which
     /// case the caller must flush the journal.
     pub fn wake_thread(&self) -> bool {
-        let has_thread: bool = self.has_thread.load(Relaxed);
+        let has_thread = self.has_thread.load(Relaxed);
         if has_thread {
             self.due.notify_one();
         }

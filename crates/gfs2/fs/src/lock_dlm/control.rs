@@ -33,16 +33,16 @@ impl LockDlm {
             return Err(OpenError::NoJournal { jid: self.journal_id(), last: ControlLvb::JOURNALS_MAX - 1 });
         }
         for (name, flags) in [(LockName::CONTROL, Flags::VALBLK), (LockName::MOUNTED, Flags::default())] {
-            let new: NewLock = NewLock { wants_bast: false, ..self.register(name, Mode::Nl, flags) };
+            let new = NewLock { wants_bast: false, ..self.register(name, Mode::Nl, flags) };
             expect_granted(self.call(new.lock, &new.request(Flags::EXPEDITE))?.result)?;
         }
         loop {
-            let generation: u32 = self.next_recovery()?.generation();
-            let lvb: ControlLvb = self.lock_control()?;
+            let generation = self.next_recovery()?.generation();
+            let lvb = self.lock_control()?;
             if lvb.generation() == ControlLvb::DISABLED {
                 return Err(OpenError::MountsDisabled);
             }
-            let may_mount: bool = lvb.is_recovered_at(generation);
+            let may_mount = lvb.is_recovered_at(generation);
             if may_mount {
                 // The last mounted node may leave with a dirty journal for as long as this one does not count as
                 // mounted. Only a test after that point shows reliably whether this node is alone.
@@ -64,7 +64,7 @@ impl LockDlm {
 
     /// Lets other nodes mount, after the first mounter has replayed all journals (`control_first_done`).
     pub(crate) fn end_first_mount(&self, is_spectator: bool) -> Result<(), Errno> {
-        let mut lvb: ControlLvb = ControlLvb::default();
+        let mut lvb = ControlLvb::default();
         // A member that departed meanwhile had not mounted, and needs no recovery.
         lvb.set_generation(self.next_recovery()?.generation());
         self.announce_mounted(is_spectator)?;
@@ -73,7 +73,7 @@ impl LockDlm {
 
     /// Applies `change` to the control lock's value block, and returns the result.
     pub(crate) fn update_control(&self, change: impl FnOnce(&mut ControlLvb)) -> Result<ControlLvb, Errno> {
-        let mut lvb: ControlLvb = self.lock_control()?;
+        let mut lvb = self.lock_control()?;
         change(&mut lvb);
         self.unlock_control(lvb).map(|()| lvb)
     }
@@ -107,7 +107,7 @@ impl LockDlm {
     /// The DLM marks the value block as invalid whenever its master departs, but restores the newest copy that
     /// a survivor has. Like the kernel, use it regardless: every node reads it before it forgets a departure.
     fn lock_control(&self) -> Result<ControlLvb, Errno> {
-        let known: ControlLvb = self.state().control_lvb;
+        let known = self.state().control_lvb;
         self.convert(LockName::CONTROL, Mode::Ex, Some(known))
     }
 
@@ -118,9 +118,9 @@ impl LockDlm {
 
     /// With `lvb`, a promotion reads the value block and a demotion writes it.
     fn convert(&self, name: LockName, mode: Mode, lvb: Option<ControlLvb>) -> Result<ControlLvb, Errno> {
-        let lock: u64 = self.lock_id(name).ok_or(Errno::INVAL)?;
-        let flags: Flags = if lvb.is_some() { Flags::VALBLK } else { Flags::default() };
-        let request: ClientRequest = ClientRequest::Convert {
+        let lock = self.lock_id(name).ok_or(Errno::INVAL)?;
+        let flags = if lvb.is_some() { Flags::VALBLK } else { Flags::default() };
+        let request = ClientRequest::Convert {
             lock,
             mode,
             flags,

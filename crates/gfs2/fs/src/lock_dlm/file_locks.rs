@@ -6,10 +6,9 @@ use std::time::Duration;
 use cluster_api::dlm::{ClientRequest, FileRange, Flags, LockResult, Mode, PlockOp, PlockResult};
 use rustc_hash::FxHashMap;
 use rustix::io::Errno;
-use threads::MutexGuard;
 
 use super::locks::{NewLock, Submitted};
-use super::{EMPTY_LVB, LockDlm, State};
+use super::{EMPTY_LVB, LockDlm};
 use crate::glock::name::{LockKind, LockName};
 use crate::handover::{HandoverKey, HandoverStore};
 
@@ -57,16 +56,16 @@ impl LockDlm {
         waits: bool,
         request: u64,
     ) -> Result<(), Errno> {
-        let previous: Option<u64> = self.state().file_locks.flocks.remove(&(ino, owner));
+        let previous = self.state().file_locks.flocks.remove(&(ino, owner));
         previous.map_or(Ok(()), |lock| self.unlock_flock(lock))?;
         self.state().erase(HandoverKey::Flock { ino, owner });
         let Some(mode) = wanted else { return Ok(()) };
-        let name: LockName = LockName { kind: LockKind::Flock, number: ino };
-        let new: NewLock =
+        let name = LockName { kind: LockKind::Flock, number: ino };
+        let new =
             NewLock { lock: self.state().next_id(), name, mode, flags: Flags::default(), wants_bast: false };
         match if waits { self.wait_for_flock(new, request)? } else { self.try_flock(new)? } {
             LockResult::Granted => {
-                let mut state: MutexGuard<'_, State> = self.state();
+                let mut state = self.state();
                 state.file_locks.flocks.insert((ino, owner), new.lock);
                 state.record(HandoverKey::Flock { ino, owner }, new.lock);
                 Ok(())
@@ -78,7 +77,7 @@ impl LockDlm {
     }
 
     fn try_flock(&self, new: NewLock) -> Result<LockResult, Errno> {
-        let request: ClientRequest = new.request(Flags::NO_QUEUE.union(Flags::NO_QUEUE_BAST));
+        let request = new.request(Flags::NO_QUEUE.union(Flags::NO_QUEUE_BAST));
         let mut delays_ms = FLOCK_RETRY_DELAYS_MS.into_iter().filter(|_| self.has_kernel_peers);
         loop {
             match (self.call(new.lock, &request)?.result, delays_ms.next()) {
@@ -89,12 +88,12 @@ impl LockDlm {
     }
 
     fn wait_for_flock(&self, new: NewLock, request: u64) -> Result<LockResult, Errno> {
-        let submitted: Submitted = self.submit(new)?;
+        let submitted = self.submit(new)?;
         if submitted == Submitted::Granted {
             return Ok(LockResult::Granted);
         }
         self.allow_interrupt(request, ClientRequest::Cancel(new.lock))?;
-        let result: LockResult = self.wait_for_completion(new.lock)?.result;
+        let result = self.wait_for_completion(new.lock)?.result;
         self.state().file_locks.interruptible.remove(&request);
         if result != LockResult::Granted && submitted == Submitted::Conversion {
             self.unlock_flock(new.lock)?;
@@ -118,8 +117,8 @@ impl LockDlm {
         open_file: u64,
         request: u64,
     ) -> Result<PlockResult, Errno> {
-        let mut state: MutexGuard<'_, State> = self.state();
-        let number: u64 = state.next_id();
+        let mut state = self.state();
+        let number = state.next_id();
         if matches!(op, PlockOp::Try | PlockOp::Wait) {
             state.file_locks.plock_owners.insert((range.file, range.owner, open_file));
             state.record(HandoverKey::PlockOwner { ino: range.file, owner: range.owner, open_file }, 0);
@@ -132,9 +131,9 @@ impl LockDlm {
         if op == PlockOp::Wait {
             self.allow_interrupt(request, ClientRequest::CancelPlock(number))?;
         }
-        let result: PlockResult =
+        let result =
             self.wait_for(&self.completed, |state| state.file_locks.plock_results.remove(&number))?;
-        let mut state: MutexGuard<'_, State> = self.state();
+        let mut state = self.state();
         state.file_locks.interruptible.remove(&request);
         state.erase(HandoverKey::PlockWait(number));
         match result {
@@ -172,7 +171,7 @@ impl LockDlm {
         for (file, owner, open_file) in matching {
             let all = FileRange { file, start: 0, end: u64::MAX, owner, pid: 0, is_exclusive: false };
             self.plock(PlockOp::Unlock, all, open_file, 0)?;
-            let state: MutexGuard<'_, State> = self.state();
+            let state = self.state();
             // Another thread of the owner may have taken a new lock meanwhile.
             if !state.file_locks.plock_owners.contains(&(file, owner, open_file)) {
                 state.erase(HandoverKey::PlockOwner { ino: file, owner, open_file });

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 
 use block::Device;
-use threads::MutexGuard;
 
 use super::{LockDlm, State};
 
@@ -35,7 +34,7 @@ impl Device for LeasedDevice {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let _write: Write<'_> = self.dlm.begin_write()?;
+        let _write = self.dlm.begin_write()?;
         self.device.write_at(bytes, offset)
     }
 
@@ -44,7 +43,7 @@ impl Device for LeasedDevice {
     }
 
     fn discard(&self, offset: u64, len: u64) -> io::Result<()> {
-        let _write: Write<'_> = self.dlm.begin_write()?;
+        let _write = self.dlm.begin_write()?;
         self.device.discard(offset, len)
     }
 
@@ -65,7 +64,7 @@ struct Write<'a>(&'a LockDlm);
 
 impl Drop for Write<'_> {
     fn drop(&mut self) {
-        let writes: &mut Writes = &mut self.0.state().writes;
+        let writes = &mut self.0.state().writes;
         writes.in_progress -= 1;
         if writes.is_stopped {
             self.0.lease_renewed.notify_all();
@@ -82,13 +81,13 @@ impl State {
 impl LockDlm {
     /// Returns whether this node is connected and has a valid write lease.
     pub fn may_write(&self) -> bool {
-        let state: MutexGuard<'_, State> = self.state();
+        let state = self.state();
         state.is_connected() && state.has_lease()
     }
 
     /// Makes all further writes fail, and blocks until those in progress have ended.
     pub(crate) fn stop_writes(&self) {
-        let mut state: MutexGuard<'_, State> = self.state();
+        let mut state = self.state();
         state.writes.is_stopped = true;
         self.lease_renewed.notify_all();
         drop(self.lease_renewed.wait_while(state, |state| state.writes.in_progress > 0));
@@ -97,7 +96,7 @@ impl LockDlm {
     /// Blocks until this node has a valid write lease, or fails if it was evicted.
     fn begin_write(&self) -> io::Result<Write<'_>> {
         let admit = |state: &mut State| {
-            let is_admitted: bool = !state.writes.is_stopped && state.has_lease();
+            let is_admitted = !state.writes.is_stopped && state.has_lease();
             state.writes.in_progress += u32::from(is_admitted);
             (is_admitted || state.writes.is_stopped).then_some(is_admitted)
         };

@@ -5,9 +5,8 @@ use std::time::Duration;
 use cluster_api::dlm::{ClientRequest, Flags, LockResult, Lvb, Mode};
 use rustc_hash::FxHashMap;
 use rustix::io::Errno;
-use threads::MutexGuard;
 
-use super::{EMPTY_LVB, LockDlm, State};
+use super::{EMPTY_LVB, LockDlm};
 use crate::glock::name::{LockKind, LockMode, LockName};
 
 /// The lock ID of each lock that is granted or requested. Only one thread at a time changes a given lock.
@@ -111,15 +110,15 @@ impl LockDlm {
 
     /// Requests a lock that this node does not hold, without waiting for its holders.
     pub(crate) fn enqueue(&self, name: LockName, mode: LockMode) -> Result<PendingLock<'_>, Errno> {
-        let new: NewLock = self.register(name, dlm_mode(mode), self.lvb_flags(name, mode));
-        let is_granted: bool = self.submit(new)? == Submitted::Granted;
+        let new = self.register(name, dlm_mode(mode), self.lvb_flags(name, mode));
+        let is_granted = self.submit(new)? == Submitted::Granted;
         Ok(PendingLock { dlm: self, lock: (!is_granted).then_some(new.lock) })
     }
 
     /// Acquires or promotes a lock if no other node blocks that. Returns false, with the mode unchanged,
     /// otherwise. The holders of an iopen glock then get a blocking callback (`LM_FLAG_TRY_1CB`).
     pub(crate) fn try_lock(&self, name: LockName, mode: LockMode) -> Result<bool, Errno> {
-        let bast: Flags = if name.kind == LockKind::Iopen { Flags::NO_QUEUE_BAST } else { Flags::default() };
+        let bast = if name.kind == LockKind::Iopen { Flags::NO_QUEUE_BAST } else { Flags::default() };
         self.try_mode(name, dlm_mode(mode), self.lvb_flags(name, mode).union(bast))
     }
 
@@ -142,7 +141,7 @@ impl LockDlm {
         let mut pending: Vec<(u64, LockName, Option<LockMode>)> = Vec::new();
         for &(name, target, lvb) in changes {
             let Some(lock) = self.lock_id(name) else { continue };
-            let flags: Flags = self.lvb_flags(name, LockMode::Exclusive);
+            let flags = self.lvb_flags(name, LockMode::Exclusive);
             requests.push(match target.map(dlm_mode) {
                 Some(mode) => ClientRequest::Convert { lock, mode, flags, lvb },
                 None => ClientRequest::Unlock { lock, flags, lvb },
@@ -151,7 +150,7 @@ impl LockDlm {
         }
         self.connection.send_all(&requests)?;
         for (lock, name, target) in pending {
-            let result: LockResult = self.wait_for_completion(lock)?.result;
+            let result = self.wait_for_completion(lock)?.result;
             if target.is_some() {
                 expect_granted(result)?;
             } else {
@@ -178,18 +177,18 @@ impl LockDlm {
     }
 
     pub(super) fn try_mode(&self, name: LockName, mode: Mode, flags: Flags) -> Result<bool, Errno> {
-        let flags: Flags = flags.union(Flags::NO_QUEUE);
+        let flags = flags.union(Flags::NO_QUEUE);
         if let Some(lock) = self.lock_id(name) {
-            let request: ClientRequest = ClientRequest::Convert { lock, mode, flags, lvb: EMPTY_LVB };
+            let request = ClientRequest::Convert { lock, mode, flags, lvb: EMPTY_LVB };
             return Ok(self.call(lock, &request)?.result == LockResult::Granted);
         }
-        let new: NewLock = self.register(name, mode, flags);
+        let new = self.register(name, mode, flags);
         self.connection.send(&new.request(Flags::default()))?;
         self.finish_try(new)
     }
 
     fn finish_try(&self, new: NewLock) -> Result<bool, Errno> {
-        let is_granted: bool = self.wait_for_completion(new.lock)?.result == LockResult::Granted;
+        let is_granted = self.wait_for_completion(new.lock)?.result == LockResult::Granted;
         if !is_granted {
             self.state().locks.remove(new.name);
         }
@@ -197,8 +196,8 @@ impl LockDlm {
     }
 
     pub(super) fn register(&self, name: LockName, mode: Mode, flags: Flags) -> NewLock {
-        let mut state: MutexGuard<'_, State> = self.state();
-        let lock: u64 = state.next_id();
+        let mut state = self.state();
+        let lock = state.next_id();
         state.locks.insert(name, lock);
         NewLock { lock, name, mode, flags, wants_bast: true }
     }
@@ -216,9 +215,9 @@ impl LockDlm {
         if self.call(lock, &new.request(Flags::NO_QUEUE))?.result == LockResult::Granted {
             return Ok(Submitted::Granted);
         }
-        let null: NewLock = NewLock { mode: Mode::Nl, flags: Flags::default(), ..new };
+        let null = NewLock { mode: Mode::Nl, flags: Flags::default(), ..new };
         expect_granted(self.call(lock, &null.request(Flags::EXPEDITE))?.result)?;
-        let flags: Flags = flags.union(Flags::QUEUE_CONVERSION);
+        let flags = flags.union(Flags::QUEUE_CONVERSION);
         self.connection.send(&ClientRequest::Convert { lock, mode, flags, lvb: EMPTY_LVB })?;
         Ok(Submitted::Conversion)
     }
@@ -226,8 +225,7 @@ impl LockDlm {
     /// Only the kernel reads value blocks. An exclusive lock must be requested with one, or the DLM would not
     /// invalidate it if this node failed.
     fn lvb_flags(&self, name: LockName, mode: LockMode) -> Flags {
-        let has_lvb: bool =
-            self.has_kernel_peers && matches!(name.kind, LockKind::ResourceGroup | LockKind::Quota);
+        let has_lvb = self.has_kernel_peers && matches!(name.kind, LockKind::ResourceGroup | LockKind::Quota);
         if has_lvb && mode == LockMode::Exclusive { Flags::VALBLK } else { Flags::default() }
     }
 }

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use gfs2_format::lvb::ControlLvb;
 use rustix::io::Errno;
-use threads::MutexGuard;
 
-use super::{LockDlm, State};
+use super::LockDlm;
 use crate::handover::HandoverKey;
 
 /// Invariant: glocks are unblocked only by a recovery that began after the latest change of members.
@@ -71,7 +70,7 @@ impl RecoveryState {
     }
 
     fn pending(&self) -> Option<PendingRecovery> {
-        let generation: u32 = self.generation.filter(|_| self.is_blocked)?;
+        let generation = self.generation.filter(|_| self.is_blocked)?;
         Some(PendingRecovery { epoch: self.epoch, generation, departed: self.departed.clone() })
     }
 }
@@ -120,7 +119,7 @@ impl LockDlm {
 
     /// A number that changes with the lockspace's members, or `None` unless `is_recovered`.
     pub(crate) fn recovered_epoch(&self) -> Option<u64> {
-        let state: MutexGuard<'_, State> = self.state();
+        let state = self.state();
         (!state.recovery.is_blocked).then_some(state.recovery.epoch)
     }
 
@@ -141,7 +140,7 @@ impl LockDlm {
 
     /// Unblocks glocks, unless the members have changed again.
     pub(crate) fn end_recovery(&self, recovery: &PendingRecovery) {
-        let mut state: MutexGuard<'_, State> = self.state();
+        let mut state = self.state();
         if state.recovery.epoch == recovery.epoch {
             state.recovery.is_blocked = false;
             state.recovery.departed.clear();

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use cluster_api::dlm::{ClientEvent, ClientRequest, Flags, Lksb, Mode};
 use rustix::io::Errno;
-use threads::MutexGuard;
 
 use super::{DlmConnection, EMPTY_LVB, JoinError, LockDlm, Membership, State};
 use crate::glock::name::{LockKind, LockMode, LockName};
@@ -29,7 +28,7 @@ impl Listing {
     fn receive(connection: &dyn DlmConnection) -> Result<Self, JoinError> {
         let mut locks: BTreeMap<u64, (Option<LockName>, Option<Lksb>)> = BTreeMap::new();
         let mut pending: BTreeSet<u64> = BTreeSet::new();
-        let membership: Membership = loop {
+        let membership = loop {
             match connection.receive().ok_or(JoinError::Disconnected)? {
                 ClientEvent::HeldLock { lock, name, state, is_pending } => {
                     locks.insert(lock, (LockName::from_bytes(&name), state));
@@ -67,7 +66,7 @@ impl LockDlm {
     pub fn allow_resume(&self, token: u64, store: Arc<dyn HandoverStore>) -> Result<bool, Errno> {
         if self.can_resume {
             self.connection.send(&ClientRequest::AllowResume(token))?;
-            let mut state: MutexGuard<'_, State> = self.state();
+            let mut state = self.state();
             store.set(HandoverKey::RecoveredGeneration, state.recovery.recovered_generation().into());
             state.handover = Some(store);
         }
@@ -86,7 +85,7 @@ impl LockDlm {
         store.set(HandoverKey::Restarts, store.get(HandoverKey::Restarts).unwrap_or(0) + 1);
         connection.send(&ClientRequest::Resume(token)).map_err(|_| JoinError::Disconnected)?;
         let Listing { membership, locks, later_events } = Listing::receive(&*connection)?;
-        let mut state: State =
+        let mut state =
             State { last_id: store.first_id(), handover: Some(Arc::clone(&store)), ..State::default() };
         if membership.has_kernel_peers {
             state.recovery.resume(
@@ -96,13 +95,12 @@ impl LockDlm {
         for (lock, (name, _)) in locks.iter().filter(|(_, (name, _))| name.kind != LockKind::Flock) {
             state.locks.insert(*name, *lock);
         }
-        let dlm: Arc<Self> = Self::start(connection, membership, state, later_events)?;
+        let dlm = Self::start(connection, membership, state, later_events)?;
         if dlm.lock_id(LockName::journal(dlm.journal_id())).is_none() {
             dlm.leave(false);
             return Err(JoinError::Withdrawn);
         }
-        let glocks: InheritedGlocks =
-            dlm.adopt_locks(&locks, &*store).map_err(|_| JoinError::Disconnected)?;
+        let glocks = dlm.adopt_locks(&locks, &*store).map_err(|_| JoinError::Disconnected)?;
         Ok((dlm, glocks))
     }
 
@@ -114,11 +112,11 @@ impl LockDlm {
     ) -> Result<InheritedGlocks, Errno> {
         let flocks = locks.iter().filter(|(_, (name, _))| name.kind == LockKind::Flock);
         self.adopt_file_locks(flocks.map(|(lock, _)| *lock).collect(), store)?;
-        let mut glocks: InheritedGlocks = InheritedGlocks::default();
+        let mut glocks = InheritedGlocks::default();
         for (lock, (name, lksb)) in locks {
             match (*name, lksb.mode) {
                 (LockName::CONTROL, _) => {
-                    let mut state: MutexGuard<'_, State> = self.state();
+                    let mut state = self.state();
                     state.control_lvb = zerocopy::transmute!(lksb.lvb);
                     drop(state);
                     self.call(

@@ -4,7 +4,6 @@ use block::Device;
 use gfs2_format::log::{LogHeader, UNMOUNT};
 use gfs2_format::{Geometry, Superblock};
 use rustc_hash::FxHashSet;
-use threads::MutexGuard;
 
 use super::error::OpenError;
 use super::options::Options;
@@ -15,7 +14,6 @@ use crate::file_system::FileSystem;
 use crate::journal::log::Log;
 use crate::redo::{Record, RedoLog};
 use crate::transaction::gate::Closure;
-use crate::transaction::state::Core;
 
 impl FileSystem {
     /// Mounts the file system on a single node, replaying all dirty journals.
@@ -37,18 +35,18 @@ impl FileSystem {
         options: &Options,
         mut redo: Option<RedoLog>,
     ) -> Result<(Self, FxHashSet<u64>), OpenError> {
-        let superblock: Superblock = read_superblock(&*device)?;
+        let superblock = read_superblock(&*device)?;
         if superblock.lock_proto() != "lock_nolock" && !options.is_nolock {
             return Err(OpenError::NeedsCluster(superblock.lock_table()));
         }
-        let fs: Self = Self::new(device.into(), Geometry::new(superblock.block_size()), options.memory_bytes);
-        let files: SystemFiles = fs.read_system_files(superblock.master_dir.addr.get())?;
-        let own: &NodeFiles = files.node(options.jid)?;
-        let mut head: LogHeader = own.journal.find_head(&*fs.device)?;
-        let (records, done): (Vec<Record>, FxHashSet<u64>) = take_over(redo.as_mut(), &head)?;
+        let fs = Self::new(device.into(), Geometry::new(superblock.block_size()), options.memory_bytes);
+        let files = fs.read_system_files(superblock.master_dir.addr.get())?;
+        let own = files.node(options.jid)?;
+        let mut head = own.journal.find_head(&*fs.device)?;
+        let (records, done) = take_over(redo.as_mut(), &head)?;
         let mut dirty: Vec<(NodeFiles, LogHeader)> = Vec::new();
         for node in &files.nodes {
-            let last: LogHeader = fs.replay(node, options.spectator)?;
+            let last = fs.replay(node, options.spectator)?;
             // With redo records, this node's journal gets no new header, because the records refer to its
             // current sequence number.
             if last.flags.get() & UNMOUNT == 0 && (node.journal.jid != options.jid || records.is_empty()) {
@@ -57,7 +55,7 @@ impl FileSystem {
         }
         fs.sort_for_recovery(&mut dirty, files.statfs)?;
         for (node, last) in dirty {
-            let clean: LogHeader = fs.finish_recovery(&node, files.statfs, &last)?;
+            let clean = fs.finish_recovery(&node, files.statfs, &last)?;
             if node.journal.jid == options.jid {
                 head = clean;
             }
@@ -112,7 +110,7 @@ impl FileSystem {
         files: &SystemFiles,
         options: &Options,
     ) -> Result<(), OpenError> {
-        let mut core: MutexGuard<'_, Core> = self.core()?;
+        let mut core = self.core()?;
         core.quotas.set_journal_count(files.nodes.len());
         core.root = superblock.root_dir.addr.get();
         core.is_device_uncached = options.is_device_uncached;
@@ -128,9 +126,9 @@ impl FileSystem {
 
     /// Checks that the file system fits on the device, and brings the statfs counters up to date.
     pub(super) fn check_size(&self) -> Result<(), OpenError> {
-        let needs: u64 = self.run(|tx| Ok(tx.core.rgrps.end()))?;
+        let needs = self.run(|tx| Ok(tx.core.rgrps.end()))?;
         // Another node may have grown the file system since the device was opened.
-        let has: u64 = self.device.measure().map_err(Error::from)? >> self.geometry.block.shift();
+        let has = self.device.measure().map_err(Error::from)? >> self.geometry.block.shift();
         if needs > has { Err(OpenError::TooShort { has, needs }) } else { Ok(self.sync_statfs()?) }
     }
 }
@@ -142,7 +140,7 @@ pub(super) fn take_over(
     head: &LogHeader,
 ) -> Result<(Vec<Record>, FxHashSet<u64>), Error> {
     let Some(redo) = redo else { return Ok(Default::default()) };
-    let records: Vec<Record> = redo.records(head.sequence.get())?;
-    let done: FxHashSet<u64> = redo.take_over(&records)?;
+    let records = redo.records(head.sequence.get())?;
+    let done = redo.take_over(&records)?;
     Ok((records, done))
 }

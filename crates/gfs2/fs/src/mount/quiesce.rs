@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use gfs2_format::log::{FLUSH_FREEZE, FLUSH_SHUTDOWN};
 use rustix::io::Errno;
-use threads::{Condvar, Mutex, MutexGuard, thread_local};
+use threads::{Condvar, Mutex, thread_local};
 
 use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::transaction::gate::Closure;
-use crate::transaction::state::Core;
 
 /// How often `quiesce` tries to bring the local statfs changes to zero while other threads keep writing. A
 /// remainder is harmless.
@@ -43,7 +42,7 @@ impl FileSystem {
         if !self.is_shared() || IS_WRITER.get() {
             return Ok(Some(Writer(None)));
         }
-        let is_admitted: bool = self.core()?.gate.try_add_writer();
+        let is_admitted = self.core()?.gate.try_add_writer();
         IS_WRITER.set(is_admitted);
         Ok(is_admitted.then(|| Writer(Some(self))))
     }
@@ -68,7 +67,7 @@ impl FileSystem {
     /// Syncs quotas and statfs, stops accepting changes for the given reason (frozen or read-only), and marks
     /// the journal clean.
     pub(crate) fn quiesce(&self, closure: Closure) -> Result<(), Error> {
-        let mut core: MutexGuard<'_, Core> = self.core()?;
+        let mut core = self.core()?;
         if core.log().is_none() {
             return Err(Error::Refused(Errno::ROFS));
         }
@@ -78,7 +77,7 @@ impl FileSystem {
         }
         core.gate.begin_drain();
         drop(core);
-        let closed: Result<(), Error> = self.sync_and_close_gate(closure);
+        let closed = self.sync_and_close_gate(closure);
         self.core()?.gate.end_drain();
         self.notify_gate_changed();
         closed?;
@@ -91,8 +90,8 @@ impl FileSystem {
     fn sync_and_close_gate(&self, closure: Closure) -> Result<(), Error> {
         self.wait_for_gate(|gate| !gate.has_writers())?;
         for tries_left in (0..STATFS_SYNC_TRIES).rev() {
-            let is_late: bool = !self.sync_counters(closure)?;
-            let mut core: MutexGuard<'_, Core> = self.core()?;
+            let is_late = !self.sync_counters(closure)?;
+            let mut core = self.core()?;
             core.gate.check_open().map_err(Error::Refused)?;
             if core.statfs.is_synced() || is_late || tries_left == 0 {
                 core.gate.close(closure);
@@ -106,12 +105,12 @@ impl FileSystem {
     /// hold their glocks until the thaw, in its quota daemon.
     fn sync_counters(&self, closure: Closure) -> Result<bool, Error> {
         let sync = |fs: &Self| fs.sync_quotas().and_then(|()| fs.sync_statfs());
-        let may_block: bool = closure == Closure::Freeze && self.cluster.has_kernel_peers();
+        let may_block = closure == Closure::Freeze && self.cluster.has_kernel_peers();
         let Some(fs) = self.cluster.file_system().filter(|_| may_block) else {
             return sync(self).map(|()| true);
         };
         let is_done: Arc<(Mutex<bool>, Condvar)> = Arc::default();
-        let for_thread: Arc<(Mutex<bool>, Condvar)> = Arc::clone(&is_done);
+        let for_thread = Arc::clone(&is_done);
         fs.queue_work(move |fs| {
             // The periodic sync repeats one that fails.
             let _ = sync(fs);
@@ -119,7 +118,7 @@ impl FileSystem {
             for_thread.1.notify_all();
             Ok(())
         });
-        let guard: MutexGuard<'_, bool> = is_done.0.lock();
+        let guard = is_done.0.lock();
         let waited = is_done.1.wait_timeout_while(guard, FREEZE_SYNC_TIMEOUT, |is_done| !*is_done);
         Ok(*waited.0)
     }
@@ -169,7 +168,7 @@ impl FileSystem {
     /// # Errors
     /// If the file system has withdrawn.
     pub fn close(&self) -> Result<(), Error> {
-        let closed: Result<(), Error> = self.stop_writing();
+        let closed = self.stop_writing();
         match self.cluster.dlm() {
             Some(dlm) if closed.is_ok() => dlm.leave(true),
             Some(dlm) => self.leave_for_recovery(dlm),
@@ -188,7 +187,7 @@ impl FileSystem {
             Err(Error::Refused(Errno::ROFS | Errno::BUSY)) => self.close_journal(FLUSH_SHUTDOWN)?,
             quiesced => quiesced?,
         }
-        let mut core: MutexGuard<'_, Core> = self.core()?;
+        let mut core = self.core()?;
         core.stop_log();
         // Blocked writers now fail with EROFS.
         core.gate.lift(Closure::Freeze);

@@ -7,25 +7,21 @@ use std::sync::Arc;
 
 use block::Device;
 use gfs2_format::Superblock;
-use gfs2_format::log::LogHeader;
 use gfs2_format::quota::StatfsChange;
 use rustc_hash::FxHashSet;
-use threads::MutexGuard;
 
 use super::error::OpenError;
 use super::open::take_over;
 use super::options::Options;
 use super::superblock::read_superblock;
-use super::system_files::{NodeFiles, SystemFiles};
 use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::glock::cluster::CacheInvalidator;
 use crate::glock::table::GlockTable;
 use crate::lock_dlm::LockDlm;
 use crate::lock_dlm::resume::InheritedGlocks;
-use crate::redo::{Record, RedoLog};
+use crate::redo::RedoLog;
 use crate::transaction::gate::Closure;
-use crate::transaction::state::Core;
 
 /// What the previous daemon of a shared mount has left.
 pub struct Inheritance {
@@ -58,10 +54,10 @@ impl FileSystem {
         kernel: impl FnOnce(u64) -> K,
     ) -> Result<(Arc<Self>, FxHashSet<u64>), OpenError> {
         let resume = || {
-            let superblock: Superblock = read_superblock(&*device)?;
-            let fs: Arc<Self> = Self::new_shared(device, &superblock, options, &dlm);
+            let superblock = read_superblock(&*device)?;
+            let fs = Self::new_shared(device, &superblock, options, &dlm);
             fs.set_invalidator(kernel(superblock.root_dir.addr.get()));
-            let completed: FxHashSet<u64> = fs.take_over_mount(&dlm, &superblock, options, inheritance)?;
+            let completed = fs.take_over_mount(&dlm, &superblock, options, inheritance)?;
             Ok((fs, completed))
         };
         resume().inspect_err(|_| dlm.leave(false))
@@ -82,10 +78,10 @@ impl FileSystem {
         inheritance: Inheritance,
     ) -> Result<FxHashSet<u64>, OpenError> {
         let Inheritance { glocks: inherited, mut redo, mappings } = inheritance;
-        let files: SystemFiles = self.read_system_files(superblock.master_dir.addr.get())?;
-        let own: &NodeFiles = files.node(dlm.journal_id())?;
-        let head: LogHeader = self.replay(own, options.spectator)?;
-        let (records, completed): (Vec<Record>, FxHashSet<u64>) = take_over(Some(&mut redo), &head)?;
+        let files = self.read_system_files(superblock.master_dir.addr.get())?;
+        let own = files.node(dlm.journal_id())?;
+        let head = self.replay(own, options.spectator)?;
+        let (records, completed) = take_over(Some(&mut redo), &head)?;
         if !options.spectator {
             self.start_journal(own, &head)?;
         }
@@ -94,13 +90,13 @@ impl FileSystem {
         self.start_redo(Some(redo))?;
         self.flush_and_checkpoint()?;
 
-        let mut core: MutexGuard<'_, Core> = self.core()?;
+        let mut core = self.core()?;
         core.enable_glocks();
-        let is_freezer: bool = core.gate.is_frozen();
-        let glocks: &mut GlockTable = core.glocks.get_or_insert_default();
+        let is_freezer = core.gate.is_frozen();
+        let glocks = core.glocks.get_or_insert_default();
         mappings.into_iter().for_each(|ino| glocks.add_mapping(ino));
-        let referenced: Vec<u64> = glocks.inherit(&inherited.0, superblock.root_dir.addr.get());
-        let must_follow: bool = glocks.resume_freeze(is_freezer);
+        let referenced = glocks.inherit(&inherited.0, superblock.root_dir.addr.get());
+        let must_follow = glocks.resume_freeze(is_freezer);
         if must_follow {
             core.gate.close(Closure::Freeze);
         }

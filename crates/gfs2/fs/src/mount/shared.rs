@@ -4,14 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use block::Device;
-use gfs2_format::log::LogHeader;
 use gfs2_format::{Geometry, Superblock};
-use threads::MutexGuard;
 
 use super::error::OpenError;
 use super::options::Options;
 use super::superblock::read_superblock;
-use super::system_files::{NodeFiles, SystemFiles};
+use super::system_files::NodeFiles;
 use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::glock::cluster::Cluster;
@@ -19,7 +17,6 @@ use crate::glock::name::{LockMode, LockName};
 use crate::lock_dlm::LockDlm;
 use crate::lock_dlm::control::Mounter;
 use crate::lock_dlm::lease::LeasedDevice;
-use crate::transaction::state::Core;
 
 /// How often a mount tries to take the live lock, and the pause in between.
 const LIVE_LOCK_TRIES: u32 = 20;
@@ -49,8 +46,8 @@ impl FileSystem {
         options: &Options,
         dlm: Arc<LockDlm>,
     ) -> Result<Arc<Self>, OpenError> {
-        let superblock: Superblock = read_superblock(&*device).inspect_err(|_| dlm.leave(false))?;
-        let fs: Arc<Self> = Self::new_shared(device, &superblock, options, &dlm);
+        let superblock = read_superblock(&*device).inspect_err(|_| dlm.leave(false))?;
+        let fs = Self::new_shared(device, &superblock, options, &dlm);
         fs.mount_shared(&superblock, options, &dlm).inspect_err(|_| fs.leave_for_recovery(&dlm))?;
         Ok(fs)
     }
@@ -62,9 +59,9 @@ impl FileSystem {
         dlm: &Arc<LockDlm>,
     ) -> Result<(), OpenError> {
         take_live_lock(dlm)?;
-        let master: u64 = superblock.master_dir.addr.get();
-        let statfs: u64 = self.read_system_files(master)?.statfs;
-        let mut core: MutexGuard<'_, Core> = self.core()?;
+        let master = superblock.master_dir.addr.get();
+        let statfs = self.read_system_files(master)?.statfs;
+        let mut core = self.core()?;
         (core.system_inodes.master, core.system_inodes.statfs) = (master, statfs);
         core.enable_glocks();
         drop(core);
@@ -76,12 +73,12 @@ impl FileSystem {
             self.recover_under_mount_lock(dlm, &dlm.next_recovery()?, true)?;
             self.start_recovery_thread(dlm);
         }
-        let files: SystemFiles = self.read_system_files(master)?;
-        let own: &NodeFiles = files.node(dlm.journal_id())?;
+        let files = self.read_system_files(master)?;
+        let own = files.node(dlm.journal_id())?;
         self.pin_own_files(own)?;
         self.load_statfs(&files, own)?;
         if !options.spectator {
-            let head: LogHeader = own.journal.find_head(&*self.device)?;
+            let head = own.journal.find_head(&*self.device)?;
             dlm.require_fencing()?;
             self.start_journal(own, &head)?;
         }
@@ -97,8 +94,8 @@ impl FileSystem {
         options: &Options,
         dlm: &Arc<LockDlm>,
     ) -> Arc<Self> {
-        let device: Arc<LeasedDevice> = Arc::new(LeasedDevice::new(device, Arc::clone(dlm)));
-        let mut fs: Self = Self::new(device, Geometry::new(superblock.block_size()), options.memory_bytes);
+        let device = Arc::new(LeasedDevice::new(device, Arc::clone(dlm)));
+        let mut fs = Self::new(device, Geometry::new(superblock.block_size()), options.memory_bytes);
         Arc::new_cyclic(|own| {
             fs.cluster = Cluster::new(Arc::clone(dlm), own.clone(), options.spectator);
             fs
@@ -115,8 +112,8 @@ impl FileSystem {
         dlm: &Arc<LockDlm>,
         master: u64,
     ) -> Result<(), OpenError> {
-        let mounter: Mounter = dlm.begin_mount(self.cluster.is_spectator())?;
-        let files: SystemFiles = self.read_system_files(master)?;
+        let mounter = dlm.begin_mount(self.cluster.is_spectator())?;
+        let files = self.read_system_files(master)?;
         if mounter == Mounter::First {
             self.take_own_journal(dlm, &files)?;
             self.replay_unused_journals(dlm, &files)?;

@@ -71,9 +71,9 @@ impl Transaction<'_> {
             }
         }
         self.require_blocks(&missing)?;
-        let (mut at, mut extents): (u64, Vec<Extent>) = (blocks.start, Vec::new());
+        let (mut at, mut extents) = (blocks.start, Vec::new());
         while at < blocks.end {
-            let extent: Extent = self.map(ino, at, blocks.end - at)?;
+            let extent = self.map(ino, at, blocks.end - at)?;
             at += extent.blocks;
             extents.push(extent);
         }
@@ -91,9 +91,9 @@ impl Transaction<'_> {
 impl FileSystem {
     /// Returns the size of a system file in bytes, and the extents and holes of all its whole blocks.
     pub(crate) fn extents(&self, ino: u64) -> Result<(u64, Vec<Extent>), Error> {
-        let size: u64 = self.attributes(ino)?.size;
-        let blocks: u64 = size >> self.geometry.block.shift();
-        let step: u64 = MAP_BATCH_BLOCKS * self.geometry.indirect_pointers as u64;
+        let size = self.attributes(ino)?.size;
+        let blocks = size >> self.geometry.block.shift();
+        let step = MAP_BATCH_BLOCKS * self.geometry.indirect_pointers as u64;
         let (mut at, mut extents): (u64, Vec<Extent>) = (0, Vec::new());
         while at < blocks.min(SYSTEM_FILE_BYTES_MAX >> self.geometry.block.shift()) {
             extents.extend(self.run(|tx| tx.map_range(ino, at..blocks.min(at + step)))?);
@@ -109,8 +109,8 @@ impl FileSystem {
         let mut tries_left: u32 = if self.is_shared() { JINDEX_READ_TRIES } else { 1 };
         loop {
             tries_left -= 1;
-            let reader: Self = Self::new(Arc::clone(&self.device), self.geometry.clone(), 0);
-            let files: Result<SystemFiles, OpenError> = reader.find_system_files(master);
+            let reader = Self::new(Arc::clone(&self.device), self.geometry.clone(), 0);
+            let files = reader.find_system_files(master);
             if files.is_ok() || tries_left == 0 {
                 return files;
             }
@@ -152,7 +152,7 @@ impl FileSystem {
         let SystemFiles { master, statfs, quota, .. } = *files;
         let NodeFiles { statfs_change, quota_change, .. } = *own;
         self.run(|tx| {
-            let counters: Statfs = Statfs::new(
+            let counters = Statfs::new(
                 tx.read_stuffed::<StatfsChange>(statfs)?,
                 tx.read_stuffed::<StatfsChange>(statfs_change)?,
             );

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gfs2_format::log::{LogHeader, UNMOUNT};
 use rustix::io::Errno;
-use threads::{Instant, Mutex, MutexGuard};
+use threads::{Instant, Mutex};
 
 use crate::file_system::FileSystem;
 use crate::journal::disk::Journal;
@@ -25,9 +25,9 @@ pub(crate) struct Departure(Mutex<()>);
 impl FileSystem {
     /// Stops all writes, and leaves the lockspace in such a way that other nodes recover this node's journal.
     pub(crate) fn leave_for_recovery(&self, dlm: &LockDlm) {
-        let _departure: MutexGuard<'_, ()> = self.departure.0.lock();
+        let _departure = self.departure.0.lock();
         dlm.stop_writes();
-        let journal: Option<&Journal> = self.journal_writer.journal().ok().filter(|_| dlm.has_kernel_peers());
+        let journal = self.journal_writer.journal().ok().filter(|_| dlm.has_kernel_peers());
         dlm.leave(journal.is_some_and(|journal| self.await_replay(dlm, journal) == Ok(true)));
     }
 
@@ -35,7 +35,7 @@ impl FileSystem {
     fn await_replay(&self, dlm: &LockDlm, journal: &Journal) -> Result<bool, Errno> {
         self.release_journal_locks(dlm)?;
         dlm.request_replay()?;
-        let deadline: Instant = Instant::now() + REPLAY_TIMEOUT;
+        let deadline = Instant::now() + REPLAY_TIMEOUT;
         let is_replayed = |head: LogHeader| head.flags.get() & UNMOUNT != 0 || head.tail == head.block;
         while Instant::now() < deadline {
             // The other nodes wait for this node's glocks, so do not wait for a disk that has failed.

@@ -99,7 +99,7 @@ impl FileSystem {
             match segment {
                 ReadSegment::Bytes(bytes) => here.copy_from_slice(&bytes),
                 ReadSegment::Disk { offset, .. } => {
-                    let disk: Option<BorrowedFd<'_>> = self.device.descriptor_for(offset, len);
+                    let disk = self.device.descriptor_for(offset, len);
                     if !disk.is_some_and(|disk| bypass(disk, offset, done..done + len)) {
                         self.device.read_at(here, offset)?;
                     }
@@ -164,8 +164,8 @@ impl FileSystem {
         if let Some(offset) = handover.get(HandoverKey::Written(request)) {
             return Ok(offset);
         }
-        let begun: HandoverKey = HandoverKey::WriteOffset(request);
-        let written: Result<u64, Error> = match offset.or_else(|| handover.get(begun)) {
+        let begun = HandoverKey::WriteOffset(request);
+        let written = match offset.or_else(|| handover.get(begun)) {
             Some(offset) => self.write_in_mode(ino, offset, payload, mode).map(|()| offset),
             None => self.append_reporting(ino, payload, |offset| handover.set(begun, offset)),
         };
@@ -225,8 +225,8 @@ impl FileSystem {
     /// over them. A write that a crash has undone may have left its data there, and the format cannot mark blocks as
     /// unwritten.
     fn prepare_extension(&self, ino: u64, until: u64) -> Result<(), Error> {
-        let size: u64 = self.finish_truncate(ino)?;
-        let mut start: u64 = self.geometry.blocks(size).saturating_mul(self.geometry.block.bytes() as u64);
+        let size = self.finish_truncate(ino)?;
+        let mut start = self.geometry.blocks(size).saturating_mul(self.geometry.block.bytes() as u64);
         // The caller refuses an offset beyond the limit.
         while start < until && until <= SIZE_MAX {
             start = self.run(|tx| tx.zero_preallocated(ino, start..until))?;
@@ -330,7 +330,7 @@ impl FileSystem {
         if let Err(busy) = self.try_lock_iopen_exclusive(ino)? {
             return Ok(Err(busy));
         }
-        let freed: Result<bool, Error> = loop {
+        let freed = loop {
             match self.in_steps(|steps| self.run(|tx| tx.free_inode(ino, steps))) {
                 Ok(false) => {}
                 freed => break freed,

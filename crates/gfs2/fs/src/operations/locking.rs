@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use gfs2_format::dinode::{Dinode, Flags};
+use gfs2_format::dinode::Flags;
 
 use crate::error::Error;
 use crate::file_system::FileSystem;
@@ -28,13 +28,13 @@ impl FileSystem {
         blocks: Range<u64>,
         mode: LockMode,
     ) -> Result<(IoGuard<'_>, GlockHolders<'_>), Error> {
-        let holders: GlockHolders<'_> = self.acquire_inode_glock(ino, mode)?;
+        let holders = self.acquire_inode_glock(ino, mode)?;
         Ok((self.io_locks.lock(ino, blocks, mode), holders))
     }
 
     /// Locks all of an inode's data exclusively.
     pub(crate) fn lock_inode_for_write(&self, ino: u64) -> Result<WriteGuards<'_>, Error> {
-        let (writer, holders): (Writer<'_>, GlockHolders<'_>) = self.begin_inode_write(ino)?;
+        let (writer, holders) = self.begin_inode_write(ino)?;
         Ok((self.io_locks.lock(ino, WHOLE_FILE, LockMode::Exclusive), writer, holders))
     }
 
@@ -44,11 +44,11 @@ impl FileSystem {
         ino: u64,
         blocks: &Range<u64>,
     ) -> Result<WriteGuards<'_>, Error> {
-        let (writer, holders): (Writer<'_>, GlockHolders<'_>) = self.begin_inode_write(ino)?;
-        let locked: Range<u64> = self.blocks_changed_by_write(ino, blocks)?;
-        let mut guard: IoGuard<'_> = self.io_locks.lock(ino, locked.clone(), LockMode::Exclusive);
+        let (writer, holders) = self.begin_inode_write(ino)?;
+        let locked = self.blocks_changed_by_write(ino, blocks)?;
+        let mut guard = self.io_locks.lock(ino, locked.clone(), LockMode::Exclusive);
         // The file may have been truncated during the wait. From here on it can only grow.
-        let needed: Range<u64> = self.blocks_changed_by_write(ino, blocks)?;
+        let needed = self.blocks_changed_by_write(ino, blocks)?;
         if needed.start < locked.start || needed.end > locked.end {
             drop(guard);
             guard = self.io_locks.lock(ino, WHOLE_FILE, LockMode::Exclusive);
@@ -59,7 +59,7 @@ impl FileSystem {
     /// A write beyond the end of the file also unstuffs or zeroes the blocks from that end on, and any write
     /// completes an interrupted truncation.
     fn blocks_changed_by_write(&self, ino: u64, blocks: &Range<u64>) -> Result<Range<u64>, Error> {
-        let dinode: Option<Dinode> = self.core()?.cached_dinode(ino);
+        let dinode = self.core()?.cached_dinode(ino);
         Ok(match dinode.filter(|dinode| !dinode.flags().contains(Flags::TRUNCATING)) {
             Some(dinode) => blocks.start.min(dinode.size.get() >> self.geometry.block.shift())..blocks.end,
             None => WHOLE_FILE,
@@ -71,7 +71,7 @@ impl FileSystem {
     fn begin_inode_write(&self, ino: u64) -> Result<(Writer<'_>, GlockHolders<'_>), Error> {
         loop {
             // Count the writer only afterwards: a frozen node cannot release the glock of a file with dirty pages.
-            let holders: GlockHolders<'_> = self.acquire_inode_glock(ino, LockMode::Exclusive)?;
+            let holders = self.acquire_inode_glock(ino, LockMode::Exclusive)?;
             if let Some(writer) = self.try_begin_write()? {
                 return Ok((writer, holders));
             }

@@ -95,17 +95,17 @@ impl FileSystem {
         from: u64,
         max: usize,
     ) -> Result<Vec<(DirectoryEntry, Option<Attributes>)>, Error> {
-        let waits_for_glocks: bool = !self.cluster.has_kernel_peers();
+        let waits_for_glocks = !self.cluster.has_kernel_peers();
         self.run(|tx| {
-            let entries: Vec<DirectoryEntry> = tx.list(dir, from, max)?;
+            let entries = tx.list(dir, from, max)?;
             let described = |entry: &DirectoryEntry| {
-                let is_dot: bool = matches!(&entry.name[..], b"." | b"..");
+                let is_dot = matches!(&entry.name[..], b"." | b"..");
                 (!is_dot && (waits_for_glocks || tx.has_inode_glocks(entry.ino))).then_some(entry.ino)
             };
             let inodes: Vec<Option<u64>> = entries.iter().map(described).collect();
             tx.prefetch_inodes(&inodes.iter().flatten().copied().collect::<Vec<u64>>())?;
             let with_attributes = entries.into_iter().zip(inodes).map(|(entry, ino)| {
-                let inode: Option<Attributes> = ino.map(|ino| tx.attributes(ino)).transpose()?;
+                let inode = ino.map(|ino| tx.attributes(ino)).transpose()?;
                 Ok((entry, inode))
             });
             with_attributes.collect()
@@ -149,7 +149,7 @@ impl FileSystem {
         how: RenameMode,
     ) -> Result<Option<u64>, Error> {
         // The kernel takes this glock for files too, and fails with ESTALE if it races for the directories.
-        let is_serialized: bool = from.0 != to.0 && self.cluster.has_kernel_peers();
+        let is_serialized = from.0 != to.0 && self.cluster.has_kernel_peers();
         self.run(|tx| {
             tx.require_glocks(is_serialized.then_some((LockName::RENAME, LockMode::Exclusive)).as_slice())?;
             tx.rename(from, to, how)

@@ -13,7 +13,6 @@ use crate::error::{Abort, Attempt};
 use crate::glock::name::{LockMode, LockName};
 use crate::inode::file::ReadSegment;
 use crate::transaction::Transaction;
-use crate::transaction::cache::Block;
 
 thread_local! {
     static IS_LIMITED: Cell<bool> = const { Cell::new(true) };
@@ -78,12 +77,12 @@ impl Transaction<'_> {
     /// value.
     pub(super) fn change_quota(&mut self, id: QuotaId, blocks: i64) -> Attempt<i64> {
         self.core.quotas.assign_record(id);
-        let location: Option<(u64, usize)> = self.core.quotas.locate_record(id, &self.core.geometry);
-        let (addr, offset): (u64, usize) = location.ok_or(Abort::Refused(Errno::NOSPC))?;
+        let location = self.core.quotas.locate_record(id, &self.core.geometry);
+        let (addr, offset) = location.ok_or(Abort::Refused(Errno::NOSPC))?;
         self.with_inode(self.core.system_inodes.quota_change, |tx| {
-            let bytes: &mut [u8] = &mut tx.modify(addr, BlockKind::QuotaChange)?[offset..];
-            let record: &mut QuotaChange = QuotaChange::mut_from_prefix(bytes).expect("within the block").0;
-            let change: i64 = record.change.get().saturating_add(blocks);
+            let bytes = &mut tx.modify(addr, BlockKind::QuotaChange)?[offset..];
+            let record = QuotaChange::mut_from_prefix(bytes).expect("within the block").0;
+            let change = record.change.get().saturating_add(blocks);
             *record = QuotaChange::new(id, change);
             Ok(change)
         })
@@ -94,7 +93,7 @@ impl Transaction<'_> {
         let Some((addr, offset)) = self.core.quotas.locate_record(id, &self.core.geometry) else {
             return Ok(0);
         };
-        let block: Block = self
+        let block = self
             .with_inode(self.core.system_inodes.quota_change, |tx| tx.block(addr, BlockKind::QuotaChange))?;
         Ok(QuotaChange::ref_from_prefix(&block[offset..]).map_or(0, |(record, _)| record.change.get()))
     }

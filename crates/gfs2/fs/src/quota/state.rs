@@ -83,7 +83,7 @@ impl Quotas {
 
     /// Assigns `id` a record in the `quota_change` file, unless it has one.
     pub(super) fn assign_record(&mut self, id: QuotaId) {
-        let next: u32 = self.next_record;
+        let next = self.next_record;
         if *self.records.entry(id).or_insert(next) == next {
             self.next_record += 1;
             self.new_records.push(id);
@@ -93,8 +93,8 @@ impl Quotas {
     /// The block address and byte offset of the ID's `quota_change` record. Returns `None` if it has none, or if
     /// the record lies beyond the end of the file.
     pub(super) fn locate_record(&self, id: QuotaId, geometry: &Geometry) -> Option<(u64, usize)> {
-        let record: usize = *self.records.get(&id)? as usize;
-        let per_block: usize = geometry.quota_changes_per_block;
+        let record = *self.records.get(&id)? as usize;
+        let per_block = geometry.quota_changes_per_block;
         Some((
             *self.blocks.get(record / per_block)?,
             HEADER_BYTES + record % per_block * size_of::<QuotaChange>(),
@@ -149,7 +149,7 @@ impl Quotas {
     /// Drops the cached copy of record number `index` of the `quota` file. Returns the record's user or group
     /// if that has a hard limit and a record in this node's `quota_change` file.
     pub fn invalidate(&mut self, index: u64) -> Option<QuotaId> {
-        let id: QuotaId = QuotaId::from_index(index)?;
+        let id = QuotaId::from_index(index)?;
         let quota = self.cached.remove(&id)?;
         Some(id).filter(|id| quota.limit != 0 && self.records.contains_key(id))
     }

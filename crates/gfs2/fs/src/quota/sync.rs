@@ -76,7 +76,7 @@ impl FileSystem {
     /// # Errors
     /// If the file system has withdrawn.
     pub fn sync_quotas(&self) -> Result<(), Error> {
-        let ids: Vec<QuotaId> = self.core()?.quotas.tracked_ids();
+        let ids = self.core()?.quotas.tracked_ids();
         self.sync_quotas_of(&ids)
     }
 
@@ -158,7 +158,7 @@ impl FileSystem {
     pub fn quotas(&self) -> Result<Vec<(QuotaId, QuotaUsage)>, Error> {
         let file = self.core()?.system_inodes.quota;
         let size = size_of::<Quota>() as u64;
-        let mut ids: Vec<QuotaId> = self.core()?.quotas.tracked_ids();
+        let mut ids = self.core()?.quotas.tracked_ids();
         let (mut at, end) = (0, self.attributes(file)?.size);
         while at < end {
             let Ok(data) = self.seek(file, at, Seek::Data) else { break };

@@ -101,7 +101,7 @@ impl Transaction<'_> {
     /// ENOSPC.
     pub fn allocate_dinode(&mut self, goal: u64) -> Attempt<(u64, u64)> {
         let (group, run) = self.find_free_run(&AllocRequest { owner: 0, goal, blocks: 1 })?;
-        let addr: u64 = self.free_in_dinode_window(group)?.map_or(run.start, |free| free.start);
+        let addr = self.free_in_dinode_window(group)?.map_or(run.start, |free| free.start);
         self.set_states(group, addr..addr + 1, BlockState::Free, BlockState::Dinode)?;
         let mut generation = 0;
         self.change_group(group, |header| {

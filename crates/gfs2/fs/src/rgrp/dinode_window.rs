@@ -6,15 +6,13 @@
 use std::ops::Range;
 
 use rustc_hash::FxHashMap;
-use threads::MutexGuard;
 
 use super::reservation::BlockRun;
 use super::search::AllocRequest;
-use crate::error::{Attempt, Error};
+use crate::error::Attempt;
 use crate::file_system::FileSystem;
 use crate::glock::name::{LockMode, LockName};
 use crate::transaction::Transaction;
-use crate::transaction::state::Core;
 
 const WINDOW_BLOCKS_MIN: u32 = 2;
 const WINDOW_BLOCKS_MAX: u32 = 256;
@@ -34,9 +32,9 @@ impl CreateCounts {
 
     /// Counts a new inode. Returns the size of the next window if the caller is to prepare one.
     fn add(&mut self, rgrp: u64, has_window: bool) -> Option<u32> {
-        let count: &mut u32 = self.counts.entry(rgrp).or_default();
+        let count = self.counts.entry(rgrp).or_default();
         *count = (*count + 1).min(WINDOW_BLOCKS_MAX);
-        let is_due: bool = !has_window && *count >= WINDOW_BLOCKS_MIN && !self.is_preparing;
+        let is_due = !has_window && *count >= WINDOW_BLOCKS_MIN && !self.is_preparing;
         self.is_preparing |= is_due;
         is_due.then_some(*count)
     }
@@ -45,15 +43,14 @@ impl CreateCounts {
 impl Transaction<'_> {
     /// The first free block in the window of resource group number `group`.
     pub(super) fn free_in_dinode_window(&mut self, group: usize) -> Attempt<Option<Range<u64>>> {
-        let window: Option<Range<u64>> =
-            self.core.rgrps.reservations.window(self.core.rgrps.index(group).addr.get());
+        let window = self.core.rgrps.reservations.window(self.core.rgrps.index(group).addr.get());
         window.map_or(Ok(None), |window| self.free_run(group, window, 1))
     }
 
     /// Moves the window behind the dinode `ino`, and returns its free blocks.
     fn move_dinode_window(&mut self, ino: u64, blocks: u32) -> Attempt<Vec<u64>> {
-        let owner: u64 = self.core.rgrps.group_of_bitmap(ino);
-        let is_held: bool = self
+        let owner = self.core.rgrps.group_of_bitmap(ino);
+        let is_held = self
             .core
             .glocks
             .as_ref()
@@ -63,9 +60,9 @@ impl Transaction<'_> {
         else {
             return Ok(Vec::new());
         };
-        let blocks: u32 = u64::from(blocks).min(self.core.rgrps.index(group).end() - first.start) as u32;
+        let blocks = u64::from(blocks).min(self.core.rgrps.index(group).end() - first.start) as u32;
         self.core.rgrps.reservations.set(owner, BlockRun::new(first.start, blocks));
-        let mut rest: Range<u64> = self.core.rgrps.reservations.window(owner).unwrap_or_default();
+        let mut rest = self.core.rgrps.reservations.window(owner).unwrap_or_default();
         let mut free: Vec<u64> = Vec::new();
         while let Some(run) = self.free_run(group, rest.clone(), blocks)? {
             rest.start = run.end;
@@ -79,9 +76,9 @@ impl FileSystem {
     /// Prepares another window in the background if the new inode `ino` has left no room in the current one.
     pub(crate) fn prepare_next_creates(&self, ino: u64) {
         let Some(fs) = self.cluster.file_system() else { return };
-        let mut core: MutexGuard<'_, Core> = self.core_unchecked();
-        let rgrp: u64 = core.rgrps.group_of_bitmap(ino);
-        let has_window: bool = core
+        let mut core = self.core_unchecked();
+        let rgrp = core.rgrps.group_of_bitmap(ino);
+        let has_window = core
             .rgrps
             .reservations
             .window(rgrp)
@@ -89,7 +86,7 @@ impl FileSystem {
         let Some(blocks) = core.rgrps.creates.add(rgrp, has_window) else { return };
         drop(core);
         fs.queue_work(move |fs| {
-            let free: Result<Vec<u64>, Error> = fs.run(|tx| tx.move_dinode_window(ino, blocks));
+            let free = fs.run(|tx| tx.move_dinode_window(ino, blocks));
             // A create that needs these blocks reports a failed read itself.
             fs.acquire_new_inode_glocks(&free.unwrap_or_default())?;
             fs.core()?.rgrps.creates.is_preparing = false;

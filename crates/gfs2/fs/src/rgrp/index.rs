@@ -113,7 +113,7 @@ impl ResourceGroups {
 
     /// The entry of the resource group whose header is at `addr`.
     pub fn at(&self, addr: u64) -> Option<RindexEntry> {
-        let number: usize = self.all.binary_search_by_key(&addr, |group| group.index.addr.get()).ok()?;
+        let number = self.all.binary_search_by_key(&addr, |group| group.index.addr.get()).ok()?;
         Some(self.all[number].index)
     }
 

@@ -39,7 +39,7 @@ impl Reservations {
     /// Returns the first part of `free` that is not reserved for an inode other than `owner`. It may be
     /// empty.
     pub fn clip(&self, free: BlockRun, owner: u64) -> BlockRun {
-        let start: u64 = self.skip(free.start, owner).min(free.end());
+        let start = self.skip(free.start, owner).min(free.end());
         let next = self.windows.range(start..free.end()).find(|(_, (_, holder))| *holder != owner);
         let end = next.map_or(free.end(), |(begin, _)| *begin);
         BlockRun::new(start, (end - start) as u32)
@@ -57,7 +57,7 @@ impl Reservations {
     }
 
     pub fn window(&self, owner: u64) -> Option<Range<u64>> {
-        let start: u64 = *self.owners.get(&owner)?;
+        let start = *self.owners.get(&owner)?;
         Some(start..self.windows.get(&start)?.0)
     }
 

@@ -21,7 +21,7 @@ impl FileSystem {
     /// reallocated.
     pub(crate) fn discard_freed(&self, batch: &Batch) -> Result<(), Error> {
         if self.online_discard.is_enabled() {
-            let freed: Vec<Range<u64>> = self.core()?.freed_by(batch);
+            let freed = self.core()?.freed_by(batch);
             self.online_discard.discard(&*self.device, self.geometry.block, &freed);
         }
         Ok(())

@@ -70,9 +70,9 @@ impl Statfs {
     /// Adds this node's statfs changes to `shared`, the contents of the shared `statfs` file, and returns the
     /// sum to write back. `blocks` is the number of allocatable blocks in all resource groups.
     pub fn merge(&mut self, shared: &StatfsChange, blocks: i64) -> StatfsChange {
-        let mut total: StatfsChange = add_counters(shared, &self.local);
+        let mut total = add_counters(shared, &self.local);
         // Like `adjust_fs_space`. The node that added resource groups may have failed before counting them.
-        let new: i64 = blocks - total.total.get();
+        let new = blocks - total.total.get();
         if new > 0 {
             total = add_counters(
                 &total,
@@ -86,7 +86,7 @@ impl Statfs {
     /// The usage to report: the shared values plus this node's changes, clamped to a valid range.
     pub fn statistics(&self, block: BlockSize) -> Statistics {
         let sum = |one: I64, other: I64| (one.get() + other.get()).max(0) as u64;
-        let blocks: u64 = sum(self.master.total, self.local.total);
+        let blocks = sum(self.master.total, self.local.total);
         Statistics {
             block_bytes: block.bytes() as u32,
             blocks,

@@ -3,7 +3,7 @@
 use gfs2_format::quota::StatfsChange;
 use zerocopy::IntoBytes;
 
-use super::counters::{Statfs, Statistics};
+use super::counters::Statistics;
 use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::glock::name::{LockMode, LockName};
@@ -15,7 +15,7 @@ impl FileSystem {
     /// # Errors
     /// If the file system has withdrawn.
     pub fn statfs(&self) -> Result<Statistics, Error> {
-        let statfs: Statfs = self.core()?.statfs;
+        let statfs = self.core()?.statfs;
         Ok(statfs.statistics(self.geometry.block))
     }
 
@@ -38,7 +38,7 @@ impl FileSystem {
             let master = tx.core.system_inodes.statfs;
             // Reread the file, because another node may have changed it.
             let before = tx.read_stuffed::<StatfsChange>(master)?;
-            let total: StatfsChange = tx.core.statfs.merge(&before, tx.core.rgrps.blocks());
+            let total = tx.core.statfs.merge(&before, tx.core.rgrps.blocks());
             if total != before {
                 let (_, content) = tx.modify_dinode(master)?;
                 content[..size_of::<StatfsChange>()].copy_from_slice(total.as_bytes());
@@ -53,7 +53,7 @@ impl FileSystem {
     /// nodes the file is not kept cached (`GL_NOCACHE`).
     pub(crate) fn release_statfs_glock(&self) {
         if self.cluster.has_kernel_peers() {
-            let statfs: u64 = self.core_unchecked().system_inodes.statfs;
+            let statfs = self.core_unchecked().system_inodes.statfs;
             self.request_demote(LockName::inode(statfs), LockMode::Exclusive);
         }
     }

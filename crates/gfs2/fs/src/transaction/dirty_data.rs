@@ -13,7 +13,7 @@ use std::sync::Arc;
 use gfs2_format::BlockSize;
 
 use super::cache::Block;
-use super::data_write::{DataWrite, WriteSource};
+use super::data_write::DataWrite;
 use crate::inode::file::ReadSegment;
 
 /// A commit writes one run of adjacent blocks at a time, while fsync(2) and other nodes wait. It is due at half this
@@ -60,14 +60,14 @@ impl DirtyData {
     /// Divides a byte range of the device into parts. A part is either within one dirty or new block, and then marked,
     /// or outside all of them.
     fn divide(&self, bytes: Range<u64>, new_blocks: &[u64]) -> Vec<(Range<u64>, bool)> {
-        let size: u64 = self.size.bytes() as u64;
-        let touched: Range<u64> = bytes.start / size..bytes.end.div_ceil(size);
+        let size = self.size.bytes() as u64;
+        let touched = bytes.start / size..bytes.end.div_ceil(size);
         let mut dirty: Vec<u64> = self.blocks.range(touched.clone()).map(|(addr, _)| *addr).collect();
         dirty.extend(new_blocks.iter().filter(|addr| touched.contains(addr)));
         dirty.sort_unstable();
-        let (mut parts, mut at): (Vec<(Range<u64>, bool)>, u64) = (Vec::new(), bytes.start);
+        let (mut parts, mut at) = (Vec::new(), bytes.start);
         for addr in dirty {
-            let (start, end): (u64, u64) = (at.max(addr * size), bytes.end.min((addr + 1) * size));
+            let (start, end) = (at.max(addr * size), bytes.end.min((addr + 1) * size));
             parts.extend([(at..start, false), (start..end, true)]);
             at = end;
         }
@@ -83,14 +83,13 @@ impl DirtyData {
         new_blocks: Vec<u64>,
         payload: &[u8],
     ) -> BufferedWrites {
-        let mut buffered: BufferedWrites = BufferedWrites { new_blocks, parts: Vec::new() };
+        let mut buffered = BufferedWrites { new_blocks, parts: Vec::new() };
         if self.blocks.is_empty() && buffered.new_blocks.is_empty() {
             return buffered;
         }
         for write in std::mem::take(writes) {
             for (part, is_dirty) in self.divide(write.offset..write.end(), &buffered.new_blocks) {
-                let source: WriteSource =
-                    write.source.slice(part.start - write.offset..part.end - write.offset);
+                let source = write.source.slice(part.start - write.offset..part.end - write.offset);
                 if is_dirty {
                     buffered.parts.push((part.start, source.bytes(payload).into_owned()));
                 } else {
@@ -104,7 +103,7 @@ impl DirtyData {
     /// Adds the result of `take_from` to the running transaction, which has the number `generation`.
     pub(super) fn apply(&mut self, buffered: &BufferedWrites, generation: u64) {
         for (offset, bytes) in &buffered.parts {
-            let addr: u64 = offset >> self.size.shift();
+            let addr = offset >> self.size.shift();
             let mut nearby = self.blocks.range(addr.saturating_sub(1)..=addr + 1);
             self.runs += usize::from(nearby.all(|(_, (_, changed_in))| *changed_in != generation));
             let zeroes = || (std::iter::repeat_n(0, self.size.bytes()).collect(), 0);
@@ -118,8 +117,7 @@ impl DirtyData {
     /// The segments from which a byte range of the device is read.
     pub(super) fn plan_read(&self, bytes: Range<u64>) -> impl Iterator<Item = ReadSegment> {
         self.divide(bytes, &[]).into_iter().map(|(part, _)| {
-            let (within, len): (usize, usize) =
-                (part.start as usize % self.size.bytes(), (part.end - part.start) as usize);
+            let (within, len) = (part.start as usize % self.size.bytes(), (part.end - part.start) as usize);
             match self.blocks.get(&(part.start >> self.size.shift())) {
                 Some((block, _)) => ReadSegment::Bytes(block[within..][..len].to_vec()),
                 None => ReadSegment::Disk { offset: part.start, len },

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use rustix::io::Errno;
-use threads::{Instant, MutexGuard};
+use threads::MutexGuard;
 
 use super::data_write::{DataWrite, WriteMode, WriteSource};
 use super::state::Core;
@@ -42,7 +42,7 @@ impl FileSystem {
         mut operation: impl FnMut(&mut Transaction<'_>) -> Attempt<T>,
     ) -> Result<T, Error> {
         let mut times_full: u32 = 0;
-        let (mut short_since, mut final_errors): (Option<Instant>, Vec<Errno>) = (None, Vec::new());
+        let (mut short_since, mut final_errors) = (None, Vec::new());
         let (mut required, mut holders) = (RequiredGlocks::new(), None);
         loop {
             let mut core = self.core()?;
@@ -51,7 +51,7 @@ impl FileSystem {
                 Ok(Completed { value, writes, overwritten, record }) => {
                     self.hold_reply_glocks(&mut core);
                     let generation = core.log.as_ref().map_or(0, Log::generation);
-                    let (is_due, is_overdue): (bool, bool) = (core.is_due(), core.is_overdue());
+                    let (is_due, is_overdue) = (core.is_due(), core.is_overdue());
                     let quotas_to_sync = core.quotas.complete();
                     if !writes.is_empty() {
                         // Register the writes under the mutex, before another thread can commit the

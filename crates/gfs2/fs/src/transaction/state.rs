@@ -78,7 +78,7 @@ pub(crate) struct Core {
 
 impl Core {
     pub fn new(geometry: Geometry, blocks_max: usize) -> Self {
-        let budget: Budget = Budget::new(blocks_max);
+        let budget = Budget::new(blocks_max);
         Self {
             dirty_data: DirtyData::new(geometry.block),
             geometry,
@@ -180,7 +180,7 @@ impl Core {
     /// committed.
     pub fn wants_commit(&self) -> bool {
         // The redo log's size is that of the last transaction until the next one has a record.
-        let fills_redo: bool = self.redo.as_ref().is_some_and(RedoLog::is_half_full);
+        let fills_redo = self.redo.as_ref().is_some_and(RedoLog::is_half_full);
         self.log.as_ref().is_some_and(|log| {
             log.wants_commit(&self.geometry)
                 || self.dirty_data.wants_commit()
@@ -279,7 +279,7 @@ impl Core {
 
     /// Starts the commit that revokes the `blocks` of a partial checkpoint. Returns `None` if they cannot be revoked.
     pub fn begin_revoking_commit(&mut self, blocks: &[(u64, Block)]) -> Option<Batch> {
-        let is_revoked: bool = self.log.as_mut()?.end_partial_checkpoint(blocks, &self.geometry);
+        let is_revoked = self.log.as_mut()?.end_partial_checkpoint(blocks, &self.geometry);
         if is_revoked { self.begin_commit() } else { None }
     }
 

@@ -81,7 +81,7 @@ impl DeleteQueue {
 
     /// Notes that the kernel may have dropped its last reference. Does nothing unless the inode was added.
     pub(super) fn expect_forget(&self, ino: u64) {
-        let mut state: MutexGuard<'_, State> = self.state();
+        let mut state = self.state();
         if state.referenced.contains(&ino) {
             state.expected_forgets.insert(ino, None);
         }
@@ -92,14 +92,14 @@ impl DeleteQueue {
     }
 
     pub(super) fn remove_referenced(&self, ino: u64) -> bool {
-        let mut state: MutexGuard<'_, State> = self.state();
+        let mut state = self.state();
         state.expected_forgets.remove(&ino);
         state.referenced.remove(&ino)
     }
 
     /// Queues an inode that this node no longer references.
     pub(super) fn delete_after(&self, delay: Duration, ino: u64) {
-        let now: Instant = Instant::now();
+        let now = Instant::now();
         self.insert(now + delay, ino, Deletion { attempts: 0, released: Some(now) });
     }
 
@@ -108,7 +108,7 @@ impl DeleteQueue {
     }
 
     fn insert(&self, due: Instant, ino: u64, deletion: Deletion) {
-        let mut state: MutexGuard<'_, State> = self.state();
+        let mut state = self.state();
         state.queue.insert((due, ino), deletion);
         if deletion.released.is_some() && state.expected_forgets.remove(&ino).is_some() && state.waiters > 0 {
             self.progressed.notify_all();
@@ -126,7 +126,7 @@ impl DeleteQueue {
 
     /// Removes and returns all inodes, whether they are due or not.
     pub(super) fn take_all(&self) -> Vec<u64> {
-        let mut state: MutexGuard<'_, State> = self.state();
+        let mut state = self.state();
         let mut all: Vec<u64> = std::mem::take(&mut state.queue).into_keys().map(|(_, ino)| ino).collect();
         all.extend(state.referenced.drain());
         state.expected_forgets.clear();
@@ -136,16 +136,16 @@ impl DeleteQueue {
 
     /// Completes the previous task, and blocks until another is due. Returns `None` once the worker is to stop.
     pub(super) fn next_task(&self) -> Option<Task> {
-        let mut state: MutexGuard<'_, State> = self.state();
+        let mut state = self.state();
         if state.worker == Worker::NotStarted {
             state.worker = Worker::Running;
         }
-        let mut batch: Option<Duration> = state.in_progress.take().map(|_| BATCH_INTERVAL);
+        let mut batch = state.in_progress.take().map(|_| BATCH_INTERVAL);
         if state.waiters > 0 {
             self.progressed.notify_all();
         }
         while state.worker == Worker::Running {
-            let now: Instant = Instant::now();
+            let now = Instant::now();
             if let Some(entry) = state.queue.first_entry().filter(|entry| entry.key().0 <= now) {
                 let ((due, ino), deletion) = entry.remove_entry();
                 state.in_progress = Some((due, deletion));
@@ -155,7 +155,7 @@ impl DeleteQueue {
                 return Some(Task::Scan);
             }
             state.is_idle = batch.is_none();
-            let next: Option<Instant> = state.next_due().into_iter().chain(state.next_scan).min();
+            let next = state.next_due().into_iter().chain(state.next_scan).min();
             state = match batch.take().or(next.map(|due| due.duration_since(now))) {
                 Some(time) => self.has_work.wait_timeout(state, time).0,
                 None => self.has_work.wait(state),
@@ -168,7 +168,7 @@ impl DeleteQueue {
     /// Waits for the FORGETs of the files that were removed before this call. An open file gets none, and delays
     /// all callers together by `timeout`.
     pub(super) fn wait_for_forgets(&self, timeout: Duration) {
-        let now: Instant = Instant::now();
+        let now = Instant::now();
         self.state().expected_forgets.values_mut().for_each(|since| _ = since.get_or_insert(now));
         self.wait_while(timeout, |state| {
             state.expected_forgets.values().flatten().any(|since| *since <= now && now < *since + timeout)
@@ -177,7 +177,7 @@ impl DeleteQueue {
 
     /// Waits for the entries that are due now, unless the worker is `lag_max` behind.
     pub(super) fn wait_for_due(&self, lag_max: Duration) {
-        let now: Instant = Instant::now();
+        let now = Instant::now();
         self.wait_while(lag_max, |state| {
             state.next_due().is_some_and(|due| due <= now && now < due + lag_max)
         });
@@ -192,7 +192,7 @@ impl DeleteQueue {
 
     fn wait_while(&self, timeout: Duration, is_pending: impl Fn(&State) -> bool) -> bool {
         let must_wait = |state: &mut State| state.worker == Worker::Running && is_pending(state);
-        let mut state: MutexGuard<'_, State> = self.state();
+        let mut state = self.state();
         if must_wait(&mut state) {
             self.has_work.notify_one();
             state.waiters += 1;
@@ -204,7 +204,7 @@ impl DeleteQueue {
 
     /// Ends `next_task`, and waits for `mark_stopped`.
     pub(super) fn stop(&self) {
-        let mut state: MutexGuard<'_, State> = self.state();
+        let mut state = self.state();
         if state.worker != Worker::Stopped {
             state.worker = Worker::Stopping;
         }

@@ -47,14 +47,14 @@ pub enum JoinError {
 pub fn join(table: &str, waits: Option<&dyn Fn(&str)>) -> Result<(Arc<LockDlm>, OwnedFd), JoinError> {
     let (theirs, name) =
         table.split_once(':').ok_or_else(|| JoinError::InvalidLockTable(table.to_owned()))?;
-    let (ours, is_quorate): (String, bool) = cluster().ok_or(JoinError::NoCluster)?;
+    let (ours, is_quorate) = cluster().ok_or(JoinError::NoCluster)?;
     if ours != theirs {
         return Err(JoinError::OtherCluster { theirs: theirs.to_owned(), ours });
     }
     if !is_quorate {
         waits.ok_or(JoinError::NoQuorum)?("until the cluster has quorum on this node");
     }
-    let (socket, descriptor): (DlmSocket, OwnedFd) = DlmSocket::new(connect_to_lock_manager(waits)?)?;
+    let (socket, descriptor) = DlmSocket::new(connect_to_lock_manager(waits)?)?;
     Ok((LockDlm::join(Box::new(socket), name)?, descriptor))
 }
 
@@ -77,7 +77,7 @@ fn cluster() -> Option<(String, bool)> {
         };
         return Some((status.cluster, status.write_lease_ms.is_some()));
     }
-    let mut daemon: Client = Client::connect(&cluster_conf::dlm_admin_socket(), CONNECT_TIMEOUT).ok()?;
+    let mut daemon = Client::connect(&cluster_conf::dlm_admin_socket(), CONNECT_TIMEOUT).ok()?;
     let admin::Reply::Controld(Some(status)) = daemon.call(&admin::Request::Controld).ok()? else {
         return None;
     };

@@ -25,9 +25,9 @@ impl Handler {
 
     /// Handles GETLK: reports a POSIX lock that conflicts with the one described, if any node holds one.
     pub(super) fn test_lock(&self, ino: u64, args: &LkIn, request: &Request<'_>) -> Outcome {
-        let conflict: FileLock = match self.plock(ino, args, PlockOp::Test, request)? {
+        let conflict = match self.plock(ino, args, PlockOp::Test, request)? {
             PlockResult::Busy { start, end, is_exclusive, pid } => {
-                let kind: i32 = if is_exclusive { libc::F_WRLCK } else { libc::F_RDLCK };
+                let kind = if is_exclusive { libc::F_WRLCK } else { libc::F_RDLCK };
                 FileLock { start, end, kind: kind as u32, pid }
             }
             _ => FileLock { kind: libc::F_UNLCK as u32, ..args.lk },

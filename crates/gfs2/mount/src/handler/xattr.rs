@@ -46,7 +46,7 @@ impl Handler {
     }
 
     pub(super) fn remove_xattr(&self, ino: u64, name: &OsStr) -> Outcome {
-        let (space, name): (Namespace, &[u8]) = split_name(name)?;
+        let (space, name) = split_name(name)?;
         self.fs.remove_xattr(ino, space, name).map(|()| Answer::Done).map_err(errno_of)
     }
 }

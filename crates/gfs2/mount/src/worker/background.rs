@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use gfs2_fs::Error;
 use parking_lot::Mutex;
 use rustix::fs::{major, minor};
 use signal_hook::iterator::Signals;
@@ -35,12 +34,12 @@ pub(super) fn unmount_on_signal(mut signals: Signals, device: &Path, supervisor:
 /// Runs periodic commits and quota and statfs syncs until `is_ended` disconnects. With `errors=panic`, exits
 /// after a withdraw.
 pub(super) fn run_periodic_tasks(handler: &Handler, request: &Mutex<MountRequest>, is_ended: &Receiver<()>) {
-    let [mut committed, mut quotas_synced, mut statfs_exchanged]: [Instant; 3] = [Instant::now(); 3];
+    let [mut committed, mut quotas_synced, mut statfs_exchanged] = [Instant::now(); 3];
     handler.drop_inherited_mappings();
     while let Err(std::sync::mpsc::RecvTimeoutError::Timeout) = is_ended.recv_timeout(TICK) {
         let MountRequest { commit, quota_quantum, statfs_quantum, exits_on_withdraw, .. } = *request.lock();
         handler.write_back_if_space_is_short();
-        let mut done: Result<(), Error> = handler.fs.tick(restart_if_due(&mut committed, commit));
+        let mut done = handler.fs.tick(restart_if_due(&mut committed, commit));
         if done.is_ok() && restart_if_due(&mut quotas_synced, quota_quantum) {
             done = handler.fs.sync_quotas();
         }
@@ -56,7 +55,7 @@ pub(super) fn run_periodic_tasks(handler: &Handler, request: &Mutex<MountRequest
 
 /// Returns whether `interval` has passed since `start`, and then begins the next.
 fn restart_if_due(start: &mut Instant, interval: Duration) -> bool {
-    let is_due: bool = start.elapsed() >= interval;
+    let is_due = start.elapsed() >= interval;
     if is_due {
         *start = Instant::now();
     }

@@ -6,17 +6,14 @@ use std::sync::Arc;
 
 use block::Device;
 use fuse::Server;
-use gfs2_fs::{
-    FileSystem, HandoverKey, HandoverStore, Inheritance, InheritedGlocks, LockDlm, OpenError, Options,
-    RedoLog,
-};
+use gfs2_fs::{FileSystem, HandoverKey, HandoverStore, Inheritance, LockDlm, OpenError, Options, RedoLog};
 use rustix::rand::{GetRandomFlags, getrandom};
 use supervisor::mount::{WAITING_PREFIX, notify_helper};
 use supervisor::{HandoverRecord, Supervisor};
 
 use super::error::{WorkerError, supervisor_failed, system};
 use crate::dentry_names::DentryNames;
-use crate::dlm::{self, DlmSocket};
+use crate::dlm::{self};
 use crate::handler::{Mounted, SharedState};
 use crate::handover_table::HandoverTable;
 use crate::kernel_cache::KernelCache;
@@ -36,23 +33,21 @@ pub(super) fn open(
     supervisor: Option<&mut Supervisor>,
 ) -> Result<Mounted, WorkerError> {
     let report_wait: &dyn Fn(&str) = &|until| notify_helper(&format!("{WAITING_PREFIX}{until}"));
-    let (dlm, connection): (Arc<LockDlm>, OwnedFd) =
-        dlm::join(table, waits_for_quorum.then_some(report_wait))?;
-    let fs: Arc<FileSystem> = FileSystem::open_shared(device, options, Arc::clone(&dlm))?;
-    let handover: Arc<HandoverTable> =
-        Arc::new(HandoverTable::new().map_err(system("cannot create the hand-over table"))?);
+    let (dlm, connection) = dlm::join(table, waits_for_quorum.then_some(report_wait))?;
+    let fs = FileSystem::open_shared(device, options, Arc::clone(&dlm))?;
+    let handover = Arc::new(HandoverTable::new().map_err(system("cannot create the hand-over table"))?);
     let mut token: [u8; 8] = [0; 8];
     getrandom(&mut token, GetRandomFlags::empty())
         .map_err(io::Error::from)
         .map_err(system("cannot get random bytes"))?;
-    let mut is_restartable: bool = false;
+    let mut is_restartable = false;
     if let Some((supervisor, redo)) = supervisor.zip(redo)
         && dlm
             .allow_resume(u64::from_le_bytes(token), Arc::clone(&handover) as Arc<dyn HandoverStore>)
             .map_err(OpenError::from)?
     {
         fs.record_operations(redo)?;
-        let memory: OwnedFd = handover.descriptor().map_err(supervisor_failed)?;
+        let memory = handover.descriptor().map_err(supervisor_failed)?;
         supervisor.store(LOCKS, &token, &[memory.as_fd(), connection.as_fd()]).map_err(supervisor_failed)?;
         is_restartable = true;
     }
@@ -76,13 +71,13 @@ pub(super) fn resume(
 ) -> Result<Mounted, WorkerError> {
     let HandoverRecord { data, mut fds, .. } = record;
     let malformed = || supervisor_failed(io::ErrorKind::InvalidData.into());
-    let token: u64 = u64::from_le_bytes(data.as_slice().try_into().map_err(|_| malformed())?);
-    let memory: OwnedFd = fds.first().ok_or_else(malformed)?.try_clone().map_err(supervisor_failed)?;
-    let handover: Arc<HandoverTable> = Arc::new(
+    let token = u64::from_le_bytes(data.as_slice().try_into().map_err(|_| malformed())?);
+    let memory = fds.first().ok_or_else(malformed)?.try_clone().map_err(supervisor_failed)?;
+    let handover = Arc::new(
         HandoverTable::inherit(memory)
             .map_err(system("cannot read the previous worker's hand-over table"))?,
     );
-    let (socket, connection): (DlmSocket, OwnedFd) = dlm::reconnect()?;
+    let (socket, connection) = dlm::reconnect()?;
     // Whenever this worker dies, the supervisor must have the connection that owns the locks.
     fds.push(connection);
     let store = |supervisor: &mut Supervisor, fds: &[OwnedFd]| {
@@ -91,7 +86,7 @@ pub(super) fn resume(
             .map_err(supervisor_failed)
     };
     store(supervisor, &fds)?;
-    let (dlm, glocks): (Arc<LockDlm>, InheritedGlocks) =
+    let (dlm, glocks) =
         LockDlm::resume(Box::new(socket), token, Arc::clone(&handover) as Arc<dyn HandoverStore>)
             .map_err(WorkerError::Resume)?;
     fds.drain(1..fds.len() - 1);
@@ -100,7 +95,7 @@ pub(super) fn resume(
         HandoverKey::Mapping { ino, .. } => Some(ino),
         _ => None,
     };
-    let inheritance: Inheritance = Inheritance {
+    let inheritance = Inheritance {
         glocks,
         redo,
         mappings: handover.entries().into_iter().filter_map(mapped_inode).collect(),

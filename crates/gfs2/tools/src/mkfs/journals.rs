@@ -24,10 +24,10 @@ pub fn first_dirty(reader: &Reader<'_>) -> Option<String> {
 
 /// Finds the newest log header by bisection. Sequence numbers rise up to it, and are lower than the first one after it.
 fn head(reader: &Reader<'_>, journal: &Inode) -> Option<LogHeader> {
-    let mut end: u32 = u32::try_from(journal.dinode.size.get() >> reader.geometry.block.shift()).ok()?;
+    let mut end = u32::try_from(journal.dinode.size.get() >> reader.geometry.block.shift()).ok()?;
     let (mut at, mut newest) = first_header(reader, journal, 0..end)?;
     while end - at > 1 {
-        let middle: u32 = at + (end - at) / 2;
+        let middle = at + (end - at) / 2;
         match first_header(reader, journal, middle..end) {
             Some((place, header)) if header.sequence.get() > newest.sequence.get() => {
                 (at, newest) = (place, header)

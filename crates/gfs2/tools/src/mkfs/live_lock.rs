@@ -34,20 +34,19 @@ pub enum LiveLock {
 pub fn probe(table: &str) -> LiveLock {
     let Some((cluster, name)) = table.split_once(':') else { return LiveLock::Unknown };
     let Some(mut stream) = connect_to_lock_manager(cluster) else { return LiveLock::Unknown };
-    let joined: Option<Result<(), String>> =
-        call(&mut stream, &ClientRequest::Join(name.to_owned()), |event| match event {
-            ClientEvent::Joined { .. } => Some(Ok(())),
-            ClientEvent::Refused(why) => Some(Err(why)),
-            _ => None,
-        });
+    let joined = call(&mut stream, &ClientRequest::Join(name.to_owned()), |event| match event {
+        ClientEvent::Joined { .. } => Some(Ok(())),
+        ClientEvent::Refused(why) => Some(Err(why)),
+        _ => None,
+    });
     match joined {
         Some(Ok(())) => {}
         Some(Err(why)) => return LiveLock::Refused(why),
         None if has_other_members(name) == Some(true) => return LiveLock::Held,
         None => return LiveLock::Unknown,
     }
-    let deadline: Instant = Instant::now() + RELEASE_TIMEOUT;
-    let request: ClientRequest = ClientRequest::Lock {
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    let request = ClientRequest::Lock {
         lock: LOCK,
         name: LockName::LIVE.to_bytes(),
         mode: Mode::Ex,
@@ -71,7 +70,7 @@ pub fn probe(table: &str) -> LiveLock {
 }
 
 fn connect(socket: PathBuf) -> Option<Client> {
-    let mut daemon: Client = Client::connect(&socket, ANSWER_TIMEOUT).ok()?;
+    let mut daemon = Client::connect(&socket, ANSWER_TIMEOUT).ok()?;
     daemon.set_answer_timeout(Some(ANSWER_TIMEOUT)).ok().map(|()| daemon)
 }
 
@@ -79,8 +78,7 @@ fn connect(socket: PathBuf) -> Option<Client> {
 fn has_other_members(name: &str) -> Option<bool> {
     match connect(cluster_conf::dlm_admin_socket())?.call(&admin::Request::Status).ok()? {
         admin::Reply::Status(lockspaces) => {
-            let status: admin::LockspaceStatus =
-                lockspaces?.into_iter().find(|status| status.name == name)?;
+            let status = lockspaces?.into_iter().find(|status| status.name == name)?;
             Some(status.report.is_started && status.report.members.len() > 1)
         }
         _ => None,
@@ -103,8 +101,7 @@ fn quorate_cluster() -> Option<String> {
 
 fn connect_to_lock_manager(cluster: &str) -> Option<UnixStream> {
     quorate_cluster().filter(|own| own == cluster)?;
-    let stream: UnixStream =
-        Client::connect(&cluster_conf::dlm_client_socket(), ANSWER_TIMEOUT).ok()?.into_stream();
+    let stream = Client::connect(&cluster_conf::dlm_client_socket(), ANSWER_TIMEOUT).ok()?.into_stream();
     stream.set_read_timeout(Some(ANSWER_TIMEOUT)).ok()?;
     Some(stream)
 }
@@ -123,12 +120,12 @@ fn call<T>(
     answer: impl Fn(ClientEvent) -> Option<T>,
 ) -> Option<T> {
     frame::send(stream, "DLM request", Some(ANSWER_TIMEOUT), request).ok()?;
-    let deadline: Instant = Instant::now() + ANSWER_TIMEOUT;
+    let deadline = Instant::now() + ANSWER_TIMEOUT;
     while Instant::now() < deadline {
-        let bytes: Vec<u8> = frame::receive(stream, "DLM event", Some(ANSWER_TIMEOUT)).ok()?;
-        let event: ClientEvent = frame::decode("DLM event", &bytes).ok()?;
-        let is_last: bool = matches!(event, ClientEvent::Refused(_));
-        let found: Option<T> = answer(event);
+        let bytes = frame::receive(stream, "DLM event", Some(ANSWER_TIMEOUT)).ok()?;
+        let event = frame::decode("DLM event", &bytes).ok()?;
+        let is_last = matches!(event, ClientEvent::Refused(_));
+        let found = answer(event);
         if found.is_some() || is_last {
             return found;
         }

@@ -23,11 +23,11 @@ pub fn check(device: &FileDevice, path: &Path) -> Result<(), Exit> {
     }
     let (name, table) = (path.display(), reader.superblock.lock_table());
     let refuse = |why: String, otherwise: &str| {
-        let text: String =
+        let text =
             format!("{name}: {why}. Unmount it there first. If {otherwise}, run `wipefs --all {name}`.\n");
         Err(Exit::Failed(text, Exit::DEVICE))
     };
-    let is_shared: bool = reader.superblock.lock_proto() == "lock_dlm";
+    let is_shared = reader.superblock.lock_proto() == "lock_dlm";
     match if is_shared { live_lock::probe(&table) } else { LiveLock::Unknown } {
         LiveLock::Free => return Ok(()),
         LiveLock::Held => {
@@ -46,7 +46,7 @@ pub fn check(device: &FileDevice, path: &Path) -> Result<(), Exit> {
     }
     let Some(journal) = journals::first_dirty(&reader) else { return Ok(()) };
     if is_peer_primary(path) {
-        let why: String =
+        let why =
             format!("{journal} is in use and the DRBD peer is Primary, so the peer seems to have it mounted");
         return refuse(why, "a crash has left the journal in that state");
     }

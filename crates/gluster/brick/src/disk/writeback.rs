@@ -34,7 +34,7 @@ static QUEUE: LazyLock<SyncSender<(OwnedFd, u64)>> = LazyLock::new(|| {
 
 /// The offset of the part that an append has completed.
 fn completed_part(appended: &Range<u64>) -> Option<u64> {
-    let parts: u64 = appended.end / PART_BYTES;
+    let parts = appended.end / PART_BYTES;
     (appended.start / PART_BYTES < parts).then(|| (parts - 1) * PART_BYTES)
 }
 

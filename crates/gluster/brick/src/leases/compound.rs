@@ -140,9 +140,9 @@ impl Brick {
         }
         if let Some(survey) = compound.survey.as_ref().filter(|_| own.reply.is_some()) {
             // A call cannot wait without a request.
-            let request: &Request<'_> =
+            let request =
                 &request.unwrap_or(Request::Stat(Stat { gfid: survey.directory, ..Stat::default() }));
-            let incoming: Incoming<'_> = Incoming { call, xid, request, payload: &[], is_compound: true };
+            let incoming = Incoming { call, xid, request, payload: &[], is_compound: true };
             own.reply = own.reply.filter(|_| self.survey(&incoming, survey, 0, &mut statement));
         }
         answer.unblocked.append(&mut own.unblocked);

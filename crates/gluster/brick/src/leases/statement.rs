@@ -8,7 +8,7 @@ use gluster_format::{Gfid, brick, deferral};
 use rustix::fs::FileType;
 use rustix::io::{Errno, Result};
 
-use super::{Incoming, LeaseTable, ParkedCall};
+use super::{Incoming, ParkedCall};
 use crate::object::Object;
 use crate::quota::is_bookkeeping;
 use crate::readdir::{ENTRY_BYTES, EOF_ERRNO};
@@ -34,7 +34,7 @@ impl Brick {
             return statement;
         }
         // The client discards the facts of changes that overlap, as those of a batch do.
-        let is_overlapped: bool = match incoming.request {
+        let is_overlapped = match incoming.request {
             Request::Write(it) => self.leases.table().is_busy(&it.gfid),
             Request::Unlink(it) => it.xdata.contains(deferral::KEY),
             _ => false,
@@ -72,12 +72,12 @@ impl Brick {
         if attributes.nlink == 0 {
             return Ok(None);
         }
-        let is_directory: bool = FileType::from_raw_mode(attributes.mode).is_dir();
+        let is_directory = FileType::from_raw_mode(attributes.mode).is_dir();
         let mut facts = Facts { attributes, xattrs: Dict::default(), has_other_xattrs: false };
         for name in object.xattr_names()? {
             if !is_in_facts(name.as_bytes()) {
                 // Only a directory has quota xattrs that clients can read.
-                let is_hidden: bool = !is_directory && is_bookkeeping(&name);
+                let is_hidden = !is_directory && is_bookkeeping(&name);
                 facts.has_other_xattrs |= !brick::is_identity(&name) && name != brick::MDATA && !is_hidden;
                 continue;
             }
@@ -106,7 +106,7 @@ impl Brick {
         waits: u32,
         statement: &mut Statement<'static>,
     ) -> bool {
-        let call: &Call<'_> = incoming.call;
+        let call = incoming.call;
         let mut grant = self.grant(call.client.id, survey.directory);
         self.add_facts(&mut grant);
         let is_known = grant.facts.is_some();
@@ -117,8 +117,8 @@ impl Brick {
         if waits == SURVEY_WAITS_MAX || !matches!(incoming.request, Request::Stat(_) | Request::Lookup(_)) {
             return true;
         }
-        let is_listing: bool = matches!(incoming.request, Request::Stat(_));
-        let table: &mut LeaseTable = &mut self.leases.table();
+        let is_listing = matches!(incoming.request, Request::Stat(_));
+        let table = &mut self.leases.table();
         let mut refused: Vec<Gfid> =
             statement.grants.0.iter().filter(|it| !it.is_leased).map(|it| it.gfid).collect();
         refused.retain(|gfid| {

@@ -125,7 +125,7 @@ impl LeaseTable {
             Effect::Inspects => [lagging, writer].contains(&Some(holder.client)),
             Effect::Reads => writer == Some(holder.client),
         };
-        let is_new: bool = !self.holders.get(&gfid).into_iter().flatten().any(|holder| holder.is_recalled);
+        let is_new = !self.holders.get(&gfid).into_iter().flatten().any(|holder| holder.is_recalled);
         let holders = self.holders.get_mut(&gfid).into_iter().flatten();
         let mut is_held = false;
         for holder in holders.filter(|holder| holder.client != client && conflicts(holder)) {
@@ -156,7 +156,7 @@ impl LeaseTable {
     }
 
     fn contend(&mut self, last_client: ClientId, gfid: Gfid, new_recalls: u32) {
-        let recalls: u32 = self
+        let recalls = self
             .contended
             .get(&gfid)
             .filter(|it| it.recalls >= CONTENDED_RECALLS || self.now <= it.recalled_at + TICK)

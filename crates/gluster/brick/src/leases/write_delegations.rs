@@ -7,9 +7,8 @@ use gluster_format::{Gfid, write_delegation};
 use rustix::fs::FileType;
 use rustix::io::{Errno, Result};
 
-use super::table::{LeaseTable, RECOVERY};
-use super::{Incoming, ParkedCall};
-use crate::object::Object;
+use super::Incoming;
+use super::table::RECOVERY;
 use crate::outcome::{Outcome, Success};
 use crate::{Brick, Call, Client, ClientId, PendingReply, Response};
 
@@ -23,8 +22,7 @@ impl Brick {
         wanted: &[Gfid],
     ) -> (Vec<Gfid>, Vec<PendingReply>) {
         let is_unlocked = |gfid: &Gfid| !self.locks.has_other_clients(gfid, client.id);
-        let (reclaimed, parked): (Vec<Gfid>, Vec<ParkedCall>) =
-            self.leases.table().attach_mount(client.id, mount, wanted, is_unlocked);
+        let (reclaimed, parked) = self.leases.table().attach_mount(client.id, mount, wanted, is_unlocked);
         (reclaimed, self.resume(parked))
     }
 
@@ -83,7 +81,7 @@ impl Brick {
 
     fn delegate_writes(&self, client: ClientId, gfid: Gfid) -> bool {
         self.recall_writers_unless_ample();
-        let mount: Option<u64> = self.leases.table().delegate_writes(client, gfid);
+        let mount = self.leases.table().delegate_writes(client, gfid);
         mount.inspect(|mount| self.record_writing_mount(*mount)).is_some()
     }
 
@@ -92,9 +90,9 @@ impl Brick {
         if !self.policy().allows_deferral() {
             return Err(Errno::OPNOTSUPP.into());
         }
-        let object: Object = self.inode(&gfid)?;
+        let object = self.inode(&gfid)?;
         // The mount cannot predict the permissions in such a directory.
-        let has_acl: bool = FileType::from_raw_mode(object.stat()?.st_mode).is_dir()
+        let has_acl = FileType::from_raw_mode(object.stat()?.st_mode).is_dir()
             && object.xattr_names()?.iter().any(|name| name.starts_with("system.posix_acl_"));
         if has_acl || !self.delegate_writes(call.client.id, gfid) {
             return Err(Errno::AGAIN.into());
@@ -107,7 +105,7 @@ impl Brick {
 
     /// Executes a deferred LEASE.
     pub(super) fn claim_or_end_delegation(&self, client: ClientId, request: &Lease<'_>) -> Result<()> {
-        let table: &mut LeaseTable = &mut self.leases.table();
+        let table = &mut self.leases.table();
         if !request.xdata.contains(write_delegation::KEY) {
             table.end_write_delegation(client, &request.gfid);
             return Ok(());
@@ -119,7 +117,7 @@ impl Brick {
     /// reclaim one.
     pub(super) fn wait_for_writers(&self, incoming: &Incoming<'_>) -> Option<Response> {
         {
-            let table: &mut LeaseTable = &mut self.leases.table();
+            let table = &mut self.leases.table();
             if table.is_recovering() {
                 return Some(incoming.park(table, RECOVERY));
             }
@@ -145,8 +143,8 @@ impl Brick {
 
     /// Executes a READDIRP, or suspends it if it would report the outdated attributes of such a file.
     pub(super) fn list_after_writers(&self, incoming: &Incoming<'_>) -> Response {
-        let written: Vec<Gfid> = self.leases.table().written_by_others(incoming.call.client.id);
-        let response: Response = self.run(incoming);
+        let written = self.leases.table().written_by_others(incoming.call.client.id);
+        let response = self.run(incoming);
         let Some(reply) = response.reply.as_ref().filter(|_| !written.is_empty()) else { return response };
         let entries = Reply::<Listing<EntryPlus<'_>>>::read(&mut Reader::new(reply))
             .into_iter()
@@ -158,8 +156,7 @@ impl Brick {
         if outdated.is_empty() {
             return response;
         }
-        let parked: Option<Response> =
-            incoming.wait_for_recalls(&mut self.leases.table(), &outdated, Effect::Reads);
+        let parked = incoming.wait_for_recalls(&mut self.leases.table(), &outdated, Effect::Reads);
         parked.unwrap_or_else(|| self.run(incoming))
     }
 }

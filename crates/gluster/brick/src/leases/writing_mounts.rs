@@ -8,7 +8,6 @@ use gluster_format::brick::INTERNAL_DIR;
 use gluster_format::write_delegation::WRITING_MOUNTS;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::XattrFlags;
-use rustix::io::Result;
 
 use crate::Brick;
 use crate::object::Object;
@@ -28,8 +27,7 @@ impl Brick {
 
     /// Suspends all requests until the mounts that the previous process has recorded are connected again.
     pub(crate) fn await_writing_mounts(&self) {
-        let stored: Vec<u8> =
-            self.internal_directory().xattr(WRITING_MOUNTS).ok().flatten().unwrap_or_default();
+        let stored = self.internal_directory().xattr(WRITING_MOUNTS).ok().flatten().unwrap_or_default();
         let mounts: BTreeSet<u64> = stored.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();
         self.recorded_mounts().clone_from(&mounts);
         self.leases.table().await_mounts(mounts);
@@ -49,7 +47,7 @@ impl Brick {
         }
         let (directory, value): (Object, Vec<u8>) =
             (self.internal_directory(), current.iter().flat_map(|mount| mount.to_be_bytes()).collect());
-        let stored: Result<()> = if value.is_empty() {
+        let stored = if value.is_empty() {
             Ok(())
         } else {
             directory.set_xattr(WRITING_MOUNTS, &value, XattrFlags::empty())

@@ -75,9 +75,9 @@ impl Cleared {
         selection: &Selection<'_>,
         matches: impl Fn(&L) -> bool,
     ) {
-        let cancelled: Vec<PendingReply> = queue.cancel(|lock| selection.has_blocked && matches(lock));
+        let cancelled = queue.cancel(|lock| selection.has_blocked && matches(lock));
         self.cancel(cancelled, &encode_reply::<()>(Err(Errno::AGAIN.into())));
-        let before: usize = queue.len();
+        let before = queue.len();
         self.replies.extend(queue.release_all(|lock| selection.has_granted && matches(lock)));
         self.granted += before - queue.len();
     }
@@ -100,7 +100,7 @@ impl InodeLocks {
                 }
             }
             "entry" => {
-                let name: Option<&[u8]> = selection.name.map(str::as_bytes);
+                let name = selection.name.map(str::as_bytes);
                 for queue in self.entrylks.values_mut() {
                     cleared
                         .clear_queue(queue, selection, |lock| name.is_none() || lock.name.as_deref() == name);
@@ -128,7 +128,7 @@ impl Locks {
         for owner in inode.owners() {
             table.counts.entry(owner.client).and_modify(|count| *count = count.saturating_sub(1));
         }
-        let cleared: Cleared = inode.clear(selection);
+        let cleared = inode.clear(selection);
         for owner in inode.owners() {
             *table.counts.entry(owner.client).or_default() += 1;
         }
@@ -161,7 +161,7 @@ impl Brick {
             granted += 1;
             replies.extend(unblocked);
         }
-        let summary: String = match blocked + granted {
+        let summary = match blocked + granted {
             0 => "No locks cleared.".to_owned(),
             _ => format!("{name}: {} blocked locks={blocked} granted locks={granted}", selection.lock_type),
         };

@@ -25,7 +25,7 @@ impl FileAccess {
     /// descriptor or process.
     fn is_by_holder(&self, call: &Call<'_>, lock: &PosixLock) -> bool {
         let caller = call.caller;
-        let is_same: bool = match caller.lock_owner.iter().all(|byte| *byte == 0) {
+        let is_same = match caller.lock_owner.iter().all(|byte| *byte == 0) {
             true => lock.fd == self.fd || caller.pid != 0 && lock.pid == caller.pid as u32,
             false => lock.owner.name == *caller.lock_owner,
         };

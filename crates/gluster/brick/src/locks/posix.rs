@@ -139,10 +139,10 @@ impl PosixLocks {
 
     /// Removes the selected blocked requests and returns their pending replies.
     pub fn interrupt(&mut self, is_selected: impl Fn(&PosixLock) -> bool) -> Vec<PendingReply> {
-        let (selected, waiting) =
+        let (selected, waiting): (VecDeque<_>, _) =
             std::mem::take(&mut self.waiting).into_iter().partition(|(lock, _)| is_selected(lock));
         self.waiting = waiting;
-        let selected: VecDeque<(PosixLock, PendingReply)> = selected;
+
         selected.into_iter().map(|(_, pending_reply)| pending_reply).collect()
     }
 

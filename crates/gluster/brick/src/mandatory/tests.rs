@@ -54,7 +54,7 @@ fn io_waits_for_the_lock_of_another_owner() {
 #[test]
 fn only_marked_locks_are_mandatory_in_optimal_mode_and_a_transaction_never_waits() {
     let Some(brick) = with("only_marked_locks_are_mandatory", false, false) else { return };
-    let file: File = brick.create("file");
+    let file = brick.create("file");
     assert_eq!(lock(&brick, b"a", file, LockKind::Write), Ok(0));
     brick.caller.set((7, b"b"));
     assert_eq!(brick.write(file, b"data"), Ok(4));
@@ -73,7 +73,7 @@ fn only_marked_locks_are_mandatory_in_optimal_mode_and_a_transaction_never_waits
 #[test]
 fn a_fenced_file_serves_only_the_latest_holder() {
     let Some(brick) = with("a_fenced_file_serves_only_the_latest_holder", true, false) else { return };
-    let file: File = brick.create("file");
+    let file = brick.create("file");
     let (gfid, name) = (file.gfid, brick::FENCED.as_bytes());
     let values = Dict::from_iter([(name, Value::text("1"))]);
     let fence = Request::SetXattr(SetXattr { gfid, values, ..SetXattr::default() });

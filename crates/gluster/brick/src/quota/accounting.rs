@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gluster_format::fop::Request;
 use gluster_format::{Gfid, brick, shard};
-use rustix::fs::{OFlags, Stat, XattrFlags};
+use rustix::fs::{OFlags, XattrFlags};
 use rustix::io::{Errno, Result};
 
 use super::ledger::{self, Ledger, is_directory};
@@ -32,11 +32,11 @@ impl Brick {
         request: &Request<'_>,
         execute: impl FnOnce() -> Response,
     ) -> Response {
-        let policy: Arc<Policy> = self.policy();
+        let policy = self.policy();
         if !policy.is_accounting() {
             return execute();
         }
-        let may_remove_name: bool = match request {
+        let may_remove_name = match request {
             Request::Unlink(_) | Request::RmDir(_) | Request::Rename(_) | Request::Link(_) => true,
             // DHT's MKNOD can replace a link file, or add a name to an existing inode.
             Request::MkNod(r) => r.xdata.contains(INTERNAL_FOP) || r.xdata.contains("force-replace"),
@@ -45,7 +45,7 @@ impl Brick {
         if may_remove_name {
             return self.change_names(&policy, request, execute);
         }
-        let response: Response = execute();
+        let response = execute();
         match request {
             Request::Create(r) => self.account_name(&r.parent, &r.name),
             Request::MkNod(r) => self.account_name(&r.parent, &r.name),
@@ -68,7 +68,7 @@ impl Brick {
         let mut names: Vec<(Gfid, &[u8])> =
             request.footprint().iter().flat_map(|reach| reach.names()).collect();
         names.dedup();
-        let ledger: Ledger<'_> = self.ledger(policy.quota.version);
+        let ledger = self.ledger(policy.quota.version);
         let detach = |&(parent, name): &(Gfid, &[u8])| {
             self.logged(
                 &parent,
@@ -76,7 +76,7 @@ impl Brick {
             )
         };
         let detached: Vec<Detached> = names.iter().filter_map(detach).collect();
-        let response: Response = execute();
+        let response = execute();
         for (parent, name) in &names {
             let attached =
                 self.parent(parent, name).and_then(|at| self.attach(&ledger, policy, &at, name, true));
@@ -102,14 +102,14 @@ impl Brick {
         name: &[u8],
     ) -> Result<Detached> {
         let (object, gfid) = self.tree.entry(parent, name)?;
-        let (stat, inode): (Stat, Pinned) = (object.stat()?, object.pin()?);
+        let (stat, inode) = (object.stat()?, object.pin()?);
         if policy.quota.is_accounted {
             ledger.withdraw(&object, parent)?;
         }
         if policy.counts_parents && !is_directory(&stat) {
             parents::count_name(&object, &parent.gfid, -1)?;
         }
-        let linked: Option<Gfid> = gfid.filter(|_| !is_directory(&stat) && stat.st_nlink > LINKS_OF_ONE_NAME);
+        let linked = gfid.filter(|_| !is_directory(&stat) && stat.st_nlink > LINKS_OF_ONE_NAME);
         Ok(Detached { linked, _inode: inode })
     }
 
@@ -124,7 +124,7 @@ impl Brick {
         is_new: bool,
     ) -> Result<()> {
         let (object, Some(gfid)) = self.tree.entry(parent, name)? else { return Ok(()) };
-        let is_file: bool = !is_directory(&object.stat()?);
+        let is_file = !is_directory(&object.stat()?);
         if is_file && policy.counts_parents && (is_new || parents::name_count(&object, &parent.gfid)? == 0) {
             parents::count_name(&object, &parent.gfid, 1)?;
             // A file in the trash has no gfid2path xattr, because its directory may have had no gfid.
@@ -145,20 +145,20 @@ impl Brick {
     /// Accounts for the inode behind a name that was created, looked up or listed. This is how a crawl of a mount
     /// builds the figures after quota was enabled.
     pub(crate) fn account_name(&self, parent: &Gfid, name: &[u8]) {
-        let policy: Arc<Policy> = self.policy();
-        let (is_accounted, version): (bool, u32) = (policy.quota.is_accounted, policy.quota.version);
+        let policy = self.policy();
+        let (is_accounted, version) = (policy.quota.is_accounted, policy.quota.version);
         if !policy.is_accounting() {
             return;
         }
         let account = |directory: Arc<Directory>| -> Result<()> {
             let object = Object::within(&directory.fd, name);
-            let stat: Stat = object.stat()?;
-            let lacks_parent: bool =
+            let stat = object.stat()?;
+            let lacks_parent =
                 policy.counts_parents && !is_directory(&stat) && parents::name_count(&object, parent)? == 0;
             if !lacks_parent && (!is_accounted || ledger::is_settled(&object, &stat, &[*parent], version)?) {
                 return Ok(());
             }
-            let ledger: Ledger<'_> = self.ledger(version);
+            let ledger = self.ledger(version);
             self.attach(&ledger, &policy, &directory, name, false)?;
             if is_accounted { ledger.propagate(*parent) } else { Ok(()) }
         };
@@ -174,12 +174,12 @@ impl Brick {
 
     /// Accounts for an inode that was changed or looked up by its gfid.
     pub(crate) fn account_inode(&self, gfid: &Gfid) {
-        let policy: Arc<Policy> = self.policy();
+        let policy = self.policy();
         if !policy.quota.is_accounted {
             return;
         }
         let account = |object: Object| -> Result<()> {
-            let stat: Stat = object.stat()?;
+            let stat = object.stat()?;
             if ledger::is_settled(&object, &stat, &self.parents(&object, gfid, &stat)?, policy.quota.version)?
             {
                 return Ok(());
@@ -190,8 +190,8 @@ impl Brick {
     }
 
     fn settle_inode(&self, ledger: &Ledger<'_>, gfid: &Gfid) -> Result<()> {
-        let object: Object = self.tree.object(gfid)?;
-        let stat: Stat = object.stat()?;
+        let object = self.tree.object(gfid)?;
+        let stat = object.stat()?;
         if is_directory(&stat) {
             return ledger.propagate(*gfid);
         }

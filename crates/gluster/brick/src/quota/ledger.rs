@@ -75,20 +75,20 @@ impl Ledger<'_> {
 
     /// Replaces an inode's contribution and adjusts the size of `parent`. Returns whether anything changed.
     fn contribute(&self, object: &Object, parent: &Directory, new: Option<Vec<u8>>) -> Result<bool> {
-        let key: String = quota::contribution(&parent.gfid, self.version);
-        let old: Option<Vec<u8>> = object.xattr(&key)?;
+        let key = quota::contribution(&parent.gfid, self.version);
+        let old = object.xattr(&key)?;
         if old == new {
             return Ok(false);
         }
-        let size: Usage = self.size(parent)?;
+        let size = self.size(parent)?;
         mark_dirty(parent, true)?;
-        let stored: Result<()> = match &new {
+        let stored = match &new {
             Some(value) => object.set_xattr(&key, value, XattrFlags::empty()),
             None => object.remove_xattr(&key),
         };
         if stored.is_ok() {
             let decode = |value: Option<Vec<u8>>| value.map_or(Ok(Usage::default()), |v| Usage::decode(&v));
-            let size: Usage = match (decode(old), decode(new)) {
+            let size = match (decode(old), decode(new)) {
                 (Ok(old), Ok(new)) => size - old + new,
                 (Err(error), _) | (_, Err(error)) => {
                     self.brick.warn_of_quota(&parent.gfid, format_args!("counting again: {error}"));
@@ -103,16 +103,16 @@ impl Ledger<'_> {
 
     /// Reads a directory's size, after creating it if it is missing, or counting again if it is dirty or damaged.
     fn size(&self, directory: &Directory) -> Result<Usage> {
-        let object: Object = directory.object();
+        let object = directory.object();
         if let Some(size) = clean_size(&object, self.version)? {
             return Ok(size);
         }
-        let stored: Option<Vec<u8>> = object.xattr(&quota::versioned(quota::SIZE, self.version))?;
+        let stored = object.xattr(&quota::versioned(quota::SIZE, self.version))?;
         if let Some(Err(error)) = stored.as_deref().map(Usage::decode) {
             self.brick.warn_of_quota(&directory.gfid, format_args!("counting again: {error}"));
         }
-        let is_dirty: bool = is_dirty(&object)?;
-        let size: Usage = if is_dirty || stored.is_some() { self.count(directory)? } else { EMPTY_DIRECTORY };
+        let is_dirty = is_dirty(&object)?;
+        let size = if is_dirty || stored.is_some() { self.count(directory)? } else { EMPTY_DIRECTORY };
         self.store_size(directory, size)?;
         if is_dirty {
             mark_dirty(directory, false)?;
@@ -121,23 +121,23 @@ impl Ledger<'_> {
     }
 
     fn store_size(&self, directory: &Directory, size: Usage) -> Result<()> {
-        let key: String = quota::versioned(quota::SIZE, self.version);
+        let key = quota::versioned(quota::SIZE, self.version);
         directory.object().set_xattr(&key, &size.encode(true), XattrFlags::empty())
     }
 
     /// Adds up the contributions of a directory's entries. A damaged one counts as zero until its inode is looked up.
     fn count(&self, directory: &Directory) -> Result<Usage> {
-        let key: String = quota::contribution(&directory.gfid, self.version);
+        let key = quota::contribution(&directory.gfid, self.version);
         // Several names of one file in the same directory share one contribution.
         let mut linked: HashSet<u64> = HashSet::new();
         let mut contribution = |name: &[u8]| -> Result<Usage> {
             let object = Object::within(&directory.fd, name);
-            let stat: Stat = object.stat()?;
-            let is_linked: bool = !is_directory(&stat) && stat.st_nlink > LINKS_OF_ONE_NAME;
+            let stat = object.stat()?;
+            let is_linked = !is_directory(&stat) && stat.st_nlink > LINKS_OF_ONE_NAME;
             let value = if is_linked && !linked.insert(stat.st_ino) { None } else { object.xattr(&key)? };
             Ok(value.and_then(|value| Usage::decode(&value).ok()).unwrap_or_default())
         };
-        let mut sum: Result<Usage> = Ok(EMPTY_DIRECTORY);
+        let mut sum = Ok(EMPTY_DIRECTORY);
         directory.fd.open_directory(b".")?.list(0, &mut |entry| {
             match is_valid_name(entry.name).then(|| contribution(entry.name)) {
                 None | Some(Err(Errno::NOENT)) => {}
@@ -167,7 +167,7 @@ pub fn is_settled(object: &Object, stat: &Stat, parents: &[Gfid], version: u32) 
     if is_directory(stat) && usage.is_none() {
         return Ok(false);
     }
-    let expected: Option<Vec<u8>> = usage.map(|usage| usage.encode(is_directory(stat)));
+    let expected = usage.map(|usage| usage.encode(is_directory(stat)));
     for parent in parents {
         let counts = is_directory(stat) || !shard::is_internal_directory(*parent);
         if object.xattr(&quota::contribution(parent, version))?.as_ref()
@@ -182,7 +182,7 @@ pub fn is_settled(object: &Object, stat: &Stat, parents: &[Gfid], version: u32) 
 /// What an inode other than a directory uses. Special files and DHT link files do not count.
 pub fn file_usage(file: &Object, stat: &Stat) -> Result<Option<Usage>> {
     let kind = FileType::from_raw_mode(stat.st_mode);
-    let counts: bool = kind.is_symlink() || kind.is_file() && !is_link_file(file)?;
+    let counts = kind.is_symlink() || kind.is_file() && !is_link_file(file)?;
     if !counts {
         return Ok(None);
     }
@@ -214,8 +214,8 @@ pub fn is_directory(stat: &Stat) -> bool {
 
 /// A directory's size, unless it is dirty, missing, damaged, or from before inodes were counted.
 fn clean_size(directory: &Object, version: u32) -> Result<Option<Usage>> {
-    let stored: Option<Vec<u8>> = directory.xattr(&quota::versioned(quota::SIZE, version))?;
-    let size: Option<Usage> = stored.and_then(|value| Usage::decode(&value).ok());
+    let stored = directory.xattr(&quota::versioned(quota::SIZE, version))?;
+    let size = stored.and_then(|value| Usage::decode(&value).ok());
     Ok(if is_dirty(directory)? { None } else { size.filter(|size| size.directories > 0) })
 }
 

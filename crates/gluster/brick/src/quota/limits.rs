@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::num::NonZeroUsize;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Request, StatFs, StatFsOf, Write};
@@ -12,7 +12,7 @@ use gluster_format::quota::{self, Limit, Usage};
 use gluster_format::{Gfid, ROOT, shard};
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
-use rustix::fs::{OFlags, SeekFrom, Stat};
+use rustix::fs::{OFlags, SeekFrom};
 use rustix::io::{Errno, Result};
 
 use super::QuotaPolicy;
@@ -20,7 +20,6 @@ use super::ledger::{FRAGMENT_CONFIG, data_bricks, file_usage, is_directory};
 use crate::admission::INTERNAL_FOP;
 use crate::entry_ops::gfid_request;
 use crate::handle::DEPTH_MAX;
-use crate::object::Object;
 use crate::outcome::Success;
 use crate::{Brick, Call};
 
@@ -80,7 +79,7 @@ impl UsageCache {
 
     pub fn record(&self, gfid: Gfid, report: QuotaReport) {
         let mut all = self.all();
-        let alerted_at: Option<Instant> = all.get(&gfid).and_then(|cached| cached.alerted_at);
+        let alerted_at = all.get(&gfid).and_then(|cached| cached.alerted_at);
         all.put(gfid, Cached { report, reported_at: Instant::now(), alerted_at });
     }
 }
@@ -132,8 +131,8 @@ impl Brick {
         fresh: &VolumeUsage,
     ) -> Verdict {
         if let Request::StatFs(request) = request {
-            let limited: Option<Gfid> = self.deemed_limit(policy, request).map(|(gfid, _)| gfid);
-            let stale: Option<Gfid> = limited.filter(|gfid| !fresh.contains_key(gfid));
+            let limited = self.deemed_limit(policy, request).map(|(gfid, _)| gfid);
+            let stale = limited.filter(|gfid| !fresh.contains_key(gfid));
             return stale.map_or(Verdict::Allow, |gfid| Verdict::Ask(vec![gfid]));
         }
         // Self-heal and rebalance only move what is already counted.
@@ -164,7 +163,7 @@ impl Brick {
         }
         let mut limited: Vec<Limited> = Vec::new();
         for gfid in &demand.directories {
-            let found: Limited = self.limits(policy, gfid)?;
+            let found = self.limits(policy, gfid)?;
             if found.bytes.is_some() || found.objects.is_some() && demand.adds_object {
                 limited.push(found);
             }
@@ -183,9 +182,9 @@ impl Brick {
             let Some(report) = fresh.get(&moved) else { return Ok(ask) };
             demand.bytes = report.clone()?.usage.bytes;
         }
-        let mut room: i64 = i64::MAX;
+        let mut room = i64::MAX;
         for limited in &limited {
-            let usage: Option<Usage> = match fresh.get(&limited.gfid) {
+            let usage = match fresh.get(&limited.gfid) {
                 Some(report) => Some(report.clone()?.usage),
                 None => self.cached_usage(policy, limited, &demand),
             };
@@ -227,19 +226,19 @@ impl Brick {
     fn cached_usage(&self, policy: &QuotaPolicy, limited: &Limited, demand: &Demand) -> Option<Usage> {
         let (usage, reported_at) =
             self.quota.cache.all().get(&limited.gfid).map(|it| (it.report.usage, it.reported_at))?;
-        let is_close: bool = demand.exceeds_soft_limit(limited, usage);
-        let timeout: Duration = if is_close { policy.hard_timeout } else { policy.soft_timeout };
+        let is_close = demand.exceeds_soft_limit(limited, usage);
+        let timeout = if is_close { policy.hard_timeout } else { policy.soft_timeout };
         (reported_at.elapsed() < timeout).then_some(usage)
     }
 
     /// Logs that a directory crosses its soft limit, or is still above it. The wording is upstream's, for the sake
     /// of existing log monitors.
     fn alert(&self, policy: &QuotaPolicy, gfid: &Gfid, soft: i64, used: i64, added: i64) {
-        let total: i64 = used.saturating_add(added);
+        let total = used.saturating_add(added);
         if soft <= 0 || total < soft {
             return;
         }
-        let crosses: bool = used < soft;
+        let crosses = used < soft;
         {
             let mut all = self.quota.cache.all();
             let Some(cached) = all.get_mut(gfid) else { return };
@@ -252,7 +251,7 @@ impl Brick {
             }
             cached.alerted_at = Some(Instant::now());
         }
-        let path: Vec<u8> = self.tree.path(gfid).unwrap_or_default();
+        let path = self.tree.path(gfid).unwrap_or_default();
         let (size, path) = (human_size(total), String::from_utf8_lossy(&path));
         if crosses {
             tracing::warn!("Usage crossed soft limit: {size} used by {}", path.escape_debug());
@@ -264,7 +263,7 @@ impl Brick {
     /// What a request adds. The demand of one that no limit applies to has no directories.
     fn demand(&self, request: &Request<'_>) -> Result<Demand> {
         let entry = |parent: &Gfid, bytes: usize| -> Result<Demand> {
-            let directories: Vec<Gfid> = self.ancestry(vec![*parent])?;
+            let directories = self.ancestry(vec![*parent])?;
             Ok(Demand { directories, bytes: bytes as i64, adds_object: true, ..Demand::default() })
         };
         let data = |gfid: &Gfid, bytes: u64| self.demand_of_data(gfid, bytes);
@@ -284,12 +283,12 @@ impl Brick {
             Request::ZeroFill(r) => data(&r.gfid, r.size),
             Request::CopyFileRange(r) => data(&r.to_gfid, r.size.into()),
             Request::Link(r) => {
-                let parents: Vec<Gfid> = self.parents_of(&r.gfid)?;
+                let parents = self.parents_of(&r.gfid)?;
                 if parents.contains(&r.new_parent) {
                     return Ok(Demand::default());
                 }
                 // DHT's own LINK is the first half of a rename. Any other is counted a second time.
-                let left: Vec<Gfid> = if r.xdata.contains(INTERNAL_FOP) { parents } else { Vec::new() };
+                let left = if r.xdata.contains(INTERNAL_FOP) { parents } else { Vec::new() };
                 self.demand_of_move(r.gfid, left, r.new_parent)
             }
             Request::Rename(r) if r.old_parent != r.new_parent => {
@@ -337,11 +336,11 @@ impl Brick {
 
     /// The demand of an inode that leaves the directories `left` for `parent`. Their common ancestors do not grow.
     fn demand_of_move(&self, gfid: Gfid, left: Vec<Gfid>, parent: Gfid) -> Result<Demand> {
-        let unchanged: Vec<Gfid> = self.ancestry(left)?;
-        let mut directories: Vec<Gfid> = self.ancestry(vec![parent])?;
+        let unchanged = self.ancestry(left)?;
+        let mut directories = self.ancestry(vec![parent])?;
         directories.retain(|directory| !unchanged.contains(directory));
-        let object: Object = self.inode(&gfid)?;
-        let stat: Stat = object.stat()?;
+        let object = self.inode(&gfid)?;
+        let stat = object.stat()?;
         // A limit applies to whole files, not to this brick's fragments.
         let bytes = file_usage(&object, &stat)?
             .unwrap_or_default()
@@ -352,7 +351,7 @@ impl Brick {
     }
 
     fn parents_of(&self, gfid: &Gfid) -> Result<Vec<Gfid>> {
-        let object: Object = self.tree.object(gfid)?;
+        let object = self.tree.object(gfid)?;
         self.parents(&object, gfid, &object.stat()?)
     }
 
@@ -360,7 +359,7 @@ impl Brick {
     fn ancestry(&self, directories: Vec<Gfid>) -> Result<Vec<Gfid>> {
         let mut all: Vec<Gfid> = Vec::new();
         for mut gfid in directories {
-            let known: usize = all.len();
+            let known = all.len();
             while !all[..known].contains(&gfid) {
                 all.push(gfid);
                 if gfid == ROOT {
@@ -377,7 +376,7 @@ impl Brick {
 
     /// Reads a directory's limits. Fails with EIO if one is damaged.
     fn limits(&self, policy: &QuotaPolicy, gfid: &Gfid) -> Result<Limited> {
-        let directory: Object = self.directory(gfid)?.object();
+        let directory = self.directory(gfid)?.object();
         let read = |name: &str| -> Result<Option<Bounds>> {
             let Some(value) = directory.xattr(&quota::versioned(name, policy.version))? else {
                 return Ok(None);
@@ -389,8 +388,8 @@ impl Brick {
                 );
                 Errno::IO
             })?;
-            let percent: i64 = if soft_percent < 0 { policy.default_soft_percent } else { soft_percent };
-            let soft: i64 = (i128::from(hard) * i128::from(percent.min(100)) / 100) as i64;
+            let percent = if soft_percent < 0 { policy.default_soft_percent } else { soft_percent };
+            let soft = (i128::from(hard) * i128::from(percent.min(100)) / 100) as i64;
             Ok((hard > 0).then_some(Bounds { soft, hard }))
         };
         Ok(Limited { gfid: *gfid, bytes: read(quota::LIMIT)?, objects: read(quota::LIMIT_OBJECTS)? })
@@ -398,11 +397,11 @@ impl Brick {
 
     /// The nearest directory with a limit in bytes, and that limit, if STATFS is to report it.
     fn deemed_limit(&self, policy: &QuotaPolicy, request: &StatFsOf<'_>) -> Option<(Gfid, i64)> {
-        let is_ignored: bool = request.xdata.number(quota::IGNORE_DEEM_STATFS).is_some_and(|flag| flag != 0);
+        let is_ignored = request.xdata.number(quota::IGNORE_DEEM_STATFS).is_some_and(|flag| flag != 0);
         if !policy.is_enforced || !policy.deems_statfs || is_ignored {
             return None;
         }
-        let start: Vec<Gfid> = match self.directory(&request.gfid) {
+        let start = match self.directory(&request.gfid) {
             Ok(_) => vec![request.gfid],
             Err(_) => self.parents_of(&request.gfid).ok()?,
         };
@@ -413,8 +412,7 @@ impl Brick {
     /// Replaces the disk's size and free space by those of the nearest limit (`deem-statfs`).
     pub(crate) fn deem_statfs(&self, request: &StatFsOf<'_>, mut disk: StatFs) -> Success<StatFs> {
         let Some((gfid, hard)) = self.deemed_limit(&self.policy().quota, request) else { return disk.into() };
-        let used: i64 =
-            self.quota.cache.all().get(&gfid).map_or(0, |cached| cached.report.usage.bytes.max(0));
+        let used = self.quota.cache.all().get(&gfid).map_or(0, |cached| cached.report.usage.bytes.max(0));
         disk.blocks = hard as u64 / disk.bsize.max(1);
         disk.bfree = disk.blocks.saturating_sub(used as u64 / disk.bsize.max(1));
         disk.bavail = disk.bfree;
@@ -427,7 +425,7 @@ fn objects(usage: Usage) -> i64 {
 }
 
 fn heals_directory(xdata: &Dict<'_>) -> bool {
-    let flags: Option<&[u8]> = xdata.get(INTERNAL_CONTEXT).and_then(Value::as_bytes);
+    let flags = xdata.get(INTERNAL_CONTEXT).and_then(Value::as_bytes);
     flags.and_then(<[u8]>::first).is_some_and(|flags| flags & 1 != 0)
 }
 

@@ -53,8 +53,8 @@ fn op_ret(reply: &[u8]) -> Result<i32> {
 impl Site {
     fn new(test: &str) -> Option<Self> {
         is_root(test).then(|| {
-            let directory: TempDir = tempfile::tempdir().expect("a temporary directory");
-            let brick: Brick = Brick::open(options(&directory), policy(Duration::ZERO)).expect("a brick");
+            let directory = tempfile::tempdir().expect("a temporary directory");
+            let brick = Brick::open(options(&directory), policy(Duration::ZERO)).expect("a brick");
             Self { brick, client: Client::new(ClientId(1)), questions: Cell::new(0), _directory: directory }
         })
     }
@@ -157,8 +157,8 @@ fn write(gfid: Gfid, offset: u64, bytes: usize) -> Request<'static> {
 fn sizes_follow_data_and_names() -> Result<()> {
     let Some(site) = Site::new("sizes_follow_data_and_names") else { return Ok(()) };
     let (a, b) = (site.mkdir(ROOT, "a")?, site.mkdir(ROOT, "b")?);
-    let inner: Gfid = site.mkdir(a, "inner")?;
-    let gfid: Gfid = site.file(inner, "f", 5000)?;
+    let inner = site.mkdir(a, "inner")?;
+    let gfid = site.file(inner, "f", 5000)?;
     assert_eq!((site.size(&a), site.size(&ROOT)), (usage(5120, 1, 2), usage(5120, 1, 4)));
     site.call(1, &Request::Truncate(Truncate { gfid, offset: 1024, ..Truncate::default() }), &[])?;
     site.rename((a, "inner"), (b, "moved"))?;
@@ -180,7 +180,7 @@ fn sizes_follow_data_and_names() -> Result<()> {
 fn a_file_counts_once_in_each_directory_that_links_it() -> Result<()> {
     let Some(site) = Site::new("a_file_counts_once_in_each_directory_that_links_it") else { return Ok(()) };
     let (a, b) = (site.mkdir(ROOT, "a")?, site.mkdir(ROOT, "b")?);
-    let file: Gfid = site.file(a, "one", 512)?;
+    let file = site.file(a, "one", 512)?;
     site.link(file, a, "two")?;
     site.link(file, b, "three")?;
     site.write(1, file, 512, 512)?;
@@ -199,8 +199,8 @@ fn lookups_build_the_figures_and_repair_dirty_or_damaged_ones() -> Result<()> {
         return Ok(());
     };
     site.brick.set_policy(Policy::default()).expect("a policy");
-    let a: Gfid = site.mkdir(ROOT, "a")?;
-    let file: Gfid = site.file(a, "f", 2048)?;
+    let a = site.mkdir(ROOT, "a")?;
+    let file = site.file(a, "f", 2048)?;
     site.link(file, a, "g")?;
     for gfid in [ROOT, a, file] {
         assert!(!site.object(&gfid).xattr_names()?.iter().any(|name| super::is_bookkeeping(name)));
@@ -226,12 +226,12 @@ fn a_limit_shortens_the_last_write_and_stops_what_follows() -> Result<()> {
     let Some(site) = Site::new("a_limit_shortens_the_last_write_and_stops_what_follows") else {
         return Ok(());
     };
-    let a: Gfid = site.mkdir(ROOT, "a")?;
-    let inner: Gfid = site.mkdir(a, "inner")?;
+    let a = site.mkdir(ROOT, "a")?;
+    let inner = site.mkdir(a, "inner")?;
     site.limit(a, quota::LIMIT, 8192)?;
-    let file: Gfid = site.file(inner, "f", 4096)?;
-    let outside: Gfid = site.mkdir(ROOT, "outside")?;
-    let large: Gfid = site.file(outside, "large", 4096)?;
+    let file = site.file(inner, "f", 4096)?;
+    let outside = site.mkdir(ROOT, "outside")?;
+    let large = site.file(outside, "large", 4096)?;
     assert_eq!(site.rename((ROOT, "outside"), (a, "x")), Err(Errno::DQUOT));
     assert_eq!(site.link(large, a, "x"), Err(Errno::DQUOT));
     assert_eq!(site.write(1, file, 4096, 8192), Ok(4096));
@@ -250,7 +250,7 @@ fn a_limit_shortens_the_last_write_and_stops_what_follows() -> Result<()> {
 fn usage_is_cached_until_the_soft_limit() -> Result<()> {
     let Some(site) = Site::new("usage_is_cached_until_the_soft_limit") else { return Ok(()) };
     site.brick.set_policy(policy(Duration::from_secs(600))).expect("a policy");
-    let file: Gfid = site.file(ROOT, "f", 512)?;
+    let file = site.file(ROOT, "f", 512)?;
     assert_eq!(site.questions.get(), 0);
     site.limit(ROOT, quota::LIMIT, 10_000)?;
     for (bytes, questions) in [(512, 1), (512, 1), (8000, 2)] {
@@ -265,7 +265,7 @@ fn a_waiting_write_fails_with_quotad_and_ends_with_its_client() -> Result<()> {
     let Some(site) = Site::new("a_waiting_write_fails_with_quotad_and_ends_with_its_client") else {
         return Ok(());
     };
-    let file: Gfid = site.file(ROOT, "f", 0)?;
+    let file = site.file(ROOT, "f", 0)?;
     site.limit(ROOT, quota::LIMIT, 10_000)?;
     assert_eq!(site.start(1, &write(file, 0, 1), b"x").reply, None);
     assert_eq!(site.answer(|_| Err(Errno::NOTCONN)), [Err(Errno::NOTCONN)]);
@@ -281,8 +281,8 @@ fn only_internal_clients_change_limits_and_cleanup_removes_all() -> Result<()> {
     let Some(site) = Site::new("only_internal_clients_change_limits_and_cleanup_removes_all") else {
         return Ok(());
     };
-    let a: Gfid = site.mkdir(ROOT, "a")?;
-    let file: Gfid = site.file(a, "f", 1)?;
+    let a = site.mkdir(ROOT, "a")?;
+    let file = site.file(a, "f", 1)?;
     assert_eq!(site.set(1, a, quota::LIMIT, vec![0; 16]), Err(Errno::PERM));
     assert_eq!(site.set(-5, a, quota::LIMIT, vec![0; 3]), Err(Errno::INVAL));
     site.limit(a, quota::LIMIT, 1 << 20)?;

@@ -12,7 +12,7 @@ use rustix::io::{Errno, Result};
 use super::limits::{QuotaReport, Verdict, VolumeUsage};
 use crate::admission::error_response;
 use crate::leases::{Incoming, ParkedCall};
-use crate::{Brick, PendingReply, Policy, Response};
+use crate::{Brick, Policy, Response};
 
 /// The maximum total size, including payloads, of the requests in the queue.
 const WAITING_BYTES_MAX: usize = 256 << 20;
@@ -37,7 +37,7 @@ impl WaitQueue {
     }
 
     fn add(&self, incoming: &Incoming<'_>, directories: Vec<Gfid>) -> Response {
-        let parked: ParkedCall = incoming.parked();
+        let parked = incoming.parked();
         let mut batch = self.batch();
         if batch.bytes > WAITING_BYTES_MAX {
             return error_response(incoming.request, Errno::NOMEM);
@@ -67,7 +67,7 @@ impl Brick {
         if !policy.quota.is_enforced {
             return self.serve_with_leases(incoming);
         }
-        let response: Response =
+        let response =
             match (self.judge(&policy.quota, incoming.call, incoming.request, fresh), incoming.request) {
                 (Verdict::Shorten(size), Request::Write(write)) => {
                     let request = Request::Write(Write { size, ..write.clone() });
@@ -97,7 +97,7 @@ impl Brick {
         }
         // A client that is gone has lost its locks, so its write could overwrite a newer one.
         for call in calls.into_iter().filter(|call| !call.client.is_disconnected()) {
-            let unblocked: Vec<PendingReply> = self.resume_with(vec![call], |incoming| {
+            let unblocked = self.resume_with(vec![call], |incoming| {
                 self.serve_within_limits(&self.policy(), incoming, &fresh)
             });
             send(Response { unblocked, upcalls: self.leases.take_upcalls(), ..Response::default() });

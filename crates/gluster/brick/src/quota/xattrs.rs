@@ -2,14 +2,13 @@
 //! which differs between replicas and must not be healed or migrated.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::quota::{self, Limit};
 use rustix::io::{Errno, Result};
 
 use crate::object::Object;
-use crate::{Brick, Call, Policy};
+use crate::{Brick, Call};
 
 /// Whether a stored xattr belongs to quota, and so is never listed under this name.
 pub fn is_bookkeeping(name: &str) -> bool {
@@ -46,7 +45,7 @@ impl Brick {
 
     /// Fails with EPERM if an application tries to change a quota xattr while limits are enforced.
     pub(crate) fn protect_quota_xattr(&self, call: &Call<'_>, name: &[u8]) -> Result<()> {
-        let is_protected: bool = call.caller.pid >= 0
+        let is_protected = call.caller.pid >= 0
             && std::str::from_utf8(name).is_ok_and(is_bookkeeping)
             && self.policy().quota.is_enforced;
         if is_protected { Err(Errno::PERM) } else { Ok(()) }
@@ -72,7 +71,7 @@ impl Brick {
         if (call.caller.uid, call.caller.gid) != (0, 0) {
             return Err(Errno::PERM);
         }
-        let policy: Arc<Policy> = self.policy();
+        let policy = self.policy();
         let is_in_use = |name: &str| {
             if name.starts_with(quota::PARENT_PREFIX) {
                 return policy.counts_parents;

@@ -5,7 +5,7 @@ use gluster_format::fop::{Discard, Link, Open, Rename, RmDir, SetAttr, Truncate,
 
 use super::*;
 use crate::Policy;
-use crate::test_brick::{File, TestBrick};
+use crate::test_brick::TestBrick;
 
 const HOUR: RetentionPolicy =
     RetentionPolicy { period_s: 3600, commit_period_s: 3600, is_enterprise: false, is_deletable: true };
@@ -15,7 +15,7 @@ fn with(test: &str, retention: RetentionPolicy) -> Option<TestBrick> {
 }
 
 fn written(brick: &TestBrick, name: &str) -> Gfid {
-    let file: File = brick.create(name);
+    let file = brick.create(name);
     assert_eq!((brick.write(file, b"kept"), brick.release(file)), (Ok(4), Ok(0)));
     file.gfid
 }
@@ -79,7 +79,7 @@ fn a_retained_file_resists_every_change_by_applications() {
 fn an_idle_file_is_committed_once_it_is_closed_and_can_be_deleted_after_its_retention() {
     let at_once = RetentionPolicy { period_s: 0, commit_period_s: 0, is_deletable: false, ..HOUR };
     let Some(brick) = with("an_idle_file_is_committed", at_once) else { return };
-    let gfid: Gfid = written(&brick, "file");
+    let gfid = written(&brick, "file");
     assert_eq!(state(&brick, gfid).as_deref(), Some("3/0/0"));
     assert_eq!(brick.call(&unlink("file")), Err(Errno::ROFS));
     assert_eq!(state(&brick, gfid).as_deref(), Some("1/0/0"));
@@ -87,7 +87,7 @@ fn an_idle_file_is_committed_once_it_is_closed_and_can_be_deleted_after_its_rete
     brick.set_policy(Policy { retention, ..Policy::default() }).unwrap();
     assert_eq!((brick.call(&write(gfid)), brick.call(&unlink("file"))), (Err(Errno::ROFS), Ok(0)));
 
-    let file: File = brick.create("abandoned");
+    let file = brick.create("abandoned");
     brick.release_client(&brick.client);
     assert_eq!(state(&brick, file.gfid).as_deref(), Some("3/0/0"));
 }
@@ -100,9 +100,9 @@ fn only_a_relaxed_retention_can_be_shortened() {
         let Some(brick) = with("only_a_relaxed_retention", RetentionPolicy { is_enterprise, ..HOUR }) else {
             return;
         };
-        let gfid: Gfid = written(&brick, "file");
+        let gfid = written(&brick, "file");
         chmod(&brick, gfid, 0o444);
-        let committed: i64 = brick.path_of("file").metadata().unwrap().atime() - 3600;
+        let committed = brick.path_of("file").metadata().unwrap().atime() - 3600;
         let end_after = |s: i64| set(&brick, gfid, ATIME, Iatt { atime: committed + s, ..Iatt::default() });
         assert_eq!([end_after(7200), end_after(60), end_after(-60)], [Ok(0), shortened, Err(Errno::ROFS)]);
         chmod(&brick, gfid, 0o400);
@@ -113,7 +113,7 @@ fn only_a_relaxed_retention_can_be_shortened() {
 #[test]
 fn a_damaged_state_protects_the_file() {
     let Some(brick) = with("a_damaged_state_protects_the_file", HOUR) else { return };
-    let gfid: Gfid = written(&brick, "file");
+    let gfid = written(&brick, "file");
     set_text(&brick.inode(&gfid).unwrap(), STATE, "3/x").unwrap();
     assert_eq!(brick.call(&unlink("file")), Err(Errno::ROFS));
 }

@@ -45,8 +45,8 @@ fn every_version_is_kept_but_none_of_a_refused_unlink() {
     if !is_root("every_version_is_kept_but_none_of_a_refused_unlink") {
         return;
     }
-    let directory: TempDir = tempfile::tempdir().expect("a temporary directory");
-    let brick: Brick = open(&directory);
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let brick = open(&directory);
     fs::create_dir(directory.path().join("d")).expect("a directory");
     assert_eq!(create_and_remove(&brick, "one", 0), Ok(()));
     assert_eq!(create_and_remove(&brick, "two", 0), Ok(()));
@@ -63,7 +63,7 @@ fn a_symbolic_link_in_the_trash_is_not_followed() {
         return;
     }
     let [directory, outside] = [(); 2].map(|()| tempfile::tempdir().expect("a temporary directory"));
-    let brick: Brick = open(&directory);
+    let brick = open(&directory);
     fs::create_dir(directory.path().join("d")).expect("a directory");
     symlink(outside.path(), directory.path().join(".trashcan/d")).expect("a link");
     assert_eq!(create_and_remove(&brick, "one", 0), Ok(()));

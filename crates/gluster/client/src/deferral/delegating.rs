@@ -5,18 +5,17 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gluster_format::Gfid;
-use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::{ALL, Deferral, State};
+use super::{ALL, Deferral};
 use crate::replicate::Replicate;
-use crate::{Errno, Inode, LogicalTime};
+use crate::{Errno, LogicalTime};
 
 impl Deferral {
     /// Counts a change in a directory, and prepares to defer it. Returns `None` if it must not be.
     pub(super) async fn prepare(&self, caller: &Caller<'_>, directory: Gfid) -> Option<()> {
         self.volume.transport().stamps_changes().then_some(())?;
-        let (s, nsec): (u64, u32) = self.volume.transport().now();
+        let (s, nsec) = self.volume.transport().now();
         self.state().bursts.note_change(caller.pid, Duration::new(s, nsec)).then_some(())?;
         loop {
             let Some(room) = self.state().log.room() else { break };
@@ -27,21 +26,20 @@ impl Deferral {
     }
 
     pub(super) async fn delegate(&self, directory: Gfid) -> Option<()> {
-        let now_s: u64 = self.volume.transport().now().0;
+        let now_s = self.volume.transport().now().0;
         {
-            let state: &mut State = &mut self.state();
+            let state = &mut self.state();
             if state.views.valid(&directory).is_some() {
                 return Some(());
             }
-            let is_refused: bool =
-                [directory, ALL].iter().any(|gfid| state.refusals.peek(gfid) == Some(&now_s));
+            let is_refused = [directory, ALL].iter().any(|gfid| state.refusals.peek(gfid) == Some(&now_s));
             if is_refused || state.is_excluded(&directory) || state.log.touches(&directory) {
                 return None;
             }
             state.views.forget(&directory);
         }
         self.volume.subvolumes().iter().all(|set| set.may_request_delegation(&directory)).then_some(())?;
-        let started: Result<(), Errno> = Box::pin(self.start_view(directory)).await;
+        let started = Box::pin(self.start_view(directory)).await;
         if let Err(errno) = started {
             self.state().refusals.put(if errno == Errno::OPNOTSUPP { ALL } else { directory }, now_s);
             self.volume.end_write_delegation(directory);
@@ -51,17 +49,17 @@ impl Deferral {
 
     /// May succeed without a view, if another operation has interfered.
     async fn start_view(&self, gfid: Gfid) -> Result<(), Errno> {
-        let sets: &[Arc<Replicate>] = self.volume.subvolumes();
+        let sets = self.volume.subvolumes();
         join_all(sets.iter().map(|set| set.request_delegation(gfid)))
             .await
             .into_iter()
             .collect::<Result<(), Errno>>()?;
-        let since: LogicalTime = LogicalTime::now();
-        let (inode, attributes): (Arc<Inode>, Iatt) = self.volume.settled_directory(gfid).await?;
+        let since = LogicalTime::now();
+        let (inode, attributes) = self.volume.settled_directory(gfid).await?;
         let is_current = |set: &Arc<Replicate>| {
             set.has_write_delegation(&gfid) && set.is_unchanged_since(&gfid, since) && set.is_healthy(&gfid)
         };
-        let state: &mut State = &mut self.state();
+        let state = &mut self.state();
         if sets.iter().all(is_current) && !state.is_excluded(&gfid) && state.views.get(&gfid).is_none() {
             state.views.insert(inode, attributes, false);
         }

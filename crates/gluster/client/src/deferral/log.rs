@@ -78,8 +78,8 @@ impl Log {
 
     /// If the log is full, returns the end of its oldest operation.
     pub fn room(&mut self) -> Option<Done> {
-        let creates: usize = self.operations.values().filter(|it| it.kind == Kind::Create).count();
-        let oldest: u64 = *self.operations.first_key_value()?.0;
+        let creates = self.operations.values().filter(|it| it.kind == Kind::Create).count();
+        let oldest = *self.operations.first_key_value()?.0;
         (self.operations.len() >= OPERATIONS_MAX || creates >= CREATES_MAX)
             .then(|| self.hurry(|it| it.sequence == oldest).pop())?
     }
@@ -91,13 +91,13 @@ impl Log {
         let earlier = self.operations.values().filter(|it| it.touches(&gfid) || it.decides(&parent, &name));
         let (predecessors, ends): (Vec<u64>, Vec<Done>) =
             earlier.map(|it| (it.sequence, it.done.clone())).unzip();
-        let is_open: bool = kind == Kind::Create;
+        let is_open = kind == Kind::Create;
         if is_open {
             // The file's close(2) will probably wait for them.
             self.trigger(predecessors.clone());
         }
         let ((trigger, due), (running, done)) = (oneshot::channel::<()>(), oneshot::channel::<()>());
-        let operation: Operation = Operation {
+        let operation = Operation {
             sequence,
             kind,
             gfid,

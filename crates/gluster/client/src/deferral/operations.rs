@@ -10,7 +10,6 @@ use gluster_format::rpc::Caller;
 use gluster_format::write_delegation::Timestamp;
 
 use super::record::{Record, amendment};
-use super::views::View;
 use super::{Deferral, State};
 use crate::handle::{O_APPEND, O_DIRECT, O_DSYNC};
 use crate::inode::{DIRECTORY, FILE};
@@ -39,7 +38,7 @@ fn is_permitted(header: &Header<'_>, directory: &Iatt) -> bool {
 /// The attributes that the bricks will give a new inode.
 fn initial_attributes(header: &Header<'_>, directory: &Iatt) -> Iatt {
     let Timestamp { s, nsec } = header.time;
-    let file: Iatt = Iatt {
+    let file = Iatt {
         gfid: header.gfid,
         flags: BASIC,
         ino: u128::from_be_bytes(header.gfid) as u64,
@@ -68,8 +67,7 @@ fn initial_attributes(header: &Header<'_>, directory: &Iatt) -> Iatt {
 
 impl Deferral {
     fn time(&self, caller: &Caller<'_>) -> Timestamp {
-        let (s, nsec): (u64, u32) =
-            caller.time.map_or_else(|| self.volume.transport().now(), |it| (it.s, it.nsec));
+        let (s, nsec) = caller.time.map_or_else(|| self.volume.transport().now(), |it| (it.s, it.nsec));
         Timestamp { s: s.cast_signed(), nsec }
     }
 
@@ -80,7 +78,7 @@ impl Deferral {
         gfid: Gfid,
         (parent, name): (Gfid, &'n [u8]),
     ) -> Header<'n> {
-        let time: Timestamp = self.time(caller);
+        let time = self.time(caller);
         Header {
             gfid,
             kind,
@@ -95,7 +93,7 @@ impl Deferral {
 
     /// The parent's layout, and the subvolume to which it hashes a name.
     fn place(&self, parent: &Gfid, name: &[u8]) -> Option<(Arc<Layout>, usize)> {
-        let layout: Arc<Layout> = Arc::clone(self.state().views.get(parent)?.layout()?);
+        let layout = Arc::clone(self.state().views.get(parent)?.layout()?);
         layout.hashed_subvolume(name).map(|hashed| (layout, hashed))
     }
 
@@ -107,9 +105,9 @@ impl Deferral {
         header: &mut Header<'_>,
         layout: &Arc<Layout>,
     ) -> Option<(Record, Iatt)> {
-        let expected: Option<Gfid> = matches!(header.kind, Kind::Unlink | Kind::RmDir).then_some(header.gfid);
-        let parent: &View = state.views.get(&header.parent)?;
-        let is_certain: bool = state.views.resolve(&header.parent, &header.name) == Some(expected)
+        let expected = matches!(header.kind, Kind::Unlink | Kind::RmDir).then_some(header.gfid);
+        let parent = state.views.get(&header.parent)?;
+        let is_certain = state.views.resolve(&header.parent, &header.name) == Some(expected)
             && parent.layout() == Some(layout)
             && is_permitted(header, parent.attributes())
             && header.mode & SPECIAL_MODE_BITS == 0
@@ -117,11 +115,11 @@ impl Deferral {
             && !state.is_excluded(&header.gfid)
             && (expected.is_some()
                 || self.volume.subvolumes().iter().all(|set| set.may_request_delegation(&header.parent)));
-        let directory: Iatt = is_certain.then(|| parent.attributes().clone())?;
+        let directory = is_certain.then(|| parent.attributes().clone())?;
         header.sequence = state.log.next_sequence();
-        let group: Option<Amendment<'_>> = (header.kind == Kind::Create && directory.mode & SET_GID != 0)
+        let group = (header.kind == Kind::Create && directory.mode & SET_GID != 0)
             .then(|| Amendment { gid: Some(directory.gid), ..Amendment::default() });
-        let record: Record = Record::new(&*self.store, header, group.as_ref())?;
+        let record = Record::new(&*self.store, header, group.as_ref())?;
         state.views.note_entry(header);
         Some((record, directory))
     }
@@ -135,19 +133,19 @@ impl Deferral {
     ) -> Option<(Arc<Handle>, Iatt)> {
         (flags & (O_DSYNC | O_DIRECT) == 0 && self.volume.explicit_placement(name).is_none()).then_some(())?;
         self.prepare(caller, parent).await?;
-        let (layout, hashed): (Arc<Layout>, usize) = self.place(&parent, name)?;
+        let (layout, hashed) = self.place(&parent, name)?;
         (self.volume.has_ample_space().await
             && self.volume.placement_of_new(&layout, hashed).await == hashed)
             .then_some(())?;
-        let mut header: Header<'_> = Header {
+        let mut header = Header {
             mode: mode & !umask & 0o7777,
             targets: self.volume.file_targets(hashed),
             ..self.header(caller, Kind::Create, self.volume.transport().new_gfid(), (parent, name))
         };
-        let state: &mut State = &mut self.state();
-        let (record, directory): (Record, Iatt) = self.record_entry(state, &mut header, &layout)?;
-        let attributes: Iatt = initial_attributes(&header, &directory);
-        let handle: Arc<Handle> = self.volume.register_deferred_file(hashed, &attributes, flags);
+        let state = &mut self.state();
+        let (record, directory) = self.record_entry(state, &mut header, &layout)?;
+        let attributes = initial_attributes(&header, &directory);
+        let handle = self.volume.register_deferred_file(hashed, &attributes, flags);
         state.views.insert(Arc::clone(&handle.inode), attributes.clone(), true);
         self.submit(state, record, Some(Arc::clone(&handle)));
         Some((handle, attributes))
@@ -160,19 +158,19 @@ impl Deferral {
         (mode, umask): (u32, u32),
     ) -> Option<(Arc<Inode>, Iatt)> {
         self.prepare(caller, parent).await?;
-        let (layout, hashed): (Arc<Layout>, usize) = self.place(&parent, name)?;
+        let (layout, hashed) = self.place(&parent, name)?;
         self.volume.has_ample_space().await.then_some(())?;
-        let gfid: Gfid = self.volume.transport().new_gfid();
-        let own: Layout = self.volume.child_layout(gfid, (parent, name), hashed).await;
-        let mut header: Header<'_> = Header {
+        let gfid = self.volume.transport().new_gfid();
+        let own = self.volume.child_layout(gfid, (parent, name), hashed).await;
+        let mut header = Header {
             mode: mode & !umask & 0o7777,
             targets: self.volume.directory_targets(hashed, Some(&own)),
             ..self.header(caller, Kind::MkDir, gfid, (parent, name))
         };
-        let state: &mut State = &mut self.state();
-        let (record, directory): (Record, Iatt) = self.record_entry(state, &mut header, &layout)?;
-        let attributes: Iatt = initial_attributes(&header, &directory);
-        let inode: Arc<Inode> = self.volume.register_deferred_directory((parent, name), &attributes, own);
+        let state = &mut self.state();
+        let (record, directory) = self.record_entry(state, &mut header, &layout)?;
+        let attributes = initial_attributes(&header, &directory);
+        let inode = self.volume.register_deferred_directory((parent, name), &attributes, own);
         state.views.insert(Arc::clone(&inode), attributes.clone(), true);
         self.submit(state, record, None);
         Some((inode, attributes))
@@ -181,18 +179,18 @@ impl Deferral {
     /// Removes the only name of a file that this mount does not have open.
     pub async fn unlink(self: &Arc<Self>, caller: &Caller<'_>, (parent, name): (Gfid, &[u8])) -> Option<()> {
         self.prepare(caller, parent).await?;
-        let (layout, hashed): (Arc<Layout>, usize) = self.place(&parent, name)?;
-        let state: &mut State = &mut self.state();
-        let file: Arc<Inode> = self.volume.cached_inode(&state.views.resolve(&parent, name)??)?;
-        let is_simple: bool = !file.is_directory()
+        let (layout, hashed) = self.place(&parent, name)?;
+        let state = &mut self.state();
+        let file = self.volume.cached_inode(&state.views.resolve(&parent, name)??)?;
+        let is_simple = !file.is_directory()
             && file.handles().iter().all(|handle| handle.is_closed())
             && (state.views.valid(&file.gfid).is_some()
                 || self.volume.subvolumes()[hashed].has_one_name(&file.gfid));
-        let mut header: Header<'_> = Header {
+        let mut header = Header {
             targets: is_simple.then(|| self.volume.file_targets(hashed))?,
             ..self.header(caller, Kind::Unlink, file.gfid, (parent, name))
         };
-        let (record, _): (Record, Iatt) = self.record_entry(state, &mut header, &layout)?;
+        let (record, _) = self.record_entry(state, &mut header, &layout)?;
         file.note_unlink(1);
         self.submit(state, record, None);
         Some(())
@@ -200,19 +198,19 @@ impl Deferral {
 
     pub async fn rmdir(self: &Arc<Self>, caller: &Caller<'_>, (parent, name): (Gfid, &[u8])) -> Option<()> {
         self.prepare(caller, parent).await?;
-        let gfid: Gfid = self.state().views.resolve(&parent, name)??;
+        let gfid = self.state().views.resolve(&parent, name)??;
         self.volume.cached_inode(&gfid).filter(|inode| inode.is_directory())?;
         self.delegate(gfid).await?;
-        let (layout, hashed): (Arc<Layout>, usize) = self.place(&parent, name)?;
-        let state: &mut State = &mut self.state();
-        let mut header: Header<'_> = Header {
+        let (layout, hashed) = self.place(&parent, name)?;
+        let state = &mut self.state();
+        let mut header = Header {
             targets: state
                 .views
                 .is_empty_directory(&gfid)
                 .then(|| self.volume.directory_targets(hashed, None))?,
             ..self.header(caller, Kind::RmDir, gfid, (parent, name))
         };
-        let (record, _): (Record, Iatt) = self.record_entry(state, &mut header, &layout)?;
+        let (record, _) = self.record_entry(state, &mut header, &layout)?;
         self.submit(state, record, None);
         Some(())
     }
@@ -224,7 +222,7 @@ impl Deferral {
         inode: &Inode,
         changes: &SetAttributes,
     ) -> Option<Iatt> {
-        let gfid: Gfid = inode.gfid;
+        let gfid = inode.gfid;
         // Getting a delegation takes as many calls as the change itself.
         self.state().views.valid(&gfid).filter(|_| *changes != SetAttributes::default())?;
         if inode.is_directory() {
@@ -233,13 +231,13 @@ impl Deferral {
             return None;
         }
         let state: &mut State = &mut self.state();
-        let view: &View = state
+        let view = state
             .views
             .valid(&gfid)
             .filter(|it| changes.is_permitted(caller, it.attributes()) && !state.is_excluded(&gfid))?;
         let added: Amendment<'_> = amendment(self.time(caller), changes, &[]);
         if !state.log.amendable(&gfid).is_some_and(|record| record.amend(&added)) {
-            let header: Header<'_> = Header {
+            let header = Header {
                 sequence: state.log.next_sequence(),
                 time: added.time.clone(),
                 targets: self.volume.directory_targets(view.layout()?.heal_source()?, None),
@@ -252,12 +250,11 @@ impl Deferral {
 
     /// Appends to a new file that has not been sent yet.
     pub fn write(&self, caller: &Caller<'_>, handle: &Handle, offset: u64, bytes: &[u8]) -> Option<Iatt> {
-        let (gfid, state): (&Gfid, &mut State) = (&handle.inode.gfid, &mut self.state());
-        let file: &Iatt = state.views.valid(gfid).filter(|_| !state.is_excluded(gfid))?.attributes();
+        let (gfid, state) = (&handle.inode.gfid, &mut self.state());
+        let file = state.views.valid(gfid).filter(|_| !state.is_excluded(gfid))?.attributes();
         (offset == file.size || handle.flags & O_APPEND != 0).then_some(())?;
-        let time: Timestamp = self.time(caller);
-        let changes: SetAttributes =
-            SetAttributes { mtime: Some(time.clone().into()), ..SetAttributes::default() };
+        let time = self.time(caller);
+        let changes = SetAttributes { mtime: Some(time.clone().into()), ..SetAttributes::default() };
         state.log.amendable(gfid)?.amend(&amendment(time.clone(), &changes, bytes)).then_some(())?;
         state.views.note_amendment(gfid, time.into(), &changes, bytes.len())
     }

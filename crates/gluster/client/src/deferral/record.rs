@@ -12,8 +12,7 @@ const FILE_BYTES: usize = 128 << 10;
 
 /// The inodes whose write delegations an operation needs.
 pub(crate) fn pinned_by(header: &Header<'_>) -> impl Iterator<Item = Gfid> + use<> {
-    let own: Option<Gfid> =
-        matches!(header.kind, Kind::Create | Kind::MkDir | Kind::RmDir).then_some(header.gfid);
+    let own = matches!(header.kind, Kind::Create | Kind::MkDir | Kind::RmDir).then_some(header.gfid);
     own.into_iter().chain([header.parent])
 }
 
@@ -62,7 +61,7 @@ impl Record {
     }
 
     fn split(&self) -> (Header<'_>, Reader<'_>) {
-        let mut from: Reader<'_> = Reader::new(self.0.bytes());
+        let mut from = Reader::new(self.0.bytes());
         (Header::read(&mut from).expect("a record starts with a header"), from)
     }
 
@@ -81,8 +80,8 @@ impl Record {
     }
 
     pub fn effect(&self) -> Effect {
-        let (header, mut from): (Header<'_>, Reader<'_>) = self.split();
-        let mut sum: Effect = Effect { ctime: header.time.into(), ..Effect::default() };
+        let (header, mut from) = self.split();
+        let mut sum = Effect { ctime: header.time.into(), ..Effect::default() };
         while !from.rest().is_empty()
             && let Ok(Amendment { time, mode, uid, gid, atime, mtime, data }) = Amendment::read(&mut from)
         {

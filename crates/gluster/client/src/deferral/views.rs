@@ -84,8 +84,8 @@ impl Views {
 
     /// Adds an inode that has no view. If it `is_new`, this claims its delegations.
     pub fn insert(&mut self, inode: Arc<Inode>, attributes: Iatt, is_new: bool) {
-        let (gfid, layout): (Gfid, Option<Arc<Layout>>) = (inode.gfid, inode.layout());
-        let view: View =
+        let (gfid, layout) = (inode.gfid, inode.layout());
+        let view =
             View { inode, attributes, layout, names: BTreeMap::new(), is_new, is_obsolete: false, pins: 0 };
         view.sets(&self.volume).iter().filter(|_| is_new).for_each(|set| set.claim(gfid));
         self.all.insert(gfid, view);
@@ -106,13 +106,13 @@ impl Views {
     }
 
     pub fn pin(&mut self, gfid: &Gfid) {
-        let view: &mut View = self.all.get_mut(gfid).expect("the operation was checked against this view");
+        let view = self.all.get_mut(gfid).expect("the operation was checked against this view");
         view.pins += 1;
         view.sets(&self.volume).iter().for_each(|set| set.pin_granted(*gfid));
     }
 
     pub fn unpin(&mut self, gfid: &Gfid) {
-        let view: &mut View = self.all.get_mut(gfid).expect("a pinned view is kept");
+        let view = self.all.get_mut(gfid).expect("a pinned view is kept");
         view.pins -= 1;
         if view.pins == 0 {
             view.sets(&self.volume).iter().for_each(|set| set.unpin(gfid));
@@ -125,7 +125,7 @@ impl Views {
     /// Resolves a name. `Some(None)` means that it is free, and `None` that the bricks must be asked. They must if a file
     /// is not on its hashed subvolume alone, or a directory not on all.
     pub fn resolve(&self, parent: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
-        let view: &View = self.valid(parent).filter(|_| is_plain_name(parent, name))?;
+        let view = self.valid(parent).filter(|_| is_plain_name(parent, name))?;
         match view.names.get(name) {
             // The lookup makes the bricks flush the removal.
             Some(PendingName { kind: Kind::RmDir, .. }) => return None,
@@ -133,10 +133,9 @@ impl Views {
             None if view.is_new => return Some(None),
             None => {}
         }
-        let (sets, hashed): (&[Arc<Replicate>], usize) =
-            (self.volume.subvolumes(), view.layout()?.hashed_subvolume(name)?);
-        let found: Option<Gfid> = sets[hashed].cached_name(parent, name)?;
-        let elsewhere: Option<Gfid> =
+        let (sets, hashed) = (self.volume.subvolumes(), view.layout()?.hashed_subvolume(name)?);
+        let found = sets[hashed].cached_name(parent, name)?;
+        let elsewhere =
             found.filter(|gfid| self.volume.cached_inode(gfid).is_some_and(|it| it.is_directory()));
         (0..sets.len())
             .all(|at| at == hashed || sets[at].cached_name(parent, name) == Some(elsewhere))
@@ -179,7 +178,7 @@ impl Views {
         changes: &SetAttributes,
         appended: usize,
     ) -> Option<Iatt> {
-        let it: &mut Iatt = &mut self.all.get_mut(gfid)?.attributes;
+        let it = &mut self.all.get_mut(gfid)?.attributes;
         changes.apply_to(it);
         (it.ctime, it.ctime_nsec) = time.max((it.ctime, it.ctime_nsec));
         it.size += appended as u64;

@@ -76,13 +76,13 @@ impl Answers {
     fn commonest_error(&self) -> Option<(Errno, BrickSet)> {
         let errors = || self.iter().filter_map(|(brick, answer)| Some((brick, answer.err()?)));
         let replied = errors().filter(|(_, errno)| *errno != Errno::NOTCONN);
-        let bricks: BrickSet = groups(replied.map(|(brick, errno)| (brick, unified(errno)))).first()?.1;
+        let bricks = groups(replied.map(|(brick, errno)| (brick, unified(errno)))).first()?.1;
         errors().find(|(brick, _)| bricks.contains(*brick)).map(|(_, errno)| (errno, bricks))
     }
 
     /// The error of a request that succeeded on fewer than `needed` bricks.
     pub fn error(&self, needed: usize) -> Errno {
-        let is_reachable: bool = self.failed_with(Errno::NOTCONN).is_empty();
+        let is_reachable = self.failed_with(Errno::NOTCONN).is_empty();
         match self.commonest_error() {
             Some((errno, bricks)) if bricks.len() >= needed => errno,
             Some((errno @ (Errno::NOSPC | Errno::DQUOT), _)) => errno,
@@ -94,10 +94,10 @@ impl Answers {
 
     /// Whether some bricks have executed or refused a request alike, and an unlink has overtaken it on the rest.
     fn is_overtaken_by_unlink(&self) -> bool {
-        let stale: BrickSet = self.failed_with(Errno::STALE);
+        let stale = self.failed_with(Errno::STALE);
         let mut outcomes =
             REFUSALS.into_iter().map(|errno| self.failed_with(errno)).chain([self.succeeded()]);
-        let gone: usize = stale.union(self.failed_with(Errno::NOENT)).len();
+        let gone = stale.union(self.failed_with(Errno::NOENT)).len();
         !stale.is_empty() && outcomes.any(|alike| alike.len() + gone == self.0.len())
     }
 
@@ -155,7 +155,7 @@ impl DisperseSet {
         Box::pin(async move {
             let mut answers = Answers(Vec::with_capacity(calls.len()));
             for (brick, call) in calls {
-                let reply: Result<RawReply, Errno> = match call {
+                let reply = match call {
                     Some(call) => call.await.map_err(|_| Errno::NOTCONN),
                     None => Err(Errno::NOTCONN),
                 };

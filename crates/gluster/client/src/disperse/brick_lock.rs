@@ -13,7 +13,6 @@ use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
 use super::answers::Answers;
-use super::target::Target;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
@@ -54,8 +53,8 @@ impl LockId {
         let (gfid, domain) = (self.gfid, self.domain.as_slice().into());
         match &self.scope {
             &Scope::Bytes(start, length) => {
-                let command: u32 = if waits { LockCommand::SetWait } else { LockCommand::Set } as u32;
-                let kind: u32 = kind as u32;
+                let command = if waits { LockCommand::SetWait } else { LockCommand::Set } as u32;
+                let kind = kind as u32;
                 let range = LockRange { kind, start, length, ..LockRange::default() };
                 if fd == ANONYMOUS_FD {
                     return Request::InodeLk(InodeLk {
@@ -70,12 +69,12 @@ impl LockId {
                 Request::FInodeLk(FInodeLk { gfid, fd, command, kind, range, domain, ..Default::default() })
             }
             Scope::Name(name) => {
-                let command: EntryLockCommand = match (kind, waits) {
+                let command = match (kind, waits) {
                     (LockKind::Unlock, _) => EntryLockCommand::Unlock,
                     (_, true) => EntryLockCommand::Lock,
                     (_, false) => EntryLockCommand::TryLock,
                 };
-                let (command, kind): (u32, u32) = (command as u32, LockKind::Write as u32);
+                let (command, kind) = (command as u32, LockKind::Write as u32);
                 let (name_bytes, name) = ((!name.is_empty()).into(), name.as_slice().into());
                 Request::EntryLk(EntryLk {
                     gfid,
@@ -125,13 +124,13 @@ impl DisperseSet {
 
     /// Takes a lock on all connected bricks. Fails with EAGAIN if it is taken, unless the caller `waits`.
     pub(super) async fn lock(&self, id: LockId, kind: LockKind, waits: bool) -> Result<BrickLock, Errno> {
-        let (connected, target): (ConnectionSnapshot, Target) = (self.snapshot(), self.target(id.gfid));
+        let (connected, target) = (self.snapshot(), self.target(id.gfid));
         let ask = |bricks: BrickSet, kind: LockKind, waits: bool| {
             let request = |brick: usize| id.request(target.fd(self.numbers[brick]), kind, waits);
             self.send(&connected, bricks, &id.owner, request)
         };
-        let mut answers: Answers = ask(self.all(), kind, false).await;
-        let had_to_wait: bool = !answers.failed_with(Errno::AGAIN).is_empty();
+        let mut answers = ask(self.all(), kind, false).await;
+        let had_to_wait = !answers.failed_with(Errno::AGAIN).is_empty();
         if had_to_wait {
             ask(answers.succeeded(), LockKind::Unlock, false).await;
             if !waits {
@@ -143,19 +142,19 @@ impl DisperseSet {
                 answers.extend(ask(BrickSet::one(brick), kind, true).await);
             }
         }
-        let granted: BrickSet = answers.succeeded().intersection(connected.still_connected());
+        let granted = answers.succeeded().intersection(connected.still_connected());
         if granted.len() < self.data_bricks() {
             ask(granted, LockKind::Unlock, false).await;
-            let error: Errno = answers.error(self.redundancy() + 1);
+            let error = answers.error(self.redundancy() + 1);
             return Err(if answers.succeeded() == granted { error } else { Errno::NOTCONN });
         }
-        let absent: BrickSet = answers.failed_with(Errno::NOENT).union(answers.failed_with(Errno::STALE));
+        let absent = answers.failed_with(Errno::NOENT).union(answers.failed_with(Errno::STALE));
         Ok(BrickLock { id, connected, granted, absent, had_to_wait })
     }
 
     /// Waits until the transactions that hold an inode's lock now have ended. The caller may hold other locks.
     pub(super) async fn wait_for_holders(self: &Arc<Self>, gfid: Gfid) -> Result<(), Errno> {
-        let set: Arc<Self> = Arc::clone(self);
+        let set = Arc::clone(self);
         let (sender, granted) = oneshot::channel::<()>();
         self.transport.spawn(Box::pin(async move {
             if let Ok(lock) = set.lock(set.whole_inode(gfid, &set.name, 0), LockKind::Write, true).await {
@@ -171,7 +170,7 @@ impl DisperseSet {
 
     /// Sends the requests that release a lock. The result completes when the bricks have replied.
     pub(super) fn unlock(&self, lock: &BrickLock) -> impl Future<Output = ()> + Send + use<> {
-        let target: Target = self.target(lock.id.gfid);
+        let target = self.target(lock.id.gfid);
         let request = |brick: usize| lock.id.request(target.fd(self.numbers[brick]), LockKind::Unlock, false);
         let answers = self.send(&lock.connected, lock.granted, &lock.id.owner, request);
         async move {

@@ -40,7 +40,7 @@ pub struct Claim {
 
 impl Queue {
     fn is_blocked(&self, at: usize) -> bool {
-        let entry: &Entry = &self.entries[at];
+        let entry = &self.entries[at];
         let conflicts =
             |other: &Entry| (entry.is_exclusive || other.is_exclusive) && overlap(&entry.range, &other.range);
         self.entries[..at].iter().any(conflicts)
@@ -50,8 +50,8 @@ impl Queue {
 impl Claims {
     pub async fn acquire(&self, range: Range<u64>, is_exclusive: bool) -> Claim {
         let (id, granted): (u64, Option<oneshot::Receiver<()>>) = {
-            let queue: &mut Queue = &mut self.0.lock();
-            let (id, at): (u64, usize) = (queue.next_id, queue.entries.len());
+            let queue = &mut self.0.lock();
+            let (id, at) = (queue.next_id, queue.entries.len());
             queue.next_id += 1;
             queue.entries.push(Entry { id, range, is_exclusive, grant: None });
             let (grant, granted) = queue.is_blocked(at).then(oneshot::channel).unzip();
@@ -68,7 +68,7 @@ impl Claims {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        let queue: &mut Queue = &mut self.claims.0.lock();
+        let queue = &mut self.claims.0.lock();
         queue.entries.retain(|entry| entry.id != self.id);
         for at in 0..queue.entries.len() {
             if queue.entries[at].grant.is_some() && !queue.is_blocked(at) {

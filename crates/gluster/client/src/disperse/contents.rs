@@ -30,7 +30,7 @@ impl Contents {
     /// `fragment_bytes` is the length that belongs to the file's size.
     pub fn new(found: &Health, fragment_bytes: u64) -> Self {
         let mut sources = found.fragments(found.sources(DATA));
-        let mut journal: Journal = found.journal().cloned().unwrap_or_default();
+        let mut journal = found.journal().cloned().unwrap_or_default();
         journal.remove_torn(&found.beyond_end());
         Self {
             size: found.size(),

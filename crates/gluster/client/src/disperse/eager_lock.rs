@@ -14,10 +14,8 @@ use gluster_format::fop::LockKind;
 use parking_lot::Mutex;
 
 use super::DisperseSet;
-use super::brick_lock::BrickLock;
 use super::claims::{Claim, Claims, EVERYTHING};
 use super::contents::Contents;
-use super::fragment::Fragment;
 use super::health::Health;
 use super::transaction::Transaction;
 use crate::Errno;
@@ -82,7 +80,7 @@ impl Drop for Joined {
 
 impl Drop for EagerLock {
     fn drop(&mut self) {
-        let all: &mut BTreeMap<Gfid, Weak<Self>> = &mut self.set.eager_locks.0.lock();
+        let all = &mut self.set.eager_locks.0.lock();
         if all.get(&self.gfid).is_some_and(|listed| listed.strong_count() == 0) {
             all.remove(&self.gfid);
         }
@@ -92,7 +90,7 @@ impl Drop for EagerLock {
 impl EagerLock {
     /// Ends the transaction once the operations that have begun are done.
     async fn end(&self) {
-        let _claim: Claim = self.claims.acquire(EVERYTHING, true).await;
+        let _claim = self.claims.acquire(EVERYTHING, true).await;
         let mut current = self.current.lock().await;
         self.is_ending.store(false, Relaxed);
         if let Some(transaction) = current.take() {
@@ -103,7 +101,7 @@ impl EagerLock {
 
     fn end_soon(self: &Arc<Self>) {
         if !self.is_ending.swap(true, Relaxed) {
-            let lock: Arc<Self> = Arc::clone(self);
+            let lock = Arc::clone(self);
             self.set.transport.spawn(Box::pin(async move { lock.end().await }));
         }
     }
@@ -114,7 +112,7 @@ impl EagerLock {
         while self.set.transport.sleep(tick).await.is_ok()
             && let Some(transaction) = transaction.upgrade()
         {
-            let is_wanted: bool = self.was_used.swap(false, Relaxed) && {
+            let is_wanted = self.was_used.swap(false, Relaxed) && {
                 let first: BrickSet = transaction.lock().holders().iter().take(1).collect();
                 let target = self.set.target(self.gfid);
                 let found = self.set.inspect(transaction.connected(), first, &target).await;
@@ -133,10 +131,10 @@ impl DisperseSet {
     }
 
     fn eager_lock_or_new(self: &Arc<Self>, gfid: Gfid) -> Arc<EagerLock> {
-        let all: &mut BTreeMap<Gfid, Weak<EagerLock>> = &mut self.eager_locks.0.lock();
+        let all = &mut self.eager_locks.0.lock();
         all.get(&gfid).and_then(Weak::upgrade).unwrap_or_else(|| {
             let (claims, current, wants_exclusive, was_used, is_ending, is_held) = Default::default();
-            let set: Arc<Self> = Arc::clone(self);
+            let set = Arc::clone(self);
             let lock = Arc::new(EagerLock {
                 set,
                 gfid,
@@ -160,12 +158,12 @@ impl DisperseSet {
         range: Range<u64>,
         access: Access,
     ) -> Result<Joined, Errno> {
-        let lock: Arc<EagerLock> = self.eager_lock_or_new(gfid);
+        let lock = self.eager_lock_or_new(gfid);
         loop {
             lock.wants_exclusive.fetch_or(access != Access::Read, Relaxed);
-            let claim: Claim = lock.claims.acquire(range.clone(), access == Access::Write).await;
+            let claim = lock.claims.acquire(range.clone(), access == Access::Write).await;
             let mut current = lock.current.lock().await;
-            let transaction: Arc<Transaction> = match &*current {
+            let transaction = match &*current {
                 Some(transaction) if self.is_usable(transaction, access) => Arc::clone(transaction),
                 Some(_) => {
                     drop((current, claim));
@@ -173,10 +171,8 @@ impl DisperseSet {
                     continue;
                 }
                 None => {
-                    let is_exclusive: bool =
-                        lock.wants_exclusive.swap(false, Relaxed) || access != Access::Read;
-                    let transaction: Arc<Transaction> =
-                        Arc::new(Box::pin(self.begin(gfid, is_exclusive)).await?);
+                    let is_exclusive = lock.wants_exclusive.swap(false, Relaxed) || access != Access::Read;
+                    let transaction = Arc::new(Box::pin(self.begin(gfid, is_exclusive)).await?);
                     self.keep(&lock, &transaction);
                     Arc::clone(current.insert(transaction))
                 }
@@ -187,9 +183,9 @@ impl DisperseSet {
     }
 
     fn is_usable(&self, transaction: &Transaction, access: Access) -> bool {
-        let is_hampered: bool =
+        let is_hampered =
             transaction.good().len() < self.options.quorum() || !transaction.contents().undecided.is_empty();
-        let may_improve: bool = is_hampered && transaction.connected().epoch != self.transport.epoch();
+        let may_improve = is_hampered && transaction.connected().epoch != self.transport.epoch();
         !transaction.is_broken() && !may_improve && (access == Access::Read || transaction.is_exclusive())
     }
 
@@ -197,8 +193,8 @@ impl DisperseSet {
     fn keep(&self, lock: &Arc<EagerLock>, transaction: &Arc<Transaction>) {
         lock.is_held.store(true, Relaxed);
         // A client that queued before this one was granted the lock causes no notice.
-        let is_contended: bool = transaction.is_exclusive() || transaction.lock().had_to_wait();
-        let timeout: Duration = self.options.lock_timeout(transaction.found().is_file());
+        let is_contended = transaction.is_exclusive() || transaction.lock().had_to_wait();
+        let timeout = self.options.lock_timeout(transaction.found().is_file());
         if is_contended && transaction.found().locks() > 1 {
             lock.end_soon();
         }
@@ -210,16 +206,15 @@ impl DisperseSet {
     /// Locks an inode, and finishes what an earlier transaction has left half done.
     async fn begin(&self, gfid: Gfid, mut is_exclusive: bool) -> Result<Transaction, Errno> {
         for _ in 0..RECOVERIES_MAX {
-            let kind: LockKind = if is_exclusive { LockKind::Write } else { LockKind::Read };
-            let lock: BrickLock = self.lock(self.whole_inode(gfid, &self.name, 0), kind, true).await?;
-            let mut fragments: Vec<Result<Fragment, Errno>> =
-                self.inspect(lock.connected(), lock.holders(), &self.target(gfid)).await;
+            let kind = if is_exclusive { LockKind::Write } else { LockKind::Read };
+            let lock = self.lock(self.whole_inode(gfid, &self.name, 0), kind, true).await?;
+            let mut fragments = self.inspect(lock.connected(), lock.holders(), &self.target(gfid)).await;
             lock.absent().iter().for_each(|brick| fragments[brick] = Err(Errno::STALE));
-            let found: Health = Health::new(fragments, self.data_bricks());
-            let contents: Contents = Contents::new(&found, self.fragment_bytes(found.size()));
-            let transaction: Transaction = Transaction::new(lock, is_exclusive, found, contents);
-            let found: &Health = transaction.found();
-            let is_ready: Result<bool, Errno> = match found.needs_recovery() {
+            let found = Health::new(fragments, self.data_bricks());
+            let contents = Contents::new(&found, self.fragment_bytes(found.size()));
+            let transaction = Transaction::new(lock, is_exclusive, found, contents);
+            let found = transaction.found();
+            let is_ready = match found.needs_recovery() {
                 _ if found.absent().len() > self.redundancy() => Err(Errno::STALE),
                 true if is_exclusive => self.recover(&transaction).await,
                 needs_recovery => Ok(!needs_recovery),

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Create, Created, Reply, Request};
-use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
@@ -15,7 +14,7 @@ use super::claims::{CONTENTS, EVERYTHING};
 use super::eager_lock::{Access, Joined};
 use super::fragment::{self, CONFIG, DATA, SIZE, VERSION, counters};
 use super::lookup::attributes_in;
-use super::open_files::{OpenFile, brick_flags};
+use super::open_files::brick_flags;
 use super::transaction::{Change, Transaction};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -73,9 +72,9 @@ impl DisperseSet {
         request: &Request<'_>,
         key: fn(&RawReply) -> Result<Gfid, Errno>,
     ) -> Result<Outcome, Errno> {
-        let connection: Option<u32> = self.connection();
+        let connection = self.connection();
         let parents: Vec<Gfid> = names.iter().map(|(parent, _)| *parent).collect();
-        let mut joined: Directories = self.join_directories(&parents, removed).await?;
+        let mut joined = self.join_directories(&parents, removed).await?;
         if joined.parents.iter().any(|transaction| transaction.found().is_dirty(DATA)) {
             // A change on top of an interrupted one could have a different outcome on each brick.
             drop(joined);
@@ -109,8 +108,8 @@ impl DisperseSet {
         directories: &[Gfid],
         (parent, name): (Gfid, &[u8]),
     ) -> Result<Directories, Errno> {
-        let position: usize = joined.parents.iter().position(|it| it.gfid() == parent).unwrap_or_default();
-        let mut examined: BrickSet = BrickSet::NONE;
+        let position = joined.parents.iter().position(|it| it.gfid() == parent).unwrap_or_default();
+        let mut examined = BrickSet::NONE;
         while let Some(missed) = self.find_missed_links(&joined.parents[position], name).await?
             && !missed.lacking.difference(examined).is_empty()
         {
@@ -128,10 +127,10 @@ impl DisperseSet {
         removed: Option<Gfid>,
     ) -> Result<Directories, Errno> {
         let all: BTreeSet<Gfid> = parents.iter().copied().chain(removed).collect();
-        let mut joined: Directories = Directories::default();
+        let mut joined = Directories::default();
         for directory in all.into_iter().rev() {
             if parents.contains(&directory) {
-                let transaction: Joined = self.join(directory, CONTENTS, Access::Write).await?;
+                let transaction = self.join(directory, CONTENTS, Access::Write).await?;
                 self.require_readable(&transaction).await?;
                 joined.parents.push(transaction);
             } else {
@@ -143,14 +142,13 @@ impl DisperseSet {
 
     /// Puts the file's size into a reply for a name that may be new for an old file.
     async fn with_size(self: &Arc<Self>, reply: RawReply) -> Result<RawReply, Errno> {
-        let attributes: Iatt = attributes_in(&reply)?;
+        let attributes = attributes_in(&reply)?;
         if kind(attributes.mode) != FILE || attributes.size == 0 {
             return Ok(reply);
         }
-        let described: Result<RawReply, Errno> =
-            self.stat(&Caller::default(), attributes.gfid, &Dict::ABSENT).await;
+        let described = self.stat(&Caller::default(), attributes.gfid, &Dict::ABSENT).await;
         // The name exists whatever has happened to the file since.
-        let rounded: u64 = attributes.size.saturating_mul(self.data_bricks() as u64);
+        let rounded = attributes.size.saturating_mul(self.data_bricks() as u64);
         self.present(&reply, described.and_then(|it| attributes_in(&it)).map_or(rounded, |it| it.size))
     }
 
@@ -160,7 +158,7 @@ impl DisperseSet {
         caller: &Caller<'_>,
         original: &Request<'_>,
     ) -> Result<RawReply, Errno> {
-        let mut request: Request<'_> = original.clone();
+        let mut request = original.clone();
         let mut removed: Option<Gfid> = None;
         match &mut request {
             // mknod(2) takes type 0 for a regular file.
@@ -187,12 +185,12 @@ impl DisperseSet {
         {
             Box::pin(self.agree_on_mode(it.parent, &it.name)).await?;
         }
-        let is_removal: bool = matches!(original, Request::Unlink(_) | Request::RmDir(_));
+        let is_removal = matches!(original, Request::Unlink(_) | Request::RmDir(_));
         let key: fn(&RawReply) -> Result<Gfid, Errno> =
             if is_removal { |_| Ok(Gfid::default()) } else { gfid_in };
         let Outcome { answers, agreed, .. } =
             self.change_names(caller, &names, removed, &request, key).await?;
-        let reply: RawReply = answers.take(agreed?)?;
+        let reply = answers.take(agreed?)?;
         let Request::Link(link) = original else { return Ok(reply) };
         if agreed? != self.all() {
             Box::pin(self.spread_link(link, agreed?)).await?;
@@ -205,8 +203,8 @@ impl DisperseSet {
         caller: &Caller<'_>,
         create: &Create<'_>,
     ) -> Result<RawReply, Errno> {
-        let connection: Option<u32> = self.connection();
-        let mut request: Create<'_> = Create { flags: brick_flags(create.flags), ..create.clone() };
+        let connection = self.connection();
+        let mut request = Create { flags: brick_flags(create.flags), ..create.clone() };
         self.add_initial_state(&mut request.xdata, true, [0; 2]);
         let Outcome { answers, agreed, connected } = self
             .change_names(caller, &[(create.parent, &create.name)], None, &Request::Create(request), gfid_in)
@@ -218,10 +216,10 @@ impl DisperseSet {
             drop(self.new_file((reply.body.attributes.gfid, 0), &connected, [(brick, reply.body.fd as i64)]));
         }
         let Some((_, mut reply)) = opened.first().cloned() else { return answers.take(agreed?) };
-        let gfid: Gfid = reply.body.attributes.gfid;
+        let gfid = reply.body.attributes.gfid;
         let fds = opened.iter().map(|(brick, reply)| (*brick, reply.body.fd as i64));
-        let file: OpenFile = self.new_file((gfid, create.flags), &connected, fds);
-        let fd: i64 = self.register(file, connection)?;
+        let file = self.new_file((gfid, create.flags), &connected, fds);
+        let fd = self.register(file, connection)?;
         if reply.body.attributes.size != 0 {
             self.truncate_if_asked(caller, gfid, fd, create.flags).await?;
         }

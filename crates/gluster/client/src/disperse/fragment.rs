@@ -66,8 +66,8 @@ impl Fragment {
     pub fn read(attributes: Iatt, xdata: &Dict<'_>, code: &Code, bricks: usize) -> Self {
         let mut damage: Option<&'static str> = None;
         let mut pair = |key: &'static str, lengths: &[usize]| -> Option<[u64; 2]> {
-            let bytes: &[u8] = xdata.get(key)?.as_bytes().unwrap_or_default();
-            let words: &[[u8; 8]] = bytes.as_chunks().0;
+            let bytes = xdata.get(key)?.as_bytes().unwrap_or_default();
+            let words = bytes.as_chunks().0;
             if !lengths.contains(&bytes.len()) {
                 damage = Some(key);
                 return None;
@@ -77,11 +77,11 @@ impl Fragment {
         };
         let (version, dirty): (Option<[u64; 2]>, Option<[u64; 2]>) =
             (pair(VERSION, &[8, 16]), pair(DIRTY, &[8, 16]));
-        let [size, stored_config]: [u64; 2] = [SIZE, CONFIG].map(|key| pair(key, &[8]).map_or(0, |it| it[0]));
-        let stored: Option<&[u8]> = xdata.get(JOURNAL).and_then(Value::as_bytes);
-        let journal: Option<Journal> = stored.and_then(|bytes| Journal::decode(bytes, bricks));
-        let is_file: bool = kind(attributes.mode) == FILE;
-        let checks: [(&'static str, bool); 3] = [
+        let [size, stored_config] = [SIZE, CONFIG].map(|key| pair(key, &[8]).map_or(0, |it| it[0]));
+        let stored = xdata.get(JOURNAL).and_then(Value::as_bytes);
+        let journal = stored.and_then(|bytes| Journal::decode(bytes, bricks));
+        let is_file = kind(attributes.mode) == FILE;
+        let checks = [
             (CONFIG, is_file && stored_config != config(code, bricks)),
             (SIZE, size > i64::MAX as u64),
             (JOURNAL, stored.is_some() && journal.is_none()),

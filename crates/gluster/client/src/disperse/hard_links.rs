@@ -12,12 +12,10 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
-use super::answers::Answers;
 use super::claims::ATTRIBUTES;
-use super::eager_lock::{Access, Joined};
+use super::eager_lock::Access;
 use super::fragment::DATA;
 use super::names::HealedName;
-use super::ruling::Entries;
 use super::transaction::Transaction;
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -41,7 +39,7 @@ impl DisperseSet {
         directory: &Transaction,
         name: &[u8],
     ) -> Result<Option<MissedLinks>, Errno> {
-        let entries: Box<Entries> = self.entries(directory, name).await?;
+        let entries = self.entries(directory, name).await?;
         let files = || {
             let named = entries.iter().filter_map(|(brick, entry)| Some((*brick, entry.as_ref().ok()?)));
             named.filter(|(_, it)| kind(it.mode) != DIRECTORY)
@@ -61,8 +59,8 @@ impl DisperseSet {
     /// The names that any brick records for a file.
     pub async fn recorded_names(&self, gfid: Gfid) -> BTreeSet<Dentry> {
         let xdata: Dict<'_> = Dict::from_iter([(format!("{GFID2PATH}*").into_bytes(), Value::Uint(0))]);
-        let request: Request<'_> = Request::Lookup(Lookup { gfid, xdata, ..Lookup::default() });
-        let answers: Answers = self.ask_all(&Caller::default(), gfid, &request).await;
+        let request = Request::Lookup(Lookup { gfid, xdata, ..Lookup::default() });
+        let answers = self.ask_all(&Caller::default(), gfid, &request).await;
         let replies: Vec<(usize, Reply<'_, Attributes>)> = answers.decoded();
         let xattrs = replies.iter().flat_map(|(_, reply)| &reply.xdata.pairs);
         let records = xattrs.filter(|(key, _)| key.starts_with(GFID2PATH.as_bytes()));
@@ -86,12 +84,12 @@ impl DisperseSet {
         missed: &MissedLinks,
         removed: (Gfid, &[u8]),
     ) -> Result<(), Errno> {
-        let mut lacking: BrickSet = BrickSet::NONE;
+        let mut lacking = BrickSet::NONE;
         for (parent, name) in self.recorded_names(missed.gfid).await {
             if (parent, &name[..]) == removed {
                 continue;
             }
-            let epoch: u64 = self.transport.epoch();
+            let epoch = self.transport.epoch();
             lacking = match self.heal_link(parent, &name).await {
                 Ok(healed) if healed.inode == Some(missed.gfid) => missed.lacking.difference(healed.settled),
                 // A stale brick may have kept the name.
@@ -127,8 +125,8 @@ impl DisperseSet {
     /// Fails with ENOTCONN unless `bricks` have enough good fragments of a file to decode.
     async fn require_fragments_on(self: &Arc<Self>, gfid: Gfid, bricks: BrickSet) -> Result<(), Errno> {
         self.end_transaction(gfid).await;
-        let file: Joined = self.join(gfid, ATTRIBUTES, Access::Read).await?;
-        let kept: BrickSet = file.found().sources(DATA).intersection(bricks);
+        let file = self.join(gfid, ATTRIBUTES, Access::Read).await?;
+        let kept = file.found().sources(DATA).intersection(bricks);
         if kept.len() < self.data_bricks() { Err(Errno::NOTCONN) } else { Ok(()) }
     }
 }

@@ -25,7 +25,6 @@ use super::eager_lock::{Access, Joined};
 use super::fragment::{self, CONFIG, DATA, DIRTY, METADATA, SIZE, VERSION, counters};
 use super::health::Health;
 use super::journal::JOURNAL;
-use super::metadata::BrickCopy;
 use super::sink_entries::is_parked;
 use super::target::Target;
 use super::transaction::{Transaction, flush_version, flushed};
@@ -91,8 +90,8 @@ impl DisperseSet {
         inode: &Health,
         has_data: bool,
     ) -> Result<(), Errno> {
-        let is_first: bool = inode.select(|it| it.dirty != [0; 2]).is_empty();
-        let xdata: Dict<'static> = if is_first { flushed() } else { Dict::ABSENT };
+        let is_first = inode.select(|it| it.dirty != [0; 2]).is_empty();
+        let xdata = if is_first { flushed() } else { Dict::ABSENT };
         self.add_dirty_with(gfid, inode.present(), |_| [has_data.into(), 1], &xdata)
             .await
             .require(1)
@@ -102,7 +101,7 @@ impl DisperseSet {
     /// Joins a transaction that has changed nothing, so that its findings are the bricks' present state.
     async fn join_unchanged(self: &Arc<Self>, gfid: Gfid) -> Result<Joined, Errno> {
         loop {
-            let transaction: Joined = self.join(gfid, EVERYTHING, Access::Write).await?;
+            let transaction = self.join(gfid, EVERYTHING, Access::Write).await?;
             if !transaction.has_marked(METADATA) {
                 return Ok(transaction);
             }
@@ -113,7 +112,7 @@ impl DisperseSet {
 
     /// Whether all bricks are up to date, and at most one transaction is open and still running.
     fn is_in_order(&self, inode: &Health) -> bool {
-        let is_running: bool = inode.locks() > 0;
+        let is_running = inode.locks() > 0;
         let in_step = inode.select(|it| {
             it.damage.is_none()
                 && it.version == inode.version()
@@ -127,15 +126,15 @@ impl DisperseSet {
     /// Whether an inode needs healing, given a survey. A busy inode's bricks differ for a moment with every change,
     /// so they are then compared under its lock.
     async fn needs_healing(self: &Arc<Self>, gfid: Gfid, inode: &Health) -> bool {
-        let is_abandoned: bool = inode.locks() == 0 && !inode.select(|it| it.dirty != [0; 2]).is_empty();
+        let is_abandoned = inode.locks() == 0 && !inode.select(|it| it.dirty != [0; 2]).is_empty();
         if self.is_in_order(inode) {
             return false;
         }
         if is_abandoned || inode.present() != self.all() || !inode.healing().is_empty() {
             return true;
         }
-        let is_clean: bool = self.join(gfid, ATTRIBUTES, Access::Read).await.is_ok_and(|transaction| {
-            let found: &Health = transaction.found();
+        let is_clean = self.join(gfid, ATTRIBUTES, Access::Read).await.is_ok_and(|transaction| {
+            let found = transaction.found();
             found.good() == self.all()
                 && found.select(|it| it.dirty != [0; 2] || it.journal.is_some()).is_empty()
         });
@@ -145,8 +144,8 @@ impl DisperseSet {
 
     /// Whether the bricks' metadata differs, as it can without a mark after a power cut.
     async fn differs_in_metadata(self: &Arc<Self>, gfid: Gfid) -> Result<bool, Errno> {
-        let transaction: Joined = self.join(gfid, ATTRIBUTES, Access::Read).await?;
-        let copies: Vec<(usize, BrickCopy)> = self.copies(&transaction, transaction.good()).await;
+        let transaction = self.join(gfid, ATTRIBUTES, Access::Read).await?;
+        let copies = self.copies(&transaction, transaction.good()).await;
         drop(transaction);
         self.end_transaction(gfid).await;
         Ok(copies.iter().any(|(_, copy)| copy.0 != copies[0].1.0))
@@ -154,7 +153,7 @@ impl DisperseSet {
 
     /// Heals an inode. With `is_thorough`, its metadata and entries are compared even if it is in order.
     async fn heal(self: &Arc<Self>, gfid: Gfid, is_thorough: bool) -> Result<Outcome, Errno> {
-        let mut inode: Health = self.survey(gfid).await;
+        let mut inode = self.survey(gfid).await;
         if !inode.absent().is_empty() && !inode.present().is_empty() {
             self.heal_path(gfid).await?;
             inode = self.survey(gfid).await;
@@ -176,12 +175,12 @@ impl DisperseSet {
             }
             return Ok(Outcome::Skipped);
         }
-        let domain: String = format!("{}:self-heal", self.name);
-        let lock: BrickLock = match self.lock_for_healing(gfid, &domain).await {
+        let domain = format!("{}:self-heal", self.name);
+        let lock = match self.lock_for_healing(gfid, &domain).await {
             Err(Errno::AGAIN) => return Ok(Outcome::Busy),
             lock => lock?,
         };
-        let outcome: Result<Outcome, Errno> = self.heal_exclusively(gfid, &lock).await;
+        let outcome = self.heal_exclusively(gfid, &lock).await;
         self.end_transaction(gfid).await;
         self.unlock(&lock).await;
         outcome
@@ -201,26 +200,25 @@ impl DisperseSet {
     }
 
     async fn heal_exclusively(self: &Arc<Self>, gfid: Gfid, heal_lock: &BrickLock) -> Result<Outcome, Errno> {
-        let transaction: Joined = self.join_unchanged(gfid).await?;
-        let (found, mut dirty): (&Health, Vec<[u64; 2]>) =
-            (transaction.found(), vec![[0; 2]; self.numbers.len()]);
+        let transaction = self.join_unchanged(gfid).await?;
+        let (found, mut dirty) = (transaction.found(), vec![[0; 2]; self.numbers.len()]);
         found.fragments(self.all()).for_each(|(brick, it)| dirty[brick] = it.dirty);
-        let (kind, was_in_order): (u32, bool) =
+        let (kind, was_in_order) =
             (found.kind(), found.good() == self.all() && dirty.iter().all(|it| *it == [0; 2]));
-        let has_damage: bool = !found.select(|it| it.damage.is_some()).is_empty();
+        let has_damage = !found.select(|it| it.damage.is_some()).is_empty();
         self.reset_damaged(&transaction).await?;
         drop(transaction);
         if has_damage {
             self.end_transaction(gfid).await;
         }
         self.heal_metadata(gfid).await?;
-        let copied_bytes: u64 = match kind {
+        let copied_bytes = match kind {
             FILE => Box::pin(self.heal_data(gfid, heal_lock)).await?,
             DIRECTORY => Box::pin(self.heal_entries(gfid)).await.map(|()| 0)?,
             _ => self.heal_special(gfid).await.map(|()| 0)?,
         };
-        let transaction: Joined = self.join_unchanged(gfid).await?;
-        let found: &Health = transaction.found();
+        let transaction = self.join_unchanged(gfid).await?;
+        let found = transaction.found();
         if !transaction.contents().journal.torn().is_empty() {
             return Err(Errno::IO);
         }
@@ -235,8 +233,7 @@ impl DisperseSet {
         Box::pin(self.trim_keeping_times(&transaction)).await?;
         if transaction.good() == self.all() {
             let subtracted = |brick: usize| {
-                let now: [u64; 2] =
-                    found.fragments(BrickSet::one(brick)).next().map_or([0; 2], |(_, it)| it.dirty);
+                let now = found.fragments(BrickSet::one(brick)).next().map_or([0; 2], |(_, it)| it.dirty);
                 [DATA, METADATA].map(|counter| dirty[brick][counter].min(now[counter]).wrapping_neg())
             };
             transaction.note_healed();
@@ -247,7 +244,7 @@ impl DisperseSet {
 
     /// Cutting the fragments changes their mtime, although the file's contents stay the same.
     async fn trim_keeping_times(&self, transaction: &Transaction) -> Result<(), Errno> {
-        let is_cut: bool = transaction.contents().has_long_fragment;
+        let is_cut = transaction.contents().has_long_fragment;
         self.trim(transaction).await?;
         let fragments = transaction.found().fragments(transaction.good()).filter(|_| is_cut);
         if let Some((_, shortest)) = fragments.min_by_key(|(_, it)| it.attributes.size) {
@@ -282,15 +279,14 @@ impl DisperseSet {
 
     /// Turns the bricks with invalid xattrs into ordinary sinks, if enough others are good.
     async fn reset_damaged(self: &Arc<Self>, transaction: &Transaction) -> Result<(), Errno> {
-        let found: &Health = transaction.found();
+        let found = transaction.found();
         if found.sources(DATA).is_empty() || found.sources(METADATA).is_empty() {
             self.require_readable(transaction).await?;
         }
         for (brick, fragment) in found.fragments(found.select(|it| it.damage.is_some())) {
-            let what: String =
-                format!("brick {brick} has an invalid {}", fragment.damage.unwrap_or_default());
+            let what = format!("brick {brick} has an invalid {}", fragment.damage.unwrap_or_default());
             self.report(transaction.gfid(), found.sources(DATA), &what).await;
-            let outdated: [u64; 2] = found.version().map(|current| version::outdated(current, brick));
+            let outdated = found.version().map(|current| version::outdated(current, brick));
             self.set_counters(transaction, brick, VERSION, &outdated).await?;
             self.set_counters(transaction, brick, DIRTY, &[0; 2]).await?;
             self.heal_brick(transaction, brick, |target, number| {
@@ -299,7 +295,7 @@ impl DisperseSet {
             .await?;
             if fragment.is_file() {
                 self.set_counters(transaction, brick, SIZE, &[0]).await?;
-                let config: u64 = fragment::config(self.code(), self.numbers.len());
+                let config = fragment::config(self.code(), self.numbers.len());
                 self.set_counters(transaction, brick, CONFIG, &[config]).await?;
             }
         }
@@ -307,19 +303,19 @@ impl DisperseSet {
     }
 
     pub(super) async fn heal_metadata(self: &Arc<Self>, gfid: Gfid) -> Result<(), Errno> {
-        let mut transaction: Joined = self.join_unchanged(gfid).await?;
-        let is_usable: bool = transaction.good().len() >= self.data_bricks();
+        let mut transaction = self.join_unchanged(gfid).await?;
+        let is_usable = transaction.good().len() >= self.data_bricks();
         if is_usable && self.reconcile(&transaction).await? {
             drop(transaction);
             transaction = self.join_unchanged(gfid).await?;
         }
-        let found: &Health = transaction.found();
-        let sinks: BrickSet = found.present().difference(found.sources(METADATA));
+        let found = transaction.found();
+        let sinks = found.present().difference(found.sources(METADATA));
         if sinks.is_empty() {
             return Ok(());
         }
-        let sources: Vec<(usize, BrickCopy)> = self.copies(&transaction, found.sources(METADATA)).await;
-        let wanted: &BrickCopy = self.prevailing(&sources)?;
+        let sources = self.copies(&transaction, found.sources(METADATA)).await;
+        let wanted = self.prevailing(&sources)?;
         for (source, (own, _)) in &sources {
             if !is_usable && *own != wanted.0 {
                 self.copy_metadata(&transaction, *source, own, wanted).await?;
@@ -328,8 +324,8 @@ impl DisperseSet {
         for (sink, (own, _)) in self.copies(&transaction, sinks).await {
             let Some((_, fragment)) = found.fragments(BrickSet::one(sink)).next() else { continue };
             // A stored zero would pass for the start of an interrupted version step.
-            let is_stale: bool = !found.sources(DATA).contains(sink) && fragment.version[DATA] == 0;
-            let data: u64 = if is_stale {
+            let is_stale = !found.sources(DATA).contains(sink) && fragment.version[DATA] == 0;
+            let data = if is_stale {
                 version::outdated(found.version()[DATA], sink)
             } else {
                 fragment.version[DATA]
@@ -348,9 +344,8 @@ impl DisperseSet {
         if sinks.is_empty() {
             return Ok(());
         }
-        let sources: Vec<(usize, BrickCopy)> =
-            self.copies(transaction, transaction.require(self.data_bricks())?).await;
-        let wanted: &BrickCopy = self.prevailing(&sources)?;
+        let sources = self.copies(transaction, transaction.require(self.data_bricks())?).await;
+        let wanted = self.prevailing(&sources)?;
         for (sink, (own, _)) in self.copies(transaction, sinks).await {
             self.copy_metadata(transaction, sink, &own, wanted).await?;
             self.store_version(transaction, sink, transaction.found().version()).await?;
@@ -360,7 +355,7 @@ impl DisperseSet {
 
     /// Heals a symbolic link, FIFO, socket or device, which got its contents when it was created.
     async fn heal_special(self: &Arc<Self>, gfid: Gfid) -> Result<(), Errno> {
-        let transaction: Joined = self.join_unchanged(gfid).await?;
+        let transaction = self.join_unchanged(gfid).await?;
         self.promote(
             &transaction,
             transaction.found().present().difference(transaction.found().sources(DATA)),
@@ -373,13 +368,12 @@ impl DisperseSet {
 
     /// Heals the names that lead to an inode, from the highest directory that some brick lacks downwards.
     pub(super) async fn heal_path(self: &Arc<Self>, gfid: Gfid) -> Result<(), Errno> {
-        let (mut names, mut inode): (Vec<Dentry>, Gfid) = (Vec::new(), gfid);
-        let mut health: Health = self.survey(inode).await;
+        let (mut names, mut inode) = (Vec::new(), gfid);
+        let mut health = self.survey(inode).await;
         while names.len() < DEPTH_MAX {
             let mut located: Vec<Dentry> = Vec::new();
             for holder in health.present().iter() {
-                let entry: Option<Dentry> =
-                    self.healer(holder).locate(inode, |(_, name)| is_parked(name)).await;
+                let entry = self.healer(holder).locate(inode, |(_, name)| is_parked(name)).await;
                 located.extend(entry.filter(|entry| !located.contains(entry)));
             }
             let Some((parent, _)) = located.iter().min_by_key(|(_, name)| is_parked(name)) else { break };

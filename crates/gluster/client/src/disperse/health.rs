@@ -66,26 +66,25 @@ impl Health {
         data_bricks: usize,
         among: BrickSet,
     ) -> Option<(u64, BrickSet)> {
-        let bricks: usize = self.fragments.len();
-        let candidates: BrickSet =
-            self.select(|it| it.damage.is_none() && it.version[counter] & HEALING == 0);
+        let bricks = self.fragments.len();
+        let candidates = self.select(|it| it.damage.is_none() && it.version[counter] & HEALING == 0);
         let versions = groups(self.fragments(candidates).map(|(brick, it)| (brick, it.version[counter])));
         let complete_step = |&(stepped, group): &(u64, BrickSet)| {
             // Nothing is acknowledged under a version until all its members have it. A member that has not
             // taken the step therefore has the same contents.
-            let members: BrickSet = version::members(bricks, stepped)?;
+            let members = version::members(bricks, stepped)?;
             let is_origin = |version: u64| version::next(bricks, version, members) == stepped;
             // A power cut may have undone the first step, which is not flushed.
-            let first: u64 = version::next(bricks, 0, BrickSet::first(bricks));
+            let first = version::next(bricks, 0, BrickSet::first(bricks));
             // A migration flushes a link file before it turns it into a data file. Beside an unchanged link file, a
             // data file is therefore what a brick has kept of the file before it migrated away.
-            let is_data_file: bool = self.fragments(group).all(|(_, it)| !is_link(&it.attributes));
+            let is_data_file = self.fragments(group).all(|(_, it)| !is_link(&it.attributes));
             let is_behind = |it: &Fragment| {
                 it.has_version
                     && !(is_data_file && it.version == [0; 2] && is_link(&it.attributes))
                     && (is_origin(it.version[counter]) || it.version[counter] == 0 && is_origin(first))
             };
-            let behind: BrickSet = self.select(is_behind).intersection(members).intersection(candidates);
+            let behind = self.select(is_behind).intersection(members).intersection(candidates);
             // The members took the step from one version.
             let origins = versions.iter().filter(|(_, it)| !it.intersection(behind).is_empty());
             let origins: BTreeSet<u64> = origins.map(|(it, _)| if *it == 0 { first } else { *it }).collect();
@@ -98,7 +97,7 @@ impl Health {
     /// The highest version, and enough bricks with the highest ones. Entries and attributes are healed by majority,
     /// which needs no agreement on the version if every brick votes. A file's contents are not.
     fn latest_versions(&self, counter: usize, data_bricks: usize) -> Option<(u64, BrickSet)> {
-        let voters: BrickSet = self.select(|it| it.damage.is_none() && it.has_version);
+        let voters = self.select(|it| it.damage.is_none() && it.has_version);
         if voters.len() < self.fragments.len() || counter == DATA && self.is_file() {
             return None;
         }
@@ -115,9 +114,8 @@ impl Health {
     /// The bricks with the latest metadata, however few they are. Fails with ENOTCONN if two steps of one generation
     /// compete, and only an unreachable brick can tell which was completed.
     pub fn latest_in_metadata(&self) -> Result<BrickSet, Errno> {
-        let (bricks, sources): (usize, BrickSet) = (self.fragments.len(), self.sources[METADATA]);
-        let candidates: BrickSet =
-            if sources.is_empty() { self.select(|it| it.damage.is_none()) } else { sources };
+        let (bricks, sources) = (self.fragments.len(), self.sources[METADATA]);
+        let candidates = if sources.is_empty() { self.select(|it| it.damage.is_none()) } else { sources };
         let versions = || self.fragments(candidates).map(|(_, it)| it.version[METADATA]);
         let Some(highest) = versions().max() else { return Ok(self.present()) };
         let is_rival = |other: u64| {
@@ -134,32 +132,32 @@ impl Health {
     /// The size that the fragment with the highest data version records, unless that is zero.
     pub fn latest_size(&self) -> Option<u64> {
         let intact = self.fragments(self.select(|it| it.damage.is_none()));
-        let (_, size): (u64, u64) = intact.map(|(_, it)| (it.version[DATA] & !HEALING, it.size)).max()?;
+        let (_, size) = intact.map(|(_, it)| (it.version[DATA] & !HEALING, it.size)).max()?;
         (size > 0).then_some(size)
     }
 
     /// Whether a brick is stale although no mark or lock shows a change, as after a power cut. Versions do not show
     /// that it `differs_otherwise`.
     pub fn is_stale_unmarked(&self, differs_otherwise: bool) -> bool {
-        let is_quiet: bool = self.select(|it| it.locks > 0 || it.dirty != [0; 2]).is_empty();
+        let is_quiet = self.select(|it| it.locks > 0 || it.dirty != [0; 2]).is_empty();
         is_quiet && !self.good().is_empty() && (differs_otherwise || self.good() != self.present())
     }
 
     /// Narrows the bricks of the current data version to those with the file's size and whole fragments. Also
     /// returns the unbacked stripes.
     fn agree_on_size(&self, data_bricks: usize) -> Option<(u64, BrickSet, Range<u64>)> {
-        let current: BrickSet = self.sources[DATA];
-        let stripe_bytes: u64 = (data_bricks * CHUNK_BYTES) as u64;
-        let sizes: Vec<(u64, BrickSet)> = groups(self.fragments(current).map(|(brick, it)| (brick, it.size)));
+        let current = self.sources[DATA];
+        let stripe_bytes = (data_bricks * CHUNK_BYTES) as u64;
+        let sizes = groups(self.fragments(current).map(|(brick, it)| (brick, it.size)));
         // A power cut can undo a whole transaction, with its dirty mark, on some bricks. Unlike a damaged
         // xattr, that leaves no fragment longer than its size says.
         let is_plausible =
             |it: &Fragment| it.attributes.size.div_ceil(CHUNK_BYTES as u64) <= it.size.div_ceil(stripe_bytes);
-        let is_half_undone: bool = sizes.first()?.1.len() < data_bricks
+        let is_half_undone = sizes.first()?.1.len() < data_bricks
             && self.possibly_current().is_empty()
             && self.fragments(current).all(|(_, it)| is_plausible(it));
-        let is_dirty: bool = is_half_undone || self.fragments(current).any(|(_, it)| it.dirty[DATA] != 0);
-        let (mut size, group): (u64, BrickSet) = match *sizes.first()? {
+        let is_dirty = is_half_undone || self.fragments(current).any(|(_, it)| it.dirty[DATA] != 0);
+        let (mut size, group) = match *sizes.first()? {
             (size, group) if group.len() >= data_bricks => (size, group),
             // A change of the size was interrupted. Data is written before the size rises, and cut off after it
             // falls, so the larger size is backed by data.
@@ -170,23 +168,23 @@ impl Health {
             self.fragments(group).map(|(_, it)| it.attributes.size / CHUNK_BYTES as u64).collect();
         chunks.extend(self.possibly_current().iter().map(|_| u64::MAX));
         chunks.sort_unstable_by_key(|count| std::cmp::Reverse(*count));
-        let backed: u64 = chunks[data_bricks - 1];
+        let backed = chunks[data_bricks - 1];
         if is_dirty {
             // A power cut may have taken the end of an unfinished transaction from too many bricks.
             size = size.min(backed.saturating_mul(stripe_bytes));
         }
-        let stripes: u64 = size.div_ceil(stripe_bytes);
-        let unbacked: Range<u64> = backed.min(stripes)..stripes;
-        let [least, most]: [u64; 2] = [unbacked.start, stripes].map(|count| count * CHUNK_BYTES as u64);
+        let stripes = size.div_ceil(stripe_bytes);
+        let unbacked = backed.min(stripes)..stripes;
+        let [least, most] = [unbacked.start, stripes].map(|count| count * CHUNK_BYTES as u64);
         let fits = |it: &Fragment| it.attributes.size >= least && (is_dirty || it.attributes.size <= most);
-        let whole: BrickSet = self.select(fits).intersection(group);
+        let whole = self.select(fits).intersection(group);
         (whole.len() >= data_bricks && (unbacked.is_empty() || self.possibly_current().is_empty()))
             .then_some((size, whole, unbacked))
     }
 
     /// The unreachable bricks that the current data version does not show to be stale.
     fn possibly_current(&self) -> BrickSet {
-        let members: Option<BrickSet> = version::members(self.fragments.len(), self.version[DATA]);
+        let members = version::members(self.fragments.len(), self.version[DATA]);
         members.map_or(self.unreachable(), |members| members.intersection(self.unreachable()))
     }
 
@@ -217,7 +215,7 @@ impl Health {
     /// have, or else the lowest.
     pub fn links(&self, data_bricks: usize) -> Option<u32> {
         let counts = || self.fragments(self.present()).map(|(brick, it)| (brick, it.attributes.nlink));
-        let (commonest, bricks): (u32, BrickSet) = *groups(counts()).first()?;
+        let (commonest, bricks) = *groups(counts()).first()?;
         if bricks.len() >= data_bricks { Some(commonest) } else { counts().map(|(_, links)| links).min() }
     }
 

@@ -100,7 +100,7 @@ impl Journal {
         while let Some(at) = (1..self.torn.len()).min_by_key(|at| self.gap_before(*at))
             && (self.gap_before(at) == 0 || self.torn.len() > TORN_RANGES_MAX)
         {
-            let end: u64 = self.torn.remove(at).end;
+            let end = self.torn.remove(at).end;
             self.torn[at - 1].end = end.max(self.torn[at - 1].end);
         }
     }
@@ -135,8 +135,8 @@ impl Journal {
 
     /// Returns `None` unless `bytes` is a valid journal of a set of `bricks`.
     pub fn decode(bytes: &[u8], bricks: usize) -> Option<Self> {
-        let mut from: Reader<'_> = Reader::new(bytes);
-        let journal: Self =
+        let mut from = Reader::new(bytes);
+        let journal =
             u32::read(&mut from).is_ok_and(|it| it == FORMAT).then(|| Self::read(&mut from))?.ok()?;
         let is_valid = |Extent { stripes, new, old, .. }: &Extent| {
             !stripes.is_empty()
@@ -151,7 +151,7 @@ impl Journal {
         let members: BrickSet = (0..32).filter(|brick| mask >> brick & 1 == 1).collect();
         let mut journal = Self { serial, members, ..Self::default() };
         for _ in 0..u32::read(from)? {
-            let (serial, stripes): (u64, Range<u64>) = (Xdr::read(from)?, Xdr::read(from)?..Xdr::read(from)?);
+            let (serial, stripes) = (Xdr::read(from)?, Xdr::read(from)?..Xdr::read(from)?);
             journal.extents.push(Extent { serial, stripes, new: Xdr::read(from)?, old: Xdr::read(from)? });
         }
         for _ in 0..u32::read(from)? {

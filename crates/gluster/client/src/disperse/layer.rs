@@ -7,7 +7,6 @@ use futures_channel::oneshot;
 use futures_util::FutureExt;
 use gluster_format::Gfid;
 use gluster_format::fop::{Reply, Request};
-use gluster_format::program::Fop;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::Reader;
 
@@ -56,19 +55,18 @@ impl Transport for Dispersal {
         if set.connection().is_none() {
             return receiver;
         }
-        let caller: Caller<'static> = Caller {
+        let caller = Caller {
             lock_owner: caller.lock_owner.to_vec().into(),
             groups: caller.groups.clone(),
             ..*caller
         };
         // The task outlives this call, so it gets the request as a brick would.
-        let (procedure, mut arguments): (Fop, Vec<u8>) =
-            (request.procedure(), Vec::with_capacity(512 + payload.len()));
+        let (procedure, mut arguments) = (request.procedure(), Vec::with_capacity(512 + payload.len()));
         request.write(&mut arguments);
         arguments.extend_from_slice(payload);
-        let mut task: Task = Box::pin(async move {
-            let mut from: Reader<'_> = Reader::new(&arguments);
-            let outcome: Result<RawReply, Errno> = match Request::read(procedure, &mut from) {
+        let mut task = Box::pin(async move {
+            let mut from = Reader::new(&arguments);
+            let outcome = match Request::read(procedure, &mut from) {
                 Ok(request) => set.serve(&caller, &request, from.rest()).await,
                 Err(_) => Err(Errno::INVAL),
             };

@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
 use gluster_format::Gfid;
-use gluster_format::dict::{Dict, Value};
+use gluster_format::dict::Value;
 use gluster_format::fop::{
     EntryPlus, Fsync, Listing, Lookup, OpenDir, OpenedFd, ReadDir, Release, Reply, Request,
 };
@@ -16,7 +16,7 @@ use rustc_hash::FxHashSet;
 use super::DisperseSet;
 use super::answers::{Answers, encode, success};
 use super::claims::ATTRIBUTES;
-use super::eager_lock::{Access, Joined};
+use super::eager_lock::Access;
 use super::fragment::{self, DATA, SIZE};
 use super::health::Health;
 use super::transaction::Change;
@@ -63,7 +63,7 @@ struct Source {
 impl DisperseSet {
     /// No brick is called until the first read, which also checks the caller's permission.
     pub(super) fn open_directory(&self, gfid: Gfid) -> RawReply {
-        let fd: i64 = self.new_fd();
+        let fd = self.new_fd();
         let directory = OpenDirectory {
             gfid,
             source: None,
@@ -76,7 +76,7 @@ impl DisperseSet {
     }
 
     pub(super) fn release_directory(&self, fd: i64) -> Result<RawReply, Errno> {
-        let directory: OpenDirectory = self.directories.0.lock().remove(&fd).ok_or(Errno::BADF)?;
+        let directory = self.directories.0.lock().remove(&fd).ok_or(Errno::BADF)?;
         if let Some(source) = directory.source {
             self.close_directory(directory.gfid, &source.connected, source.brick, source.fd);
         }
@@ -98,26 +98,26 @@ impl DisperseSet {
         let mut lookup = Lookup { gfid, ..Lookup::default() };
         fragment::request_state(&mut lookup.xdata, &self.name);
         lookup.xdata.push(HAS_PENDING.as_bytes(), Value::Int(1));
-        let answers: Answers = self.ask_all(&Caller::default(), gfid, &Request::Lookup(lookup)).await;
-        let has_current_attributes: bool = answers
+        let answers = self.ask_all(&Caller::default(), gfid, &Request::Lookup(lookup)).await;
+        let has_current_attributes = answers
             .decoded::<Reply<'_, ()>>()
             .iter()
             .all(|(_, reply)| reply.xdata.number(HAS_PENDING) == Some(0));
-        let directory: Health = Health::new(self.fragments(&answers), self.data_bricks());
-        let mut sources: BrickSet = directory.sources(DATA);
+        let directory = Health::new(self.fragments(&answers), self.data_bricks());
+        let mut sources = directory.sources(DATA);
         if sources.is_empty() || directory.needs_recovery() {
-            let transaction: Joined = self.join(gfid, ATTRIBUTES, Access::Read).await?;
+            let transaction = self.join(gfid, ATTRIBUTES, Access::Read).await?;
             sources = self.require_readable(&transaction).await?;
         }
         // One mark is that of an interrupted change, and another that of its repair.
-        let may_lack_name: bool = except.is_empty() && !directory.select(|it| it.dirty[DATA] > 1).is_empty();
+        let may_lack_name = except.is_empty() && !directory.select(|it| it.dirty[DATA] > 1).is_empty();
         for brick in self.read_order(&gfid, sources.difference(except)).into_iter().map(BrickSet::one) {
-            let connected: ConnectionSnapshot = self.snapshot();
+            let connected = self.snapshot();
             let request = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
             match self.send(&connected, brick, caller, request).await.take(brick) {
                 Err(Errno::NOTCONN) => {}
                 opened => {
-                    let fd: i64 = opened?.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+                    let fd = opened?.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
                     return Ok(Source {
                         brick,
                         connected,
@@ -137,8 +137,8 @@ impl DisperseSet {
         caller: &Caller<'_>,
         read: &ReadDir<'_>,
     ) -> Result<RawReply, Errno> {
-        let mut directory: OpenDirectory = self.directories.0.lock().remove(&read.fd).ok_or(Errno::BADF)?;
-        let outcome: Result<RawReply, Errno> = self.next_page(caller, read, &mut directory).await;
+        let mut directory = self.directories.0.lock().remove(&read.fd).ok_or(Errno::BADF)?;
+        let outcome = self.next_page(caller, read, &mut directory).await;
         self.directories.0.lock().insert(read.fd, directory);
         if outcome.is_err() {
             // A listing cannot continue after an error.
@@ -153,16 +153,16 @@ impl DisperseSet {
         read: &ReadDir<'_>,
         directory: &mut OpenDirectory,
     ) -> Result<RawReply, Errno> {
-        let mut xdata: Dict<'_> = read.xdata.clone();
+        let mut xdata = read.xdata.clone();
         xdata.set(SIZE.as_bytes(), Value::Uint(0));
         loop {
-            let source: &mut Source = match &mut directory.source {
+            let source = match &mut directory.source {
                 Some(source) => source,
                 empty => empty.insert(self.choose_source(caller, directory.gfid, directory.finished).await?),
             };
-            let (fd, offset): (i64, u64) = (source.fd, source.offset);
+            let (fd, offset) = (source.fd, source.offset);
             let request = |_| Request::ReadDirP(ReadDir { fd, offset, xdata: xdata.clone(), ..*read });
-            let page: RawReply =
+            let page =
                 match self.send(&source.connected, source.brick, caller, request).await.take(source.brick) {
                     Err(Errno::NOTCONN) if directory.returned.len() < NAMES_MAX => {
                         (directory.source, directory.is_repeating) = (None, true);
@@ -181,10 +181,9 @@ impl DisperseSet {
             };
             source.offset = last.offset;
             reply.body.0.retain(|entry| {
-                let mut hasher: DefaultHasher = DefaultHasher::new();
+                let mut hasher = DefaultHasher::new();
                 hasher.write(&entry.name);
-                let is_repeated: bool =
-                    directory.is_repeating && directory.returned.contains(&hasher.finish());
+                let is_repeated = directory.is_repeating && directory.returned.contains(&hasher.finish());
                 directory.returned.extend((directory.returned.len() < NAMES_MAX).then(|| hasher.finish()));
                 !is_repeated
             });
@@ -201,9 +200,9 @@ impl DisperseSet {
 
     /// Gives an entry the file's size. Attributes that may be stale are marked as not valid.
     fn present_entry(&self, entry: &mut EntryPlus<'_>, is_current: bool) {
-        let stored: Option<&[u8]> = entry.values.get(SIZE).and_then(Value::as_bytes);
+        let stored = entry.values.get(SIZE).and_then(Value::as_bytes);
         let size: Option<u64> = stored.and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
-        let is_file: bool = kind(entry.attributes.mode) == FILE;
+        let is_file = kind(entry.attributes.mode) == FILE;
         if !is_current || is_file && size.is_none_or(|size| size > i64::MAX as u64) {
             entry.attributes.flags = 0;
         }
@@ -219,25 +218,25 @@ impl DisperseSet {
         gfid: Gfid,
         bricks: BrickSet,
     ) -> Answers {
-        let caller: &Caller<'_> = &Caller::default();
+        let caller = &Caller::default();
         let open = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
-        let opened: Answers = self.send(connected, bricks, caller, open).await;
+        let opened = self.send(connected, bricks, caller, open).await;
         let fds: BTreeMap<usize, i64> = opened
             .decoded::<Reply<'_, OpenedFd>>()
             .into_iter()
             .map(|(brick, reply)| (brick, reply.body.fd))
             .collect();
         let flush = |brick: usize| Request::FsyncDir(Fsync { gfid, fd: fds[&brick], ..Fsync::default() });
-        let answers: Answers = self.send(connected, fds.keys().copied().collect(), caller, flush).await;
+        let answers = self.send(connected, fds.keys().copied().collect(), caller, flush).await;
         fds.iter().for_each(|(brick, fd)| self.close_directory(gfid, connected, BrickSet::one(*brick), *fd));
         answers
     }
 
     pub(super) async fn sync_directory(self: &Arc<Self>, gfid: Gfid) -> Result<RawReply, Errno> {
-        let transaction: Joined = self.join(gfid, ATTRIBUTES, Access::Sync).await?;
-        let good: BrickSet = self.require_readable(&transaction).await?;
-        let answers: Answers = self.flush_directory(transaction.connected(), gfid, good).await;
-        let done: BrickSet = answers.require(self.data_bricks())?;
+        let transaction = self.join(gfid, ATTRIBUTES, Access::Sync).await?;
+        let good = self.require_readable(&transaction).await?;
+        let answers = self.flush_directory(transaction.connected(), gfid, good).await;
+        let done = answers.require(self.data_bricks())?;
         // A brick that has not flushed may lose entries, even if it has missed none.
         if done != self.all() {
             self.confirm(&transaction, Change::Data, done).await?;

@@ -16,7 +16,6 @@ use super::answers::{Answers, groups};
 use super::fragment::{self, DATA, Fragment, PREFIX};
 use super::health::Health;
 use super::metadata::{Metadata, shared_xattrs};
-use super::target::Target;
 use super::{DisperseSet, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -50,16 +49,16 @@ impl DisperseSet {
         caller: &Caller<'_>,
         lookup: &Lookup<'_>,
     ) -> Result<RawReply, Errno> {
-        let mut lookup: Lookup<'_> = lookup.clone();
+        let mut lookup = lookup.clone();
         fragment::request_state(&mut lookup.xdata, &self.name);
-        let request: Request<'_> = Request::Lookup(lookup.clone());
+        let request = Request::Lookup(lookup.clone());
         if lookup.name.is_empty() {
-            let answers: Answers = self.ask_all(caller, lookup.gfid, &request).await;
+            let answers = self.ask_all(caller, lookup.gfid, &request).await;
             return self.describe(caller, lookup.gfid, request, answers).await;
         }
         for _ in 0..LOOKUPS_MAX {
-            let mut answers: Answers = self.ask_all(caller, lookup.gfid, &request).await;
-            let gfid: Gfid = match self.unanimous_name(&answers) {
+            let mut answers = self.ask_all(caller, lookup.gfid, &request).await;
+            let gfid = match self.unanimous_name(&answers) {
                 Some(gfid) => gfid?,
                 None => {
                     answers = Answers::default();
@@ -82,7 +81,7 @@ impl DisperseSet {
     /// The inode that a name refers to, or the lookup's error, unless the bricks disagree. A majority is not
     /// enough: it can deny both names of an interrupted rename.
     pub(super) fn unanimous_name(&self, answers: &Answers) -> Option<Result<Gfid, Errno>> {
-        let lacking_parent: BrickSet = answers.failed_with(Errno::STALE);
+        let lacking_parent = answers.failed_with(Errno::STALE);
         if lacking_parent.len() > self.redundancy() {
             return Some(Err(Errno::STALE));
         }
@@ -101,16 +100,16 @@ impl DisperseSet {
         gfid: Gfid,
         xdata: &Dict<'_>,
     ) -> Result<RawReply, Errno> {
-        let mut xdata: Dict<'_> = xdata.clone();
+        let mut xdata = xdata.clone();
         fragment::request_state(&mut xdata, &self.name);
-        let request: Request<'_> = Request::Stat(Stat { gfid, xdata });
-        let answers: Answers = self.ask_all(caller, gfid, &request).await;
+        let request = Request::Stat(Stat { gfid, xdata });
+        let answers = self.ask_all(caller, gfid, &request).await;
         self.describe(caller, gfid, request, answers).await
     }
 
     /// Sends a request about an inode to all bricks, without a lock.
     pub(super) async fn ask_all(&self, caller: &Caller<'_>, gfid: Gfid, request: &Request<'_>) -> Answers {
-        let target: Target = self.target(gfid);
+        let target = self.target(gfid);
         let request = |brick: usize| target.address(self.numbers[brick], request.clone());
         self.send(&self.snapshot(), self.all(), caller, request).await
     }
@@ -123,10 +122,10 @@ impl DisperseSet {
         request: Request<'_>,
         answers: Answers,
     ) -> Result<RawReply, Errno> {
-        let fragments: Vec<Result<Fragment, Errno>> = self.fragments(&answers);
+        let fragments = self.fragments(&answers);
         if let Some((brick, size)) = self.agreed_description(gfid, &answers, &fragments)? {
-            let inode: Health = Health::new(fragments, self.data_bricks());
-            let is_sharded: bool = matches!(&request, Request::Lookup(it) if it.xdata.contains(FILE_SIZE));
+            let inode = Health::new(fragments, self.data_bricks());
+            let is_sharded = matches!(&request, Request::Lookup(it) if it.xdata.contains(FILE_SIZE));
             if inode.is_stale_unmarked(is_sharded && sharded_sizes_differ(&answers)) {
                 // If that fails, the next lookup finds the same.
                 let _ = self.request_heal(gfid, inode.good(), inode.kind() == DIRECTORY).await;
@@ -134,20 +133,19 @@ impl DisperseSet {
             self.heal_if_stale(gfid, &inode);
             return self.present(&answers.take(BrickSet::one(brick))?, size);
         }
-        let (reply, size): (RawReply, Option<u64>) =
-            Box::pin(self.ask_good(caller, gfid, &request, metadata_in)).await?;
+        let (reply, size) = Box::pin(self.ask_good(caller, gfid, &request, metadata_in)).await?;
         // A file that has lost too many fragments keeps a size, so that reading it fails instead of ending.
         let stored = |reply: &RawReply| {
             let (Reply { xdata, body, .. }, _) = reply.decode::<Reply<'_, Attributes>>().ok()?;
-            let fragment: Fragment = Fragment::read(body.attributes, &xdata, self.code(), self.numbers.len());
-            let by_length: u64 = fragment.attributes.size.saturating_mul(self.data_bricks() as u64);
+            let fragment = Fragment::read(body.attributes, &xdata, self.code(), self.numbers.len());
+            let by_length = fragment.attributes.size.saturating_mul(self.data_bricks() as u64);
             // Upstream's client acknowledges writes before it stores the size. This one does not.
-            let is_unrecorded: bool = fragment.size == 0
+            let is_unrecorded = fragment.size == 0
                 && (fragment.dirty[DATA] == 0
                     || version::members(self.numbers.len(), fragment.version[DATA]).is_none());
             Some(if fragment.damage.is_some() || is_unrecorded { by_length } else { fragment.size })
         };
-        let size: u64 = size.or_else(|| stored(&reply)).unwrap_or_default();
+        let size = size.or_else(|| stored(&reply)).unwrap_or_default();
         self.present_with(&reply, size, Health::new(fragments, self.data_bricks()).links(self.data_bricks()))
     }
 
@@ -160,11 +158,11 @@ impl DisperseSet {
     ) -> Result<Option<(usize, u64)>, Errno> {
         let keys = answers.iter().filter_map(|(brick, answer)| {
             let it: &Fragment = fragments[brick].as_ref().ok().filter(|it| it.damage.is_none())?;
-            let is_whole: bool = !it.is_file() || it.attributes.size >= self.fragment_bytes(it.size);
+            let is_whole = !it.is_file() || it.attributes.size >= self.fragment_bytes(it.size);
             let links: u32 = if it.is_file() { it.attributes.nlink } else { 0 };
             is_whole.then_some((brick, (metadata_in(answer.ok()?).ok()?, it.version, it.size, links)))
         });
-        let agreed: BrickSet = groups(keys).first().map_or(BrickSet::NONE, |(_, bricks)| *bricks);
+        let agreed = groups(keys).first().map_or(BrickSet::NONE, |(_, bricks)| *bricks);
         if agreed.len() < self.data_bricks() {
             return match answers.require(self.data_bricks()) {
                 Ok(_) | Err(Errno::IO | Errno::NOTCONN) => Ok(None),
@@ -173,8 +171,7 @@ impl DisperseSet {
         }
         let members = || agreed.iter().filter_map(|brick| Some((brick, fragments[brick].as_ref().ok()?)));
         // Upstream's client stores the size only when it releases its lock.
-        let is_being_written: bool =
-            members().any(|(_, it)| it.is_file() && it.dirty[DATA] > 0 && it.locks > 0);
+        let is_being_written = members().any(|(_, it)| it.is_file() && it.dirty[DATA] > 0 && it.locks > 0);
         let latest = members().max_by_key(|(_, it)| (it.attributes.ctime, it.attributes.ctime_nsec));
         Ok(latest.filter(|_| !is_being_written || self.holds_lock(&gfid)).map(|(brick, it)| (brick, it.size)))
     }

@@ -10,7 +10,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, brick};
 
 use super::DisperseSet;
-use super::answers::{Answers, encode, groups};
+use super::answers::{encode, groups};
 use super::claims::{ATTRIBUTES, EVERYTHING};
 use super::eager_lock::{Access, Joined};
 use super::fragment::{DATA, METADATA, PREFIX};
@@ -88,24 +88,24 @@ impl DisperseSet {
         request: &Request<'_>,
         key: fn(&RawReply) -> Result<K, Errno>,
     ) -> Result<(RawReply, Option<u64>), Errno> {
-        let mut transaction: Joined = self.join(gfid, ATTRIBUTES, Access::Read).await?;
-        let mut is_reconciled: bool = false;
+        let mut transaction = self.join(gfid, ATTRIBUTES, Access::Read).await?;
+        let mut is_reconciled = false;
         loop {
-            let (bricks, is_intact): (BrickSet, bool) = match self.require_readable(&transaction).await {
+            let (bricks, is_intact) = match self.require_readable(&transaction).await {
                 Err(Errno::IO) => (transaction.found().present(), false),
                 good => (good?, true),
             };
-            let target: Target = self.target(gfid);
+            let target = self.target(gfid);
             let addressed = |brick: usize| target.address(self.numbers[brick], request.clone());
-            let answers: Answers = self.send(transaction.connected(), bricks, caller, addressed).await;
+            let answers = self.send(transaction.connected(), bricks, caller, addressed).await;
             let groups: Vec<BrickSet> = answers.vote(key).into_iter().map(|(_, group)| group).collect();
             if groups.iter().map(|group| group.len()).sum::<usize>() < self.data_bricks() {
                 return Err(Errno::NOTCONN);
             }
             if !is_intact {
-                let latest: BrickSet = transaction.found().latest_in_metadata()?;
+                let latest = transaction.found().latest_in_metadata()?;
                 let current = groups.iter().map(|group| group.intersection(latest)).find(|it| !it.is_empty());
-                let size: Option<u64> = match transaction.found().sources(DATA).is_empty() {
+                let size = match transaction.found().sources(DATA).is_empty() {
                     true => transaction.found().latest_size(),
                     false => Some(transaction.size()),
                 };
@@ -129,8 +129,8 @@ impl DisperseSet {
         request: &Request<'_>,
         key: fn(&RawReply) -> Result<K, Errno>,
     ) -> Result<RawReply, Errno> {
-        let answers: Answers = self.ask_all(caller, gfid, request).await;
-        let agreed: BrickSet = answers.vote(key).first().map_or(BrickSet::NONE, |(_, group)| *group);
+        let answers = self.ask_all(caller, gfid, request).await;
+        let agreed = answers.vote(key).first().map_or(BrickSet::NONE, |(_, group)| *group);
         if agreed.len() >= self.data_bricks() {
             return answers.take(agreed);
         }
@@ -152,16 +152,16 @@ impl DisperseSet {
         caller: &Caller<'_>,
         get: &GetXattr<'_>,
     ) -> Result<RawReply, Errno> {
-        let request: Request<'_> = Request::GetXattr(get.clone());
+        let request = Request::GetXattr(get.clone());
         if !get.name.starts_with(b"glusterfs.") {
             return self.ask(caller, get.gfid, &request, xattrs_in).await;
         }
         // A virtual xattr, such as a path, need not be the same on all bricks.
-        let answers: Answers = self.ask_all(caller, get.gfid, &request).await;
+        let answers = self.ask_all(caller, get.gfid, &request).await;
         let text = |reply: &RawReply| {
             Ok(reply.decode::<Reply<'_, Values<'_>>>()?.0.body.values.text(&get.name).map(<[u8]>::to_vec))
         };
-        let commonest: BrickSet = answers.vote(text).first().ok_or(Errno::NOTCONN)?.1;
+        let commonest = answers.vote(text).first().ok_or(Errno::NOTCONN)?.1;
         answers.take(commonest)
     }
 
@@ -214,17 +214,17 @@ impl DisperseSet {
         transaction: &Transaction,
         bricks: BrickSet,
     ) -> Vec<(usize, BrickCopy)> {
-        let gfid: Gfid = transaction.gfid();
+        let gfid = transaction.gfid();
         let list = |target: &Target, number| {
             target.address(number, Request::GetXattr(GetXattr { gfid, ..Default::default() }))
         };
-        let (stats, lists): (Answers, Answers) = futures_util::future::join(
+        let (stats, lists) = futures_util::future::join(
             self.send_own(transaction, bricks, |target, number| target.stat(number, Dict::ABSENT)),
             self.send_own(transaction, bricks, list),
         )
         .await;
         let copies = stats.iter().zip(lists.iter()).filter_map(|((brick, stat), (_, list))| {
-            let attributes: Iatt = stat.and_then(attributes_in).ok()?;
+            let attributes = stat.and_then(attributes_in).ok()?;
             Some((brick, (Metadata::new(&attributes, list.and_then(xattrs_in).ok()?), attributes)))
         });
         copies.collect()
@@ -236,9 +236,9 @@ impl DisperseSet {
         if copies.len() < self.data_bricks() {
             return Err(Errno::NOTCONN);
         }
-        let largest: BrickSet = groups(copies.iter().map(|(brick, copy)| (*brick, &copy.0)))[0].1;
+        let largest = groups(copies.iter().map(|(brick, copy)| (*brick, &copy.0)))[0].1;
         let rank = |(brick, (metadata, attributes)): &&'a (usize, BrickCopy)| {
-            let is_decisive: bool = largest.len() >= self.data_bricks() && largest.contains(*brick);
+            let is_decisive = largest.len() >= self.data_bricks() && largest.contains(*brick);
             (
                 is_decisive,
                 // XATTROP changes no time, and a write may have been acknowledged within the larger size.
@@ -254,20 +254,19 @@ impl DisperseSet {
 
     /// Makes the metadata of the good bricks equal. Returns whether it differed.
     pub(super) async fn reconcile(&self, transaction: &Transaction) -> Result<bool, Errno> {
-        let copies: Vec<(usize, BrickCopy)> =
-            self.copies(transaction, transaction.require(self.data_bricks())?).await;
+        let copies = self.copies(transaction, transaction.require(self.data_bricks())?).await;
         // The inode's lock does not keep another client from unlinking it.
         if copies.len() < self.data_bricks()
             && self.survey(transaction.gfid()).await.absent().len() > self.redundancy()
         {
             return Err(Errno::STALE);
         }
-        let wanted: &BrickCopy = self.prevailing(&copies)?;
+        let wanted = self.prevailing(&copies)?;
         if copies.iter().all(|(_, copy)| copy.0 == wanted.0) {
             return Ok(false);
         }
         self.prepare_repair(transaction, Change::Metadata).await?;
-        let mut done: BrickSet = BrickSet::NONE;
+        let mut done = BrickSet::NONE;
         for (brick, (own, _)) in &copies {
             if *own == wanted.0 || self.copy_metadata(transaction, *brick, own, wanted).await.is_ok() {
                 done = done.with(*brick);
@@ -283,8 +282,7 @@ impl DisperseSet {
         brick: usize,
         request: impl Fn(&Target, usize) -> Request<'r>,
     ) -> Result<(), Errno> {
-        let (one, target): (BrickSet, Target) =
-            (BrickSet::one(brick), self.writable_target(transaction.gfid()));
+        let (one, target) = (BrickSet::one(brick), self.writable_target(transaction.gfid()));
         let caller = Caller { pid: HEALER_PID, ..Caller::default() };
         let answers =
             self.send(transaction.connected(), one, &caller, |_| request(&target, self.numbers[brick]));
@@ -323,10 +321,10 @@ impl DisperseSet {
 
     /// The value of `trusted.glusterfs.mdata` on a brick with good metadata. Only a healer can read it.
     async fn stored_times(&self, transaction: &Transaction) -> Option<Value<'static>> {
-        let (gfid, sources): (Gfid, BrickSet) = (transaction.gfid(), transaction.found().sources(METADATA));
+        let (gfid, sources) = (transaction.gfid(), transaction.found().sources(METADATA));
         let caller = Caller { pid: HEALER_PID, ..Caller::default() };
         let list = |_| Request::GetXattr(GetXattr { gfid, ..GetXattr::default() });
-        let answers: Answers = self.send(transaction.connected(), sources, &caller, list).await;
+        let answers = self.send(transaction.connected(), sources, &caller, list).await;
         answers.decoded::<Reply<'_, Values<'_>>>().iter().find_map(|(_, reply)| {
             Some(Value::Binary(reply.body.values.get(brick::MDATA)?.as_bytes()?.to_vec().into()))
         })
@@ -341,7 +339,7 @@ impl DisperseSet {
         own: &Metadata,
         (wanted, attributes): &BrickCopy,
     ) -> Result<(), Errno> {
-        let has_other_owner: bool = own.owner != wanted.owner;
+        let has_other_owner = own.owner != wanted.owner;
         if has_other_owner {
             self.set_attributes(transaction, brick, attributes, SET_OWNER).await?;
         }

@@ -8,9 +8,8 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
-use super::answers::Answers;
 use super::claims::CONTENTS;
-use super::eager_lock::{Access, Joined};
+use super::eager_lock::Access;
 use super::health::Health;
 use super::lookup::attributes_in;
 use super::ruling::{Entries, Ruling};
@@ -42,7 +41,7 @@ impl DisperseSet {
 
     /// Whether every brick is connected and has a good fragment of a file. Fails with ESTALE if none has the file.
     pub async fn is_healed(&self, gfid: Gfid) -> Result<bool, Errno> {
-        let file: Health = self.survey(gfid).await;
+        let file = self.survey(gfid).await;
         if file.absent() == self.all() { Err(Errno::STALE) } else { Ok(file.good() == self.all()) }
     }
 
@@ -56,8 +55,7 @@ impl DisperseSet {
     }
 
     pub(super) async fn settle_if_disputed(self: &Arc<Self>, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
-        let answers: Answers =
-            self.ask_all(&Caller::default(), parent, &Self::lookup_request(parent, name)).await;
+        let answers = self.ask_all(&Caller::default(), parent, &Self::lookup_request(parent, name)).await;
         if self.unanimous_name(&answers).is_none() {
             self.settle_name(parent, name).await?;
         }
@@ -67,8 +65,7 @@ impl DisperseSet {
     /// Heals a file's metadata if the bricks differ in its mode. Each brick decides by itself whether it has a link
     /// file, so a conditional unlink would otherwise remove the good fragments and leave the stale ones.
     pub(super) async fn agree_on_mode(self: &Arc<Self>, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
-        let answers: Answers =
-            self.ask_all(&Caller::default(), parent, &Self::lookup_request(parent, name)).await;
+        let answers = self.ask_all(&Caller::default(), parent, &Self::lookup_request(parent, name)).await;
         let found: Vec<Iatt> = answers.iter().filter_map(|(_, it)| it.and_then(attributes_in).ok()).collect();
         match found
             .iter()
@@ -85,16 +82,16 @@ impl DisperseSet {
         parent: Gfid,
         name: &[u8],
     ) -> Result<HealedName, Errno> {
-        let transaction: Joined = self.join(parent, CONTENTS, Access::Write).await?;
-        let entries: Box<Entries> = self.entries(&transaction, name).await?;
-        let ruling: Ruling = self.rule(&transaction, name, &entries).await?;
+        let transaction = self.join(parent, CONTENTS, Access::Write).await?;
+        let entries = self.entries(&transaction, name).await?;
+        let ruling = self.rule(&transaction, name, &entries).await?;
         let Some((brick, gfid)) = ruling.renamed_on else {
             return self.enforce(&transaction, name, &entries, ruling).await;
         };
         drop(transaction);
         if let Some((new_parent, new_name)) = self.healer(brick).locate(gfid, |(_, it)| is_parked(it)).await {
-            let other: Joined = self.join(new_parent, CONTENTS, Access::Write).await?;
-            let healed: Result<HealedName, Errno> = self.heal_name(&other, &new_name).await;
+            let other = self.join(new_parent, CONTENTS, Access::Write).await?;
+            let healed = self.heal_name(&other, &new_name).await;
             drop(other);
             if new_parent != parent {
                 // A crawl takes the dirty mark of a locked directory for a running transaction.
@@ -111,8 +108,8 @@ impl DisperseSet {
         transaction: &Transaction,
         name: &[u8],
     ) -> Result<HealedName, Errno> {
-        let entries: Box<Entries> = self.entries(transaction, name).await?;
-        let ruling: Ruling = self.rule(transaction, name, &entries).await?;
+        let entries = self.entries(transaction, name).await?;
+        let ruling = self.rule(transaction, name, &entries).await?;
         self.enforce(transaction, name, &entries, ruling).await
     }
 
@@ -123,16 +120,16 @@ impl DisperseSet {
         name: &[u8],
     ) -> Result<Box<Entries>, Errno> {
         self.require_readable(transaction).await?;
-        let bricks: BrickSet = transaction.found().present().intersection(transaction.lock().holders());
+        let bricks = transaction.found().present().intersection(transaction.lock().holders());
         let request = |_: &Target, _| Self::lookup_request(transaction.gfid(), name);
-        let answers: Answers = self.send_own(transaction, bricks, request).await;
+        let answers = self.send_own(transaction, bricks, request).await;
         let entries = answers.iter().map(|(brick, answer)| (brick, answer.and_then(attributes_in)));
         let entries: Box<Entries> =
             entries.filter(|(_, it)| matches!(it, Ok(_) | Err(Errno::NOENT | Errno::NODATA))).collect();
         let answered: BrickSet = entries.iter().map(|(brick, _)| *brick).collect();
         if answered.intersection(transaction.good()).len() < self.data_bricks() {
             // The ENOENT of too few bricks does not show that the name or its directory is absent.
-            let errno: Errno = answers.error(self.data_bricks());
+            let errno = answers.error(self.data_bricks());
             return Err(if errno == Errno::NOENT { Errno::NOTCONN } else { errno });
         }
         Ok(entries)
@@ -148,12 +145,12 @@ impl DisperseSet {
     ) -> Result<HealedName, Errno> {
         let Ruling { winner: wanted, remnant, .. } = ruling;
         let mut healed = HealedName { inode: wanted.as_ref().map(|it| it.gfid), ..HealedName::default() };
-        let wanted_entry: Result<Gfid, Errno> = healed.inode.ok_or(Errno::NOENT);
+        let wanted_entry = healed.inode.ok_or(Errno::NOENT);
         let is_right =
             |entry: &Result<Iatt, Errno>| entry.as_ref().map(|it| it.gfid).map_err(|it| *it) == wanted_entry;
         healed.settled =
             entries.iter().filter(|(_, entry)| is_right(entry)).map(|(brick, _)| *brick).collect();
-        let changes_good_brick: bool = !transaction.good().difference(healed.settled).is_empty();
+        let changes_good_brick = !transaction.good().difference(healed.settled).is_empty();
         if changes_good_brick {
             self.prepare_repair(transaction, Change::Data).await?;
         }

@@ -19,7 +19,7 @@ use crate::transport::{RawReply, Transport};
 
 /// The flags for the bricks. A write goes to whole stripes at computed offsets, and may have to read them first.
 pub const fn brick_flags(flags: u32) -> u32 {
-    let access: u32 = if flags & O_ACCMODE == O_WRONLY { O_RDWR } else { flags & O_ACCMODE };
+    let access = if flags & O_ACCMODE == O_WRONLY { O_RDWR } else { flags & O_ACCMODE };
     flags & !(O_ACCMODE | O_APPEND | O_TRUNC) | access
 }
 
@@ -51,7 +51,7 @@ impl OpenFile {
     }
 
     pub fn fd(&self, number: usize) -> i64 {
-        let known: Option<(Option<u32>, i64)> = self.state.lock().descriptors.get(&number).copied();
+        let known = self.state.lock().descriptors.get(&number).copied();
         let current = known.filter(|(connection, _)| *connection == self.transport.connection(number));
         current.map_or(ANONYMOUS_FD, |(_, fd)| fd)
     }
@@ -160,16 +160,16 @@ impl DisperseSet {
         if self.connection() != connection {
             return Err(Errno::NOTCONN);
         }
-        let fd: i64 = self.new_fd();
+        let fd = self.new_fd();
         self.files.0.lock().insert((file.gfid, fd), Arc::new(file));
         Ok(fd)
     }
 
     /// Opens `file` on `bricks`, with these flags.
     async fn open_on(&self, file: &OpenFile, bricks: BrickSet, caller: &Caller<'_>, flags: u32) -> Answers {
-        let connected: ConnectionSnapshot = self.snapshot();
+        let connected = self.snapshot();
         let request = |_| Request::Open(Open { gfid: file.gfid, flags, ..Open::default() });
-        let answers: Answers = self.send(&connected, bricks, caller, request).await;
+        let answers = self.send(&connected, bricks, caller, request).await;
         let replies: Vec<(usize, Reply<'_, OpenedFd>)> = answers.decoded();
         self.add_descriptors(file, &connected, replies.iter().map(|(brick, reply)| (*brick, reply.body.fd)));
         answers
@@ -180,21 +180,20 @@ impl DisperseSet {
         caller: &Caller<'_>,
         open: &Open<'_>,
     ) -> Result<RawReply, Errno> {
-        let (connection, flags): (Option<u32>, u32) = (self.connection(), brick_flags(open.flags));
+        let (connection, flags) = (self.connection(), brick_flags(open.flags));
         let new_file = || self.new_file((open.gfid, open.flags), &self.snapshot(), []);
-        let mut file: OpenFile = new_file();
-        let mut opened: Result<BrickSet, Errno> =
-            self.open_on(&file, self.all(), caller, flags).await.require(self.data_bricks());
+        let mut file = new_file();
+        let mut opened = self.open_on(&file, self.all(), caller, flags).await.require(self.data_bricks());
         if opened == Err(Errno::ACCES) && open.flags & O_ACCMODE == O_WRONLY {
             // The caller may write but not read. Only this layer reads through the descriptors.
-            let write_only: u32 = flags & !O_ACCMODE | O_WRONLY;
+            let write_only = flags & !O_ACCMODE | O_WRONLY;
             self.open_on(&new_file(), self.all(), caller, write_only).await.require(self.data_bricks())?;
             file = new_file();
             opened =
                 self.open_on(&file, self.all(), &Caller::default(), flags).await.require(self.data_bricks());
         }
         opened?;
-        let fd: i64 = self.register(file, connection)?;
+        let fd = self.register(file, connection)?;
         self.truncate_if_asked(caller, open.gfid, fd, open.flags).await?;
         Ok(success(OpenedFd { fd }))
     }
@@ -210,8 +209,8 @@ impl DisperseSet {
         if flags & O_TRUNC == 0 {
             return Ok(());
         }
-        let through: Option<i64> = Some(fd).filter(|_| flags & O_ACCMODE != 0);
-        let truncated: Result<RawReply, Errno> = self.truncate(caller, gfid, through, 0).await;
+        let through = Some(fd).filter(|_| flags & O_ACCMODE != 0);
+        let truncated = self.truncate(caller, gfid, through, 0).await;
         if truncated.is_err() {
             self.release(gfid, fd).await?;
         }
@@ -220,7 +219,7 @@ impl DisperseSet {
 
     pub(super) async fn release(self: &Arc<Self>, gfid: Gfid, fd: i64) -> Result<RawReply, Errno> {
         self.end_transaction(gfid).await;
-        let file: Option<Arc<OpenFile>> = self.files.0.lock().remove(&(gfid, fd));
+        let file = self.files.0.lock().remove(&(gfid, fd));
         file.map(|_| success(())).ok_or(Errno::BADF)
     }
 
@@ -229,9 +228,8 @@ impl DisperseSet {
         let is_open = |brick: &usize| file.fd(self.numbers[*brick]) != ANONYMOUS_FD;
         let (holders, up): (BrickSet, BrickSet) =
             (self.all().iter().filter(is_open).collect(), self.snapshot().still_connected());
-        let flags: u32 = brick_flags(file.flags) & !(O_CREAT | O_EXCL);
-        let opened: BrickSet =
-            self.open_on(file, up.difference(holders), &Caller::default(), flags).await.succeeded();
+        let flags = brick_flags(file.flags) & !(O_CREAT | O_EXCL);
+        let opened = self.open_on(file, up.difference(holders), &Caller::default(), flags).await.succeeded();
         self.retake_locks(file, holders, opened).await;
     }
 

@@ -43,16 +43,16 @@ impl DisperseOptions {
             value.filter(|value| (least..=most).contains(value)).ok_or(Unsupported::Option(key))
         };
         let lock_timeout = |switch: &str, timeout: &'static str| -> Result<Duration, Unsupported> {
-            let is_eager: bool = translator.flag(switch).unwrap_or(true);
+            let is_eager = translator.flag(switch).unwrap_or(true);
             Ok(Duration::from_secs(if is_eager { number(timeout, 1, 1, 60)? } else { 0 }))
         };
-        let instructions: Instructions = match translator.get("cpu-extensions") {
+        let instructions = match translator.get("cpu-extensions") {
             Some("none" | "x64") => Instructions::SCALAR,
             Some("sse") => Instructions::BASELINE,
             _ => Instructions::widest(),
         };
-        let bricks: usize = translator.subvolumes.len();
-        let code: Code = Code::new(bricks, number("redundancy", 0, 1, 15)? as usize, instructions)
+        let bricks = translator.subvolumes.len();
+        let code = Code::new(bricks, number("redundancy", 0, 1, 15)? as usize, instructions)
             .ok_or(Unsupported::Option("redundancy"))?;
         Ok(Self {
             quorum_count: number("quorum-count", 0, 0, bricks as u64)? as usize,

@@ -35,10 +35,10 @@ impl DisperseSet {
     /// reverse, so a client that gets the first brick finds the others free. As on a replica set, a request blocks only
     /// while no brick has granted it.
     pub(super) async fn posix_lock(&self, caller: &Caller<'_>, lock: &Lk<'_>) -> Result<RawReply, Errno> {
-        let file: Arc<OpenFile> = self.files.get(lock.gfid, lock.fd).ok_or(Errno::BADFD)?;
+        let file = self.files.get(lock.gfid, lock.fd).ok_or(Errno::BADFD)?;
         let range = LockRange { owner: lock.range.owner.to_vec().into(), ..lock.range };
-        let is_unlock: bool = range.kind == LockKind::Unlock as u32;
-        let is_test: bool = lock.command == LockCommand::Get as u32;
+        let is_unlock = range.kind == LockKind::Unlock as u32;
+        let is_test = lock.command == LockCommand::Get as u32;
         let mut order: Vec<usize> = self.all().iter().collect();
         if is_unlock {
             order.reverse();
@@ -57,8 +57,7 @@ impl DisperseSet {
                 break;
             }
         }
-        let granted: Result<BrickSet, Errno> =
-            refusal.map_or_else(|| answers.require(self.data_bricks()), Err);
+        let granted = refusal.map_or_else(|| answers.require(self.data_bricks()), Err);
         match granted {
             _ if is_unlock || is_test => {}
             Ok(_) => self.record_lock(&file, &range),
@@ -79,18 +78,18 @@ impl DisperseSet {
         }
         // A test reports the conflict that any brick knows of.
         let replies: Vec<(usize, Reply<'_, LockRange<'_>>)> = answers.decoded();
-        let conflict: Option<BrickSet> = replies
+        let conflict = replies
             .iter()
             .find(|(_, reply)| is_test && reply.body.kind != LockKind::Unlock as u32)
             .map(|(brick, _)| BrickSet::one(*brick));
-        let granted: BrickSet = granted?;
+        let granted = granted?;
         answers.take(conflict.unwrap_or(granted))
     }
 
     /// Replaces what the range's owner held on its bytes, through any open file of the inode.
     fn record_lock(&self, through: &Arc<OpenFile>, range: &LockRange<'static>) {
         for file in self.files.of(through.gfid()) {
-            let is_held: bool = Arc::ptr_eq(&file, through) && range.kind != LockKind::Unlock as u32;
+            let is_held = Arc::ptr_eq(&file, through) && range.kind != LockKind::Unlock as u32;
             file.change_locks(|locks| {
                 *locks = subtract(locks, range);
                 locks.extend(is_held.then(|| range.clone()));
@@ -130,8 +129,8 @@ impl DisperseSet {
         let target = Target::new(flush.gfid, self.files.get(flush.gfid, flush.fd));
         let request =
             |brick: usize| Request::Flush(Flush { fd: target.fd(self.numbers[brick]), ..flush.clone() });
-        let answers: Answers = self.send(&self.snapshot(), self.all(), caller, request).await;
-        let succeeded: BrickSet = answers.require(self.data_bricks())?;
+        let answers = self.send(&self.snapshot(), self.all(), caller, request).await;
+        let succeeded = answers.require(self.data_bricks())?;
         answers.take(succeeded)
     }
 
@@ -145,8 +144,8 @@ impl DisperseSet {
         let request = |brick: usize| {
             Request::FGetXattr(FGetXattr { fd: target.fd(self.numbers[brick]), ..get.clone() })
         };
-        let answers: Answers = self.send(&self.snapshot(), self.all(), caller, request).await;
-        let succeeded: BrickSet = answers.require(1)?;
+        let answers = self.send(&self.snapshot(), self.all(), caller, request).await;
+        let succeeded = answers.require(1)?;
         answers.take(succeeded)
     }
 }

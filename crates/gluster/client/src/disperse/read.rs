@@ -14,7 +14,7 @@ use gluster_format::xdr::Xdr;
 use super::DisperseSet;
 use super::answers::{Answers, encode, success};
 use super::claims::CONTENTS;
-use super::eager_lock::{Access, Joined};
+use super::eager_lock::Access;
 use super::stripes::{self, Findings};
 use super::target::Target;
 use super::transaction::Transaction;
@@ -70,8 +70,8 @@ impl DisperseSet {
         bricks: BrickSet,
         stripes: &Range<u64>,
     ) -> Fetched {
-        let offset: u64 = stripes.start * CHUNK_BYTES as u64;
-        let length: usize = (stripes.end - stripes.start) as usize * CHUNK_BYTES;
+        let offset = stripes.start * CHUNK_BYTES as u64;
+        let length = (stripes.end - stripes.start) as usize * CHUNK_BYTES;
         let request = |brick: usize| {
             let (gfid, fd) = (target.gfid(), target.fd(self.numbers[brick]));
             Request::Read(Read { gfid, fd, offset, size: length as u32, ..Read::default() })
@@ -88,20 +88,20 @@ impl DisperseSet {
         stripes: &Range<u64>,
         data: &mut Vec<u8>,
     ) -> Result<(Iatt, Findings), Errno> {
-        let allowed: BrickSet = self.options.read_mask().unwrap_or_else(|| self.all());
-        let good: BrickSet = transaction.require(self.data_bricks())?.intersection(allowed);
+        let allowed = self.options.read_mask().unwrap_or_else(|| self.all());
+        let good = transaction.require(self.data_bricks())?.intersection(allowed);
         if good.len() < self.data_bricks() || !transaction.contents().is_readable(stripes) {
             return Err(Errno::IO);
         }
-        let order: Vec<usize> = self.read_order(&transaction.gfid(), good);
+        let order = self.read_order(&transaction.gfid(), good);
         let first: BrickSet = order.into_iter().take(self.data_bricks() + 1).collect();
-        let (start, mut untried): (usize, BrickSet) = (data.len(), good.difference(first));
-        let mut fetched: Fetched = self.fetch(transaction, through, first, stripes).await;
+        let (start, mut untried) = (data.len(), good.difference(first));
+        let mut fetched = self.fetch(transaction, through, first, stripes).await;
         loop {
             if untried.is_empty() || fetched.require(self.data_bricks() + 1).is_ok() {
                 fetched.require(self.data_bricks())?;
                 data.truncate(start);
-                let mut findings: Findings =
+                let mut findings =
                     stripes::decode(self.code(), &fetched.fragments(), transaction.found().is_clean(), data);
                 if untried.is_empty() || findings == Findings::default() {
                     if !findings.torn.is_empty() {
@@ -117,7 +117,7 @@ impl DisperseSet {
                     return Ok((replies.swap_remove(0).1.attributes, findings));
                 }
             }
-            let more: Fetched = self.fetch(transaction, through, std::mem::take(&mut untried), stripes).await;
+            let more = self.fetch(transaction, through, std::mem::take(&mut untried), stripes).await;
             fetched.answers.extend(more.answers);
         }
     }
@@ -132,7 +132,7 @@ impl DisperseSet {
         if let Some((_, data)) = transaction.contents().tail.take_if(|(cached, _)| *cached == stripe) {
             return Ok(data);
         }
-        let (stripes, mut data): (Range<u64>, Vec<u8>) = (stripe..stripe + 1, Vec::new());
+        let (stripes, mut data) = (stripe..stripe + 1, Vec::new());
         let (_, findings) =
             self.decode_stripes(transaction, (target, &Caller::default()), &stripes, &mut data).await?;
         if findings != Findings::default() {
@@ -146,11 +146,11 @@ impl DisperseSet {
         caller: &Caller<'_>,
         read: &Read<'_>,
     ) -> Result<RawReply, Errno> {
-        let target: Target = self.target_of(read.gfid, read.fd)?;
-        let wanted_end: u64 = read.offset.saturating_add(read.size.clamp(1, READ_BYTES_MAX).into());
-        let transaction: Joined =
+        let target = self.target_of(read.gfid, read.fd)?;
+        let wanted_end = read.offset.saturating_add(read.size.clamp(1, READ_BYTES_MAX).into());
+        let transaction =
             self.join(read.gfid, self.stripes_of(read.offset..wanted_end), Access::Read).await?;
-        let (good, size): (BrickSet, u64) = (self.require_readable(&transaction).await?, transaction.size());
+        let (good, size) = (self.require_readable(&transaction).await?, transaction.size());
         let mut header = ReadReply { xdata: Dict::ABSENT, ..ReadReply::default() };
         if read.offset >= size || read.size == 0 {
             let (_, fragment) = transaction.found().fragments(good).next().ok_or(Errno::IO)?;
@@ -158,9 +158,8 @@ impl DisperseSet {
             return Ok(encode(&header));
         }
         // The stripes are decoded into the reply, and its header then overwrites what precedes the offset.
-        let end: u64 = wanted_end.min(size);
-        let (stripes, mut record): (Range<u64>, Vec<u8>) =
-            (self.stripes_of(read.offset..end), encode(&header).record);
+        let end = wanted_end.min(size);
+        let (stripes, mut record) = (self.stripes_of(read.offset..end), encode(&header).record);
         let (attributes, findings) =
             self.decode_stripes(&transaction, (&target, caller), &stripes, &mut record).await?;
         drop(transaction);
@@ -173,8 +172,7 @@ impl DisperseSet {
         }
         header.size = (end - read.offset) as u32;
         (header.result, header.attributes) = (header.size as i32, self.file_attributes(attributes, size));
-        let (results, mut bytes): (usize, Vec<u8>) =
-            ((read.offset % self.stripe_bytes()) as usize, Vec::new());
+        let (results, mut bytes) = ((read.offset % self.stripe_bytes()) as usize, Vec::new());
         header.write(&mut bytes);
         record[results..][..bytes.len()].copy_from_slice(&bytes);
         record.truncate(results + bytes.len() + header.size as usize);
@@ -182,13 +180,13 @@ impl DisperseSet {
     }
 
     async fn repair_after_read(self: &Arc<Self>, gfid: Gfid, stripes: Range<u64>) -> Result<(), Errno> {
-        let transaction: Joined = self.join(gfid, stripes.clone(), Access::Write).await?;
+        let transaction = self.join(gfid, stripes.clone(), Access::Write).await?;
         self.repair(&transaction, &stripes, BrickSet::NONE).await.map(drop)
     }
 
     /// The good bricks of a file. Logs it if all bricks are reachable and too few are good.
     pub(super) async fn require_readable(&self, transaction: &Transaction) -> Result<BrickSet, Errno> {
-        let good: Result<BrickSet, Errno> = transaction.require(self.data_bricks());
+        let good = transaction.require(self.data_bricks());
         if good == Err(Errno::IO) {
             self.report(transaction.gfid(), transaction.found().present(), &transaction.found().describe())
                 .await;
@@ -204,7 +202,7 @@ impl DisperseSet {
         stripe: u64,
         finds_hole: bool,
     ) -> Result<u64, Errno> {
-        let (gfid, offset): (Gfid, u64) = (transaction.gfid(), stripe * CHUNK_BYTES as u64);
+        let (gfid, offset) = (transaction.gfid(), stripe * CHUNK_BYTES as u64);
         let request = |target: &Target, number: usize| {
             Request::Seek(Seek {
                 gfid,
@@ -214,14 +212,13 @@ impl DisperseSet {
                 ..Seek::default()
             })
         };
-        let answers: Answers =
-            self.send_own(transaction, transaction.require(self.data_bricks())?, request).await;
+        let answers = self.send_own(transaction, transaction.require(self.data_bricks())?, request).await;
         if answers.succeeded().union(answers.failed_with(Errno::NXIO)).len() < self.data_bricks() {
             return Err(answers.error(self.data_bricks()));
         }
         let offsets =
             answers.decoded::<Reply<'_, SeekOffset>>().into_iter().map(|(_, reply)| reply.body.offset);
-        let found: Option<u64> = match finds_hole {
+        let found = match finds_hole {
             true => offsets.max().map(|offset| offset.div_ceil(CHUNK_BYTES as u64)),
             false => offsets.min().map(|offset| offset / CHUNK_BYTES as u64),
         };
@@ -229,14 +226,13 @@ impl DisperseSet {
     }
 
     pub(super) async fn seek(self: &Arc<Self>, seek: &Seek<'_>) -> Result<RawReply, Errno> {
-        let transaction: Joined = self.join(seek.gfid, CONTENTS, Access::Read).await?;
+        let transaction = self.join(seek.gfid, CONTENTS, Access::Read).await?;
         self.require_readable(&transaction).await?;
-        let (size, finds_hole): (u64, bool) = (transaction.size(), seek.what == 1);
+        let (size, finds_hole) = (transaction.size(), seek.what == 1);
         if seek.offset >= size {
             return Err(Errno::NXIO);
         }
-        let stripe: u64 =
-            self.seek_stripe(&transaction, seek.offset / self.stripe_bytes(), finds_hole).await?;
+        let stripe = self.seek_stripe(&transaction, seek.offset / self.stripe_bytes(), finds_hole).await?;
         match stripe.saturating_mul(self.stripe_bytes()).clamp(seek.offset, size) {
             offset if offset == size && !finds_hole => Err(Errno::NXIO),
             offset => Ok(success(SeekOffset { offset })),

@@ -1,16 +1,13 @@
 //! Finishes or undoes what an interrupted transaction has left on some bricks only.
 
-use std::ops::Range;
-
 use gluster_erasure::CHUNK_BYTES;
 use gluster_format::dict::Dict;
 use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
-use super::answers::Answers;
 use super::fragment::{DATA, DIRTY, Fragment, METADATA, SIZE, VERSION, counters};
 use super::health::Health;
-use super::journal::{Extent, Journal};
+use super::journal::Extent;
 use super::read::Fetched;
 use super::repair::Verdict;
 use super::target::Target;
@@ -31,20 +28,19 @@ impl DisperseSet {
         if !transaction.found().unbacked().is_empty() {
             return self.tear_unbacked(transaction).await.map(|()| false);
         }
-        let journal: Journal = transaction.contents().journal.clone();
+        let journal = transaction.contents().journal.clone();
         let mut verdicts: Vec<(Verdict, Fetched, bool)> = Vec::new();
         for extent in journal.extents() {
-            let stripes: Range<u64> =
+            let stripes =
                 extent.stripes.start..extent.stripes.end.min(self.stripes_of(0..transaction.size()).end);
             if !stripes.is_empty() {
-                let fetched: Fetched = self.fetch_own(transaction, good, &stripes).await;
+                let fetched = self.fetch_own(transaction, good, &stripes).await;
                 fetched.require(self.data_bricks())?;
-                let (verdict, is_new): (Verdict, bool) =
-                    self.judge(transaction.found(), extent, &fetched.fragments());
+                let (verdict, is_new) = self.judge(transaction.found(), extent, &fetched.fragments());
                 verdicts.push((verdict, fetched, is_new));
             }
         }
-        let is_waiting: bool = !journal.members().intersection(transaction.found().unreachable()).is_empty();
+        let is_waiting = !journal.members().intersection(transaction.found().unreachable()).is_empty();
         if is_waiting && verdicts.iter().any(|(verdict, ..)| !verdict.torn.is_empty()) {
             transaction.contents().undecided =
                 journal.extents().iter().map(|it| it.stripes.clone()).collect();
@@ -55,8 +51,8 @@ impl DisperseSet {
         transaction.begin_recovery();
         self.prepare(transaction, Change::Data).await?;
         for (verdict, fetched, is_new) in &mut verdicts {
-            let count: u64 = verdict.data.len() as u64 / self.stripe_bytes();
-            let stripes: Range<u64> = verdict.first..verdict.first + count;
+            let count = verdict.data.len() as u64 / self.stripe_bytes();
+            let stripes = verdict.first..verdict.first + count;
             if !*is_new {
                 // A torn stripe has no old data. Fragments rebuilt from the others would make garbage look whole.
                 verdict.torn.extend(transaction.contents().journal.torn_within(&stripes));
@@ -79,28 +75,28 @@ impl DisperseSet {
     /// Records the stripes that too few fragments reach as torn, so that the rest of the file can be used. Nothing
     /// is left of those that no fragment reaches, so they are cut off first.
     async fn tear_unbacked(&self, transaction: &Transaction) -> Result<(), Errno> {
-        let (stripes, size): (Range<u64>, u64) = (transaction.found().unbacked().clone(), transaction.size());
-        let what: String =
+        let (stripes, size) = (transaction.found().unbacked().clone(), transaction.size());
+        let what =
             format!("too few fragments reach bytes {} to {}", stripes.start * self.stripe_bytes(), size - 1);
         self.report(transaction.gfid(), transaction.good(), &what).await;
         transaction.begin_recovery();
         self.prepare(transaction, Change::Data).await?;
         let lengths = transaction.found().fragments(self.all()).map(|(_, it)| it.attributes.size);
-        let reached: u64 = lengths.max().unwrap_or_default().div_ceil(CHUNK_BYTES as u64);
+        let reached = lengths.max().unwrap_or_default().div_ceil(CHUNK_BYTES as u64);
         if reached < stripes.end {
             return self.store_size(transaction, reached * self.stripe_bytes()).await;
         }
         transaction.contents().journal.add_torn(stripes);
         self.store_journal(transaction).await?;
-        let target: Target = self.writable_target(transaction.gfid());
+        let target = self.writable_target(transaction.gfid());
         self.set_lengths(transaction, &target, &Caller::default(), size).await.map(drop)
     }
 
     /// Copies the metadata to the sources that the latest version has left out, before they get that version.
     async fn spread_latest_metadata(&self, transaction: &Transaction) -> Result<(), Errno> {
-        let (found, bricks): (&Health, usize) = (transaction.found(), self.numbers.len());
-        let latest: u64 = found.version()[METADATA];
-        let current: BrickSet = found.select(|it| it.version[METADATA] == latest);
+        let (found, bricks) = (transaction.found(), self.numbers.len());
+        let latest = found.version()[METADATA];
+        let current = found.select(|it| it.version[METADATA] == latest);
         let Some(members) = version::members(bricks, latest) else { return Ok(()) };
         // The first step is not flushed, so a power cut may have undone it together with later changes.
         let is_member = |(brick, it): &(usize, &Fragment)| {
@@ -127,16 +123,15 @@ impl DisperseSet {
     /// Gives the bricks that are behind the version and size of the others.
     async fn catch_up(&self, transaction: &Transaction) -> Result<(), Errno> {
         Box::pin(self.spread_latest_metadata(transaction)).await?;
-        let found: &Health = transaction.found();
+        let found = transaction.found();
         for (brick, fragment) in found.fragments(found.behind()) {
             let difference =
                 |counter: usize, wanted: u64, own: u64| match found.sources(counter).contains(brick) {
                     true => wanted.wrapping_sub(own),
                     false => 0,
                 };
-            let steps: [u64; 2] =
-                [DATA, METADATA].map(|at| difference(at, found.version()[at], fragment.version[at]));
-            let growth: u64 = difference(DATA, found.size(), fragment.size);
+            let steps = [DATA, METADATA].map(|at| difference(at, found.version()[at], fragment.version[at]));
+            let growth = difference(DATA, found.size(), fragment.size);
             // The brick may be behind in more than its version, so a healer has to compare it with the others.
             let values: Dict<'_> = Dict::from_iter([
                 (
@@ -147,7 +142,7 @@ impl DisperseSet {
                 (VERSION.as_bytes(), counters(&steps)),
             ]);
             let request = |target: &Target, number: usize| target.add(number, values.clone(), flushed());
-            let answers: Answers = self.send_own(transaction, BrickSet::one(brick), request).await;
+            let answers = self.send_own(transaction, BrickSet::one(brick), request).await;
             answers.require(1)?;
         }
         Ok(())
@@ -161,18 +156,16 @@ impl DisperseSet {
             sums.iter().filter(|(brick, sum)| wanted[*brick] == *sum).map(|(brick, _)| *brick).collect()
         };
         let all: BrickSet = fragments.iter().map(|(brick, _)| *brick).collect();
-        let new: BrickSet = matching(&extent.new);
-        let unreached: BrickSet =
-            found.select(|it| it.journal.as_ref().is_none_or(|it| it.serial() < extent.serial));
-        let old: BrickSet =
-            extent.old.as_deref().map_or(unreached.intersection(all).difference(new), matching);
+        let new = matching(&extent.new);
+        let unreached = found.select(|it| it.journal.as_ref().is_none_or(|it| it.serial() < extent.serial));
+        let old = extent.old.as_deref().map_or(unreached.intersection(all).difference(new), matching);
         // Fragments of unknown age count only if a spare one confirms them.
         let choices: [(BrickSet, usize); 4] = [(new, 0), (old, 0), (all.difference(new), 1), (all, 1)];
         let witnesses =
             choices.into_iter().find(|(bricks, spare)| bricks.len() >= self.data_bricks() + spare);
         let mut verdict = Verdict { first: extent.stripes.start, data: Vec::new(), torn: Vec::new() };
-        let length: usize = fragments[0].1.len();
-        let is_discard: bool = fragments
+        let length = fragments[0].1.len();
+        let is_discard = fragments
             .iter()
             .any(|(brick, it)| new.contains(*brick) && it.iter().all(|byte| *byte == 0))
             && all.iter().all(|brick| extent.new[brick] == extent.new[all.iter().next().unwrap_or_default()]);

@@ -8,10 +8,8 @@ use gluster_format::fop::{Reply, Request, Write};
 use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
-use super::answers::Answers;
 use super::read::Fetched;
 use super::stripes::{self, Findings, Fragments};
-use super::target::Target;
 use super::transaction::{Change, Transaction};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -64,13 +62,13 @@ impl Verdict {
 impl DisperseSet {
     /// Writes part of a fragment, from chunk `first` on. Returns whether the brick has taken all of it.
     async fn write_chunks(&self, transaction: &Transaction, brick: usize, first: u64, bytes: &[u8]) -> bool {
-        let target: Target = self.writable_target(transaction.gfid());
+        let target = self.writable_target(transaction.gfid());
         let (gfid, fd, size) = (target.gfid(), target.fd(self.numbers[brick]), bytes.len() as u32);
         let request = |_| {
             Request::Write(Write { gfid, fd, offset: first * CHUNK_BYTES as u64, size, ..Write::default() })
         };
         let caller = Caller { pid: HEALER_PID, ..Caller::default() };
-        let answers: Answers = self
+        let answers = self
             .send_with(transaction.connected(), BrickSet::one(brick), &caller, &[bytes.to_vec()], request)
             .await;
         answers.decoded::<Reply<'_, ()>>().iter().any(|(_, reply)| reply.result as u32 == size)
@@ -84,7 +82,7 @@ impl DisperseSet {
         data: &[u8],
         bricks: BrickSet,
     ) -> BrickSet {
-        let fragments: Vec<Vec<u8>> = self.code().encode(data, &bricks.iter().collect::<Vec<usize>>());
+        let fragments = self.code().encode(data, &bricks.iter().collect::<Vec<usize>>());
         let writes =
             bricks.iter().zip(&fragments).map(|(brick, it)| self.write_chunks(transaction, brick, first, it));
         bricks
@@ -106,7 +104,7 @@ impl DisperseSet {
     ) -> bool {
         let is_whole = |stripe: &u64| !transaction.contents().journal.is_torn(&(*stripe..stripe + 1));
         for run in stripes::runs(stripes.clone().filter(is_whole)) {
-            let fetched: Fetched = self.fetch_own(transaction, unchanged, &run).await;
+            let fetched = self.fetch_own(transaction, unchanged, &run).await;
             let mut data: Vec<u8> = Vec::new();
             if fetched.require(self.data_bricks()).is_err()
                 || !stripes::decode(self.code(), &fetched.fragments(), false, &mut data).torn.is_empty()
@@ -137,11 +135,10 @@ impl DisperseSet {
         present: &Fragments<'_>,
         bricks: BrickSet,
     ) -> (BrickSet, u64) {
-        let wanted: Vec<Vec<u8>> = self.code().encode(&verdict.data, &bricks.iter().collect::<Vec<usize>>());
+        let wanted = self.code().encode(&verdict.data, &bricks.iter().collect::<Vec<usize>>());
         let mut writes: Vec<(usize, u64, &[u8])> = Vec::new();
         for (brick, wanted) in bricks.iter().zip(&wanted) {
-            let own: Option<&[u8]> =
-                present.iter().find(|(other, _)| *other == brick).map(|(_, bytes)| *bytes);
+            let own = present.iter().find(|(other, _)| *other == brick).map(|(_, bytes)| *bytes);
             for run in verdict.differences(wanted, own) {
                 writes.push((
                     brick,
@@ -154,7 +151,7 @@ impl DisperseSet {
         for &(brick, first, bytes) in &writes {
             pending.push(self.write_chunks(transaction, brick, first, bytes));
         }
-        let outcomes: Vec<bool> = join_all(pending).await;
+        let outcomes = join_all(pending).await;
         let failed: BrickSet =
             writes.iter().zip(outcomes).filter(|(_, is_done)| !is_done).map(|(it, _)| it.0).collect();
         (bricks.difference(failed), writes.iter().map(|(_, _, bytes)| bytes.len() as u64).sum())
@@ -188,27 +185,25 @@ impl DisperseSet {
         transaction: &Transaction,
         stripe: u64,
     ) -> Option<(Vec<u8>, BrickSet)> {
-        let (good, spare): (BrickSet, BrickSet) =
-            (transaction.good(), transaction.found().spare_witnesses(stripe));
+        let (good, spare) = (transaction.good(), transaction.found().spare_witnesses(stripe));
         if spare.is_empty() {
             return None;
         }
-        let fetched: Fetched = self.fetch_own(transaction, good.union(spare), &(stripe..stripe + 1)).await;
+        let fetched = self.fetch_own(transaction, good.union(spare), &(stripe..stripe + 1)).await;
         fetched.require(good.union(spare).len().max(self.data_bricks() + 1)).ok()?;
         let mut data: Vec<u8> = Vec::new();
-        let findings: Findings = stripes::decode(self.code(), &fetched.fragments(), false, &mut data);
+        let findings = stripes::decode(self.code(), &fetched.fragments(), false, &mut data);
         findings.torn.is_empty().then(|| (data, findings.wrong.intersection(good)))
     }
 
     /// Adds the torn stripes of a verdict to the transaction's journal, and logs the new ones.
     pub(super) async fn record_torn(&self, transaction: &Transaction, verdict: &Verdict) {
         let torn: Vec<Range<u64>> = verdict.torn_stripes().collect();
-        let is_new: bool = torn.iter().any(|torn| !transaction.contents().journal.is_torn(torn));
+        let is_new = torn.iter().any(|torn| !transaction.contents().journal.is_torn(torn));
         torn.iter().for_each(|torn| transaction.contents().journal.add_torn(torn.clone()));
         if let (true, Some(first), Some(last)) = (is_new, torn.first(), torn.last()) {
-            let (start, end): (u64, u64) =
-                (first.start * self.stripe_bytes(), last.end * self.stripe_bytes());
-            let what: String = format!("the fragments of bytes {start} to {} contradict each other", end - 1);
+            let (start, end) = (first.start * self.stripe_bytes(), last.end * self.stripe_bytes());
+            let what = format!("the fragments of bytes {start} to {} contradict each other", end - 1);
             self.report(transaction.gfid(), transaction.good(), &what).await;
         }
     }
@@ -221,19 +216,19 @@ impl DisperseSet {
         stripes: &Range<u64>,
         sinks: BrickSet,
     ) -> Result<Repaired, Errno> {
-        let good: BrickSet = transaction.require(self.data_bricks())?;
-        let stripes: Range<u64> = stripes.start..stripes.end.min(self.stripes_of(0..transaction.size()).end);
+        let good = transaction.require(self.data_bricks())?;
+        let stripes = stripes.start..stripes.end.min(self.stripes_of(0..transaction.size()).end);
         if stripes.is_empty() {
             return Ok(Repaired { sinks, copied_bytes: 0 });
         }
-        let fetched: Fetched = self.fetch_own(transaction, good, &stripes).await;
-        let read: BrickSet = fetched.require(self.data_bricks())?;
-        let (fragments, mut data): (Vec<(usize, &[u8])>, Vec<u8>) = (fetched.fragments(), Vec::new());
-        let mut findings: Findings =
+        let fetched = self.fetch_own(transaction, good, &stripes).await;
+        let read = fetched.require(self.data_bricks())?;
+        let (fragments, mut data) = (fetched.fragments(), Vec::new());
+        let mut findings =
             stripes::decode(self.code(), &fragments, transaction.found().is_clean(), &mut data);
         Box::pin(self.ask_spare_witnesses(transaction, stripes.start, &mut findings, &mut data)).await;
         let Findings { wrong, mut torn } = findings;
-        let known: Vec<Range<u64>> = transaction.contents().journal.torn_within(&stripes);
+        let known = transaction.contents().journal.torn_within(&stripes);
         if read.len() == self.data_bricks() {
             // Without a spare fragment, any stripe seems to be whole.
             torn.clone_from(&known);
@@ -245,7 +240,7 @@ impl DisperseSet {
             let contains = |ranges: &[Range<u64>]| ranges.iter().any(|it| it.contains(stripe));
             contains(&torn) || contains(&known) && bytes_of(*stripe).iter().all(|byte| *byte == 0)
         };
-        let torn: Vec<Range<u64>> = stripes::runs((0..stripes.end - stripes.start).filter(is_torn));
+        let torn = stripes::runs((0..stripes.end - stripes.start).filter(is_torn));
         let verdict = Verdict { first: stripes.start, data, torn };
         if !wrong.is_empty() || verdict.torn != known || read != good {
             self.prepare_repair(transaction, Change::Data).await?;
@@ -263,11 +258,10 @@ impl DisperseSet {
         }
         if !wrong.is_empty() {
             let bricks: Vec<usize> = wrong.iter().collect();
-            let what: String = format!("the other bricks have outvoted the fragments on bricks {bricks:?}");
+            let what = format!("the other bricks have outvoted the fragments on bricks {bricks:?}");
             self.report(transaction.gfid(), read, &what).await;
         }
-        let (sinks, copied_bytes): (BrickSet, u64) =
-            self.rewrite_fragments(transaction, &verdict, &[], sinks).await;
+        let (sinks, copied_bytes) = self.rewrite_fragments(transaction, &verdict, &[], sinks).await;
         Ok(Repaired { sinks, copied_bytes })
     }
 }

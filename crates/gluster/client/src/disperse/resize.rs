@@ -15,16 +15,15 @@ use gluster_format::fop::{
 use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
-use super::answers::{Answers, encode};
+use super::answers::encode;
 use super::claims::CONTENTS;
-use super::eager_lock::{Access, Joined};
+use super::eager_lock::Access;
 use super::fragment::{SIZE, counters};
 use super::journal::{EXTENT_STRIPES_MAX, Extent};
 use super::target::{Target, internal};
 use super::transaction::{Change, Transaction};
 use super::write::Writer;
 use crate::Errno;
-use crate::brick_set::BrickSet;
 use crate::transport::RawReply;
 
 const FALLOC_FL_KEEP_SIZE: u32 = 1;
@@ -47,7 +46,7 @@ impl DisperseSet {
         let values: Dict<'_> =
             Dict::from_iter([(SIZE.as_bytes(), counters(&[size.wrapping_sub(transaction.size())]))]);
         let request = |target: &Target, number: usize| target.add(number, values.clone(), Dict::ABSENT);
-        let answers: Answers = self.send_own(transaction, transaction.members(Change::Data), request).await;
+        let answers = self.send_own(transaction, transaction.members(Change::Data), request).await;
         self.confirm_answers(transaction, &answers).await.map_err(|errno| transaction.abandon(errno))?;
         transaction.contents().size = size;
         Ok(())
@@ -55,9 +54,9 @@ impl DisperseSet {
 
     /// Removes what a file has beyond its end. The caller has claimed all of its contents.
     pub(super) async fn trim(&self, transaction: &Transaction) -> Result<(), Errno> {
-        let (size, target): (u64, Target) = (transaction.size(), self.writable_target(transaction.gfid()));
-        let (last, used): (u64, usize) = (size / self.stripe_bytes(), (size % self.stripe_bytes()) as usize);
-        let is_loose: bool = {
+        let (size, target) = (transaction.size(), self.writable_target(transaction.gfid()));
+        let (last, used) = (size / self.stripe_bytes(), (size % self.stripe_bytes()) as usize);
+        let is_loose = {
             let contents = transaction.contents();
             // A torn stripe can only be replaced whole.
             contents.has_loose_tail && used != 0 && !contents.journal.is_torn(&(last..last + 1))
@@ -100,20 +99,20 @@ impl DisperseSet {
         size: u64,
     ) -> Result<RawReply, Errno> {
         checked_end(size, 0)?;
-        let target: Target = self.target_of(gfid, fd.unwrap_or(ANONYMOUS_FD))?;
-        let connection: Option<u32> = self.connection();
-        let transaction: Joined = self.join(gfid, CONTENTS, Access::Write).await?;
+        let target = self.target_of(gfid, fd.unwrap_or(ANONYMOUS_FD))?;
+        let connection = self.connection();
+        let transaction = self.join(gfid, CONTENTS, Access::Write).await?;
         self.require_readable(&transaction).await?;
         // The caller's own locks may have been lost while this one was awaited.
         if self.connection() != connection {
             return Err(Errno::NOTCONN);
         }
-        let old: u64 = transaction.size();
+        let old = transaction.size();
         if size > old {
             self.trim(&transaction).await?;
         }
         // Before a file shrinks, this only checks the caller's permission and sets the times.
-        let reply: RawReply = self.set_lengths(&transaction, &target, caller, size.max(old)).await?;
+        let reply = self.set_lengths(&transaction, &target, caller, size.max(old)).await?;
         if size < old {
             self.shrink(&transaction, size).await?;
         } else if size > old {
@@ -125,7 +124,7 @@ impl DisperseSet {
     async fn shrink(&self, transaction: &Transaction, size: u64) -> Result<(), Errno> {
         // The stored journal may describe finished writes to stripes that are about to go.
         self.store_journal(transaction).await?;
-        let has_fewer_stripes: bool = self.fragment_bytes(size) < self.fragment_bytes(transaction.size());
+        let has_fewer_stripes = self.fragment_bytes(size) < self.fragment_bytes(transaction.size());
         self.store_size(transaction, size).await?;
         {
             let mut contents = transaction.contents();
@@ -152,12 +151,11 @@ impl DisperseSet {
         if fallocate.size == 0 || fallocate.flags & !FALLOC_FL_KEEP_SIZE != 0 {
             return Err(if fallocate.size == 0 { Errno::INVAL } else { Errno::OPNOTSUPP });
         }
-        let end: u64 = checked_end(fallocate.offset, fallocate.size)?;
-        let target: Target = self.target_of(fallocate.gfid, fallocate.fd)?;
-        let transaction: Joined = self.join_to_resize(fallocate.gfid).await?;
-        let (old, stripes): (u64, Range<u64>) = (transaction.size(), self.stripes_of(fallocate.offset..end));
-        let [offset, size]: [u64; 2] =
-            [stripes.start, stripes.end - stripes.start].map(|it| it * CHUNK_BYTES as u64);
+        let end = checked_end(fallocate.offset, fallocate.size)?;
+        let target = self.target_of(fallocate.gfid, fallocate.fd)?;
+        let transaction = self.join_to_resize(fallocate.gfid).await?;
+        let (old, stripes) = (transaction.size(), self.stripes_of(fallocate.offset..end));
+        let [offset, size] = [stripes.start, stripes.end - stripes.start].map(|it| it * CHUNK_BYTES as u64);
         let request = |brick: usize| {
             Request::Fallocate(Fallocate {
                 fd: target.fd(self.numbers[brick]),
@@ -167,7 +165,7 @@ impl DisperseSet {
             })
         };
         let (answers, agreed) = self.apply(&[&transaction], Change::Data, caller, request, |_| Ok(())).await;
-        let reply: Result<RawReply, Errno> = answers.take(agreed?.intersection(transaction.good()));
+        let reply = answers.take(agreed?.intersection(transaction.good()));
         if reply.is_err() {
             // A brick that ran out of space may have allocated a part.
             transaction.contents().has_long_fragment = true;
@@ -204,24 +202,23 @@ impl DisperseSet {
         caller: &Caller<'_>,
         discard: &Discard<'_>,
     ) -> Result<RawReply, Errno> {
-        let wanted_end: u64 = checked_end(discard.offset, discard.size)?;
-        let target: Target = self.target_of(discard.gfid, discard.fd)?;
-        let stripes: Range<u64> = self.stripes_of(discard.offset..wanted_end + 1);
-        let transaction: Joined = self.join(discard.gfid, stripes, Access::Write).await?;
-        let size: u64 = transaction.size();
-        let (start, end): (u64, u64) = (discard.offset.min(size), wanted_end.min(size));
-        let whole_start: u64 = start.next_multiple_of(self.stripe_bytes()).min(end);
-        let whole_end: u64 = (end - end % self.stripe_bytes()).max(whole_start);
+        let wanted_end = checked_end(discard.offset, discard.size)?;
+        let target = self.target_of(discard.gfid, discard.fd)?;
+        let stripes = self.stripes_of(discard.offset..wanted_end + 1);
+        let transaction = self.join(discard.gfid, stripes, Access::Write).await?;
+        let size = transaction.size();
+        let (start, end) = (discard.offset.min(size), wanted_end.min(size));
+        let whole_start = start.next_multiple_of(self.stripe_bytes()).min(end);
+        let whole_end = (end - end % self.stripe_bytes()).max(whole_start);
         let writer = Writer { target: &target, caller, flags: 0, xdata: &Dict::ABSENT };
         let zeros = |bytes: Range<u64>| vec![0; (bytes.end - bytes.start) as usize];
-        let mut reply: RawReply =
-            self.write_bytes(&transaction, &writer, start, &zeros(start..whole_start)).await?;
+        let mut reply = self.write_bytes(&transaction, &writer, start, &zeros(start..whole_start)).await?;
         if whole_end < end {
             reply = self.write_bytes(&transaction, &writer, whole_end, &zeros(whole_end..end)).await?;
         }
-        let whole: Range<u64> = whole_start / self.stripe_bytes()..whole_end / self.stripe_bytes();
+        let whole = whole_start / self.stripe_bytes()..whole_end / self.stripe_bytes();
         for first in whole.clone().step_by(EXTENT_STRIPES_MAX as usize) {
-            let part: Range<u64> = first..whole.end.min(first + EXTENT_STRIPES_MAX);
+            let part = first..whole.end.min(first + EXTENT_STRIPES_MAX);
             reply = self.discard_stripes(&transaction, &writer, part).await?;
         }
         self.sized_reply(&reply, 0, [size; 2])
@@ -233,18 +230,16 @@ impl DisperseSet {
         writer: &Writer<'_>,
         stripes: Range<u64>,
     ) -> Result<RawReply, Errno> {
-        let members: BrickSet = self.prepare(transaction, Change::Data).await?;
-        let [offset, size]: [u64; 2] =
-            [stripes.start, stripes.end - stripes.start].map(|it| it * CHUNK_BYTES as u64);
-        let new: Vec<u32> = vec![crc32c::crc32c(&vec![0; size as usize]); self.numbers.len()];
+        let members = self.prepare(transaction, Change::Data).await?;
+        let [offset, size] = [stripes.start, stripes.end - stripes.start].map(|it| it * CHUNK_BYTES as u64);
+        let new = vec![crc32c::crc32c(&vec![0; size as usize]); self.numbers.len()];
         let request = |brick: usize| {
             let (gfid, fd) = (transaction.gfid(), writer.target.fd(self.numbers[brick]));
             Request::Discard(Discard { gfid, fd, offset, size, ..Discard::default() })
         };
         let extent = Extent { serial: 0, stripes: stripes.clone(), new, old: None };
         let send = || self.send(transaction.connected(), members, writer.caller, request);
-        let (serial, answers): (Option<u64>, Answers) =
-            self.journaled(transaction, members, vec![extent], send).await;
+        let (serial, answers) = self.journaled(transaction, members, vec![extent], send).await;
         if answers.succeeded().intersection(transaction.good()).len() < self.data_bricks() {
             return Err(Box::pin(self.undo(transaction, serial, &stripes, &[], &answers)).await);
         }

@@ -11,7 +11,7 @@ use gluster_format::iatt::Iatt;
 use super::DisperseSet;
 use super::answers::groups;
 use super::claims::ATTRIBUTES;
-use super::eager_lock::{Access, Joined};
+use super::eager_lock::Access;
 use super::fragment::{DATA, Fragment};
 use super::health::Health;
 use super::sink_entries::is_parked;
@@ -48,15 +48,15 @@ impl DisperseSet {
         name: &[u8],
         entries: &Entries,
     ) -> Result<Ruling, Errno> {
-        let (good, mut ruling): (BrickSet, Ruling) = (transaction.good(), Ruling::default());
+        let (good, mut ruling) = (transaction.good(), Ruling::default());
         let named = || entries.iter().filter_map(|(brick, entry)| Some((*brick, entry.as_ref().ok()?)));
-        let (mut has_victim, mut replacement): (bool, Option<&Iatt>) = (false, None);
+        let (mut has_victim, mut replacement) = (false, None);
         let with_entry: BrickSet = named().map(|(brick, _)| brick).collect();
-        let is_on_all_good: bool = good.difference(with_entry).is_empty();
+        let is_on_all_good = good.difference(with_entry).is_empty();
         // A rename's target that has enough fragments only with those of stale bricks.
         let mut half_replaced: Option<&Iatt> = None;
-        let (mut undone, mut completed): (Option<Ruling>, Option<Ruling>) = (None, None);
-        let mut needs_unreachable: bool = false;
+        let (mut undone, mut completed) = (None, None);
+        let mut needs_unreachable = false;
         for (gfid, holders) in groups(named().map(|(brick, it)| (brick, it.gfid))) {
             let witness = named()
                 .filter(|(brick, _)| holders.contains(*brick))
@@ -77,9 +77,9 @@ impl DisperseSet {
                 ruling.remnant = Some(gfid);
                 continue;
             }
-            let inode: Health = self.survey(gfid).await;
-            let has_good_holder: bool = !holders.intersection(good).is_empty();
-            let is_unknown: bool = !inode.unreachable().intersection(good).is_empty()
+            let inode = self.survey(gfid).await;
+            let has_good_holder = !holders.intersection(good).is_empty();
+            let is_unknown = !inode.unreachable().intersection(good).is_empty()
                 || inode.named().len() < self.data_bricks()
                     && inode.may_be_on_unreachable(self.data_bricks());
             if has_good_holder && is_unknown {
@@ -102,7 +102,7 @@ impl DisperseSet {
                 replacement = replacement.or(has_good_holder.then_some(attributes));
             }
             // Undo an interrupted removal, or the inode would be left with the former name that a stale brick has.
-            let is_half_removed: bool =
+            let is_half_removed =
                 good.difference(holders).intersection(with_entry.union(inode.named())).is_empty();
             // A rename has replaced the remnant, which cannot be undone.
             if has_good_holder && (is_half_removed || ruling.remnant.is_some())
@@ -132,7 +132,7 @@ impl DisperseSet {
         if let Some(completed) = completed {
             // If a replaced directory were parked, it would return under the former name that a stale brick has.
             let winner: Option<Gfid> = completed.winner.as_ref().map(|it| it.gfid);
-            let replaced: Option<Gfid> = half_replaced
+            let replaced = half_replaced
                 .filter(|it| kind(it.mode) == DIRECTORY && Some(it.gfid) != winner)
                 .map(|it| it.gfid);
             return Ok(undone
@@ -181,7 +181,7 @@ impl DisperseSet {
     ) -> Result<bool, Errno> {
         let is_cut_short = |file: &Health| {
             // An unlinked fragment lasts only as long as it is open.
-            let unlinked: BrickSet = file.present().difference(file.named());
+            let unlinked = file.present().difference(file.named());
             file.is_file()
                 && file.sources(DATA).difference(unlinked).len() < self.data_bricks()
                 && !file.absent().union(unlinked).intersection(lacking).is_empty()
@@ -191,7 +191,7 @@ impl DisperseSet {
             return Ok(false);
         }
         // Without the lock, a writer's versions may only seem to differ.
-        let file: Joined = self.join(gfid, ATTRIBUTES, Access::Read).await?;
+        let file = self.join(gfid, ATTRIBUTES, Access::Read).await?;
         match is_cut_short(file.found()) {
             true if !file.found().unreachable().is_empty() => Err(Errno::NOTCONN),
             is_remnant => Ok(is_remnant),
@@ -209,7 +209,7 @@ impl DisperseSet {
     /// Whether all of `bricks` are known to have an inode under no other name than a parked one, or `except`.
     pub(super) async fn is_only_parked(&self, gfid: Gfid, bricks: BrickSet, except: Option<&Dentry>) -> bool {
         for brick in bricks.iter() {
-            let found: Option<Dentry> = self.healer(brick).locate(gfid, |(_, name)| is_parked(name)).await;
+            let found = self.healer(brick).locate(gfid, |(_, name)| is_parked(name)).await;
             if found.is_none_or(|found| Some(&found) != except && !is_parked(&found.1)) {
                 return false;
             }
@@ -218,7 +218,7 @@ impl DisperseSet {
     }
 
     async fn has_parked_name(&self, gfid: Gfid, brick: usize) -> bool {
-        let found: Option<Dentry> = self.healer(brick).locate(gfid, |(_, name)| !is_parked(name)).await;
+        let found = self.healer(brick).locate(gfid, |(_, name)| !is_parked(name)).await;
         found.is_some_and(|(_, name)| is_parked(&name))
     }
 
@@ -231,15 +231,15 @@ impl DisperseSet {
         others: BrickSet,
         attributes: &Iatt,
     ) -> Ruling {
-        let others: BrickSet = others.intersection(inode.named());
-        let is_directory: bool = kind(attributes.mode) == DIRECTORY;
+        let others = others.intersection(inode.named());
+        let is_directory = kind(attributes.mode) == DIRECTORY;
         let links = |(_, it): (usize, &Fragment)| if is_directory { 1 } else { it.attributes.nlink };
         let mut names: Vec<u32> = Vec::new();
         for holder in inode.fragments(holders).collect::<Vec<(usize, &Fragment)>>() {
-            let is_staged: bool = links(holder) > 1 && self.has_parked_name(attributes.gfid, holder.0).await;
+            let is_staged = links(holder) > 1 && self.has_parked_name(attributes.gfid, holder.0).await;
             names.push(links(holder) - u32::from(is_staged));
         }
-        let is_renamed: bool = others.len() < self.data_bricks()
+        let is_renamed = others.len() < self.data_bricks()
             && names.into_iter().min() <= inode.fragments(others).map(links).max();
         // A rename sets the ctime.
         let latest = |bricks: BrickSet| {

@@ -33,9 +33,8 @@ impl DisperseSet {
     pub(super) fn connection(&self) -> Option<u32> {
         let (epoch, mut state) = (self.transport.epoch(), self.session.0.lock());
         if state.epoch != Some(epoch) {
-            let is_connected: bool = self.is_served_by(|number| self.transport.connection(number).is_some());
-            let has_lost_lock: bool =
-                state.locks.iter().any(|lock| lock.holders().len() < self.data_bricks());
+            let is_connected = self.is_served_by(|number| self.transport.connection(number).is_some());
+            let has_lost_lock = state.locks.iter().any(|lock| lock.holders().len() < self.data_bricks());
             if state.is_connected && !is_connected || has_lost_lock {
                 state.generation += 1;
                 state.locks.drain(..).for_each(|lock| self.transport.spawn(Box::pin(self.unlock(&lock))));
@@ -53,16 +52,16 @@ impl DisperseSet {
         request: &Request<'_>,
     ) -> Result<RawReply, Errno> {
         let bytes = |range: &LockRange<'_>, command: u32| {
-            let waits: bool = command == LockCommand::SetWait as u32;
+            let waits = command == LockCommand::SetWait as u32;
             (Scope::Bytes(range.start, range.length), LockKind::of(range.kind), waits)
         };
         let (gfid, domain, (scope, kind, waits)) = match request {
             Request::InodeLk(lock) => (lock.gfid, &lock.domain, bytes(&lock.range, lock.command)),
             Request::FInodeLk(lock) => (lock.gfid, &lock.domain, bytes(&lock.range, lock.command)),
             Request::EntryLk(lock) => {
-                let is_unlock: bool = lock.command == EntryLockCommand::Unlock as u32;
-                let kind: LockKind = if is_unlock { LockKind::Unlock } else { LockKind::Write };
-                let waits: bool = lock.command == EntryLockCommand::Lock as u32;
+                let is_unlock = lock.command == EntryLockCommand::Unlock as u32;
+                let kind = if is_unlock { LockKind::Unlock } else { LockKind::Write };
+                let waits = lock.command == EntryLockCommand::Lock as u32;
                 (lock.gfid, &lock.domain, (Scope::Name(lock.name.to_vec()), Some(kind), waits))
             }
             _ => return Err(Errno::INVAL),
@@ -72,20 +71,20 @@ impl DisperseSet {
         let id = LockId { gfid, domain: [domain, suffix].concat(), scope, owner: caller.clone() };
         match kind.ok_or(Errno::INVAL)? {
             LockKind::Unlock => {
-                let lock: BrickLock = {
-                    let locks: &mut Vec<BrickLock> = &mut self.session.0.lock().locks;
+                let lock = {
+                    let locks = &mut self.session.0.lock().locks;
                     locks.swap_remove(locks.iter().position(|lock| *lock.id() == id).ok_or(Errno::INVAL)?)
                 };
                 self.unlock(&lock).await;
             }
             kind => {
-                let connection: Option<u32> = self.connection();
-                let lock: BrickLock = self.lock(id, kind, waits).await?;
+                let connection = self.connection();
+                let lock = self.lock(id, kind, waits).await?;
                 if self.connection() != connection {
                     self.unlock(&lock).await;
                     return Err(Errno::NOTCONN);
                 }
-                let state: &mut State = &mut self.session.0.lock();
+                let state = &mut self.session.0.lock();
                 state.locks.push(lock);
                 // A brick may have disconnected since the check.
                 state.epoch = None;

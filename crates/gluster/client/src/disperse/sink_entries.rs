@@ -23,10 +23,9 @@ use super::transaction::Transaction;
 use super::{DisperseSet, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::healer_client::{Dentry, DirectoryReader, HealerClient};
+use crate::healer_client::HealerClient;
 use crate::inode::{DIRECTORY, FILE, SYMBOLIC_LINK, kind};
 use crate::replicate::is_link;
-use crate::transport::RawReply;
 
 /// Whether a name is that of a parked inode. Listings hide names with this prefix.
 pub fn is_parked(name: &[u8]) -> bool {
@@ -103,7 +102,7 @@ impl SinkEntry<'_> {
     /// Moves a directory to this name. If that undoes an interrupted rename, the empty directory that the rename has
     /// replaced is created again: it may be left on too few bricks to keep its name.
     async fn move_directory_here(&self, gfid: Gfid) -> Result<(), Errno> {
-        let (parent, name): Dentry = self.healer().locate(gfid, |_| false).await.ok_or(Errno::AGAIN)?;
+        let (parent, name) = self.healer().locate(gfid, |_| false).await.ok_or(Errno::AGAIN)?;
         let Some(replaced) = self.replaced_directory(parent, &name).await? else {
             return self.rename((parent, &name), self.name).await;
         };
@@ -122,16 +121,15 @@ impl SinkEntry<'_> {
         if is_parked(name) {
             return Ok(None);
         }
-        let good: BrickSet = match parent == self.transaction.gfid() {
+        let good = match parent == self.transaction.gfid() {
             true => self.transaction.good(),
             false => self.set.survey(parent).await.good(),
         };
         for brick in good.iter().filter(|brick| *brick != self.brick && good.contains(self.brick)) {
-            let entry: Iatt =
-                match self.set.healer(brick).call(DisperseSet::lookup_request(parent, name)).await {
-                    Err(Errno::NOENT | Errno::NODATA | Errno::STALE) => continue,
-                    answer => attributes_in(&answer?)?,
-                };
+            let entry = match self.set.healer(brick).call(DisperseSet::lookup_request(parent, name)).await {
+                Err(Errno::NOENT | Errno::NODATA | Errno::STALE) => continue,
+                answer => attributes_in(&answer?)?,
+            };
             if kind(entry.mode) == DIRECTORY
                 && self.set.survey(entry.gfid).await.absent().contains(self.brick)
             {
@@ -168,7 +166,7 @@ impl SinkEntry<'_> {
     /// Removes what a brick's crash has left of a creation. Anything but an empty directory may have been put on
     /// the brick by hand, and is kept under a hidden name.
     async fn remove_without_gfid(&self) -> Result<(), Errno> {
-        let parent: Gfid = self.transaction.gfid();
+        let parent = self.transaction.gfid();
         match self.unlink(parent, self.name, true).await {
             Err(Errno::NOTDIR | Errno::NOTEMPTY) => {
                 self.park((parent, self.name), self.set.transport.new_gfid()).await
@@ -179,7 +177,7 @@ impl SinkEntry<'_> {
 
     /// Whether removing this entry would take a fragment from an inode that may still exist.
     async fn is_needed(&self, attributes: &Iatt) -> bool {
-        let inode: Health = self.set.survey(attributes.gfid).await;
+        let inode = self.set.survey(attributes.gfid).await;
         if self.remnant == Some(attributes.gfid)
             || kind(attributes.mode) != DIRECTORY
                 && inode.select(|it| it.attributes.nlink > 1).contains(self.brick)
@@ -199,8 +197,7 @@ impl SinkEntry<'_> {
 
     /// Removes the entry, and a directory's contents from the bottom up.
     async fn remove(&self, attributes: &Iatt, parked: &mut Vec<Gfid>) -> Result<(), Errno> {
-        let mut stack: Vec<(Dentry, Iatt)> =
-            vec![((self.transaction.gfid(), self.name.to_vec()), attributes.clone())];
+        let mut stack = vec![((self.transaction.gfid(), self.name.to_vec()), attributes.clone())];
         while let Some(((parent, name), attributes)) = stack.pop() {
             if attributes.gfid != Gfid::default() && self.is_needed(&attributes).await {
                 parked.push(attributes.gfid);
@@ -211,8 +208,8 @@ impl SinkEntry<'_> {
             }
             match self.unlink(parent, &name, kind(attributes.mode) == DIRECTORY).await {
                 Err(Errno::NOTEMPTY | Errno::EXIST) => {
-                    let directory: Gfid = attributes.gfid;
-                    let children: Vec<(Vec<u8>, Iatt)> = self.first_entries(directory).await?;
+                    let directory = attributes.gfid;
+                    let children = self.first_entries(directory).await?;
                     stack.push(((parent, name), attributes));
                     stack
                         .extend(children.into_iter().map(|(child, of_child)| ((directory, child), of_child)));
@@ -224,9 +221,9 @@ impl SinkEntry<'_> {
     }
 
     async fn first_entries(&self, directory: Gfid) -> Result<Vec<(Vec<u8>, Iatt)>, Errno> {
-        let mut reader: DirectoryReader = self.healer().open_directory(directory).await?;
+        let mut reader = self.healer().open_directory(directory).await?;
         loop {
-            let entries: Vec<(Vec<u8>, Iatt)> = reader.next_entries().await?.ok_or(Errno::NOTEMPTY)?;
+            let entries = reader.next_entries().await?.ok_or(Errno::NOTEMPTY)?;
             if !entries.is_empty() {
                 return Ok(entries);
             }
@@ -236,7 +233,7 @@ impl SinkEntry<'_> {
     /// Surveys an inode. If this brick lacks it, first makes sure that no transaction counts on the fragment that an
     /// interrupted removal has taken. A directory is locked for its removal, so no other client's transaction spans that.
     async fn survey_for_copy(&self, wanted: &Iatt) -> Result<Health, Errno> {
-        let inode: Health = self.set.survey(wanted.gfid).await;
+        let inode = self.set.survey(wanted.gfid).await;
         if !inode.absent().contains(self.brick) {
             return Ok(inode);
         }
@@ -257,7 +254,7 @@ impl SinkEntry<'_> {
         xdata: &mut Dict<'_>,
     ) -> Result<(), Errno> {
         for holder in holders.iter() {
-            let answer: RawReply = self
+            let answer = self
                 .set
                 .healer(holder)
                 .call(Request::GetXattr(GetXattr { gfid, ..GetXattr::default() }))
@@ -275,7 +272,7 @@ impl SinkEntry<'_> {
     async fn create(&self, wanted: &Iatt) -> Result<(), Errno> {
         let (parent, name, gfid, mode) =
             (self.transaction.gfid(), self.name.into(), wanted.gfid, wanted.mode);
-        let inode: Health = self.survey_for_copy(wanted).await?;
+        let inode = self.survey_for_copy(wanted).await?;
         if inode.present().contains(self.brick) && kind(mode) == DIRECTORY {
             return Box::pin(self.move_directory_here(gfid)).await;
         }
@@ -284,14 +281,14 @@ impl SinkEntry<'_> {
                 .change(Request::Link(Link { gfid, new_parent: parent, new_name: name, ..Link::default() }))
                 .await;
         }
-        let holder: usize = inode
+        let holder = inode
             .present()
             .iter()
             .next()
             .filter(|_| inode.absent().contains(self.brick))
             .ok_or(Errno::AGAIN)?;
 
-        let has_data: bool = matches!(kind(mode), FILE | DIRECTORY);
+        let has_data = matches!(kind(mode), FILE | DIRECTORY);
         self.set.mark_for_new_copy(gfid, &inode, has_data).await?;
         let latest = |counter: usize| {
             if !inode.sources(counter).is_empty() {
@@ -301,8 +298,7 @@ impl SinkEntry<'_> {
                 inode.fragments(inode.present()).map(|(_, it)| it.version[counter] & !version::HEALING);
             versions.max().unwrap_or_default()
         };
-        let data_version: u64 =
-            if has_data { version::outdated(latest(DATA), self.brick) } else { latest(DATA) };
+        let data_version = if has_data { version::outdated(latest(DATA), self.brick) } else { latest(DATA) };
         let mut xdata: Dict<'_> = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(gfid))]);
         self.set.add_initial_state(
             &mut xdata,
@@ -317,7 +313,7 @@ impl SinkEntry<'_> {
             DIRECTORY => Request::MkDir(MkDir { parent, mode, name, xdata, ..MkDir::default() }),
             SYMBOLIC_LINK => {
                 let request = Request::ReadLink(ReadLink { gfid, size: 4096, ..ReadLink::default() });
-                let answer: RawReply = self.set.healer(holder).call(request).await?;
+                let answer = self.set.healer(holder).call(request).await?;
                 let target = answer.decode::<Reply<'_, Target<'_>>>()?.0.body.path.into_owned().into();
                 Request::SymLink(SymLink { parent, name, target, xdata, ..SymLink::default() })
             }

@@ -37,21 +37,21 @@ fn decode_all(code: &Code, fragments: &Fragments<'_>, data: &mut Vec<u8>) -> boo
 /// hole, which a power cut leaves where it takes an append's data but not its length: in a clean file every
 /// overwrite was flushed, so the chunks beside a hole are right.
 pub fn decode(code: &Code, fragments: &Fragments<'_>, is_clean: bool, data: &mut Vec<u8>) -> Findings {
-    let (start, mut findings): (usize, Findings) = (data.len(), Findings::default());
+    let (start, mut findings) = (data.len(), Findings::default());
     if decode_all(code, fragments, data) {
         return findings;
     }
     data.truncate(start);
     let mut torn: Vec<u64> = Vec::new();
     for stripe in 0..fragments[0].1.len() / CHUNK_BYTES {
-        let (holes, start): (BrickSet, usize) = (zero_chunks(fragments, stripe), data.len());
+        let (holes, start) = (zero_chunks(fragments, stripe), data.len());
         let singles = || fragments.iter().map(|(brick, _)| BrickSet::one(*brick));
         let pairs =
             singles().enumerate().flat_map(|(at, one)| singles().take(at).map(move |it| it.union(one)));
         let confirmed =
             [BrickSet::NONE, holes].into_iter().chain(singles()).chain(pairs).map(|bricks| (bricks, 1));
         let mut suspects = confirmed.chain(is_clean.then_some((holes, 0)));
-        let accepted: Option<(BrickSet, usize)> = suspects.find(|&(left_out, spare)| {
+        let accepted = suspects.find(|&(left_out, spare)| {
             let rest = fragments.iter().filter(|(brick, _)| !left_out.contains(*brick));
             let chunks: Vec<(usize, &[u8])> =
                 rest.map(|(brick, bytes)| (*brick, &bytes[stripe * CHUNK_BYTES..][..CHUNK_BYTES])).collect();
@@ -81,14 +81,14 @@ pub fn decode_from(
 ) -> Vec<Range<u64>> {
     let chosen: Vec<(usize, &[u8])> =
         fragments.iter().copied().filter(|(it, _)| witnesses.contains(*it)).collect();
-    let disputed: Vec<Range<u64>> = decode(code, &chosen, false, data).torn;
+    let disputed = decode(code, &chosen, false, data).torn;
     runs(disputed.into_iter().flatten().filter(|stripe| {
-        let (at, mut decoded): (usize, Vec<u8>) = (*stripe as usize, Vec::new());
+        let (at, mut decoded) = (*stripe as usize, Vec::new());
         let chunks: Vec<(usize, &[u8])> = fragments
             .iter()
             .map(|(brick, bytes)| (*brick, &bytes[at * CHUNK_BYTES..][..CHUNK_BYTES]))
             .collect();
-        let is_torn: bool = !decode(code, &chunks, false, &mut decoded).torn.is_empty();
+        let is_torn = !decode(code, &chunks, false, &mut decoded).torn.is_empty();
         data[at * code.stripe_bytes()..][..code.stripe_bytes()].copy_from_slice(&decoded);
         is_torn
     }))

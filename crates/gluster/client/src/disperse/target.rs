@@ -50,8 +50,8 @@ impl Target {
 
     /// Converts a request on the inode to its variant for an open file, or back, as the brick needs it.
     pub fn address<'a>(&self, number: usize, request: Request<'a>) -> Request<'a> {
-        let fd: i64 = self.fd(number);
-        let by_gfid: Request<'a> = match request {
+        let fd = self.fd(number);
+        let by_gfid = match request {
             Request::FSetAttr(FSetAttr { gfid, attributes, valid, xdata, .. }) => {
                 Request::SetAttr(SetAttr { gfid, attributes, valid, xdata })
             }

@@ -117,7 +117,7 @@ impl Transaction {
 
     /// Those of `bricks` that still hold the lock and have missed nothing.
     pub fn remaining(&self, bricks: BrickSet) -> BrickSet {
-        let dropped: BrickSet = self.marks.lock().dropped;
+        let dropped = self.marks.lock().dropped;
         bricks.intersection(self.lock.holders()).difference(dropped)
     }
 
@@ -127,7 +127,7 @@ impl Transaction {
 
     /// The bricks that receive a change: the good ones, and for data also those that are being healed.
     pub fn members(&self, change: Change) -> BrickSet {
-        let healing: BrickSet = if change == Change::Data { self.found.healing() } else { BrickSet::NONE };
+        let healing = if change == Change::Data { self.found.healing() } else { BrickSet::NONE };
         self.remaining(self.found.good().union(healing))
     }
 
@@ -136,7 +136,7 @@ impl Transaction {
     }
 
     pub fn drop_bricks(&self, bricks: BrickSet) {
-        let marks: &mut Marks = &mut self.marks.lock();
+        let marks = &mut self.marks.lock();
         marks.dropped = marks.dropped.union(bricks);
     }
 
@@ -154,7 +154,7 @@ impl Transaction {
 
     /// Gives up after a change that too few bricks have confirmed. Returns `errno`.
     pub fn abandon(&self, errno: Errno) -> Errno {
-        let marks: &mut Marks = &mut self.marks.lock();
+        let marks = &mut self.marks.lock();
         marks.is_broken = true;
         marks.is_removed |= errno == Errno::STALE && self.found.is_file();
         errno
@@ -162,7 +162,7 @@ impl Transaction {
 
     /// The good bricks, if they are at least `needed`. The error tells a lack of bricks from damage.
     pub fn require(&self, needed: usize) -> Result<BrickSet, Errno> {
-        let is_complete: bool = self.found.unreachable().is_empty() && self.good() == self.found.good();
+        let is_complete = self.found.unreachable().is_empty() && self.good() == self.found.good();
         match self.good() {
             _ if self.marks.lock().is_removed => Err(Errno::STALE),
             _ if self.is_broken() => Err(Errno::NOTCONN),
@@ -175,7 +175,7 @@ impl Transaction {
 impl DisperseSet {
     /// Converts the answers to a LOOKUP or STAT that has asked for the bricks' state.
     pub(super) fn fragments(&self, answers: &Answers) -> Vec<Result<Fragment, Errno>> {
-        let mut fragments: Vec<Result<Fragment, Errno>> = vec![Err(Errno::NOTCONN); self.numbers.len()];
+        let mut fragments = vec![Err(Errno::NOTCONN); self.numbers.len()];
         for (brick, answer) in answers.iter() {
             fragments[brick] =
                 answer.and_then(RawReply::decode::<Reply<'_, Attributes>>).map(|(reply, _)| {
@@ -206,7 +206,7 @@ impl DisperseSet {
         bricks: BrickSet,
         request: impl Fn(&Target, usize) -> Request<'r>,
     ) -> Answers {
-        let target: Target = self.target(transaction.gfid());
+        let target = self.target(transaction.gfid());
         let request = |brick: usize| request(&target, self.numbers[brick]);
         self.send(transaction.connected(), bricks, &Caller::default(), request).await
     }
@@ -262,15 +262,15 @@ impl DisperseSet {
     async fn mark(&self, transaction: &Transaction, change: Change) -> Result<BrickSet, Errno> {
         let _marking = transaction.marking.lock().await;
         loop {
-            let good: BrickSet = transaction.require(self.data_bricks())?;
-            let members: BrickSet = transaction.members(change);
-            let old: Marks = *transaction.marks.lock();
-            let (mut new, mut dirty): (Marks, [u64; 2]) = (old, [0; 2]);
+            let good = transaction.require(self.data_bricks())?;
+            let members = transaction.members(change);
+            let old = *transaction.marks.lock();
+            let (mut new, mut dirty) = (old, [0; 2]);
             for &counter in change.counters() {
                 // A change of metadata alone does not involve the bricks that are being healed.
-                let wanted: BrickSet = if counter == DATA { members } else { good };
-                let stepped: Option<BrickSet> = version::members(self.numbers.len(), old.version[counter]);
-                let is_outdated: bool = old.version[counter] == 0 || stepped.is_some_and(|it| it != good);
+                let wanted = if counter == DATA { members } else { good };
+                let stepped = version::members(self.numbers.len(), old.version[counter]);
+                let is_outdated = old.version[counter] == 0 || stepped.is_some_and(|it| it != good);
                 if old.members[counter] != Some(wanted) && (wanted != self.all() || is_outdated) {
                     new.version[counter] = version::next(self.numbers.len(), old.version[counter], good);
                 }
@@ -281,19 +281,18 @@ impl DisperseSet {
                 return Ok(members);
             }
             if old.version == [0; 2] {
-                let lost: BrickSet = self.store_zero_version(transaction, members).await;
+                let lost = self.store_zero_version(transaction, members).await;
                 if !lost.is_empty() {
                     transaction.drop_bricks(lost);
                     continue;
                 }
             }
-            let answers: Answers =
-                self.send_mark(transaction, members, dirty, (old.version, new.version)).await;
+            let answers = self.send_mark(transaction, members, dirty, (old.version, new.version)).await;
             transaction.drop_bricks(members.difference(answers.succeeded()));
             if transaction.good().len() < self.data_bricks() {
                 return Err(transaction.abandon(answers.error(self.data_bricks())));
             }
-            let marks: &mut Marks = &mut transaction.marks.lock();
+            let marks = &mut transaction.marks.lock();
             (marks.version, marks.members) = (new.version, new.members);
         }
     }
@@ -301,7 +300,7 @@ impl DisperseSet {
     /// Gives a version to the `members` that have none, because an interrupted step is completed only from a stored
     /// version. Returns those that have disconnected, and that the step must therefore not name.
     async fn store_zero_version(&self, transaction: &Transaction, members: BrickSet) -> BrickSet {
-        let unversioned: BrickSet = transaction.found.select(|it| !it.has_version).intersection(members);
+        let unversioned = transaction.found.select(|it| !it.has_version).intersection(members);
         if unversioned.is_empty() && transaction.gfid() != gluster_format::ROOT {
             return BrickSet::NONE;
         }
@@ -319,7 +318,7 @@ impl DisperseSet {
         (old, new): ([u64; 2], [u64; 2]),
     ) -> Answers {
         let values = |number: usize| {
-            let mut steps: [u64; 2] = [DATA, METADATA].map(|at| new[at].wrapping_sub(old[at]));
+            let mut steps = [DATA, METADATA].map(|at| new[at].wrapping_sub(old[at]));
             // A brick that is being healed misses changes of metadata, and must not reach a good brick's version.
             if transaction.found.healing().iter().any(|brick| self.numbers[brick] == number) {
                 steps[METADATA] = 0;
@@ -329,9 +328,9 @@ impl DisperseSet {
         };
         // If a power cut undid the step, the stale bricks would look as good as these. Only a first step that
         // names all bricks can be inferred, and a brick that is being healed is not named.
-        let needs_flush: bool = new != old
+        let needs_flush = new != old
             && (transaction.good() != self.all() || (0..2).any(|at| old[at] != 0 && old[at] != new[at]));
-        let xdata: Dict<'_> = if needs_flush { flushed() } else { Dict::ABSENT };
+        let xdata = if needs_flush { flushed() } else { Dict::ABSENT };
 
         self.send_own(transaction, members, |target, number| {
             target.add(number, values(number), xdata.clone())
@@ -341,7 +340,7 @@ impl DisperseSet {
 
     /// The post-op: clears this transaction's dirty marks, unless they are all that tells a healer of its work.
     pub(super) async fn conclude(&self, transaction: &Transaction) -> Result<(), Errno> {
-        let change: Change = match [DATA, METADATA].map(|counter| transaction.has_marked(counter)) {
+        let change = match [DATA, METADATA].map(|counter| transaction.has_marked(counter)) {
             [true, _] => Change::Data,
             [false, true] => Change::Metadata,
             [false, false] => return Ok(()),
@@ -350,19 +349,19 @@ impl DisperseSet {
             self.settle_contents(transaction).await?;
         }
         // A brick that has disconnected may have lost what it had not flushed.
-        let members: BrickSet = self.mark(transaction, change).await?;
-        let is_complete: bool = transaction.good() == self.all();
-        let is_sound: bool = change == Change::Metadata || transaction.contents().is_sound();
+        let members = self.mark(transaction, change).await?;
+        let is_complete = transaction.good() == self.all();
+        let is_sound = change == Change::Metadata || transaction.contents().is_sound();
         let mut dirty: [u64; 2] = [0; 2];
         for &counter in change.counters() {
-            let stays_dirty: bool = !transaction.marks.lock().is_healed
+            let stays_dirty = !transaction.marks.lock().is_healed
                 && transaction.found.fragments(transaction.good()).all(|(_, it)| it.dirty[counter] > 0);
             if stays_dirty || is_complete && (is_sound || counter == METADATA) {
                 dirty[counter] = 1u64.wrapping_neg();
             }
         }
         let values: Dict<'_> = Dict::from_iter([(DIRTY.as_bytes(), counters(&dirty))]);
-        let bricks: BrickSet = if dirty == [0; 2] { BrickSet::NONE } else { members };
+        let bricks = if dirty == [0; 2] { BrickSet::NONE } else { members };
         self.send_own(transaction, bricks, |target, number| target.add(number, values.clone(), Dict::ABSENT))
             .await;
         Ok(())
@@ -378,7 +377,7 @@ impl DisperseSet {
         request: impl Fn(usize) -> Request<'r>,
         key: fn(&RawReply) -> Result<K, Errno>,
     ) -> (Answers, Result<BrickSet, Errno>) {
-        let mut bricks: BrickSet = self.all();
+        let mut bricks = self.all();
         for transaction in transactions {
             match self.prepare(transaction, change).await {
                 Ok(members) => bricks = bricks.intersection(members),
@@ -388,9 +387,9 @@ impl DisperseSet {
         if bricks.len() < self.quorum(transactions[0]) {
             return (Answers::default(), Err(Errno::NOTCONN));
         }
-        let answers: Answers = self.send(transactions[0].connected(), bricks, caller, request).await;
-        let agreed: BrickSet = answers.vote(key).first().map_or(BrickSet::NONE, |(_, group)| *group);
-        let mut outcome: Result<BrickSet, Errno> = Ok(agreed);
+        let answers = self.send(transactions[0].connected(), bricks, caller, request).await;
+        let agreed = answers.vote(key).first().map_or(BrickSet::NONE, |(_, group)| *group);
+        let mut outcome = Ok(agreed);
         for transaction in transactions {
             if agreed.len() < self.data_bricks() {
                 outcome = Err(transaction.abandon(answers.error(self.data_bricks())));

@@ -20,14 +20,14 @@ pub const fn generation(bricks: usize, version: u64) -> u64 {
 
 /// The version that `members` of a set of `bricks` step to from `current`.
 pub fn next(bricks: usize, current: u64, members: BrickSet) -> u64 {
-    let generation: u64 = generation(bricks, current) + 1;
+    let generation = generation(bricks, current) + 1;
     let mask: u64 = members.iter().map(|brick| 1 << brick).sum();
     (generation << bricks | mask) << ZERO_BITS & (HEALING - 1)
 }
 
 /// The bricks that stepped to `version` together, unless upstream produced it.
 pub fn members(bricks: usize, version: u64) -> Option<BrickSet> {
-    let is_own: bool = version.trailing_zeros() as usize >= ZERO_BITS && generation(bricks, version) != 0;
+    let is_own = version.trailing_zeros() as usize >= ZERO_BITS && generation(bricks, version) != 0;
     is_own.then(|| (0..bricks).filter(|brick| version >> (ZERO_BITS + brick) & 1 == 1).collect())
 }
 

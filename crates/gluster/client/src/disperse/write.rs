@@ -40,11 +40,11 @@ impl DisperseSet {
         write: &Write<'_>,
         payload: &[u8],
     ) -> Result<RawReply, Errno> {
-        let bytes: &[u8] = payload.get(..write.size as usize).ok_or(Errno::INVAL)?;
-        let target: Target = self.target_of(write.gfid, write.fd)?;
-        let flags: u32 = write.flags | target.flags();
-        let end: u64 = write.offset.saturating_add(write.size.into());
-        let in_place: Option<Joined> = match flags & O_APPEND {
+        let bytes = payload.get(..write.size as usize).ok_or(Errno::INVAL)?;
+        let target = self.target_of(write.gfid, write.fd)?;
+        let flags = write.flags | target.flags();
+        let end = write.offset.saturating_add(write.size.into());
+        let in_place = match flags & O_APPEND {
             0 => Some(
                 self.join(
                     write.gfid,
@@ -55,15 +55,15 @@ impl DisperseSet {
             ),
             _ => None,
         };
-        let transaction: Joined = match in_place.filter(|transaction| end <= transaction.size()) {
+        let transaction = match in_place.filter(|transaction| end <= transaction.size()) {
             Some(transaction) => transaction,
             None => self.join_to_resize(write.gfid).await?,
         };
-        let size: u64 = transaction.size();
-        let offset: u64 = if flags & O_APPEND == 0 { write.offset } else { size };
-        let end: u64 = super::resize::checked_end(offset, write.size.into())?;
+        let size = transaction.size();
+        let offset = if flags & O_APPEND == 0 { write.offset } else { size };
+        let end = super::resize::checked_end(offset, write.size.into())?;
         let writer = Writer { target: &target, caller, flags: write.flags & !O_APPEND, xdata: &write.xdata };
-        let reply: RawReply = self.write_bytes(&transaction, &writer, offset, bytes).await?;
+        let reply = self.write_bytes(&transaction, &writer, offset, bytes).await?;
         if end > size && !bytes.is_empty() {
             self.store_size(&transaction, end).await?;
             if flags & O_DSYNC != 0 {
@@ -95,26 +95,25 @@ impl DisperseSet {
         bytes: &[u8],
     ) -> Result<RawReply, Errno> {
         self.require_readable(transaction).await?;
-        let (size, end): (u64, u64) = (transaction.size(), offset + bytes.len() as u64);
+        let (size, end) = (transaction.size(), offset + bytes.len() as u64);
         let stripes: Range<u64> = if bytes.is_empty() { 0..0 } else { self.stripes_of(offset..end) };
         if stripes.end - stripes.start > EXTENT_STRIPES_MAX {
             return Err(Errno::INVAL);
         }
-        let mut old: OldStripes = Vec::new();
+        let mut old = Vec::new();
         for stripe in
             [stripes.clone().next(), (stripes.start + 1..stripes.end).next_back()].into_iter().flatten()
         {
-            let stored: Range<u64> =
-                stripe * self.stripe_bytes()..size.min((stripe + 1) * self.stripe_bytes());
+            let stored = stripe * self.stripe_bytes()..size.min((stripe + 1) * self.stripe_bytes());
             if !stored.is_empty() && (stored.start < offset || end < stored.end) {
                 old.push((stripe, self.read_stripe(transaction, writer.target, stripe).await?));
             }
         }
-        let data: Cow<'_, [u8]> = self.complete_stripes(&stripes, &old, offset, bytes);
+        let data = self.complete_stripes(&stripes, &old, offset, bytes);
         transaction.contents().tail.take_if(|(cached, _)| stripes.contains(cached));
-        let reply: RawReply = self.write_stripes(transaction, writer, &stripes, &data, &old).await?;
+        let reply = self.write_stripes(transaction, writer, &stripes, &data, &old).await?;
         if end >= size && !bytes.is_empty() && !end.is_multiple_of(self.stripe_bytes()) {
-            let last: Vec<u8> = data[data.len() - self.stripe_bytes() as usize..].to_vec();
+            let last = data[data.len() - self.stripe_bytes() as usize..].to_vec();
             transaction.contents().tail = Some((stripes.end - 1, last));
         }
         Ok(reply)
@@ -148,20 +147,18 @@ impl DisperseSet {
         data: &[u8],
         old: &OldStripes,
     ) -> Result<RawReply, Errno> {
-        let members: BrickSet = self.prepare(transaction, Change::Data).await?;
-        let fragments: Vec<Vec<u8>> = self.code().encode(data, &members.iter().collect::<Vec<usize>>());
-        let overwritten: Range<u64> =
-            stripes.start..stripes.end.min(self.stripes_of(0..transaction.size()).end);
-        let extents: Vec<Extent> = self.extents(&overwritten, members, &fragments, old);
-        let (offset, length): (u64, usize) = (stripes.start * CHUNK_BYTES as u64, fragments[0].len());
+        let members = self.prepare(transaction, Change::Data).await?;
+        let fragments = self.code().encode(data, &members.iter().collect::<Vec<usize>>());
+        let overwritten = stripes.start..stripes.end.min(self.stripes_of(0..transaction.size()).end);
+        let extents = self.extents(&overwritten, members, &fragments, old);
+        let (offset, length) = (stripes.start * CHUNK_BYTES as u64, fragments[0].len());
         let request = |brick: usize| {
             let (gfid, fd) = (transaction.gfid(), writer.target.fd(self.numbers[brick]));
             let (size, flags, xdata) = (length as u32, writer.flags, writer.xdata.clone());
             Request::Write(Write { gfid, fd, offset, size, flags, xdata })
         };
         let send = || self.send_with(transaction.connected(), members, writer.caller, &fragments, request);
-        let (serial, answers): (Option<u64>, Answers) =
-            self.journaled(transaction, members, extents, send).await;
+        let (serial, answers) = self.journaled(transaction, members, extents, send).await;
         let replies = answers.decoded::<Reply<'_, ()>>().into_iter();
         let done: BrickSet =
             replies.filter(|(_, it)| it.result as usize == length).map(|(brick, _)| brick).collect();
@@ -207,7 +204,7 @@ impl DisperseSet {
                 .for_each(|(brick, it)| sums[brick] = crc32c::crc32c(&it[bytes.clone()]));
             sums
         };
-        let mut bounds: Vec<u64> = vec![overwritten.start, overwritten.end.max(overwritten.start)];
+        let mut bounds = vec![overwritten.start, overwritten.end.max(overwritten.start)];
         bounds.extend(old.iter().flat_map(|(stripe, _)| [*stripe, stripe + 1]));
         bounds.sort_unstable();
         bounds.dedup();
@@ -236,18 +233,18 @@ impl DisperseSet {
             return (None, send().await);
         }
         let mut turn = Some(transaction.journaling().await);
-        let target: Target = self.target(transaction.gfid());
+        let target = self.target(transaction.gfid());
         let (serial, has_room, stored) = {
             let mut contents = transaction.contents();
-            let serial: u64 = contents.journal.begin(members, extents);
+            let serial = contents.journal.begin(members, extents);
             contents.is_journal_stored = true;
-            let value: Value<'_> = Value::Binary(contents.journal.encode().into());
+            let value = Value::Binary(contents.journal.encode().into());
             let request =
                 |brick: usize| target.set_xattr(self.numbers[brick], JOURNAL.as_bytes(), value.clone());
             let stored = self.send(transaction.connected(), members, &Caller::default(), request);
             (serial, contents.journal.has_room(), stored)
         };
-        let sent: F = send();
+        let sent = send();
         // A brick without the journal still has the change, or is dropped for missing it.
         stored.await;
         turn.take_if(|_| has_room);
@@ -257,11 +254,10 @@ impl DisperseSet {
     /// Replaces the bricks' journal with the current one, or removes it if that is empty.
     pub(super) async fn store_journal(&self, transaction: &Transaction) -> Result<(), Errno> {
         let _turn = transaction.journaling().await;
-        let members: BrickSet = transaction.members(Change::Data);
+        let members = transaction.members(Change::Data);
         let value: Option<Value<'_>> = {
             let mut contents = transaction.contents();
-            let is_needed: bool =
-                !contents.journal.extents().is_empty() || !contents.journal.torn().is_empty();
+            let is_needed = !contents.journal.extents().is_empty() || !contents.journal.torn().is_empty();
             if !std::mem::replace(&mut contents.is_journal_stored, is_needed) && !is_needed {
                 return Ok(());
             }
@@ -272,7 +268,7 @@ impl DisperseSet {
             Some(value) => target.set_xattr(number, JOURNAL.as_bytes(), value.clone()),
             None => target.remove_xattr(number, JOURNAL.as_bytes()),
         };
-        let answers: Answers = self.send_own(transaction, members, request).await;
+        let answers = self.send_own(transaction, members, request).await;
         self.confirm_answers(transaction, &answers).await
     }
 
@@ -282,8 +278,7 @@ impl DisperseSet {
         transaction: &Transaction,
         answers: &Answers,
     ) -> Result<(), Errno> {
-        let done: BrickSet =
-            answers.require(self.data_bricks()).map_err(|errno| transaction.abandon(errno))?;
+        let done = answers.require(self.data_bricks()).map_err(|errno| transaction.abandon(errno))?;
         self.confirm(transaction, Change::Data, done).await
     }
 
@@ -297,12 +292,12 @@ impl DisperseSet {
         old: &[(u64, Vec<u8>)],
         answers: &Answers,
     ) -> Errno {
-        let changed: BrickSet = answers.succeeded();
+        let changed = answers.succeeded();
         if !answers.failed_with(Errno::NOTCONN).is_empty() {
             return transaction.abandon(Errno::NOTCONN);
         }
-        let unchanged: BrickSet = transaction.good().difference(changed);
-        let mut is_restored: bool = old.len() == overwritten.clone().count() || changed.is_empty();
+        let unchanged = transaction.good().difference(changed);
+        let mut is_restored = old.len() == overwritten.clone().count() || changed.is_empty();
         if !is_restored && unchanged.len() >= self.data_bricks() {
             is_restored = self.restore_from(transaction, unchanged, overwritten, changed).await;
         } else {
@@ -316,20 +311,20 @@ impl DisperseSet {
             let _ = self.store_journal(transaction).await;
         }
         // Only a full disk makes a brick write less than it was given.
-        let errno: Errno = answers.iter().find_map(|(_, answer)| answer.err()).unwrap_or(Errno::NOSPC);
+        let errno = answers.iter().find_map(|(_, answer)| answer.err()).unwrap_or(Errno::NOSPC);
         if changed.is_empty() { errno } else { transaction.abandon(errno) }
     }
 
     /// Flushes a file on the bricks, and returns a good brick's reply. The size is an xattr, so fdatasync(2)
     /// would not do.
     async fn flush_file(&self, transaction: &Transaction, xdata: &Dict<'_>) -> Result<RawReply, Errno> {
-        let gfid: Gfid = transaction.gfid();
+        let gfid = transaction.gfid();
         transaction.require(self.data_bricks())?;
         transaction.contents().needs_flush = false;
         let request = |target: &Target, number: usize| {
             Request::Fsync(Fsync { gfid, fd: target.fd(number), data_only: 0, xdata: xdata.clone() })
         };
-        let answers: Answers = self.send_own(transaction, transaction.members(Change::Data), request).await;
+        let answers = self.send_own(transaction, transaction.members(Change::Data), request).await;
         // A brick that has not flushed may lose the data, even if it has missed no write.
         if answers.succeeded() != self.all() {
             self.confirm_answers(transaction, &answers).await?;
@@ -339,11 +334,11 @@ impl DisperseSet {
 
     pub(super) async fn fsync(self: &Arc<Self>, fsync: &Fsync<'_>) -> Result<RawReply, Errno> {
         self.target_of(fsync.gfid, fsync.fd)?;
-        let transaction: Joined = self.join(fsync.gfid, ATTRIBUTES, Access::Sync).await?;
+        let transaction = self.join(fsync.gfid, ATTRIBUTES, Access::Sync).await?;
         if !transaction.contents().undecided.is_empty() {
             return Err(Errno::NOTCONN);
         }
-        let reply: RawReply = self.flush_file(&transaction, &fsync.xdata).await?;
+        let reply = self.flush_file(&transaction, &fsync.xdata).await?;
         self.sized_reply(&reply, 0, [transaction.size(); 2])
     }
 
@@ -358,7 +353,7 @@ impl DisperseSet {
 
     /// Joins a transaction in order to change a file's size, once nothing is left beyond the present one.
     pub(super) async fn join_to_resize(self: &Arc<Self>, gfid: Gfid) -> Result<Joined, Errno> {
-        let transaction: Joined = self.join(gfid, CONTENTS, Access::Write).await?;
+        let transaction = self.join(gfid, CONTENTS, Access::Write).await?;
         self.require_readable(&transaction).await?;
         Box::pin(self.trim(&transaction)).await?;
         Ok(transaction)

@@ -97,10 +97,10 @@ impl FileSystem {
         if let Some(known) = self.deferral.lookup(parent.gfid, name).await {
             return known;
         }
-        let was_deferring: bool = self.deferral.is_pending(&ALL);
-        let mut buffered: Vec<Gfid> = self.write_behind.buffered_files();
+        let was_deferring = self.deferral.is_pending(&ALL);
+        let mut buffered = self.write_behind.buffered_files();
         loop {
-            let found: (Arc<Inode>, Iatt) = Box::pin(self.volume.lookup(caller, parent, name)).await?;
+            let found = Box::pin(self.volume.lookup(caller, parent, name)).await?;
             if was_deferring && found.0.is_directory() {
                 return Box::pin(self.attributes(caller, &found.0)).await.map(|current| (found.0, current));
             }

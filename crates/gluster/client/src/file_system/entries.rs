@@ -6,7 +6,7 @@ use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::{Exclusion, FileSystem};
+use super::FileSystem;
 use crate::deferral::ALL;
 use crate::{Errno, Handle, Inode};
 
@@ -48,7 +48,7 @@ impl FileSystem {
         if let Some(created) = self.deferral.create(caller, (parent.gfid, name), flags, mode).await {
             return Ok(created);
         }
-        let _exclusion: Exclusion<'_> = self.exclude(parent.gfid).await;
+        let _exclusion = self.exclude(parent.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.create(caller, (parent, name), flags, mode)).await,
             None => Box::pin(self.volume.create(caller, parent, name, flags, mode)).await,
@@ -67,7 +67,7 @@ impl FileSystem {
         dev: u64,
         mode: (u32, u32),
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let _exclusion: Exclusion<'_> = self.exclude(parent.gfid).await;
+        let _exclusion = self.exclude(parent.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.mknod(caller, (parent, name), dev, mode)).await,
             None => Box::pin(self.volume.mknod(caller, parent, name, dev, mode)).await,
@@ -83,7 +83,7 @@ impl FileSystem {
         if self.deferral.unlink(caller, (parent.gfid, name)).await.is_some() {
             return Ok(());
         }
-        let _exclusion: Exclusion<'_> = self.exclude(parent.gfid).await;
+        let _exclusion = self.exclude(parent.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.unlink(caller, parent, name)).await,
             None => Box::pin(self.volume.unlink(caller, parent, name)).await,
@@ -100,14 +100,13 @@ impl FileSystem {
         old: (&Inode, &[u8]),
         new: (&Inode, &[u8]),
     ) -> Result<(), Errno> {
-        let _parents: [Exclusion<'_>; 2] = [self.exclude(old.0.gfid).await, self.exclude(new.0.gfid).await];
-        let moves_directory: bool = self.volume.subvolumes().iter().all(|set| set.has_leases())
+        let _parents = [self.exclude(old.0.gfid).await, self.exclude(new.0.gfid).await];
+        let moves_directory = self.volume.subvolumes().iter().all(|set| set.has_leases())
             && !Box::pin(self.volume.lookup(caller, old.0, old.1))
                 .await
                 .is_ok_and(|(inode, _)| !inode.is_directory());
         // A directory is often renamed to publish what has been created below it.
-        let _others: Option<Exclusion<'_>> =
-            if moves_directory { Some(self.exclude(ALL).await) } else { None };
+        let _others = if moves_directory { Some(self.exclude(ALL).await) } else { None };
         self.drain_named(caller, &[old, new]).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.rename(caller, old, new)).await,
@@ -126,8 +125,8 @@ impl FileSystem {
         parent: &Inode,
         name: &[u8],
     ) -> Result<Iatt, Errno> {
-        let _exclusion: Exclusion<'_> = self.exclude(inode.gfid).await;
-        let _parent: Exclusion<'_> = self.exclude(parent.gfid).await;
+        let _exclusion = self.exclude(inode.gfid).await;
+        let _parent = self.exclude(parent.gfid).await;
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.with_size(self.volume.link(caller, inode, parent, name))).await,
             None => Box::pin(self.volume.link(caller, inode, parent, name)).await,
@@ -146,7 +145,7 @@ impl FileSystem {
         target: &[u8],
         umask: u32,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let _exclusion: Exclusion<'_> = self.exclude(parent.gfid).await;
+        let _exclusion = self.exclude(parent.gfid).await;
         Box::pin(self.volume.symlink(caller, parent, name, target, umask)).await
     }
 
@@ -164,7 +163,7 @@ impl FileSystem {
         if let Some(made) = self.deferral.mkdir(caller, (parent.gfid, name), mode).await {
             return Ok(made);
         }
-        let _exclusion: Exclusion<'_> = self.exclude(parent.gfid).await;
+        let _exclusion = self.exclude(parent.gfid).await;
         Box::pin(self.volume.mkdir(caller, parent, name, mode)).await
     }
 
@@ -177,7 +176,7 @@ impl FileSystem {
             return Ok(());
         }
         // Another client may give the name to any directory meanwhile.
-        let _exclusion: Exclusion<'_> = self.exclude(ALL).await;
+        let _exclusion = self.exclude(ALL).await;
         Box::pin(self.volume.rmdir(caller, parent, name)).await
     }
 
@@ -187,7 +186,7 @@ impl FileSystem {
     /// Those of [`crate::Volume::sync_directory`], or that of a deferred operation in the directory.
     pub async fn sync_directory(&self, directory: &Inode) -> Result<(), Errno> {
         self.deferral.drain(directory.gfid).await;
-        let synced: Result<(), Errno> = self.volume.sync_directory(directory).await;
+        let synced = self.volume.sync_directory(directory).await;
         self.deferral.take_failure(&directory.gfid).and(synced)
     }
 }

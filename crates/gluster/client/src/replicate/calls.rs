@@ -19,7 +19,7 @@ impl Replicate {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Replies {
         let call = |replica: usize| {
-            let request: Request<'r> = request(replica);
+            let request = request(replica);
             if self.lacks_delegation(replica, &request) {
                 return oneshot::channel().1;
             }

@@ -67,7 +67,7 @@ impl Replicate {
         let replied = replies.succeeded();
         let sources =
             if counter == TransactionType::Data { replied.intersection(self.data_bricks()) } else { replied };
-        let lacks_space: bool = !replies.failed_with(Errno::NOSPC).is_empty();
+        let lacks_space = !replies.failed_with(Errno::NOSPC).is_empty();
         let mut verdict = ChangelogVerdict { replied, sources, lacks_space, blamed_by_all: self.all() };
         for (_, answer) in replies.successes() {
             let reply = answer.decode::<Reply<'_, Values<'_>>>();

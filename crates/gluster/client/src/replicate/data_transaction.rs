@@ -114,7 +114,7 @@ impl Replicate {
             let record = Box::pin(self.update_data_changelogs(transaction, kept, 0, (1, missed)));
             let recorded = self.blame_on_thin_arbiter(missed, &[TransactionType::Data], record).await;
             self.invalidate_readable(missed);
-            let recorded: BrickSet = recorded?.succeeded();
+            let recorded = recorded?.succeeded();
             if !self.has_quorum(recorded) {
                 // The other bricks can go on without these and blame them in turn. Keep the blame only where it
                 // protects acknowledged writes that may not be on disk.

@@ -132,7 +132,7 @@ impl Replicate {
         }
         self.refuse_split_brain(inode).await?;
         let transaction = self.join_transaction(inode, fds).await?;
-        let outcome: Result<Replies, Errno> = match precondition() {
+        let outcome = match precondition() {
             Ok(()) => self.write_in_transaction(&transaction, caller, payload, request).await,
             Err(errno) => Err(errno),
         };

@@ -36,7 +36,7 @@ use gluster_format::fop::{Request, SetAttr};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::{Loc, Replicate, Replies, TransactionType};
 use crate::Errno;
@@ -108,7 +108,7 @@ pub(super) struct SelfHeal {
 
 impl SelfHeal {
     pub fn new(subvolume: &Subvolume, unit_bytes: u64, replica_set: Weak<Replicate>) -> Self {
-        let options: HealOptions = HealOptions::read(&subvolume.replicate, unit_bytes);
+        let options = HealOptions::read(&subvolume.replicate, unit_bytes);
         Self {
             domain: format!("{}:self-heal", subvolume.name),
             children: subvolume.replicate.subvolumes.clone(),

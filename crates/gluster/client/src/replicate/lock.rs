@@ -129,8 +129,8 @@ impl Replicate {
 
     /// Credentials for internal operations: root, with a fresh lock owner.
     pub(super) fn internal_caller(&self) -> Caller<'static> {
-        let lock_owner: Vec<u8> = self.transport.new_lock_owner().to_be_bytes().to_vec();
-        let pid: i32 = self.lock_pid.0.load(Ordering::Relaxed);
+        let lock_owner = self.transport.new_lock_owner().to_be_bytes().to_vec();
+        let pid = self.lock_pid.0.load(Ordering::Relaxed);
         Caller { pid, lock_owner: lock_owner.into(), ..Caller::default() }
     }
 
@@ -179,7 +179,7 @@ impl Replicate {
         owner: Caller<'static>,
         locks: &[Lock<'a>],
     ) -> Result<HeldLocks<'a>, Refusal> {
-        let connected: ConnectionSnapshot = self.snapshot_connections();
+        let connected = self.snapshot_connections();
         let mut held =
             HeldLocks { owner, members: connected.still_connected(), connected, locks: Vec::new() };
         if !self.has_quorum(held.members) {

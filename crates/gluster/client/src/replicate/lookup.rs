@@ -101,15 +101,15 @@ impl Replicate {
 
     /// Like a lookup by gfid, but through descriptors, which still reach a file that has been unlinked.
     pub async fn lookup_open(&self, gfid: Gfid, fds: &Fds) -> Result<LookupResult, Errno> {
-        let epoch: ReadableEpoch = self.readable_epoch();
+        let epoch = self.readable_epoch();
         let request =
             |at: usize| Request::FStat(FStat { gfid, fd: fds[at], xdata: self.lookup_xdata.clone() });
-        let answers: Replies = self.call_quorum(&Caller::default(), request).await?;
+        let answers = self.call_quorum(&Caller::default(), request).await?;
         self.check_with_thin_arbiter(answers.replied()).await?;
         let mut replies: LookupReplies<'_> = Vec::new();
         for (at, answer) in answers.successes() {
             let (Reply { result, errno, xdata, body }, _) = answer.decode::<Reply<'_, Attributes>>()?;
-            let body: PrePost = PrePost { pre: body.attributes, ..PrePost::default() };
+            let body = PrePost { pre: body.attributes, ..PrePost::default() };
             replies.push((at, Reply { result, errno, xdata, body }));
         }
         if replies.is_empty() { Err(answers.error()) } else { self.combine_lookups(&replies, epoch) }
@@ -156,7 +156,7 @@ impl Replicate {
     /// Removes a directory from the bricks that have it empty and without a gfid. Such a copy may carry the
     /// MDS mark, but has missed every change since its MKDIR, so it must be made again and not adopted.
     pub async fn remove_half_made_directory(&self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) {
-        let lookups: Replies = self.call_lookup(self.up(), caller, Loc::Name(parent, name)).await;
+        let lookups = self.call_lookup(self.up(), caller, Loc::Name(parent, name)).await;
         let removal = |_| Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() });
         // A directory with contents was put on the brick by hand. It stays, and gets a gfid.
         self.call(lookups.failed_with(Errno::NODATA), caller, &[], removal).await;
@@ -291,7 +291,7 @@ impl Replicate {
             let is_suspect =
                 sources_without_name.difference(self.accused(&replies, TransactionType::Data)).is_empty();
             let may_be_outvoted = self.intersects_every_quorum(self.all().difference(answers.absent()));
-            let is_open: bool = is_suspect && may_be_outvoted
+            let is_open = is_suspect && may_be_outvoted
                 || Box::pin(self.may_be_last_name(replies[0].0, replies[0].1.body.pre.gfid)).await;
             return Err(if is_open { Errno::NOTCONN } else { Errno::NOENT });
         }
@@ -372,7 +372,7 @@ impl Replicate {
         self.apply_heal_policy(gfid, mode, present, &mut readable);
         let choice = readable.is_split_brain().then(|| self.split_brain_choice(&gfid)).flatten();
         // A file without good data is unreadable, but its good metadata still has the size of a sharded file.
-        let good_metadata: BrickSet =
+        let good_metadata =
             if choice.is_some() { BrickSet::NONE } else { unblamed(TransactionType::Metadata) };
         let best = |counter, first: BrickSet, second: BrickSet| {
             let is_convicted = |at| {
@@ -397,7 +397,7 @@ impl Replicate {
         let (atime, atime_nsec) =
             atimes.max().unwrap_or((contents.body.pre.atime, contents.body.pre.atime_nsec));
         let bytes = |key: &str| reply.xdata.get(key).and_then(Value::as_bytes);
-        let mut requested: RequestedXattrs = RequestedXattrs::default();
+        let mut requested = RequestedXattrs::default();
         if !self.requested_xattrs.is_empty() && kind(mode) == FILE {
             let is_source = |at: usize, other| good_metadata.contains(at) || std::ptr::eq(other, reply);
             let sources: BrickSet =

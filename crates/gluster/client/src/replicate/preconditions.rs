@@ -6,7 +6,6 @@ use gluster_format::fop::Request;
 use super::transaction::bricks_with;
 use super::{HeldLocks, Loc, Replicate, Transaction};
 use crate::Errno;
-use crate::brick_set::BrickSet;
 
 impl Replicate {
     /// Heals the locked names where that may be needed, and fails if `request` could succeed on only some bricks.
@@ -18,7 +17,7 @@ impl Replicate {
     ) -> Result<(), Errno> {
         // A brick that has just reconnected may hold a different inode under the name, and the only good copy
         // of that inode.
-        let has_rejoined: bool =
+        let has_rejoined =
             held.members.iter().any(|brick| self.missed_lookups.is_recent(brick, self.clock()));
         if has_rejoined && matches!(request, Request::Rename(_) | Request::Unlink(_)) {
             Box::pin(self.heal_locked_names(held.members, &transaction.targets)).await;
@@ -48,8 +47,7 @@ impl Replicate {
     /// bricks the failed link would outlive the file's removal, and self-heal could take it for half of a
     /// rename. Undoing it afterwards is unsafe while a brick is down.
     async fn check_name_is_free(&self, held: &HeldLocks<'_>, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
-        let taken: BrickSet =
-            self.call_lookup(held.members, &held.owner, Loc::Name(parent, name)).await.succeeded();
+        let taken = self.call_lookup(held.members, &held.owner, Loc::Name(parent, name)).await.succeeded();
         if self.has_quorum(held.members.difference(taken)) { Ok(()) } else { Err(Errno::EXIST) }
     }
 
@@ -61,8 +59,7 @@ impl Replicate {
         parent: Gfid,
         name: &[u8],
     ) -> Result<(), Errno> {
-        let inodes: Vec<(usize, Gfid)> =
-            self.call_lookup(held.members, &held.owner, Loc::Name(parent, name)).await.inodes();
+        let inodes = self.call_lookup(held.members, &held.owner, Loc::Name(parent, name)).await.inodes();
         let is_agreed = |(_, gfid): &(usize, Gfid)| self.has_quorum(bricks_with(&inodes, *gfid));
         if inodes.is_empty() || inodes.iter().any(is_agreed) { Ok(()) } else { Err(Errno::NOTCONN) }
     }

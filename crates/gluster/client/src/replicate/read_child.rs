@@ -163,10 +163,10 @@ impl Replicate {
 
     /// Adds the read policy to the replica set's state.
     pub(super) fn describe_read_policy(&self, state: &mut TranslatorState) {
-        let policy: &ReadPolicy = &self.read_policy;
+        let policy = &self.read_policy;
         let is_local =
             |replica: &usize| policy.prefers_local && self.transport.is_local(self.bricks[*replica].number);
-        let preferred: Option<usize> = policy.preferred.or_else(|| self.data_bricks().iter().find(is_local));
+        let preferred = policy.preferred.or_else(|| self.data_bricks().iter().find(is_local));
         state.add("read_child", preferred.map_or(-1, |replica| replica as isize));
         let mode: u8 = match policy.mode {
             ReadHashMode::First => 0,

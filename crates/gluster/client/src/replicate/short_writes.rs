@@ -10,7 +10,6 @@ use super::{Replicate, Replies};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
-use crate::transport::RawReply;
 
 impl Replicate {
     /// Turns the reply of each brick that has written less than `payload` into an error. Such a reply has only the
@@ -36,12 +35,12 @@ impl Replicate {
                 other => other,
             };
             let (one, byte) = (BrickSet::one(*replica), &payload[count..=count]);
-            let probe: Replies = match connected {
+            let probe = match connected {
                 Some(connected) => Box::pin(self.call_on(connected, one, caller, byte, next)).await,
                 None => Box::pin(self.call(one, caller, byte, next)).await,
             };
-            let refusal: Option<Errno> = probe.errors().next();
-            let is_quota: bool = match refusal {
+            let refusal = probe.errors().next();
+            let is_quota = match refusal {
                 Some(errno) => errno == Errno::DQUOT,
                 None => Box::pin(self.has_quota(*replica)).await,
             };
@@ -51,8 +50,8 @@ impl Replicate {
 
     async fn has_quota(&self, replica: usize) -> bool {
         let xdata: Dict<'_> = Dict::from_iter([(quota::SIZE.as_bytes(), Value::Uint(1))]);
-        let request: Request<'_> = Request::Lookup(Lookup { gfid: ROOT, xdata, ..Lookup::default() });
-        let root: Result<RawReply, Errno> = self.healer(replica).call(request).await;
+        let request = Request::Lookup(Lookup { gfid: ROOT, xdata, ..Lookup::default() });
+        let root = self.healer(replica).call(request).await;
         root.is_ok_and(|root| {
             root.decode::<Reply<'_, PrePost>>().is_ok_and(|(it, _)| it.xdata.contains(quota::SIZE))
         })

@@ -1,15 +1,14 @@
 //! A replica set's section of a statedump (`afr_priv_dump`).
 
 use super::Replicate;
-use crate::brick_set::BrickSet;
 use crate::quorum::Quorum;
 use crate::state::TranslatorState;
 
 impl Replicate {
     /// The connections and the quorum of this replica set.
     pub fn state(&self) -> TranslatorState {
-        let mut state: TranslatorState = TranslatorState::new("cluster/replicate", &self.name);
-        let up: BrickSet = self.up();
+        let mut state = TranslatorState::new("cluster/replicate", &self.name);
+        let up = self.up();
         state.add("child_count", self.bricks.len());
         for (at, brick) in self.bricks.iter().enumerate() {
             state.add(format!("child_up[{at}]"), u8::from(up.contains(at)));

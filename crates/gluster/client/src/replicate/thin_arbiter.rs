@@ -49,7 +49,7 @@ impl ThinArbiter {
 }
 
 fn lock_request<'a>(gfid: Gfid, domain: &'a str, command: LockCommand, range: LockRange<'a>) -> Request<'a> {
-    let (command, kind): (u32, u32) = (command as u32, range.kind);
+    let (command, kind) = (command as u32, range.kind);
     Request::InodeLk(InodeLk {
         gfid,
         command,
@@ -79,10 +79,10 @@ impl ArbiterFile<'_> {
         let keys = || self.set.bricks.iter().map(|brick| brick.pending_key.as_bytes());
         let encoded = counts.map(|counts| Value::Binary(counts.map(i32::to_be_bytes).concat().into()));
         let values: Dict<'_> = keys().zip(encoded).collect();
-        let answer: RawReply =
+        let answer =
             self.call(Request::XattrOp(XattrOp { gfid: self.gfid, values, ..XattrOp::default() })).await?;
-        let values: Dict<'_> = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values;
-        let mut sums: Counts = NO_COUNTS;
+        let values = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values;
+        let mut sums = NO_COUNTS;
         for (sum, key) in sums.iter_mut().zip(keys()) {
             let Some((&[data, metadata, entry], [])) =
                 values.get(key).and_then(Value::as_bytes).map(<[u8]>::as_chunks)
@@ -102,9 +102,9 @@ impl ArbiterFile<'_> {
         let request = |command: LockCommand, kind: LockKind| {
             lock_request(self.gfid, domain, command, LockRange { kind: kind as u32, ..LockRange::default() })
         };
-        let connection: Option<u32> = self.set.transport.connection(self.number);
+        let connection = self.set.transport.connection(self.number);
         self.call(request(LockCommand::SetWait, LockKind::Write)).await?;
-        let outcome: Result<T, Errno> = work.await;
+        let outcome = work.await;
         self.call(request(LockCommand::Set, LockKind::Unlock)).await?;
         // A reconnect has dropped the lock.
         if self.set.transport.connection(self.number) == connection { outcome } else { Err(Errno::NOTCONN) }
@@ -114,7 +114,7 @@ impl ArbiterFile<'_> {
     /// before and one after prove that the lock was held.
     async fn under<T>(&self, verdict: &Verdict, work: impl Future<Output = T>) -> Result<T, Errno> {
         self.confirm(verdict).await?;
-        let outcome: T = work.await;
+        let outcome = work.await;
         self.confirm(verdict).await.map(|()| outcome)
     }
 
@@ -152,7 +152,7 @@ impl Replicate {
             found = client.lookup(ROOT, name).await;
         }
         // ENOENT or ESTALE would be taken for an answer about the application's file.
-        let gfid: Gfid = found.map_err(|_| Errno::NOTCONN)?.gfid;
+        let gfid = found.map_err(|_| Errno::NOTCONN)?.gfid;
         Ok(ArbiterFile { set: self, number: arbiter.number, gfid, owner: self.healer_caller() })
     }
 
@@ -184,7 +184,7 @@ impl Replicate {
             return Ok(());
         }
         let read = async { self.arbiter_file(arbiter).await?.add(NO_COUNTS).await };
-        let counts: Counts = Box::pin(read).await.map_err(|_| Errno::NOTCONN)?;
+        let counts = Box::pin(read).await.map_err(|_| Errno::NOTCONN)?;
         if replied.iter().any(|brick| counts[brick] != [0; 3]) { Err(Errno::IO) } else { Ok(()) }
     }
 
@@ -201,13 +201,13 @@ impl Replicate {
         let Some(arbiter) = self.thin_arbiter.as_ref().filter(|_| missed.len() == 1) else {
             return Ok(record.await);
         };
-        let mut counts: Counts = NO_COUNTS;
+        let mut counts = NO_COUNTS;
         for brick in missed.iter() {
             kinds.iter().for_each(|kind| counts[brick][*kind as usize] = 1);
         }
         let blame = async {
             if let Some(verdict) = arbiter.cache.against(missed) {
-                let file: ArbiterFile<'_> = ArbiterFile {
+                let file = ArbiterFile {
                     set: self,
                     number: arbiter.number,
                     gfid: verdict.gfid(),
@@ -215,14 +215,13 @@ impl Replicate {
                 };
                 return file.under(&verdict, record).await.inspect_err(|_| arbiter.cache.recall());
             }
-            let file: ArbiterFile<'_> = self.arbiter_file(arbiter).await?;
-            let (recalls, verdict): (u64, Option<Verdict>) =
-                (arbiter.cache.recalls(), Verdict::lock(&file, missed).await);
+            let file = self.arbiter_file(arbiter).await?;
+            let (recalls, verdict) = (arbiter.cache.recalls(), Verdict::lock(&file, missed).await);
             let both = async {
                 file.add(counts).await?;
                 Ok(record.await)
             };
-            let recorded: T = file.with_lock(MODIFY_DOMAIN, both).await?;
+            let recorded = file.with_lock(MODIFY_DOMAIN, both).await?;
             verdict.into_iter().for_each(|verdict| arbiter.cache.keep(verdict, recalls));
             Ok(recorded)
         };
@@ -231,7 +230,7 @@ impl Replicate {
 
     /// Reads the counts before a crawl of the brick `source`. Returns `None` unless they blame the other brick.
     pub(super) async fn thin_arbiter_counts(&self, source: usize) -> Option<Counts> {
-        let file: ArbiterFile<'_> = self.arbiter_file(self.thin_arbiter.as_ref()?).await.ok()?;
+        let file = self.arbiter_file(self.thin_arbiter.as_ref()?).await.ok()?;
         let blames_sink = |counts: &Counts| counts[source] == [0; 3] && *counts != NO_COUNTS;
         file.add(NO_COUNTS).await.ok().filter(blames_sink)?;
         file.exclusively(file.add(NO_COUNTS)).await.ok().filter(blames_sink)
@@ -248,7 +247,7 @@ impl Replicate {
                 return Ok(());
             }
         }
-        let file: ArbiterFile<'_> = self.arbiter_file(arbiter).await?;
+        let file = self.arbiter_file(arbiter).await?;
         let clear = async {
             if file.add(NO_COUNTS).await? == before {
                 file.add(before.map(|counts| counts.map(i32::wrapping_neg))).await?;

@@ -102,10 +102,9 @@ impl Replicate {
         is_allowed: impl Fn() -> bool,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies, Errno> {
-        let locks: Vec<Lock<'_>> =
-            if self.bricks.len() == 1 { Vec::new() } else { transaction.locks.clone() };
-        let held: HeldLocks<'_> = self.lock(locks).await?;
-        let done: Result<Replies, Errno> = match is_allowed() {
+        let locks = if self.bricks.len() == 1 { Vec::new() } else { transaction.locks.clone() };
+        let held = self.lock(locks).await?;
+        let done = match is_allowed() {
             true => self.transact_locked(&held, caller, &transaction, request).await,
             false => Err(Errno::NOTCONN),
         };
@@ -377,7 +376,7 @@ impl Replicate {
         done: BrickSet,
         replies: &Replies,
     ) -> BrickSet {
-        let missed: BrickSet = self.all().difference(replies.succeeded());
+        let missed = self.all().difference(replies.succeeded());
         for (gfid, name) in &transaction.targets {
             let (gfid, name) = (Uuid::from_bytes(*gfid), String::from_utf8_lossy(name));
             let (missed, why) = (self.describe_bricks(missed), replies.error());

@@ -92,7 +92,7 @@ impl Replicate {
     /// Keeps all bricks' write delegations until [`Self::unpin`], and returns the file's attributes.
     pub fn pin(&self, gfid: Gfid) -> Option<Iatt> {
         let pin = |member: usize| self.with_session(member, |session, now| session.pin(now, &gfid));
-        let first: Iatt = pin(0)?;
+        let first = pin(0)?;
         let is_equal = |member: usize| {
             pin(member).is_some_and(|it| it.size == first.size || !self.data_bricks().contains(member))
         };

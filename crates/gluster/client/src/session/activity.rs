@@ -88,7 +88,7 @@ struct NameChange {
 
 impl NameChanges {
     pub fn begin(&mut self, name: &(Gfid, Vec<u8>)) {
-        let it: &mut NameChange = self.0.entry(name.clone()).or_default();
+        let it = self.0.entry(name.clone()).or_default();
         it.begun = it.begun.wrapping_add(1);
     }
 

@@ -203,7 +203,7 @@ impl Cache {
     pub fn note_miss(&mut self, now: Duration, directory: &Gfid) -> Option<Survey> {
         self.walk = (if now > self.walk.1 + WALK_PAUSE_MAX { 1 } else { self.walk.0.saturating_add(1) }, now);
         self.edit(directory, |lease| lease.names().misses = lease.names().misses.saturating_add(1));
-        let names: &Names = self.names(directory)?;
+        let names = self.names(directory)?;
         let names_max: u32 = match names.misses {
             1 if self.walk.0 > MISSES_OF_A_WALK => NAMES_PER_WALK,
             MISSES_BEFORE_SURVEY => NAMES_PER_PREFETCH,
@@ -290,7 +290,7 @@ impl Cache {
             is_leased(directory) && cache.activity[directory].is_quiet_since(sent.moment)
         };
         for entry @ (directory, name) in &sent.names {
-            let is_current: bool = self.name_changes.end(entry)
+            let is_current = self.name_changes.end(entry)
                 && is_leased(directory)
                 && self.activity[directory].ended < sent.moment;
             match names.0.iter().find(|it| is_current && (&it.directory, &*it.name) == (directory, name)) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Lease, Reply, Request, Write};
+use gluster_format::fop::{Lease, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::lease::Deferred;
 use gluster_format::rpc::Caller;
@@ -41,13 +41,13 @@ impl WriteDelegations {
     /// Adds the request for a wanted delegation to a WRITE, and notes that of a LEASE.
     pub fn add_request<'a>(&mut self, now: Duration, request: &Request<'a>) -> Option<(Gfid, Request<'a>)> {
         if let Request::Lease(lease) = request {
-            let delegation: &mut Delegation = self.0.entry(lease.gfid).or_default();
+            let delegation = self.0.entry(lease.gfid).or_default();
             (delegation.requests, delegation.used_at) = (delegation.requests + 1, now);
             return Some((lease.gfid, request.clone()));
         }
         let Request::Write(write) = request else { return None };
         self.0.get_mut(&write.gfid).filter(|it| !it.is_granted && !it.is_pinned)?.requests += 1;
-        let mut write: Write<'a> = write.clone();
+        let mut write = write.clone();
         write.xdata.push(write_delegation::KEY.as_bytes(), Value::Int(1));
         Some((write.gfid, Request::Write(write)))
     }
@@ -128,7 +128,7 @@ impl Session {
 
     /// Handles the reply to a call that has requested a delegation. A recall may have overtaken it.
     pub(super) fn receive_write_delegation(&mut self, gfid: &Gfid, sent: LogicalTime, reply: &RawReply) {
-        let is_granted: bool = matches!(self.coverage(gfid, sent), LeaseCoverage::Until(_))
+        let is_granted = matches!(self.coverage(gfid, sent), LeaseCoverage::Until(_))
             && reply.decode::<Reply<'_, ()>>().is_ok_and(|(it, _)| it.xdata.contains(write_delegation::KEY));
         if let Some(delegation) = self.writes.0.get_mut(gfid) {
             delegation.requests -= 1;
@@ -152,8 +152,7 @@ impl Session {
     pub(crate) fn pin(&mut self, now: Duration, gfid: &Gfid) -> Option<Iatt> {
         self.may_buffer(now, gfid).then_some(())?;
         // A change may have to wait for the end of a migration, which would wait for the delegation.
-        let attributes: Iatt =
-            self.cache.facts(gfid).filter(|facts| !facts.xattrs.contains(LINK))?.attributes;
+        let attributes = self.cache.facts(gfid).filter(|facts| !facts.xattrs.contains(LINK))?.attributes;
         self.pin_granted(now, gfid);
         Some(attributes)
     }
@@ -167,7 +166,7 @@ impl Session {
     pub(crate) fn unpin(&mut self, gfid: &Gfid) -> bool {
         let Some(delegation) = self.writes.0.get_mut(gfid) else { return false };
         (delegation.is_pinned, delegation.is_reclaimed) = (false, false);
-        let is_due: bool = delegation.is_return_due;
+        let is_due = delegation.is_return_due;
         if is_due {
             self.return_lease(*gfid);
         }
@@ -178,7 +177,7 @@ impl Session {
     pub(crate) fn end_write_delegation(&mut self, gfid: Gfid) {
         if self.writes.0.get(&gfid).is_some_and(|it| !it.is_pinned && it.requests == 0) {
             self.writes.0.remove(&gfid);
-            let request: Request<'_> = Request::Lease(Lease { gfid, ..Lease::default() });
+            let request = Request::Lease(Lease { gfid, ..Lease::default() });
             self.deferred.push(Deferred::new(&Caller::default(), &request, &[]));
         }
     }

@@ -4,13 +4,11 @@
 //! ended. Any client may then take that lock and act on the marker, so the work of a dead client is finished.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
-use gluster_format::dict::Dict;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
@@ -21,12 +19,11 @@ use super::format::{
     BLOCK_SIZE_MIN, Damage, FILE_SIZE, FILE_SIZE_MAX, Geometry, MARKER_DIRECTORY, SHARD_DIRECTORY,
     marker_name, shard_name,
 };
-use super::shards::Removed;
 use super::state::FileState;
 use crate::Errno;
 use crate::inode::{FILE, Inode};
 use crate::replicate::RequestedXattrs;
-use crate::volume::{Inspection, Presence, internal_xdata, optional};
+use crate::volume::{Presence, internal_xdata, optional};
 
 /// The first pause before markers that had to be kept are examined again. It doubles each time.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -73,7 +70,7 @@ pub(super) struct Deleter {
 impl Sharding {
     pub(super) fn start_deleter(self: &Arc<Self>) {
         if !std::mem::replace(&mut self.deleter.lock().is_started, true) {
-            let layer: Weak<Self> = Arc::downgrade(self);
+            let layer = Arc::downgrade(self);
             self.spawner.spawn(|| delete_until_dropped(layer));
         }
     }
@@ -86,11 +83,10 @@ impl Sharding {
 
     /// Has the background task examine the shards of `geometry`, even if the file has no marker.
     fn remember(&self, file: Gfid, geometry: Geometry, parent: Option<Gfid>) {
-        let removals: &mut BTreeMap<Gfid, Removal> = &mut self.deleter.lock().removals;
+        let removals = &mut self.deleter.lock().removals;
         if removals.len() < BATCH_MAX {
-            let known: &mut Removal =
-                removals.entry(file).or_insert(Removal { parent, geometry, swept_in: None });
-            let geometry: Geometry = std::cmp::max_by_key(known.geometry, geometry, |it| it.shards().end);
+            let known = removals.entry(file).or_insert(Removal { parent, geometry, swept_in: None });
+            let geometry = std::cmp::max_by_key(known.geometry, geometry, |it| it.shards().end);
             *known = Removal { parent: parent.or(known.parent), geometry, swept_in: None };
         }
     }
@@ -103,7 +99,7 @@ impl Sharding {
         parent: Gfid,
         removal: impl Future<Output = Result<(), Errno>>,
     ) -> Result<(), Errno> {
-        let removed: Result<(), Errno> = self.with_marker(file, geometry, removal).await;
+        let removed = self.with_marker(file, geometry, removal).await;
         if removed.is_ok() {
             self.remember(file.gfid, geometry, Some(parent));
         }
@@ -134,14 +130,14 @@ impl Sharding {
         work: impl Future<Output = Result<(), Errno>>,
     ) -> Result<(), Errno> {
         FileState::of(file).note_marker();
-        let directory: Arc<Inode> = match self.directory(MARKER_DIRECTORY, true).await {
+        let directory = match self.directory(MARKER_DIRECTORY, true).await {
             Err(Errno::NOSPC) => {
                 self.remember(file.gfid, geometry, None);
                 return work.await;
             }
             found => found?.ok_or(Errno::IO)?,
         };
-        let name: String = marker_name(file.gfid);
+        let name = marker_name(file.gfid);
         let work = async {
             match self.check_directories(self.write_marker(&directory, &name, geometry).await) {
                 Ok(()) => work.await,
@@ -153,22 +149,22 @@ impl Sharding {
                 Err(errno) => Err(errno),
             }
         };
-        let marker: (Gfid, &[u8]) = (directory.gfid, name.as_bytes());
+        let marker = (directory.gfid, name.as_bytes());
         self.check_directories(self.volume.with_entry_lock(&self.options.domain, marker, work).await)
     }
 
     async fn write_marker(&self, directory: &Inode, name: &str, geometry: Geometry) -> Result<(), Errno> {
-        let (root, name): (&Caller<'_>, &[u8]) = (&Caller::default(), name.as_bytes());
-        let geometry: Geometry = Geometry::new(geometry.block_size, geometry.size);
+        let (root, name) = (&Caller::default(), name.as_bytes());
+        let geometry = Geometry::new(geometry.block_size, geometry.size);
         let Some((marker, _)) = optional(self.volume.lookup(root, directory, name).await)? else {
             // As an internal operation it may use the space that `storage.reserve` keeps free.
-            let mut xdata: Dict<'static> = geometry.xdata();
+            let mut xdata = geometry.xdata();
             xdata.pairs.extend(internal_xdata().pairs);
             return self.volume.mknod_with(root, directory, name, 0, (FILE, 0), &xdata).await.map(drop);
         };
-        let seen: Inspection = self.volume.inspect(&marker).await?;
+        let seen = self.volume.inspect(&marker).await?;
         let update = |xattrs: &RequestedXattrs| {
-            let old: u64 = self.decode(xattrs).ok().flatten().map_or(0, |old| old.size);
+            let old = self.decode(xattrs).ok().flatten().map_or(0, |old| old.size);
             Ok(Geometry { size: geometry.size.max(old), ..geometry }.counters())
         };
         self.volume.update_counters((&marker, &seen), FILE_SIZE, update).await.map(drop)
@@ -177,8 +173,8 @@ impl Sharding {
     /// Acts on all markers and remembered removals. Returns whether none is left.
     async fn delete_all(self: &Arc<Self>) -> Result<bool, Errno> {
         let mut files: BTreeSet<Gfid> = self.deleter.lock().removals.keys().copied().collect();
-        let directory: Option<Arc<Inode>> = self.directory(MARKER_DIRECTORY, false).await?;
-        let mut is_done: bool = true;
+        let directory = self.directory(MARKER_DIRECTORY, false).await?;
+        let mut is_done = true;
         if let Some(directory) = &directory {
             let take = |name: &[u8]| match Uuid::try_parse_ascii(name) {
                 Ok(file) if files.len() < BATCH_MAX => drop(files.insert(file.into_bytes())),
@@ -188,13 +184,12 @@ impl Sharding {
             is_done &= self.volume.list_every_copy(directory.gfid, take).await.is_ok();
         }
         for file in files {
-            let swept_in: Option<u64> = self.deleter.lock().removals.get(&file).and_then(|it| it.swept_in);
+            let swept_in = self.deleter.lock().removals.get(&file).and_then(|it| it.swept_in);
             if swept_in == Some(self.volume.transport().epoch()) {
                 is_done = false;
                 continue;
             }
-            let mut outcome: Result<Outcome, Errno> =
-                self.delete_locked(file, directory.as_deref(), None).await;
+            let mut outcome = self.delete_locked(file, directory.as_deref(), None).await;
             if outcome == Ok(Outcome::NeedsSize) {
                 outcome = Box::pin(self.delete_beyond_size(file, directory.as_deref())).await;
             }
@@ -209,11 +204,11 @@ impl Sharding {
         file: Gfid,
         directory: Option<&Inode>,
     ) -> Result<Outcome, Errno> {
-        let inode: Arc<Inode> = self.volume.find_file(file).await?;
+        let inode = self.volume.find_file(file).await?;
         let Some(sharded) = self.intact_file(&inode).await? else {
             return self.delete_locked(file, directory, Some(Survivor::Damaged)).await;
         };
-        let mut locked: SizeLock<'_> = sharded.lock().await?;
+        let mut locked = sharded.lock().await?;
         if locked.base.geometry.agreed_size != locked.base.geometry.size {
             // No changelog may record the difference. If it stays, so does the marker.
             let _ = sharded.store_size(&mut locked.base, |size| size).await;
@@ -236,7 +231,7 @@ impl Sharding {
 
     /// What the bricks have of a file, once the handles that interrupted unlinks have left are gone.
     async fn presence_after_cleanup(&self, file: Gfid) -> Result<Presence, Errno> {
-        let presence: Presence = self.volume.presence(file).await?;
+        let presence = self.volume.presence(file).await?;
         if !matches!(presence, Presence::Absent | Presence::Unseen)
             && let Some(directory) = self.directory(SHARD_DIRECTORY, false).await?
             && self
@@ -256,14 +251,14 @@ impl Sharding {
         directory: Option<&Inode>,
         survivor: Option<Survivor<'_>>,
     ) -> Result<Outcome, Errno> {
-        let (root, name): (&Caller<'_>, String) = (&Caller::default(), marker_name(file));
-        let removal: Option<Removal> = self.deleter.lock().removals.get(&file).copied();
-        let mut geometry: Option<Geometry> = removal.map(|removal| removal.geometry);
+        let (root, name) = (&Caller::default(), marker_name(file));
+        let removal = self.deleter.lock().removals.get(&file).copied();
+        let mut geometry = removal.map(|removal| removal.geometry);
         if let Some(directory) = directory
             && let Some((marker, _)) =
                 optional(self.volume.lookup_strictly(root, directory, name.as_bytes()).await)?
         {
-            let marked: Geometry = match self.decode(&marker.requested_xattrs()) {
+            let marked = match self.decode(&marker.requested_xattrs()) {
                 Ok(Some(marked)) => marked,
                 // Self-heal creates a marker before it copies the xattrs. An interrupted removal can leave only that
                 // copy, which stands for any shard.
@@ -279,23 +274,23 @@ impl Sharding {
             let _ = Box::pin(self.write_marker(directory, &name, geometry)).await;
         }
         let Some(geometry) = geometry else { return Ok(Outcome::Done) };
-        let parent: Option<Gfid> = removal.and_then(|removal| removal.parent);
+        let parent = removal.and_then(|removal| removal.parent);
         // Self-heal may bring a file back from a disconnected brick, unless its removal was acknowledged.
         let is_gone = |presence: Presence| {
             presence == Presence::Absent || presence == Presence::Unseen && parent.is_some()
         };
-        let epoch: u64 = self.volume.transport().epoch();
+        let epoch = self.volume.transport().epoch();
         match self.presence_after_cleanup(file).await? {
             presence @ (Presence::Linked | Presence::Partial) => match survivor {
                 None => return Ok(Outcome::NeedsSize),
                 Some(Survivor::Damaged) => return Ok(Outcome::Postponed),
                 Some(Survivor::Locked(locked)) => {
-                    let beyond: Range<u64> = locked.base.geometry.shards().end..geometry.shards().end;
+                    let beyond = locked.base.geometry.shards().end..geometry.shards().end;
                     self.volume.check_file_lock(&locked.lock)?;
-                    let removed: Removed = self.remove_healed_shards(file, beyond, &locked.lock).await?;
+                    let removed = self.remove_healed_shards(file, beyond, &locked.lock).await?;
 
                     // Self-heal may yet choose the smaller size that some replica records.
-                    let is_final: bool = locked.base.geometry.agreed_size == locked.base.geometry.size;
+                    let is_final = locked.base.geometry.agreed_size == locked.base.geometry.size;
                     // The marker of a half-removed file leads to its remaining shards.
                     if !is_final || !removed.kept.is_empty() || presence == Presence::Partial {
                         return Ok(Outcome::Postponed);
@@ -329,20 +324,20 @@ impl Sharding {
 }
 
 fn report_damaged_marker(name: &str) {
-    let path: String = format!("{}/{name}", MARKER_DIRECTORY.path);
+    let path = format!("{}/{name}", MARKER_DIRECTORY.path);
     tracing::error!(path, "a marker for deleting shards is damaged; no shard is deleted for it");
 }
 
 /// The background task. It ends when a graph switch has replaced the layer.
 async fn delete_until_dropped(layer: Weak<Sharding>) {
-    let mut pause: Duration = RETRY_PAUSE;
+    let mut pause = RETRY_PAUSE;
     while let Some(sharding) = layer.upgrade() {
         let (wake, woken): (oneshot::Sender<()>, oneshot::Receiver<()>) = oneshot::channel();
         sharding.deleter.lock().wake = Some(wake);
         if sharding.delete_all().await == Ok(true) {
             pause = SCAN_INTERVAL;
         }
-        let timer: oneshot::Receiver<()> = sharding.volume.transport().sleep(pause);
+        let timer = sharding.volume.transport().sleep(pause);
         drop(sharding);
         pause = match select(woken, timer).await {
             Either::Right(_) if pause < SCAN_INTERVAL => (2 * pause).min(SCAN_INTERVAL / 2),

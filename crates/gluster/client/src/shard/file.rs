@@ -55,12 +55,12 @@ impl Sharding {
         xattrs: &RequestedXattrs,
         path: impl FnOnce() -> String,
     ) -> Storage {
-        let state: &FileState = FileState::of(inode);
-        let decoded: Result<Storage, Damage> = match (self.decode(xattrs), state.storage()) {
+        let state = FileState::of(inode);
+        let decoded = match (self.decode(xattrs), state.storage()) {
             (Ok(None), Storage::Sharded(_) | Storage::Damaged) => Err(Damage::Missing(FILE_SIZE)),
             (decoded, _) => decoded.map(|geometry| geometry.map_or(Storage::Whole, Storage::Sharded)),
         };
-        let storage: Storage = decoded.unwrap_or(Storage::Damaged);
+        let storage = decoded.unwrap_or(Storage::Damaged);
         if let (Err(damage), false) = (decoded, state.set_storage(storage) == Storage::Damaged) {
             tracing::error!(path = path(), %damage, "a sharded file's attributes are damaged; it cannot be read or written");
         }
@@ -136,15 +136,15 @@ impl<'a> ShardedFile<'a> {
 
     /// Runs an operation on the base file, and puts the whole file's size into the attributes that it returns.
     pub async fn with_size(&self, work: impl Future<Output = Result<Iatt, Errno>>) -> Result<Iatt, Errno> {
-        let (done, base): (Result<Iatt, Errno>, Result<Base, Errno>) = join(work, self.base()).await;
+        let (done, base) = join(work, self.base()).await;
         // The operation has taken effect, so it must not fail.
-        let geometry: Geometry = base.map_or(self.hint, |base| base.geometry);
+        let geometry = base.map_or(self.hint, |base| base.geometry);
         Ok(self.state.attributes(done?, &geometry))
     }
 
     pub async fn set_attributes(&self, caller: &Caller<'_>, changes: &SetAttributes) -> Result<Iatt, Errno> {
         // An earlier write's time must not replace the one that is set now.
-        let _turn: MutexGuard<'_, ()> = self.state.updating.lock().await;
+        let _turn = self.state.updating.lock().await;
         if changes.mtime.is_some() {
             self.state.note_stored(Delayed { blocks: 0, ..self.state.delayed() });
         }
@@ -152,7 +152,7 @@ impl<'a> ShardedFile<'a> {
     }
 
     pub(super) async fn lock(&self) -> Result<SizeLock<'a>, Errno> {
-        let turn: MutexGuard<'a, ()> = self.state.updating.lock().await;
+        let turn = self.state.updating.lock().await;
         let (lock, inspection) = self.volume.lock_file(&self.sharding.options.domain, self.inode).await?;
         match self.base_of(inspection) {
             Ok(base) => {
@@ -174,7 +174,7 @@ impl<'a> ShardedFile<'a> {
     ) -> Result<Iatt, Errno> {
         // After a failure the timer tries again.
         let _ = self.store_due_block_count(&mut locked).await;
-        let attributes: Iatt = self.attributes_of(&locked.base);
+        let attributes = self.attributes_of(&locked.base);
         self.state.note_unlocking(attributes.size);
         self.release_if_contended().await;
         self.volume.unlock_file(locked.lock).await;
@@ -193,9 +193,9 @@ impl<'a> ShardedFile<'a> {
     }
 
     async fn store(&self, base: &mut Base, change: impl Fn(Geometry) -> Geometry) -> Result<(), Errno> {
-        let gained: i64 = self.state.delayed().blocks;
+        let gained = self.state.delayed().blocks;
         let update = |xattrs: &RequestedXattrs| {
-            let new: Geometry = change(self.sharding.decode(xattrs).ok().flatten().ok_or(Errno::IO)?);
+            let new = change(self.sharding.decode(xattrs).ok().flatten().ok_or(Errno::IO)?);
             let blocks: u64 = if new.size == 0 { 0 } else { new.blocks.saturating_add_signed(gained) };
             Ok(Geometry { blocks, ..new }.counters())
         };
@@ -210,7 +210,7 @@ impl<'a> ShardedFile<'a> {
     /// Whether the file certainly has a name, whose removal will take the size lock. The link count does not show
     /// that: it may come from a brick that has missed the removal.
     async fn is_named(&self, base: &Base) -> bool {
-        let has_name: Result<bool, Errno> = match base.geometry.shards().is_empty() {
+        let has_name = match base.geometry.shards().is_empty() {
             _ if base.inspection.attributes.nlink == 0 => Ok(false),
             true => self.volume.keeps_name_after_renames(self.inode).await,
             false => self.volume.keeps_name(self.inode).await,
@@ -220,17 +220,17 @@ impl<'a> ShardedFile<'a> {
 
     /// Creates a marker that leads to the shards up to index `last`.
     pub(super) async fn mark_up_to(&self, last: u64) -> Result<(), Errno> {
-        let end: u64 = (last + 1).saturating_mul(self.hint.block_size).min(super::format::FILE_SIZE_MAX);
+        let end = (last + 1).saturating_mul(self.hint.block_size).min(super::format::FILE_SIZE_MAX);
         Box::pin(self.sharding.mark(self.inode, Geometry::new(self.hint.block_size, end))).await
     }
 
     /// Raises the size to at least `size`.
     pub(super) async fn grow(&self, locked: &mut SizeLock<'_>, size: u64) -> Result<(), Errno> {
-        let old: Geometry = locked.base.geometry;
+        let old = locked.base.geometry;
         if old.agreed_size >= size {
             return Ok(());
         }
-        let last: u64 = size / old.block_size;
+        let last = size / old.block_size;
         if last >= old.shards().end && !Box::pin(self.is_named(&locked.base)).await {
             // Nothing else leads to the new shards of a file that is already unlinked.
             self.mark_up_to(last).await?;

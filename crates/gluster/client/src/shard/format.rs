@@ -37,8 +37,7 @@ pub(super) const MARKER_DIRECTORY: InternalDirectory =
 
 /// The gfid that the directory `name` in `parent` must get, if it is an internal one.
 pub(crate) fn reserved_gfid(parent: Gfid, name: &[u8]) -> Option<Gfid> {
-    let all: [(Gfid, InternalDirectory); 2] =
-        [(ROOT, SHARD_DIRECTORY), (SHARD_DIRECTORY.gfid, MARKER_DIRECTORY)];
+    let all = [(ROOT, SHARD_DIRECTORY), (SHARD_DIRECTORY.gfid, MARKER_DIRECTORY)];
     all.into_iter().find(|(above, it)| (*above, it.name) == (parent, name)).map(|(_, it)| it.gfid)
 }
 
@@ -97,7 +96,7 @@ impl Geometry {
         let mut cuts: u64 = 0;
         let mut agreed_size: u64 = if xattrs.is_complete() { u64::MAX } else { 0 };
         for (_, value) in xattrs.values(FILE_SIZE) {
-            let found: Option<[u64; 4]> = value.map(|value| words(FILE_SIZE, value)).transpose()?;
+            let found = value.map(|value| words(FILE_SIZE, value)).transpose()?;
             // Upstream's count of blocks can drift below zero.
             largest = largest.max(found.map(|[size, _, blocks, _]| (size, (blocks as i64).max(0) as u64)));
             agreed_size = agreed_size.min(found.map_or(0, |[size, ..]| size));
@@ -146,8 +145,8 @@ pub(super) struct Piece {
 impl Piece {
     /// The part of `range` in block `index`, which must overlap it.
     pub fn of(range: &Range<u64>, block_size: u64, index: u64) -> Self {
-        let block: u64 = index * block_size;
-        let (start, end): (u64, u64) = (range.start.max(block), range.end.min(block + block_size));
+        let block = index * block_size;
+        let (start, end) = (range.start.max(block), range.end.min(block + block_size));
         Self { index, offset: start - block, length: end - start, position: start - range.start }
     }
 

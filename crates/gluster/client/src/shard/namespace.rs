@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
-use gluster_format::dict::Dict;
+use gluster_format::ROOT;
 use gluster_format::fop::LockRange;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
-use gluster_format::{Gfid, ROOT};
 
 use super::Sharding;
-use super::file::{Base, SizeLock};
 use super::format::{FILE_SIZE_MAX, Geometry, MARKER_DIRECTORY, SHARD_DIRECTORY};
 use super::state::{FileState, Storage};
 use crate::handle::{Handle, O_APPEND, O_TRUNC};
@@ -32,7 +30,7 @@ impl Sharding {
             return Err(Errno::PERM);
         }
         self.start_deleter();
-        let (inode, mut attributes): (Arc<Inode>, Iatt) = self.volume.lookup(caller, parent, name).await?;
+        let (inode, mut attributes) = self.volume.lookup(caller, parent, name).await?;
         let path = || format!("{}/{}", self.volume.describe_directory(parent.gfid), name.escape_ascii());
         if inode.kind == FILE
             && let Storage::Sharded(geometry) = self.learn(&inode, &inode.requested_xattrs(), path)
@@ -46,7 +44,7 @@ impl Sharding {
     /// The attributes of a listed entry, unless only a lookup can tell. They come from one replica, so nothing
     /// is learned from them.
     pub fn attributes_of_entry(&self, inode: &Inode, named: &DirEntry) -> Option<Iatt> {
-        let attributes: Iatt = named.attributes.clone();
+        let attributes = named.attributes.clone();
         if inode.kind != FILE {
             return Some(attributes);
         }
@@ -63,8 +61,8 @@ impl Sharding {
         flags: u32,
         mode: (u32, u32),
     ) -> Result<(Arc<Handle>, Iatt), Errno> {
-        let geometry: Geometry = Geometry::new(self.options.block_size, 0);
-        let xdata: &Dict<'static> = &geometry.xdata();
+        let geometry = Geometry::new(self.options.block_size, 0);
+        let xdata = &geometry.xdata();
         let create = || async move {
             let (handle, attributes) =
                 self.volume.create_new(caller, parent, name, flags & !O_APPEND, mode, xdata).await?;
@@ -74,8 +72,8 @@ impl Sharding {
             Ok((handle, Iatt { blocks: 0, ..attributes }))
         };
         let open = || async move {
-            let name: &[u8] = self.volume.explicit_placement(name).map_or(name, |(name, _)| name);
-            let (inode, mut attributes): (Arc<Inode>, Iatt) = self.lookup(caller, parent, name).await?;
+            let name = self.volume.explicit_placement(name).map_or(name, |(name, _)| name);
+            let (inode, mut attributes) = self.lookup(caller, parent, name).await?;
             if flags & O_TRUNC != 0 {
                 attributes = match self.file((&inode, None)).await? {
                     Some(file) => file.truncate(caller, 0).await?,
@@ -95,7 +93,7 @@ impl Sharding {
         mode: (u32, u32),
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
         // Upstream gives special files the xattrs too.
-        let geometry: Geometry = Geometry::new(self.options.block_size, 0);
+        let geometry = Geometry::new(self.options.block_size, 0);
         let (inode, attributes) =
             self.volume.mknod_with(caller, parent, name, dev, mode, &geometry.xdata()).await?;
         inode.set_name(parent.gfid, name);
@@ -114,8 +112,7 @@ impl Sharding {
             return self.volume.open(caller, inode, flags).await;
         };
         file.state.note_opened();
-        let handle: Arc<Handle> =
-            self.volume.open(caller, Arc::clone(&inode), flags & !(O_APPEND | O_TRUNC)).await?;
+        let handle = self.volume.open(caller, Arc::clone(&inode), flags & !(O_APPEND | O_TRUNC)).await?;
         handle.withhold_flags(flags & O_APPEND);
         if flags & O_TRUNC != 0
             && let Err(errno) = Box::pin(file.truncate(caller, 0)).await
@@ -132,8 +129,8 @@ impl Sharding {
         flags: u32,
         locks: &[LockRange<'static>],
     ) -> Result<Arc<Handle>, Errno> {
-        let withheld: u32 = self.file((&inode, None)).await?.map_or(0, |_| flags & O_APPEND);
-        let handle: Arc<Handle> = self.volume.reclaim(inode, flags & !withheld, locks).await?;
+        let withheld = self.file((&inode, None)).await?.map_or(0, |_| flags & O_APPEND);
+        let handle = self.volume.reclaim(inode, flags & !withheld, locks).await?;
         handle.withhold_flags(withheld);
         Ok(handle)
     }
@@ -141,12 +138,12 @@ impl Sharding {
     /// Upstream's client can replace a file that has grown since its rename looked it up. The writer then has to
     /// create the marker.
     async fn mark_if_replaced(self: &Arc<Self>, handle: &Handle) -> Result<(), Errno> {
-        let state: &FileState = FileState::of(&handle.inode);
+        let state = FileState::of(&handle.inode);
         let Storage::Sharded(hint) = state.storage() else { return Ok(()) };
         if hint.shards().is_empty() || state.has_marker() || !state.has_resized() {
             return Ok(());
         }
-        let base: Base = self.file_with((&handle.inode, None), hint).base().await?;
+        let base = self.file_with((&handle.inode, None), hint).base().await?;
         if base.inspection.attributes.nlink > 0 {
             Ok(())
         } else {
@@ -189,14 +186,13 @@ impl Sharding {
         old: (&Inode, &[u8]),
         new: (&Inode, &[u8]),
     ) -> Result<(), Errno> {
-        let (mut retries, mut seen): (Retries, Option<Gfid>) = (Retries::default(), None);
+        let (mut retries, mut seen) = (Retries::default(), None);
         while retries.allows_another(seen) {
-            let target: Option<Arc<Inode>> =
-                optional(self.lookup(caller, new.0, new.1).await)?.map(|found| found.0);
+            let target = optional(self.lookup(caller, new.0, new.1).await)?.map(|found| found.0);
             seen = target.as_ref().map(|target| target.gfid);
-            let expected: Expected = Expected::Exactly(seen);
+            let expected = Expected::Exactly(seen);
             let rename = Box::pin(self.volume.rename_expected(caller, old, new, expected));
-            let done: Result<(), Errno> = match &target {
+            let done = match &target {
                 Some(target) => self.remove_name(target, new.0, rename).await,
                 None => rename.await,
             };
@@ -218,10 +214,10 @@ impl Sharding {
         let Some(file) = optional(self.intact_file(inode).await)?.ok_or(Errno::AGAIN)? else {
             return removal.await;
         };
-        let locked: SizeLock<'_> = optional(file.lock().await)?.ok_or(Errno::AGAIN)?;
-        let geometry: Geometry = locked.base.geometry;
+        let locked = optional(file.lock().await)?.ok_or(Errno::AGAIN)?;
+        let geometry = locked.base.geometry;
         // The link count is not consulted, because a rename between subvolumes raises it for a moment.
-        let done: Result<(), Errno> = if geometry.shards().is_empty() && inode.handles().is_empty() {
+        let done = if geometry.shards().is_empty() && inode.handles().is_empty() {
             // Like upstream, create the directory before a removal needs it, when the volume may be full.
             let _ = Box::pin(self.directory(MARKER_DIRECTORY, true)).await;
             match self.volume.check_file_lock(&locked.lock) {

@@ -57,20 +57,20 @@ impl ShardedFile<'_> {
     /// Zeros are returned for a hole only below a size that the file had both before and after the blocks were
     /// read. The hole could otherwise be an append in progress, a truncation, or the deletion of the file.
     pub async fn read(&self, caller: &Caller<'_>, offset: u64, size: u32) -> Result<ReadBytes, Errno> {
-        let end: u64 = offset.saturating_add(size.into());
+        let end = offset.saturating_add(size.into());
         let (mut before, mut attempts): (u64, usize) = (self.hint.size, 1);
         loop {
-            let wanted: u64 = end.min(before).saturating_sub(offset);
+            let wanted = end.min(before).saturating_sub(offset);
             // A piece is not cut at the end of the file, so that direct I/O stays aligned.
             let read = pieces(offset..end, self.hint.block_size).take_while(|piece| piece.position < wanted);
             let read = join_all(read.map(|piece| self.read_piece(caller, piece)));
-            let (parts, mut after): (Vec<Result<Part, Errno>>, u64) = if end > before {
+            let (parts, mut after) = if end > before {
                 let (parts, base) = join(read, Box::pin(self.base())).await;
                 (parts, base?.geometry.size)
             } else {
                 (read.await, before)
             };
-            let parts: Vec<Part> = all(parts)?;
+            let parts = all(parts)?;
             if after == before
                 && parts.iter().any(|part| filled(part) < wanted.min(part.0.position + part.0.length))
             {
@@ -113,16 +113,16 @@ impl ShardedFile<'_> {
 
     /// Finds the next data or hole at or after `offset`.
     pub async fn seek(&self, caller: &Caller<'_>, offset: u64, finds_hole: bool) -> Result<u64, Errno> {
-        let (size, block_size): (u64, u64) = (self.base().await?.geometry.size, self.hint.block_size);
+        let (size, block_size) = (self.base().await?.geometry.size, self.hint.block_size);
         if offset >= size {
             return Err(Errno::NXIO);
         }
         for (count, piece) in pieces(offset..size, block_size).enumerate() {
-            let block: u64 = piece.index * block_size;
+            let block = piece.index * block_size;
             if count == SOUGHT_MAX {
                 return Ok(if finds_hole { size } else { block });
             }
-            let found: Option<u64> =
+            let found =
                 match self.on_block(caller, piece.index, &Seek { offset: piece.offset, finds_hole }).await {
                     Ok(Some((_, found))) => Some(found.max(piece.offset)),
                     Ok(None) | Err(Errno::NXIO) => finds_hole.then_some(piece.offset),

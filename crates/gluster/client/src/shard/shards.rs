@@ -100,14 +100,14 @@ impl Sharding {
         wanted: InternalDirectory,
         creates: bool,
     ) -> Result<Option<Arc<Inode>>, Errno> {
-        let root: &Caller<'_> = &Caller::default();
-        let known: Option<Arc<Inode>> = self.cache.lock().directory(ROOT);
-        let mut directory: Arc<Inode> = match known {
+        let root = &Caller::default();
+        let known = self.cache.lock().directory(ROOT);
+        let mut directory = match known {
             Some(known) => known,
             None => self.keep_directory(ROOT, Box::pin(self.volume.root(root)).await?.0),
         };
         for step in [SHARD_DIRECTORY, wanted] {
-            let known: Option<Arc<Inode>> = self.cache.lock().directory(step.gfid);
+            let known = self.cache.lock().directory(step.gfid);
             directory = match known {
                 Some(known) => known,
                 None => match Box::pin(self.find_directory(&directory, step, creates)).await? {
@@ -145,7 +145,7 @@ impl Sharding {
         wanted: InternalDirectory,
         creates: bool,
     ) -> Result<Option<Arc<Inode>>, Errno> {
-        let root: &Caller<'_> = &Caller::default();
+        let root = &Caller::default();
         let make = async {
             match self.volume.mkdir_as(root, parent, wanted.name, (0o755, 0), wanted.gfid).await {
                 Err(Errno::EXIST) => self.volume.lookup(root, parent, wanted.name).await,
@@ -176,7 +176,7 @@ impl Sharding {
         file: Gfid,
         index: u64,
     ) -> Result<Option<(Arc<Inode>, Iatt)>, Errno> {
-        let name: String = shard_name(file, index);
+        let name = shard_name(file, index);
         for attempt in 0..ATTEMPTS_MAX {
             let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else { return Ok(None) };
             match self.volume.lookup_strictly(&Caller::default(), &directory, name.as_bytes()).await {
@@ -199,7 +199,7 @@ impl Sharding {
         let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else {
             return Ok(Vec::from_iter(found));
         };
-        let prefix: String = marker_name(file) + ".";
+        let prefix = marker_name(file) + ".";
         let index = |name: &[u8]| str::from_utf8(name.strip_prefix(prefix.as_bytes())?).ok()?.parse().ok();
         let take = |name: &[u8]| found.extend(index(name).filter(|index: &u64| range.contains(index)));
         Box::pin(self.volume.list_every_copy(directory.gfid, take)).await?;
@@ -229,13 +229,13 @@ impl Sharding {
         range: Range<u64>,
         size_lock: Option<&FileLock<'_>>,
     ) -> Result<Removed, Errno> {
-        let mut total: Removed = Removed::default();
+        let mut total = Removed::default();
         for _ in 0..ATTEMPTS_MAX {
-            let epoch: u64 = self.volume.transport().epoch();
+            let epoch = self.volume.transport().epoch();
             let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else { return Ok(total) };
             // A brick that lost power before the flush has the shards again, and self-heal would spread them.
             for index in &total.gone {
-                let name: String = shard_name(file, *index);
+                let name = shard_name(file, *index);
                 Box::pin(self.volume.blame_disconnected_bricks(directory.gfid, name.as_bytes())).await?;
             }
             total.kept.clear();
@@ -265,7 +265,7 @@ impl Sharding {
     async fn retire(&self, shard: &Arc<Inode>, size_lock: &FileLock<'_>) -> Result<u64, Errno> {
         let mut freed: u64 = 0;
         if self.volume.subvolumes()[shard.subvolume()].replica_count() > 1 {
-            let options: ChangeOptions<'_> = ChangeOptions { is_exact: true, lock: Some(size_lock) };
+            let options = ChangeOptions { is_exact: true, lock: Some(size_lock) };
             freed = self
                 .volume
                 .change_data(&Caller::default(), (shard, None), DataChange::Truncate(0), options)
@@ -273,7 +273,7 @@ impl Sharding {
                 .pre
                 .blocks;
         }
-        let sync: DataChange<'_> = DataChange::Sync { data_only: false };
+        let sync = DataChange::Sync { data_only: false };
         self.volume.change_data(&Caller::default(), (shard, None), sync, ChangeOptions::default()).await?;
         self.volume.release_eager_lock_of(shard).await;
         Ok(freed)
@@ -296,7 +296,7 @@ impl Sharding {
         // The post-op would fail once the shard is gone.
         self.volume.release_eager_lock_of(&shard).await;
         if let Some(size_lock) = size_lock {
-            let epoch: u64 = self.volume.transport().epoch();
+            let epoch = self.volume.transport().epoch();
             let kept = |blocks: u64| Ok(Removed { blocks, kept: vec![index], gone: Vec::new() });
             if optional(Box::pin(self.volume.is_healed(&shard)).await)? == Some(false) {
                 return kept(0);
@@ -362,7 +362,7 @@ impl ShardedFile<'_> {
             self.volume.check_locks(handle).await?;
         }
         for _ in 0..ATTEMPTS_MAX {
-            let shard: Arc<Inode> = match self.cached_shard(index) {
+            let shard = match self.cached_shard(index) {
                 Some(shard) => shard,
                 None => match Box::pin(self.resolve_shard(index, operation.creation_lock())).await? {
                     Some(shard) => shard,
@@ -383,10 +383,9 @@ impl ShardedFile<'_> {
     /// A shard is resolved again after a reconnect, when a stale brick may have a removed shard. It is also after
     /// each open, because without leases only a lookup shows that another client has left a replica stale.
     fn cached_shard(&self, index: u64) -> Option<Arc<Inode>> {
-        let (opened_at, epoch): (LogicalTime, u64) =
-            (self.state.opened_at(), self.volume.transport().epoch());
-        let cache: &mut ShardCache = &mut self.sharding.cache.lock();
-        let shard: &CachedShard = cache.shards.get(&(self.inode.gfid, index))?;
+        let (opened_at, epoch) = (self.state.opened_at(), self.volume.transport().epoch());
+        let cache = &mut self.sharding.cache.lock();
+        let shard = cache.shards.get(&(self.inode.gfid, index))?;
         (shard.resolved.0 > opened_at && shard.resolved.1 == epoch).then(|| Arc::clone(&shard.inode))
     }
 
@@ -396,12 +395,12 @@ impl ShardedFile<'_> {
         creation_lock: Option<&FileLock<'_>>,
     ) -> Result<Option<Arc<Inode>>, Errno> {
         for _ in 0..ATTEMPTS_MAX {
-            let resolved: (LogicalTime, u64) = (LogicalTime::now(), self.volume.transport().epoch());
+            let resolved = (LogicalTime::now(), self.volume.transport().epoch());
             let found = match self.lookup_shard(index).await {
                 Err(Errno::NOTCONN) if creation_lock.is_some() && self.is_new_shard(index).await? => None,
                 found => found?,
             };
-            let inode: Arc<Inode> = match (found, creation_lock) {
+            let inode = match (found, creation_lock) {
                 (Some((inode, _)), _) => inode,
                 (None, None) => return Ok(None),
                 (None, Some(lock)) => match self.create_shard(index, lock).await? {
@@ -409,7 +408,7 @@ impl ShardedFile<'_> {
                     None => continue,
                 },
             };
-            let shard: CachedShard = CachedShard { inode: Arc::clone(&inode), resolved };
+            let shard = CachedShard { inode: Arc::clone(&inode), resolved };
             self.sharding.cache.lock().insert((self.inode.gfid, index), shard);
             return Ok(Some(inode));
         }
@@ -429,15 +428,15 @@ impl ShardedFile<'_> {
 
     /// Looks up a shard by name. Fails with EIO if it cannot be a block of this file.
     async fn lookup_shard(&self, index: u64) -> Result<Option<(Arc<Inode>, Iatt)>, Errno> {
-        let found: Option<(Arc<Inode>, Iatt)> = self.sharding.lookup_shard(self.inode.gfid, index).await?;
-        let damage: &str = match &found {
+        let found = self.sharding.lookup_shard(self.inode.gfid, index).await?;
+        let damage = match &found {
             Some((inode, _)) if inode.kind != FILE => "it is not a regular file",
             Some((_, attributes)) if attributes.size > self.hint.block_size => {
                 "it is larger than the block size"
             }
             _ => return Ok(found),
         };
-        let path: String = format!("{}/{}", SHARD_DIRECTORY.path, shard_name(self.inode.gfid, index));
+        let path = format!("{}/{}", SHARD_DIRECTORY.path, shard_name(self.inode.gfid, index));
         tracing::error!(path, damage, "a shard is damaged; it cannot be read or written");
         Err(Errno::IO)
     }
@@ -445,15 +444,15 @@ impl ShardedFile<'_> {
     /// Returns `None` if the caller has to look the shard up again.
     async fn create_shard(&self, index: u64, lock: &FileLock<'_>) -> Result<Option<Arc<Inode>>, Errno> {
         // This also keeps a file that no longer exists from getting new shards.
-        let base: Iatt = self.base().await?.inspection.attributes;
+        let base = self.base().await?.inspection.attributes;
         if base.nlink == 0 {
             // The removal has left no marker if it missed a size that was stored under a lost lock.
             self.mark_up_to(index).await?;
         }
         // A shard belongs to root, so it must not inherit a set-ID bit.
-        let mode: u32 = FILE | base.mode & 0o777;
-        let directory: Arc<Inode> = self.sharding.directory(SHARD_DIRECTORY, true).await?.ok_or(Errno::IO)?;
-        let name: String = shard_name(self.inode.gfid, index);
+        let mode = FILE | base.mode & 0o777;
+        let directory = self.sharding.directory(SHARD_DIRECTORY, true).await?.ok_or(Errno::IO)?;
+        let name = shard_name(self.inode.gfid, index);
         // Without the lock a truncation could pass, and leave the shard beyond the end of the file.
         self.volume.check_file_lock(lock)?;
         let made = self.volume.mknod(&Caller::default(), &directory, name.as_bytes(), 0, (mode, 0)).await;

@@ -88,7 +88,7 @@ impl FileState {
     }
 
     pub(super) fn note_created(&self, geometry: Geometry) {
-        let fields: &mut Fields = &mut self.fields.lock();
+        let fields = &mut self.fields.lock();
         (fields.storage, fields.unsynced.is_tracked) = (Storage::Sharded(geometry), true);
     }
 
@@ -102,7 +102,7 @@ impl FileState {
 
     /// Records the size that this client has found under the size lock, at the second `now_s`.
     pub(super) fn note_locked(&self, size: u64, now_s: u64) {
-        let fields: &mut Fields = &mut self.fields.lock();
+        let fields = &mut self.fields.lock();
         if fields.left_size.is_some_and(|left| left != size) {
             fields.contended_until_s = now_s + CONTENDED_S;
         }
@@ -134,7 +134,7 @@ impl FileState {
 
     /// Records that block `index` was changed at the time `now`, and has gained `blocks`.
     pub(super) fn note_change(&self, index: u64, blocks: i64, now: (i64, u32)) {
-        let fields: &mut Fields = &mut self.fields.lock();
+        let fields = &mut self.fields.lock();
         fields.delayed.blocks = fields.delayed.blocks.saturating_add(blocks);
         // The bricks update the base file's time themselves.
         fields.delayed.mtime = (index > 0).then_some(now);
@@ -161,14 +161,14 @@ impl FileState {
     }
 
     pub(super) fn delay(&self, change: Delayed) {
-        let delayed: &mut Delayed = &mut self.fields.lock().delayed;
+        let delayed = &mut self.fields.lock().delayed;
         delayed.blocks = delayed.blocks.saturating_add(change.blocks);
         delayed.mtime = change.mtime.or(delayed.mtime);
     }
 
     /// Records that `stored` no longer has to be stored.
     pub(super) fn note_stored(&self, stored: Delayed) {
-        let delayed: &mut Delayed = &mut self.fields.lock().delayed;
+        let delayed = &mut self.fields.lock().delayed;
         delayed.blocks = delayed.blocks.saturating_sub(stored.blocks);
         delayed.mtime.take_if(|mtime| Some(*mtime) == stored.mtime);
     }
@@ -211,7 +211,7 @@ impl FileState {
 
     /// The attributes of the whole file, given those of its base file.
     pub(super) fn attributes(&self, mut base: Iatt, geometry: &Geometry) -> Iatt {
-        let delayed: Delayed = self.delayed();
+        let delayed = self.delayed();
         (base.size, base.blocks) = (geometry.size, geometry.blocks.saturating_add_signed(delayed.blocks));
         if let Some(time) = delayed.mtime {
             if replaces_mtime(time, (base.mtime, base.mtime_nsec), (base.ctime, base.ctime_nsec)) {

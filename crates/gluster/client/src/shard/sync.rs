@@ -4,11 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use futures_util::lock::MutexGuard;
 use gluster_format::iatt::replaces_mtime;
 use gluster_format::rpc::Caller;
 
-use super::file::Base;
 use super::format::{Geometry, SHARD_DIRECTORY};
 use super::shards::{PARALLEL_MAX, all};
 use super::state::{Delayed, FileState, Storage, Unsynced};
@@ -25,7 +23,7 @@ impl Sharding {
     /// Stores a file's delayed changes and releases the eager locks on its shards, as close(2) requires.
     pub async fn settle(self: &Arc<Self>, inode: &Arc<Inode>) {
         let Some(Storage::Sharded(hint)) = inode.shard.get().map(|state| state.storage()) else { return };
-        let file: ShardedFile<'_> = self.file_with((inode, None), hint);
+        let file = self.file_with((inode, None), hint);
         join(file.release_shards(), file.store_delayed()).await;
     }
 
@@ -74,16 +72,15 @@ impl ShardedFile<'_> {
             return;
         }
         let store = async {
-            let _turn: MutexGuard<'_, ()> = self.state.updating.lock().await;
-            let (mut base, delayed): (Base, Delayed) = (self.base().await?, self.state.delayed());
+            let _turn = self.state.updating.lock().await;
+            let (mut base, delayed) = (self.base().await?, self.state.delayed());
             if delayed.blocks != 0 {
                 self.store_size(&mut base, |size| size).await?;
             }
             let it = &base.inspection.attributes;
             let is_newer = |time| replaces_mtime(time, (it.mtime, it.mtime_nsec), (it.ctime, it.ctime_nsec));
             if delayed.mtime.is_some_and(is_newer) && it.nlink > 0 {
-                let changes: SetAttributes =
-                    SetAttributes { mtime: delayed.mtime, ..SetAttributes::default() };
+                let changes = SetAttributes { mtime: delayed.mtime, ..SetAttributes::default() };
                 self.volume.set_attributes(&Caller::default(), self.inode, &changes).await?;
             }
             self.state.note_stored(Delayed { blocks: 0, ..delayed });
@@ -100,7 +97,7 @@ impl ShardedFile<'_> {
         if !data_only {
             self.store_delayed().await;
         }
-        let _turn: MutexGuard<'_, ()> = self.state.syncing.lock().await;
+        let _turn = self.state.syncing.lock().await;
         let (base, shards) =
             join(self.sync_base(caller), self.sync_shards(self.state.take_unsynced(), data_only)).await;
         base.and(shards.inspect_err(|_| self.state.note_sync_failed()))
@@ -110,12 +107,12 @@ impl ShardedFile<'_> {
     /// therefore blamed for metadata first.
     async fn sync_base(&self, caller: &Caller<'_>) -> Result<(), Errno> {
         // The size is an xattr, which fdatasync(2) would leave out.
-        let sync: BlockChange<'_> = BlockChange::if_present(DataChange::Sync { data_only: false });
+        let sync = BlockChange::if_present(DataChange::Sync { data_only: false });
         loop {
-            let epoch: u64 = self.volume.transport().epoch();
+            let epoch = self.volume.transport().epoch();
             if self.state.has_resized() && !self.volume.has_had_all_bricks_since(epoch) {
-                let _turn: MutexGuard<'_, ()> = self.state.updating.lock().await;
-                let mut base: Base = Box::pin(self.base()).await?;
+                let _turn = self.state.updating.lock().await;
+                let mut base = Box::pin(self.base()).await?;
                 if !base.inspection.xattrs.is_complete() {
                     Box::pin(self.store_size(&mut base, |size| size)).await?;
                 }
@@ -133,8 +130,7 @@ impl ShardedFile<'_> {
         } else {
             self.sharding.candidates(self.inode.gfid, self.base().await?.geometry.shards()).await?
         };
-        let (root, sync): (&Caller<'_>, &BlockChange<'_>) =
-            (&Caller::default(), &BlockChange::if_present(DataChange::Sync { data_only }));
+        let (root, sync) = (&Caller::default(), &BlockChange::if_present(DataChange::Sync { data_only }));
         for batch in indices.chunks(PARALLEL_MAX) {
             all(join_all(batch.iter().map(|index| self.on_block(root, *index, sync))).await)?;
         }

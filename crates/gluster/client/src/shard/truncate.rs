@@ -30,10 +30,10 @@ impl ShardedFile<'_> {
     pub async fn truncate(&self, caller: &Caller<'_>, size: u64) -> Result<Iatt, Errno> {
         range_at(size, 0)?;
         loop {
-            let mut locked: SizeLock<'_> = self.lock().await?;
-            let at: usize = self.inode.subvolume();
-            let old: Geometry = locked.base.geometry;
-            let done: Result<(), Errno> = self.resize(caller, &mut locked, size).await;
+            let mut locked = self.lock().await?;
+            let at = self.inode.subvolume();
+            let old = locked.base.geometry;
+            let done = self.resize(caller, &mut locked, size).await;
             if size < old.size
                 && !old.shards().is_empty()
                 && !self.volume.has_excluded_others(&locked.lock, self.inode)
@@ -45,7 +45,7 @@ impl ShardedFile<'_> {
             if let Ok(base) = self.base().await {
                 locked.base = base;
             }
-            let attributes: Iatt = self.unlock(locked, done).await?;
+            let attributes = self.unlock(locked, done).await?;
             if self.inode.subvolume() == at || attributes.size == size {
                 return Ok(attributes);
             }
@@ -53,7 +53,7 @@ impl ShardedFile<'_> {
     }
 
     async fn resize(&self, caller: &Caller<'_>, locked: &mut SizeLock<'_>, size: u64) -> Result<(), Errno> {
-        let at: usize = self.inode.subvolume();
+        let at = self.inode.subvolume();
         self.state.delay(Delayed { blocks: 0, mtime: Some(self.now()) });
         if size > locked.base.geometry.size {
             self.cut_leftovers(caller, locked).await?;
@@ -65,10 +65,10 @@ impl ShardedFile<'_> {
         }
         // The size lock does not migrate with the file, so another client may have added shards since.
         let has_stayed = || self.inode.subvolume() == at;
-        let seen: u64 = locked.base.geometry.size;
+        let seen = locked.base.geometry.size;
         if size == seen && size >= self.hint.block_size {
             // Under a lease no other call would reach the base file's bricks, which may just have lost this size.
-            let touch: SetAttributes = SetAttributes { mtime: Some(self.now()), ..SetAttributes::default() };
+            let touch = SetAttributes { mtime: Some(self.now()), ..SetAttributes::default() };
             Box::pin(self.volume.set_attributes(&Caller::default(), self.inode, &touch)).await?;
         }
         self.discard_beyond(caller, locked, size).await?;
@@ -88,12 +88,12 @@ impl ShardedFile<'_> {
         locked: &SizeLock<'_>,
         size: u64,
     ) -> Result<(), Errno> {
-        let old: Geometry = locked.base.geometry;
-        let beyond: Range<u64> = size.div_ceil(old.block_size).max(1)..old.shards().end;
+        let old = locked.base.geometry;
+        let beyond = size.div_ceil(old.block_size).max(1)..old.shards().end;
         if !beyond.is_empty() {
             Box::pin(self.discard_shards(caller, locked, beyond)).await?;
         }
-        let (index, length): (u64, u64) = (size / old.block_size, size % old.block_size);
+        let (index, length) = (size / old.block_size, size % old.block_size);
         if index == 0 || length > 0 {
             self.cut_block(caller, locked, index, length).await?;
         }
@@ -119,7 +119,7 @@ impl ShardedFile<'_> {
         range: Range<u64>,
     ) -> Result<(), Errno> {
         self.state.note_removals();
-        let epoch: u64 = self.volume.transport().epoch();
+        let epoch = self.volume.transport().epoch();
         let Removed { blocks, kept, .. } =
             self.sharding.remove_healed_shards(self.inode.gfid, range, &locked.lock).await?;
         self.state.delay(Delayed { blocks: (blocks as i64).wrapping_neg(), mtime: None });
@@ -144,7 +144,7 @@ impl ShardedFile<'_> {
     ) -> Result<(), Errno> {
         loop {
             let Geometry { size, block_size, .. } = locked.base.geometry;
-            let (index, length): (u64, u64) = (size / block_size, size % block_size);
+            let (index, length) = (size / block_size, size % block_size);
             let longest: u64 = match index {
                 0 => locked.base.inspection.longest,
                 _ => self.on_block(caller, index, &Measure).await?.map_or(0, |(_, longest)| longest),

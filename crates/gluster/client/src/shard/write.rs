@@ -8,7 +8,7 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::ShardedFile;
-use super::file::{Base, SizeLock};
+use super::file::SizeLock;
 use super::format::{FILE_SIZE_MAX, Geometry, Piece, SHARD_DIRECTORY, indices, pieces};
 use super::shards::{BlockOperation, PARALLEL_MAX, all};
 use crate::handle::{O_APPEND, O_DSYNC};
@@ -56,12 +56,12 @@ impl BlockOperation for BlockChange<'_> {
         caller: &Caller<'_>,
         target: DataTarget<'_>,
     ) -> Result<PrePost, Errno> {
-        let options: ChangeOptions<'_> = ChangeOptions { is_exact: true, lock: self.lock };
+        let options = ChangeOptions { is_exact: true, lock: self.lock };
         if !matches!(self.change, DataChange::Allocate { .. }) {
             return volume.change_data(caller, target, self.change, options).await;
         }
-        let blocks: u64 = Box::pin(volume.inspect(target.0)).await?.attributes.blocks;
-        let mut done: PrePost = Box::pin(volume.change_data(caller, target, self.change, options)).await?;
+        let blocks = Box::pin(volume.inspect(target.0)).await?.attributes.blocks;
+        let mut done = Box::pin(volume.change_data(caller, target, self.change, options)).await?;
         // GlusterFS 11's bricks return no pre-op attributes for these operations.
         if done.pre.gfid != done.post.gfid {
             done.pre.blocks = blocks;
@@ -108,7 +108,7 @@ pub(super) fn range_at(offset: u64, length: u64) -> Result<Range<u64>, Errno> {
 
 impl ShardedFile<'_> {
     pub(super) fn now(&self) -> (i64, u32) {
-        let (s, nsec): (u64, u32) = self.volume.transport().now();
+        let (s, nsec) = self.volume.transport().now();
         (s as i64, nsec)
     }
 
@@ -138,7 +138,7 @@ impl ShardedFile<'_> {
         let (mut pieces, mut least) =
             (pieces(range.clone(), self.hint.block_size).peekable(), Changed::InPlace);
         while pieces.peek().is_some() {
-            let batch: Vec<Changed> = all(join_all(pieces.by_ref().take(PARALLEL_MAX).map(&change)).await)?;
+            let batch = all(join_all(pieces.by_ref().take(PARALLEL_MAX).map(&change)).await)?;
             least = batch.into_iter().fold(least, Changed::min);
         }
         Ok(least)
@@ -183,11 +183,11 @@ impl ShardedFile<'_> {
             let _ = Box::pin(self.sharding.directory(SHARD_DIRECTORY, true)).await;
         }
         self.volume.check_file_lock(&locked.lock)?;
-        let size: u64 = locked.base.geometry.size;
+        let size = locked.base.geometry.size;
         if range.start > size || range.end > size && matches!(contents, Contents::Space(_)) {
             Box::pin(self.cut_leftovers(caller, locked)).await?;
         }
-        let cuts: u64 = locked.base.geometry.cuts;
+        let cuts = locked.base.geometry.cuts;
         self.fill_under_lock(caller, locked, range, contents).await?;
         self.grow(locked, range.end).await?;
         self.volume.check_file_lock(&locked.lock)?;
@@ -203,14 +203,14 @@ impl ShardedFile<'_> {
         contents: Contents<'_>,
     ) -> Result<Iatt, Errno> {
         loop {
-            let is_intact: Result<bool, Errno> = self.extend(caller, &mut locked, range, contents).await;
+            let is_intact = self.extend(caller, &mut locked, range, contents).await;
             if range.end > self.hint.block_size && !self.volume.has_excluded_others(&locked.lock, self.inode)
             {
                 self.sharding
                     .mark_after_lost_lock(self.inode, Geometry::new(self.hint.block_size, range.end))
                     .await;
             }
-            let attributes: Iatt = self.unlock(locked, is_intact.map(drop)).await?;
+            let attributes = self.unlock(locked, is_intact.map(drop)).await?;
             if is_intact? {
                 return Ok(attributes);
             }
@@ -225,17 +225,17 @@ impl ShardedFile<'_> {
         range: Range<u64>,
         contents: Contents<'_>,
     ) -> Result<Iatt, Errno> {
-        let mut is_filled: bool = false;
+        let mut is_filled = false;
         let needs_order = matches!(contents, Contents::Space(_)) && self.has_quota().await;
         if range.end <= self.hint.agreed_size && !needs_order {
-            let (changed, base): (Result<Changed, Errno>, Result<Base, Errno>) = join(
+            let (changed, base) = join(
                 self.fill(caller, &range, |piece| BlockChange::if_present(contents.of(piece))),
                 self.base(),
             )
             .await;
             self.start_timer();
             self.release_if_contended().await;
-            let (changed, base): (Changed, Base) = (changed?, base?);
+            let (changed, base) = (changed?, base?);
             is_filled = changed != Changed::Nothing
                 && range.end <= base.geometry.agreed_size
                 && base.geometry.cuts == self.hint.cuts;
@@ -249,7 +249,7 @@ impl ShardedFile<'_> {
             }
         }
         let finish = async {
-            let locked: SizeLock<'_> = self.lock().await?;
+            let locked = self.lock().await?;
             if is_filled && range.end <= locked.base.geometry.agreed_size {
                 return self.unlock(locked, Ok(())).await;
             }
@@ -259,7 +259,7 @@ impl ShardedFile<'_> {
     }
 
     async fn append(&self, caller: &Caller<'_>, bytes: &[u8]) -> Result<Iatt, Errno> {
-        let locked: SizeLock<'_> = self.lock().await?;
+        let locked = self.lock().await?;
         match range_at(locked.base.geometry.size, bytes.len() as u64) {
             Ok(range) => self.extend_and_unlock(caller, locked, &range, Contents::Bytes(bytes)).await,
             Err(errno) => self.unlock(locked, Err(errno)).await,
@@ -267,8 +267,8 @@ impl ShardedFile<'_> {
     }
 
     pub async fn write(&self, caller: &Caller<'_>, offset: u64, bytes: &[u8]) -> Result<Iatt, Errno> {
-        let flags: u32 = self.handle.map_or(0, crate::Handle::open_flags);
-        let written: Iatt = if bytes.is_empty() {
+        let flags = self.handle.map_or(0, crate::Handle::open_flags);
+        let written = if bytes.is_empty() {
             Box::pin(self.attributes()).await?
         } else if flags & O_APPEND != 0 {
             Box::pin(self.append(caller, bytes)).await?
@@ -285,15 +285,14 @@ impl ShardedFile<'_> {
     /// Completes an append that a dead process had begun. Returns false if none of it is part of the file.
     /// `offset` is the size that the writer saw.
     pub async fn finish_append(&self, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
-        let root: &Caller<'_> = &Caller::default();
+        let root = &Caller::default();
         // The handle itself may be write-only.
-        let reader: ShardedFile<'_> =
-            ShardedFile { handle: None, hint: self.base().await?.geometry, ..*self };
+        let reader = ShardedFile { handle: None, hint: self.base().await?.geometry, ..*self };
         let read = reader.read(root, offset, APPENDED_BYTES_MAX.saturating_add(bytes.len() as u32)).await?;
-        let tail: &[u8] = read.bytes();
-        let is_cut_at_block: bool =
+        let tail = read.bytes();
+        let is_cut_at_block =
             !tail.is_empty() && (offset + tail.len() as u64).is_multiple_of(self.hint.block_size);
-        let found: Option<usize> = tail.windows(bytes.len().max(1)).position(|window| window == bytes);
+        let found = tail.windows(bytes.len().max(1)).position(|window| window == bytes);
         let Some(position) = found.or((is_cut_at_block && bytes.starts_with(tail)).then_some(0)) else {
             return Ok(false);
         };
@@ -307,10 +306,9 @@ impl ShardedFile<'_> {
     /// Allocates a range that goes beyond the end of the file, and keeps the size. Fails with EOPNOTSUPP if it also
     /// goes beyond the last block, because nothing would lead to further shards.
     async fn reserve(&self, caller: &Caller<'_>, range: Range<u64>, what: Allocation) -> Result<(), Errno> {
-        let mut locked: SizeLock<'_> = self.lock().await?;
-        let block_size: u64 = self.hint.block_size;
-        let done: Result<(), Errno> = if (range.end - 1) / block_size > locked.base.geometry.size / block_size
-        {
+        let mut locked = self.lock().await?;
+        let block_size = self.hint.block_size;
+        let done = if (range.end - 1) / block_size > locked.base.geometry.size / block_size {
             Err(Errno::OPNOTSUPP)
         } else {
             self.fill_under_lock(caller, &mut locked, &range, Contents::Space(what)).await
@@ -324,8 +322,7 @@ impl ShardedFile<'_> {
         what: Allocation,
         (offset, length): (u64, u64),
     ) -> Result<(), Errno> {
-        let (mut range, size): (Range<u64>, u64) =
-            (range_at(offset, length)?, self.base().await?.geometry.size);
+        let (mut range, size) = (range_at(offset, length)?, self.base().await?.geometry.size);
         match what {
             Allocation::Allocate { keeps_size: true } if range.end > size => {
                 return self.reserve(caller, range, what).await;
@@ -341,9 +338,9 @@ impl ShardedFile<'_> {
         if what != Allocation::PunchHole {
             return self.put(caller, range, Contents::Space(what)).await.map(drop);
         }
-        let block_size: u64 = self.hint.block_size;
+        let block_size = self.hint.block_size;
         let punch = |index: &u64| {
-            let change: DataChange<'_> = Contents::Space(what).of(Piece::of(&range, block_size, *index));
+            let change = Contents::Space(what).of(Piece::of(&range, block_size, *index));
             self.change_block(caller, *index, BlockChange::if_present(change))
         };
         for batch in

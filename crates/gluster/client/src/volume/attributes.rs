@@ -14,7 +14,7 @@ use super::{CTIME, ChangeOptions, DataChange, Volume, as_directory, merge};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::Inode;
-use crate::replicate::{LookupResult, Replies, TransactionType, is_link};
+use crate::replicate::{Replies, TransactionType, is_link};
 
 /// The bits of SETATTR's `valid` mask (`GF_SET_ATTR_*`).
 const SET_MODE: i32 = 0x1;
@@ -96,8 +96,7 @@ impl Volume {
         act: impl AsyncFn(usize) -> Result<Iatt, Errno>,
     ) -> Result<Iatt, Errno> {
         if inode.is_directory() {
-            let results: Vec<Result<Iatt, Errno>> =
-                join_all((0..self.subvolumes.len()).map(|at| act(at))).await;
+            let results = join_all((0..self.subvolumes.len()).map(|at| act(at))).await;
             let mut owners = results.iter().flatten().map(ownership);
             if inode.gfid == ROOT && owners.next().is_some_and(|first| owners.any(|other| other != first)) {
                 // A lookup heals the copies, and the kernel never looks the root up. The next call tries again.
@@ -114,7 +113,7 @@ impl Volume {
     fn merge_directory_attributes(inode: &Inode, results: Vec<Result<Iatt, Errno>>) -> Result<Iatt, Errno> {
         let owner = inode.layout().and_then(|layout| layout.heal_source());
         let mut error = Errno::NOTCONN;
-        let (mut merged, mut owned): (Option<Iatt>, _) = (None, None);
+        let (mut merged, mut owned) = (None, None);
         for (at, results) in results.into_iter().enumerate() {
             match results {
                 Ok(attributes) => {
@@ -154,7 +153,7 @@ impl Volume {
             let (member, answer) = match replicate.read_from(inode, caller, counter, request).await {
                 Err(Errno::IO) if gfid == ROOT && replicate.needs_thin_arbiter() => {
                     // The kernel needs the root's attributes to reach `.meta`, and to unmount.
-                    let up: BrickSet = replicate.up();
+                    let up = replicate.up();
                     let answer = Box::pin(replicate.call(up, caller, &[], request)).await.into_best(up)?;
                     return Ok(answer.decode::<Reply<'_, Attributes>>()?.0.body.attributes);
                 }
@@ -164,7 +163,7 @@ impl Volume {
             let found = answer.decode::<Reply<'_, Attributes>>()?.0.body.attributes;
             if is_link(&found) && self.can_migrate(inode) {
                 // A migration publishes its destination on one replica after the other, and lookups decide when it counts.
-                let copy: LookupResult = Box::pin(self.inode_on(at, gfid).lookup()).await?;
+                let copy = Box::pin(self.inode_on(at, gfid).lookup()).await?;
                 return Ok(copy.attributes);
             }
             if inode.readable(at).is_none_or(|readable| readable.metadata.contains(member)) {

@@ -20,22 +20,21 @@ use gluster_format::rpc::{CallTime, Caller};
 use super::entry_ops::gfid_xdata;
 use super::{ATIME, CTIME, MTIME, PARENT_TIMES, Volume};
 use crate::brick_set::BrickSet;
-use crate::connection_snapshot::ConnectionSnapshot;
 use crate::deferral::Effect;
 use crate::handle::Fds;
 use crate::inode::FILE;
 use crate::layout::{HashRange, LAYOUT, Layout, MDS};
-use crate::replicate::{HeldLocks, Loc, Replicate, Replies, Transaction};
+use crate::replicate::{HeldLocks, Loc};
 use crate::{Errno, Handle, Inode};
 
 fn caller(header: &Header<'_>, (s, nsec): (i64, u32), changes: u32) -> Caller<'static> {
-    let time: Option<CallTime> = Some(CallTime { s: s.cast_unsigned(), nsec, changes });
+    let time = Some(CallTime { s: s.cast_unsigned(), nsec, changes });
     Caller { uid: header.uid, gid: header.gid, time, ..Caller::default() }
 }
 
 fn xdata<'a>(header: &Header<'_>) -> Dict<'a> {
-    let is_new: bool = matches!(header.kind, Kind::Create | Kind::MkDir);
-    let mut xdata: Dict<'a> = if is_new { gfid_xdata(header.gfid) } else { Dict::default() };
+    let is_new = matches!(header.kind, Kind::Create | Kind::MkDir);
+    let mut xdata = if is_new { gfid_xdata(header.gfid) } else { Dict::default() };
     xdata.push(KEY.as_bytes(), Value::Gfid(header.gfid));
     xdata
 }
@@ -43,8 +42,7 @@ fn xdata<'a>(header: &Header<'_>) -> Dict<'a> {
 impl Volume {
     /// Looks a directory up. Fails with EAGAIN if its layout is being changed.
     pub(crate) async fn settled_directory(&self, gfid: Gfid) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let found: (Arc<Inode>, Iatt) =
-            self.lookup_directory(&Caller::default(), Loc::Inode(gfid), gfid).await?;
+        let found = self.lookup_directory(&Caller::default(), Loc::Inode(gfid), gfid).await?;
         let is_settled =
             |it: Arc<Layout>| it.is_complete() && !it.is_migrating() && !it.ranges.contains(&None);
         if found.0.layout().is_some_and(is_settled) && !self.options.is_decommissioned.contains(&true) {
@@ -66,13 +64,13 @@ impl Volume {
     }
 
     pub(crate) fn directory_targets(&self, first: usize, layout: Option<&Layout>) -> Listing<Target<'_>> {
-        let count: usize = self.subvolumes.len();
+        let count = self.subvolumes.len();
         Listing((first..first + count).map(|at| self.target(at % count, layout)).collect())
     }
 
     /// The handle gets its descriptors in [`Self::apply_deferred`].
     pub(crate) fn register_deferred_file(&self, at: usize, attributes: &Iatt, flags: u32) -> Arc<Handle> {
-        let inode: Arc<Inode> = self.register_new_inode(at, attributes, BrickSet::NONE);
+        let inode = self.register_new_inode(at, attributes, BrickSet::NONE);
         Handle::new(inode, flags, self.anonymous_fds(at), self.subvolumes[at].snapshot_connections())
     }
 
@@ -82,8 +80,7 @@ impl Volume {
         attributes: &Iatt,
         layout: Layout,
     ) -> Arc<Inode> {
-        let inode: Arc<Inode> =
-            self.register_new_inode(layout.mds.unwrap_or_default(), attributes, BrickSet::NONE);
+        let inode = self.register_new_inode(layout.mds.unwrap_or_default(), attributes, BrickSet::NONE);
         inode.set_name(parent, name);
         inode.set_layout(layout, self.transport.now().0);
         inode
@@ -102,11 +99,10 @@ impl Volume {
                 .and_then(|name| self.subvolume_named(name))
                 .ok_or(Errno::STALE)
         };
-        let (first, others): (&Target<'_>, &[Target<'_>]) =
-            header.targets.0.split_first().ok_or(Errno::INVAL)?;
-        let hashed: usize = index(first)?;
+        let (first, others) = header.targets.0.split_first().ok_or(Errno::INVAL)?;
+        let hashed = index(first)?;
         let apply = async |target: &Target<'_>| {
-            let at: usize = index(target)?;
+            let at = index(target)?;
             let attempt = async || match header.kind {
                 Kind::Create => Box::pin(self.create_deferred(at, header, effect, handle)).await,
                 Kind::MkDir => Box::pin(self.mkdir_deferred(at, header, target, at == hashed)).await,
@@ -115,7 +111,7 @@ impl Volume {
                 Kind::SetAttr => Box::pin(self.set_deferred(at, header, effect)).await,
             };
             self.outlast_outage(async || {
-                let outcome: Result<(), Errno> = attempt().await;
+                let outcome = attempt().await;
                 if outcome.is_err() && Box::pin(self.align_replicas(at, header)).await {
                     return attempt().await;
                 }
@@ -133,11 +129,11 @@ impl Volume {
                 .await?,
             );
         }
-        let mut phases: [&[Target<'_>]; 2] = [std::slice::from_ref(first), others];
+        let mut phases = [std::slice::from_ref(first), others];
         if header.kind == Kind::RmDir {
             phases.reverse();
         }
-        let mut outcome: Result<(), Errno> = Ok(());
+        let mut outcome = Ok(());
         for phase in phases {
             if outcome.is_ok() {
                 outcome = join_all(phase.iter().map(&apply)).await.into_iter().collect();
@@ -150,7 +146,7 @@ impl Volume {
     /// Makes the bricks agree on the name of an operation that has failed, and returns whether they do. It can then
     /// succeed on all of them, which needs no source among the directory's copies.
     async fn align_replicas(&self, at: usize, header: &Header<'_>) -> bool {
-        let set: &Replicate = &self.subvolumes[at];
+        let set = &self.subvolumes[at];
         set.snapshot_connections().still_connected().len() == set.replica_count()
             && match header.kind {
                 Kind::Create | Kind::MkDir => set.heal_name(header.parent, &header.name).await.is_ok(),
@@ -169,7 +165,7 @@ impl Volume {
         let &Header { gfid, parent, uid, gid, mode, ref name, .. } = header;
         let ((s, nsec), (ctime, ctime_nsec)): ((i64, u32), (i64, u32)) =
             (header.time.clone().into(), effect.ctime);
-        let mut file: Iatt = Iatt {
+        let mut file = Iatt {
             mode: FILE | mode,
             uid,
             gid,
@@ -183,19 +179,19 @@ impl Volume {
         };
         effect.changes.apply_to(&mut file);
         let request = |member: usize| {
-            let mut xdata: Dict<'_> = xdata(header);
+            let mut xdata = xdata(header);
             xdata.push(ATTRIBUTES_KEY.as_bytes(), Value::Iatt(file.clone().into()));
             if !effect.contents.is_empty() && self.subvolumes[at].data_bricks().contains(member) {
                 xdata.push(CONTENTS_KEY.as_bytes(), Value::Binary(effect.contents[..].into()));
             }
-            let flags: u32 = handle.map_or(0, |handle| handle.flags);
+            let flags = handle.map_or(0, |handle| handle.flags);
             Request::Create(Create { parent, flags, mode: file.mode, umask: 0, name: name.clone(), xdata })
         };
-        let change: Transaction<'_> = self.entry_transaction(at, parent, name);
-        let replies: Replies =
+        let change = self.entry_transaction(at, parent, name);
+        let replies =
             self.subvolumes[at].transact(&caller(header, (s, nsec), PARENT_TIMES), change, request).await?;
-        let connected: ConnectionSnapshot = replies.connected.clone().ok_or(Errno::NOTCONN)?;
-        let mut fds: Vec<i64> = vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()];
+        let connected = replies.connected.clone().ok_or(Errno::NOTCONN)?;
+        let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()];
         for (member, answer) in replies.successes() {
             fds[member] = answer.decode::<Reply<'_, Created>>()?.0.body.fd as i64;
         }
@@ -219,7 +215,7 @@ impl Volume {
         is_mds: bool,
     ) -> Result<(), Errno> {
         let &Header { parent, mode, ref name, .. } = header;
-        let mut xdata: Dict<'_> = xdata(header);
+        let mut xdata = xdata(header);
         if is_mds {
             xdata.push(MDS.as_bytes(), Value::Binary(vec![0; 4].into()));
         }
@@ -228,9 +224,8 @@ impl Volume {
         }
         let request =
             |_| Request::MkDir(MkDir { parent, mode, umask: 0, name: name.clone(), xdata: xdata.clone() });
-        let change: Transaction<'_> = self.entry_transaction(at, parent, name);
-        let caller: Caller<'_> =
-            caller(header, header.time.clone().into(), CTIME | MTIME | ATIME | PARENT_TIMES);
+        let change = self.entry_transaction(at, parent, name);
+        let caller = caller(header, header.time.clone().into(), CTIME | MTIME | ATIME | PARENT_TIMES);
         self.subvolumes[at].transact(&caller, change, request).await.map(drop)
     }
 
@@ -238,7 +233,7 @@ impl Volume {
         let &Header { parent, ref name, .. } = header;
         let request =
             |_| Request::Unlink(Unlink { parent, name: name.clone(), flags: 0, xdata: xdata(header) });
-        let caller: Caller<'_> = caller(header, header.time.clone().into(), CTIME | PARENT_TIMES);
+        let caller = caller(header, header.time.clone().into(), CTIME | PARENT_TIMES);
         self.subvolumes[at]
             .transact(&caller, self.entry_transaction(at, parent, name), request)
             .await
@@ -246,7 +241,7 @@ impl Volume {
     }
 
     async fn rmdir_deferred(&self, at: usize, header: &Header<'_>) -> Result<(), Errno> {
-        let mut request: RmDir<'_> =
+        let mut request =
             RmDir { parent: header.parent, name: header.name.clone(), flags: 0, xdata: xdata(header) };
         if self.is_distributed() {
             request.xdata.push(FLUSH_ON_REUSE_KEY.as_bytes(), Value::Int(1));
@@ -266,11 +261,11 @@ impl Volume {
     }
 
     async fn set_deferred(&self, at: usize, header: &Header<'_>, effect: &Effect) -> Result<(), Errno> {
-        let (gfid, (attributes, valid)): (Gfid, (Iatt, i32)) = (header.gfid, effect.changes.request());
+        let (gfid, (attributes, valid)) = (header.gfid, effect.changes.request());
         let request = |_| {
             Request::SetAttr(SetAttr { gfid, attributes: attributes.clone(), valid, ..SetAttr::default() })
         };
-        let change: Transaction<'_> = self.metadata_transaction(at, gfid, None);
+        let change = self.metadata_transaction(at, gfid, None);
         self.subvolumes[at].transact(&caller(header, effect.ctime, CTIME), change, request).await.map(drop)
     }
 }

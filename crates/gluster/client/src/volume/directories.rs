@@ -73,7 +73,7 @@ impl Volume {
             }
             self.heal_directory_xattrs(&found, &layout).await;
             // Without DHT, the rest of the hash space belongs to subvolumes that this client does not see.
-            let is_partial_view: bool = self.options.is_absent && layout.ranges.iter().all(Option::is_some);
+            let is_partial_view = self.options.is_absent && layout.ranges.iter().all(Option::is_some);
             if !layout.is_complete() && !is_partial_view {
                 // Wait for a concurrent mkdir, which holds the name's lock until it has written the layout.
                 if let Loc::Name(parent, name) = place
@@ -152,8 +152,7 @@ impl Volume {
     }
 
     async fn replace_layout(&self, gfid: Gfid, old: &Layout) -> Result<Layout, Errno> {
-        let new: Layout =
-            Layout { mds: old.mds, ..self.new_layout(gfid, &self.path(gfid, None), UNCOMMITTED).await };
+        let new = Layout { mds: old.mds, ..self.new_layout(gfid, &self.path(gfid, None), UNCOMMITTED).await };
         match self.prepare_new_holders(gfid, old, &new).await {
             // A split brain can be resolved only if the lookup succeeds.
             Ok(()) | Err(Errno::IO) => self.write_layout(gfid, &new).await.map(|()| new),

@@ -99,7 +99,7 @@ impl Volume {
     /// Splits `NAME@VOLUME-dht:SUBVOLUME`, with which an application creates `NAME` on that subvolume.
     pub(crate) fn explicit_placement<'n>(&self, name: &'n [u8]) -> Option<(&'n [u8], usize)> {
         let (file, suffix) = name.split_at(name.iter().rposition(|byte| *byte == b'@').filter(|at| *at > 0)?);
-        let subvolume: &str =
+        let subvolume =
             str::from_utf8(&suffix[1..]).ok()?.strip_prefix(&self.options.name)?.strip_prefix(':')?;
         Some((file, self.subvolume_named(subvolume)?))
     }
@@ -109,7 +109,7 @@ impl Volume {
     pub(crate) async fn placement_of_new(&self, layout: &Layout, hashed: usize) -> usize {
         let is_local =
             |at: &usize| self.brick_numbers(*at).into_iter().any(|brick| self.transport.is_local(brick));
-        let preferred: Option<usize> = match self.options.preference {
+        let preferred = match self.options.preference {
             Preference::None => None,
             Preference::Local => (0..self.subvolumes.len()).find(is_local),
             Preference::Subvolume(at) => Some(at),

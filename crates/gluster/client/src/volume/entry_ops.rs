@@ -91,7 +91,7 @@ impl Volume {
         flags: u32,
         mode: (u32, u32),
     ) -> Result<(Arc<Handle>, Iatt), Errno> {
-        let xdata: &Dict<'static> = &Dict::default();
+        let xdata = &Dict::default();
         let create = || self.create_new(caller, parent, name, flags, mode, xdata);
         create_or_open(flags, create, || self.open_existing(caller, parent, name, flags)).await
     }
@@ -104,7 +104,7 @@ impl Volume {
         name: &[u8],
         flags: u32,
     ) -> Result<(Arc<Handle>, Iatt), Errno> {
-        let name: &[u8] = self.explicit_placement(name).map_or(name, |(name, _)| name);
+        let name = self.explicit_placement(name).map_or(name, |(name, _)| name);
         let (inode, mut attributes) = self.lookup(caller, parent, name).await?;
         if flags & O_TRUNC != 0 {
             attributes = self.truncate(caller, &inode, 0).await?;
@@ -225,12 +225,12 @@ impl Volume {
         extra: &Dict<'static>,
         request: impl Fn(&'r [u8], &Dict<'static>) -> Request<'r>,
     ) -> Result<(usize, Replies), Errno> {
-        let placed: Option<(&[u8], usize)> = self.explicit_placement(name).filter(|_| is_checked);
-        let name: &[u8] = placed.map_or(name, |(name, _)| name);
+        let placed = self.explicit_placement(name).filter(|_| is_checked);
+        let name = placed.map_or(name, |(name, _)| name);
         let mut layout = self.layout(caller, parent).await?;
         loop {
             let hashed = self.hashed_subvolume(&layout, name)?;
-            let at: usize = match placed {
+            let at = match placed {
                 Some((_, at)) if !self.options.is_decommissioned[at] => at,
                 _ if kind == FILE => self.placement_of_new(&layout, hashed).await,
                 _ => hashed,

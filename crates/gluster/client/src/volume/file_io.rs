@@ -146,8 +146,8 @@ impl Volume {
         let (fds, connected) = match self.on_cached_subvolume(&inode, open).await {
             // Upstream's brick opens no unlinked file, but serves anonymous descriptors while it is open.
             Err(errno @ (Errno::NOENT | Errno::STALE)) if flags & (O_ACCMODE | O_TRUNC) == 0 => {
-                let at: usize = inode.unlinked_fds().ok_or(errno)?.subvolume;
-                let fds: Vec<i64> = vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()];
+                let at = inode.unlinked_fds().ok_or(errno)?.subvolume;
+                let fds = vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()];
                 (Fds::new(at, fds), self.subvolumes[at].snapshot_connections())
             }
             opened => opened?,
@@ -242,7 +242,7 @@ impl Volume {
         size: u32,
     ) -> Result<ReadBytes, Errno> {
         let read = async |at: usize| {
-            let fds: Fds = self.fds_on(at, handle).await?;
+            let fds = self.fds_on(at, handle).await?;
             let request = |member: usize| {
                 Request::Read(Read { gfid: inode.gfid, fd: fds[member], offset, size, ..Read::default() })
             };
@@ -252,7 +252,7 @@ impl Volume {
             let (start, length) =
                 (answer.record.len() - payload.len(), payload.len().min(reply.size as usize));
             let seen = reply.attributes;
-            let length: usize = length.min(size as usize);
+            let length = length.min(size as usize);
             Ok((ReadBytes { buffer: answer.record, start, length, other_inodes: Vec::new() }, Some(seen)))
         };
         self.on_cached_subvolume(inode, read).await
@@ -266,14 +266,14 @@ impl Volume {
         change: DataChange<'_>,
         ChangeOptions { is_exact, lock }: ChangeOptions<'_>,
     ) -> Result<PrePost, Errno> {
-        let (gfid, flags): (Gfid, u32) = (inode.gfid, handle.map_or(0, |handle| handle.flags));
+        let (gfid, flags) = (inode.gfid, handle.map_or(0, |handle| handle.flags));
         let with_exactness = |mut xdata: Dict<'static>| {
             xdata.pairs.extend(is_exact.then(|| (ATOMIC_UPDATE_KEY.as_bytes().into(), Value::Uint(4))));
             xdata
         };
         let request = |at: usize, fd: i64| match change {
             DataChange::Write { offset, bytes } => {
-                let xdata: Dict<'_> = with_exactness(self.subvolumes[at].write_xdata());
+                let xdata = with_exactness(self.subvolumes[at].write_xdata());
                 Request::Write(Write { gfid, fd, offset, size: bytes.len() as u32, flags, xdata })
             }
             DataChange::Truncate(offset) if handle.is_none() => {
@@ -283,7 +283,7 @@ impl Volume {
                 Request::FTruncate(FTruncate { gfid, fd, offset, ..FTruncate::default() })
             }
             DataChange::Allocate { what, offset, size } => {
-                let xdata: Dict<'_> = with_exactness(Dict::default());
+                let xdata = with_exactness(Dict::default());
                 match what {
                     Allocation::Allocate { keeps_size } => Request::Fallocate(Fallocate {
                         gfid,
@@ -300,11 +300,11 @@ impl Volume {
                 }
             }
             DataChange::Sync { data_only } => {
-                let xdata: Dict<'_> = self.subvolumes[at].write_xdata();
+                let xdata = self.subvolumes[at].write_xdata();
                 Request::Fsync(Fsync { gfid, fd, data_only: data_only.into(), xdata })
             }
         };
-        let stamped: Caller<'_> = self.with_own_timestamp(caller, CTIME | MTIME);
+        let stamped = self.with_own_timestamp(caller, CTIME | MTIME);
         let (caller, payload): (&Caller<'_>, &[u8]) = match change {
             DataChange::Write { bytes, .. } => (&stamped, bytes),
             DataChange::Sync { .. } => (caller, &[]),
@@ -336,9 +336,9 @@ impl Volume {
         offset: u64,
         bytes: &[u8],
     ) -> Result<Iatt, Errno> {
-        let (s, nsec): (u64, u32) = self.transport.now();
-        let time: Arc<CallTime> = handle.write_time(CallTime { s, nsec, changes: 0 });
-        let caller: &Caller<'_> = &Caller { time: caller.time.or(Some(*time)), ..caller.clone() };
+        let (s, nsec) = self.transport.now();
+        let time = handle.write_time(CallTime { s, nsec, changes: 0 });
+        let caller = &Caller { time: caller.time.or(Some(*time)), ..caller.clone() };
         self.change_open_file(caller, handle, DataChange::Write { offset, bytes }).await
     }
 
@@ -423,7 +423,7 @@ impl Volume {
         finds_hole: bool,
     ) -> Result<u64, Errno> {
         let seek = async |at: usize| {
-            let fds: Fds = self.fds_on(at, handle).await?;
+            let fds = self.fds_on(at, handle).await?;
             let request = |member: usize| {
                 let (gfid, fd, what) = (inode.gfid, fds[member], finds_hole.into());
                 Request::Seek(Seek { gfid, fd, offset, what, ..Seek::default() })

@@ -10,7 +10,6 @@ use super::Volume;
 use super::reopen::Occasion;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::connection_snapshot::ConnectionSnapshot;
 use crate::handle::{Fds, Handle};
 use crate::inode::Inode;
 use crate::replicate::Loc;
@@ -18,7 +17,7 @@ use crate::replicate::Loc;
 impl Volume {
     /// The subvolume that shares a brick with subvolume `at` of the previous graph.
     fn successor(&self, before: &Self, at: usize) -> Option<usize> {
-        let old: Vec<usize> = before.brick_numbers(at);
+        let old = before.brick_numbers(at);
         (0..self.subvolumes.len())
             .find(|now| self.brick_numbers(*now).iter().any(|brick| old.contains(brick)))
     }
@@ -43,7 +42,7 @@ impl Volume {
             return self.open_migrated(old).await;
         };
         if let (Some(set), Some(previous)) = (self.disperse_set(at), before.disperse_set(fds.subvolume)) {
-            let mut connected: ConnectionSnapshot = self.subvolumes[at].snapshot_connections();
+            let mut connected = self.subvolumes[at].snapshot_connections();
             if !set.adopt(previous, inode.gfid, fds[0]).await {
                 // The next use opens the file again.
                 (connected.epoch, connected.connections) = (0, vec![None]);
@@ -97,7 +96,7 @@ impl Volume {
     /// Releases the eager lock on an open file once its writes have finished. After a volfile change,
     /// this lets the volume built from the new volfile write to the file.
     pub async fn release_eager_lock(&self, handle: &Handle) {
-        let at: usize = handle.fds().subvolume;
+        let at = handle.fds().subvolume;
         match self.disperse_set(at) {
             Some(set) => set.end_transaction(handle.inode.gfid).await,
             None => self.subvolumes[at].release_eager_lock(&handle.inode).await,

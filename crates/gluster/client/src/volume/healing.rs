@@ -61,8 +61,8 @@ impl Volume {
     /// # Errors
     /// ENOTCONN if the brick disconnects or too few bricks are connected.
     pub async fn heal(&self, brick: BrickPosition, is_full: bool) -> Result<CrawlStats, Errno> {
-        let at: usize = brick.subvolume;
-        let stats: CrawlStats = with_set!(self, at, |set| set.crawl(brick.replica, is_full).await)?;
+        let at = brick.subvolume;
+        let stats = with_set!(self, at, |set| set.crawl(brick.replica, is_full).await)?;
         for gfid in self.disperse_set(at).map(|set| set.take_torn_link_files()).unwrap_or_default() {
             // The crawl has counted a failure, and the next one finds the link file again.
             let _ = Box::pin(self.discard_abandoned_copy(at, gfid)).await;

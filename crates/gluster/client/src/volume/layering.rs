@@ -20,9 +20,7 @@ use crate::brick_set::BrickSet;
 use crate::handle::Fds;
 use crate::inode::Inode;
 use crate::layout::LINK;
-use crate::replicate::{
-    HeldLocks, Loc, Lock, LookupResult, Readable, Replicate, Replies, RequestedXattrs, is_link,
-};
+use crate::replicate::{HeldLocks, Loc, Lock, LookupResult, Replicate, RequestedXattrs, is_link};
 use crate::transport::Transport;
 
 /// The XATTROP operation that adds arrays of big-endian 64-bit numbers (`GF_XATTROP_ADD_ARRAY64`).
@@ -89,7 +87,7 @@ impl Volume {
     /// An inode's path as far as this client knows it, for log messages.
     pub(crate) fn describe_directory(&self, gfid: Gfid) -> String {
         const DEPTH_MAX: usize = 256;
-        let (mut at, mut path): (Gfid, String) = (gfid, String::new());
+        let (mut at, mut path) = (gfid, String::new());
         for _ in 0..DEPTH_MAX {
             let Some((parent, name)) = self.inodes.find(&at).and_then(|inode| inode.name()) else { break };
             (at, path) = (parent, format!("/{}{path}", name.escape_ascii()));
@@ -103,7 +101,7 @@ impl Volume {
     }
 
     async fn lookup_file(&self, at: usize, gfid: Gfid, fds: Option<&Fds>) -> Result<LookupResult, Errno> {
-        let found: LookupResult = match fds {
+        let found = match fds {
             Some(fds) => Box::pin(self.subvolumes[fds.subvolume].lookup_open(gfid, fds)).await,
             None => self.subvolumes[at].lookup(&Caller::default(), Loc::Inode(gfid)).await,
         }?;
@@ -120,12 +118,12 @@ impl Volume {
                 Some(attributes),
             ))
         };
-        let errno: Errno = match self.on_cached_subvolume(inode, look).await {
+        let errno = match self.on_cached_subvolume(inode, look).await {
             Err(errno @ (Errno::NOENT | Errno::STALE)) => errno,
             found => return found,
         };
-        let fds: Fds = inode.open_fds().ok_or(errno)?;
-        let found: LookupResult = self.lookup_file(fds.subvolume, inode.gfid, Some(&fds)).await?;
+        let fds = inode.open_fds().ok_or(errno)?;
+        let found = self.lookup_file(fds.subvolume, inode.gfid, Some(&fds)).await?;
         if found.is_link_file() {
             // The descriptors refer to the emptied source of a migration.
             return Err(Errno::STALE);
@@ -148,8 +146,8 @@ impl Volume {
         if let Some(set) = self.disperse_set(inode.subvolume()) {
             return set.is_healed(inode.gfid).await;
         }
-        let subvolume: &Replicate = &self.subvolumes[inode.subvolume()];
-        let readable: Readable = subvolume.readable(inode).await?;
+        let subvolume = &self.subvolumes[inode.subvolume()];
+        let readable = subvolume.readable(inode).await?;
         Ok(readable.data == subvolume.data_bricks() && readable.metadata.len() == subvolume.replica_count())
     }
 
@@ -163,12 +161,12 @@ impl Volume {
     /// lock, so that rename may replace the file without knowing of it.
     pub(crate) async fn keeps_name_after_renames(&self, inode: &Inode) -> Result<bool, Errno> {
         let Some((parent, name)) = inode.name() else { return Ok(false) };
-        let root: &Caller<'_> = &Caller::default();
-        let directory: Arc<Inode> = match self.inodes.find(&parent) {
+        let root = &Caller::default();
+        let directory = match self.inodes.find(&parent) {
             Some(directory) => directory,
             None => self.lookup_directory(root, Loc::Inode(parent), parent).await?.0,
         };
-        let hashed: usize = self.entry(root, &directory, &name).await?.hashed;
+        let hashed = self.entry(root, &directory, &name).await?.hashed;
         self.with_namespace_lock(hashed, (parent, &name), self.keeps_name(inode)).await
     }
 
@@ -178,17 +176,17 @@ impl Volume {
         domain: &'a str,
         inode: &Inode,
     ) -> Result<(FileLock<'a>, Inspection), Errno> {
-        let (gfid, mut fds): (Gfid, Option<Fds>) = (inode.gfid, inode.unlinked_fds());
+        let (gfid, mut fds) = (inode.gfid, inode.unlinked_fds());
         for _ in 0..ATTEMPTS_MAX {
-            let (at, lock): (usize, Lock<'a>) = match fds.take() {
+            let (at, lock) = match fds.take() {
                 Some(fds) => (fds.subvolume, Lock::Open { domain, gfid, start: 0, fds }),
                 None => {
                     (inode.subvolume(), Lock::Inode { domain, gfid, range: (0, 0), kind: LockKind::Write })
                 }
             };
             let held = optional(self.subvolumes[at].lock_without_delaying_unlink(lock).await)?;
-            let lock: Option<FileLock<'a>> = held.map(|held| FileLock { at, held });
-            let found: Result<Inspection, Errno> = self.inspect(inode).await;
+            let lock = held.map(|held| FileLock { at, held });
+            let found = self.inspect(inode).await;
             match (lock, found) {
                 (Some(lock), Ok(found)) if found.fds.is_some() || inode.subvolume() == at => {
                     return Ok((lock, found));
@@ -230,25 +228,24 @@ impl Volume {
     ) -> Result<[u64; N], Errno> {
         let (gfid, fds): (Gfid, Option<&Fds>) = (inode.gfid, seen.fds.as_ref());
         let run = async |at: usize| {
-            let at: usize = fds.map_or(at, |fds| fds.subvolume);
-            let held: HeldLocks<'_> = if fds.is_none() && self.can_migrate(inode) {
+            let at = fds.map_or(at, |fds| fds.subvolume);
+            let held = if fds.is_none() && self.can_migrate(inode) {
                 Box::pin(self.lock_outside_switch(inode, at)).await?
             } else {
                 self.subvolumes[at].lock(self.metadata_transaction(at, gfid, fds).locks).await?
             };
             let change = async {
-                let found: LookupResult = self.lookup_file(at, gfid, fds).await?;
-                let new: [u64; N] = update(&found.requested)?;
-                let after: Iatt = self.set_counters((at, &held), fds, found, (key, new)).await?;
+                let found = self.lookup_file(at, gfid, fds).await?;
+                let new = update(&found.requested)?;
+                let after = self.set_counters((at, &held), fds, found, (key, new)).await?;
                 let Some(to) = self.migration_destination(inode, at, &after).await? else {
                     return Ok((new, Some(after)));
                 };
                 // A destination that has disappeared belonged to an aborted migration.
-                let mirrored: Option<()> =
-                    optional(Box::pin(self.mirror_counters(to, gfid, (key, new))).await)?;
+                let mirrored = optional(Box::pin(self.mirror_counters(to, gfid, (key, new))).await)?;
                 Ok((new, mirrored.is_none().then_some(after)))
             };
-            let done: Result<([u64; N], Option<Iatt>), Errno> = change.await;
+            let done = change.await;
             self.subvolumes[at].unlock_before_close(held).await;
             done
         };
@@ -261,12 +258,11 @@ impl Volume {
         gfid: Gfid,
         counters: (&str, [u64; N]),
     ) -> Result<(), Errno> {
-        let held: HeldLocks<'_> =
-            self.subvolumes[to].lock(self.metadata_transaction(to, gfid, None).locks).await?;
+        let held = self.subvolumes[to].lock(self.metadata_transaction(to, gfid, None).locks).await?;
         let change = async {
             self.set_counters((to, &held), None, self.lookup_file(to, gfid, None).await?, counters).await
         };
-        let done: Result<Iatt, Errno> = change.await;
+        let done = change.await;
         self.subvolumes[to].unlock(held);
         done.map(drop)
     }
@@ -284,9 +280,9 @@ impl Volume {
             return Err(Errno::IO);
         }
         // A disperse set may settle on another value than it has shown, so a difference could overshoot.
-        let flags: u32 = if self.dispersal.is_some() { GET_AND_SET } else { ADD_ARRAY64 };
+        let flags = if self.dispersal.is_some() { GET_AND_SET } else { ADD_ARRAY64 };
         let difference = |old: Option<&[u8]>| -> Vec<u8> {
-            let old: Option<&[u8]> = old.filter(|_| flags == ADD_ARRAY64);
+            let old = old.filter(|_| flags == ADD_ARRAY64);
             let old = old.unwrap_or_default().as_chunks().0.iter().map(|word| u64::from_be_bytes(*word));
             let pairs = new.iter().zip(old.chain(std::iter::repeat(0)));
             pairs.flat_map(|(new, old)| new.wrapping_sub(old).to_be_bytes()).collect()
@@ -300,8 +296,7 @@ impl Volume {
         {
             return Ok(found.attributes);
         }
-        let (gfid, first): (Gfid, &(usize, Vec<u8>)) =
-            (found.attributes.gfid, differences.first().ok_or(Errno::IO)?);
+        let (gfid, first) = (found.attributes.gfid, differences.first().ok_or(Errno::IO)?);
         let request = |member: usize| {
             // A replica that did not answer the lookup fails this call too, and is blamed.
             let (_, difference) = differences.iter().find(|(other, _)| *other == member).unwrap_or(first);
@@ -313,11 +308,10 @@ impl Volume {
             }
         };
         let change = self.metadata_transaction(at, gfid, fds);
-        let replies: Replies =
-            self.subvolumes[at].transact_locked(held, &Caller::default(), &change, request).await?;
+        let replies = self.subvolumes[at].transact_locked(held, &Caller::default(), &change, request).await?;
         let answer = replies.into_best(found.readable.metadata)?;
         let reply: Reply<'_, Values<'_>> = answer.decode()?.0;
-        let mode: u32 = reply.xdata.number(WITH_MODE).map_or(found.attributes.mode, |mode| mode as u32);
+        let mode = reply.xdata.number(WITH_MODE).map_or(found.attributes.mode, |mode| mode as u32);
         Ok(Iatt { mode, ..found.attributes })
     }
 
@@ -335,8 +329,7 @@ impl Volume {
                 (found, _) => found,
             });
         }
-        let by_priority: [Presence; 4] =
-            [Presence::Linked, Presence::Lingering, Presence::Partial, Presence::Unseen];
+        let by_priority = [Presence::Linked, Presence::Lingering, Presence::Partial, Presence::Unseen];
         Ok(by_priority.into_iter().find(|presence| all.contains(presence)).unwrap_or(Presence::Absent))
     }
 }
@@ -345,10 +338,10 @@ async fn presence_on(subvolume: &Replicate, gfid: Gfid) -> Result<Presence, Errn
     let xdata: Dict<'_> =
         Dict::from_iter([UNLINKED_LOOKUP, LINK].map(|key| (key.as_bytes(), Value::Uint(1))));
     let request = |_| Request::Lookup(Lookup { gfid, xdata: xdata.clone(), ..Lookup::default() });
-    let all: BrickSet = BrickSet::first(subvolume.replica_count());
-    let replies: Replies = subvolume.call(all, &Caller::default(), &[], request).await;
-    let replied: BrickSet = replies.succeeded().union(replies.absent());
-    let (mut present, mut linked): (BrickSet, BrickSet) = (BrickSet::NONE, BrickSet::NONE);
+    let all = BrickSet::first(subvolume.replica_count());
+    let replies = subvolume.call(all, &Caller::default(), &[], request).await;
+    let replied = replies.succeeded().union(replies.absent());
+    let (mut present, mut linked) = (BrickSet::NONE, BrickSet::NONE);
     for (member, answer) in replies.successes() {
         let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
         if !is_link(&reply.body.pre) || !reply.xdata.contains(LINK) {

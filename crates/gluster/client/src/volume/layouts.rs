@@ -113,14 +113,14 @@ impl Volume {
     /// Copies the MDS's owner and mode to subvolumes that differ (`dht_dir_attr_heal`).
     pub(super) async fn heal_owner(&self, found: &[Result<LookupResult, Errno>], layout: &Layout) {
         // The root has no MDS, and a new brick's root has no hash range.
-        let is_root: bool = found.iter().flatten().any(|found| found.attributes.gfid == ROOT);
-        let source: Option<usize> = if is_root { layout.heal_source() } else { layout.mds };
+        let is_root = found.iter().flatten().any(|found| found.attributes.gfid == ROOT);
+        let source = if is_root { layout.heal_source() } else { layout.mds };
         let Some((model, Ok(LookupResult { attributes, .. }))) = source.map(|at| (at, &found[at])) else {
             return;
         };
         let differs = |own: &LookupResult| ownership(&own.attributes) != ownership(attributes);
         for at in (0..found.len()).filter(|at| found[*at].as_ref().is_ok_and(differs)) {
-            let copy: SubvolumeInode<'_> = self.inode_on(at, attributes.gfid);
+            let copy = self.inode_on(at, attributes.gfid);
             let apply = async |attributes: &Iatt, _: &Xattrs| copy.set(ownership(attributes)).await;
             // The next lookup tries again.
             let _ = Box::pin(replicate_from_mds(self.inode_on(model, attributes.gfid), apply)).await;

@@ -347,10 +347,9 @@ impl Volume {
                 *cursor.open.insert(OpenCopy { member, fd, connection: self.connection_to(at, member) })
             }
         };
-        let is_bare: bool = self.lists_bare(cursor);
+        let is_bare = self.lists_bare(cursor);
         let request = |_| {
-            let read: ReadDir<'_> =
-                ReadDir { gfid, fd, offset: cursor.offset, size: READDIR_BYTES, ..ReadDir::default() };
+            let read = ReadDir { gfid, fd, offset: cursor.offset, size: READDIR_BYTES, ..ReadDir::default() };
             if is_bare {
                 return Request::ReadDir(read);
             }
@@ -413,8 +412,8 @@ impl Volume {
     /// without a LOOKUP. That requires a non-directory that has a gfid and is on its hashed subvolume.
     pub fn inode_of_entry(&self, named: &DirEntry) -> Option<Arc<Inode>> {
         // A disperse set clears the validity flags of attributes that one fragment cannot vouch for.
-        let is_valid: bool = named.attributes.flags != 0 && named.attributes.gfid != [0; 16];
-        let is_known: bool = named.is_hashed && is_valid && !is_directory(&named.attributes);
+        let is_valid = named.attributes.flags != 0 && named.attributes.gfid != [0; 16];
+        let is_known = named.is_hashed && is_valid && !is_directory(&named.attributes);
         is_known.then(|| self.inodes.get_or_insert(named.attributes.gfid, named.attributes.mode, named.at))
     }
 

@@ -28,10 +28,10 @@ impl Volume {
             if child.is_empty() || !inode.is_directory() {
                 return Err(Errno::INVAL);
             }
-            let hashed: Option<usize> = self.layout(&Caller::default(), inode).await?.hashed_subvolume(child);
+            let hashed = self.layout(&Caller::default(), inode).await?.hashed_subvolume(child);
             return Ok(Some(self.subvolumes[hashed.ok_or(Errno::NODATA)?].name.clone().into_bytes()));
         }
-        let is_path: bool = PATHINFO.iter().any(|key| key.as_bytes() == name);
+        let is_path = PATHINFO.iter().any(|key| key.as_bytes() == name);
         if !is_path && name != NODE_UUID.as_bytes() && name != NODE_UUID_LIST.as_bytes() {
             return Ok(None);
         }
@@ -43,8 +43,7 @@ impl Volume {
         };
         let mut parts: Vec<String> = Vec::new();
         for at in holders {
-            let values: Vec<Option<String>> =
-                self.ask_bricks(at, inode, if is_path { PATHINFO[0] } else { NODE_UUID }).await;
+            let values = self.ask_bricks(at, inode, if is_path { PATHINFO[0] } else { NODE_UUID }).await;
             let Some(first) = values.iter().flatten().next() else { continue };
             parts.push(if is_path {
                 self.paths_in(at, &values)
@@ -59,22 +58,21 @@ impl Volume {
         if parts.is_empty() {
             return Err(Errno::NOTCONN);
         }
-        let text: String = parts.join(" ");
+        let text = parts.join(" ");
         Ok(Some(if is_path { self.with_distribution(inode, text) } else { text }.into_bytes()))
     }
 
     async fn ask_bricks(&self, at: usize, inode: &Inode, key: &str) -> Vec<Option<String>> {
         let ask = async |number: usize| {
-            let value: Vec<u8> =
-                HealerClient::new(&self.transport, number).text_xattr(inode.gfid, key).await?;
+            let value = HealerClient::new(&self.transport, number).text_xattr(inode.gfid, key).await?;
             Some(String::from_utf8_lossy(&value).into_owned())
         };
         join_all(self.brick_numbers(at).into_iter().map(&ask)).await
     }
 
     fn paths_in(&self, at: usize, values: &[Option<String>]) -> String {
-        let paths: String = values.iter().flatten().map(String::as_str).collect::<Vec<&str>>().join(" ");
-        let name: &str = &self.subvolumes[at].name;
+        let paths = values.iter().flatten().map(String::as_str).collect::<Vec<&str>>().join(" ");
+        let name = &self.subvolumes[at].name;
         match self.disperse_set(at) {
             Some(_) => format!("(<EC:{name}> {paths})"),
             None if values.len() > 1 => format!("(<REPLICATE:{name}> {paths})"),
@@ -87,8 +85,8 @@ impl Volume {
         if !self.is_distributed() {
             return paths;
         }
-        let name: &str = &self.options.name;
-        let paths: String = format!("(<DISTRIBUTE:{name}> {paths})");
+        let name = &self.options.name;
+        let paths = format!("(<DISTRIBUTE:{name}> {paths})");
         let Some(layout) = inode.layout().filter(|_| inode.is_directory()) else { return paths };
         let mut ranges: Vec<(u32, u32, &str)> = (layout.ranges.iter().zip(&self.subvolumes))
             .map(|(range, set)| (range.unwrap_or_default(), set))

@@ -98,12 +98,12 @@ impl Volume {
         let Some(mut at) = layout.hashed_subvolume(name) else {
             return Box::pin(self.search(caller, place)).await;
         };
-        let (hashed, read_s): (usize, u64) = (at, self.transport.now().0);
+        let (hashed, read_s) = (at, self.transport.now().0);
         let elsewhere =
             |has_link| Box::pin(self.lookup_everywhere(caller, (parent.gfid, name), hashed, has_link));
         let mut found = match self.subvolumes[at].lookup(caller, place).await {
             Err(Errno::NOENT | Errno::STALE) if self.is_distributed() => {
-                let is_balanced: bool = layout.commit() == Some(self.commit_hash.current());
+                let is_balanced = layout.commit() == Some(self.commit_hash.current());
                 if is_balanced && Box::pin(self.is_absent_elsewhere(caller, place, hashed)).await {
                     return Err(Errno::NOENT);
                 }
@@ -187,11 +187,11 @@ impl Volume {
         self.with_namespace_lock(hashed, (parent, name), async {
             let found = self.lookup_on_all(&dht_caller(), Loc::Name(parent, name)).await;
             let all = || found.iter().flatten().map(|found| &found.attributes);
-            let mut directory: Option<Gfid> = all().find(|found| is_directory(found)).map(|found| found.gfid);
+            let mut directory = all().find(|found| is_directory(found)).map(|found| found.gfid);
             if directory.is_some_and(|gfid| all().any(|other| other.gfid != gfid)) {
                 return self.remove_conflicting_directory((parent, name), &found).await;
             }
-            let is_elsewhere: bool = directory.is_some();
+            let is_elsewhere = directory.is_some();
             for at in (0..found.len()).filter(|at| matches!(found[*at], Err(Errno::NODATA))) {
                 if directory.is_none() && !is_complete(&found) {
                     return Err(Errno::NOTCONN);

@@ -236,7 +236,7 @@ impl Volume {
             Ok(replies.into_best(BrickSet::NONE)?.decode::<Reply<'_, PrePost>>()?.0.body)
         };
         let change_all = async |at: usize| {
-            let fds: Fds = self.fds_on(at, handle).await?;
+            let fds = self.fds_on(at, handle).await?;
             let changed = change(&fds).await?;
             let Some(to) = self.migration_destination(inode, fds.subvolume, &changed.post).await? else {
                 return Ok((changed.clone(), Some(changed.post)));

@@ -70,7 +70,7 @@ impl Volume {
         work: impl Future<Output = Result<T, Errno>>,
     ) -> Result<T, Errno> {
         let mut all: Vec<(&Arc<Replicate>, HeldLocks<'_>)> = Vec::new();
-        let mut error: Errno = Errno::NOTCONN;
+        let mut error = Errno::NOTCONN;
         for at in self.in_lock_order() {
             let subvolume = &self.subvolumes[at];
             match subvolume.lock(vec![Lock::Entry { domain, directory, name }]).await {
@@ -78,7 +78,7 @@ impl Volume {
                 Err(errno) => error = errno,
             }
         }
-        let done: Result<T, Errno> = if all.is_empty() { Err(error) } else { work.await };
+        let done = if all.is_empty() { Err(error) } else { work.await };
         all.into_iter().for_each(|(subvolume, held)| subvolume.unlock(held));
         done
     }
@@ -148,7 +148,7 @@ impl Volume {
         names: Vec<(usize, HeldLocks<'_>)>,
         done: Result<T, Errno>,
     ) -> Result<T, Errno> {
-        let was_exclusive: bool = self.holds_names(&names);
+        let was_exclusive = self.holds_names(&names);
         names.into_iter().rev().for_each(|(at, held)| self.subvolumes[at].unlock(held));
         done.and_then(|result| was_exclusive.then_some(result).ok_or(Errno::NOTCONN))
     }

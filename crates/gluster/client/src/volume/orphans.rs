@@ -9,7 +9,7 @@ use super::{Volume, internal_xdata, optional};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::HealerClient;
-use crate::replicate::{HeldLocks, Replicate, Replies};
+use crate::replicate::Replicate;
 use crate::transport::RawReply;
 
 /// The xdata key that asks how often a file is open on a brick.
@@ -19,13 +19,13 @@ const OPEN_COUNT: &str = "glusterfs.open-fd-count";
 async fn orphans_on(subvolume: &Replicate, gfid: Gfid) -> BrickSet {
     let xdata: Dict<'_> = Dict::from_iter([(OPEN_COUNT.as_bytes(), Value::Uint(4))]);
     let request = |_| Request::Lookup(Lookup { gfid, xdata: xdata.clone(), ..Lookup::default() });
-    let all: BrickSet = BrickSet::first(subvolume.replica_count());
-    let replies: Replies = subvolume.call(all, &Caller::default(), &[], request).await;
+    let all = BrickSet::first(subvolume.replica_count());
+    let replies = subvolume.call(all, &Caller::default(), &[], request).await;
     let is_orphan = |answer: &RawReply| {
         let decoded = answer.decode::<Reply<'_, PrePost>>();
         decoded.is_ok_and(|(it, _)| it.body.pre.nlink == 0 && it.xdata.number(OPEN_COUNT) == Some(0))
     };
-    let is_certain: bool = replies.succeeded().union(replies.absent()) == all
+    let is_certain = replies.succeeded().union(replies.absent()) == all
         && replies.successes().all(|(_, it)| is_orphan(it));
     if is_certain { replies.succeeded() } else { BrickSet::NONE }
 }
@@ -38,16 +38,16 @@ impl Volume {
         directory: Gfid,
         mut take: impl FnMut(&[u8]),
     ) -> Result<(), Errno> {
-        let epoch: u64 = self.transport.epoch();
+        let epoch = self.transport.epoch();
         let bricks = (0..self.subvolumes.len()).flat_map(|at| self.brick_numbers(at));
         for brick in bricks.filter(|brick| self.transport.connection(*brick).is_some()) {
-            let client: HealerClient = HealerClient::new(&self.transport, brick);
+            let client = HealerClient::new(&self.transport, brick);
             let Some(mut reader) = optional(client.open_directory(directory).await)? else { continue };
             while let Some(names) = reader.next_names().await? {
                 names.iter().for_each(|name| take(name));
             }
         }
-        let is_whole: bool = self.transport.epoch() == epoch && self.unavailable_subvolumes().is_empty();
+        let is_whole = self.transport.epoch() == epoch && self.unavailable_subvolumes().is_empty();
         if is_whole { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
@@ -60,7 +60,7 @@ impl Volume {
         parent: Gfid,
         name: &[u8],
     ) -> Result<bool, Errno> {
-        let (root, mut has_removed): (&Caller<'_>, bool) = (&Caller::default(), false);
+        let (root, mut has_removed) = (&Caller::default(), false);
         let link = |_| {
             Request::Link(Link { gfid, new_parent: parent, new_name: name.into(), xdata: internal_xdata() })
         };
@@ -74,13 +74,13 @@ impl Volume {
             })
         };
         for (at, set) in self.subvolumes.iter().enumerate().filter(|_| self.dispersal.is_none()) {
-            let all: BrickSet = BrickSet::first(set.replica_count());
-            let orphans: BrickSet = orphans_on(set, gfid).await;
+            let all = BrickSet::first(set.replica_count());
+            let orphans = orphans_on(set, gfid).await;
             if orphans.is_empty() && set.call(all, root, &[], lookup).await.succeeded().is_empty() {
                 continue;
             }
             // Without the lock, self-heal could spread the name.
-            let held: HeldLocks<'_> = set.lock(self.entry_transaction(at, parent, name).locks).await?;
+            let held = set.lock(self.entry_transaction(at, parent, name).locks).await?;
             set.call(orphans, root, &[], link).await;
             has_removed |= !set.call(all, root, &[], unlink).await.succeeded().is_empty();
             set.unlock(held);

@@ -38,7 +38,7 @@ impl DirectoryQuota {
     }
 
     fn merged(self, other: Self, combine: fn(Usage, Usage) -> Usage) -> Self {
-        let both: Option<Usage> = self.usage.zip(other.usage).map(|(own, other)| combine(own, other));
+        let both = self.usage.zip(other.usage).map(|(own, other)| combine(own, other));
         let limits = [0, 1].map(|at| self.limits[at].or(other.limits[at]));
         let parents = if self.parents.is_empty() { other.parents } else { self.parents };
         Self { usage: both.or(self.usage).or(other.usage), parents, limits, ..self }
@@ -64,7 +64,7 @@ fn merge_all(
     results: Vec<Result<DirectoryQuota, Errno>>,
     combine: fn(Usage, Usage) -> Usage,
 ) -> Result<DirectoryQuota, Errno> {
-    let error: Errno =
+    let error =
         results.iter().filter_map(|it| it.as_ref().err().copied()).fold(Errno::NOTCONN, Errno::higher);
     results.into_iter().flatten().reduce(|all, one| all.merged(one, combine)).ok_or(error)
 }
@@ -73,11 +73,10 @@ fn merge_all(
 /// may be asking whether it can create this very object, which would otherwise count against itself.
 fn merge_set(bricks: Vec<Result<DirectoryQuota, Errno>>) -> Result<DirectoryQuota, Errno> {
     let each: Vec<Usage> = bricks.iter().flatten().filter_map(|brick| brick.usage).collect();
-    let merged: DirectoryQuota = merge_all(bricks, largest)?;
+    let merged = merge_all(bricks, largest)?;
     let settled = |most: Usage| {
         let objects = |usage: &Usage| usage.files.saturating_add(usage.directories);
-        let lagging: Option<&Usage> =
-            each.iter().find(|usage| objects(usage).saturating_add(1) == objects(&most));
+        let lagging = each.iter().find(|usage| objects(usage).saturating_add(1) == objects(&most));
         Usage { bytes: most.bytes, ..*lagging.unwrap_or(&most) }
     };
     Ok(DirectoryQuota { usage: merged.usage.map(settled), ..merged })
@@ -96,12 +95,12 @@ impl Volume {
     async fn subvolume_quota(&self, at: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
         let bricks = join_all(self.brick_numbers(at).into_iter().map(|brick| self.brick_quota(brick, gfid)));
         if let Some(set) = self.disperse_set(at) {
-            let found: DirectoryQuota = merge_set(bricks.await)?;
+            let found = merge_set(bricks.await)?;
             return Ok(DirectoryQuota { usage: found.usage.map(|usage| set.whole_usage(usage)), ..found });
         }
         let (mut bricks, found) = join(bricks, self.inode_on(at, gfid).lookup()).await;
         // A replica that has missed deletions still counts the deleted files.
-        let current: BrickSet = found.map_or(BrickSet::NONE, |found| found.readable.data);
+        let current = found.map_or(BrickSet::NONE, |found| found.readable.data);
         if current.iter().any(|replica| bricks[replica].is_ok()) {
             bricks = current.iter().map(|replica| bricks[replica].clone()).collect();
         }
@@ -175,9 +174,9 @@ impl Volume {
         if !self.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
             return Err(Errno::NOTCONN);
         }
-        let mut outcome: Result<(), Errno> = Err(if limit.is_some() { Errno::NOENT } else { Errno::NODATA });
+        let mut outcome = Err(if limit.is_some() { Errno::NOENT } else { Errno::NODATA });
         for at in 0..self.subvolumes.len() {
-            let changed: Result<(), Errno> = match limit {
+            let changed = match limit {
                 Some(limit) => self.inode_on(at, gfid).set_xattr(name, &limit.encode()).await,
                 None => self.inode_on(at, gfid).remove_xattr(name).await,
             };
@@ -191,7 +190,7 @@ impl Volume {
 
     /// Copies the root's limits to a new subvolume. Other directories get theirs when they are created there.
     pub(super) async fn heal_root_limits(&self) -> Result<(), Errno> {
-        let whole: DirectoryQuota = self.directory_quota(ROOT).await?;
+        let whole = self.directory_quota(ROOT).await?;
         for (name, limit) in LIMITS.into_iter().filter_map(|name| Some((name, whole.limit(name)?))) {
             for at in 0..self.subvolumes.len() {
                 if self.subvolume_quota(at, ROOT).await?.limit(name).is_none() {
@@ -216,7 +215,7 @@ mod tests {
         let limit = Limit { hard: 9, soft_percent: -1 };
         let uncounted = Ok(DirectoryQuota { limits: [None, Some(limit)], ..DirectoryQuota::default() });
         let results = vec![counted(512, 3, 2), Err(Errno::NOTCONN), uncounted, counted(1024, 1, 4)];
-        let volume: DirectoryQuota = merge_all(results.clone(), total).unwrap();
+        let volume = merge_all(results.clone(), total).unwrap();
         assert_eq!(volume.usage, Some(Usage { bytes: 1536, files: 4, directories: 4 }));
         assert_eq!(LIMITS.map(|name| volume.limit(name)), [None, Some(limit)]);
         assert_eq!(

@@ -57,8 +57,7 @@ impl Volume {
         if crawl == QuotaCrawl::Count && !is_counting().await? {
             return Err(Errno::AGAIN);
         }
-        let healed: Result<(), Errno> =
-            if crawl == QuotaCrawl::Count { self.heal_root_limits().await } else { Ok(()) };
+        let healed = if crawl == QuotaCrawl::Count { self.heal_root_limits().await } else { Ok(()) };
         let brick = HealerClient::new(&self.transport, number);
         crawl.visit(&brick, ROOT).await?;
         let (mut directories, mut visited): (Vec<Gfid>, u64) = (vec![ROOT], 1);

@@ -48,8 +48,8 @@ impl Volume {
     /// A directory's parent and name, from the first brick whose path for it is current.
     async fn name_of(&self, caller: &Caller<'_>, directory: &Inode) -> Result<(Arc<Inode>, Vec<u8>), Errno> {
         for number in self.brick_numbers(directory.subvolume()) {
-            let path: Vec<u8> = HealerClient::new(&self.transport, number).path(directory.gfid).await;
-            let mut inode: Arc<Inode> = self.root(caller).await?.0;
+            let path = HealerClient::new(&self.transport, number).path(directory.gfid).await;
+            let mut inode = self.root(caller).await?.0;
             for name in path.split(|byte| *byte == b'/').skip(1).filter(|name| !name.is_empty()) {
                 let Some((child, _)) = optional(self.lookup(caller, &inode, name).await)? else { break };
                 if child.gfid == directory.gfid {

@@ -60,7 +60,7 @@ impl Volume {
         new: (&Inode, &[u8]),
         expected: Expected,
     ) -> Result<(), Errno> {
-        let (mut retries, mut target): (Retries, Option<Gfid>) = (Retries::default(), None);
+        let (mut retries, mut target) = (Retries::default(), None);
         while retries.allows_another(target) {
             match self.try_to_rename(caller, old, new, expected, &mut target).await {
                 Err(Errno::AGAIN) => {
@@ -126,12 +126,12 @@ impl Volume {
             }
             return done;
         }
-        let mut survivors: BrickSet = BrickSet::NONE;
+        let mut survivors = BrickSet::NONE;
         if let Some(target) = &target {
             self.keep_open(caller, target).await?;
             survivors = self.subvolumes[target.subvolume()].prepare_removal(target).await?;
         }
-        let linked: BrickSet = self.subvolumes[source.subvolume()].prepare_rename(&source).await;
+        let linked = self.subvolumes[source.subvolume()].prepare_rename(&source).await;
         let files = self.pin_files(&source, target.as_ref()).await?;
         let done = match self.protect_both(&old, &new).await {
             Ok(names) => {
@@ -350,7 +350,7 @@ impl Volume {
                 )
                 .await?;
             }
-            let uncounted: Option<&str> = (old.parent == new.parent).then_some(DONT_ACCOUNT_KEY);
+            let uncounted = (old.parent == new.parent).then_some(DONT_ACCOUNT_KEY);
             let xdata = [INTERNAL_FOP_KEY, FORCE_REPLACE_KEY]
                 .into_iter()
                 .chain(uncounted)
@@ -385,7 +385,7 @@ impl Volume {
                 return Err(errno);
             }
             self.subvolumes[source_subvolume].prepare_removal(source).await?;
-            let mut xdata: Dict<'_> = internal_xdata();
+            let mut xdata = internal_xdata();
             uncounted.into_iter().for_each(|key| xdata.push(key.as_bytes(), Value::text("yes")));
             self.unlink_after_rename((source_subvolume, source.gfid), old, xdata, held).await?;
         }

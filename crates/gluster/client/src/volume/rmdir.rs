@@ -14,7 +14,7 @@ use super::{CTIME, PARENT_TIMES, Volume};
 use crate::Errno;
 use crate::disperse::REMOVED_DIRECTORY;
 use crate::inode::Inode;
-use crate::replicate::{HeldLocks, Loc, Lock, LookupResult};
+use crate::replicate::{Loc, Lock, LookupResult};
 
 impl Volume {
     /// Removes an empty directory from all subvolumes, the hashed one last.
@@ -48,7 +48,7 @@ impl Volume {
         }
         let entry = self.entry(caller, parent, name).await?;
         let hashed = entry.hashed;
-        let held: HeldLocks<'_> = self.protect_namespace(hashed, parent.gfid, name).await?;
+        let held = self.protect_namespace(hashed, parent.gfid, name).await?;
         let remove = async {
             self.confirm_layout(&entry).await?;
             self.rmdir_except_hashed(caller, (parent.gfid, name), &directory, hashed).await?;
@@ -58,8 +58,8 @@ impl Volume {
             }
             self.rmdir_at(caller, hashed, parent.gfid, name, directory.gfid).await
         };
-        let removed: Result<(), Errno> = remove.await;
-        let removed: Result<(), Errno> = self.release_names(vec![(hashed, held)], removed);
+        let removed = remove.await;
+        let removed = self.release_names(vec![(hashed, held)], removed);
         if removed.is_ok() {
             directory.note_unlink(1);
         } else if self.is_distributed() {
@@ -158,7 +158,7 @@ impl Volume {
         name: &[u8],
         gfid: Gfid,
     ) -> Result<(), Errno> {
-        let mut request: RmDir<'_> = RmDir { parent, name: name.into(), ..RmDir::default() };
+        let mut request = RmDir { parent, name: name.into(), ..RmDir::default() };
         if self.is_distributed() && self.subvolumes[at].has_leases() {
             request.xdata.push(FLUSH_ON_REUSE_KEY.as_bytes(), Value::Int(1));
         }
@@ -180,7 +180,7 @@ impl Volume {
         gfid: Gfid,
     ) -> Result<(), Errno> {
         self.name_removed_directory(&mut request.xdata, gfid);
-        let (parent, name): (Gfid, &[u8]) = (request.parent, &request.name);
+        let (parent, name) = (request.parent, &request.name);
         let domain = &*self.subvolumes[at].name;
         let mut change = self.entry_transaction(at, parent, name);
         // Also lock all entries of the directory itself. All clients lock in gfid order.

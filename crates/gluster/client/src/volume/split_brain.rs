@@ -114,7 +114,7 @@ impl Volume {
         if name != STATUS || self.replica_sets(inode).is_empty() {
             return Ok(None);
         }
-        let (mut split, mut choices): ([bool; 2], Vec<String>) = ([false; 2], Vec::new());
+        let (mut split, mut choices) = ([false; 2], Vec::new());
         for set in self.replica_sets(inode) {
             if let Some((own, bricks)) = set.split_brain_status(inode.gfid).await? {
                 split = [split[0] || own[0], split[1] || own[1]];

@@ -31,7 +31,7 @@ impl Volume {
     /// # Errors
     /// The bricks' error, if none replies successfully.
     pub async fn statfs(&self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs, Errno> {
-        let directory: Gfid = if inode.is_directory() { inode.gfid } else { ROOT };
+        let directory = if inode.is_directory() { inode.gfid } else { ROOT };
         let calls = self.subvolumes.iter().map(async |subvolume| {
             let (mut results, mut error) = statfs_bricks(subvolume, caller, directory).await;
             if directory != ROOT && matches!(error, Some(Errno::NOENT | Errno::STALE)) {
@@ -40,7 +40,7 @@ impl Volume {
             }
             fullest(results).ok_or(error.unwrap_or(Errno::NOTCONN))
         });
-        let results: Vec<Result<Figures, Errno>> = join_all(calls).await;
+        let results = join_all(calls).await;
         let error: Option<Errno> = results.iter().find_map(|results| results.as_ref().err().copied());
         total(results.into_iter().flatten().collect()).ok_or(error.unwrap_or(Errno::NOTCONN))
     }
@@ -74,7 +74,7 @@ fn total(subvolumes: Vec<Figures>) -> Option<StatFs> {
     if let Some(quota) = subvolumes.iter().filter(|it| it.is_of_quota).max_by_key(used) {
         return Some(quota.statfs.clone());
     }
-    let coarsest: &StatFs = subvolumes.iter().map(|it| &it.statfs).max_by_key(|statfs| statfs.frsize)?;
+    let coarsest = subvolumes.iter().map(|it| &it.statfs).max_by_key(|statfs| statfs.frsize)?;
     let blocks = |field: fn(&StatFs) -> u64| {
         let bytes = subvolumes.iter().map(|it| it.bytes(field(&it.statfs))).fold(0, u128::saturating_add);
         u64::try_from(bytes / u128::from(coarsest.frsize.max(1))).unwrap_or(u64::MAX)

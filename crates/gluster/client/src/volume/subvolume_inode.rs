@@ -127,7 +127,7 @@ impl<'a> SubvolumeInode<'a> {
     /// The attributes, and the xattrs that match `patterns`, from each connected brick that has the inode.
     /// The connected bricks must be a quorum.
     pub async fn reachable_replicas(self, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
-        let members: BrickSet = self.subvolume().snapshot_connections().still_connected();
+        let members = self.subvolume().snapshot_connections().still_connected();
         if !self.subvolume().has_quorum(members) {
             return Err(Errno::NOTCONN);
         }

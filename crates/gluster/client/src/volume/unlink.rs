@@ -11,7 +11,6 @@ use super::rename::HashedEntry;
 use super::subvolume_inode::ONLY_LINK_FILE;
 use super::{CTIME, Expected, PARENT_TIMES, Volume};
 use crate::Errno;
-use crate::brick_set::BrickSet;
 use crate::inode::Inode;
 
 impl Volume {
@@ -49,8 +48,7 @@ impl Volume {
                     continue;
                 }
             }
-            let hashed: Option<usize> =
-                layout.hashed_subvolume(name).filter(|_| self.confirms_names(expected));
+            let hashed = layout.hashed_subvolume(name).filter(|_| self.confirms_names(expected));
             let removed = self.unlink_found(caller, &inode, (parent.gfid, name), hashed).await;
             self.unpin(pinned);
             if removed == Err(Errno::AGAIN) {
@@ -75,7 +73,7 @@ impl Volume {
     ) -> Result<bool, Errno> {
         self.keep_open(caller, inode).await?;
         let cached = inode.subvolume();
-        let survivors: BrickSet = self.subvolumes[cached].prepare_removal(inode).await?;
+        let survivors = self.subvolumes[cached].prepare_removal(inode).await?;
         let remove = async {
             self.unlink_on(caller, cached, parent, name, Dict::default()).await?;
             self.subvolumes[cached].record_removal(survivors, inode.gfid, (parent, name)).await;

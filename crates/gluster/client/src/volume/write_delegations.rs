@@ -47,12 +47,12 @@ impl Volume {
         attempt: impl AsyncFn() -> Result<T, Errno>,
     ) -> Result<T, Errno> {
         let retention = GRACE_MIN.max(self.transport.retention() + RESUME_MARGIN);
-        let mut waited: Duration = Duration::ZERO;
+        let mut waited = Duration::ZERO;
         loop {
-            let epoch: u64 = self.transport.epoch();
-            let outcome: Result<T, Errno> = attempt().await;
+            let epoch = self.transport.epoch();
+            let outcome = attempt().await;
             // Any other error may be a stale brick's, which hides the absence of a good one.
-            let is_final: bool = matches!(outcome, Ok(_) | Err(Errno::NOSPC | Errno::DQUOT | Errno::FBIG));
+            let is_final = matches!(outcome, Ok(_) | Err(Errno::NOSPC | Errno::DQUOT | Errno::FBIG));
             if is_final || self.has_had_all_bricks_since(epoch) {
                 return outcome;
             }

@@ -15,7 +15,7 @@ use super::subvolume_inode::optional;
 use super::{CTIME, Volume};
 use crate::Errno;
 use crate::inode::Inode;
-use crate::replicate::{DIRTY, HeldLocks, Replies, TransactionType};
+use crate::replicate::{DIRTY, HeldLocks, TransactionType};
 use crate::transport::RawReply;
 
 pub(super) const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
@@ -56,7 +56,7 @@ impl XattrChange<'_> {
 impl Volume {
     pub(super) fn is_internal_xattr(&self, name: &[u8]) -> bool {
         // A dispersed volume has no changelogs, but its bricks would index a dirty mark.
-        let is_unused: bool =
+        let is_unused =
             self.dispersal.is_some() && name.starts_with(AFR_PREFIX.as_bytes()) && name != DIRTY.as_bytes();
         INTERNAL_PREFIXES.iter().any(|own| name.starts_with(own.as_bytes()))
             && name != FENCED.as_bytes()
@@ -85,15 +85,15 @@ impl Volume {
         if name.starts_with(REAL_NAME) && inode.is_directory() {
             return Box::pin(self.real_name(caller, inode, name)).await;
         }
-        let model: Option<usize> = inode.layout().and_then(|layout| layout.heal_source());
+        let model = inode.layout().and_then(|layout| layout.heal_source());
         let ask = async |at: usize| {
             if self.can_migrate(inode) {
                 return self.read_movable_xattrs(caller, inode, at, name).await;
             }
-            let at: usize = model.filter(|_| inode.is_directory()).unwrap_or(at);
+            let at = model.filter(|_| inode.is_directory()).unwrap_or(at);
             Ok((Some(self.read_xattrs(caller, inode, at, name).await?), None))
         };
-        let answer: RawReply = self.on_cached_subvolume(inode, ask).await?.ok_or(Errno::NODATA)?;
+        let answer = self.on_cached_subvolume(inode, ask).await?.ok_or(Errno::NODATA)?;
         let values = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values;
         let visible = values.pairs.iter().filter(|(key, _)| !self.is_internal_xattr(key));
         Ok(visible.filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect())
@@ -106,7 +106,7 @@ impl Volume {
         directory: &Inode,
         key: &[u8],
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
-        let mut error: Errno = Errno::NODATA;
+        let mut error = Errno::NODATA;
         for answer in
             join_all((0..self.subvolumes.len()).map(|at| self.read_xattrs(caller, directory, at, key))).await
         {
@@ -209,13 +209,12 @@ impl Volume {
         inode: &Inode,
         change: XattrChange<'_>,
     ) -> Result<(), Errno> {
-        let model: usize =
-            inode.layout().and_then(|layout| layout.heal_source()).unwrap_or(inode.subvolume());
+        let model = inode.layout().and_then(|layout| layout.heal_source()).unwrap_or(inode.subvolume());
         self.change_xattr(caller, inode, model, change, None).await?;
         let others = (0..self.subvolumes.len()).filter(|at| *at != model);
         let done = join_all(others.map(|at| self.change_xattr(caller, inode, at, change.repeated(), None)));
         // A subvolume that lacks the directory gets the xattr when the directory is healed.
-        let failure: Option<Errno> = (done.await.into_iter().filter_map(|done| optional(done).err()))
+        let failure = (done.await.into_iter().filter_map(|done| optional(done).err()))
             .min_by_key(|errno| *errno == Errno::NOTCONN);
         match (failure, inode.layout().and_then(|layout| layout.mds)) {
             // An MDS that is being removed may have handed over already, and its count would go with it.
@@ -236,7 +235,7 @@ impl Volume {
         let make = async |at: usize| {
             let change = if is_made.load(Relaxed) { change.repeated() } else { change };
             self.subvolumes[at].prepare_metadata_change(inode).await?;
-            let held: HeldLocks<'_> = Box::pin(self.lock_outside_switch(inode, at)).await?;
+            let held = Box::pin(self.lock_outside_switch(inode, at)).await?;
             let done = self.change_xattr(caller, inode, at, change, Some(&held)).await;
             self.subvolumes[at].unlock(held);
             let Some(seen) = done? else { return Ok(((), None)) };
@@ -265,7 +264,7 @@ impl Volume {
     ) -> Result<Option<Iatt>, Errno> {
         let (gfid, replicate) = (inode.gfid, &self.subvolumes[at]);
         let request = |_| {
-            let xdata: Dict<'_> = self.attributes_xdata();
+            let xdata = self.attributes_xdata();
             match value {
                 Some(value) => {
                     let values = Dict::from_iter([(name, Value::Binary(value.into()))]);
@@ -275,7 +274,7 @@ impl Volume {
             }
         };
         let mut change = self.metadata_transaction(at, gfid, None);
-        let done: Result<Replies, Errno> = if let Some(held) = held {
+        let done = if let Some(held) = held {
             change.locks.clear();
             replicate.transact_locked(held, caller, &change, request).await
         } else {

@@ -56,7 +56,7 @@ impl Change {
             Operation::SetAttributes(changes) => (None, *changes),
         };
         let [atime, mtime] = [atime, mtime].map(|time| time.map(|(s, nsec)| Timestamp { s, nsec }));
-        let header: BufferHeader = BufferHeader { gfid, sequence, offset, mode, uid, gid, atime, mtime };
+        let header = BufferHeader { gfid, sequence, offset, mode, uid, gid, atime, mtime };
         let mut encoded: Vec<u8> = Vec::with_capacity(96);
         header.write(&mut encoded);
         assert!(buffer.append([&encoded, operation.data()]), "the buffer was allocated for this data");
@@ -64,7 +64,7 @@ impl Change {
     }
 
     pub fn inherit(buffer: Box<dyn Buffer>) -> Option<Self> {
-        let (header, header_bytes): (BufferHeader, usize) = store::header(&*buffer)?;
+        let (header, header_bytes) = store::header(&*buffer)?;
         Some(Self { header, header_bytes, buffer, origin: Origin::default() })
     }
 
@@ -92,8 +92,7 @@ impl Change {
     /// Merges a write that continues this one, if it fits.
     pub fn extend(&mut self, operation: Operation<'_>, origin: &Origin) -> bool {
         let Operation::Write { offset, bytes } = operation else { return false };
-        let is_merged: bool =
-            self.range().is_some_and(|it| it.end == offset) && self.buffer.append([bytes, &[]]);
+        let is_merged = self.range().is_some_and(|it| it.end == offset) && self.buffer.append([bytes, &[]]);
         if is_merged {
             self.origin.time = origin.time;
             self.origin.is_overwrite &= origin.is_overwrite;
@@ -142,12 +141,11 @@ pub(super) async fn apply(volume: &Volume, inode: &Arc<Inode>, batch: &[Change])
 /// Sends a batch's writes in parallel, or its attributes in one call.
 async fn send(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<(), Errno> {
     if let Some(last) = batch.last().filter(|last| last.range().is_none()) {
-        let merged: SetAttributes =
-            batch.iter().fold(SetAttributes::default(), |all, it| it.attributes_after(all));
+        let merged = batch.iter().fold(SetAttributes::default(), |all, it| it.attributes_after(all));
         return Box::pin(volume.set_attributes(&last.caller(), inode, &merged)).await.map(drop);
     }
     let write = async |(change, offset): (&Change, u64)| {
-        let data: DataChange<'_> = DataChange::Write { offset, bytes: change.data() };
+        let data = DataChange::Write { offset, bytes: change.data() };
         volume
             .change_data(
                 &change.caller(),

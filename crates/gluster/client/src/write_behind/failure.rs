@@ -28,7 +28,7 @@ impl fmt::Debug for WriteFailure {
 impl WriteFailure {
     /// Gives up `changes`, which belong to one file. Returns `None` if there are none.
     pub(super) fn new(errno: Errno, changes: Vec<Change>) -> Option<Arc<Self>> {
-        let (gfid, _): (Gfid, u64) = changes.first()?.position();
+        let (gfid, _) = changes.first()?.position();
         let bytes: usize = changes.iter().map(|change| change.data().len()).sum();
         tracing::error!(gfid = %Uuid::from_bytes(gfid), bytes, "cannot write the buffered changes of a file: {errno:?}");
         let mut buffers: Vec<Box<dyn Buffer>> = changes.into_iter().map(Change::into_buffer).collect();
@@ -42,7 +42,7 @@ impl WriteFailure {
     /// Attaches the failure to an open file, if that could have written the changes.
     pub fn report_to(self: &Arc<Self>, handle: &Handle) {
         if handle.inode.gfid == self.gfid && handle.is_writable() {
-            let state: &mut State = &mut handle.writer.0.lock();
+            let state = &mut handle.writer.0.lock();
             if !state.is_released {
                 state.failure.get_or_insert_with(|| Arc::clone(self));
                 state.fails_next_write = true;
@@ -82,14 +82,14 @@ impl WriterState {
 
     /// Reports that the deferred creation of the file has failed.
     pub fn fail(&self, gfid: Gfid, errno: Errno) {
-        let state: &mut State = &mut self.0.lock();
+        let state = &mut self.0.lock();
         (state.failure, state.fails_next_write) =
             (Some(Arc::new(WriteFailure { gfid, errno, record: None })), true);
     }
 
     /// Fails once after each failure, so that a writer can go on when a full disk has been cleared.
     pub fn check_write(&self) -> Result<(), Errno> {
-        let fails: bool = std::mem::take(&mut self.0.lock().fails_next_write);
+        let fails = std::mem::take(&mut self.0.lock().fails_next_write);
         if fails { self.check_close() } else { Ok(()) }
     }
 
@@ -100,7 +100,7 @@ impl WriterState {
 
     pub fn take_failure(&self) -> Result<(), Errno> {
         let Some(failure) = self.0.lock().failure.take() else { return Ok(()) };
-        let errno: Errno = failure.errno;
+        let errno = failure.errno;
         failure.release();
         Err(errno)
     }

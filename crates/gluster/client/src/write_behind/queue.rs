@@ -72,10 +72,10 @@ impl Queue {
         if self.is_closed {
             return false;
         }
-        let (after, length): (Iatt, usize) = (self.attributes_after(operation), operation.data().len());
+        let (after, length) = (self.attributes_after(operation), operation.data().len());
         origin.is_overwrite = after.size == self.attributes.size;
         if !self.changes.back_mut().is_some_and(|last| last.extend(operation, &origin)) {
-            let is_streaming: bool = self.bytes >= AGGREGATE_BYTES && !origin.is_overwrite;
+            let is_streaming = self.bytes >= AGGREGATE_BYTES && !origin.is_overwrite;
             let large: Option<Box<dyn Buffer>> =
                 is_streaming.then(|| store.allocate(length.max(MERGED_BYTES_MAX))).flatten();
             let room: usize = if length == 0 { 0 } else { length.max(AGGREGATE_BYTES) };
@@ -93,7 +93,7 @@ impl Queue {
     }
 
     fn attributes_after(&self, operation: Operation<'_>) -> Iatt {
-        let mut it: Iatt = self.attributes.clone();
+        let mut it = self.attributes.clone();
         match operation {
             Operation::Write { offset, bytes } => {
                 it.size = it.size.max(offset.saturating_add(bytes.len() as u64))

@@ -12,7 +12,7 @@ use gluster_format::Gfid;
 use super::change::{self, Change};
 use super::failure::WriteFailure;
 use super::store::Buffer;
-use crate::{Errno, Inode, Volume};
+use crate::{Errno, Volume};
 
 /// Returns the failures that applications have yet to learn of, including those of the dead process.
 pub(crate) async fn replay(volume: &Volume, inherited: Vec<Box<dyn Buffer>>) -> Vec<Arc<WriteFailure>> {
@@ -29,7 +29,7 @@ pub(crate) async fn replay(volume: &Volume, inherited: Vec<Box<dyn Buffer>>) -> 
     let replay_file = async |(gfid, mut changes): (Gfid, VecDeque<Change>)| {
         tracing::info!(gfid = %uuid::Uuid::from_bytes(gfid), "replaying {} buffered changes", changes.len());
         volume.subvolumes().iter().for_each(|set| set.confine(gfid));
-        let outcome: Result<(), Errno> = apply_all(volume, gfid, &mut changes).await;
+        let outcome = apply_all(volume, gfid, &mut changes).await;
         let failure: Option<Arc<WriteFailure>> =
             outcome.err().and_then(|errno| WriteFailure::new(errno, changes.into()));
         volume.subvolumes().iter().for_each(|set| set.unpin(&gfid));
@@ -40,7 +40,7 @@ pub(crate) async fn replay(volume: &Volume, inherited: Vec<Box<dyn Buffer>>) -> 
 }
 
 async fn apply_all(volume: &Volume, gfid: Gfid, changes: &mut VecDeque<Change>) -> Result<(), Errno> {
-    let inode: Arc<Inode> = volume.outlast_outage(async || volume.resolve(gfid).await).await?;
+    let inode = volume.outlast_outage(async || volume.resolve(gfid).await).await?;
     while let Some(oldest) = changes.front() {
         change::apply(volume, &inode, std::slice::from_ref(oldest)).await?;
         changes.drain(..1).for_each(|done| done.into_buffer().discard());

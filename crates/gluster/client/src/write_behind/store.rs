@@ -32,8 +32,8 @@ pub trait Buffer: Send + Sync {
 
 /// Decodes a buffer's header, and returns it with its length.
 pub(super) fn header(buffer: &dyn Buffer) -> Option<(BufferHeader, usize)> {
-    let mut from: Reader<'_> = Reader::new(buffer.bytes());
-    let header: BufferHeader = BufferHeader::read(&mut from).ok()?;
+    let mut from = Reader::new(buffer.bytes());
+    let header = BufferHeader::read(&mut from).ok()?;
     Some((header, buffer.bytes().len() - from.rest().len()))
 }
 

@@ -14,7 +14,6 @@ use super::WriteBehind;
 use crate::Errno;
 use crate::bursts::Bursts;
 use crate::inode::{FILE, kind};
-use crate::replicate::Replicate;
 
 const LISTED_MAX: usize = 16 << 10;
 
@@ -50,7 +49,7 @@ impl Walks {
     }
 
     fn add(&mut self, gfid: Gfid) {
-        let next: usize = self.first + self.files.len();
+        let next = self.first + self.files.len();
         if *self.positions.entry(gfid).or_insert(next) == next {
             self.files.push_back(gfid);
         }
@@ -65,8 +64,8 @@ impl Walks {
     /// The files to request: none after a jump, and none while half of the window is still ahead.
     fn following(&mut self, changed: &Gfid) -> Vec<Gfid> {
         let Some(&position) = self.positions.get(changed) else { return Vec::new() };
-        let is_near: bool = std::mem::replace(&mut self.last_changed, position).abs_diff(position) <= WINDOW;
-        let start: usize = if self.requested.contains(&position) { self.requested.end } else { position + 1 };
+        let is_near = std::mem::replace(&mut self.last_changed, position).abs_diff(position) <= WINDOW;
+        let start = if self.requested.contains(&position) { self.requested.end } else { position + 1 };
         if !is_near || start > position + WINDOW / 2 {
             return Vec::new();
         }
@@ -84,15 +83,15 @@ impl WriteBehind {
 
     /// Counts a change of a file's attributes, and returns whether it is part of a walk.
     pub(super) fn follow_walk(self: &Arc<Self>, pid: i32, changed: &Gfid) -> bool {
-        let (s, nsec): (u64, u32) = self.volume.transport().now();
-        let (now, walks): (Duration, &mut Walks) = (Duration::new(s, nsec), &mut self.walks.lock());
+        let (s, nsec) = self.volume.transport().now();
+        let (now, walks) = (Duration::new(s, nsec), &mut self.walks.lock());
         if !walks.bursts.note_change(pid, now) || now < walks.paused_until {
             return false;
         }
         for file in walks.following(changed).iter().filter_map(|gfid| self.volume.cached_inode(gfid)) {
-            let this: Arc<Self> = Arc::clone(self);
+            let this = Arc::clone(self);
             self.spawner.spawn(async move || {
-                let replicas: &Replicate = this.replicas(&file);
+                let replicas = this.replicas(&file);
                 if !this.state.lock().is_stopped
                     && replicas.is_uncontended(&file.gfid)
 // A delegation would hide a dirty mark from self-heal.

@@ -211,14 +211,14 @@ pub(crate) fn generated_option(kind: &str, name: &str, value: &str) -> Option<Su
     if let Some(support) = tls::socket_support(name, value) {
         return Some(support);
     }
-    let is_off: bool = boolean(value) == Some(false);
+    let is_off = boolean(value) == Some(false);
     Some(if matches!(support, Support::Unsupported(..)) && is_off { NEUTRAL } else { *support })
 }
 
 /// Lists what Lockstep does not support in one translator of a volfile, including an unknown type and unknown
 /// options.
 pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
-    let kind: &str = &node.kind;
+    let kind = &node.kind;
     if let Some(found) = translator_support(kind).unwrap_or(UNKNOWN_TRANSLATOR).check(kind) {
         return vec![found];
     }

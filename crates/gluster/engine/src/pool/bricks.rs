@@ -21,7 +21,7 @@ impl Pool {
                 "Volume {name} cannot be converted from dispersed to replicated-dispersed"
             ));
         }
-        let wanted: usize = replicas.map_or(before.geometry.set_size(), |replicas| replicas as usize);
+        let wanted = replicas.map_or(before.geometry.set_size(), |replicas| replicas as usize);
         let each = added_to_each_set(before, wanted, has_arbiter, new.len())?;
         self.check_bricks(new)?;
         if each.is_none() && !force {
@@ -93,7 +93,7 @@ fn added_to_each_set(
     has_arbiter: bool,
     count: usize,
 ) -> Result<Option<usize>, Refusal> {
-    let have: usize = volume.geometry.set_size();
+    let have = volume.geometry.set_size();
     if wanted < have {
         return Refusal::new(format!(
             "Incorrect replica count ({wanted}) supplied. Volume already has ({have})"

@@ -171,7 +171,7 @@ impl Pool {
     }
 
     fn raise_op_version(&mut self, version: u32) -> Result<(), Refusal> {
-        let current: u32 = self.op_version();
+        let current = self.op_version();
         if !(1..=OP_VERSION_11).contains(&version) {
             return Refusal::new(format!(
                 "Required op_version ({version}) is not supported. Max supported op version is {OP_VERSION_11}"
@@ -204,7 +204,7 @@ impl Pool {
         if self.peer_named(name).is_some() {
             return Ok(());
         }
-        let release: Release = self.release();
+        let release = self.release();
         let peer = self.peers.iter_mut().find(|peer| peer.id == id);
         let peer = peer.ok_or_else(|| Refusal(format!("{name} is not part of cluster")))?;
         // GlusterFS 11 makes the latest name the primary one.

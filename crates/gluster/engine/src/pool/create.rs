@@ -89,7 +89,7 @@ impl Pool {
                 new.geometry.keyword()
             ));
         }
-        let has_thin_arbiter: bool = new.thin_arbiter.is_some();
+        let has_thin_arbiter = new.thin_arbiter.is_some();
         if has_thin_arbiter
             && (new.geometry != Geometry::replicated(2) || new.bricks.len() > 2 * THIN_ARBITER_SETS_MAX)
         {

@@ -21,14 +21,14 @@ impl Pool {
             Change::ReplaceBrick { volume, new, .. } => check_name_lengths(volume, std::slice::from_ref(new)),
             Change::AddBricks { volume, replicas, bricks, force, .. } => {
                 check_name_lengths(volume, bricks)?;
-                let volume: &Volume = self.volume(volume)?;
+                let volume = self.volume(volume)?;
                 match replicas.filter(|replicas| !force && *replicas > volume.geometry.replicas()) {
                     Some(replicas) => check_new_replicas(volume, bricks, replicas),
                     None => Ok(()),
                 }
             }
             Change::Set { volume, options } if volume != "all" => {
-                let volume: &Volume = self.volume(volume)?;
+                let volume = self.volume(volume)?;
                 options.iter().try_for_each(|(key, value)| check_option(volume, options::key(key)?, value))
             }
             _ => Ok(()),
@@ -46,7 +46,7 @@ fn check_name_lengths(volume: &str, bricks: &[NewBrick]) -> Result<(), Refusal> 
 
 /// Refuses a new replica on a server that already has a brick of the set.
 fn check_new_replicas(volume: &Volume, new: &[NewBrick], replicas: u32) -> Result<(), Refusal> {
-    let each: usize = (new.len() / volume.subvolume_count()).max(1);
+    let each = (new.len() / volume.subvolume_count()).max(1);
     for (set, added) in volume.sets().zip(new.chunks(each)) {
         let mut bricks: Vec<NewBrick> = (set.iter())
             .map(|brick| NewBrick {

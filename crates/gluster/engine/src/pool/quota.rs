@@ -53,7 +53,7 @@ fn enable(volume: &mut Volume) -> Result<(), Refusal> {
     for key in [QUOTA, INODE_QUOTA, DEEM_STATFS] {
         replace(&mut volume.options, key, "on");
     }
-    let xattr_version: u32 = volume.quota_version().saturating_add(1);
+    let xattr_version = volume.quota_version().saturating_add(1);
     volume.quota = Some(QuotaRecord { xattr_version, ..QuotaRecord::default() });
     Ok(())
 }
@@ -80,7 +80,7 @@ fn disable(volume: &mut Volume) -> Result<(), Refusal> {
 
 fn set(volume: &mut Volume, name: &str, value: &str) -> Result<(), Refusal> {
     volume.require_quota(LimitKind::Usage)?;
-    let key: String = format!("features.{name}");
+    let key = format!("features.{name}");
     let option = options::all().find(|option| option.key == key && TUNABLES.contains(&name));
     option.ok_or_else(|| Refusal(format!("Invalid quota option : {name}")))?.check(value)?;
     replace(&mut volume.options, &key, value);

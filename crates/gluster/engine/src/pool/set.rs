@@ -65,7 +65,7 @@ impl Pool {
         feature: HealFeature,
         is_on: bool,
     ) -> Result<(), Refusal> {
-        let volume: &Volume = self.volume(name)?;
+        let volume = self.volume(name)?;
         if feature == HealFeature::Granular && volume.is_dispersed() {
             return Refusal::new(format!("Volume {name} is not of type replicate"));
         }
@@ -109,9 +109,9 @@ impl Pool {
             // heal is restored only before the first start, because later there can be missing names that it
             // has no record of.
             let is_granular = volume.is_replicated() && volume.state == VolumeState::Created;
-            let mut defaults: Vec<(String, String)> = default_options(is_granular);
+            let mut defaults = default_options(is_granular);
             if volume.quota.is_some() && volume.has_quota() {
-                let at: usize = defaults.iter().position(|(own, _)| own == "nfs.disable").unwrap_or_default();
+                let at = defaults.iter().position(|(own, _)| own == "nfs.disable").unwrap_or_default();
                 defaults.insert(at, (DEEM_STATFS.to_owned(), "on".to_owned()));
             }
             for (own, value) in defaults.into_iter().rev() {
@@ -230,7 +230,7 @@ pub fn check_disperse_option(volume: &Volume, key: &str, value: &str) -> Result<
             Refusal::new(format!("Volume {} is not of disperse type", volume.name))
         }
         ("disperse.quorum-count", Some(least), Some(count)) => {
-            let most: usize = volume.geometry.set_size();
+            let most = volume.geometry.set_size();
             if usize::try_from(count).is_ok_and(|count| (least..=most).contains(&count)) {
                 return Ok(());
             }

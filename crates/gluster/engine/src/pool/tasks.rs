@@ -156,7 +156,7 @@ fn check_sets(volume: &Volume, typed: &[String], reduced_replicas: Option<u32>) 
     if let Some(unknown) = typed.iter().find(|brick| !all.contains(brick)) {
         return Refusal::new(format!("Incorrect brick {unknown} for volume {}", volume.name));
     }
-    let have: u32 = volume.geometry.set_size() as u32;
+    let have = volume.geometry.set_size() as u32;
     for set in all.chunks(have as usize) {
         let leaving = set.iter().filter(|brick| typed.contains(brick)).count() as u32;
         let keeps_arbiter = volume.geometry.has_arbiter() && !typed.contains(&set[set.len() - 1]);

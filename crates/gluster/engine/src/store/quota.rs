@@ -30,7 +30,7 @@ pub fn checksum(record: &QuotaRecord) -> StoreFile {
 /// # Errors
 /// If the header or a kind of limit is unknown, or the last record is incomplete.
 pub fn read_conf(bytes: &[u8]) -> Result<Vec<(Uuid, LimitKind)>, Refusal> {
-    let (records, record_bytes): (&[u8], usize) = match bytes.split_at_checked(HEADER.len()) {
+    let (records, record_bytes) = match bytes.split_at_checked(HEADER.len()) {
         Some((HEADER, records)) => (records, 17),
         Some((OLD_HEADER, records)) => (records, 16),
         _ if bytes.is_empty() => return Ok(Vec::new()),
@@ -54,7 +54,7 @@ mod tests {
     fn both_versions_are_read_and_damage_is_refused() {
         let (a, b) = (Uuid::from_u128(1), Uuid::from_u128(2));
         let limits = vec![(a, LimitKind::Usage), (b, LimitKind::Objects)];
-        let bytes: Vec<u8> = conf(&QuotaRecord { limits: limits.clone(), ..QuotaRecord::default() });
+        let bytes = conf(&QuotaRecord { limits: limits.clone(), ..QuotaRecord::default() });
         assert_eq!(read_conf(&bytes), Ok(limits));
         assert_eq!(read_conf(&[OLD_HEADER, b.as_bytes()].concat()), Ok(vec![(b, LimitKind::Usage)]));
         assert_eq!(read_conf(b""), Ok(Vec::new()));

@@ -67,7 +67,7 @@ pub(super) fn graph<'a>(volume: &'a Volume, brick: &Brick, context: &BrickContex
     graph.add("performance/io-threads", &[]);
     graph.add("features/selinux", &[]);
     let stamp = format!("{}/vols/{}/marker.tstamp", context.directory, volume.name);
-    let quota_version: String = volume.quota_version().to_string();
+    let quota_version = volume.quota_version().to_string();
     graph.add(
         "features/marker",
         &[("volume-uuid", &id), ("timestamp-file", &stamp), ("quota-version", &quota_version)],
@@ -107,8 +107,8 @@ impl Graph<'_> {
         for option in TABLE.iter().filter(|option| option.name == "!debug") {
             let Some(own) = options::value(&self.volume.options, option.key).and_then(rank) else { continue };
             let is_above = |node: &Node| rank(&suffix(&node.kind)).is_some_and(|other| other > own);
-            let at: usize = self.nodes.iter().position(is_above).unwrap_or(self.nodes.len() - 1);
-            let name: String = format!("{}-{}", self.volume.name, suffix(option.translator));
+            let at = self.nodes.iter().position(is_above).unwrap_or(self.nodes.len() - 1);
+            let name = format!("{}-{}", self.volume.name, suffix(option.translator));
             let mut node = Node::new(&name, option.translator);
             node.subvolumes = std::mem::replace(&mut self.nodes[at].subvolumes, vec![name]);
             self.nodes.insert(at, node);

@@ -62,7 +62,7 @@ pub fn rebalance(volume: &Volume) -> String {
 
 /// Generates the quota daemon's volfile, in which each volume's top translator has the volume's name.
 pub fn quota_daemon(volumes: &[&Volume]) -> String {
-    let mut volumes: Vec<&Volume> = volumes.to_vec();
+    let mut volumes = volumes.to_vec();
     volumes.sort_by_key(|volume| &volume.name);
     let (mut top, mut text) = (Node::new("quotad", "features/quotad"), String::new());
     for volume in volumes {

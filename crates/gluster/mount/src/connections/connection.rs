@@ -96,7 +96,7 @@ impl Connection {
         leasing: Option<(Arc<Leasing>, Session)>,
         first_ping_timeout_s: Option<u32>,
     ) -> io::Result<Arc<Self>> {
-        let (socket, inbox): (Socket, Inbox) = Socket::from_stream(stream)?;
+        let (socket, inbox) = Socket::from_stream(stream)?;
         let (leasing, session): (Option<Arc<Leasing>>, Option<Session>) = leasing.unzip();
         let state = Mutex::new(State { session, inbox, ..State::default() });
         let connection = Arc::new(Self {
@@ -176,8 +176,7 @@ impl Connection {
             (None, CompoundPurpose::Request(request)) if !state.has_ended => {
                 // GlusterFS 11 ignores version 2 credentials, and with them the user and the lock owner. A zero
                 // timestamp selects version 3, and changes no times.
-                let caller: Caller<'_> =
-                    Caller { time: Some(caller.time.unwrap_or_default()), ..caller.clone() };
+                let caller = Caller { time: Some(caller.time.unwrap_or_default()), ..caller.clone() };
                 header((FOP.0, FOP.1, request.procedure() as u32), caller).write(&mut bytes);
                 request.write(&mut bytes);
                 None
@@ -213,7 +212,7 @@ impl Connection {
     fn drain(self: &Arc<Self>, state: &mut State) {
         if !state.is_copying && self.copiers.takes(state.outbox.len()) {
             state.is_copying = true;
-            let (this, outbox): (Arc<Self>, Outbox) = (Arc::clone(self), std::mem::take(&mut state.outbox));
+            let (this, outbox) = (Arc::clone(self), std::mem::take(&mut state.outbox));
             self.copiers.run(move || this.copy(outbox));
         }
         if !state.is_copying
@@ -233,8 +232,8 @@ impl Connection {
 
     /// Sends as much as the socket takes, without the connection's lock. The reactor is woken for the rest.
     fn copy(&self, mut outbox: Outbox) {
-        let sent: io::Result<()> = outbox.flush(&self.socket);
-        let state: &mut State = &mut self.state.lock();
+        let sent = outbox.flush(&self.socket);
+        let state = &mut self.state.lock();
         outbox.append(std::mem::take(&mut state.outbox));
         (state.outbox, state.is_copying) = (outbox, false);
         match sent {

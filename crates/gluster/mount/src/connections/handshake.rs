@@ -13,7 +13,6 @@ use gluster_format::program::{FOP, HANDSHAKE, Handshake};
 use gluster_format::volfile::boolean;
 use gluster_format::write_delegation::{reclaim_pair, reclaims};
 use gluster_format::xdr::{Reader, Xdr};
-use gluster_rpc::TlsConfig;
 use gluster_rpc::client::{call, protocol_error};
 use mount_options::glusterfs::Family;
 
@@ -35,12 +34,12 @@ impl BrickConnections {
     pub(super) fn handshake(&self, link: &BrickLink, count: u32) -> io::Result<Arc<Connection>> {
         let get = |key: &str| link.translator.get(key).unwrap_or_default();
         let (host, path) = (get("remote-host"), get("remote-subvolume"));
-        let family: Option<Family> = Family::named(get("transport.address-family"));
+        let family = Family::named(get("transport.address-family"));
         let port = match get("remote-port").parse() {
             Ok(port) => port,
             Err(_) => brick_port(host, path, family)?,
         };
-        let tls: Option<Arc<TlsConfig>> = link.tls.lock().clone();
+        let tls = link.tls.lock().clone();
         let mut stream = match boolean(get("client-bind-insecure")) {
             Some(false) => connect_privileged(host, port, family, tls.as_deref())?,
             _ => connect(host, port, family, tls.as_deref())?,
@@ -73,7 +72,7 @@ impl BrickConnections {
         let ping_timeout_s = link.liveness.ping_timeout_s();
         dict.set(ping_timeout::OPTION.as_bytes(), Value::text(ping_timeout_s.to_string()));
         // A thin arbiter's files are in its root, and every call about them has to reach it.
-        let has_files: bool = !Graph::is_thin_arbiter(&link.translator);
+        let has_files = !Graph::is_thin_arbiter(&link.translator);
         if let Some(path) = self.subdirectory.get().filter(|_| has_files) {
             dict.set(SUBDIRECTORY_KEY.as_bytes(), Value::text(path));
         }
@@ -83,14 +82,14 @@ impl BrickConnections {
             }
             dict.set(FEATURE_KEY.as_bytes(), Value::Int(1));
         }
-        let volume_id: Option<&OnceLock<Vec<u8>>> = self.volume_id.get().filter(|_| has_files);
+        let volume_id = self.volume_id.get().filter(|_| has_files);
         if let Some(id) = volume_id.and_then(OnceLock::get) {
             dict.set(VOLUME_ID_KEY.as_bytes(), Value::text(id));
         }
         let mut arguments = Vec::new();
         SetVolume { dict: dict.serialize().into() }.write(&mut arguments);
-        let procedure: (u32, u32, u32) = (HANDSHAKE.0, HANDSHAKE.1, Handshake::SetVolume as u32);
-        let answer: Vec<u8> = with_tls_advice(&mut stream, "set client.ssl on", |stream| {
+        let procedure = (HANDSHAKE.0, HANDSHAKE.1, Handshake::SetVolume as u32);
+        let answer = with_tls_advice(&mut stream, "set client.ssl on", |stream| {
             call(stream, 1, procedure, &arguments)
         })?;
         let reply = SetVolumeReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;

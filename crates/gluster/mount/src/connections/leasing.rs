@@ -55,9 +55,9 @@ impl BrickConnections {
 
     /// The inodes whose write delegations this process or its predecessor has pinned on a brick.
     pub(super) fn reclaims(&self, link: &BrickLink) -> Vec<Gfid> {
-        let mut inodes: Vec<Gfid> =
+        let mut inodes =
             self.leasing.get().map(|leasing| leasing.reclaims.lock().clone()).unwrap_or_default();
-        let number: Option<usize> = self.all().iter().position(|other| std::ptr::eq(&**other, link));
+        let number = self.all().iter().position(|other| std::ptr::eq(&**other, link));
         inodes.extend(
             self.volume().zip(number).into_iter().flat_map(|(volume, number)| volume.pinned_on(number)),
         );
@@ -69,7 +69,7 @@ impl BrickConnections {
     /// Returns the reclaimed delegations whose changes have ended during the handshake.
     pub(super) fn return_needless_reclaims(&self, link: &BrickLink) {
         let Some(connection) = link.current.lock().clone() else { return };
-        let needed: Vec<Gfid> = self.reclaims(link);
+        let needed = self.reclaims(link);
         let end = |session: &mut Session| {
             session.end_reclaim(&needed);
             session.has_prelude()

@@ -31,8 +31,7 @@ impl BrickConnections {
         if let Some(tls) = links.iter().find_map(|link| link.tls.lock().clone()) {
             tls.raise(&mut subject, "client.ssl");
             if self.open_connections().iter().any(|connection| !connection.is_encrypted()) {
-                let reason: &str =
-                    "this mount connected before client.ssl was turned on, and uses clear text";
+                let reason = "this mount connected before client.ssl was turned on, and uses clear text";
                 subject.raise(&condition::TLS_NOT_APPLIED, reason);
             }
         }

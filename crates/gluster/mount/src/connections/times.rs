@@ -45,7 +45,7 @@ impl BrickConnections {
             return Some(Caller { time: None, ..caller.clone() });
         }
         // Self-heal's reads, which have negative pids, must not update the atime.
-        let is_read: bool = matches!(purpose, CompoundPurpose::Request(Request::Read(_))) && caller.pid >= 0;
+        let is_read = matches!(purpose, CompoundPurpose::Request(Request::Read(_))) && caller.pid >= 0;
         (is_read && self.stamps_reads()).then(|| {
             let (s, nsec) = self.now();
             Caller { time: Some(CallTime { s, nsec, changes: ATIME }), ..caller.clone() }

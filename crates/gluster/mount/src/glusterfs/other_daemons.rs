@@ -3,11 +3,11 @@
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::ArgMatches;
-use gluster_format::volfile::{self, Volume as Translator};
+use gluster_format::volfile::{self};
 
 /// How long a daemon must keep running for its start to count as a success.
 const START_TIME: Duration = Duration::from_millis(500);
@@ -27,21 +27,20 @@ const CACHE_LIMITS: [&str; 3] = ["attribute-timeout", "entry-timeout", "negative
 /// If the arguments describe neither daemon, or if it exits at once.
 pub fn start(matches: &ArgMatches) -> Result<ExitCode, String> {
     let value = |name: &str| matches.get_one::<String>(name).map(String::as_str);
-    let path: &str = value("volfile").ok_or("a mount point is missing")?;
-    let text: String = crate::volfile::load(Path::new(path)).map_err(|why| format!("{path}: {why}"))?;
-    let translators: Vec<Translator> = volfile::parse(&text).map_err(|why| format!("{path}: {why}"))?;
-    let daemon: &str = match translators.last() {
+    let path = value("volfile").ok_or("a mount point is missing")?;
+    let text = crate::volfile::load(Path::new(path)).map_err(|why| format!("{path}: {why}"))?;
+    let translators = volfile::parse(&text).map_err(|why| format!("{path}: {why}"))?;
+    let daemon = match translators.last() {
         Some(top) if top.kind == "protocol/server" => "glusterfsd",
         _ if value("process-name") == Some("glustershd") => "glustershd",
         _ => return Err("a mount point is missing".to_owned()),
     };
     let mut given = matches.ids().map(clap::Id::as_str);
-    let unused: Option<&str> =
-        given.find(|id| !PASSED.contains(id) && !USED.contains(id) && !CACHE_LIMITS.contains(id));
+    let unused = given.find(|id| !PASSED.contains(id) && !USED.contains(id) && !CACHE_LIMITS.contains(id));
     if let Some(name) = unused.or(matches.get_flag("read-only").then_some("read-only")) {
         return Err(format!("--{name} applies only to a mount"));
     }
-    let mut command: Command = Command::new(std::env::current_exe().map_err(|why| why.to_string())?);
+    let mut command = Command::new(std::env::current_exe().map_err(|why| why.to_string())?);
     command.arg0("lockstep").arg(daemon);
     for name in PASSED {
         command.args(
@@ -61,7 +60,7 @@ pub fn start(matches: &ArgMatches) -> Result<ExitCode, String> {
 
 fn detach(mut command: Command) -> io::Result<u32> {
     command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let (mut child, started): (Child, Instant) = (command.spawn()?, Instant::now());
+    let (mut child, started) = (command.spawn()?, Instant::now());
     while started.elapsed() < START_TIME {
         if let Some(status) = child.try_wait()? {
             return Err(io::Error::other(status.to_string()));

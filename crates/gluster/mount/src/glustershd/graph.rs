@@ -35,7 +35,7 @@ impl Graph {
     /// # Errors
     /// If a thread cannot be started.
     pub fn new(name: &str, key: &str) -> Result<Self, DaemonError> {
-        let connections: Arc<BrickConnections> = BrickConnections::new(key).map_err(DaemonError::Threads)?;
+        let connections = BrickConnections::new(key).map_err(DaemonError::Threads)?;
         let _ = connections.retry.set(RECONNECT_DELAY);
         let (current, refusal, is_closed) = Default::default();
         Ok(Self { name: name.to_owned(), connections, current, refusal, is_closed })
@@ -60,9 +60,9 @@ impl Graph {
     /// # Errors
     /// If it is unusable. The bricks are then disconnected, so that nothing is healed under outdated settings.
     pub fn apply(&self, text: &str) -> Result<(), DaemonError> {
-        let read: Result<Volfile, Findings> = Volfile::read(text, &Overrides::default());
+        let read = Volfile::read(text, &Overrides::default());
         *self.refusal.lock() = read.as_ref().err().cloned().unwrap_or_default();
-        let volfile: Volfile = read.inspect_err(|_| self.connections.disconnect_all_except(&[]))?;
+        let volfile = read.inspect_err(|_| self.connections.disconnect_all_except(&[]))?;
         let (volume, bricks) = volfile.build(&self.connections)?;
         *self.current.lock() = Some((volume, volfile.translators().to_vec()));
         self.connections.disconnect_all_except(if self.is_closed.load(SeqCst) { &[] } else { &bricks });

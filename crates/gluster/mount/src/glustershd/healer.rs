@@ -89,8 +89,8 @@ impl Healer {
     /// If its thread cannot be started.
     pub fn start(graph: Graph, server: Option<Uuid>) -> Result<Arc<Self>, DaemonError> {
         let (schedule, triggered, crawls) = Default::default();
-        let healer: Arc<Self> = Arc::new(Self { graph, server, schedule, triggered, crawls });
-        let running: Arc<Self> = Arc::clone(&healer);
+        let healer = Arc::new(Self { graph, server, schedule, triggered, crawls });
+        let running = Arc::clone(&healer);
         std::thread::Builder::new()
             .name("healer".into())
             .spawn(move || running.run())

@@ -45,7 +45,7 @@ impl Volumes {
     /// # Errors
     /// If the volfile is unusable.
     pub fn start_only(&self, name: &str, key: Option<&str>, text: &str) -> Result<(), DaemonError> {
-        let healer: Arc<Healer> = Healer::start(Graph::new(name, key.unwrap_or_default())?, self.server)?;
+        let healer = Healer::start(Graph::new(name, key.unwrap_or_default())?, self.server)?;
         healer.apply(text)?;
         key.map_or(Ok(()), |key| self.follow(&healer, key, text.to_owned()))?;
         healer.resume();
@@ -59,7 +59,7 @@ impl Volumes {
         let mut healers = self.healers.lock();
         healers.retain(|name, healer| {
             // Only closing its connections interrupts a crawl, so the healer is then replaced.
-            let stays: bool = wanted.get(name).is_some_and(|is_healed| *is_healed || healer.pause());
+            let stays = wanted.get(name).is_some_and(|is_healed| *is_healed || healer.pause());
             if !stays {
                 healer.end();
             }
@@ -67,8 +67,8 @@ impl Volumes {
         });
         for (name, is_healed) in wanted {
             if !healers.contains_key(name) {
-                let key: String = format!("shd/{name}");
-                let healer: Arc<Healer> = Healer::start(Graph::new(name, &key)?, self.server)?;
+                let key = format!("shd/{name}");
+                let healer = Healer::start(Graph::new(name, &key)?, self.server)?;
                 self.follow(&healer, &key, String::new()).inspect_err(|_| healer.end())?;
                 healers.insert(name.clone(), healer);
             }
@@ -103,14 +103,14 @@ impl Volumes {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         if operation == Brick::SvcAttach {
             let wanted = input.pairs.iter().map(|(name, value)| (text(name), value.as_number() == Some(1)));
-            let outcome: Result<(), DaemonError> = self.assign(&wanted.collect());
+            let outcome = self.assign(&wanted.collect());
             observe::refresh();
             return outcome.map(|()| Dict::default()).map_err(|why| {
                 tracing::error!("cannot take on a volume: {why}");
                 Errno::AGAIN
             });
         }
-        let name: String = text(input.text("volname").unwrap_or_default());
+        let name = text(input.text("volname").unwrap_or_default());
         let healer = self.all().into_iter().find(|healer| !self.is_shared || healer.graph().name() == name);
         healer.ok_or(Errno::NOENT)?.execute(input)
     }
@@ -119,9 +119,9 @@ impl Volumes {
 /// Applies each version of the volfile `key` that differs from the last, initially `text`, until the healer is dropped.
 fn follow(healer: &Weak<Healer>, (host, port): &(String, u16), key: &str, mut text: String) {
     let mut follow_connection = || -> std::io::Result<()> {
-        let mut glusterd: Glusterd = Glusterd::connect(host, *port, None)?;
+        let mut glusterd = Glusterd::connect(host, *port, None)?;
         loop {
-            let now: String = glusterd.volfile(key)?;
+            let now = glusterd.volfile(key)?;
             match healer.upgrade().map(|healer| (now != text).then(|| healer.apply(&now))) {
                 None => return Ok(()),
                 Some(None) => {}
@@ -132,7 +132,7 @@ fn follow(healer: &Weak<Healer>, (host, port): &(String, u16), key: &str, mut te
             glusterd.wait()?;
         }
     };
-    let mut reported: String = String::new();
+    let mut reported = String::new();
     while healer.strong_count() > 0 {
         if let Err(why) = follow_connection()
             && std::mem::replace(&mut reported, why.to_string()) != reported
@@ -150,7 +150,7 @@ impl Service for Volumes {
 
     fn call(&self, _: &Arc<Connection<()>>, call: &Call<'_>, mut from: Reader<'_>) -> Outcome {
         let (number, version, procedure) = call.procedure;
-        let operation: Brick = match Brick::of(procedure).filter(|_| (number, version) == program::BRICK) {
+        let operation = match Brick::of(procedure).filter(|_| (number, version) == program::BRICK) {
             Some(Brick::XlatorOp) => Brick::XlatorOp,
             Some(Brick::SvcAttach) if self.is_shared => Brick::SvcAttach,
             _ => return Outcome::Rejected(AcceptError::Procedure),

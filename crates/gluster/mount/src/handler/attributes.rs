@@ -98,7 +98,7 @@ impl Handler {
 
     /// The inode number that applications see, folded to 32 bits with `enable-ino32` (`GF_FUSE_SQUASH_INO`).
     pub(super) fn ino(&self, gfid: &Gfid) -> u64 {
-        let whole: u64 = inode_number(if self.nodes.is_root(gfid) { &gluster_format::ROOT } else { gfid });
+        let whole = inode_number(if self.nodes.is_root(gfid) { &gluster_format::ROOT } else { gfid });
         // readdir(3) skips an entry whose number is 0.
         if self.options.has_32_bit_inodes {
             ((whole ^ whole >> 32) & u64::from(u32::MAX)).max(1)
@@ -208,8 +208,7 @@ impl Handler {
     ) -> Outcome {
         volume.await_all_deferred().await;
         // The mount's root may be a subdirectory with a quota.
-        let directory: Arc<Inode> =
-            if inode.is_directory() { inode } else { self.inode(volume, ROOT_ID).await? };
+        let directory = if inode.is_directory() { inode } else { self.inode(volume, ROOT_ID).await? };
         let found = volume.statfs(caller, &directory).await.map_err(to_fuse_errno)?;
         Ok(Answer::Statfs(StatfsOut {
             blocks: found.blocks,

@@ -16,7 +16,7 @@ impl Closing {
     /// Runs `unlock`, which releases the locks of a closed file.
     pub async fn run(&self, node: u64, unlock: impl Future<Output = ()>) {
         let (sender, receiver): (oneshot::Sender<()>, oneshot::Receiver<()>) = oneshot::channel();
-        let ended: Shared<oneshot::Receiver<()>> = receiver.shared();
+        let ended = receiver.shared();
         self.0.lock().push((node, ended.clone()));
         unlock.await;
         self.0.lock().retain(|(_, other)| !other.ptr_eq(&ended));

@@ -10,9 +10,8 @@ use std::sync::Arc;
 use fuse::{Answer, Errno, Operation, Request};
 use futures_channel::oneshot;
 use futures_executor::block_on;
-use gluster_client::{FileSystem, Inode};
 use gluster_format::Gfid;
-use observe::{Subject, metric};
+use observe::metric;
 
 use super::xattrs::sized;
 use super::{Handler, Outcome, to_fuse_errno};
@@ -36,15 +35,14 @@ pub(super) fn is_command(request: &Request<'_>) -> bool {
 
 /// The file name in the value of `trusted.io-stats-dump`. Earlier versions of GlusterFS took a path.
 fn dump_name(value: &[u8]) -> Result<String, Errno> {
-    let text: &str =
+    let text =
         str::from_utf8(value).map_err(|_| Errno::INVAL)?.trim_end_matches('\0').trim_start_matches('/');
     if text.is_empty() || text.contains("../") { Err(Errno::INVAL) } else { Ok(text.replace('/', "-")) }
 }
 
 /// Migrates a file as another client would, because the mount's own leases would hide the steps from it.
 fn migrate(volfile: &str, gfid: Gfid, is_forced: bool) -> Result<Result<(), Errno>, DaemonError> {
-    let connections: Arc<BrickConnections> =
-        BrickConnections::new("rebalance").map_err(DaemonError::Threads)?;
+    let connections = BrickConnections::new("rebalance").map_err(DaemonError::Threads)?;
     let built = Volfile::read(volfile, &Overrides::default())?.build(&connections);
     let outcome =
         built.map(|(volume, _)| block_on(volume.migrate_file(gfid, is_forced)).map_err(to_fuse_errno));
@@ -60,8 +58,8 @@ impl Handler {
             }
             Operation::Setxattr { value, .. } => self.dump_statistics(&dump_name(value)?),
             Operation::Getxattr(args, _) => {
-                let volume: Arc<FileSystem> = Arc::clone(&*self.volume().await);
-                let inode: Arc<Inode> = self.inode(&volume, request.node).await?;
+                let volume = Arc::clone(&*self.volume().await);
+                let inode = self.inode(&volume, request.node).await?;
                 sized(volume.heal_fragments(&inode).await.map_err(to_fuse_errno)?.into_bytes(), args.size)
             }
             _ => Err(Errno::NOSYS),
@@ -72,14 +70,14 @@ impl Handler {
         if self.connections.subdirectory.get().is_some() {
             return Err(Errno::OPNOTSUPP);
         }
-        let gfid: Gfid = self.nodes.gfid(node).ok_or(Errno::STALE)?;
+        let gfid = self.nodes.gfid(node).ok_or(Errno::STALE)?;
         self.volume().await.await_all_deferred().await;
         // Each migration has threads and connections of its own.
         let _turn = self.migrating.lock().await;
         let (volfile, (sender, receiver)) = (self.introspection.volfile(), oneshot::channel());
         let thread = std::thread::Builder::new().name("migration".to_owned());
         thread.spawn(move || sender.send(migrate(&volfile, gfid, is_forced))).map_err(|_| Errno::AGAIN)?;
-        let outcome: Result<(), Errno> = receiver.await.map_err(|_| Errno::IO)?.unwrap_or_else(|why| {
+        let outcome = receiver.await.map_err(|_| Errno::IO)?.unwrap_or_else(|why| {
             tracing::error!("cannot migrate a file: {why}");
             Err(Errno::IO)
         });
@@ -87,16 +85,16 @@ impl Handler {
     }
 
     fn dump_statistics(&self, name: &str) -> Outcome {
-        let counters: Subject = self.traffic.subject("".as_ref(), "", "");
+        let counters = self.traffic.subject("".as_ref(), "", "");
         let total = |metric| counters.total(metric).unwrap_or_default();
-        let text: String = format!(
+        let text = format!(
             "=== Cumulative stats ===\n      Duration : {} secs\n     BytesRead : {}\n  BytesWritten : {}\n      Requests : {}\n",
             self.introspection.age().as_secs(),
             total(&metric::FILESYSTEM_READ_BYTES),
             total(&metric::FILESYSTEM_WRITTEN_BYTES),
             self.traffic.requests()
         );
-        let file: String = format!("{name}.{}", self.introspection.top_name().replace('/', "-"));
+        let file = format!("{name}.{}", self.introspection.top_name().replace('/', "-"));
         let written = statedump::create(&file).and_then(|mut file| file.write_all(text.as_bytes()));
         written.map(|()| Answer::Done).map_err(|why| Errno::from_io_error(&why).unwrap_or(Errno::IO))
     }

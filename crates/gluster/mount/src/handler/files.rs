@@ -122,14 +122,14 @@ impl Handler {
                 let is_cut_off = write.write_flags & WRITE_CACHE != 0
                     && !bytes.len().is_multiple_of(rustix::param::page_size());
                 // The request has the flags that fcntl(2) and pwritev2(2) have added.
-                let written: Result<Iatt, gluster_client::Errno> = if is_cut_off && file.handle.is_direct() {
+                let written = if is_cut_off && file.handle.is_direct() {
                     Box::pin(file.volume.write_unaligned(caller, &file.handle, write.offset, bytes)).await
                 } else if write.flags & (libc::O_DIRECT | libc::O_DSYNC) as u32 == 0 {
                     file.volume.write_buffered(caller, &file.handle, write.offset, bytes).await
                 } else {
                     file.volume.write(caller, &file.handle, write.offset, bytes).await
                 };
-                let found: Iatt = written.map_err(to_fuse_errno)?;
+                let found = written.map_err(to_fuse_errno)?;
                 if write.write_flags & WRITE_KILL_SUIDGID != 0 {
                     let mode = found.mode;
                     if self.drop_privileges(caller, &file.volume, &file.handle.inode, found).await?.mode

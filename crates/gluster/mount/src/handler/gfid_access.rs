@@ -7,8 +7,6 @@ use std::time::Duration;
 
 use fuse::abi::{Attr, AttrOut, EntryOut, ROOT_ID};
 use fuse::{Answer, Errno, Operation, Request};
-use gluster_client::{FileSystem, Inode};
-use gluster_format::iatt::Iatt;
 use uuid::Uuid;
 
 use super::{Handler, Outcome, to_fuse_errno};
@@ -50,8 +48,8 @@ impl Handler {
                 Ok(Answer::Attr(AttrOut::new(root_link(), Duration::ZERO)))
             }
             Operation::Getxattr(..) if request.node == root_link().ino => {
-                let volume: Arc<FileSystem> = Arc::clone(&*self.volume().await);
-                let root: Arc<Inode> = self.inode(&volume, ROOT_ID).await?;
+                let volume = Arc::clone(&*self.volume().await);
+                let root = self.inode(&volume, ROOT_ID).await?;
                 self.xattr(&self.caller(request), &volume, &root, request.operation).await
             }
             Operation::Getattr(_) => Ok(Answer::Attr(AttrOut::new(attr(), Duration::ZERO))),
@@ -62,18 +60,18 @@ impl Handler {
     }
 
     async fn look_up_gfid(&self, request: &Request<'_>, name: &OsStr) -> Outcome {
-        let gfid: Uuid = Uuid::try_parse_ascii(name.as_bytes()).map_err(|_| Errno::NOENT)?;
-        let volume: Arc<FileSystem> = Arc::clone(&*self.volume().await);
+        let gfid = Uuid::try_parse_ascii(name.as_bytes()).map_err(|_| Errno::NOENT)?;
+        let volume = Arc::clone(&*self.volume().await);
         volume.await_all_deferred().await;
         let absent = |errno| match to_fuse_errno(errno) {
             Errno::STALE => Errno::NOENT,
             errno => errno,
         };
-        let inode: Arc<Inode> = volume.resolve(gfid.into_bytes()).await.map_err(absent)?;
+        let inode = volume.resolve(gfid.into_bytes()).await.map_err(absent)?;
         if self.nodes.find(&inode.gfid) == Some(ROOT_ID) {
             return Ok(Answer::Entry(EntryOut::found(root_link(), 0, Duration::ZERO)));
         }
-        let found: Iatt = volume.attributes(&self.caller(request), &inode).await.map_err(absent)?;
+        let found = volume.attributes(&self.caller(request), &inode).await.map_err(absent)?;
         Ok(Answer::Entry(self.entry(inode, &found)))
     }
 }

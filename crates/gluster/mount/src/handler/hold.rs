@@ -25,7 +25,7 @@ impl Handler {
     /// Records the current volfile's unsupported settings. I/O on the mount is refused while any of them is
     /// unsafe to ignore.
     pub fn set_findings(&self, findings: Findings) {
-        let holds: bool = findings.objection().is_some();
+        let holds = findings.objection().is_some();
         *self.hold.findings.lock() = findings;
         if self.hold.is_held.swap(holds, AcqRel) != holds {
             self.kernel.invalidate_all_inodes();

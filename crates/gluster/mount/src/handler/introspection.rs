@@ -31,7 +31,7 @@ pub(super) struct Introspection {
 
 impl Introspection {
     pub fn new(request: &MountRequest) -> Self {
-        let mount_point: String = request.directory.display().to_string();
+        let mount_point = request.directory.display().to_string();
         Self { mount_point, log_level: request.log_level, started: Instant::now(), graphs: Mutex::default() }
     }
 
@@ -84,23 +84,23 @@ impl Handler {
 
     /// The sections of a statedump.
     pub fn dumped_states(&self) -> Vec<TranslatorState> {
-        let mut states: Vec<TranslatorState> = self.translator_states();
+        let mut states = self.translator_states();
         states.extend([self.fuse_state(), self.inode_table_state()]);
-        let blocked: Vec<BlockedRequest> = self.waiters.lock().blocked();
+        let blocked = self.waiters.lock().blocked();
         states.extend(blocked.iter().zip(1..).flat_map(|(request, number)| self.call_stack(request, number)));
         states
     }
 
     /// A snapshot of `.meta`.
     pub(super) fn meta_tree(&self) -> Tree {
-        let states: Vec<TranslatorState> = self.translator_states();
-        let mut tree: Tree = Tree::new(self.introspection.graphs.lock().make_contiguous(), &states);
+        let states = self.translator_states();
+        let mut tree = Tree::new(self.introspection.graphs.lock().make_contiguous(), &states);
         tree.add_root(&self.introspection.mount_point, &self.fuse_state());
         tree.add_file("logging/loglevel", &self.introspection.log_level_number().to_string());
         // The supervisor has the arguments that the user gave.
-        let words: Vec<u8> = std::fs::read(format!("/proc/{}/cmdline", std::os::unix::process::parent_id()))
+        let words = std::fs::read(format!("/proc/{}/cmdline", std::os::unix::process::parent_id()))
             .unwrap_or_default();
-        let line: String = String::from_utf8_lossy(&words).trim_end_matches('\0').replace('\0', " ");
+        let line = String::from_utf8_lossy(&words).trim_end_matches('\0').replace('\0', " ");
         tree.add_file("cmdline", &format!("{:#}", json!({ "Cmdlinestr": line })));
         let frame = |request: &BlockedRequest| json!({ "Unique": request.number, "Type": "LK", "UID": request.uid, "Creation_time": request.since.to_string() });
         let stacks: Vec<Value> = self.waiters.lock().blocked().iter().map(frame).collect();
@@ -113,13 +113,13 @@ impl Handler {
             return Vec::new();
         };
         let translators: &[Translator] = graphs.back().map_or(&[], |(_, translators)| translators);
-        let mut states: Vec<TranslatorState> = statedump::states(translators, &volume, &self.connections);
+        let mut states = statedump::states(translators, &volume, &self.connections);
         states.extend(self.current.try_read().and_then(|top| top.sharding_state()));
         states
     }
 
     fn fuse_state(&self) -> TranslatorState {
-        let mut state: TranslatorState = TranslatorState::new("xlator.mount.fuse", "priv");
+        let mut state = TranslatorState::new("xlator.mount.fuse", "priv");
         state.add("mount_point", &self.introspection.mount_point);
         state.add("direct_io_mode", u8::from(self.options.direct_io));
         state.add("entry_timeout", format!("{:.6}", self.options.entry_timeout.as_secs_f64()));
@@ -133,8 +133,8 @@ impl Handler {
     fn inode_table_state(&self) -> TranslatorState {
         let in_use: BTreeSet<u64> =
             [vec![ROOT_ID], self.files.nodes(), self.directories.nodes()].concat().into_iter().collect();
-        let internal: usize = self.current.try_read().map_or(0, |top| top.internal_inodes());
-        let mut state: TranslatorState = TranslatorState::new("xlator.mount.fuse", "itable");
+        let internal = self.current.try_read().map_or(0, |top| top.internal_inodes());
+        let mut state = TranslatorState::new("xlator.mount.fuse", "itable");
         state.add("xlator.mount.fuse.itable.lru_limit", self.options.inodes_max);
         state.add("xlator.mount.fuse.itable.active_size", in_use.len() + internal);
         state.add("xlator.mount.fuse.itable.lru_size", self.nodes.count().saturating_sub(in_use.len()));
@@ -143,14 +143,14 @@ impl Handler {
 
     /// A blocked request as a stack of one frame.
     fn call_stack(&self, request: &BlockedRequest, number: u64) -> [TranslatorState; 2] {
-        let time: String = statedump::time_text(request.since);
-        let mut stack: TranslatorState = TranslatorState::new("global.callpool.stack", &number.to_string());
+        let time = statedump::time_text(request.since);
+        let mut stack = TranslatorState::new("global.callpool.stack", &number.to_string());
         stack.add("callstack-creation-time", &time);
         stack.add("uid", request.uid);
         stack.add("pid", request.pid);
         stack.add("unique", request.number);
         stack.add("op", "LK");
-        let mut frame: TranslatorState = TranslatorState::new(&stack.section, "frame.1");
+        let mut frame = TranslatorState::new(&stack.section, "frame.1");
         frame.add("frame-creation-time", &time);
         frame.add("translator", "fuse");
         frame.add("gfid", Uuid::from_bytes(self.nodes.gfid(request.node).unwrap_or_default()));

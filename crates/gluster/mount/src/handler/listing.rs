@@ -26,7 +26,7 @@ type Plus<'a> = (&'a PendingReply, u64, &'a Inode);
 
 impl Handler {
     pub(super) fn open_directory(&self, volume: &FileSystem, inode: Arc<Inode>) -> Result<DirStream, Errno> {
-        let stream: DirStream = volume.open_dir(inode).map_err(to_fuse_errno)?;
+        let stream = volume.open_dir(inode).map_err(to_fuse_errno)?;
         Ok(if self.options.lists_attributes { stream } else { stream.names_only() })
     }
 
@@ -132,9 +132,8 @@ impl Handler {
                 None => EntryOut::default(),
             };
             // A file that was put on a brick has no gfid until its first lookup, and readdir(3) skips inode 0.
-            let ino: u64 =
-                Some(self.ino(&named.attributes.gfid)).filter(|ino| *ino != 0).unwrap_or(UNKNOWN_INO);
-            let next_offset: u64 = DOTS.len() as u64 + position + 1;
+            let ino = Some(self.ino(&named.attributes.gfid)).filter(|ino| *ino != 0).unwrap_or(UNKNOWN_INO);
+            let next_offset = DOTS.len() as u64 + position + 1;
             has_room = push(
                 &Entry { ino, next_offset, kind: named.kind, name: OsStr::from_bytes(&named.name) },
                 &known,

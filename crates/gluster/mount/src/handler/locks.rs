@@ -205,9 +205,8 @@ impl Handler {
             let unlock = LkIn { lk: FileLock { kind: libc::F_UNLCK as u32, ..args.lk }, ..*args };
             self.lock(&caller, node, &unlock, LockCommand::Set).await?;
         }
-        let (number, since): (u64, Timestamp) = (unique.number(), Timestamp::now());
-        let blocked: BlockedRequest =
-            BlockedRequest { number, node, uid: caller.uid, pid: caller.pid, since };
+        let (number, since) = (unique.number(), Timestamp::now());
+        let blocked = BlockedRequest { number, node, uid: caller.uid, pid: caller.pid, since };
         let interrupt = self.waiters.lock().add(blocked);
         file.volume.wait_for_lock(&caller, &file.handle, &range, interrupt).await.map_err(to_fuse_errno)?;
         if !Arc::ptr_eq(&file, &self.file(args.fh).await?) {

@@ -12,7 +12,7 @@ use crate::meta::{self, Content, Tree};
 impl Handler {
     /// Answers a request whose node is in [`meta::NODES`].
     pub(super) fn answer_meta(&self, request: &Request<'_>) -> Outcome {
-        let tree: Tree = self.meta_tree();
+        let tree = self.meta_tree();
         match (request.operation, tree.content(request.node)) {
             (Operation::Release(_) | Operation::Releasedir(_) | Operation::Flush(_), _) => Ok(Answer::Done),
             (_, None) => Err(Errno::NOENT),
@@ -47,7 +47,7 @@ impl Handler {
 /// The answer to a lookup of `.meta` in the root. It replaces only a failure, so that a real file of that name
 /// stays accessible.
 pub(super) fn meta_directory(request: &Request<'_>) -> Option<Answer> {
-    let is_meant: bool =
+    let is_meant =
         request.node == ROOT_ID && matches!(request.operation, Operation::Lookup(name) if name == meta::NAME);
     is_meant.then(|| entry(meta::node(meta::NAME), &Content::Directory))
 }
@@ -57,7 +57,7 @@ fn entry(node: u64, content: &Content) -> Answer {
 }
 
 fn attr(node: u64, content: &Content) -> Attr {
-    let (mode, size): (u32, usize) = match content {
+    let (mode, size) = match content {
         Content::Directory => (libc::S_IFDIR | 0o555, 0),
         Content::File(text) => (libc::S_IFREG | 0o444, text.len()),
         Content::Link(target) => (libc::S_IFLNK | 0o777, target.len()),
@@ -66,11 +66,10 @@ fn attr(node: u64, content: &Content) -> Attr {
 }
 
 fn list(tree: &Tree, directory: u64, read: &ReadIn, is_plus: bool) -> Answer {
-    let mut out: Directory = Directory::new(read.size);
+    let mut out = Directory::new(read.size);
     for ((name, ino, content), next_offset) in tree.entries(directory).zip(1..).skip(read.offset as usize) {
         // A `DT_*` value is the file type of the mode.
-        let entry: Entry<'_> =
-            Entry { ino, next_offset, kind: attr(ino, content).mode >> 12, name: OsStr::new(name) };
+        let entry = Entry { ino, next_offset, kind: attr(ino, content).mode >> 12, name: OsStr::new(name) };
         if !(if is_plus { out.push_plus(&EntryOut::default(), &entry) } else { out.push(&entry) }) {
             break;
         }

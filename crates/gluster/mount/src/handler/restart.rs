@@ -41,7 +41,7 @@ impl Handler {
     /// and reopens the files. Runs before any request is served.
     pub async fn take_over(&self, inherited: Vec<Box<dyn Buffer>>) {
         self.kernel.invalidate_all_inodes();
-        let failures: Vec<Arc<WriteFailure>> = self.volume().await.replay(inherited).await;
+        let failures = self.volume().await.replay(inherited).await;
         *self.reclaiming.lock().await = failures;
         self.connections.end_reclaim();
         for fh in self.files.handles() {

@@ -22,7 +22,7 @@ pub(super) struct Shrinking(Mutex<Option<Instant>>);
 impl Shrinking {
     /// Whether to repeat a request that has failed with ENOTCONN. `is_lost` describes the current graph.
     fn allows_retry(&self, is_lost: bool, now: Instant) -> bool {
-        let since: &mut Option<Instant> = &mut self.0.lock();
+        let since = &mut self.0.lock();
         if is_lost {
             since.get_or_insert(now);
         }
@@ -65,7 +65,7 @@ impl Handler {
 
     /// Pauses and returns true if a request that has failed with ENOTCONN may succeed in the next graph.
     pub(super) async fn pause_for_retry(&self, request: &Request<'_>, admission: &mut Admission<'_>) -> bool {
-        let is_lost: bool = self.volume().await.has_lost_decommissioned();
+        let is_lost = self.volume().await.has_lost_decommissioned();
         is_idempotent(&request.operation)
             && self.shrinking.allows_retry(is_lost, Instant::now())
             && admission.suspend_during(self.connections.sleep(RETRY_PAUSE)).await.is_ok()

@@ -43,9 +43,8 @@ impl StatRetries {
 
     fn failed(&mut self, thread: u32, node: u64) -> Option<Attr> {
         self.0.retain(|retry| retry.failed_at.elapsed() < RETRY_WINDOW);
-        let earlier: Option<Retry> =
-            self.0.iter().position(|retry| retry.thread == thread).and_then(|at| self.0.remove(at));
-        let found: Option<EntryOut> = earlier.and_then(|it| it.found).filter(|entry| entry.nodeid == node);
+        let earlier = self.0.iter().position(|retry| retry.thread == thread).and_then(|at| self.0.remove(at));
+        let found = earlier.and_then(|it| it.found).filter(|entry| entry.nodeid == node);
         // The kernel reports 0 for every thread of another PID namespace.
         if found.is_none() && thread != 0 {
             self.0.push_front(Retry { thread, failed_at: Instant::now(), found: None });

@@ -28,7 +28,7 @@ impl PageSources {
     /// be tracked.
     pub fn add(&mut self, node: u64, inodes: &[Gfid], since: LogicalTime) -> bool {
         let new = || Sources { inodes: FxHashMap::default(), checked_at: Instant::now() };
-        let sources: &mut Sources = self.0.entry(node).or_insert_with(new);
+        let sources = self.0.entry(node).or_insert_with(new);
         for inode in inodes {
             sources.inodes.entry(*inode).or_insert(since);
         }

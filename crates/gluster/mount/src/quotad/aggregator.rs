@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_executor::block_on;
-use gluster_client::{DirectoryQuota, Errno, Volume};
+use gluster_client::Errno;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::Done;
 use gluster_format::program::DUMP;
@@ -29,11 +29,11 @@ fn reply_with<'a>(value: &impl Xdr<'a>) -> Outcome {
 
 impl Aggregator {
     fn lookup(&self, request: &AggregatorLookup<'_>) -> Result<AggregatorReply<'static>, Errno> {
-        let wanted: Dict<'_> = Dict::deserialize(&request.xdata).map_err(|_| Errno::INVAL)?;
-        let name: Option<&str> = wanted.text(VOLUME_KEY).and_then(|name| str::from_utf8(name).ok());
+        let wanted = Dict::deserialize(&request.xdata).map_err(|_| Errno::INVAL)?;
+        let name = wanted.text(VOLUME_KEY).and_then(|name| str::from_utf8(name).ok());
         // The volume may be in a volfile that is still being loaded, and bricks retry after ENOTCONN.
-        let volume: Arc<Volume> = self.0.get(name.ok_or(Errno::INVAL)?).ok_or(Errno::NOTCONN)?;
-        let found: DirectoryQuota = block_on(volume.directory_quota(request.gfid))?;
+        let volume = self.0.get(name.ok_or(Errno::INVAL)?).ok_or(Errno::NOTCONN)?;
+        let found = block_on(volume.directory_quota(request.gfid))?;
         // A brick fails the operation if the size is missing, so a directory that is not counted yet is empty.
         let value = |name: &str| match name {
             SIZE => Some(found.usage.unwrap_or_default().encode(true)),

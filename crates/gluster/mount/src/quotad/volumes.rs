@@ -25,7 +25,7 @@ pub struct Volumes(Mutex<HashMap<String, Client>>);
 /// Splits the daemon's volfile into a name and a client volfile for each volume. The last translator lists the
 /// volumes, and each volume's translators end with the one that has its name.
 fn split(text: &str) -> Result<Vec<(String, String)>, Findings> {
-    let translators: Vec<Translator> = volfile::parse(text).map_err(Unsupported::from)?;
+    let translators = volfile::parse(text).map_err(Unsupported::from)?;
     let Some((top, below)) = translators.split_last().filter(|(top, _)| top.kind == "features/quotad") else {
         return Err(Findings::refusal("the volfile", "its last translator is not features/quotad"));
     };
@@ -59,8 +59,7 @@ impl Volumes {
     }
 
     fn load_volume(&self, name: &str, text: &str) -> Result<(), DaemonError> {
-        let known: Option<Arc<BrickConnections>> =
-            self.0.lock().get(name).map(|(_, known)| Arc::clone(known));
+        let known = self.0.lock().get(name).map(|(_, known)| Arc::clone(known));
         let connections =
             known.map_or_else(|| BrickConnections::new(name), Ok).map_err(DaemonError::Threads)?;
         let _ = connections.retry.set(RECONNECT_DELAY);
@@ -83,9 +82,9 @@ mod tests {
                  volume {name} type cluster/distribute subvolumes {name}-client-0 end-volume\n"
             )
         };
-        let text: String =
+        let text =
             volume("b") + &volume("a") + "volume quotad type features/quotad subvolumes a b end-volume";
-        let parts: Vec<(String, String)> = split(&text).unwrap();
+        let parts = split(&text).unwrap();
         assert_eq!(parts.iter().map(|part| &*part.0).collect::<Vec<&str>>(), ["b", "a"]);
         assert_eq!(volfile::parse(&parts[1].1).unwrap(), volfile::parse(&volume("a")).unwrap());
         assert!(split(&volume("a")).is_err());

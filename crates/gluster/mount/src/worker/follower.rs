@@ -118,8 +118,8 @@ impl Follower for VolfileFollower {
     /// Switches the mount to the volfile `text`. If this client cannot serve that volfile, the mount refuses
     /// I/O until a supported one arrives.
     fn apply(&self, text: &str) -> Result<(), Findings> {
-        let findings: Findings = self.switch(text).unwrap_or_else(|refusal| refusal);
-        let is_refused: bool = findings.objection().is_some();
+        let findings = self.switch(text).unwrap_or_else(|refusal| refusal);
+        let is_refused = findings.objection().is_some();
         if let Err(why) = self.store.save_held_volfile(is_refused.then_some(text)) {
             tracing::warn!(%why, "cannot store the new volfile with the supervisor; a restarted daemon would use the old one");
         }

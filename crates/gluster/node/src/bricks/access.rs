@@ -51,7 +51,7 @@ impl Access {
             };
             self.logins.iter().any(knows)
         };
-        let login: Option<(&[u8], &[u8])> = self.login(handshake);
+        let login = self.login(handshake);
         login.is_none_or(is_known) && self.admits_from(origin, login.is_some(), subdirectory(handshake))
     }
 
@@ -64,7 +64,7 @@ impl Access {
     /// Whether a client may mount `directory`. With TLS it must be on the list of names, if there is one, and then
     /// need not be in `allow`. The address of a client that has logged in does not matter.
     pub fn admits_from(&self, origin: &Origin, has_logged_in: bool, directory: &[u8]) -> bool {
-        let is_named: Option<bool> = self.lists_name(origin);
+        let is_named = self.lists_name(origin);
         if is_named == Some(false) || has_logged_in {
             return is_named != Some(false);
         }
@@ -73,7 +73,7 @@ impl Access {
         {
             return false;
         }
-        let address: Option<IpAddr> = origin.address.map(|peer| peer.ip().to_canonical());
+        let address = origin.address.map(|peer| peer.ip().to_canonical());
         let is_in = |entries: &[String]| {
             is_listed(entries.iter().flat_map(|entry| patterns(entry, directory)), address)
         };
@@ -161,12 +161,12 @@ fn is_listed<'a>(mut patterns: impl Iterator<Item = &'a str>, address: Option<Ip
     let mut is_negated = false;
     patterns.any(|pattern| {
         is_negated |= pattern.starts_with('!');
-        let pattern: &str = pattern.strip_prefix('!').unwrap_or(pattern);
+        let pattern = pattern.strip_prefix('!').unwrap_or(pattern);
         if pattern.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c)) {
             let found = (pattern, 0).to_socket_addrs();
             return found.is_ok_and(|mut found| found.any(|host| Some(host.ip().to_canonical()) == address));
         }
-        let fits: bool = match pattern.parse::<IpNet>() {
+        let fits = match pattern.parse::<IpNet>() {
             Ok(network) => address.is_some_and(|address| network.contains(&address)),
             Err(_) => conf::include::name_matches(&pattern.chars().collect::<Vec<char>>(), &text),
         };

@@ -84,7 +84,7 @@ impl BrickService {
             (None, _) => Err(BrickOpError::UnknownBrick),
             (Some(number), Brick::Terminate) => {
                 self.detach(number);
-                let left: i64 = self.bricks.served().count() as i64;
+                let left = self.bricks.served().count() as i64;
                 Ok(Dict::from_iter([(&b"bricks-left"[..], Value::Int(left))]))
             }
             (Some(number), _) => match (input.number("cmd"), self.bricks[number].brick()) {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use gluster_brick::{Brick, Client, PendingReply};
+use gluster_brick::{Brick, Client};
 use gluster_format::lease::RECALL_TIMEOUT;
 use gluster_format::write_delegation::GRACE_MIN;
 use gluster_format::{Gfid, ping_timeout};
@@ -52,7 +52,7 @@ impl BrickService {
         mount: u64,
         wanted: &[Gfid],
     ) -> Vec<Gfid> {
-        let begun: Instant = Instant::now();
+        let begun = Instant::now();
         while !wanted.is_empty()
             && begun.elapsed() < PREDECESSOR_TIMEOUT
             && let Some(previous) = brick.writing_client(mount)
@@ -65,8 +65,7 @@ impl BrickService {
                 .inspect(|it| it.close());
             std::thread::sleep(Duration::from_millis(2));
         }
-        let (reclaimed, unblocked): (Vec<Gfid>, Vec<PendingReply>) =
-            brick.attach_mount(client, mount, wanted);
+        let (reclaimed, unblocked) = brick.attach_mount(client, mount, wanted);
         self.send_unblocked(unblocked);
         reclaimed
     }

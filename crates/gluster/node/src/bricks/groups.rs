@@ -37,7 +37,7 @@ impl GroupCache {
             return groups.clone();
         }
         // Look up without holding the lock: a directory service can take seconds.
-        let groups: Vec<u32> = look_up(uid, gid).unwrap_or_default();
+        let groups = look_up(uid, gid).unwrap_or_default();
         let mut cache = cache();
         if cache.len() >= USERS_MAX {
             cache.clear();
@@ -49,7 +49,7 @@ impl GroupCache {
 
 fn look_up(uid: u32, gid: u32) -> Option<Vec<u32>> {
     let mut entry = MaybeUninit::<libc::passwd>::uninit();
-    let mut strings: Vec<libc::c_char> = vec![0; ENTRY_BYTES_MAX];
+    let mut strings = vec![0; ENTRY_BYTES_MAX];
     let mut found: *mut libc::passwd = std::ptr::null_mut();
     // SAFETY: all pointers are to live, writable memory, and `strings` has the length that is passed.
     unsafe { libc::getpwuid_r(uid, entry.as_mut_ptr(), strings.as_mut_ptr(), strings.len(), &raw mut found) };

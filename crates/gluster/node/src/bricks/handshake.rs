@@ -1,17 +1,13 @@
 //! SETVOLUME, the handshake in which a client selects a brick and authenticates.
 
-use std::sync::Arc;
-
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{MOUNT_ID_KEY, SetVolume, SetVolumeReply};
 use gluster_format::{Gfid, Malformed, lease, ping_timeout, write_delegation};
 use rustix::io::Errno;
-use uuid::Uuid;
 
 use gluster_rpc::{Connection, LogLimit};
 
 use super::access::Origin;
-use super::volfile::AccessPolicy;
 use super::{Binding, BrickService, Session, access, encode, grace};
 
 /// Why a client is not admitted. Clients log these texts, which start as upstream's do.
@@ -62,11 +58,11 @@ impl BrickService {
                         .text(ping_timeout::OPTION)
                         .and_then(|it| str::from_utf8(it).ok()?.parse().ok());
                     grace::set_ping_timeout(connection, &binding.brick, seconds.unwrap_or_default());
-                    let wanted: Vec<Gfid> =
+                    let wanted =
                         if binding.has_leases { write_delegation::reclaims(&handshake) } else { Vec::new() };
                     reclaimed = self.reclaim_writes(&binding.brick, &session.client, mount as u64, &wanted);
                 }
-                let id: Uuid = self.bricks[binding.number].export.volume_id;
+                let id = self.bricks[binding.number].export.volume_id;
                 let id = (!id.is_nil()).then(|| ("volume-id", Value::text(id.to_string())));
                 let agreed = binding.has_leases.then_some((lease::FEATURE_KEY, Value::Int(lease::REVISION)));
                 let _ = session.binding.set(binding);
@@ -127,7 +123,7 @@ impl BrickService {
         {
             return Err(SetVolumeError::OtherVolume);
         }
-        let (policy, origin): (Arc<AccessPolicy>, Origin) = (served.access_policy(), Origin::of(connection));
+        let (policy, origin) = (served.access_policy(), Origin::of(connection));
         // The connection may have been accepted before `server.ssl` was turned on.
         if policy.tls.is_some() && connection.is_in_clear() {
             return Err(SetVolumeError::Denied);

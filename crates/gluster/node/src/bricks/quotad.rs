@@ -39,7 +39,7 @@ impl Quotad {
     pub fn report(&mut self, volume: &str, gfid: &Gfid) -> Result<QuotaReport, Errno> {
         let started = Instant::now();
         loop {
-            let error: io::Error = match self.lookup(volume, gfid) {
+            let error = match self.lookup(volume, gfid) {
                 Ok(Err(Errno::NOTCONN)) => io::Error::other("it cannot reach the bricks"),
                 Ok(answer) => {
                     self.is_down = false;
@@ -62,8 +62,7 @@ impl Quotad {
 
     /// Makes one call. The connection is kept only if the call was answered.
     fn lookup(&mut self, volume: &str, gfid: &Gfid) -> io::Result<Result<QuotaReport, Errno>> {
-        let mut stream: UnixStream =
-            self.stream.take().map_or_else(|| UnixStream::connect(&self.socket), Ok)?;
+        let mut stream = self.stream.take().map_or_else(|| UnixStream::connect(&self.socket), Ok)?;
         stream.set_read_timeout(Some(OUTAGE_MAX))?;
         stream.set_write_timeout(Some(OUTAGE_MAX))?;
         let xdata = Dict::from_iter([
@@ -74,19 +73,19 @@ impl Quotad {
         let request = AggregatorLookup { gfid: *gfid, xdata: xdata.serialize().into(), ..Default::default() };
         self.xid = self.xid.wrapping_add(1);
         let procedure = (quota::AGGREGATOR.0, quota::AGGREGATOR.1, quota::AGGREGATOR_LOOKUP);
-        let results: Vec<u8> = client::call(&mut stream, self.xid, procedure, &encode(&request))?;
+        let results = client::call(&mut stream, self.xid, procedure, &encode(&request))?;
         let reply = AggregatorReply::read(&mut Reader::new(&results)).map_err(protocol_error)?;
         self.stream = Some(stream);
         if reply.result < 0 {
-            let is_errno: bool = (1..4096).contains(&reply.errno);
+            let is_errno = (1..4096).contains(&reply.errno);
             return Ok(Err(if is_errno { Errno::from_raw_os_error(reply.errno) } else { Errno::IO }));
         }
         if reply.xdata.is_empty() {
             return Ok(Ok(QuotaReport::default()));
         }
-        let xdata: Dict<'_> = Dict::deserialize(&reply.xdata).map_err(protocol_error)?;
+        let xdata = Dict::deserialize(&reply.xdata).map_err(protocol_error)?;
         // A directory has no size until the crawl reaches it.
-        let size: Option<&[u8]> = xdata.get(quota::SIZE).and_then(Value::as_bytes);
+        let size = xdata.get(quota::SIZE).and_then(Value::as_bytes);
         let usage = size.map_or(Ok(Usage::default()), Usage::decode).map_err(protocol_error)?;
         let parents = xdata.get(quota::PARENTS).and_then(Value::as_bytes).map(quota::decode_parents);
         Ok(Ok(QuotaReport { usage, parents: parents.unwrap_or_default() }))

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_brick::Brick;
-use gluster_rpc::{Connection, Server};
+use gluster_rpc::Server;
 use observe::text::count;
 use observe::{Kind, Program, Registration, Subject, condition, metric};
 
-use super::{BrickService, BrickSlot, Session};
+use super::{BrickService, BrickSlot};
 
 /// How often bricks are sampled, which bounds the delay of events for pending heals and low space.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -35,16 +35,16 @@ impl BrickService {
     }
 
     fn describe_brick(&self, number: usize, brick: &Brick, host: &str) -> Subject {
-        let name: String = format!("{host}:{}", brick.root_path().display());
-        let clients: Vec<Arc<Connection<Session>>> = self.connections_to(number);
-        let mut subject: Subject = describe(brick, &name, clients.len());
+        let name = format!("{host}:{}", brick.root_path().display());
+        let clients = self.connections_to(number);
+        let mut subject = describe(brick, &name, clients.len());
         if let Some(tls) = &self.bricks[number].export.access_policy().tls {
             tls.raise(&mut subject, &name);
-            let in_clear: usize = clients.iter().filter(|client| client.is_in_clear()).count();
+            let in_clear = clients.iter().filter(|client| client.is_in_clear()).count();
             if in_clear > 0 {
                 tls::node::set_link(&mut subject, "earlier-clients", false);
-                let clients: String = count(in_clear as u64, "client");
-                let reason: String = format!(
+                let clients = count(in_clear as u64, "client");
+                let reason = format!(
                     "the brick {name} has {clients} in clear text, from before server.ssl was turned on"
                 );
                 subject.raise_for(&condition::TLS_NOT_APPLIED, &name, reason);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use gluster_brick::{Brick, BrickConfig};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustix::fs::FlockOperation;
 use uuid::Uuid;
 
@@ -45,7 +45,7 @@ impl Loader {
             .with_context(|| volfile.display().to_string())?;
         check(&export)?;
         tracing::info!("brick {} of volume {}", export.name, options.volume);
-        let brick: Brick = Brick::open(BrickConfig { server: self.server, ..options }, policy)?;
+        let brick = Brick::open(BrickConfig { server: self.server, ..options }, policy)?;
         Ok(BrickSlot { volfile: Some(volfile.to_owned()), ..BrickSlot::new(export, brick) })
     }
 }
@@ -81,7 +81,7 @@ impl BrickSlot {
         // The file is new and private, so that no other user can hold its lock.
         let _ = fs::remove_file(path);
         let write = || -> std::io::Result<File> {
-            let mut file: File = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+            let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
             rustix::fs::flock(&file, FlockOperation::LockExclusive)?;
             file.write_all(format!("{}\n", std::process::id()).as_bytes()).map(|()| file)
         };
@@ -154,11 +154,11 @@ impl BrickService {
             })
         };
         // Opening a brick can hang on its disk, which must not keep the others from leaving.
-        let slot: BrickSlot = loader.open(volfile, check)?;
+        let slot = loader.open(volfile, check)?;
         let _changing = self.bricks.changing.lock();
         check(&slot.export)?;
         pid_file.map_or(Ok(()), |path| slot.claim(path))?;
-        let number: usize = self.bricks.iter().count();
+        let number = self.bricks.iter().count();
         let _ = self.bricks.slots[number].set(Box::new(slot));
         if let Some(server) = self.server.get().and_then(Weak::upgrade) {
             Self::start_brick_monitors(&server, number);
@@ -170,7 +170,7 @@ impl BrickService {
     /// brick, the RPC server shuts down.
     pub(super) fn detach(&self, number: usize) {
         let _changing = self.bricks.changing.lock();
-        let slot: &BrickSlot = &self.bricks[number];
+        let slot = &self.bricks[number];
         let Some(brick) = slot.brick.lock().take().as_ref().map(Arc::downgrade) else { return };
         tracing::info!("brick {} is detached", slot.export.name);
         let Some(server) = self.server.get().and_then(Weak::upgrade) else { return };

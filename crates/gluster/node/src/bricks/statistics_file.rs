@@ -2,11 +2,11 @@
 
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Instant;
 
 use gluster_brick::Brick;
-use gluster_format::statistics::{FopStats, OPERATIONS, Period};
+use gluster_format::statistics::{OPERATIONS, Period};
 use serde_json::{Map, Value};
 
 /// Upstream's place for the files, whatever the working directory of `glusterd`.
@@ -27,10 +27,9 @@ impl StatisticsFile {
             return;
         }
         self.interval_start = Some(Instant::now());
-        let name: String = brick.root_path().to_string_lossy().replace('/', "_");
-        let text: String =
-            brick.profile(true).map(|period| format!("{:#}\n", to_json(&name, &period))).concat();
-        let outcome: io::Result<()> = replace(&name, &text);
+        let name = brick.root_path().to_string_lossy().replace('/', "_");
+        let text = brick.profile(true).map(|period| format!("{:#}\n", to_json(&name, &period))).concat();
+        let outcome = replace(&name, &text);
         if let (Err(error), false) = (&outcome, self.has_failed) {
             tracing::warn!(
                 "cannot write the statistics of {} to {DIRECTORY}: {error}",
@@ -44,7 +43,7 @@ impl StatisticsFile {
 /// The modes are explicit because the process's umask is 0.
 fn replace(name: &str, text: &str) -> io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o755).create(DIRECTORY)?;
-    let partial: PathBuf = Path::new(DIRECTORY).join(format!(".{name}"));
+    let partial = Path::new(DIRECTORY).join(format!(".{name}"));
     let mut options = std::fs::File::options();
     options.write(true).create(true).truncate(true).mode(0o644).open(&partial)?.write_all(text.as_bytes())?;
     std::fs::rename(partial, Path::new(DIRECTORY).join(format!("glusterfsd_{name}.dump")))
@@ -52,7 +51,7 @@ fn replace(name: &str, text: &str) -> io::Result<()> {
 
 /// The cumulative period has counts, and an interval has rates.
 fn to_json(name: &str, period: &Period) -> Value {
-    let is_total: bool = period.interval.is_none();
+    let is_total = period.interval.is_none();
     let mut object: Map<String, Value> = Map::new();
     let mut add = |key: &str, value: Value| {
         object
@@ -65,14 +64,13 @@ fn to_json(name: &str, period: &Period) -> Value {
     let (rate, calls) = if is_total { ("", "count") } else { ("_per_sec", "per_sec") };
     for (what, counts) in [("read", &period.reads), ("write", &period.writes)] {
         for (power, count) in counts.iter().enumerate() {
-            let unit: usize = (power / 10).min(2);
+            let unit = (power / 10).min(2);
             let size: u64 = 1 << (power - 10 * unit);
             add(&format!("{what}_{size}{}{rate}", ["b", "kb", "mb"][unit]), amount(*count));
         }
     }
     for (operation, fop) in OPERATIONS.map(str::to_lowercase).iter().enumerate() {
-        let own: FopStats =
-            period.calls.iter().find(|it| it.operation == operation).cloned().unwrap_or_default();
+        let own = period.calls.iter().find(|it| it.operation == operation).cloned().unwrap_or_default();
         add(&format!("fop.{fop}.{calls}"), amount(own.count));
         for (what, ns) in [("ave", own.mean_ns), ("min", own.min_ns), ("max", own.max_ns)] {
             add(&format!("fop.{fop}.latency_{what}_usec"), (ns / 1000.0).into());
@@ -93,6 +91,8 @@ fn to_json(name: &str, period: &Period) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use gluster_format::statistics::FopStats;
+
     use super::*;
 
     #[test]

@@ -39,9 +39,9 @@ impl PendingCalls {
     pub fn track(&self, call: &Call<'_>, serve: impl FnOnce() -> Outcome) -> Outcome {
         let (uid, gid, pid) =
             call.caller.as_ref().map_or((0, 0, 0), |caller| (caller.uid, caller.gid, caller.pid));
-        let procedure: Option<Fop> = Fop::of(call.procedure.2).filter(|_| call.procedure.0 == program::FOP.0);
+        let procedure = Fop::of(call.procedure.2).filter(|_| call.procedure.0 == program::FOP.0);
         self.all().insert(call.xid, PendingCall { uid, gid, pid, procedure });
-        let outcome: Outcome = serve();
+        let outcome = serve();
         if !matches!(outcome, Outcome::Later) {
             self.end(call.xid);
         }
@@ -62,7 +62,7 @@ fn push_numbers<const N: usize>(output: &mut Dict<'_>, prefix: &str, pairs: [(&s
 /// The allocator's statistics for the whole process.
 pub fn memory() -> Dict<'static> {
     // SAFETY: the call takes no arguments, and locks each arena while it reads it.
-    let info: libc::mallinfo2 = unsafe { libc::mallinfo2() };
+    let info = unsafe { libc::mallinfo2() };
     let figures = [
         ("arena", info.arena),
         ("ordblks", info.ordblks),
@@ -99,12 +99,12 @@ pub fn inodes(brick: &Brick) -> Dict<'static> {
 /// Each connection's descriptor table.
 pub fn descriptors(connections: &[Arc<Connection<Session>>]) -> Dict<'static> {
     let mut output = Dict::default();
-    let mut remaining: usize = DESCRIPTORS_MAX;
+    let mut remaining = DESCRIPTORS_MAX;
     for (number, connection) in connections.iter().enumerate() {
-        let table: Vec<Option<Opener>> = connection.session().client.descriptors();
-        let prefix: String = format!("conn{number}.fdtable.");
+        let table = connection.session().client.descriptors();
+        let prefix = format!("conn{number}.fdtable.");
         let open = || table.iter().enumerate().filter_map(|(fd, opener)| Some((fd, (*opener)?)));
-        let first_free: usize = table.iter().position(Option::is_none).unwrap_or(table.len());
+        let first_free = table.iter().position(Option::is_none).unwrap_or(table.len());
         let sizes = [
             ("refcount", 1),
             ("maxfds", table.len()),
@@ -132,12 +132,12 @@ pub fn calls(connections: &[Arc<Connection<Session>>]) -> Dict<'static> {
     let mut output = Dict::default();
     push_numbers(&mut output, "callpool.", [("count", pending.len() as i64)]);
     for (number, (xid, PendingCall { uid, gid, pid, procedure })) in pending.into_iter().enumerate() {
-        let prefix: String = format!("callpool.stack{number}.");
+        let prefix = format!("callpool.stack{number}.");
         let ids = [("uid", uid.cast_signed()), ("gid", gid.cast_signed()), ("pid", pid)];
         push_numbers(&mut output, &prefix, ids.map(|(key, id)| (key, id.into())));
         // Type 1 is `GF_OP_TYPE_FOP`.
         push_numbers(&mut output, &prefix, [("unique", xid.into()), ("type", 1), ("count", 0)]);
-        let name: &str = procedure.map_or("COMPOUND", |procedure| OPERATIONS[procedure.operation()]);
+        let name = procedure.map_or("COMPOUND", |procedure| OPERATIONS[procedure.operation()]);
         output.push(format!("{prefix}op").into_bytes(), Value::text(name));
     }
     output

@@ -61,9 +61,9 @@ impl AccessPolicy {
 
     /// Applies squashing and `manage-gids`. Returns `None` if the caller's own credentials apply.
     pub fn map<'a>(&self, caller: &Caller<'a>, is_trusted: bool) -> Option<Caller<'a>> {
-        let squashed: Option<Caller<'a>> = self.squash.apply(caller, is_trusted);
+        let squashed = self.squash.apply(caller, is_trusted);
         let Some(groups) = &self.groups else { return squashed };
-        let caller: Caller<'a> = squashed.unwrap_or_else(|| caller.clone());
+        let caller = squashed.unwrap_or_else(|| caller.clone());
         Some(Caller { groups: groups.of(caller.uid, caller.gid), ..caller })
     }
 }
@@ -115,9 +115,9 @@ impl Export {
             Some(id) => Uuid::try_parse(id).ok().filter(|id| !id.is_nil()),
         };
         let volume_id = id.ok_or(VolfileError::Missing("`option volume-id` with a UUID"))?;
-        let child: &String =
+        let child =
             server.subvolumes.first().ok_or(VolfileError::Missing("a subvolume of protocol/server"))?;
-        let name: &str = server.get("auth-path").unwrap_or(child);
+        let name = server.get("auth-path").unwrap_or(child);
         check_support(&volumes, name)?;
         let terms = AccessPolicy {
             access: access(server, name),
@@ -227,8 +227,7 @@ fn parsed<T>(
     key: &'static str,
     parse: impl FnOnce(&str) -> Option<T>,
 ) -> Result<Option<T>, VolfileError> {
-    let value: Option<&str> =
-        volumes.iter().find(|volume| volume.kind == kind).and_then(|volume| volume.get(key));
+    let value = volumes.iter().find(|volume| volume.kind == kind).and_then(|volume| volume.get(key));
     value
         .map(|value| parse(value).ok_or_else(|| VolfileError::Value(kind, key, value.to_owned())))
         .transpose()

@@ -26,7 +26,7 @@ impl AddressBook {
     pub fn addresses(&self, pool: &Pool, peer_raft_id: u64) -> Vec<IpAddr> {
         let peer = pool.peers.iter().find(|peer| raft_id(peer.id) == peer_raft_id);
         let named = peer.into_iter().flat_map(|peer| &peer.names).flat_map(|name| resolve::addresses(name));
-        let seen: Option<IpAddr> = self.last_seen.lock().get(&peer_raft_id).copied();
+        let seen = self.last_seen.lock().get(&peer_raft_id).copied();
         let mut addresses: Vec<IpAddr> = Vec::new();
         for address in named.chain(seen) {
             if !addresses.contains(&address) {

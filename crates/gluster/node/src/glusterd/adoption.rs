@@ -204,7 +204,7 @@ impl Glusterd {
                 let role = ProcessRole::Brick(brick.into());
                 processes.iter().any(|process| process.role == role && process.pid.is_some())
             };
-            let set: &[Brick] = volume.sets().nth(index / volume.geometry.set_size()).unwrap_or_default();
+            let set = volume.sets().nth(index / volume.geometry.set_size()).unwrap_or_default();
             if let Some(down) = set.iter().find(|brick| !runs(brick)) {
                 return Refusal::new(format!(
                     "{down} is in the same {} set and is not running: start it first, or use 'force'",

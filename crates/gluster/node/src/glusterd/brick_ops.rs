@@ -46,7 +46,7 @@ pub fn heal(socket: &Path, volume: &Volume, sets: &[u32], op: HealOp) -> io::Res
 /// # Errors
 /// If the brick does not reply, or rejects the request.
 pub fn clients(socket: &Path, brick: &str) -> io::Result<Vec<ClientStatus>> {
-    let output: Vec<u8> = status(socket, brick, STATUS_CLIENTS)?;
+    let output = status(socket, brick, STATUS_CLIENTS)?;
     let output = Dict::deserialize(&output).map_err(protocol_error)?;
     let count = output.number("clientcount").unwrap_or_default();
     let client = |number: i64| {
@@ -67,7 +67,7 @@ pub fn clients(socket: &Path, brick: &str) -> io::Result<Vec<ClientStatus>> {
 /// # Errors
 /// If the brick does not reply, or rejects the request.
 pub fn table(socket: &Path, brick: &str, table: BrickTable) -> io::Result<TableValues> {
-    let output: Vec<u8> = status(socket, brick, table as i64)?;
+    let output = status(socket, brick, table as i64)?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let pairs = Dict::deserialize(&output).map_err(protocol_error)?.pairs;
     Ok(pairs.iter().map(|(key, value)| (text(key), text(value.as_text().unwrap_or_default()))).collect())
@@ -93,7 +93,7 @@ pub fn attach(socket: &Path, volfile: &Path, pid_file: &Path) -> io::Result<()> 
 /// # Errors
 /// If the process does not reply, or rejects the request.
 pub fn detach(socket: &Path, brick: &str) -> io::Result<bool> {
-    let output: Vec<u8> = call(socket, Brick::Terminate, brick, &Dict::default())?;
+    let output = call(socket, Brick::Terminate, brick, &Dict::default())?;
     Ok(Dict::deserialize(&output).is_ok_and(|output| output.number("bricks-left") == Some(0)))
 }
 
@@ -114,7 +114,7 @@ pub fn assign_volumes(socket: &Path, volumes: &BTreeMap<String, bool>) -> io::Re
 pub fn clear_locks(socket: &Path, brick: &BrickSpec, gfid: uuid::Uuid, locks: &str) -> io::Result<String> {
     let pairs = [("gfid", gfid.to_string()), ("locks", locks.to_owned()), ("name", format!("{brick}/"))];
     let input = Dict::from_iter(pairs.map(|(key, value)| (key.as_bytes(), Value::text(value))));
-    let output: Vec<u8> = call(socket, Brick::XlatorOp, &brick.path, &input)?;
+    let output = call(socket, Brick::XlatorOp, &brick.path, &input)?;
     let output = Dict::deserialize(&output).map_err(protocol_error)?;
     Ok(String::from_utf8_lossy(output.text("lk-summary").unwrap_or_default()).into_owned())
 }

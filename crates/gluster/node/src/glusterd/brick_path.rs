@@ -201,12 +201,12 @@ mod tests {
     #[test]
     fn a_file_in_the_place_of_an_internal_directory_is_named() {
         let root = tempfile::tempdir().expect("a temporary directory");
-        let path: String = root.path().display().to_string();
+        let path = root.path().display().to_string();
         let brick = Brick { server: Uuid::nil(), host: "a".into(), path, id: String::new() };
         std::fs::create_dir(root.path().join(".glusterfs")).expect("a directory");
         check_internal_directories(&brick).expect("the brick creates the missing ones");
         std::fs::write(root.path().join(".glusterfs/indices"), "").expect("a file");
-        let refusal: Refusal = check_internal_directories(&brick).expect_err("it cannot start");
+        let refusal = check_internal_directories(&brick).expect_err("it cannot start");
         assert!(refusal.0.ends_with(".glusterfs/indices is not a directory"), "{refusal}");
     }
 }

@@ -1,8 +1,8 @@
 //! `volume clear-locks`: makes the bricks that have a file drop its locks.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::{Component, Path};
 
-use gluster_api::{Implementation, Refusal, Volume, VolumeState};
+use gluster_api::{Implementation, Refusal, VolumeState};
 use gluster_engine::pool::Pool;
 use gluster_format::brick::GFID;
 use uuid::Uuid;
@@ -14,7 +14,7 @@ use super::server::Glusterd;
 /// Reads the gfid of `path` from the disk of the brick at `root`. Follows no symbolic link, because its target
 /// could lie outside the brick.
 fn gfid_on_disk(root: &Path, path: &str) -> Option<Uuid> {
-    let mut at: PathBuf = root.to_owned();
+    let mut at = root.to_owned();
     for component in Path::new(path).components() {
         match component {
             Component::RootDir | Component::CurDir => {}
@@ -24,8 +24,7 @@ fn gfid_on_disk(root: &Path, path: &str) -> Option<Uuid> {
     }
     let mut gfid = [0_u8; 16];
     // The final dot resolves a root that is a symbolic link.
-    let len: usize =
-        rustix::fs::lgetxattr(if at == root { root.join(".") } else { at }, GFID, &mut gfid).ok()?;
+    let len = rustix::fs::lgetxattr(if at == root { root.join(".") } else { at }, GFID, &mut gfid).ok()?;
     (len == gfid.len()).then_some(Uuid::from_bytes(gfid))
 }
 
@@ -38,7 +37,7 @@ impl Glusterd {
         path: &str,
         locks: &str,
     ) -> Result<String, Refusal> {
-        let volume: &Volume = pool.volume(name)?;
+        let volume = pool.volume(name)?;
         if volume.state != VolumeState::Started {
             return Refusal::new(format!("Volume {name} is not started"));
         }
@@ -56,7 +55,7 @@ impl Glusterd {
         if summaries.is_empty() && failures.is_empty() {
             return Refusal::new("clear-locks getxattr command failed. Reason: No such file or directory");
         }
-        let text: String = [&summaries[..], &failures[..]].concat().join("\n");
+        let text = [&summaries[..], &failures[..]].concat().join("\n");
         if failures.is_empty() { Ok(text) } else { Refusal::new(text) }
     }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use gluster_api::{BrickSpec, Geometry, Refusal, Request, Response, Volume};
+use gluster_api::{BrickSpec, Geometry, Refusal, Request, Response};
 use gluster_engine::pool::{Change, NewBrick, Pool};
 use uuid::Uuid;
 
@@ -30,11 +30,11 @@ pub enum Phase {
 impl Glusterd {
     /// Executes a CLI request from the process `pid`. Logs every request that needs more than the view role.
     pub fn handle_command(&self, pid: u32, request: Request) -> Response {
-        let command: Option<String> = (super::roles::required(&request) > control::Role::View).then(|| {
+        let command = (super::roles::required(&request) > control::Role::View).then(|| {
             tracing::info!("{request:?}");
             history::command(pid, &request)
         });
-        let response: Response = self.execute(request, DataLoss::Refused).unwrap_or_else(|refusal| {
+        let response = self.execute(request, DataLoss::Refused).unwrap_or_else(|refusal| {
             tracing::info!("refused: {refusal}");
             Response::Refused(refusal)
         });
@@ -128,7 +128,7 @@ impl Glusterd {
             Request::Quota { volume, command } => return self.quota(&pool, &volume, command),
             Request::Statedump { volume } => self.signal(&pool, &volume, None, BrickSignal::Statedump)?,
             Request::AddBricks { volume, replicas, has_arbiter, bricks, force } => {
-                let before: &Volume = pool.volume(&volume)?;
+                let before = pool.volume(&volume)?;
                 let bricks = self.resolve(&pool, &bricks)?;
                 let name = volume.clone();
                 let change =

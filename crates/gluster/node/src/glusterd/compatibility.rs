@@ -34,7 +34,7 @@ impl Glusterd {
 
     /// Tries a change on a copy of `pool`, and checks that every server can apply it.
     pub(super) fn check_readable_by_all(&self, pool: &Pool, change: &Change) -> Result<(), Refusal> {
-        let mut after: Pool = pool.clone();
+        let mut after = pool.clone();
         after.apply(change)?;
         pool.check_proposal(change)?;
         match change {

@@ -106,8 +106,8 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
 
 /// The RPC server adapts to whichever limit results.
 fn raise_file_limit() {
-    let own: Rlimit = getrlimit(Resource::Nofile);
-    let wanted: u64 = own.maximum.unwrap_or(u64::MAX).min(FILES_WANTED);
+    let own = getrlimit(Resource::Nofile);
+    let wanted = own.maximum.unwrap_or(u64::MAX).min(FILES_WANTED);
     let _ = setrlimit(
         Resource::Nofile,
         Rlimit { current: own.current.map(|current| current.max(wanted)), ..own },

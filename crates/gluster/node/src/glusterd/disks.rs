@@ -33,7 +33,7 @@ fn is_generic(option: &&str) -> bool {
 /// Both lists start with `ro` or `rw`.
 fn merge_options(of_mount: &str, of_superblock: &str) -> String {
     // An SELinux context is quoted if it contains commas.
-    let mut is_quoted: bool = false;
+    let mut is_quoted = false;
     let mut superblock = of_superblock
         .split(|letter: char| {
             is_quoted ^= letter == '"';
@@ -41,8 +41,8 @@ fn merge_options(of_mount: &str, of_superblock: &str) -> String {
         })
         .peekable();
     let mut mount = of_mount.split(',');
-    let is_read_only: bool = [mount.next(), superblock.next()].contains(&Some("ro"));
-    let mut merged: Vec<&str> = vec![if is_read_only { "ro" } else { "rw" }];
+    let is_read_only = [mount.next(), superblock.next()].contains(&Some("ro"));
+    let mut merged = vec![if is_read_only { "ro" } else { "rw" }];
     merged.extend(std::iter::from_fn(|| superblock.next_if(is_generic)));
     merged.extend(mount.chain(superblock));
     merged.join(",")

@@ -20,11 +20,11 @@ impl GeneratedFiles {
 
     /// Returns whether the file has changed.
     pub fn write(&self, path: &Path, text: String) -> io::Result<bool> {
-        let mut texts: MutexGuard<'_, BTreeMap<PathBuf, String>> = self.texts();
+        let mut texts = self.texts();
         if texts.get(path) == Some(&text) && path.exists() {
             return Ok(false);
         }
-        let has_changed: bool = write_if_changed(path, &text)?;
+        let has_changed = write_if_changed(path, &text)?;
         texts.insert(path.to_owned(), text);
         Ok(has_changed)
     }

@@ -68,7 +68,7 @@ impl Glusterd {
         pool: &Pool,
         name: &str,
     ) -> Result<Vec<(BrickSpec, Vec<CrawlEvent>)>, Refusal> {
-        let volume: &Volume = pool.volume(name)?;
+        let volume = pool.volume(name)?;
         volume.require_heal_statistics()?;
         let servers: BTreeSet<Uuid> = volume.bricks.iter().map(|brick| brick.server).collect();
         let mut bricks: Vec<_> =

@@ -34,12 +34,12 @@ fn words(line: &str) -> Option<String> {
 /// # Errors
 /// If the file cannot be written.
 pub fn record(logs: &Path, command: &str, response: &Response) -> io::Result<()> {
-    let entry: String = match response {
+    let entry = match response {
         Response::Refused(refusal) => format!("{command} : FAILED : {refusal}"),
         _ => format!("{command} : SUCCESS"),
     };
     let time = Timestamp::now().strftime("%F %T.%6f +0000");
-    let line: String = format!("[{time}]  : {}\n", entry.replace(char::is_control, " "));
+    let line = format!("[{time}]  : {}\n", entry.replace(char::is_control, " "));
     fs::create_dir_all(logs)?;
     File::options()
         .create(true)
@@ -62,7 +62,7 @@ mod tests {
         assert_eq!(words("lockstep\0upgrade\0"), None);
         let logs = tempfile::tempdir().expect("a temporary directory");
         record(logs.path(), &command, &Response::Refused(Refusal("no\nsuch".into()))).expect("written");
-        let text: String = fs::read_to_string(logs.path().join("cmd_history.log")).expect("the history");
+        let text = fs::read_to_string(logs.path().join("cmd_history.log")).expect("the history");
         assert!(text.ends_with(" +0000]  : volume stop a b : FAILED : no such\n"), "{text}");
     }
 }

@@ -1,8 +1,6 @@
 //! Enforces what a stored unsupported setting prevents: adoption, changes to a held volume, and serving
 //! volfiles.
 
-use std::path::{Path, PathBuf};
-
 use gluster_api::quota::QuotaCommand;
 use gluster_api::rebalance::RemovalStep;
 use gluster_api::{Implementation, Refusal, Request, Volume};
@@ -19,12 +17,11 @@ impl Glusterd {
     /// files in `glusterd`'s working directory. Those files are read on each call, so removing one takes
     /// effect at once.
     pub(super) fn server_findings(&self) -> Vec<Finding> {
-        let directory: &Path = &self.settings.directory;
-        let mut found: Vec<Finding> = self.settings.findings.clone();
+        let directory = &self.settings.directory;
+        let mut found = self.settings.findings.clone();
         for kind in Companion::unsupported() {
-            let paths: Vec<PathBuf> =
-                conf::include::matches(&conf::FileSystem, &directory.join("options"), kind.pattern)
-                    .unwrap_or_default();
+            let paths = conf::include::matches(&conf::FileSystem, &directory.join("options"), kind.pattern)
+                .unwrap_or_default();
             found.extend(paths.iter().filter_map(|path| {
                 let name = path.strip_prefix(directory).unwrap_or(path).to_string_lossy();
                 kind.check(&name, &store_files::text(path).unwrap_or_default())

@@ -7,7 +7,7 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
@@ -79,7 +79,7 @@ impl Hooks {
 
     /// Runs the `pre` scripts of the `changes` that follow `before`. Returns the events for [`Self::after`].
     pub fn before(&self, before: &Pool, changes: &[Change]) -> Vec<Event> {
-        let events: Vec<Event> = events(before, changes, &self.directory);
+        let events = events(before, changes, &self.directory);
         events.iter().for_each(|event| run_all(&self.directory, event, "pre", PRE_TIMEOUT));
         events
     }
@@ -87,7 +87,7 @@ impl Hooks {
     /// Queues the `post` scripts.
     pub fn after(&self, events: Vec<Event>) {
         for event in events {
-            let name: &str = event.name;
+            let name = event.name;
             if self.queue.try_send(event).is_err() {
                 tracing::error!("the post hooks of {name} are not run: too many are waiting");
             }
@@ -100,14 +100,13 @@ fn scripts_in(directory: &Path, event: &str, stage: &str) -> PathBuf {
 }
 
 fn events(before: &Pool, changes: &[Change], directory: &Path) -> Vec<Event> {
-    let mut pool: Pool = before.clone();
-    let workdir: String = format!("--gd-workdir={}", directory.display());
+    let mut pool = before.clone();
+    let workdir = format!("--gd-workdir={}", directory.display());
     let operation =
         |name: &str| vec!["--version=1".to_owned(), format!("--volume-op={name}"), workdir.clone()];
     let mut event = |change: &Change| -> Option<Event> {
         pool.apply(change).ok()?;
-        let started: usize =
-            pool.volumes.iter().filter(|volume| volume.state == VolumeState::Started).count();
+        let started = pool.volumes.iter().filter(|volume| volume.state == VolumeState::Started).count();
         let answer = |is_so: bool| if is_so { "yes" } else { "no" };
         let (name, volume, more): (&str, &str, Vec<String>) = match change {
             Change::Create(new) => ("create", &new.name, Vec::new()),
@@ -140,7 +139,7 @@ fn events(before: &Pool, changes: &[Change], directory: &Path) -> Vec<Event> {
 
 fn is_enabled(name: &str) -> bool {
     let (stem, extension) = name.rsplit_once('.').unwrap_or((name, ""));
-    let is_leftover: bool = ["rpmsave", "rpmnew"].contains(&extension) || extension.starts_with("dpkg-");
+    let is_leftover = ["rpmsave", "rpmnew"].contains(&extension) || extension.starts_with("dpkg-");
     name.starts_with('S') && !is_leftover && !SKIPPED.contains(&stem)
 }
 
@@ -150,7 +149,7 @@ fn run_all(directory: &Path, event: &Event, stage: &str, timeout: Duration) {
     let mut scripts: Vec<PathBuf> = enabled.map(|entry| entry.path()).collect();
     scripts.sort();
     for script in scripts {
-        let line: String = format!("{} {}", script.display(), event.arguments.join(" "));
+        let line = format!("{} {}", script.display(), event.arguments.join(" "));
         match check_owners(&script, directory).and_then(|()| run(&script, &event.arguments, timeout)) {
             Ok(status) if status.success() => tracing::info!("ran the hook {line}"),
             Ok(status) => tracing::warn!("the hook {line} failed with {status}"),
@@ -162,9 +161,8 @@ fn run_all(directory: &Path, event: &Event, stage: &str, timeout: Duration) {
 /// Refuses a script that another user could have written, judging by it and its directories up to `top`.
 fn check_owners(script: &Path, top: &Path) -> io::Result<()> {
     script.ancestors().take_while(|path| path.starts_with(top)).try_for_each(|path| {
-        let metadata: fs::Metadata = fs::metadata(path)?;
-        let is_shared: bool =
-            metadata.mode() & 0o002 != 0 || metadata.mode() & 0o020 != 0 && metadata.gid() != 0;
+        let metadata = fs::metadata(path)?;
+        let is_shared = metadata.mode() & 0o002 != 0 || metadata.mode() & 0o020 != 0 && metadata.gid() != 0;
         if is_shared || !control::is_own_user(metadata.uid()) {
             return Err(io::Error::other(format!("another user can change {}", path.display())));
         }
@@ -173,9 +171,9 @@ fn check_owners(script: &Path, top: &Path) -> io::Result<()> {
 }
 
 fn run(script: &Path, arguments: &[String], timeout: Duration) -> io::Result<ExitStatus> {
-    let mut command: Command = Command::new(script);
+    let mut command = Command::new(script);
     command.args(arguments).current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let (mut child, until): (Child, Instant) = (spawn_detached(&mut command)?, Instant::now() + timeout);
+    let (mut child, until) = (spawn_detached(&mut command)?, Instant::now() + timeout);
     while Instant::now() < until {
         if let Some(status) = child.try_wait()? {
             return Ok(status);
@@ -202,8 +200,8 @@ mod tests {
     #[test]
     fn enabled_scripts_run_in_order_for_accepted_changes() {
         let temporary = tempfile::tempdir().expect("a temporary directory");
-        let (directory, output): (&Path, PathBuf) = (temporary.path(), temporary.path().join("output"));
-        let hooks: Hooks = Hooks::start(directory).expect("the hooks");
+        let (directory, output) = (temporary.path(), temporary.path().join("output"));
+        let hooks = Hooks::start(directory).expect("the hooks");
         let scripts = [
             ("S2", 0o755),
             ("S1", 0o755),
@@ -213,7 +211,7 @@ mod tests {
             ("S4", 0o757),
         ];
         for (name, mode) in scripts {
-            let body: String = format!("echo {name} \"$@\" >>{}; false", output.display());
+            let body = format!("echo {name} \"$@\" >>{}; false", output.display());
             write_script(&scripts_in(directory, "set", "pre").join(name), &body, mode);
         }
         let set = |volume: &str| Change::Set {
@@ -221,7 +219,7 @@ mod tests {
             options: vec![("cluster.server-quorum-ratio".into(), "60".into())],
         };
         assert_eq!(hooks.before(&Pool::default(), &[set("missing"), set("all")]).len(), 1);
-        let arguments: String =
+        let arguments =
             format!("--volname=all -o cluster.server-quorum-ratio=60 --gd-workdir={}", directory.display());
         assert_eq!(fs::read_to_string(output).expect("output"), format!("S1 {arguments}\nS2 {arguments}\n"));
     }

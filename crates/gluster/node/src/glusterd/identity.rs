@@ -43,7 +43,7 @@ impl Glusterd {
     pub(super) fn store_new_identity(&self) -> anyhow::Result<()> {
         let pool = self.pool();
         check_unused(&pool)?;
-        let id: Uuid = Uuid::new_v4();
+        let id = Uuid::new_v4();
         let renamed = Pool { peers: vec![Peer { id, names: Vec::new() }], ..Pool::clone(&pool) };
         let mut file = store::identity(id);
         file.0.retain(|(key, _)| key == "UUID");

@@ -1,7 +1,7 @@
 //! TLS on `glusterd`'s port and between the servers of a pool, which the file `secure-access` turns on, and a
 //! check of the bricks' TLS files.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::ensure;
@@ -32,11 +32,11 @@ impl ManagementTls {
         directory: &Path,
         requested: Option<bool>,
     ) -> anyhow::Result<Self> {
-        let is_on: bool = secure_access()?.is_some();
-        let (state, remedy): (&str, &str) = if is_on { ("off", "remove") } else { ("on", "create") };
+        let is_on = secure_access()?.is_some();
+        let (state, remedy) = if is_on { ("off", "remove") } else { ("on", "create") };
         ensure!(requested != Some(!is_on), "--secure-mgmt={state}: {remedy} {SECURE_ACCESS} instead");
-        let misplaced: PathBuf = directory.join("secure-access");
-        let ineffective: Option<String> = match TlsConfig::if_enabled(options) {
+        let misplaced = directory.join("secure-access");
+        let ineffective = match TlsConfig::if_enabled(options) {
             _ if is_on => None,
             Some(_) => Some("transport.socket.ssl-enabled in glusterd.vol".to_owned()),
             None => misplaced.exists().then(|| misplaced.display().to_string()),
@@ -54,7 +54,7 @@ impl ManagementTls {
         if let Some(config) = &self.config {
             config.raise(subject, "glusterd");
         }
-        let reason: String = match (Path::new(SECURE_ACCESS).exists(), &self.config, &self.ineffective) {
+        let reason = match (Path::new(SECURE_ACCESS).exists(), &self.config, &self.ineffective) {
             (true, None, _) => format!("{SECURE_ACCESS} was created after glusterd started"),
             (false, Some(_), _) => format!("{SECURE_ACCESS} was removed after glusterd started"),
             (false, None, Some(setting)) => {
@@ -70,8 +70,8 @@ impl Glusterd {
     /// Checks that Lockstep's brick could use the TLS files, if the volume has `server.ssl`. OpenSSL accepts more
     /// kinds of key.
     pub(super) fn check_tls_files(&self, volume: &Volume, brick: &Brick) -> Result<(), tls::Error> {
-        let text: String = self.served_brick_volfile(volume, brick).unwrap_or_default();
-        let translators: Vec<volfile::Volume> = volfile::parse(&text).unwrap_or_default();
+        let text = self.served_brick_volfile(volume, brick).unwrap_or_default();
+        let translators = volfile::parse(&text).unwrap_or_default();
         let mut configs =
             translators.iter().filter_map(|translator| TlsConfig::if_enabled(&translator.options));
         configs.try_for_each(|config| config.context().map(drop))

@@ -91,7 +91,7 @@ impl Glusterd {
         let pool = self.pool();
         let is_same = self.secret() == invitation.secret;
         let roster = invitation.roster.as_ref().filter(|roster| roster.members.contains(&self.id));
-        let is_voter: bool = roster.is_some_and(|roster| roster.voters.contains(&self.id));
+        let is_voter = roster.is_some_and(|roster| roster.voters.contains(&self.id));
         if is_same && (self.consensus().has_leader() || is_voter && self.consensus().is_member()) {
             return InvitationReply::Member { id: self.id };
         }
@@ -99,7 +99,7 @@ impl Glusterd {
         // Adoption: both servers have the same GlusterFS store, and this one's names the inviter.
         let inviter = pool.peer(invitation.from).filter(|_| !self.consensus().is_member());
         let is_adopted = inviter.is_some() && invitation.volumes_digest == Some(volumes_digest(&pool));
-        let is_returning: bool = roster.is_some_and(|roster| match &roster.token {
+        let is_returning = roster.is_some_and(|roster| match &roster.token {
             Some(token) => *token == self.secret().token() && self.may_rejoin(),
             None => pool.volumes.is_empty() && !self.consensus().is_member(),
         });

@@ -73,7 +73,7 @@ fn tls_options(volume: &Volume) -> BTreeMap<&str, &str> {
 }
 
 fn may_share(one: &Volume, other: &Volume) -> bool {
-    let is_set_apart: bool = one.name == SHARED_STORAGE || other.name == SHARED_STORAGE;
+    let is_set_apart = one.name == SHARED_STORAGE || other.name == SHARED_STORAGE;
     one.id == other.id || !is_set_apart && compared(&one.options) == compared(&other.options)
 }
 
@@ -88,7 +88,7 @@ impl Glusterd {
     fn attached<'a>(&self, pool: &'a Pool) -> Vec<Attached<'a>> {
         let find =
             |volume: &'a Volume, brick: &'a Brick| {
-                let process: BrickProcess = self.processes.brick(&volume.name, brick)?;
+                let process = self.processes.brick(&volume.name, brick)?;
                 (process.is_shared && process.implementation == Implementation::Lockstep)
                     .then_some(Attached { volume, brick, process })
             };
@@ -107,7 +107,7 @@ impl Glusterd {
         if !is_on(pool) || pool.peers.len() < 2 || !pool.volumes.iter().any(is_down) {
             return;
         }
-        let until: Instant = Instant::now() + LEADER_TIMEOUT;
+        let until = Instant::now() + LEADER_TIMEOUT;
         while Instant::now() < until {
             if self.consensus().has_leader() {
                 return std::thread::sleep(CATCH_UP_TIME);
@@ -127,16 +127,16 @@ impl Glusterd {
         volume: &Volume,
         brick: &Brick,
     ) -> io::Result<Option<BrickProcess>> {
-        let limit: Option<&str> = options::value(&pool.options, "cluster.max-bricks-per-process");
+        let limit = options::value(&pool.options, "cluster.max-bricks-per-process");
         let limit: usize =
             limit.and_then(|limit| limit.parse().ok()).filter(|limit| *limit > 0).unwrap_or(usize::MAX);
         // The reconciler may be working on an earlier configuration.
-        let volume: &Volume = pool.volumes.iter().find(|latest| latest.id == volume.id).unwrap_or(volume);
-        let mut all: Vec<Attached<'_>> = self.attached(pool);
+        let volume = pool.volumes.iter().find(|latest| latest.id == volume.id).unwrap_or(volume);
+        let mut all = self.attached(pool);
         all.sort_by_key(|other| other.volume.id != volume.id);
         let mut tried: Vec<u32> = Vec::new();
         for host in all.iter().filter(|other| may_share(volume, other.volume)) {
-            let pid: u32 = host.process.pid;
+            let pid = host.process.pid;
             if tried.contains(&pid) {
                 continue;
             }
@@ -167,7 +167,7 @@ impl Glusterd {
         if !before.volumes.iter().any(has_changed) {
             return Vec::new();
         }
-        let mut all: Vec<Attached<'a>> = self.attached(before);
+        let mut all = self.attached(before);
         let users: Vec<_> = all.iter().map(|one| (one.process.pid, one.volume.id)).collect();
         all.retain(|one| {
             has_changed(one.volume)
@@ -184,7 +184,7 @@ impl Glusterd {
     /// Otherwise it would start a second process on a brick, or kill a shared one to stop a single brick.
     pub(super) fn check_multiplexing_for_hand_back(&self) -> Result<(), Refusal> {
         let pool = self.pool();
-        let is_on: bool = is_on(&pool);
+        let is_on = is_on(&pool);
         let mut bricks = pool
             .volumes
             .iter()

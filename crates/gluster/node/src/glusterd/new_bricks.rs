@@ -64,7 +64,7 @@ impl Glusterd {
     ) -> anyhow::Result<()> {
         for brick in new_replicas(before, volume, changes) {
             if brick.server == self.id && self.processes.brick(&volume.name, brick).is_none() {
-                let is_unfilled: bool = is_blank(Path::new(&brick.path))
+                let is_unfilled = is_blank(Path::new(&brick.path))
                     && !self.siblings(volume, brick).iter().all(Replica::is_empty);
                 self.mark_for_heal(volume, brick, is_unfilled).with_context(|| format!("brick {brick}"))?;
             }
@@ -88,14 +88,13 @@ impl Glusterd {
         {
             return Ok(());
         }
-        let siblings: Vec<Replica<'_>> = self.siblings(volume, brick);
+        let siblings = self.siblings(volume, brick);
         if siblings.iter().all(Replica::is_empty) {
             return Ok(());
         }
         let running = || siblings.iter().filter_map(Replica::inspection).filter(|found| found.is_running);
         // Before `gluster adopt` no peer replies, so `glfsheal` has to ask the bricks directly.
-        let is_unknown: bool =
-            running().count() == 0 && siblings.iter().any(|other| other.inspection().is_none());
+        let is_unknown = running().count() == 0 && siblings.iter().any(|other| other.inspection().is_none());
         ensure!(
             is_unknown || running().any(|found| !found.is_unfilled),
             "no replica that has the files is running"

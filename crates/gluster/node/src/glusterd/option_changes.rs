@@ -30,7 +30,7 @@ fn is_unsupported(typed: &str) -> bool {
 
 /// The op-version that introduced the option `typed`, or `None` if the key is unknown.
 fn op_version_of(typed: &str) -> Option<u32> {
-    let key: &str = options::key(typed).ok()?;
+    let key = options::key(typed).ok()?;
     Some(options::all().find(|option| option.key == key).map_or(1, options::VolumeOption::op_version))
 }
 
@@ -49,7 +49,7 @@ impl Glusterd {
     ) -> Result<Response, Refusal> {
         let volume = if name == "all" { None } else { Some(pool.volume(&name)?) };
         for (key, value) in &typed {
-            let key: &str = options::key_in(key, pool.release())?;
+            let key = options::key_in(key, pool.release())?;
             volume.map_or(Ok(()), |volume| check_disperse_option(volume, key, value))?;
             volume.map_or(Ok(()), |volume| self.check_trash_option(pool, volume, key, value))?;
             if key == "server.statedump-path" && value.starts_with('/') && !Path::new(value).is_dir() {
@@ -114,7 +114,7 @@ impl Glusterd {
         keys: &[String],
         change: Change,
     ) -> Result<Response, Refusal> {
-        let mut changed: Pool = pool.clone();
+        let mut changed = pool.clone();
         changed.apply(&change)?;
         if !self.consensus().is_member() {
             if findings_of(&changed, name).len() < findings_of(pool, name).len() {
@@ -126,7 +126,7 @@ impl Glusterd {
             self.require_current_release(pool, &format!("{key} can be changed"))?;
         }
         // As in GlusterFS, setting an option raises the op-version to the one that introduced it.
-        let needed: Option<u32> = keys.iter().filter_map(|key| op_version_of(key)).max();
+        let needed = keys.iter().filter_map(|key| op_version_of(key)).max();
         if let (Change::Set { .. }, Some(needed)) =
             (&change, needed.filter(|needed| *needed > pool.op_version()))
         {

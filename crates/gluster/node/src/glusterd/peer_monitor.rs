@@ -113,7 +113,7 @@ pub fn run(glusterd: &Glusterd) {
 }
 
 fn poll(glusterd: &Glusterd, server: Uuid) {
-    let reply: std::io::Result<(PeerReply, bool)> = glusterd
+    let reply = glusterd
         .open(raft_id(server))
         .and_then(|mut link| Ok((link.request(&PeerRequest::DownBricks)?, link.is_encrypted())));
     let peer = match reply {
@@ -121,12 +121,11 @@ fn poll(glusterd: &Glusterd, server: Uuid) {
             PeerPoll { down_bricks, is_encrypted: Some(is_encrypted), ..PeerPoll::default() }
         }
         failed => {
-            let tls_error: Option<tls::Error> =
-                failed.err().and_then(|why| tls::Error::within(&why).cloned());
+            let tls_error = failed.err().and_then(|why| tls::Error::within(&why).cloned());
             PeerPoll { has_failed: true, tls_error, ..PeerPoll::default() }
         }
     };
-    let known: Option<String> = glusterd.peer_monitor.tls_error(server).map(|why| why.to_string());
+    let known = glusterd.peer_monitor.tls_error(server).map(|why| why.to_string());
     if let Some(why) = peer.tls_error.as_ref().filter(|why| Some(why.to_string()) != known)
         && let Some(other) = glusterd.pool().peer(server)
     {

@@ -25,7 +25,7 @@ impl Glusterd {
     /// Waits briefly until this server knows the volume. A change needs only a majority to commit, so a
     /// request for `volume start` can arrive before this server has applied `volume create`.
     fn await_volume(&self, name: &str) {
-        let deadline: Instant = Instant::now() + LAG_MAX;
+        let deadline = Instant::now() + LAG_MAX;
         while self.pool().volume(name).is_err() && Instant::now() < deadline {
             std::thread::sleep(LAG_POLL);
         }

@@ -96,7 +96,7 @@ impl Processes {
 
     /// The socket at which a brick takes management requests. All bricks of a shared process have the same.
     pub fn brick_socket(&self, volume: &str, brick: &Brick) -> PathBuf {
-        let arguments: Vec<String> = self.find_brick(volume, brick).unwrap_or_default().1;
+        let arguments = self.find_brick(volume, brick).unwrap_or_default().1;
         let named = arguments.iter().skip_while(|word| *word != "-S").nth(1);
         named.map_or_else(|| self.settings.brick_socket(volume, brick), PathBuf::from)
     }
@@ -115,7 +115,7 @@ impl Processes {
         is_shared: bool,
     ) -> io::Result<BrickProcess> {
         for _ in 0..PORTS_TRIED {
-            let chosen: u16 = port.map_or_else(|| self.free_port(), Ok)?;
+            let chosen = port.map_or_else(|| self.free_port(), Ok)?;
             match self.start_brick_at(volume, brick, implementation, chosen, is_shared) {
                 // Brick ports are also ephemeral ports, so an outgoing connection can take one before the brick does.
                 Err(_) if port.is_none() && TcpListener::bind(self.settings.listen_at(chosen)).is_err() => {}
@@ -179,7 +179,7 @@ impl Processes {
     /// The socket for a new process of a brick. If a shared process was started for that brick, it still needs
     /// the usual one.
     fn own_socket(&self, volume: &str, brick: &Brick) -> PathBuf {
-        let usual: PathBuf = self.settings.brick_socket(volume, brick);
+        let usual = self.settings.brick_socket(volume, brick);
         if UnixStream::connect(&usual).is_ok() { usual.with_extension("own.socket") } else { usual }
     }
 
@@ -232,7 +232,7 @@ impl Processes {
 
     /// Stops a brick if it is running, and removes its pid file. The other bricks of a shared process stay online.
     pub fn stop_brick(&self, volume: &str, brick: &Brick) {
-        let socket: PathBuf = self.brick_socket(volume, brick);
+        let socket = self.brick_socket(volume, brick);
         match self.brick(volume, brick) {
             Some(running) if running.is_shared => {
                 if !self.detach_brick(volume, brick, running, &socket) {
@@ -249,11 +249,11 @@ impl Processes {
 
     /// Returns whether the brick has left its shared process.
     fn detach_brick(&self, volume: &str, brick: &Brick, running: BrickProcess, socket: &Path) -> bool {
-        let outcome: io::Result<bool> = brick_ops::detach(socket, &brick.path);
+        let outcome = brick_ops::detach(socket, &brick.path);
         if matches!(outcome, Ok(true)) {
             terminate(running.pid);
         }
-        let until: Instant = Instant::now() + DETACH_TIMEOUT;
+        let until = Instant::now() + DETACH_TIMEOUT;
         while self.brick(volume, brick).is_some() {
             if Instant::now() > until {
                 let reason: String =
@@ -276,9 +276,9 @@ impl Processes {
     /// # Errors
     /// If the process refuses or does not reply.
     pub fn attach_brick(&self, host: &Attached<'_>, volume: &str, brick: &Brick) -> io::Result<()> {
-        let pid_file: PathBuf = self.settings.brick_pid(volume, brick);
+        let pid_file = self.settings.brick_pid(volume, brick);
         fs::create_dir_all(pid_file.parent().unwrap_or(Path::new("/")))?;
-        let socket: PathBuf = self.brick_socket(&host.volume.name, host.brick);
+        let socket = self.brick_socket(&host.volume.name, host.brick);
         brick_ops::attach(&socket, &self.settings.brick_volfile(volume, brick), &pid_file)
     }
 

@@ -29,7 +29,7 @@ fn describe(errno: i32) -> String {
 
 impl Glusterd {
     pub(super) fn quota(&self, pool: &Pool, name: &str, command: QuotaCommand) -> Result<Response, Refusal> {
-        let volume: &Volume = pool.volume(name)?;
+        let volume = pool.volume(name)?;
         let propose = |change| self.propose(pool, Change::Quota { volume: name.to_owned(), change });
         match command {
             QuotaCommand::Enable => propose(QuotaChange::Enable)?,
@@ -41,10 +41,9 @@ impl Glusterd {
             }
             // A directory is recorded before it gets a limit and after it has lost it, so every limit is listed.
             QuotaCommand::Limit { kind, path, hard, soft_percent } => {
-                let found: QuotaFigures = self.find_directory(volume, kind, &path)?;
+                let found = self.find_directory(volume, kind, &path)?;
                 propose(QuotaChange::AddLimit(found.gfid, kind))?;
-                let soft: i64 =
-                    soft_percent.or(found.limit.map(|(_, soft)| soft)).unwrap_or(DEFAULT_SOFT_LIMIT);
+                let soft = soft_percent.or(found.limit.map(|(_, soft)| soft)).unwrap_or(DEFAULT_SOFT_LIMIT);
                 self.query(volume, &QuotaQuery::SetLimit(kind, found.gfid, Some((hard, soft))))?.map_err(
                     |errno| {
                         Refusal(format!(
@@ -56,7 +55,7 @@ impl Glusterd {
                 )?;
             }
             QuotaCommand::Remove { kind, path } => {
-                let found: QuotaFigures = self.find_directory(volume, kind, &path)?;
+                let found = self.find_directory(volume, kind, &path)?;
                 let failed = |errno: i32| {
                     Refusal(format!("removexattr failed on {path}. Reason : {}", describe(errno)))
                 };
@@ -84,7 +83,7 @@ impl Glusterd {
             _ => Some(QuotaQuery::ByPath(kind, paths.iter().map(|path| canonical(path)).collect())),
         };
         let rows = query.map_or(Ok(Ok(Vec::new())), |query| self.query(volume, &query))?;
-        let default: Option<&str> = options::value(&volume.options, "features.default-soft-limit");
+        let default = options::value(&volume.options, "features.default-soft-limit");
         Ok(QuotaListing {
             default_soft_limit: default.unwrap_or("80%").to_owned(),
             rows: rows
@@ -110,9 +109,9 @@ impl Glusterd {
             let mut command = self.quota_command(volume);
             command.arg("query").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
             let mut child = command.spawn()?;
-            let input: Vec<u8> = serde_json::to_vec(query)?;
+            let input = serde_json::to_vec(query)?;
             // The process reads all of its input before it writes.
-            let sent: io::Result<()> = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(&input));
+            let sent = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(&input));
             let Output { status, stdout, stderr } = child.wait_with_output()?;
             if !status.success() {
                 return Err(io::Error::other(format!(
@@ -127,7 +126,7 @@ impl Glusterd {
 
     /// A `gluster-quota` command for the volume, without its subcommand.
     pub(super) fn quota_command(&self, volume: &Volume) -> std::process::Command {
-        let name: &str = &volume.name;
+        let name = &volume.name;
         let mut command = self.processes.subcommand("gluster-quota");
         command
             .arg("--volfile")

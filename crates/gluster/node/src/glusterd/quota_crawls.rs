@@ -39,19 +39,19 @@ impl Glusterd {
     pub(super) fn schedule_quota_crawls(&self, volume: &Volume) -> io::Result<()> {
         let Some(record) = &volume.quota else { return Ok(()) };
         let _guard = self.quota_lock.lock();
-        let directory: PathBuf = self.settings.volume_directory(&volume.name);
+        let directory = self.settings.volume_directory(&volume.name);
         let stored = store_files::read(&directory.join("info")).unwrap_or_default();
-        let was_on: bool = options::is_on(&stored.0, QUOTA);
-        let is_same_version: bool = stored.get("quota-version") == Some(&record.xattr_version.to_string());
-        let is_counted: bool =
+        let was_on = options::is_on(&stored.0, QUOTA);
+        let is_same_version = stored.get("quota-version") == Some(&record.xattr_version.to_string());
+        let is_counted =
             was_on && is_same_version && options::is_on(&stored.0, INODE_QUOTA) == volume.has_inode_quota();
-        let needs_cleaning: bool = was_on && !(volume.has_quota() && is_same_version);
+        let needs_cleaning = was_on && !(volume.has_quota() && is_same_version);
         fs::create_dir_all(directory.join("run/quota"))?;
         for brick in self.local_bricks(volume) {
-            let is_new: bool = !self.settings.brick_store(&volume.name, brick).exists();
-            let needs_counting: bool = volume.has_quota() && (!is_counted || is_new);
+            let is_new = !self.settings.brick_store(&volume.name, brick).exists();
+            let needs_counting = volume.has_quota() && (!is_counted || is_new);
             for (crawl, is_needed) in [(COUNT, needs_counting), (CLEAN, needs_cleaning)] {
-                let task_file: PathBuf = self.task_file(volume, brick, crawl);
+                let task_file = self.task_file(volume, brick, crawl);
                 if is_needed {
                     stop(&task_file);
                     write_atomically(&task_file, b"", 0o600)?;
@@ -63,10 +63,10 @@ impl Glusterd {
 
     /// Starts the volume's pending crawls, and stops those that cannot run now. The caller holds the quota lock.
     pub(super) fn reconcile_quota_crawls(&self, volume: &Volume) -> io::Result<()> {
-        let is_served: bool = volume.state == VolumeState::Started && !volume.is_held(Component::Clients);
+        let is_served = volume.state == VolumeState::Started && !volume.is_held(Component::Clients);
         for brick in self.local_bricks(volume) {
             for (crawl, is_wanted) in [(COUNT, volume.has_quota()), (CLEAN, true)] {
-                let task_file: PathBuf = self.task_file(volume, brick, crawl);
+                let task_file = self.task_file(volume, brick, crawl);
                 if !is_wanted || !is_served || self.processes.brick(&volume.name, brick).is_none() {
                     stop(&task_file);
                 } else if find_process(&task_file, "gluster-quota").is_none() {
@@ -84,14 +84,14 @@ impl Glusterd {
 
     fn start_crawl(&self, volume: &Volume, brick: &Brick, crawl: &str, task_file: &Path) -> io::Result<()> {
         // Opened first, so that the pid cannot bring back the file of a crawl that has already finished.
-        let mut file: File = match File::options().write(true).truncate(true).open(task_file) {
+        let mut file = match File::options().write(true).truncate(true).open(task_file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             opened => opened?,
         };
         let mut command = self.quota_command(volume);
         command.args([crawl, &brick.id]).arg("--task-file").arg(task_file);
         let child = spawn_detached(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()))?;
-        let pid: u32 = child.id();
+        let pid = child.id();
         reap(child, format!("quota crawl of {brick}"));
         writeln!(file, "{pid}").inspect_err(|_| terminate(pid))
     }

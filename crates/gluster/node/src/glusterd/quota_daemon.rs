@@ -88,9 +88,8 @@ impl Glusterd {
         let wanting = pool.volumes.iter().filter(|volume| volume.wants_quota_daemon());
         let (held, served): (Vec<&Volume>, Vec<&Volume>) =
             wanting.partition(|volume| volume.is_held(Component::Clients));
-        let running: Option<(u32, Vec<String>)> = find_process(&self.quota_daemon_pid_file(), "quotad");
-        let is_upstreams: bool =
-            running.as_ref().is_some_and(|(_, words)| words.contains(&"--volfile-id".into()));
+        let running = find_process(&self.quota_daemon_pid_file(), "quotad");
+        let is_upstreams = running.as_ref().is_some_and(|(_, words)| words.contains(&"--volfile-id".into()));
         let (pid, is_adopted) = (running.map(|(pid, _)| pid), self.consensus().is_member());
         // GlusterFS's bricks of a held volume depend on GlusterFS's daemon.
         if is_upstreams && (!is_adopted || !held.is_empty()) {
@@ -100,9 +99,9 @@ impl Glusterd {
             pid.into_iter().for_each(terminate);
             return Ok(());
         }
-        let volfile: PathBuf = self.quota_daemon_volfile();
+        let volfile = self.quota_daemon_volfile();
         fs::create_dir_all(self.settings.directory.join("quotad"))?;
-        let has_changed: bool =
+        let has_changed =
             (is_adopted || !volfile.exists()) && write_if_changed(&volfile, &volgen::quota_daemon(&served))?;
         match pid {
             Some(_) if !has_changed => Ok(()),
@@ -117,14 +116,13 @@ impl Glusterd {
 
     /// Returns once the daemon has opened its socket, from when on it also handles SIGHUP.
     fn start_quota_daemon(&self, volfile: &Path) -> io::Result<()> {
-        let (pid_file, log): (PathBuf, PathBuf) =
-            (self.quota_daemon_pid_file(), self.settings.logs.join("quotad.log"));
+        let (pid_file, log) = (self.quota_daemon_pid_file(), self.settings.logs.join("quotad.log"));
         fs::create_dir_all(self.settings.run.join("quotad"))?;
         let mut command = self.processes.subcommand("quotad");
         command.arg("--volfile").arg(volfile).arg("--pid-file").arg(&pid_file).arg("--log-file").arg(&log);
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut child = spawn_detached(&mut command)?;
-        let until: Instant = Instant::now() + START_TIMEOUT;
+        let until = Instant::now() + START_TIMEOUT;
         while self.quota_daemon_pid() != Some(child.id()) || UnixStream::connect(QUOTAD_SOCKET).is_err() {
             if child.try_wait()?.is_some() || Instant::now() > until {
                 child.kill()?;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use gluster_api::{Brick, Geometry, Implementation, Volume, VolumeState};
-use gluster_conf::findings::{self, Component, Finding};
+use gluster_conf::findings::{self, Component};
 use gluster_engine::pool::{Change, Pool};
 
 use super::consensus::Committed;
-use super::hooks::{Event, Hooks};
+use super::hooks::Hooks;
 use super::multiplexing::{self, Attached};
 use super::new_bricks::BrickStarter;
 use super::server::Glusterd;
@@ -31,9 +31,9 @@ pub fn run(glusterd: &Glusterd, committed: &Receiver<Committed>, hooks: &Hooks) 
         if is_replicated && before.peers.is_empty() {
             glusterd.await_options_for_multiplexing(&pool);
         }
-        let events: Vec<Event> = hooks.before(&before, &changes);
+        let events = hooks.before(&before, &changes);
         glusterd.suspend_quota_supervision();
-        let moved: Vec<Attached<'_>> = glusterd.detach_for_tls(&before, &pool);
+        let moved = glusterd.detach_for_tls(&before, &pool);
         if is_replicated && let Err(error) = glusterd.write_store(&before, &pool) {
             tracing::error!("cannot write the store in {}: {error}", glusterd.settings.directory.display());
         }
@@ -52,7 +52,7 @@ pub fn run(glusterd: &Glusterd, committed: &Receiver<Committed>, hooks: &Hooks) 
             let should_start =
                 changes.is_empty() || changes.iter().any(|change| starts_bricks(change, &volume.name));
             let old = before.volumes.iter().find(|old| old.id == volume.id);
-            let should_start: bool = should_start
+            let should_start = should_start
                 || old
                     .is_some_and(|old| old.is_held(Component::Bricks) && !volume.is_held(Component::Bricks));
             match old.map_or(Ok(()), |old| glusterd.mark_new_replicas(old, volume, &changes)) {
@@ -132,7 +132,7 @@ impl Glusterd {
         implementation: Implementation,
         port: Option<u16>,
     ) -> io::Result<()> {
-        let holds: Vec<Finding> = volume.blocking_findings(Component::Bricks);
+        let holds = volume.blocking_findings(Component::Bricks);
         if implementation == Implementation::Lockstep && !holds.is_empty() {
             return Err(io::Error::other(findings::lines(&holds)));
         }
@@ -142,7 +142,7 @@ impl Glusterd {
             return Ok(());
         }
         let pool = self.pool();
-        let is_shared: bool = implementation == Implementation::Lockstep && multiplexing::is_on(&pool);
+        let is_shared = implementation == Implementation::Lockstep && multiplexing::is_on(&pool);
         let running = match if is_shared { self.attach_brick(&pool, volume, brick)? } else { None } {
             Some(running) => running,
             None => self.processes.start_brick(&volume.name, brick, implementation, port, is_shared)?,

@@ -86,12 +86,12 @@ impl Glusterd {
     /// request is not authenticated, so only the caller's address and port can be trusted.
     pub fn handle_rejoin_request(&self, request: RejoinRequest, caller: SocketAddr) -> RejoinReply {
         let (pool, address) = (self.pool(), caller.ip().to_canonical());
-        let is_open: bool = self.consensus().is_member() && !pool.is_handed_back;
+        let is_open = self.consensus().is_member() && !pool.is_handed_back;
         let Some(peer) = pool.peer(request.id).filter(|peer| is_open && peer.id != self.id) else {
             return RejoinReply::NotMissed;
         };
-        let name: &str = peer.name();
-        let is_named: bool = peer.names.iter().any(|name| resolve::addresses(name).contains(&address));
+        let name = peer.name();
+        let is_named = peer.names.iter().any(|name| resolve::addresses(name).contains(&address));
         let is_known = |id| pool.volumes.iter().any(|volume| volume.id == id);
         let outcome = if !is_named || !peers::PRIVILEGED_PORTS.contains(&caller.port()) {
             Refusal::new(format!(
@@ -128,7 +128,7 @@ impl Glusterd {
     }
 
     fn invite_back(&self, peer: &Peer, address: IpAddr, token: Option<Vec<u8>>) -> Result<(), Refusal> {
-        let name: &str = peer.name();
+        let name = peer.name();
         tracing::info!("readmitting {name} at {address}");
         let invitation =
             Invitation { roster: Some(self.roster(token)), ..Invitation::new(self.id, self.secret()) };
@@ -184,7 +184,7 @@ impl Glusterd {
             Ok(PeerReply::Log(copy)) => Some(copy),
             _ => None,
         };
-        let first: LogCopy =
+        let first =
             fetch(inviter).ok_or_else(|| Refusal(format!("cannot fetch the pool's log from {inviter}")))?;
         let mut copies: Vec<LogCopy> = std::thread::scope(|scope| {
             let others = first.voters().iter().filter(|peer| peer.id != self.id);
@@ -198,7 +198,7 @@ impl Glusterd {
         });
         copies.insert(0, first);
         let path = raft_log_path(&self.settings);
-        let storage: RaftStorage = RaftStorage::recovered(&path, self.id, &copies)?;
+        let storage = RaftStorage::recovered(&path, self.id, &copies)?;
         // The pool's messages must reach only the recovered log, and a crash must not leave the pool's secret
         // beside a single-server log.
         let stop_voting = || {
@@ -226,7 +226,7 @@ impl Glusterd {
         self.request_rejoin(host)?;
         let pool = self.pool();
         let peer = resolve::peer_id(&pool, self.id, host).ok().and_then(|id| pool.peer(id));
-        let peer: &Peer = peer.ok_or_else(|| Refusal(format!("{host}, is not a friend")))?;
+        let peer = peer.ok_or_else(|| Refusal(format!("{host}, is not a friend")))?;
         if !self.consensus().is_member() || !self.is_reachable(peer) {
             return Refusal::new(format!("{host}, is not connected at the moment"));
         }

@@ -1,6 +1,6 @@
 //! `volume replace-brick` and `volume reset-brick`.
 
-use gluster_api::{Brick, BrickSpec, ProcessRole, Refusal, Volume, VolumeState};
+use gluster_api::{Brick, BrickSpec, ProcessRole, Refusal, VolumeState};
 use gluster_engine::pool::{Change, NewBrick, Pool};
 
 use super::commands::Phase;
@@ -45,8 +45,8 @@ impl Glusterd {
         force: bool,
         loss: DataLoss,
     ) -> Result<(), Refusal> {
-        let (volume, leaving): (&Volume, _) = (pool.volume(&name)?, [brick(pool, &name, old)?]);
-        let is_reset: bool = *old == new;
+        let (volume, leaving) = (pool.volume(&name)?, [brick(pool, &name, old)?]);
+        let is_reset = *old == new;
         let bricks = self.resolve(pool, &[new])?;
         let change =
             Change::ReplaceBrick { volume: name.clone(), old: old.to_string(), new: bricks[0].clone() };
@@ -70,7 +70,7 @@ impl Glusterd {
     /// Puts a brick without replicas back into service. Nothing can be healed onto it, so the configuration stays.
     fn resume_only_copy(&self, pool: &Pool, name: &str, spec: BrickSpec, force: bool) -> Result<(), Refusal> {
         let request = PeerRequest::ResumeBrick { volume: name.to_owned(), path: spec.path.clone() };
-        let bricks: Vec<NewBrick> = self.resolve(pool, &[spec])?;
+        let bricks = self.resolve(pool, &[spec])?;
         self.check_majority(pool)?;
         self.with_brick_paths(&bricks, pool.volume(name)?.id, force, Phase::PreValidation, || Ok(()))?;
         self.require(bricks[0].server, &bricks[0].host, request, Phase::PreValidation)
@@ -92,7 +92,7 @@ impl Glusterd {
         spec: &BrickSpec,
         loss: DataLoss,
     ) -> Result<(), Refusal> {
-        let (volume, leaving): (&Volume, _) = (pool.volume(name)?, [brick(pool, name, spec)?]);
+        let (volume, leaving) = (pool.volume(name)?, [brick(pool, name, spec)?]);
         let request = PeerRequest::StopBrick { volume: name.to_owned(), path: spec.path.clone() };
         let stop = || self.require(leaving[0].server, &spec.host, request, Phase::PreValidation);
         // Without replicas the brick does not become a heal sink, so it keeps its files.
@@ -131,7 +131,7 @@ impl Glusterd {
             );
         }
         let is_marked = |refusal: &Refusal| refusal.0.contains("is already part of a volume");
-        let outcome: Result<(), Refusal> = match pool.volume(&name)?.is_redundant() {
+        let outcome = match pool.volume(&name)?.is_redundant() {
             true => self.swap_brick(pool, name, old, new, force, loss),
             false => self.resume_only_copy(pool, &name, new, force),
         };

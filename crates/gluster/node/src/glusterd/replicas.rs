@@ -129,7 +129,7 @@ impl Glusterd {
         timeout: Duration,
         check: impl Fn() -> Result<(), Hazard>,
     ) -> Result<(), Hazard> {
-        let until: Instant = Instant::now() + timeout;
+        let until = Instant::now() + timeout;
         loop {
             match check() {
                 Err(danger) if danger.may_heal && volume.wants_self_heal() && Instant::now() < until => {
@@ -148,16 +148,15 @@ impl Glusterd {
         volume: &Volume,
         leaving: &[&Brick],
     ) -> Result<(), Refusal> {
-        let is_started: bool = volume.state == VolumeState::Started;
+        let is_started = volume.state == VolumeState::Started;
         for set in volume.sets() {
             let names: Vec<String> =
                 set.iter().filter(|brick| leaving.contains(brick)).map(Brick::to_string).collect();
             if !names.is_empty() {
-                let held: &str =
-                    if volume.is_dispersed() { "a needed fragment" } else { "the only current copy" };
+                let held = if volume.is_dispersed() { "a needed fragment" } else { "the only current copy" };
                 let what = format!("{} may hold {held} of some files", names.join(" and "));
                 self.await_heal(volume, timeout, || {
-                    let set: Vec<Replica<'_>> = self.inspect(volume, set);
+                    let set = self.inspect(volume, set);
                     match volume.geometry.data_bricks() {
                         Some(needed) => self.check_fragments(volume, &set, leaving, needed),
                         None => check_removal(&set, leaving, is_started),
@@ -214,7 +213,7 @@ impl Glusterd {
     /// Refuses to raise the replica count while an existing brick is stale, because self-heal could fill the
     /// new bricks from it. `--accept-data-loss` skips the check.
     pub(super) fn check_sources(&self, volume: &Volume, loss: DataLoss) -> Result<(), Refusal> {
-        let is_started: bool = volume.state == VolumeState::Started;
+        let is_started = volume.state == VolumeState::Started;
         for set in volume.sets().filter(|_| loss == DataLoss::Refused) {
             self.await_heal(volume, HEAL_TIMEOUT, || check_growth(&self.inspect(volume, set), is_started))
                 .map_err(|danger| {
@@ -304,11 +303,11 @@ impl Glusterd {
     /// otherwise. This keeps writes away from a brick that is about to be removed.
     pub(super) fn set_fence(&self, name: &str, path: &str, is_fenced: bool) -> Result<(), Refusal> {
         let pool = self.pool();
-        let volume: &Volume = pool.volume(name)?;
+        let volume = pool.volume(name)?;
         let brick = self
             .local_bricks(volume)
             .find(|brick| brick.path == path && volume.state == VolumeState::Started);
-        let brick: &Brick =
+        let brick =
             brick.ok_or_else(|| Refusal(format!("{path} is not a brick of the started volume {name}")))?;
         match (is_fenced, self.processes.brick(name, brick)) {
             (true, Some(_)) => {

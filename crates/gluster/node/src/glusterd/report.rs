@@ -65,8 +65,8 @@ impl Glusterd {
     }
 
     fn raise_peer_down(&self, subject: &mut Subject, peer: &Peer) {
-        let name: &str = peer.name();
-        let mut reason: String = format!("glusterd on {name} does not answer");
+        let name = peer.name();
+        let mut reason = format!("glusterd on {name} does not answer");
         if let Some(why) = self.peer_monitor.tls_error(peer.id) {
             // The advice of `tls-failed` is about node certificates, which `secure-access` does not use.
             if self.settings.tls.config().is_none() && NodeTls::system().mode() != Mode::Off {
@@ -132,7 +132,7 @@ fn raise_unsupported_settings(
     unknown: Vec<Unsupported>,
 ) {
     for Finding { setting, component } in findings {
-        let held: &str = match component {
+        let held = match component {
             Component::Management => "volfiles are not sent to other hosts",
             Component::Clients => "Lockstep does not mount, heal or rebalance the volume",
             Component::Bricks => "Lockstep starts no process for the volume",
@@ -150,8 +150,7 @@ fn raise_unsupported_settings(
 
 /// `server.ssl` alone decides, because a brick serves either only TLS or only clear text.
 fn check_data_path(subject: &mut Subject, volume: &Volume) {
-    let is_encrypted: bool =
-        options::value(&volume.options, "server.ssl").and_then(options::boolean) == Some(true);
+    let is_encrypted = options::value(&volume.options, "server.ssl").and_then(options::boolean) == Some(true);
     tls::node::set_link(subject, "clients", is_encrypted);
     if !is_encrypted && NodeTls::system().mode() != Mode::Off {
         subject.raise(
@@ -181,18 +180,18 @@ fn check_bricks(subject: &mut Subject, volume: &Volume, servers: &Servers) {
         return;
     }
     let option = |key| volume.options.iter().find(|(set, _)| set == key).map(|(_, value)| &**value);
-    let size: usize = volume.geometry.set_size();
+    let size = volume.geometry.set_size();
     let quorum = Quorum::of(option("cluster.quorum-type"), option("cluster.quorum-count"), size);
     subject.set("set_size", size);
     subject.set("arbiter", volume.geometry.has_arbiter());
     subject.set("server_quorum", volume.wants_server_quorum());
     for (key, has_first) in [("quorum", false), ("quorum_with_first", true)] {
-        let replicas: Option<usize> = (1..=size).find(|up| quorum.is_met(*up, size, has_first));
+        let replicas = (1..=size).find(|up| quorum.is_met(*up, size, has_first));
         subject.set(key, volume.disperse_quorum().or(replicas).unwrap_or(size));
     }
     for (number, set) in up.chunks_exact(size).enumerate() {
         let has_data = set[..size - usize::from(volume.geometry.has_arbiter())].contains(&true);
-        let is_available: bool = match volume.disperse_quorum() {
+        let is_available = match volume.disperse_quorum() {
             Some(needed) => count_up(set) >= needed,
             None => has_data && (size == 1 || quorum.is_met(count_up(set), size, set[0])),
         };

@@ -129,7 +129,7 @@ impl Glusterd {
             let _ = fs::remove_file(self.settings.self_heal_paths(volume).0);
         }
         let running = || find_process(&self.shared_daemon_paths().0, FLAG).map(|(pid, _)| pid);
-        let outcome: io::Result<()> = match served[..] {
+        let outcome = match served[..] {
             [] => Ok(()),
             _ => self.assign_volumes(running(), &served, assignment),
         };
@@ -149,7 +149,7 @@ impl Glusterd {
         served: &[&Volume],
         assignment: &mut Assignment,
     ) -> io::Result<()> {
-        let pid: u32 = running.map_or_else(|| self.start_shared_daemon(), Ok)?;
+        let pid = running.map_or_else(|| self.start_shared_daemon(), Ok)?;
         let wanted =
             (pid, served.iter().map(|volume| (volume.name.clone(), volume.wants_self_heal())).collect());
         if running.is_some() && assignment.accepted.as_ref() == Some(&wanted) {
@@ -165,8 +165,8 @@ impl Glusterd {
 
     /// Returns the daemon's pid once it has opened its socket.
     fn start_shared_daemon(&self) -> io::Result<u32> {
-        let (pid_file, socket): (PathBuf, PathBuf) = self.shared_daemon_paths();
-        let log: PathBuf = self.settings.logs.join("glustershd.log");
+        let (pid_file, socket) = self.shared_daemon_paths();
+        let log = self.settings.logs.join("glustershd.log");
         fs::create_dir_all(self.settings.run.join("shd"))?;
         let mut command = self.processes.subcommand("glustershd");
         command.args([FLAG, "--server-id", &self.id.to_string(), "--process-name", "glustershd"]);
@@ -179,13 +179,13 @@ impl Glusterd {
         command.arg("-l").arg(&log).arg("-S").arg(&socket);
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut child = spawn_detached(&mut command)?;
-        let (pid, until): (u32, Instant) = (child.id(), Instant::now() + START_TIMEOUT);
+        let (pid, until) = (child.id(), Instant::now() + START_TIMEOUT);
         // The pid file comes first, so that a second daemon is never started.
-        let recorded: io::Result<()> = write_pid_file(&pid_file, pid);
+        let recorded = write_pid_file(&pid_file, pid);
         while recorded.is_err() || UnixStream::connect(&socket).is_err() {
             if recorded.is_err() || child.try_wait()?.is_some() || Instant::now() > until {
                 child.kill()?;
-                let ended: String = format!("glustershd ended with {}: see {}", child.wait()?, log.display());
+                let ended = format!("glustershd ended with {}: see {}", child.wait()?, log.display());
                 return recorded.and(Err(io::Error::other(ended)));
             }
             std::thread::sleep(POLL);

@@ -95,7 +95,7 @@ pub fn run(glusterd: &Glusterd) {
     loop {
         std::thread::sleep(INTERVAL);
         let pool = glusterd.pool();
-        let is_lost: bool = pool.volumes.iter().any(is_subject) && !glusterd.has_server_quorum(&pool);
+        let is_lost = pool.volumes.iter().any(is_subject) && !glusterd.has_server_quorum(&pool);
         misses = if is_lost { misses.saturating_add(1) } else { 0 };
         // The check takes time, and a volume may have been stopped meanwhile.
         for volume in &glusterd.pool().volumes {
@@ -137,7 +137,7 @@ fn changed_volume(request: &Request) -> Option<&str> {
 impl Glusterd {
     /// Refuses to change a volume that needs server quorum while this server lacks it.
     pub(super) fn check_server_quorum(&self, pool: &Pool, request: &Request) -> Result<(), Refusal> {
-        let volume: Option<&Volume> = changed_volume(request).and_then(|name| pool.volume(name).ok());
+        let volume = changed_volume(request).and_then(|name| pool.volume(name).ok());
         if volume.is_some_and(Volume::wants_server_quorum) && !self.has_server_quorum(pool) {
             return Refusal::new("Quorum not met. Volume operation not allowed.");
         }
@@ -152,7 +152,7 @@ impl Glusterd {
         let is_up = |peer: &Peer| {
             peer.id == self.id || peer.names.iter().flat_map(|name| resolve::addresses(name)).any(accepts)
         };
-        let up: usize = std::thread::scope(|scope| {
+        let up = std::thread::scope(|scope| {
             let threads: Vec<_> = pool.peers.iter().map(|peer| scope.spawn(move || is_up(peer))).collect();
             threads.into_iter().filter_map(|thread| thread.join().ok()).filter(|is_up| *is_up).count()
         });

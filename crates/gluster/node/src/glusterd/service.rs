@@ -91,7 +91,7 @@ impl ManagementService {
             connection.subscribe();
         }
         let Some(text) = text else {
-            let name: String = format!("{key:.500}");
+            let name = format!("{key:.500}");
             if UNKNOWN.admits(connection.peer, &name) {
                 tracing::info!("{:?} requested the unknown volfile {name:?}", connection.peer);
             }

@@ -67,7 +67,7 @@ impl Settings {
         let mut settings = Self::default();
         match std::fs::read(file) {
             Ok(bytes) => {
-                let text: String = conf::decode(&bytes);
+                let text = conf::decode(&bytes);
                 let volumes = volfile::parse(&text).with_context(|| file.display().to_string())?;
                 for (key, value) in volumes.iter().flat_map(|volume| &volume.options) {
                     settings.set(key, value).with_context(|| file.display().to_string())?;

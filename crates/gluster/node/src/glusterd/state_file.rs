@@ -59,8 +59,8 @@ impl Glusterd {
         }
         to += "\n[Services]\n";
         for (number, service) in (1..).zip(["bitd", "scrub", "quotad"]) {
-            let is_online: bool = service == "quotad" && self.quota_daemon_pid().is_some();
-            let status: &str = if is_online { "Online" } else { "Offline" };
+            let is_online = service == "quotad" && self.quota_daemon_pid().is_some();
+            let status = if is_online { "Online" } else { "Offline" };
             let _ = write!(to, "svc{number}.name: {service}\nsvc{number}.online_status: {status}\n\n");
         }
         let _ = write!(to, "\n[Misc]\nBase port: {}\n", self.settings.brick_ports.0);

@@ -17,7 +17,7 @@ pub fn text(path: &Path) -> io::Result<String> {
 
 /// Reads and parses a store file.
 pub fn read(path: &Path) -> anyhow::Result<StoreFile> {
-    let text: String = text(path).with_context(|| path.display().to_string())?;
+    let text = text(path).with_context(|| path.display().to_string())?;
     StoreFile::parse(&text).with_context(|| path.display().to_string())
 }
 
@@ -36,7 +36,7 @@ pub fn replace(path: &Path, new: &StoreFile) -> io::Result<()> {
         return Ok(());
     }
     // Decoding alters a value that is not UTF-8, so copy its original line.
-    let old: Vec<u8> = std::fs::read(path).unwrap_or_default();
+    let old = std::fs::read(path).unwrap_or_default();
     let lines = old.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
     let foreign: HashMap<String, &[u8]> =
         lines.filter(|line| str::from_utf8(line).is_err()).map(|line| (conf::decode(line), line)).collect();

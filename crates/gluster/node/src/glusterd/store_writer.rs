@@ -1,7 +1,7 @@
 //! Writes the committed configuration to the working directory, as GlusterFS's store files and volfiles.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use gluster_api::{Brick, Volume};
 use gluster_conf::findings::Component;
@@ -103,8 +103,8 @@ impl Glusterd {
             (local.real_path, local.mount_directory, local.file_system) =
                 disks::locate(Path::new(&brick.path));
         }
-        let path: PathBuf = self.settings.brick_store(&volume.name, brick);
-        let mut file: StoreFile = store::brick(volume, brick, &local);
+        let path = self.settings.brick_store(&volume.name, brick);
+        let mut file = store::brick(volume, brick, &local);
         if brick.server != self.id && path.exists() {
             // Only the brick's own server knows these values.
             file.0.retain(|(key, _)| !["real_path", "listen-port", "brick-fsid"].contains(&key.as_str()));
@@ -122,7 +122,7 @@ impl Glusterd {
         let directory = self.settings.directory.to_string_lossy();
         let stored = store_files::text(&self.settings.brick_volfile(&volume.name, brick));
         // GlusterFS 11 has the translator at any op-version, and its running brick must keep its graph.
-        let has_simple_quota: bool =
+        let has_simple_quota =
             release == Release::V11 || stored.is_ok_and(|text| text.contains("type features/simple-quota"));
         volgen::brick(
             volume,
@@ -140,11 +140,11 @@ impl Glusterd {
 /// Writes `quota.conf` and `quota.cksum` into the volume's directory, or removes them if quota has been disabled.
 fn write_limits(directory: &Path, volume: &Volume) -> io::Result<()> {
     let Some(record) = &volume.quota else { return Ok(()) };
-    let (conf, checksum): (PathBuf, PathBuf) = (directory.join("quota.conf"), directory.join("quota.cksum"));
+    let (conf, checksum) = (directory.join("quota.conf"), directory.join("quota.cksum"));
     if !volume.has_quota() {
         return [conf, checksum].iter().filter(|path| path.exists()).try_for_each(std::fs::remove_file);
     }
-    let bytes: Vec<u8> = store::quota::conf(record);
+    let bytes = store::quota::conf(record);
     if !std::fs::read(&conf).is_ok_and(|stored| stored == bytes) {
         store_files::write_atomically(&conf, &bytes, 0o600)?;
     }

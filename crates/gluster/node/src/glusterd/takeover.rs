@@ -62,8 +62,8 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
     }
     let own = volumes.iter().flat_map(|volume| &volume.bricks).find(|brick| brick.server == id);
     let mut peers = vec![Peer { id, names: own.map(|brick| brick.host.clone()).into_iter().collect() }];
-    let stored: Vec<PeerFile> = peer_files(settings);
-    let has_peers: bool = !stored.is_empty();
+    let stored = peer_files(settings);
+    let has_peers = !stored.is_empty();
     for (path, read) in stored {
         match read {
             Ok((peer, PEER_IN_CLUSTER)) => peers.push(peer),
@@ -77,7 +77,7 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
     if volumes.is_empty() && !has_peers && options.is_empty() {
         return Ok(None);
     }
-    let op_version: Option<u32> = op_version(settings)?;
+    let op_version = op_version(settings)?;
     Ok(Some(Pool { peers, volumes, options, options_version, is_handed_back: false, op_version }))
 }
 
@@ -148,14 +148,14 @@ mod tests {
     fn only_servers_that_have_joined_are_peers() {
         let temporary = tempfile::tempdir().expect("a temporary directory");
         let settings = Settings { directory: temporary.path().to_owned(), ..Settings::default() };
-        let own: Uuid = identity(&settings).expect("a UUID");
-        let (joined, rejected): (Uuid, Uuid) = (Uuid::new_v4(), Uuid::new_v4());
-        let peers: PathBuf = temporary.path().join("peers");
+        let own = identity(&settings).expect("a UUID");
+        let (joined, rejected) = (Uuid::new_v4(), Uuid::new_v4());
+        let peers = temporary.path().join("peers");
         fs::create_dir(&peers).expect("a directory");
         fs::write(peers.join("a"), format!("uuid={joined}\nstate=3\nhostname1=a\n")).expect("written");
         fs::write(peers.join("b"), format!("uuid={rejected}\nstate=6\nhostname1=b\n")).expect("written");
         fs::write(peers.join("c"), "notes").expect("written");
-        let found: Pool = pool(&settings, own).expect("a readable store").expect("a pool");
+        let found = pool(&settings, own).expect("a readable store").expect("a pool");
         assert_eq!(found.peers.iter().map(|peer| peer.id).collect::<Vec<Uuid>>(), [own, joined]);
         assert_eq!(peer_problems(&settings).len(), 2);
     }

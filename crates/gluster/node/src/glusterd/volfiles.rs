@@ -47,7 +47,7 @@ impl Glusterd {
     }
 
     fn stored_or(&self, volume: &Volume, path: &Path, generate: impl FnOnce() -> String) -> Option<String> {
-        let is_held: bool = volume.is_held(Component::Clients);
+        let is_held = volume.is_held(Component::Clients);
         if !is_held && self.consensus().is_member() {
             return Some(generate());
         }

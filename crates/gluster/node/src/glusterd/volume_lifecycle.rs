@@ -91,7 +91,7 @@ impl Glusterd {
         }
         self.commit(change)?;
         self.wait_for(&name, |process| process.pid.is_some());
-        let processes: Vec<ProcessStatus> = self.processes_of(self.pool().volume(&name)?, false);
+        let processes = self.processes_of(self.pool().volume(&name)?, false);
         let down = processes.iter().filter_map(|process| match &process.role {
             ProcessRole::Brick(brick) if process.pid.is_none() => Some(brick.to_string()),
             _ => None,

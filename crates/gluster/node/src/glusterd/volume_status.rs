@@ -4,7 +4,6 @@ use gluster_api::{
     BrickSpec, BrickTable, ProcessRole, ProcessStatus, Refusal, TableValues, Volume, VolumeState,
 };
 use gluster_engine::pool::Pool;
-use uuid::Uuid;
 
 use super::brick_ops;
 use super::peers::{PeerReply, PeerRequest};
@@ -72,7 +71,7 @@ impl Glusterd {
 
     /// Collects a volume's processes from all reachable servers.
     pub(super) fn processes_of(&self, volume: &Volume, in_depth: bool) -> Vec<ProcessStatus> {
-        let mut servers: Vec<Uuid> = vec![self.id];
+        let mut servers = vec![self.id];
         let pool = self.pool();
         // Every server runs a quota daemon.
         let others = pool.peers.iter().map(|peer| peer.id).filter(|_| volume.wants_quota_daemon());

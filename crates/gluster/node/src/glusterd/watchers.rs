@@ -95,7 +95,7 @@ impl Watchers {
     /// Sends FETCHSPEC to each client whose volfile has changed, which makes it fetch the file again.
     pub fn notify_changed(&self, volfile: impl Fn(&str, bool) -> Option<String>) {
         for watcher in self.all().values_mut() {
-            let current: Option<u64> = digest(volfile(&watcher.key, watcher.is_local).as_deref());
+            let current = digest(volfile(&watcher.key, watcher.is_local).as_deref());
             if current == watcher.digest {
                 continue;
             }

@@ -3,10 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use gluster_format::record::MARK_BYTES;
-use parking_lot::MutexGuard;
 
 use super::Connection;
-use crate::{Inbox, LogLimit};
+use crate::LogLimit;
 
 impl<S> Connection<S> {
     /// Records that the client has authenticated. No new connection displaces it, and the lower limits on its records
@@ -59,7 +58,7 @@ impl<S> Connection<S> {
     /// client has sent more than its call of `call_bytes`, because that input would pass for authenticated.
     pub(crate) fn start_tls(&self, call_bytes: usize, reply: &[u8], session: Option<tls::Session>) -> bool {
         // Held until the end, so that no thread reads the start of the handshake as clear text.
-        let inbox: MutexGuard<'_, Inbox> = self.inbox.lock();
+        let inbox = self.inbox.lock();
         if !inbox.is_empty() || self.bytes().0 != (MARK_BYTES + call_bytes) as u64 {
             return false;
         }

@@ -41,16 +41,15 @@ impl<S: Service> Server<S> {
     pub(super) fn prepare(&self, connection: &Connection<S::Session>) -> bool {
         connection.prepare(|| {
             let start = |config: Arc<TlsConfig>| config.context()?.accept();
-            let config: Option<Arc<TlsConfig>> = connection.peer.and_then(|_| self.service.tls());
+            let config = connection.peer.and_then(|_| self.service.tls());
             config.map(start).transpose().inspect_err(|why| log_refusal(connection.peer, why))
         })
     }
 
     fn add(&self, socket: Socket, peer: Option<SocketAddr>) {
-        let id: u64 = self.next.fetch_add(1, Ordering::Relaxed);
-        let connection: Arc<Connection<S::Session>> =
-            Arc::new(Connection::new(id, peer, socket, Arc::clone(&self.admission)));
-        let session: S::Session = self.service.connected(&connection);
+        let id = self.next.fetch_add(1, Ordering::Relaxed);
+        let connection = Arc::new(Connection::new(id, peer, socket, Arc::clone(&self.admission)));
+        let session = self.service.connected(&connection);
         assert!(connection.session.set(session).is_ok(), "a new connection has no session");
         self.table().insert(id, Arc::clone(&connection));
         self.displace(peer.and_then(|peer| self.admission.lock().enter(id, peer.ip())));
@@ -72,7 +71,7 @@ impl<S: Service> Server<S> {
             if self.connection(connection.id).is_none() {
                 return false;
             }
-            let displaced: Option<u64> = self.admission.lock().allow_large(connection.id);
+            let displaced = self.admission.lock().allow_large(connection.id);
             self.displace(displaced);
         }
         true

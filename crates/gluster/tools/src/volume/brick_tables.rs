@@ -45,7 +45,7 @@ impl<'a> Section<'a> {
 
     /// The parts `NAME0`, `NAME1` and so on that have values, with their numbers.
     fn numbered(&self, name: &str) -> Vec<(u64, Self)> {
-        let start: String = format!("{}{name}", self.prefix);
+        let start = format!("{}{name}", self.prefix);
         let rests = self.values.range(start.clone()..).map_while(|(key, _)| key.strip_prefix(&start));
         let numbers: std::collections::BTreeSet<u64> =
             rests.filter_map(|rest| rest.split_once('.')?.0.parse().ok()).collect();
@@ -60,16 +60,16 @@ impl<'a> Section<'a> {
 
 fn memory_text(all: &Section<'_>) -> String {
     let row = |name: &str| {
-        let label: String = name[..1].to_uppercase() + &name[1..];
+        let label = name[..1].to_uppercase() + &name[1..];
         format!("{label:<8} : {}\n", all.part("mallinfo").get(name))
     };
     format!("Mallinfo\n--------\n{} \n", MALLINFO.map(row).concat())
 }
 
 fn inodes_text(all: &Section<'_>) -> String {
-    let connections: Vec<(u64, Section<'_>)> = all.numbered("conn");
+    let connections = all.numbered("conn");
     let table = |(number, connection): &(u64, Section<'_>)| {
-        let title: String = if connections.len() > 1 {
+        let title = if connections.len() > 1 {
             format!("Connection {}:\n", number.saturating_add(1))
         } else {
             String::new()
@@ -88,7 +88,7 @@ fn descriptors_text(all: &Section<'_>) -> String {
         |[entry, pid, count, flags]: [&str; 4]| format!("{entry:<19} {pid:<19} {count:<19} {flags:<19}\n");
     let mut text = String::new();
     for (number, connection) in all.numbered("conn") {
-        let table: Section<'_> = connection.part("fdtable");
+        let table = connection.part("fdtable");
         let [count, most, free] = ["refcount", "maxfds", "firstfree"].map(|key| table.get(key));
         text += &format!(
             "Connection {}:\nRefCount = {count}  MaxFDs = {most}  FirstFree = {free}\n",
@@ -109,8 +109,8 @@ fn descriptors_text(all: &Section<'_>) -> String {
 }
 
 fn calls_text(all: &Section<'_>) -> String {
-    let pool: Section<'_> = all.part("callpool");
-    let mut text: String = format!("Pending calls: {}\n", pool.get("count"));
+    let pool = all.part("callpool");
+    let mut text = format!("Pending calls: {}\n", pool.get("count"));
     for (number, stack) in pool.numbered("stack") {
         text += &format!("Call Stack{}\n", number.saturating_add(1));
         for (label, key) in
@@ -119,7 +119,7 @@ fn calls_text(all: &Section<'_>) -> String {
             text += &format!(" {label:<6} : {}\n", stack.get(key));
         }
         for (number, frame) in stack.numbered("frame") {
-            let complete: &str = if frame.get("complete") == "0" { "No" } else { "Yes" };
+            let complete = if frame.get("complete") == "0" { "No" } else { "Yes" };
             let fixed = [
                 ("Ref Count", frame.get("refcount")),
                 ("Translator", frame.get("translator")),
@@ -155,7 +155,7 @@ fn descriptors_xml(table: &Section<'_>) -> Node {
     let fields =
         [("refCount", "refcount"), ("maxFds", "maxfds"), ("firstFree", "firstfree"), ("openFds", "openfds")];
     let entries = table.numbered("fdentry").into_iter().map(|(entry, fd)| {
-        let fields: Vec<Node> = fd.elements(&[("pid", "pid"), ("refCount", "refcount"), ("flags", "flags")]);
+        let fields = fd.elements(&[("pid", "pid"), ("refCount", "refcount"), ("flags", "flags")]);
         group("fd", [xml::text("entry", entry.saturating_add(1))].into_iter().chain(fields))
     });
     group("fdTable", table.elements(&fields).into_iter().chain(entries))
@@ -184,7 +184,7 @@ fn table_xml(table: BrickTable, all: &Section<'_>) -> Node {
     };
     match table {
         BrickTable::Memory => {
-            let mallinfo: Vec<Node> = all.part("mallinfo").elements(&MALLINFO.map(|name| (name, name)));
+            let mallinfo = all.part("mallinfo").elements(&MALLINFO.map(|name| (name, name)));
             group("memStatus", [group("mallinfo", mallinfo), group("mempool", [])])
         }
         BrickTable::Inodes => connections("inodeStatus", |connection| {
@@ -195,7 +195,7 @@ fn table_xml(table: BrickTable, all: &Section<'_>) -> Node {
             connections("fdStatus", |connection| vec![descriptors_xml(&connection.part("fdtable"))])
         }
         BrickTable::Calls => {
-            let pool: Section<'_> = all.part("callpool");
+            let pool = all.part("callpool");
             let stacks = pool.numbered("stack").into_iter().map(|(_, stack)| stack_xml(&stack));
             group("callpoolStatus", pool.elements(&[("count", "count")]).into_iter().chain(stacks))
         }
@@ -224,7 +224,7 @@ mod tests {
             [("maxfds", "4294967295"), ("openfds", "2"), ("fdentry10.pid", "7"), ("fdentry2.pid", "8")];
         let values: TableValues =
             pairs.map(|(key, value)| (format!("conn0.fdtable.{key}"), value.to_owned())).into();
-        let text: String = descriptors_text(&Section { values: &values, prefix: String::new() });
+        let text = descriptors_text(&Section { values: &values, prefix: String::new() });
         let rows: Vec<Vec<&str>> =
             text.lines().skip(4).map(|line| line.split_whitespace().take(2).collect()).collect();
         assert_eq!(rows, [vec!["2", "8"], vec!["10", "7"], vec![]]);

@@ -60,9 +60,9 @@ fn op_version(gluster: &Cli) -> Result<u32, Failure> {
 
 /// `volume get`: prints one option or `all`, of a volume or of the pool.
 pub fn get(gluster: &Cli, name: &str, typed: &str) -> Result<String, Failure> {
-    let op_version: u32 = op_version(gluster)?;
+    let op_version = op_version(gluster)?;
     let of_pool = || {
-        let mut set: Vec<(String, String)> = global_options(gluster)?;
+        let mut set = global_options(gluster)?;
         set.push((OP_VERSION.into(), op_version.to_string()));
         Ok(options::list_global(&set, typed))
     };

@@ -26,8 +26,7 @@ const VERBS: [&str; 12] = [
 /// Runs `volume quota`.
 pub fn quota(gluster: &Cli, name: &str, verb: &str, rest: &[&str]) -> Result<String, Failure> {
     names::check(name)?;
-    let command: QuotaCommand =
-        parse(syntax::expand_abbreviation(verb, VERBS).ok_or_else(|| invalid(verb))?, rest)?;
+    let command = parse(syntax::expand_abbreviation(verb, VERBS).ok_or_else(|| invalid(verb))?, rest)?;
     if command == QuotaCommand::Disable {
         gluster
             .confirm("Disabling quota will delete all the quota configuration. Do you want to continue?")?;
@@ -47,7 +46,7 @@ fn invalid(verb: &str) -> Failure {
 }
 
 fn parse(verb: &str, rest: &[&str]) -> Result<QuotaCommand, Failure> {
-    let kind: LimitKind = if verb.ends_with("-objects") { LimitKind::Objects } else { LimitKind::Usage };
+    let kind = if verb.ends_with("-objects") { LimitKind::Objects } else { LimitKind::Usage };
     let absolute = |path: &str| match path.starts_with('/') {
         true => Ok(path.to_owned()),
         false => Err(Failure::Usage("Please enter absolute path".into())),
@@ -87,8 +86,7 @@ fn hard_limit(kind: LimitKind, text: &str) -> Result<i64, Failure> {
 
 /// Parses a size. A whole number is exact up to the largest limit, and a unit must end with `B`.
 fn limit_bytes(text: &str) -> Option<i64> {
-    let is_abbreviated: bool =
-        text.ends_with(|last: char| last.is_ascii_alphabetic() && !"bB".contains(last));
+    let is_abbreviated = text.ends_with(|last: char| last.is_ascii_alphabetic() && !"bB".contains(last));
     text.parse().ok().or_else(|| options::size_bytes(text).filter(|_| !is_abbreviated))
 }
 
@@ -99,7 +97,7 @@ fn soft_percent(text: &str) -> Result<i64, Failure> {
 }
 
 fn run(gluster: &Cli, name: &str, command: QuotaCommand) -> Result<String, Failure> {
-    let is_xml: bool = gluster.options.is_xml;
+    let is_xml = gluster.options.is_xml;
     let result = |refusal: Option<&str>| {
         xml::outcome(refusal.is_none(), refusal.unwrap_or_default(), vec![xml::text("cliOp", "volQuota")])
     };
@@ -112,13 +110,13 @@ fn run(gluster: &Cli, name: &str, command: QuotaCommand) -> Result<String, Failu
             Err(Failure::Exit(String::new(), 2))
         }
         (Response::Refused(refusal), _) => {
-            let is_missing: bool = refusal.0.starts_with("Failed to get trusted.gfid");
-            let advice: &str = if is_missing { "\nplease enter the path relative to the volume" } else { "" };
+            let is_missing = refusal.0.starts_with("Failed to get trusted.gfid");
+            let advice = if is_missing { "\nplease enter the path relative to the volume" } else { "" };
             Err(Failure::Refused(format!("quota command failed : {refusal}{advice}")))
         }
         (Response::Quota(listing), QuotaCommand::List { kind, .. }) if listing.rows.is_empty() => {
-            let inode: &str = if kind == LimitKind::Objects { " inode" } else { "" };
-            let text: String = format!("No{inode} quota configured on volume {name}");
+            let inode = if kind == LimitKind::Objects { " inode" } else { "" };
+            let text = format!("No{inode} quota configured on volume {name}");
             Ok(if is_xml { result(Some(&text)) } else { format!("quota: {text}\n") })
         }
         (Response::Quota(listing), QuotaCommand::List { kind, .. }) => {

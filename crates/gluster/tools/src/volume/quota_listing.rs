@@ -2,7 +2,7 @@
 
 use gluster_api::quota::{LimitKind, QuotaFigures, QuotaListing};
 
-use crate::xml::{self, Node};
+use crate::xml::{self};
 
 const USAGE_HEADER: &str = "                  Path                   Hard-limit  Soft-limit      Used  Available  \
     Soft-limit exceeded? Hard-limit exceeded?";
@@ -31,8 +31,8 @@ pub fn percent(text: &str) -> Option<f64> {
 impl Comparison {
     fn of(figures: &QuotaFigures, kind: LimitKind, default: &str) -> Option<Self> {
         let ((hard, own_percent), (bytes, files, directories)) = (figures.limit?, figures.usage?);
-        let used: i64 = if kind == LimitKind::Usage { bytes } else { files.saturating_add(directories) };
-        let (soft_percent, soft): (String, i64) = match own_percent {
+        let used = if kind == LimitKind::Usage { bytes } else { files.saturating_add(directories) };
+        let (soft_percent, soft) = match own_percent {
             ..0 => (default.to_owned(), (percent(default).unwrap_or(0.0) * hard as f64 / 100.0) as i64),
             _ => (format!("{own_percent}%"), (i128::from(own_percent) * i128::from(hard) / 100) as i64),
         };
@@ -50,7 +50,7 @@ impl Comparison {
 
 /// Formats a size like `gf_uint64_2human_readable`, which takes a negative one for a large one.
 fn size(bytes: i64) -> String {
-    let bytes: u64 = bytes.cast_unsigned();
+    let bytes = bytes.cast_unsigned();
     let units = [("PB", 50), ("TB", 40), ("GB", 30), ("MB", 20), ("KB", 10)];
     match units.into_iter().find(|(_, bits)| bytes >> bits > 0) {
         Some((unit, bits)) => format!("{:.1}{unit}", bytes as f64 / (1_u64 << bits) as f64),
@@ -64,7 +64,7 @@ fn padded(path: &str, bytes: usize) -> String {
 }
 
 fn text_row(path: &str, figures: &QuotaFigures, kind: LimitKind, default: &str) -> String {
-    let (short, path): (String, String) = (padded(path, 36), padded(path, 40));
+    let (short, path) = (padded(path, 36), padded(path, 40));
     match (kind, figures.usage, Comparison::of(figures, kind, default)) {
         (LimitKind::Usage, None, _) => {
             format!("{path} {NONE:>7} {NONE:>9} {NONE:>10} {NONE:>7} {NONE:>15} {NONE:>20}\n")
@@ -101,7 +101,7 @@ fn text_row(path: &str, figures: &QuotaFigures, kind: LimitKind, default: &str) 
 fn found(listing: &QuotaListing) -> impl Iterator<Item = (&str, &QuotaFigures)> {
     listing.rows.iter().filter_map(|(path, found)| {
         let report = |errno: &&i32| {
-            let error: String = std::io::Error::from_raw_os_error(**errno).to_string();
+            let error = std::io::Error::from_raw_os_error(**errno).to_string();
             eprintln!("{} {}", padded(path, 40), error.split(" (os error").next().unwrap_or_default());
         };
         Some((path.as_str(), found.as_ref().inspect_err(report).ok()?))
@@ -117,14 +117,14 @@ pub fn text(listing: &QuotaListing, kind: LimitKind) -> String {
 
 pub fn xml(listing: &QuotaListing, kind: LimitKind) -> String {
     let limits = found(listing).map(|(path, figures)| {
-        let compared: Option<Comparison> = Comparison::of(figures, kind, &listing.default_soft_limit);
+        let compared = Comparison::of(figures, kind, &listing.default_soft_limit);
         let field = |name, value: fn(&Comparison) -> String| {
             xml::text(name, compared.as_ref().map_or(NONE.into(), value))
         };
         let used = |name, value: fn((i64, i64, i64)) -> i64| {
             xml::text(name, figures.usage.map_or(NONE.into(), |usage| value(usage).to_string()))
         };
-        let mut nodes: Vec<Node> = vec![
+        let mut nodes = vec![
             xml::text("path", path),
             field("hard_limit", |it| it.hard.to_string()),
             field("soft_limit_percent", |it| it.soft_percent.clone()),

@@ -71,12 +71,12 @@ fn read_group(group: &str) -> Result<Vec<(String, String)>, Failure> {
     {
         return Ok(pairs.iter().map(|[key, value]| ((*key).to_owned(), (*value).to_owned())).collect());
     }
-    let bytes: Vec<u8> = std::fs::read(&path).map_err(|error| {
+    let bytes = std::fs::read(&path).map_err(|error| {
         let error = error.to_string();
         let reason = error.split_once(" (os error").map_or(error.as_str(), |(words, _)| words);
         Failure::Refused(format!("Unable to open file '{path}'. Error: {reason}"))
     })?;
-    let text: String = conf::decode(&bytes);
+    let text = conf::decode(&bytes);
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let options: Option<Vec<(String, String)>> = lines
         .map(|line| {
@@ -98,7 +98,7 @@ pub fn reset(gluster: &Cli, name: &str, key: Option<&str>, force: bool) -> Resul
     let key = key.filter(|key| *key != "all").map(str::to_owned);
     // The switches of quota stay even with `force`, which only changes the message.
     let is_protected = |volume: &Volume| volume.name == name && volume.quota.is_some();
-    let output: &str = if key.is_none() && !force && gluster.volumes()?.iter().any(is_protected) {
+    let output = if key.is_none() && !force && gluster.volumes()?.iter().any(is_protected) {
         "All unprotected fields were reset. To reset the protected fields, use 'force'."
     } else {
         "reset volume successful"
@@ -122,7 +122,7 @@ mod tests {
             ("brick-log-level", "loud", "loud"),
             ("user.my-log-level", "info", "info"),
         ] {
-            let mut value: String = typed.to_owned();
+            let mut value = typed.to_owned();
             super::capitalize_log_level(key, &mut value);
             assert_eq!(value, sent);
         }

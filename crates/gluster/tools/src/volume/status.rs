@@ -41,8 +41,7 @@ pub fn status(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
         [name, only, word] => (*name, Some(*only), Some(about(word).ok_or_else(|| invalid(word))?)),
         _ => return Err(usage_error()),
     };
-    let table: Option<BrickTable> =
-        TABLES.iter().find(|(word, _)| about == Some(word)).map(|(_, table)| *table);
+    let table = TABLES.iter().find(|(word, _)| about == Some(word)).map(|(_, table)| *table);
     if let (Some(_), Some(daemon @ ("shd" | "quotad"))) = (table, only) {
         return Err(Failure::Refused(format!(
             "Lockstep shows these tables only for bricks, not for {daemon}"
@@ -97,7 +96,7 @@ pub fn status(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
     if let Some(table) = table {
         let mut nodes: Vec<xml::Node> = Vec::new();
         for (name, processes, _) in &shown {
-            let bricks: Vec<BrickWithTable> = read_tables(gluster, name, processes, table)?;
+            let bricks = read_tables(gluster, name, processes, table)?;
             match gluster.options.is_xml {
                 true => nodes.push(brick_tables::xml(name, table, &bricks)),
                 false => output += &brick_tables::text(name, table, &bricks),

@@ -40,7 +40,7 @@ pub fn remove(path: &str) -> anyhow::Result<()> {
 
 /// Runs `--add` or `--remove` for a file that the caller moves to `original` itself.
 pub fn record(action: &str, path: &Path, original: &Path) -> anyhow::Result<()> {
-    let [path, original]: [String; 2] = [path, original].map(|path| path.display().to_string());
+    let [path, original] = [path, original].map(|path| path.display().to_string());
     output("dpkg-divert", &["--package", "lockstep", "--no-rename", "--divert", &original, action, &path])
         .map(drop)
 }

@@ -77,7 +77,7 @@ pub fn restart(pid: u32) -> anyhow::Result<()> {
 /// Returns when the brick's clients have reconnected and it is healed, so that a replica may be restarted next.
 fn restart_brick(volume: &Volume, index: usize, clients: usize) -> anyhow::Result<()> {
     let brick = BrickSpec::from(&volume.bricks[index]);
-    let can_write: bool = match volume.disperse_quorum() {
+    let can_write = match volume.disperse_quorum() {
         Some(needed) => needed < volume.geometry.set_size(),
         None => is_dispensable(&volume.options, volume.geometry.replicas(), index),
     };

@@ -45,7 +45,7 @@ impl Hierarchies {
 
     /// Picks the cgroup file systems from a mount table. The first mount of a hierarchy wins.
     fn among(mounts: Vec<Mount>) -> Self {
-        let mut found: Self = Self::default();
+        let mut found = Self::default();
         for Mount { point, kind, super_options, .. } in mounts {
             match kind.as_str() {
                 "cgroup" => {

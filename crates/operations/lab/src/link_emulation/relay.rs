@@ -5,7 +5,7 @@ use std::io::Write;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use control::{Peer, Server};
 use rustix::buffer::spare_capacity;
@@ -41,7 +41,7 @@ pub fn run(lab: &Lab) -> Result<()> {
     if let Ok(null) = File::options().write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stdout(&null);
     }
-    let (server, relay): (Server, RelayThread) = started?;
+    let (server, relay) = started?;
     server
         .serve(|_: Peer, configs: Vec<LinkConfig>| relay.configure(configs))
         .context(|| "serve the link relay's socket".into())
@@ -177,7 +177,7 @@ impl Relay {
     fn receive(&mut self, link: usize, end: usize) {
         // A reconfiguration may have removed the link since the event was reported.
         let Some(link) = self.links.get_mut(link) else { return };
-        let now: Duration = self.began.elapsed();
+        let now = self.began.elapsed();
         for _ in 0..BATCH_FRAMES {
             let Some(frame) = link.ends[end].receive(&mut self.scratch) else { break };
             let wire_bytes = frame.len() - HEADER_BYTES;

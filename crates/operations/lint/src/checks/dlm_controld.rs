@@ -34,10 +34,10 @@ fn command_lines(system: &System, root: &Root) -> Vec<Value> {
         })
         .collect();
     if lines.is_empty() || root.exists(Path::new(SERVICE_LINK)) {
-        let options: Option<Value> = ENVIRONMENT_FILES.iter().find_map(|path| {
+        let options = ENVIRONMENT_FILES.iter().find_map(|path| {
             root.document(path)?.variable("DLM_CONTROLD_OPTS").map(|(at, text)| Value::new(text, at))
         });
-        let is_used: bool = system.uses_dlm() || root.exists(Path::new(DLM_CONF));
+        let is_used = system.uses_dlm() || root.exists(Path::new(DLM_CONF));
         lines.extend(options.or_else(|| is_used.then(|| Value::new("", root.location(Path::new(DLM_CONF))))));
     }
     lines
@@ -45,16 +45,15 @@ fn command_lines(system: &System, root: &Root) -> Vec<Value> {
 
 /// Returns where and why the daemon would refuse to start with `arguments`.
 fn check_start(arguments: &Value, system: &System, root: &Root) -> Result<(), (Location, String)> {
-    let path: &Path = Path::new(DLM_CONF);
-    let parsed: DlmArguments =
-        DlmArguments::parse(arguments.text.split_whitespace().map(Into::into).collect())
-            .map_err(|error| (arguments.at.clone(), usage_error(&error)))?;
+    let path = Path::new(DLM_CONF);
+    let parsed = DlmArguments::parse(arguments.text.split_whitespace().map(Into::into).collect())
+        .map_err(|error| (arguments.at.clone(), usage_error(&error)))?;
     let read = |files: &Root, at: Location| {
         DlmSettings::read(files, path, &parsed.overrides()).map_err(|why| (at, why.to_string()))
     };
     // Without dlm.conf, only the arguments can be at fault.
     read(&Root::default(), arguments.at.clone())?;
-    let settings: DlmSettings = read(root, root.location(path))?;
+    let settings = read(root, root.location(path))?;
     let Some(mode) = system.cluster().and_then(|cluster| cluster.get("rrp_mode")) else { return Ok(()) };
     settings.check_transport(Some(&mode.text)).map_err(|why| (mode.at.clone(), why.to_string()))
 }

@@ -30,7 +30,7 @@ pub fn check(system: &System, report: &mut Report) {
 /// Warns that a cluster which runs DRBD 9 cannot be taken over as it is.
 pub fn version_9(system: &System, report: &mut Report) {
     if let Some(at) = system.drbd.first().and_then(|resource| resource.version_9.as_ref()) {
-        let reason: &str = "this is DRBD 9's syntax, and Lockstep does not attach DRBD 9's meta-data";
+        let reason = "this is DRBD 9's syntax, and Lockstep does not attach DRBD 9's meta-data";
         report.add(Code::DrbdVersion9, at, reason);
     }
 }

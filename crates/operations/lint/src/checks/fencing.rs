@@ -42,10 +42,10 @@ fn node_fencing(system: &System, report: &mut Report) -> Option<String> {
         report.add(Code::FencingTestAgent, &device.at, reason);
     }
     // The write lease protects DRBD even where other resources need a fence device.
-    let has_lease: bool = has_lease(system);
-    let unleased: Vec<&str> = if has_lease { unleased(cib, system) } else { Vec::new() };
-    let has_substitute: bool = has_substitute(system) || has_lease && unleased.is_empty();
-    let exposed: String = format!("the write lease does not cover {}", list(unleased.iter().copied()));
+    let has_lease = has_lease(system);
+    let unleased = if has_lease { unleased(cib, system) } else { Vec::new() };
+    let has_substitute = has_substitute(system) || has_lease && unleased.is_empty();
+    let exposed = format!("the write lease does not cover {}", list(unleased.iter().copied()));
     let disabled =
         cib.property("stonith-enabled").or(cib.property("fencing-enabled")).filter(|value| !value.is_on());
     if let Some(disabled) = disabled {
@@ -92,7 +92,7 @@ fn has_lease(system: &System) -> bool {
 fn unleased<'a>(cib: &'a Cib, system: &System) -> Vec<&'a str> {
     let Some(configuration) = &cib.configuration else { return Vec::new() };
     let needing_fencing = Takeover::new(configuration).needing_fencing();
-    let nodes: usize = system.node_names().len();
+    let nodes = system.node_names().len();
     let is_everywhere = |clone: &CloneSet| {
         !clone.is_promotable && !clone.is_unique && clone.max.is_none_or(|max| max >= nodes)
     };

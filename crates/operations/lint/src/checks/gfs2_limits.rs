@@ -26,11 +26,11 @@ pub fn check(system: &System, root: &Root, host: &Host, report: &mut Report) {
         check_kernel(mount, host, report);
         check_sync(mount, host, report);
         if host.is_selinux_enforcing() && mount.option("context").is_none() {
-            let reason: String = format!(
+            let reason = format!(
                 "SELinux is enforcing, and is expected to label all files in {} fusefs_t, which confined services may not use",
                 mount.directory
             );
-            let mend: &str = "set the service's boolean, such as virt_use_fusefs, and try it on one node: Lockstep is untested with SELinux";
+            let mend = "set the service's boolean, such as virt_use_fusefs, and try it on one node: Lockstep is untested with SELinux";
             report.add(Code::TakeoverLimit, &mount.at, reason).mend(mend);
         }
     }
@@ -45,7 +45,7 @@ fn check_kernel(mount: &Mount, host: &Host, report: &mut Report) {
     let Some((major, minor)) = host.kernel().filter(|_| mount.needs_dlm()) else { return };
     for ((needed_major, needed_minor), effect) in KERNEL_LIMITS {
         if (major, minor) < (needed_major, needed_minor) {
-            let reason: String =
+            let reason =
                 format!("{} is shared, and on this host's Linux {major}.{minor} {effect}", mount.directory);
             report
                 .add(Code::TakeoverLimit, &mount.at, reason)
@@ -75,10 +75,9 @@ fn check_exports(system: &System, root: &Root, report: &mut Report) {
         return;
     }
     for export in exports(system, root) {
-        let innermost: Option<&&Mount> =
-            Path::new(&export.text).ancestors().find_map(|directory| mounts.get(directory));
+        let innermost = Path::new(&export.text).ancestors().find_map(|directory| mounts.get(directory));
         if let Some(mount) = innermost.filter(|mount| is_gfs2(mount)) {
-            let reason: String = format!(
+            let reason = format!(
                 "NFS exports files of {}, whose handles differ from those of the kernel's GFS2, so they become stale when the export moves between the two",
                 mount.directory
             );

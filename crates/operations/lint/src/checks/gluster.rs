@@ -60,7 +60,7 @@ fn redundancy(volume: &Volume, layout: &Layout<'_>, report: &mut Report) {
             report.add(Code::GlusterReplicasOnOneServer, &brick.at, reason);
         }
     }
-    let is_replicated: bool = volume.count("disperse_count").is_none();
+    let is_replicated = volume.count("disperse_count").is_none();
     if is_replicated && layout.can_split_brain() && volume.count("thin_arbiter_count").is_none() {
         let reason = format!(
             "{name}: this volume can split brain, because its {size} replicas accept writes without a majority"

@@ -22,17 +22,17 @@ struct User {
 }
 
 pub fn check(system: &System, root: &Root, report: &mut Report) {
-    let users: Vec<User> = users(system, root);
+    let users = users(system, root);
     report.about(Product::Dlm, |report| {
         for User { at, name, alternative } in &users {
-            let reason: String = format!("{name} needs the kernel's DLM, which cannot run beside Lockstep's");
+            let reason = format!("{name} needs the kernel's DLM, which cannot run beside Lockstep's");
             report.add(Code::Unsupported, at, reason).mend(*alternative).needs_kernel_dlm = true;
         }
     });
     let Some(User { name, alternative, .. }) = users.first() else { return };
     report.about(Product::Gfs2, |report| {
         for mount in system.mounts.iter().filter(|mount| mount.needs_dlm()) {
-            let reason: String = format!(
+            let reason = format!(
                 "{} would need Lockstep's lock manager, and {name} needs the kernel's",
                 mount.directory
             );
@@ -45,7 +45,7 @@ fn users(system: &System, root: &Root) -> Vec<User> {
     let mut users: Vec<User> = Vec::new();
     if let Some(cib) = &system.cib {
         users.extend(cib.primitives.iter().filter_map(|primitive| {
-            let alternative: &str = alternative_to(primitive, cib, root)?;
+            let alternative = alternative_to(primitive, cib, root)?;
             Some(User {
                 at: primitive.at.clone(),
                 name: format!("{} ({})", primitive.id, primitive.agent),
@@ -69,10 +69,10 @@ fn users(system: &System, root: &Root) -> Vec<User> {
 
 /// Returns what to use instead of a resource, if it needs the kernel's DLM.
 fn alternative_to(primitive: &Primitive, cib: &Cib, root: &Root) -> Option<&'static str> {
-    let has_dlm: bool = cib.of_agent("controld").next().is_some();
+    let has_dlm = cib.of_agent("controld").next().is_some();
     let is_shared = |group: &&Primitive| group.parameter("vg_access_mode") == Some("lvmlockd");
     let uses_sanlock = |group: &Primitive| {
-        let backup: String = format!("/etc/lvm/backup/{}", group.parameter("vgname").unwrap_or_default());
+        let backup = format!("/etc/lvm/backup/{}", group.parameter("vgname").unwrap_or_default());
         !lines_with(root, &backup, "lock_type=\"sanlock\"").is_empty()
     };
     let (needs_it, alternative): (bool, &str) = match primitive.agent.as_str() {
@@ -85,7 +85,7 @@ fn alternative_to(primitive: &Primitive, cib: &Cib, root: &Root) -> Option<&'sta
             )
         }
         "LVM-activate" => {
-            let uses_lvmlockd: bool = has_dlm && is_shared(&primitive) && !uses_sanlock(primitive);
+            let uses_lvmlockd = has_dlm && is_shared(&primitive) && !uses_sanlock(primitive);
             (
                 uses_lvmlockd || primitive.parameter("vg_access_mode") == Some("clvmd"),
                 INSTEAD_OF_SHARED_VOLUME_GROUPS,

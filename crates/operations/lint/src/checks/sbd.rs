@@ -29,7 +29,7 @@ pub fn check(system: &System, root: &Root, lacks: impl Fn(&Path) -> bool, report
     let timeout = watchdog_timeout(system);
     // Without the file, this may be an incomplete copy of a server.
     let Some(path) = file_path(root) else { return };
-    let file: Location = root.location(path);
+    let file = root.location(path);
     if !root.exists(Path::new(SERVICE_LINK)) {
         if let Some(at) = timeout.map(|own| &own.at).or(disk_device.map(|own| &own.at)) {
             let reason =

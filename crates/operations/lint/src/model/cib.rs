@@ -171,7 +171,7 @@ impl Cib {
 
     fn is_within_limit(&self, document: &Document, report: &mut Report) -> bool {
         let counts = [self.primitives.len(), self.nodes.len(), self.containers.len(), self.constraints.len()];
-        let most: usize = counts.into_iter().max().unwrap_or_default();
+        let most = counts.into_iter().max().unwrap_or_default();
         is_within_limit(most, "nodes, resources or constraints", &document.at(0), report)
     }
 
@@ -187,10 +187,10 @@ impl Cib {
             "cluster_property_set" => self.properties.extend(pairs(element, document)),
             "primitive" | "template" => {
                 let [class, provider, agent] = ["class", "provider", "type"].map(attribute);
-                let template: Option<String> = element.get("template").map(str::to_owned);
+                let template = element.get("template").map(str::to_owned);
                 self.is_partial |= template.is_none() && agent.is_empty() || agent.starts_with('@');
-                let parameters: Vec<Rc<Pairs>> = vec![Rc::new(sets("instance_attributes"))];
-                let primitive: Primitive =
+                let parameters = vec![Rc::new(sets("instance_attributes"))];
+                let primitive =
                     Primitive { id: id.clone(), at, class, provider, agent, parameters, template };
                 match element.name.as_str() {
                     "template" => _ = self.templates.insert(id, primitive),
@@ -248,7 +248,7 @@ fn read_xml(document: &Document, report: &mut Report) -> Option<Cib> {
     }
     // `cibadmin --query --scope` prints a part of the document.
     let around = |tag: &str, inner: Element| Element { children: vec![inner], ..Element::new(tag) };
-    let whole: Element = match xml.name.as_str() {
+    let whole = match xml.name.as_str() {
         "cib" => xml,
         "configuration" => around("cib", xml),
         _ if xml.is_resource() => around("cib", around("configuration", around("resources", xml))),
@@ -269,7 +269,7 @@ fn read_text(document: &Document, report: &mut Report) -> Option<Cib> {
         let at = document.at(error.span().unwrap_or_default().start);
         report.add(Code::Syntax, &at, "a quote is not closed, so the file was not checked").mend("close it");
     });
-    let (mut cib, mut elements): (Cib, Vec<Element>) = (Cib::default(), Vec::new());
+    let (mut cib, mut elements) = (Cib::default(), Vec::new());
     for statement in statements.ok()? {
         let at = document.at(statement.offset);
         let Some(keyword) = statement.keyword else {
@@ -292,8 +292,8 @@ fn read_text(document: &Document, report: &mut Report) -> Option<Cib> {
     if !cib.is_within_limit(&document, report) {
         return None;
     }
-    let mut xml: Element = cluster_cib::empty();
-    let is_whole: bool = crm::update(&mut xml, elements).is_ok();
+    let mut xml = cluster_cib::empty();
+    let is_whole = crm::update(&mut xml, elements).is_ok();
     cib.interpret(&xml, &document);
     cib.configuration.take_if(|_| !is_whole);
     cib.findings.retain(|(_, finding)| is_whole || finding.fault() != Fault::UnknownResource);

@@ -89,7 +89,7 @@ pub fn read(root: &Root, report: &mut Report) -> Vec<Resource> {
             return Vec::new();
         }
     };
-    let version_9: Option<Span> = survey.config.version_9;
+    let version_9 = survey.config.version_9;
     effective::expand(&mut survey.config);
     let reader = Reader { root, survey: &survey, version_9 };
     survey.syntax_errors.iter().for_each(|error| reader.report(Code::Syntax, error, report));
@@ -227,7 +227,7 @@ impl Reader<'_> {
             }
         }
         let hosts = resource.hosts.iter().map(|host| self.host(host)).collect();
-        let version_9: Option<Location> = self.version_9.map(|span| self.at(span));
+        let version_9 = self.version_9.map(|span| self.at(span));
         Resource { name, at: self.at(resource.name.span), hosts, settings, options, is_complete, version_9 }
     }
 

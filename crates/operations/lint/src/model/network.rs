@@ -111,7 +111,7 @@ impl Network {
 
     /// Reads addresses in the format of nm-settings-keyfile(5): `address1=ADDRESS/PREFIX,GATEWAY`.
     fn read_keyfile(&mut self, document: &Document) {
-        let name: Option<&str> = document.variable("interface-name").map(|(_, value)| value);
+        let name = document.variable("interface-name").map(|(_, value)| value);
         for (key, value) in document.text.lines().filter_map(|line| line.trim().split_once('=')) {
             if key.starts_with("address") {
                 self.add_interface(name, value.split([',', ';']).next().and_then(|text| text.parse().ok()));

@@ -17,10 +17,10 @@ impl<'a> Source<'a> {
     /// `None` if the text has another form, such as a volfile's path.
     pub fn parse(text: &'a str) -> Option<Self> {
         // A subdirectory may have colons too.
-        let colon: usize = text[..text.find('/').unwrap_or(text.len())].rfind(':')?;
+        let colon = text[..text.find('/').unwrap_or(text.len())].rfind(':')?;
         let servers: Vec<&str> =
             text[..colon].split(',').filter(|server| !server.is_empty()).map(bare).collect();
-        let path: &str = text[colon + 1..].trim_start_matches('/');
+        let path = text[colon + 1..].trim_start_matches('/');
         let (volume, subdirectory) = path.split_once('/').unwrap_or((path, ""));
         (!servers.is_empty() && !volume.is_empty()).then_some(Self { servers, volume, subdirectory })
     }
@@ -41,7 +41,7 @@ pub(super) fn list(text: &str) -> Option<Vec<String>> {
     if is_ipv6(text) {
         return Some(vec![text.to_owned()]);
     }
-    let mut is_bracketed: bool = false;
+    let mut is_bracketed = false;
     let separates = |character: char| {
         is_bracketed = character == '[' || is_bracketed && character != ']';
         character == ':' && !is_bracketed

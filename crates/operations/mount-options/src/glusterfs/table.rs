@@ -250,7 +250,7 @@ fn requests(value: &str) -> Result<u16, Fault> {
 }
 
 fn backup_servers(value: &str) -> Reading<Setting> {
-    let expected: &str = "servers separated by colons, with IPv6 addresses in brackets: [fd00::2]:[fd00::3]";
+    let expected = "servers separated by colons, with IPv6 addresses in brackets: [fd00::2]:[fd00::3]";
     own(Setting::BackupServers(servers::list(value).ok_or(expected)?))
 }
 

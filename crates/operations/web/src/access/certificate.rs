@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http_server::TlsSource;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustls::ServerConfig;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::error::Error;
 
@@ -15,9 +14,9 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Follows the files. While they are unusable, as in the middle of a renewal, the last good pair stays in use.
 pub fn source(chain: PathBuf, key: PathBuf) -> Result<TlsSource, Error> {
-    let loaded: Mutex<(Arc<ServerConfig>, Instant)> = Mutex::new((load(&chain, &key)?, Instant::now()));
+    let loaded = Mutex::new((load(&chain, &key)?, Instant::now()));
     Ok(Arc::new(move || {
-        let mut loaded: MutexGuard<'_, (Arc<ServerConfig>, Instant)> = loaded.lock();
+        let mut loaded = loaded.lock();
         if loaded.1.elapsed() > RELOAD_INTERVAL {
             loaded.1 = Instant::now();
             match load(&chain, &key) {
@@ -31,8 +30,7 @@ pub fn source(chain: PathBuf, key: PathBuf) -> Result<TlsSource, Error> {
 
 #[expect(deprecated, reason = "the provider with post-quantum algorithms needs the far larger AWS-LC")]
 fn load(chain: &Path, key: &Path) -> Result<Arc<ServerConfig>, Error> {
-    let (certificates, secret): (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) =
-        tls::read_identity(chain, key).map_err(Error::Pem)?;
+    let (certificates, secret) = tls::read_identity(chain, key).map_err(Error::Pem)?;
     ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(certificates, secret))

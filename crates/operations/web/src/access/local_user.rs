@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::OwnedFd;
-use std::process::{Command, Output};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use control::Role;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink};
 
 const CACHE_TIME: Duration = Duration::from_secs(10);
@@ -41,7 +40,7 @@ impl LocalUsers {
                 "The console cannot tell which user is connecting ({why}). Start it with --password-file."
             )
         };
-        let uid: u32 = owner(client, self.listener).map_err(unknown)?;
+        let uid = owner(client, self.listener).map_err(unknown)?;
         if control::is_own_user(uid) || self.has_role(uid).map_err(unknown)? {
             return Ok(());
         }
@@ -53,15 +52,15 @@ impl LocalUsers {
 
     /// Asks id(1), which also knows the users of a directory service.
     fn has_role(&self, uid: u32) -> io::Result<bool> {
-        let mut verdicts: MutexGuard<'_, Verdicts> = self.verdicts.lock();
+        let mut verdicts = self.verdicts.lock();
         verdicts.retain(|_, (_, at)| at.elapsed() < CACHE_TIME);
         if let Some((verdict, _)) = verdicts.get(&uid) {
             return Ok(*verdict);
         }
-        let output: Output = Command::new("id").args(["-Gnz", &format!("+{uid}")]).output()?;
+        let output = Command::new("id").args(["-Gnz", &format!("+{uid}")]).output()?;
         let is_member =
             |role: &Role| output.stdout.split(|byte| *byte == 0).any(|name| name == role.group().as_bytes());
-        let verdict: bool = [Role::View, Role::Operate, Role::Admin].iter().any(is_member);
+        let verdict = [Role::View, Role::Operate, Role::Admin].iter().any(is_member);
         verdicts.insert(uid, (verdict, Instant::now()));
         Ok(verdict)
     }
@@ -73,7 +72,7 @@ fn owner(client: SocketAddr, server: SocketAddr) -> io::Result<u32> {
         IpAddr::V4(ip) => (u128::from(ip.to_bits()) << 96).to_be_bytes(),
         IpAddr::V6(ip) => ip.octets(),
     };
-    let family: AddressFamily = if client.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    let family = if client.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let request: Vec<u8> = [
         // `struct nlmsghdr`.
         &REQUEST_BYTES.to_ne_bytes()[..],
@@ -91,17 +90,15 @@ fn owner(client: SocketAddr, server: SocketAddr) -> io::Result<u32> {
         &[0xff; 8],
     ]
     .concat();
-    let flags: SocketFlags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let socket: OwnedFd =
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let socket =
         rustix::net::socket_with(AddressFamily::NETLINK, SocketType::DGRAM, flags, Some(netlink::SOCK_DIAG))?;
     rustix::io::write(&socket, &request)?;
     let mut reply: [u8; 512] = [0; 512];
-    let length: usize = rustix::io::read(&socket, &mut reply)?;
+    let length = rustix::io::read(&socket, &mut reply)?;
     // The kernel reports a closed socket as root's, and falls back to one that listens on the client's port.
-    let is_found: bool =
-        reply[4..6] == SOCK_DIAG_BY_FAMILY.to_ne_bytes() && reply[STATE_OFFSET] == TCP_ESTABLISHED;
-    let uid: Option<&[u8; 4]> =
-        reply.get(UID_OFFSET..length).and_then(<[u8]>::first_chunk).filter(|_| is_found);
+    let is_found = reply[4..6] == SOCK_DIAG_BY_FAMILY.to_ne_bytes() && reply[STATE_OFFSET] == TCP_ESTABLISHED;
+    let uid = reply.get(UID_OFFSET..length).and_then(<[u8]>::first_chunk).filter(|_| is_found);
     uid.map(|uid| u32::from_ne_bytes(*uid)).ok_or_else(|| io::Error::other("tcp_diag finds no open socket"))
 }
 

@@ -10,7 +10,7 @@ use argon2::password_hash::PasswordHasher;
 use argon2::password_hash::phc::PasswordHash;
 use control::Role;
 use os::atomic_file::{AtomicFile, Durability};
-use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::error::Error;
 
@@ -27,7 +27,7 @@ impl PasswordFile {
     }
 
     pub fn read(&self) -> Result<PasswordHash, Error> {
-        let text: String = File::open(&self.0)
+        let text = File::open(&self.0)
             .and_then(|file| io::read_to_string(file.take(FILE_BYTES_MAX)))
             .map_err(|why| Error::file(&self.0, why))?;
         let is_usable = |hash: &PasswordHash| {
@@ -41,13 +41,13 @@ impl PasswordFile {
     }
 
     pub fn set_from_input(&self) -> Result<(), Error> {
-        let password: String = ask().map_err(|why| Error::Password(why.to_string()))?;
+        let password = ask().map_err(|why| Error::Password(why.to_string()))?;
         if password.chars().count() < PASSWORD_CHARACTERS_MIN || password.len() > PASSWORD_BYTES_MAX {
             return Err(Error::Password(format!(
                 "it needs at least {PASSWORD_CHARACTERS_MIN} characters, and at most {PASSWORD_BYTES_MAX} bytes"
             )));
         }
-        let hash: PasswordHash = Argon2::default()
+        let hash = Argon2::default()
             .hash_password(password.as_bytes())
             .map_err(|why| Error::Password(why.to_string()))?;
         self.write(&hash).map_err(|why| Error::file(&self.0, why))?;
@@ -56,9 +56,9 @@ impl PasswordFile {
     }
 
     fn write(&self, hash: &PasswordHash) -> io::Result<()> {
-        let path: PathBuf = std::path::absolute(&self.0)?;
+        let path = std::path::absolute(&self.0)?;
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        let mut staged: AtomicFile = AtomicFile::create(&path, "new", 0o600)?;
+        let mut staged = AtomicFile::create(&path, "new", 0o600)?;
         writeln!(staged.file(), "{hash}")?;
         // The unit's user is dynamic, so it can read the file only through the group.
         if let Some(gid) = Role::View.gid().filter(|_| rustix::process::geteuid().is_root()) {
@@ -73,7 +73,7 @@ fn ask() -> io::Result<String> {
     if !io::stdin().is_terminal() {
         return read_line();
     }
-    let password: String = read_hidden("New password: ")?;
+    let password = read_hidden("New password: ")?;
     if read_hidden("Again: ")? != password {
         return Err(io::Error::other("the two entries differ"));
     }
@@ -81,12 +81,12 @@ fn ask() -> io::Result<String> {
 }
 
 fn read_hidden(prompt: &str) -> io::Result<String> {
-    let saved: Termios = tcgetattr(io::stdin())?;
-    let mut hidden: Termios = saved.clone();
+    let saved = tcgetattr(io::stdin())?;
+    let mut hidden = saved.clone();
     hidden.local_modes = (saved.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
     tcsetattr(io::stdin(), OptionalActions::Now, &hidden)?;
     eprint!("{prompt}");
-    let line: io::Result<String> = read_line();
+    let line = read_line();
     tcsetattr(io::stdin(), OptionalActions::Now, &saved)?;
     line
 }

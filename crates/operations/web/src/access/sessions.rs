@@ -47,7 +47,7 @@ impl Sessions {
         if self.penalised.contains_key(&client) || self.penalised.len() >= PENALISED_MAX {
             return Response::error(Status::TooManyRequests, "Too many attempts. Wait a second.");
         }
-        let hash: PasswordHash = match self.file.read() {
+        let hash = match self.file.read() {
             Ok(hash) => hash,
             Err(error) => return Response::error(Status::InternalServerError, &error.to_string()),
         };
@@ -57,11 +57,11 @@ impl Sessions {
             return unauthorized("Wrong password.");
         }
         if self.open.len() >= SESSIONS_MAX {
-            let oldest: Option<Instant> = self.open.values().map(|(since, _)| *since).min();
+            let oldest = self.open.values().map(|(since, _)| *since).min();
             self.open.retain(|_, (since, _)| Some(*since) != oldest);
         }
         tracing::info!(%client, "signed in");
-        let token: String = Uuid::new_v4().simple().to_string();
+        let token = Uuid::new_v4().simple().to_string();
         self.open.insert(token.clone(), (Instant::now(), hash));
         Response::new(Status::Ok, "text/plain", token)
     }

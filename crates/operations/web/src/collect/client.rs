@@ -31,11 +31,11 @@ pub struct Client {
 
 impl Client {
     pub fn connect(addresses: &[SocketAddr], context: Arc<Context>) -> io::Result<Self> {
-        let mut socket: io::Result<TcpStream> = Err(io::Error::other("the name has no address"));
+        let mut socket = Err(io::Error::other("the name has no address"));
         for address in addresses {
             socket = socket.or_else(|_| TcpStream::connect_timeout(address, SILENCE_MAX));
         }
-        let socket: TcpStream = socket?;
+        let socket = socket?;
         socket.set_nodelay(true)?;
         // The first answer may take longer, or an overloaded node would never be seen at all.
         socket.set_read_timeout(Some(TRANSFER_TIME_MAX))?;
@@ -50,16 +50,16 @@ impl Client {
 
     /// Returns `None` if the node's snapshot still has `tag`, or none is due.
     pub fn fetch(&mut self, tag: &str, is_watched: bool) -> io::Result<Option<Snapshot>> {
-        let tag: &str = if Instant::now() < self.rests_until { ANY_TAG } else { tag };
-        let request: String =
+        let tag = if Instant::now() < self.rests_until { ANY_TAG } else { tag };
+        let request =
             format!("GET {PATH}?have={tag}&watched={is_watched} HTTP/1.1\r\nHost: lockstep\r\n\r\n");
         self.stream.write_all(request.as_bytes())?;
-        let body: Vec<u8> = read_body(&mut self.stream)?;
+        let body = read_body(&mut self.stream)?;
         self.stream.socket().set_read_timeout(Some(SILENCE_MAX))?;
         if body.is_empty() && !tag.is_empty() {
             return Ok(None);
         }
-        let begun: Instant = Instant::now();
+        let begun = Instant::now();
         let snapshot: Snapshot = serde_json::from_slice(&gzip::expand(&body, SNAPSHOT_BYTES_MAX)?)
             .map_err(|why| io::Error::other(format!("its report is not understood: {why}")))?;
         self.rests_until = begun + (begun.elapsed() * REST_FACTOR).min(REST_MAX);
@@ -68,15 +68,15 @@ impl Client {
 }
 
 fn read_body(stream: &mut impl Read) -> io::Result<Vec<u8>> {
-    let (mut received, begun): (Vec<u8>, Instant) = (Vec::new(), Instant::now());
+    let (mut received, begun) = (Vec::new(), Instant::now());
     let mut buffer: [u8; 16 << 10] = [0; 16 << 10];
     while received.len() < RESPONSE_BYTES_MAX && begun.elapsed() < TRANSFER_TIME_MAX {
         match stream.read(&mut buffer)? {
             0 => return Err(io::Error::new(ErrorKind::UnexpectedEof, "it closed the connection")),
             count => received.extend(&buffer[..count]),
         }
-        let mut headers: [httparse::Header<'_>; 16] = [httparse::EMPTY_HEADER; 16];
-        let mut head: httparse::Response<'_, '_> = httparse::Response::new(&mut headers);
+        let mut headers = [httparse::EMPTY_HEADER; 16];
+        let mut head = httparse::Response::new(&mut headers);
         let httparse::Status::Complete(start) = head.parse(&received).map_err(io::Error::other)? else {
             continue;
         };

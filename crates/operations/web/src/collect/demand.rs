@@ -29,7 +29,7 @@ impl Demand {
     pub fn pause_unless(&self, begun: Instant, interval: Duration, is_urgent: impl Fn() -> bool) {
         loop {
             std::thread::sleep(if self.is_active() { STEP } else { 4 * STEP });
-            let wanted: Duration = if self.is_active() { interval } else { interval.max(IDLE_INTERVAL) };
+            let wanted = if self.is_active() { interval } else { interval.max(IDLE_INTERVAL) };
             if begun.elapsed() >= wanted || is_urgent() {
                 return;
             }

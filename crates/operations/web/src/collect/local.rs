@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use observe::{Event, Status};
+use observe::Event;
 use parking_lot::Mutex;
 use status::Reports;
 use uuid::Uuid;
@@ -35,21 +35,21 @@ struct Sampler {
 
 impl Local {
     pub fn start() -> io::Result<Arc<Self>> {
-        let mut sampler: Sampler = Sampler {
+        let mut sampler = Sampler {
             run: Uuid::new_v4(),
             started: Instant::now(),
             incoming: observe::follow(jiff::Timestamp::MIN)?,
             events: VecDeque::new(),
             tools: Arc::default(),
         };
-        let first: Arc<Report> = Arc::new(Report::new(sampler.sample(), None));
-        let local: Arc<Self> = Arc::new(Self { report: Mutex::new(first), readers: Demand::default() });
+        let first = Arc::new(Report::new(sampler.sample(), None));
+        let local = Arc::new(Self { report: Mutex::new(first), readers: Demand::default() });
         sampler.tools.start(&local);
-        let own: Arc<Self> = Arc::clone(&local);
+        let own = Arc::clone(&local);
         std::thread::spawn(move || {
             loop {
                 own.readers.pause(Instant::now(), INTERVAL);
-                let report: Report = Report::new(sampler.sample(), Some(&own.report()));
+                let report = Report::new(sampler.sample(), Some(&own.report()));
                 *own.report.lock() = Arc::new(report);
             }
         });
@@ -68,8 +68,8 @@ impl Local {
 impl Sampler {
     fn sample(&mut self) -> Snapshot {
         // Healthy daemons read their counters now, however long a hung one is waited for.
-        let uptime_ms: u64 = self.started.elapsed().as_millis() as u64;
-        let status: Status = Reports::collect(DAEMON_TIMEOUT).host;
+        let uptime_ms = self.started.elapsed().as_millis() as u64;
+        let status = Reports::collect(DAEMON_TIMEOUT).host;
         // The histories of different daemons arrive in any order.
         for notice in self.incoming.try_iter().map(Notice::from) {
             self.events.insert(self.events.partition_point(|known| known.unix_ms > notice.unix_ms), notice);

@@ -3,16 +3,16 @@
 use std::io::{self, ErrorKind};
 use std::mem::discriminant;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use observe::Severity;
-use parking_lot::{Mutex, MutexGuard};
-use tls::{Context, NodeTls};
+use parking_lot::Mutex;
+use tls::NodeTls;
 
 use super::client::{Client, SILENCE_MAX};
-use super::{Collector, Notice, Report, Snapshot, Target};
+use super::{Collector, Notice, Report, Target};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ pub struct Source {
 
 impl Source {
     pub fn local(report: Arc<Report>) -> Self {
-        let names: Vec<String> = vec![report.snapshot().status.host.clone()];
+        let names = vec![report.snapshot().status.host.clone()];
         Self { names, contact: contact_with(&report), report: Some(report), notices: Vec::new() }
     }
 }
@@ -68,17 +68,17 @@ pub struct Peer {
 
 impl Peer {
     pub fn start(target: Target, collector: &Arc<Collector>) -> Arc<Self> {
-        let mut names: Vec<String> = vec![target.name().to_owned()];
+        let mut names = vec![target.name().to_owned()];
         // With different ports, as of tunnels, one host can stand for several nodes.
         names.extend(target.port().is_none().then(|| target.host().to_owned()));
-        let source: Source = Source { names, contact: Contact::Pending, report: None, notices: Vec::new() };
-        let peer: Arc<Self> = Arc::new(Self { target, source: Mutex::new(source) });
-        let (weak, collector): (Weak<Self>, Arc<Collector>) = (Arc::downgrade(&peer), Arc::clone(collector));
+        let source = Source { names, contact: Contact::Pending, report: None, notices: Vec::new() };
+        let peer = Arc::new(Self { target, source: Mutex::new(source) });
+        let (weak, collector) = (Arc::downgrade(&peer), Arc::clone(collector));
         std::thread::spawn(move || {
             let mut connection: Option<Client> = None;
             while let Some(peer) = weak.upgrade() {
-                let begun: Instant = Instant::now();
-                let contact: Contact = peer
+                let begun = Instant::now();
+                let contact = peer
                     .ask(&mut connection, &collector)
                     .unwrap_or_else(|why| peer.failure(&why, &collector));
                 peer.record(contact, &collector);
@@ -105,7 +105,7 @@ impl Peer {
     }
 
     fn ask(&self, connection: &mut Option<Client>, collector: &Collector) -> io::Result<Contact> {
-        let context: Result<Arc<Context>, tls::Error> = NodeTls::system().console_context();
+        let context = NodeTls::system().console_context();
         if let Some(mut client) =
             connection.take().filter(|client| context.as_ref().is_ok_and(|now| client.uses(now)))
         {
@@ -122,11 +122,11 @@ impl Peer {
                 return Ok(Contact::Local);
             }
             // The addresses identify the node even if it never answers under this name.
-            let given: [String; 2] = [self.target.name(), self.target.host()].map(str::to_owned);
+            let given = [self.target.name(), self.target.host()].map(str::to_owned);
             self.source.lock().names =
                 given.into_iter().chain(addresses.iter().map(|own| own.ip().to_string())).collect();
         }
-        let mut client: Client = match context {
+        let mut client = match context {
             Ok(context) => Client::connect(&addresses, context)?,
             Err(why) => return Ok(Contact::Unasked(why.to_string())),
         };
@@ -134,19 +134,18 @@ impl Peer {
     }
 
     fn fetch(&self, client: &mut Client, collector: &Collector) -> io::Result<Contact> {
-        let known: Option<Arc<Report>> = self.report().map(|own| collector.newest(own));
+        let known = self.report().map(|own| collector.newest(own));
         let tag: String = known.as_ref().map(|known| known.snapshot().tag()).unwrap_or_default();
-        let snapshot: Option<Snapshot> = client.fetch(&tag, collector.viewers.is_active())?;
-        let report: Option<Arc<Report>> =
-            snapshot.map(|new| Arc::new(Report::new(new, known.as_deref()))).or(known);
-        let contact: Contact = report.as_deref().map_or(Contact::Pending, contact_with);
+        let snapshot = client.fetch(&tag, collector.viewers.is_active())?;
+        let report = snapshot.map(|new| Arc::new(Report::new(new, known.as_deref()))).or(known);
+        let contact = report.as_deref().map_or(Contact::Pending, contact_with);
         // The old report is freed outside the lock.
-        let _old: Option<Arc<Report>> = std::mem::replace(&mut self.source.lock().report, report);
+        let _old = std::mem::replace(&mut self.source.lock().report, report);
         Ok(contact)
     }
 
     fn failure(&self, why: &io::Error, collector: &Collector) -> Contact {
-        let why: String = match why.kind() {
+        let why = match why.kind() {
             _ if is_timeout(why) => format!("no answer within {} s", SILENCE_MAX.as_secs_f32()),
             kind if why.raw_os_error().is_some() => kind.to_string(),
             _ => why.to_string(),
@@ -155,8 +154,8 @@ impl Peer {
     }
 
     fn record(&self, contact: Contact, collector: &Collector) {
-        let mut source: MutexGuard<'_, Source> = self.source.lock();
-        let change: Option<(Severity, String)> = match (&source.contact, &contact) {
+        let mut source = self.source.lock();
+        let change = match (&source.contact, &contact) {
             (Contact::Answering, Contact::Silent(why)) => {
                 Some((Severity::Critical, format!("stopped answering ({why})")))
             }
@@ -164,8 +163,7 @@ impl Peer {
             _ => None,
         };
         if let Some((severity, message)) = change {
-            let (unix_ms, name): (i64, String) =
-                (jiff::Timestamp::now().as_millisecond(), self.target.name().to_owned());
+            let (unix_ms, name) = (jiff::Timestamp::now().as_millisecond(), self.target.name().to_owned());
             source.notices.insert(0, Notice { unix_ms, severity, kind: "server".to_owned(), name, message });
             source.notices.truncate(NOTICES_MAX);
         }

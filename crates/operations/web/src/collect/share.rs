@@ -5,10 +5,10 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_server::{Bytes, Config, Reply, Request, Response, Status, Timeout, TlsSource};
+use http_server::{Bytes, Config, Reply, Request, Response, Status, Timeout};
 use tls::NodeTls;
 
-use super::{Collector, Report};
+use super::Collector;
 use crate::gzip;
 
 pub const PATH: &str = "/v1/snapshot";
@@ -27,7 +27,7 @@ const HTTP: Config = Config {
 
 /// Answers `PATH?have=TAG&watched=BOOL` with gzipped JSON, or with nothing if the snapshot still has that tag.
 pub fn serve(listener: &TcpListener, collector: &Collector) -> io::Result<()> {
-    let tls: TlsSource = Arc::new(|| NodeTls::system().console_context().ok()?.server_config().ok());
+    let tls = Arc::new(|| NodeTls::system().console_context().ok()?.server_config().ok());
     let mut encoded: (String, Bytes) = Default::default();
     http_server::serve_tls(listener, &HTTP, tls, None, |request: Request| {
         if (request.method(), request.path()) != ("GET", PATH) {
@@ -39,13 +39,13 @@ pub fn serve(listener: &TcpListener, collector: &Collector) -> io::Result<()> {
         if request.query("watched").as_deref() == Some("true") {
             collector.local.readers().note();
         }
-        let report: Arc<Report> = collector.local.report();
-        let tag: String = report.snapshot().tag();
+        let report = collector.local.report();
+        let tag = report.snapshot().tag();
         if encoded.0 != tag {
-            let json: Vec<u8> = serde_json::to_vec(report.snapshot()).expect("all keys are strings");
+            let json = serde_json::to_vec(report.snapshot()).expect("all keys are strings");
             encoded = (tag.clone(), gzip::compress(&json).into());
         }
-        let body: Bytes = if request.query("have").is_some_and(|have| have == tag || have == ANY_TAG) {
+        let body = if request.query("have").is_some_and(|have| have == tag || have == ANY_TAG) {
             Bytes::new()
         } else {
             encoded.1.clone()

@@ -32,7 +32,7 @@ impl Target {
 }
 
 fn is_host(text: &str) -> bool {
-    let is_name: bool = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+    let is_name = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
     is_name && (1..=HOST_BYTES_MAX).contains(&text.len()) || text.parse::<IpAddr>().is_ok()
 }
 
@@ -41,14 +41,14 @@ impl FromStr for Target {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const EXPECTED: &str = "expected a host with an optional name and port, such as web1, 10.0.0.5:9956 or beta=[fd00::2]:9956";
-        let (name, address): (&str, &str) = text.split_once('=').unwrap_or((text, text));
+        let (name, address) = text.split_once('=').unwrap_or((text, text));
         let (host, port): (&str, Option<u16>) = match address.rsplit_once(':') {
             Some((host, port)) if !is_host(address) && !address.ends_with(']') => {
                 (host, Some(port.parse().map_err(|_| EXPECTED)?))
             }
             _ => (address, None),
         };
-        let host: &str = host.trim_matches(['[', ']']);
+        let host = host.trim_matches(['[', ']']);
         if name.is_empty() || !is_host(host) || port == Some(0) {
             return Err(EXPECTED);
         }
@@ -119,7 +119,7 @@ pub fn mentioned(status: &Status) -> BTreeSet<Target> {
 
 /// The names that a status uses for its own node.
 pub fn own_names(status: &Status) -> BTreeSet<String> {
-    let mut names: BTreeSet<String> = BTreeSet::from([status.host.clone()]);
+    let mut names = BTreeSet::from([status.host.clone()]);
     for subject in &status.subjects {
         names.extend(
             ["address", "local_node"]

@@ -9,8 +9,8 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use observe::Kind;
 use observe::text::count;
-use observe::{Kind, Subject};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tls::NodeTls;
@@ -47,7 +47,7 @@ impl Tools {
     }
 
     fn repeat(self: &Arc<Self>, local: &Arc<Local>, interval: Duration, work: fn(&Self, &Report)) {
-        let (tools, local): (Arc<Self>, Arc<Local>) = (Arc::clone(self), Arc::clone(local));
+        let (tools, local) = (Arc::clone(self), Arc::clone(local));
         std::thread::spawn(move || {
             loop {
                 local.readers().pause(Instant::now(), Duration::ZERO);
@@ -84,7 +84,7 @@ impl Tools {
         let files: Vec<String> = findings.extract_if(.., is_forbidden).map(|finding| finding.file).collect();
         findings.truncate(FINDINGS_MAX);
         if let Some(first) = files.first() {
-            let files: String = count(files.len() as u64, "file");
+            let files = count(files.len() as u64, "file");
             findings.push(unchecked(format!("The view role cannot check {files}, such as {first}.")));
         }
         *self.findings.lock() = Some(findings);
@@ -92,12 +92,11 @@ impl Tools {
 
     /// Each node predicts its own loss. One that cannot ask the others predicts theirs too.
     fn predict(&self, report: &Report) {
-        let key: &str = if NodeTls::system().console_context().is_ok() { "local_node" } else { "members" };
-        let cluster: Option<&Subject> =
-            report.subjects().iter().find(|subject| subject.kind == Kind::Cluster);
-        let nodes: &str = cluster.and_then(|cluster| cluster.properties.get(key)).map_or("", String::as_str);
+        let key = if NodeTls::system().console_context().is_ok() { "local_node" } else { "members" };
+        let cluster = report.subjects().iter().find(|subject| subject.kind == Kind::Cluster);
+        let nodes = cluster.and_then(|cluster| cluster.properties.get(key)).map_or("", String::as_str);
         let explain = |node: &str| {
-            let output: Output = lockstep(&["cluster", "explain", &format!("--if-lost={node}")]).ok()?;
+            let output = lockstep(&["cluster", "explain", &format!("--if-lost={node}")]).ok()?;
             output
                 .status
                 .success()
@@ -114,14 +113,14 @@ fn saved_lint_path() -> PathBuf {
 
 /// The complete findings, if root has saved them recently.
 fn saved_lint() -> Option<LintOutput> {
-    let file: File = File::open(saved_lint_path()).ok()?;
+    let file = File::open(saved_lint_path()).ok()?;
     file.metadata().ok()?.modified().ok()?.elapsed().ok().filter(|age| *age < SAVED_LINT_AGE_MAX)?;
     serde_json::from_reader(BufReader::new(file.take(SAVED_LINT_BYTES_MAX))).ok()
 }
 
 fn unchecked(reason: String) -> Finding {
-    let path: PathBuf = saved_lint_path();
-    let mend: String = format!(
+    let path = saved_lint_path();
+    let mend = format!(
         "As root, by hand or from cron, run `lockstep lint --json | install -m 640 -g lockstep-view /dev/stdin {}`. This page shows the result for {} minutes.",
         path.display(),
         SAVED_LINT_AGE_MAX.as_secs() / 60

@@ -1,19 +1,18 @@
 //! Everything that the nodes report about one server, object or brick.
 
-use observe::{Sample, Severity};
+use observe::Sample;
 use serde_json::{Value, json};
 
-use super::nodes::Node;
 use super::objects::{Object, View};
-use super::volume::{self, Brick};
+use super::volume::{self};
 use super::{Focus, Picture};
 
 impl Picture {
     pub fn detail(&self, id: &str) -> Option<Value> {
         Some(match self.focus(id)? {
             Focus::Server(at) => {
-                let node: &Node = &self.nodes[at];
-                let daemons: Value = json!(node.report().map(|report| &report.snapshot().status.daemons));
+                let node = &self.nodes[at];
+                let daemons = json!(node.report().map(|report| &report.snapshot().status.daemons));
                 json!({ "kind": "server", "name": node.name(), "node": at, "aliases": node.aliases(), "daemons": daemons })
             }
             Focus::Object(object) => json!({
@@ -27,10 +26,10 @@ impl Picture {
     }
 
     fn brick_detail(&self, object: &Object, name: &str) -> Option<Value> {
-        let brick: Brick<'_> = volume::bricks(object, &self.nodes)
+        let brick = volume::bricks(object, &self.nodes)
             .into_iter()
             .find(|brick| self.nodes.is_same_brick(brick.name, name))?;
-        let (severity, state): (Severity, String) = self.brick_state(object, &brick);
+        let (severity, state) = self.brick_state(object, &brick);
         let describe = |view: &View| {
             let samples: Vec<&Sample> = (view.subject().samples.iter())
                 .filter(|sample| {

@@ -83,18 +83,18 @@ impl Picture {
     }
 
     fn row<'a>(&self, object: &'a Object) -> Row<'a> {
-        let (best, kind): (&View, Kind) = (object.best(), object.kind());
-        let strands: Vec<Strand> = match kind {
+        let (best, kind) = (object.best(), object.kind());
+        let strands = match kind {
             Kind::Mirror => vec![self.mirror(object)],
             Kind::Volume => self.subvolumes(object),
             Kind::Cluster | Kind::Pool => vec![self.members(best)],
             Kind::Resource => vec![self.instances(best)],
             _ => vec![self.reporters(object)],
         };
-        let state: String = match kind {
+        let state = match kind {
             _ if !best.is_live() => "no server that has it answers".to_owned(),
             Kind::Mirror if !best.get("device").is_empty() => {
-                let size: String = bytes(best.subject().total(&metric::MIRROR_SIZE_BYTES).unwrap_or(0));
+                let size = bytes(best.subject().total(&metric::MIRROR_SIZE_BYTES).unwrap_or(0));
                 format!("{}, {size}", best.get("device"))
             }
             Kind::Filesystem => self.storage_of(best).map_or_else(
@@ -104,7 +104,7 @@ impl Picture {
             _ => best.subject().state.clone(),
         };
         // Until the daemons notice that a server is lost, their good news is in doubt.
-        let is_in_doubt: bool = object.severity() < Severity::Warning
+        let is_in_doubt = object.severity() < Severity::Warning
             && strands.iter().flat_map(|strand| &strand.marks).any(|mark| self.nodes[mark.node].is_lost());
         Row {
             id: object.id(),
@@ -120,7 +120,7 @@ impl Picture {
 
     /// On a lost server, only bad news from the others is believed.
     fn mark(&self, node: usize, severity: Severity, label: &str, detail: &str) -> Mark {
-        let (severity, label, detail): (Severity, &str, &str) = match self.nodes[node].is_lost() {
+        let (severity, label, detail) = match self.nodes[node].is_lost() {
             true if severity < Severity::Critical => (Severity::Unknown, "no answer", ""),
             _ => (severity, label, detail),
         };
@@ -128,7 +128,7 @@ impl Picture {
     }
 
     fn mirror(&self, object: &Object) -> Strand {
-        let ends: Vec<End<'_>> = mirror::ends(object, &self.nodes);
+        let ends = mirror::ends(object, &self.nodes);
         let mark = |end: &End<'_>| match end.disk {
             "" if self.nodes[end.node].answers() => self.mark(end.node, Severity::Critical, "down", ""),
             "" => self.mark(end.node, Severity::Unknown, "unknown", ""),
@@ -143,7 +143,7 @@ impl Picture {
     }
 
     pub(super) fn brick_state(&self, object: &Object, brick: &Brick<'_>) -> (Severity, String) {
-        let is_lost: bool = brick.node.is_some_and(|node| self.nodes[node].is_lost());
+        let is_lost = brick.node.is_some_and(|node| self.nodes[node].is_lost());
         let is_full = || {
             (brick.node.and_then(|node| object.on(node)).iter().flat_map(|view| &view.subject().conditions))
                 .any(|known| {
@@ -165,8 +165,8 @@ impl Picture {
 
     fn subvolumes(&self, object: &Object) -> Vec<Strand> {
         let mark = |brick: &Brick<'_>| {
-            let (severity, label): (Severity, String) = self.brick_state(object, brick);
-            let path: &str = brick_path(brick.name);
+            let (severity, label) = self.brick_state(object, brick);
+            let path = brick_path(brick.name);
             Some(Mark {
                 node: brick.node?,
                 severity,
@@ -175,7 +175,7 @@ impl Picture {
                 id: Some(self.nodes[brick.node?].brick_id(brick.name)),
             })
         };
-        let (size, line): (usize, Line) = match volume::set_size(object) {
+        let (size, line) = match volume::set_size(object) {
             Some(size @ 2..) => (size, Line::Solid),
             _ => (usize::MAX, Line::None),
         };
@@ -201,7 +201,7 @@ impl Picture {
 
     fn instances(&self, view: &View) -> Strand {
         let mut marks: Vec<Mark> = Vec::new();
-        let severity: Severity = if view.is_live() { Severity::Ok } else { Severity::Unknown };
+        let severity = if view.is_live() { Severity::Ok } else { Severity::Unknown };
         for role in ["promoted", "started"] {
             marks.extend(
                 view.get(role)
@@ -214,19 +214,18 @@ impl Picture {
 
     fn reporters(&self, object: &Object) -> Strand {
         let mark = |view: &View| {
-            let label: &str = match object.kind() {
+            let label = match object.kind() {
                 _ if !view.is_live() => return self.mark(view.node(), Severity::Unknown, "unknown", ""),
                 Kind::Filesystem if view.get("read_only") == "true" => "read-only",
                 Kind::Filesystem if !view.get("type").is_empty() => "mounted",
                 Kind::Lockspace => "joined",
                 _ => &view.subject().state,
             };
-            let free: Option<String> =
-                view.subject().total(&metric::FILESYSTEM_FREE_BYTES).map(|free| bytes(free) + " free");
+            let free = view.subject().total(&metric::FILESYSTEM_FREE_BYTES).map(|free| bytes(free) + " free");
             self.mark(view.node(), view.subject().severity, label, &free.unwrap_or_default())
         };
-        let table: &str = object.best().get("lock_table");
-        let is_shared: bool = object.kind() == Kind::Lockspace
+        let table = object.best().get("lock_table");
+        let is_shared = object.kind() == Kind::Lockspace
             || !table.is_empty() && object.views().iter().all(|view| view.get("lock_table") == table);
         strand(object.views().iter().map(mark).collect(), if is_shared { Line::Solid } else { Line::None })
     }

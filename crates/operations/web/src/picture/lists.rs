@@ -40,7 +40,7 @@ impl Picture {
         }
         events.sort_by_key(|(_, notice)| Reverse(notice.unix_ms));
         let describe = |(node, notice): (usize, &Notice)| {
-            let mut event: Value = json!(notice);
+            let mut event = json!(notice);
             event["node"] = node.into();
             if notice.kind == "server" {
                 event["name"] = self.nodes[node].name().into();
@@ -83,9 +83,8 @@ impl Picture {
         for (at, object) in self.objects.iter().enumerate() {
             for view in object.live() {
                 for (peer, is_encrypted) in view.links() {
-                    let peer: &str =
-                        self.nodes.find(brick_host(peer)).map_or(peer, |node| self.nodes[node].name());
-                    let own: &str = self.nodes[view.node()].name();
+                    let peer = self.nodes.find(brick_host(peer)).map_or(peer, |node| self.nodes[node].name());
+                    let own = self.nodes[view.node()].name();
                     *links.entry((at, [own.min(peer), own.max(peer)])).or_insert(true) &= is_encrypted;
                 }
             }
@@ -95,7 +94,7 @@ impl Picture {
 
     pub fn links(&self) -> Value {
         let describe = |((at, ends), is_encrypted): (Link<'_>, bool)| {
-            let object: &Object = &self.objects[at];
+            let object = &self.objects[at];
             json!({ "id": object.id(), "kind": object.kind(), "name": object.name(), "ends": ends, "is_encrypted": is_encrypted })
         };
         self.link_states().into_iter().map(describe).collect()

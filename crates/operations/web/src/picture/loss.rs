@@ -28,7 +28,7 @@ impl Picture {
     }
 
     pub fn loss(&self, name: &str) -> Option<Value> {
-        let loss: Loss<'_> = Loss::new(self, self.nodes.find(name)?);
+        let loss = Loss::new(self, self.nodes.find(name)?);
         let mut effects: Vec<(&Object, Effect)> = loss.effects().collect();
         effects.sort_by_key(|(_, (severity, _))| Reverse(*severity));
         let describe = |(object, (severity, text)): (&Object, Effect)| json!({ "id": object.id(), "kind": object.kind(), "name": object.name(), "severity": severity, "text": text });
@@ -40,7 +40,7 @@ impl Picture {
 
 impl<'a> Loss<'a> {
     fn new(picture: &'a Picture, node: usize) -> Self {
-        let scheduler: Option<&str> = (picture.nodes.iter().filter_map(|known| known.report()))
+        let scheduler = (picture.nodes.iter().filter_map(|known| known.report()))
             .flat_map(|report| &report.snapshot().losses)
             .find(|(name, _)| picture.nodes.find(name) == Some(node))
             .map(|(_, text)| text.as_str());
@@ -49,8 +49,7 @@ impl<'a> Loss<'a> {
 
     fn verdict(&self) -> Severity {
         // A node that does not answer may serve more than the others know of.
-        let least: Severity =
-            if self.picture.nodes[self.node].answers() { Severity::Ok } else { Severity::Unknown };
+        let least = if self.picture.nodes[self.node].answers() { Severity::Ok } else { Severity::Unknown };
         self.effects().map(|(_, (severity, _))| severity).fold(least, Severity::max)
     }
 
@@ -90,10 +89,10 @@ impl<'a> Loss<'a> {
     }
 
     fn cluster(&self, view: &View) -> Option<Effect> {
-        let (name, _): (&str, bool) = view.members().find(|(name, is_up)| *is_up && self.is_lost(name))?;
-        let (severity, text): Effect =
+        let (name, _) = view.members().find(|(name, is_up)| *is_up && self.is_lost(name))?;
+        let (severity, text) =
             quorum(view, view.subject().total(&metric::CLUSTER_VOTES)?.saturating_sub(votes(view, name)))?;
-        let needs_lease: bool = (self.picture.objects.iter()).any(|object| {
+        let needs_lease = (self.picture.objects.iter()).any(|object| {
             matches!(object.kind(), Kind::Mirror | Kind::Lockspace) && object.on(view.node()).is_some()
         });
         Some(if needs_lease && view.get(&format!("recovery.{name}")) == "manual" {
@@ -109,7 +108,7 @@ impl<'a> Loss<'a> {
     }
 
     fn witness(&self, witness: &Object) -> Effect {
-        let cluster: Option<&View> = self
+        let cluster = self
             .picture
             .of_kind(Kind::Cluster)
             .find(|cluster| cluster.name() == witness.name())
@@ -126,7 +125,7 @@ impl<'a> Loss<'a> {
 
     /// How many of a pool's servers would remain, and how many it has.
     fn pool(&self, view: &View) -> Option<(usize, usize)> {
-        let is_member: bool =
+        let is_member =
             view.node() == self.node || view.members().any(|(name, is_up)| is_up && self.is_lost(name));
         // The members do not include the reporting server, which makes up for the lost one.
         (is_member && is_adopted(view))
@@ -134,7 +133,7 @@ impl<'a> Loss<'a> {
     }
 
     fn volume(&self, volume: &Object) -> Option<Effect> {
-        let server_quorum: Option<Effect> = (volume.best().get("server_quorum") == "true")
+        let server_quorum = (volume.best().get("server_quorum") == "true")
             .then(|| {
                 self.picture.of_kind(Kind::Pool).find_map(|pool| self.pool(pool.on(volume.best().node())?))
             })
@@ -151,7 +150,7 @@ impl<'a> Loss<'a> {
 
     fn resource(&self, resource: &Object) -> Option<Effect> {
         let Some(text) = self.scheduler else {
-            let name: &str = ["started", "promoted"]
+            let name = ["started", "promoted"]
                 .iter()
                 .flat_map(|key| resource.best().get(key).split(' '))
                 .find(|name| self.is_lost(name))?;
@@ -161,17 +160,17 @@ impl<'a> Loss<'a> {
             ));
         };
         // Another cluster may have a resource of the same name.
-        let cluster: &View =
+        let cluster =
             self.picture.of_kind(Kind::Cluster).find_map(|cluster| cluster.on(resource.best().node()))?;
         cluster.members().find(|(name, _)| self.is_lost(name))?;
-        let prefix: String = format!("  * {} ", resource.name());
-        let future: &str = text.lines().find_map(|line| line.strip_prefix(&prefix))?;
+        let prefix = format!("  * {} ", resource.name());
+        let future = text.lines().find_map(|line| line.strip_prefix(&prefix))?;
         let says = |phrase: &str| {
             text.lines().any(|line| {
                 line.contains(phrase) && line.split([' ', ',']).any(|word| word == resource.name())
             })
         };
-        let (severity, remark): (Severity, &str) = if resource.best().get("fence_device") == "true" {
+        let (severity, remark) = if resource.best().get("fence_device") == "true" {
             // A device is usually banned from the node that it fences, and is not needed while that node is alone.
             (Severity::Info, "")
         } else if says("has no fence device") {
@@ -188,11 +187,11 @@ impl<'a> Loss<'a> {
 
     fn filesystem(&self, filesystem: &Object) -> Option<Effect> {
         let mounts = || filesystem.live().filter(|view| !view.get("type").is_empty());
-        let own: Option<&View> = mounts().find(|view| view.node() == self.node);
+        let own = mounts().find(|view| view.node() == self.node);
         let is_critical =
             |object: &Object| self.effect(object).is_some_and(|(severity, _)| severity == Severity::Critical);
         let mut others: Vec<&View> = mounts().filter(|view| view.node() != self.node).collect();
-        let is_shared: bool = own.is_some_and(|own| {
+        let is_shared = own.is_some_and(|own| {
             !own.get("lock_table").is_empty()
                 && (self.picture.of_kind(Kind::Filesystem).flat_map(Object::live)).any(|other| {
                     other.node() != self.node && other.get("lock_table") == own.get("lock_table")
@@ -200,7 +199,7 @@ impl<'a> Loss<'a> {
         });
         others.dedup_by(|a, b| a.get("type") == "glusterfs" && a.get("source") == b.get("source"));
         for other in others.iter().chain(own.iter().filter(|_| others.is_empty())) {
-            let cluster: Option<&Object> = (self.picture.of_kind(Kind::Cluster))
+            let cluster = (self.picture.of_kind(Kind::Cluster))
                 .find(|cluster| !other.get("lock_table").is_empty() && cluster.on(other.node()).is_some());
             if let Some(cause) =
                 self.picture.storage_of(other).into_iter().chain(cluster).find(|object| is_critical(object))
@@ -215,7 +214,7 @@ impl<'a> Loss<'a> {
                 ));
             }
         }
-        let text: &str = match own? {
+        let text = match own? {
             _ if is_shared => {
                 "The other servers would pause until the lost one is fenced or its write lease has expired, then replay its journal and continue."
             }
@@ -231,8 +230,8 @@ fn votes(cluster: &View, node: &str) -> u64 {
 }
 
 fn quorum(cluster: &View, left: u64) -> Option<Effect> {
-    let needed: u64 = cluster.subject().total(&metric::CLUSTER_QUORUM_VOTES)?;
-    let (severity, verb): (Severity, &str) =
+    let needed = cluster.subject().total(&metric::CLUSTER_QUORUM_VOTES)?;
+    let (severity, verb) =
         if left < needed { (Severity::Critical, "lose") } else { (Severity::Info, "keep") };
     Some((severity, format!("The cluster would {verb} quorum (votes left: {left}, needed: {needed}).")))
 }

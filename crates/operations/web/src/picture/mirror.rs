@@ -24,7 +24,7 @@ pub fn ends<'a>(mirror: &'a Object, nodes: &Nodes) -> Vec<End<'a>> {
         .live()
         .map(|view| End { node: view.node(), role: view.get("role"), disk: view.get("disk") })
         .collect();
-    let [role, disk]: [&str; 2] =
+    let [role, disk] =
         ["peer_role", "peer_disk"].map(|key| if is_connected(mirror) { mirror.best().get(key) } else { "" });
     for node in mirror
         .views()
@@ -41,7 +41,7 @@ pub fn ends<'a>(mirror: &'a Object, nodes: &Nodes) -> Vec<End<'a>> {
 
 /// The nodes that receive data: the target of a resync, or else the peer of each Primary.
 pub fn receivers(mirror: &Object, ends: &[End<'_>]) -> Vec<usize> {
-    let view: &View = mirror.best();
+    let view = mirror.best();
     let receives = |node: &usize| match view.get("connection") {
         "SyncSource" | "PausedSyncS" | "WFBitMapS" | "StartingSyncS" => *node != view.node(),
         "SyncTarget" | "PausedSyncT" | "WFBitMapT" | "StartingSyncT" | "WFSyncUUID" => *node == view.node(),
@@ -51,12 +51,12 @@ pub fn receivers(mirror: &Object, ends: &[End<'_>]) -> Vec<usize> {
 }
 
 pub fn without(mirror: &Object, nodes: &Nodes, lost: usize) -> Option<(Severity, String)> {
-    let ends: Vec<End<'_>> = ends(mirror, nodes);
-    let own: &End<'_> = ends.iter().find(|end| end.node == lost)?;
+    let ends = ends(mirror, nodes);
+    let own = ends.iter().find(|end| end.node == lost)?;
     let Some(other) = ends.iter().find(|end| end.node != lost && !end.disk.is_empty()) else {
         return Some((Severity::Critical, "No other copy is known to be usable.".to_owned()));
     };
-    let survivor: &str = nodes[other.node].name();
+    let survivor = nodes[other.node].name();
     let has_own_changes = |view: &View| {
         view.subject().total(&metric::MIRROR_OUT_OF_SYNC_BYTES) > Some(0) && view.get("disk") == "UpToDate"
             || view.subject().conditions.iter().any(|known| known.code == condition::MIRROR_SPLIT_BRAIN.code)

@@ -101,7 +101,7 @@ impl Nodes {
                 node.aliases.extend(source.names.iter().cloned());
                 continue;
             }
-            let mut name: String = source
+            let mut name = source
                 .report
                 .as_ref()
                 .map_or(&source.names[0], |report| &report.snapshot().status.host)

@@ -108,17 +108,17 @@ pub fn merge(nodes: &Nodes) -> Vec<Object> {
     for (node, known) in nodes.iter().enumerate() {
         let Some(report) = known.last_report() else { continue };
         for (subject, Subject { kind, name, .. }) in report.subjects().iter().enumerate() {
-            let view: View = View { node, is_live: known.answers(), report: Arc::clone(report), subject };
+            let view = View { node, is_live: known.answers(), report: Arc::clone(report), subject };
             by_name.entry((*kind, name)).or_default().push(view);
         }
     }
-    let [clusters, pools]: [BTreeMap<usize, usize>; 2] = [Kind::Cluster, Kind::Pool].map(|kind| {
+    let [clusters, pools] = [Kind::Cluster, Kind::Pool].map(|kind| {
         groups(by_name.iter().filter(|(key, _)| key.0 == kind).flat_map(|(_, views)| views), nodes)
     });
     let mut objects: Vec<Object> = Vec::new();
     for ((kind, name), views) in by_name {
         // Separate pairs, clusters and pools may use the same name.
-        let leaders: &BTreeMap<usize, usize> = match kind {
+        let leaders = match kind {
             Kind::Mirror => &groups(views.iter(), nodes),
             Kind::Cluster | Kind::Resource | Kind::Lockspace => &clusters,
             Kind::Pool | Kind::Volume => &pools,
@@ -129,9 +129,9 @@ pub fn merge(nodes: &Nodes) -> Vec<Object> {
         views
             .into_iter()
             .for_each(|view| parts.entry(leaders.get(&view.node).copied()).or_default().push(view));
-        let is_ambiguous: bool = parts.len() > 1;
+        let is_ambiguous = parts.len() > 1;
         for (leader, mut views) in parts {
-            let suffix: String = leader
+            let suffix = leader
                 .filter(|_| is_ambiguous)
                 .map(|node| format!("@{}", nodes[node].name()))
                 .unwrap_or_default();
@@ -152,8 +152,7 @@ pub fn merge(nodes: &Nodes) -> Vec<Object> {
 /// answer names no source, and joins the first.
 fn mounts_of_one_source(views: &[View]) -> BTreeMap<usize, usize> {
     fn source(view: &View) -> Option<&str> {
-        let brick: Option<&str> =
-            view.labelled(&metric::FILESYSTEM_BRICK_CONNECTED, "brick").map(|(name, _)| name).min();
+        let brick = view.labelled(&metric::FILESYSTEM_BRICK_CONNECTED, "brick").map(|(name, _)| name).min();
         brick.into_iter().chain([view.get("lock_table"), view.get("source")]).find(|name| !name.is_empty())
     }
     let leader = |view: &View| {
@@ -175,7 +174,7 @@ fn groups<'a>(views: impl Iterator<Item = &'a View>, nodes: &Nodes) -> BTreeMap<
             .chain([view.get("peer_address")])
             .filter_map(|name| nodes.find(name))
         {
-            let [a, b]: [usize; 2] = [view.node, other].map(|node| *leaders.entry(node).or_insert(node));
+            let [a, b] = [view.node, other].map(|node| *leaders.entry(node).or_insert(node));
             leaders.values_mut().filter(|leader| **leader == a.max(b)).for_each(|leader| *leader = a.min(b));
         }
     }

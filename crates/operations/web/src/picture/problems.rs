@@ -26,8 +26,8 @@ pub struct Problem<'a> {
 }
 
 fn of_node(node: &Node) -> Option<Problem<'_>> {
-    let name: &str = node.name();
-    let (severity, code, reason, action): (Severity, &str, String, String) = match (node.contact(), node.last_report()) {
+    let name = node.name();
+    let (severity, code, reason, action) = match (node.contact(), node.last_report()) {
         (Contact::Silent(why), Some(report)) => (
             Severity::Critical,
             "server-silent",
@@ -48,9 +48,8 @@ fn of_node(node: &Node) -> Option<Problem<'_>> {
         ),
         (Contact::Answering | Contact::Local | Contact::Pending, _) => return None,
     };
-    let condition: Condition =
-        Condition { code: code.to_owned(), item: name.to_owned(), severity, reason, action };
-    let meaning: &str = "The console shows only what the other servers know about this one.";
+    let condition = Condition { code: code.to_owned(), item: name.to_owned(), severity, reason, action };
+    let meaning = "The console shows only what the other servers know about this one.";
     Some(Problem { id: node.id(), kind: "server".to_owned(), name, condition, meaning, nodes: Vec::new() })
 }
 
@@ -86,7 +85,7 @@ fn of_object(object: &Object) -> impl Iterator<Item = Problem<'_>> {
 impl Picture {
     /// All problems, or those of `id`. A silent server comes before what it causes.
     pub fn problems(&self, id: Option<&str>) -> Vec<Problem<'_>> {
-        let focus: Option<Option<Focus<'_>>> = id.map(|id| self.focus(id));
+        let focus = id.map(|id| self.focus(id));
         let is_wanted = |problem: &Problem<'_>| match focus {
             None => true,
             Some(None) => false,
@@ -113,14 +112,14 @@ impl Picture {
     }
 
     pub fn summary(&self) -> Value {
-        let problems: Vec<Problem<'_>> = self.problems(None);
+        let problems = self.problems(None);
         let describe = |(at, node): (usize, &Node)| {
-            let worst: Severity = problems
+            let worst = problems
                 .iter()
                 .find(|problem| problem.condition.severity > Severity::Info && self.concerns(problem, at))
                 .map(|worst| worst.condition.severity)
                 .unwrap_or_default();
-            let (contact, severity): (&str, Severity) = match node.contact() {
+            let (contact, severity) = match node.contact() {
                 Contact::Answering | Contact::Local => ("answering", worst),
                 Contact::Silent(_) => ("no answer", worst),
                 Contact::Unasked(_) => ("not asked", worst),
@@ -128,8 +127,7 @@ impl Picture {
             };
             json!({ "name": node.name(), "contact": contact, "severity": severity, "is_local": node.is_local() })
         };
-        let least: Severity =
-            if self.nodes.iter().all(Node::answers) { Severity::Ok } else { Severity::Unknown };
+        let least = if self.nodes.iter().all(Node::answers) { Severity::Ok } else { Severity::Unknown };
         json!({
             "severity": problems.first().map_or(least, |worst| worst.condition.severity.max(least)),
             "clusters": Vec::from_iter(self.of_kind(Kind::Cluster).map(Object::name)),

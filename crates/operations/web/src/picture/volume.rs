@@ -4,7 +4,7 @@ use observe::text::count;
 use observe::{Severity, metric};
 
 use super::nodes::Nodes;
-use super::objects::{Object, View};
+use super::objects::Object;
 use crate::collect::{brick_host, brick_path, labelled};
 
 pub struct Brick<'a> {
@@ -34,7 +34,7 @@ pub fn has_brick(volume: &Object, name: &str) -> bool {
 
 /// The bricks in the volume's order.
 pub fn bricks<'a>(volume: &'a Object, nodes: &Nodes) -> Vec<Brick<'a>> {
-    let best: &View = volume.best();
+    let best = volume.best();
     let mut listed: Vec<(&str, u64)> = best.labelled(&metric::BRICK_UP, "brick").collect();
     if listed.is_empty() {
         listed.extend(best.get("bricks").split_whitespace().map(|name| (name, 0)));
@@ -48,24 +48,24 @@ pub fn bricks<'a>(volume: &'a Object, nodes: &Nodes) -> Vec<Brick<'a>> {
                 .map(|(name, _)| (name, 1)),
         );
     }
-    let arbiter_step: Option<usize> = set_size(volume).filter(|_| best.get("arbiter") == "true");
+    let arbiter_step = set_size(volume).filter(|_| best.get("arbiter") == "true");
     let describe = |(at, (name, up)): (usize, (&'a str, u64))| {
-        let node: Option<usize> = nodes.find(brick_host(name));
-        let own: Option<&View> = node.and_then(|node| volume.on(node)).filter(|view| view.is_live());
-        let pending_heals: Option<u64> = own
+        let node = nodes.find(brick_host(name));
+        let own = node.and_then(|node| volume.on(node)).filter(|view| view.is_live());
+        let pending_heals = own
             .and_then(|own| {
                 labelled(own.subject(), &metric::BRICK_PENDING_HEALS, "brick")
                     .find(|(brick, _)| brick_path(brick) == brick_path(name))
             })
             .map(|(_, files)| files);
-        let is_arbiter: bool = arbiter_step.is_some_and(|step| (at + 1).is_multiple_of(step));
+        let is_arbiter = arbiter_step.is_some_and(|step| (at + 1).is_multiple_of(step));
         Brick { name, node, is_up: up == 1 || pending_heals.is_some(), is_arbiter, pending_heals }
     };
     listed.into_iter().enumerate().map(describe).collect()
 }
 
 pub fn without(volume: &Object, nodes: &Nodes, lost: usize) -> Option<(Severity, String)> {
-    let bricks: Vec<Brick<'_>> = bricks(volume, nodes);
+    let bricks = bricks(volume, nodes);
     let is_hit = |set: &[Brick<'_>]| set.iter().any(|brick| brick.node == Some(lost));
     if is_stopped(volume) || !is_hit(&bricks) {
         return None;
@@ -78,11 +78,11 @@ pub fn without(volume: &Object, nodes: &Nodes, lost: usize) -> Option<(Severity,
     };
     let remains = |brick: &Brick<'_>| brick.is_up && brick.node != Some(lost);
     let judge = |(index, set): (usize, &[Brick<'_>])| {
-        let left: usize = set.iter().filter(|brick| remains(brick)).count();
-        let needed: usize =
+        let left = set.iter().filter(|brick| remains(brick)).count();
+        let needed =
             number(volume, if remains(&set[0]) { "quorum_with_first" } else { "quorum" }).unwrap_or(size);
-        let kept: String = format!("Subvolume {index} would keep {left} of {}", count(size as u64, "brick"));
-        let unhealed: Option<u64> = set
+        let kept = format!("Subvolume {index} would keep {left} of {}", count(size as u64, "brick"));
+        let unhealed = set
             .iter()
             .filter(|brick| brick.node == Some(lost) && !brick.is_arbiter)
             .filter_map(|brick| brick.pending_heals)

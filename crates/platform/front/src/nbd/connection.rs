@@ -180,7 +180,7 @@ impl Connection {
     /// Reads from the socket once and parses the commands. Returns false if no more data is expected right
     /// now.
     fn read_commands(&mut self, export: &Export, commands: &mut Vec<Command>) -> io::Result<bool> {
-        let payload: &mut [u8] = match &mut self.incoming {
+        let payload = match &mut self.incoming {
             Some(PartialWrite::Payload { buffer, have, .. }) => &mut buffer[*have..],
             _ => &mut [],
         };

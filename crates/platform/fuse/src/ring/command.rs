@@ -50,8 +50,7 @@ impl Command {
     }
 
     pub fn register(self, device: &Device, parts: &[libc::iovec; 2]) -> squeue::Entry128 {
-        let mut entry: squeue::Entry128 =
-            self.encode(device, REGISTER).addr(Some(parts.as_ptr() as u64)).build();
+        let mut entry = self.encode(device, REGISTER).addr(Some(parts.as_ptr() as u64)).build();
         // SAFETY: an Entry128 is an `io_uring_sqe` of 128 bytes, and this is a field of it.
         unsafe { (&raw mut entry).cast::<u8>().add(SQE_LEN_AT).cast::<u32>().write(parts.len() as u32) };
         entry

@@ -127,13 +127,13 @@ impl Entry {
         zero_copy: Option<(Pool, Arc<Mutex<Pages>>)>,
         deliver: impl Fn(Reply) + Send + Sync + 'static,
     ) -> Self {
-        let mut payload: Buffer = Buffer::new(negotiated.max_write_bytes as usize);
+        let mut payload = Buffer::new(negotiated.max_write_bytes as usize);
         // Most entries never carry a large request.
         // SAFETY: the range lies within the buffer, whose contents are unspecified.
         unsafe { libc::madvise(payload.as_mut_ptr().cast(), payload.len() & !0xffff, libc::MADV_DONTNEED) };
         let headers: *mut Headers = Box::into_raw(Box::new(Headers::new_zeroed()));
         let (pool, pages): (Option<Pool>, Option<Arc<Mutex<Pages>>>) = zero_copy.unzip();
-        let parts: &[libc::iovec; 2] = Box::leak(Box::new([
+        let parts = Box::leak(Box::new([
             libc::iovec { iov_base: headers.cast(), iov_len: size_of::<Headers>() },
             match pool {
                 Some(_) => libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 },
@@ -163,8 +163,8 @@ impl Entry {
     /// Takes the request of a completed command. A malformed one is answered here.
     pub fn take_call(&mut self, negotiated: Negotiated) -> Option<Call> {
         // SAFETY: the kernel has filled it, and does not touch it before the next command.
-        let taken: Headers = unsafe { self.headers.read() };
-        let mut message: Message = message(&taken, self.payload.take()?, negotiated);
+        let taken = unsafe { self.headers.read() };
+        let mut message = message(&taken, self.payload.take()?, negotiated);
         if let Some(pool) = self.pool {
             attach_pool(&mut message, &taken, pool);
         }
@@ -181,11 +181,11 @@ impl Entry {
         Reply { mut message, mut body_bytes, mut error }: Reply,
     ) -> squeue::Entry128 {
         // SAFETY: the kernel waits for the command.
-        let headers: &mut Headers = unsafe { &mut *self.headers };
+        let headers = unsafe { &mut *self.headers };
         if let Some((pool, pages)) =
             self.pool.zip(self.slot.pages.as_deref()).filter(|_| !message.is_pooled())
         {
-            let body: &[u8] = message.payload_mut(body_bytes);
+            let body = message.payload_mut(body_bytes);
             if headers.entry.flags & LENDS_PAGES == 0 {
                 // SAFETY: a request whose reply has a body has a buffer.
                 copy_prefix(body, &mut unsafe { pool.buffer(headers.entry.pool_offset, body_bytes) });
@@ -194,13 +194,13 @@ impl Entry {
                 (body_bytes, error) = (0, -Errno::IO.raw_os_error());
             }
         }
-        let payload: Buffer = message.into_payload();
+        let payload = message.into_payload();
         assert!(
             self.pool.is_some() || std::ptr::addr_eq(payload.as_ptr(), self.parts[1].iov_base),
             "the kernel reads the answer where it wrote the request"
         );
         self.payload = Some(payload);
-        let head: OutHeader =
+        let head =
             OutHeader { len: (size_of::<OutHeader>() + body_bytes) as u32, error, unique: self.unique };
         headers.in_out[..size_of::<OutHeader>()].copy_from_slice(head.as_bytes());
         headers.entry.payload_bytes = body_bytes as u32;
@@ -220,7 +220,7 @@ pub(super) fn has_request(result: i32) -> io::Result<bool> {
 /// Leaves file data in the pool, and copies any other payload, which is short, behind its headers.
 fn attach_pool(message: &mut Message, taken: &Headers, pool: Pool) {
     let EntryInOut { flags, pool_offset, payload_bytes, .. } = taken.entry;
-    let code: u32 = InHeader::read_from_prefix(&taken.in_out).map_or(0, |(header, _)| header.opcode);
+    let code = InHeader::read_from_prefix(&taken.in_out).map_or(0, |(header, _)| header.opcode);
     // SAFETY: a request has a buffer if it has a payload, or is a READ that lends no pages.
     let buffer = |len: usize| unsafe { pool.buffer(pool_offset, len) };
     match (code, flags & LENDS_PAGES != 0) {
@@ -233,7 +233,7 @@ fn attach_pool(message: &mut Message, taken: &Headers, pool: Pool) {
 }
 
 fn copy_prefix(from: &[u8], to: &mut [u8]) {
-    let len: usize = from.len().min(to.len());
+    let len = from.len().min(to.len());
     to[..len].copy_from_slice(&from[..len]);
 }
 

@@ -22,7 +22,7 @@ pub struct Pages {
 
 impl Pages {
     pub(super) fn new(is_zero_copy: bool) -> io::Result<Self> {
-        let ring: IoUring<squeue::Entry128> = IoUring::builder().build(2)?;
+        let ring = IoUring::builder().build(2)?;
         if is_zero_copy {
             ring.submitter().register_buffers_sparse(1)?;
         }
@@ -47,7 +47,7 @@ impl Pages {
     pub fn read(&mut self, file: BorrowedFd<'_>, offset: u64, part: Range<usize>) -> io::Result<()> {
         // The address is an offset within the lent pages.
         let at: *mut u8 = std::ptr::without_provenance_mut(part.start);
-        let read: opcode::ReadFixed = opcode::ReadFixed::new(Fd(file.as_raw_fd()), at, part.len() as u32, 0);
+        let read = opcode::ReadFixed::new(Fd(file.as_raw_fd()), at, part.len() as u32, 0);
         // SAFETY: the read does not touch this process's memory.
         match unsafe { execute(&mut self.ring, &read.offset(offset).build().into()) }? {
             error @ ..0 => Err(io::Error::from_raw_os_error(-error)),
@@ -61,7 +61,7 @@ impl Pages {
 
     /// Copies all parts of `reply` that [`Self::read`] has not filled. The pages would otherwise expose old memory.
     pub(super) fn complete(&mut self, reply: &[u8]) -> io::Result<()> {
-        let gaps: Vec<Range<usize>> = gaps(&mut self.filled, reply.len());
+        let gaps = gaps(&mut self.filled, reply.len());
         if gaps.is_empty() {
             return Ok(());
         }

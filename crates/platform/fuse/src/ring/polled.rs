@@ -5,7 +5,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use io_uring::{IoUring, cqueue, squeue};
+use io_uring::{IoUring, squeue};
 
 use super::entry::{Entry, Reply, has_request};
 use super::queues;
@@ -39,7 +39,7 @@ impl AsFd for Ring {
 impl Ring {
     pub(crate) fn new(device: Arc<Device>, negotiated: Negotiated) -> io::Result<Self> {
         let (sender, replies) = channel::<(usize, Reply)>();
-        let ring: IoUring<squeue::Entry128> = IoUring::builder().setup_coop_taskrun().build(SUBMISSIONS)?;
+        let ring = IoUring::builder().setup_coop_taskrun().build(SUBMISSIONS)?;
         Ok(Self {
             ring,
             device,
@@ -67,11 +67,11 @@ impl Ring {
     /// From io_uring.
     pub fn submit(&mut self) -> io::Result<()> {
         while let Ok((number, reply)) = self.replies.try_recv() {
-            let command: squeue::Entry128 = self.entries[number].commit(&self.device, reply);
+            let command = self.entries[number].commit(&self.device, reply);
             self.push(number, command)?;
         }
         while let Some(queue) = self.idle.iter().position(|count| *count == 0) {
-            let (number, sender): (usize, Sender<(usize, Reply)>) = (self.entries.len(), self.sender.clone());
+            let (number, sender) = (self.entries.len(), self.sender.clone());
             self.entries.push(Entry::new(queue as u16, self.negotiated, None, move |reply| {
                 drop(sender.send((number, reply)))
             }));
@@ -88,12 +88,12 @@ impl Ring {
     /// # Errors
     /// From the kernel's FUSE module.
     pub fn receive(&mut self, mut handler: impl FnMut(Call)) -> io::Result<bool> {
-        let completions: cqueue::CompletionQueue<'_> = self.ring.completion();
+        let completions = self.ring.completion();
         for completed in completions {
             if !has_request(completed.result())? {
                 return Ok(false);
             }
-            let entry: &mut Entry = &mut self.entries[completed.user_data() as usize];
+            let entry = &mut self.entries[completed.user_data() as usize];
             self.idle[usize::from(entry.queue())] -= 1;
             entry.take_call(self.negotiated).into_iter().for_each(&mut handler);
         }

@@ -3,7 +3,7 @@
 use std::io;
 use std::ops::{Deref, DerefMut};
 
-use io_uring::{IoUring, squeue};
+use io_uring::IoUring;
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
 
 use super::command::Command;
@@ -29,19 +29,17 @@ impl Pool {
     /// Creates `queue` with zero copy and one buffer for each of its entries. Returns `None` if the kernel refuses
     /// zero copy, as it does without `CAP_SYS_ADMIN`. The first entry then creates an ordinary queue.
     pub fn add(device: &Device, queue: u16, entries: usize, buffer_bytes: usize) -> io::Result<Option<Self>> {
-        let mut ring: IoUring<squeue::Entry128> = IoUring::builder().build(2)?;
+        let mut ring = IoUring::builder().build(2)?;
         // SAFETY: the command refers to no memory.
-        let added: i32 = unsafe { execute(&mut ring, &Command::new(queue).add_zero_copy_queue(device)) }?;
+        let added = unsafe { execute(&mut ring, &Command::new(queue).add_zero_copy_queue(device)) }?;
         if added < 0 {
             tracing::info!(queue, why = %io::Error::from_raw_os_error(-added), "FUSE refuses zero copy, so reads are copied");
             return Ok(None);
         }
-        let (bytes, access): (usize, ProtFlags) =
-            (entries * buffer_bytes, ProtFlags::READ | ProtFlags::WRITE);
+        let (bytes, access) = (entries * buffer_bytes, ProtFlags::READ | ProtFlags::WRITE);
         // SAFETY: the mapping is new.
-        let address: usize =
-            unsafe { mmap_anonymous(std::ptr::null_mut(), bytes, access, MapFlags::PRIVATE) }?
-                .expose_provenance();
+        let address = unsafe { mmap_anonymous(std::ptr::null_mut(), bytes, access, MapFlags::PRIVATE) }?
+            .expose_provenance();
         // SAFETY: the mapping is never removed.
         match unsafe { execute(&mut ring, &Command::new(queue).add_pool(device, address, bytes)) }? {
             0.. => Ok(Some(Self { address, bytes, buffer_bytes })),
@@ -55,7 +53,7 @@ impl Pool {
     /// The result may be dereferenced only while the caller's request has that buffer. The kernel also reports offset
     /// 0 for a request that has none, because neither it nor its reply has a payload to copy.
     pub(super) unsafe fn buffer(self, offset: u32, len: usize) -> PoolBuffer {
-        let offset: usize = (offset as usize).min(self.bytes);
+        let offset = (offset as usize).min(self.bytes);
         PoolBuffer {
             address: self.address + offset,
             len: len.min(self.buffer_bytes).min(self.bytes - offset),

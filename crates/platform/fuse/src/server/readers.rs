@@ -40,7 +40,7 @@ impl Readers {
 
     /// Blocks until the calling thread is to read. Returns false if it is to exit instead.
     pub(super) fn join(&self) -> bool {
-        let mut counts: MutexGuard<'_, Counts> = self.counts();
+        let mut counts = self.counts();
         if counts.reading < self.reading_max {
             counts.reading += 1;
             return true;
@@ -51,14 +51,14 @@ impl Readers {
             |counts| counts.calls == 0 && !counts.has_ended,
             SPARE_TIME_MAX,
         );
-        let is_called: bool = counts.calls > 0;
+        let is_called = counts.calls > 0;
         *if is_called { &mut counts.calls } else { &mut counts.spare } -= 1;
         is_called
     }
 
     /// Records that the calling thread has stopped reading. Returns true if it must start another thread.
     pub(super) fn leave(&self) -> bool {
-        let mut counts: MutexGuard<'_, Counts> = self.counts();
+        let mut counts = self.counts();
         if counts.reading == 1 && counts.spare > 0 {
             counts.spare -= 1;
             counts.calls += 1;

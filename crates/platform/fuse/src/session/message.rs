@@ -43,10 +43,9 @@ impl Message {
     /// # Errors
     /// If it is malformed. Its [`unique`](Self::unique) can still be answered with EIO.
     pub fn request(&self) -> Result<Request<'_>, Malformed> {
-        let mut request: Request<'_> = Request::parse(self.bytes(), self.flags)?;
+        let mut request = Request::parse(self.bytes(), self.flags)?;
         if let (Operation::Write(write, data), Some(pooled)) = (&mut request.operation, &self.pooled) {
-            let missing: Malformed =
-                Malformed::Length { opcode: request.opcode, len: write.size, have: pooled.len() };
+            let missing = Malformed::Length { opcode: request.opcode, len: write.size, have: pooled.len() };
             *data = pooled.get(..data.len()).ok_or(missing)?;
         }
         Ok(request)
@@ -66,7 +65,7 @@ impl Message {
     /// payload.
     pub(crate) fn payload_mut(&mut self, len: usize) -> &mut [u8] {
         if let Some(pooled) = &mut self.pooled {
-            let len: usize = len.min(pooled.len());
+            let len = len.min(pooled.len());
             return &mut pooled[..len];
         }
         self.buffer.set_len(len.min(self.buffer.capacity()));

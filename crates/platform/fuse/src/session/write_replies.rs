@@ -5,7 +5,7 @@
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, AsRawFd};
 
-use io_uring::{IoUring, opcode, squeue, types};
+use io_uring::{IoUring, opcode, types};
 use rustix::io::Errno;
 use zerocopy::{Immutable, IntoBytes};
 
@@ -39,7 +39,7 @@ impl std::fmt::Debug for WriteReplies {
 
 impl Default for WriteReplies {
     fn default() -> Self {
-        let ring: Option<IoUring> = IoUring::builder().setup_submit_all().build(ENTRIES).ok();
+        let ring = IoUring::builder().setup_submit_all().build(ENTRIES).ok();
         // A system call filter may allow io_uring_setup(2) and refuse io_uring_enter(2).
         Self { ring: ring.filter(|ring| ring.submit().is_ok()), replies: Vec::new() }
     }
@@ -48,7 +48,7 @@ impl Default for WriteReplies {
 impl WriteReplies {
     /// Queues the reply to a WRITE of `size` bytes that has succeeded.
     pub fn push(&mut self, Unique(unique): Unique, size: u32) {
-        let header: OutHeader = OutHeader { len: size_of::<Reply>() as u32, error: 0, unique };
+        let header = OutHeader { len: size_of::<Reply>() as u32, error: 0, unique };
         self.replies.push(Reply { header, written: WriteOut { size, padding: 0 } });
     }
 
@@ -58,7 +58,7 @@ impl WriteReplies {
     /// # Errors
     /// The first error of any reply, as for `Session::reply`. The others are sent nevertheless.
     pub fn send(&mut self, transport: &impl Transport) -> io::Result<()> {
-        let mut outcome: io::Result<()> = Ok(());
+        let mut outcome = Ok(());
         let mut record = |sent: io::Result<()>| {
             if outcome.is_ok() {
                 outcome = unless_abandoned(sent);
@@ -78,16 +78,16 @@ impl WriteReplies {
 }
 
 fn send_together(ring: &mut IoUring, to: impl AsFd, replies: &[Reply], record: impl FnMut(io::Result<()>)) {
-    let fd: types::Fd = types::Fd(to.as_fd().as_raw_fd());
+    let fd = types::Fd(to.as_fd().as_raw_fd());
     for bytes in replies.iter().map(Reply::as_bytes) {
-        let entry: squeue::Entry = opcode::Write::new(fd, bytes.as_ptr(), bytes.len() as u32).build();
+        let entry = opcode::Write::new(fd, bytes.as_ptr(), bytes.len() as u32).build();
         // SAFETY: this function returns only after every entry has completed, and a panic ends the process.
         unsafe { ring.submission().push(&entry) }.expect("the ring has room for one chunk");
     }
     while ring.completion().len() < replies.len() {
         if let Err(error) = ring.submit_and_wait(replies.len()) {
             // After any other error it is unknown which replies have left. The next worker gets the others' requests again.
-            let is_transient: bool =
+            let is_transient =
                 matches!(Errno::from_io_error(&error), Some(Errno::INTR | Errno::AGAIN | Errno::NOMEM));
             assert!(is_transient, "io_uring_enter(2) failed: {error}");
         }

@@ -192,7 +192,7 @@ impl State {
 
     /// Gives the running task another identity, and returns its previous one.
     pub(super) fn replace_identity(&mut self, new: Identity) -> Identity {
-        let task: &mut Task = self.task(self.current.expect("a task is running"));
+        let task = self.task(self.current.expect("a task is running"));
         Identity {
             process: std::mem::replace(&mut task.process, new.process),
             locals: std::mem::replace(&mut task.locals, new.locals),
@@ -211,7 +211,7 @@ impl State {
     /// The running task's value of the thread-local variable at the address `key`, or `None` outside a task.
     pub(crate) fn local(&mut self, key: usize, initial: impl FnOnce() -> Rc<dyn Any>) -> Option<Rc<dyn Any>> {
         let locals: &mut Vec<(usize, Rc<dyn Any>)> = &mut self.task(self.current?).locals;
-        let index: usize = locals.iter().position(|(other, _)| *other == key).unwrap_or_else(|| {
+        let index = locals.iter().position(|(other, _)| *other == key).unwrap_or_else(|| {
             locals.push((key, initial()));
             locals.len() - 1
         });
@@ -220,7 +220,7 @@ impl State {
 
     /// Makes a task due a random time after `earliest_ns`, and cancels its earlier plan.
     fn plan(&mut self, id: TaskId, earliest_ns: u64) {
-        let is_stall: bool = self.rng.u32(..STALL_ODDS) == 0;
+        let is_stall = self.rng.u32(..STALL_ODDS) == 0;
         let delay_ns: u64 =
             1 + self.rng.u64(..=if is_stall { self.timing.stall_ns } else { self.timing.switch_ns });
         self.last_ticket += 1;
@@ -232,8 +232,7 @@ impl State {
         loop {
             let Reverse((time_ns, ticket, id)) = *self.due.peek()?;
             let task: Option<&Task> = self.tasks[id.0].as_ref().filter(|task| task.ticket == ticket);
-            let paused_until_ns: Option<u64> =
-                task.map(|task| self.processes[task.process.0].paused_until_ns);
+            let paused_until_ns = task.map(|task| self.processes[task.process.0].paused_until_ns);
             if paused_until_ns.is_some_and(|until_ns| until_ns <= time_ns) {
                 return Some(time_ns);
             }
@@ -278,15 +277,15 @@ impl State {
         timeout: Option<Duration>,
         place: &'static Location<'static>,
     ) -> Suspender {
-        let id: TaskId = self.current.unwrap_or_else(|| panic!("{place}: only a task can wait"));
+        let id = self.current.unwrap_or_else(|| panic!("{place}: only a task can wait"));
         if matches!(wait, Wait::Mutex(_) | Wait::Condition(_)) {
             self.waiters.entry(wait).or_default().push(id);
         }
         if let Some(timeout) = timeout {
-            let local_ns: u64 = timeout.as_nanos().min(TIMEOUT_NS_MAX) as u64;
+            let local_ns = timeout.as_nanos().min(TIMEOUT_NS_MAX) as u64;
             self.plan(id, self.now_ns + (local_ns * EVEN).div_ceil(self.clock_permille()));
         }
-        let task: &mut Task = self.task(id);
+        let task = self.task(id);
         (task.wait, task.place) = (wait, Some(place));
         task.suspender.expect("the task has started")
     }
@@ -297,7 +296,7 @@ impl State {
     }
 
     fn stop_waiting(&mut self, id: TaskId) -> Wait {
-        let wait: Wait = std::mem::replace(&mut self.task(id).wait, Wait::Processor);
+        let wait = std::mem::replace(&mut self.task(id).wait, Wait::Processor);
         if let Entry::Occupied(mut waiters) = self.waiters.entry(wait) {
             waiters.get_mut().retain(|other| *other != id);
             if waiters.get().is_empty() {
@@ -328,9 +327,9 @@ impl State {
     }
 
     pub(super) fn describe(&mut self, id: TaskId) -> String {
-        let name: String = self.name(id);
-        let task: &Task = self.task(id);
-        let what: &str = match task.wait {
+        let name = self.name(id);
+        let task = self.task(id);
+        let what = match task.wait {
             Wait::Processor => "is runnable",
             Wait::Sleep => "sleeps",
             Wait::Mutex(_) => "waits for a mutex",

@@ -51,7 +51,7 @@ pub(super) struct Suspender(NonNull<Yielder<Resume, Step>>);
 pub(super) fn new(work: impl FnOnce() + 'static) -> Body {
     // A coroutine can start with at most 1 KiB of captures.
     let work = Box::new(work);
-    let stack: DefaultStack = STACKS
+    let stack = STACKS
         .with_borrow_mut(Vec::pop)
         .unwrap_or_else(|| DefaultStack::new(STACK_BYTES).expect("there is address space for a stack"));
     Coroutine::with_stack(stack, |yielder: &Yielder<Resume, Step>, mut why: Resume| {
@@ -69,8 +69,8 @@ pub(super) fn new(work: impl FnOnce() + 'static) -> Body {
 
 /// Runs `work` with the running task as a member of `process`. Returns `None` if that is killed.
 pub(super) fn visit<T>(process: Process, work: impl FnOnce() -> T) -> Option<T> {
-    let own: Identity = state::with(|state| state.replace_identity(Identity::new(process)));
-    let result: std::thread::Result<T> = catch_unwind(AssertUnwindSafe(work));
+    let own = state::with(|state| state.replace_identity(Identity::new(process)));
+    let result = catch_unwind(AssertUnwindSafe(work));
     drop(state::with(|state| state.replace_identity(own)));
     match result {
         Ok(value) => Some(value),
@@ -84,13 +84,13 @@ pub(super) fn visit<T>(process: Process, work: impl FnOnce() -> T) -> Option<T> 
 }
 
 fn message_of(cause: &dyn Any) -> String {
-    let text: Option<&str> = cause.downcast_ref::<String>().map(String::as_str);
+    let text = cause.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| cause.downcast_ref::<&str>().copied()).unwrap_or_default().to_owned()
 }
 
 /// Gives a task a turn.
 pub(super) fn resume(id: TaskId, why: Resume) -> Step {
-    let mut body: Body = state::with(|state| state.enter(id));
+    let mut body = state::with(|state| state.enter(id));
     match body.resume(why) {
         CoroutineResult::Yield(step) => {
             state::with(|state| state.leave(id, Some(body)));
@@ -111,17 +111,17 @@ pub(super) fn resume(id: TaskId, why: Resume) -> Step {
 /// Suspends the running task until it is woken or `timeout` has passed. Returns whether it was woken.
 #[track_caller]
 pub(crate) fn block(wait: Wait, timeout: Option<Duration>) -> bool {
-    let place: &Location<'_> = Location::caller();
-    let suspender: Suspender = state::with(|state| state.begin_wait(wait, timeout, place));
+    let place = Location::caller();
+    let suspender = state::with(|state| state.begin_wait(wait, timeout, place));
     // SAFETY: the pointer is that of the running task, whose yielder lives on its stack until it ends.
     let yielder: &Yielder<Resume, Step> = unsafe { suspender.0.as_ref() };
     // Read before suspending: afterwards, another task of a killed process may be in the middle of unwinding.
-    let is_unwinding: bool = std::thread::panicking();
-    let mut why: Resume = yielder.suspend(Step::Blocked);
+    let is_unwinding = std::thread::panicking();
+    let mut why = yielder.suspend(Step::Blocked);
     while why == Resume::Report {
         why = yielder.suspend(Step::Backtrace(Backtrace::force_capture().to_string()));
     }
-    let is_woken: bool = state::with(|state| state.end_wait());
+    let is_woken = state::with(|state| state.end_wait());
     // A second panic would abort the process, so in a destructor the wait just ends early.
     if why == Resume::Die && !is_unwinding {
         resume_unwind(Box::new(Killed));

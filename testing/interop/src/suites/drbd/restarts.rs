@@ -39,7 +39,7 @@ pub fn beside_the_kernel(table: &mut Testbed, policy: &'static str) -> anyhow::R
         node.run(&format!("first={}; {WRITER}", part * 2000))?;
         node.run(WRITER_PROGRESSES)?;
     }
-    let kill: &str = "kill -9 $(pgrep --ns $$ --nslist pid -f '[d]rbd worker')";
+    let kill = "kill -9 $(pgrep --ns $$ --nslist pid -f '[d]rbd worker')";
     for (restart, is_fenced) in [("lockstep drbd upgrade", false), (kill, !policy.is_empty())] {
         nodes[ours].run(restart)?;
         for node in nodes.iter_mut().rev() {

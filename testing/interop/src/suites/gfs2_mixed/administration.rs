@@ -72,7 +72,7 @@ fn freeze_commands(node: &Node) -> [&'static str; 2] {
 pub fn freeze_in_turn(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.format_default()?;
     cluster.mount_all(PROMPT_STATFS)?;
-    let mut workload: Workload = Workload::start(&cluster.nodes(), "data,mapped,names")?;
+    let mut workload = Workload::start(&cluster.nodes(), "data,mapped,names")?;
     for node in cluster.nodes().iter().cycle().take(9) {
         workload.advance(20)?;
         node.run(&freeze_commands(node).join("; "))?;
@@ -92,9 +92,9 @@ pub fn freeze(cluster: &mut Cluster, actor: usize, other: usize) -> anyhow::Resu
     let mut workload = Workload::start(&cluster.nodes(), "data,mapped,locks")?;
     for round in 0..2 {
         workload.advance(50)?;
-        let begun: Instant = Instant::now();
+        let begun = Instant::now();
         actor.run(freeze)?;
-        let is_late: bool = begun.elapsed() >= FREEZE_SYNC_TIMEOUT;
+        let is_late = begun.elapsed() >= FREEZE_SYNC_TIMEOUT;
         output(Command::new("cp").arg("--sparse=always").arg(cluster.disk()).arg(&copy))?;
         let writer = Job::start(&other, &format!("mkdir $top/late-{round}; echo made"))?;
         writer.ensure_blocked_before("made")?;
@@ -114,14 +114,14 @@ fn check_frozen_copy(cluster: &Cluster, copy: &Path, is_late: bool) -> anyhow::R
     if !cluster.nodes().iter().any(|node| node.is_kernel()) {
         return gfs2_fsck::check(copy, &[]);
     }
-    let found: StatfsError = StatfsError::of(&gfs2_fsck::complaints(copy, STATFS)?);
-    let device: FileDevice = FileDevice::open(copy, false)?;
-    let reader: Reader<'_> = Reader::new(&device)?;
-    let mut kept: StatfsError = StatfsError::default();
+    let found = StatfsError::of(&gfs2_fsck::complaints(copy, STATFS)?);
+    let device = FileDevice::open(copy, false)?;
+    let reader = Reader::new(&device)?;
+    let mut kept = StatfsError::default();
     for node in cluster.nodes().iter().filter(|node| node.is_kernel() || is_late) {
         // The nodes have mounted in the order of their ids.
-        let name: String = format!("per_node/statfs_change{}", node.id() - 1);
-        let change: Vec<u8> = reader.bytes(&reader.system_file(&name)?, 0, 3 * size_of::<i64>())?;
+        let name = format!("per_node/statfs_change{}", node.id() - 1);
+        let change = reader.bytes(&reader.system_file(&name)?, 0, 3 * size_of::<i64>())?;
         for (sum, bytes) in
             [&mut kept.total, &mut kept.free, &mut kept.dinodes].into_iter().zip(change.chunks(8))
         {

@@ -337,12 +337,12 @@ impl Cluster {
 
     /// No mount can find an inode that a kernel node has not written or not named. Each costs one block.
     fn check_only_unfinished_creates(&self) -> anyhow::Result<()> {
-        let report: String = gfs2_fsck::complaints(&self.disk, &[UNLINKED, UNWRITTEN].concat())?;
+        let report = gfs2_fsck::complaints(&self.disk, &[UNLINKED, UNWRITTEN].concat())?;
         counts::check_only_unwritten(&report, self.may_have_lost_statfs_update).context(report.clone())?;
-        let device: FileDevice = FileDevice::open(&self.disk, false)?;
-        let reader: Reader<'_> = Reader::new(&device)?;
+        let device = FileDevice::open(&self.disk, false)?;
+        let reader = Reader::new(&device)?;
         for addr in counts::nameless_inodes(&report) {
-            let blocks: u64 = reader.inode(addr)?.dinode.blocks.get();
+            let blocks = reader.inode(addr)?.dinode.blocks.get();
             ensure!(blocks == 1, "the nameless inode {addr} has {blocks} blocks, so it is not a new one");
         }
         Ok(())

@@ -26,7 +26,7 @@ pub fn withdraw(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Re
     let ino: u64 =
         ours.run("mkdir $top/other; touch $top/other/damaged; stat -c %i $top/other/damaged")?.parse()?;
     unmount(&ours)?;
-    let disk: File = File::options().read(true).write(true).open(cluster.disk())?;
+    let disk = File::options().read(true).write(true).open(cluster.disk())?;
     let mut magic: [u8; 4] = [0; 4];
     disk.read_exact_at(&mut magic, ino * BLOCK_BYTES)?;
     disk.write_all_at(b"junk", ino * BLOCK_BYTES)?;
@@ -48,7 +48,7 @@ pub fn killed(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Resu
     fill_journal(&ours)?;
     cluster.expect_failure(ours.id());
     // The delay lets the script return before the node is fenced.
-    let script: &str = "supervisor=$(pgrep -of 'mount.gfs2 --holde[r]'); sleep 1; kill -KILL $supervisor $(pgrep -P $supervisor)";
+    let script = "supervisor=$(pgrep -of 'mount.gfs2 --holde[r]'); sleep 1; kill -KILL $supervisor $(pgrep -P $supervisor)";
     Job::start(&ours, script)?;
     kernel.run("sleep 2")?;
     kernel.expect("cat $top/d/* | wc -l; rm $top/d/1", "20")?;

@@ -134,11 +134,11 @@ fn cut_twice(cluster: &mut Cluster) -> anyhow::Result<bool> {
         Ok(recovering != 0)
     })?;
     // No recovery can start before the fencing, so earlier progress was something else.
-    let has_started: bool =
+    let has_started =
         cluster.switch().requests().iter().any(|request| request.victim == 1 && request.is_done);
     cluster.cut_power(recovering)?;
-    let is_hit: bool = has_started && !cluster.is_journal_clean(0)?;
-    let state: &str = if is_hit { "was interrupted" } else { "was missed" };
+    let is_hit = has_started && !cluster.is_journal_clean(0)?;
+    let state = if is_hit { "was interrupted" } else { "was missed" };
     println!("    the recovery by {} {state}", cluster.node(recovering));
     cluster.await_fencing(1)?;
     cluster.rejoin(1, implementation)?;

@@ -54,7 +54,7 @@ fn restart_dlm(kernel: &Node, protocol: &str) -> anyhow::Result<()> {
 /// The kernel node's DLM uses SCTP. Our mount must name the node and that cause, write nothing, and leave it working.
 /// If the node fails while a mount waits for its port, that mount must succeed after the fencing.
 pub fn sctp_refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Result<()> {
-    let reason: String =
+    let reason =
         format!("node {kernel}: its DLM has not answered on TCP port 21064 for 23 s. It probably uses SCTP");
     let (kernel, ours) = (cluster.node(kernel), cluster.node(ours));
     cluster.format_default()?;
@@ -64,7 +64,7 @@ pub fn sctp_refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow
     kernel.run("echo fine >$top/file; sync $top/file")?;
     ours.refused_without_writing(MKFS, "is mounted in the cluster")?;
     kernel.run("echo fine >>$top/file; sync $top/file $top")?;
-    let mounting: Job = Job::start(&ours, MOUNT)?;
+    let mounting = Job::start(&ours, MOUNT)?;
     ours.run("until lockstep dlm_tool ls | grep -q '^members  *1 2'; do sleep 0.1; done")?;
     cluster.cut_power(kernel.id())?;
     mounting.wait()?;
@@ -75,7 +75,7 @@ pub fn sctp_refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow
 /// A member answers in version 3.1 of the DLM's protocol. A script stands in for its kernel, which SCTP keeps off the
 /// TCP port. Each mount must name the Linux version that the node needs, and succeed once the node is compatible.
 pub fn old_version_refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Result<()> {
-    let reason: String = format!(
+    let reason = format!(
         "node {kernel}: unsupported DLM protocol version 0x30001 (this release supports 0x30002); it needs Linux 5.14 or later"
     );
     let (kernel, ours) = (cluster.node(kernel), cluster.node(ours));
@@ -83,8 +83,7 @@ pub fn old_version_refused(cluster: &mut Cluster, kernel: usize, ours: usize) ->
     restart_dlm(&kernel, "sctp")?;
     mount(&kernel, OPTIONS)?;
     std::fs::write(kernel.shelf().join("old_dlm.py"), include_str!("old_dlm.py"))?;
-    let old_dlm: Job =
-        Job::start(&kernel, &format!("exec python3 $shelf/old_dlm.py {}", address(kernel.id())))?;
+    let old_dlm = Job::start(&kernel, &format!("exec python3 $shelf/old_dlm.py {}", address(kernel.id())))?;
     old_dlm.await_output("listening")?;
     for _ in 0..2 {
         ours.refused_without_writing(MOUNT, &reason)?;
@@ -156,11 +155,10 @@ pub fn tls_beside_a_kernel(cluster: &mut Cluster) -> anyhow::Result<()> {
     let ours: Vec<_> = cluster.nodes().into_iter().filter(|node| !node.is_kernel()).collect();
     let [first, second] = &ours[..] else { anyhow::bail!("this needs two Lockstep nodes") };
     cluster.format_and_mount()?;
-    let archive: String =
-        first.run("lockstep tls create /run/made node >&2; tar czC /run/made node | base64 -w0")?;
+    let archive = first.run("lockstep tls create /run/made node >&2; tar czC /run/made node | base64 -w0")?;
     // The kernel's `O_APPEND` is not atomic between nodes. Ours is, so our nodes append at the same time.
     let append = |is_kernel: bool| {
-        let mode: &str = if is_kernel { "-x" } else { "-s" };
+        let mode = if is_kernel { "-x" } else { "-s" };
         format!("for i in $(seq 50); do flock {mode} $top/lock -c \"echo $i >>$top/log\"; sleep 0.1; done")
     };
     cluster.on_all(|node| {

@@ -44,7 +44,7 @@ pub fn in_place(cluster: &mut Cluster) -> anyhow::Result<()> {
 pub fn by_replacement(cluster: &mut Cluster) -> anyhow::Result<()> {
     let mut turns = 0..;
     let mut churn = |node: &Node| {
-        let turn: usize = turns.next().unwrap_or_default();
+        let turn = turns.next().unwrap_or_default();
         node.run(&format!("mkdir -p $top/tree; $interop tree churn $top/tree --seed 80 --from {turn}"))
             .map(drop)
     };

@@ -298,7 +298,7 @@ impl Node {
 
     /// Like [`Self::refused`], and the node must write nothing to the disk meanwhile.
     pub fn refused_without_writing(&self, script: &str, reason: &str) -> anyhow::Result<()> {
-        let before: u64 = self.disk_statistics()?.sectors_written;
+        let before = self.disk_statistics()?.sectors_written;
         self.refused(script, reason)?;
         self.run("blockdev --flushbufs $disk")?;
         ensure!(

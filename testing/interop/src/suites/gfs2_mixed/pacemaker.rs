@@ -1,7 +1,6 @@
 //! Debian's Pacemaker on a node, with a CIB that pcs has written for the kernel's GFS2.
 
 use std::fs;
-use std::path::PathBuf;
 
 use anyhow::ensure;
 
@@ -27,10 +26,10 @@ esac"#;
 
 /// Returns the CIB of Red Hat's guide to GFS2, without LVM, for two nodes that share `disk`.
 pub fn cib(disk: &str) -> anyhow::Result<String> {
-    let directory: tempfile::TempDir = tempfile::tempdir()?;
-    let file: PathBuf = directory.path().join("cib.xml");
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("cib.xml");
     // pcs runs on the host, where it is much faster, and where the fence agent is missing.
-    let commands: String = format!(
+    let commands = format!(
         "stonith create switch fence_switch pcmk_host_list=node1,node2 --force
         property set no-quorum-policy=freeze dc-deadtime=5s
         resource create dlm ocf:pacemaker:controld op monitor interval=30s timeout=60s on-fail=fence \
@@ -77,7 +76,7 @@ pub fn await_mount(node: &Node) -> anyhow::Result<()> {
 
 /// Waits until Pacemaker has nothing left to do, and fails if an action of a resource or a fence device has failed.
 pub fn await_idle(node: &Node) -> anyhow::Result<()> {
-    let status: String = node.run("crm_resource --wait; crm_mon --one-shot --inactive --failcounts")?;
+    let status = node.run("crm_resource --wait; crm_mon --one-shot --inactive --failcounts")?;
     ensure!(!["Failed", "fail-count"].iter().any(|sign| status.contains(sign)), "{node} reports:\n{status}");
     Ok(())
 }

@@ -19,7 +19,7 @@ const OPERATIONS: usize = 20;
 
 /// Node 2 moves to Lockstep. Each node then loses power and returns, and node 2 moves back.
 pub fn there_and_back(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let cib: String = pacemaker::cib(cluster.node(1).disk())?;
+    let cib = pacemaker::cib(cluster.node(1).disk())?;
     cluster.format_default()?;
     cluster.on_all(|node| {
         stop_dlm(node)?;
@@ -28,23 +28,23 @@ pub fn there_and_back(cluster: &mut Cluster) -> anyhow::Result<()> {
     })?;
     cluster.on_all(|node| pacemaker::start(node))?;
     cluster.on_all(|node| pacemaker::await_mount(node))?;
-    let before: String = pacemaker::configuration(&cluster.node(1))?;
-    let mut workload: Workload = Workload::start_slow_and_stable(&cluster.nodes())?;
+    let before = pacemaker::configuration(&cluster.node(1))?;
+    let mut workload = Workload::start_slow_and_stable(&cluster.nodes())?;
     workload.advance(OPERATIONS)?;
 
     cluster.node(2).expect("lockstep lint --takeover | grep -cE '^(dlm|gfs2): can be taken over$'", "2")?;
     migrate(cluster, &mut workload, cluster.resolve(Lockstep))?;
     for (victim, survivor) in [(1, 2), (2, 1)] {
-        let implementation: Implementation = cluster.node(victim).implementation();
+        let implementation = cluster.node(victim).implementation();
         cut_power(cluster, &mut workload, victim, &cluster.node(survivor))?;
         workload.join(&reboot(cluster, victim, implementation, &cib)?)?;
         workload.advance(OPERATIONS)?;
     }
     migrate(cluster, &mut workload, Kernel)?;
 
-    let done: usize = workload.check()?.done;
-    let first: Arc<Node> = cluster.node(1);
-    let after: String = pacemaker::configuration(&first)?;
+    let done = workload.check()?.done;
+    let first = cluster.node(1);
+    let after = pacemaker::configuration(&first)?;
     ensure!(after == before, "the configuration has changed from\n{before}\nto\n{after}");
     first.run("crm_attribute --name stop-all-resources --update true")?;
     pacemaker::await_idle(&first)?;
@@ -56,7 +56,7 @@ pub fn there_and_back(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 /// Takes node 2 through the guide's four steps, while node 1 keeps working.
 fn migrate(cluster: &Cluster, workload: &mut Workload, implementation: Implementation) -> anyhow::Result<()> {
-    let (other, node): (Arc<Node>, Arc<Node>) = (cluster.node(1), cluster.node(2));
+    let (other, node) = (cluster.node(1), cluster.node(2));
     workload.leave(node.id())?;
     // `--wait` runs `crm_resource --wait`. As a separate step, that has a time limit of its own.
     node.run(&format!("{PATH}; pcs node standby"))?;
@@ -73,7 +73,7 @@ fn migrate(cluster: &Cluster, workload: &mut Workload, implementation: Implement
 }
 
 fn switch_links(node: &Node, implementation: Implementation) -> anyhow::Result<()> {
-    let verb: &str = if implementation == Kernel { "disable" } else { "enable" };
+    let verb = if implementation == Kernel { "disable" } else { "enable" };
     node.run(&format!("{PATH}; lockstep links {verb} dlm gfs2"))?;
     node.record_switch(implementation);
     Ok(())
@@ -94,9 +94,9 @@ fn cut_power(
     survivor: &Node,
 ) -> anyhow::Result<()> {
     pacemaker::await_idle(survivor)?;
-    let replays_before: usize = replays(survivor);
+    let replays_before = replays(survivor);
     // These files get fsync(2), because Linux 6.1 does not pass syncfs(2) on to Lockstep.
-    let directory: String = format!("$top/last-of-{victim}");
+    let directory = format!("$top/last-of-{victim}");
     cluster.node(victim).run(&format!(
         "mkdir {directory}; cd {directory}; seq 20000 | split --lines 1000; sync ./* . $top"
     ))?;
@@ -107,7 +107,7 @@ fn cut_power(
     survivor.run(&format!("seq 20000 >/run/expected; cat {directory}/* | cmp - /run/expected"))?;
     ensure!(replays(survivor) > replays_before, "{survivor} has not replayed a journal");
     cluster.refresh_statfs()?;
-    let success: String = match survivor.is_kernel() {
+    let success = match survivor.is_kernel() {
         true => format!("fence result {victim} pid [0-9]* result 0 "),
         false => format!("node {} reports that node {victim} is fenced", survivor.id()),
     };
@@ -131,7 +131,7 @@ fn reboot(
     cib: &str,
 ) -> anyhow::Result<Arc<Node>> {
     cluster.boot(&[(id, Kernel)])?;
-    let node: Arc<Node> = cluster.node(id);
+    let node = cluster.node(id);
     package::install(&node)?;
     pacemaker::configure(&node, cib)?;
     if implementation == Lockstep {

@@ -28,7 +28,7 @@ done";
 pub fn install(node: &Node) -> anyhow::Result<()> {
     // A container shares /usr with the host.
     ensure!(node.is_kernel(), "{node} must start as a kernel node to get the package");
-    let agents: [String; 2] =
+    let agents =
         AGENTS.map(|(path, text)| format!("install -D /dev/null {path}; cat >{path} <<'END'\n{text}END\n"));
     // Without udev, nothing creates the /dev/fuse that would load the module on demand.
     node.run(&format!(

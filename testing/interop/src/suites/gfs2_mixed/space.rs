@@ -129,7 +129,7 @@ for turn in range(12):
     if turn % 3: os.unlink("large")
     assert turn % 2 or (os.statvfs(".").f_bfree - used) * 4096 >= size, turn
 '"#;
-    let empty: Usage = prepare(cluster, 96, "")?;
+    let empty = prepare(cluster, 96, "")?;
     for (node, _) in both_ways(cluster) {
         node.run(REPLACE)?;
         await_usage(cluster, &format!("{empty:?}"), |usage| usage == empty)?;
@@ -155,7 +155,7 @@ pub fn quota(cluster: &mut Cluster, setter: usize, other: usize) -> anyhow::Resu
         )
     };
     let check_total = |mib: u64| {
-        let kib: u64 = setter.run("cat $top/home/* | wc -c")?.parse::<u64>()? / 1024;
+        let kib = setter.run("cat $top/home/* | wc -c")?.parse::<u64>()? / 1024;
         ensure!(
             (mib * 1024 - 512..=mib * 1024).contains(&kib),
             "the user has {kib} KiB under a limit of {mib} MiB"

@@ -73,7 +73,7 @@ pub struct Workload {
 impl Workload {
     /// Creates the files, and starts two threads on each node. `kinds` is the argument of `work --kinds`.
     pub fn start(nodes: &[Arc<Node>], kinds: &str) -> anyhow::Result<Self> {
-        let pace: &str = if kinds.contains("locks") { LOCKSTEP_PACE } else { "" };
+        let pace = if kinds.contains("locks") { LOCKSTEP_PACE } else { "" };
         Self::with_options(nodes, format!("--kinds {kinds}"), [kernel_options(nodes), pace])
     }
 
@@ -90,13 +90,13 @@ impl Workload {
     /// Starts workers that sync each change. Each has one thread: a second could read a change that is not
     /// synced yet, and that a power cut may undo.
     pub fn start_stable(nodes: &[Arc<Node>]) -> anyhow::Result<Self> {
-        let options: String = format!("--kinds {COHERENT} --stable --threads 1");
+        let options = format!("--kinds {COHERENT} --stable --threads 1");
         Self::with_options(nodes, options, [kernel_options(nodes), LOCKSTEP_PACE])
     }
 
     /// Starts workers that are both slow and stable. They map no files, for which Lockstep needs Linux 6.6.
     pub fn start_slow_and_stable(nodes: &[Arc<Node>]) -> anyhow::Result<Self> {
-        let options: &str = "--kinds data,names,listing,locks --stable --threads 1";
+        let options = "--kinds data,names,listing,locks --stable --threads 1";
         Self::with_options(nodes, options.to_owned(), ["--pause-us 200000"; 2])
     }
 

@@ -94,7 +94,7 @@ pub const FAULTS: &[Fault] = &[
         name: "workers-upgraded",
         victims: &[],
         inject: |stage| {
-            let upgrade: &str = "old=$(pgrep -f '[m]ount.gfs2 --worker') && lockstep gfs2 upgrade /clustered
+            let upgrade = "old=$(pgrep -f '[m]ount.gfs2 --worker') && lockstep gfs2 upgrade /clustered
                 while kill -0 $old 2>/dev/null; do sleep 0.02; done; stat -f /clustered";
             ["a", "b", "c"].iter().for_each(|server| drop(stage.lab.inside(server, upgrade)));
         },
@@ -118,7 +118,7 @@ pub const FAULTS: &[Fault] = &[
         inject: |stage| {
             let digest = || output(Command::new("cksum").arg(stage.disk())).expect("the disk is readable");
             stage.lab.inside("a", "lockstep gfs2 freeze /clustered");
-            let before: String = digest();
+            let before = digest();
             ["a", "b"].iter().for_each(|server| drop(stage.lab.inside(server, KILL_WORKER)));
             sleep(LONG);
             assert_eq!(digest(), before, "the frozen disk has changed");

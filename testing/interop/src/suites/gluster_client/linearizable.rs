@@ -49,13 +49,13 @@ const OPERATIONS_MIN: usize = 20;
 
 /// Two mounts unlink one name at once, 200 times. Returns how often both have succeeded.
 fn unlink_races(servers: Implementation, mount: &str) -> anyhow::Result<u32> {
-    let pool: Pool = start_pool(&[servers; 2])?;
+    let pool = start_pool(&[servers; 2])?;
     pool.run_at_client(&format!("set -e; for n in 0 1; do mkdir /mnt/$n; {mount} /mnt/$n; done"))?;
-    let races: &str = "for name in $(seq 200); do
+    let races = "for name in $(seq 200); do
         ln -s target /mnt/0/$name
         (for n in 0 1; do unlink /mnt/$n/$name 2>/dev/null && echo won & done; wait) | wc -l
     done";
-    let winners: String = pool.run_at_client(races)?;
+    let winners = pool.run_at_client(races)?;
     ensure!(winners.lines().count() == 200 && !winners.contains('0'), "winners: {winners}");
     Ok(winners.lines().map(|count| u32::from(count != "1")).sum())
 }
@@ -63,7 +63,7 @@ fn unlink_races(servers: Implementation, mount: &str) -> anyhow::Result<u32> {
 fn unlink_has_one_winner() -> anyhow::Result<()> {
     println!("    both succeed with the original: {} times", unlink_races(GlusterFs, REAL)?);
     for mount in [DEFAULT, DEFERRING] {
-        let doubles: u32 = unlink_races(Lockstep, mount)?;
+        let doubles = unlink_races(Lockstep, mount)?;
         ensure!(doubles == 0, "{mount}: both succeed {doubles} times");
     }
     Ok(())

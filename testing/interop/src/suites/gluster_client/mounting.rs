@@ -151,7 +151,7 @@ fn broken_lock(count: usize, kind: &str) -> anyhow::Result<()> {
 }
 
 fn merged_writes() -> anyhow::Result<()> {
-    let pool: Pool = start_pool(&[Lockstep; 2])?;
+    let pool = start_pool(&[Lockstep; 2])?;
 
     call(&pool, "writes_are_merged")?;
     pool.run(0, "gluster volume set v performance.write-behind off")?;
@@ -188,14 +188,14 @@ fn deferred_on_a_full_disk() -> anyhow::Result<()> {
 }
 
 fn pool_with_a_deferred_change() -> anyhow::Result<Pool> {
-    let pool: Pool = start_pool(&[Lockstep; 2])?;
+    let pool = start_pool(&[Lockstep; 2])?;
     call(&pool, "stop_with_deferred_changes")?;
     pool.run(0, "! ls -d /srv/b?/d/late").context("the mkdir has not been deferred")?;
     Ok(pool)
 }
 
 fn deferred_across_a_restart() -> anyhow::Result<()> {
-    let pool: Pool = pool_with_a_deferred_change()?;
+    let pool = pool_with_a_deferred_change()?;
     for server in 0..2 {
         pool.run(server, "kill -9 $(cat /var/run/gluster/vols/v/*-b?.pid)")?;
     }
@@ -205,11 +205,11 @@ fn deferred_across_a_restart() -> anyhow::Result<()> {
 }
 
 fn deferred_error() -> anyhow::Result<()> {
-    let pool: Pool = pool_with_a_deferred_change()?;
+    let pool = pool_with_a_deferred_change()?;
     let chattr = |change: &str| {
         (0..2).try_for_each(|server| pool.run(server, &format!("chattr {change} /srv/b?/d")).map(drop))
     };
-    let checked: anyhow::Result<()> = chattr("+i")
+    let checked = chattr("+i")
         .and_then(|()| call(&pool, "continue_worker"))
         .and_then(|()| call(&pool, "deferred_change_has_failed"));
     chattr("-i").and(checked)
@@ -217,24 +217,24 @@ fn deferred_error() -> anyhow::Result<()> {
 
 /// A mount of one subvolume must not take that subvolume's hash ranges for layouts with holes.
 fn one_subvolume() -> anyhow::Result<()> {
-    let pool: Pool = start_pool(&[Lockstep; 2])?;
+    let pool = start_pool(&[Lockstep; 2])?;
     pool.mount("v", Lockstep)?;
     pool.run_at_client("mkdir /mnt/v/d /mnt/half && umount /mnt/v")?;
     let layouts =
         || pool.run(0, "getfattr --absolute-names -e hex -n trusted.glusterfs.dht /srv/b0 /srv/b0/d");
-    let before: String = layouts()?;
+    let before = layouts()?;
     pool.run_at_client(
         "set -e; mount -t glusterfs -o volume-name=v-replicate-0 gluster-00-servers:/v /mnt/half
         cd /mnt/half/d; for n in $(seq 20); do touch f$n; mv f$n g$n; mkdir d$n; done",
     )?;
-    let after: String = layouts()?;
+    let after = layouts()?;
     ensure!(after == before, "the layouts changed from\n{before}to\n{after}");
     Ok(())
 }
 
 /// A rename that is interrupted between two replicas leaves link files with different gfids under one name.
 fn link_files_differ(servers: Implementation) -> anyhow::Result<()> {
-    let pool: Pool = start_pool(&[servers; 2])?;
+    let pool = start_pool(&[servers; 2])?;
     pool.mount("v", Lockstep)?;
     pool.run_at_client("set -e; for n in $(seq 100 163); do echo $n > /mnt/v/a$n; mv /mnt/v/a$n /mnt/v/b$n; done; umount /mnt/v")?;
     for (server, pattern) in ["b*[0-4]", "b*[5-9]"].into_iter().enumerate() {
@@ -288,7 +288,7 @@ fn backup_servers(servers: Implementation) -> anyhow::Result<()> {
 
 /// A mount that names only one server still follows the volfile after that server's glusterd has stopped.
 fn learned_servers() -> anyhow::Result<()> {
-    let pool: Pool = start_pool(&[Lockstep; 3])?;
+    let pool = start_pool(&[Lockstep; 3])?;
     call(&pool, "make_directories")?;
     pool.stop_glusterd(0)?;
     pool.wait_for(1, "gluster volume set v network.ping-timeout 30")?;
@@ -297,16 +297,15 @@ fn learned_servers() -> anyhow::Result<()> {
 
 /// Xattrs of directories and the root's mode change while a subvolume is down, and reach it later.
 fn directories_healed(servers: Implementation) -> anyhow::Result<()> {
-    let pool: Pool = start_pool(&[servers; 2])?;
+    let pool = start_pool(&[servers; 2])?;
     call(&pool, "make_directories")?;
     for server in 0..2 {
         pool.run(server, "kill -9 $(cat /var/run/gluster/vols/v/*-b1.pid)")?;
     }
-    let changed: String =
-        pool.run_at_client("python3 /run/checks.py change_directories_with_a_subvolume_down")?;
+    let changed = pool.run_at_client("python3 /run/checks.py change_directories_with_a_subvolume_down")?;
     pool.run(0, "gluster volume start v force")?;
     call(&pool, "look_at_directories")?;
-    let check: String = format!(
+    let check = format!(
         "set -e; cd /srv/b1; [ $(stat -c %a .) = 711 ]
         for d in {}; do
             getfattr -n user.key $d
@@ -321,7 +320,7 @@ fn directories_healed(servers: Implementation) -> anyhow::Result<()> {
 
 /// A mount whose volume was deleted stays away from a new volume of the same name.
 fn volume_made_again() -> anyhow::Result<()> {
-    let pool: Pool = start_pool(&[Lockstep; 2])?;
+    let pool = start_pool(&[Lockstep; 2])?;
     call(&pool, "make_directories")?;
     for command in ["stop v", "delete v", &format!("create v replica 2 {} force", pair(2)), "start v"] {
         pool.run(0, &format!("gluster --mode=script volume {command}"))?;

@@ -218,7 +218,7 @@ fn df_with_quota() -> anyhow::Result<()> {
 /// client fail for that reason, and gives them a host name instead.
 fn ipv6(servers: Implementation) -> anyhow::Result<()> {
     const ADD_NAME: &str = "echo fd00::1 six >> /etc/hosts";
-    let needs_name: bool = super::super::gluster_servers::version::major()? >= 11;
+    let needs_name = super::super::gluster_servers::version::major()? >= 11;
     let pool = Pool::start(&[servers])?;
     pool.stop_glusterd(0)?;
     pool.run(

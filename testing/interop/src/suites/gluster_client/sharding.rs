@@ -60,11 +60,11 @@ fn check(servers: Implementation, name: &str) -> anyhow::Result<()> {
 
 /// Runs the check `name` of a Python program that begins with `sharding/stage.py`.
 pub fn run_on_one_server(checks: &str, servers: Implementation, name: &str) -> anyhow::Result<()> {
-    let script: tempfile::NamedTempFile = tempfile::NamedTempFile::new()?;
+    let script = tempfile::NamedTempFile::new()?;
     std::fs::write(script.path(), checks)?;
     let (script, lockstep) = (script.path().display(), lockstep::path());
-    let line: String = format!("python3 -u {script} {name} {} {servers:?}", lockstep.display());
-    let pool: Pool = Pool::start(&[servers])?;
+    let line = format!("python3 -u {script} {name} {} {servers:?}", lockstep.display());
+    let pool = Pool::start(&[servers])?;
     let outcome = pool.finish_within(0, &line, TIMEOUT)?;
     print!("{}", outcome.stdout);
     let logs = || pool.run(0, "grep -E ' (WARN|ERROR) ' /var/log/glusterfs/*.log | tail").unwrap_or_default();
@@ -81,8 +81,8 @@ const LARGER_FILES: [(&str, &str); 2] = [
 /// Compares a sharded volume with GlusterFS's unsharded one, because sharding must not show. GlusterFS's sharded
 /// volume is no reference: it loses an unlinked open file, lacks SEEK_HOLE, and hangs in a write at offset 2^62.
 fn posix_cases(servers: Implementation) -> anyhow::Result<()> {
-    let options: &[(&str, &str, &str)] = &[("features/shard", "shard-block-size", "4MB")];
-    let volumes: Volumes = Volumes::new(
+    let options = &[("features/shard", "shard-block-size", "4MB")];
+    let volumes = Volumes::new(
         Volume::start_with(&[servers; 2], Setup { options, is_bare: true, ..ours() })?,
         Volume::start_with(&[GlusterFs; 2], Setup { is_bare: true, ..Setup::default() })?,
     );
@@ -90,7 +90,7 @@ fn posix_cases(servers: Implementation) -> anyhow::Result<()> {
         volumes.compare_with(name, script, &LARGER_FILES).context(name.to_string()).err()
     };
     // `fallocate` fills the bricks with shards, which are deleted in the background.
-    let mut scripts: Vec<(&str, &str)> = cases::SCRIPTS.to_vec();
+    let mut scripts = cases::SCRIPTS.to_vec();
     scripts.sort_by_key(|(name, _)| *name == "fallocate");
     let failures: Vec<String> = scripts.iter().filter_map(compare).map(|why| format!("{why:#}")).collect();
     ensure!(failures.is_empty(), "{}", failures.join("\n"));

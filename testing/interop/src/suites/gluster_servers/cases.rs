@@ -107,9 +107,8 @@ impl Volumes {
     /// Like [`Self::compare`]. Where GlusterFS prints the first text of a pair in `differences`, Lockstep must
     /// print the second.
     pub fn compare_with(&self, name: &str, script: &str, differences: &[(&str, &str)]) -> anyhow::Result<()> {
-        let expected: String = transcript(&self.originals.mount().join(name), script)?;
-        let expected: String =
-            differences.iter().fold(expected, |text, (theirs, ours)| text.replace(theirs, ours));
+        let expected = transcript(&self.originals.mount().join(name), script)?;
+        let expected = differences.iter().fold(expected, |text, (theirs, ours)| text.replace(theirs, ours));
         let found = transcript(&self.ours.mount().join(name), script)?;
         let is_fault = |line: &str| line.starts_with(FAULT);
         let faults: Vec<&str> = found.lines().filter(|line| is_fault(line)).collect();

@@ -127,9 +127,9 @@ impl Pools {
             pool.join(joined)?;
             anyhow::Ok(pool)
         };
-        let (ours, version): (Pool, u32) = (pool(Implementation::Lockstep)?, version::major()?);
+        let (ours, version) = (pool(Implementation::Lockstep)?, version::major()?);
         if version > 10 {
-            let raise: String = format!("gluster volume set all cluster.op-version {version}0000");
+            let raise = format!("gluster volume set all cluster.op-version {version}0000");
             for server in [0].into_iter().chain(joined..SERVERS) {
                 ours.run(server, &raise)?;
             }
@@ -192,7 +192,7 @@ fn without_common_lines(one: &str, other: &str) -> (String, String) {
 fn read(text: &str, version: u32) -> Vec<Line<'_>> {
     let mut lines: Vec<Line<'_>> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let line: &str = match line.strip_prefix("10: ") {
+        let line = match line.strip_prefix("10: ") {
             Some(_) if version != 10 => continue,
             rest => rest.unwrap_or(line),
         };

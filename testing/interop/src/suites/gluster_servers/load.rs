@@ -37,7 +37,7 @@ pub fn mixed(root: &Path) -> anyhow::Result<()> {
     directories.iter().try_for_each(fs::create_dir)?;
     let counter = root.join("counter");
     fs::write(&counter, "0")?;
-    let counted: u64 = std::thread::scope(|scope| {
+    let counted = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..THREADS)
             .map(|number| {
                 let (directories, counter) = (&directories, &counter);

@@ -4,7 +4,6 @@ use anyhow::ensure;
 
 use super::pool::Pool;
 use super::volume::Implementation;
-use crate::subprocess::Finished;
 
 const VOLUME: &str = "gluster --mode=script volume";
 
@@ -15,7 +14,7 @@ const KILL_BRICK: &str = "pid=$(cat /run/gluster/vols/v/*.pid); kill -9 $pid
     while grep -qs gluster /proc/$pid/cmdline; do sleep 0.05; done";
 
 fn expect_refusal(pool: &Pool, line: &str, reason: &str) -> anyhow::Result<()> {
-    let finished: Finished = pool.finish(0, line)?;
+    let finished = pool.finish(0, line)?;
     ensure!(finished.status == Some(1) && finished.stderr.contains(reason), "{line}: {finished:?}");
     Ok(())
 }
@@ -43,13 +42,13 @@ pub fn needed_fragments_stay() -> anyhow::Result<()> {
     // The client updates versions only when it releases its locks.
     pool.wait_for(2, "! ls /srv/b/.glusterfs/indices/xattrop | grep -v xattrop")?;
     pool.run(2, KILL_BRICK)?;
-    let sum: String = pool
+    let sum = pool
         .run_at_client("seq 100000 | dd of=/mnt/v/d/f conv=notrunc,fsync status=none; md5sum < /mnt/v/d/f")?;
     pool.wait_for(0, "[ \"$(ls /srv/b/.glusterfs/indices/xattrop | grep -v xattrop)\" ]")?;
     expect_refusal(&pool, &replace(1), "gluster-02-servers:/srv/b is not running")?;
     pool.run_at_client("sleep 2; umount /mnt/v")?;
     pool.run(0, &format!("{VOLUME} start v force"))?;
-    let stale: &str = "fewer than 2 current fragments of /d/f";
+    let stale = "fewer than 2 current fragments of /d/f";
     expect_refusal(&pool, &replace(1), stale)?;
     expect_refusal(&pool, &format!("{VOLUME} reset-brick v gluster-00-servers:/srv/b start"), stale)?;
     pool.run(0, &bricks_up(3))?;
@@ -63,7 +62,7 @@ pub fn needed_fragments_stay() -> anyhow::Result<()> {
     pool.mount("v", Implementation::GlusterFs)?;
     ensure!(pool.run_at_client("md5sum < /mnt/v/d/f")? == sum, "the file has changed");
 
-    let is_unavailable: String =
+    let is_unavailable =
         format!("{} status --json | grep -q volume-unavailable", crate::lockstep::path().display());
     pool.run(1, KILL_BRICK)?;
     pool.run(1, &format!("! {is_unavailable}"))?;
@@ -105,8 +104,8 @@ pub fn server_quorum(implementation: Implementation) -> anyhow::Result<()> {
     pool.wait_for(0, &format!("! {}", is_served("b")))?;
     // With two of three servers up, only server quorum forbids these.
     for change in ["set v network.ping-timeout 30", "stop v", "set other network.ping-timeout 30"] {
-        let finished: Finished = pool.finish(0, &format!("{VOLUME} {change}"))?;
-        let is_refused: bool = finished.status == Some(1) && finished.stderr.contains("Quorum not met");
+        let finished = pool.finish(0, &format!("{VOLUME} {change}"))?;
+        let is_refused = finished.status == Some(1) && finished.stderr.contains("Quorum not met");
         ensure!(is_refused == change.contains(" v"), "{change}: {finished:?}");
     }
     pool.run(0, &format!("{VOLUME} set all cluster.server-quorum-ratio 51"))?;
@@ -125,7 +124,7 @@ pub fn managed_groups(implementation: Implementation) -> anyhow::Result<()> {
         ),
     )?;
     pool.mount("v", Implementation::GlusterFs)?;
-    let found: String = pool.run_at_client(
+    let found = pool.run_at_client(
         "cd /mnt/v; for id in 5000 5199 6000; do install -d -m 770 -g $id $id; done
          for user in 4000 4001; do for id in 5000 5199 6000; do
              setpriv --reuid $user --regid $user --groups $(seq -s, 5000 5199),6000 touch $id/$user 2>/dev/null

@@ -99,7 +99,7 @@ pub const TRIALS: &[Scenario<GlusterContext>] = trials![
 /// unsupported.
 pub fn have_classes() -> anyhow::Result<()> {
     let pool = Pool::start(&[Implementation::GlusterFs])?;
-    let keys: String = pool.run(
+    let keys = pool.run(
         0,
         "set -e; gluster --mode=script volume create v gluster-00-servers:/srv/b force > /dev/null
          for volume in v all; do gluster volume get $volume all | awk 'NR > 2 && NF { print $1 }'; done

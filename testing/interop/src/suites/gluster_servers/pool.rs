@@ -154,7 +154,7 @@ impl Pool {
     /// Takes the client off its bridge. Returns the two interfaces between which the caller must relay frames: the one that
     /// faces the client, and the one that faces the bridge.
     pub fn open_client_link(&self) -> anyhow::Result<[String; 2]> {
-        let [port, end, on_bridge]: [String; 3] = ["eth2", "end", "br"].map(|card| self.port("web0", card));
+        let [port, end, on_bridge] = ["eth2", "end", "br"].map(|card| self.port("web0", card));
         for change in [
             format!("add {end} up type veth peer name {on_bridge}"),
             format!("set {port} nomaster"),

@@ -24,18 +24,18 @@ fn wait_for(pool: &Pool, lines: &str) -> anyhow::Result<()> {
 /// Bricks join and leave a shared process, while a file of another volume stays open in it.
 pub fn multiplexed_bricks() -> anyhow::Result<()> {
     let pool = Pool::start(&[Implementation::Lockstep])?;
-    let shared: String = run(
+    let shared = run(
         &pool,
         "volume set all cluster.brick-multiplex on >&2; volume set all cluster.max-bricks-per-process 3 >&2
         for name in a b c d; do volume create $name $host:/srv/$name >&2; volume start $name >&2; done
         pids a",
     )?;
     let expect_shared = |names: &str| {
-        let test: String = format!(
+        let test = format!(
             "for name in a b c d; do [ \"$(pids $name)\" != {} ] || printf $name; done",
             shared.trim()
         );
-        let found: String = run(&pool, &test)?;
+        let found = run(&pool, &test)?;
         ensure!(found == names, "the first process serves the volumes {found:?} instead of {names:?}");
         Ok(())
     };
@@ -73,7 +73,7 @@ pub fn self_heal_daemon() -> anyhow::Result<()> {
         &pool,
         "for name in a b; do volume create $name replica 2 $host:/srv/${name}0 $host:/srv/${name}1; volume start $name; done",
     )?;
-    let first: String = run(&pool, "[ $(healer a) -eq $(healer b) ]; healer a")?;
+    let first = run(&pool, "[ $(healer a) -eq $(healer b) ]; healer a")?;
     for name in ["a", "b"] {
         run(
             &pool,
@@ -97,7 +97,7 @@ pub fn self_heal_daemon() -> anyhow::Result<()> {
     wait_for(&pool, "cmp /srv/a0/file /srv/a1/file")?;
 
     let threads = || run(&pool, "ls /proc/$(healer b)/task | wc -l");
-    let before: String = threads()?;
+    let before = threads()?;
     run(&pool, "for round in 1 2 3; do volume stop a; volume start a; done")?;
     wait_for(&pool, &format!("[ $(ls /proc/$(healer b)/task | wc -l) -le $(({} + 3)) ]", before.trim()))?;
     run(&pool, "pid=$(healer b); volume stop a; volume stop b; ! grep -qs glustershd /proc/$pid/cmdline")
@@ -127,10 +127,10 @@ pub fn hooks(implementation: Implementation) -> anyhow::Result<()> {
         "delete v",
     ] {
         run(&pool, &format!("volume {command}"))?;
-        let event: &str = command.split(' ').next().unwrap_or_default();
+        let event = command.split(' ').next().unwrap_or_default();
         (0..2).try_for_each(|server| pool.wait_for(server, &format!("grep ^{event} /run/post")))?;
     }
-    let expected: &str = "create --volname=v
+    let expected = "create --volname=v
 start --volname=v --first=yes --version=1 --volume-op=start --gd-workdir=/var/lib/glusterd
 set --volname=v -o user.note=x --gd-workdir=/var/lib/glusterd
 add-brick --volname=v --version=1 --volume-op=add-brick --gd-workdir=/var/lib/glusterd
@@ -138,7 +138,7 @@ stop --volname=v --last=yes
 delete --volname=v
 ";
     for (server, stage) in [(0, "pre"), (0, "post"), (1, "pre"), (1, "post")] {
-        let found: String = pool.run(server, &format!("cat /run/{stage}"))?;
+        let found = pool.run(server, &format!("cat /run/{stage}"))?;
         ensure!(found == expected, "the {stage} hooks of server {server} got:\n{found}");
     }
     run(&pool, "grep ' : volume start v : SUCCESS$' /var/log/glusterfs/cmd_history.log").map(drop)
@@ -163,8 +163,8 @@ pub fn brick_without_glusterd() -> anyhow::Result<()> {
     let pool = Pool::start(&[Implementation::Lockstep])?;
     run(&pool, "volume create v $host:/srv/a")?;
     pool.stop_glusterd(0)?;
-    let client: String = format!("{} glusterfs", crate::lockstep::path().display());
-    let lines: String = format!(
+    let client = format!("{} glusterfs", crate::lockstep::path().display());
+    let lines = format!(
         "cd /var/lib/glusterd/vols/v; mkdir /mnt/all /mnt/part
         {client} --entry-timeout=0 --xlator-option v-server.transport.socket.listen-port=24007 -f v.$host.*.vol
         {client} -f $PWD/v.tcp-fuse.vol /mnt/all; mkdir /mnt/all/part

@@ -30,7 +30,7 @@ fn start(
     set_size: usize,
 ) -> anyhow::Result<Pool> {
     let pool = Pool::joined(&[servers; 2])?;
-    let bricks: String = bricks(0..2 * set_size);
+    let bricks = bricks(0..2 * set_size);
     pool.run(0, &format!("gluster volume create v {geometry} {bricks} force && gluster volume start v"))?;
     pool.mount("v", client)?;
     pool.run_at_client(
@@ -49,12 +49,12 @@ fn await_usage(pool: &Pool, used: &str) -> anyhow::Result<()> {
 
 /// Checks that /d takes a few more files and then refuses with EDQUOT, and that deleting them frees the space.
 fn check_enforced(pool: &Pool) -> anyhow::Result<()> {
-    let outcome: String = pool.run_at_client(
+    let outcome = pool.run_at_client(
         "cd /mnt/v/d; for n in $(seq 12); do
              dd if=/dev/zero of=g$n bs=700k count=1 conv=fsync status=none 2>&1 || break; sleep 0.3
          done; echo stopped at $n; rm -f g*",
     )?;
-    let is_at_limit: bool = (6..=8).any(|file| outcome.ends_with(&format!("stopped at {file}\n")));
+    let is_at_limit = (6..=8).any(|file| outcome.ends_with(&format!("stopped at {file}\n")));
     ensure!(is_at_limit && outcome.contains("Disk quota exceeded"), "{outcome}");
     await_usage(pool, "4.0MB")
 }
@@ -80,12 +80,12 @@ fn switch_bricks(pool: &Pool, verb: &str) -> anyhow::Result<()> {
 }
 
 fn there_and_back() -> anyhow::Result<()> {
-    let pool: Pool = start(GlusterFs, GlusterFs, "replica 2", 2)?;
+    let pool = start(GlusterFs, GlusterFs, "replica 2", 2)?;
     let state = || {
         pool.run(1, "gluster volume quota v list; gluster volume quota v list-objects; cd /var/lib/glusterd/vols/v; cksum quota.*")
     };
     pool.run(0, "gluster volume quota v limit-objects /e 100")?;
-    let before: String = state()?;
+    let before = state()?;
     replace_glusterd(&pool, Lockstep)?;
     pool.run(0, "gluster adopt")?;
     ensure!(state()? == before, "before:\n{before}after:\n{}", state()?);
@@ -98,7 +98,7 @@ fn there_and_back() -> anyhow::Result<()> {
     pool.run(0, "gluster volume quota v limit-usage /e 1GB 50% && gluster volume quota v remove-objects /e")?;
     switch_bricks(&pool, "hand-back")?;
     pool.run(0, "gluster hand-back")?;
-    let before: String = state()?;
+    let before = state()?;
     replace_glusterd(&pool, GlusterFs)?;
     await_quotad(&pool, "glusterfsd")?;
     pool.wait_for(0, "gluster peer status | grep -q 'Peer in Cluster (Connected)'")?;
@@ -109,7 +109,7 @@ fn there_and_back() -> anyhow::Result<()> {
 }
 
 fn at_our_mount(servers: Implementation, geometry: &str, set_size: usize) -> anyhow::Result<()> {
-    let pool: Pool = start(servers, Lockstep, geometry, set_size)?;
+    let pool = start(servers, Lockstep, geometry, set_size)?;
     check_enforced(&pool)?;
     // Some of these renames replace a file on another subvolume.
     pool.run_at_client(
@@ -117,10 +117,9 @@ fn at_our_mount(servers: Implementation, geometry: &str, set_size: usize) -> any
     )?;
     await_usage(&pool, "4.0MB").context("after renames")?;
     pool.run(0, "gluster volume quota v limit-objects /e 3 && gluster volume quota v limit-usage / 500MB")?;
-    let made: String =
-        pool.run_at_client("cd /mnt/v/e; for n in 1 2 3; do mkdir $n 2>&1; sleep 1; done; ls")?;
+    let made = pool.run_at_client("cd /mnt/v/e; for n in 1 2 3; do mkdir $n 2>&1; sleep 1; done; ls")?;
     ensure!(made.ends_with("Disk quota exceeded\n1\n2\n"), "{made}");
-    let moved: String =
+    let moved =
         pool.run_at_client("cd /mnt/v; mkdir big; head -c 5M /dev/zero > big/f; sleep 1; ! mv big d 2>&1")?;
     ensure!(moved.contains("Disk quota exceeded"), "{moved}");
 

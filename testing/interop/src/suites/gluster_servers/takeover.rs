@@ -47,7 +47,7 @@ pub fn there_and_back(geometry: &str) -> anyhow::Result<()> {
 }
 
 fn take_over(pool: &Pool) -> anyhow::Result<()> {
-    let before: Vec<String> = all_volume_infos(pool)?;
+    let before = all_volume_infos(pool)?;
     for server in 0..SERVERS {
         if server == SERVERS - 1 {
             let early = pool.finish(0, "gluster adopt")?;
@@ -75,7 +75,7 @@ fn take_over(pool: &Pool) -> anyhow::Result<()> {
 fn hand_back(pool: &Pool, bricks: &[String]) -> anyhow::Result<()> {
     // The other half keep running Lockstep's brick under GlusterFS's glusterd.
     switch_bricks(pool, &bricks[..SERVERS / 2], "hand-back", "glusterfsd")?;
-    let before: Vec<String> = all_volume_infos(pool)?;
+    let before = all_volume_infos(pool)?;
     pool.run(2, "gluster hand-back")?;
     for server in 0..SERVERS {
         pool.stop_glusterd(server)?;
@@ -115,9 +115,8 @@ fn all_volume_infos(pool: &Pool) -> anyhow::Result<Vec<String>> {
 /// order of options at each start.
 /// GlusterFS 11 shows `nfs.disable` for a new volume but does not store it, so its own restart drops that line.
 fn volume_info(pool: &Pool, server: usize) -> anyhow::Result<String> {
-    let is_stored: bool =
-        pool.run(server, "cat /var/lib/glusterd/vols/webData/info")?.contains("nfs.disable");
-    let filter: &str = if is_stored { "cat" } else { "grep -v ^nfs.disable:" };
+    let is_stored = pool.run(server, "cat /var/lib/glusterd/vols/webData/info")?.contains("nfs.disable");
+    let filter = if is_stored { "cat" } else { "grep -v ^nfs.disable:" };
     pool.run(
         server,
         &format!(
@@ -143,7 +142,7 @@ pub fn multiplexed() -> anyhow::Result<()> {
         volume(&format!("start {name}"))?;
         write(name)?;
     }
-    let shared: String = pid("a")?;
+    let shared = pid("a")?;
     let expect_shared = |names: &[&str]| {
         for name in NAMES {
             ensure!((pid(name)? == shared) == names.contains(&name), "{name} runs in process {}", pid(name)?);
@@ -173,7 +172,7 @@ pub fn multiplexed() -> anyhow::Result<()> {
     // This brick now gets a process of Lockstep's for itself.
     pool.run(0, &format!("gluster adopt {} force && gluster hand-back", brick("b")))?;
     let pids = || NAMES.into_iter().map(pid).collect::<anyhow::Result<Vec<String>>>();
-    let before: Vec<String> = pids()?;
+    let before = pids()?;
     pool.stop_glusterd(0)?;
     pool.start_glusterd(0, Implementation::GlusterFs)?;
     pool.wait_for(0, "[ $(gluster volume status | grep -c '^Brick.* Y ') = 3 ]")?;

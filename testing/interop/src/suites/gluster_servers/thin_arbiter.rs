@@ -31,7 +31,7 @@ fn start(servers: Implementation) -> anyhow::Result<Pool> {
     pool.join(2)?;
     pool.stop_glusterd(ARBITER)?;
     pool.run(ARBITER, START_ARBITER)?;
-    let bricks: &str = "gluster-00-servers:/srv/b gluster-01-servers:/srv/b gluster-02-servers:/srv/ta";
+    let bricks = "gluster-00-servers:/srv/b gluster-01-servers:/srv/b gluster-02-servers:/srv/ta";
     pool.run(
         0,
         &format!(
@@ -48,7 +48,7 @@ fn start(servers: Implementation) -> anyhow::Result<Pool> {
 }
 
 fn kill(pool: &Pool, server: usize, pid_file: &str) -> anyhow::Result<()> {
-    let line: String = format!(
+    let line = format!(
         "pid=$(cat {pid_file}); kill -9 $pid; while [ -e /proc/$pid/exe ]; do sleep 0.05; done; sleep 1"
     );
     pool.run(server, &line).map(drop)
@@ -95,16 +95,15 @@ fn arbitrate(pool: &Pool) -> anyhow::Result<()> {
             restart_bricks(pool)?;
             kill_brick(pool, 1 - stale)?;
             for client in ["/mnt/ours", "/mnt/v"] {
-                let read: String = pool.finish_at_client(&format!("cat {client}/f{stale}"))?.stdout;
+                let read = pool.finish_at_client(&format!("cat {client}/f{stale}"))?.stdout;
                 ensure!(!read.contains("old"), "{client} has read from the stale brick");
             }
-            let refused: String =
-                pool.run_at_client(&format!("! sh -c 'echo lost > /mnt/ours/f{stale}' 2>&1"))?;
+            let refused = pool.run_at_client(&format!("! sh -c 'echo lost > /mnt/ours/f{stale}' 2>&1"))?;
             ensure!(refused.contains("Input/output error"), "{refused}");
             restart_bricks(pool)?;
             await_healed(pool)?;
             kill_brick(pool, 1 - stale)?;
-            let read: String = pool
+            let read = pool
                 .run_at_client(&format!("cat /mnt/ours/f{stale} /mnt/v/f{stale}; ls /mnt/ours/d{stale}"))?;
             ensure!(read == "new\nnew\n", "the healed brick has: {read}");
             restart_bricks(pool)
@@ -114,18 +113,18 @@ fn arbitrate(pool: &Pool) -> anyhow::Result<()> {
     kill(pool, ARBITER, "/run/ta.pid")?;
     pool.run_at_client("echo both > /mnt/ours/g").context("two bricks need no thin arbiter")?;
     kill_brick(pool, 1)?;
-    let refused: String = pool.run_at_client("! touch /mnt/ours/h 2>&1")?;
+    let refused = pool.run_at_client("! touch /mnt/ours/h 2>&1")?;
     ensure!(refused.contains("not connected"), "{refused}");
     Ok(())
 }
 
 /// What GlusterFS's thin arbiter has recorded before a takeover is healed after it, and the reverse.
 fn there_and_back() -> anyhow::Result<()> {
-    let pool: Pool = start(GlusterFs)?;
+    let pool = start(GlusterFs)?;
     let state = || {
         pool.run(1, "gluster volume info v | grep -v -e ^nfs -e heal | sort; cat /var/lib/glusterd/vols/v/v.tcp-fuse.vol")
     };
-    let before: String = state()?;
+    let before = state()?;
     for (glusterd, writer) in [(Lockstep, "/mnt/v"), (GlusterFs, "/mnt/ours")] {
         pool.run(0, "gluster volume heal v disable")?;
         kill_brick(&pool, 1)?;
@@ -143,7 +142,7 @@ fn there_and_back() -> anyhow::Result<()> {
         await_healed(&pool)?;
         ensure!(state()? == before, "before:\n{before}after:\n{}", state()?);
     }
-    let healed: String = pool.run(1, "cat /srv/b/f")?;
+    let healed = pool.run(1, "cat /srv/b/f")?;
     ensure!(healed == "/mnt/v\n/mnt/ours\n", "the second brick has: {healed}");
     Ok(())
 }

@@ -10,7 +10,7 @@ const BRICKS: [&str; 2] = ["gluster-00-servers:/srv/b", "gluster-01-servers:/srv
 /// A file that Lockstep's client deletes is kept at each stage, by whichever brick serves it.
 pub fn there_and_back() -> anyhow::Result<()> {
     let pool = Pool::joined(&[GlusterFs; 2])?;
-    let create: String = format!("gluster volume create v {} && gluster volume start v", BRICKS.join(" "));
+    let create = format!("gluster volume create v {} && gluster volume start v", BRICKS.join(" "));
     pool.run(0, &format!("{create} && gluster volume set v features.trash on && sleep 2"))?;
     pool.mount("v", Lockstep)?;
     let delete = |stage: &str| {
@@ -38,7 +38,7 @@ pub fn there_and_back() -> anyhow::Result<()> {
     pool.run(0, "gluster hand-back")?;
     replace_glusterd(GlusterFs)?;
     delete("after")?;
-    let kept: String = pool.run_at_client("cat /mnt/v/.trashcan/*_*")?;
+    let kept = pool.run_at_client("cat /mnt/v/.trashcan/*_*")?;
     ensure!(kept == ["after\n", "before\n", "ours\n"].map(|line| line.repeat(4)).concat(), "{kept}");
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Finds GlusterFS's test scripts in its source tree, and decides from their text which ones can run.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::LazyLock;
 
 use anyhow::Context;
@@ -36,17 +36,17 @@ pub struct Script {
 
 /// Returns all scripts of the source tree `source`, sorted by name.
 pub fn scripts(source: &Path) -> anyhow::Result<Vec<Script>> {
-    let top: PathBuf = source.join("tests");
+    let top = source.join("tests");
     let mut scripts: Vec<Script> = Vec::new();
-    let mut directories: Vec<PathBuf> = vec![top.clone()];
+    let mut directories = vec![top.clone()];
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(&directory).with_context(|| directory.display().to_string())? {
-            let path: PathBuf = entry?.path();
+            let path = entry?.path();
             if path.is_dir() {
                 directories.push(path);
             } else if path.extension().is_some_and(|extension| extension == "t") {
-                let text: Vec<u8> = fs::read(&path).with_context(|| path.display().to_string())?;
-                let name: String = path.strip_prefix(&top)?.display().to_string();
+                let text = fs::read(&path).with_context(|| path.display().to_string())?;
+                let name = path.strip_prefix(&top)?.display().to_string();
                 scripts.push(Script { name, exclusion: exclusion(&String::from_utf8_lossy(&text)) });
             }
         }
@@ -57,7 +57,7 @@ pub fn scripts(source: &Path) -> anyhow::Result<Vec<Script>> {
 
 fn exclusion(text: &str) -> Option<&'static str> {
     let commands = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-    let first: usize = commands.filter_map(|line| PATTERNS.matches(line).iter().next()).min()?;
+    let first = commands.filter_map(|line| PATTERNS.matches(line).iter().next()).min()?;
     Some(EXCLUSIONS[first].0)
 }
 

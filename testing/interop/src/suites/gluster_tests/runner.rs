@@ -9,7 +9,7 @@ use anyhow::Context;
 use super::tap::Outcome;
 use crate::container::Container;
 use crate::lockstep;
-use crate::subprocess::{self, Finished};
+use crate::subprocess::{self};
 
 /// The time limit of a script.
 const TIMEOUT: Duration = Duration::from_secs(400);
@@ -46,7 +46,7 @@ pub struct Runner {
 impl Runner {
     /// Prepares to run the scripts of `source`. Transcripts, and the logs of failures, go below `directory`.
     pub fn new(source: &Path, directory: &Path) -> anyhow::Result<Self> {
-        let version: String = subprocess::output(&mut subprocess::words("/usr/sbin/glusterfs --version"))?;
+        let version = subprocess::output(&mut subprocess::words("/usr/sbin/glusterfs --version"))?;
         Ok(Self {
             source: fs::canonicalize(source)?,
             directory: directory.to_owned(),
@@ -56,13 +56,13 @@ impl Runner {
 
     /// Runs `script` on GlusterFS alone, unless this version has already passed the same text.
     pub fn run_on_original(&self, script: &str) -> anyhow::Result<Outcome> {
-        let directory: PathBuf = self.run_directory(script, Replaced::Nothing);
-        let text: Vec<u8> = fs::read(self.source.join("tests").join(script))?;
-        let record: Vec<u8> = [self.original_version.as_bytes(), b"\n", &text].concat();
+        let directory = self.run_directory(script, Replaced::Nothing);
+        let text = fs::read(self.source.join("tests").join(script))?;
+        let record = [self.original_version.as_bytes(), b"\n", &text].concat();
         if fs::read(directory.join("passed")).is_ok_and(|passed| passed == record) {
             return Ok(Outcome::read(&fs::read_to_string(directory.join("transcript"))?, Some(0)));
         }
-        let outcome: Outcome = self.run(script, Replaced::Nothing)?;
+        let outcome = self.run(script, Replaced::Nothing)?;
         if outcome.fault.is_none() {
             fs::write(directory.join("passed"), record)?;
         }
@@ -71,31 +71,31 @@ impl Runner {
 
     /// Runs `script` until its first failed check.
     pub fn run(&self, script: &str, replaced: Replaced) -> anyhow::Result<Outcome> {
-        let directory: PathBuf = self.run_directory(script, replaced);
+        let directory = self.run_directory(script, replaced);
         if directory.exists() {
             fs::remove_dir_all(&directory)?;
         }
-        let logs: PathBuf = directory.join("logs");
+        let logs = directory.join("logs");
         fs::create_dir_all(&logs)?;
         let text = |path: &Path| path.display().to_string();
-        let server: Container = Container::start(
+        let server = Container::start(
             include_str!("stage.sh"),
             &[&text(&self.source), &text(&logs), &text(&lockstep::path()), replaced.word()],
         )?;
         // The output goes to a file, because a daemon that outlives the script would keep a pipe open.
         // A script that reads EXIT_EARLY itself takes it as a request to skip its last checks.
-        let command: String = format!(
+        let command = format!(
             "cd /source; grep -q EXIT_EARLY tests/{script} || export EXIT_EARLY=1; exec timeout -k 20 {} bash tests/{script} >/var/log/glusterfs/transcript 2>&1",
             TIMEOUT.as_secs()
         );
         // A script detaches every loop device whose file lies below a directory of this name, on any server.
-        let bricks: (&str, String) = ("B0", format!("/d/b{}", server.init()));
-        let finished: anyhow::Result<Finished> = server.finish(&command, TIMEOUT + MARGIN, &[bricks]);
+        let bricks = ("B0", format!("/d/b{}", server.init()));
+        let finished = server.finish(&command, TIMEOUT + MARGIN, &[bricks]);
         drop(server);
-        let transcript: PathBuf = directory.join("transcript");
+        let transcript = directory.join("transcript");
         fs::rename(logs.join("transcript"), &transcript).with_context(|| text(&transcript))?;
-        let status: Option<i32> = finished.ok().and_then(|finished| finished.status);
-        let outcome: Outcome = Outcome::read(&String::from_utf8_lossy(&fs::read(&transcript)?), status);
+        let status = finished.ok().and_then(|finished| finished.status);
+        let outcome = Outcome::read(&String::from_utf8_lossy(&fs::read(&transcript)?), status);
         if outcome.fault.is_none() {
             fs::remove_dir_all(&logs)?;
         }

@@ -17,7 +17,7 @@ impl Outcome {
     /// Derives the result of a GlusterFS regression test script from its TAP output and exit status.
     pub fn read(output: &str, status: Option<i32>) -> Self {
         let planned = output.lines().find_map(|line| line.strip_prefix("1..")?.trim().parse().ok());
-        let planned: usize = planned.unwrap_or_default();
+        let planned = planned.unwrap_or_default();
         let passed = output.lines().filter(|line| line.starts_with("ok ")).count();
         let failed = output.lines().find(|line| line.starts_with("not ok ")).map(without_times);
         let fault = failed.or_else(|| match status {

@@ -28,13 +28,13 @@ impl Totals {
     /// Counts `script` for the first two levels of its directory.
     pub fn add(&mut self, script: &str, verdict: Verdict) {
         let directories = script.rsplit_once('/').map_or(".", |(directory, _)| directory).split('/');
-        let directory: String = directories.take(2).collect::<Vec<&str>>().join("/");
+        let directory = directories.take(2).collect::<Vec<&str>>().join("/");
         self.by_directory.entry(directory).or_default().push(verdict);
     }
 
     /// Whether enough scripts passed, and each failure is a known one.
     pub fn is_success(&self) -> bool {
-        let all: Vec<Verdict> = self.all();
+        let all = self.all();
         let [.., judged, passed] = columns(&all);
         passed > 0 && !all.contains(&Verdict::Failed) && passed * 100 >= judged * PASSED_PERCENT_MIN
     }
@@ -47,7 +47,7 @@ impl Totals {
 /// Returns the number of scripts, of those that ran, that passed on GlusterFS, and that passed on both.
 fn columns(verdicts: &[Verdict]) -> [usize; 4] {
     let count = |verdict: Verdict| verdicts.iter().filter(|other| **other == verdict).count();
-    let ran: usize = verdicts.len() - count(Verdict::Excluded);
+    let ran = verdicts.len() - count(Verdict::Excluded);
     [verdicts.len(), ran, ran - count(Verdict::FailsOnOriginal), count(Verdict::Passed)]
 }
 

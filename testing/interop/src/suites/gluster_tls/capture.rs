@@ -1,6 +1,5 @@
 //! Captures the frames on the links of this suite's own network namespace, and searches them for secrets.
 
-use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -17,12 +16,12 @@ const PLANTED: &str = "a-line-that-only-the-volume-has";
 
 /// Runs `work`, and returns all frames that crossed a link meanwhile.
 fn capture(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Vec<u8>> {
-    let socket: OwnedFd = rustix::net::socket(AddressFamily::PACKET, SocketType::RAW, Some(eth::ALL))?;
+    let socket = rustix::net::socket(AddressFamily::PACKET, SocketType::RAW, Some(eth::ALL))?;
     sockopt::set_socket_recv_buffer_size_force(&socket, 64 << 20)?;
     sockopt::set_socket_timeout(&socket, Timeout::Recv, Some(Duration::from_millis(100)))?;
-    let is_done: AtomicBool = AtomicBool::new(false);
+    let is_done = AtomicBool::new(false);
     let read = || {
-        let (mut frames, mut frame): (Vec<u8>, Vec<u8>) = (Vec::new(), vec![0; 1 << 17]);
+        let (mut frames, mut frame) = (Vec::new(), vec![0; 1 << 17]);
         loop {
             match rustix::net::recv(&socket, &mut frame[..], RecvFlags::empty()) {
                 Ok((length, _)) => frames.extend_from_slice(&frame[..length]),
@@ -34,9 +33,9 @@ fn capture(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Vec<u8>>
     };
     std::thread::scope(|scope| {
         let reader = scope.spawn(read);
-        let worked: anyhow::Result<()> = work();
+        let worked = work();
         is_done.store(true, Ordering::Release);
-        let frames: Result<Vec<u8>, Errno> = reader.join().expect("no panic");
+        let frames = reader.join().expect("no panic");
         worked.and(frames.context("the capture"))
     })
 }
@@ -44,8 +43,8 @@ fn capture(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Vec<u8>>
 /// Builds a pool, writes and reads a file, and returns the names of the secrets that crossed the network.
 fn visible_secrets(has_tls: bool) -> anyhow::Result<Vec<&'static str>> {
     let mut secrets: Vec<(&str, Vec<u8>)> = vec![("file data", PLANTED.into())];
-    let frames: Vec<u8> = capture(|| {
-        let site: Site = Site::start(&[Lockstep; 2], Trust::SelfSigned)?;
+    let frames = capture(|| {
+        let site = Site::start(&[Lockstep; 2], Trust::SelfSigned)?;
         if has_tls {
             site.secure_management()?;
             site.serve_replicas()?;
@@ -55,11 +54,11 @@ fn visible_secrets(has_tls: bool) -> anyhow::Result<Vec<&'static str>> {
         [Lockstep, GlusterFs].into_iter().try_for_each(|client| site.mount(client))?;
         site.run(Host::Client, &format!("echo {PLANTED} >/mnt/lockstep/f; grep {PLANTED} /mnt/glusterfs/f"))?;
         site.wait_until_healed()?;
-        let other: Host = Host::Server(1);
-        let password: String = site.run(other, "sed -n s/^password=//p /var/lib/glusterd/vols/v/info")?;
+        let other = Host::Server(1);
+        let password = site.run(other, "sed -n s/^password=//p /var/lib/glusterd/vols/v/info")?;
         secrets.push(("volume password", password.trim().into()));
         // An invitation has the secret as a JSON array of numbers.
-        let numbers: String = site.run(other, "od -An -v -tu1 /var/lib/glusterd/lockstep/secret")?;
+        let numbers = site.run(other, "od -An -v -tu1 /var/lib/glusterd/lockstep/secret")?;
         secrets.push(("pool secret", numbers.split_whitespace().collect::<Vec<&str>>().join(",").into()));
         Ok(())
     })?;

@@ -1,7 +1,5 @@
 //! Wrong, expired and missing certificates, and what the user is told about each.
 
-use std::path::PathBuf;
-
 use anyhow::ensure;
 use certificates::{CURRENT, EXPIRED, FUTURE, Identity};
 
@@ -24,8 +22,8 @@ fn mount_fails(site: &Site, text: &str) -> anyhow::Result<()> {
 
 /// GlusterFS's client must get no access, whether or not its mount helper notices.
 fn the_originals_mount_fails(site: &Site) -> anyhow::Result<()> {
-    let mount: String = Site::mount_script(GlusterFs, "");
-    let script: String = format!("{mount} && touch /mnt/glusterfs/intruder; umount -l /mnt/glusterfs");
+    let mount = Site::mount_script(GlusterFs, "");
+    let script = format!("{mount} && touch /mnt/glusterfs/intruder; umount -l /mnt/glusterfs");
     site.finish(Host::Client, &script)?;
     site.run(SERVER, "test ! -e /srv/brick/intruder").map(drop)
 }
@@ -49,17 +47,17 @@ fn bad_identities(site: &Site, host: Host) -> anyhow::Result<[(Identity, &'stati
 
 /// A client with a bad certificate is refused by the brick, and with management encryption already by `glusterd`.
 pub fn bad_client(servers: Implementation) -> anyhow::Result<()> {
-    let site: Site = Site::start(&[servers], Trust::Authority)?;
+    let site = Site::start(&[servers], Trust::Authority)?;
     site.serve_replicas()?;
-    let identities: [(Identity, &str); 3] = bad_identities(&site, Host::Client)?;
-    let files: String = format!("{}/glusterfs", site.directory());
+    let identities = bad_identities(&site, Host::Client)?;
+    let files = format!("{}/glusterfs", site.directory());
     for log in [BRICK_LOG, GLUSTERD_LOG] {
         if log == GLUSTERD_LOG {
             site.secure_management()?;
         }
         for (identity, why) in &identities {
             site.install(Host::Client, identity)?;
-            let told: &str = if why.contains("trusted") { "it does not trust the certificate" } else { why };
+            let told = if why.contains("trusted") { "it does not trust the certificate" } else { why };
             mount_fails(
                 &site,
                 &format!(
@@ -89,7 +87,7 @@ pub fn bad_client(servers: Implementation) -> anyhow::Result<()> {
 
 /// A client refuses a brick with a bad certificate. Each replacement takes effect without a restart.
 pub fn bad_server(servers: Implementation) -> anyhow::Result<()> {
-    let site: Site = Site::start(&[servers], Trust::Authority)?;
+    let site = Site::start(&[servers], Trust::Authority)?;
     site.serve_replicas()?;
     for (identity, why) in bad_identities(&site, SERVER)? {
         site.install(SERVER, &identity)?;
@@ -117,9 +115,9 @@ pub fn bad_server(servers: Implementation) -> anyhow::Result<()> {
 pub fn bad_peer() -> anyhow::Result<()> {
     const OTHER: Host = Host::Server(1);
     const PROBE: &str = "gluster peer probe gluster-01-servers";
-    let site: Site = Site::start(&[Lockstep; 2], Trust::Authority)?;
+    let site = Site::start(&[Lockstep; 2], Trust::Authority)?;
     site.secure_management()?;
-    let identities: [(Identity, &str); 3] = bad_identities(&site, OTHER)?;
+    let identities = bad_identities(&site, OTHER)?;
     for (identity, why) in &identities {
         site.install(OTHER, identity)?;
         site.expect(
@@ -144,7 +142,7 @@ pub fn bad_peer() -> anyhow::Result<()> {
 /// With TLS on one side only, there is no connection, and the message says what to change.
 pub fn one_side_only(servers: Implementation) -> anyhow::Result<()> {
     const SWITCH: &str = "/var/lib/glusterd/secure-access";
-    let site: Site = Site::start(&[servers], Trust::SelfSigned)?;
+    let site = Site::start(&[servers], Trust::SelfSigned)?;
     site.serve_replicas_with("gluster volume set v server.ssl on")?;
     mount_fails(&site, "set client.ssl on")?;
     the_originals_mount_fails(&site)?;
@@ -156,13 +154,13 @@ pub fn one_side_only(servers: Implementation) -> anyhow::Result<()> {
     site.secure_management()?;
     site.run(Host::Client, &format!("rm {SWITCH}"))?;
     mount_fails(&site, &format!("create {SWITCH} on this host"))?;
-    let mount: String = Site::mount_script(Lockstep, "-o secure-mgmt");
+    let mount = Site::mount_script(Lockstep, "-o secure-mgmt");
     site.expect(Host::Client, &format!("{mount} && touch /mnt/lockstep/f && echo written"), "written")
 }
 
 /// `auth.ssl-allow` admits by name whatever `auth.allow` says, and a change disconnects mounted clients.
 pub fn allowed_names(servers: Implementation) -> anyhow::Result<()> {
-    let site: Site = Site::start(&[servers], Trust::SelfSigned)?;
+    let site = Site::start(&[servers], Trust::SelfSigned)?;
     site.serve_replicas()?;
     let set = |option: &str| site.run(SERVER, &format!("gluster volume set v {option}"));
     set("auth.allow 10.9.9.9")?;
@@ -173,7 +171,7 @@ pub fn allowed_names(servers: Implementation) -> anyhow::Result<()> {
         site.expect(Host::Client, &format!("touch /mnt/{mount}/f || echo refused"), "refused")?;
     }
     site.run(Host::Client, "umount -l /mnt/lockstep")?;
-    let reason: &str =
+    let reason =
         if servers == Lockstep { ": the certificate's name 'web0' is not in auth.ssl-allow" } else { "" };
     mount_fails(&site, &format!("Authentication failed{reason}"))?;
     site.restart_with(
@@ -186,8 +184,8 @@ pub fn allowed_names(servers: Implementation) -> anyhow::Result<()> {
 
 /// A brick with `ssl.crl-path` refuses a revoked certificate. The client has no such directory.
 pub fn revoked(servers: Implementation) -> anyhow::Result<()> {
-    let site: Site = Site::start(&[servers], Trust::Authority)?;
-    let lists: PathBuf = site.scratch("crl");
+    let site = Site::start(&[servers], Trust::Authority)?;
+    let lists = site.scratch("crl");
     let publish = |revoked: &[&Identity]| {
         site.issuer.publish_revocations(revoked, &lists, "")?;
         site.run(SERVER, &format!("cp -aT {} /etc/ssl/crl", lists.display()))

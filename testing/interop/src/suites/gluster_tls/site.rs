@@ -59,8 +59,8 @@ pub struct Site {
 
 /// Reads the directory from GlusterFS's transport library, into which it is compiled.
 fn directory_of_the_original() -> anyhow::Result<&'static str> {
-    let translators: String = output(Command::new("glusterfs").arg("--print-xlatordir"))?;
-    let library: Vec<u8> = std::fs::read(Path::new(translators.trim()).join("../rpc-transport/socket.so"))?;
+    let translators = output(Command::new("glusterfs").arg("--print-xlatordir"))?;
+    let library = std::fs::read(Path::new(translators.trim()).join("../rpc-transport/socket.so"))?;
     let text = String::from_utf8_lossy(&library);
     let is_named = |directory: &&str| text.contains(&format!("{directory}/glusterfs.pem"));
     ["/etc/ssl", "/usr/lib/ssl"].into_iter().find(is_named).context("GlusterFS uses an unknown directory")
@@ -69,15 +69,15 @@ fn directory_of_the_original() -> anyhow::Result<&'static str> {
 impl Site {
     /// Starts the servers, which are not peers yet, and installs the certificates.
     pub fn start(implementations: &[Implementation], trust: Trust) -> anyhow::Result<Self> {
-        let scratch: TempDir = tempfile::tempdir()?;
+        let scratch = tempfile::tempdir()?;
         let key = |name: &str| Identity::new(scratch.path(), name, RSA);
-        let mut issuer: Identity = key("root")?.self_signed()?;
-        let mut authorities: Vec<Identity> = vec![issuer.clone()];
+        let mut issuer = key("root")?.self_signed()?;
+        let mut authorities = vec![issuer.clone()];
         for name in ["upper", "lower"].into_iter().filter(|_| trust == Trust::LongChain) {
             issuer = key(name)?.issued_by(&issuer, CURRENT, AUTHORITY)?;
             authorities.push(issuer.clone());
         }
-        let mut site: Self = Self {
+        let mut site = Self {
             pool: Pool::start(implementations)?,
             implementations: implementations.to_vec(),
             trust,
@@ -87,7 +87,7 @@ impl Site {
             scratch,
         };
         for host in site.hosts() {
-            let identity: Identity = match trust {
+            let identity = match trust {
                 Trust::SelfSigned => site.new_key(host)?.self_signed()?,
                 _ => site.new_key(host)?.issued_by(&site.issuer, CURRENT, "")?,
             };
@@ -128,9 +128,9 @@ impl Site {
 
     /// Gives a host its three files.
     pub fn install(&self, host: Host, identity: &Identity) -> anyhow::Result<()> {
-        let files: [(PathBuf, &str); 3] =
+        let files =
             [(identity.certificate(), "pem"), (identity.key(), "key"), (self.scratch("glusterfs.ca"), "ca")];
-        let copies: [String; 3] = files
+        let copies = files
             .map(|(from, suffix)| format!("cp {} {}/glusterfs.{suffix}", from.display(), self.directory));
         self.run(host, &copies.join("\n")).map(drop)
     }
@@ -155,7 +155,7 @@ impl Site {
 
     /// Repeats a script until its output contains `text`.
     pub fn expect(&self, host: Host, script: &str, text: &str) -> anyhow::Result<()> {
-        let start: Instant = Instant::now();
+        let start = Instant::now();
         loop {
             let Finished { stdout, stderr, .. } = self.finish(host, script)?;
             if stdout.contains(text) || stderr.contains(text) {
@@ -191,7 +191,7 @@ impl Site {
 
     /// Turns on management encryption on all hosts.
     pub fn secure_management(&self) -> anyhow::Result<()> {
-        let line: &str =
+        let line =
             if self.trust == Trust::LongChain { "option transport.socket.ssl-cert-depth 2" } else { "" };
         self.on_all_hosts(&format!("echo '{line}' >/var/lib/glusterd/secure-access"))?;
         self.restart_glusterd(&self.implementations)
@@ -209,34 +209,33 @@ impl Site {
     /// Joins the servers, creates the volume `v` with a replica on each, runs `settings`, and starts it.
     pub fn serve_replicas_with(&self, settings: &str) -> anyhow::Result<()> {
         self.wait_until_connected()?;
-        let bricks: &[&str] = &BRICKS[..self.implementations.len()];
-        let layout: &str = if bricks.len() > 1 { "replica 2" } else { "" };
-        let create: String = format!("gluster --mode=script volume create v {layout} {}", bricks.join(" "));
+        let bricks = &BRICKS[..self.implementations.len()];
+        let layout = if bricks.len() > 1 { "replica 2" } else { "" };
+        let create = format!("gluster --mode=script volume create v {layout} {}", bricks.join(" "));
         self.run(Host::Server(0), &format!("{create}\n{settings}\ngluster volume start v"))?;
         self.wait_for_bricks()
     }
 
     /// Stops the volume, runs `settings`, and starts it again.
     pub fn restart_with(&self, settings: &str) -> anyhow::Result<()> {
-        let script: String =
-            format!("gluster --mode=script volume stop v\n{settings}\ngluster volume start v");
+        let script = format!("gluster --mode=script volume stop v\n{settings}\ngluster volume start v");
         self.run(Host::Server(0), &script)?;
         self.wait_for_bricks()
     }
 
     fn wait_for_bricks(&self) -> anyhow::Result<()> {
-        let count: String = format!("up: {}", self.implementations.len());
+        let count = format!("up: {}", self.implementations.len());
         self.expect(Host::Server(0), "echo up: $(gluster volume status v | grep -c '^Brick.* Y ')", &count)
     }
 
     pub fn wait_until_healed(&self) -> anyhow::Result<()> {
-        let script: &str = "echo healed: $(gluster volume heal v info | grep -c 'Number of entries: 0')";
+        let script = "echo healed: $(gluster volume heal v info | grep -c 'Number of entries: 0')";
         self.expect(Host::Server(0), script, "healed: 2")
     }
 
     /// The script that mounts the volume on /mnt/lockstep or /mnt/glusterfs, unless it is mounted.
     pub fn mount_script(client: Implementation, options: &str) -> String {
-        let (program, directory): (String, &str) = match client {
+        let (program, directory) = match client {
             Implementation::Lockstep => {
                 (format!("{} mount.glusterfs", lockstep::path().display()), "/mnt/lockstep")
             }
@@ -248,7 +247,7 @@ impl Site {
     }
 
     pub fn mount(&self, client: Implementation) -> anyhow::Result<()> {
-        let script: String = Self::mount_script(client, "");
+        let script = Self::mount_script(client, "");
         self.expect(Host::Client, &format!("{script} && echo is-mounted"), "is-mounted")
     }
 
@@ -257,10 +256,10 @@ impl Site {
         [Implementation::Lockstep, Implementation::GlusterFs]
             .into_iter()
             .try_for_each(|client| self.mount(client))?;
-        let sample: PathBuf = self.scratch("sample");
+        let sample = self.scratch("sample");
         let sample = sample.display();
         for (writer, reader) in [("lockstep", "glusterfs"), ("glusterfs", "lockstep")] {
-            let name: String = format!("{writer}-{}", fastrand::u32(..));
+            let name = format!("{writer}-{}", fastrand::u32(..));
             // A client may still be reconnecting after a restart of the bricks.
             self.expect(
                 Host::Client,
@@ -275,8 +274,7 @@ impl Site {
                 ),
             )?;
             for server in 0..self.implementations.len() {
-                let script: String =
-                    format!("cmp {sample} /srv/brick/{name} && echo equal || gluster volume heal v");
+                let script = format!("cmp {sample} /srv/brick/{name} && echo equal || gluster volume heal v");
                 self.expect(Host::Server(server), &script, "equal")?;
             }
         }
@@ -285,8 +283,8 @@ impl Site {
 
     /// The script with which OpenSSL's client on the first server describes a handshake with that server's brick.
     pub fn describe_brick_handshake(&self) -> String {
-        let port: &str = "$(gluster volume status v | awk '/^Brick gluster-00/ {print $3}')";
-        let files: String = format!("{}/glusterfs", self.directory);
+        let port = "$(gluster volume status v | awk '/^Brick gluster-00/ {print $3}')";
+        let files = format!("{}/glusterfs", self.directory);
         format!("openssl s_client -connect localhost:{port} -cert {files}.pem -key {files}.key </dev/null")
     }
 }

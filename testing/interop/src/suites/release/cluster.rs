@@ -56,7 +56,7 @@ fn set_up(site: &Site) {
     drbd::configure(site, 0, 64, drbd::FENCING);
     drbd::create(site);
     site.on(PAIR, &format!("mkdir {DATA}"));
-    let a: Server<'_> = site.server("a");
+    let a = site.server("a");
     a.run("drbdadm primary r0; mkfs.ext4 -q /dev/drbd0");
     a.wait("drbdadm secondary r0");
     // The writer needs no fencing, because it writes only to the DRBD device.
@@ -80,7 +80,7 @@ END"
 /// node `from`.
 #[track_caller]
 fn move_site(site: &Site, from: Server<'_>, program: &str, to: Server<'_>) {
-    let name: &str = to.name();
+    let name = to.name();
     from.run(&format!("{program} crm -w resource move site {name}"));
     writer::progresses(to, DATA);
     from.run(&format!("{program} crm -w resource clear site"));

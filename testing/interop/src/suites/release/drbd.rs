@@ -26,7 +26,7 @@ const GFS2: &str = "/srv/gfs2";
 /// configuration, into which the text `sections` is inserted.
 pub fn configure(site: &Site, minor: usize, size_mib: u32, sections: &str) {
     let (disk, port) = (DISKS[minor], 7788 + minor);
-    let resource: String = format!(
+    let resource = format!(
         "resource r{minor} {{
     device /dev/drbd{minor}; disk {disk}1; meta-disk internal;
     {sections}
@@ -62,8 +62,8 @@ pub fn await_sync(site: &Site) {
 #[track_caller]
 pub fn upgrade_under_supervisors(server: Server<'_>, status: i32, upgraded: &[&str]) {
     let supervisors = "pgrep -f '[d]rbd daemon|[m]ount.gfs2 --holder|[m]ount.glusterfs --daemon'";
-    let before: String = server.run(supervisors);
-    let output: String = server.expect(status, "lockstep upgrade");
+    let before = server.run(supervisors);
+    let output = server.expect(status, "lockstep upgrade");
     for daemon in upgraded {
         assert!(output.lines().any(|line| line == format!("upgraded: {daemon}")), "{daemon}:\n{output}");
     }
@@ -82,9 +82,8 @@ pub fn upgrade(old: &Path, current: &Path) {
     configure(&site, 0, 64, "");
     configure(&site, 1, 64, "");
     create(&site);
-    let mount: String =
-        format!("mkdir -p {EXT4} {GFS2}; mount /dev/drbd0 {EXT4}; mount -t gfs2 /dev/drbd1 {GFS2}");
-    let unmount: String = format!("umount {EXT4} {GFS2}");
+    let mount = format!("mkdir -p {EXT4} {GFS2}; mount /dev/drbd0 {EXT4}; mount -t gfs2 /dev/drbd1 {GFS2}");
+    let unmount = format!("umount {EXT4} {GFS2}");
     a.run("drbdadm primary all; mkfs.ext4 -q /dev/drbd0; mkfs.gfs2 -O -K -J 8 -p lock_nolock /dev/drbd1");
     a.run(&mount);
     writer::start(a, EXT4);

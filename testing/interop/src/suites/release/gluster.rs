@@ -43,7 +43,7 @@ pub fn await_heal(server: Server<'_>, volume: &str, bricks: usize) {
 /// Waits until all servers report the same volumes and options as `server`.
 #[track_caller]
 pub fn assert_agreement(site: &Site, server: Server<'_>) {
-    let info: String = server.run("gluster volume info");
+    let info = server.run("gluster volume info");
     for other in site.servers() {
         other.wait_for("gluster volume info", &[&info]);
     }
@@ -163,9 +163,9 @@ fn change_options(site: &Site) {
     change(site, b, "gluster volume create spare {a,b}:/bricks/spare force");
     for server in [a, b] {
         for option in ["server.ssl on", "nfs.disable off", "performance.parallel-readdir on"] {
-            let is_set: bool =
+            let is_set =
                 server.attempt(&format!("gluster --mode=script volume set spare {option}")).status == Some(0);
-            let info: String = server.run("gluster volume info spare");
+            let info = server.run("gluster volume info spare");
             assert_eq!(info.contains(&option.replace(' ', ": ")), is_set, "{option}:\n{info}");
             assert_agreement(site, server);
         }

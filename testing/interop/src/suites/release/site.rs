@@ -57,7 +57,7 @@ impl Site {
     pub fn boot(names: &'static [&'static str], init: Init) -> Self {
         let lab = TestLab::new("release");
         lab.nova(&["network-create", "net", "10.1.0.0/24"]);
-        let init: &str = match init {
+        let init = match init {
             Init::Tiny => "tiny",
             Init::Systemd => "systemd",
         };
@@ -129,7 +129,7 @@ impl Server<'_> {
     }
 
     fn command(&self, script: &str) -> Command {
-        let strict: String = format!("exec bash -eo pipefail -c '{}'", script.replace('\'', r"'\''"));
+        let strict = format!("exec bash -eo pipefail -c '{}'", script.replace('\'', r"'\''"));
         self.lab.command("nova", &["ssh", self.name, &strict])
     }
 
@@ -162,7 +162,7 @@ impl Server<'_> {
     /// `texts`.
     #[track_caller]
     pub fn prints(&self, status: i32, script: &str, texts: &[&str]) {
-        let output: String = self.expect(status, script);
+        let output = self.expect(status, script);
         for text in texts {
             assert!(output.contains(text), "{}# {script}\nno {text:?} in\n{output}", self.name);
         }
@@ -177,13 +177,13 @@ impl Server<'_> {
     /// Repeats a script on this lab server until it succeeds and prints every string in `texts`.
     #[track_caller]
     pub fn wait_for(&self, script: &str, texts: &[&str]) {
-        let deadline: Instant = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let Finished { status, stdout, stderr } = self.attempt(script);
             if status == Some(0) && texts.iter().all(|text| stdout.contains(text)) {
                 return;
             }
-            let name: &str = self.name;
+            let name = self.name;
             assert!(Instant::now() < deadline, "{name}# {script}\nwaited for {texts:?}\n{stdout}{stderr}");
             std::thread::sleep(POLL);
         }
@@ -245,7 +245,7 @@ impl Server<'_> {
     /// Attaches a disk to the lab server as `device`, with a first partition of `size_mib`. The disk loses
     /// unflushed writes in a power cut.
     pub fn add_disk(&self, device: &str, size_mib: u32) {
-        let volume: String = format!("{}{}", self.name, device.replace('/', "-"));
+        let volume = format!("{}{}", self.name, device.replace('/', "-"));
         self.lab.nova(&["volume-create", "--display-name", &volume, "--volume-type", "volatile", "1"]);
         self.lab.nova(&["volume-attach", self.name, &volume, device]);
         self.run(&format!("printf 'n\\np\\n1\\n2048\\n+{size_mib}M\\nw\\n' | fdisk {device}"));
@@ -282,7 +282,7 @@ impl Server<'_> {
     #[track_caller]
     pub fn reboot(&self) {
         self.lab.nova(&["reboot", self.name]);
-        let journal: String = self.run("journalctl --boot -1 --output cat");
+        let journal = self.run("journalctl --boot -1 --output cat");
         for bad in ["timed out. ", ".service: Failed", "ordering cycle"] {
             assert!(!journal.contains(bad), "the journal of {} has {bad:?}:\n{journal}", self.name);
         }

@@ -69,8 +69,8 @@ impl Kind {
         site.install(old);
         site.all(&format!("mkdir {RECORDED}"));
         (self.write)(&site, old);
-        let paths: String = format!("{} {}", &RECORDED[1..], self.paths);
-        let pack: String = format!("cd /; mkdir -p {paths}; {TAR} --create {paths}");
+        let paths = format!("{} {}", &RECORDED[1..], self.paths);
+        let pack = format!("cd /; mkdir -p {paths}; {TAR} --create {paths}");
         site.servers().for_each(|server| server.download(&pack, &self.archive(directory, server)));
     }
 
@@ -123,8 +123,7 @@ fn record_tree(server: Server<'_>, directory: &str) {
 #[track_caller]
 fn assert_tree(server: Server<'_>, directory: &str) {
     assert_recorded(server, &directory.replace('/', "-")[1..], &format!("cd {directory}; {DESCRIBE}"));
-    let contents: String =
-        server.run(&format!("cd {directory}; cat symlink many/entry-70; tail -c 4 sparse"));
+    let contents = server.run(&format!("cd {directory}; cat symlink many/entry-70; tail -c 4 sparse"));
     assert_eq!(contents, "written by the old release\n70\nend\n");
 }
 

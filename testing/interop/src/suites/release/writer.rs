@@ -45,7 +45,7 @@ pub fn stop(server: Server<'_>) {
 /// Waits until the background writer on this lab server has had further writes to `directory` acknowledged.
 #[track_caller]
 pub fn progresses(server: Server<'_>, directory: &str) {
-    let wanted: usize = acknowledged(server, directory).len() + PROGRESS;
+    let wanted = acknowledged(server, directory).len() + PROGRESS;
     server.wait(&format!("test -s {LOG} || test $(grep -c '^{directory} ' /root/acked) -ge {wanted}"));
     assert_no_error(server);
 }
@@ -77,7 +77,7 @@ impl Acknowledged {
     /// line in a log and as a file.
     #[track_caller]
     pub fn assert_in(&self, reader: Server<'_>, directory: &str) {
-        let found: String = reader.run(&format!("cd {directory}; cat log-*; cd records; grep -H '' *"));
+        let found = reader.run(&format!("cd {directory}; cat log-*; cd records; grep -H '' *"));
         let found: BTreeSet<&str> = found.lines().collect();
         let is_lost =
             |name: &&String| !found.contains(name.as_str()) || !found.contains(&*format!("{name}:{name}"));

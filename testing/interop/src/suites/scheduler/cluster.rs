@@ -86,22 +86,22 @@ impl Resource {
 impl Cluster {
     /// A cluster with nodes and options, but without resources and status.
     pub fn new(seed: u64) -> Self {
-        let mut random: Random = Random::new(seed);
-        let count: usize = random.pick(&[2, 2, 2, 3, 3, 3, 4, 5]);
-        let mut names: Vec<&str> = vec!["node1", "node2", "node3", "node4", "node5"];
+        let mut random = Random::new(seed);
+        let count = random.pick(&[2, 2, 2, 3, 3, 3, 4, 5]);
+        let mut names = vec!["node1", "node2", "node3", "node4", "node5"];
         if random.chance(25) {
             names = random.shuffled(&["alice", "bob", "node2", "node10", "web-1"]);
         }
         let node =
             |(index, name): (usize, &&str)| Node { id: (index + 1).to_string(), name: (*name).to_owned() };
         let nodes: Vec<Node> = names[..count].iter().enumerate().map(node).collect();
-        let mut cib: Element = cluster_cib::empty()
+        let mut cib = cluster_cib::empty()
             .with("crm_feature_set", FEATURE_SET)
             .with("validate-with", "pacemaker-3.9")
             .with("have-quorum", "1");
-        let by_rank: Vec<Node> = random.shuffled(&nodes);
+        let by_rank = random.shuffled(&nodes);
         cib.set("dc-uuid", &by_rank[0].id);
-        let mut cluster: Self =
+        let mut cluster =
             Self { random, cib, nodes: by_rank, resources: Vec::new(), devices: Vec::new(), serial: 0 };
         cluster.add_options();
         nodes.iter().for_each(|node| cluster.add_node(node));
@@ -109,31 +109,31 @@ impl Cluster {
     }
 
     fn add_options(&mut self) {
-        let mut options: Vec<(&str, &str)> = self.random.settings(OPTIONS);
+        let mut options = self.random.settings(OPTIONS);
         options.push(("stonith-enabled", if self.random.chance(70) { "true" } else { "false" }));
-        let options: Element = self.pairs("cluster_property_set", &options);
+        let options = self.pairs("cluster_property_set", &options);
         self.section("crm_config").children.push(options);
-        let defaults: Vec<(&str, &str)> = self.random.settings(RESOURCE_DEFAULTS);
-        let defaults: Element = self.pairs("meta_attributes", &defaults);
+        let defaults = self.random.settings(RESOURCE_DEFAULTS);
+        let defaults = self.pairs("meta_attributes", &defaults);
         if self.random.chance(6) {
-            let mut at_times: Element = self.pairs("meta_attributes", &[("resource-stickiness", "500")]);
+            let mut at_times = self.pairs("meta_attributes", &[("resource-stickiness", "500")]);
             at_times.children.insert(0, self.rule().with("score", "0"));
             self.section("rsc_defaults").children.push(at_times.with("score", "2"));
         }
         self.section("rsc_defaults").children.push(defaults);
-        let defaults: Vec<(&str, &str)> =
+        let defaults =
             self.random.settings(&[("timeout", 20, &["60s"]), ("on-fail", 4, &["block", "restart"])]);
-        let defaults: Element = self.pairs("meta_attributes", &defaults);
+        let defaults = self.pairs("meta_attributes", &defaults);
         self.section("op_defaults").children.push(defaults);
     }
 
     fn add_node(&mut self, node: &Node) {
-        let mut element: Element = Element::new("node").with("id", &node.id).with("uname", &node.name);
-        let attributes: Vec<(&str, &str)> =
+        let mut element = Element::new("node").with("id", &node.id).with("uname", &node.name);
+        let attributes =
             self.random.settings(&[("site", 90, &["east", "west"]), ("rank", 70, &["5", "20", "100"])]);
         element.children.push(self.pairs("instance_attributes", &attributes));
         if self.option("placement-strategy").is_some() {
-            let capacity: Vec<(&str, &str)> =
+            let capacity =
                 self.random.settings(&[("cpu", 95, &["2", "4", "8"]), ("memory", 80, &["2048", "8192"])]);
             element.children.push(self.pairs("utilization", &capacity));
         }
@@ -153,7 +153,7 @@ impl Cluster {
 
     /// A set of name-value pairs.
     pub fn pairs(&mut self, tag: &str, pairs: &[(&str, &str)]) -> Element {
-        let mut set: Element = self.element(tag);
+        let mut set = self.element(tag);
         for (name, value) in pairs {
             set.children.push(self.element("nvpair").with("name", *name).with("value", *value));
         }

@@ -13,8 +13,8 @@ const COLOCATION_SCORES: &[(usize, &str)] =
 
 impl Cluster {
     pub fn add_constraint(&mut self) {
-        let chosen: Vec<Resource> = self.some_resources();
-        let constraints: Vec<Element> = match (&chosen[..], self.random.between(0, 19)) {
+        let chosen = self.some_resources();
+        let constraints = match (&chosen[..], self.random.between(0, 19)) {
             ([], _) => Vec::new(),
             ([_], _) | (_, 0..=5) => vec![self.location()],
             ([first, then, ..], 6..=8) => vec![self.colocation(then, first)],
@@ -32,7 +32,7 @@ impl Cluster {
         for resource in [self.resources.clone(), self.devices.clone()].concat() {
             for node in self.nodes.clone() {
                 if self.random.chance(75) {
-                    let score: &str = self.random.pick(&["0", "0", "100", "200"]);
+                    let score = self.random.pick(&["0", "0", "100", "200"]);
                     self.add_location(&resource.id, &node.name, score);
                 }
             }
@@ -40,14 +40,14 @@ impl Cluster {
     }
 
     pub fn add_location(&mut self, resource: &str, node: &str, score: &str) {
-        let location: Element = self.element("rsc_location").with("rsc", resource).with("node", node);
+        let location = self.element("rsc_location").with("rsc", resource).with("node", node);
         self.section("constraints").children.push(location.with("score", score));
     }
 
     /// Two to four top-level resources, if there are so many, in their order of creation.
     pub fn some_resources(&mut self) -> Vec<Resource> {
-        let mut chosen: Vec<Resource> = self.resources.clone();
-        let count: usize = self.random.between(2, 4);
+        let mut chosen = self.resources.clone();
+        let count = self.random.between(2, 4);
         while chosen.len() > count {
             chosen.remove(self.random.between(0, chosen.len() - 1));
         }
@@ -63,19 +63,18 @@ impl Cluster {
     }
 
     pub fn role(&mut self, resource: &Resource) -> Option<&'static str> {
-        let role: &str =
-            self.random.pick(&["Promoted", "Promoted", "Promoted", "Master", "Unpromoted", "Started"]);
+        let role = self.random.pick(&["Promoted", "Promoted", "Promoted", "Master", "Unpromoted", "Started"]);
         (resource.is_promotable() && self.random.chance(75)).then_some(role)
     }
 
     fn location(&mut self) -> Element {
-        let resource: Resource = self.random.pick(&self.resources);
-        let mut location: Element = self.element("rsc_location");
+        let resource = self.random.pick(&self.resources);
+        let mut location = self.element("rsc_location");
         let mut role: Option<&str> = None;
         match self.random.between(0, 19) {
             0 => location.set("rsc-pattern", self.random.pick(&["^rsc", "^group", "!^fence", "[02468]$"])),
             1 => {
-                let members: Vec<Resource> = self.some_resources();
+                let members = self.some_resources();
                 location.children.push(self.set(&members));
             }
             2 => location.set("rsc", self.tag()),
@@ -87,12 +86,12 @@ impl Cluster {
         if self.random.chance(5) {
             location.set("resource-discovery", self.random.pick(&["never", "exclusive"]));
         }
-        let score: &str = self.random.pick(LOCATION_SCORES);
+        let score = self.random.pick(LOCATION_SCORES);
         if self.random.chance(65) {
             role.inspect(|role| location.set("role", *role));
             return location.with("node", self.any_node().name).with("score", score);
         }
-        let mut rule: Element = self.rule();
+        let mut rule = self.rule();
         match self.random.chance(20) {
             true => rule.set("score-attribute", self.random.pick(&["rank", "pingd"])),
             false => rule.set("score", score),
@@ -111,18 +110,18 @@ impl Cluster {
     }
 
     fn tag(&mut self) -> String {
-        let mut tag: Element = Element::new("tag").with("id", self.new_id("tag"));
-        let members: Vec<Resource> = self.some_resources();
+        let mut tag = Element::new("tag").with("id", self.new_id("tag"));
+        let members = self.some_resources();
         tag.children.extend(members.iter().map(|member| Element::new("obj_ref").with("id", &member.id)));
-        let id: String = tag.id().to_owned();
+        let id = tag.id().to_owned();
         self.section("tags").children.push(tag);
         id
     }
 
     /// A rule on the date, without a score.
     pub fn rule(&mut self) -> Element {
-        let mut date: Element = self.element("date_expression");
-        let day: &str = self.random.pick(&["2024-01-01", "2024-03-06 11:00:00Z", "2024-06-01"]);
+        let mut date = self.element("date_expression");
+        let day = self.random.pick(&["2024-01-01", "2024-03-06 11:00:00Z", "2024-06-01"]);
         match self.random.between(0, 4) {
             0 => date = date.with("operation", "gt").with("start", day),
             1 => date = date.with("operation", "lt").with("end", day),
@@ -131,7 +130,7 @@ impl Cluster {
                 date.children.push(self.element("duration").with("months", self.random.pick(&["1", "3"])));
             }
             _ => {
-                let (name, range): (&str, &str) = self.random.pick(&[
+                let (name, range) = self.random.pick(&[
                     ("hours", "9-16"),
                     ("hours", "0-6"),
                     ("weekdays", "1-5"),
@@ -145,8 +144,8 @@ impl Cluster {
     }
 
     fn expression(&mut self) -> Element {
-        let node: String = self.any_node().name;
-        let (attribute, operation, value): (&str, &str, Option<&str>) = self.random.pick(&[
+        let node = self.any_node().name;
+        let (attribute, operation, value) = self.random.pick(&[
             ("#uname", "eq", Some(node.as_str())),
             ("#uname", "ne", Some(node.as_str())),
             ("site", "eq", Some("east")),
@@ -157,7 +156,7 @@ impl Cluster {
             ("pingd", "defined", None),
             ("pingd", "not_defined", None),
         ]);
-        let mut expression: Element =
+        let mut expression =
             self.element("expression").with("attribute", attribute).with("operation", operation);
         value.inspect(|value| expression.set("value", *value));
         if attribute == "rank" && self.random.chance(40) {
@@ -167,7 +166,7 @@ impl Cluster {
     }
 
     fn colocation(&mut self, dependent: &Resource, primary: &Resource) -> Element {
-        let mut colocation: Element =
+        let mut colocation =
             self.element("rsc_colocation").with("score", self.random.weighted(COLOCATION_SCORES));
         for (resource, name, role_name) in
             [(dependent, "rsc", "rsc-role"), (primary, "with-rsc", "with-rsc-role")]
@@ -184,15 +183,15 @@ impl Cluster {
     }
 
     pub fn order(&mut self, first: &Resource, then: &Resource) -> Element {
-        let mut order: Element = self.element("rsc_order");
-        let is_stop: bool = self.random.chance(6);
+        let mut order = self.element("rsc_order");
+        let is_stop = self.random.chance(6);
         // Stops run in the reverse order of starts.
-        let (first, then): (&Resource, &Resource) = if is_stop { (then, first) } else { (first, then) };
+        let (first, then) = if is_stop { (then, first) } else { (first, then) };
         for (resource, name, action_name) in [(first, "first", "first-action"), (then, "then", "then-action")]
         {
             order.set(name, self.reference(resource));
-            let is_of_role: bool = resource.is_promotable() && self.random.chance(70);
-            let actions: [&str; 2] = if is_stop { ["stop", "demote"] } else { ["start", "promote"] };
+            let is_of_role = resource.is_promotable() && self.random.chance(70);
+            let actions = if is_stop { ["stop", "demote"] } else { ["start", "promote"] };
             order.set(action_name, actions[usize::from(is_of_role)]);
         }
         if first.clone.is_some() && self.random.chance(8) {
@@ -202,7 +201,7 @@ impl Cluster {
     }
 
     fn with_kind(&mut self, mut order: Element) -> Element {
-        let kinds: &[&str] = &["Mandatory", "Mandatory", "Optional", "Optional", "Serialize"];
+        let kinds = &["Mandatory", "Mandatory", "Optional", "Optional", "Serialize"];
         match self.random.between(0, 9) {
             0..=3 => order.set("kind", self.random.pick(kinds)),
             4 => order.set("score", self.random.pick(&["INFINITY", "0"])),
@@ -224,7 +223,7 @@ impl Cluster {
         let mut sets: Vec<Element> = Vec::new();
         while !resources.is_empty() {
             let (members, rest) = resources.split_at(self.random.between(1, resources.len()));
-            let mut set: Element = self.set(members);
+            let mut set = self.set(members);
             if self.random.chance(35) {
                 set.set("sequential", "false");
             }
@@ -245,13 +244,13 @@ impl Cluster {
     }
 
     fn order_of_sets(&mut self, resources: &[Resource]) -> Element {
-        let mut children: Vec<Element> = self.sets(resources, ("action", "promote"));
+        let mut children = self.sets(resources, ("action", "promote"));
         for set in &mut children {
             if set.get("sequential").is_some() && self.random.chance(35) {
                 set.set("require-all", "false");
             }
         }
-        let order: Element = Element { children, ..self.element("rsc_order") };
+        let order = Element { children, ..self.element("rsc_order") };
         self.with_kind(order)
     }
 }

@@ -3,7 +3,7 @@
 use cluster_cib::Element;
 use cluster_model::exit_code::{self, GENERIC, INSTALLED, NOT_RUNNING};
 
-use super::cluster::{Cluster, Monitor, NOW_S, Node, Resource};
+use super::cluster::{Cluster, NOW_S, Node, Resource};
 use super::history::{Instance, Record};
 
 pub const ONLINE: [&str; 4] = ["true", "online", "member", "member"];
@@ -49,19 +49,19 @@ impl Cluster {
 
     /// An online node other than the coordinator.
     pub fn any_peer(&mut self) -> Option<Node> {
-        let mut peers: Vec<Node> = self.online_nodes();
+        let mut peers = self.online_nodes();
         peers.retain(|peer| peer.id != self.nodes[0].id);
         self.random.any(&peers)
     }
 
     pub fn any_instance(&mut self, last_actions: &[&str]) -> Option<Instance> {
-        let instances: Vec<Instance> = self.instances_after(last_actions);
+        let instances = self.instances_after(last_actions);
         self.random.any(&instances)
     }
 
     fn lose_node(&mut self) -> Option<()> {
-        let node: Node = self.any_peer()?;
-        let is_member: &str = self.random.pick(&["false", "false", "false", "true"]);
+        let node = self.any_peer()?;
+        let is_member = self.random.pick(&["false", "false", "false", "true"]);
         self.set_membership(&node, [is_member, "offline", "down", "member"]);
         if self.random.chance(50) {
             self.node_state(&node).children.retain(|child| child.name == "lrm");
@@ -74,7 +74,7 @@ impl Cluster {
 
     /// The node has left cleanly, is still joining, or has never been seen.
     pub fn take_node_down(&mut self) -> Option<()> {
-        let node: Node = self.any_peer()?;
+        let node = self.any_peer()?;
         self.node_state(&node).children.clear();
         match self.random.between(0, 5) {
             0 => self.set_membership(&node, ["true", "online", "pending", "down"]),
@@ -86,23 +86,21 @@ impl Cluster {
     }
 
     pub fn restart_node(&mut self) -> Option<()> {
-        let online: Vec<Node> = self.online_nodes();
-        let absent: Option<Node> =
-            self.nodes.iter().find(|node| online.iter().all(|own| own.id != node.id)).cloned();
-        let node: Node = absent.or_else(|| self.any_peer())?;
+        let online = self.online_nodes();
+        let absent = self.nodes.iter().find(|node| online.iter().all(|own| own.id != node.id)).cloned();
+        let node = absent.or_else(|| self.any_peer())?;
         self.node_state(&node).children.clear();
         self.set_membership(&node, ONLINE);
         Some(())
     }
 
     pub fn mark_node(&mut self) -> Option<()> {
-        let node: Node = self.random.any(&self.online_nodes())?;
+        let node = self.random.any(&self.online_nodes())?;
         match self.random.weighted(&[(4, "standby"), (2, "maintenance"), (2, "shutdown"), (1, "terminate")]) {
             "shutdown" => self.set_transient(&node, "shutdown", &(NOW_S - 5).to_string()),
             name if name == "terminate" || self.random.chance(20) => self.set_transient(&node, name, "true"),
             name => {
-                let element: &mut Element =
-                    self.section("nodes").children.iter_mut().find(|own| own.id() == node.id)?;
+                let element = self.section("nodes").children.iter_mut().find(|own| own.id() == node.id)?;
                 element.set_pair("instance_attributes", name, Some("on"));
             }
         }
@@ -118,12 +116,12 @@ impl Cluster {
     }
 
     fn change_node_attribute(&mut self) -> Option<()> {
-        let node: Node = self.random.any(&self.online_nodes())?;
+        let node = self.random.any(&self.online_nodes())?;
         let (name, values): (&str, &[&str]) = match self.option("node-health-strategy") {
             Some(_) => ("#health-disk", &["red", "yellow", "green"]),
             None => ("pingd", &["0", "2000"]),
         };
-        let value: &str = self.random.pick(values);
+        let value = self.random.pick(values);
         self.set_transient(&node, name, value);
         Some(())
     }
@@ -136,7 +134,7 @@ impl Cluster {
 
     /// `record` with a random kind of failure, at a random time.
     pub fn failed(&mut self, record: Record, usual_code: i32) -> Record {
-        let (exit_code, execution): (i32, i32) = self.random.weighted(&[
+        let (exit_code, execution) = self.random.weighted(&[
             (10, (usual_code, 0)),
             (3, (GENERIC, 0)),
             (3, (GENERIC, TIMED_OUT)),
@@ -148,30 +146,28 @@ impl Cluster {
     }
 
     fn monitor_failure(&mut self) -> Option<(Instance, Record)> {
-        let is_promoted: bool = self.random.chance(35);
-        let instance: Instance =
-            self.any_instance(if is_promoted { &["promote"] } else { &["start", "demote"] })?;
-        let monitor: Monitor =
-            *instance.primitive.monitors.iter().find(|own| own.is_for_promoted == is_promoted)?;
+        let is_promoted = self.random.chance(35);
+        let instance = self.any_instance(if is_promoted { &["promote"] } else { &["start", "demote"] })?;
+        let monitor = *instance.primitive.monitors.iter().find(|own| own.is_for_promoted == is_promoted)?;
         let codes: &[i32] = if is_promoted {
             &[NOT_RUNNING, exit_code::FAILED_PROMOTED, exit_code::SUCCESS]
         } else {
             &[NOT_RUNNING]
         };
-        let code: i32 = self.random.pick(codes);
+        let code = self.random.pick(codes);
         Some((instance, self.failed(Record::recurring(monitor), code)))
     }
 
     pub fn fail_monitor(&mut self) -> Option<()> {
         let (instance, failure) = self.monitor_failure()?;
-        let count: &str = self.random.pick(&["1", "1", "2", "3"]);
+        let count = self.random.pick(&["1", "1", "2", "3"]);
         self.record_failure(&instance, failure, count);
         Some(())
     }
 
     fn fail_and_recover(&mut self) -> Option<()> {
         let (instance, failure) = self.monitor_failure()?;
-        let count: &str = self.random.pick(&["1", "2", "3"]);
+        let count = self.random.pick(&["1", "2", "3"]);
         self.record_failure(&instance, Record { age_s: 300, ..failure }, count);
         self.record(&instance, Record::success("stop"), None);
         if self.random.chance(70) {
@@ -182,7 +178,7 @@ impl Cluster {
 
     /// An instance, and an action that can follow its last one.
     pub fn next_action(&mut self) -> Option<(Instance, &'static str)> {
-        let (action, last): (&str, &[&str]) = self.random.pick(&[
+        let (action, last) = self.random.pick(&[
             ("start", &["start"][..]),
             ("stop", &["start", "demote"]),
             ("promote", &["promote"]),
@@ -193,9 +189,8 @@ impl Cluster {
 
     pub fn fail_action(&mut self) -> Option<()> {
         let (instance, action) = self.next_action()?;
-        let failure: Record = self.failed(Record::success(action), GENERIC);
-        let is_fatal: bool =
-            ["start", "stop"].contains(&action) && self.option("start-failure-is-fatal").is_none();
+        let failure = self.failed(Record::success(action), GENERIC);
+        let is_fatal = ["start", "stop"].contains(&action) && self.option("start-failure-is-fatal").is_none();
         self.record_failure(&instance, failure, if is_fatal { "INFINITY" } else { "1" });
         Some(())
     }
@@ -211,32 +206,32 @@ impl Cluster {
     }
 
     fn probe_unexpectedly(&mut self) -> Option<()> {
-        let instance: Instance = self.any_instance(INACTIVE)?;
-        let code: i32 = self.random.weighted(&[(5, exit_code::SUCCESS), (1, GENERIC), (2, INSTALLED)]);
+        let instance = self.any_instance(INACTIVE)?;
+        let code = self.random.weighted(&[(5, exit_code::SUCCESS), (1, GENERIC), (2, INSTALLED)]);
         self.record(&instance, Record::probe(code), None);
         Some(())
     }
 
     fn clean_up(&mut self) -> Option<()> {
-        let instance: Instance = self.any_instance(&[ACTIVE, INACTIVE].concat())?;
+        let instance = self.any_instance(&[ACTIVE, INACTIVE].concat())?;
         self.histories(&instance.node).children.retain(|history| history.id() != instance.id);
         Some(())
     }
 
     pub fn interrupt_migration(&mut self) -> Option<()> {
-        let source: Instance = self.any_instance(&["start"])?;
+        let source = self.any_instance(&["start"])?;
         self.definition(&source.id)?.pair("meta_attributes", "allow-migrate")?;
         let is_cloned = |resource: &&Resource| resource.clone.is_some();
         let mut cloned = self.resources.iter().filter(is_cloned).flat_map(|resource| &resource.primitives);
         cloned.all(|primitive| primitive.id != source.id).then_some(())?;
-        let node: Node = self.random.any(&self.online_nodes()).filter(|node| node.id != source.node.id)?;
-        let target: Instance = Instance { node, ..source.clone() };
-        let steps: usize = self.random.between(1, 2);
+        let node = self.random.any(&self.online_nodes()).filter(|node| node.id != source.node.id)?;
+        let target = Instance { node, ..source.clone() };
+        let steps = self.random.between(1, 2);
         for (step, (instance, action)) in
             (1..=steps).zip([(&source, "migrate_to"), (&target, "migrate_from")])
         {
-            let exit_code: i32 = i32::from(step == steps && self.random.chance(40));
-            let record: Record = Record { exit_code, ..Record::success(action) };
+            let exit_code = i32::from(step == steps && self.random.chance(40));
+            let record = Record { exit_code, ..Record::success(action) };
             self.record(instance, record, Some([&source.node, &target.node]));
         }
         if self.random.chance(70) {
@@ -246,15 +241,13 @@ impl Cluster {
     }
 
     fn change_definition(&mut self) -> Option<()> {
-        let instance: Instance = self.any_instance(ACTIVE)?;
+        let instance = self.any_instance(ACTIVE)?;
         let (change, value): (usize, String) = (self.random.between(0, 9), self.new_id("value"));
-        let mut on_one_node: Element =
-            self.pairs("instance_attributes", &[("state", &value)]).with("score", "5");
-        let condition: Element =
-            self.element("expression").with("attribute", "#uname").with("operation", "eq");
-        let children: Vec<Element> = vec![condition.with("value", self.any_node().name)];
+        let mut on_one_node = self.pairs("instance_attributes", &[("state", &value)]).with("score", "5");
+        let condition = self.element("expression").with("attribute", "#uname").with("operation", "eq");
+        let children = vec![condition.with("value", self.any_node().name)];
         on_one_node.children.insert(0, Element { children, ..self.element("rule") }.with("score", "0"));
-        let element: &mut Element = self.definition(&instance.primitive.id)?;
+        let element = self.definition(&instance.primitive.id)?;
         match change {
             0..=2 => element.set_pair("instance_attributes", "state", Some(&value)),
             3..=6 => element.set_pair("instance_attributes", "fake", Some(&value)),
@@ -267,8 +260,8 @@ impl Cluster {
     }
 
     fn delete_resource(&mut self) -> Option<()> {
-        let resource: Resource = self.random.any(&self.resources).filter(|_| self.resources.len() > 1)?;
-        let mut id: String = resource.id.clone();
+        let resource = self.random.any(&self.resources).filter(|_| self.resources.len() > 1)?;
+        let mut id = resource.id.clone();
         if resource.primitives.len() > 1 && self.random.chance(50) {
             id = self.random.pick(&resource.primitives).id;
         }
@@ -279,10 +272,10 @@ impl Cluster {
     }
 
     fn extend_configuration(&mut self) -> Option<()> {
-        let resource: Resource = self.random.any(&self.resources)?;
+        let resource = self.random.any(&self.resources)?;
         if self.definition(&resource.id)?.name == "group" {
             let (member, _) = self.service(false);
-            let position: usize = self.random.between(1, resource.primitives.len() + 1);
+            let position = self.random.between(1, resource.primitives.len() + 1);
             self.definition(&resource.id)?.children.insert(position, member);
         } else {
             self.add_resource();
@@ -292,10 +285,10 @@ impl Cluster {
     }
 
     pub fn change_meta_attribute(&mut self) -> Option<()> {
-        let resource: Resource = self.random.any(&self.resources)?;
-        let mut changes: Vec<(&str, &str)> = vec![("target-role", "Stopped"); 3];
+        let resource = self.random.any(&self.resources)?;
+        let mut changes = vec![("target-role", "Stopped"); 3];
         changes.extend([("is-managed", "false"), ("maintenance", "true")]);
-        let mut id: String = self.random.pick(&resource.primitives).id;
+        let mut id = self.random.pick(&resource.primitives).id;
         if self.random.chance(65) {
             id.clone_from(&resource.id);
             changes.extend(resource.clone.iter().flat_map(|_| [("clone-max", "1"), ("clone-max", "3")]));
@@ -307,19 +300,19 @@ impl Cluster {
                 ]);
             }
         }
-        let (name, value): (&str, &str) = self.random.pick(&changes);
+        let (name, value) = self.random.pick(&changes);
         self.definition(&id)?.set_pair("meta_attributes", name, Some(value));
         Some(())
     }
 
     fn change_option(&mut self) -> Option<()> {
-        let name: &str = self.random.pick(&["maintenance-mode", "maintenance-mode", "stop-all-resources"]);
+        let name = self.random.pick(&["maintenance-mode", "maintenance-mode", "stop-all-resources"]);
         self.section("crm_config").set_pair("cluster_property_set", name, Some("true"));
         Some(())
     }
 
     fn change_constraints(&mut self) -> Option<()> {
-        let (resource, node): (Resource, Node) = (self.random.any(&self.resources)?, self.any_node());
+        let (resource, node) = (self.random.any(&self.resources)?, self.any_node());
         match self.random.pick(&[Some("INFINITY"), Some("-INFINITY"), None]) {
             Some(score) => self.add_location(&resource.id, &node.name, score),
             None => self.add_constraint(),

@@ -11,7 +11,7 @@ use super::{additions, placement};
 /// events happen. In some clusters Pacemaker reacts to them, and more events follow. Pacemaker 3 gets CIBs of its own
 /// version, of which half are about placement alone, and a quarter about what is new since 2.1.5.
 pub fn generate(seed: u64, simulators: &Simulators) -> anyhow::Result<Element> {
-    let mut cluster: Cluster = Cluster::new(seed);
+    let mut cluster = Cluster::new(seed);
     let mut kinds = events::EVENTS.to_vec();
     let is_pacemaker_3 = simulators.judge().is_pacemaker_3();
     if is_pacemaker_3 {
@@ -31,14 +31,14 @@ pub fn generate(seed: u64, simulators: &Simulators) -> anyhow::Result<Element> {
         cluster.set_membership(&node, ONLINE);
         cluster.set_promotion_scores(&node);
         if cluster.random.chance(60) {
-            let connectivity: &str = cluster.random.pick(&["0", "1000", "1000"]);
+            let connectivity = cluster.random.pick(&["0", "1000", "1000"]);
             cluster.set_transient(&node, "pingd", connectivity);
         }
     }
     if cluster.random.chance(15) {
         cluster.take_node_down();
     }
-    let mut events: usize = cluster.random.between(0, 3);
+    let mut events = cluster.random.between(0, 3);
     match cluster.random.between(0, 9) {
         0 => {}
         1..=4 => cluster.place_at_random(),
@@ -58,7 +58,7 @@ pub fn generate(seed: u64, simulators: &Simulators) -> anyhow::Result<Element> {
 
 fn configure(cluster: &mut Cluster) {
     cluster.add_devices();
-    let count: usize = cluster.random.between(1, 6);
+    let count = cluster.random.between(1, 6);
     (0..count).for_each(|_| cluster.add_resource());
     if cluster.option("symmetric-cluster").is_some() {
         cluster.opt_in();

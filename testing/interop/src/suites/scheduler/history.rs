@@ -40,8 +40,7 @@ impl Record {
     }
 
     pub fn recurring(monitor: Monitor) -> Self {
-        let code: i32 =
-            if monitor.is_for_promoted { exit_code::RUNNING_PROMOTED } else { exit_code::SUCCESS };
+        let code = if monitor.is_for_promoted { exit_code::RUNNING_PROMOTED } else { exit_code::SUCCESS };
         Self { monitor: Some(monitor), exit_code: code, expected_code: code, ..Self::success("monitor") }
     }
 
@@ -52,7 +51,7 @@ impl Record {
 
 impl Cluster {
     pub fn node_state(&mut self, node: &Node) -> &mut Element {
-        let state: Element = Element::new("node_state").with("uname", &node.name);
+        let state = Element::new("node_state").with("uname", &node.name);
         child_with_id(self.cib.child_mut("status"), state, &node.id)
     }
 
@@ -71,10 +70,9 @@ impl Cluster {
     }
 
     pub fn set_transient(&mut self, node: &Node, name: &str, value: &str) {
-        let pair: Element = self.element("nvpair").with("name", name).with("value", value);
-        let attributes: &mut Element =
-            child_with_id(self.node_state(node), Element::new("transient_attributes"), &node.id);
-        let set: &mut Element =
+        let pair = self.element("nvpair").with("name", name).with("value", value);
+        let attributes = child_with_id(self.node_state(node), Element::new("transient_attributes"), &node.id);
+        let set =
             child_with_id(attributes, Element::new("instance_attributes"), &format!("status-{}", node.id));
         set.children.retain(|old| old.get("name") != Some(name));
         set.children.push(pair);
@@ -85,7 +83,7 @@ impl Cluster {
     }
 
     fn history(&mut self, instance: &Instance) -> &mut Element {
-        let empty: Element = Element { name: "lrm_resource".to_owned(), ..instance.primitive.agent.clone() };
+        let empty = Element { name: "lrm_resource".to_owned(), ..instance.primitive.agent.clone() };
         child_with_id(self.histories(&instance.node), empty, &instance.id)
     }
 
@@ -100,9 +98,8 @@ impl Cluster {
         let mut found: Vec<Instance> = Vec::new();
         for node in self.online_nodes() {
             for history in &self.histories(&node).children {
-                let last: Option<&Element> =
-                    history.children.iter().find(|record| record.id().ends_with("_last_0"));
-                let name: Option<&str> = history.id().split(':').next();
+                let last = history.children.iter().find(|record| record.id().ends_with("_last_0"));
+                let name = history.id().split(':').next();
                 if let Some(primitive) =
                     primitives.iter().find(|primitive| Some(primitive.id.as_str()) == name)
                     && last
@@ -122,29 +119,27 @@ impl Cluster {
 
     /// Adds a result to a history. `migration` holds the source and the target of a live migration.
     pub fn record(&mut self, instance: &Instance, record: Record, migration: Option<[&Node; 2]>) {
-        let records: Vec<&Element> = self.node_state(&instance.node).descendants();
-        let last_call: i64 =
-            records.iter().filter_map(|old| old.get("call-id")?.parse().ok()).max().unwrap_or(0);
-        let is_pending: bool = record.execution < 0;
-        let mut element: Element =
-            result_element(instance, record, if is_pending { -1 } else { last_call + 1 });
+        let records = self.node_state(&instance.node).descendants();
+        let last_call = records.iter().filter_map(|old| old.get("call-id")?.parse().ok()).max().unwrap_or(0);
+        let is_pending = record.execution < 0;
+        let mut element = result_element(instance, record, if is_pending { -1 } else { last_call + 1 });
         if let Some([source, target]) = migration {
             element = element.with("migrate_source", &source.name).with("migrate_target", &target.name);
         }
-        let has_failed: bool = record.exit_code != record.expected_code && !is_pending;
+        let has_failed = record.exit_code != record.expected_code && !is_pending;
         let mut suffixes: Vec<String> = Vec::from_iter(has_failed.then(|| "last_failure_0".to_owned()));
         match record.monitor {
             None => suffixes.push("last_0".to_owned()),
             Some(monitor) if !has_failed => suffixes.push(format!("monitor_{}", monitor.interval_ms)),
             Some(_) => {}
         }
-        let history: &mut Element = self.history(instance);
+        let history = self.history(instance);
         // The controller cancels recurring operations before it changes a resource's role.
         if record.action != "monitor" {
             history.children.retain(|old| !old.id().contains("_monitor_"));
         }
         for suffix in suffixes {
-            let id: String = format!("{}_{suffix}", instance.id);
+            let id = format!("{}_{suffix}", instance.id);
             history.children.retain(|old| old.id() != id);
             history.children.push(element.clone().with("id", id));
         }
@@ -152,7 +147,7 @@ impl Cluster {
 
     pub fn record_failure(&mut self, instance: &Instance, record: Record, count: &str) {
         self.record(instance, record, None);
-        let key: String = format!("{}#{}_{}", instance.id, record.action, record.interval_ms());
+        let key = format!("{}#{}_{}", instance.id, record.action, record.interval_ms());
         self.set_transient(&instance.node, &format!("fail-count-{key}"), count);
         self.set_transient(
             &instance.node,
@@ -171,8 +166,8 @@ impl Cluster {
     /// Lets every resource run on random nodes, whatever its constraints say.
     pub fn place_at_random(&mut self) {
         for resource in [self.devices.clone(), self.resources.clone()].concat() {
-            let nodes: Vec<Node> = self.random.shuffled(&self.online_nodes());
-            let count: usize = resource.clone.map_or(1, |clone| clone.max);
+            let nodes = self.random.shuffled(&self.online_nodes());
+            let count = resource.clone.map_or(1, |clone| clone.max);
             for number in 0..count {
                 for node in &nodes {
                     for instance in instances(&resource, number, node) {
@@ -182,11 +177,11 @@ impl Cluster {
                     }
                 }
                 let Some(node) = nodes.get(number).filter(|_| self.random.chance(85)) else { continue };
-                let mut members: Vec<Instance> = instances(&resource, number, node);
+                let mut members = instances(&resource, number, node);
                 if self.random.chance(15) {
                     members.truncate(self.random.between(1, members.len()));
                 }
-                let is_promoted: bool =
+                let is_promoted =
                     resource.is_promotable() && self.random.chance(if number == 0 { 80 } else { 5 });
                 members.iter().for_each(|member| self.record_running(member, is_promoted));
             }
@@ -196,9 +191,8 @@ impl Cluster {
     /// Sets the promotion scores of a node, as its agents would.
     pub fn set_promotion_scores(&mut self, node: &Node) {
         for resource in self.resources.clone().iter().filter(|resource| resource.is_promotable()) {
-            let score: &str =
-                self.random.pick(&["5", "10", "10", "1000", "10000", "10000", "0", "-INFINITY"]);
-            let count: usize = resource.clone.filter(|clone| clone.is_unique).map_or(1, |clone| clone.max);
+            let score = self.random.pick(&["5", "10", "10", "1000", "10000", "10000", "0", "-INFINITY"]);
+            let count = resource.clone.filter(|clone| clone.is_unique).map_or(1, |clone| clone.max);
             if self.random.chance(90) {
                 for instance in (0..count).flat_map(|number| instances(resource, number, node)) {
                     self.set_transient(node, &format!("master-{}", instance.id), score);
@@ -210,7 +204,7 @@ impl Cluster {
 
 /// The primitives of the instance `number` of a resource.
 fn instances(resource: &Resource, number: usize, node: &Node) -> Vec<Instance> {
-    let is_unique: bool = resource.clone.is_some_and(|clone| clone.is_unique);
+    let is_unique = resource.clone.is_some_and(|clone| clone.is_unique);
     let instance = |primitive: &Primitive| Instance {
         id: if is_unique { format!("{}:{number}", primitive.id) } else { primitive.id.clone() },
         primitive: primitive.clone(),
@@ -221,9 +215,8 @@ fn instances(resource: &Resource, number: usize, node: &Node) -> Vec<Instance> {
 
 /// The child that has the tag of `empty` and this id. `empty` is added if there is none.
 fn child_with_id<'a>(parent: &'a mut Element, empty: Element, id: &str) -> &'a mut Element {
-    let found: Option<usize> =
-        parent.children.iter().position(|child| child.name == empty.name && child.id() == id);
-    let position: usize = found.unwrap_or_else(|| {
+    let found = parent.children.iter().position(|child| child.name == empty.name && child.id() == id);
+    let position = found.unwrap_or_else(|| {
         parent.children.push(empty.with("id", id));
         parent.children.len() - 1
     });
@@ -232,10 +225,9 @@ fn child_with_id<'a>(parent: &'a mut Element, empty: Element, id: &str) -> &'a m
 
 fn result_element(instance: &Instance, record: Record, call_id: i64) -> Element {
     let Primitive { parameters, can_reload, .. } = &instance.primitive;
-    let key: String =
-        format!("{}:{}:{}:{COORDINATOR_UUID}", call_id.max(1), record.transition, record.expected_code);
-    let timeout_ms: u64 = record.monitor.map_or(0, |monitor| monitor.timeout_ms);
-    let element: Element = Element::new("lrm_rsc_op")
+    let key = format!("{}:{}:{}:{COORDINATOR_UUID}", call_id.max(1), record.transition, record.expected_code);
+    let timeout_ms = record.monitor.map_or(0, |monitor| monitor.timeout_ms);
+    let element = Element::new("lrm_rsc_op")
         .with("id", "")
         .with("operation_key", format!("{}_{}_{}", instance.id, record.action, record.interval_ms()))
         .with("operation", record.action)
@@ -252,6 +244,6 @@ fn result_element(instance: &Instance, record: Record, call_id: i64) -> Element 
     if !can_reload || record.monitor.is_some() || record.action == "stop" {
         return element;
     }
-    let restart_digest: String = digest::for_restart(parameters, &["state".to_owned()]);
+    let restart_digest = digest::for_restart(parameters, &["state".to_owned()]);
     element.with("op-force-restart", " state ").with("op-restart-digest", restart_digest)
 }

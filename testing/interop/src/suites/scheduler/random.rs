@@ -32,7 +32,7 @@ impl Random {
     }
 
     pub fn shuffled<T: Clone>(&mut self, items: &[T]) -> Vec<T> {
-        let mut shuffled: Vec<T> = items.to_vec();
+        let mut shuffled = items.to_vec();
         for last in (1..shuffled.len()).rev() {
             shuffled.swap(last, self.between(0, last));
         }

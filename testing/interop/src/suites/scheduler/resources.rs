@@ -41,10 +41,10 @@ const CLONE: &[Setting] = &[
 
 impl Cluster {
     pub fn add_devices(&mut self) {
-        let is_enabled: bool = self.option("stonith-enabled") == Some("true");
+        let is_enabled = self.option("stonith-enabled") == Some("true");
         let count: usize = if is_enabled { self.random.pick(&[1, 1, 1, 2]) } else { 0 };
         for _ in 0..count {
-            let agent: Element = Element::new("primitive").with("class", "stonith").with("type", "fence_xvm");
+            let agent = Element::new("primitive").with("class", "stonith").with("type", "fence_xvm");
             let (mut element, primitive) = self.primitive("fence", agent, false);
             if self.random.chance(5) {
                 element.set_pair("meta_attributes", "provides", Some("unfencing"));
@@ -67,23 +67,22 @@ impl Cluster {
         let count: usize = if is_group { self.random.between(2, 4) } else { 1 };
         let (mut members, primitives): (Vec<Element>, Vec<Primitive>) =
             (0..count).map(|_| self.service(is_promotable)).unzip();
-        let mut element: Element =
-            if is_group { self.container("group", GROUP, members) } else { members.remove(0) };
+        let mut element = if is_group { self.container("group", GROUP, members) } else { members.remove(0) };
         let mut clone: Option<CloneKind> = None;
         if is_clone {
             element = self.container("clone", CLONE, vec![element]);
             clone = Some(self.size_clone(&mut element, is_promotable));
         }
-        let resource: Resource = Resource { id: element.id().to_owned(), primitives, clone };
-        let section_size: usize = self.section("resources").children.len();
-        let position: usize = self.random.between(0, section_size);
+        let resource = Resource { id: element.id().to_owned(), primitives, clone };
+        let section_size = self.section("resources").children.len();
+        let position = self.random.between(0, section_size);
         self.section("resources").children.insert(position, element);
         self.resources.push(resource);
     }
 
     fn container(&mut self, tag: &str, own: &[Setting], members: Vec<Element>) -> Element {
-        let mut element: Element = Element::new(tag).with("id", self.new_id(tag));
-        let meta: Vec<(&str, &str)> = self.random.settings(&[ANY_RESOURCE, own].concat());
+        let mut element = Element::new(tag).with("id", self.new_id(tag));
+        let meta = self.random.settings(&[ANY_RESOURCE, own].concat());
         element.children.push(self.pairs("meta_attributes", &meta));
         element.children.extend(members);
         element
@@ -91,8 +90,7 @@ impl Cluster {
 
     fn size_clone(&mut self, element: &mut Element, is_promotable: bool) -> CloneKind {
         let mut set = |name: &str, value: &str| element.set_pair("meta_attributes", name, Some(value));
-        let mut clone: CloneKind =
-            CloneKind { is_promotable, is_unique: self.random.chance(12), max: self.nodes.len() };
+        let mut clone = CloneKind { is_promotable, is_unique: self.random.chance(12), max: self.nodes.len() };
         if self.random.chance(35) {
             clone.max = self.random.between(1, self.nodes.len() + 1);
             set("clone-max", &clone.max.to_string());
@@ -112,13 +110,13 @@ impl Cluster {
 
     /// A primitive that is not a fence device.
     pub fn service(&mut self, is_promotable: bool) -> (Element, Primitive) {
-        let agent: Element = Element::new("primitive").with("class", "ocf").with("provider", "pacemaker");
-        let agent: Element = agent.with("type", if is_promotable { "Stateful" } else { "Dummy" });
+        let agent = Element::new("primitive").with("class", "ocf").with("provider", "pacemaker");
+        let agent = agent.with("type", if is_promotable { "Stateful" } else { "Dummy" });
         let (mut element, primitive) = self.primitive("rsc", agent, is_promotable);
-        let meta: Vec<(&str, &str)> = self.random.settings(&[ANY_RESOURCE, PRIMITIVE].concat());
+        let meta = self.random.settings(&[ANY_RESOURCE, PRIMITIVE].concat());
         element.children.push(self.pairs("meta_attributes", &meta));
         if self.option("placement-strategy").is_some() {
-            let needs: Vec<(&str, &str)> =
+            let needs =
                 self.random.settings(&[("cpu", 70, &["1", "1", "2", "4"]), ("memory", 40, &["512", "2048"])]);
             element.children.push(self.pairs("utilization", &needs));
         }
@@ -130,7 +128,7 @@ impl Cluster {
 
     /// Moves the agent and the operations into a template.
     fn through_template(&mut self, mut element: Element) -> Element {
-        let mut primitive: Element = Element::new("primitive").with("id", element.id());
+        let mut primitive = Element::new("primitive").with("id", element.id());
         element.name = "template".to_owned();
         element.set("id", self.new_id("template"));
         primitive.set("template", element.id());
@@ -141,30 +139,29 @@ impl Cluster {
     }
 
     fn primitive(&mut self, prefix: &str, agent: Element, is_promotable: bool) -> (Element, Primitive) {
-        let id: String = self.new_id(prefix);
-        let mut element: Element = agent.clone().with("id", &id);
-        let parameters: Vec<(&str, &str)> =
-            self.random.settings(&[("state", 50, &["a"]), ("fake", 50, &["b"])]);
+        let id = self.new_id(prefix);
+        let mut element = agent.clone().with("id", &id);
+        let parameters = self.random.settings(&[("state", 50, &["a"]), ("fake", 50, &["b"])]);
         element.children.push(self.pairs("instance_attributes", &parameters));
         let mut monitors: Vec<Monitor> = Vec::new();
-        let mut operations: Element = Element::new("operations");
+        let mut operations = Element::new("operations");
         let roles: &[Option<&str>] = match (is_promotable, self.random.chance(88)) {
             (_, false) => &[],
             (false, true) => &[None],
             (true, true) => &[Some("Unpromoted"), Some("Promoted")],
         };
         for (role, interval_s) in roles.iter().zip([10, 11]) {
-            let is_for_promoted: bool = *role == Some("Promoted");
-            let mut monitor: Element = self.operation("monitor", interval_s).with("timeout", "30s");
+            let is_for_promoted = *role == Some("Promoted");
+            let mut monitor = self.operation("monitor", interval_s).with("timeout", "30s");
             role.inspect(|role| monitor.set("role", *role));
             if self.random.chance(30) {
-                let demotes: bool = is_for_promoted && self.random.chance(40);
+                let demotes = is_for_promoted && self.random.chance(40);
                 monitor.set("on-fail", if demotes { "demote" } else { self.random.pick(ON_FAIL) });
             }
             operations.children.push(monitor);
             monitors.push(Monitor { interval_ms: interval_s * 1000, timeout_ms: 30_000, is_for_promoted });
         }
-        let actions: [(&str, &[&str]); 4] = [
+        let actions = [
             ("start", ON_FAIL),
             ("stop", &["block", "fence", "ignore"]),
             ("promote", &["demote", "restart", "block", "fence"]),

@@ -32,9 +32,9 @@ const REMOVABLE_ATTRIBUTES: &[&str] =
 
 pub fn shrink(mut cib: Element, mut differs: impl FnMut(&Element) -> bool) -> Element {
     loop {
-        let before: Element = cib.clone();
+        let before = cib.clone();
         for part in parts(&before) {
-            let mut smaller: Element = cib.clone();
+            let mut smaller = cib.clone();
             remove(&mut smaller, &part);
             if smaller != cib && differs(&smaller) {
                 cib = smaller;
@@ -48,7 +48,7 @@ pub fn shrink(mut cib: Element, mut differs: impl FnMut(&Element) -> bool) -> El
 
 /// Large parts come first.
 fn parts(cib: &Element) -> Vec<Part> {
-    let all: Vec<&Element> = cib.descendants();
+    let all = cib.descendants();
     let id = |element: &Element| element.id().to_owned();
     let is_used = |element: &Element| {
         all.iter().any(|user| ["template", "rsc"].iter().any(|name| user.get(name) == Some(element.id())))
@@ -78,9 +78,9 @@ fn is_essential(element: &Element) -> bool {
 fn remove(cib: &mut Element, part: &Part) {
     match part {
         Part::Resource(id) => {
-            let before: Vec<String> = primitives(cib);
+            let before = primitives(cib);
             if cluster_cib::crm::delete(cib, &[id]).is_ok() {
-                let after: Vec<String> = primitives(cib);
+                let after = primitives(cib);
                 let is_gone =
                     |name: &str| before.iter().any(|own| own == name) && after.iter().all(|own| own != name);
                 prune(cib, &|own| {

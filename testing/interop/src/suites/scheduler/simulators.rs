@@ -1,7 +1,6 @@
 //! Runs Pacemaker's `crm_simulate` and Lockstep's on a CIB, and compares their decisions.
 
 use std::fmt;
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -63,7 +62,7 @@ impl Simulators {
 
     /// Fails if Pacemaker refuses the CIB. Loading the schemas takes most of its time, so `validates` is optional.
     pub fn compare(&self, cib: &Element, validates: bool) -> anyhow::Result<Difference> {
-        let theirs: Finished = self.pacemaker(cib, validates, &["-R"])?;
+        let theirs = self.pacemaker(cib, validates, &["-R"])?;
         if theirs.status.is_none() {
             return Ok(Difference { only_pacemaker: vec!["a crash".to_owned()], ..Difference::default() });
         }
@@ -72,7 +71,7 @@ impl Simulators {
             only_pacemaker: self.insignificant.decisions(&theirs.stdout),
             ..Difference::default()
         };
-        let ours: Finished = self.run(lockstep::personality("crm_simulate").arg("-S"), cib)?;
+        let ours = self.run(lockstep::personality("crm_simulate").arg("-S"), cib)?;
         for line in self.insignificant.decisions(&ours.stdout) {
             match difference.only_pacemaker.iter().position(|theirs| *theirs == line) {
                 Some(position) => drop(difference.only_pacemaker.remove(position)),
@@ -92,13 +91,12 @@ impl Simulators {
         if self.pacemaker(cib, false, &["-S", "-O", "after.xml"])?.status != Some(0) {
             return Ok(None);
         }
-        let after: Element =
-            Element::parse(&std::fs::read_to_string(self.directory.path().join("after.xml"))?)?;
+        let after = Element::parse(&std::fs::read_to_string(self.directory.path().join("after.xml"))?)?;
         after.child("status").cloned().context("Pacemaker saved no status").map(Some)
     }
 
     fn pacemaker(&self, cib: &Element, validates: bool, arguments: &[&str]) -> anyhow::Result<Finished> {
-        let mut command: Command = self.judge.command();
+        let mut command = self.judge.command();
         command.args(arguments);
         if validates {
             return self.run(&mut command, cib);
@@ -110,7 +108,7 @@ impl Simulators {
     }
 
     fn run(&self, command: &mut Command, cib: &Element) -> anyhow::Result<Finished> {
-        let file: PathBuf = self.directory.path().join("cib.xml");
+        let file = self.directory.path().join("cib.xml");
         std::fs::write(&file, cib.to_string())?;
         command
             .current_dir(self.directory.path())
@@ -122,7 +120,7 @@ impl Simulators {
 
 impl Insignificant {
     fn new() -> anyhow::Result<Self> {
-        let patterns: [(&str, &str); 5] = [
+        let patterns = [
             (r" '.*'$", ""),
             (r"\)\s+(due to .*)?\(?blocked\)?$", ") blocked"),
             (r"\)\s+due to .*$", ")"),
@@ -134,7 +132,7 @@ impl Insignificant {
     }
 
     fn decisions(&self, output: &str) -> Vec<String> {
-        let after: &str = output.split_once("Transition Summary:").map_or("", |(_, after)| after);
+        let after = output.split_once("Transition Summary:").map_or("", |(_, after)| after);
         let lines = after
             .split("\n\n")
             .take(1)
@@ -143,7 +141,7 @@ impl Insignificant {
         let normalise = |line: &str| {
             let replace =
                 |line: String, (pattern, new): &(Regex, &str)| pattern.replace_all(&line, *new).into_owned();
-            let line: String = self.0.iter().fold(line.to_owned(), replace);
+            let line = self.0.iter().fold(line.to_owned(), replace);
             line.split_whitespace().collect::<Vec<&str>>().join(" ")
         };
         lines.map(normalise).collect()
@@ -154,7 +152,7 @@ impl Insignificant {
 mod tests {
     #[test]
     fn instance_numbers_and_reasons_do_not_count() {
-        let output: &str = "Transition Summary:\n  * Fence (reboot) b 'peer is gone'\n  * Stop  db:1  ( Promoted b )  due to \
+        let output = "Transition Summary:\n  * Fence (reboot) b 'peer is gone'\n  * Stop  db:1  ( Promoted b )  due to \
                             node availability\n  * Start ip (a)  due to unrunnable db start (blocked)\n\nNext:\n  * other\n";
         assert_eq!(
             super::Insignificant::new().unwrap().decisions(output),

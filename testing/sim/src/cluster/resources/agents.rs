@@ -38,7 +38,7 @@ impl Agents {
 
     /// Breaks one of the instances, and returns its node and id.
     pub fn break_instance(&mut self, choice: u64) -> Option<(String, String)> {
-        let count: u64 = self.instances.len().max(1) as u64;
+        let count = self.instances.len().max(1) as u64;
         let (key, instance) = self.instances.iter_mut().nth((choice % count) as usize)?;
         instance.is_broken = true;
         Some(key.clone())
@@ -68,9 +68,9 @@ impl Agents {
     /// # Errors
     /// What the call violates.
     pub fn begin(&mut self, node: &str, call: &Call, configuration: &Configuration) -> Result<(), String> {
-        let id: &str = &call.resource;
-        let key: (String, String) = (node.to_owned(), id.to_owned());
-        let level: Level = match call.action.as_str() {
+        let id = &call.resource;
+        let key = (node.to_owned(), id.to_owned());
+        let level = match call.action.as_str() {
             "start" | "migrate_from" => Level::Started,
             "promote" if self.level(node, id) == Level::Stopped => {
                 return Err(format!("{id} is promoted on {node} before its start"));
@@ -82,7 +82,7 @@ impl Agents {
             }
             _ => return Ok(()),
         };
-        let instance: &mut Instance =
+        let instance =
             self.instances.entry(key).or_insert(Instance { level, is_broken: false, has_left: false });
         (instance.level, instance.has_left) = (instance.level.max(level), false);
         let source =
@@ -91,20 +91,20 @@ impl Agents {
             self.instances.get(&(other.to_owned(), id.to_owned())).is_some_and(|own| own.has_left)
         };
         let is_other = |other: &str| source.is_none_or(|(source, _)| source != other) && !has_left(other);
-        let mut nodes: Vec<&str> = self.nodes(primitive_id(id), level);
+        let mut nodes = self.nodes(primitive_id(id), level);
         nodes.retain(|other| is_other(other));
         let Some(limit) =
             limits(configuration).find(|limit| limit.id == primitive_id(id) && limit.level == level)
         else {
             return Ok(());
         };
-        let copies: usize = self.instances.keys().filter(|(other, own)| own == id && is_other(other)).count();
+        let copies = self.instances.keys().filter(|(other, own)| own == id && is_other(other)).count();
         // An active fence device only monitors, so it moves without waiting for fencing.
         if call.agent.class == "stonith" {
             return Ok(());
         }
         // Pacemaker may start an anonymous instance before the one that it replaces has stopped.
-        let is_limited: bool = level == Level::Promoted
+        let is_limited = level == Level::Promoted
             || configuration.locate(id).is_some_and(|(own, _)| own.as_clone().is_none());
         if is_limited && nodes.len() > limit.max || !limit.is_anonymous && copies > 1 {
             return Err(format!("{id} is {level:?} twice: on {nodes:?}"));
@@ -122,13 +122,13 @@ impl Agents {
         call: &Call,
         dependencies: &[(String, String, bool)],
     ) -> Result<(), String> {
-        let id: &str = primitive_id(&call.resource);
+        let id = primitive_id(&call.resource);
         for (base, dependent, needs_promoted) in dependencies {
-            let needed: Level = if *needs_promoted { Level::Promoted } else { Level::Started };
+            let needed = if *needs_promoted { Level::Promoted } else { Level::Started };
             if call.action == "start" && id == dependent && self.level(node, base) < needed {
                 return Err(format!("{dependent} starts on {node}, where {base} is not {needed:?}"));
             }
-            let lowers: bool = call.action == "stop" || call.action == "demote" && *needs_promoted;
+            let lowers = call.action == "stop" || call.action == "demote" && *needs_promoted;
             if lowers && id == base && self.nodes(dependent, Level::Started).contains(&node) {
                 return Err(format!("{} of {base} on {node}, where {dependent} is active", call.action));
             }
@@ -138,9 +138,9 @@ impl Agents {
 
     /// Applies the end of a call.
     pub fn end(&mut self, node: &str, call: &Call) -> Outcome {
-        let key: (String, String) = (node.to_owned(), call.resource.clone());
-        let is_doomed: bool = self.doomed.remove(call.action.as_str());
-        let exit_code: i32 = match (call.action.as_str(), self.instances.get_mut(&key)) {
+        let key = (node.to_owned(), call.resource.clone());
+        let is_doomed = self.doomed.remove(call.action.as_str());
+        let exit_code = match (call.action.as_str(), self.instances.get_mut(&key)) {
             ("notify", _) => exit_code::SUCCESS,
             ("monitor", None) => exit_code::NOT_RUNNING,
             (_, instance) if is_doomed => {
@@ -171,8 +171,7 @@ impl Agents {
             source.has_left = true;
         }
         // The second member of a group can reload.
-        let restart_parameters: Option<Vec<String>> =
-            primitive_id(&call.resource).ends_with("-1").then(Vec::new);
+        let restart_parameters = primitive_id(&call.resource).ends_with("-1").then(Vec::new);
         Outcome { exit_code, restart_parameters, ..Outcome::default() }
     }
 }

@@ -21,7 +21,7 @@ pub fn run(world: &mut World) {
     }
     for _ in 0..STEPS {
         // Short pauses let a step interrupt the previous one's transition.
-        let pause_ms: u64 = if world.rng.chance(50) {
+        let pause_ms = if world.rng.chance(50) {
             world.rng.within(1, 300)
         } else {
             world.rng.within(300, 4 * SECOND_MS)
@@ -40,21 +40,21 @@ pub fn run(world: &mut World) {
 }
 
 fn step(world: &mut World) {
-    let members: Vec<String> = world.members();
-    let name: String =
+    let members = world.members();
+    let name =
         members.get(world.rng.below(members.len().max(1) as u64) as usize).cloned().unwrap_or_default();
     // One node at a time is lost, so that the others keep their quorum.
-    let is_whole: bool =
+    let is_whole =
         world.nodes.values().all(|node| node.session.is_some() && !node.is_leaving && !node.is_evicted);
     match world.rng.below(14) {
         0 | 1 => {
-            let action: &str = world.rng.pick(&ACTIONS);
+            let action = world.rng.pick(&ACTIONS);
             world.trace(|| format!("the next {action} will fail"));
             world.agents.doom(action);
         }
         2 | 3 => {
-            let choice: u64 = world.rng.next();
-            let broken: Option<(String, String)> = world.agents.break_instance(choice);
+            let choice = world.rng.next();
+            let broken = world.agents.break_instance(choice);
             world.trace(|| format!("{broken:?} breaks"));
         }
         4 if is_whole => {
@@ -67,7 +67,7 @@ fn step(world: &mut World) {
             world.disconnect(&name);
             world.after(SECOND_MS, Event::Lose(name.clone()));
             // It returns unfenced if the fencing takes longer.
-            let return_ms: u64 = world.rng.within(SECOND_MS + 1, 4 * SECOND_MS);
+            let return_ms = world.rng.within(SECOND_MS + 1, 4 * SECOND_MS);
             world.after(return_ms, Event::Join(name));
         }
         7 if is_whole => {
@@ -80,7 +80,7 @@ fn step(world: &mut World) {
             world.clean_up();
         }
         _ => {
-            let change: String = world.site.change(&mut world.rng);
+            let change = world.site.change(&mut world.rng);
             world.trace(|| change);
             world.configure();
         }
@@ -116,8 +116,7 @@ fn settle(world: &mut World) {
     let mut idle_s: u64 = 0;
     for _ in 0..SETTLE_S_MAX {
         world.run_for(SECOND_MS);
-        let is_whole: bool =
-            world.absences.is_empty() && world.nodes.values().all(|node| node.session.is_some());
+        let is_whole = world.absences.is_empty() && world.nodes.values().all(|node| node.session.is_some());
         idle_s = if is_whole && !world.controller.is_in_transition() { idle_s + 1 } else { 0 };
         if idle_s > 3 {
             return;
@@ -130,14 +129,14 @@ fn check_final_state(world: &mut World) {
     let mut faults: Vec<String> = Vec::new();
     for (name, node) in &world.nodes {
         for (id, instance) in node.executor.iter().flat_map(|executor| executor.report()) {
-            let real: Level = world.agents.level(name, &id);
+            let real = world.agents.level(name, &id);
             if instance.condition == Condition::Good && instance.level != real {
                 faults.push(format!("{name} reports {id} as {:?}, but it is {real:?}", instance.level));
             }
         }
     }
     for primitive in world.configuration.primitives() {
-        let is_active: bool = !world.agents.nodes(&primitive.id, Level::Started).is_empty();
+        let is_active = !world.agents.nodes(&primitive.id, Level::Started).is_empty();
         if !is_active && !world.controller.obstacles().contains_key(&primitive.id) {
             faults.push(format!("{} does not run, and no reason is given", primitive.id));
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use cluster_cib::{Element, Reading, crm};
+use cluster_cib::{Reading, crm};
 use cluster_model::Configuration;
 use conf::Sources;
 use jiff::Timestamp;
@@ -62,9 +62,9 @@ impl Site {
     pub fn draw(nodes: &[String], rng: &mut Rng) -> Self {
         let mut services: Vec<Service> = Vec::new();
         for index in 0..rng.within(1, 5) {
-            let kind: Kind = rng.pick(&KINDS);
-            let is_cloned_group: bool = matches!(kind, Kind::Clone | Kind::Promotable) && rng.chance(25);
-            let mut meta: String = format!("resource-stickiness={}", rng.pick(&[0, 1, 100]));
+            let kind = rng.pick(&KINDS);
+            let is_cloned_group = matches!(kind, Kind::Clone | Kind::Promotable) && rng.chance(25);
+            let mut meta = format!("resource-stickiness={}", rng.pick(&[0, 1, 100]));
             meta +=
                 rng.pick(&["", "", " migration-threshold=1", " migration-threshold=2 failure-timeout=8s"]);
             meta += match kind {
@@ -96,7 +96,7 @@ impl Site {
                 preferred: None,
             });
         }
-        let properties: String = rng
+        let properties = rng
             .pick(&["", "", "start-failure-is-fatal=false", "batch-limit=2", "migration-limit=1"])
             .to_owned();
         let standby: BTreeSet<String> = BTreeSet::new();
@@ -112,9 +112,9 @@ impl Site {
 
     /// Makes one change, and describes it.
     pub fn change(&mut self, rng: &mut Rng) -> String {
-        let node: String = self.nodes[rng.below(self.nodes.len() as u64) as usize].clone();
-        let index: usize = rng.below(self.services.len() as u64) as usize;
-        let service: &mut Service = &mut self.services[index];
+        let node = self.nodes[rng.below(self.nodes.len() as u64) as usize].clone();
+        let index = rng.below(self.services.len() as u64) as usize;
+        let service = &mut self.services[index];
         match rng.below(10) {
             0 | 1 if self.standby.remove(&node) => format!("{node} online"),
             0 | 1 => {
@@ -173,7 +173,7 @@ impl Site {
     }
 
     pub fn text(&self) -> String {
-        let mut text: String = String::new();
+        let mut text = String::new();
         let mut line = |line: String| writeln!(text, "{line}").expect("a string takes any text");
         for (id, node) in (1..).zip(&self.nodes) {
             line(format!("node {id}: {node} attributes standby={}", self.standby.contains(node)));
@@ -190,9 +190,9 @@ impl Site {
     }
 
     pub fn configuration(&self) -> Configuration {
-        let mut sources: Sources = Sources::new();
+        let mut sources = Sources::new();
         let file = sources.add("site".as_ref(), self.text()).expect("the text is small");
-        let mut cib: Element = cluster_cib::empty();
+        let mut cib = cluster_cib::empty();
         crm::update(&mut cib, crm::read(&sources, file).expect("the syntax is right"))
             .expect("ids are unique");
         let Reading { configuration, findings, .. } =
@@ -205,14 +205,14 @@ impl Site {
 impl Service {
     fn statements(&self, all: &[Self]) -> Vec<String> {
         let Self { name, monitor, .. } = self;
-        let meta: String =
+        let meta =
             format!("meta {} target-role={}", self.meta, if self.is_stopped { "Stopped" } else { "Started" });
-        let is_clone: bool = matches!(self.kind, Kind::Clone | Kind::UniqueClone | Kind::Promotable);
+        let is_clone = matches!(self.kind, Kind::Clone | Kind::UniqueClone | Kind::Promotable);
         let members: Vec<String> = (0..self.size).map(|member| format!("{name}-{member}")).collect();
         let mut statements: Vec<String> = Vec::new();
         for (member, id) in (0..).zip(&members) {
-            let version: u64 = self.versions.get(&member).copied().unwrap_or_default();
-            let mut statement: String = format!(
+            let version = self.versions.get(&member).copied().unwrap_or_default();
+            let mut statement = format!(
                 "primitive {id} ocf:sim:agent params version={version} op monitor interval=3s {monitor}"
             );
             if self.kind == Kind::Promotable {
@@ -233,21 +233,21 @@ impl Service {
             (false, 1) => {}
             (false, _) => statements.push(format!("group {name} {} {meta}", members.join(" "))),
         }
-        let id: String = self.id();
+        let id = self.id();
         if let Some(base) = self.base.map(|base| &all[base]) {
-            let (role, action): (&str, &str) =
+            let (role, action) =
                 if base.kind == Kind::Promotable { (":Promoted", "promote") } else { ("", "start") };
             statements.push(format!("colocation {name}-with inf: {id} {}{role}", base.id()));
             statements.push(format!("order {name}-after Mandatory: {}:{action} {id}:start", base.id()));
         }
-        let role: &str = if self.kind == Kind::Promotable { "role=Promoted " } else { "" };
+        let role = if self.kind == Kind::Promotable { "role=Promoted " } else { "" };
         statements
             .extend(self.preferred.iter().map(|node| format!("location {name}-at {id} {role}500: {node}")));
         statements
     }
 
     fn id(&self) -> String {
-        let is_primitive: bool = matches!(self.kind, Kind::Primitive | Kind::Migratable);
+        let is_primitive = matches!(self.kind, Kind::Primitive | Kind::Migratable);
         if is_primitive { format!("{}-0", self.name) } else { self.name.clone() }
     }
 }

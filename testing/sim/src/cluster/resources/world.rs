@@ -89,9 +89,9 @@ pub struct World {
 
 impl World {
     pub fn new(seed: u64, tracing: bool, has_holds: bool) -> Self {
-        let mut rng: Rng = Rng::new(seed, 40);
+        let mut rng = Rng::new(seed, 40);
         let names: Vec<String> = (0..rng.pick(&[2, 2, 3, 3, 4])).map(|index| format!("n{index}")).collect();
-        let site: Site = Site::draw(&names, &mut rng);
+        let site = Site::draw(&names, &mut rng);
         Self {
             nodes: names.iter().map(|name| (name.clone(), Node::off(0))).collect(),
             absences: names.into_iter().map(|name| (name, AbsenceState::Left)).collect(),
@@ -145,7 +145,7 @@ impl World {
 
     /// Processes events for this long.
     pub fn run_for(&mut self, duration_ms: u64) {
-        let until_ms: u64 = self.now_ms + duration_ms;
+        let until_ms = self.now_ms + duration_ms;
         self.advance();
         while self.outcome.fault.is_none()
             && self.queue.next_time().is_some_and(|time_ms| time_ms <= until_ms)
@@ -178,9 +178,9 @@ impl World {
 
     /// Starts a new view with a new controller, which knows nothing of the previous one's transition.
     pub fn install_view(&mut self) {
-        let members: Vec<String> = self.members();
+        let members = self.members();
         self.trace(|| format!("view {members:?}"));
-        let coordinator: String =
+        let coordinator =
             members.get(self.rng.below(members.len().max(1) as u64) as usize).cloned().unwrap_or_default();
         (self.controller, self.accounted) =
             (Controller::new(&coordinator, members.clone()), Accounted::default());
@@ -197,9 +197,9 @@ impl World {
     pub fn reconnect(&mut self, name: &str) {
         self.disconnect(name);
         self.serial += 1;
-        let (session, now): (u64, Time) = (self.serial, self.time());
-        let configuration: Arc<Configuration> = Arc::clone(&self.configuration);
-        let node: &mut Node = self.node(name);
+        let (session, now) = (self.serial, self.time());
+        let configuration = Arc::clone(&self.configuration);
+        let node = self.node(name);
         (node.session, node.received) = (Some(session), 0);
         node.executor.iter_mut().for_each(|executor| executor.configure(Arc::clone(&configuration), now));
         self.controller.reset_member(name);
@@ -207,7 +207,7 @@ impl World {
     }
 
     pub fn disconnect(&mut self, name: &str) {
-        let node: &mut Node = self.node(name);
+        let node = self.node(name);
         if let Some((session, executor)) = node.session.take().zip(node.executor.as_mut()) {
             executor.withdraw(Origin::Session(session));
         }
@@ -215,7 +215,7 @@ impl World {
 
     pub fn power_off(&mut self, name: &str) {
         self.agents.power_off(name);
-        let node: &mut Node = self.node(name);
+        let node = self.node(name);
         *node = Node::off(node.incarnation + 1);
     }
 
@@ -224,16 +224,16 @@ impl World {
     }
 
     fn arrival_ms(&mut self, name: &str, direction: usize) -> u64 {
-        let earliest_ms: u64 =
+        let earliest_ms =
             self.now_ms + if self.rng.chance(5) { self.rng.below(400) } else { self.rng.below(4) };
-        let last_ms: &mut u64 = &mut self.node(name).arrivals_ms[direction];
+        let last_ms = &mut self.node(name).arrivals_ms[direction];
         *last_ms = earliest_ms.max(*last_ms);
         *last_ms
     }
 
     fn send(&mut self, name: &str, message: ToMember) {
         let Some(session) = self.nodes[name].session else { return };
-        let time_ms: u64 = self.arrival_ms(name, 1);
+        let time_ms = self.arrival_ms(name, 1);
         self.queue.add(time_ms, Event::ToMember { node: name.to_owned(), session, message });
     }
 
@@ -244,21 +244,21 @@ impl World {
         else {
             return;
         };
-        let report: Box<MemberReport> = Box::new(MemberReport {
+        let report = Box::new(MemberReport {
             report: executor.report(),
             attributes: Some(executor.attributes()),
             received: *received,
             pending: Some(executor.pending(Origin::Session(*session))),
             is_leaving: *is_leaving,
         });
-        let event: Event =
+        let event =
             Event::Report { node: name.to_owned(), session: *session, report, is_evicted: *is_evicted };
-        let time_ms: u64 = self.arrival_ms(name, 0);
+        let time_ms = self.arrival_ms(name, 0);
         self.queue.add(time_ms, event);
     }
 
     fn handle(&mut self, event: Event) {
-        let now: Time = self.time();
+        let now = self.time();
         match event {
             Event::ToMember { node, session, message } if self.nodes[&node].session == Some(session) => {
                 let Node { executor: Some(executor), received, .. } = self.node(&node) else { return };
@@ -289,7 +289,7 @@ impl World {
             {
                 self.absences.insert(name.clone(), AbsenceState::Lost);
                 self.install_view();
-                let delay_ms: u64 = self.rng.within(100, 4 * SECOND_MS);
+                let delay_ms = self.rng.within(100, 4 * SECOND_MS);
                 self.after(delay_ms, Event::Fence(name));
             }
             Event::Fence(name) => self.fence(&name),
@@ -303,7 +303,7 @@ impl World {
             self.trace(|| format!("{name} is fenced"));
             self.power_off(name);
             self.absences.insert(name.to_owned(), AbsenceState::Fenced);
-            let delay_ms: u64 = self.rng.within(SECOND_MS, 5 * SECOND_MS);
+            let delay_ms = self.rng.within(SECOND_MS, 5 * SECOND_MS);
             self.after(delay_ms, Event::Join(name.to_owned()));
         }
     }
@@ -311,9 +311,8 @@ impl World {
     fn join(&mut self, name: &str) {
         let Some(absence) = self.absences.remove(name) else { return };
         self.serial += 1;
-        let (configuration, serial): (Arc<Configuration>, u64) =
-            (Arc::clone(&self.configuration), self.serial);
-        let node: &mut Node = self.node(name);
+        let (configuration, serial) = (Arc::clone(&self.configuration), self.serial);
+        let node = self.node(name);
         node.executor.get_or_insert_with(|| Executor::new(name, configuration));
         node.session = Some(serial);
         if absence == AbsenceState::Lost {
@@ -325,12 +324,11 @@ impl World {
 
     fn end_call(&mut self, name: &str, call: &Call) {
         let (outcome, now) = (self.agents.end(name, call), self.time());
-        let is_quiet: bool = !call.interval.is_zero() && [0, 8].contains(&outcome.exit_code);
+        let is_quiet = !call.interval.is_zero() && [0, 8].contains(&outcome.exit_code);
         if !is_quiet {
             self.trace(|| format!("{name} {} {} = {}", call.resource, call.action, outcome.exit_code));
         }
-        let score: Option<String> =
-            (call.action != "stop").then(|| self.rng.pick(&["10", "10", "20"]).to_owned());
+        let score = (call.action != "stop").then(|| self.rng.pick(&["10", "10", "20"]).to_owned());
         let Some(executor) = &mut self.node(name).executor else { return };
         if call.meta.contains_key("promoted_max") && ["start", "stop"].contains(&call.action.as_str()) {
             let update = AttributeUpdate {
@@ -352,7 +350,7 @@ impl World {
         self.advance_controller();
         let deadlines = self.nodes.values().filter_map(|node| node.executor.as_ref()?.deadline());
         let Some(earliest) = deadlines.chain(self.controller.deadline()).min() else { return };
-        let time_ms: u64 = earliest.0.div_ceil(1_000_000).max(self.now_ms + 50);
+        let time_ms = earliest.0.div_ceil(1_000_000).max(self.now_ms + 50);
         if self.timer_ms <= self.now_ms || time_ms < self.timer_ms {
             self.timer_ms = time_ms;
             self.queue.add(time_ms, Event::Timer);
@@ -360,14 +358,14 @@ impl World {
     }
 
     fn advance_node(&mut self, name: &str) {
-        let now: Time = self.time();
+        let now = self.time();
         let Node { executor: Some(executor), halt, is_evicted, incarnation, .. } = self.node(name) else {
             return;
         };
         halt.iter_mut().for_each(|halt| drop(halt.advance(executor, now)));
-        let has_halted: bool = halt.take_if(|halt| halt.is_done()).is_some();
+        let has_halted = halt.take_if(|halt| halt.is_done()).is_some();
         *is_evicted &= !has_halted;
-        let (jobs, incarnation): (Vec<Job>, u64) = (executor.poll(now), *incarnation);
+        let (jobs, incarnation) = (executor.poll(now), *incarnation);
         if executor.take_changed() || has_halted {
             self.send_report(name);
         }
@@ -383,7 +381,7 @@ impl World {
             if let Err(why) = order.and_then(|()| self.agents.begin(name, &call, &self.configuration)) {
                 self.fail(why);
             }
-            let took_ms: u64 =
+            let took_ms =
                 if self.rng.chance(4) { self.rng.within(500, 3 * SECOND_MS) } else { self.rng.within(1, 80) };
             self.after(took_ms, Event::CallEnds { node: name.to_owned(), incarnation, call });
         }
@@ -394,7 +392,7 @@ impl World {
         if self.members().iter().any(|name| self.controller.latest(name).is_none()) {
             return;
         }
-        let mut holds: Holds = Holds::default();
+        let mut holds = Holds::default();
         if self.has_holds && (!self.absences.is_empty() || !self.evicted.is_empty()) {
             let reports: BTreeMap<String, Report> = members
                 .filter_map(|name| self.controller.outlook(&name).map(|report| (name, report)))
@@ -402,7 +400,7 @@ impl World {
             if !self.absences.is_empty() {
                 self.accounted.observe(&self.configuration, &reports);
             }
-            let situation: Situation<'_> = Situation {
+            let situation = Situation {
                 configuration: &self.configuration,
                 absences: &self.absences,
                 node_count: self.nodes.len(),

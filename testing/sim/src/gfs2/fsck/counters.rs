@@ -14,10 +14,10 @@ type Counts = [i64; 3];
 
 impl Census<'_> {
     pub(super) fn check_allocation(&self, mut leaked_blocks_max: u64) -> Checked {
-        let rindex: Vec<u8> = self.reader.read_prefix(&self.reader.system_file("rindex")?, u64::MAX)?;
-        let groups: &[RindexEntry] = <[RindexEntry]>::ref_from_bytes(&rindex)
+        let rindex = self.reader.read_prefix(&self.reader.system_file("rindex")?, u64::MAX)?;
+        let groups = <[RindexEntry]>::ref_from_bytes(&rindex)
             .map_err(|_| Damage("rindex has a partial entry".to_owned()))?;
-        let mut counted: Counts = [0; 3];
+        let mut counted = [0; 3];
         let mut owned: usize = 0;
         for group in groups {
             group
@@ -27,8 +27,8 @@ impl Census<'_> {
             owned += count_owned(&self.owners[group.data0.get() as usize..group.end() as usize]);
         }
         expect_equal(0, "the number of owned blocks in resource groups", owned, count_owned(&self.owners))?;
-        let statfs: Inode = self.reader.system_file("statfs")?;
-        let mut recorded: Counts = [0; 3];
+        let statfs = self.reader.system_file("statfs")?;
+        let mut recorded = [0; 3];
         for file in self.per_node_files("statfs_change")?.iter().chain([&statfs]) {
             let (change, _) = StatfsChange::read_from_prefix(&file.body).expect("a dinode block has room");
             add(&mut recorded, [change.total.get(), change.free.get(), change.dinodes.get()]);
@@ -39,12 +39,12 @@ impl Census<'_> {
     fn check_group(&self, group: &RindexEntry, leaked_blocks_max: &mut u64) -> Checked<Counts> {
         let (mut free, mut dinodes): (u32, u32) = (0, 0);
         for index in 0..group.length.get() {
-            let block: Vec<u8> = self.reader.block(group.addr.get() + u64::from(index))?;
+            let block = self.reader.block(group.addr.get() + u64::from(index))?;
             let (first, bytes) = group.bitmap_part(index, &self.reader.geometry);
-            let bitmap: &[u8] = &block[bytes];
+            let bitmap = &block[bytes];
             for (pair, addr) in (0..bitmap.len() as u32 * resource_group::BLOCKS_PER_BYTE).zip(first..) {
-                let recorded: BlockState = resource_group::state(bitmap, pair);
-                let actual: BlockState = match self.owners[addr as usize] {
+                let recorded = resource_group::state(bitmap, pair);
+                let actual = match self.owners[addr as usize] {
                     0 => BlockState::Free,
                     owner if owner == addr => BlockState::Dinode,
                     _ => BlockState::Used,
@@ -58,8 +58,8 @@ impl Census<'_> {
                 dinodes += u32::from(recorded == BlockState::Dinode);
             }
         }
-        let (addr, block): (u64, Vec<u8>) = (group.addr.get(), self.reader.block(group.addr.get())?);
-        let header: &RgrpHeader =
+        let (addr, block) = (group.addr.get(), self.reader.block(group.addr.get())?);
+        let header =
             RgrpHeader::check(&block, group).map_err(|why| Damage(format!("block {addr}: {why}")))?;
         expect_equal(addr, "rg_free", header.free.get(), free)?;
         expect_equal(addr, "rg_dinodes", header.dinodes.get(), dinodes)?;
@@ -79,14 +79,14 @@ impl Census<'_> {
         let mut changes: Vec<QuotaChange> = Vec::new();
         for file in self.per_node_files("quota_change")? {
             // The few IDs of the workload get records in the first block.
-            let block: Vec<u8> = self.reader.content(&file, 0)?;
+            let block = self.reader.content(&file, 0)?;
             let records = block[HEADER_BYTES..].chunks_exact(size_of::<QuotaChange>());
             changes.extend(records.filter_map(|record| QuotaChange::read_from_bytes(record).ok()));
         }
-        let file: Inode = self.reader.system_file("quota")?;
+        let file = self.reader.system_file("quota")?;
         for id in USERS.into_iter().flat_map(|user| [QuotaId::User(user), QuotaId::Group(user)]) {
-            let record: Vec<u8> = self.reader.bytes(&file, id.offset(), size_of::<Quota>())?;
-            let synced: i64 = Quota::read_from_bytes(&record).map_or(0, |quota| quota.value.get());
+            let record = self.reader.bytes(&file, id.offset(), size_of::<Quota>())?;
+            let synced = Quota::read_from_bytes(&record).map_or(0, |quota| quota.value.get());
             let unsynced: i64 = changes
                 .iter()
                 .filter(|change| change.quota_id() == id)
@@ -96,7 +96,7 @@ impl Census<'_> {
                 id == QuotaId::User(dinode.uid.get()) || id == QuotaId::Group(dinode.gid.get())
             });
             let blocks: u64 = owned.map(|(dinode, _)| dinode.blocks.get()).sum();
-            let usage: i64 = synced + unsynced - QUOTA_BASE as i64;
+            let usage = synced + unsynced - QUOTA_BASE as i64;
             expect_equal(file.addr, &format!("the usage of {id:?}"), usage, blocks as i64)?;
         }
         Ok(())

@@ -20,16 +20,16 @@ fn malformed(block: u64) -> impl Fn(Malformed) -> Damage {
 impl Census<'_> {
     /// Checks an inode that has not been seen yet and, if it is a directory, everything below it.
     pub(super) fn visit(&mut self, inum: Inum, parent: Inum) -> Checked {
-        let inode: Inode = self.reader.inode(inum.addr.get())?;
+        let inode = self.reader.inode(inum.addr.get())?;
         self.inodes.insert(inode.addr, (inode.dinode, 0));
-        let mut blocks: Vec<u64> = vec![inode.addr];
+        let mut blocks = vec![inode.addr];
         self.list_mapped_blocks(&inode, &mut blocks)?;
         self.list_xattr_blocks(&inode, &mut blocks)?;
-        let entries: Vec<Entry> =
+        let entries =
             if inode.dinode.is_directory() { self.read_directory(&inode, &mut blocks)? } else { Vec::new() };
         expect_equal(inode.addr, "di_blocks", inode.dinode.blocks.get(), blocks.len() as u64)?;
         for block in blocks {
-            let owner: &mut u64 = self.owners.get_mut(block as usize).ok_or_else(|| {
+            let owner = self.owners.get_mut(block as usize).ok_or_else(|| {
                 Damage(format!("block {}: a pointer leads to block {block}, beyond the disk", inode.addr))
             })?;
             if *owner != 0 {
@@ -48,11 +48,11 @@ impl Census<'_> {
         expect_equal(directory.addr, "di_entries", directory.dinode.entries.get() as usize, entries.len())?;
         expect_equal(directory.addr, "the number of entries", entries.len(), names.len())?;
         for (dots, wanted) in [(".", directory.dinode.num), ("..", parent)] {
-            let found: Option<&Entry> = entries.iter().find(|(name, ..)| name == dots.as_bytes());
+            let found = entries.iter().find(|(name, ..)| name == dots.as_bytes());
             expect_equal(directory.addr, dots, found.map(|(_, inum, _)| *inum), Some(wanted))?;
         }
         for (name, inum, kind) in entries {
-            let addr: u64 = inum.addr.get();
+            let addr = inum.addr.get();
             match self.inodes.get(&addr) {
                 None => self.visit(*inum, directory.dinode.num)?,
                 Some((dinode, _)) if dinode.is_directory() && !matches!(&name[..], b"." | b"..") => {
@@ -74,7 +74,7 @@ impl Census<'_> {
     }
 
     fn read_metadata(&self, addr: u64, kind: BlockKind) -> Checked<Vec<u8>> {
-        let block: Vec<u8> = self.reader.block(addr)?;
+        let block = self.reader.block(addr)?;
         kind.check(&block).map_err(malformed(addr))?;
         Ok(block)
     }
@@ -83,7 +83,7 @@ impl Census<'_> {
         if inode.dinode.is_stuffed() {
             return Ok(());
         }
-        let mut level: Vec<(u64, u64)> = nonzero_pointers(&inode.body, 0);
+        let mut level = nonzero_pointers(&inode.body, 0);
         for _ in 1..inode.dinode.height.get() {
             for (_, addr) in std::mem::take(&mut level) {
                 blocks.push(addr);
@@ -98,11 +98,11 @@ impl Census<'_> {
     }
 
     fn list_xattr_blocks(&self, inode: &Inode, blocks: &mut Vec<u64>) -> Checked {
-        let first: u64 = inode.dinode.eattr.get();
-        let mut records: Vec<u64> = if first == 0 { Vec::new() } else { vec![first] };
+        let first = inode.dinode.eattr.get();
+        let mut records = if first == 0 { Vec::new() } else { vec![first] };
         if inode.dinode.flags().contains(Flags::EA_INDIRECT) {
             blocks.push(first);
-            let indirect: Vec<u8> = self.read_metadata(first, BlockKind::Indirect)?;
+            let indirect = self.read_metadata(first, BlockKind::Indirect)?;
             records =
                 nonzero_pointers(&indirect[HEADER_BYTES..], 0).into_iter().map(|(_, addr)| addr).collect();
         }
@@ -126,12 +126,12 @@ impl Census<'_> {
         if !directory.dinode.flags().contains(Flags::EXHASH) {
             return parse_entries(directory.addr, &directory.body);
         }
-        let depth: u16 = directory.dinode.depth.get();
-        let table: Vec<(u64, u64)> = nonzero_pointers(&self.reader.read_prefix(directory, 8 << depth)?, 0);
+        let depth = directory.dinode.depth.get();
+        let table = nonzero_pointers(&self.reader.read_prefix(directory, 8 << depth)?, 0);
         expect_equal(directory.addr, "the number of leaf pointers", table.len(), 1 << depth)?;
         let mut all: Vec<Entry> = Vec::new();
         for run in table.chunk_by(|one, next| one.1 == next.1) {
-            let mut addr: u64 = run[0].1;
+            let mut addr = run[0].1;
             while addr != 0 {
                 if blocks.contains(&addr) {
                     return Err(Damage(format!(
@@ -140,9 +140,9 @@ impl Census<'_> {
                     )));
                 }
                 blocks.push(addr);
-                let block: Vec<u8> = self.reader.block(addr)?;
-                let leaf: &Leaf = Leaf::check(&block).map_err(malformed(addr))?;
-                let found: Vec<Entry> = parse_entries(addr, &block[LEAF_BYTES..])?;
+                let block = self.reader.block(addr)?;
+                let leaf = Leaf::check(&block).map_err(malformed(addr))?;
+                let found = parse_entries(addr, &block[LEAF_BYTES..])?;
                 expect_equal(
                     addr,
                     "lf_depth",
@@ -151,7 +151,7 @@ impl Census<'_> {
                 )?;
                 expect_equal(addr, "lf_entries", usize::from(leaf.entries.get()), found.len())?;
                 for (name, ..) in &found {
-                    let index: u64 = u64::from(disk_hash(name)) << depth >> 32;
+                    let index = u64::from(disk_hash(name)) << depth >> 32;
                     expect_equal(
                         addr,
                         "the first leaf for an entry's hash",

@@ -20,13 +20,13 @@ impl Session {
         if self.is_freezing.replace(true) {
             return Ok(());
         }
-        let frozen: Outcome<Option<()>> = self.call(format_args!("freeze"), &[Errno::BUSY], |_| {
+        let frozen = self.call(format_args!("freeze"), &[Errno::BUSY], |_| {
             self.supervisor.command(|server| server.fs.freeze()).transpose()
         });
         if frozen == Ok(Some(())) {
             self.judge_freeze(duration);
         }
-        let thawed: Outcome = frozen.and_then(|frozen| self.thaw(frozen.is_some()));
+        let thawed = frozen.and_then(|frozen| self.thaw(frozen.is_some()));
         self.is_freezing.set(false);
         thawed
     }
@@ -74,8 +74,8 @@ impl Session {
         });
         self.site.disk.with(|disk| disk.extend(u64::from(GROUP_MIB_MIN + 1) << 20));
         // Another node may have frozen the file system, or taken the new space.
-        let allowed: [Errno; 3] = [Errno::ROFS, Errno::BUSY, Errno::NOSPC];
-        let grown: Option<()> = self.call(format_args!("grow"), &allowed, |_| {
+        let allowed = [Errno::ROFS, Errno::BUSY, Errno::NOSPC];
+        let grown = self.call(format_args!("grow"), &allowed, |_| {
             self.supervisor.command(|server| server.fs.grow(Stripe::default()).map(drop)).transpose()
         })?;
         self.site.progress.with(|progress| progress.interrupted_grows -= u64::from(grown.is_some()));
@@ -87,7 +87,7 @@ impl Session {
             return Ok(());
         }
         self.site.progress.with(|progress| progress.added_journals += 1);
-        let sequence: u64 =
+        let sequence =
             (u64::from(JOURNAL_MIB_MIN) << 20) / u64::from(self.site.plan.template.block_bytes) - 1;
         self.call(format_args!("add_journal"), &[], |_| {
             self.supervisor.command(|server| server.fs.add_journal(JOURNAL_MIB_MIN, 1, sequence)).transpose()

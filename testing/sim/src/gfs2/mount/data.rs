@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use gfs2_fs::{Error, FileSystem, HandoverKey, WriteMode};
 
-use super::kernel::{Inode, Version};
+use super::kernel::Inode;
 use super::session::{Outcome, Session};
 use super::supervisor::Request;
 use crate::gfs2::cells::{self, CELLS};
@@ -23,13 +23,13 @@ impl Session {
     /// Reads a file past the page cache.
     pub fn read_directly(&self, file: &Inode, cells: Range<u32>) -> Outcome {
         self.call(format_args!("read({file:?}, {cells:?})"), &[], |call| {
-            let mut bytes: Vec<u8> = cells::fill(u32::MAX, cells.len() as u32);
-            let length: usize = self.request(|request| {
+            let mut bytes = cells::fill(u32::MAX, cells.len() as u32);
+            let length = self.request(|request| {
                 request.server.fs.read(file.ino, cells::offset_of(cells.start), &mut bytes)
             })?;
             self.judge(|history| cells::read_data(history, call, file.tag, cells.start, &bytes[..length]));
             if length < bytes.len() {
-                let end: u32 = cells.start + cells::count(length as u64);
+                let end = cells.start + cells::count(length as u64);
                 self.judge(|history| history.read(call, Object::Extent(file.tag), end..end + 1, 0));
             }
             Ok(())
@@ -38,7 +38,7 @@ impl Session {
 
     /// Reads the page with this cell through the page cache, and returns whether the cell exists.
     pub fn read_page(&self, file: &Inode, cell: u32) -> Outcome<bool> {
-        let first: u32 = cell - cell % PAGE_CELLS;
+        let first = cell - cell % PAGE_CELLS;
         self.call(format_args!("read_page({file:?}, {first})"), &[], |call| {
             let page: Vec<u8> = match self.kernel.page(file, first.into()) {
                 Some(cached) => cached,
@@ -52,9 +52,8 @@ impl Session {
     }
 
     fn request_page(&self, fs: &FileSystem, file: &Inode, first: u32) -> Result<Vec<u8>, Error> {
-        let (since, mut page): (Version, Vec<u8>) =
-            (self.kernel.version(), cells::fill(u32::MAX, PAGE_CELLS));
-        let length: usize = fs.read_for_page_cache(file.ino, cells::offset_of(first), &mut page)?.len;
+        let (since, mut page) = (self.kernel.version(), cells::fill(u32::MAX, PAGE_CELLS));
+        let length = fs.read_for_page_cache(file.ino, cells::offset_of(first), &mut page)?.len;
         page.truncate(length);
         threads::sleep(Duration::ZERO);
         self.kernel.cache_page(file, first.into(), &page, since);
@@ -74,10 +73,10 @@ impl Session {
     }
 
     fn write_cells(&self, file: &Inode, cells: Range<u32>, is_writeback: bool) -> Outcome {
-        let stamp: u32 = self.new_stamp();
+        let stamp = self.new_stamp();
         self.call(format_args!("write({file:?}, {cells:?}, {stamp})"), &[], |call| {
             self.announce_write(call, file, cells.clone(), stamp);
-            let bytes: Vec<u8> = cells::fill(stamp, cells.len() as u32);
+            let bytes = cells::fill(stamp, cells.len() as u32);
             let request = || self.request_write(file, Some(cells::offset_of(cells.start)), &bytes).map(drop);
             if is_writeback {
                 self.kernel.write_back(file, request)
@@ -88,14 +87,14 @@ impl Session {
     }
 
     pub fn append(&self, file: &Inode, length: u32) -> Outcome<u32> {
-        let stamp: u32 = self.new_stamp();
+        let stamp = self.new_stamp();
         self.call(format_args!("append({file:?}, {length} cells of {stamp})"), &[], |call| {
             // Until the call returns, the data may go anywhere.
             self.announce_write(call, file, 0..CELLS, stamp);
-            let offset: u64 = self
+            let offset = self
                 .kernel
                 .change(&[file], || self.request_write(file, None, &cells::fill(stamp, length)))?;
-            let first: u32 = cells::count(offset);
+            let first = cells::count(offset);
             if first < CELLS {
                 self.judge(|history| history.check(call, (Object::Extent(file.tag), first), Seen::Is(0)));
             }
@@ -107,10 +106,9 @@ impl Session {
 
     /// Changes a cell through a shared mapping. The dirty page is written back after at most `delay`.
     pub fn store(&self, file: &Inode, cell: u32, delay: Duration) -> Outcome {
-        let mapping: HandoverKey = self.call(format_args!("mmap({file:?})"), &[], |_| {
+        let mapping = self.call(format_args!("mmap({file:?})"), &[], |_| {
             self.request(|Request { server, .. }| {
-                let mapping: HandoverKey =
-                    HandoverKey::Mapping { ino: file.ino, open_file: self.new_stamp().into() };
+                let mapping = HandoverKey::Mapping { ino: file.ino, open_file: self.new_stamp().into() };
                 server.fs.add_mapping(file.ino)?;
                 server.handover.set(mapping, 0);
                 Ok(mapping)

@@ -22,7 +22,7 @@ pub struct SimulatedDevice {
 
 impl SimulatedDevice {
     pub fn new(site: Arc<Site>, lifeline: Lifeline, rng: Rng) -> Self {
-        let size_bytes: u64 = site.disk.with(|disk| disk.image().size_bytes());
+        let size_bytes = site.disk.with(|disk| disk.image().size_bytes());
         Self { site, lifeline, rng: Shared::new(rng), measured_bytes: Shared::new(size_bytes) }
     }
 
@@ -30,7 +30,7 @@ impl SimulatedDevice {
         if !self.lifeline.is_alive() {
             return Err(io::Error::other("the process is dead"));
         }
-        let block: u64 = offset / u64::from(self.site.plan.template.block_bytes);
+        let block = offset / u64::from(self.site.plan.template.block_bytes);
         self.site.trace(&self.lifeline.link, || format!("{what} {length} bytes in block {block}"));
         self.site.progress.with(|progress| progress.last_request_ns = now_ns());
         self.site.disk.with(|disk| disk.image().check_range(offset, length))
@@ -52,14 +52,13 @@ impl SimulatedDevice {
         self.begin(what, offset, change.length())?;
         self.inject_error(true)?;
         let fail = |when: &str| {
-            let block: u64 = offset / u64::from(self.site.plan.template.block_bytes);
+            let block = offset / u64::from(self.site.plan.template.block_bytes);
             self.site.fail(&self.lifeline.link, &format!("{what} block {block} {when}"));
         };
         if !self.lifeline.link.may_write() {
             fail("without a write lease");
         }
-        let number: u64 =
-            self.site.disk.with(|disk| disk.submit(self.lifeline.link.initiator, offset, change));
+        let number = self.site.disk.with(|disk| disk.submit(self.lifeline.link.initiator, offset, change));
         self.wait_for_disk();
         if self.site.disk.with(|disk| disk.complete(number)) {
             self.site.progress.with(|progress| {
@@ -83,7 +82,7 @@ impl Device for SimulatedDevice {
     }
 
     fn measure(&self) -> io::Result<u64> {
-        let size_bytes: u64 = self.site.disk.with(|disk| disk.image().size_bytes());
+        let size_bytes = self.site.disk.with(|disk| disk.image().size_bytes());
         self.measured_bytes.with(|bytes| *bytes = size_bytes);
         Ok(size_bytes)
     }
@@ -92,7 +91,7 @@ impl Device for SimulatedDevice {
         self.begin("reads", offset, into.len() as u64)?;
         self.inject_error(false)?;
         // The result is as old as the request, or as new as its completion.
-        let is_late: bool = self.rng.with(|rng| rng.chance(50));
+        let is_late = self.rng.with(|rng| rng.chance(50));
         if is_late {
             self.wait_for_disk();
         }
@@ -112,7 +111,7 @@ impl Device for SimulatedDevice {
             return Err(io::Error::other("the process is dead"));
         }
         self.site.trace(&self.lifeline.link, || "flushes".to_owned());
-        let mark: u64 = self.site.disk.with(|disk| disk.begin_flush());
+        let mark = self.site.disk.with(|disk| disk.begin_flush());
         self.wait_for_disk();
         self.site.disk.with(|disk| disk.end_flush(self.lifeline.link.initiator.node, mark));
         Ok(())

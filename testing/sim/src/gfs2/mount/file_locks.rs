@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_engine::dlm::{FileRange, Mode, PlockOp, PlockResult};
-use gfs2_fs::{Error, LockDlm};
+use gfs2_fs::Error;
 use rustix::io::Errno;
 use threads::simulation::spawn;
 
@@ -37,7 +37,7 @@ pub struct HeldFileLock {
 
 impl FileLock {
     fn conflicts_with(&self, other: &Self) -> bool {
-        let overlaps: bool = match (&self.bytes, &other.bytes) {
+        let overlaps = match (&self.bytes, &other.bytes) {
             (Some(own), Some(other)) => own.start < other.end && other.start < own.end,
             (own, other) => own == other,
         };
@@ -45,9 +45,9 @@ impl FileLock {
     }
 
     fn acquire(&self, request: &Request<'_>, file: u64, owner: u64) -> Result<(), Errno> {
-        let (dlm, id): (&Arc<LockDlm>, u64) = (&request.server.dlm, request.id);
+        let (dlm, id) = (&request.server.dlm, request.id);
         if let Some(delay) = self.interrupt_after {
-            let dlm: Arc<LockDlm> = Arc::clone(dlm);
+            let dlm = Arc::clone(dlm);
             spawn("interrupt", move || {
                 threads::sleep(delay);
                 dlm.interrupt(id);
@@ -62,7 +62,7 @@ impl FileLock {
                 id,
             );
         };
-        let range: FileRange = FileRange {
+        let range = FileRange {
             file,
             start: bytes.start,
             end: bytes.end - 1,
@@ -86,7 +86,7 @@ impl Session {
             (true, Some(_)) => &[Errno::INTR],
             (true, None) => &[],
         };
-        let locked: Outcome = self.call(format_args!("lock({file:?}, {lock:?})"), allowed, |_| {
+        let locked = self.call(format_args!("lock({file:?}, {lock:?})"), allowed, |_| {
             self.request(|request| lock.acquire(request, file.ino, owner)).map_err(Error::Refused)
         });
         if locked.is_ok() {
@@ -100,7 +100,7 @@ impl Session {
             self.site.file_locks.with(|held| held.retain(|held| held.owner != owner));
         }
         self.call(format_args!("unlock({file:?})"), &[], |_| {
-            let released: Result<(), Errno> = self.request(|Request { server, id, .. }| {
+            let released = self.request(|Request { server, id, .. }| {
                 server.dlm.release_plocks_of_owner(file.ino, owner)?;
                 server.dlm.flock(file.ino, owner, None, false, *id)
             });
@@ -109,11 +109,11 @@ impl Session {
     }
 
     fn judge_grant(&self, new: HeldFileLock) {
-        let conflict: Option<String> = self.site.file_locks.with(|held| {
+        let conflict = self.site.file_locks.with(|held| {
             let conflicts = |other: &&HeldFileLock| {
                 other.file == new.file && other.link.is_healthy() && other.lock.conflicts_with(&new.lock)
             };
-            let conflict: Option<String> = held.iter().find(conflicts).map(|other| {
+            let conflict = held.iter().find(conflicts).map(|other| {
                 format!(
                     "is granted {:?} while mount {} holds {:?}",
                     new.lock, other.link.initiator.mount, other.lock

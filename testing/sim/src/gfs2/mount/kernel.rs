@@ -89,7 +89,7 @@ impl Clone for Inode {
 
 impl Drop for Inode {
     fn drop(&mut self) {
-        let is_unlinked: bool = self.kernel.with_inode(self.ino, |inode| {
+        let is_unlinked = self.kernel.with_inode(self.ino, |inode| {
             inode.users -= 1;
             inode.is_unlinked
         });
@@ -101,7 +101,7 @@ impl Drop for Inode {
 
 impl State {
     fn open(&mut self, kernel: &Arc<Kernel>, ino: u64) -> Inode {
-        let inode: &mut CachedInode = self.inodes.get_mut(&ino).expect("the inode is cached");
+        let inode = self.inodes.get_mut(&ino).expect("the inode is cached");
         inode.users += 1;
         Inode { kernel: Arc::clone(kernel), ino, tag: inode.tag, is_directory: inode.is_directory }
     }
@@ -112,7 +112,7 @@ impl State {
 
     fn note_change(&mut self, ino: u64, running: i32) {
         self.version += 1;
-        let inode: &mut CachedInode = self.inodes.get_mut(&ino).expect("the inode is in use");
+        let inode = self.inodes.get_mut(&ino).expect("the inode is in use");
         inode.running_changes = inode.running_changes.strict_add_signed(running);
         (inode.changed_at, inode.attributes) = (self.version, None);
         inode.pages.clear();
@@ -123,7 +123,7 @@ impl Kernel {
     pub fn new(root: u64, locks_inodes: bool) -> Self {
         let inodes: BTreeMap<u64, CachedInode> =
             [(root, CachedInode { is_directory: true, ..Default::default() })].into();
-        let state: Shared<State> = Shared::new(State { root, inodes, ..State::default() });
+        let state = Shared::new(State { root, inodes, ..State::default() });
         Self {
             state,
             has_forgets: Signal::default(),
@@ -153,7 +153,7 @@ impl Kernel {
     /// still knows an earlier inode with that number.
     pub fn instantiate(self: &Arc<Self>, attributes: &Attributes) -> Inode {
         self.state.with(|state| {
-            let inode: &mut CachedInode = state.inodes.entry(attributes.ino).or_insert_with(|| CachedInode {
+            let inode = state.inodes.entry(attributes.ino).or_insert_with(|| CachedInode {
                 tag: tag_of(attributes),
                 is_directory: attributes.file_type() == Some(FileType::Directory),
                 changed_at: state.forgotten_at,
@@ -209,7 +209,7 @@ impl Kernel {
         self.unlocked
             .wait_until(|| inodes.iter().all(|inode| !self.with_inode(inode.ino, |inode| inode.is_locked)));
         mark(self.locks_inodes, 1);
-        let result: T = request();
+        let result = request();
         mark(false, -1);
         self.unlocked.notify_all();
         result
@@ -218,7 +218,7 @@ impl Kernel {
     /// Runs the writeback of a page, which does not lock the inode.
     pub fn write_back<T>(&self, inode: &Inode, request: impl FnOnce() -> T) -> T {
         self.state.with(|state| state.note_change(inode.ino, 1));
-        let result: T = request();
+        let result = request();
         self.state.with(|state| state.note_change(inode.ino, -1));
         result
     }
@@ -239,12 +239,12 @@ impl Kernel {
 
     /// Runs `act` while a page is locked or dirty, so that an invalidation of the inode's pages waits for it.
     pub fn with_busy_page<T>(&self, inode: &Inode, act: impl FnOnce() -> T) -> T {
-        let number: u64 = self.state.with(|state| {
+        let number = self.state.with(|state| {
             state.last_page += 1;
             state.last_page
         });
         self.with_inode(inode.ino, |inode| inode.busy_pages.push(number));
-        let result: T = act();
+        let result = act();
         self.with_inode(inode.ino, |inode| inode.busy_pages.retain(|other| *other != number));
         self.pages_changed.notify_all();
         result
@@ -298,8 +298,8 @@ impl CacheInvalidator for Notifier {
     }
 
     fn invalidate_pages(&self, ino: u64) {
-        let kernel: &Kernel = &self.0;
-        let last: u64 = kernel.state.with(|state| state.last_page);
+        let kernel = &self.0;
+        let last = kernel.state.with(|state| state.last_page);
         kernel.pages_changed.notify_all();
         kernel.pages_changed.wait_until(|| {
             kernel.state.with(|state| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use gfs2_fs::{AttributeChanges, Attributes, Error, FileSystem, Flags, Namespace, SetXattrMode};
 use rustix::io::Errno;
 
-use super::kernel::{Inode, Version, tag_of};
+use super::kernel::{Inode, tag_of};
 use super::session::{Outcome, Session};
 use crate::gfs2::cells;
 use crate::gfs2::history::{Object, Value};
@@ -15,7 +15,7 @@ const XATTR_NAME: &[u8] = b"stamp";
 impl Session {
     /// Checks that the attributes are those of the inode that the kernel knows by their number.
     pub(super) fn judge_identity(&self, inode: &Inode, attributes: &Attributes) {
-        let tag: u32 = tag_of(attributes);
+        let tag = tag_of(attributes);
         if tag != inode.tag {
             self.judge(|_| Err(format!("still references {inode:?}, but that number now belongs to #{tag}")));
         }
@@ -24,7 +24,7 @@ impl Session {
     /// Returns the size of an inode.
     pub fn stat(&self, inode: &Inode) -> Outcome<u64> {
         self.call(format_args!("stat({inode:?})"), &[], |call| {
-            let attributes: Attributes = match self.kernel.attributes(inode) {
+            let attributes = match self.kernel.attributes(inode) {
                 Some(cached) => cached,
                 None => {
                     self.supervisor.request(|request| self.request_attributes(&request.server.fs, inode))?
@@ -41,8 +41,8 @@ impl Session {
     }
 
     fn request_attributes(&self, fs: &FileSystem, inode: &Inode) -> Result<Attributes, Error> {
-        let since: Version = self.kernel.version();
-        let attributes: Attributes = fs.attributes(inode.ino)?;
+        let since = self.kernel.version();
+        let attributes = fs.attributes(inode.ino)?;
         if fs.is_reply_cacheable() {
             threads::sleep(Duration::ZERO);
             self.kernel.cache_attributes(&attributes, since);
@@ -59,8 +59,8 @@ impl Session {
 
     /// Gives a file new permissions and, optionally, a new owner.
     pub fn set_attributes(&self, file: &Inode, owner: Option<u32>) -> Outcome {
-        let mode: u32 = self.new_stamp() & cells::PERMISSIONS;
-        let changes: AttributeChanges =
+        let mode = self.new_stamp() & cells::PERMISSIONS;
+        let changes =
             AttributeChanges { mode: Some(mode), uid: owner, gid: owner, ..AttributeChanges::default() };
         self.call(format_args!("setattr({file:?}, mode {mode}, owner {owner:?})"), &[], |call| {
             self.announce(call, Object::Mode(file.tag), 0..1, Value::Is(mode));
@@ -70,7 +70,7 @@ impl Session {
 
     /// Switches the journaling of a file's data on or off.
     pub fn set_journaling(&self, file: &Inode, is_on: bool) -> Outcome {
-        let wanted: Flags = if is_on { Flags::JDATA } else { Flags::default() };
+        let wanted = if is_on { Flags::JDATA } else { Flags::default() };
         self.call(format_args!("chattr({file:?}, journaled: {is_on})"), &[], |_| {
             self.request(|request| request.server.fs.set_flags(file.ino, wanted, Flags::JDATA))
         })
@@ -81,7 +81,7 @@ impl Session {
         let stamp: u32 = if length == 0 { 0 } else { self.new_stamp() };
         self.call(format_args!("setxattr({inode:?}, {length} cells of {stamp})"), &[Errno::NODATA], |call| {
             self.announce(call, Object::Xattr(inode.tag), 0..1, Value::Is(stamp));
-            let value: Vec<u8> = cells::fill(stamp, length);
+            let value = cells::fill(stamp, length);
             self.change_once(&[inode], |fs| match length {
                 0 => fs.remove_xattr(inode.ino, Namespace::User, XATTR_NAME),
                 _ => fs.set_xattr(inode.ino, Namespace::User, XATTR_NAME, &value, SetXattrMode::Any),
@@ -91,7 +91,7 @@ impl Session {
 
     pub fn get_xattr(&self, inode: &Inode) -> Outcome {
         self.call(format_args!("getxattr({inode:?})"), &[], |call| {
-            let value: Vec<u8> = match self
+            let value = match self
                 .request(|request| request.server.fs.xattr(inode.ino, Namespace::User, XATTR_NAME))
             {
                 Err(Error::Refused(Errno::NODATA)) => cells::fill(0, 1),

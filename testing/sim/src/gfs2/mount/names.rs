@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gfs2_fs::{Attributes, Delivery, DirectoryEntry, Error, FileSystem, FileType, NewInode, RenameMode};
+use gfs2_fs::{Attributes, Delivery, Error, FileSystem, FileType, NewInode, RenameMode};
 use rustix::io::Errno;
 
 use super::kernel::{Inode, Version};
@@ -23,7 +23,7 @@ fn register((directory, name): Name<'_>) -> Register {
 /// Counts the lookups of a reply that is about to be sent, and returns whether it is cacheable.
 fn count_lookups<'a>(fs: &FileSystem, inodes: impl IntoIterator<Item = &'a Attributes>) -> bool {
     inodes.into_iter().for_each(|inode| fs.inc_lookup_count(inode.ino));
-    let is_cacheable: bool = fs.is_reply_cacheable();
+    let is_cacheable = fs.is_reply_cacheable();
     threads::sleep(Duration::ZERO);
     is_cacheable
 }
@@ -59,12 +59,12 @@ impl Session {
         at: Name<'_>,
         make: impl Fn(&FileSystem, &[u8]) -> Result<Attributes, Error>,
     ) -> Result<Inode, Error> {
-        let ((directory, name), since): (Name<'_>, Version) = (at, self.kernel.version());
+        let ((directory, name), since) = (at, self.kernel.version());
         self.kernel.change(&[directory], || {
             self.kernel.drop_dentry(directory, name);
             self.supervisor.request(|request| {
-                let (fs, name): (&FileSystem, Vec<u8>) = (&request.server.fs, self.site.plan.name(name));
-                let made: Attributes = match request.delivery {
+                let (fs, name) = (&request.server.fs, self.site.plan.name(name));
+                let made = match request.delivery {
                     Delivery::Begun => fs.lookup(directory.ino, &name)?,
                     _ => make(fs, &name)?,
                 };
@@ -96,7 +96,7 @@ impl Session {
 
     /// Enters the inode of a reply into the kernel's caches. `since` is `None` if the reply is not cacheable.
     fn enter(&self, (directory, name): Name<'_>, attributes: &Attributes, since: Option<Version>) -> Inode {
-        let inode: Inode = self.kernel.instantiate(attributes);
+        let inode = self.kernel.instantiate(attributes);
         self.judge_identity(&inode, attributes);
         if let Some(since) = since {
             self.kernel.cache_attributes(attributes, since);
@@ -107,7 +107,7 @@ impl Session {
 
     pub fn lookup(&self, (directory, name): Name<'_>) -> Outcome<Option<Inode>> {
         self.call(format_args!("lookup({directory:?}, {name})"), &[], |call| {
-            let found: Option<Inode> = match self.kernel.dentry(directory, name) {
+            let found = match self.kernel.dentry(directory, name) {
                 Some(cached) => cached,
                 None => self
                     .supervisor
@@ -119,7 +119,7 @@ impl Session {
     }
 
     fn request_lookup(&self, fs: &FileSystem, (directory, name): Name<'_>) -> Result<Option<Inode>, Error> {
-        let since: Version = self.kernel.version();
+        let since = self.kernel.version();
         match fs.lookup(directory.ino, &self.site.plan.name(name)) {
             Ok(attributes) => Ok(Some(self.enter(
                 (directory, name),
@@ -137,28 +137,26 @@ impl Session {
     }
 
     pub fn create(&self, at: Name<'_>, kind: FileType, owner: u32) -> Outcome<Inode> {
-        let ((directory, name), tag): (Name<'_>, Tag) = (at, self.new_stamp());
-        let new: NewInode<'_> =
+        let ((directory, name), tag) = (at, self.new_stamp());
+        let new =
             NewInode { mode: kind as u32, umask: 0, uid: owner, gid: owner, device: (tag, 0), target: b"" };
-        let allowed: [Errno; 2] = [Errno::EXIST, Errno::NOENT];
+        let allowed = [Errno::EXIST, Errno::NOENT];
         self.call(format_args!("create({directory:?}, {name}, {kind:?} #{tag})"), &allowed, |call| {
             self.announce_entry(call, at, Value::Is(tag));
-            let result: Result<Inode, Error> =
-                self.make_name(at, |fs, name| fs.create(directory.ino, name, &new));
+            let result = self.make_name(at, |fs, name| fs.create(directory.ino, name, &new));
             self.judge_presence((call, at, &result), &[Some(Errno::EXIST)], &[None, Some(Errno::NOENT)]);
             result
         })
     }
 
     pub fn link(&self, file: &Inode, at: Name<'_>) -> Outcome<Inode> {
-        let (directory, name): Name<'_> = at;
+        let (directory, name) = at;
         self.call(
             format_args!("link({file:?}, {directory:?}, {name})"),
             &[Errno::EXIST, Errno::NOENT],
             |call| {
                 self.announce_entry(call, at, Value::Is(file.tag));
-                let result: Result<Inode, Error> =
-                    self.make_name(at, |fs, name| fs.link(file.ino, directory.ino, name));
+                let result = self.make_name(at, |fs, name| fs.link(file.ino, directory.ino, name));
                 self.judge_presence((call, at, &result), &[Some(Errno::EXIST)], &[None]);
                 result
             },
@@ -167,12 +165,12 @@ impl Session {
 
     /// Removes a name, which led to `victim` when the kernel looked it up.
     pub fn unlink(&self, at: Name<'_>, victim: &Inode) -> Outcome {
-        let (directory, name): Name<'_> = at;
-        let allowed: [Errno; 4] = [Errno::NOENT, Errno::ISDIR, Errno::NOTDIR, Errno::NOTEMPTY];
+        let (directory, name) = at;
+        let allowed = [Errno::NOENT, Errno::ISDIR, Errno::NOTDIR, Errno::NOTEMPTY];
         self.call(format_args!("unlink({directory:?}, {name})"), &allowed, |call| {
             self.announce_entry(call, at, Value::Is(0));
-            let result: Result<(), Error> = self.remove_name(&[at], Some(victim), |fs| {
-                let (ino, was_last): (u64, bool) =
+            let result = self.remove_name(&[at], Some(victim), |fs| {
+                let (ino, was_last) =
                     fs.unlink(directory.ino, &self.site.plan.name(name), victim.is_directory)?;
                 Ok(was_last.then_some(ino))
             });
@@ -183,15 +181,15 @@ impl Session {
 
     /// Renames `from` to `to`, which led to `victim` when the kernel looked it up.
     pub fn rename(&self, from: Name<'_>, to: Name<'_>, victim: Option<&Inode>, how: RenameMode) -> Outcome {
-        let allowed: [Errno; 6] =
+        let allowed =
             [Errno::NOENT, Errno::EXIST, Errno::ISDIR, Errno::NOTDIR, Errno::NOTEMPTY, Errno::INVAL];
         self.call(format_args!("rename({from:?}, {to:?}, {how:?})"), &allowed, |call| {
             let left: fn(Register) -> Value =
                 if how == RenameMode::Exchange { Value::CopyOf } else { Value::MovedTo };
             self.announce_entry(call, to, Value::CopyOf(register(from)));
             self.announce_entry(call, from, left(register(to)));
-            let [old, new]: [Vec<u8>; 2] = [from.1, to.1].map(|name| self.site.plan.name(name));
-            let result: Result<(), Error> = self
+            let [old, new] = [from.1, to.1].map(|name| self.site.plan.name(name));
+            let result = self
                 .remove_name(&[from, to], victim, |fs| fs.rename((from.0.ino, &old), (to.0.ino, &new), how));
             self.judge_presence((call, from, &result), &[None], &[]);
             self.judge_presence((call, to, &result), &[Some(Errno::EXIST)], &[]);
@@ -229,10 +227,9 @@ impl Session {
         cookie: u64,
         found: &mut BTreeMap<u32, Option<Tag>>,
     ) -> Result<Option<u64>, Error> {
-        let since: Version = self.kernel.version();
-        let entries: Vec<(DirectoryEntry, Option<Attributes>)> =
-            fs.list_with_attributes(directory.ino, cookie, READDIR_BATCH)?;
-        let is_cacheable: bool = count_lookups(fs, entries.iter().filter_map(|(_, inode)| inode.as_ref()));
+        let since = self.kernel.version();
+        let entries = fs.list_with_attributes(directory.ino, cookie, READDIR_BATCH)?;
+        let is_cacheable = count_lookups(fs, entries.iter().filter_map(|(_, inode)| inode.as_ref()));
         for (entry, attributes) in
             entries.iter().filter(|(entry, _)| !matches!(&entry.name[..], b"." | b".."))
         {

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs2_fs::{
-    Delivery, FileSystem, HandoverKey, HandoverStore, Inheritance, InheritedGlocks, LockDlm, OpenError,
-    Options, Resends,
+    Delivery, FileSystem, HandoverKey, HandoverStore, Inheritance, LockDlm, OpenError, Options, Resends,
 };
 use rustc_hash::FxHashSet;
 use threads::Instant;
@@ -19,7 +18,7 @@ use super::kernel::{Kernel, Notifier};
 use super::session::Session;
 use super::socket::Socket;
 use super::supervisor::Supervisor;
-use crate::gfs2::link::{Lifeline, Link};
+use crate::gfs2::link::Link;
 use crate::gfs2::site::Site;
 use crate::rng::Rng;
 
@@ -57,8 +56,8 @@ struct Start<'a> {
 
 /// The main thread of a server. It mounts the file system, or continues the mount of a previous server.
 pub fn main(site: &Arc<Site>, link: &Arc<Link>, supervisor: &Rc<Supervisor>, rng: Rng) {
-    let lifeline: Lifeline = link.lifeline();
-    let start: Start<'_> = Start {
+    let lifeline = link.lifeline();
+    let start = Start {
         site,
         link,
         supervisor,
@@ -66,12 +65,12 @@ pub fn main(site: &Arc<Site>, link: &Arc<Link>, supervisor: &Rc<Supervisor>, rng
         device: Box::new(SimulatedDevice::new(Arc::clone(site), lifeline.clone(), rng)),
         handover: supervisor.handover_store(lifeline),
     };
-    let inherited: Option<Arc<Kernel>> = supervisor.kernel();
-    let started: Result<(Server, Arc<Kernel>), String> = match inherited.clone() {
+    let inherited = supervisor.kernel();
+    let started = match inherited.clone() {
         None => start.mount().map_err(|why| format!("cannot mount: {why}")),
         Some(kernel) => start.resume(kernel).map_err(|why| format!("cannot resume: {why}")),
     };
-    let (server, kernel): (Rc<Server>, Arc<Kernel>) = match started {
+    let (server, kernel) = match started {
         Ok((server, kernel)) => (Rc::new(server), kernel),
         Err(why) => return super::exit(site, link, Err(why)),
     };
@@ -92,33 +91,30 @@ impl Start<'_> {
     }
 
     fn mount(self) -> anyhow::Result<(Server, Arc<Kernel>)> {
-        let token: u64 = self.token();
-        let dlm: Arc<LockDlm> = LockDlm::join(self.socket, LOCKSPACE)?;
-        let fs: Arc<FileSystem> =
-            FileSystem::open_shared(self.device, &self.site.plan.options, Arc::clone(&dlm))?;
+        let token = self.token();
+        let dlm = LockDlm::join(self.socket, LOCKSPACE)?;
+        let fs = FileSystem::open_shared(self.device, &self.site.plan.options, Arc::clone(&dlm))?;
         if self.site.plan.has_restarts {
             anyhow::ensure!(dlm.allow_resume(token, Arc::clone(&self.handover)).map_err(OpenError::from)?);
             fs.record_operations(self.supervisor.redo_log())?;
         }
-        let kernel: Arc<Kernel> = Arc::new(Kernel::new(fs.root()?, self.site.plan.has_restarts));
+        let kernel = Arc::new(Kernel::new(fs.root()?, self.site.plan.has_restarts));
         fs.set_invalidator(Notifier(Arc::clone(&kernel)));
         Ok((new_server(fs, dlm, self.handover, FxHashSet::default()), kernel))
     }
 
     fn resume(self, kernel: Arc<Kernel>) -> anyhow::Result<(Server, Arc<Kernel>)> {
-        let token: u64 = self.token();
-        let (dlm, glocks): (Arc<LockDlm>, InheritedGlocks) =
-            LockDlm::resume(self.socket, token, Arc::clone(&self.handover))?;
+        let token = self.token();
+        let (dlm, glocks) = LockDlm::resume(self.socket, token, Arc::clone(&self.handover))?;
         let mappings = self.handover.entries().into_iter().filter_map(|(key, _)| match key {
             HandoverKey::Mapping { ino, .. } => Some(ino),
             _ => None,
         });
-        let inheritance: Inheritance =
+        let inheritance =
             Inheritance { glocks, redo: self.supervisor.redo_log(), mappings: mappings.collect() };
-        let options: Options =
-            Options { read_only: self.supervisor.is_read_only(), ..self.site.plan.options.clone() };
+        let options = Options { read_only: self.supervisor.is_read_only(), ..self.site.plan.options.clone() };
         let notifier = |_| Notifier(Arc::clone(&kernel));
-        let (fs, completed): (Arc<FileSystem>, FxHashSet<u64>) =
+        let (fs, completed) =
             FileSystem::resume_shared(self.device, &options, Arc::clone(&dlm), inheritance, notifier)?;
         Ok((new_server(fs, dlm, self.handover, completed), kernel))
     }
@@ -135,7 +131,7 @@ fn new_server(
 
 fn start_threads(session: &Rc<Session>, server: &Server) {
     let start = |name: &str, work: fn(&Session, &FileSystem)| {
-        let (session, fs): (Rc<Session>, Arc<FileSystem>) = (Rc::clone(session), Arc::clone(&server.fs));
+        let (session, fs) = (Rc::clone(session), Arc::clone(&server.fs));
         spawn(name, move || work(&session, &fs));
     };
     // A failure in one of these threads is a withdraw, which the unmount reports.
@@ -144,7 +140,7 @@ fn start_threads(session: &Rc<Session>, server: &Server) {
     start("delete", |session, fs| fs.run_delete_worker(|ino| session.kernel.is_known(ino)));
     start("forget", |session, fs| {
         loop {
-            let (ino, lookups): (u64, u64) = session.kernel.next_forget();
+            let (ino, lookups) = session.kernel.next_forget();
             session.site.trace(&session.link, || format!("forgets inode {ino}"));
             fs.forget(ino, lookups);
         }
@@ -152,10 +148,10 @@ fn start_threads(session: &Rc<Session>, server: &Server) {
 }
 
 fn run_periodic_tasks(session: &Session, fs: &FileSystem) -> Result<(), gfs2_fs::Error> {
-    let (mut committed, mut quotas_synced): (Instant, Instant) = (Instant::now(), Instant::now());
+    let (mut committed, mut quotas_synced) = (Instant::now(), Instant::now());
     loop {
         threads::sleep(TICK);
-        let is_due: bool = committed.elapsed() >= session.site.plan.commit_interval;
+        let is_due = committed.elapsed() >= session.site.plan.commit_interval;
         fs.tick(is_due)?;
         if is_due {
             committed = Instant::now();

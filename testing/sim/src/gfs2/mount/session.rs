@@ -47,16 +47,16 @@ impl Session {
         body: impl FnOnce(CallId) -> Result<T, Error>,
     ) -> Outcome<T> {
         self.site.trace(&self.link, || format!("calls {what}"));
-        let call: CallId = self.site.history.with(|history| history.begin(self.link.initiator.mount));
-        let result: Result<T, Error> = body(call);
+        let call = self.site.history.with(|history| history.begin(self.link.initiator.mount));
+        let result = body(call);
         self.site.trace(&self.link, || format!("returns from {what}: {result:?}"));
         self.site.progress.with(|progress| progress.calls += 1);
         self.site.history.with(|history| history.end(call));
-        let why: Error = match result {
+        let why = match result {
             Ok(value) => return Ok(value),
             Err(why) => why,
         };
-        let is_expected: bool = match why {
+        let is_expected = match why {
             Error::Refused(errno) => {
                 self.site.history.with(|history| history.retract(call));
                 allowed.contains(&errno) || self.is_lack_of_space(errno)
@@ -73,7 +73,7 @@ impl Session {
     }
 
     fn is_lack_of_space(&self, errno: Errno) -> bool {
-        let is_full: bool = self.site.plan.template.is_nearly_full || self.site.progress().added_journals > 1;
+        let is_full = self.site.plan.template.is_nearly_full || self.site.progress().added_journals > 1;
         errno == Errno::NOSPC && is_full
             || errno == Errno::DQUOT && self.site.plan.options.quota == QuotaMode::On
     }
@@ -103,7 +103,7 @@ impl Session {
     /// Sends a request whose reply the kernel does not cache. The server may die between its execution and the reply.
     pub(super) fn request<T>(&self, mut execute: impl FnMut(&Request<'_>) -> T) -> T {
         self.supervisor.request(|request| {
-            let reply: T = execute(request);
+            let reply = execute(request);
             threads::sleep(Duration::ZERO);
             reply
         })
@@ -169,9 +169,9 @@ impl Session {
     /// Handles FUSE's DESTROY request.
     pub(super) fn unmount(&self) -> Result<(), String> {
         self.site.trace(&self.link, || "unmounts".to_owned());
-        let call: CallId = self.site.history.with(|history| history.begin(self.link.initiator.mount));
+        let call = self.site.history.with(|history| history.begin(self.link.initiator.mount));
         self.kernel.shrink();
-        let closed: Result<(), Error> = self.repeat(|fs| {
+        let closed = self.repeat(|fs| {
             // This fails unless the mount has frozen the file system.
             let _ = fs.thaw();
             fs.stop_delete_worker();

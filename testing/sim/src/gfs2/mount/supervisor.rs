@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use gfs2_fs::{Delivery, HandoverKey, HandoverStore, RedoLog, ReplyGuard, ResendGuard};
+use gfs2_fs::{Delivery, HandoverKey, HandoverStore, RedoLog};
 use rustc_hash::FxHashMap;
 use threads::simulation::{Signal, run_in};
 
@@ -64,7 +64,7 @@ impl Supervisor {
     /// Opens the redo log that the previous server left, or creates one.
     pub fn redo_log(&self) -> RedoLog {
         let create = || RedoLog::new().and_then(|redo| redo.as_fd().try_clone_to_owned());
-        let memory: &OwnedFd = self.redo.get_or_init(|| create().expect("a memfd can be created"));
+        let memory = self.redo.get_or_init(|| create().expect("a memfd can be created"));
         memory.try_clone().and_then(RedoLog::inherit).expect("the redo log can be opened")
     }
 
@@ -102,28 +102,27 @@ impl Supervisor {
 
     /// Has a server execute a command from its control socket. Returns `None` if the server dies meanwhile.
     pub fn command<T>(&self, execute: impl FnOnce(&Server) -> T) -> Option<T> {
-        let server: Rc<Server> = self.changed.wait_for(|| self.server());
+        let server = self.changed.wait_for(|| self.server());
         run_in(server.process, || execute(&server))
     }
 
     /// Sends a request, and resends it to each new server until `handle` has returned, which is the reply. Its
     /// glocks are held until then, so `handle` also enters the reply into the kernel's caches.
     pub fn request<T>(&self, mut handle: impl FnMut(&Request<'_>) -> T) -> T {
-        let id: u64 = self.last_request.get() + 1;
+        let id = self.last_request.get() + 1;
         self.last_request.set(id);
-        let (mut reply, mut is_resent): (Option<T>, bool) = (None, false);
+        let (mut reply, mut is_resent) = (None, false);
         loop {
-            let server: Rc<Server> =
+            let server =
                 self.changed.wait_for(|| self.server().filter(|_| is_resent || !self.has_queued_resends()));
             if is_resent {
                 self.resends.set(self.resends.get() - 1);
                 self.changed.notify_all();
             }
             run_in(server.process, || {
-                let request: Request<'_> =
-                    Request { server: &server, id, delivery: server.delivery(id, is_resent) };
-                let _resend: Option<ResendGuard<'_>> = server.resends.begin(request.delivery);
-                let _glocks: ReplyGuard<'_> = server.fs.begin_reply();
+                let request = Request { server: &server, id, delivery: server.delivery(id, is_resent) };
+                let _resend = server.resends.begin(request.delivery);
+                let _glocks = server.fs.begin_reply();
                 reply = Some(gfs2_fs::for_request(id, || handle(&request)));
                 server.handover.remove(HandoverKey::Written(id));
             });

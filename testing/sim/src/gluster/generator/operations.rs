@@ -32,7 +32,7 @@ pub struct Namespace {
 
 impl Namespace {
     fn any_path(&self, rng: &mut Rng, of_directory: bool) -> String {
-        let name: &str = rng.pick(if of_directory { &["d", "e"] } else { &["a", "b"] });
+        let name = rng.pick(if of_directory { &["d", "e"] } else { &["a", "b"] });
         let parents = self.existing.iter().filter(|path| is_directory(path) && !path.contains('/'));
         pick(rng, parents)
             .filter(|_| rng.chance(45))
@@ -51,9 +51,8 @@ impl Namespace {
 
     /// Chooses the new name of a link or a rename of `old`.
     fn second_path(&mut self, rng: &mut Rng, old: &str, is_rename: bool) -> String {
-        let replaced: Option<String> =
-            self.existing_path(rng, is_directory(old)).filter(|_| is_rename && rng.chance(40));
-        let mut new: String = replaced.unwrap_or_else(|| old.into());
+        let replaced = self.existing_path(rng, is_directory(old)).filter(|_| is_rename && rng.chance(40));
+        let mut new = replaced.unwrap_or_else(|| old.into());
         while new.starts_with(old) {
             new = self.any_path(rng, is_directory(old));
         }
@@ -66,32 +65,29 @@ impl Namespace {
 
     /// Applies `action` to an existing path, or with a chance of `new_percent` to any. A missing one is created.
     pub fn change(&mut self, rng: &mut Rng, action: Action, new_percent: u64) -> Operation {
-        let of_directory: bool = match action {
+        let of_directory = match action {
             Action::Mkdir | Action::Rmdir | Action::RenameDirectory => true,
             Action::Chmod | Action::SetXattr => rng.chance(30),
             _ => false,
         };
-        let latest: Option<String> =
-            self.existing.iter().rfind(|path| is_directory(path) == of_directory).cloned();
-        let path: String =
-            (latest.filter(|_| rng.chance(60)).or_else(|| self.existing_path(rng, of_directory)))
-                .filter(|_| action != Action::Mkdir && !rng.chance(new_percent))
-                .unwrap_or_else(|| self.any_path(rng, of_directory));
-        let (action, decisive_call): (Action, Option<&'static str>) =
-            match (self.existing.contains(&path), action) {
-                (false, _) if of_directory => (Action::Mkdir, Some("MkDir")),
-                (false, _) => (Action::Write, Some("Create")),
-                (_, Action::Rename | Action::RenameDirectory) => (action, Some("Rename")),
-                (_, Action::Link) => (action, Some("Link")),
-                (_, Action::Unlink) => (action, Some("Unlink")),
-                (_, Action::Rmdir) => (action, Some("RmDir")),
-                _ => (action, None),
-            };
+        let latest = self.existing.iter().rfind(|path| is_directory(path) == of_directory).cloned();
+        let path = (latest.filter(|_| rng.chance(60)).or_else(|| self.existing_path(rng, of_directory)))
+            .filter(|_| action != Action::Mkdir && !rng.chance(new_percent))
+            .unwrap_or_else(|| self.any_path(rng, of_directory));
+        let (action, decisive_call) = match (self.existing.contains(&path), action) {
+            (false, _) if of_directory => (Action::Mkdir, Some("MkDir")),
+            (false, _) => (Action::Write, Some("Create")),
+            (_, Action::Rename | Action::RenameDirectory) => (action, Some("Rename")),
+            (_, Action::Link) => (action, Some("Link")),
+            (_, Action::Unlink) => (action, Some("Unlink")),
+            (_, Action::Rmdir) => (action, Some("RmDir")),
+            _ => (action, None),
+        };
         self.add(&path);
-        let mut words: Vec<String> = vec![format!("{action:?} {path}")];
+        let mut words = vec![format!("{action:?} {path}")];
         match action {
             Action::Write => {
-                let changes: [&str; 8] = ["w0", "w0", "w1", "w2", "w2", "t0", "t1", "t2"];
+                let changes = ["w0", "w0", "w1", "w2", "w2", "t0", "t1", "t2"];
                 words.extend((0..rng.within(1, 3)).map(|_| rng.pick(&changes).into()));
                 words.extend(rng.chance(50).then(|| "s".into()));
             }

@@ -13,9 +13,9 @@ const OPERATION_SECTIONS: &[&str] = &["op_params", "op_meta"];
 
 /// `[$id=ID | ID:] [SCORE:] [rule …] name=value …`, or `$id-ref=ID`.
 pub(super) fn set(tag: &str, default_id: Option<String>, mut words: &[Word]) -> Result<Element, Diagnostic> {
-    let mut set: Element = Element::new(tag);
+    let mut set = Element::new(tag);
     while let Some((first, rest)) = words.split_first() {
-        let label: Option<&str> = first.text.strip_suffix(':').filter(|label| !label.contains('='));
+        let label = first.text.strip_suffix(':').filter(|label| !label.contains('='));
         match (label, first.text.split_once('=')) {
             (Some(label), _) if crate::score(label).is_some() => set.set("score", label),
             (Some(id), _) | (_, Some(("$id", id))) => set.set("id", id),
@@ -29,7 +29,7 @@ pub(super) fn set(tag: &str, default_id: Option<String>, mut words: &[Word]) -> 
     }
     let mut names: BTreeSet<String> = BTreeSet::new();
     for word in rules(&mut set, words)? {
-        let pair: Element = pair(set.id(), word)?;
+        let pair = pair(set.id(), word)?;
         if let Some(name) = pair.get("name").filter(|name| !names.insert((*name).to_owned())) {
             return Err(word.error(format!("`{name}` is given twice"), "remove one of them"));
         }
@@ -40,7 +40,7 @@ pub(super) fn set(tag: &str, default_id: Option<String>, mut words: &[Word]) -> 
 
 /// `name=value`. `$ID:name=value` and `$name=value` also give the pair an id, and `@ID[:name]` refers to that.
 fn pair(set_id: &str, word: &Word) -> Result<Element, Diagnostic> {
-    let pair: Element = Element { offset: word.span.start, ..Element::new("nvpair") };
+    let pair = Element { offset: word.span.start, ..Element::new("nvpair") };
     if let Some(reference) = word.text.strip_prefix('@') {
         return Ok(match reference.split_once(':') {
             Some((id, name)) => pair.with("id-ref", word.part(id).id()?).with("name", name),
@@ -48,13 +48,13 @@ fn pair(set_id: &str, word: &Word) -> Result<Element, Diagnostic> {
         });
     }
     let (name, value) = word.assignment()?;
-    let (id, name): (String, &str) = match name.strip_prefix('$') {
+    let (id, name) = match name.strip_prefix('$') {
         Some(misplaced @ ("id" | "id-ref")) => {
-            let expected: &str = "`$id=` comes first in its set, and `$id-ref=` stands alone";
+            let expected = "`$id=` comes first in its set, and `$id-ref=` stands alone";
             return Err(word.error(format!("`${misplaced}` is misplaced"), expected));
         }
         Some(named) => {
-            let (id, name): (&str, &str) = named.split_once(':').unwrap_or((named, named));
+            let (id, name) = named.split_once(':').unwrap_or((named, named));
             (word.part(id).id()?.to_owned(), name)
         }
         None => (format!("{set_id}-{name}"), name),
@@ -63,7 +63,7 @@ fn pair(set_id: &str, word: &Word) -> Result<Element, Diagnostic> {
 }
 
 pub(super) fn add_set(element: &mut Element, tag: &str, words: &[Word]) -> Result<(), Diagnostic> {
-    let mut id: String = match (element.name.as_str(), tag) {
+    let mut id = match (element.name.as_str(), tag) {
         ("node", "instance_attributes") => format!("nodes-{}", element.id()),
         ("node", _) => format!("nodes-{}-{tag}", element.id()),
         _ => format!("{}-{tag}", element.id()),
@@ -93,7 +93,7 @@ pub(super) fn sections(element: &mut Element, implied: &str, words: &[Word]) -> 
     if let Some(first) = leading.first() {
         let may_begin_set = |word: &Word| word.is("rule") || word.text.contains(['=', '@', ':']);
         if !may_begin_set(first) {
-            let expected: &str = "`params`, `meta` or `op` is expected";
+            let expected = "`params`, `meta` or `op` is expected";
             return Err(first.error(format!("unexpected word `{}`", first.text), expected));
         }
         add_set(element, implied, leading)?;
@@ -118,12 +118,11 @@ pub(super) fn sections(element: &mut Element, implied: &str, words: &[Word]) -> 
 }
 
 fn operation(element: &mut Element, section: &Word, words: &[Word]) -> Result<(), Diagnostic> {
-    let named: Option<(&Word, &[Word])> = words.split_first().filter(|(name, _)| !name.text.contains('='));
+    let named = words.split_first().filter(|(name, _)| !name.text.contains('='));
     let (name, words) = named.ok_or_else(|| section.lacks("the operation's name"))?;
     let (leading, mut rest) = until(words, OPERATION_SECTIONS);
     let (options, conditional) = until(leading, &["rule"]);
-    let mut op: Element =
-        Element { offset: section.span.start, ..Element::new("op").with("name", &name.text) };
+    let mut op = Element { offset: section.span.start, ..Element::new("op").with("name", &name.text) };
     for word in options {
         let (name, value) = word.assignment()?;
         if op.get(name).is_some() {
@@ -131,7 +130,7 @@ fn operation(element: &mut Element, section: &Word, words: &[Word]) -> Result<()
         }
         op.set(name.trim_start_matches('$'), value);
     }
-    let interval: String = op.get("interval").unwrap_or("0").to_owned();
+    let interval = op.get("interval").unwrap_or("0").to_owned();
     op.set("interval", interval.as_str());
     if op.get("id").is_none() {
         op.set("id", format!("{}-{}-{interval}", element.id(), name.text));
@@ -144,9 +143,9 @@ fn operation(element: &mut Element, section: &Word, words: &[Word]) -> Result<()
         (own, rest) = until(after, OPERATION_SECTIONS);
         add_set(&mut op, if set.is("op_meta") { "meta_attributes" } else { "instance_attributes" }, own)?;
     }
-    let operations: &mut Element = element.child_mut("operations");
+    let operations = element.child_mut("operations");
     if operations.children.iter().any(|other| other.id() == op.id()) {
-        let message: String = format!("`op {}` twice with the same interval", name.text);
+        let message = format!("`op {}` twice with the same interval", name.text);
         return Err(name.error(message, "operations of one name need different intervals"));
     }
     operations.children.push(op);

@@ -10,8 +10,7 @@ use crate::element::Element;
 /// `inf:`, `100:`, `Mandatory:`.
 fn weight(word: &Word) -> Result<&str, Diagnostic> {
     let no_score = |expected: &str| word.error(format!("`{}` is not a valid score", word.text), expected);
-    let text: &str =
-        word.text.strip_suffix(':').ok_or_else(|| no_score("a score ends in a colon: `inf:`"))?;
+    let text = word.text.strip_suffix(':').ok_or_else(|| no_score("a score ends in a colon: `inf:`"))?;
     Ok(match text.to_ascii_lowercase().as_str() {
         "inf" | "+inf" | "infinity" | "+infinity" => "INFINITY",
         "-inf" | "-infinity" => "-INFINITY",
@@ -45,10 +44,10 @@ pub(super) fn options<'a>(element: &mut Element, mut words: &'a [Word]) -> &'a [
 
 pub(super) fn location(keyword: &Word, words: &[Word]) -> Result<Element, Diagnostic> {
     let [id, resource, rest @ ..] = words else { return Err(keyword.lacks("a name and a resource")) };
-    let mut element: Element = Element::new("rsc_location").with("id", id.id()?);
-    let mut rest: &[Word] = rest;
+    let mut element = Element::new("rsc_location").with("id", id.id()?);
+    let mut rest = rest;
     if resource.is("{") {
-        let end: usize = rest.iter().position(|word| word.is("}")).ok_or_else(|| resource.lacks("`}`"))?;
+        let end = rest.iter().position(|word| word.is("}")).ok_or_else(|| resource.lacks("`}`"))?;
         element.children = sets(id, &separate_brackets(&rest[..end]), "role")?;
         rest = &rest[end + 1..];
     } else if let Some(pattern) = resource.text.strip_prefix('/').and_then(|text| text.strip_suffix('/')) {
@@ -76,15 +75,15 @@ pub(super) fn location(keyword: &Word, words: &[Word]) -> Result<Element, Diagno
 pub(super) fn colocation(keyword: &Word, words: &[Word]) -> Result<Element, Diagnostic> {
     let (id, rest) = words.split_first().ok_or_else(|| keyword.lacks("a name"))?;
     let (first, rest) = rest.split_first().ok_or_else(|| id.lacks("a score"))?;
-    let element: Element = Element::new("rsc_colocation").with("id", id.id()?).with("score", score(first)?);
+    let element = Element::new("rsc_colocation").with("id", id.id()?).with("score", score(first)?);
     with_resources(element, id, rest, ["rsc", "with-rsc"], "role")
 }
 
 pub(super) fn order(keyword: &Word, words: &[Word]) -> Result<Element, Diagnostic> {
     let (id, mut rest) = words.split_first().ok_or_else(|| keyword.lacks("a name"))?;
-    let mut element: Element = Element::new("rsc_order").with("id", id.id()?);
+    let mut element = Element::new("rsc_order").with("id", id.id()?);
     if let Some((first, others)) = rest.split_first().filter(|(first, _)| first.text.ends_with(':')) {
-        let weight: &str = weight(first)?;
+        let weight = weight(first)?;
         element.set(if crate::score(weight).is_some() { "score" } else { "kind" }, weight);
         rest = others;
     }
@@ -108,7 +107,7 @@ fn with_resources(
             suffix.inspect(|suffix| element.set(&format!("{end}-{suffix_name}"), *suffix));
         }
     } else {
-        let message: String = format!("`{}` has {} resources", id.text, resources.len());
+        let message = format!("`{}` has {} resources", id.text, resources.len());
         return Err(id.error(message, "at least two are expected"));
     }
     for word in options {

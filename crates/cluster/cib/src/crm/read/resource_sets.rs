@@ -44,13 +44,13 @@ pub(super) fn implies_sets(word: &Word) -> bool {
 pub(super) fn sets(id: &Word, words: &[Word], suffix_name: &str) -> Result<Vec<Element>, Diagnostic> {
     let mut sets: Vec<Element> = Vec::new();
     let mut open: Option<&Word> = None;
-    let mut begins: bool = true;
+    let mut begins = true;
     for word in words.iter().filter(|word| !word.is(MARKER)) {
         match (open.map(|bracket| bracket.text.as_str()), word.text.as_str()) {
             (None, "(" | "[") => (open, begins) = (Some(word), true),
             (Some("("), ")") | (Some("["), "]") if !begins => (open, begins) = (None, true),
             (_, "(" | ")" | "[" | "]") => {
-                let expected: &str = "brackets come in pairs around resources, and cannot be nested";
+                let expected = "brackets come in pairs around resources, and cannot be nested";
                 return Err(word.error(format!("unexpected `{}`", word.text), expected));
             }
             (_, text) if text.contains('=') => {
@@ -61,11 +61,11 @@ pub(super) fn sets(id: &Word, words: &[Word], suffix_name: &str) -> Result<Vec<E
             }
             (bracket, _) => {
                 let (resource, suffix) = with_suffix(word);
-                let member: Element = Element::new("resource_ref").with("id", resource);
+                let member = Element::new("resource_ref").with("id", resource);
                 match sets.last_mut().filter(|set| !begins && set.get(suffix_name) == suffix) {
                     Some(set) => set.children.push(member),
                     None => {
-                        let mut set: Element =
+                        let mut set =
                             Element::new("resource_set").with("id", format!("{}-{}", id.text, sets.len()));
                         bracket.inspect(|_| set.set("sequential", "false"));
                         bracket

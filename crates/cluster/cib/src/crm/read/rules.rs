@@ -17,8 +17,7 @@ const COMPARISONS: &[&str] = &["eq", "ne", "lt", "lte", "gt", "gte"];
 /// Adds the rules with which `words` begin to `owner`, and returns the remaining words.
 pub(super) fn rules<'a>(owner: &mut Element, mut words: &'a [Word]) -> Result<&'a [Word], Diagnostic> {
     while let Some((keyword, rest)) = words.split_first().filter(|(first, _)| first.is("rule")) {
-        let mut rule: Element =
-            Element::new("rule").with("id", numbered(owner, "rule", owner.all("rule").count()));
+        let mut rule = Element::new("rule").with("id", numbered(owner, "rule", owner.all("rule").count()));
         words = options(&mut rule, rest);
         match rule.get("id-ref") {
             Some(_) => rule.remove("id"),
@@ -53,9 +52,9 @@ fn condition<'a>(
         }
         None => rule.set("score", "INFINITY"),
     }
-    let mut previous: &Word = keyword;
+    let mut previous = keyword;
     loop {
-        let mut element: Element =
+        let mut element =
             Element::new("expression").with("id", numbered(rule, "expression", rule.children.len()));
         words = expression(&mut element, previous, words)?;
         rule.children.push(element);
@@ -90,17 +89,15 @@ fn expression<'a>(
         }
         [attribute, operation, value, rest @ ..] => {
             element.set("attribute", &attribute.text);
-            let typed: Option<(&str, &str)> = operation.text.split_once(':');
+            let typed = operation.text.split_once(':');
             typed.inspect(|(kind, _)| element.set("type", *kind));
-            let comparison: String =
-                typed.map_or(operation.text.as_str(), |(_, name)| name).to_ascii_lowercase();
+            let comparison = typed.map_or(operation.text.as_str(), |(_, name)| name).to_ascii_lowercase();
             if !COMPARISONS.contains(&comparison.as_str()) {
-                let expected: String = format!("one of {} is expected", COMPARISONS.join(", "));
+                let expected = format!("one of {} is expected", COMPARISONS.join(", "));
                 return Err(operation.error(format!("`{}` is not a comparison", operation.text), expected));
             }
             element.set("operation", comparison);
-            let indirect: Option<(&str, &str)> =
-                value.text.strip_suffix('}').and_then(|text| text.split_once('{'));
+            let indirect = value.text.strip_suffix('}').and_then(|text| text.split_once('{'));
             match indirect.filter(|(source, _)| ["literal", "param", "meta"].contains(source)) {
                 Some((source, name)) => {
                     element.set("value", name);
@@ -131,16 +128,16 @@ fn date_expression<'a>(
         "in" | "in_range" => ("in_range", "duration", &["start", "end"]),
         "spec" | "date_spec" => ("date_spec", "date_spec", &[]),
         other => {
-            let expected: &str = "`lt`, `gt`, `in` or `spec` is expected";
+            let expected = "`lt`, `gt`, `in` or `spec` is expected";
             return Err(operation.error(format!("`{other}` is not a comparison of dates"), expected));
         }
     };
     element.set("operation", name);
-    let mut fields: Element = Element::new(child).with("id", format!("{}-{child}", element.id()));
+    let mut fields = Element::new(child).with("id", format!("{}-{child}", element.id()));
     let mut count: usize = 0;
     for (name, value) in words.iter().map_while(|word| word.text.split_once('=')) {
-        let is_field: bool = DATE_FIELDS.contains(&name) || FURTHER_DATE_FIELDS.contains(&name);
-        let owner: &mut Element = if is_field { &mut fields } else { &mut *element };
+        let is_field = DATE_FIELDS.contains(&name) || FURTHER_DATE_FIELDS.contains(&name);
+        let owner = if is_field { &mut fields } else { &mut *element };
         // In a set of attributes, its pairs follow without a separator.
         if !is_field && !bounds.contains(&name) || owner.get(name).is_some() {
             break;

@@ -20,8 +20,7 @@ fn contents(set: &Element, referenced: &Referenced<'_>) -> Vec<String> {
         (Some(id), Some(name)) => Some(format!("@{id}:{name}")),
         (Some(id), None) => Some(format!("@{id}")),
         (None, name) => {
-            let id: String =
-                if referenced.contains(pair.id()) { format!("${}:", pair.id()) } else { String::new() };
+            let id = if referenced.contains(pair.id()) { format!("${}:", pair.id()) } else { String::new() };
             Some(format!("{id}{}={}", name?, quoted(pair.get("value")?)))
         }
     };
@@ -36,16 +35,16 @@ pub(super) fn cluster_options(keyword: &str, set: &Element, referenced: &Referen
 
 /// `None` for an empty set.
 fn set(keyword: &str, set: &Element, referenced: &Referenced<'_>) -> Option<String> {
-    let identity: String = identity(set, referenced);
+    let identity = identity(set, referenced);
     let contents: String = contents(set, referenced).iter().map(|item| format!(" {item}")).collect();
     // crm shell does not translate `inf` here.
-    let score: String = set.get("score").map(|score| format!(" {score}:")).unwrap_or_default();
+    let score = set.get("score").map(|score| format!(" {score}:")).unwrap_or_default();
     (!identity.is_empty() || !contents.is_empty()).then(|| format!("{keyword}{identity}{score}{contents}"))
 }
 
 /// `params …`, `meta …` and `op …`. `is_ms` leaves out the meta-attribute that the keyword `ms` implies.
 pub(super) fn sections(element: &Element, is_ms: bool, referenced: &Referenced<'_>) -> Vec<String> {
-    let params: &str =
+    let params =
         if ["node", "alert", "recipient"].contains(&&*element.name) { "attributes" } else { "params" };
     let mut lines: Vec<String> = Vec::new();
     for (tag, keyword) in
@@ -58,7 +57,7 @@ pub(super) fn sections(element: &Element, is_ms: bool, referenced: &Referenced<'
         }
     }
     for operations in element.all("operations") {
-        let identity: String = identity(operations, referenced);
+        let identity = identity(operations, referenced);
         lines.extend((!identity.is_empty()).then(|| format!("operations{identity}")));
         lines.extend(operations.all("op").map(|op| operation(op, referenced)));
     }
@@ -69,7 +68,7 @@ fn operation(op: &Element, referenced: &Referenced<'_>) -> String {
     let is_option = |name: &str| table::find(Scope::Attribute("op"), name).is_some();
     let names = op.attributes.iter().map(|(name, _)| name.as_str());
     let names: Vec<&str> = names.filter(|name| !["id", "name"].contains(name)).collect();
-    let mut text: String = format!("op {}{}", op.get("name").unwrap_or_default(), options(op, &names));
+    let mut text = format!("op {}{}", op.get("name").unwrap_or_default(), options(op, &names));
     let is_simple = |pair: &Element| {
         pair.get("value").is_some()
             && !referenced.contains(pair.id())
@@ -81,9 +80,9 @@ fn operation(op: &Element, referenced: &Referenced<'_>) -> String {
             && own.children.iter().all(is_simple)
     };
     // The only set of parameters needs no keyword, as in `OCF_CHECK_LEVEL=10`.
-    let needs_keyword: bool =
+    let needs_keyword =
         op.all("instance_attributes").count() > 1 || !op.all("instance_attributes").all(is_plain);
-    let params: &str = if needs_keyword { " op_params" } else { "" };
+    let params = if needs_keyword { " op_params" } else { "" };
     for (tag, keyword) in [("instance_attributes", params), ("meta_attributes", " op_meta")] {
         text.extend(op.all(tag).filter_map(|own| set(keyword, own, referenced)));
     }
@@ -92,12 +91,12 @@ fn operation(op: &Element, referenced: &Referenced<'_>) -> String {
 
 /// The rule's score is left out if it is `implied_score`.
 pub(super) fn rule(rule: &Element, referenced: &Referenced<'_>, implied_score: Option<&str>) -> String {
-    let mut text: String = format!("rule{}", identity(rule, referenced));
+    let mut text = format!("rule{}", identity(rule, referenced));
     if rule.get("id-ref").is_some() {
         return text;
     }
     text.extend(rule.get("role").map(|role| format!(" $role={role}")));
-    let score: Option<&str> = rule.get("score").or(rule.get("score-attribute"));
+    let score = rule.get("score").or(rule.get("score-attribute"));
     text.extend(score.filter(|_| score != implied_score).map(|score| format!(" {}:", weight(score))));
     let expressions: Vec<String> = rule.children.iter().filter_map(expression).collect();
     format!("{text} {}", expressions.join(&format!(" {} ", rule.get("boolean-op").unwrap_or("and"))))
@@ -110,7 +109,7 @@ fn expression(element: &Element) -> Option<String> {
         ("date_expression", "gt") => format!("date gt {}", quoted(element.get("start")?)),
         ("date_expression", "date_spec") => format!("date spec{}", fields("date_spec")),
         ("date_expression", _) => {
-            let rest: String = options(element, &["end"]) + &fields("duration");
+            let rest = options(element, &["end"]) + &fields("duration");
             format!(
                 "date in start={}{}",
                 quoted(element.get("start")?),
@@ -121,11 +120,11 @@ fn expression(element: &Element) -> Option<String> {
             format!("{operation} {}", element.get("attribute")?)
         }
         ("expression", operation) => {
-            let kind: String = element.get("type").map(|kind| format!("{kind}:")).unwrap_or_default();
+            let kind = element.get("type").map(|kind| format!("{kind}:")).unwrap_or_default();
             // crm shell cannot read an empty value, and takes braces for a source.
-            let value: &str =
+            let value =
                 element.get("value").filter(|value| !value.is_empty() && !value.contains(['{', '}']))?;
-            let value: String =
+            let value =
                 element.get("value-source").map_or(value.to_owned(), |source| format!("{source}{{{value}}}"));
             format!("{} {kind}{operation} {}", element.get("attribute")?, quoted(&value))
         }

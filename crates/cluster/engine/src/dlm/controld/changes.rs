@@ -86,7 +86,7 @@ impl Changes {
 
     pub(super) fn push(&mut self, change: &ConfigChange) {
         self.last_sequence += 1;
-        let counts: ChangeCounts = ChangeCounts {
+        let counts = ChangeCounts {
             members: change.members.len() as u32,
             joined: change.joined.len() as u32,
             removed: change.left.len() as u32,
@@ -125,15 +125,15 @@ impl Changes {
     /// If this node `has_started`, a node that has joined since must not have: it would bring locks from
     /// another partition.
     pub(super) fn receive(&mut self, from: NodeId, report: &ChangeReport, has_started: bool) -> bool {
-        let earliest: u32 = self.earliest.get(&from).copied().unwrap_or_default();
+        let earliest = self.earliest.get(&from).copied().unwrap_or_default();
         // A nack is always for a change that another has followed.
-        let candidates: usize = self.pending.len().saturating_sub(usize::from(report.is_nack));
+        let candidates = self.pending.len().saturating_sub(usize::from(report.is_nack));
         let is_meant = |change: &&mut Change| {
             change.sequence >= earliest && change.members.contains(&from) && change.is_described_by(report)
         };
         let Some(change) = self.pending[..candidates].iter_mut().find(is_meant) else { return false };
         self.earliest.insert(from, change.sequence + 1);
-        let is_merged: bool = has_started && report.started_count > 0 && self.joined.contains(&from);
+        let is_merged = has_started && report.started_count > 0 && self.joined.contains(&from);
         if !report.is_nack && !is_merged {
             change.started.insert(from, report.has_plocks);
         }
@@ -143,7 +143,7 @@ impl Changes {
     /// If all members have sent their start messages for the latest change, ends all pending changes. Returns
     /// that change and the nodes that joined in any of them.
     pub(super) fn take_complete(&mut self) -> Option<(Change, BTreeSet<NodeId>)> {
-        let latest: Change = self.pending.pop_if(|latest| latest.missing() == 0)?;
+        let latest = self.pending.pop_if(|latest| latest.missing() == 0)?;
         self.pending.clear();
         Some((latest, std::mem::take(&mut self.joined)))
     }

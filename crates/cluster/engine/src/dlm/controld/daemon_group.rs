@@ -92,7 +92,7 @@ impl DaemonGroup {
     }
 
     pub(super) fn change(&mut self, change: &ConfigChange, step: &mut Step<'_>) {
-        let now: Instant = step.now.monotonic;
+        let now = step.now.monotonic;
         self.is_stateful |= step.manager.has_started_lockspace();
         self.ring.note_change(change);
         if !change.joined.is_empty() {
@@ -105,11 +105,11 @@ impl DaemonGroup {
             self.killed.remove(&node);
             step.disconnect(node);
             self.times.entry(node).or_default().1 = Some(now);
-            let how: &str = if reason == LeaveReason::Left { "left" } else { "failed" };
+            let how = if reason == LeaveReason::Left { "left" } else { "failed" };
             step.notice(Notice::Progress(format!("the daemon of node {node} has {how}")));
             self.fencing.remove(node, reason, matches!(standing, Standing::Clean(_)), &witnesses, step.now);
         }
-        let is_own_join: bool = self.members.is_empty();
+        let is_own_join = self.members.is_empty();
         for &node in &change.members {
             if !self.has_member(node) {
                 self.members.insert(node, Standing::Silent);
@@ -124,7 +124,7 @@ impl DaemonGroup {
             Body::Protocol(protocol) => self.receive_protocol(from, protocol, cluster, step),
             Body::FenceResult(report) => {
                 let members: BTreeSet<NodeId> = self.members.keys().copied().collect();
-                let is_fenced: bool = self.fencing.receive_result(from, report, &members, step);
+                let is_fenced = self.fencing.receive_result(from, report, &members, step);
                 if is_fenced && self.has_member(report.node) {
                     // It has merged meanwhile, and storage fencing has left it running.
                     step.actions.push(Action::Kill(report.node));
@@ -138,7 +138,7 @@ impl DaemonGroup {
             }
             Body::RunRequest(RunInfo { .. }) | Body::RunReply(_) => {}
             _ => {
-                let why: String = "a lockspace's message in the daemon group".to_owned();
+                let why = "a lockspace's message in the daemon group".to_owned();
                 step.notice(Notice::InvalidMessage { from, why });
             }
         }
@@ -147,16 +147,16 @@ impl DaemonGroup {
     fn receive_protocol(&mut self, from: NodeId, protocol: Protocol, cluster: &Cluster, step: &mut Step<'_>) {
         self.is_stateful |= step.manager.has_started_lockspace();
         let Some(standing) = self.members.get_mut(&from) else { return };
-        let is_accepted: bool = matches!(standing, Standing::Clean(_));
+        let is_accepted = matches!(standing, Standing::Clean(_));
         if from != self.me && !is_accepted && protocol.is_stateful && self.is_stateful {
             if std::mem::replace(standing, Standing::Merged) != Standing::Merged {
                 step.notice(Notice::StatefulMerge(from));
             }
-            let left_at: Option<Instant> = self.times.get(&from).and_then(|times| times.1);
-            let has_kept_quorum: bool =
+            let left_at = self.times.get(&from).and_then(|times| times.1);
+            let has_kept_quorum =
                 cluster.quorate_since().zip(left_at).is_some_and(|(since, left_at)| since < left_at);
             // Two nodes both keep quorum, so the one whose fencing succeeds kills the other.
-            let awaits_fencing: bool = self.is_two_node && self.fencing.is_needed(from);
+            let awaits_fencing = self.is_two_node && self.fencing.is_needed(from);
             if has_kept_quorum && self.killed.insert(from) && !awaits_fencing {
                 step.actions.push(Action::Kill(from));
             }
@@ -178,7 +178,7 @@ impl DaemonGroup {
     }
 
     fn send_protocol(&self, run: Option<[Version; 2]>, step: &mut Step<'_>) {
-        let protocol: Protocol = Protocol { max: SUPPORTED, run, is_stateful: self.is_stateful };
+        let protocol = Protocol { max: SUPPORTED, run, is_stateful: self.is_stateful };
         step.multicast(self.me, Group::Daemon, Body::Protocol(protocol));
     }
 
@@ -193,9 +193,9 @@ impl DaemonGroup {
         let with = |is_meant: fn(&Standing) -> bool| -> BTreeSet<NodeId> {
             self.members.iter().filter(|(_, standing)| is_meant(standing)).map(|(node, _)| *node).collect()
         };
-        let members: Members =
+        let members =
             Members { all: with(|_| true), clean: with(|standing| matches!(standing, Standing::Clean(_))) };
-        let merged: BTreeSet<NodeId> = with(|standing| *standing == Standing::Merged);
+        let merged = with(|standing| *standing == Standing::Merged);
         if self.fencing.may_act(cluster) && !self.is_two_node && !merged.is_empty() {
             // After an even split, both sides would fence each other. The lowest node ends the other side first.
             if self.is_ready() && members.clean.len() >= merged.len() && members.all.first() == Some(&self.me)
@@ -232,8 +232,7 @@ impl DaemonGroup {
         let seconds = |time: Instant| time.since(Instant(0)).as_secs();
         let ids: BTreeSet<NodeId> = self.times.keys().copied().chain(self.fencing.known_nodes()).collect();
         let node = |id: NodeId| {
-            let (added, removed): (Instant, Option<Instant>) =
-                self.times.get(&id).copied().unwrap_or_default();
+            let (added, removed) = self.times.get(&id).copied().unwrap_or_default();
             ControldNode {
                 id,
                 is_member: self.has_member(id),
@@ -243,7 +242,7 @@ impl DaemonGroup {
                 fencing: self.fencing.status(id),
             }
         };
-        let merged: usize = self.members.values().filter(|standing| **standing == Standing::Merged).count();
+        let merged = self.members.values().filter(|standing| **standing == Standing::Merged).count();
         ControldStatus {
             cluster: cluster_name.to_owned(),
             node: self.me,

@@ -73,8 +73,7 @@ enum Attempt {
 
 impl Failure {
     fn new(cause: FenceCause, at: Time, witnesses: &BTreeSet<NodeId>) -> Self {
-        let (witnesses, actors): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
-            (witnesses.clone(), witnesses.clone());
+        let (witnesses, actors) = (witnesses.clone(), witnesses.clone());
         Self { cause, at, witnesses, actors, attempt: Attempt::NotBefore(at.monotonic), fenced: None }
     }
 
@@ -88,7 +87,7 @@ impl Failure {
 
 impl Fencing {
     pub(super) fn new(options: &Options) -> Self {
-        let fences_unseen: bool = options.enable_fencing && options.enable_startup_fencing;
+        let fences_unseen = options.enable_fencing && options.enable_startup_fencing;
         Self {
             unseen: options.nodes.iter().copied().filter(|_| fences_unseen).collect(),
             failures: BTreeMap::new(),
@@ -150,7 +149,7 @@ impl Fencing {
     ) {
         self.owed_flags.remove(&node);
         self.also_unknown.remove(&node);
-        let cause: FenceCause = match reason {
+        let cause = match reason {
             LeaveReason::Left => return self.left.extend([node]),
             LeaveReason::NodeDown => FenceCause::NodeDown,
             LeaveReason::ProcessDown => FenceCause::ProcessDown,
@@ -164,7 +163,7 @@ impl Fencing {
     /// Begins the startup fencing of `node`. It counts as failed before this daemon started, so that
     /// `dlm_stonith` accepts Pacemaker's own startup fencing.
     fn fail_unseen(&mut self, node: NodeId, members: &BTreeSet<NodeId>, now: Time) {
-        let at: Time = Time { wall_s: self.started_s.saturating_sub(1), ..now };
+        let at = Time { wall_s: self.started_s.saturating_sub(1), ..now };
         self.failures.insert(node, Failure::new(FenceCause::Startup, at, members));
     }
 
@@ -177,7 +176,7 @@ impl Fencing {
         step: &mut Step<'_>,
     ) -> bool {
         let FenceReport { node, result, .. }: FenceReport = report;
-        let is_fenced: bool = [0, FenceReport::ACKNOWLEDGED].contains(&result);
+        let is_fenced = [0, FenceReport::ACKNOWLEDGED].contains(&result);
         if is_fenced {
             self.unseen.remove(&node);
             self.left.remove(&node);
@@ -240,8 +239,7 @@ impl Fencing {
     }
 
     pub(super) fn acknowledge(&self, node: NodeId, step: &mut Step<'_>) -> bool {
-        let is_awaited: bool =
-            self.is_needed(node) || self.unseen.contains(&node) || self.left.contains(&node);
+        let is_awaited = self.is_needed(node) || self.unseen.contains(&node) || self.left.contains(&node);
         if is_awaited {
             self.send_result(node, FenceReport::ACKNOWLEDGED, step);
         }
@@ -249,12 +247,12 @@ impl Fencing {
     }
 
     fn send_result(&self, node: NodeId, result: i32, step: &mut Step<'_>) {
-        let report: FenceReport = FenceReport { node, flags: 0, result, walltime_s: step.now.wall_s };
+        let report = FenceReport { node, flags: 0, result, walltime_s: step.now.wall_s };
         step.multicast(self.options.me, Group::Daemon, Body::FenceResult(report));
     }
 
     fn send_clear(&self, node: NodeId, result: i32, flags: u32, step: &mut Step<'_>) {
-        let report: FenceReport = FenceReport { node, flags, result, walltime_s: 0 };
+        let report = FenceReport { node, flags, result, walltime_s: 0 };
         step.multicast(self.options.me, Group::Daemon, Body::FenceClear(report));
     }
 
@@ -284,7 +282,7 @@ impl Fencing {
     }
 
     fn start_agents(&mut self, members: &Members, step: &mut Step<'_>) {
-        let mut is_busy: bool = self.failures.values().any(|failure| failure.attempt == Attempt::Running);
+        let mut is_busy = self.failures.values().any(|failure| failure.attempt == Attempt::Running);
         for (node, failure) in self.failures.iter_mut().filter(|(_, failure)| failure.fenced.is_none()) {
             let Attempt::NotBefore(earliest) = failure.attempt else { continue };
             while failure.actors.first().is_some_and(|actor| !members.all.contains(actor)) {
@@ -299,7 +297,7 @@ impl Fencing {
                 continue;
             };
             // Two agents may need the same power switch.
-            let may_start: bool = !is_busy || self.options.enable_concurrent_fencing;
+            let may_start = !is_busy || self.options.enable_concurrent_fencing;
             if actor == self.options.me && may_start && step.now.monotonic >= earliest {
                 (failure.attempt, is_busy) = (Attempt::Running, true);
                 step.actions.push(Action::Fence { node: *node, failed_at_s: failure.at.wall_s });
@@ -338,11 +336,11 @@ impl Fencing {
 
     pub(super) fn status(&self, node: NodeId) -> FenceStatus {
         let seconds = |time: Time| (time.monotonic.since(Instant(0)).as_secs(), time.wall_s);
-        let failure: Option<&Failure> = self.failures.get(&node);
-        let fenced: Option<(Time, NodeId)> = failure.and_then(|failure| failure.fenced);
-        let (failed_s, failed_wall_s): (u64, u64) = failure.map_or((0, 0), |failure| seconds(failure.at));
-        let (fenced_s, fenced_wall_s): (u64, u64) = fenced.map_or((0, 0), |(at, _)| seconds(at));
-        let pending: Option<&Failure> = failure.filter(|_| fenced.is_none());
+        let failure = self.failures.get(&node);
+        let fenced = failure.and_then(|failure| failure.fenced);
+        let (failed_s, failed_wall_s) = failure.map_or((0, 0), |failure| seconds(failure.at));
+        let (fenced_s, fenced_wall_s) = fenced.map_or((0, 0), |(at, _)| seconds(at));
+        let pending = failure.filter(|_| fenced.is_none());
         FenceStatus {
             is_unseen: self.unseen.contains(&node),
             needed_for: pending.map(|failure| failure.cause),

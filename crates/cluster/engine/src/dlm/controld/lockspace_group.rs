@@ -70,7 +70,7 @@ impl LockspaceGroup {
         self.wait = Wait::Ring;
         for &(node, reason) in &change.left {
             self.plocks.purge(node);
-            let was_active: bool = self.active.remove(&node);
+            let was_active = self.active.remove(&node);
             if reason != LeaveReason::Left {
                 self.failed.extend(was_active.then_some((node, self.ring.number())));
                 step.disconnect(node);
@@ -108,7 +108,7 @@ impl LockspaceGroup {
             }
             Body::PlockOwnership(_) => self.note_ownership(from, step),
             _ => {
-                let why: String = format!("it does not belong in the group of lockspace {}", self.name);
+                let why = format!("it does not belong in the group of lockspace {}", self.name);
                 step.notice(Notice::InvalidMessage { from, why });
             }
         }
@@ -128,10 +128,10 @@ impl LockspaceGroup {
     /// Runs on all members at the same point of the group's sequence, so the POSIX locks that one of them
     /// sends here are exactly those from before the operations that a new member saves from here on.
     fn start(&mut self, change: Change, joined: &BTreeSet<NodeId>, step: &mut Step<'_>) {
-        let members: Vec<NodeId> = change.members();
+        let members = change.members();
         self.progress(format!("started with the members {members:?}"), step);
         let new: Vec<NodeId> = members.iter().copied().filter(|node| joined.contains(node)).collect();
-        let command: LockspaceCommand = LockspaceCommand::Start { members, new, initial_sequence: 0 };
+        let command = LockspaceCommand::Start { members, new, initial_sequence: 0 };
         step.manager.apply_change(&self.name, command, step.outputs);
         self.plocks.begin_transfer(change.plock_source(), !joined.is_empty());
         if change.plock_source() == Some(self.me) && change.counts().members > 1 {
@@ -175,7 +175,7 @@ impl LockspaceGroup {
             return;
         }
         // `dlm_controld` would match the start message of a later join to a join that was never answered.
-        let may_leave: bool = self.started.is_some() || is_shutting_down;
+        let may_leave = self.started.is_some() || is_shutting_down;
         if may_leave && (!step.manager.is_wanted(&self.name) || self.plocks.transfer() == Transfer::Failed) {
             self.is_leaving = true;
             step.manager.leave_group(&self.name);
@@ -186,7 +186,7 @@ impl LockspaceGroup {
         if self.changes.latest().is_some_and(|change| !change.is_answered()) {
             self.wait = self.obstacle(options, cluster, daemon);
             if self.wait == Wait::Messages {
-                let answered: Vec<Change> = self.changes.answer();
+                let answered = self.changes.answer();
                 for (change, is_nack) in answered.iter().zip((0..answered.len()).rev().map(|left| left > 0)) {
                     self.multicast(Body::Start(self.report(change, is_nack)), step);
                 }
@@ -202,7 +202,7 @@ impl LockspaceGroup {
         // A daemon that has died is killed with its Corosync, so a later ring also shows that the daemon
         // group has seen the failure. Without a failure there, the node is not fenced.
         let is_unseen = |(node, ring): (&NodeId, &u64)| {
-            let is_pending: bool = daemon.has_member(*node) && *ring == cluster.ring();
+            let is_pending = daemon.has_member(*node) && *ring == cluster.ring();
             is_pending || daemon.fencing().has_left_unfenced(*node)
         };
         if !self.ring.is_current(cluster) || !daemon.ring().is_current(cluster) {

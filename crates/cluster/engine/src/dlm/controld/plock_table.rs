@@ -39,7 +39,7 @@ impl File {
     /// Makes a single pass, as `dlm_controld` does, although a grant may unblock an earlier waiter.
     fn grant_waiters(&mut self, outcomes: &mut Vec<(Ticket, Outcome)>) {
         self.waiters.retain(|(lock, ticket)| {
-            let is_blocked: bool = self.locks.conflict_with(lock).is_some();
+            let is_blocked = self.locks.conflict_with(lock).is_some();
             if !is_blocked {
                 self.locks.set(lock, true);
                 outcomes.extend(ticket.map(|ticket| (ticket, Outcome::Done)));
@@ -62,9 +62,9 @@ impl PlockTable {
     /// Applies an operation, which has a ticket if it is this node's. Returns the outcomes that it decides.
     pub(super) fn apply(&mut self, request: PlockRequest, ticket: Option<Ticket>) -> Vec<(Ticket, Outcome)> {
         let PlockRequest { operation, lock }: PlockRequest = request;
-        let file: &mut File = self.files.entry(lock.inode.get()).or_default();
+        let file = self.files.entry(lock.inode.get()).or_default();
         let mut removed: Vec<(Plock, Option<Ticket>)> = Vec::new();
-        let outcome: Option<Outcome> = match (operation, file.locks.conflict_with(&lock).copied()) {
+        let outcome = match (operation, file.locks.conflict_with(&lock).copied()) {
             (PlockOperation::Try | PlockOperation::Test, Some(other)) => Some(Outcome::Conflict(other)),
             (PlockOperation::Test, None) => Some(Outcome::Done),
             (PlockOperation::Wait, Some(_)) => {
@@ -112,7 +112,7 @@ impl PlockTable {
 
     /// Whether the owner of `lock` holds any lock on its file.
     pub(super) fn has_locks_of(&self, lock: &Plock) -> bool {
-        let file: Option<&File> = self.files.get(&lock.inode.get());
+        let file = self.files.get(&lock.inode.get());
         file.is_some_and(|file| file.locks.iter().any(|other| is_same_owner(other, lock)))
     }
 
@@ -133,7 +133,7 @@ impl PlockTable {
 
     pub(super) fn import(&mut self, data: PlocksData) {
         for (lock, is_waiting) in data.locks {
-            let file: &mut File = self.files.entry(data.inode).or_default();
+            let file = self.files.entry(data.inode).or_default();
             if is_waiting {
                 file.waiters.push((lock, None));
             } else {

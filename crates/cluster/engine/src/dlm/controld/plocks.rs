@@ -141,7 +141,7 @@ impl Plocks {
     }
 
     fn apply(&mut self, event: Saved) {
-        let outcomes: Vec<(Ticket, Outcome)> = match (self.transfer, event) {
+        let outcomes = match (self.transfer, event) {
             (Transfer::NotBegun | Transfer::Failed, _) => return,
             (Transfer::Receiving { .. }, _) if self.saved.len() == SAVED_MAX => {
                 return self.transfer = Transfer::Failed;
@@ -149,8 +149,8 @@ impl Plocks {
             (Transfer::Receiving { .. }, event) => return self.saved.push(event),
             (Transfer::Complete, Saved::Purge(node)) => self.table.purge(node),
             (Transfer::Complete, Saved::Request(request)) => {
-                let is_own: bool = request.lock.node == self.me;
-                let ticket: Option<Ticket> = if is_own { self.in_flight.pop_front() } else { None };
+                let is_own = request.lock.node == self.me;
+                let ticket = if is_own { self.in_flight.pop_front() } else { None };
                 self.table.apply(request, ticket)
             }
         };
@@ -160,14 +160,14 @@ impl Plocks {
     fn finish(&mut self, ticket: Ticket, outcome: Outcome) {
         let Some(pending) = self.pending.remove(&ticket) else { return };
         let Pending { client, number, request: PlockRequest { lock, .. }, is_cancelled } = pending;
-        let holder: (ClientId, u64, u64) = (client, lock.inode.get(), lock.owner.get());
+        let holder = (client, lock.inode.get(), lock.owner.get());
         if self.table.has_locks_of(&lock) {
             self.holders.insert(holder);
         } else {
             self.holders.remove(&holder);
         }
         let Some(number) = number else { return };
-        let result: PlockResult = match outcome {
+        let result = match outcome {
             Outcome::Done => PlockResult::Done,
             Outcome::Conflict(other) => busy(&other, self.me),
             Outcome::Removed if is_cancelled => PlockResult::Cancelled,
@@ -186,20 +186,18 @@ impl Plocks {
     }
 
     fn request(&mut self, client: ClientId, number: u64, op: PlockOp, range: FileRange) {
-        let range: FileRange =
-            FileRange { start: range.start.min(OFFSET_MAX), end: range.end.min(OFFSET_MAX), ..range };
-        let operation: PlockOperation = match op {
+        let range = FileRange { start: range.start.min(OFFSET_MAX), end: range.end.min(OFFSET_MAX), ..range };
+        let operation = match op {
             PlockOp::Try => PlockOperation::Try,
             PlockOp::Wait => PlockOperation::Wait,
             PlockOp::Unlock => PlockOperation::Unlock,
             PlockOp::Test => PlockOperation::Test,
         };
         if !self.owning_nodes.is_empty() && op != PlockOp::Unlock {
-            let result: PlockResult =
-                PlockResult::Busy { start: 0, end: OFFSET_MAX, is_exclusive: true, pid: 0 };
+            let result = PlockResult::Busy { start: 0, end: OFFSET_MAX, is_exclusive: true, pid: 0 };
             return self.completions.push((client, number, result));
         }
-        let request: PlockRequest = PlockRequest { operation, lock: plock_of(&range, self.me) };
+        let request = PlockRequest { operation, lock: plock_of(&range, self.me) };
         self.send(Pending { client, number: Some(number), request, is_cancelled: false });
     }
 
@@ -212,7 +210,7 @@ impl Plocks {
         };
         let Some(pending) = self.pending.values_mut().find(is_meant) else { return };
         pending.is_cancelled = true;
-        let lock: Plock = Plock { start: u64::MAX.into(), end: u64::MAX.into(), ..pending.request.lock };
+        let lock = Plock { start: u64::MAX.into(), end: u64::MAX.into(), ..pending.request.lock };
         self.close(client, lock);
     }
 
@@ -224,14 +222,13 @@ impl Plocks {
             owners.insert((pending.request.lock.inode.get(), pending.request.lock.owner.get()));
         }
         for (file, owner) in owners {
-            let range: FileRange =
-                FileRange { file, start: 0, end: OFFSET_MAX, owner, pid: 0, is_exclusive: false };
+            let range = FileRange { file, start: 0, end: OFFSET_MAX, owner, pid: 0, is_exclusive: false };
             self.close(client, plock_of(&range, self.me));
         }
     }
 
     fn close(&mut self, client: ClientId, lock: Plock) {
-        let request: PlockRequest = PlockRequest { operation: PlockOperation::Close, lock };
+        let request = PlockRequest { operation: PlockOperation::Close, lock };
         self.send(Pending { client, number: None, request, is_cancelled: false });
     }
 

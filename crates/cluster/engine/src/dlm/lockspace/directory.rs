@@ -31,7 +31,7 @@ impl Lockspace {
             return;
         }
         self.forget_answered_requests();
-        let was_idle: BTreeSet<Vec<u8>> = std::mem::take(&mut self.idle);
+        let was_idle = std::mem::take(&mut self.idle);
         let (me, members) = (self.me, &self.members);
         let used: BTreeSet<_> = self.locks.values().map(|lkb| &lkb.name).collect();
         self.rsbs.retain(|name, rsb| {
@@ -59,7 +59,7 @@ impl Lockspace {
     /// turnover. Kernel peers need the full time between two scans.
     pub fn drop_surplus_resources(&mut self, out: &mut Vec<Effect>) {
         self.retained_rsbs = self.retained_rsbs.min(self.rsbs.len());
-        let surplus: usize = self.rsbs.len() - self.retained_rsbs;
+        let surplus = self.rsbs.len() - self.retained_rsbs;
         if !self.has_kernel_peers && surplus >= SURPLUS_MIN.max(self.retained_rsbs / 2) {
             self.drop_unused_resources(out);
         }
@@ -69,7 +69,7 @@ impl Lockspace {
     /// crossed the notice, a kernel creates the resource again and stays its master.
     pub(super) fn receive_remove(&mut self, from: NodeId, name: &[u8]) {
         self.forget_answered_requests();
-        let is_crossed: bool = self.directory_requests.iter().any(|number| self.locks[number].name == name);
+        let is_crossed = self.directory_requests.iter().any(|number| self.locks[number].name == name);
         if !is_crossed && self.rsbs.get(name).is_some_and(|rsb| rsb.is_at(from)) {
             self.rsbs.remove(name);
         }

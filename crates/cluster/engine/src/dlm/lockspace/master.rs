@@ -48,7 +48,7 @@ impl Lockspace {
         let Message { lock, extra: name, .. } = message;
         let kind = MessageKind::RequestReply;
         self.idle.remove(name);
-        let number: u32 = self.next_lock_id();
+        let number = self.next_lock_id();
         let rsb = self.rsbs.get_mut(name).filter(|rsb| rsb.is_at(self.me));
         let (Some(rsb), Some(mode)) = (rsb, mode(lock.requested.get())) else {
             let (remote_id, result) = (lock.id, NOT_THE_MASTER.into());

@@ -122,7 +122,7 @@ impl Lockspace {
         recovering.step = Some(0);
         recovering.new_peers.extend(members.iter().filter(|node| !known.contains(node)));
         self.plocks.start(&members);
-        let departed_slots: Vec<u16> = self.slots.take_departed(&known);
+        let departed_slots = self.slots.take_departed(&known);
         self.slots.start();
         self.members = members;
         self.clear_directory();
@@ -416,7 +416,7 @@ impl Lockspace {
     fn recover_masters(&mut self, out: &mut Vec<Effect>) {
         let members = self.members.clone();
         let recovering = self.recovering.as_mut().expect("the lockspace is recovering");
-        let new_peers: BTreeSet<NodeId> = std::mem::take(&mut recovering.new_peers);
+        let new_peers = std::mem::take(&mut recovering.new_peers);
         // All earlier messages have arrived by now. Directory messages are obsolete, because lookups are
         // repeated.
         recovering.deferred.retain(|(from, message)| {
@@ -436,7 +436,7 @@ impl Lockspace {
                 }
                 Some(MessageKind::Cancel) => {
                     // The grant may have overtaken the cancel, and has then been reported.
-                    let is_waiting: bool = lock.requested.take().is_some();
+                    let is_waiting = lock.requested.take().is_some();
                     ended.push((*number, if is_waiting { LockResult::Cancelled } else { LockResult::NoOp }));
                     if lock.granted.is_none() {
                         continue;
@@ -509,7 +509,7 @@ impl Lockspace {
                 let record = RcomLock::new(&message(number, lkb, lock), name);
                 // GFS2's control lock relies on the contents of an invalid value block. But the new master would
                 // take a reader's copy for valid.
-                let is_reader: bool = matches!(lock.granted, Some(Mode::Pr | Mode::Cw));
+                let is_reader = matches!(lock.granted, Some(Mode::Pr | Mode::Cw));
                 let is_known = lkb.has_lvb && (!lock.is_lvb_invalid || self.has_kernel_peers && !is_reader);
                 let value = if is_known { lock.lvb.to_vec() } else { Vec::new() };
                 self.send_tracked_rcom(

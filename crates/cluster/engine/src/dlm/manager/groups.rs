@@ -74,8 +74,8 @@ impl Manager {
     /// Records that the node joins a lockspace's group. Returns false while a FIN handshake is in progress,
     /// because the peer could be a member.
     pub(crate) fn enter_group(&mut self, name: &str) -> bool {
-        let may_join: bool = !self.midcomms.values().any(MidcommsNode::is_closing);
-        let entry: &mut LockspaceEntry = self.entry_mut(name);
+        let may_join = !self.midcomms.values().any(MidcommsNode::is_closing);
+        let entry = self.entry_mut(name);
         entry.group.is_in_group = may_join;
         entry.lockspace.expect_kernel_peers();
         may_join
@@ -114,14 +114,14 @@ impl Manager {
 
     /// Why the lockspace cannot recover with its members, unless that was already taken.
     pub(crate) fn take_incompatibility(&mut self, name: &str) -> Option<String> {
-        let entry: &mut LockspaceEntry = self.entry_mut(name);
-        let why: String = entry.group.peer_error.take().or_else(|| entry.lockspace.incompatibility())?;
+        let entry = self.entry_mut(name);
+        let why = entry.group.peer_error.take().or_else(|| entry.lockspace.incompatibility())?;
         (entry.group.reported.replace(why.clone()).as_ref() != Some(&why)).then_some(why)
     }
 
     /// Refuses the clients of a lockspace, none of which has joined yet.
     pub(crate) fn refuse(&mut self, name: &str, why: &str, out: &mut Vec<Output>) {
-        let entry: &mut LockspaceEntry = self.entry_mut(name);
+        let entry = self.entry_mut(name);
         entry.must_leave = true;
         entry.deferred.clear();
         for client in std::mem::take(&mut entry.clients).into_keys() {
@@ -133,7 +133,7 @@ impl Manager {
 
     /// Removes a client that has not joined, and so has no locks. Returns whether it was one.
     pub(super) fn remove_waiting_client(&mut self, name: &str, client: ClientId) -> bool {
-        let entry: &mut LockspaceEntry = self.entry_mut(name);
+        let entry = self.entry_mut(name);
         if entry.clients.get(&client).is_none_or(|state| state.has_joined) {
             return false;
         }

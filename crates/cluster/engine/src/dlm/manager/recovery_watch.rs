@@ -22,7 +22,7 @@ impl RecoveryWatch {
 
     /// Records the start of a recovery, and returns the event for the client, if one is due.
     pub(super) fn start(&mut self, departed_slots: &[u16]) -> Option<ClientEvent> {
-        let was_running: bool = self.departed_slots.is_none();
+        let was_running = self.departed_slots.is_none();
         self.departed_slots.get_or_insert_default().extend(departed_slots);
         was_running.then_some(ClientEvent::RecoveryStarted)
     }

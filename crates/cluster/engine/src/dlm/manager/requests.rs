@@ -113,7 +113,7 @@ impl LockspaceEntry {
         else {
             return false;
         };
-        let number: Option<&u32> = self.clients.get(client).and_then(|client| client.locks.get(lock));
+        let number = self.clients.get(client).and_then(|client| client.locks.get(lock));
         number.is_some_and(|number| self.lockspace.is_cancelling(*number))
     }
 

@@ -36,7 +36,7 @@ impl ResumeState {
     }
 
     pub(super) fn record_bast(&mut self, lock: u64, mode: Mode) {
-        let known: &mut Mode = self.blocking.entry(lock).or_insert(mode);
+        let known = self.blocking.entry(lock).or_insert(mode);
         if mode != *known {
             *known = Mode::Ex;
         }
@@ -73,11 +73,11 @@ impl LockspaceEntry {
             else {
                 continue;
             };
-            let is_pending: bool = client.resume.pending.contains(lock);
+            let is_pending = client.resume.pending.contains(lock);
             if is_pending && state.requested.is_some() && !state.flags.has(Flags::NO_QUEUE) {
                 waiting.push(*number);
             }
-            let state: Option<Lksb> = Some(Lksb::from(state)).filter(|state| state.mode.is_some());
+            let state = Some(Lksb::from(state)).filter(|state| state.mode.is_some());
             events.push(ClientEvent::HeldLock { lock: *lock, name: name.to_vec(), state, is_pending });
         }
         events.push(joined);

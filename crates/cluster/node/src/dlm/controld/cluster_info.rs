@@ -37,17 +37,16 @@ pub struct ClusterInfo {
 impl ClusterInfo {
     /// Asks the running Corosync.
     pub fn read(settings: &DlmSettings) -> Result<Self, ClusterInfoError> {
-        let me: NodeId = patiently(|| ProcessGroup::connect(b"")?.own_node())?;
-        let addresses: Vec<IpAddr> = patiently(|| Cfg::connect()?.addresses(me))?;
-        let cmap: Cmap = patiently(Cmap::connect)?;
+        let me = patiently(|| ProcessGroup::connect(b"")?.own_node())?;
+        let addresses = patiently(|| Cfg::connect()?.addresses(me))?;
+        let cmap = patiently(Cmap::connect)?;
         let (number, text) =
             (|key: &str| patiently(|| cmap.number(key)), |key: &str| patiently(|| cmap.text(key)));
         settings.check_transport(text("totem.rrp_mode")?.as_deref())?;
         let ids =
             (0..MEMBERS_MAX).map_while(|index| number(&format!("nodelist.node.{index}.nodeid")).transpose());
         let nodes: Vec<NodeId> = ids.collect::<Result<_, _>>()?;
-        let token: Duration =
-            Duration::from_millis(number("runtime.config.totem.token")?.map_or(TOKEN_MS, u64::from));
+        let token = Duration::from_millis(number("runtime.config.totem.token")?.map_or(TOKEN_MS, u64::from));
         Ok(Self {
             name: text("totem.cluster_name")?.ok_or(ClusterInfoError::NoName)?,
             address: *addresses.first().ok_or(ClusterInfoError::NoAddress)?,

@@ -1,11 +1,10 @@
 //! Runs the fence agents of dlm.conf. As in `dlm_controld`, they have no timeout, and their output is dropped.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ffi::OsString;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use cluster_conf::{DlmFenceAgent, DlmFencing};
 use cluster_format::NodeId;
@@ -26,16 +25,16 @@ pub struct UnfenceError {
 }
 
 fn spawn(agent: &DlmFenceAgent, last_argument: &str) -> io::Result<Child> {
-    let mut path: OsString = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin".into());
+    let mut path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin".into());
     path.push(":/usr/sbin:/sbin");
     // A node without the dlm package has no `dlm_stonith`, and the package's cannot ask the cluster daemon.
-    let is_own: bool = ["dlm_stonith", PACKAGED_AGENT].contains(&agent.program.as_str())
+    let is_own = ["dlm_stonith", PACKAGED_AGENT].contains(&agent.program.as_str())
         && (!Path::new(PACKAGED_AGENT).exists() || cluster_conf::socket().exists());
-    let mut command: Command = Command::new(if is_own { "/proc/self/exe" } else { &agent.program });
+    let mut command = Command::new(if is_own { "/proc/self/exe" } else { &agent.program });
     if is_own {
         command.arg0("lockstep").arg("dlm_stonith");
     }
-    let mut child: Child = command
+    let mut child = command
         .env("PATH", path)
         .env_remove("NOTIFY_SOCKET")
         .stdin(Stdio::piped())
@@ -53,7 +52,7 @@ fn spawn(agent: &DlmFenceAgent, last_argument: &str) -> io::Result<Child> {
 /// Gives this node access to its storage, if dlm.conf has `unfence` lines.
 pub fn unfence(fencing: &DlmFencing, me: NodeId) -> Result<(), UnfenceError> {
     for agent in fencing.unfencing(me) {
-        let why: String = match spawn(&agent, "action=on").and_then(|mut child| child.wait()) {
+        let why = match spawn(&agent, "action=on").and_then(|mut child| child.wait()) {
             Ok(status) if status.success() => continue,
             Ok(status) => status.to_string(),
             Err(why) => why.to_string(),
@@ -81,9 +80,9 @@ impl Attempt {
     /// Returns the result once there is one: 0, or the status of the last agent that failed.
     fn advance(&mut self, node: NodeId) -> Option<i32> {
         loop {
-            let method: &mut VecDeque<DlmFenceAgent> = self.methods.front_mut()?;
+            let method = self.methods.front_mut()?;
             let Some(agent) = method.front() else { return Some(0) };
-            let ended: io::Result<ExitStatus> = match &mut self.child {
+            let ended = match &mut self.child {
                 Some(child) => child.try_wait().transpose()?,
                 None => match spawn(agent, &self.fail_time) {
                     Ok(child) => {
@@ -94,7 +93,7 @@ impl Attempt {
                 },
             };
             self.child = None;
-            let (status, why): (i32, String) = match ended {
+            let (status, why) = match ended {
                 Ok(status) => (status.code().unwrap_or(NO_EXIT_STATUS), status.to_string()),
                 Err(why) => (NO_EXIT_STATUS, why.to_string()),
             };

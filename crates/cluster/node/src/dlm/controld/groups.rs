@@ -38,7 +38,7 @@ impl Link {
 
     /// Returns whether all requests were accepted.
     fn flush(&mut self, group: &Group) -> Result<bool, CorosyncError> {
-        let connection: &ProcessGroup = match &mut self.connection {
+        let connection = match &mut self.connection {
             Some(connection) => connection,
             unconnected => match ProcessGroup::connect(name(group).as_bytes()) {
                 Err(why) if why.is_temporary() => return Ok(false),
@@ -46,7 +46,7 @@ impl Link {
             },
         };
         while let Some(request) = self.queue.front() {
-            let is_accepted: bool = match request {
+            let is_accepted = match request {
                 Request::Join => connection.join()?,
                 Request::Multicast(bytes) => connection.multicast(bytes)?,
                 Request::Leave => connection.leave()?,
@@ -120,8 +120,7 @@ impl Groups {
                     GroupEvent::Message(from, bytes) => Event::Message { group: group.clone(), from, bytes },
                     GroupEvent::ConfigChange { members, left, joined } => {
                         let left = left.into_iter().map(|((node, _), reason)| (node, reason)).collect();
-                        let change: ConfigChange =
-                            ConfigChange { members: nodes(members), left, joined: nodes(joined) };
+                        let change = ConfigChange { members: nodes(members), left, joined: nodes(joined) };
                         Event::ConfigChange(group.clone(), change)
                     }
                 });
@@ -146,7 +145,7 @@ impl Groups {
     pub(super) fn leave(mut self) -> Result<(), CorosyncError> {
         if !self.has_lockspaces() {
             self.push(&Group::Daemon, Request::Leave);
-            let began: Instant = Instant::now();
+            let began = Instant::now();
             while !self.flush()? && began.elapsed() < LEAVE_TIMEOUT {
                 std::thread::sleep(BUSY_INTERVAL);
             }

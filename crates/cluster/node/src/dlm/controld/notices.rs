@@ -5,7 +5,7 @@ use cluster_engine::dlm::controld::Notice;
 use crate::dlm::State;
 
 pub(in crate::dlm) fn log(notice: Notice, state: &mut State) {
-    let event: String = match notice {
+    let event = match notice {
         Notice::Progress(event) => return state.log_event(event),
         Notice::DirtyJournal(lockspace) => {
             tracing::error!(

@@ -1,6 +1,5 @@
 //! Directs an attempt to fence a node, and makes its result known to all members.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_api::fencing::{Action, Event, EventState, Order};
@@ -37,19 +36,19 @@ impl<'a> Attempts<'a> {
         victim: Member,
         proceeds_after: &'a dyn Fn(Duration) -> bool,
     ) -> Self {
-        let event_ids: [u64; 2] = [(); 2].map(|()| crate::node::new_incarnation());
+        let event_ids = [(); 2].map(|()| crate::node::new_incarnation());
         Self { node, order, victim, proceeds_after, event_ids, count: 0 }
     }
 
     /// Makes one attempt.
     pub fn make(&mut self, devices: &Devices) -> Result<(), FencingError> {
         let (node, order, victim) = (self.node, self.order, self.victim);
-        let mut event: Event = Event {
+        let mut event = Event {
             id: self.event_ids[self.count.min(1)],
             revision: 2 * self.count as u64,
             ..node.new_event(&order.target, order.action, &order.client)
         };
-        let timeout: Duration = {
+        let timeout = {
             let mut state = node.state();
             state.fencing.directed.push(victim.node);
             order.timeout_ms.map_or(state.options.fence_timeout, Duration::from_millis)
@@ -67,7 +66,7 @@ impl<'a> Attempts<'a> {
             has_delays: order.delay_ms.is_some(),
             attempt: self.count,
         };
-        let result: Result<String, FencingError> = operation.run();
+        let result = operation.run();
         self.count += 1;
         event.revision += 1;
         event.changed_us = clock::timestamp().as_microsecond();
@@ -78,12 +77,12 @@ impl<'a> Attempts<'a> {
             }
             Err(why) => (EventState::Failed, None, why.to_string()),
         };
-        let is_fenced: bool = result.is_ok() && order.action != Action::On;
+        let is_fenced = result.is_ok() && order.action != Action::On;
         if is_fenced {
             // Publishing restores the quorum, and the events must show the cause first.
             node.report_fenced(&order.target);
         }
-        let told: Vec<PendingReply> = node.publish(event, is_fenced.then_some(victim));
+        let told = node.publish(event, is_fenced.then_some(victim));
         if is_fenced {
             // A member that has not heard the result would take over as soon as this node gives up its claim.
             told.into_iter()
@@ -98,13 +97,13 @@ impl<'a> Attempts<'a> {
 
 impl Members for Attempts<'_> {
     fn names(&self) -> Vec<String> {
-        let mut members: Vec<Member> = self.node.members();
+        let mut members = self.node.members();
         members.sort_by_key(|member| member.node != self.node.id);
         members.into_iter().map(|member| self.node.state().name_of(member.node)).collect()
     }
 
     fn execute(&self, name: &str, step: &Step) -> StepResult {
-        let node: &Node = self.node;
+        let node = self.node;
         match node.members().into_iter().find(|member| node.state().name_of(member.node) == name) {
             Some(member) if member.node == node.id => node.execute_here(step),
             Some(member) => match node.receive(node.send(member, PeerRequest::Execute(step.clone()))) {
@@ -128,16 +127,15 @@ impl Members for Attempts<'_> {
 impl Node {
     /// Carries out an order from this node. Each member that may use the devices gets one attempt.
     pub(in crate::node) fn direct(&self, order: &Order) -> Result<(), FencingError> {
-        let victim: Member = self.latest_incarnation(&order.target)?;
+        let victim = self.latest_incarnation(&order.target)?;
         let order = Order { target: self.state().name_of(victim.node), ..order.clone() };
         let sleep = |delay: Duration| {
             threads::sleep(delay);
             true
         };
         sleep(Duration::from_millis(order.delay_ms.unwrap_or_default()));
-        let (mut attempts, devices): (Attempts<'_>, Arc<Devices>) =
-            (Attempts::new(self, &order, victim, &sleep), self.devices());
-        let mut result: Result<(), FencingError> = attempts.make(&devices);
+        let (mut attempts, devices) = (Attempts::new(self, &order, victim, &sleep), self.devices());
+        let mut result = attempts.make(&devices);
         for _ in 1..self.members().iter().filter(|member| member.node != victim.node).count() {
             if matches!(result, Err(FencingError::Failed { .. })) {
                 result = attempts.make(&devices);
@@ -151,7 +149,7 @@ impl Node {
 
     fn latest_incarnation(&self, name: &str) -> Result<Member, FencingError> {
         let state = self.state();
-        let id: Option<u32> = state.names().find(|(_, own)| own.eq_ignore_ascii_case(name)).map(|(id, _)| id);
+        let id = state.names().find(|(_, own)| own.eq_ignore_ascii_case(name)).map(|(id, _)| id);
         let member = |id: u32| state.backend.view().members.iter().copied().find(|member| member.node == id);
         id.and_then(|id| member(id).or(state.absences.incarnation(id)))
             .ok_or_else(|| FencingError::UnknownNode(name.to_owned()))
@@ -195,7 +193,7 @@ impl Node {
         self.take_event(event.clone(), fenced);
         // Without an incarnation, a member could not tell which absence the event has ended. It learns that from
         // the coordinator.
-        let known: Option<Member> = fenced.filter(|member| member.incarnation != UNKNOWN_INCARNATION);
+        let known = fenced.filter(|member| member.incarnation != UNKNOWN_INCARNATION);
         self.broadcast(&PeerRequest::Record {
             event,
             fenced: known.map(|member| (member.node, member.incarnation)),
@@ -205,12 +203,11 @@ impl Node {
     /// Records an event of any member. `fenced` is the incarnation that it has ended.
     pub(super) fn take_event(&self, event: Event, fenced: Option<Member>) {
         let mut state = self.state();
-        let id: Option<u32> = state.names().find(|(_, name)| *name == event.target).map(|(id, _)| id);
+        let id = state.names().find(|(_, name)| *name == event.target).map(|(id, _)| id);
         if event.action == Action::On {
             state.fencing.dying.retain(|member, _| Some(member.node) != id);
         } else if event.state == EventState::Failed {
-            let lost: Option<u32> =
-                state.to_fence.keys().map(|member| member.node).find(|node| Some(*node) == id);
+            let lost = state.to_fence.keys().map(|member| member.node).find(|node| Some(*node) == id);
             state.unfenced.extend(lost);
         }
         let (target, delegate) = (event.target.clone(), event.delegate.clone());

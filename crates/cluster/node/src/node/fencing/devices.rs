@@ -41,9 +41,9 @@ struct Entry {
 impl Devices {
     pub fn of(configuration: &Configuration, agents: Arc<dyn FenceAgents>) -> Self {
         Self::with_programs(configuration, agents, |primitive| {
-            let name: &str = &primitive.agent.name;
+            let name = &primitive.agent.name;
             // Another node may have the agent, or it may be installed later.
-            let is_agent: bool = name.starts_with("fence_") && !name.contains('/');
+            let is_agent = name.starts_with("fence_") && !name.contains('/');
             fence::program(&primitive.agent).or_else(|| is_agent.then(|| name.into()))
         })
     }
@@ -64,13 +64,13 @@ impl Devices {
                 && primitive.options.target_role != TargetRole::Stopped
         };
         let entry = |primitive: &Primitive| {
-            let program: PathBuf = program(primitive)?;
+            let program = program(primitive)?;
             let allowed = nodes.iter().filter(|(_, node)| is_allowed(configuration, primitive, node));
             let users = allowed.filter_map(|(name, node)| {
-                let parameters: Attributes = evaluate(&primitive.parameters, node);
+                let parameters = evaluate(&primitive.parameters, node);
                 Some((name.clone(), Device::new(&primitive.id, &program, &parameters).ok()?))
             });
-            let settings: [&Attributes; 2] = [&primitive.options.meta, &primitive.own_parameters];
+            let settings = [&primitive.options.meta, &primitive.own_parameters];
             Some(Entry {
                 id: primitive.id.clone(),
                 provides_unfencing: settings
@@ -121,8 +121,8 @@ impl Devices {
 
     /// A device as `user` sees it, or `None` if that node may not use it.
     pub(super) fn get(&self, id: &str, user: &str) -> Option<&Device> {
-        let user: String = user.to_ascii_lowercase();
-        let users: &BTreeMap<String, Device> = &self.entries.iter().find(|entry| entry.id == id)?.users;
+        let user = user.to_ascii_lowercase();
+        let users = &self.entries.iter().find(|entry| entry.id == id)?.users;
         users.get(if self.nodes.contains_key(&user) { user.as_str() } else { "" })
     }
 
@@ -132,9 +132,9 @@ impl Devices {
 
     /// The ids of the devices whose configuration does not exclude `target`.
     fn capable(&self, target: &str) -> impl Iterator<Item = &str> {
-        let target: String = target.to_ascii_lowercase();
+        let target = target.to_ascii_lowercase();
         // Nodes enter the CIB when they first join, so with fewer than two the list says too little.
-        let counts_others: bool = self.nodes.keys().filter(|name| !name.is_empty()).count() < 2;
+        let counts_others = self.nodes.keys().filter(|name| !name.is_empty()).count() < 2;
         let serves = move |(user, device): (&String, &Device)| {
             (counts_others || !user.is_empty())
                 && !matches!(device.host_check(), HostCheck::StaticList(names) if !names.contains(&target))
@@ -165,7 +165,7 @@ impl Devices {
 
     /// Only one topology applies to a node: the one for its name, or else the first that matches.
     fn topology(&self, node: &str) -> Option<&FenceTarget> {
-        let attributes: Option<&Attributes> = self.nodes.get(&node.to_ascii_lowercase());
+        let attributes = self.nodes.get(&node.to_ascii_lowercase());
         let matches = |target: &&FenceTarget| match target {
             FenceTarget::Node(name) => name.eq_ignore_ascii_case(node),
             FenceTarget::Pattern(pattern) => {
@@ -197,7 +197,7 @@ impl Devices {
     }
 
     fn has_on_flag(&self, id: &str, flag: &str) -> bool {
-        let entry: Option<&Entry> = self.entries.iter().find(|entry| entry.id == id);
+        let entry = self.entries.iter().find(|entry| entry.id == id);
         let metadata = entry.and_then(|entry| self.agents.metadata(entry.users.values().next()?));
         metadata.is_some_and(|metadata| metadata.action("on").is_some_and(|on| on.has_flag(flag)))
     }
@@ -228,7 +228,6 @@ fn is_allowed(configuration: &Configuration, device: &Primitive, node: &Attribut
     };
     let is_about_it = |id: &str| configuration.primitives_of(id).iter().any(|own| own.id == device.id);
     let locations = configuration.locations.iter().filter(|location| is_about_it(&location.resource));
-    let total: Option<Score> =
-        locations.filter_map(|location| score(&location.score)).reduce(|sum, one| sum + one);
+    let total = locations.filter_map(|location| score(&location.score)).reduce(|sum, one| sum + one);
     total.map_or(configuration.options.is_symmetric, |total| total >= Score::ZERO)
 }

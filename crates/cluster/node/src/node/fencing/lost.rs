@@ -6,14 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_api::fencing::{EventState, Order};
+use cluster_api::fencing::EventState;
 use cluster_engine::WriteLease;
 use cluster_format::{Member, NodeId, ViewId};
 use cluster_model::NoQuorumPolicy;
 use threads::{Instant, JoinHandle};
 
 use super::attempt::Attempts;
-use super::peers::{Claim, PeerReply, PeerRequest, PendingReply};
+use super::peers::{Claim, PeerReply, PeerRequest};
 use super::{FencingError, POLL_INTERVAL};
 use crate::clock::now;
 use crate::host::Programs;
@@ -80,7 +80,7 @@ impl Node {
         if state.fencing.directed.contains(&node) {
             return Claim::Active;
         }
-        let is_needed: bool =
+        let is_needed =
             state.absences.incarnation(node).is_some_and(|lost| state.absences.may_be_active(lost));
         if !(is_needed && can_fence && state.is_entitled_to_fence(node))
             || state.postpones_fencing(&*self.host)
@@ -97,17 +97,17 @@ impl Loss<'_> {
     /// Retries until the node is fenced or has rejoined. Retries can succeed because a fence device may be added or
     /// repaired, and maintenance mode may end.
     fn fence(mut self) {
-        let (node, member, shutdown): (&Node, Member, &Shutdown) = (self.node, self.member, self.shutdown);
+        let (node, member, shutdown) = (self.node, self.member, self.shutdown);
         if !node.can_fence(&self.name) && node.state().backend.waits_for_fencing() {
             tracing::warn!(
                 node = self.name,
                 "node lost and no fence device is configured; writes are blocked until it rejoins, or until you power it off and run `lockstep cluster confirm-off`"
             );
         }
-        let action: &str = node.state().options.fence_action;
-        let order: Order = node.order(&self.name, action, Duration::ZERO);
+        let action = node.state().options.fence_action;
+        let order = node.order(&self.name, action, Duration::ZERO);
         let proceeds_after = |delay: Duration| {
-            let until: Instant = Instant::now() + delay;
+            let until = Instant::now() + delay;
             let is_wanted = || !shutdown.is_set() && node.state().absences.may_be_active(member);
             while is_wanted() && Instant::now() < until {
                 threads::sleep(POLL_INTERVAL);
@@ -115,9 +115,9 @@ impl Loss<'_> {
             is_wanted() && node.state().is_entitled_to_fence(member.node)
         };
         let mut attempts = Attempts::new(node, &order, member, &proceeds_after);
-        let mut handicap: Duration = self.handicap();
+        let mut handicap = self.handicap();
         while !shutdown.is_set() && self.continues() {
-            let view: ViewId = node.state().backend.view().id;
+            let view = node.state().backend.view().id;
             if !node.can_fence(&self.name) || node.state().postpones_fencing(&*node.host) {
                 self.pause(view, FENCE_INTERVAL);
             } else if !handicap.is_zero() {
@@ -142,12 +142,12 @@ impl Loss<'_> {
     /// Whether the member still needs fencing. If not, this thread is deregistered under the same lock, so that a
     /// later loss of this incarnation starts a new one.
     fn continues(&self) -> bool {
-        let fenced_at: Option<units::Instant> = self.node.state().fencing.dying.remove(&self.member);
+        let fenced_at = self.node.state().fencing.dying.remove(&self.member);
         if fenced_at.is_some_and(|at| now().since(at) < self.node.token() * DYING_TOKENS) {
             self.node.mark_fenced(self.member);
         }
         let mut state = self.node.state();
-        let may_be_active: bool = state.absences.may_be_active(self.member);
+        let may_be_active = state.absences.may_be_active(self.member);
         if !may_be_active {
             state.to_fence.remove(&self.member);
         }
@@ -163,12 +163,12 @@ impl Loss<'_> {
 
     /// How long this partition lets the other one shoot first. Two that fence each other at once would both die.
     fn handicap(&self) -> Duration {
-        let (node, has_delays): (&Node, bool) = (self.node, self.node.devices().has_delays());
+        let (node, has_delays) = (self.node, self.node.devices().has_delays());
         let state = node.state();
         let has_majority = state.backend.view().members.len() * 2 > state.settings.nodes.len();
         let priority = |name: &str| state.fencing.priorities.get(name).copied().unwrap_or_default();
         let priorities = || state.names().map(|(_, name)| priority(name));
-        let delay: Duration = state.options.priority_fencing_delay;
+        let delay = state.options.priority_fencing_delay;
         if !delay.is_zero() && !has_majority && priorities().min() != priorities().max() {
             return if priorities().max() == Some(priority(&self.name)) { delay } else { Duration::ZERO };
         }
@@ -188,7 +188,7 @@ impl Loss<'_> {
 
     /// How long to leave the work to other members before asking again. `None` if it is this node's turn.
     fn defers(&mut self) -> Option<Duration> {
-        let node: &Node = self.node;
+        let node = self.node;
         let directors: Vec<String> = {
             let state = node.state();
             let events = state.fencing.history.events().iter();
@@ -199,12 +199,12 @@ impl Loss<'_> {
         if node.state().fencing.directed.contains(&self.member.node) {
             return Some(POLL_INTERVAL);
         }
-        let mut others: Vec<Member> = node.members();
+        let mut others = node.members();
         others.retain(|peer| {
             peer.node < node.id || peer.node > node.id && directors.contains(&node.state().name_of(peer.node))
         });
         for peer in &others {
-            let asked: PendingReply = node.send(*peer, PeerRequest::Claim(self.member.node));
+            let asked = node.send(*peer, PeerRequest::Claim(self.member.node));
             match node.receive(asked) {
                 Some(PeerReply::Claim(Claim::Active)) => {}
                 Some(PeerReply::Claim(Claim::Willing)) if peer.node < node.id => {}
@@ -220,8 +220,8 @@ impl Loss<'_> {
         }
         drop(state);
         // A lower member may just not have its write lease yet, or be of release 0.1.0 and at work without saying so.
-        let has_lower: bool = node.members().iter().any(|peer| peer.node < node.id);
-        let waited: Duration = self.unclaimed_since.get_or_insert_with(Instant::now).elapsed();
+        let has_lower = node.members().iter().any(|peer| peer.node < node.id);
+        let waited = self.unclaimed_since.get_or_insert_with(Instant::now).elapsed();
         node.token().checked_sub(waited).filter(|_| has_lower).map(|left| left.min(FENCE_INTERVAL))
     }
 }
@@ -252,7 +252,7 @@ impl State {
 
     /// Without quorum, fencing yields no write lease. It is then only worth its risk if a resource waits for it.
     fn is_entitled_to_fence(&self, node: NodeId) -> bool {
-        let was_seen: bool = self.absences.states().get(&node).is_some_and(|state| !state.is_unseen());
+        let was_seen = self.absences.states().get(&node).is_some_and(|state| !state.is_unseen());
         self.has_quorum_to_fence() || self.ignores_quorum() && was_seen && self.awaited.contains(&node)
     }
 

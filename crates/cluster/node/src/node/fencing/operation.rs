@@ -73,7 +73,7 @@ pub struct Operation<'a> {
 impl Operation<'_> {
     /// Tries the methods and levels in their order until one has worked. Returns the member that ran the last agent.
     pub fn run(&self) -> Result<String, FencingError> {
-        let unfencing: Vec<&str> =
+        let unfencing =
             if self.action == Action::On { self.devices.unfencing(self.target) } else { Vec::new() };
         if !unfencing.is_empty() {
             return self.run_level(&unfencing);
@@ -82,7 +82,7 @@ impl Operation<'_> {
             self.wait(Duration::ZERO).and_then(|()| self.run_step(Means::Method(index), self.action))
         });
         let levels = self.devices.methods(self.target).into_iter().map(|ids| self.run_level(&ids));
-        let mut error: FencingError = FencingError::NoDevice;
+        let mut error = FencingError::NoDevice;
         for result in methods.chain(levels) {
             match result {
                 Ok(_) | Err(FencingError::Cancelled) => return result,
@@ -99,17 +99,17 @@ impl Operation<'_> {
 
     fn run_level(&self, ids: &[&str]) -> Result<String, FencingError> {
         // Rebooting redundant power feeds in turn would never cut the power.
-        let is_split: bool = self.action == Action::Reboot && ids.len() > 1;
-        let action: Action = if is_split { Action::Off } else { self.action };
+        let is_split = self.action == Action::Reboot && ids.len() > 1;
+        let action = if is_split { Action::Off } else { self.action };
         let watchdog = self.devices.watchdog_of(self.target).filter(|own| ids.contains(&own.id()));
         let ids: Vec<&str> =
             ids.iter().copied().filter(|id| watchdog.is_none_or(|own| own.id() != *id)).collect();
         // A level is not begun unless it can be completed.
         let users: Option<Vec<&Device>> =
             ids.iter().map(|id| self.devices.get(id, self.users(id, action).first()?)).collect();
-        let users: Vec<&Device> = users.ok_or(FencingError::NoDevice)?;
+        let users = users.ok_or(FencingError::NoDevice)?;
         self.wait(users.iter().map(|device| self.delay(device)).sum())?;
-        let mut delegate: String = String::new();
+        let mut delegate = String::new();
         for id in &ids {
             delegate = self.run_step(Means::Device((*id).to_owned()), action)?;
         }
@@ -124,7 +124,7 @@ impl Operation<'_> {
         for id in ids.iter().filter(|id| is_split && !stays_off(id)) {
             // The node has been off, so it is fenced whatever comes of this.
             if let Err(why) = self.run_step(Means::Device((*id).to_owned()), Action::On) {
-                let why: String = why.to_string();
+                let why = why.to_string();
                 tracing::info!(
                     node = self.target,
                     device = id,
@@ -140,14 +140,14 @@ impl Operation<'_> {
         if !self.has_delays || self.action == Action::On {
             return Duration::ZERO;
         }
-        let (shortest, longest): (Duration, Duration) = device.delay(self.target);
+        let (shortest, longest) = device.delay(self.target);
         let share = f64::from(threads::random() as u32) / f64::from(u32::MAX);
         shortest + (longest - shortest).mul_f64(share)
     }
 
     /// The members that may run a device's action.
     fn users(&self, id: &str, action: Action) -> Vec<String> {
-        let mut names: Vec<String> = self.members.names();
+        let mut names = self.members.names();
         if action == Action::On && self.devices.is_on_target(id) {
             names.retain(|name| name == self.target);
         }
@@ -156,16 +156,16 @@ impl Operation<'_> {
     }
 
     fn run_step(&self, means: Means, action: Action) -> Result<String, FencingError> {
-        let users: Vec<String> = match &means {
+        let users = match &means {
             Means::Device(id) => self.users(id, action),
             Means::Method(_) => self.members.names(),
         };
         // A node that fences itself cannot report the result, so it is the last choice.
         let (last, mut users): (Vec<String>, Vec<String>) =
             users.into_iter().partition(|name| name == self.target && action != Action::On);
-        let turn: usize = self.attempt.checked_rem(users.len()).unwrap_or_default();
+        let turn = self.attempt.checked_rem(users.len()).unwrap_or_default();
         users.rotate_left(turn);
-        let step: Step = Step {
+        let step = Step {
             means,
             action,
             target: self.target.to_owned(),

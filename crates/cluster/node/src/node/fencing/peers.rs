@@ -90,7 +90,7 @@ fn exchange(addresses: &[SocketAddr], channels: &Arc<Channels>, message: FencerM
         from.clear_read_timeout().ok()?;
     }
     to.send(&CoordinatorMessage::Fencer(message)).ok()?;
-    let reply: Option<PeerReply> = from.receive().ok();
+    let reply = from.receive().ok();
     // The side that closes first keeps its port for a minute. Without a key, this side's is one of few privileged ones.
     let _ = from.receive::<()>();
     reply

@@ -1,19 +1,17 @@
 //! Answers `stonith_admin`.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_agents::fence::{Device, FenceError};
 use cluster_api::fencing::{Reply, Request};
-use cluster_format::ViewId;
 
+use super::FencingError;
 use super::peers::{PeerReply, PeerRequest};
-use super::{Devices, FencingError};
 use crate::node::Node;
 
 impl Node {
     pub(in crate::node) fn handle_fencing_request(&self, request: Request) -> Reply {
-        let devices: Arc<Devices> = self.devices();
+        let devices = self.devices();
         let ask = |id: &str, ask: &dyn Fn(&Device) -> Result<Reply, FenceError>| match devices
             .get(id, self.own_name())
         {
@@ -29,7 +27,7 @@ impl Node {
                 Err(why) => Reply::Failed(why.to_string()),
             },
             Request::Devices { target } => {
-                let timeout: Duration = self.state().options.fence_timeout;
+                let timeout = self.state().options.fence_timeout;
                 let can_fence = |device: &&Device| {
                     let check = |target: &str| self.runner.can_fence(device, target, timeout);
                     target.as_deref().is_none_or(|target| check(target).unwrap_or(false))
@@ -66,7 +64,7 @@ impl Node {
 
     /// Fetches what other members recorded while this node was away. Once per view is enough.
     fn collect_history(&self, is_forced: bool) {
-        let view: ViewId = self.state().backend.view().id;
+        let view = self.state().backend.view().id;
         if !is_forced && self.state().fencing.collected_in == view {
             return;
         }

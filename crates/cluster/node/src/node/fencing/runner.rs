@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_agents::fence::{Device, FenceError, HostCheck};
-use threads::{Condvar, Mutex, MutexGuard};
+use threads::{Condvar, Mutex};
 
 use super::operation::{Step, StepResult};
 use crate::host::FenceAgents;
@@ -37,7 +37,7 @@ impl Runner {
     }
 
     pub fn list(&self, device: &Device, timeout: Duration) -> Result<BTreeSet<String>, FenceError> {
-        let ports: BTreeSet<String> = self.agents.list(device, timeout)?;
+        let ports = self.agents.list(device, timeout)?;
         self.lists.lock().insert(device.id().to_owned(), (device.clone(), ports.clone()));
         Ok(ports)
     }
@@ -47,7 +47,7 @@ impl Runner {
         let has_port = |ports: &BTreeSet<String>| {
             device.port(target).split(',').all(|port| ports.contains(&port.to_ascii_lowercase()))
         };
-        let known: Option<bool> = self
+        let known = self
             .lists
             .lock()
             .get(device.id())
@@ -84,7 +84,7 @@ impl Runner {
             .wait_while(self.running.lock(), is_full)
             .entry(device.id().to_owned())
             .or_default() += 1;
-        let result: T = action();
+        let result = action();
         self.running.lock().entry(device.id().to_owned()).and_modify(|count| *count -= 1);
         self.has_ended.notify_all();
         result

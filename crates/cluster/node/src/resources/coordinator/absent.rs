@@ -39,21 +39,20 @@ impl Term<'_> {
         members: &BTreeMap<String, Report>,
         has_quorum: bool,
     ) {
-        let states: BTreeMap<String, AbsenceState> =
-            self.pooled_states(configuration.options.is_in_maintenance);
+        let states = self.pooled_states(configuration.options.is_in_maintenance);
         if self.is_acting && !states.is_empty() {
             self.verdict.accounted.observe(configuration, members);
         }
         let awaits_startup_fencing = self.awaits_startup_fencing(Some(configuration));
-        let situation: Situation<'_> = Situation {
+        let situation = Situation {
             configuration,
             absences: &states,
             node_count: self.coordinator.node.names().count(),
             has_evicted_member: self.followers.values().any(|follower| follower.is_evicted),
             has_write_lease: self.membership.has_write_lease && !awaits_startup_fencing,
         };
-        let holds: Holds = Holds::new(&situation, &self.verdict.accounted);
-        let is_needed: bool = if self.membership.is_cut_off {
+        let holds = Holds::new(&situation, &self.verdict.accounted);
+        let is_needed = if self.membership.is_cut_off {
             self.is_acting && would_gain_without_quorum(configuration, &holds)
         } else {
             holds.affects_resources() || self.membership.waits_for_fencing || awaits_startup_fencing
@@ -67,10 +66,10 @@ impl Term<'_> {
             );
         }
         let id_of = |name: &String| -> NodeId { self.coordinator.id_of(name) };
-        let mut absent: Absent = Absent { awaited: awaited.iter().map(id_of).collect(), ..Absent::default() };
+        let mut absent = Absent { awaited: awaited.iter().map(id_of).collect(), ..Absent::default() };
         self.verdict.logged = awaited;
         if has_quorum || self.awaits_fencing() {
-            let has_waited: bool = self.verdict.acts_since.get_or_insert_with(Instant::now).elapsed()
+            let has_waited = self.verdict.acts_since.get_or_insert_with(Instant::now).elapsed()
                 >= configuration.options.dc_deadtime;
             let due = holds.unclean().iter().filter(|node| has_waited || !states[*node].is_unseen());
             due.for_each(|node| self.coordinator.node.start_fencing(id_of(node)));
@@ -114,8 +113,7 @@ impl Term<'_> {
     }
 
     pub(super) fn pooled_states(&self, is_in_maintenance: bool) -> BTreeMap<String, AbsenceState> {
-        let least: AbsenceState =
-            if is_in_maintenance { AbsenceState::UnseenInMaintenance } else { AbsenceState::Unseen };
+        let least = if is_in_maintenance { AbsenceState::UnseenInMaintenance } else { AbsenceState::Unseen };
         let best = |node: NodeId| {
             let known = self.followers.values().filter_map(|follower| follower.absences.as_ref()?.get(&node));
             known.chain(self.membership.absence_states.get(&node)).fold(&least, Ord::max).clone()
@@ -131,7 +129,7 @@ impl Term<'_> {
             return;
         }
         self.verdict.has_notified_all = self.verdict.holds.unclean().is_empty();
-        let waiting: BTreeSet<&str> = if self.verdict.has_notified_all {
+        let waiting = if self.verdict.has_notified_all {
             BTreeSet::new()
         } else {
             Takeover::new(configuration).needing_fencing()
@@ -159,7 +157,7 @@ impl Term<'_> {
 
 /// Whether fencing would let a partition without quorum start anything.
 fn would_gain_without_quorum(configuration: &Configuration, holds: &Holds) -> bool {
-    let on_lease: BTreeSet<&str> = Takeover::new(configuration).on_leased_storage();
+    let on_lease = Takeover::new(configuration).on_leased_storage();
     configuration.options.no_quorum_policy == NoQuorumPolicy::Ignore
         && holds.held().iter().any(|(id, _)| !on_lease.contains(id.as_str()))
 }

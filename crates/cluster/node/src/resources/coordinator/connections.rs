@@ -23,7 +23,7 @@ const TLS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 impl Coordinator {
     /// Starts a thread for each member and one that watches the membership. They end once `is_over` is set.
     pub(super) fn connect(&self, membership: &MembershipStatus, inbox: &Sender<Event>, is_over: &Shutdown) {
-        let view: WireViewId = wire_view_id(membership.view);
+        let view = wire_view_id(membership.view);
         for name in membership.members.keys() {
             let (name, node, channels) = (name.clone(), Arc::clone(&self.node), Arc::clone(&self.channels));
             let (resources, inbox, is_over) = (Arc::clone(&self.resources), inbox.clone(), is_over.clone());
@@ -39,16 +39,16 @@ impl Coordinator {
                         address
                             .map_or(Ok(()), |address| follow_remote(&name, address, &channels, view, &inbox))
                     };
-                    let is_refused: bool = ended.is_err_and(|why| tls::Error::within(&why).is_some());
+                    let is_refused = ended.is_err_and(|why| tls::Error::within(&why).is_some());
                     threads::sleep(if is_refused { TLS_RETRY_INTERVAL } else { RECONNECT_INTERVAL });
                 }
             });
         }
         let (node, inbox, is_over) = (Arc::clone(&self.node), inbox.clone(), is_over.clone());
-        let mut before: MembershipStatus = membership.clone();
+        let mut before = membership.clone();
         threads::spawn(move || {
             while !is_over.is_set() {
-                let now: MembershipStatus = node.wait_for_membership_change(&before, POLL_INTERVAL);
+                let now = node.wait_for_membership_change(&before, POLL_INTERVAL);
                 if now != before && inbox.send(Event::MembershipChanged).is_err() {
                     return;
                 }

@@ -18,9 +18,9 @@ impl Term<'_> {
                 {
                     tracing::info!(resource, node, "{action}");
                 }
-                let message: CoordinatorMessage = match task {
+                let message = match task {
                     Task::Run { resource, action, .. } if !self.is_capable(&node) => {
-                        let command: Command =
+                        let command =
                             Command { node: node.clone(), resource, operation: Verb::standing_for(&action) };
                         CoordinatorMessage::Execute { number, command }
                     }
@@ -73,8 +73,8 @@ fn for_first_release(member: &str, task: Task) -> Vec<CoordinatorMessage> {
         }
         Task::Run { resource, meta, .. } => {
             let variable = |name: &str| meta.get(&format!("notify_{name}")).map_or("", String::as_str);
-            let operation: &str = variable("operation");
-            let is_known: bool = variable("type") == "post" && ["start", "stop"].contains(&operation);
+            let operation = variable("operation");
+            let is_known = variable("type") == "post" && ["start", "stop"].contains(&operation);
             let peers = variable(&format!("{operation}_uname"))
                 .split_whitespace()
                 .filter(|node| is_known && *node != member);

@@ -10,7 +10,7 @@ use cluster_model::Configuration;
 
 use super::{Requester, Term};
 use crate::clock;
-use crate::node::{AbsenceState, Devices, FencingError, Node};
+use crate::node::{AbsenceState, Devices, FencingError};
 use crate::resources::cib::{Cib, version};
 use crate::resources::message::CoordinatorMessage;
 
@@ -113,7 +113,7 @@ impl Term<'_> {
         if !self.is_capable(&node) {
             return Err(Refusal::FirstRelease(node));
         }
-        let number: u64 = self.controller.count_message(&node).ok_or(Refusal::Forming)?;
+        let number = self.controller.count_message(&node).ok_or(Refusal::Forming)?;
         self.send(&node, &message(number));
         Ok(Answer::AfterReport(node, number))
     }
@@ -142,16 +142,16 @@ impl Term<'_> {
     }
 
     fn adjust(&mut self, member: &str, adjustment: &Adjustment) -> Result<Answer, Refusal> {
-        let mut cib: Element = self.cib()?.element().clone();
+        let mut cib = self.cib()?.element().clone();
         cluster_cib::adjust(&mut cib, adjustment, &self.node_names())?;
         let [_, epoch, _] = version(&cib);
         self.configure(member, epoch, cib)
     }
 
     fn configure(&mut self, member: &str, epoch: u64, mut cib: Element) -> Result<Answer, Refusal> {
-        let current: &Element = self.cib()?.element();
+        let current = self.cib()?.element();
         // Where the write lease waits for fencing, the fence devices must remain repairable.
-        let is_repair: bool = self.awaits_fencing()
+        let is_repair = self.awaits_fencing()
             && self.membership.absence_states.values().any(|absence| *absence == AbsenceState::Lost);
         if !self.membership.has_write_lease && !is_repair {
             return Err(Refusal::NoQuorum);
@@ -183,7 +183,7 @@ impl Term<'_> {
     fn risks_data(&self, cib: &Element) -> bool {
         let reading = cluster_cib::read(cib, &clock::local_time());
         let devices = Devices::of(&reading.configuration, self.coordinator.node.host().clone());
-        let node: &Node = &self.coordinator.node;
+        let node = &self.coordinator.node;
         let can_fence = node.names().all(|(_, name)| node.has_methods(&name) || devices.can_fence(&name));
         reading.needs_fencing && !can_fence && !reading.accepts_data_loss
     }
@@ -193,7 +193,7 @@ impl Term<'_> {
     }
 
     fn status(&self) -> Status {
-        let is_forming: bool = self.cib.is_none()
+        let is_forming = self.cib.is_none()
             || !self.awaiting_cib.is_empty()
             || self.reports().count() < self.followers.len();
         let attributes =
@@ -230,7 +230,7 @@ impl Term<'_> {
     /// The scheduler's reasons, and those that only the coordinator knows.
     fn obstacles(&self, configuration: &Configuration) -> BTreeMap<String, String> {
         let unclean: Vec<&str> = self.verdict.holds().unclean().iter().map(String::as_str).collect();
-        let waiting: String = match (self.membership.has_write_lease || self.awaits_fencing(), &*unclean) {
+        let waiting = match (self.membership.has_write_lease || self.awaits_fencing(), &*unclean) {
             (false, _) => "this partition has no quorum".to_owned(),
             (true, []) => "it waits for a lost node's resources to be stopped".to_owned(),
             (true, nodes) => format!("it waits for the fencing of {}", nodes.join(", ")),
@@ -243,7 +243,7 @@ impl Term<'_> {
             let inactive = configuration.primitives().filter(|primitive| is_inactive(&primitive.id));
             return inactive.map(|primitive| (primitive.id.clone(), waiting.clone())).collect();
         }
-        let mut obstacles: BTreeMap<String, String> = self.controller.obstacles().clone();
+        let mut obstacles = self.controller.obstacles().clone();
         for id in self.controller.blocked_by_holds() {
             // This outranks the obstacle of a clone instance that has no node.
             obstacles.insert(id, waiting.clone());

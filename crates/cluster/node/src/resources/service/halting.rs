@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_controller::{Extent, Halt, Task, kept_without_quorum, limits, primitive_id};
+use cluster_controller::{Extent, Halt, kept_without_quorum, limits, primitive_id};
 use cluster_manager_api::{Condition, Instance, Level, Reply, Report, Request};
-use cluster_model::{Call, ClusterOptions, Configuration, NoQuorumPolicy, Primitive, Takeover, exit_code};
+use cluster_model::{NoQuorumPolicy, Primitive, Takeover, exit_code};
 use threads::{Instant, JoinHandle};
 
 use super::{ResourceService, State};
-use crate::node::{MembershipStatus, Node};
+use crate::node::MembershipStatus;
 use crate::resources::message::wire_view_id;
 use crate::resources::now;
 use crate::shutdown::Shutdown;
@@ -20,11 +20,10 @@ const POLL: Duration = Duration::from_millis(20);
 impl ResourceService {
     /// Stops what runs here when the others may go on without this node, and ends the sessions of earlier views.
     pub fn guard(self: &Arc<Self>, shutdown: &Shutdown) {
-        let mut before: MembershipStatus = self.node.membership();
+        let mut before = self.node.membership();
         let mut self_fencing: Option<JoinHandle<()>> = None;
         while !shutdown.is_set() {
-            let now: MembershipStatus =
-                self.node.wait_for_membership_change(&before, self.node.quorum_patience());
+            let now = self.node.wait_for_membership_change(&before, self.node.quorum_patience());
             if now.view != before.view {
                 self.end_session_outside(wire_view_id(now.view));
             }
@@ -66,14 +65,14 @@ impl ResourceService {
     /// Starts this node's fencing if `no-quorum-policy=suicide` applies. The resources must not wait for it, because
     /// a node that is cut off may be unable to reach its fence device.
     fn fence_self(&self) -> Option<JoinHandle<()>> {
-        let configuration: Arc<Configuration> = Arc::clone(self.state().cib.configuration());
-        let options: &ClusterOptions = &configuration.options;
+        let configuration = Arc::clone(self.state().cib.configuration());
+        let options = &configuration.options;
         // As in Pacemaker, a node that has never had quorum only waits for it.
-        let is_due: bool = options.no_quorum_policy == NoQuorumPolicy::Suicide
+        let is_due = options.no_quorum_policy == NoQuorumPolicy::Suicide
             && options.is_fencing_enabled
             && !options.is_in_maintenance
             && self.node.write_lease_deadline_ns().is_some();
-        let node: Arc<Node> = Arc::clone(&self.node);
+        let node = Arc::clone(&self.node);
         let fence = move || {
             if let Err(why) = node.fence_self() {
                 tracing::error!(
@@ -86,9 +85,9 @@ impl ResourceService {
     }
 
     fn apply_no_quorum_policy(self: &Arc<Self>) {
-        let configuration: Arc<Configuration> = Arc::clone(self.state().cib.configuration());
-        let policy: NoQuorumPolicy = configuration.options.no_quorum_policy;
-        let extent: Extent = if policy == NoQuorumPolicy::Demote { Extent::Demote } else { Extent::Stop };
+        let configuration = Arc::clone(self.state().cib.configuration());
+        let policy = configuration.options.no_quorum_policy;
+        let extent = if policy == NoQuorumPolicy::Demote { Extent::Demote } else { Extent::Stop };
         self.halt(
             "quorum was lost",
             &|membership| membership.is_cut_off,
@@ -99,8 +98,8 @@ impl ResourceService {
 
     /// The resources that have waited for this node to be fenced. They keep running, as after a crash of the daemon.
     fn not_taken_over(self: &Arc<Self>) -> BTreeSet<String> {
-        let configuration: Arc<Configuration> = Arc::clone(self.state().cib.configuration());
-        let takeover: Takeover<'_> = Takeover::new(&configuration);
+        let configuration = Arc::clone(self.state().cib.configuration());
+        let takeover = Takeover::new(&configuration);
         if takeover.not_taken_over(|_| false).is_empty() {
             return BTreeSet::new();
         }
@@ -115,7 +114,7 @@ impl ResourceService {
 
     /// `None` if the coordinator has not heard from all members within a token.
     fn reports_of_others(self: &Arc<Self>) -> Option<Vec<Report>> {
-        let began: Instant = Instant::now();
+        let began = Instant::now();
         while began.elapsed() < self.node.token() {
             if let Reply::Status(mut status) = self.handle_request(Request::Status)
                 && self.node.membership().members.keys().eq(status.reports.keys())
@@ -137,19 +136,19 @@ impl ResourceService {
         extent: Extent,
         kept: BTreeSet<String>,
     ) {
-        let own_name: &str = self.node.own_name();
+        let own_name = self.node.own_name();
         let (mut notified, mut given_up) = (BTreeSet::<String>::new(), BTreeSet::new());
         let mut state = self.state();
         (state.is_halting, state.halts) = (true, state.halts + 1);
-        let mut halt: Halt = Halt::new(own_name, state.halts, extent, kept.clone());
+        let mut halt = Halt::new(own_name, state.halts, extent, kept.clone());
         while !notified.is_empty() || still_applies(&self.node.membership()) {
             let is_due = |id: &&str| {
                 !notified.contains(*id) && !kept.contains(primitive_id(id)) && state.executor.is_managed(id)
             };
-            let promoted: Option<String> =
+            let promoted =
                 state.executor.active(Level::Promoted).map(|(id, _)| id).find(is_due).map(str::to_owned);
             if let Some(id) = promoted {
-                let call: Option<Call> = state.executor.notification(&id, "pre", "demote", own_name);
+                let call = state.executor.notification(&id, "pre", "demote", own_name);
                 // The coordinator must not start anything here in the meantime.
                 state.is_leaving = true;
                 state.queue_report();
@@ -169,7 +168,7 @@ impl ResourceService {
             if state.are_mirrors_harmless(&given_up) {
                 self.node.resume_drbd_lease(self.node.membership().evictions);
             }
-            let tasks: Vec<Task> = halt.advance(&mut state.executor, now());
+            let tasks = halt.advance(&mut state.executor, now());
             for (resource, action) in tasks.iter().filter_map(|task| task.resource().zip(task.action())) {
                 if ["stop", "demote"].contains(&action) {
                     tracing::warn!(resource, why, "halting resources on this node: running {action}");
@@ -185,7 +184,7 @@ impl ResourceService {
             }
         }
         // What cannot be stopped goes on, and with it the need to stop it.
-        let remains: bool =
+        let remains =
             state.executor.report().iter().any(|(id, own)| halt.applies_to(&state.executor, id, own));
         halt.end(&mut state.executor);
         state.is_halting = remains && still_applies(&self.node.membership());

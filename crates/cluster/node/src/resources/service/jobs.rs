@@ -18,13 +18,13 @@ impl ResourceService {
     /// Returns whether there were changes.
     pub(super) fn start_jobs(self: &Arc<Self>, state: &mut State) -> bool {
         for job in state.executor.poll(now()) {
-            let service: Arc<Self> = Arc::clone(self);
+            let service = Arc::clone(self);
             threads::spawn(move || service.run_job(job));
         }
-        let is_changed: bool = state.executor.take_changed();
+        let is_changed = state.executor.take_changed();
         if is_changed {
             let count = |level: Level| state.executor.active(level).count();
-            let weight: usize = count(Level::Started) + PROMOTED_WEIGHT * count(Level::Promoted);
+            let weight = count(Level::Started) + PROMOTED_WEIGHT * count(Level::Promoted);
             self.node.set_weight(weight.try_into().unwrap_or(u32::MAX));
             state.queue_report();
             self.publish(state);
@@ -39,7 +39,7 @@ impl ResourceService {
                 self.node.host().await_orphans();
                 self.release_before(&call);
                 let began = Instant::now();
-                let outcome: Outcome = self.call_agent(call.clone());
+                let outcome = self.call_agent(call.clone());
                 let took = began.elapsed();
                 let mut state = self.state();
                 let expected_code = state.executor.expected_code(&call);
@@ -78,7 +78,7 @@ impl ResourceService {
 
 fn log(call: &Call, outcome: &Outcome, completion: Completion) {
     let (resource, what): (&str, &str) = (&call.resource, &call.action);
-    let (status, said): (i32, &str) = (outcome.exit_code, &outcome.reason);
+    let (status, said) = (outcome.exit_code, &outcome.reason);
     match completion {
         Completion::Failed if !call.interval.is_zero() => tracing::error!(
             resource,

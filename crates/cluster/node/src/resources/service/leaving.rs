@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster_api::dlm::admin::{Reply, Request};
 use cluster_controller::Extent;
-use cluster_manager_api::{Condition, Level, Report};
+use cluster_manager_api::{Condition, Level};
 use cluster_model::{Call, Definition};
 use control::readiness;
 use observe::{Subject, condition};
@@ -46,7 +46,7 @@ impl ResourceService {
     pub fn leave(self: &Arc<Self>) {
         self.state().is_stopping = true;
         loop {
-            let is_detaching: bool = self.state().cib.configuration().options.is_in_maintenance;
+            let is_detaching = self.state().cib.configuration().options.is_in_maintenance;
             if !is_detaching {
                 self.evacuate();
             }
@@ -57,7 +57,7 @@ impl ResourceService {
                 return self.node.suppress_leave();
             }
             // Maintenance may have ended while a mount was busy, and another mount may have been made since.
-            let is_done: bool = !is_detaching || self.state().cib.configuration().options.is_in_maintenance;
+            let is_done = !is_detaching || self.state().cib.configuration().options.is_in_maintenance;
             if is_done && matches!(self.dlm.handle_request(Request::Stop), Reply::Done) {
                 return;
             }
@@ -76,7 +76,7 @@ impl ResourceService {
 
     /// Asks the coordinator to move everything away, and waits while it does. Returns true as soon as `is_enough`.
     pub(super) fn await_evacuation(&self, mut is_enough: impl FnMut(&mut State) -> bool) -> bool {
-        let (began, mut last_lease): (Instant, Instant) = (Instant::now(), Instant::now());
+        let (began, mut last_lease) = (Instant::now(), Instant::now());
         let mut state = self.state();
         (state.is_evacuating, state.is_leaving) = (true, true);
         state.alert_of_attributes(&self.node);
@@ -123,11 +123,11 @@ impl ResourceService {
 
     /// Unmounts, and waits for as long as a mount is busy. False if the node has lost its write lease instead.
     fn release(&self, users: Users) -> bool {
-        let (began, mut last_lease): (Instant, Instant) = (Instant::now(), Instant::now());
+        let (began, mut last_lease) = (Instant::now(), Instant::now());
         loop {
-            let dependents: Dependents = self.dependents();
+            let dependents = self.dependents();
             self.unmounter.lock().advance(&dependents);
-            let lockspaces: Vec<String> = self.dlm.used_lockspaces();
+            let lockspaces = self.dlm.used_lockspaces();
             if lockspaces.is_empty() || users == Users::UnmanagedMounts && dependents.is_empty() {
                 return true;
             }
@@ -145,7 +145,7 @@ impl ResourceService {
     }
 
     pub(super) fn dependents(&self) -> Dependents {
-        let managed: Vec<String> = self.state().managed_directories();
+        let managed = self.state().managed_directories();
         let managed: Vec<&Path> = managed.iter().map(Path::new).collect();
         Dependents::find(&self.dlm.client_pids(), &managed)
     }
@@ -194,7 +194,7 @@ impl State {
 
     /// Whether the coordinator has yet to stop something here.
     fn awaits_commands(&self) -> bool {
-        let report: Report = self.executor.report();
+        let report = self.executor.report();
         let mut active = report.iter().filter(|(_, instance)| instance.level > Level::Stopped);
         self.session.is_some()
             && active
@@ -203,9 +203,9 @@ impl State {
 
     /// The mount points that an agent is going to unmount.
     fn managed_directories(&self) -> Vec<String> {
-        let report: Report = self.executor.report();
+        let report = self.executor.report();
         let will_stop = |id: &str| {
-            let is_up: bool = report.get(id).is_none_or(|instance| {
+            let is_up = report.get(id).is_none_or(|instance| {
                 instance.at_most() > Level::Stopped && instance.condition != Condition::Stuck
             });
             is_up && self.executor.is_managed(id)

@@ -85,12 +85,12 @@ impl ResourceService {
                 _ => Status::default(),
             };
             let mut state = self.state();
-            let configuration: Arc<Configuration> = Arc::clone(state.cib.configuration());
+            let configuration = Arc::clone(state.cib.configuration());
             self.node.set_priorities(priorities(&configuration, &reports));
             reports.remove(self.node.own_name());
             (state.survey.others, state.survey.obstacles) = (reports, obstacles);
-            let own: Report = state.executor.report();
-            let instances: BTreeMap<&str, Instances<'_>> = state.survey.instances(&own);
+            let own = state.executor.report();
+            let instances = state.survey.instances(&own);
             let missing = primitives(&configuration).filter(|(resource, primitive)| {
                 missing_level(resource, primitive, instances.get(&*primitive.id).map_or(&[], Vec::as_slice))
                     .is_some()
@@ -105,8 +105,8 @@ impl ResourceService {
 
 impl State {
     fn subjects(&self) -> Vec<Subject> {
-        let own: Report = self.executor.report();
-        let instances: BTreeMap<&str, Instances<'_>> = self.survey.instances(&own);
+        let own = self.executor.report();
+        let instances = self.survey.instances(&own);
         let describe = |(resource, primitive): (&Resource, &Primitive)| {
             self.describe(resource, primitive, instances.get(&*primitive.id).map_or(&[], Vec::as_slice))
         };
@@ -119,8 +119,8 @@ impl State {
         primitive: &Primitive,
         instances: &[(&str, &Instance)],
     ) -> Subject {
-        let (id, configuration): (&str, &Configuration) = (&primitive.id, self.cib.configuration());
-        let mut subject: Subject = Subject::new(Kind::Resource, id, "stopped");
+        let (id, configuration) = (&primitive.id, self.cib.configuration());
+        let mut subject = Subject::new(Kind::Resource, id, "stopped");
         subject.set("fence_device", primitive.is_fence_device());
         let mut places: Vec<String> = Vec::new();
         for (level, word) in [(Level::Promoted, "promoted"), (Level::Started, "started")] {
@@ -148,7 +148,7 @@ impl State {
         } else if let Some(level) = missing_level(resource, primitive, instances)
             && self.survey.misses.get(id) >= Some(&MISSES_MIN)
         {
-            let why: String = self.survey.obstacles.get(id).map(|why| format!(": {why}")).unwrap_or_default();
+            let why = self.survey.obstacles.get(id).map(|why| format!(": {why}")).unwrap_or_default();
             subject
                 .raise(&condition::RESOURCE_STOPPED, format!("no member has it in the role {level:?}{why}"));
         }
@@ -173,9 +173,9 @@ fn missing_level(
     primitive: &Primitive,
     instances: &[(&str, &Instance)],
 ) -> Option<Level> {
-    let is_promotable: bool =
+    let is_promotable =
         resource.as_clone().is_some_and(|clone| clone.is_promotable && clone.promoted_max > 0);
-    let wanted: Level = match primitive.options.target_role {
+    let wanted = match primitive.options.target_role {
         TargetRole::Stopped => return None,
         TargetRole::Unrestricted if is_promotable => Level::Promoted,
         TargetRole::Unrestricted | TargetRole::Unpromoted => Level::Started,
@@ -201,7 +201,7 @@ fn priorities(configuration: &Configuration, reports: &BTreeMap<String, Report>)
 /// Leaves out the agent's output, which may quote secret parameters.
 fn check_failure(subject: &mut Subject, node: &str, instance: &Instance) {
     let Some(failure) = &instance.failure else { return };
-    let outcome: String =
+    let outcome =
         failure.status.map_or("timed out".to_owned(), |status| format!("failed with status {status}"));
     let code = match instance.condition {
         Condition::Stuck => &condition::RESOURCE_BLOCKED,

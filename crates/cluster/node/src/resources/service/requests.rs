@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager_api::{AttributeUpdate, Reply, Request, Status};
-use threads::mpsc::Receiver;
 
 use super::{ResourceService, State};
 use crate::resources::now;
@@ -15,8 +14,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl ResourceService {
     pub fn handle_request(self: &Arc<Self>, request: Request) -> Reply {
-        let own_name: &str = self.node.own_name();
-        let mut reply: Reply = match request {
+        let own_name = self.node.own_name();
+        let mut reply = match request {
             Request::Score { resource, score } => self.set_score(&resource, score),
             Request::SetAttribute { node, update } if node == own_name => self.set_attribute(update),
             Request::PrecedeShutdown => {
@@ -42,7 +41,7 @@ impl ResourceService {
             return Reply::Refused(format!("there is no resource `{resource}`"));
         }
         drop(state);
-        let value: Option<String> = score.map(|score| score.to_string());
+        let value = score.map(|score| score.to_string());
         self.set_attribute(AttributeUpdate {
             name: format!("master-{resource}"),
             value,
@@ -61,12 +60,12 @@ impl ResourceService {
 
     fn forward(&self, request: Request) -> Reply {
         let mut state = self.state();
-        let is_new: bool = matches!(request, Request::SetAttribute { .. } | Request::Fail { .. });
-        let reply: Receiver<Reply> = match (&mut state.session, request) {
+        let is_new = matches!(request, Request::SetAttribute { .. } | Request::Fail { .. });
+        let reply = match (&mut state.session, request) {
             (None, Request::Status) => return Reply::Status(Box::new(self.local_status(&state))),
             (None, _) => return Reply::Refused("the cluster is still forming: try again".to_owned()),
             (Some(session), _) if is_new && !session.is_capable() => {
-                let why: &str = "the cluster is still forming, or its coordinator (DC) runs Lockstep 0.1.0, which cannot do this";
+                let why = "the cluster is still forming, or its coordinator (DC) runs Lockstep 0.1.0, which cannot do this";
                 return Reply::Refused(why.to_owned());
             }
             (Some(session), request) => session.ask(request),

@@ -15,7 +15,6 @@ use threads::mpsc::{Receiver, Sender, channel};
 use super::{ResourceService, SAVE_TIMEOUT, State};
 use crate::channel::{Channel, ChannelSender};
 use crate::host::{Listener, Socket};
-use crate::node::MembershipStatus;
 use crate::resources::cib::Cib;
 use crate::resources::message::{
     Absent, Command, CoordinatorMessage, MemberMessage, ShutdownReport, WireViewId, wire_view_id,
@@ -94,7 +93,7 @@ impl ResourceService {
             if !self.node.is_node(caller) {
                 continue;
             }
-            let service: Arc<Self> = Arc::clone(self);
+            let service = Arc::clone(self);
             self.channels.admission().spawn(stream, caller, move |stream, ticket| {
                 if let Err(why) =
                     service.channels.accept(stream, ticket).and_then(|channel| service.serve(channel))
@@ -119,7 +118,7 @@ impl ResourceService {
     /// Follows the coordinator of `view` until the channel or the view ends.
     pub fn obey(self: &Arc<Self>, view: WireViewId, Channel { to, mut from, .. }: Channel) -> io::Result<()> {
         from.clear_read_timeout()?;
-        let mut membership: MembershipStatus = self.node.membership();
+        let mut membership = self.node.membership();
         if wire_view_id(membership.view) != view {
             membership = self.node.wait_for_membership_change(&membership, VIEW_TIMEOUT);
         }
@@ -127,7 +126,7 @@ impl ResourceService {
             return Ok(());
         }
         let number = self.begin_session(view, Arc::clone(to.socket()));
-        let service: Arc<Self> = Arc::clone(self);
+        let service = Arc::clone(self);
         threads::spawn(move || service.send_outbox(number, to));
         while from.receive().is_ok_and(|message| self.handle_message(number, message)) {}
         self.end_session_if(|session| session.number == number);
@@ -138,7 +137,7 @@ impl ResourceService {
         let mut state = self.state();
         state.end_session();
         state.sessions += 1;
-        let membership: MembershipStatus = self.node.membership();
+        let membership = self.node.membership();
         // The first report must already say so, or the coordinator would count on what is about to be stopped.
         state.is_evicted |= membership.is_evicted;
         state.executor.set_coordinator(membership.is_coordinator, now());
@@ -178,8 +177,8 @@ impl ResourceService {
     fn send_outbox(&self, number: u64, mut to: ChannelSender) {
         let mut state = self.state();
         while let Some(session) = state.session.as_mut().filter(|session| session.number == number) {
-            let (received, lockspaces_received): (u64, u64) = (session.received, session.lockspaces_received);
-            let message: MemberMessage = match session.outbox.pop_front() {
+            let (received, lockspaces_received) = (session.received, session.lockspaces_received);
+            let message = match session.outbox.pop_front() {
                 None => {
                     state = self.wait(state, IDLE_TIMEOUT);
                     continue;
@@ -220,7 +219,7 @@ impl ResourceService {
     fn handle_message(self: &Arc<Self>, number: u64, message: CoordinatorMessage) -> bool {
         let mut guard = self.state();
         let state: &mut State = &mut guard;
-        let view: WireViewId = wire_view_id(self.node.membership().view);
+        let view = wire_view_id(self.node.membership().view);
         let Some(session) = state.session.as_mut().filter(|own| (own.number, own.view) == (number, view))
         else {
             return false;
@@ -260,10 +259,10 @@ impl ResourceService {
                 }
             }
             CoordinatorMessage::PeerChanged { resource, node, is_up } => {
-                let action: &str = if is_up { "start" } else { "stop" };
+                let action = if is_up { "start" } else { "stop" };
                 if let Some(call) = state.executor.notification(&resource, "post", action, &node) {
                     // It bypasses the resource's queue, where an action may be hanging on the lost peer.
-                    let service: Arc<Self> = Arc::clone(self);
+                    let service = Arc::clone(self);
                     threads::spawn(move || drop(service.call_agent(call)));
                 }
             }
@@ -304,7 +303,7 @@ impl ResourceService {
         state.apply_cib(&self.node);
         self.saver.submit(cib.clone());
         drop(state);
-        let is_unsaved: bool = self.saver.wait(SAVE_TIMEOUT).is_err();
+        let is_unsaved = self.saver.wait(SAVE_TIMEOUT).is_err();
         if let Some(session) = self.state().session.as_mut().filter(|session| session.number == number) {
             session.outbox.push_back(Outgoing::Message(MemberMessage::StoredCib {
                 cib,

@@ -41,7 +41,7 @@ impl Dependents {
         let serves = |device: &String, mount: &Mount| mount.kind == GFS2 && mount.source == *device;
         let mut points: Vec<String> = Vec::new();
         for mount in mounts.iter().filter(|mount| !managed.contains(&Path::new(&mount.point))) {
-            let is_inside: bool = points.iter().any(|lower| Path::new(&mount.point).starts_with(lower));
+            let is_inside = points.iter().any(|lower| Path::new(&mount.point).starts_with(lower));
             if is_inside || devices.iter().any(|device| serves(device, mount)) {
                 points.push(mount.point.clone());
             }
@@ -88,7 +88,7 @@ impl Unmounter {
         if self.attempted.is_some_and(|(_, latest)| latest.elapsed() < RETRY_INTERVAL) {
             return;
         }
-        let first: Instant = self.attempted.map_or_else(Instant::now, |(first, _)| first);
+        let first = self.attempted.map_or_else(Instant::now, |(first, _)| first);
         self.attempted = Some((first, Instant::now()));
         let mut command: Command;
         if first.elapsed() >= SHUTDOWN_GRACE && is_shutting_down() {

@@ -77,7 +77,7 @@ fn a_demotion_ends_though_the_last_data_are_lost_meanwhile() {
 /// A source that has agreed to a disconnect no longer replicates, but acknowledgements still arrive.
 #[test]
 fn a_late_resync_acknowledgement_does_not_clear_the_bit_of_a_newer_write() {
-    let mut pair: Pair = Pair::in_sync(1);
+    let mut pair = Pair::in_sync(1);
     pair.run_command(1, AdminCommand::Invalidate { volume: 0 });
     pair.until_holds(|pair| pair.state(1).0 == C::SyncTarget);
     pair.command(1, AdminCommand::Disconnect { force: false });
@@ -85,7 +85,7 @@ fn a_late_resync_acknowledgement_does_not_clear_the_bit_of_a_newer_write() {
         pair.step(0);
     }
     let out_of_sync = |pair: &Pair| pair.nodes[0].engine.status().devices[0].counters.out_of_sync_kib;
-    let before: u64 = out_of_sync(&pair);
+    let before = out_of_sync(&pair);
     let socket = pair.nodes[0].meta.expect("the sockets are still open");
     let packet = Packet::RsWriteAck(BlockAck { sector: 0, block_id: u64::MAX, blksize: 4096, seq_num: 1 });
     pair.handle(0, Event::Received { socket, volume: 0, packet, payload: None });
@@ -95,7 +95,7 @@ fn a_late_resync_acknowledgement_does_not_clear_the_bit_of_a_newer_write() {
 /// A Primary that was suspended for fencing would take the acknowledged write for safe.
 #[test]
 fn a_node_flushes_the_writes_of_a_lost_connection_before_it_reconnects() {
-    let mut pair: Pair = Pair::in_sync(1);
+    let mut pair = Pair::in_sync(1);
     settle(&mut pair);
     write(&mut pair, 0, 8);
     pair.until_holds(|pair| !pair.completed.is_empty());
@@ -116,7 +116,7 @@ fn a_node_flushes_the_writes_of_a_lost_connection_before_it_reconnects() {
 /// Returns a diskless Primary that lost its peer while a flush waited for it. `policy` is the value of
 /// `on-no-data-accessible`.
 fn flush_without_data(policy: u32) -> Pair {
-    let mut pair: Pair = Pair::in_sync(1);
+    let mut pair = Pair::in_sync(1);
     let options = ResourceOptions { on_no_data_accessible: policy, ..ResourceOptions::default() };
     pair.run_command(0, AdminCommand::ResourceOptions(options));
     pair.run_command(0, AdminCommand::Detach { volume: 0 });
@@ -133,14 +133,14 @@ fn flush_without_data(policy: u32) -> Pair {
 /// The peer may have lost its power, and with it the writes that it had acknowledged.
 #[test]
 fn a_flush_fails_when_no_up_to_date_disk_is_left() {
-    let mut pair: Pair = flush_without_data(0);
+    let mut pair = flush_without_data(0);
     pair.handle(0, Event::Submit { volume: 0, request: IoRequestId(2), op: IoRequest::Flush, payload: None });
     assert_eq!(pair.completed, [(IoRequestId(1), false), (IoRequestId(2), false)]);
 }
 
 #[test]
 fn a_flush_waits_while_io_is_suspended_for_lack_of_data() {
-    let mut pair: Pair = flush_without_data(1);
+    let mut pair = flush_without_data(1);
     assert_eq!(pair.completed, []);
     pair.run_command(0, AdminCommand::FailSuspendedIo);
     assert_eq!(pair.completed, [(IoRequestId(1), false)]);

@@ -10,7 +10,7 @@ use crate::two_nodes::timeouts::{settle, write};
 
 /// Returns a pair whose Primary, node 0, has begun a full resync as the target.
 fn resyncing() -> Pair {
-    let mut pair: Pair = Pair::in_sync(1);
+    let mut pair = Pair::in_sync(1);
     settle(&mut pair);
     assert_eq!(pair.run_command(0, AdminCommand::Invalidate { volume: 0 }), 0);
     pair.until_holds(|pair| pair.state(0).0 == C::SyncTarget);
@@ -21,7 +21,7 @@ fn resyncing() -> Pair {
 fn delay_record(pair: &mut Pair, n: usize) -> Tag {
     pair.until_holds(|pair| pair.state(n).0 == C::Connected);
     let due = &mut pair.nodes[n].due;
-    let last: Option<usize> = due.iter().rposition(|event| matches!(event, PendingEvent::Io(_)));
+    let last = due.iter().rposition(|event| matches!(event, PendingEvent::Io(_)));
     match last.and_then(|at| due.remove(at)) {
         Some(PendingEvent::Io(tag)) => tag,
         _ => panic!("node {n} does not write its superblock"),
@@ -34,7 +34,7 @@ fn confirmations(pair: &Pair) -> usize {
 
 /// Submits a write, and returns whether the peer confirmed an epoch before it completed.
 fn is_confirmed_first(pair: &mut Pair, number: u64) -> bool {
-    let (completed, confirmed): (usize, usize) = (pair.completed.len(), confirmations(pair));
+    let (completed, confirmed) = (pair.completed.len(), confirmations(pair));
     write(pair, number, 8);
     pair.until_holds(|pair| pair.completed.len() > completed);
     confirmations(pair) > confirmed
@@ -42,8 +42,8 @@ fn is_confirmed_first(pair: &mut Pair, number: u64) -> bool {
 
 #[test]
 fn a_write_waits_until_the_source_has_recorded_the_end() {
-    let mut pair: Pair = resyncing();
-    let tag: Tag = delay_record(&mut pair, 1);
+    let mut pair = resyncing();
+    let tag = delay_record(&mut pair, 1);
     write(&mut pair, 0, 8);
     settle(&mut pair);
     assert_eq!(pair.completed, []);
@@ -54,8 +54,8 @@ fn a_write_waits_until_the_source_has_recorded_the_end() {
 
 #[test]
 fn writes_are_flushed_on_the_source_until_the_target_has_recorded_the_end() {
-    let mut pair: Pair = resyncing();
-    let tag: Tag = delay_record(&mut pair, 0);
+    let mut pair = resyncing();
+    let tag = delay_record(&mut pair, 0);
     assert!((0..3).all(|number| is_confirmed_first(&mut pair, number)));
     pair.handle(0, Event::IoDone { tag, outcome: Ok(()) });
     assert!(!is_confirmed_first(&mut pair, 3));
@@ -63,7 +63,7 @@ fn writes_are_flushed_on_the_source_until_the_target_has_recorded_the_end() {
 
 #[test]
 fn a_held_write_completes_when_the_source_is_lost() {
-    let mut pair: Pair = resyncing();
+    let mut pair = resyncing();
     delay_record(&mut pair, 1);
     write(&mut pair, 0, 8);
     settle(&mut pair);
@@ -75,7 +75,7 @@ fn a_held_write_completes_when_the_source_is_lost() {
 
 #[test]
 fn a_resync_ends_only_when_the_source_has_confirmed_the_completed_writes() {
-    let mut pair: Pair = resyncing();
+    let mut pair = resyncing();
     let mut written: usize = 0;
     // One write at a time keeps an epoch open throughout the resync.
     while pair.state(0).0 == C::SyncTarget {

@@ -91,7 +91,7 @@ impl Executor<'_> {
             let file = config.sources.path(resource.span.file).display();
             println!("_conf_res_name={}\n_conf_file_line={file}:{line}\n", resource.name.text);
             let lower = plan.lower(resource).and_then(|name| config.resource(&name));
-            let below: Vec<_> = lower.map(|lower| plan.all_volumes(lower)).unwrap_or_default();
+            let below = lower.map(|lower| plan.all_volumes(lower)).unwrap_or_default();
             match lower {
                 Some(lower) => println!("_stacked_on={}", lower.name.text),
                 None => println!("_stacked_on=\n_stacked_on_device=\n_stacked_on_minor="),

@@ -2,7 +2,6 @@
 
 use drbd_api::admin::Command;
 use drbd_conf::effective;
-use drbd_conf::model::Setting;
 
 use super::Executor;
 use crate::drbdadm::setup_option::SetupOption;
@@ -18,7 +17,7 @@ impl Executor<'_> {
         of: VolumeRef<'_>,
         setup: &[SetupOption],
     ) -> Result<u8, SessionError> {
-        let mut settings: Vec<Setting> = of.configured_size().to_vec();
+        let mut settings = of.configured_size().to_vec();
         settings.extend(setup.iter().map(|option| option.setting.clone()));
         let params = effective::resize_params(&settings);
         let status = self.command(step, &Command::Resize { minor: of.minor(), params })?;

@@ -109,7 +109,7 @@ impl Fixture {
             stopper.stop();
             outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         });
-        commands.into_inner().unwrap()
+        commands.into_inner()
     }
 }
 

@@ -35,20 +35,20 @@ impl GlockTable {
     /// Adds a holder if this node has the glock in at least `mode`. `is_own` is set if the thread already has
     /// a holder on it.
     pub(in crate::glock) fn try_hold(&mut self, name: LockName, mode: LockMode, is_own: bool) -> Acquire {
-        let glock: &mut Glock = self.glocks.entry(name).or_default();
-        let is_free: bool = !glock.is_changing && (is_own || !glock.is_demote_pending);
+        let glock = self.glocks.entry(name).or_default();
+        let is_free = !glock.is_changing && (is_own || !glock.is_demote_pending);
         if is_free && glock.mode >= Some(mode) {
             glock.holders += 1;
             return Acquire::Held;
         }
         // Holders of the weaker mode must finish before the glock is promoted.
-        let others: u64 = glock.holders - u64::from(is_own).min(glock.holders);
+        let others = glock.holders - u64::from(is_own).min(glock.holders);
         if !is_free || others > 0 { Acquire::Wait } else { Acquire::Promote }
     }
 
     /// Marks a glock as changing after `Acquire::Promote`, and returns its current mode.
     pub(in crate::glock) fn begin_promote(&mut self, name: LockName) -> Option<LockMode> {
-        let glock: &mut Glock = self.changing(name);
+        let glock = self.changing(name);
         glock.is_changing = true;
         glock.mode
     }
@@ -67,8 +67,8 @@ impl GlockTable {
             // No FORGET follows if the kernel never learns of the inode.
             self.idle_inodes.push_back(name.number);
         }
-        let is_requested: bool = name.kind == LockKind::Inode && self.demote_requests.contains_key(&name);
-        let glock: &mut Glock = self.changing(name);
+        let is_requested = name.kind == LockKind::Inode && self.demote_requests.contains_key(&name);
+        let glock = self.changing(name);
         (glock.mode, glock.is_changing) = (granted, false);
         // After a refused conversion the glock must be released, which a new tenure for each retry would prevent.
         glock.tenure = if granted >= Some(wanted) { Tenure::new(now, waited) } else { Tenure::default() };
@@ -99,14 +99,14 @@ impl GlockTable {
 
     /// Keeps a glock that the caller holds until unmount.
     pub(in crate::glock) fn pin(&mut self, name: LockName) {
-        let glock: &mut Glock = self.changing(name);
+        let glock = self.changing(name);
         (glock.is_pinned, glock.is_demote_pending) = (true, false);
     }
 
     /// Reserves a glock for recovery. It stays marked as changing, which keeps all other threads from using it
     /// until `end_reservation`.
     pub(in crate::glock) fn try_reserve(&mut self, name: LockName) -> Exclusive {
-        let glock: &mut Glock = self.glocks.entry(name).or_default();
+        let glock = self.glocks.entry(name).or_default();
         if glock.is_changing || glock.is_demote_pending || glock.holders > 0 {
             return Exclusive::Busy;
         }
@@ -117,9 +117,9 @@ impl GlockTable {
     /// Records the mode that the lock manager granted for a glock that is reserved for journal recovery. If
     /// the mode is not exclusive, ends the reservation and returns false.
     pub(in crate::glock) fn finish_reserve(&mut self, name: LockName, granted: Option<LockMode>) -> bool {
-        let glock: &mut Glock = self.changing(name);
+        let glock = self.changing(name);
         (glock.mode, glock.tenure) = (granted, Tenure::default());
-        let is_reserved: bool = granted == Some(LockMode::Exclusive);
+        let is_reserved = granted == Some(LockMode::Exclusive);
         if !is_reserved {
             glock.is_changing = false;
         }
@@ -136,7 +136,7 @@ impl GlockTable {
     /// Adds a holder to an exclusive iopen glock, or prepares its promotion. `Busy` means that this node still
     /// references the inode.
     pub(in crate::glock) fn try_hold_iopen(&mut self, name: LockName) -> Exclusive {
-        let glock: &mut Glock = self.glocks.entry(name).or_default();
+        let glock = self.glocks.entry(name).or_default();
         if glock.is_changing || glock.is_in_use() {
             return Exclusive::Busy;
         }
@@ -152,7 +152,7 @@ impl GlockTable {
     /// Marks the freeze glock as changing, and returns its mode. `Busy` means that some node has frozen the file
     /// system, or is freezing it.
     pub(in crate::glock) fn begin_freeze(&mut self) -> Exclusive {
-        let glock: &mut Glock = self.glocks.entry(LockName::FREEZE).or_default();
+        let glock = self.glocks.entry(LockName::FREEZE).or_default();
         if glock.is_changing || glock.holders > 0 {
             return Exclusive::Busy;
         }
@@ -162,7 +162,7 @@ impl GlockTable {
 
     /// Drops the holder of the freeze glock. Returns false if it has none.
     pub(in crate::glock) fn release_freeze(&mut self) -> bool {
-        let glock: Option<&mut Glock> = self.glocks.get_mut(&LockName::FREEZE);
+        let glock = self.glocks.get_mut(&LockName::FREEZE);
         let Some(glock) = glock.filter(|glock| !glock.is_changing && glock.holders > 0) else { return false };
         glock.holders = 0;
         true

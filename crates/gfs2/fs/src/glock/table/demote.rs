@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use threads::Instant;
 
-use super::{EXPIRY_BATCH, Glock, GlockTable, IDLE_INODES_BACKLOG, IDLE_INODES_MAX, PageCacheState};
+use super::{EXPIRY_BATCH, GlockTable, IDLE_INODES_BACKLOG, IDLE_INODES_MAX, PageCacheState};
 use crate::glock::name::{LockKind, LockMode, LockName};
 
 /// A glock demotion or release that has been decided on and is yet to be carried out. The glock is marked as
@@ -39,7 +39,7 @@ impl GlockTable {
     /// this node still references.
     pub(in crate::glock) fn request_demote(&mut self, name: LockName, mode: LockMode, now: Instant) -> bool {
         let Some(glock) = self.glocks.get_mut(&name) else { return false };
-        let wanted: &mut LockMode = self.demote_requests.entry(name).or_insert(mode);
+        let wanted = self.demote_requests.entry(name).or_insert(mode);
         *wanted = mode.max(*wanted);
         if name.kind == LockKind::Inode {
             glock.tenure.note_request(now);
@@ -51,7 +51,7 @@ impl GlockTable {
     /// If the kernel's page cache holds pages that this glock protects, queues a demote request for the
     /// background thread that demotes glocks. Returns whether it queued one.
     pub(in crate::glock) fn request_demote_if_paged(&mut self, name: LockName, mode: LockMode) -> bool {
-        let has_pages: bool = self.has_cached_pages(name);
+        let has_pages = self.has_cached_pages(name);
         if has_pages {
             self.demote_requests.insert(name, mode);
         }
@@ -62,7 +62,7 @@ impl GlockTable {
     /// queued, and close their glocks to new holders.
     pub(in crate::glock) fn plan_demotions(&mut self, now: Instant) -> DemotePlan {
         self.expire_idle_inodes();
-        let mut plan: DemotePlan = DemotePlan::default();
+        let mut plan = DemotePlan::default();
         self.demote_requests.retain(|name, mode| {
             let Some(glock) = self.glocks.get_mut(name).filter(|glock| !glock.is_pinned) else {
                 return false;
@@ -75,7 +75,7 @@ impl GlockTable {
                 return true;
             }
             // If the other node only wants to read, this node can keep a shared lock.
-            let target: Option<LockMode> = Some(LockMode::Shared).filter(|_| *mode == LockMode::Shared);
+            let target = Some(LockMode::Shared).filter(|_| *mode == LockMode::Shared);
             if glock.mode > target
                 && glock.must_invalidate_pages(target, self.mapped.contains_key(&name.number))
             {
@@ -92,12 +92,12 @@ impl GlockTable {
                 plan.must_freeze = true;
                 return false;
             }
-            let waits: bool = glock.is_changing || glock.is_in_use();
+            let waits = glock.is_changing || glock.is_in_use();
             // An iopen glock stays open to holders: a request for it may be stale, or meant for an earlier inode at
             // that address, and no new holder can find an unlinked inode.
             glock.is_demote_pending = waits && name.kind != LockKind::Iopen;
             if !waits && glock.mode > target {
-                let is_delete_requested: bool = std::mem::take(&mut glock.is_delete_requested);
+                let is_delete_requested = std::mem::take(&mut glock.is_delete_requested);
                 plan.demotions.push(Demotion {
                     name: *name,
                     mode: glock.mode,
@@ -116,10 +116,10 @@ impl GlockTable {
     fn expire_idle_inodes(&mut self) {
         let mut queued: usize = 0;
         while self.idle_inodes.len() > IDLE_INODES_MAX && queued < EXPIRY_BATCH {
-            let ino: u64 = self.idle_inodes.pop_front().expect("the queue is not empty");
+            let ino = self.idle_inodes.pop_front().expect("the queue is not empty");
             self.expired += 1;
-            let names: [LockName; 2] = [LockName::inode(ino), LockName::iopen(ino)];
-            let [inode, iopen]: [Option<&Glock>; 2] = names.map(|name| self.glocks.get(&name));
+            let names = [LockName::inode(ino), LockName::iopen(ino)];
+            let [inode, iopen] = names.map(|name| self.glocks.get(&name));
             if iopen.map_or(inode.is_some(), |iopen| !iopen.is_in_use()) {
                 self.demote_requests.extend(names.map(|name| (name, LockMode::Exclusive)));
                 queued += 1;
@@ -135,7 +135,7 @@ impl GlockTable {
     /// Starts to give up the exclusive iopen glock after a deletion, and drops the deletion's holder. Returns the
     /// mode to keep: a new inode may have been created at that address already.
     pub(in crate::glock) fn begin_release_iopen(&mut self, name: LockName) -> Option<LockMode> {
-        let glock: &mut Glock = self.changing(name);
+        let glock = self.changing(name);
         glock.holders -= 1;
         glock.is_changing = true;
         Some(LockMode::Shared).filter(|_| glock.is_in_use())
@@ -144,6 +144,7 @@ impl GlockTable {
 
 #[cfg(test)]
 mod tests {
+    use super::super::Glock;
     use super::*;
 
     #[test]

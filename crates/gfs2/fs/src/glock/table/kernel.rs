@@ -2,7 +2,7 @@
 
 use threads::Instant;
 
-use super::{EXPIRY_BATCH, Glock, GlockTable, IDLE_INODES_MAX, PageCacheState};
+use super::{EXPIRY_BATCH, GlockTable, IDLE_INODES_MAX, PageCacheState};
 use crate::glock::name::{LockKind, LockMode, LockName};
 
 impl GlockTable {
@@ -10,14 +10,14 @@ impl GlockTable {
     /// may reveal what they protect, and appends their names to `names`. Returns whether the kernel may cache
     /// the reply, which it may if no other node is waiting for these glocks.
     pub(in crate::glock) fn hold_for_reply(&mut self, names: &mut Vec<LockName>) -> bool {
-        let mut is_cacheable: bool = true;
+        let mut is_cacheable = true;
         self.used.sort_unstable();
         self.used.dedup();
         // Replies never reveal resource group or quota state.
         for name in self.used.drain(..).filter(|name| matches!(name.kind, LockKind::Inode | LockKind::Iopen))
         {
-            let is_requested: bool = self.demote_requests.contains_key(&name);
-            let glock: &mut Glock = self.glocks.get_mut(&name).expect("the operation held the glock");
+            let is_requested = self.demote_requests.contains_key(&name);
+            let glock = self.glocks.get_mut(&name).expect("the operation held the glock");
             glock.holders += 1;
             glock.is_cached_by_kernel = true;
             is_cacheable &= !glock.is_demote_pending && !is_requested;
@@ -115,7 +115,7 @@ impl GlockTable {
 
     /// Returns whether reads have already forced a running page invalidation to start over.
     pub(in crate::glock) fn is_retrying_invalidation(&self, name: LockName) -> bool {
-        let glock: Option<&Glock> = self.glocks.get(&name);
+        let glock = self.glocks.get(&name);
         glock.is_some_and(|glock| {
             matches!(glock.page_cache, PageCacheState::Invalidating { is_retry: true, .. })
         })
@@ -135,10 +135,9 @@ impl GlockTable {
     /// returns true. Returns false if another round is needed, and `None` if the glock is gone.
     pub(in crate::glock) fn finish_page_invalidation(&mut self, name: LockName) -> Option<bool> {
         // The request is gone if the last mapping was closed meanwhile, and the glock demoted to shared.
-        let is_requested: bool = self.demote_requests.contains_key(&name);
-        let glock: &mut Glock = self.glocks.get_mut(&name)?;
-        let is_done: bool =
-            !matches!(glock.page_cache, PageCacheState::Invalidating { has_new_pages: true, .. });
+        let is_requested = self.demote_requests.contains_key(&name);
+        let glock = self.glocks.get_mut(&name)?;
+        let is_done = !matches!(glock.page_cache, PageCacheState::Invalidating { has_new_pages: true, .. });
         if is_done {
             (glock.page_cache, glock.is_demote_pending) = (PageCacheState::Empty, is_requested);
         } else {

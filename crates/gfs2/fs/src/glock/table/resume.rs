@@ -10,13 +10,13 @@ impl GlockTable {
     /// Enters the previous daemon's glocks, after its mappings. Returns the inodes that the kernel may reference.
     pub fn inherit(&mut self, held: &BTreeMap<LockName, LockMode>, root: u64) -> Vec<u64> {
         for (name, mode) in held {
-            let is_inode: bool = name.kind == LockKind::Inode;
-            let is_referenced: bool = is_inode && held.contains_key(&LockName::iopen(name.number));
-            let is_visible: bool = is_referenced || *name == LockName::inode(root);
+            let is_inode = name.kind == LockKind::Inode;
+            let is_referenced = is_inode && held.contains_key(&LockName::iopen(name.number));
+            let is_visible = is_referenced || *name == LockName::inode(root);
             // A mapped file has pages only under EX. Its reads would wait for their own invalidation otherwise.
-            let may_have_pages: bool =
+            let may_have_pages =
                 is_referenced && (*mode == LockMode::Exclusive || !self.is_mapped(name.number));
-            let glock: Glock = Glock {
+            let glock = Glock {
                 mode: Some(*mode),
                 is_cached_by_kernel: is_inode,
                 page_cache: if may_have_pages { PageCacheState::Cached } else { PageCacheState::Empty },
@@ -57,7 +57,7 @@ impl GlockTable {
     /// Adapts the freeze glock to whether this node had frozen the file system. Returns true if this node does
     /// not hold the glock, and so must stay frozen until it has reacquired it.
     pub fn resume_freeze(&mut self, is_freezer: bool) -> bool {
-        let glock: &mut Glock = self.glocks.entry(LockName::FREEZE).or_default();
+        let glock = self.glocks.entry(LockName::FREEZE).or_default();
         glock.holders = u64::from(is_freezer);
         glock.is_changing = glock.mode.is_none();
         glock.is_changing

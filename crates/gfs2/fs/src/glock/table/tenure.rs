@@ -30,8 +30,8 @@ impl Tenure {
     /// Begins the tenure of a glock for which this node has `waited`. A node that returned it as quickly to a peer
     /// that keeps it for long would get almost nothing done.
     pub fn new(now: Instant, waited: Duration) -> Self {
-        let hold_time: Duration = (waited / 2).clamp(HOLD_TIME_MIN, HOLD_TIME_MAX);
-        let use_interval: Duration = USE_INTERVAL_MIN + (hold_time - HOLD_TIME_MIN) / 20;
+        let hold_time = (waited / 2).clamp(HOLD_TIME_MIN, HOLD_TIME_MAX);
+        let use_interval = USE_INTERVAL_MIN + (hold_time - HOLD_TIME_MIN) / 20;
         Self { end: Some(now + hold_time), use_interval, ..Self::default() }
     }
 
@@ -48,7 +48,7 @@ impl Tenure {
 
     /// If a demotion should be delayed, returns when to ask again.
     pub fn poll(&mut self, now: Instant) -> Option<Duration> {
-        let (end, checked_at): (Instant, Instant) = self.end.zip(self.checked_at)?;
+        let (end, checked_at) = self.end.zip(self.checked_at)?;
         if now >= checked_at + self.use_interval {
             if !self.is_used.replace(false) {
                 self.end = None;

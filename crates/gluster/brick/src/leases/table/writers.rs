@@ -75,7 +75,7 @@ impl LeaseTable {
         let ([holder], mount) = (self.holders.get(&gfid)?.as_slice(), self.mounts.get(&client)?) else {
             return None;
         };
-        let is_granted: bool = holder.client == client
+        let is_granted = holder.client == client
             && holder.is_delegate
             && !holder.is_recalled
             && self.now >= self.writers_refused_until
@@ -90,9 +90,9 @@ impl LeaseTable {
             // The mount has a newer connection.
             return true;
         };
-        let is_greedy: bool = self.writers.len() >= DELEGATIONS_MAX
+        let is_greedy = self.writers.len() >= DELEGATIONS_MAX
             && self.writers.values().filter(|it| it.client == client).count() >= 2 * DELEGATIONS_MAX;
-        let leases: usize = self.usage.get(&client).map_or(0, |usage| usage.leases);
+        let leases = self.usage.get(&client).map_or(0, |usage| usage.leases);
         if is_greedy || leases >= 2 * LEASES_MAX || self.holders.contains_key(&gfid) {
             return false;
         }
@@ -104,7 +104,7 @@ impl LeaseTable {
     }
 
     fn install(&mut self, writer: Writer, gfid: Gfid, is_recalled: bool) {
-        let client: ClientId = writer.client;
+        let client = writer.client;
         self.writers.insert(gfid, writer);
         self.holders.insert(gfid, vec![Holder { is_delegate: true, is_recalled, ..Holder::new(client) }]);
         self.recalls.extend(is_recalled.then_some(((client, gfid), Recall::new(self.now))));
@@ -234,7 +234,7 @@ impl LeaseTable {
         let mut earlier: Vec<(Gfid, Writer)> =
             self.writers.extract_if(.., |_, it| it.mount == mount).collect();
         earlier.retain(|(_, writer)| writer.grace_ends_at.is_some());
-        let may_reclaim: bool = self.awaited.remove(&mount) || !earlier.is_empty();
+        let may_reclaim = self.awaited.remove(&mount) || !earlier.is_empty();
         for (gfid, writer) in earlier {
             if wanted.contains(&gfid) {
                 self.install(Writer::new(client, mount), gfid, true);

@@ -11,7 +11,6 @@ use gluster_format::Gfid;
 
 use super::Outcome;
 use crate::Errno;
-use crate::brick_set::BrickSet;
 use crate::disperse::DisperseSet;
 use crate::disperse::fragment::METADATA;
 use crate::disperse::health::Health;
@@ -32,10 +31,10 @@ pub struct BackgroundHeals {
 /// Whether a connected brick has missed a finished change. Sizes and names also differ for a moment during a
 /// change, so they do not count then. A brick that another healer is rebuilding is left to that healer.
 fn has_sink(inode: &Health) -> bool {
-    let outdated: BrickSet = inode.select(|it| it.version != inode.version()).difference(inode.healing());
-    let is_missing: bool = !inode.absent().is_empty() && inode.is_dirty(METADATA);
-    let is_changing: bool = inode.locks() > 0 && inode.is_dirty(METADATA);
-    let is_damaged: bool = !is_changing && inode.good().union(inode.healing()) != inode.present();
+    let outdated = inode.select(|it| it.version != inode.version()).difference(inode.healing());
+    let is_missing = !inode.absent().is_empty() && inode.is_dirty(METADATA);
+    let is_changing = inode.locks() > 0 && inode.is_dirty(METADATA);
+    let is_damaged = !is_changing && inode.good().union(inode.healing()) != inode.present();
     !inode.good().is_empty() && (is_missing || is_damaged || !outdated.is_empty())
 }
 
@@ -47,7 +46,7 @@ impl DisperseSet {
 
     /// Starts or queues a heal if a lookup has found a brick that needs one.
     pub(in crate::disperse) fn heal_if_stale(self: &Arc<Self>, gfid: Gfid, inode: &Health) {
-        let (running_max, queued_max): (usize, usize) = self.options.background_heals();
+        let (running_max, queued_max) = self.options.background_heals();
         if self.background.is_enabled.load(Relaxed)
             && has_sink(inode)
             && self.background.queue.lock().admit(gfid, running_max, queued_max)
@@ -59,7 +58,7 @@ impl DisperseSet {
     /// Returns a boxed future, because a heal makes lookups, which leads back here.
     fn run_heal_queue(self: Arc<Self>, first: Gfid) -> crate::Task {
         Box::pin(async move {
-            let mut next: Option<Gfid> = Some(first);
+            let mut next = Some(first);
             while let Some(gfid) = next {
                 // After a failure the inode stays in the bricks' indices, for the self-heal daemon.
                 let _ = self.heal(gfid, false).await;
@@ -73,13 +72,13 @@ impl DisperseSet {
         while self.heal(gfid, true).await? == Outcome::Busy {
             self.transport.sleep(BUSY_PAUSE).await.map_err(|_| Errno::NOTCONN)?;
         }
-        let good: BrickSet = self.survey(gfid).await.good();
+        let good = self.survey(gfid).await.good();
         Ok(format!("Good: {}, Bad: {}", self.mask(good), self.mask(self.all().difference(good))))
     }
 
     pub(in crate::disperse) fn add_background_state(&self, state: &mut TranslatorState) {
-        let (running_max, queued_max): (usize, usize) = self.options.background_heals();
-        let (running, queued): (usize, usize) = self.background.queue.lock().counts();
+        let (running_max, queued_max) = self.options.background_heals();
+        let (running, queued) = self.background.queue.lock().counts();
         state.add("background-heals", running_max);
         state.add("heal-wait-qlength", queued_max);
         state.add("healers", running);

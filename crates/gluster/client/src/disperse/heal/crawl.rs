@@ -12,9 +12,8 @@ use super::Outcome;
 use crate::brick_set::BrickSet;
 use crate::disperse::DisperseSet;
 use crate::disperse::fragment::Fragment;
-use crate::disperse::health::Health;
 use crate::disperse::sink_entries::is_parked;
-use crate::healer_client::{DirectoryReader, HealerClient, PENDING_INDEX};
+use crate::healer_client::PENDING_INDEX;
 use crate::inode::{DIRECTORY, kind};
 use crate::replicate::is_link;
 use crate::{CrawlStats, Errno, HealEntry, HealStatus};
@@ -72,12 +71,12 @@ impl DisperseSet {
     }
 
     async fn heal_and_count(self: &Arc<Self>, gfid: Gfid, is_thorough: bool) -> Result<Outcome, Errno> {
-        let outcome: Result<Outcome, Errno> = Box::pin(self.heal(gfid, is_thorough)).await;
+        let outcome = Box::pin(self.heal(gfid, is_thorough)).await;
         if outcome == Err(Errno::IO) && !self.survey(gfid).await.select(is_torn_link_file).is_empty() {
             let torn: &mut Vec<Gfid> = &mut self.progress.torn_link_files.lock();
             torn.extend((torn.len() < TORN_LINK_FILES_MAX).then_some(gfid));
         }
-        let stats: &mut CrawlStats = &mut self.progress.stats.lock();
+        let stats = &mut self.progress.stats.lock();
         match outcome {
             Ok(Outcome::Healed { copied_bytes }) => {
                 (stats.healed, stats.copied_bytes) = (stats.healed + 1, stats.copied_bytes + copied_bytes);
@@ -103,11 +102,11 @@ impl DisperseSet {
     async fn index_crawl(self: &Arc<Self>, brick: usize) -> Result<(), Errno> {
         // No index leads to a brick that was emptied by hand. A failure shows in the counters.
         let _ = self.heal_and_count(ROOT, false).await;
-        let healer: &HealerClient = &self.healer(brick);
-        let index: Gfid = healer.index_gfid(PENDING_INDEX).await?;
+        let healer = &self.healer(brick);
+        let index = healer.index_gfid(PENDING_INDEX).await?;
         let busy: Mutex<Vec<Gfid>> = Mutex::default();
         let heal = async |name: Vec<u8>| {
-            let gfid: Option<Gfid> = Uuid::try_parse_ascii(&name).ok().map(Uuid::into_bytes);
+            let gfid = Uuid::try_parse_ascii(&name).ok().map(Uuid::into_bytes);
             let Some(gfid) = gfid else { return };
             match self.heal_and_count(gfid, false).await {
                 Ok(Outcome::Busy) if busy.lock().len() < BUSY_MAX => busy.lock().push(gfid),
@@ -117,7 +116,7 @@ impl DisperseSet {
                 _ => {}
             }
         };
-        let mut reader: DirectoryReader = match healer.open_directory(index).await {
+        let mut reader = match healer.open_directory(index).await {
             Err(Errno::NOENT | Errno::STALE) => return Ok(()),
             reader => reader?,
         };
@@ -143,11 +142,11 @@ impl DisperseSet {
     }
 
     async fn full_crawl(self: &Arc<Self>, brick: usize) -> Result<(), Errno> {
-        let mut directories: Vec<Gfid> = vec![ROOT];
+        let mut directories = vec![ROOT];
         while let Some(directory) = directories.pop() {
             // A failure shows in the counters.
             let _ = self.heal_and_count(directory, true).await;
-            let mut reader: DirectoryReader = match self.healer(brick).open_directory(directory).await {
+            let mut reader = match self.healer(brick).open_directory(directory).await {
                 Err(Errno::NOENT | Errno::STALE) => continue,
                 reader => reader?,
             };
@@ -170,19 +169,18 @@ impl DisperseSet {
         brick: usize,
         mut report: impl FnMut(HealEntry),
     ) -> Result<(), Errno> {
-        let healer: &HealerClient = &self.healer(brick);
+        let healer = &self.healer(brick);
         let entry = async |gfid: Gfid| {
-            let inode: Health = self.survey(gfid).await;
+            let inode = self.survey(gfid).await;
             if !inode.present().contains(brick) || !self.needs_healing(gfid, &inode).await {
                 return None;
             }
             Some(HealEntry { gfid, path: healer.path(gfid).await, status: HealStatus::Pending })
         };
-        let mut reader: DirectoryReader =
-            match healer.open_directory(healer.index_gfid(PENDING_INDEX).await?).await {
-                Err(Errno::NOENT | Errno::STALE) => return Ok(()),
-                reader => reader?,
-            };
+        let mut reader = match healer.open_directory(healer.index_gfid(PENDING_INDEX).await?).await {
+            Err(Errno::NOENT | Errno::STALE) => return Ok(()),
+            reader => reader?,
+        };
         while let Some(names) = reader.next_names().await? {
             let gfids =
                 names.iter().filter_map(|name| Uuid::try_parse_ascii(name).ok()).map(Uuid::into_bytes);

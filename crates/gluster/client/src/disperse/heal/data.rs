@@ -15,11 +15,9 @@ use crate::brick_set::BrickSet;
 
 use crate::disperse::DisperseSet;
 use crate::disperse::brick_lock::BrickLock;
-use crate::disperse::eager_lock::{Access, Joined};
+use crate::disperse::eager_lock::Access;
 use crate::disperse::fragment::{DATA, METADATA, SIZE, VERSION};
-use crate::disperse::health::Health;
 use crate::disperse::journal::{EXTENT_STRIPES_MAX, JOURNAL};
-use crate::disperse::repair::Repaired;
 use crate::disperse::resize::set_length;
 use crate::disperse::target::Target;
 use crate::disperse::transaction::Transaction;
@@ -35,7 +33,7 @@ struct Sinks<'a> {
 impl Sinks<'_> {
     /// Gives up the sinks that have missed a change.
     fn check(&mut self, transaction: &Transaction) {
-        let found: &Health = transaction.found();
+        let found = transaction.found();
         let in_step =
             found.select(|it| it.version[DATA] == found.version()[DATA] | HEALING && it.size == found.size());
         self.bricks =
@@ -46,32 +44,32 @@ impl Sinks<'_> {
 impl DisperseSet {
     /// Returns the number of bytes written to sinks.
     pub(super) async fn heal_data(self: &Arc<Self>, gfid: Gfid, heal_lock: &BrickLock) -> Result<u64, Errno> {
-        let transaction: Joined = self.join_unchanged(gfid).await?;
-        let mut sinks: Sinks<'_> = self.empty_sinks(&transaction, heal_lock).await?;
-        let torn: Vec<Range<u64>> = transaction.contents().journal.torn().to_vec();
-        let is_rebuilding: bool = !sinks.bricks.is_empty();
+        let transaction = self.join_unchanged(gfid).await?;
+        let mut sinks = self.empty_sinks(&transaction, heal_lock).await?;
+        let torn = transaction.contents().journal.torn().to_vec();
+        let is_rebuilding = !sinks.bricks.is_empty();
         // A file with torn stripes stays dirty. The rest of it is checked once they are overwritten.
-        let ranges: Vec<Range<u64>> = if is_rebuilding || torn.is_empty() {
+        let ranges = if is_rebuilding || torn.is_empty() {
             vec![self.stripes_of(0..transaction.size())]
         } else {
             torn
         };
         drop(transaction);
         self.end_transaction(gfid).await;
-        let window: u64 = self.options.heal_window() * self.transport.heal_unit_bytes() / self.stripe_bytes();
+        let window = self.options.heal_window() * self.transport.heal_unit_bytes() / self.stripe_bytes();
         let mut copied_bytes: u64 = 0;
         for Range { mut start, end } in ranges {
             while start < end {
-                let stripes: Range<u64> = start..end.min(start + window.clamp(1, EXTENT_STRIPES_MAX));
-                let transaction: Joined = self.join(gfid, stripes.clone(), Access::Write).await?;
+                let stripes = start..end.min(start + window.clamp(1, EXTENT_STRIPES_MAX));
+                let transaction = self.join(gfid, stripes.clone(), Access::Write).await?;
                 sinks.check(&transaction);
                 if is_rebuilding && sinks.bricks.is_empty() || !transaction.contents().undecided.is_empty() {
                     return Err(Errno::NOTCONN);
                 }
-                let repaired: Repaired = self.repair(&transaction, &stripes, sinks.bricks).await?;
+                let repaired = self.repair(&transaction, &stripes, sinks.bricks).await?;
                 (sinks.bricks, copied_bytes) = (repaired.sinks, copied_bytes + repaired.copied_bytes);
                 // Holes are skipped where the bricks can find them.
-                let may_skip: bool = stripes.end < end && transaction.contents().journal.torn().is_empty();
+                let may_skip = stripes.end < end && transaction.contents().journal.torn().is_empty();
                 let next = if may_skip {
                     self.seek_stripe(&transaction, stripes.end, false).await.ok()
                 } else {
@@ -96,8 +94,8 @@ impl DisperseSet {
         if !transaction.contents().undecided.is_empty() {
             return Err(Errno::NOTCONN);
         }
-        let found: &Health = transaction.found();
-        let bricks: BrickSet = found.present().difference(found.sources(DATA));
+        let found = transaction.found();
+        let bricks = found.present().difference(found.sources(DATA));
         // Another healer may have filled such a sink, and would go on to make the empty fragment good.
         if !bricks.difference(heal_lock.holders()).is_empty() {
             return Err(Errno::AGAIN);
@@ -106,7 +104,7 @@ impl DisperseSet {
             self.request_heal(transaction.gfid(), found.sources(DATA), false).await?;
         }
         for (sink, fragment) in found.fragments(bricks) {
-            let version: [u64; 2] = [found.version()[DATA] | HEALING, fragment.version[METADATA]];
+            let version = [found.version()[DATA] | HEALING, fragment.version[METADATA]];
             self.set_counters(transaction, sink, VERSION, &version).await?;
             self.set_counters(transaction, sink, SIZE, &[found.size()]).await?;
             for length in [0, self.fragment_bytes(found.size())] {
@@ -122,9 +120,9 @@ impl DisperseSet {
         let flush = |target: &Target, number: usize| {
             Request::Fsync(Fsync { gfid, fd: target.fd(number), ..Fsync::default() })
         };
-        let transaction: Joined = self.join_unchanged(gfid).await?;
+        let transaction = self.join_unchanged(gfid).await?;
         sinks.check(&transaction);
-        let journal: Option<Vec<u8>> = transaction.found().journal().map(|journal| journal.encode());
+        let journal = transaction.found().journal().map(|journal| journal.encode());
         let copy_journal = |target: &Target, number: usize| match &journal {
             Some(bytes) => target.set_xattr(number, JOURNAL.as_bytes(), Value::Binary(bytes.clone().into())),
             None => target.remove_xattr(number, JOURNAL.as_bytes()),

@@ -12,11 +12,9 @@ use gluster_format::Gfid;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::disperse::DisperseSet;
-use crate::disperse::eager_lock::Joined;
 use crate::disperse::fragment::DATA;
 use crate::disperse::sink_entries::is_parked;
 use crate::disperse::transaction::Transaction;
-use crate::healer_client::DirectoryReader;
 
 const BUCKETS: usize = 1024;
 
@@ -26,9 +24,9 @@ const YIELDING_PASSES: usize = 2;
 
 /// The bucket of an entry, and what it adds to the bucket's sum.
 fn digest(name: &[u8], gfid: &Gfid) -> (usize, u64) {
-    let mut hasher: DefaultHasher = DefaultHasher::new();
+    let mut hasher = DefaultHasher::new();
     hasher.write(name);
-    let bucket: usize = hasher.finish() as usize % BUCKETS;
+    let bucket = hasher.finish() as usize % BUCKETS;
     hasher.write(gfid);
     (bucket, hasher.finish())
 }
@@ -47,7 +45,7 @@ impl Sums {
 
     /// Whether the brick at `position` has names in a bucket that differs, which no earlier brick has too.
     fn is_news(&self, position: usize, bucket: usize) -> bool {
-        let own: u64 = self.0[position].1[bucket];
+        let own = self.0[position].1[bucket];
         self.differ_in(bucket) && self.0[..position].iter().all(|(_, sums)| sums[bucket] != own)
     }
 }
@@ -55,13 +53,13 @@ impl Sums {
 impl DisperseSet {
     async fn sum_entries(&self, brick: usize, directory: Gfid) -> Result<(usize, Vec<u64>), Errno> {
         let mut sums: Vec<u64> = vec![0; BUCKETS];
-        let mut reader: DirectoryReader = self.healer(brick).open_directory(directory).await?;
+        let mut reader = self.healer(brick).open_directory(directory).await?;
         while let Some(entries) = reader.next_entries().await? {
             // An entry without a gfid, such as lost+found, is not part of the volume.
             for (name, attributes) in entries.iter().filter(|(_, it)| it.gfid != Gfid::default()) {
                 // A parked name must go even if several bricks have it.
                 let salt: u64 = if is_parked(name) { brick as u64 } else { 0 };
-                let (bucket, hash): (usize, u64) = digest(name, &attributes.gfid);
+                let (bucket, hash) = digest(name, &attributes.gfid);
                 sums[bucket] = sums[bucket].wrapping_add(hash ^ salt);
             }
         }
@@ -70,7 +68,7 @@ impl DisperseSet {
 
     async fn sums(&self, transaction: &Transaction) -> Result<Sums, Errno> {
         self.require_readable(transaction).await?;
-        let bricks: BrickSet = transaction.found().present().intersection(transaction.lock().holders());
+        let bricks = transaction.found().present().intersection(transaction.lock().holders());
         try_join_all(bricks.iter().map(|brick| self.sum_entries(brick, transaction.gfid()))).await.map(Sums)
     }
 
@@ -85,7 +83,7 @@ impl DisperseSet {
             if !(0..BUCKETS).any(|bucket| sums.is_news(position, bucket)) {
                 continue;
             }
-            let mut reader: DirectoryReader = self.healer(*brick).open_directory(directory).await?;
+            let mut reader = self.healer(*brick).open_directory(directory).await?;
             while let Some(mut entries) = reader.next_entries().await? {
                 entries.retain(|(name, it)| {
                     it.gfid != Gfid::default() && sums.is_news(position, digest(name, &it.gfid).0)
@@ -106,8 +104,8 @@ impl DisperseSet {
     }
 
     pub(super) async fn heal_entries(self: &Arc<Self>, directory: Gfid) -> Result<(), Errno> {
-        let mut transaction: Joined = self.join_unchanged(directory).await?;
-        let mut sums: Sums = self.sums(&transaction).await?;
+        let mut transaction = self.join_unchanged(directory).await?;
+        let mut sums = self.sums(&transaction).await?;
         for pass in 0..=YIELDING_PASSES {
             if sums.are_equal() {
                 break;
@@ -125,12 +123,11 @@ impl DisperseSet {
             return Err(Errno::AGAIN);
         }
         let compared: BrickSet = sums.0.iter().map(|(brick, _)| *brick).collect();
-        let sinks: BrickSet = compared.difference(transaction.found().sources(DATA));
+        let sinks = compared.difference(transaction.found().sources(DATA));
         if sinks.is_empty() {
             return Ok(());
         }
-        let flushed: BrickSet =
-            self.flush_directory(transaction.connected(), directory, sinks).await.succeeded();
+        let flushed = self.flush_directory(transaction.connected(), directory, sinks).await.succeeded();
         self.promote(&transaction, flushed).await?;
         drop(transaction);
         self.end_transaction(directory).await;

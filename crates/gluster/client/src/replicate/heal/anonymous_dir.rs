@@ -28,9 +28,9 @@ impl AnonymousInodeDir {
     /// used.
     pub fn from_options(replicate: &volfile::Volume) -> Option<Self> {
         let volume: Uuid = replicate.get("volume-id")?.parse().ok()?;
-        let mut gfid: Gfid = volume.into_bytes();
+        let mut gfid = volume.into_bytes();
         gfid[0] ^= 1;
-        let is_used: bool = replicate.flag("use-anonymous-inode") == Some(true);
+        let is_used = replicate.flag("use-anonymous-inode") == Some(true);
         is_used.then(|| Self { name: format!("{ANONYMOUS_INODE_DIR_PREFIX}{volume}"), gfid })
     }
 }
@@ -48,7 +48,7 @@ impl Replicate {
     /// Whether each of `bricks` has parked `directory` or one of its ancestors.
     pub(in crate::replicate) async fn is_in_parked_tree(&self, bricks: BrickSet, directory: Gfid) -> bool {
         for brick in bricks.iter() {
-            let mut at: Gfid = directory;
+            let mut at = directory;
             for _ in 0..DEPTH_MAX {
                 if at == ROOT || self.is_anonymous_dir(at) {
                     break;
@@ -136,9 +136,8 @@ impl Replicate {
         else {
             return Ok(());
         };
-        let name: String = Uuid::from_bytes(gfid).to_string();
-        let parked: Vec<Result<BrickCopy, Errno>> =
-            self.lookup_copies(Loc::Name(anonymous_dir.gfid, name.as_bytes())).await;
+        let name = Uuid::from_bytes(gfid).to_string();
+        let parked = self.lookup_copies(Loc::Name(anonymous_dir.gfid, name.as_bytes())).await;
         for brick in job.members.iter().filter(|brick| parked[*brick].is_ok()) {
             let Ok(mut list) = self.healer(brick).open_directory(gfid).await else { continue };
             while let Ok(Some(names)) = list.next_names().await {
@@ -162,7 +161,7 @@ impl Replicate {
     /// lose the file and leave that link with stale copies, so one of them parks it, or else gets the link.
     /// Returns the bricks on which to [record the removal](Self::record_removal).
     pub async fn prepare_removal(&self, file: &Inode) -> Result<BrickSet, Errno> {
-        let lookups: Vec<Result<BrickCopy, Errno>> = self.copies_if_degraded(file).await;
+        let lookups = self.copies_if_degraded(file).await;
         Box::pin(self.record_last_links(file.gfid, &lookups)).await;
         let copies = || lookups.iter().flatten();
         let good = || {
@@ -172,7 +171,7 @@ impl Replicate {
                 .filter(|brick| !copies().any(|it| it.blames(*brick, TransactionType::Data)));
             unblamed.filter_map(|brick| Some((brick, lookups.get(brick)?.as_ref().ok()?)))
         };
-        let has_missed_link: bool =
+        let has_missed_link =
             copies().any(|it| it.attributes.nlink > 1) && good().all(|(_, it)| it.attributes.nlink == 1);
         // The only good copy is unreachable, and its brick may return in time for the removal.
         if has_missed_link
@@ -268,7 +267,7 @@ impl Replicate {
             let named = self.lookup_copies(Loc::Name(anonymous_dir.gfid, &name)).await;
             // An inode can go if every brick that has it has parked it, or if it has another name on this
             // brick. An interrupted unlink leaves a file with only its gfid handle.
-            let is_nowhere_else: bool = lookups.iter().zip(&named).all(|(inode, name)| {
+            let is_nowhere_else = lookups.iter().zip(&named).all(|(inode, name)| {
                 name.is_ok() || !inode.as_ref().is_ok_and(|it| is_directory || it.attributes.nlink > 0)
             });
             let is_named = !is_directory && own.attributes.nlink > 1;
@@ -276,7 +275,7 @@ impl Replicate {
             // deleted by an application.
             if is_nowhere_else && named.iter().flatten().count() > 1 && !is_named {
                 let (brick, directory) = (&self.self_heal.children[member], &anonymous_dir.name);
-                let gfid: Uuid = Uuid::from_bytes(gfid);
+                let gfid = Uuid::from_bytes(gfid);
                 tracing::warn!(
                     brick,
                     "{directory}/{gfid} lost all its names in an interrupted rename; copy it back into the volume, or remove it"

@@ -83,7 +83,7 @@ fn counts(changelog: Option<&Value<'_>>) -> [i32; 3] {
 /// Whether an xattr is specific to each brick, and therefore never healed (`afr_is_xattr_ignorable`).
 fn is_brick_local(name: &[u8]) -> bool {
     const OWN: [&str; 4] = ["trusted.afr.", "security.selinux", quota::PREFIX, quota::PARENT_PREFIX];
-    let is_limit: bool = [quota::LIMIT, quota::LIMIT_OBJECTS].iter().any(|limit| name == limit.as_bytes());
+    let is_limit = [quota::LIMIT, quota::LIMIT_OBJECTS].iter().any(|limit| name == limit.as_bytes());
     !is_limit && OWN.iter().any(|own| name.starts_with(own.as_bytes()))
 }
 

@@ -8,7 +8,7 @@ use gluster_format::{Gfid, ROOT};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::{ALL_KINDS, ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealOutcome};
+use super::{ALL_KINDS, ANONYMOUS_INODE_DIR_PREFIX, HealOutcome};
 use super::{DIRTY_INDEX, ENTRY_CHANGES_INDEX};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -79,7 +79,7 @@ impl Replicate {
     /// Puts the root back into a brick's index if it blames another brick. That blame alone leads to a new replica's
     /// files, and a process with the previous volfile, which does not see it, removes the index entry as stale.
     async fn index_blaming_root(&self, member: usize) {
-        let root: Result<BrickCopy, Errno> = self.lookup_copies(Loc::Inode(ROOT)).await.swap_remove(member);
+        let root = self.lookup_copies(Loc::Inode(ROOT)).await.swap_remove(member);
         if root.is_ok_and(|root| root.pending.iter().any(|counts| *counts != [0; 3])) {
             // If this fails, the next crawl tries again.
             let _ = self.add_blame(member, ROOT, &[], 0, BrickSet::NONE).await;
@@ -142,7 +142,7 @@ impl Replicate {
             // An interrupted name heal may have staged a file, whose claim to the name rests on its changelog.
             self.name_parked_on_others(member).await;
             self.index_crawl(member).await?;
-            let is_idle: bool = self.crawl_progress() == CrawlStats::default();
+            let is_idle = self.crawl_progress() == CrawlStats::default();
             if is_idle {
                 self.name_parked_inodes(member).await?;
             } else {

@@ -240,7 +240,7 @@ impl Replicate {
     }
 
     async fn flush_sinks(&self, job: &HealJob, plan: &DataHealPlan, copied: &mut CopyResult) {
-        let stable: BrickSet = self.flush_copies(job, FILE, plan.sinks.difference(copied.failed)).await;
+        let stable = self.flush_copies(job, FILE, plan.sinks.difference(copied.failed)).await;
         copied.failed = plan.sinks.difference(stable);
     }
 

@@ -61,7 +61,7 @@ impl PendingMatrix {
         let clean: BrickSet = all.clone().filter(is_clean).collect();
         let forgiven: BrickSet = sane.iter().filter(|replica| are_too_few(accusers(*replica))).collect();
         sources = [clean, forgiven].into_iter().find(|some| !some.is_empty()).unwrap_or(sources);
-        let is_last_resort: bool = clean.is_empty() && forgiven.is_empty();
+        let is_last_resort = clean.is_empty() && forgiven.is_empty();
         let is_rival = |replica: &usize| match is_last_resort {
             true => {
                 !self.unfilled.contains(*replica) && sources.iter().any(|source| blames(*replica, source))

@@ -11,7 +11,6 @@ use super::direction::Direction;
 use super::{BrickCopy, HealJob, HealOutcome, blamed};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::healer_client::DirectoryReader;
 use crate::inode::DIRECTORY;
 use crate::replicate::{Loc, Lock, Replicate, TransactionType};
 
@@ -35,23 +34,23 @@ impl Replicate {
     /// entries are merged; that fails with ENOTCONN unless every brick is connected.
     pub(super) fn entry_sources(&self, job: &HealJob, copies: &[BrickCopy]) -> Result<BrickSet, Errno> {
         let Direction { sources, rivals, .. } = self.direction_of(job, copies, TransactionType::Entry);
-        let sources: BrickSet = if sources.is_empty() { job.members } else { sources.union(rivals) };
+        let sources = if sources.is_empty() { job.members } else { sources.union(rivals) };
         if job.is_partial() && sources == job.members { Err(Errno::NOTCONN) } else { Ok(sources) }
     }
 
     /// Fails with ENOTEMPTY if a directory needs healing, and has entries in a good copy or in too many for a quorum.
     /// Its removal would take effect on only some bricks.
     pub async fn check_removable(&self, directory: Gfid) -> Result<(), Errno> {
-        let copies: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Inode(directory)).await;
+        let copies = self.lookup_copies(Loc::Inode(directory)).await;
         let is_blamed =
             |brick: usize| copies.iter().flatten().any(|it| it.blames(brick, TransactionType::Entry));
-        let is_dirty: bool = copies.iter().flatten().any(|it| it.dirty[TransactionType::Entry as usize] != 0);
+        let is_dirty = copies.iter().flatten().any(|it| it.dirty[TransactionType::Entry as usize] != 0);
         if !is_dirty && !self.all().iter().any(is_blamed) {
             return Ok(());
         }
-        let mut occupied: BrickSet = BrickSet::NONE;
+        let mut occupied = BrickSet::NONE;
         for brick in self.all().iter().filter(|brick| copies[*brick].is_ok()) {
-            let mut list: DirectoryReader = self.healer(brick).open_directory(directory).await?;
+            let mut list = self.healer(brick).open_directory(directory).await?;
             while let Some(names) = list.next_names().await? {
                 if !names.is_empty() {
                     occupied = occupied.with(brick);

@@ -42,7 +42,7 @@ impl Replicate {
     /// disconnects.
     pub async fn heal_info(&self, member: usize, mut report: impl FnMut(HealEntry)) -> Result<(), Errno> {
         for index_key in [PENDING_INDEX, DIRTY_INDEX] {
-            let index: Gfid = self.healer(member).index_gfid(index_key).await?;
+            let index = self.healer(member).index_gfid(index_key).await?;
             let mut list = match self.healer(member).open_directory(index).await {
                 Err(Errno::NOENT | Errno::STALE) => continue,
                 list => list?,
@@ -75,7 +75,7 @@ impl Replicate {
         let replies = self.lookup_copies_with(Loc::Inode(gfid), xdata).await;
         if matches!(replies[member], Err(Errno::NOENT | Errno::STALE)) {
             // The inode was removed. Without a self-heal daemon its entry would stay forever.
-            let name: String = Uuid::from_bytes(gfid).to_string();
+            let name = Uuid::from_bytes(gfid).to_string();
             self.healer(member).remove_internal_entry(index, name.as_bytes(), false).await;
         }
         replies[member].as_ref().ok()?;
@@ -105,7 +105,7 @@ impl Replicate {
             return Some(HealStatus::Pending);
         }
         let is_split = |counter: &TransactionType| {
-            let sources: BrickSet = self.direction(copies, *counter).sources;
+            let sources = self.direction(copies, *counter).sources;
             // A directory whose copies are all blamed alike is merged, as in any entry split-brain.
             sources.is_empty()
                 || *counter == TransactionType::Entry

@@ -157,7 +157,7 @@ impl Replicate {
         counter: TransactionType,
         count: i32,
     ) -> Result<(), Errno> {
-        let values: Dict<'_> = self.changelog_delta(&[counter], count.wrapping_neg(), 0, BrickSet::NONE);
+        let values = self.changelog_delta(&[counter], count.wrapping_neg(), 0, BrickSet::NONE);
         let request = XattrOp { gfid: job.gfid, values, ..XattrOp::default() };
         self.call_for_job(job, on, Request::XattrOp(request)).await.map(drop)
     }
@@ -189,7 +189,7 @@ impl Replicate {
             return sinks;
         }
         let request = |_| {
-            let flush: Fsync<'_> = Fsync { gfid: job.gfid, fd: ANONYMOUS_FD, ..Fsync::default() };
+            let flush = Fsync { gfid: job.gfid, fd: ANONYMOUS_FD, ..Fsync::default() };
             if kind == FILE { Request::Fsync(flush) } else { Request::FsyncDir(flush) }
         };
         self.call(sinks, &self.healer_caller(), &[], request).await.succeeded()

@@ -90,13 +90,13 @@ impl Replicate {
                 continue;
             };
             // A sink may have missed the unlink of `name`, while a failed link left the other name.
-            let prefers_other: bool = !copies.is_empty() || is_vouched_for && !sources.contains(sink);
+            let prefers_other = !copies.is_empty() || is_vouched_for && !sources.contains(sink);
             if prefers_other
                 && matches!(self.lookup_copies(Loc::Name(other.0, &other.1)).await[sink], Err(Errno::NOENT))
             {
                 // This brick may be the only source before the other inode has taken `name`, so it keeps the name until
                 // then. That needs quorum and changelog to decide between the two inodes.
-                let alone: BrickSet = BrickSet::one(sink);
+                let alone = BrickSet::one(sink);
                 if !copies.is_empty()
                     && copy.kind() != DIRECTORY
                     && (self.replica_count() > 2
@@ -155,13 +155,13 @@ impl Replicate {
         }
         places.retain(|(_, entry)| !is_void(entry));
         // A removal takes a file from some brick, or leaves a tombstone if it parks the file.
-        let is_everywhere: bool = named == others
+        let is_everywhere = named == others
             && !copies.iter().flatten().any(|copy| self.all().iter().any(|brick| was_on(copy, brick)));
         if places.len() == 2 && places[0].1 != places[1].1 {
             places = Box::pin(self.without_former_name(places, gfid, &copies)).await.ok()?;
         }
         let [(holder, entry)]: [(usize, Dentry); 1] = places.try_into().ok()?;
-        let (sources_there, claims): (BrickSet, Vec<Gfid>) = self.claimants(&entry).await.ok()?;
+        let (sources_there, claims) = self.claimants(&entry).await.ok()?;
         // Blame for data alone comes from a writer. A healer blames for everything, and then creates the
         // copy.
         let has_missed_it = |brick| {
@@ -169,8 +169,8 @@ impl Replicate {
                 copy.blames(brick, TransactionType::Data) && !copy.blames(brick, TransactionType::Metadata)
             })
         };
-        let lacking: BrickSet = others.difference(named);
-        let witnesses: BrickSet = lacking.intersection(sources).intersection(sources_there);
+        let lacking = others.difference(named);
+        let witnesses = lacking.intersection(sources).intersection(sources_there);
         // A brick that has lost its last link while another kept the file has caused a tombstone.
         let never_had_it = |brick: usize| {
             copies
@@ -179,19 +179,19 @@ impl Replicate {
                 .all(|copy| !was_on(copy, brick) && copy.blames(brick, TransactionType::Data))
         };
         // Any removal would then have needed both holders for its quorum.
-        let was_nowhere_else: bool =
+        let was_nowhere_else =
             !lacking.is_empty() && witnesses.is_empty() && lacking.iter().all(never_had_it);
-        let is_alive: bool = (self.replica_count() == 2
+        let is_alive = (self.replica_count() == 2
             || is_everywhere
             || was_nowhere_else
             || !sources.difference(others).is_empty()
             || sources_there.contains(holder))
             && witnesses.iter().all(has_missed_it);
-        let is_doomed: bool = claims.first() != Some(&gfid);
-        let is_there: bool = self.lookup_copies(Loc::Name(entry.0, &entry.1)).await[holder]
+        let is_doomed = claims.first() != Some(&gfid);
+        let is_there = self.lookup_copies(Loc::Name(entry.0, &entry.1)).await[holder]
             .as_ref()
             .is_ok_and(|seen| seen.attributes.gfid == gfid);
-        let is_vouched_for: bool = claims.is_empty() && sources_there.contains(holder);
+        let is_vouched_for = claims.is_empty() && sources_there.contains(holder);
         (is_alive && is_doomed && is_there).then_some(DoomedEntry { entry, is_vouched_for })
     }
 
@@ -208,11 +208,11 @@ impl Replicate {
             copies[brick].as_ref().ok().map(|it| (it.attributes.ctime, it.attributes.ctime_nsec))
         };
         places.sort_by_key(|(holder, _)| ctime(*holder));
-        let is_third_oldest: bool = self.all().iter().any(|brick| ctime(brick) < ctime(places[0].0));
+        let is_third_oldest = self.all().iter().any(|brick| ctime(brick) < ctime(places[0].0));
         let mut current: Vec<(usize, Dentry)> = Vec::new();
         for (holder, entry) in &places {
-            let (sources, claimants): (BrickSet, Vec<Gfid>) = self.claimants(entry).await?;
-            let is_available: bool = match claimants.first() {
+            let (sources, claimants) = self.claimants(entry).await?;
+            let is_available = match claimants.first() {
                 Some(target) => sources.contains(*holder) && self.has_replaced(*holder, *target).await,
                 None => true,
             };

@@ -27,7 +27,7 @@ impl Replicate {
     }
 
     async fn heal_metadata_locked(&self, job: &HealJob) -> Result<HealOutcome, Errno> {
-        let mut copies: Vec<BrickCopy> = self.inspect(job).await?;
+        let mut copies = self.inspect(job).await?;
         let sources = self.metadata_sources(job, &copies);
         let source = sources.iter().next().ok_or(job.no_source())?;
         let sinks = job.members.difference(sources);
@@ -39,9 +39,9 @@ impl Replicate {
             // Nothing else would lead a healer back to a half-changed sink.
             self.blame_sinks(job, &mut copies, TransactionType::Metadata, sinks).await?;
         }
-        let copied: BrickSet = sinks.difference(self.copy_metadata(job, &copies, source, sinks).await);
+        let copied = sinks.difference(self.copy_metadata(job, &copies, source, sinks).await);
         self.set_times(copied, job.gfid, &copies[source].attributes).await;
-        let failed: BrickSet = sinks.difference(self.flush_copies(job, copies[source].kind(), copied).await);
+        let failed = sinks.difference(self.flush_copies(job, copies[source].kind(), copied).await);
         self.undo_pending(job, &copies, &[TransactionType::Metadata], failed, &Dict::default()).await?;
         if failed.is_empty() { Ok(HealOutcome::DONE) } else { Err(Errno::NOTCONN) }
     }

@@ -10,7 +10,7 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
 use crate::inode::DIRECTORY;
-use crate::replicate::{HeldLocks, Loc, Lock, Replicate, TransactionType};
+use crate::replicate::{Loc, Lock, Replicate, TransactionType};
 
 impl Replicate {
     /// Finds a name of the inode on one brick. Prefers a name outside the anonymous inode directory.
@@ -39,8 +39,8 @@ impl Replicate {
         name: &[u8],
     ) -> Result<(), Errno> {
         self.heal_name(directory, name).await?;
-        let lookups: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Name(directory, name)).await;
-        let fewest: Option<u32> = lookups.iter().flatten().map(|it| it.attributes.nlink).min();
+        let lookups = self.lookup_copies(Loc::Name(directory, name)).await;
+        let fewest = lookups.iter().flatten().map(|it| it.attributes.nlink).min();
         let is_known = |(parent, other): &Dentry| {
             self.is_anonymous_dir(*parent) || (*parent, &other[..]) == (directory, name)
         };
@@ -89,10 +89,10 @@ impl Replicate {
             return Ok(false);
         };
         // The caller holds the lock of `name`, so waiting for this one could deadlock.
-        let lock: Lock<'_> = Lock::Entry { domain: &self.name, directory: new.0, name: &new.1 };
+        let lock = Lock::Entry { domain: &self.name, directory: new.0, name: &new.1 };
         let Ok(held) = self.try_lock(BrickSet::one(sink), lock).await else { return Ok(false) };
         let rename = async {
-            let lookups: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Name(new.0, &new.1)).await;
+            let lookups = self.lookup_copies(Loc::Name(new.0, &new.1)).await;
             let has_inode = |brick: usize| lookups[brick].as_ref().is_ok_and(|it| it.attributes.gfid == gfid);
             if has_inode(holder) && matches!(lookups[sink], Err(Errno::NOENT)) {
                 return match self.rename_on(job, sink, (job.gfid, name), (new.0, &new.1)).await {
@@ -108,12 +108,12 @@ impl Replicate {
             if self.is_stale_entry(sink, &new, replaced.attributes.gfid).await != Ok(true) {
                 return Ok(false);
             }
-            let there: HealJob = self.start_heal_job(new.0)?;
+            let there = self.start_heal_job(new.0)?;
             self.check_connections(job)?;
             self.replace_entry(&there, sink, &new.1, Some(replaced), None).await?;
             self.rename_on(job, sink, (job.gfid, name), (new.0, &new.1)).await.map(|()| true)
         };
-        let renamed: Result<bool, Errno> = rename.await;
+        let renamed = rename.await;
         self.unlock(held);
         renamed
     }
@@ -135,7 +135,7 @@ impl Replicate {
     /// whether they were.
     pub async fn unpark_directory(&self, gfid: Gfid, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
         let Ok(job) = self.start_heal_job(parent) else { return Ok(false) };
-        let copies: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Inode(gfid)).await;
+        let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         let bricks: BrickSet = job.members.iter().filter(|brick| copies[*brick].is_ok()).collect();
         let unpark = async {
             if !self.is_in_parked_tree(bricks, gfid).await {
@@ -155,14 +155,13 @@ impl Replicate {
         if self.replica_count() <= 2 || self.is_anonymous_dir(parent) {
             return Ok(());
         }
-        let lookups: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Name(parent, name)).await;
+        let lookups = self.lookup_copies(Loc::Name(parent, name)).await;
         for holder in self.all().iter().filter(|brick| *brick != on) {
             let Some(copy) = with_gfid(&lookups[holder]).filter(|it| it.kind() == DIRECTORY) else {
                 continue;
             };
-            let copies: Vec<Result<BrickCopy, Errno>> =
-                self.lookup_copies(Loc::Inode(copy.attributes.gfid)).await;
-            let was_replaced: bool = self.all().iter().filter(|brick| *brick != holder).all(|brick| {
+            let copies = self.lookup_copies(Loc::Inode(copy.attributes.gfid)).await;
+            let was_replaced = self.all().iter().filter(|brick| *brick != holder).all(|brick| {
                 holders(&lookups, copy).contains(brick)
                     || matches!(copies[brick], Err(Errno::NOENT | Errno::STALE))
                         && if brick == on {
@@ -189,9 +188,9 @@ impl Replicate {
         file: &BrickCopy,
         (parent, name): &Dentry,
     ) -> Result<(), Errno> {
-        let lock: Lock<'_> = Lock::Entry { domain: &self.name, directory: *parent, name };
-        let held: HeldLocks<'_> = self.try_lock(BrickSet::one(on), lock).await?;
-        let linked: Result<(), Errno> = self.create_entry(job, on, on, (*parent, name), file).await;
+        let lock = Lock::Entry { domain: &self.name, directory: *parent, name };
+        let held = self.try_lock(BrickSet::one(on), lock).await?;
+        let linked = self.create_entry(job, on, on, (*parent, name), file).await;
         self.unlock(held);
         linked.map_err(|errno| if errno == Errno::NOTCONN { errno } else { Errno::AGAIN })
     }

@@ -169,7 +169,7 @@ impl Replicate {
                 && have.iter().all(|replica| parent[replica].blames(replica, TransactionType::Entry))
         };
         let prevails = |copy| {
-            let have: BrickSet = holders(lookups, copy);
+            let have = holders(lookups, copy);
             has_majority(have)
                 || self.intersects_every_quorum(have) && (is_ahead(copy) || is_in_use(copy, have))
         };
@@ -193,7 +193,7 @@ impl Replicate {
         // A brick that has quorum by itself may have acknowledged an fsync, before the other lost the name in a power cut.
         // It has also served alone if only it has had the pre-op of an interrupted change.
         let was_used_alone = |replica: usize, copy: &BrickCopy| {
-            let alone: BrickSet = BrickSet::one(replica);
+            let alone = BrickSet::one(replica);
             let unblamed = self.all().iter().filter(|brick| !copy.blames(*brick, TransactionType::Data));
             let dirty =
                 self.all().iter().filter(|brick| parent[*brick].dirty[TransactionType::Entry as usize] != 0);
@@ -251,7 +251,7 @@ impl Replicate {
         let is_unacknowledged = 2 * self.quorum_count() > self.replica_count()
             && !self.direction(parent, TransactionType::Entry).sources.is_empty();
         // A client died while it replaced a link file. Either will do, because lookups repair a stale one.
-        let are_link_files: bool = copies.iter().all(|(_, other)| other.is_empty_link_file());
+        let are_link_files = copies.iter().all(|(_, other)| other.is_empty_link_file());
         if (is_unacknowledged || are_link_files) && resolution.is_none() {
             return Ok(Some(first));
         }

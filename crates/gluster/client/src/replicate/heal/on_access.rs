@@ -30,7 +30,7 @@ type Report = (Duration, Gfid, Vec<u8>);
 impl ReportLimiter {
     /// Whether to log this split-brain now. If so, records it.
     fn admit(&self, gfid: Gfid, name: &[u8], now: Duration) -> bool {
-        let reported: &mut VecDeque<Report> = &mut self.0.lock();
+        let reported = &mut self.0.lock();
         reported.retain(|(at, ..)| now.abs_diff(*at) < REPORT_INTERVAL);
         if reported.len() >= REPORTS_MAX || reported.iter().any(|known| known.1 == gfid && known.2 == name) {
             return false;

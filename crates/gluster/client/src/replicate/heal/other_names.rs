@@ -3,7 +3,7 @@
 use futures_util::future::join;
 use gluster_format::Gfid;
 
-use super::{Absence, BrickCopy, HealJob};
+use super::{Absence, BrickCopy};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
@@ -35,7 +35,7 @@ impl Replicate {
     /// Whether a brick is down, and a connected one other than `sink` has the inode `gfid` under a name that may not last.
     /// Its name on `sink` may then be the last, which only the absent brick can tell.
     pub(in crate::replicate) async fn may_be_last_name(&self, sink: usize, gfid: Gfid) -> bool {
-        let up: BrickSet = self.up();
+        let up = self.up();
         if up == self.all() || !self.intersects_every_quorum(self.all().difference(up).with(sink)) {
             return false;
         }
@@ -44,8 +44,7 @@ impl Replicate {
             if self.is_anonymous_dir(entry.0) {
                 return true;
             }
-            let lookups: Vec<Result<BrickCopy, Errno>> =
-                self.lookup_copies(Loc::Name(entry.0, &entry.1)).await;
+            let lookups = self.lookup_copies(Loc::Name(entry.0, &entry.1)).await;
             if !lookups[sink].as_ref().is_ok_and(|it| it.attributes.gfid == gfid)
                 && matches!(self.is_stale_entry(holder, &entry, gfid).await, Ok(true) | Err(Errno::NOTCONN))
             {
@@ -57,8 +56,8 @@ impl Replicate {
 
     /// Whether a data brick has a good copy of `file`, and none has a name for it that is neither parked nor stale.
     pub(super) async fn has_nameless_data(&self, file: &BrickCopy) -> bool {
-        let gfid: Gfid = file.attributes.gfid;
-        let copies: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Inode(gfid)).await;
+        let gfid = file.attributes.gfid;
+        let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         let is_named = |brick: &usize| copies[*brick].as_ref().is_ok_and(|it| it.attributes.nlink > 0);
         let named: BrickSet = self.data_bricks().iter().filter(is_named).collect();
         for brick in named.iter() {
@@ -72,7 +71,7 @@ impl Replicate {
 
     /// Whether only `brick` lacks the inode `target`, and has missed no change of it.
     pub(super) async fn has_replaced(&self, brick: usize, target: Gfid) -> bool {
-        let copies: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Inode(target)).await;
+        let copies = self.lookup_copies(Loc::Inode(target)).await;
         self.replica_count() > 2
             && copies.iter().enumerate().all(|(at, copy)| match copy {
                 Ok(copy) => at != brick && copy.pending(brick) == [0; 3],
@@ -82,7 +81,7 @@ impl Replicate {
 
     /// Whether each of the other bricks has the inode under a parked or stale name, and no removal is recorded.
     pub(super) async fn is_stale_on_all_but(&self, holder: usize, gfid: Gfid) -> bool {
-        let copies: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Inode(gfid)).await;
+        let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         if copies.iter().flatten().any(|it| !it.tombstones.is_empty()) {
             return false;
         }
@@ -128,14 +127,14 @@ impl Replicate {
         entry: &Dentry,
         gfid: Gfid,
     ) -> Result<bool, Errno> {
-        let (sources, claimants): (BrickSet, Vec<Gfid>) = self.claimants(entry).await?;
+        let (sources, claimants) = self.claimants(entry).await?;
         Ok(!sources.contains(holder) && !claimants.contains(&gfid))
     }
 
     /// The sources for the directory of an entry, and the inodes that have a claim to its name. A removed directory has
     /// neither.
     pub(super) async fn claimants(&self, (directory, name): &Dentry) -> Result<(BrickSet, Vec<Gfid>), Errno> {
-        let job: HealJob = self.start_heal_job(*directory)?;
+        let job = self.start_heal_job(*directory)?;
         let (parent, lookups) =
             join(self.inspect(&job), self.lookup_copies(Loc::Name(*directory, name))).await;
         let without_directory: BrickSet =
@@ -143,8 +142,8 @@ impl Replicate {
         if self.has_quorum(without_directory) && 2 * without_directory.len() > self.replica_count() {
             return Ok((BrickSet::NONE, Vec::new()));
         }
-        let parent: Vec<BrickCopy> = parent?;
-        let claims: Vec<(usize, &BrickCopy)> = self.claims(&job, &parent, &lookups, false)?;
+        let parent = parent?;
+        let claims = self.claims(&job, &parent, &lookups, false)?;
         Ok((self.entry_sources(&job, &parent)?, claims.iter().map(|(_, it)| it.attributes.gfid).collect()))
     }
 }

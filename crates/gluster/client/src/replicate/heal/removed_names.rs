@@ -3,7 +3,6 @@
 
 use gluster_format::Gfid;
 
-use super::{BrickCopy, HealJob};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::replicate::{Loc, Replicate};
@@ -12,8 +11,8 @@ use crate::volume::optional;
 impl Replicate {
     /// Removes a name if a quorum lacks it. Otherwise a power cut may have undone a rename, and the name be needed.
     pub async fn finish_removal(&self, directory: Gfid, name: &[u8]) -> Result<(), Errno> {
-        let job: HealJob = self.start_heal_job(directory)?;
-        let lookups: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Name(directory, name)).await;
+        let job = self.start_heal_job(directory)?;
+        let lookups = self.lookup_copies(Loc::Name(directory, name)).await;
         self.check_connections(&job)?;
         let lacks = |brick: &usize| matches!(lookups[*brick], Err(Errno::NOENT | Errno::STALE));
         let lacking: BrickSet = job.members.iter().filter(lacks).collect();

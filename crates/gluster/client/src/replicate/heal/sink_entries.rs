@@ -48,7 +48,7 @@ impl Replicate {
             && old.kind() != DIRECTORY
             && new.kind() != DIRECTORY
         {
-            let has_other_name: bool = self.park(job, sink, old).await?;
+            let has_other_name = self.park(job, sink, old).await?;
             self.create_anonymous_dir(sink, anonymous_dir).await?;
             let (_guard, staged) = (self.self_heal.link_locks.lock(new).await, parked_name(new));
             match self.create_entry(job, sink, source, (anonymous_dir.gfid, &staged), new).await {
@@ -92,13 +92,13 @@ impl Replicate {
         found: &BrickCopy,
     ) -> Result<(), Errno> {
         let (parent, gfid, is_directory) = (job.gfid, found.attributes.gfid, found.kind() == DIRECTORY);
-        let has_other_name: bool = !is_directory && self.park(job, sink, found).await?;
+        let has_other_name = !is_directory && self.park(job, sink, found).await?;
         if is_directory
             && let Some(anonymous_dir) =
                 self.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
         {
             self.create_anonymous_dir(sink, anonymous_dir).await?;
-            let parked: Vec<u8> = parked_name(found);
+            let parked = parked_name(found);
             match self.rename_on(job, sink, (parent, name), (anonymous_dir.gfid, &parked)).await {
                 // A directory with a reserved gfid can be created again while its predecessor is parked. Such a
                 // directory is never renamed, so no other name needs it.

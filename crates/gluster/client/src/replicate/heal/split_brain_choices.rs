@@ -34,8 +34,8 @@ impl SplitBrainChoices {
     /// Sets the replica from which an inode in split-brain is read, or clears the choice if `replica` is
     /// `None`. Also drops all expired choices.
     fn choose(&self, gfid: Gfid, replica: Option<usize>, now: Duration) {
-        let choices: &mut Choices = &mut self.0.lock();
-        let until: Duration = now + choices.timeout.unwrap_or(CHOICE_TIMEOUT);
+        let choices = &mut self.0.lock();
+        let until = now + choices.timeout.unwrap_or(CHOICE_TIMEOUT);
         choices.by_inode.retain(|other, (_, until)| *other != gfid && now < *until);
         choices.by_inode.extend(replica.map(|replica| (gfid, (replica, until))));
     }

@@ -39,7 +39,7 @@ pub(super) fn was_removed(copies: &[Result<BrickCopy, Errno>], parent: Gfid, nam
 /// The bricks that need a tombstone when a file loses a name: they keep the file, while another brick loses its last link.
 pub(super) fn survivors(copies: &[Result<BrickCopy, Errno>]) -> BrickSet {
     // The absent one of two bricks may have only this link.
-    let has_last_link: bool = copies.len() == 2 && copies.iter().any(|it| matches!(it, Err(Errno::NOTCONN)))
+    let has_last_link = copies.len() == 2 && copies.iter().any(|it| matches!(it, Err(Errno::NOTCONN)))
         || copies.iter().flatten().any(|copy| copy.attributes.nlink == 1);
     let survives = |copy: &BrickCopy| copy.attributes.nlink > 1 && copy.tombstones.len() < TOMBSTONES_MAX;
     (0..copies.len()).filter(|brick| has_last_link && copies[*brick].as_ref().is_ok_and(survives)).collect()
@@ -80,7 +80,7 @@ impl Replicate {
     async fn write_tombstone(&self, bricks: BrickSet, gfid: Gfid, key: Vec<u8>) {
         for brick in bricks.iter() {
             let values: Dict<'_> = Dict::from_iter([(key.clone(), changelog_value([0; 3]))]);
-            let request: Request<'_> = Request::SetXattr(SetXattr { gfid, values, ..SetXattr::default() });
+            let request = Request::SetXattr(SetXattr { gfid, values, ..SetXattr::default() });
             // Without the tombstone, self-heal errs on the side of keeping the file.
             let _ = Box::pin(self.healer(brick).call(request)).await;
         }

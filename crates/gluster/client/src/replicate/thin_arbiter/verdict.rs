@@ -3,7 +3,7 @@
 //! The client locks one byte in [`NOTIFY_DOMAIN`] before it blames a brick. A healer locks the whole domain to read
 //! or clear the counts, so the blame stands, and need not be repeated, for as long as the client keeps its byte.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_format::Gfid;
@@ -33,8 +33,8 @@ impl Verdict {
     /// Takes the lock for a blame of `stale` that follows. Returns `None` while a healer has the domain.
     pub async fn lock(file: &ArbiterFile<'_>, stale: BrickSet) -> Option<Self> {
         let transport: Arc<dyn Transport> = Arc::clone(&file.set.transport);
-        let [.., a, b, c, d]: Gfid = transport.new_gfid();
-        let verdict: Self = Self {
+        let [.., a, b, c, d] = transport.new_gfid();
+        let verdict = Self {
             stale,
             connection: transport.connection(file.number),
             transport,
@@ -56,7 +56,7 @@ impl Verdict {
     }
 
     fn request(&self, kind: LockKind) -> Request<'static> {
-        let range: LockRange<'_> =
+        let range =
             LockRange { kind: kind as u32, start: self.byte.into(), length: 1, ..LockRange::default() };
         lock_request(self.gfid, NOTIFY_DOMAIN, LockCommand::Set, range)
     }
@@ -86,7 +86,7 @@ impl VerdictCache {
     }
 
     pub fn against(&self, stale: BrickSet) -> Option<Arc<Verdict>> {
-        let verdict: Option<Arc<Verdict>> = self.state().verdict.clone();
+        let verdict = self.state().verdict.clone();
         verdict.filter(|verdict| verdict.stale == stale && verdict.is_locked())
     }
 
@@ -96,16 +96,16 @@ impl VerdictCache {
 
     /// Caches a verdict, unless there has been a recall since [`Self::recalls`] returned `recalls`.
     pub fn keep(self: &Arc<Self>, verdict: Verdict, recalls: u64) {
-        let verdict: Arc<Verdict> = Arc::new(verdict);
-        let replaced: Option<Arc<Verdict>> = {
-            let mut state: MutexGuard<'_, State> = self.state();
+        let verdict = Arc::new(verdict);
+        let replaced = {
+            let mut state = self.state();
             if state.recalls != recalls {
                 return;
             }
             state.verdict.replace(Arc::clone(&verdict))
         };
         drop(replaced);
-        let (cache, kept): (Weak<Self>, Weak<Verdict>) = (Arc::downgrade(self), Arc::downgrade(&verdict));
+        let (cache, kept) = (Arc::downgrade(self), Arc::downgrade(&verdict));
         let expiry = verdict.transport.sleep(LIFETIME);
         verdict.transport.spawn(Box::pin(async move {
             let _ = expiry.await;
@@ -114,8 +114,8 @@ impl VerdictCache {
     }
 
     pub fn recall(&self) {
-        let recalled: Option<Arc<Verdict>> = {
-            let mut state: MutexGuard<'_, State> = self.state();
+        let recalled = {
+            let mut state = self.state();
             state.recalls += 1;
             state.verdict.take()
         };

@@ -234,7 +234,7 @@ impl Crawl<'_> {
     ) -> Result<(), Errno> {
         let (volume, plan, progress) = (self.volume, self.plan, self.progress);
         let is_leaving = volume.options.is_decommissioned[at];
-        let may_move: bool = is_leaving || !self.is_in_internal_trash;
+        let may_move = is_leaving || !self.is_in_internal_trash;
         let moves =
             |file: &DirEntry| may_move && !file.is_link && layout.hashed_subvolume(&file.name) != Some(at);
         let Pass::Files { is_first } = self.pass else {

@@ -75,9 +75,9 @@ impl Volume {
         if !is_leaving[from] {
             return Ok(());
         }
-        let is_model: bool = layout.mds == Some(from);
+        let is_model = layout.mds == Some(from);
         let apply = async |attributes: &Iatt, xattrs: &Xattrs| {
-            let mut xattrs: Xattrs = xattrs.clone();
+            let mut xattrs = xattrs.clone();
             let times = xattrs.remove(MDATA.as_bytes()).and_then(|bytes| decode_mdata(&bytes).ok());
             for at in (0..is_leaving.len()).filter(|at| !is_leaving[*at]) {
                 let heir = self.inode_on(at, gfid).strict();
@@ -109,7 +109,7 @@ impl Volume {
         }
         if self.is_distributed() {
             // Without a commit hash, clients search all subvolumes for the files that are now misplaced.
-            let read_s: u64 = self.transport.now().0;
+            let read_s = self.transport.now().0;
             inode.set_layout(self.fix_layout(inode.gfid, UNCOMMITTED, UNCOMMITTED).await?, read_s);
         }
         Ok(())

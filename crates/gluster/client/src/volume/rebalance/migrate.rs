@@ -12,9 +12,8 @@ use super::copy::{copy, is_equal};
 use super::open_file::OpenFile;
 use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
 use crate::Errno;
-use crate::connection_snapshot::ConnectionSnapshot;
 use crate::layout::LINK;
-use crate::replicate::{Loc, Readable, Replicate, is_link};
+use crate::replicate::{Loc, is_link};
 use crate::volume::entry_ops::LINK_MODE;
 use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
 use crate::volume::subvolume_inode::{
@@ -46,17 +45,17 @@ struct RelativeState {
 
 impl RelativeState {
     async fn of(file: SubvolumeInode<'_>) -> Result<Self, Errno> {
-        let readable: Readable = file.lookup().await?.readable;
+        let readable = file.lookup().await?.readable;
         let replicas = file.replicas(&[&format!("{SHARD_XATTR_PREFIX}*")]).await?;
         let copy = |member: usize| replicas.get(member).ok_or(Errno::NOENT);
-        let size: u64 = copy(readable.data.iter().next().ok_or(Errno::IO)?)?.0.size;
-        let mut shard: Xattrs = Xattrs::new();
+        let size = copy(readable.data.iter().next().ok_or(Errno::IO)?)?.0.size;
+        let mut shard = Xattrs::new();
         // Good copies differ after an interrupted update. Clients then use the largest size, which sorts last.
         for member in readable.metadata.iter() {
             let own =
                 copy(member)?.1.iter().filter(|(key, _)| key.starts_with(SHARD_XATTR_PREFIX.as_bytes()));
             for (key, value) in own {
-                let kept: &mut Vec<u8> = shard.entry(key.clone()).or_default();
+                let kept = shard.entry(key.clone()).or_default();
                 *kept = value.max(kept).clone();
             }
         }
@@ -97,7 +96,7 @@ pub(super) async fn create_destination<'a>(
     }
     // An interrupted unlink can leave a reused inode with a name that no `gfid2path` xattr records. The commit
     // could not remove that name, and would turn it into a name of the file.
-    let known: usize = destination.names(names).await?.len();
+    let known = destination.names(names).await?.len();
     if destination.inspect().await?.iter().any(|replica| replica.attributes.nlink as usize > known) {
         return Err(Errno::BUSY);
     }
@@ -317,7 +316,7 @@ pub(super) async fn remove_retired_source(
     destination: SubvolumeInode<'_>,
     names: &[Name],
 ) -> Result<(), Errno> {
-    let connected: ConnectionSnapshot = source.subvolume().snapshot_connections();
+    let connected = source.subvolume().snapshot_connections();
     let copies = destination.inspect().await?;
     if copies.iter().any(ReplicaState::is_link_file)
         || ![0, destination.subvolume().replica_count()].contains(&copies.len())
@@ -341,18 +340,18 @@ pub(super) async fn remove_retired_source(
 /// Empties a retired source that has a stale replica. If the unlink then lasts only on the good one, self-heal needs
 /// no source for the rest.
 async fn empty_if_stale(source: SubvolumeInode<'_>) -> Result<(), Errno> {
-    let set: &Replicate = source.subvolume();
+    let set = source.subvolume();
     if set.replica_count() == 1 || source.lookup().await?.readable.data == set.data_bricks() {
         return Ok(());
     }
-    let file: OpenFile<'_> = source.open().await?;
+    let file = source.open().await?;
     let empty = async {
         // No replica may return from a power failure as the file, and be healed from an emptied one.
         file.sync().await?;
         file.free_blocks().await;
         file.sync().await
     };
-    let emptied: Result<(), Errno> = empty.await;
+    let emptied = empty.await;
     file.close();
     emptied
 }

@@ -113,7 +113,7 @@ impl SubvolumeInode<'_> {
     /// Whether most replicas have this link count. A link that self-heal has discarded counts on its brick until the
     /// landfill is emptied.
     pub(super) async fn has_link_count(self, links: usize) -> Result<bool, Errno> {
-        let agreeing: usize =
+        let agreeing =
             self.inspect().await?.iter().filter(|it| it.attributes.nlink as usize == links).count();
         Ok(2 * agreeing > self.subvolume().replica_count())
     }

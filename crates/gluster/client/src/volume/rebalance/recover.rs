@@ -35,14 +35,14 @@ impl Volume {
 
     /// Frees the data that an abandoned migration has left in the link file `gfid` on subvolume `at`.
     pub(in crate::volume) async fn discard_abandoned_copy(&self, at: usize, gfid: Gfid) -> Result<(), Errno> {
-        let copy: SubvolumeInode<'_> = self.inode_on(at, gfid).strict();
-        let link_to: Option<usize> = copy.inspect().await?.iter().find_map(|replica| replica.link_to);
+        let copy = self.inode_on(at, gfid).strict();
+        let link_to = copy.inspect().await?.iter().find_map(|replica| replica.link_to);
         let Some(other) = link_to.filter(|other| *other != at) else { return Ok(()) };
-        let file: SubvolumeInode<'_> = SubvolumeInode { at: other, ..copy };
+        let file = SubvolumeInode { at: other, ..copy };
         let discard = async {
             recover(file, &[]).await?;
             let (replicas, copies) = (file.inspect().await?, copy.inspect().await?);
-            let is_settled: bool = !replicas.is_empty() && replicas.iter().all(|it| !it.has_link_to);
+            let is_settled = !replicas.is_empty() && replicas.iter().all(|it| !it.has_link_to);
             // A rollback that was interrupted after the source had left phase 1 has not emptied the copy.
             if is_settled && copies.iter().all(ReplicaState::is_link_file) && !is_source(&copies) {
                 empty_destination(copy).await?;

@@ -1,7 +1,5 @@
 //! Migrates one file on request (`trusted.distribute.migrate-data`).
 
-use std::sync::Arc;
-
 use gluster_format::Gfid;
 
 use super::crawl::LAYOUT_GRACE;
@@ -10,7 +8,7 @@ use super::record::Name;
 use super::{Outcome, RebalancePlan, RebalanceProgress, SkipReason};
 use crate::layout::{Layout, MIGRATING, UNCOMMITTED};
 use crate::volume::subvolume_inode::dht_caller;
-use crate::{Errno, Inode, Volume};
+use crate::{Errno, Volume};
 
 impl Volume {
     /// Moves a file to the subvolume to which its name hashes. With `is_forced`, that may be the fuller one.
@@ -19,25 +17,25 @@ impl Volume {
     /// # Errors
     /// EEXIST if the file is there already; EISDIR; EMLINK, ENOSPC or EBUSY if a rebalance would skip it.
     pub async fn migrate_file(&self, gfid: Gfid, is_forced: bool) -> Result<(), Errno> {
-        let file: Arc<Inode> = self.resolve(gfid).await?;
+        let file = self.resolve(gfid).await?;
         if file.is_directory() {
             return Err(Errno::ISDIR);
         }
-        let at: usize = file.subvolume();
-        let names: Vec<Name> = self.inode_on(at, gfid).names(&[]).await?;
+        let at = file.subvolume();
+        let names = self.inode_on(at, gfid).names(&[]).await?;
         let &(parent, ref name): &Name = names.first().ok_or(Errno::NODATA)?;
-        let layout: Arc<Layout> = self.layout(&dht_caller(), &*self.resolve(parent).await?).await?;
+        let layout = self.layout(&dht_caller(), &*self.resolve(parent).await?).await?;
         if layout.hashed_subvolume(name) != Some(at) && !layout.is_migrating() {
             // The mark stays until the next rebalance, because other migrations may rely on it.
             let mark = |old: &Layout| {
-                let mut new: Layout = old.clone();
+                let mut new = old.clone();
                 new.ranges[at].iter_mut().for_each(|part| part.commit = MIGRATING);
                 new
             };
             self.update_layout(parent, mark).await?;
             let _ = self.transport.sleep(LAYOUT_GRACE).await;
         }
-        let plan: RebalancePlan = RebalancePlan {
+        let plan = RebalancePlan {
             commit_hash: UNCOMMITTED,
             moves_data: true,
             is_forced,
@@ -45,7 +43,7 @@ impl Volume {
             parallelism: 1,
         };
         let (plan, progress, layout) = (&plan, &RebalanceProgress::default(), &*layout);
-        let is_in_migration: bool = self.inode_on(at, gfid).lookup().await?.link_to.is_some();
+        let is_in_migration = self.inode_on(at, gfid).lookup().await?.link_to.is_some();
         let file =
             Candidate { volume: self, plan, progress, parent, layout, at, name, gfid, is_in_migration };
         match file.process(true).await? {

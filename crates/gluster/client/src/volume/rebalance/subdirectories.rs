@@ -12,7 +12,7 @@ use crate::replicate::{Loc, Replicate, TransactionType};
 use crate::volume::entry_ops::is_directory;
 use crate::volume::listing::{DT_DIR, READDIR_BYTES};
 use crate::volume::subvolume_inode::dht_caller;
-use crate::{Errno, RawReply, Volume};
+use crate::{Errno, Volume};
 
 /// The `d_type` of every entry on a file system that stores none, such as XFS with `ftype=0`.
 const DT_UNKNOWN: u32 = 0;
@@ -28,21 +28,19 @@ impl Volume {
         at: usize,
         known: &mut Subdirectories,
     ) -> Result<(), Errno> {
-        let (subvolume, gfid): (&Replicate, Gfid) = (&self.subvolumes[at], directory.gfid);
+        let (subvolume, gfid) = (&self.subvolumes[at], directory.gfid);
         let open = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
-        let (member, opened): (usize, RawReply) =
+        let (member, opened) =
             subvolume.read_from(directory, &dht_caller(), TransactionType::Data, open).await?;
-        let (brick, fd): (BrickSet, i64) =
-            (BrickSet::one(member), opened.decode::<Reply<'_, OpenedFd>>()?.0.body.fd);
+        let (brick, fd) = (BrickSet::one(member), opened.decode::<Reply<'_, OpenedFd>>()?.0.body.fd);
         let list = async {
             let mut offset: u64 = 0;
             loop {
                 let read = |_| {
                     Request::ReadDir(ReadDir { gfid, fd, offset, size: READDIR_BYTES, ..ReadDir::default() })
                 };
-                let page: RawReply =
-                    subvolume.call(brick, &dht_caller(), &[], read).await.into_best(brick)?;
-                let entries: Vec<Entry<'_>> = page.decode::<Reply<'_, Listing<Entry<'_>>>>()?.0.body.0;
+                let page = subvolume.call(brick, &dht_caller(), &[], read).await.into_best(brick)?;
+                let entries = page.decode::<Reply<'_, Listing<Entry<'_>>>>()?.0.body.0;
                 let Some(last) = entries.last() else { return Ok(()) };
                 offset = last.offset;
                 for entry in entries.iter().filter(|entry| may_be_subdirectory(entry)) {
@@ -50,7 +48,7 @@ impl Volume {
                 }
             }
         };
-        let listed: Result<(), Errno> = list.await;
+        let listed = list.await;
         subvolume
             .send(brick, &dht_caller(), |_| Request::ReleaseDir(Release { gfid, fd, ..Release::default() }));
         listed

@@ -29,13 +29,13 @@ impl Volume {
             let held =
                 self.subvolumes[at].lock(self.metadata_transaction(at, inode.gfid, None).locks).await?;
             let is_switching = async {
-                let found: LookupResult = self.inode_on(at, inode.gfid).lookup().await?;
+                let found = self.inode_on(at, inode.gfid).lookup().await?;
                 if found.link_to.is_some() {
                     self.confirm_subvolume(inode, at).await?;
                 }
                 Ok(attempts < ATTEMPTS_MAX && self.is_switching(inode, at, &found).await?)
             };
-            let is_switching: Result<bool, Errno> = is_switching.await;
+            let is_switching = is_switching.await;
             if is_switching == Ok(false) {
                 return Ok(held);
             }

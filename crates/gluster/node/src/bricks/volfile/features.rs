@@ -62,9 +62,9 @@ pub fn retention(volumes: &[Volume]) -> Result<Option<RetentionPolicy>, VolfileE
 }
 
 pub fn mandatory_locking(volumes: &[Volume]) -> Result<Option<MandatoryPolicy>, VolfileError> {
-    let mode: Option<String> = parsed(volumes, LOCKS, "mandatory-locking", |mode| Some(mode.to_owned()))?;
-    let allows_fencing: bool = parsed(volumes, LOCKS, "enforce-mandatory-lock", boolean)? == Some(true);
-    let mode: Option<String> = mode.filter(|mode| mode == "forced" || mode == "optimal");
+    let mode = parsed(volumes, LOCKS, "mandatory-locking", |mode| Some(mode.to_owned()))?;
+    let allows_fencing = parsed(volumes, LOCKS, "enforce-mandatory-lock", boolean)? == Some(true);
+    let mode = mode.filter(|mode| mode == "forced" || mode == "optimal");
     Ok(mode.map(|mode| MandatoryPolicy { is_forced: mode == "forced", allows_fencing }))
 }
 
@@ -73,7 +73,7 @@ pub fn debugging(volumes: &[Volume]) -> Result<DebugPolicy, VolfileError> {
     let microseconds =
         |value: &str| value.parse::<i64>().ok().map(|count| Duration::from_micros(count.max(0) as u64));
     let errors = |node: &Volume| {
-        let share: f64 = parsed(volumes, ERROR_GEN, "failure", percent)?.unwrap_or(0.0);
+        let share = parsed(volumes, ERROR_GEN, "failure", percent)?.unwrap_or(0.0);
         Ok(ErrorPolicy {
             operations: operations(node, "enable").unwrap_or(Operations::ALL),
             percent: (node.flag("random-failure") != Some(true)).then_some(share),
@@ -104,7 +104,7 @@ pub fn debugging(volumes: &[Volume]) -> Result<DebugPolicy, VolfileError> {
 
 fn fault(name: &str) -> Option<Fault> {
     let error = ERRORS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
-    let is_short_write: bool = name.eq_ignore_ascii_case("GF_ERROR_SHORT_WRITE");
+    let is_short_write = name.eq_ignore_ascii_case("GF_ERROR_SHORT_WRITE");
     error.map(|(_, errno)| Fault::Error(*errno)).or(is_short_write.then_some(Fault::ShortWrite))
 }
 

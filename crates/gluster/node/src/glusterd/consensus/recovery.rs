@@ -36,7 +36,7 @@ impl LogCopy {
 
 impl RaftDriver {
     pub(super) fn copy(&self) -> LogCopy {
-        let storage: &RaftStorage = self.node.store();
+        let storage = self.node.store();
         let voters = storage.pool().peers.iter().filter(|peer| storage.voters().contains(&raft_id(peer.id)));
         LogCopy {
             server: storage.raft_id(),
@@ -54,7 +54,7 @@ impl RaftStorage {
     /// # Errors
     /// If `copies` are too few to contain every committed entry, or lack the leader's.
     pub fn recovered(path: &Path, id: Uuid, copies: &[LogCopy]) -> Result<Self, Refusal> {
-        let own: u64 = raft_id(id);
+        let own = raft_id(id);
         let mut logs: BTreeMap<u64, Self> = BTreeMap::new();
         for copy in copies.iter().filter(|copy| copy.server != own) {
             let log = Self::decode(path, id, &copy.log);
@@ -64,12 +64,11 @@ impl RaftStorage {
             );
         }
         let answered: Vec<u64> = logs.keys().copied().collect();
-        let term: u64 = logs.values().map(|log| log.current_term()).max().unwrap_or_default();
-        let latest: Option<Self> =
-            logs.into_values().max_by_key(Self::last_term_and_index).filter(Self::is_member);
-        let mut storage: Self =
+        let term = logs.values().map(|log| log.current_term()).max().unwrap_or_default();
+        let latest = logs.into_values().max_by_key(Self::last_term_and_index).filter(Self::is_member);
+        let mut storage =
             latest.ok_or_else(|| Refusal("the pool's membership is changing: try again".into()))?;
-        let voters: usize = storage.voters().len();
+        let voters = storage.voters().len();
         let (have, needed) =
             (storage.voters().iter().filter(|voter| answered.contains(voter)).count(), voters.div_ceil(2));
         if have < needed {

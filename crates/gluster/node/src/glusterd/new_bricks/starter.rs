@@ -45,7 +45,7 @@ impl BrickStarter {
         changes: &[Change],
     ) {
         // Without `old`, the changes are being replayed after a restart.
-        let force: bool =
+        let force =
             old.is_some() && changes.contains(&Change::Start { volume: volume.name.clone(), force: true });
         let mut bricks: Vec<&Brick> = glusterd
             .local_bricks(volume)

@@ -91,7 +91,7 @@ impl SessionAuth {
     /// Derives the session key from the secret, the nonces of both ends, and the binding of a connection with node
     /// certificates. That keeps a certified host outside the pool from relaying the proofs of two members.
     pub fn new(secret: &Secret, caller: &[u8], server: &[u8], binding: Option<ChannelBinding>) -> Self {
-        let key: Hmac<Sha256> = match binding {
+        let key = match binding {
             None => mac(&secret.0, &[b"lockstep gluster peers 1", caller, server]),
             Some(binding) => mac(&secret.0, &[b"lockstep gluster peers tls 1", caller, server, &binding]),
         };

@@ -50,10 +50,9 @@ impl Channel {
     /// Connects from the source port `port`, or from any port if it is 0. A node with a certificate stays in the
     /// clear only if the server says that it has none, and never after a timeout or a failed handshake.
     pub(super) fn open(route: &Route, port: u16) -> io::Result<Self> {
-        let management: Option<Arc<Context>> =
-            route.secure_access.as_deref().map(TlsConfig::context).transpose()?;
-        let mut socket: TcpStream = connect(route, port)?;
-        let mode: Mode = route.node_tls.mode();
+        let management = route.secure_access.as_deref().map(TlsConfig::context).transpose()?;
+        let mut socket = connect(route, port)?;
+        let mode = route.node_tls.mode();
         let mut context: Option<Arc<Context>> = None;
         if management.is_none() && mode != Mode::Off {
             match client::try_call(&mut socket, 0, (PROGRAM.0, PROGRAM.1, STARTTLS), &[])? {
@@ -89,15 +88,14 @@ impl Channel {
         self.xid = self.xid.wrapping_add(1);
         let mut arguments: Vec<u8> = Vec::new();
         write_parts(parts, &mut arguments);
-        let answer: Vec<u8> =
-            client::call(&mut self.stream, self.xid, (PROGRAM.0, PROGRAM.1, procedure), &arguments)?;
+        let answer = client::call(&mut self.stream, self.xid, (PROGRAM.0, PROGRAM.1, procedure), &arguments)?;
         read_parts(Reader::new(&answer)).map_err(client::protocol_error)
     }
 }
 
 fn connect(route: &Route, port: u16) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(route.to), Type::STREAM, None)?;
-    let own: Option<IpAddr> = route.from.filter(|own| own.is_ipv4() == route.to.is_ipv4());
+    let own = route.from.filter(|own| own.is_ipv4() == route.to.is_ipv4());
     if own.is_some() || port != 0 {
         let any: IpAddr =
             if route.to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };

@@ -44,17 +44,17 @@ fn malformed_reply() -> io::Error {
 
 /// Repeats `attempt` while the server asks for a new connection.
 fn until_executed<T>(attempt: impl FnMut(usize) -> io::Result<Option<T>>) -> io::Result<T> {
-    let executed: Option<io::Result<T>> = (0..ATTEMPTS).map(attempt).find_map(Result::transpose);
+    let executed = (0..ATTEMPTS).map(attempt).find_map(Result::transpose);
     executed.unwrap_or_else(|| Err(io::Error::other("the peer's TLS files keep changing")))
 }
 
 /// Connects, exchanges nonces, and verifies that the other server knows the secret.
 fn greet(route: &Route, own: Uuid, secret: &Secret) -> io::Result<(Channel, SessionAuth)> {
-    let mut channel: Channel = Channel::open(route, 0)?;
-    let nonce: [u8; 32] = random();
-    let answer: Vec<Vec<u8>> = channel.exchange(HELLO, &[own.as_bytes(), &nonce])?;
+    let mut channel = Channel::open(route, 0)?;
+    let nonce = random();
+    let answer = channel.exchange(HELLO, &[own.as_bytes(), &nonce])?;
     let [other, proof] = &answer[..] else { return Err(malformed_reply()) };
-    let auth: SessionAuth = SessionAuth::new(secret, &nonce, other, channel.binding()?);
+    let auth = SessionAuth::new(secret, &nonce, other, channel.binding()?);
     if !auth.verify_proof(proof) {
         return Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
@@ -85,7 +85,7 @@ impl PeerConnection {
     /// # Errors
     /// If the server is unreachable or belongs to another pool.
     pub fn open(route: Route, own: Uuid, secret: &Secret) -> io::Result<Self> {
-        let (channel, auth): (Channel, SessionAuth) = greet(&route, own, secret)?;
+        let (channel, auth) = greet(&route, own, secret)?;
         Ok(Self { route, own, secret: secret.clone(), channel, auth, has_called: false })
     }
 
@@ -118,7 +118,7 @@ impl PeerConnection {
 
     fn call_once(&mut self, procedure: u32, body: &[u8]) -> io::Result<Option<Vec<u8>>> {
         self.has_called = true;
-        let tag: Vec<u8> = self.auth.sign_call(procedure, body);
+        let tag = self.auth.sign_call(procedure, body);
         match &mut self.channel.exchange(procedure, &[&tag, body])?[..] {
             // In the clear, a forged request to repeat the call would get it executed twice.
             [] if self.is_encrypted() => Ok(None),

@@ -50,7 +50,7 @@ impl Fragment {
     fn read_at(path: &Path) -> Self {
         let numbers = |key: &str| {
             let mut value = [0_u8; 16];
-            let len: usize = match rustix::fs::lgetxattr(path, key, &mut value) {
+            let len = match rustix::fs::lgetxattr(path, key, &mut value) {
                 Err(Errno::NODATA) => return Ok([0; 2]),
                 outcome => outcome?,
             };
@@ -152,7 +152,7 @@ impl Glusterd {
             let reason = format!("files need {needed} of the other bricks, and {}", absences.join("; "));
             return Err(Hazard { reason, may_heal: false });
         }
-        let mut page: Vec<Uuid> = vec![Uuid::from_bytes(ROOT)];
+        let mut page = vec![Uuid::from_bytes(ROOT)];
         while let Some(last) = page.last().copied() {
             self.check_page(volume, &staying, page, needed)?;
             let mut next: BTreeSet<Uuid> = BTreeSet::new();
@@ -182,7 +182,7 @@ impl Glusterd {
             if attempt > 0 {
                 std::thread::sleep(REREAD_PAUSE);
             }
-            let mut by_inode: Vec<Vec<Fragment>> = vec![Vec::new(); gfids.len()];
+            let mut by_inode = vec![Vec::new(); gfids.len()];
             examples.clear();
             for brick in staying {
                 let (volume, path) = (volume.name.clone(), brick.path.clone());

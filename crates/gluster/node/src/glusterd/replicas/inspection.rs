@@ -64,11 +64,11 @@ impl Inspection {
         if set.is_empty() {
             return Ok(found);
         }
-        let until: Instant = Instant::now() + SCAN_TIMEOUT;
+        let until = Instant::now() + SCAN_TIMEOUT;
         // Always check the root: a changelog that was set by hand has no index entry.
         found.record_blame(root, &ROOT, own, set);
         for gfid in heal_index(root)? {
-            let gfid: Uuid = gfid?;
+            let gfid = gfid?;
             if Instant::now() > until {
                 for id in set.iter().filter(|id| *id != own) {
                     found.add(id, || "the rest of an index that is too long to read".into());
@@ -84,14 +84,14 @@ impl Inspection {
 
     /// Records which bricks one inode blames. An unreadable changelog counts against all other bricks.
     fn record_blame(&mut self, root: &Path, gfid: &Gfid, own: &str, set: &[String]) {
-        let disk_path: PathBuf = disk_path(root, gfid);
+        let disk_path = disk_path(root, gfid);
         for id in set.iter().filter(|id| blames(&disk_path, id).unwrap_or(*id != own)) {
             self.add(id, || shown_path(root, gfid));
         }
     }
 
     fn add(&mut self, id: &str, path: impl FnOnce() -> String) {
-        let pending: &mut PendingHeals = self.pending.entry(id.to_owned()).or_default();
+        let pending = self.pending.entry(id.to_owned()).or_default();
         pending.count += 1;
         if pending.examples.len() < EXAMPLES_MAX {
             pending.examples.push(path());
@@ -177,7 +177,7 @@ fn has_entries(root: &Path) -> io::Result<bool> {
 fn directory_path(root: &Path, gfid: &Gfid) -> Option<PathBuf> {
     let (mut names, mut at) = (Vec::new(), *gfid);
     while at != ROOT {
-        let target: PathBuf = std::fs::read_link(root.join(handle(&at))).ok()?;
+        let target = std::fs::read_link(root.join(handle(&at))).ok()?;
         let parent = Uuid::try_parse_ascii(target.parent()?.file_name()?.as_bytes()).ok()?;
         if names.len() == DEPTH_MAX || !target.starts_with("../..") {
             return None;
@@ -191,10 +191,9 @@ fn directory_path(root: &Path, gfid: &Gfid) -> Option<PathBuf> {
 /// One of a file's paths below the root, if `storage.gfid2path` has recorded it.
 fn file_path(root: &Path, file: &Path) -> Option<PathBuf> {
     let (mut keys, mut value) = ([0_u8; 4096], [0_u8; 512]);
-    let len: usize = rustix::fs::llistxattr(file, &mut keys).ok()?;
-    let key: &[u8] =
-        keys[..len].split(|byte| *byte == 0).find(|key| key.starts_with(GFID2PATH.as_bytes()))?;
-    let len: usize = rustix::fs::lgetxattr(file, key, &mut value).ok()?;
+    let len = rustix::fs::llistxattr(file, &mut keys).ok()?;
+    let key = keys[..len].split(|byte| *byte == 0).find(|key| key.starts_with(GFID2PATH.as_bytes()))?;
+    let len = rustix::fs::lgetxattr(file, key, &mut value).ok()?;
     let entry = Path::new(OsStr::from_bytes(&value[..len]));
     let parent = Uuid::try_parse_ascii(entry.parent()?.as_os_str().as_bytes()).ok()?;
     Some(directory_path(root, parent.as_bytes())?.join(entry.file_name()?))

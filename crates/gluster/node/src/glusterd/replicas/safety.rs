@@ -67,9 +67,9 @@ impl Replica<'_> {
         let blames =
             witnesses().filter_map(|(by, found)| Some((by, found, found.pending.get(&self.brick.id)?)));
         if let Some((by, found, pending)) = blames.max_by_key(|(.., pending)| pending.count) {
-            let files: String = count(pending.count, "file");
+            let files = count(pending.count, "file");
             let more = if pending.count > pending.examples.len() as u64 { ", ..." } else { "" };
-            let examples: String = match &pending.examples[..] {
+            let examples = match &pending.examples[..] {
                 [] => String::new(),
                 paths => format!(" ({}{more})", paths.join(", ")),
             };
@@ -77,7 +77,7 @@ impl Replica<'_> {
         }
         // No changelog blames a brick that was emptied by hand. A brick that clients emptied blames the
         // bricks that still have files.
-        let own: &Inspection = self.inspection().filter(|own| own.is_marked && !own.has_entries)?;
+        let own = self.inspection().filter(|own| own.is_marked && !own.has_entries)?;
         let (by, found) =
             witnesses().find(|(by, found)| found.has_entries && !own.pending.contains_key(&by.id))?;
         Some((format!("is empty while {by} is not"), found.is_running))
@@ -98,7 +98,7 @@ impl Replica<'_> {
 /// Fails if a brick selected by `matters` is on a live server without `glusterd`, unless a majority of the
 /// replica set has reported its heal state. Such a brick could hold writes that no reporting brick knows of.
 fn check_witnesses(set: &[Replica<'_>], matters: impl Fn(&Brick) -> bool) -> Result<(), Hazard> {
-    let witnesses: usize = set.iter().filter_map(Replica::inspection).count();
+    let witnesses = set.iter().filter_map(Replica::inspection).count();
     let unmanaged = set.iter().find(|one| matches!(one.presence, Presence::Unmanaged) && matters(one.brick));
     match unmanaged.filter(|_| 2 * witnesses <= set.len()) {
         Some(Replica { brick, .. }) => Err(Hazard {
@@ -146,7 +146,7 @@ pub fn check_growth(set: &[Replica<'_>], is_started: bool) -> Result<(), Hazard>
         return Ok(());
     }
     check_witnesses(set, |_| true)?;
-    let is_any_serving: bool = set.iter().any(|one| one.unavailability(is_started).is_none());
+    let is_any_serving = set.iter().any(|one| one.unavailability(is_started).is_none());
     let judged = set.iter().filter(|one| !is_any_serving || one.unavailability(is_started).is_none());
     let hazards: Vec<Hazard> = judged.filter_map(|one| one.defect(set, is_started)).collect();
     if hazards.is_empty() { Ok(()) } else { Err(combine(&hazards)) }

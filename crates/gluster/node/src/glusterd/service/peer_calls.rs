@@ -5,7 +5,7 @@ use std::sync::Arc;
 use gluster_format::Malformed;
 use gluster_format::rpc::AcceptError;
 use gluster_format::xdr::Reader;
-use tls::{ChannelBinding, Context, Mode, NodeTls};
+use tls::{ChannelBinding, Mode, NodeTls};
 use uuid::Uuid;
 
 use super::{ManagementService, Session, is_local, is_local_root};
@@ -36,7 +36,7 @@ pub(super) enum PeerCallError {
 }
 
 fn start_tls(connection: &Connection<Session>) -> Outcome {
-    let context: Result<Arc<Context>, tls::Error> = NodeTls::system().context();
+    let context = NodeTls::system().context();
     if let Ok(context) = &context {
         let _ = connection.session().context.set(Arc::clone(context));
     }
@@ -45,7 +45,7 @@ fn start_tls(connection: &Connection<Session>) -> Outcome {
 
 /// `None` without STARTTLS.
 fn binding(connection: &Connection<Session>) -> Result<Option<ChannelBinding>, PeerCallError> {
-    let context: Option<&Arc<Context>> = connection.session().context.get();
+    let context = connection.session().context.get();
     context.map(|_| connection.channel_binding().ok_or(PeerCallError::OldTls)).transpose()
 }
 
@@ -64,16 +64,16 @@ impl ManagementService {
             Ok(Outcome::Reply(bytes, Vec::new()))
         };
         let mut peer = connection.session().peer.lock();
-        let mode: Mode = NodeTls::system().mode();
+        let mode = NodeTls::system().mode();
         match (procedure, &parts[..]) {
             (peers::STARTTLS, []) if connection.is_in_clear() && mode != Mode::Off => {
                 Ok(start_tls(connection))
             }
             _ if connection.is_in_clear() && mode == Mode::Required => Ok(Outcome::NeedsTls),
             (peers::HELLO, [caller, nonce]) => {
-                let own: [u8; 32] = random();
-                let auth: SessionAuth = SessionAuth::new(&self.0.secret(), nonce, &own, binding(connection)?);
-                let proof: Vec<u8> = auth.proof();
+                let own = random();
+                let auth = SessionAuth::new(&self.0.secret(), nonce, &own, binding(connection)?);
+                let proof = auth.proof();
                 *peer = Some((auth, Uuid::from_slice(caller).ok()));
                 reply(&[&own, &proof])
             }

@@ -37,7 +37,7 @@ const STILL_UNSUPPORTED: &str = r#"s/on-fail="standby"/on-fail="restart-containe
 
 /// The highest cluster membership sequence number that this lab server has stored on disk.
 fn last_view(server: Server<'_>) -> u64 {
-    let number: String =
+    let number =
         server.run("tail -qn +2 /var/lib/corosync/lockstep-* | cut -d ' ' -f 1 | sort -n | tail -n 1");
     number.trim().parse().expect("a view's number")
 }
@@ -85,7 +85,7 @@ END
 
 fn check(site: &Site) {
     let (a, b) = (site.server("a"), site.server("b"));
-    let stored: u64 = site.servers().map(last_view).max().expect("three servers");
+    let stored = site.servers().map(last_view).max().expect("three servers");
     assert!(stored >= 6, "the stored views end at {stored}");
     cluster::start_all(site);
     await_services(a, "3d 5d");

@@ -38,7 +38,7 @@ fn write(site: &Site, old: &Path) {
     // Going down writes the bitmap and empties the activity log.
     a.run(&format!("{}; drbdadm down r0; drbdadm up r0; drbdadm primary r0", write_block(IN_BITMAP)));
     // An idle extent would leave the activity log.
-    let last: String = write_block(IN_ACTIVITY_LOG);
+    let last = write_block(IN_ACTIVITY_LOG);
     a.run(&format!("{last}; (while sleep 0.5; do {last}; done) < /dev/null > /dev/null 2>&1 &"));
     crash(site);
     site.install(old);
@@ -61,7 +61,7 @@ fn check(site: &Site) {
     b.prints(0, "lockstep proc drbd", &[&format!(" dw:{OUT_OF_SYNC_KIB} "), "oos:0\n"]);
     site.all("drbdadm down r0");
     for (word, offset_mib) in [REPLICATED, IN_BITMAP, IN_ACTIVITY_LOG] {
-        let read: String = format!("dd if=/dev/xvdb1 bs=64k skip={} count=1 iflag=direct", offset_mib * 16);
+        let read = format!("dd if=/dev/xvdb1 bs=64k skip={} count=1 iflag=direct", offset_mib * 16);
         site.all(&format!("cmp <({}) <({read})", contents(word)));
     }
 }

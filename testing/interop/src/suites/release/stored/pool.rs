@@ -86,7 +86,7 @@ fn check(site: &Site) {
     c.wait("gluster volume set data cluster.self-heal-daemon on");
     assert_agreement(site, c);
     await_heal(a, "data", 3);
-    let healed: String = c.run(&format!("cd {}; test ! -e empty; cat late many/entry-1", gluster::BRICK));
+    let healed = c.run(&format!("cd {}; test ! -e empty; cat late many/entry-1", gluster::BRICK));
     assert_eq!(healed, "missed\n1\nmissed\n");
     assert_tree(a, "/srv/data");
     assert_tree(a, "/srv/spread");
@@ -133,8 +133,7 @@ fn check_unsupported(site: &Site) {
     );
     // The brick of `tls` has no certificate, and must not serve in the clear.
     for volume in ["tls", "quota"] {
-        let line: String =
-            format!("mkdir -p /srv/{volume}; timeout 20 mount -t glusterfs a:/{volume} /srv/{volume}");
+        let line = format!("mkdir -p /srv/{volume}; timeout 20 mount -t glusterfs a:/{volume} /srv/{volume}");
         assert_ne!(a.attempt(&line).status, Some(0), "{volume} is served");
     }
     a.prints(1, "gluster volume status quota | grep -c '^Brick.* Y '", &["0"]);
