@@ -28,7 +28,7 @@ use crate::bursts::Bursts;
 use crate::{Buffer, BufferStore, Errno, Handle, Inode, Resources, Spawner, Volume};
 use log::Log;
 use record::Record;
-pub(crate) use record::{Effect, pinned_by};
+pub(crate) use record::pinned_by;
 use views::Views;
 
 /// Stands for every inode.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::TranslatorState;
-use crate::graph::{Graph, Subvolume};
+use crate::graph::{Graph, Subvolume, number_and_unit, parse_size};
 use crate::hash::NameHash;
 
 /// The free space or inodes below which a subvolume gets no new files (`min-free-disk`, `min-free-inodes`).
@@ -32,19 +32,6 @@ impl Reserve {
             Self::Bytes(bytes) => bytes,
         }
     }
-}
-
-fn number_and_unit(text: &str) -> Option<(f64, String)> {
-    let digits = text.trim_end_matches(|letter: char| !letter.is_ascii_digit());
-    Some((digits.trim().parse().ok()?, text[digits.len()..].trim().to_ascii_uppercase()))
-}
-
-/// Parses a size such as `4096` or `64MB` (`gf_string2bytesize_range`).
-pub(crate) fn parse_size(text: &str) -> Option<u64> {
-    let (number, unit) = number_and_unit(text)?;
-    let prefix = unit.strip_suffix('B').unwrap_or(&unit);
-    let power = ["", "K", "M", "G", "T", "P"].iter().position(|known| *known == prefix)?;
-    Some((number * 1024_f64.powi(power as i32)) as u64)
 }
 
 /// The subvolume that gets new files in place of their hashed one (`cluster/nufa`).

@@ -33,7 +33,6 @@ mod lookup;
 mod metadata;
 mod names;
 mod open_files;
-mod options;
 mod posix_locks;
 mod quota;
 mod read;
@@ -61,6 +60,7 @@ use gluster_format::rpc::Caller;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::graph::DisperseOptions;
 use crate::healer_client::HealerClient;
 use crate::state::TranslatorState;
 use crate::transport::{RawReply, Transport};
@@ -68,7 +68,6 @@ use answers::encode;
 
 pub(crate) use entries::REMOVED_DIRECTORY;
 pub(crate) use layer::Dispersal;
-pub(crate) use options::DisperseOptions;
 
 /// The bricks of one disperse set, and this client's state for them. Bricks are addressed by their index in the
 /// set, which is also their row in the code.

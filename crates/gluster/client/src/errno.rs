@@ -40,3 +40,11 @@ impl Errno {
         by_priority.into_iter().find(|errno| [self, later].contains(errno)).unwrap_or(later)
     }
 }
+
+/// Turns ENOENT and ESTALE into `Ok(None)`.
+pub(crate) fn optional<T>(outcome: Result<T, Errno>) -> Result<Option<T>, Errno> {
+    match outcome {
+        Err(Errno::NOENT | Errno::STALE) => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}

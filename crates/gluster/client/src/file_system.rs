@@ -7,22 +7,24 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use gluster_format::ROOT;
-
 use gluster_format::fop::LockRange;
 use gluster_format::iatt::Iatt;
 use gluster_format::lease::SHARD_XATTR_PREFIX;
 use gluster_format::rpc::Caller;
 
 use crate::deferral::{ALL, Deferral};
-use crate::handle::O_WRONLY;
+use crate::open_flags::O_WRONLY;
 use crate::quick_read::QuickRead;
-use crate::shard::{SHARD_DIRECTORY, ShardedFile, Sharding};
+use crate::shard::{ShardedFile, Sharding};
+use crate::shard_names::SHARD_DIRECTORY;
 use crate::volume::{ChangeOptions, DataChange, DataTarget};
-use crate::write_behind::{BufferStore, WriteBehind};
+use crate::write_behind::WriteBehind;
 use crate::{
-    Allocation, DirEntry, DirStream, Errno, Graph, Handle, Inode, ReadBytes, SetAttributes, Spawner,
+    Allocation, DirEntry, DirStream, Errno, Graph, Handle, Inode, ReadBytes, Resources, SetAttributes,
     TranslatorState, Volume,
 };
+
+pub use buffering::inodes_to_reclaim;
 
 /// Setting this xattr on a directory removes it with everything below it.
 const REMOVE_TREE: &[u8] = b"glusterfs.dht.nuke";
@@ -39,15 +41,6 @@ pub struct FileSystem {
     write_behind: Arc<WriteBehind>,
     deferral: Arc<Deferral>,
     quick_read: Option<QuickRead>,
-}
-
-/// What the successive graphs of one mount share.
-#[derive(Clone)]
-pub struct Resources {
-    pub spawner: Spawner,
-    pub buffers: Arc<dyn BufferStore>,
-    /// The number of changes of names or attributes in a row after which a thread's further ones are deferred, if any are.
-    pub defers_after: Option<u32>,
 }
 
 impl Deref for FileSystem {

@@ -1,12 +1,19 @@
 //! Extracts a volume's topology from a client volfile.
 
+mod disperse_options;
+mod shard_options;
+mod sizes;
+
 use std::sync::Arc;
 
 use gluster_format::volfile::{self, Volume};
 
-use crate::disperse::DisperseOptions;
 use crate::hash::NameHash;
-use crate::shard::{self, ShardOptions};
+use crate::shard_names::XATTRS;
+
+pub(crate) use disperse_options::DisperseOptions;
+pub(crate) use shard_options::ShardOptions;
+pub(crate) use sizes::{number_and_unit, parse_size};
 
 /// Type prefixes of translators that do not affect data placement, and are skipped wherever they appear.
 /// `snapview-client` only adds a snapshot directory from its second subvolume.
@@ -191,7 +198,7 @@ impl Graph {
             graph.add(top)?;
         }
         if graph.is_sharded() {
-            graph.subvolumes.iter_mut().for_each(|subvolume| subvolume.requested_xattrs = &shard::XATTRS);
+            graph.subvolumes.iter_mut().for_each(|subvolume| subvolume.requested_xattrs = &XATTRS);
         }
         Ok(graph)
     }

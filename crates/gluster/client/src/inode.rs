@@ -1,5 +1,11 @@
 //! The client's in-memory inodes.
 
+mod handle;
+mod readable;
+mod requested_xattrs;
+mod write_failure;
+
+use std::any::Any;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::sync::{Arc, OnceLock, Weak};
@@ -9,10 +15,16 @@ use gluster_format::iatt::Iatt;
 use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 
-use crate::handle::{Fds, Handle};
 use crate::layout::Layout;
-use crate::replicate::{EagerLock, Readable, RequestedXattrs};
-use crate::shard::FileState;
+
+pub(crate) use handle::Fds;
+pub use handle::Handle;
+pub(crate) use readable::{Readable, ReadableEpoch};
+pub(crate) use requested_xattrs::RequestedXattrs;
+pub use write_failure::WriteFailure;
+
+/// State that a higher layer attaches to an inode. Each slot belongs to one layer, which alone knows the type.
+type Attachment = Arc<dyn Any + Send + Sync>;
 
 /// The file type `S_IFDIR`. `FILE` and `SYMBOLIC_LINK` are `S_IFREG` and `S_IFLNK`.
 pub(crate) const DIRECTORY: u32 = 0o040_000;
@@ -23,6 +35,15 @@ pub(crate) const SYMBOLIC_LINK: u32 = 0o120_000;
 pub(crate) const fn kind(mode: u32) -> u32 {
     mode & 0o170_000
 }
+
+/// Whether the mode is that of a link file (`IS_DHT_LINKFILE_MODE`). A real link file also has the `linkto`
+/// xattr. The size is not checked, because a migration's destination has the file's size.
+pub(crate) fn is_link(attributes: &Iatt) -> bool {
+    attributes.mode & 0o7777 == 0o1000 && kind(attributes.mode) == FILE
+}
+
+/// The set-ID bits, which a brick may clear, and the sticky bit, which marks a migration.
+pub(crate) const SPECIAL_MODE_BITS: u32 = 0o7000;
 
 /// An inode in use on this client, with cached DHT and AFR state. A volume has at most one per gfid.
 #[derive(Debug)]
@@ -36,7 +57,7 @@ pub struct Inode {
     /// This client's open files on the inode.
     handles: Mutex<Vec<Weak<Handle>>>,
     /// The sharding layer's state, which a graph switch carries over.
-    pub(crate) shard: OnceLock<Arc<FileState>>,
+    shard: OnceLock<Attachment>,
 }
 
 /// The mutable per-inode state of DHT and AFR (upstream's inode context).
@@ -52,7 +73,7 @@ struct InodeCtx {
     /// The bricks with good copies, for each subvolume that has been queried.
     readable: Vec<(usize, Readable)>,
     /// The eager lock on each subvolume. A file under migration is written on two.
-    eager_locks: Vec<(usize, Arc<EagerLock>)>,
+    eager_locks: Vec<(usize, Attachment)>,
     /// From the last lookup, for the layer above DHT.
     requested_xattrs: RequestedXattrs,
     /// For a directory, the attributes that applications have last seen.
@@ -152,14 +173,28 @@ impl Inode {
         self.ctx().requested_xattrs.clone_from(found);
     }
 
-    pub(crate) fn eager_lock(&self, subvolume: usize) -> Arc<EagerLock> {
+    pub(crate) fn eager_lock<T: Any + Default + Send + Sync>(&self, subvolume: usize) -> Arc<T> {
         let all = &mut self.ctx().eager_locks;
-        if let Some((_, eager_lock)) = all.iter().find(|(at, _)| *at == subvolume) {
-            return Arc::clone(eager_lock);
+        let at = all.iter().position(|(at, _)| *at == subvolume).unwrap_or_else(|| {
+            all.push((subvolume, Arc::<T>::default()));
+            all.len() - 1
+        });
+        Arc::clone(&all[at].1).downcast().expect("only replication uses this slot")
+    }
+
+    pub(crate) fn shard_state<T: Any + Default + Send + Sync>(&self) -> &T {
+        self.shard.get_or_init(|| Arc::<T>::default()).downcast_ref().expect("only sharding uses this slot")
+    }
+
+    pub(crate) fn has_shard_state(&self) -> bool {
+        self.shard.get().is_some()
+    }
+
+    /// Shares the sharding layer's state with the same inode in the previous graph.
+    pub(crate) fn adopt_shard_state(&self, old: &Self) {
+        if let Some(state) = old.shard.get() {
+            self.shard.get_or_init(|| Arc::clone(state));
         }
-        let eager_lock = Arc::default();
-        all.push((subvolume, Arc::clone(&eager_lock)));
-        eager_lock
     }
 
     /// Whether this client has removed the inode's last name.
@@ -215,9 +250,7 @@ impl InodeTable {
         adopted.is_unlinked.fetch_or(inode.is_unlinked.load(Acquire), AcqRel);
         adopted.ctx().name = inode.name();
         inode.last_attributes().inspect(|attributes| adopted.note_attributes(attributes));
-        if let Some(state) = inode.shard.get() {
-            adopted.shard.get_or_init(|| Arc::clone(state));
-        }
+        adopted.adopt_shard_state(inode);
         adopted
     }
 

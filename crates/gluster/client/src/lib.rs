@@ -14,6 +14,7 @@
 #![forbid(unsafe_code)]
 
 mod brick_set;
+mod buffer_store;
 mod bursts;
 mod connection_snapshot;
 mod deferral;
@@ -22,29 +23,32 @@ mod disperse;
 mod errno;
 mod file_system;
 mod graph;
-mod handle;
 mod hash;
 mod heal_queue;
 mod healer_client;
 mod inode;
+mod keys;
 mod layout;
 mod lock_ranges;
+mod open_flags;
 mod quick_read;
 mod quorum;
 mod replicate;
+mod reply;
 mod session;
 mod shard;
+mod shard_names;
 mod spawner;
 mod state;
 mod transport;
 mod volume;
 mod write_behind;
 
+pub use buffer_store::{Buffer, BufferStore, Resources};
 pub use errno::Errno;
-pub use file_system::{FileSystem, Resources};
+pub use file_system::{FileSystem, inodes_to_reclaim};
 pub use graph::{Graph, Unsupported};
-pub use handle::Handle;
-pub use inode::Inode;
+pub use inode::{Handle, Inode, WriteFailure};
 pub use quorum::Quorum;
 pub use replicate::{CrawlStats, HealEntry, HealStatus, Resolution, ResolveError};
 pub use session::{CachedDirEntry, CompoundPurpose, InFlightCall, LeaseCoverage, LogicalTime, Session};
@@ -56,4 +60,3 @@ pub use volume::{
     Allocation, BrickPosition, DirEntry, DirStream, DirectoryQuota, FileName, QuotaCrawl, ReadBytes,
     SetAttributes, Volume,
 };
-pub use write_behind::{Buffer, BufferStore, WriteFailure, inodes_to_reclaim};

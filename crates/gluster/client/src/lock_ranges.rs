@@ -49,6 +49,9 @@ pub fn rollback(held: &[LockRange<'static>], range: &LockRange<'static>) -> Vec<
     [before, gaps].concat()
 }
 
+/// The start of the lock range that stands for an inode's metadata (`LLONG_MAX - 1`).
+pub(crate) const METADATA_START: u64 = 0x7fff_ffff_ffff_fffe;
+
 #[cfg(test)]
 mod tests {
     use super::*;

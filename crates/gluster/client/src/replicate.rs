@@ -18,7 +18,6 @@ mod read_child;
 mod readable;
 mod reading;
 mod replies;
-mod requested_xattrs;
 mod short_writes;
 mod state;
 mod thin_arbiter;
@@ -32,25 +31,18 @@ use gluster_format::dict::{Dict, Value};
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::graph::Subvolume;
+use crate::keys::DIRTY;
 use crate::layout::{LAYOUT, LINK, MDS, RENAME, VOLUME_COMMIT};
 use crate::quorum::Quorum;
 use crate::transport::Transport;
 
 pub(crate) use changelog::TransactionType;
-pub(crate) use data_transaction::BEFORE_POST_OP;
-pub(crate) use eager_lock::EagerLock;
 pub(crate) use heal::{ANONYMOUS_INODE_DIR_PREFIX, Absence};
 pub use heal::{CrawlStats, HealEntry, HealStatus, Resolution, ResolveError};
-pub(crate) use lock::{HeldLocks, Lock, METADATA_START};
-pub(crate) use lookup::{Loc, LookupResult, is_link};
-pub(crate) use readable::Readable;
+pub(crate) use lock::{HeldLocks, Lock};
+pub(crate) use lookup::{Loc, LookupResult};
 pub(crate) use replies::Replies;
-pub(crate) use requested_xattrs::RequestedXattrs;
 pub(crate) use transaction::Transaction;
-
-/// The xattr that marks a transaction in progress (`AFR_DIRTY`). It stays set if the client dies during the
-/// transaction.
-pub(crate) const DIRTY: &str = "trusted.afr.dirty";
 
 /// One replica set, which DHT uses as a subvolume. [`crate::Volume`] calls it for lookups, reads and
 /// transactions; with a single brick, changes need no locks or changelogs.

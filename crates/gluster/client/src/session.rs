@@ -25,18 +25,18 @@ use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Gfid, Malformed};
 
-pub use activity::LogicalTime;
+use crate::keys::BEFORE_POST_OP;
+use crate::open_flags::O_ACCMODE;
+use crate::reply::RawReply;
 use cache::Cache;
-pub use cache::CachedDirEntry;
 use locks::Locks;
-pub(crate) use names::is_plain_name;
 use sweep::Sweep;
 use write_delegations::WriteDelegations;
-pub(crate) use write_delegations::delegation_request;
 
-use crate::handle::O_ACCMODE;
-use crate::replicate::BEFORE_POST_OP;
-use crate::transport::RawReply;
+pub use activity::LogicalTime;
+pub use cache::CachedDirEntry;
+pub(crate) use names::is_plain_name;
+pub(crate) use write_delegations::delegation_request;
 
 /// The limit on requests that the client has answered locally under a lease and holds back for its next call
 /// to the brick. Locally granted locks that the brick must be told about do not count.

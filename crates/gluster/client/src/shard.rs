@@ -24,49 +24,14 @@ mod sync;
 mod truncate;
 mod write;
 
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use gluster_format::volfile;
 use parking_lot::Mutex;
 
-use crate::dht_options::parse_size;
+use crate::graph::ShardOptions;
 use crate::{Spawner, TranslatorState, Volume};
 
 pub(crate) use file::ShardedFile;
-pub(crate) use format::{FILE_SIZE, SHARD_DIRECTORY, XATTRS, is_internal_directory, reserved_gfid};
-pub(crate) use state::FileState;
-
-/// The options of `features/shard`.
-#[derive(Clone, Debug)]
-pub(crate) struct ShardOptions {
-    /// The translator's name, which is the domain of its locks.
-    domain: String,
-    /// `shard-block-size`, for new files.
-    block_size: u64,
-    /// `shard-lru-limit`: how many resolved shards are cached.
-    cached_max: NonZeroUsize,
-    /// `shard-deletion-rate`: how many shards are deleted in parallel.
-    deletion_rate: NonZeroUsize,
-}
-
-impl ShardOptions {
-    /// Reads the translator's options. Fails with the name of an invalid one.
-    pub fn new(translator: &volfile::Volume) -> Result<Self, &'static str> {
-        const BLOCK_SIZE: &str = "shard-block-size";
-        let count =
-            |key: &'static str, default: &str| translator.get(key).unwrap_or(default).parse().or(Err(key));
-        let block_size = parse_size(translator.get(BLOCK_SIZE).unwrap_or("64MB"));
-        Ok(Self {
-            domain: translator.name.clone(),
-            block_size: block_size
-                .filter(|size| (1..=format::BLOCK_SIZE_MAX).contains(size))
-                .ok_or(BLOCK_SIZE)?,
-            cached_max: count("shard-lru-limit", "16384")?,
-            deletion_rate: count("shard-deletion-rate", "100")?,
-        })
-    }
-}
 
 /// The sharding layer of one graph. It calls [`Volume`] as root for everything in `/.shard`.
 pub(crate) struct Sharding {

@@ -8,9 +8,9 @@ use futures_channel::oneshot;
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
 use gluster_format::rpc::Caller;
-use gluster_format::xdr::{Reader, Xdr};
 
-use crate::{CompoundPurpose, Errno, Session};
+pub use crate::reply::RawReply;
+use crate::session::{CompoundPurpose, Session};
 
 /// A background task for [`Transport::spawn`].
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -90,32 +90,4 @@ pub trait Transport: Send + Sync {
     /// Generates a lock owner that this client has not used before. Bricks tell its transactions apart by
     /// lock owner.
     fn new_lock_owner(&self) -> u64;
-}
-
-/// A brick's undecoded reply to one call.
-#[derive(Debug)]
-pub struct RawReply {
-    /// The whole RPC record, including the header.
-    pub record: Vec<u8>,
-    /// Offset in `record` at which the results start.
-    pub results: usize,
-}
-
-impl RawReply {
-    /// Decodes `op_ret` and `op_errno`, with which every reply starts.
-    pub(crate) fn status(&self) -> Result<(), Errno> {
-        let mut from = Reader::new(&self.record[self.results..]);
-        let mut next = || i32::read(&mut from).map_err(|_| Errno::IO);
-        let (result, errno) = (next()?, next()?);
-        // Some operations return a positive count on success.
-        if result < 0 { Err(Errno(errno)) } else { Ok(()) }
-    }
-
-    /// Decodes the results, and returns them with the payload that follows.
-    pub(crate) fn decode<'a, T: Xdr<'a>>(&'a self) -> Result<(T, &'a [u8]), Errno> {
-        let mut from = Reader::new(&self.record[self.results..]);
-        // A correct brick never sends a malformed reply.
-        let results = T::read(&mut from).map_err(|_| Errno::IO)?;
-        Ok((results, from.rest()))
-    }
 }

@@ -60,6 +60,7 @@ use crate::replicate::{Loc, LookupResult, Replicate};
 use crate::transport::Transport;
 
 pub use attributes::SetAttributes;
+pub(crate) use deferred::Effect;
 pub(crate) use entry_ops::create_or_open;
 pub use file_io::{Allocation, ReadBytes};
 pub(crate) use file_io::{ChangeOptions, DataChange, DataTarget};
@@ -68,10 +69,10 @@ pub(crate) use layering::{Expected, FileLock, Inspection, Presence};
 pub use listing::{DirEntry, DirStream};
 pub use quota::DirectoryQuota;
 pub use quota_crawl::QuotaCrawl;
-pub(crate) use reopen::CREATION_FLAGS;
+
 pub(crate) use retries::Retries;
 pub use split_brain::FileName;
-pub(crate) use subvolume_inode::{ONLY_LINK_FILE, internal_xdata, optional};
+pub(crate) use subvolume_inode::internal_xdata;
 
 /// The `MDATA_*` bit that makes an operation update the inode's ctime. `MTIME` and `ATIME` are its siblings.
 pub(crate) const CTIME: u32 = 1;

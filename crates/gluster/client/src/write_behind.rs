@@ -7,10 +7,8 @@
 //! - A buffered change reaches the bricks, or its loss is reported through the file's descriptors.
 
 mod change;
-mod failure;
 mod queue;
 mod replay;
-mod store;
 mod walks;
 
 use std::collections::BTreeMap;
@@ -23,22 +21,19 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{CallTime, Caller};
 use parking_lot::Mutex;
 
-use crate::handle::{O_APPEND, O_DIRECT, O_DSYNC};
+use crate::buffer_store::BufferStore;
+use crate::inode::SPECIAL_MODE_BITS;
+use crate::open_flags::{O_APPEND, O_DIRECT, O_DSYNC};
 use crate::replicate::Replicate;
 use crate::{Errno, Handle, Inode, Resources, SetAttributes, Spawner, Volume};
 use change::{Operation, Origin};
-pub use failure::WriteFailure;
-pub(crate) use failure::WriterState;
 use queue::Queue;
-pub(crate) use replay::replay;
-pub use store::{Buffer, BufferStore, inodes_to_reclaim};
 use walks::Walks;
+
+pub(crate) use replay::replay;
 
 /// How long a deferring mount's change waits for others to be merged with. A recall waits about twice as long for the kernel anyway.
 const DELAY: Duration = Duration::from_millis(10);
-
-/// The set-ID bits, which a brick may clear, and the sticky bit, which marks a migration.
-pub(crate) const SPECIAL_MODE_BITS: u32 = 0o7000;
 
 pub(crate) struct WriteBehind {
     volume: Arc<Volume>,
@@ -246,7 +241,7 @@ impl WriteBehind {
                 Ok(()) => queue.finish_batch(batch),
                 Err(errno) => {
                     batch.extend(queue.take_all());
-                    if let Some(failure) = WriteFailure::new(errno, batch) {
+                    if let Some(failure) = change::give_up(errno, batch) {
                         inode.handles().iter().for_each(|handle| failure.report_to(handle));
                         failure.release();
                     }

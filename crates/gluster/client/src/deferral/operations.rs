@@ -11,11 +11,10 @@ use gluster_format::write_delegation::Timestamp;
 
 use super::record::{Record, amendment};
 use super::{Deferral, State};
-use crate::handle::{O_APPEND, O_DIRECT, O_DSYNC};
-use crate::inode::{DIRECTORY, FILE};
+use crate::inode::{DIRECTORY, FILE, SPECIAL_MODE_BITS};
 use crate::layout::Layout;
+use crate::open_flags::{O_APPEND, O_DIRECT, O_DSYNC};
 use crate::volume::as_directory;
-use crate::write_behind::SPECIAL_MODE_BITS;
 use crate::{Handle, Inode, SetAttributes};
 
 const SET_GID: u32 = 0o2000;

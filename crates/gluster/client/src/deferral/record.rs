@@ -5,6 +5,7 @@ use gluster_format::deferral::{Amendment, Header, Kind};
 use gluster_format::write_delegation::Timestamp;
 use gluster_format::xdr::{Reader, Xdr};
 
+use crate::volume::Effect;
 use crate::{Buffer, BufferStore, Errno, SetAttributes};
 
 /// The room for a new file's record. A larger file continues with write-behind.
@@ -14,14 +15,6 @@ const FILE_BYTES: usize = 128 << 10;
 pub(crate) fn pinned_by(header: &Header<'_>) -> impl Iterator<Item = Gfid> + use<> {
     let own = matches!(header.kind, Kind::Create | Kind::MkDir | Kind::RmDir).then_some(header.gfid);
     own.into_iter().chain([header.parent])
-}
-
-/// The sum of a record's amendments.
-#[derive(Default)]
-pub(crate) struct Effect {
-    pub changes: SetAttributes,
-    pub ctime: (i64, u32),
-    pub contents: Vec<u8>,
 }
 
 pub(super) fn amendment<'a>(time: Timestamp, changes: &SetAttributes, data: &'a [u8]) -> Amendment<'a> {

@@ -8,20 +8,21 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Create, Created, Reply, Request};
 use gluster_format::rpc::Caller;
 
-use super::DisperseSet;
 use super::answers::{Answers, encode};
 use super::claims::{CONTENTS, EVERYTHING};
 use super::eager_lock::{Access, Joined};
-use super::fragment::{self, CONFIG, DATA, SIZE, VERSION, counters};
+use super::fragment::{CONFIG, DATA, SIZE, VERSION, counters};
 use super::lookup::attributes_in;
 use super::open_files::brick_flags;
 use super::transaction::{Change, Transaction};
+use super::{DisperseSet, fragment};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::errno::optional;
 use crate::inode::{FILE, kind};
+use crate::keys::ONLY_LINK_FILE;
 use crate::transport::RawReply;
-use crate::volume::{ONLY_LINK_FILE, optional};
 
 /// The xdata key with the gfid of the directory that an RMDIR or RENAME removes. It is not sent to the bricks.
 pub const REMOVED_DIRECTORY: &str = "removed-directory";

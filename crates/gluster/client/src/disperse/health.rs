@@ -8,10 +8,11 @@ use gluster_erasure::CHUNK_BYTES;
 use super::answers::groups;
 use super::fragment::{DATA, Fragment, METADATA};
 use super::journal::Journal;
-use super::version::{self, HEALING};
+use super::version;
+use super::version::HEALING;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::replicate::is_link;
+use crate::inode::is_link;
 
 /// The state of an inode on all bricks of a set, at one time.
 #[derive(Debug)]

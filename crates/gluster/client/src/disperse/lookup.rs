@@ -10,17 +10,17 @@ use gluster_format::dict::Dict;
 use gluster_format::fop::{Attributes, Lookup, Reply, Request, Stat};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_format::shard::FILE_SIZE;
 use gluster_format::xdr::Xdr;
 
 use super::answers::{Answers, groups};
-use super::fragment::{self, DATA, Fragment, PREFIX};
+use super::fragment::{DATA, Fragment, PREFIX};
 use super::health::Health;
 use super::metadata::{Metadata, shared_xattrs};
-use super::{DisperseSet, version};
+use super::{DisperseSet, fragment, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE, kind};
-use crate::shard::FILE_SIZE;
 use crate::transport::RawReply;
 
 /// How often a name is looked up while its inode keeps being replaced.

@@ -7,6 +7,7 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{GetXattr, Reply, Request, SetAttr, Values};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_format::shard::FILE_SIZE;
 use gluster_format::{Gfid, brick};
 
 use super::DisperseSet;
@@ -21,7 +22,6 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::HEALER_PID;
 use crate::inode::{SYMBOLIC_LINK, kind};
-use crate::shard::FILE_SIZE;
 use crate::transport::RawReply;
 
 /// The masks of SETATTR for mode and owner, and for all three timestamps.

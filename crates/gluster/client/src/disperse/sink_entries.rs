@@ -24,8 +24,7 @@ use super::{DisperseSet, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::HealerClient;
-use crate::inode::{DIRECTORY, FILE, SYMBOLIC_LINK, kind};
-use crate::replicate::is_link;
+use crate::inode::{DIRECTORY, FILE, SYMBOLIC_LINK, is_link, kind};
 
 /// Whether a name is that of a parked inode. Listings hide names with this prefix.
 pub fn is_parked(name: &[u8]) -> bool {

@@ -19,7 +19,7 @@ use super::target::Target;
 use super::transaction::{Change, Transaction};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::{O_APPEND, O_DSYNC};
+use crate::open_flags::{O_APPEND, O_DSYNC};
 use crate::transport::RawReply;
 
 /// Who writes, and how.

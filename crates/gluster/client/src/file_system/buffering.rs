@@ -4,12 +4,16 @@ use std::sync::Arc;
 
 use futures_util::future::join;
 use gluster_format::Gfid;
+use gluster_format::deferral::Header;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_format::write_delegation::BufferHeader;
+use gluster_format::xdr::{Reader, Xdr};
 
 use super::FileSystem;
-use crate::deferral::{self, ALL};
-use crate::{Buffer, Errno, Handle, Inode, SetAttributes, WriteFailure, write_behind};
+use crate::deferral::{ALL, pinned_by};
+use crate::inode::WriteFailure;
+use crate::{Buffer, Errno, Handle, Inode, SetAttributes, deferral, write_behind};
 
 /// Keeps an inode's changes from being buffered or deferred until it is dropped.
 pub(super) type Exclusion<'a> = (deferral::Exclusion<'a>, write_behind::Exclusion<'a>);
@@ -114,5 +118,13 @@ impl FileSystem {
         for (parent, name) in names.iter().filter(|_| !self.write_behind.buffered_files().is_empty()) {
             let _ = Box::pin(self.lookup_drained(caller, parent, name)).await;
         }
+    }
+}
+
+/// The inodes whose write delegations are needed to replay a buffer of a dead process.
+pub fn inodes_to_reclaim(bytes: &[u8]) -> Vec<Gfid> {
+    match Header::read(&mut Reader::new(bytes)) {
+        Ok(header) => pinned_by(&header).collect(),
+        Err(_) => BufferHeader::read(&mut Reader::new(bytes)).iter().map(|header| header.gfid).collect(),
     }
 }

@@ -10,11 +10,9 @@ use super::{Absence, HeldLocks, Lock, Replicate, Replies, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
-use crate::handle::{Fds, O_DSYNC};
-
-/// The xdata key of the internal FSYNC that precedes a post-op (upstream sends it too). No application waits
-/// for that FSYNC, so a lease session may defer it along with the post-op.
-pub(crate) const BEFORE_POST_OP: &str = "batch-fsync";
+use crate::inode::Fds;
+use crate::keys::BEFORE_POST_OP;
+use crate::open_flags::O_DSYNC;
 
 /// An open data transaction on one file. It holds the whole-file lock and has set the dirty mark; concurrent
 /// writes share it.

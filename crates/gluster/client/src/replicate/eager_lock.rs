@@ -13,8 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::data_transaction::DataTransaction;
 use super::{Replicate, Replies};
 use crate::Errno;
-use crate::handle::Fds;
-use crate::inode::Inode;
+use crate::inode::{Fds, Inode};
 
 /// How long an idle data transaction stays open (`post-op-delay-secs`).
 const POST_OP_DELAY: Duration = Duration::from_secs(1);
@@ -155,7 +154,7 @@ impl Replicate {
     /// Releases the eager lock if it was taken through `fds`, so that they can be closed. Waits for writes in
     /// flight.
     pub async fn release_before_close(self: &Arc<Self>, inode: &Inode, fds: &Fds) {
-        let eager_lock = inode.eager_lock(self.index);
+        let eager_lock = inode.eager_lock::<EagerLock>(self.index);
         loop {
             let wakeup = {
                 let mut state = eager_lock.state();
@@ -180,7 +179,7 @@ impl Replicate {
     /// Releases the eager lock, or marks it for release if writes are in flight. Called on flush and fsync,
     /// so that the application then finds no lock of this client on the file.
     pub async fn release_eager_lock(self: &Arc<Self>, inode: &Inode) {
-        let eager_lock = inode.eager_lock(self.index);
+        let eager_lock = inode.eager_lock::<EagerLock>(self.index);
         let transaction = {
             let mut state = eager_lock.state();
             if state.in_flight > 0 {
@@ -196,7 +195,7 @@ impl Replicate {
 
     /// Joins the file's open data transaction, or starts one.
     async fn join_transaction(&self, inode: &Inode, fds: &Fds) -> Result<Arc<DataTransaction>, Errno> {
-        let eager_lock = inode.eager_lock(self.index);
+        let eager_lock = inode.eager_lock::<EagerLock>(self.index);
         loop {
             let mut outdated = None;
             let wakeup = {
@@ -245,7 +244,7 @@ impl Replicate {
     }
 
     async fn leave_transaction(self: &Arc<Self>, inode: &Arc<Inode>, ends: bool) {
-        let eager_lock = inode.eager_lock(self.index);
+        let eager_lock = inode.eager_lock::<EagerLock>(self.index);
         let transaction = {
             let mut state = eager_lock.state();
             state.in_flight -= 1;
@@ -267,7 +266,7 @@ impl Replicate {
 
     /// Releases the inode's eager lock once a whole [`POST_OP_DELAY`] has passed without writes.
     async fn release_when_idle(&self, inode: &Inode) {
-        let eager_lock = inode.eager_lock(self.index);
+        let eager_lock = inode.eager_lock::<EagerLock>(self.index);
         let mut seen = eager_lock.state().writes_started;
         loop {
             let _ = self.transport.sleep(POST_OP_DELAY).await;
@@ -292,7 +291,7 @@ impl Replicate {
 
     async fn release(&self, inode: &Inode, transaction: &DataTransaction) {
         self.finish_data_transaction(transaction).await;
-        inode.eager_lock(self.index).enter(Phase::Free);
+        inode.eager_lock::<EagerLock>(self.index).enter(Phase::Free);
     }
 
     /// The xdata for WRITE and FSYNC, which asks whether other clients are waiting for the lock.

@@ -12,7 +12,7 @@ use super::{Absence, Replicate};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
-use crate::handle::Fds;
+use crate::inode::Fds;
 
 /// `ENTRYLK_WRLCK`. This client takes no shared entry locks.
 const EXCLUSIVE: u32 = 1;
@@ -27,9 +27,6 @@ pub(crate) enum Lock<'a> {
     /// An ENTRYLK on one name in a directory, or on all names if `name` is empty.
     Entry { domain: &'a str, directory: Gfid, name: &'a [u8] },
 }
-
-/// The start of the lock range that stands for an inode's metadata (`LLONG_MAX - 1`).
-pub(crate) const METADATA_START: u64 = 0x7fff_ffff_ffff_fffe;
 
 /// Whether a request to a brick takes a lock without blocking, waits for it, or releases it.
 enum LockStep {

@@ -6,12 +6,10 @@ use gluster_format::fop::{Attributes, FStat, Lookup, PrePost, Reply, Request, Rm
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::readable::ReadableEpoch;
-use super::{Absence, DIRTY, Lock, Readable, Replicate, Replies, RequestedXattrs, TransactionType};
+use super::{Absence, DIRTY, Lock, Replicate, Replies, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::Fds;
-use crate::inode::{DIRECTORY, FILE, kind};
+use crate::inode::{DIRECTORY, FILE, Fds, Readable, ReadableEpoch, RequestedXattrs, is_link, kind};
 use crate::layout::{HashRange, LAYOUT, LINK, MDS, RENAME, VOLUME_COMMIT};
 
 /// The target of a lookup (upstream's `loc_t`).
@@ -55,12 +53,6 @@ impl LookupResult {
     pub fn is_link_file(&self) -> bool {
         self.link_to.is_some() && is_link(&self.attributes)
     }
-}
-
-/// Whether the mode is that of a link file (`IS_DHT_LINKFILE_MODE`). A real link file also has the `linkto`
-/// xattr. The size is not checked, because a migration's destination has the file's size.
-pub(crate) fn is_link(attributes: &Iatt) -> bool {
-    attributes.mode & 0o7777 == 0o1000 && kind(attributes.mode) == FILE
 }
 
 /// The successful LOOKUP replies, with their replica indices.

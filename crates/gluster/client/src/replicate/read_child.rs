@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use gluster_format::Gfid;
 use gluster_format::volfile::Volume;
 
-use super::{Readable, Replicate, Replies, TransactionType};
+use super::{Replicate, Replies, TransactionType};
 use crate::brick_set::BrickSet;
-use crate::inode::Inode;
+use crate::inode::{Inode, Readable};
 use crate::state::TranslatorState;
 use crate::transport::Transport;
 

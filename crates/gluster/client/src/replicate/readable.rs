@@ -9,43 +9,12 @@ use gluster_format::rpc::Caller;
 
 use super::{Loc, Replicate};
 use crate::brick_set::BrickSet;
-use crate::inode::Inode;
+use crate::inode::{Inode, Readable, ReadableEpoch};
 use crate::{Errno, LogicalTime};
-
-/// The bricks that hold a good copy of an inode, and may serve reads.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Readable {
-    /// The bricks with good file data or, for a directory, good entries.
-    pub data: BrickSet,
-    pub metadata: BrickSet,
-    epoch: ReadableEpoch,
-}
-
-/// Identifies the state of brick connections and blame under which a set of readable bricks was determined.
-/// Take it before sending the lookup, so that a concurrent reconnect or blame invalidates the result.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(super) struct ReadableEpoch {
-    generation: u64,
-    time: LogicalTime,
-}
 
 /// Counts how often this client has blamed a connected brick of one replica set.
 #[derive(Default)]
 pub(super) struct BlameCounter(AtomicU64);
-
-impl Readable {
-    /// Combines the bricks that a lookup found to have good data and good metadata. `epoch` must have been
-    /// taken before the lookup was sent.
-    pub(super) const fn new(data: BrickSet, metadata: BrickSet, epoch: ReadableEpoch) -> Self {
-        Self { data, metadata, epoch }
-    }
-
-    /// Whether the inode is in data or metadata split-brain. Conflicting entries do not count, because a
-    /// directory's entries are merged.
-    pub const fn is_split_brain(&self) -> bool {
-        self.metadata.is_empty()
-    }
-}
 
 impl Replicate {
     /// A counter that grows whenever a brick connects, disconnects or is blamed by this client.

@@ -8,6 +8,7 @@ mod verdict;
 
 use std::sync::Arc;
 
+use self::verdict::{Verdict, VerdictCache};
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
     Create, Created, InodeLk, LockCommand, LockKind, LockRange, Release, Reply, Request, Values, XattrOp,
@@ -15,12 +16,11 @@ use gluster_format::fop::{
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
-use self::verdict::{Verdict, VerdictCache};
 use super::{Replicate, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::O_RDWR;
 use crate::healer_client::{HealerClient, PENDING_INDEX};
+use crate::open_flags::O_RDWR;
 use crate::transport::RawReply;
 
 /// The lock domain in which clients hold a lock while they cache the verdict (`AFR_TA_DOM_NOTIFY`).

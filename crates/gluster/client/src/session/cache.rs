@@ -16,8 +16,8 @@ use rustc_hash::FxBuildHasher;
 use super::activity::{ActivityTable, LogicalTime, NameChanges};
 use super::names::{Names, is_plain_name};
 use super::{InFlightCall, LeaseCoverage};
+use crate::keys::DIRTY;
 use crate::layout::LINK;
-use crate::replicate::DIRTY;
 
 /// Estimated memory overhead of a lease. `DIRECTORY_BYTES` is that of a directory's name table.
 const LEASE_BYTES: usize = 160;

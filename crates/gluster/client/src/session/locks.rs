@@ -8,7 +8,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, lock_domain};
 use rustc_hash::FxHashMap;
 
-use crate::replicate::METADATA_START;
+use crate::lock_ranges::METADATA_START;
 
 /// The byte range or directory entry that an INODELK or ENTRYLK covers.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -8,7 +8,7 @@ use gluster_format::xdr::Xdr;
 
 use super::cache::Cache;
 use crate::Errno;
-use crate::transport::RawReply;
+use crate::reply::RawReply;
 
 /// Prefixes of application xattrs, which a brick stores but never synthesizes.
 const APPLICATION_XATTRS: [&[u8]; 3] = [b"user.", b"system.posix_acl_", b"security."];

@@ -13,7 +13,7 @@ use gluster_format::{Gfid, write_delegation};
 
 use super::{LeaseCoverage, LogicalTime, Session};
 use crate::layout::LINK;
-use crate::transport::RawReply;
+use crate::reply::RawReply;
 
 /// An unused write delegation is given up after twice this time, because other clients would wait for it if this one died.
 const IDLE_MAX: Duration = Duration::from_secs(1);

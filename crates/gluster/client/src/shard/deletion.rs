@@ -10,20 +10,19 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 use gluster_format::rpc::Caller;
+use gluster_format::shard::FILE_SIZE;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
 use super::Sharding;
 use super::file::SizeLock;
-use super::format::{
-    BLOCK_SIZE_MIN, Damage, FILE_SIZE, FILE_SIZE_MAX, Geometry, MARKER_DIRECTORY, SHARD_DIRECTORY,
-    marker_name, shard_name,
-};
+use super::format::{Damage, FILE_SIZE_MAX, Geometry, marker_name, shard_name};
 use super::state::FileState;
 use crate::Errno;
-use crate::inode::{FILE, Inode};
-use crate::replicate::RequestedXattrs;
-use crate::volume::{Presence, internal_xdata, optional};
+use crate::errno::optional;
+use crate::inode::{FILE, Inode, RequestedXattrs};
+use crate::shard_names::{BLOCK_SIZE_MIN, MARKER_DIRECTORY, SHARD_DIRECTORY};
+use crate::volume::{Presence, internal_xdata};
 
 /// The first pause before markers that had to be kept are examined again. It doubles each time.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

@@ -6,14 +6,14 @@ use futures_util::future::join;
 use futures_util::lock::MutexGuard;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_format::shard::FILE_SIZE;
 use uuid::Uuid;
 
 use super::Sharding;
-use super::format::{BLOCK_SIZE_MIN, Damage, FILE_SIZE, Geometry};
+use super::format::{Damage, Geometry};
 use super::state::{Delayed, FileState, Storage};
-use crate::handle::Handle;
-use crate::inode::{FILE, Inode};
-use crate::replicate::RequestedXattrs;
+use crate::inode::{FILE, Handle, Inode, RequestedXattrs};
+use crate::shard_names::BLOCK_SIZE_MIN;
 use crate::volume::{DataTarget, FileLock, Inspection};
 use crate::{Errno, SetAttributes, Volume};
 

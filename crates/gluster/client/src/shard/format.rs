@@ -2,44 +2,15 @@
 
 use std::ops::Range;
 
+use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-pub(crate) use gluster_format::shard::{FILE_SIZE, is_internal_directory};
-use gluster_format::{Gfid, ROOT, shard};
+use gluster_format::shard::FILE_SIZE;
 use uuid::Uuid;
 
-use crate::replicate::RequestedXattrs;
+use crate::inode::RequestedXattrs;
+use crate::shard_names::{BLOCK_SIZE, BLOCK_SIZE_MAX};
 
-/// A big-endian 64-bit number that never changes.
-const BLOCK_SIZE: &str = "trusted.glusterfs.shard.block-size";
-pub(crate) const XATTRS: [&str; 2] = [BLOCK_SIZE, FILE_SIZE];
-
-/// The limits of `features.shard-block-size`.
-pub(super) const BLOCK_SIZE_MIN: u64 = 4 << 20;
-pub(super) const BLOCK_SIZE_MAX: u64 = 4 << 40;
 pub(super) const FILE_SIZE_MAX: u64 = i64::MAX as u64;
-
-/// A directory that is created with the same gfid in every volume. It is found by name, because self-heal gives
-/// it a random one after a brick has crashed in the MKDIR.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct InternalDirectory {
-    pub name: &'static [u8],
-    pub(super) path: &'static str,
-    pub gfid: Gfid,
-}
-
-pub(crate) const SHARD_DIRECTORY: InternalDirectory =
-    InternalDirectory { name: b".shard", path: "/.shard", gfid: shard::DIRECTORY };
-
-/// Holds a *marker* for each removed file whose shards still exist. A marker is an empty file, named after the
-/// gfid, with the removed file's xattrs.
-pub(super) const MARKER_DIRECTORY: InternalDirectory =
-    InternalDirectory { name: b".remove_me", path: "/.shard/.remove_me", gfid: shard::MARKER_DIRECTORY };
-
-/// The gfid that the directory `name` in `parent` must get, if it is an internal one.
-pub(crate) fn reserved_gfid(parent: Gfid, name: &[u8]) -> Option<Gfid> {
-    let all = [(ROOT, SHARD_DIRECTORY), (SHARD_DIRECTORY.gfid, MARKER_DIRECTORY)];
-    all.into_iter().find(|(above, it)| (*above, it.name) == (parent, name)).map(|(_, it)| it.gfid)
-}
 
 pub(super) fn marker_name(file: Gfid) -> String {
     Uuid::from_bytes(file).to_string()
@@ -167,6 +138,7 @@ pub(super) fn pieces(range: Range<u64>, block_size: u64) -> impl Iterator<Item =
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::shard_names::{BLOCK_SIZE_MIN, XATTRS};
 
     const MIB: u64 = 1 << 20;
 

@@ -8,11 +8,13 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Sharding;
-use super::format::{FILE_SIZE_MAX, Geometry, MARKER_DIRECTORY, SHARD_DIRECTORY};
+use super::format::{FILE_SIZE_MAX, Geometry};
 use super::state::{FileState, Storage};
-use crate::handle::{Handle, O_APPEND, O_TRUNC};
-use crate::inode::{FILE, Inode};
-use crate::volume::{CREATION_FLAGS, Expected, Retries, create_or_open, optional};
+use crate::errno::optional;
+use crate::inode::{FILE, Handle, Inode};
+use crate::open_flags::{CREATION_FLAGS, O_APPEND, O_TRUNC};
+use crate::shard_names::{MARKER_DIRECTORY, SHARD_DIRECTORY};
+use crate::volume::{Expected, Retries, create_or_open};
 use crate::{DirEntry, Errno};
 
 /// How often an unlink restarts because another client has changed its name.

@@ -5,8 +5,9 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
 use super::ShardedFile;
-use super::format::{Piece, SHARD_DIRECTORY, pieces};
+use super::format::{Piece, pieces};
 use super::shards::{BlockOperation, all};
+use crate::shard_names::SHARD_DIRECTORY;
 use crate::volume::DataTarget;
 use crate::{Errno, ReadBytes, Volume};
 

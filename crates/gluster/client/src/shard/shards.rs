@@ -12,10 +12,12 @@ use gluster_format::{Gfid, ROOT};
 use lru::LruCache;
 use rustc_hash::FxBuildHasher;
 
-use super::format::{InternalDirectory, SHARD_DIRECTORY, marker_name, shard_name};
+use super::format::{marker_name, shard_name};
 use super::{ShardedFile, Sharding};
+use crate::errno::optional;
 use crate::inode::{FILE, Inode};
-use crate::volume::{ChangeOptions, DataChange, FileLock, optional};
+use crate::shard_names::{InternalDirectory, SHARD_DIRECTORY};
+use crate::volume::{ChangeOptions, DataChange, FileLock};
 use crate::{Errno, LogicalTime, Volume};
 
 /// How often an operation restarts because another client has created or removed a shard.

@@ -1,7 +1,6 @@
 //! What this client remembers about a regular file on a sharded volume.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use gluster_format::iatt::{Iatt, replaces_mtime};
 use parking_lot::Mutex;
@@ -74,8 +73,12 @@ pub(crate) struct FileState {
 }
 
 impl FileState {
-    pub(super) fn of(inode: &Inode) -> &Arc<Self> {
-        inode.shard.get_or_init(Arc::default)
+    pub(super) fn of(inode: &Inode) -> &Self {
+        inode.shard_state()
+    }
+
+    pub(super) fn existing(inode: &Inode) -> Option<&Self> {
+        inode.has_shard_state().then(|| Self::of(inode))
     }
 
     pub(super) fn storage(&self) -> Storage {

@@ -7,12 +7,13 @@ use futures_util::future::{join, join_all};
 use gluster_format::iatt::replaces_mtime;
 use gluster_format::rpc::Caller;
 
-use super::format::{Geometry, SHARD_DIRECTORY};
+use super::format::Geometry;
 use super::shards::{PARALLEL_MAX, all};
 use super::state::{Delayed, FileState, Storage, Unsynced};
 use super::write::BlockChange;
 use super::{ShardedFile, Sharding};
 use crate::inode::Inode;
+use crate::shard_names::SHARD_DIRECTORY;
 use crate::volume::DataChange;
 use crate::{Errno, SetAttributes};
 
@@ -22,7 +23,7 @@ const UPDATE_DELAY: Duration = Duration::from_secs(1);
 impl Sharding {
     /// Stores a file's delayed changes and releases the eager locks on its shards, as close(2) requires.
     pub async fn settle(self: &Arc<Self>, inode: &Arc<Inode>) {
-        let Some(Storage::Sharded(hint)) = inode.shard.get().map(|state| state.storage()) else { return };
+        let Some(Storage::Sharded(hint)) = FileState::existing(inode).map(FileState::storage) else { return };
         let file = self.file_with((inode, None), hint);
         join(file.release_shards(), file.store_delayed()).await;
     }
@@ -30,7 +31,7 @@ impl Sharding {
     /// Settles a file before a graph switch. The next graph shares the file's state, which this one's timer must not store.
     pub async fn quiesce(self: &Arc<Self>, inode: &Arc<Inode>) {
         self.settle(inode).await;
-        inode.shard.get().inspect(|state| state.cancel_timer());
+        FileState::existing(inode).inspect(|state| state.cancel_timer());
     }
 
     async fn store_later(self: Arc<Self>, inode: Arc<Inode>, hint: Geometry, timer: u64) {

@@ -9,9 +9,10 @@ use gluster_format::rpc::Caller;
 
 use super::ShardedFile;
 use super::file::SizeLock;
-use super::format::{FILE_SIZE_MAX, Geometry, Piece, SHARD_DIRECTORY, indices, pieces};
+use super::format::{FILE_SIZE_MAX, Geometry, Piece, indices, pieces};
 use super::shards::{BlockOperation, PARALLEL_MAX, all};
-use crate::handle::{O_APPEND, O_DSYNC};
+use crate::open_flags::{O_APPEND, O_DSYNC};
+use crate::shard_names::SHARD_DIRECTORY;
 use crate::volume::{ChangeOptions, DataChange, DataTarget, FileLock};
 use crate::{Allocation, Errno, Volume};
 

@@ -13,8 +13,8 @@ use super::migration::PHASE_ONE_BITS;
 use super::{CTIME, ChangeOptions, DataChange, Volume, as_directory, merge};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::Inode;
-use crate::replicate::{Replies, TransactionType, is_link};
+use crate::inode::{Inode, is_link};
+use crate::replicate::{Replies, TransactionType};
 
 /// The bits of SETATTR's `valid` mask (`GF_SET_ATTR_*`).
 const SET_MODE: i32 = 0x1;
@@ -258,7 +258,7 @@ impl Volume {
                 results.iter().enumerate().filter(|_| has_owner && inode.gfid != gluster_format::ROOT)
             {
                 if owner.is_none_or(|owner| owner == at) {
-                    super::subvolume_inode::optional(results.clone())?;
+                    crate::errno::optional(results.clone())?;
                 }
             }
             return Self::merge_directory_attributes(inode, results);

@@ -18,14 +18,20 @@ use gluster_format::lease::FLUSH_ON_REUSE_KEY;
 use gluster_format::rpc::{CallTime, Caller};
 
 use super::entry_ops::gfid_xdata;
-use super::{ATIME, CTIME, MTIME, PARENT_TIMES, Volume};
+use super::{ATIME, CTIME, MTIME, PARENT_TIMES, SetAttributes, Volume};
 use crate::brick_set::BrickSet;
-use crate::deferral::Effect;
-use crate::handle::Fds;
-use crate::inode::FILE;
+use crate::inode::{FILE, Fds};
 use crate::layout::{HashRange, LAYOUT, Layout, MDS};
 use crate::replicate::{HeldLocks, Loc};
 use crate::{Errno, Handle, Inode};
+
+/// The sum of a record's amendments.
+#[derive(Default)]
+pub(crate) struct Effect {
+    pub changes: SetAttributes,
+    pub ctime: (i64, u32),
+    pub contents: Vec<u8>,
+}
 
 fn caller(header: &Header<'_>, (s, nsec): (i64, u32), changes: u32) -> Caller<'static> {
     let time = Some(CallTime { s: s.cast_unsigned(), nsec, changes });

@@ -14,10 +14,10 @@ use super::entry_ops::{INTERNAL_FOP_KEY, is_directory};
 use super::lookup::is_complete;
 use super::{Volume, as_directory, merge};
 use crate::Errno;
-use crate::handle::Fds;
-use crate::inode::Inode;
+use crate::inode::{Fds, Inode};
 use crate::layout::{LAYOUT, Layout, UNCOMMITTED};
-use crate::replicate::{Loc, Lock, LookupResult, METADATA_START, Transaction, TransactionType};
+use crate::lock_ranges::METADATA_START;
+use crate::replicate::{Loc, Lock, LookupResult, Transaction, TransactionType};
 
 impl Volume {
     /// Looks up a directory on all subvolumes, and heals missing copies and layout holes. Fails with EAGAIN

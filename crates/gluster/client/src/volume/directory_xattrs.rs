@@ -7,8 +7,9 @@ use gluster_format::iatt::Iatt;
 
 use super::Volume;
 use super::layouts::replicate_from_mds;
-use super::subvolume_inode::{Xattrs, optional};
+use super::subvolume_inode::Xattrs;
 use crate::Errno;
+use crate::errno::optional;
 use crate::layout::{Layout, MDS};
 use crate::replicate::LookupResult;
 

@@ -9,14 +9,13 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::lookup::ATTEMPTS_MAX;
-use super::reopen::CREATION_FLAGS;
-use super::subvolume_inode::optional;
 use super::{ATIME, CTIME, MTIME, PARENT_TIMES, Volume};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::{Fds, Handle, O_EXCL, O_TRUNC};
-use crate::inode::{DIRECTORY, FILE, Inode, SYMBOLIC_LINK, kind};
+use crate::errno::optional;
+use crate::inode::{DIRECTORY, FILE, Fds, Handle, Inode, SYMBOLIC_LINK, kind};
 use crate::layout::{LAYOUT, LINK, Layout};
+use crate::open_flags::{CREATION_FLAGS, O_EXCL, O_TRUNC};
 use crate::replicate::{Loc, Lock, Replies, Transaction, TransactionType};
 
 /// The xdata key that carries the gfid for a new inode.

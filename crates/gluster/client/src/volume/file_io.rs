@@ -14,8 +14,8 @@ use gluster_format::rpc::{CallTime, Caller};
 use super::{CTIME, FileLock, MTIME, Volume};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::{Fds, Handle, O_ACCMODE, O_TRUNC};
-use crate::inode::Inode;
+use crate::inode::{Fds, Handle, Inode};
+use crate::open_flags::{O_ACCMODE, O_TRUNC};
 use crate::replicate::{Absence, TransactionType};
 
 /// The xdata key that makes a brick serialize writes to a file, so that each reply shows only the effect of

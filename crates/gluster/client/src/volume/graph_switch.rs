@@ -10,8 +10,7 @@ use super::Volume;
 use super::reopen::Occasion;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::{Fds, Handle};
-use crate::inode::Inode;
+use crate::inode::{Fds, Handle, Inode};
 use crate::replicate::Loc;
 
 impl Volume {
@@ -126,9 +125,7 @@ impl Volume {
         let handle = self.reclaim(self.resolve(old.inode.gfid).await?, old.flags, &old.locks()).await?;
         handle.withhold_flags(old.open_flags() & !old.flags);
         handle.writer.adopt(&old.writer);
-        if let Some(state) = old.inode.shard.get() {
-            handle.inode.shard.get_or_init(|| Arc::clone(state));
-        }
+        handle.inode.adopt_shard_state(&old.inode);
         Ok(handle)
     }
 

@@ -14,13 +14,12 @@ use gluster_format::rpc::Caller;
 
 use super::Volume;
 use super::lookup::ATTEMPTS_MAX;
-use super::subvolume_inode::optional;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::Fds;
-use crate::inode::Inode;
+use crate::errno::optional;
+use crate::inode::{Fds, Inode, RequestedXattrs, is_link};
 use crate::layout::LINK;
-use crate::replicate::{HeldLocks, Loc, Lock, LookupResult, Replicate, RequestedXattrs, is_link};
+use crate::replicate::{HeldLocks, Loc, Lock, LookupResult, Replicate};
 use crate::transport::Transport;
 
 /// The XATTROP operation that adds arrays of big-endian 64-bit numbers (`GF_XATTROP_ADD_ARRAY64`).

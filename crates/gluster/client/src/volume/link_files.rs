@@ -10,9 +10,11 @@ use gluster_format::rpc::Caller;
 use super::Volume;
 use super::lookup::{ATTEMPTS_MAX, data_file_among};
 use super::rename::HashedEntry;
-use super::subvolume_inode::{ONLY_CLOSED, ONLY_LINK_FILE, dht_caller, internal_xdata, optional};
+use super::subvolume_inode::{dht_caller, internal_xdata};
 use crate::Errno;
+use crate::errno::optional;
 use crate::inode::Inode;
+use crate::keys::{ONLY_CLOSED, ONLY_LINK_FILE};
 use crate::layout::Layout;
 use crate::replicate::Loc;
 

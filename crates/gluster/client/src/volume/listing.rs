@@ -18,9 +18,9 @@ use super::listing_dedup::ListingDedup;
 use super::lookup::data_file_among;
 use super::rebalance::RECORD;
 use crate::brick_set::BrickSet;
-use crate::inode::Inode;
+use crate::inode::{Inode, RequestedXattrs, is_link};
 use crate::layout::{LINK, Layout};
-use crate::replicate::{ANONYMOUS_INODE_DIR_PREFIX, Loc, RequestedXattrs, TransactionType, is_link};
+use crate::replicate::{ANONYMOUS_INODE_DIR_PREFIX, Loc, TransactionType};
 use crate::{CachedDirEntry, Errno};
 
 /// The size of one READDIRP request.
@@ -173,7 +173,7 @@ impl Volume {
         for (subvolume, all) in
             self.subvolumes.iter().zip(join_all((0..self.subvolumes.len()).map(sync)).await)
         {
-            let all: Vec<_> = all.into_iter().map(super::subvolume_inode::optional).collect();
+            let all: Vec<_> = all.into_iter().map(crate::errno::optional).collect();
             let flushed = (0..all.len()).filter(|member| all[*member] == Ok(Some(()))).collect();
             // A replica whose disk has failed counts as one that is down.
             if !subvolume.has_quorum(flushed) {

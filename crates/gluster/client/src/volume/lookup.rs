@@ -11,12 +11,13 @@ use gluster_format::rpc::Caller;
 use super::Volume;
 use super::entry_ops::{gfid_xdata, is_directory};
 use super::migration::is_phase_one;
-use super::subvolume_inode::{dht_caller, optional};
+use super::subvolume_inode::dht_caller;
 use crate::Errno;
+use crate::errno::optional;
 use crate::inode::Inode;
 use crate::layout::Layout;
 use crate::replicate::{Loc, LookupResult};
-use crate::shard::reserved_gfid;
+use crate::shard_names::reserved_gfid;
 
 /// How often an operation restarts because another client changed its names concurrently, before it fails
 /// with ESTALE.

@@ -12,13 +12,13 @@ use gluster_format::rpc::Caller;
 use super::file_io::DataTarget;
 use super::rebalance::RECORD;
 use super::rename::FILE_MIGRATE_DOMAIN;
-use super::subvolume_inode::optional;
 use super::{FileLock, Volume};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::{Fds, Handle, O_APPEND, O_WRONLY};
-use crate::inode::{FILE, Inode, kind};
-use crate::replicate::{HeldLocks, Loc, Lock, Replies, is_link};
+use crate::errno::optional;
+use crate::inode::{FILE, Fds, Handle, Inode, is_link, kind};
+use crate::open_flags::{O_APPEND, O_WRONLY};
+use crate::replicate::{HeldLocks, Loc, Lock, Replies};
 
 /// The set-group-ID and sticky bits, which together mark a file in phase 1 of a migration
 /// (`IS_DHT_MIGRATION_PHASE1`).

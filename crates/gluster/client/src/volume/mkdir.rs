@@ -10,10 +10,11 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, shard};
 
 use super::entry_ops::gfid_xdata;
-use super::subvolume_inode::{internal_xdata, optional};
+use super::subvolume_inode::internal_xdata;
 use super::{ATIME, CTIME, MTIME, PARENT_TIMES, Volume, as_directory};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::optional;
 use crate::inode::{DIRECTORY, Inode};
 use crate::layout::{Layout, MDS};
 use crate::replicate::Loc;

@@ -5,9 +5,10 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Link, Lookup, PrePost, Reply, Request, Unlink};
 use gluster_format::rpc::Caller;
 
-use super::{Volume, internal_xdata, optional};
+use super::{Volume, internal_xdata};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::optional;
 use crate::healer_client::HealerClient;
 use crate::replicate::Replicate;
 use crate::transport::RawReply;

@@ -11,7 +11,7 @@ use gluster_format::rpc::Caller;
 use super::Volume;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::{Fds, Handle};
+use crate::inode::{Fds, Handle};
 use crate::lock_ranges::{rollback, subtract};
 use crate::transport::RawReply;
 

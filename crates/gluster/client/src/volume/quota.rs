@@ -5,13 +5,14 @@ use futures_util::future::{join, join_all};
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Lookup, PrePost, Reply, Request};
 use gluster_format::iatt::Iatt;
-use gluster_format::quota::{self, Limit, Usage};
-use gluster_format::{Gfid, ROOT};
+use gluster_format::quota::{Limit, Usage};
+use gluster_format::{Gfid, ROOT, quota};
 
 use super::Volume;
-use super::subvolume_inode::{dht_caller, optional};
+use super::subvolume_inode::dht_caller;
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::optional;
 use crate::healer_client::HealerClient;
 
 /// The xattrs with a directory's limits.

@@ -10,8 +10,8 @@ use gluster_format::{Gfid, ROOT};
 
 use super::Volume;
 use super::entry_ops::is_directory;
-use super::subvolume_inode::optional;
 use crate::Errno;
+use crate::errno::optional;
 use crate::healer_client::HealerClient;
 
 /// How many inodes are visited at once.

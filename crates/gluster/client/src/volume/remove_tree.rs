@@ -8,9 +8,9 @@ use gluster_format::fop::RmDir;
 use gluster_format::rpc::Caller;
 
 use super::lookup::is_complete;
-use super::subvolume_inode::optional;
 use super::{CTIME, PARENT_TIMES, Volume};
 use crate::Errno;
+use crate::errno::optional;
 use crate::healer_client::HealerClient;
 use crate::inode::Inode;
 use crate::replicate::Loc;

@@ -9,11 +9,13 @@ use gluster_format::rpc::Caller;
 
 use super::entry_ops::{FORCE_REPLACE_KEY, INTERNAL_FOP_KEY};
 use super::namespace_locks::HeldNames;
-use super::subvolume_inode::{ONLY_LINK_FILE, internal_xdata, optional};
+use super::subvolume_inode::internal_xdata;
 use super::{CTIME, Expected, PARENT_TIMES, Retries, Volume};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::optional;
 use crate::inode::Inode;
+use crate::keys::ONLY_LINK_FILE;
 use crate::replicate::{HeldLocks, Loc, Lock, Transaction, TransactionType};
 
 /// The lock domain that excludes a file's migration (`DHT_FILE_MIGRATE_DOMAIN`).

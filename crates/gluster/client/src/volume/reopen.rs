@@ -10,8 +10,9 @@ use gluster_format::rpc::Caller;
 use super::Volume;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::{Fds, Handle};
+use crate::inode::{Fds, Handle};
 use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, retake_xdata};
+use crate::open_flags::CREATION_FLAGS;
 use crate::replicate::{Absence, Replicate, Replies};
 
 /// Why a file is opened on further bricks.
@@ -22,9 +23,6 @@ pub(super) enum Occasion {
     /// The volume's bricks change, and a quorum has had the file open without interruption.
     BrickChange,
 }
-
-/// `O_CREAT`, `O_EXCL` and `O_TRUNC`, which must not be repeated when a file is reopened.
-pub(crate) const CREATION_FLAGS: u32 = 0o100 | 0o200 | 0o1000;
 
 impl Volume {
     /// Reopens all open files on the bricks that have reconnected.

@@ -9,10 +9,11 @@ use gluster_format::rpc::Caller;
 
 use super::entry_ops::is_directory;
 use super::lookup::{ATTEMPTS_MAX, is_complete};
-use super::subvolume_inode::{dht_caller, optional};
+use super::subvolume_inode::dht_caller;
 use super::{CTIME, PARENT_TIMES, Volume};
 use crate::Errno;
 use crate::disperse::REMOVED_DIRECTORY;
+use crate::errno::optional;
 use crate::inode::Inode;
 use crate::replicate::{Loc, Lock, LookupResult};
 

@@ -18,6 +18,7 @@ use super::entry_ops::{INTERNAL_FOP_KEY, LINK_MODE, gfid_xdata};
 use super::quota::LIMITS;
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::optional;
 use crate::inode::FILE;
 use crate::layout::LINK;
 use crate::replicate::{Loc, LookupResult, Replicate, Replies, Transaction};
@@ -26,11 +27,6 @@ use crate::replicate::{Loc, LookupResult, Replicate, Replies, Transaction};
 /// stored timestamps.
 const REBALANCE_PID: i32 = -3;
 
-/// The xdata key that makes UNLINK fail with EBUSY unless the file is a link file
-/// (`DHT_SKIP_NON_LINKTO_UNLINK`). `ONLY_CLOSED` requires that it is not open (`DHT_SKIP_OPEN_FD_UNLINK`).
-pub(crate) const ONLY_LINK_FILE: &str = "unlink-only-if-dht-linkto-file";
-pub(super) const ONLY_CLOSED: &str = "dont-unlink-for-open-fd";
-
 /// The xattr in which bricks store a client's SELinux label.
 const SELINUX_LABEL: &str = "trusted.glusterfs.selinux";
 
@@ -38,14 +34,6 @@ pub(super) type Xattrs = BTreeMap<Vec<u8>, Vec<u8>>;
 
 pub(super) fn dht_caller() -> Caller<'static> {
     Caller { pid: REBALANCE_PID, ..Caller::default() }
-}
-
-/// Turns ENOENT and ESTALE into `Ok(None)`.
-pub(crate) fn optional<T>(outcome: Result<T, Errno>) -> Result<Option<T>, Errno> {
-    match outcome {
-        Err(Errno::NOENT | Errno::STALE) => Ok(None),
-        outcome => outcome.map(Some),
-    }
 }
 
 /// The copy of inode `gfid` on subvolume `at`, as the target of internal operations.

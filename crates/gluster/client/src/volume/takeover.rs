@@ -14,13 +14,12 @@ use gluster_format::rpc::Caller;
 
 use super::entry_ops::is_directory;
 use super::rename::HashedEntry;
-use super::reopen::CREATION_FLAGS;
-use super::subvolume_inode::optional;
 use super::{CTIME, MTIME, PARENT_TIMES, Volume};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::Handle;
-use crate::inode::Inode;
+use crate::errno::optional;
+use crate::inode::{Handle, Inode};
+use crate::open_flags::CREATION_FLAGS;
 use crate::replicate::{Loc, Lock, LookupResult, Replicate};
 
 /// How often a lock is tried when reclaiming it. The brick may not have noticed yet that the previous

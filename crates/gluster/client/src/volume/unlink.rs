@@ -8,10 +8,10 @@ use gluster_format::rpc::Caller;
 
 use super::lookup::ATTEMPTS_MAX;
 use super::rename::HashedEntry;
-use super::subvolume_inode::ONLY_LINK_FILE;
 use super::{CTIME, Expected, PARENT_TIMES, Volume};
 use crate::Errno;
 use crate::inode::Inode;
+use crate::keys::ONLY_LINK_FILE;
 
 impl Volume {
     /// Removes the name of a non-directory, and its link file if it has one.
@@ -43,7 +43,7 @@ impl Volume {
             let may_wait = self.is_distributed() && !self.subvolumes[inode.subvolume()].has_leases();
             let mut pinned = None;
             if may_wait || layout.is_migrating() {
-                pinned = super::subvolume_inode::optional(Box::pin(self.pin(&inode)).await)?;
+                pinned = crate::errno::optional(Box::pin(self.pin(&inode)).await)?;
                 if pinned.is_none() {
                     continue;
                 }

@@ -11,11 +11,12 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::migration::attributes_in;
-use super::subvolume_inode::optional;
 use super::{CTIME, Volume};
 use crate::Errno;
+use crate::errno::optional;
 use crate::inode::Inode;
-use crate::replicate::{DIRTY, HeldLocks, TransactionType};
+use crate::keys::DIRTY;
+use crate::replicate::{HeldLocks, TransactionType};
 use crate::transport::RawReply;
 
 pub(super) const ACCESS_ACL: &[u8] = b"system.posix_acl_access";

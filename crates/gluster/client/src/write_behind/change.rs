@@ -7,9 +7,11 @@ use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::rpc::{CallTime, Caller};
 use gluster_format::write_delegation::{BufferHeader, Timestamp};
-use gluster_format::xdr::Xdr;
+use gluster_format::xdr::{Reader, Xdr};
+use uuid::Uuid;
 
-use super::store::{self, Buffer};
+use crate::buffer_store::Buffer;
+use crate::inode::WriteFailure;
 use crate::volume::{ChangeOptions, DataChange};
 use crate::{Errno, Handle, Inode, SetAttributes, Volume};
 
@@ -64,7 +66,9 @@ impl Change {
     }
 
     pub fn inherit(buffer: Box<dyn Buffer>) -> Option<Self> {
-        let (header, header_bytes) = store::header(&*buffer)?;
+        let mut from = Reader::new(buffer.bytes());
+        let header = BufferHeader::read(&mut from).ok()?;
+        let header_bytes = buffer.bytes().len() - from.rest().len();
         Some(Self { header, header_bytes, buffer, origin: Origin::default() })
     }
 
@@ -157,4 +161,17 @@ async fn send(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<(
             .map(drop)
     };
     join_all(batch.iter().filter_map(|it| Some(write((it, it.header.offset?))))).await.into_iter().collect()
+}
+
+/// Gives up `changes`, which belong to one file. Returns `None` if there are none.
+pub(super) fn give_up(errno: Errno, changes: Vec<Change>) -> Option<Arc<WriteFailure>> {
+    let (gfid, _) = changes.first()?.position();
+    let bytes: usize = changes.iter().map(|change| change.data().len()).sum();
+    tracing::error!(gfid = %Uuid::from_bytes(gfid), bytes, "cannot write the buffered changes of a file: {errno:?}");
+    let mut buffers: Vec<Box<dyn Buffer>> = changes.into_iter().map(Change::into_buffer).collect();
+    // The newest comes first, so that a replay never skips a change.
+    buffers.iter_mut().rev().for_each(|buffer| buffer.set_failure(errno));
+    let record = buffers.pop();
+    buffers.into_iter().for_each(Buffer::discard);
+    Some(WriteFailure::new(gfid, errno, record))
 }

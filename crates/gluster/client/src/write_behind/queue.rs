@@ -6,7 +6,7 @@ use futures_channel::oneshot;
 use gluster_format::iatt::Iatt;
 
 use super::change::{Change, Operation, Origin};
-use super::store::{Buffer, BufferStore};
+use crate::buffer_store::{Buffer, BufferStore};
 
 /// A file is flushed without delay once it has this much data, or this many changes.
 const AGGREGATE_BYTES: usize = 128 << 10;

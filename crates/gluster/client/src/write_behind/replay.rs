@@ -9,9 +9,10 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use gluster_format::Gfid;
 
-use super::change::{self, Change};
-use super::failure::WriteFailure;
-use super::store::Buffer;
+use super::change;
+use super::change::Change;
+use crate::buffer_store::Buffer;
+use crate::inode::WriteFailure;
 use crate::{Errno, Volume};
 
 /// Returns the failures that applications have yet to learn of, including those of the dead process.
@@ -22,7 +23,7 @@ pub(crate) async fn replay(volume: &Volume, inherited: Vec<Box<dyn Buffer>>) -> 
     let mut files: BTreeMap<Gfid, VecDeque<Change>> = BTreeMap::new();
     for change in changes {
         match change.failure() {
-            Some(errno) => failures.extend(WriteFailure::new(errno, vec![change])),
+            Some(errno) => failures.extend(change::give_up(errno, vec![change])),
             None => files.entry(change.position().0).or_default().push_back(change),
         }
     }
@@ -31,7 +32,7 @@ pub(crate) async fn replay(volume: &Volume, inherited: Vec<Box<dyn Buffer>>) -> 
         volume.subvolumes().iter().for_each(|set| set.confine(gfid));
         let outcome = apply_all(volume, gfid, &mut changes).await;
         let failure: Option<Arc<WriteFailure>> =
-            outcome.err().and_then(|errno| WriteFailure::new(errno, changes.into()));
+            outcome.err().and_then(|errno| change::give_up(errno, changes.into()));
         volume.subvolumes().iter().for_each(|set| set.unpin(&gfid));
         failure
     };

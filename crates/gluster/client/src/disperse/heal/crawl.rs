@@ -14,8 +14,7 @@ use crate::disperse::DisperseSet;
 use crate::disperse::fragment::Fragment;
 use crate::disperse::sink_entries::is_parked;
 use crate::healer_client::PENDING_INDEX;
-use crate::inode::{DIRECTORY, kind};
-use crate::replicate::is_link;
+use crate::inode::{DIRECTORY, is_link, kind};
 use crate::{CrawlStats, Errno, HealEntry, HealStatus};
 
 /// The number of inodes that `heal info` looks up concurrently.

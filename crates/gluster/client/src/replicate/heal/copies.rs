@@ -10,9 +10,10 @@ use gluster_format::{brick, quota};
 use super::tombstones;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::kind;
+use crate::inode::{is_link, kind};
+use crate::keys::DIRTY;
 use crate::layout::LINK;
-use crate::replicate::{DIRTY, Loc, Replicate, TransactionType, is_link};
+use crate::replicate::{Loc, Replicate, TransactionType};
 use crate::transport::RawReply;
 
 /// One brick's copy of an inode, as a healer's LOOKUP reports it.

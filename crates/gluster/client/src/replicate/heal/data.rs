@@ -11,7 +11,8 @@ use super::{BrickCopy, HealJob, HealOutcome, blamed};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::FILE;
-use crate::replicate::{METADATA_START, Replicate, TransactionType};
+use crate::lock_ranges::METADATA_START;
+use crate::replicate::{Replicate, TransactionType};
 
 /// How much copying one data block counts against self-heal's concurrency limit.
 const BLOCK_WEIGHT: usize = 8;

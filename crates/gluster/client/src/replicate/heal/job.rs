@@ -9,7 +9,8 @@ use super::{BrickCopy, changelog_value};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE};
-use crate::replicate::{DIRTY, Loc, Lock, Replicate, TransactionType};
+use crate::keys::DIRTY;
+use crate::replicate::{Loc, Lock, Replicate, TransactionType};
 
 /// One attempt to heal an inode, on the bricks that were connected when it started.
 pub(super) struct HealJob {

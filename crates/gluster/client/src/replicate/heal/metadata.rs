@@ -3,14 +3,15 @@
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{RemoveXattr, Request, SetAttr, SetXattr};
+use gluster_format::shard::is_internal_directory;
 
 use super::job::blamed;
 use super::{BrickCopy, HealJob, HealOutcome};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::DIRECTORY;
-use crate::replicate::{METADATA_START, Replicate, TransactionType};
-use crate::shard::is_internal_directory;
+use crate::lock_ranges::METADATA_START;
+use crate::replicate::{Replicate, TransactionType};
 
 /// The SETATTR mask for mode and ownership: `GF_SET_ATTR_MODE | GF_SET_ATTR_UID | GF_SET_ATTR_GID`.
 const SET_MODE_AND_OWNER: i32 = 0x1 | 0x2 | 0x4;

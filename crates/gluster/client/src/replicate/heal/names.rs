@@ -8,7 +8,7 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE};
 use crate::replicate::{Loc, Lock, Replicate, TransactionType};
-use crate::shard::SHARD_DIRECTORY;
+use crate::shard_names::SHARD_DIRECTORY;
 
 /// The copy in a lookup result, unless the brick crashed before it gave the name a gfid.
 pub(super) fn with_gfid(reply: &Result<BrickCopy, Errno>) -> Option<&BrickCopy> {

@@ -10,8 +10,8 @@ use uuid::Uuid;
 use super::ResolveError;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::{DIRECTORY, Inode, kind};
-use crate::replicate::{LookupResult, Readable, Replicate};
+use crate::inode::{DIRECTORY, Inode, Readable, kind};
+use crate::replicate::{LookupResult, Replicate};
 
 /// The minimum time between two log messages about the same split-brain.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);

@@ -5,8 +5,8 @@ use gluster_format::Gfid;
 
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::optional;
 use crate::replicate::{Loc, Replicate};
-use crate::volume::optional;
 
 impl Replicate {
     /// Removes a name if a quorum lacks it. Otherwise a power cut may have undone a rename, and the name be needed.

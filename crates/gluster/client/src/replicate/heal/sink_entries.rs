@@ -13,9 +13,9 @@ use super::names::holders;
 use super::{BrickCopy, HealJob, changelog_value};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::{DIRECTORY, SYMBOLIC_LINK, kind};
-use crate::replicate::{Loc, Replicate, TransactionType, is_link};
-use crate::shard::reserved_gfid;
+use crate::inode::{DIRECTORY, SYMBOLIC_LINK, is_link, kind};
+use crate::replicate::{Loc, Replicate, TransactionType};
+use crate::shard_names::reserved_gfid;
 
 /// Locks, striped by gfid, that serialize linking an inode on a sink. Two names of one inode that were
 /// created concurrently would become two inodes.

@@ -9,7 +9,8 @@ use gluster_format::fop::{Request, SetXattr};
 
 use super::{BrickCopy, changelog_value};
 use crate::brick_set::BrickSet;
-use crate::replicate::{Loc, Readable, Replicate};
+use crate::inode::Readable;
+use crate::replicate::{Loc, Replicate};
 use crate::{Errno, Inode, hash};
 
 /// A tombstone has the form of a clean changelog, which GlusterFS neither compares nor shows to applications.

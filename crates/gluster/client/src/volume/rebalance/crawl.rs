@@ -12,11 +12,12 @@ use gluster_format::{Gfid, ROOT};
 
 use super::file::Candidate;
 use super::{Outcome, RebalancePlan, RebalanceProgress};
+use crate::errno::optional;
 use crate::inode::Inode;
 use crate::layout::{Layout, MIGRATING, UNCOMMITTED, VOLUME_COMMIT};
 use crate::replicate::Loc;
 use crate::volume::listing::{Cursor, DirEntry};
-use crate::volume::subvolume_inode::{dht_caller, optional};
+use crate::volume::subvolume_inode::dht_caller;
 use crate::{Errno, Volume};
 
 /// The wait between changing layouts and the first migration. Clients cache a layout for one second by

@@ -9,12 +9,13 @@ use super::migrate::{Migration, create_destination};
 use super::record::Name;
 use super::recover::recover;
 use super::{Outcome, RebalancePlan, RebalanceProgress, SkipReason, special};
+use crate::errno::optional;
 use crate::inode::{FILE, kind};
 use crate::layout::Layout;
 use crate::replicate::{Loc, Lock};
 use crate::volume::namespace_locks::ENTRY_SYNC_DOMAIN;
 use crate::volume::rename::FILE_MIGRATE_DOMAIN;
-use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller, optional};
+use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
 use crate::{Errno, Volume};
 
 /// The most consecutive attempts to migrate a file that applications keep changing.

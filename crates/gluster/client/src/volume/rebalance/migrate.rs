@@ -12,13 +12,14 @@ use super::copy::{copy, is_equal};
 use super::open_file::OpenFile;
 use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
 use crate::Errno;
+use crate::errno::optional;
+use crate::inode::is_link;
+use crate::keys::{ONLY_CLOSED, ONLY_LINK_FILE};
 use crate::layout::LINK;
-use crate::replicate::{Loc, is_link};
+use crate::replicate::Loc;
 use crate::volume::entry_ops::LINK_MODE;
 use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
-use crate::volume::subvolume_inode::{
-    ONLY_CLOSED, ONLY_LINK_FILE, SubvolumeInode, Xattrs, dht_caller, optional,
-};
+use crate::volume::subvolume_inode::{SubvolumeInode, Xattrs, dht_caller};
 use crate::volume::xattrs::ACCESS_ACL;
 
 /// The pause between checks while a migration waits, before its commit, for clients to repeat their appends

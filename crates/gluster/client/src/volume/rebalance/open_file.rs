@@ -11,8 +11,9 @@ use gluster_format::rpc::Caller;
 
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::O_RDWR;
-use crate::replicate::{Lock, METADATA_START, Transaction, TransactionType};
+use crate::lock_ranges::METADATA_START;
+use crate::open_flags::O_RDWR;
+use crate::replicate::{Lock, Transaction, TransactionType};
 use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
 
 /// A file that is open on every brick of a subvolume. Being open also keeps clients from removing it as a

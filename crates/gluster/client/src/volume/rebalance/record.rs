@@ -4,8 +4,8 @@ use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, brick};
 
 use crate::Errno;
+use crate::inode::is_link;
 use crate::layout::LINK;
-use crate::replicate::is_link;
 use crate::volume::migration::is_phase_one;
 use crate::volume::subvolume_inode::{SubvolumeInode, Xattrs};
 
@@ -121,7 +121,7 @@ impl SubvolumeInode<'_> {
     /// Fsyncs the parent directories of `names`, skipping any that no longer exist.
     pub(super) async fn sync_names(self, names: &[Name]) -> Result<(), Errno> {
         for siblings in names.chunk_by(|a, b| a.0 == b.0) {
-            crate::volume::subvolume_inode::optional(self.sync_directory(siblings[0].0).await)?;
+            crate::errno::optional(self.sync_directory(siblings[0].0).await)?;
         }
         Ok(())
     }

@@ -8,11 +8,12 @@ use gluster_format::iatt::Iatt;
 use super::copy::is_equal;
 use super::migrate::{Migration, clear_marks, remove_retired_source};
 use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
+use crate::errno::optional;
 use crate::layout::LINK;
 use crate::volume::entry_ops::LINK_MODE;
 use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
 use crate::volume::rename::FILE_MIGRATE_DOMAIN;
-use crate::volume::subvolume_inode::{SubvolumeInode, optional};
+use crate::volume::subvolume_inode::SubvolumeInode;
 use crate::{Errno, Volume};
 
 impl Volume {

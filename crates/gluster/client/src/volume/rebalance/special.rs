@@ -8,10 +8,12 @@ use gluster_format::iatt::Iatt;
 use super::record::Name;
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::optional;
 use crate::inode::{SYMBOLIC_LINK, kind};
+use crate::keys::ONLY_LINK_FILE;
 use crate::replicate::Loc;
 use crate::volume::entry_ops::gfid_xdata;
-use crate::volume::subvolume_inode::{ONLY_LINK_FILE, SubvolumeInode, dht_caller, optional};
+use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
 
 pub(super) async fn migrate(source: SubvolumeInode<'_>, to: usize, names: &[Name]) -> Result<(), Errno> {
     let destination = SubvolumeInode { at: to, ..source };

@@ -7,9 +7,9 @@
 use gluster_format::rpc::Caller;
 
 use super::record::{MigrationRecord, RECORD};
+use crate::errno::optional;
 use crate::inode::Inode;
 use crate::replicate::{HeldLocks, Loc, LookupResult};
-use crate::volume::subvolume_inode::optional;
 use crate::{Errno, Volume};
 
 /// How often one client operation tries to finish an abandoned migration of its file. If the file is still

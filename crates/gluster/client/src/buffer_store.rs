@@ -1,12 +1,17 @@
 //! The memory for buffered changes, which outlives the client's process.
 
-use gluster_format::Gfid;
-use gluster_format::deferral::Header;
-use gluster_format::write_delegation::BufferHeader;
-use gluster_format::xdr::{Reader, Xdr};
+use std::sync::Arc;
 
-use crate::Errno;
-use crate::deferral::pinned_by;
+use crate::{Errno, Spawner};
+
+/// What the successive graphs of one mount share.
+#[derive(Clone)]
+pub struct Resources {
+    pub spawner: Spawner,
+    pub buffers: Arc<dyn BufferStore>,
+    /// The number of changes of names or attributes in a row after which a thread's further ones are deferred, if any are.
+    pub defers_after: Option<u32>,
+}
 
 /// A bounded supply of buffers. The mount keeps them in shared memory.
 pub trait BufferStore: Send + Sync {
@@ -28,19 +33,4 @@ pub trait Buffer: Send + Sync {
     fn set_failure(&mut self, errno: Errno);
 
     fn discard(self: Box<Self>);
-}
-
-/// Decodes a buffer's header, and returns it with its length.
-pub(super) fn header(buffer: &dyn Buffer) -> Option<(BufferHeader, usize)> {
-    let mut from = Reader::new(buffer.bytes());
-    let header = BufferHeader::read(&mut from).ok()?;
-    Some((header, buffer.bytes().len() - from.rest().len()))
-}
-
-/// The inodes whose write delegations are needed to replay a buffer of a dead process.
-pub fn inodes_to_reclaim(bytes: &[u8]) -> Vec<Gfid> {
-    match Header::read(&mut Reader::new(bytes)) {
-        Ok(header) => pinned_by(&header).collect(),
-        Err(_) => BufferHeader::read(&mut Reader::new(bytes)).iter().map(|header| header.gfid).collect(),
-    }
 }

@@ -70,53 +70,53 @@ impl DisperseOptions {
         })
     }
 
-    pub(super) const fn code(&self) -> &Code {
+    pub(crate) const fn code(&self) -> &Code {
         &self.code
     }
 
     /// The number of good bricks without which nothing is changed.
-    pub(super) fn quorum(&self) -> usize {
+    pub(crate) fn quorum(&self) -> usize {
         self.quorum_count.max(self.code.data_bricks())
     }
 
-    pub(super) const fn quorum_count(&self) -> usize {
+    pub(crate) const fn quorum_count(&self) -> usize {
         self.quorum_count
     }
 
     /// The only bricks from which file contents are read, if `ec-read-mask` is set.
-    pub(super) const fn read_mask(&self) -> Option<BrickSet> {
+    pub(crate) const fn read_mask(&self) -> Option<BrickSet> {
         self.read_mask
     }
 
     /// How many heals a mount runs at once, and how many more it queues.
-    pub(super) const fn background_heals(&self) -> (usize, usize) {
+    pub(crate) const fn background_heals(&self) -> (usize, usize) {
         (self.background_heals, if self.background_heals == 0 { 0 } else { self.queued_heals })
     }
 
     /// How long an idle inode stays locked. Zero without eager locking.
-    pub(super) const fn lock_timeout(&self, is_file: bool) -> Duration {
+    pub(crate) const fn lock_timeout(&self, is_file: bool) -> Duration {
         if is_file { self.file_lock_timeout } else { self.other_lock_timeout }
     }
 
-    pub(super) const fn reads_round_robin(&self) -> bool {
+    pub(crate) const fn reads_round_robin(&self) -> bool {
         self.reads_round_robin
     }
 
     /// How much of a file is healed at a time, in units of [`crate::Transport::heal_unit_bytes`].
-    pub(super) const fn heal_window(&self) -> u64 {
+    pub(crate) const fn heal_window(&self) -> u64 {
         self.heal_window
     }
 
-    pub(super) const fn concurrent_heals(&self) -> usize {
+    pub(crate) const fn concurrent_heals(&self) -> usize {
         self.concurrent_heals
     }
 
     /// Whether a POSIX lock is lost once too few bricks have held it throughout (`strict-locks`).
-    pub(super) const fn has_strict_locks(&self) -> bool {
+    pub(crate) const fn has_strict_locks(&self) -> bool {
         self.has_strict_locks
     }
 
-    pub(super) const fn heal_timeout(&self) -> Duration {
+    pub(crate) const fn heal_timeout(&self) -> Duration {
         self.heal_timeout
     }
 }

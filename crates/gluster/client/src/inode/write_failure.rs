@@ -5,10 +5,8 @@ use std::sync::Arc;
 
 use gluster_format::Gfid;
 use parking_lot::Mutex;
-use uuid::Uuid;
 
-use super::change::Change;
-use super::store::Buffer;
+use crate::buffer_store::Buffer;
 use crate::{Errno, Handle};
 
 /// A failure to flush a file. It keeps one buffer, from which a restarted process learns of the failure.
@@ -26,17 +24,8 @@ impl fmt::Debug for WriteFailure {
 }
 
 impl WriteFailure {
-    /// Gives up `changes`, which belong to one file. Returns `None` if there are none.
-    pub(super) fn new(errno: Errno, changes: Vec<Change>) -> Option<Arc<Self>> {
-        let (gfid, _) = changes.first()?.position();
-        let bytes: usize = changes.iter().map(|change| change.data().len()).sum();
-        tracing::error!(gfid = %Uuid::from_bytes(gfid), bytes, "cannot write the buffered changes of a file: {errno:?}");
-        let mut buffers: Vec<Box<dyn Buffer>> = changes.into_iter().map(Change::into_buffer).collect();
-        // The newest comes first, so that a replay never skips a change.
-        buffers.iter_mut().rev().for_each(|buffer| buffer.set_failure(errno));
-        let record: Option<Box<dyn Buffer>> = buffers.pop();
-        buffers.into_iter().for_each(Buffer::discard);
-        Some(Arc::new(Self { gfid, errno, record }))
+    pub(crate) fn new(gfid: Gfid, errno: Errno, record: Option<Box<dyn Buffer>>) -> Arc<Self> {
+        Arc::new(Self { gfid, errno, record })
     }
 
     /// Attaches the failure to an open file, if that could have written the changes.
@@ -72,19 +61,18 @@ struct State {
 }
 
 impl WriterState {
-    pub(super) fn pid(&self) -> Option<i32> {
+    pub fn pid(&self) -> Option<i32> {
         self.0.lock().pid
     }
 
-    pub(super) fn set_pid(&self, pid: Option<i32>) {
+    pub fn set_pid(&self, pid: Option<i32>) {
         self.0.lock().pid = pid;
     }
 
     /// Reports that the deferred creation of the file has failed.
     pub fn fail(&self, gfid: Gfid, errno: Errno) {
         let state = &mut self.0.lock();
-        (state.failure, state.fails_next_write) =
-            (Some(Arc::new(WriteFailure { gfid, errno, record: None })), true);
+        (state.failure, state.fails_next_write) = (Some(WriteFailure::new(gfid, errno, None)), true);
     }
 
     /// Fails once after each failure, so that a writer can go on when a full disk has been cleared.

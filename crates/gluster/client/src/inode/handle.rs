@@ -7,21 +7,10 @@ use gluster_format::fop::{ANONYMOUS_FD, LockRange};
 use gluster_format::rpc::CallTime;
 use parking_lot::{Mutex, MutexGuard};
 
+use super::write_failure::WriterState;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::Inode;
-use crate::write_behind::WriterState;
-
-/// The mask of the access mode in open flags. Its bits are zero for a read-only open.
-pub(crate) const O_ACCMODE: u32 = 3;
-pub(crate) const O_WRONLY: u32 = 1;
-pub(crate) const O_RDWR: u32 = 2;
-pub(crate) const O_CREAT: u32 = 0o100;
-pub(crate) const O_EXCL: u32 = 0o200;
-pub(crate) const O_TRUNC: u32 = 0o1000;
-pub(crate) const O_APPEND: u32 = 0o2000;
-/// The open flag `O_DSYNC`, which `O_SYNC` includes.
-pub(crate) const O_DSYNC: u32 = 0o10_000;
-pub(crate) const O_DIRECT: u32 = 0o40_000;
+use crate::open_flags::{O_ACCMODE, O_DIRECT};
 
 /// The bricks' descriptors for an open file, by replica index. `ANONYMOUS_FD` marks a brick where it is not
 /// open.

@@ -1,0 +1,15 @@
+//! The xattr and xdata keys that several layers interpret.
+
+/// The xattr that marks a transaction in progress (`AFR_DIRTY`). It stays set if the client dies during the
+/// transaction.
+pub(crate) const DIRTY: &str = "trusted.afr.dirty";
+
+/// The xdata key of the internal FSYNC that precedes a post-op (upstream sends it too). No application waits
+/// for that FSYNC, so a lease session may defer it along with the post-op.
+pub(crate) const BEFORE_POST_OP: &str = "batch-fsync";
+
+/// The xdata key that makes UNLINK fail with EBUSY unless the file is a link file
+/// (`DHT_SKIP_NON_LINKTO_UNLINK`). `ONLY_CLOSED` requires that it is not open (`DHT_SKIP_OPEN_FD_UNLINK`).
+pub(crate) const ONLY_LINK_FILE: &str = "unlink-only-if-dht-linkto-file";
+
+pub(crate) const ONLY_CLOSED: &str = "dont-unlink-for-open-fd";

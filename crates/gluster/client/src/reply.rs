@@ -1,0 +1,33 @@
+//! A brick's reply.
+
+use gluster_format::xdr::{Reader, Xdr};
+
+use crate::Errno;
+
+/// A brick's undecoded reply to one call.
+#[derive(Debug)]
+pub struct RawReply {
+    /// The whole RPC record, including the header.
+    pub record: Vec<u8>,
+    /// Offset in `record` at which the results start.
+    pub results: usize,
+}
+
+impl RawReply {
+    /// Decodes `op_ret` and `op_errno`, with which every reply starts.
+    pub(crate) fn status(&self) -> Result<(), Errno> {
+        let mut from = Reader::new(&self.record[self.results..]);
+        let mut next = || i32::read(&mut from).map_err(|_| Errno::IO);
+        let (result, errno) = (next()?, next()?);
+        // Some operations return a positive count on success.
+        if result < 0 { Err(Errno(errno)) } else { Ok(()) }
+    }
+
+    /// Decodes the results, and returns them with the payload that follows.
+    pub(crate) fn decode<'a, T: Xdr<'a>>(&'a self) -> Result<(T, &'a [u8]), Errno> {
+        let mut from = Reader::new(&self.record[self.results..]);
+        // A correct brick never sends a malformed reply.
+        let results = T::read(&mut from).map_err(|_| Errno::IO)?;
+        Ok((results, from.rest()))
+    }
+}
