@@ -65,6 +65,7 @@ use crate::healer_client::HealerClient;
 use crate::state::TranslatorState;
 use crate::transport::{RawReply, Transport};
 use answers::encode;
+use transaction::Transaction;
 
 pub(crate) use entries::REMOVED_DIRECTORY;
 pub(crate) use layer::Dispersal;
@@ -84,6 +85,175 @@ pub(crate) struct DisperseSet {
     session: session::Session,
     progress: heal::Progress,
     background: heal::BackgroundHeals,
+}
+
+/// Takes and releases INODELK and ENTRYLK locks across the bricks.
+#[derive(Clone, Copy)]
+struct Locker<'a> {
+    set: &'a DisperseSet,
+}
+
+/// Serves LOOKUP and STAT.
+#[derive(Clone, Copy)]
+struct Lookups<'a> {
+    set: &'a Arc<DisperseSet>,
+}
+
+/// Serves the requests that read or change an inode's mode, owner and xattrs.
+#[derive(Clone, Copy)]
+struct MetadataOps<'a> {
+    set: &'a Arc<DisperseSet>,
+}
+
+/// Creates, removes and renames the entries of directories.
+#[derive(Clone, Copy)]
+struct EntryOps<'a> {
+    set: &'a Arc<DisperseSet>,
+}
+
+/// Serves the requests that read, write or resize a file.
+#[derive(Clone, Copy)]
+struct FileIo<'a> {
+    set: &'a Arc<DisperseSet>,
+}
+
+/// Opens, reopens and closes files on the bricks.
+#[derive(Clone, Copy)]
+pub(crate) struct Descriptors<'a> {
+    set: &'a Arc<DisperseSet>,
+}
+
+/// Holds applications' locks on every brick that has the file open.
+#[derive(Clone, Copy)]
+struct PosixLocks<'a> {
+    set: &'a Arc<DisperseSet>,
+}
+
+/// Lists and flushes directories.
+#[derive(Clone, Copy)]
+struct Lister<'a> {
+    set: &'a Arc<DisperseSet>,
+}
+
+/// Heals single inodes.
+#[derive(Clone, Copy)]
+pub(crate) struct Healer<'a> {
+    set: &'a Arc<DisperseSet>,
+}
+
+/// Makes the bricks agree on the entries of directories.
+#[derive(Clone, Copy)]
+pub(crate) struct NameHeal<'a> {
+    set: &'a Arc<DisperseSet>,
+}
+
+/// Walks a brick's index or tree, for the self-heal daemon and for `heal info`.
+#[derive(Clone, Copy)]
+pub(crate) struct Crawler<'a> {
+    set: &'a Arc<DisperseSet>,
+}
+
+/// Fetches and decodes the stripes of a locked file.
+#[derive(Clone, Copy)]
+struct StripeReader<'a> {
+    set: &'a DisperseSet,
+    transaction: &'a Transaction,
+}
+
+/// Encodes and writes the stripes of a locked file, and changes its size.
+#[derive(Clone, Copy)]
+struct StripeWriter<'a> {
+    set: &'a DisperseSet,
+    transaction: &'a Transaction,
+}
+
+/// Rewrites the fragments of a locked file that the other bricks prove wrong.
+#[derive(Clone, Copy)]
+struct StripeRepair<'a> {
+    set: &'a DisperseSet,
+    transaction: &'a Transaction,
+}
+
+/// Finishes or undoes what an interrupted transaction has left on some bricks only.
+#[derive(Clone, Copy)]
+struct Recovery<'a> {
+    set: &'a DisperseSet,
+    transaction: &'a Transaction,
+}
+
+/// Compares and copies the metadata of a locked inode.
+#[derive(Clone, Copy)]
+struct MetadataRepair<'a> {
+    set: &'a DisperseSet,
+    transaction: &'a Transaction,
+}
+
+impl DisperseSet {
+    const fn locker(&self) -> Locker<'_> {
+        Locker { set: self }
+    }
+
+    const fn lookups(self: &Arc<Self>) -> Lookups<'_> {
+        Lookups { set: self }
+    }
+
+    const fn metadata(self: &Arc<Self>) -> MetadataOps<'_> {
+        MetadataOps { set: self }
+    }
+
+    const fn entry_ops(self: &Arc<Self>) -> EntryOps<'_> {
+        EntryOps { set: self }
+    }
+
+    const fn io(self: &Arc<Self>) -> FileIo<'_> {
+        FileIo { set: self }
+    }
+
+    pub const fn descriptors(self: &Arc<Self>) -> Descriptors<'_> {
+        Descriptors { set: self }
+    }
+
+    const fn posix_locks(self: &Arc<Self>) -> PosixLocks<'_> {
+        PosixLocks { set: self }
+    }
+
+    const fn lister(self: &Arc<Self>) -> Lister<'_> {
+        Lister { set: self }
+    }
+
+    pub const fn healer(self: &Arc<Self>) -> Healer<'_> {
+        Healer { set: self }
+    }
+
+    pub const fn names(self: &Arc<Self>) -> NameHeal<'_> {
+        NameHeal { set: self }
+    }
+
+    pub const fn crawler(self: &Arc<Self>) -> Crawler<'_> {
+        Crawler { set: self }
+    }
+}
+
+impl Transaction {
+    fn reader(&self) -> StripeReader<'_> {
+        StripeReader { set: &self.set, transaction: self }
+    }
+
+    fn writer(&self) -> StripeWriter<'_> {
+        StripeWriter { set: &self.set, transaction: self }
+    }
+
+    fn repairer(&self) -> StripeRepair<'_> {
+        StripeRepair { set: &self.set, transaction: self }
+    }
+
+    fn recovery(&self) -> Recovery<'_> {
+        Recovery { set: &self.set, transaction: self }
+    }
+
+    fn metadata(&self) -> MetadataRepair<'_> {
+        MetadataRepair { set: &self.set, transaction: self }
+    }
 }
 
 impl DisperseSet {
@@ -146,13 +316,13 @@ impl DisperseSet {
         (self.transport.new_lock_owner() & i64::MAX as u64) as i64
     }
 
-    fn healer(&self, brick: usize) -> HealerClient {
+    fn brick(&self, brick: usize) -> HealerClient {
         HealerClient::new(&self.transport, self.numbers[brick])
     }
 
     /// Logs damage to an inode, with its path according to one of `bricks`.
     async fn report(&self, gfid: Gfid, bricks: BrickSet, what: &str) {
-        let path = self.healer(bricks.iter().next().unwrap_or_default()).path(gfid).await;
+        let path = self.brick(bricks.iter().next().unwrap_or_default()).path(gfid).await;
         tracing::warn!("{}: {} is damaged: {what}", self.name, path.escape_ascii());
     }
 
@@ -164,47 +334,47 @@ impl DisperseSet {
         payload: &'a [u8],
     ) -> BoxFuture<'a, Result<RawReply, Errno>> {
         match request {
-            Request::Lookup(lookup) => Box::pin(self.lookup(caller, lookup)),
-            Request::Stat(stat) => Box::pin(self.stat(caller, stat.gfid, &stat.xdata)),
-            Request::FStat(stat) => Box::pin(self.stat(caller, stat.gfid, &stat.xdata)),
-            Request::GetXattr(get) => Box::pin(self.get_xattr(caller, get)),
-            Request::ReadLink(link) => Box::pin(self.read_metadata(caller, link.gfid, request)),
-            Request::Access(access) => Box::pin(self.read_metadata(caller, access.gfid, request)),
+            Request::Lookup(lookup) => Box::pin(self.lookups().lookup(caller, lookup)),
+            Request::Stat(stat) => Box::pin(self.lookups().stat(caller, stat.gfid, &stat.xdata)),
+            Request::FStat(stat) => Box::pin(self.lookups().stat(caller, stat.gfid, &stat.xdata)),
+            Request::GetXattr(get) => Box::pin(self.metadata().get_xattr(caller, get)),
+            Request::ReadLink(link) => Box::pin(self.metadata().read_metadata(caller, link.gfid, request)),
+            Request::Access(access) => Box::pin(self.metadata().read_metadata(caller, access.gfid, request)),
             Request::SetAttr(_)
             | Request::FSetAttr(_)
             | Request::SetXattr(_)
             | Request::RemoveXattr(_)
             | Request::XattrOp(_)
-            | Request::FXattrOp(_) => Box::pin(self.change_metadata(caller, request)),
-            Request::Create(create) => Box::pin(self.create(caller, create)),
+            | Request::FXattrOp(_) => Box::pin(self.metadata().change_metadata(caller, request)),
+            Request::Create(create) => Box::pin(self.entry_ops().create(caller, create)),
             Request::MkNod(_)
             | Request::MkDir(_)
             | Request::SymLink(_)
             | Request::Link(_)
             | Request::Rename(_)
             | Request::Unlink(_)
-            | Request::RmDir(_) => Box::pin(self.change_entries(caller, request)),
-            Request::Open(open) => Box::pin(self.open(caller, open)),
-            Request::Release(release) => Box::pin(self.release(release.gfid, release.fd)),
-            Request::Read(read) => Box::pin(self.read(caller, read)),
-            Request::Seek(seek) => Box::pin(self.seek(seek)),
-            Request::Write(write) => Box::pin(self.write(caller, write, payload)),
-            Request::Fsync(fsync) => Box::pin(self.fsync(fsync)),
-            Request::Truncate(to) => Box::pin(self.truncate(caller, to.gfid, None, to.offset)),
-            Request::FTruncate(to) => Box::pin(self.truncate(caller, to.gfid, Some(to.fd), to.offset)),
-            Request::Fallocate(fallocate) => Box::pin(self.fallocate(caller, fallocate)),
-            Request::Discard(discard) => Box::pin(self.discard(caller, discard)),
-            Request::ZeroFill(fill) => Box::pin(self.zero_fill(caller, fill)),
-            Request::OpenDir(open) => Box::pin(async { Ok(self.open_directory(open.gfid)) }),
-            Request::ReadDirP(read) => Box::pin(self.read_directory(caller, read)),
-            Request::FsyncDir(fsync) => Box::pin(self.sync_directory(fsync.gfid)),
-            Request::ReleaseDir(release) => Box::pin(async { self.release_directory(release.fd) }),
+            | Request::RmDir(_) => Box::pin(self.entry_ops().change_entries(caller, request)),
+            Request::Open(open) => Box::pin(self.descriptors().open(caller, open)),
+            Request::Release(release) => Box::pin(self.descriptors().release(release.gfid, release.fd)),
+            Request::Read(read) => Box::pin(self.io().read(caller, read)),
+            Request::Seek(seek) => Box::pin(self.io().seek(seek)),
+            Request::Write(write) => Box::pin(self.io().write(caller, write, payload)),
+            Request::Fsync(fsync) => Box::pin(self.io().fsync(fsync)),
+            Request::Truncate(to) => Box::pin(self.io().truncate(caller, to.gfid, None, to.offset)),
+            Request::FTruncate(to) => Box::pin(self.io().truncate(caller, to.gfid, Some(to.fd), to.offset)),
+            Request::Fallocate(fallocate) => Box::pin(self.io().fallocate(caller, fallocate)),
+            Request::Discard(discard) => Box::pin(self.io().discard(caller, discard)),
+            Request::ZeroFill(fill) => Box::pin(self.io().zero_fill(caller, fill)),
+            Request::OpenDir(open) => Box::pin(async { Ok(self.lister().open_directory(open.gfid)) }),
+            Request::ReadDirP(read) => Box::pin(self.lister().read_directory(caller, read)),
+            Request::FsyncDir(fsync) => Box::pin(self.lister().sync_directory(fsync.gfid)),
+            Request::ReleaseDir(release) => Box::pin(async { self.lister().release_directory(release.fd) }),
             Request::InodeLk(_) | Request::FInodeLk(_) | Request::EntryLk(_) => {
-                Box::pin(self.forward_lock(caller, request))
+                Box::pin(self.locker().forward_lock(caller, request))
             }
-            Request::Lk(lock) => Box::pin(self.posix_lock(caller, lock)),
-            Request::Flush(flush) => Box::pin(self.flush(caller, flush)),
-            Request::FGetXattr(get) => Box::pin(self.interrupt_lock(caller, get)),
+            Request::Lk(lock) => Box::pin(self.posix_locks().posix_lock(caller, lock)),
+            Request::Flush(flush) => Box::pin(self.posix_locks().flush(caller, flush)),
+            Request::FGetXattr(get) => Box::pin(self.posix_locks().interrupt_lock(caller, get)),
             Request::StatFs(_) => Box::pin(self.statfs(caller, request)),
             // DHT sends none of the others.
             _ => Box::pin(async { Err(Errno::OPNOTSUPP) }),

@@ -71,7 +71,7 @@ pub(crate) struct Replicate {
     missed_lookups: missed_lookups::MissedLookups,
     lock_pid: lock::LockPid,
     pinned: write_delegations::PinnedInodes,
-    self_heal: heal::SelfHeal,
+    self_heal: heal::HealState,
     read_policy: read_child::ReadPolicy,
     transport: Arc<dyn Transport>,
     /// The xattrs that every LOOKUP requests: AFR's changelogs, DHT's records and `requested_xattrs`.
@@ -133,7 +133,7 @@ impl Replicate {
             missed_lookups: missed_lookups::MissedLookups::new(subvolume.bricks.len()),
             lock_pid: lock::LockPid::default(),
             pinned: write_delegations::PinnedInodes::default(),
-            self_heal: heal::SelfHeal::new(subvolume, transport.heal_unit_bytes(), this),
+            self_heal: heal::HealState::new(subvolume, transport.heal_unit_bytes(), this),
             read_policy: read_child::ReadPolicy::new(options, subvolume.bricks.len(), &*transport),
             transport,
             lookup_xdata,

@@ -152,7 +152,7 @@ impl Volume {
 
     /// Lets lookups start heals of dispersed inodes. Replica sets follow their options alone.
     pub(crate) fn enable_background_heals(&self) {
-        self.disperse_sets().iter().for_each(|set| set.enable_background_heals());
+        self.disperse_sets().iter().for_each(|set| set.healer().enable_background_heals());
     }
 
     /// Heals an inode's fragments now, and says which bricks are good. A directory gets a line for each set.
@@ -163,7 +163,7 @@ impl Volume {
         let all = self.dispersal.as_ref().ok_or(Errno::NODATA)?.sets();
         let mut lines: Vec<String> = Vec::new();
         for set in if inode.is_directory() { all } else { &all[inode.subvolume()..][..1] } {
-            lines.push(set.heal_on_request(inode.gfid).await?);
+            lines.push(set.healer().heal_on_request(inode.gfid).await?);
         }
         Ok(lines.join("\n"))
     }

@@ -11,8 +11,8 @@ use gluster_format::fop::{
 };
 use gluster_format::rpc::Caller;
 
-use super::DisperseSet;
 use super::answers::Answers;
+use super::{DisperseSet, Locker};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
@@ -114,22 +114,22 @@ impl BrickLock {
     }
 }
 
-impl DisperseSet {
+impl Locker<'_> {
     /// The lock on a whole inode in `domain`, for a new owner with this `pid`.
-    pub(super) fn whole_inode(&self, gfid: Gfid, domain: &str, pid: i32) -> LockId {
-        let lock_owner: Vec<u8> = self.transport.new_lock_owner().to_be_bytes().into();
+    pub(super) fn whole_inode(self, gfid: Gfid, domain: &str, pid: i32) -> LockId {
+        let lock_owner: Vec<u8> = self.set.transport.new_lock_owner().to_be_bytes().into();
         let owner = Caller { pid, lock_owner: lock_owner.into(), ..Caller::default() };
         LockId { gfid, domain: domain.into(), scope: Scope::Bytes(0, 0), owner }
     }
 
     /// Takes a lock on all connected bricks. Fails with EAGAIN if it is taken, unless the caller `waits`.
-    pub(super) async fn lock(&self, id: LockId, kind: LockKind, waits: bool) -> Result<BrickLock, Errno> {
-        let (connected, target) = (self.snapshot(), self.target(id.gfid));
+    pub(super) async fn lock(self, id: LockId, kind: LockKind, waits: bool) -> Result<BrickLock, Errno> {
+        let (connected, target) = (self.set.snapshot(), self.set.target(id.gfid));
         let ask = |bricks: BrickSet, kind: LockKind, waits: bool| {
-            let request = |brick: usize| id.request(target.fd(self.numbers[brick]), kind, waits);
-            self.send(&connected, bricks, &id.owner, request)
+            let request = |brick: usize| id.request(target.fd(self.set.numbers[brick]), kind, waits);
+            self.set.send(&connected, bricks, &id.owner, request)
         };
-        let mut answers = ask(self.all(), kind, false).await;
+        let mut answers = ask(self.set.all(), kind, false).await;
         let had_to_wait = !answers.failed_with(Errno::AGAIN).is_empty();
         if had_to_wait {
             ask(answers.succeeded(), LockKind::Unlock, false).await;
@@ -138,45 +138,50 @@ impl DisperseSet {
             }
             // All clients wait for the bricks in the same order, so they cannot deadlock.
             answers = Answers::default();
-            for brick in self.all().iter() {
+            for brick in self.set.all().iter() {
                 answers.extend(ask(BrickSet::one(brick), kind, true).await);
             }
         }
         let granted = answers.succeeded().intersection(connected.still_connected());
-        if granted.len() < self.data_bricks() {
+        if granted.len() < self.set.data_bricks() {
             ask(granted, LockKind::Unlock, false).await;
-            let error = answers.error(self.redundancy() + 1);
+            let error = answers.error(self.set.redundancy() + 1);
             return Err(if answers.succeeded() == granted { error } else { Errno::NOTCONN });
         }
         let absent = answers.failed_with(Errno::NOENT).union(answers.failed_with(Errno::STALE));
         Ok(BrickLock { id, connected, granted, absent, had_to_wait })
     }
 
+    /// Sends the requests that release a lock. The result completes when the bricks have replied.
+    pub(super) fn unlock(self, lock: &BrickLock) -> impl Future<Output = ()> + Send + use<> {
+        let target = self.set.target(lock.id.gfid);
+        let request =
+            |brick: usize| lock.id.request(target.fd(self.set.numbers[brick]), LockKind::Unlock, false);
+        let answers = self.set.send(&lock.connected, lock.granted, &lock.id.owner, request);
+        async move {
+            answers.await;
+            // A brick must have the descriptor until it has released the lock.
+            drop(target);
+        }
+    }
+}
+
+impl DisperseSet {
     /// Waits until the transactions that hold an inode's lock now have ended. The caller may hold other locks.
     pub(super) async fn wait_for_holders(self: &Arc<Self>, gfid: Gfid) -> Result<(), Errno> {
         let set = Arc::clone(self);
         let (sender, granted) = oneshot::channel::<()>();
         self.transport.spawn(Box::pin(async move {
-            if let Ok(lock) = set.lock(set.whole_inode(gfid, &set.name, 0), LockKind::Write, true).await {
-                set.unlock(&lock).await;
+            if let Ok(lock) =
+                set.locker().lock(set.locker().whole_inode(gfid, &set.name, 0), LockKind::Write, true).await
+            {
+                set.locker().unlock(&lock).await;
                 let _ = sender.send(());
             }
         }));
         match select(granted, self.transport.sleep(OUT_OF_ORDER_WAIT)).await {
             Either::Left((Ok(()), _)) => Ok(()),
             _ => Err(Errno::AGAIN),
-        }
-    }
-
-    /// Sends the requests that release a lock. The result completes when the bricks have replied.
-    pub(super) fn unlock(&self, lock: &BrickLock) -> impl Future<Output = ()> + Send + use<> {
-        let target = self.target(lock.id.gfid);
-        let request = |brick: usize| lock.id.request(target.fd(self.numbers[brick]), LockKind::Unlock, false);
-        let answers = self.send(&lock.connected, lock.granted, &lock.id.owner, request);
-        async move {
-            answers.await;
-            // A brick must have the descriptor until it has released the lock.
-            drop(target);
         }
     }
 }

@@ -204,19 +204,19 @@ impl DisperseSet {
     }
 
     /// Locks an inode, and finishes what an earlier transaction has left half done.
-    async fn begin(&self, gfid: Gfid, mut is_exclusive: bool) -> Result<Transaction, Errno> {
+    async fn begin(self: &Arc<Self>, gfid: Gfid, mut is_exclusive: bool) -> Result<Transaction, Errno> {
         for _ in 0..RECOVERIES_MAX {
             let kind = if is_exclusive { LockKind::Write } else { LockKind::Read };
-            let lock = self.lock(self.whole_inode(gfid, &self.name, 0), kind, true).await?;
+            let lock = self.locker().lock(self.locker().whole_inode(gfid, &self.name, 0), kind, true).await?;
             let mut fragments = self.inspect(lock.connected(), lock.holders(), &self.target(gfid)).await;
             lock.absent().iter().for_each(|brick| fragments[brick] = Err(Errno::STALE));
             let found = Health::new(fragments, self.data_bricks());
             let contents = Contents::new(&found, self.fragment_bytes(found.size()));
-            let transaction = Transaction::new(lock, is_exclusive, found, contents);
+            let transaction = Transaction::new(Arc::clone(self), lock, is_exclusive, found, contents);
             let found = transaction.found();
             let is_ready = match found.needs_recovery() {
                 _ if found.absent().len() > self.redundancy() => Err(Errno::STALE),
-                true if is_exclusive => self.recover(&transaction).await,
+                true if is_exclusive => transaction.recovery().recover().await,
                 needs_recovery => Ok(!needs_recovery),
             };
             if is_ready == Ok(true) {
@@ -231,8 +231,8 @@ impl DisperseSet {
 
     async fn end(&self, transaction: &Transaction) {
         // After a failure the dirty mark stays, which is all that a later transaction needs.
-        let _ = Box::pin(self.conclude(transaction)).await;
-        self.unlock(transaction.lock()).await;
+        let _ = Box::pin(transaction.conclude()).await;
+        self.locker().unlock(transaction.lock()).await;
     }
 
     pub(super) fn holds_lock(&self, gfid: &Gfid) -> bool {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
-use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::dict::Value;
@@ -13,7 +12,7 @@ use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
 
-use super::DisperseSet;
+use super::Lister;
 use super::answers::{Answers, encode, success};
 use super::claims::ATTRIBUTES;
 use super::eager_lock::Access;
@@ -60,10 +59,10 @@ struct Source {
     may_lack_name: bool,
 }
 
-impl DisperseSet {
+impl Lister<'_> {
     /// No brick is called until the first read, which also checks the caller's permission.
-    pub(super) fn open_directory(&self, gfid: Gfid) -> RawReply {
-        let fd = self.new_fd();
+    pub(super) fn open_directory(self, gfid: Gfid) -> RawReply {
+        let fd = self.set.new_fd();
         let directory = OpenDirectory {
             gfid,
             source: None,
@@ -71,50 +70,45 @@ impl DisperseSet {
             is_repeating: false,
             finished: BrickSet::NONE,
         };
-        self.directories.0.lock().insert(fd, directory);
+        self.set.directories.0.lock().insert(fd, directory);
         success(OpenedFd { fd })
     }
 
-    pub(super) fn release_directory(&self, fd: i64) -> Result<RawReply, Errno> {
-        let directory = self.directories.0.lock().remove(&fd).ok_or(Errno::BADF)?;
+    pub(super) fn release_directory(self, fd: i64) -> Result<RawReply, Errno> {
+        let directory = self.set.directories.0.lock().remove(&fd).ok_or(Errno::BADF)?;
         if let Some(source) = directory.source {
             self.close_directory(directory.gfid, &source.connected, source.brick, source.fd);
         }
         Ok(success(()))
     }
 
-    fn close_directory(&self, gfid: Gfid, connected: &ConnectionSnapshot, brick: BrickSet, fd: i64) {
+    fn close_directory(self, gfid: Gfid, connected: &ConnectionSnapshot, brick: BrickSet, fd: i64) {
         let request = |_| Request::ReleaseDir(Release { gfid, fd, ..Release::default() });
-        drop(self.send(connected, brick, &Caller::default(), request));
+        drop(self.set.send(connected, brick, &Caller::default(), request));
     }
 
     /// Opens a directory on a brick that has all its entries, other than `except`.
-    async fn choose_source(
-        self: &Arc<Self>,
-        caller: &Caller<'_>,
-        gfid: Gfid,
-        except: BrickSet,
-    ) -> Result<Source, Errno> {
+    async fn choose_source(self, caller: &Caller<'_>, gfid: Gfid, except: BrickSet) -> Result<Source, Errno> {
         let mut lookup = Lookup { gfid, ..Lookup::default() };
-        fragment::request_state(&mut lookup.xdata, &self.name);
+        fragment::request_state(&mut lookup.xdata, &self.set.name);
         lookup.xdata.push(HAS_PENDING.as_bytes(), Value::Int(1));
-        let answers = self.ask_all(&Caller::default(), gfid, &Request::Lookup(lookup)).await;
+        let answers = self.set.ask_all(&Caller::default(), gfid, &Request::Lookup(lookup)).await;
         let has_current_attributes = answers
             .decoded::<Reply<'_, ()>>()
             .iter()
             .all(|(_, reply)| reply.xdata.number(HAS_PENDING) == Some(0));
-        let directory = Health::new(self.fragments(&answers), self.data_bricks());
+        let directory = Health::new(self.set.fragments(&answers), self.set.data_bricks());
         let mut sources = directory.sources(DATA);
         if sources.is_empty() || directory.needs_recovery() {
-            let transaction = self.join(gfid, ATTRIBUTES, Access::Read).await?;
-            sources = self.require_readable(&transaction).await?;
+            let transaction = self.set.join(gfid, ATTRIBUTES, Access::Read).await?;
+            sources = transaction.require_readable().await?;
         }
         // One mark is that of an interrupted change, and another that of its repair.
         let may_lack_name = except.is_empty() && !directory.select(|it| it.dirty[DATA] > 1).is_empty();
-        for brick in self.read_order(&gfid, sources.difference(except)).into_iter().map(BrickSet::one) {
-            let connected = self.snapshot();
+        for brick in self.set.read_order(&gfid, sources.difference(except)).into_iter().map(BrickSet::one) {
+            let connected = self.set.snapshot();
             let request = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
-            match self.send(&connected, brick, caller, request).await.take(brick) {
+            match self.set.send(&connected, brick, caller, request).await.take(brick) {
                 Err(Errno::NOTCONN) => {}
                 opened => {
                     let fd = opened?.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
@@ -133,13 +127,13 @@ impl DisperseSet {
     }
 
     pub(super) async fn read_directory(
-        self: &Arc<Self>,
+        self,
         caller: &Caller<'_>,
         read: &ReadDir<'_>,
     ) -> Result<RawReply, Errno> {
-        let mut directory = self.directories.0.lock().remove(&read.fd).ok_or(Errno::BADF)?;
+        let mut directory = self.set.directories.0.lock().remove(&read.fd).ok_or(Errno::BADF)?;
         let outcome = self.next_page(caller, read, &mut directory).await;
-        self.directories.0.lock().insert(read.fd, directory);
+        self.set.directories.0.lock().insert(read.fd, directory);
         if outcome.is_err() {
             // A listing cannot continue after an error.
             self.release_directory(read.fd)?;
@@ -148,7 +142,7 @@ impl DisperseSet {
     }
 
     async fn next_page(
-        self: &Arc<Self>,
+        self,
         caller: &Caller<'_>,
         read: &ReadDir<'_>,
         directory: &mut OpenDirectory,
@@ -162,14 +156,18 @@ impl DisperseSet {
             };
             let (fd, offset) = (source.fd, source.offset);
             let request = |_| Request::ReadDirP(ReadDir { fd, offset, xdata: xdata.clone(), ..*read });
-            let page =
-                match self.send(&source.connected, source.brick, caller, request).await.take(source.brick) {
-                    Err(Errno::NOTCONN) if directory.returned.len() < NAMES_MAX => {
-                        (directory.source, directory.is_repeating) = (None, true);
-                        continue;
-                    }
-                    page => page?,
-                };
+            let page = match self
+                .set
+                .send(&source.connected, source.brick, caller, request)
+                .await
+                .take(source.brick)
+            {
+                Err(Errno::NOTCONN) if directory.returned.len() < NAMES_MAX => {
+                    (directory.source, directory.is_repeating) = (None, true);
+                    continue;
+                }
+                page => page?,
+            };
             let (mut reply, _): (Reply<'_, Listing<EntryPlus<'_>>>, &[u8]) = page.decode()?;
             let Some(last) = reply.body.0.last() else {
                 if !source.may_lack_name || directory.returned.len() >= NAMES_MAX {
@@ -199,7 +197,7 @@ impl DisperseSet {
     }
 
     /// Gives an entry the file's size. Attributes that may be stale are marked as not valid.
-    fn present_entry(&self, entry: &mut EntryPlus<'_>, is_current: bool) {
+    fn present_entry(self, entry: &mut EntryPlus<'_>, is_current: bool) {
         let stored = entry.values.get(SIZE).and_then(Value::as_bytes);
         let size: Option<u64> = stored.and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
         let is_file = kind(entry.attributes.mode) == FILE;
@@ -207,39 +205,39 @@ impl DisperseSet {
             entry.attributes.flags = 0;
         }
         if is_file {
-            entry.attributes = self.file_attributes(entry.attributes.clone(), size.unwrap_or_default());
+            entry.attributes = self.set.file_attributes(entry.attributes.clone(), size.unwrap_or_default());
         }
     }
 
     /// Flushes a directory on `bricks`, and returns their answers.
     pub(super) async fn flush_directory(
-        &self,
+        self,
         connected: &ConnectionSnapshot,
         gfid: Gfid,
         bricks: BrickSet,
     ) -> Answers {
         let caller = &Caller::default();
         let open = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
-        let opened = self.send(connected, bricks, caller, open).await;
+        let opened = self.set.send(connected, bricks, caller, open).await;
         let fds: BTreeMap<usize, i64> = opened
             .decoded::<Reply<'_, OpenedFd>>()
             .into_iter()
             .map(|(brick, reply)| (brick, reply.body.fd))
             .collect();
         let flush = |brick: usize| Request::FsyncDir(Fsync { gfid, fd: fds[&brick], ..Fsync::default() });
-        let answers = self.send(connected, fds.keys().copied().collect(), caller, flush).await;
+        let answers = self.set.send(connected, fds.keys().copied().collect(), caller, flush).await;
         fds.iter().for_each(|(brick, fd)| self.close_directory(gfid, connected, BrickSet::one(*brick), *fd));
         answers
     }
 
-    pub(super) async fn sync_directory(self: &Arc<Self>, gfid: Gfid) -> Result<RawReply, Errno> {
-        let transaction = self.join(gfid, ATTRIBUTES, Access::Sync).await?;
-        let good = self.require_readable(&transaction).await?;
+    pub(super) async fn sync_directory(self, gfid: Gfid) -> Result<RawReply, Errno> {
+        let transaction = self.set.join(gfid, ATTRIBUTES, Access::Sync).await?;
+        let good = transaction.require_readable().await?;
         let answers = self.flush_directory(transaction.connected(), gfid, good).await;
-        let done = answers.require(self.data_bricks())?;
+        let done = answers.require(self.set.data_bricks())?;
         // A brick that has not flushed may lose entries, even if it has missed none.
-        if done != self.all() {
-            self.confirm(&transaction, Change::Data, done).await?;
+        if done != self.set.all() {
+            transaction.confirm(Change::Data, done).await?;
         }
         Ok(success(()))
     }

@@ -3,8 +3,6 @@
 //! Every acknowledged change has reached enough bricks to decode, and any two such groups overlap. An answer on
 //! which that many bricks agree is therefore current, and needs no lock.
 
-use std::sync::Arc;
-
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
 use gluster_format::fop::{Attributes, Lookup, Reply, Request, Stat};
@@ -17,7 +15,7 @@ use super::answers::{Answers, groups};
 use super::fragment::{DATA, Fragment, PREFIX};
 use super::health::Health;
 use super::metadata::{Metadata, shared_xattrs};
-use super::{DisperseSet, fragment, version};
+use super::{DisperseSet, Lookups, fragment, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE, kind};
@@ -29,6 +27,10 @@ const LOOKUPS_MAX: usize = 16;
 /// The attributes with which a reply to LOOKUP, STAT or the creation of a name begins.
 pub fn attributes_in(reply: &RawReply) -> Result<Iatt, Errno> {
     Ok(reply.decode::<Reply<'_, Attributes>>()?.0.body.attributes)
+}
+
+pub fn lookup_request(parent: Gfid, name: &[u8]) -> Request<'_> {
+    Request::Lookup(Lookup { parent, name: name.into(), ..Lookup::default() })
 }
 
 fn metadata_in(reply: &RawReply) -> Result<Metadata, Errno> {
@@ -43,26 +45,22 @@ fn sharded_sizes_differ(answers: &Answers) -> bool {
         .any(|pair| pair[0].1.xdata.get(FILE_SIZE) != pair[1].1.xdata.get(FILE_SIZE))
 }
 
-impl DisperseSet {
-    pub(super) async fn lookup(
-        self: &Arc<Self>,
-        caller: &Caller<'_>,
-        lookup: &Lookup<'_>,
-    ) -> Result<RawReply, Errno> {
+impl Lookups<'_> {
+    pub(super) async fn lookup(self, caller: &Caller<'_>, lookup: &Lookup<'_>) -> Result<RawReply, Errno> {
         let mut lookup = lookup.clone();
-        fragment::request_state(&mut lookup.xdata, &self.name);
+        fragment::request_state(&mut lookup.xdata, &self.set.name);
         let request = Request::Lookup(lookup.clone());
         if lookup.name.is_empty() {
-            let answers = self.ask_all(caller, lookup.gfid, &request).await;
+            let answers = self.set.ask_all(caller, lookup.gfid, &request).await;
             return self.describe(caller, lookup.gfid, request, answers).await;
         }
         for _ in 0..LOOKUPS_MAX {
-            let mut answers = self.ask_all(caller, lookup.gfid, &request).await;
+            let mut answers = self.set.ask_all(caller, lookup.gfid, &request).await;
             let gfid = match self.unanimous_name(&answers) {
                 Some(gfid) => gfid?,
                 None => {
                     answers = Answers::default();
-                    Box::pin(self.settle_name(lookup.parent, &lookup.name))
+                    Box::pin(self.set.names().settle_name(lookup.parent, &lookup.name))
                         .await?
                         .inode
                         .ok_or(Errno::NOENT)?
@@ -80,91 +78,89 @@ impl DisperseSet {
 
     /// The inode that a name refers to, or the lookup's error, unless the bricks disagree. A majority is not
     /// enough: it can deny both names of an interrupted rename.
-    pub(super) fn unanimous_name(&self, answers: &Answers) -> Option<Result<Gfid, Errno>> {
+    pub(super) fn unanimous_name(self, answers: &Answers) -> Option<Result<Gfid, Errno>> {
         let lacking_parent = answers.failed_with(Errno::STALE);
-        if lacking_parent.len() > self.redundancy() {
+        if lacking_parent.len() > self.set.redundancy() {
             return Some(Err(Errno::STALE));
         }
         let keys = answers.iter().filter(|(brick, _)| !lacking_parent.contains(*brick));
         let keys = keys.map(|(brick, answer)| (brick, answer.and_then(attributes_in).map(|it| it.gfid)));
         match groups(keys.filter(|(_, key)| *key != Err(Errno::NOTCONN)))[..] {
-            [(verdict, bricks)] if bricks.len() >= self.data_bricks() => Some(verdict),
+            [(verdict, bricks)] if bricks.len() >= self.set.data_bricks() => Some(verdict),
             [] | [_] => Some(Err(Errno::NOTCONN)),
             _ => None,
         }
     }
 
     pub(super) async fn stat(
-        self: &Arc<Self>,
+        self,
         caller: &Caller<'_>,
         gfid: Gfid,
         xdata: &Dict<'_>,
     ) -> Result<RawReply, Errno> {
         let mut xdata = xdata.clone();
-        fragment::request_state(&mut xdata, &self.name);
+        fragment::request_state(&mut xdata, &self.set.name);
         let request = Request::Stat(Stat { gfid, xdata });
-        let answers = self.ask_all(caller, gfid, &request).await;
+        let answers = self.set.ask_all(caller, gfid, &request).await;
         self.describe(caller, gfid, request, answers).await
-    }
-
-    /// Sends a request about an inode to all bricks, without a lock.
-    pub(super) async fn ask_all(&self, caller: &Caller<'_>, gfid: Gfid, request: &Request<'_>) -> Answers {
-        let target = self.target(gfid);
-        let request = |brick: usize| target.address(self.numbers[brick], request.clone());
-        self.send(&self.snapshot(), self.all(), caller, request).await
     }
 
     /// Builds the reply to a LOOKUP or STAT from the bricks' `answers`, or repeats it under a lock.
     async fn describe(
-        self: &Arc<Self>,
+        self,
         caller: &Caller<'_>,
         gfid: Gfid,
         request: Request<'_>,
         answers: Answers,
     ) -> Result<RawReply, Errno> {
-        let fragments = self.fragments(&answers);
+        let fragments = self.set.fragments(&answers);
         if let Some((brick, size)) = self.agreed_description(gfid, &answers, &fragments)? {
-            let inode = Health::new(fragments, self.data_bricks());
+            let inode = Health::new(fragments, self.set.data_bricks());
             let is_sharded = matches!(&request, Request::Lookup(it) if it.xdata.contains(FILE_SIZE));
             if inode.is_stale_unmarked(is_sharded && sharded_sizes_differ(&answers)) {
                 // If that fails, the next lookup finds the same.
-                let _ = self.request_heal(gfid, inode.good(), inode.kind() == DIRECTORY).await;
+                let _ = self.set.healer().request_heal(gfid, inode.good(), inode.kind() == DIRECTORY).await;
             }
-            self.heal_if_stale(gfid, &inode);
+            self.set.healer().heal_if_stale(gfid, &inode);
             return self.present(&answers.take(BrickSet::one(brick))?, size);
         }
-        let (reply, size) = Box::pin(self.ask_good(caller, gfid, &request, metadata_in)).await?;
+        let (reply, size) =
+            Box::pin(self.set.metadata().ask_good(caller, gfid, &request, metadata_in)).await?;
         // A file that has lost too many fragments keeps a size, so that reading it fails instead of ending.
         let stored = |reply: &RawReply| {
             let (Reply { xdata, body, .. }, _) = reply.decode::<Reply<'_, Attributes>>().ok()?;
-            let fragment = Fragment::read(body.attributes, &xdata, self.code(), self.numbers.len());
-            let by_length = fragment.attributes.size.saturating_mul(self.data_bricks() as u64);
+            let fragment = Fragment::read(body.attributes, &xdata, self.set.code(), self.set.numbers.len());
+            let by_length = fragment.attributes.size.saturating_mul(self.set.data_bricks() as u64);
             // Upstream's client acknowledges writes before it stores the size. This one does not.
             let is_unrecorded = fragment.size == 0
                 && (fragment.dirty[DATA] == 0
-                    || version::members(self.numbers.len(), fragment.version[DATA]).is_none());
+                    || version::members(self.set.numbers.len(), fragment.version[DATA]).is_none());
             Some(if fragment.damage.is_some() || is_unrecorded { by_length } else { fragment.size })
         };
         let size = size.or_else(|| stored(&reply)).unwrap_or_default();
-        self.present_with(&reply, size, Health::new(fragments, self.data_bricks()).links(self.data_bricks()))
+        self.present_with(
+            &reply,
+            size,
+            Health::new(fragments, self.set.data_bricks()).links(self.set.data_bricks()),
+        )
     }
 
     /// The brick whose answer is current, and the file's size, if the answers show that without a lock.
     fn agreed_description(
-        &self,
+        self,
         gfid: Gfid,
         answers: &Answers,
         fragments: &[Result<Fragment, Errno>],
     ) -> Result<Option<(usize, u64)>, Errno> {
         let keys = answers.iter().filter_map(|(brick, answer)| {
             let it: &Fragment = fragments[brick].as_ref().ok().filter(|it| it.damage.is_none())?;
-            let is_whole = !it.is_file() || it.attributes.size >= self.fragment_bytes(it.size);
+            let is_whole = !it.is_file() || it.attributes.size >= self.set.fragment_bytes(it.size);
             let links: u32 = if it.is_file() { it.attributes.nlink } else { 0 };
             is_whole.then_some((brick, (metadata_in(answer.ok()?).ok()?, it.version, it.size, links)))
         });
         let agreed = groups(keys).first().map_or(BrickSet::NONE, |(_, bricks)| *bricks);
-        if agreed.len() < self.data_bricks() {
-            return match answers.require(self.data_bricks()) {
+        if agreed.len() < self.set.data_bricks() {
+            return match answers.require(self.set.data_bricks()) {
                 Ok(_) | Err(Errno::IO | Errno::NOTCONN) => Ok(None),
                 Err(errno) => Err(errno),
             };
@@ -173,18 +169,20 @@ impl DisperseSet {
         // Upstream's client stores the size only when it releases its lock.
         let is_being_written = members().any(|(_, it)| it.is_file() && it.dirty[DATA] > 0 && it.locks > 0);
         let latest = members().max_by_key(|(_, it)| (it.attributes.ctime, it.attributes.ctime_nsec));
-        Ok(latest.filter(|_| !is_being_written || self.holds_lock(&gfid)).map(|(brick, it)| (brick, it.size)))
+        Ok(latest
+            .filter(|_| !is_being_written || self.set.holds_lock(&gfid))
+            .map(|(brick, it)| (brick, it.size)))
     }
 
     /// Rewrites a brick's reply that begins with an inode's attributes, given the size if it is a regular file.
-    pub(super) fn present(&self, reply: &RawReply, size: u64) -> Result<RawReply, Errno> {
+    pub(super) fn present(self, reply: &RawReply, size: u64) -> Result<RawReply, Errno> {
         self.present_with(reply, size, None)
     }
 
-    fn present_with(&self, reply: &RawReply, size: u64, links: Option<u32>) -> Result<RawReply, Errno> {
+    fn present_with(self, reply: &RawReply, size: u64, links: Option<u32>) -> Result<RawReply, Errno> {
         let (mut head, rest): (Reply<'_, Attributes>, &[u8]) = reply.decode()?;
         if kind(head.body.attributes.mode) == FILE {
-            head.body.attributes = self.file_attributes(head.body.attributes, size);
+            head.body.attributes = self.set.file_attributes(head.body.attributes, size);
             head.body.attributes.nlink = links.unwrap_or(head.body.attributes.nlink);
         }
         head.xdata.pairs.retain(|(key, _)| !key.starts_with(PREFIX.as_bytes()));
@@ -192,5 +190,14 @@ impl DisperseSet {
         head.write(&mut record);
         record.extend_from_slice(rest);
         Ok(RawReply { record, results: 0 })
+    }
+}
+
+impl DisperseSet {
+    /// Sends a request about an inode to all bricks, without a lock.
+    pub(super) async fn ask_all(&self, caller: &Caller<'_>, gfid: Gfid, request: &Request<'_>) -> Answers {
+        let target = self.target(gfid);
+        let request = |brick: usize| target.address(self.numbers[brick], request.clone());
+        self.send(&self.snapshot(), self.all(), caller, request).await
     }
 }

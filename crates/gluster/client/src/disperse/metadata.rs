@@ -1,7 +1,6 @@
 //! An inode's mode, owner and xattrs, of which every brick has a full copy.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{GetXattr, Reply, Request, SetAttr, Values};
@@ -10,7 +9,6 @@ use gluster_format::rpc::Caller;
 use gluster_format::shard::FILE_SIZE;
 use gluster_format::{Gfid, brick};
 
-use super::DisperseSet;
 use super::answers::{encode, groups};
 use super::claims::{ATTRIBUTES, EVERYTHING};
 use super::eager_lock::{Access, Joined};
@@ -18,6 +16,7 @@ use super::fragment::{DATA, METADATA, PREFIX};
 use super::lookup::attributes_in;
 use super::target::Target;
 use super::transaction::{Change, Transaction};
+use super::{DisperseSet, MetadataOps, MetadataRepair};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::HEALER_PID;
@@ -76,30 +75,30 @@ pub fn xattrs_in(reply: &RawReply) -> Result<Xattrs, Errno> {
 /// Extracts the part of a reply on which the bricks have to agree.
 type VoteKey = fn(&RawReply) -> Result<Xattrs, Errno>;
 
-impl DisperseSet {
+impl MetadataOps<'_> {
     /// Sends a request to the good bricks under a lock, and returns the answer that most give, with the file's
     /// size. If the answers differ in their `key`, the bricks' metadata is reconciled first. An inode without
     /// enough good bricks gets its latest brick's answer, so that it can be listed and removed, and the size
     /// that its latest fragment records.
     pub(super) async fn ask_good<K: PartialEq>(
-        self: &Arc<Self>,
+        self,
         caller: &Caller<'_>,
         gfid: Gfid,
         request: &Request<'_>,
         key: fn(&RawReply) -> Result<K, Errno>,
     ) -> Result<(RawReply, Option<u64>), Errno> {
-        let mut transaction = self.join(gfid, ATTRIBUTES, Access::Read).await?;
+        let mut transaction = self.set.join(gfid, ATTRIBUTES, Access::Read).await?;
         let mut is_reconciled = false;
         loop {
-            let (bricks, is_intact) = match self.require_readable(&transaction).await {
+            let (bricks, is_intact) = match transaction.require_readable().await {
                 Err(Errno::IO) => (transaction.found().present(), false),
                 good => (good?, true),
             };
-            let target = self.target(gfid);
-            let addressed = |brick: usize| target.address(self.numbers[brick], request.clone());
-            let answers = self.send(transaction.connected(), bricks, caller, addressed).await;
+            let target = self.set.target(gfid);
+            let addressed = |brick: usize| target.address(self.set.numbers[brick], request.clone());
+            let answers = self.set.send(transaction.connected(), bricks, caller, addressed).await;
             let groups: Vec<BrickSet> = answers.vote(key).into_iter().map(|(_, group)| group).collect();
-            if groups.iter().map(|group| group.len()).sum::<usize>() < self.data_bricks() {
+            if groups.iter().map(|group| group.len()).sum::<usize>() < self.set.data_bricks() {
                 return Err(Errno::NOTCONN);
             }
             if !is_intact {
@@ -115,23 +114,23 @@ impl DisperseSet {
                 return Ok((answers.take(groups[0])?, Some(transaction.size())));
             }
             drop(transaction);
-            transaction = self.join(gfid, EVERYTHING, Access::Write).await?;
-            self.reconcile(&transaction).await?;
+            transaction = self.set.join(gfid, EVERYTHING, Access::Write).await?;
+            transaction.metadata().reconcile().await?;
             is_reconciled = true;
         }
     }
 
     /// Answers a request that reads metadata: without a lock if enough bricks agree on the `key`.
     async fn ask<K: PartialEq>(
-        self: &Arc<Self>,
+        self,
         caller: &Caller<'_>,
         gfid: Gfid,
         request: &Request<'_>,
         key: fn(&RawReply) -> Result<K, Errno>,
     ) -> Result<RawReply, Errno> {
-        let answers = self.ask_all(caller, gfid, request).await;
+        let answers = self.set.ask_all(caller, gfid, request).await;
         let agreed = answers.vote(key).first().map_or(BrickSet::NONE, |(_, group)| *group);
-        if agreed.len() >= self.data_bricks() {
+        if agreed.len() >= self.set.data_bricks() {
             return answers.take(agreed);
         }
         Ok(Box::pin(self.ask_good(caller, gfid, request, key)).await?.0)
@@ -139,7 +138,7 @@ impl DisperseSet {
 
     /// READLINK and ACCESS, whose replies can differ only in their status.
     pub(super) async fn read_metadata(
-        self: &Arc<Self>,
+        self,
         caller: &Caller<'_>,
         gfid: Gfid,
         request: &Request<'_>,
@@ -147,17 +146,13 @@ impl DisperseSet {
         self.ask(caller, gfid, request, |_| Ok(())).await
     }
 
-    pub(super) async fn get_xattr(
-        self: &Arc<Self>,
-        caller: &Caller<'_>,
-        get: &GetXattr<'_>,
-    ) -> Result<RawReply, Errno> {
+    pub(super) async fn get_xattr(self, caller: &Caller<'_>, get: &GetXattr<'_>) -> Result<RawReply, Errno> {
         let request = Request::GetXattr(get.clone());
         if !get.name.starts_with(b"glusterfs.") {
             return self.ask(caller, get.gfid, &request, xattrs_in).await;
         }
         // A virtual xattr, such as a path, need not be the same on all bricks.
-        let answers = self.ask_all(caller, get.gfid, &request).await;
+        let answers = self.set.ask_all(caller, get.gfid, &request).await;
         let text = |reply: &RawReply| {
             Ok(reply.decode::<Reply<'_, Values<'_>>>()?.0.body.values.text(&get.name).map(<[u8]>::to_vec))
         };
@@ -167,7 +162,7 @@ impl DisperseSet {
 
     /// SETATTR, SETXATTR, REMOVEXATTR and XATTROP.
     pub(super) async fn change_metadata(
-        self: &Arc<Self>,
+        self,
         caller: &Caller<'_>,
         request: &Request<'_>,
     ) -> Result<RawReply, Errno> {
@@ -180,47 +175,46 @@ impl DisperseSet {
             Request::FXattrOp(add) => (add.gfid, xattrs_in),
             _ => return Err(Errno::INVAL),
         };
-        let transaction: Joined = self.join(gfid, ATTRIBUTES, Access::Write).await?;
-        self.require_readable(&transaction).await?;
+        let transaction: Joined = self.set.join(gfid, ATTRIBUTES, Access::Write).await?;
+        transaction.require_readable().await?;
         if transaction.found().is_dirty(METADATA) {
             // A change on top of an interrupted one could have a different outcome on each brick.
-            Box::pin(self.reconcile(&transaction)).await?;
+            Box::pin(transaction.metadata().reconcile()).await?;
         }
-        let target: Target = self.target(gfid);
-        let addressed = |brick: usize| target.address(self.numbers[brick], request.clone());
-        let (answers, agreed) = self.apply(&[&transaction], Change::Metadata, caller, addressed, key).await;
+        let target: Target = self.set.target(gfid);
+        let addressed = |brick: usize| target.address(self.set.numbers[brick], request.clone());
+        let (answers, agreed) =
+            self.set.apply(&[&transaction], Change::Metadata, caller, addressed, key).await;
         let (reply, size): (RawReply, u64) = (answers.take(agreed?)?, transaction.size());
         if !transaction.found().is_file() {
             return Ok(reply);
         }
         match request {
-            Request::SetAttr(_) | Request::FSetAttr(_) => self.sized_reply(&reply, 0, [size; 2]),
+            Request::SetAttr(_) | Request::FSetAttr(_) => self.set.sized_reply(&reply, 0, [size; 2]),
             Request::XattrOp(_) | Request::FXattrOp(_) => Ok(reply),
             _ => {
                 let (mut reply, _): (Reply<'_, ()>, &[u8]) = reply.decode()?;
                 for (_, value) in &mut reply.xdata.pairs {
                     if let Value::Iatt(attributes) = value {
-                        **attributes = self.file_attributes((**attributes).clone(), size);
+                        **attributes = self.set.file_attributes((**attributes).clone(), size);
                     }
                 }
                 Ok(encode(&reply))
             }
         }
     }
+}
 
+impl MetadataRepair<'_> {
     /// Reads the metadata of those of `bricks` that answer.
-    pub(super) async fn copies(
-        &self,
-        transaction: &Transaction,
-        bricks: BrickSet,
-    ) -> Vec<(usize, BrickCopy)> {
-        let gfid = transaction.gfid();
+    pub(super) async fn copies(self, bricks: BrickSet) -> Vec<(usize, BrickCopy)> {
+        let gfid = self.transaction.gfid();
         let list = |target: &Target, number| {
             target.address(number, Request::GetXattr(GetXattr { gfid, ..Default::default() }))
         };
         let (stats, lists) = futures_util::future::join(
-            self.send_own(transaction, bricks, |target, number| target.stat(number, Dict::ABSENT)),
-            self.send_own(transaction, bricks, list),
+            self.transaction.send_own(bricks, |target, number| target.stat(number, Dict::ABSENT)),
+            self.transaction.send_own(bricks, list),
         )
         .await;
         let copies = stats.iter().zip(lists.iter()).filter_map(|((brick, stat), (_, list))| {
@@ -230,6 +224,92 @@ impl DisperseSet {
         copies.collect()
     }
 
+    /// Makes the metadata of the good bricks equal. Returns whether it differed.
+    pub(super) async fn reconcile(self) -> Result<bool, Errno> {
+        let copies = self.copies(self.transaction.require(self.set.data_bricks())?).await;
+        // The inode's lock does not keep another client from unlinking it.
+        if copies.len() < self.set.data_bricks()
+            && self.set.health(self.transaction.gfid()).await.absent().len() > self.set.redundancy()
+        {
+            return Err(Errno::STALE);
+        }
+        let wanted = self.set.prevailing(&copies)?;
+        if copies.iter().all(|(_, copy)| copy.0 == wanted.0) {
+            return Ok(false);
+        }
+        self.transaction.prepare_repair(Change::Metadata).await?;
+        let mut done = BrickSet::NONE;
+        for (brick, (own, _)) in &copies {
+            if *own == wanted.0 || self.copy_metadata(*brick, own, wanted).await.is_ok() {
+                done = done.with(*brick);
+            }
+        }
+        self.transaction.confirm_repair(Change::Metadata, done).await.map(|()| true)
+    }
+
+    async fn set_attributes(self, brick: usize, like: &Iatt, valid: i32) -> Result<(), Errno> {
+        let set =
+            SetAttr { gfid: self.transaction.gfid(), attributes: like.clone(), valid, ..SetAttr::default() };
+        self.transaction
+            .heal_brick(brick, |target, number| target.address(number, Request::SetAttr(set.clone())))
+            .await
+    }
+
+    pub(super) async fn copy_times(self, brick: usize, like: &Iatt) -> Result<(), Errno> {
+        // SETATTR changes `trusted.glusterfs.mdata`, but does not create it. Upstream's client would create it
+        // at its next lookup, with the time of the heal.
+        if let Some(times) = self.stored_times().await {
+            let create =
+                |target: &Target, number| target.set_xattr(number, brick::MDATA.as_bytes(), times.clone());
+            self.transaction.heal_brick(brick, create).await?;
+        }
+        self.set_attributes(brick, like, SET_TIMES).await
+    }
+
+    /// The value of `trusted.glusterfs.mdata` on a brick with good metadata. Only a healer can read it.
+    async fn stored_times(self) -> Option<Value<'static>> {
+        let (gfid, sources) = (self.transaction.gfid(), self.transaction.found().sources(METADATA));
+        let caller = Caller { pid: HEALER_PID, ..Caller::default() };
+        let list = |_| Request::GetXattr(GetXattr { gfid, ..GetXattr::default() });
+        let answers = self.set.send(self.transaction.connected(), sources, &caller, list).await;
+        answers.decoded::<Reply<'_, Values<'_>>>().iter().find_map(|(_, reply)| {
+            Some(Value::Binary(reply.body.values.get(brick::MDATA)?.as_bytes()?.to_vec().into()))
+        })
+    }
+
+    /// Changes one brick's metadata from `own` to `wanted`. The timestamps come last, so that an interrupted
+    /// copy does not prevail.
+    pub(super) async fn copy_metadata(
+        self,
+        brick: usize,
+        own: &Metadata,
+        (wanted, attributes): &BrickCopy,
+    ) -> Result<(), Errno> {
+        let has_other_owner = own.owner != wanted.owner;
+        if has_other_owner {
+            self.set_attributes(brick, attributes, SET_OWNER).await?;
+        }
+        if (has_other_owner || own.mode != wanted.mode) && kind(wanted.mode) != SYMBOLIC_LINK {
+            self.set_attributes(brick, attributes, SET_MODE).await?;
+        }
+        for key in own.xattrs.keys() {
+            if !wanted.xattrs.contains_key(key) {
+                self.transaction.heal_brick(brick, |target, number| target.remove_xattr(number, key)).await?;
+            }
+        }
+        for (key, value) in &wanted.xattrs {
+            // chown(2) drops `security.capability`.
+            if has_other_owner || own.xattrs.get(key) != Some(value) {
+                let set =
+                    |target: &Target, number| target.set_xattr(number, key, Value::Binary(value.into()));
+                self.transaction.heal_brick(brick, set).await?;
+            }
+        }
+        self.copy_times(brick, attributes).await
+    }
+}
+
+impl DisperseSet {
     /// Selects the copy that enough bricks to decode have. If there is none, a change has reached only some
     /// bricks, and the copy that was changed last completes it.
     pub(super) fn prevailing<'a>(&self, copies: &'a [(usize, BrickCopy)]) -> Result<&'a BrickCopy, Errno> {
@@ -251,115 +331,19 @@ impl DisperseSet {
         };
         copies.iter().max_by_key(rank).map(|(_, copy)| copy).ok_or(Errno::NOTCONN)
     }
+}
 
-    /// Makes the metadata of the good bricks equal. Returns whether it differed.
-    pub(super) async fn reconcile(&self, transaction: &Transaction) -> Result<bool, Errno> {
-        let copies = self.copies(transaction, transaction.require(self.data_bricks())?).await;
-        // The inode's lock does not keep another client from unlinking it.
-        if copies.len() < self.data_bricks()
-            && self.survey(transaction.gfid()).await.absent().len() > self.redundancy()
-        {
-            return Err(Errno::STALE);
-        }
-        let wanted = self.prevailing(&copies)?;
-        if copies.iter().all(|(_, copy)| copy.0 == wanted.0) {
-            return Ok(false);
-        }
-        self.prepare_repair(transaction, Change::Metadata).await?;
-        let mut done = BrickSet::NONE;
-        for (brick, (own, _)) in &copies {
-            if *own == wanted.0 || self.copy_metadata(transaction, *brick, own, wanted).await.is_ok() {
-                done = done.with(*brick);
-            }
-        }
-        self.confirm_repair(transaction, Change::Metadata, done).await.map(|()| true)
-    }
-
+impl Transaction {
     /// Sends one brick a request that changes it on a healer's behalf.
     pub(super) async fn heal_brick<'r>(
         &self,
-        transaction: &Transaction,
         brick: usize,
         request: impl Fn(&Target, usize) -> Request<'r>,
     ) -> Result<(), Errno> {
-        let (one, target) = (BrickSet::one(brick), self.writable_target(transaction.gfid()));
+        let (one, target) = (BrickSet::one(brick), self.set.writable_target(self.gfid()));
         let caller = Caller { pid: HEALER_PID, ..Caller::default() };
         let answers =
-            self.send(transaction.connected(), one, &caller, |_| request(&target, self.numbers[brick]));
+            self.set.send(self.connected(), one, &caller, |_| request(&target, self.set.numbers[brick]));
         answers.await.take(one).map(drop)
-    }
-
-    async fn set_attributes(
-        &self,
-        transaction: &Transaction,
-        brick: usize,
-        like: &Iatt,
-        valid: i32,
-    ) -> Result<(), Errno> {
-        let set = SetAttr { gfid: transaction.gfid(), attributes: like.clone(), valid, ..SetAttr::default() };
-        self.heal_brick(transaction, brick, |target, number| {
-            target.address(number, Request::SetAttr(set.clone()))
-        })
-        .await
-    }
-
-    pub(super) async fn copy_times(
-        &self,
-        transaction: &Transaction,
-        brick: usize,
-        like: &Iatt,
-    ) -> Result<(), Errno> {
-        // SETATTR changes `trusted.glusterfs.mdata`, but does not create it. Upstream's client would create it
-        // at its next lookup, with the time of the heal.
-        if let Some(times) = self.stored_times(transaction).await {
-            let create =
-                |target: &Target, number| target.set_xattr(number, brick::MDATA.as_bytes(), times.clone());
-            self.heal_brick(transaction, brick, create).await?;
-        }
-        self.set_attributes(transaction, brick, like, SET_TIMES).await
-    }
-
-    /// The value of `trusted.glusterfs.mdata` on a brick with good metadata. Only a healer can read it.
-    async fn stored_times(&self, transaction: &Transaction) -> Option<Value<'static>> {
-        let (gfid, sources) = (transaction.gfid(), transaction.found().sources(METADATA));
-        let caller = Caller { pid: HEALER_PID, ..Caller::default() };
-        let list = |_| Request::GetXattr(GetXattr { gfid, ..GetXattr::default() });
-        let answers = self.send(transaction.connected(), sources, &caller, list).await;
-        answers.decoded::<Reply<'_, Values<'_>>>().iter().find_map(|(_, reply)| {
-            Some(Value::Binary(reply.body.values.get(brick::MDATA)?.as_bytes()?.to_vec().into()))
-        })
-    }
-
-    /// Changes one brick's metadata from `own` to `wanted`. The timestamps come last, so that an interrupted
-    /// copy does not prevail.
-    pub(super) async fn copy_metadata(
-        &self,
-        transaction: &Transaction,
-        brick: usize,
-        own: &Metadata,
-        (wanted, attributes): &BrickCopy,
-    ) -> Result<(), Errno> {
-        let has_other_owner = own.owner != wanted.owner;
-        if has_other_owner {
-            self.set_attributes(transaction, brick, attributes, SET_OWNER).await?;
-        }
-        if (has_other_owner || own.mode != wanted.mode) && kind(wanted.mode) != SYMBOLIC_LINK {
-            self.set_attributes(transaction, brick, attributes, SET_MODE).await?;
-        }
-        for key in own.xattrs.keys() {
-            if !wanted.xattrs.contains_key(key) {
-                self.heal_brick(transaction, brick, |target, number| target.remove_xattr(number, key))
-                    .await?;
-            }
-        }
-        for (key, value) in &wanted.xattrs {
-            // chown(2) drops `security.capability`.
-            if has_other_owner || own.xattrs.get(key) != Some(value) {
-                let set =
-                    |target: &Target, number| target.set_xattr(number, key, Value::Binary(value.into()));
-                self.heal_brick(transaction, brick, set).await?;
-            }
-        }
-        self.copy_times(transaction, brick, attributes).await
     }
 }

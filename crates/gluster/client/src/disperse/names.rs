@@ -1,17 +1,13 @@
 //! Decides what a name refers to when the bricks of its directory disagree.
 
-use std::sync::Arc;
-
 use gluster_format::Gfid;
-use gluster_format::fop::{Lookup, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::DisperseSet;
+use super::NameHeal;
 use super::claims::CONTENTS;
 use super::eager_lock::Access;
-use super::health::Health;
-use super::lookup::attributes_in;
+use super::lookup::{attributes_in, lookup_request};
 use super::ruling::{Entries, Ruling};
 use super::sink_entries::{SinkEntry, is_parked};
 use super::target::Target;
@@ -30,33 +26,10 @@ pub struct HealedName {
     pub parked: Vec<Gfid>,
 }
 
-impl DisperseSet {
-    /// The state of an inode on all bricks, without a lock. An unlinked file counts as absent.
-    pub(super) async fn survey(&self, gfid: Gfid) -> Health {
-        Health::new(
-            self.inspect(&self.snapshot(), self.all(), &Target::new(gfid, None)).await,
-            self.data_bricks(),
-        )
-    }
-
-    /// Whether every brick is connected and has a good fragment of a file. Fails with ESTALE if none has the file.
-    pub async fn is_healed(&self, gfid: Gfid) -> Result<bool, Errno> {
-        let file = self.survey(gfid).await;
-        if file.absent() == self.all() { Err(Errno::STALE) } else { Ok(file.good() == self.all()) }
-    }
-
-    /// Whether every brick is connected and has a name for an inode.
-    pub async fn is_named_everywhere(&self, gfid: Gfid) -> bool {
-        self.survey(gfid).await.named() == self.all()
-    }
-
-    pub(super) fn lookup_request(parent: Gfid, name: &[u8]) -> Request<'_> {
-        Request::Lookup(Lookup { parent, name: name.into(), ..Lookup::default() })
-    }
-
-    pub(super) async fn settle_if_disputed(self: &Arc<Self>, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
-        let answers = self.ask_all(&Caller::default(), parent, &Self::lookup_request(parent, name)).await;
-        if self.unanimous_name(&answers).is_none() {
+impl NameHeal<'_> {
+    pub(super) async fn settle_if_disputed(self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+        let answers = self.set.ask_all(&Caller::default(), parent, &lookup_request(parent, name)).await;
+        if self.set.lookups().unanimous_name(&answers).is_none() {
             self.settle_name(parent, name).await?;
         }
         Ok(())
@@ -64,72 +37,62 @@ impl DisperseSet {
 
     /// Heals a file's metadata if the bricks differ in its mode. Each brick decides by itself whether it has a link
     /// file, so a conditional unlink would otherwise remove the good fragments and leave the stale ones.
-    pub(super) async fn agree_on_mode(self: &Arc<Self>, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
-        let answers = self.ask_all(&Caller::default(), parent, &Self::lookup_request(parent, name)).await;
+    pub(super) async fn agree_on_mode(self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+        let answers = self.set.ask_all(&Caller::default(), parent, &lookup_request(parent, name)).await;
         let found: Vec<Iatt> = answers.iter().filter_map(|(_, it)| it.and_then(attributes_in).ok()).collect();
         match found
             .iter()
             .find(|one| found.iter().any(|other| other.gfid == one.gfid && other.mode != one.mode))
         {
-            Some(disputed) => self.heal_metadata(disputed.gfid).await,
+            Some(disputed) => self.set.healer().heal_metadata(disputed.gfid).await,
             None => Ok(()),
         }
     }
 
     /// Locks a directory and heals one of its names. The caller holds no other lock of this layer.
-    pub(super) async fn settle_name(
-        self: &Arc<Self>,
-        parent: Gfid,
-        name: &[u8],
-    ) -> Result<HealedName, Errno> {
-        let transaction = self.join(parent, CONTENTS, Access::Write).await?;
+    pub(super) async fn settle_name(self, parent: Gfid, name: &[u8]) -> Result<HealedName, Errno> {
+        let transaction = self.set.join(parent, CONTENTS, Access::Write).await?;
         let entries = self.entries(&transaction, name).await?;
         let ruling = self.rule(&transaction, name, &entries).await?;
         let Some((brick, gfid)) = ruling.renamed_on else {
             return self.enforce(&transaction, name, &entries, ruling).await;
         };
         drop(transaction);
-        if let Some((new_parent, new_name)) = self.healer(brick).locate(gfid, |(_, it)| is_parked(it)).await {
-            let other = self.join(new_parent, CONTENTS, Access::Write).await?;
+        if let Some((new_parent, new_name)) =
+            self.set.brick(brick).locate(gfid, |(_, it)| is_parked(it)).await
+        {
+            let other = self.set.join(new_parent, CONTENTS, Access::Write).await?;
             let healed = self.heal_name(&other, &new_name).await;
             drop(other);
             if new_parent != parent {
                 // A crawl takes the dirty mark of a locked directory for a running transaction.
-                self.end_transaction(new_parent).await;
+                self.set.end_transaction(new_parent).await;
             }
             healed?;
         }
-        self.heal_name(&*self.join(parent, CONTENTS, Access::Write).await?, name).await
+        self.heal_name(&*self.set.join(parent, CONTENTS, Access::Write).await?, name).await
     }
 
     /// Heals a name in a locked directory. The old name of an interrupted rename is kept.
-    pub(super) async fn heal_name(
-        self: &Arc<Self>,
-        transaction: &Transaction,
-        name: &[u8],
-    ) -> Result<HealedName, Errno> {
+    pub(super) async fn heal_name(self, transaction: &Transaction, name: &[u8]) -> Result<HealedName, Errno> {
         let entries = self.entries(transaction, name).await?;
         let ruling = self.rule(transaction, name, &entries).await?;
         self.enforce(transaction, name, &entries, ruling).await
     }
 
     /// The entries of the bricks that give a definite answer. Enough good bricks must be among them.
-    pub(super) async fn entries(
-        &self,
-        transaction: &Transaction,
-        name: &[u8],
-    ) -> Result<Box<Entries>, Errno> {
-        self.require_readable(transaction).await?;
+    pub(super) async fn entries(self, transaction: &Transaction, name: &[u8]) -> Result<Box<Entries>, Errno> {
+        transaction.require_readable().await?;
         let bricks = transaction.found().present().intersection(transaction.lock().holders());
-        let request = |_: &Target, _| Self::lookup_request(transaction.gfid(), name);
-        let answers = self.send_own(transaction, bricks, request).await;
+        let request = |_: &Target, _| lookup_request(transaction.gfid(), name);
+        let answers = transaction.send_own(bricks, request).await;
         let entries = answers.iter().map(|(brick, answer)| (brick, answer.and_then(attributes_in)));
         let entries: Box<Entries> =
             entries.filter(|(_, it)| matches!(it, Ok(_) | Err(Errno::NOENT | Errno::NODATA))).collect();
         let answered: BrickSet = entries.iter().map(|(brick, _)| *brick).collect();
-        if answered.intersection(transaction.good()).len() < self.data_bricks() {
+        if answered.intersection(transaction.good()).len() < self.set.data_bricks() {
             // The ENOENT of too few bricks does not show that the name or its directory is absent.
-            let errno = answers.error(self.data_bricks());
+            let errno = answers.error(self.set.data_bricks());
             return Err(if errno == Errno::NOENT { Errno::NOTCONN } else { errno });
         }
         Ok(entries)
@@ -137,7 +100,7 @@ impl DisperseSet {
 
     /// Applies a ruling to every brick that differs. A good brick on which that fails is dropped.
     async fn enforce(
-        self: &Arc<Self>,
+        self,
         transaction: &Transaction,
         name: &[u8],
         entries: &Entries,
@@ -152,16 +115,16 @@ impl DisperseSet {
             entries.iter().filter(|(_, entry)| is_right(entry)).map(|(brick, _)| *brick).collect();
         let changes_good_brick = !transaction.good().difference(healed.settled).is_empty();
         if changes_good_brick {
-            self.prepare_repair(transaction, Change::Data).await?;
+            transaction.prepare_repair(Change::Data).await?;
         }
         for (brick, entry) in entries {
-            let sink = SinkEntry { set: self, transaction, brick: *brick, name, remnant };
+            let sink = SinkEntry { set: self.set, transaction, brick: *brick, name, remnant };
             if !is_right(entry) && sink.replace(entry, wanted.as_ref(), &mut healed.parked).await.is_ok() {
                 healed.settled = healed.settled.with(*brick);
             }
         }
         if changes_good_brick {
-            self.confirm_repair(transaction, Change::Data, healed.settled).await?;
+            transaction.confirm_repair(Change::Data, healed.settled).await?;
         }
         Ok(healed)
     }

@@ -8,9 +8,9 @@ use gluster_format::fop::{ANONYMOUS_FD, LockRange, Open, OpenedFd, Release, Repl
 use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 
-use super::DisperseSet;
 use super::answers::{Answers, success};
 use super::target::Target;
+use super::{Descriptors, DisperseSet};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
@@ -126,27 +126,30 @@ impl DisperseSet {
     pub fn check_locks(&self, gfid: Gfid, fd: i64) -> Result<(), Errno> {
         self.target_of(gfid, fd).map(drop)
     }
+}
 
+impl Descriptors<'_> {
     /// Wraps the descriptors that the bricks returned. They are closed unless the file is registered.
     pub(super) fn new_file(
-        &self,
+        self,
         (gfid, flags): (Gfid, u32),
         connected: &ConnectionSnapshot,
         fds: impl IntoIterator<Item = (usize, i64)>,
     ) -> OpenFile {
-        let file = OpenFile { gfid, flags, transport: Arc::clone(&self.transport), state: Mutex::default() };
+        let file =
+            OpenFile { gfid, flags, transport: Arc::clone(&self.set.transport), state: Mutex::default() };
         self.add_descriptors(&file, connected, fds);
         file
     }
 
     fn add_descriptors(
-        &self,
+        self,
         file: &OpenFile,
         connected: &ConnectionSnapshot,
         fds: impl IntoIterator<Item = (usize, i64)>,
     ) {
         for (brick, fd) in fds {
-            let (number, descriptor) = (self.numbers[brick], (connected.connections[brick], fd));
+            let (number, descriptor) = (self.set.numbers[brick], (connected.connections[brick], fd));
             if file.fd(number) == ANONYMOUS_FD {
                 file.state.lock().descriptors.insert(number, descriptor);
             } else {
@@ -156,41 +159,42 @@ impl DisperseSet {
     }
 
     /// Returns the descriptor by which DHT refers to a file, unless the set's `connection` has ended.
-    pub(super) fn register(&self, file: OpenFile, connection: Option<u32>) -> Result<i64, Errno> {
-        if self.connection() != connection {
+    pub(super) fn register(self, file: OpenFile, connection: Option<u32>) -> Result<i64, Errno> {
+        if self.set.connection() != connection {
             return Err(Errno::NOTCONN);
         }
-        let fd = self.new_fd();
-        self.files.0.lock().insert((file.gfid, fd), Arc::new(file));
+        let fd = self.set.new_fd();
+        self.set.files.0.lock().insert((file.gfid, fd), Arc::new(file));
         Ok(fd)
     }
 
     /// Opens `file` on `bricks`, with these flags.
-    async fn open_on(&self, file: &OpenFile, bricks: BrickSet, caller: &Caller<'_>, flags: u32) -> Answers {
-        let connected = self.snapshot();
+    async fn open_on(self, file: &OpenFile, bricks: BrickSet, caller: &Caller<'_>, flags: u32) -> Answers {
+        let connected = self.set.snapshot();
         let request = |_| Request::Open(Open { gfid: file.gfid, flags, ..Open::default() });
-        let answers = self.send(&connected, bricks, caller, request).await;
+        let answers = self.set.send(&connected, bricks, caller, request).await;
         let replies: Vec<(usize, Reply<'_, OpenedFd>)> = answers.decoded();
         self.add_descriptors(file, &connected, replies.iter().map(|(brick, reply)| (*brick, reply.body.fd)));
         answers
     }
 
-    pub(super) async fn open(
-        self: &Arc<Self>,
-        caller: &Caller<'_>,
-        open: &Open<'_>,
-    ) -> Result<RawReply, Errno> {
-        let (connection, flags) = (self.connection(), brick_flags(open.flags));
-        let new_file = || self.new_file((open.gfid, open.flags), &self.snapshot(), []);
+    pub(super) async fn open(self, caller: &Caller<'_>, open: &Open<'_>) -> Result<RawReply, Errno> {
+        let (connection, flags) = (self.set.connection(), brick_flags(open.flags));
+        let new_file = || self.new_file((open.gfid, open.flags), &self.set.snapshot(), []);
         let mut file = new_file();
-        let mut opened = self.open_on(&file, self.all(), caller, flags).await.require(self.data_bricks());
+        let mut opened =
+            self.open_on(&file, self.set.all(), caller, flags).await.require(self.set.data_bricks());
         if opened == Err(Errno::ACCES) && open.flags & O_ACCMODE == O_WRONLY {
             // The caller may write but not read. Only this layer reads through the descriptors.
             let write_only = flags & !O_ACCMODE | O_WRONLY;
-            self.open_on(&new_file(), self.all(), caller, write_only).await.require(self.data_bricks())?;
+            self.open_on(&new_file(), self.set.all(), caller, write_only)
+                .await
+                .require(self.set.data_bricks())?;
             file = new_file();
-            opened =
-                self.open_on(&file, self.all(), &Caller::default(), flags).await.require(self.data_bricks());
+            opened = self
+                .open_on(&file, self.set.all(), &Caller::default(), flags)
+                .await
+                .require(self.set.data_bricks());
         }
         opened?;
         let fd = self.register(file, connection)?;
@@ -200,7 +204,7 @@ impl DisperseSet {
 
     /// Applies `O_TRUNC` to a file that was just opened. Closes it on failure.
     pub(super) async fn truncate_if_asked(
-        self: &Arc<Self>,
+        self,
         caller: &Caller<'_>,
         gfid: Gfid,
         fd: i64,
@@ -210,41 +214,41 @@ impl DisperseSet {
             return Ok(());
         }
         let through = Some(fd).filter(|_| flags & O_ACCMODE != 0);
-        let truncated = self.truncate(caller, gfid, through, 0).await;
+        let truncated = self.set.io().truncate(caller, gfid, through, 0).await;
         if truncated.is_err() {
             self.release(gfid, fd).await?;
         }
         truncated.map(drop)
     }
 
-    pub(super) async fn release(self: &Arc<Self>, gfid: Gfid, fd: i64) -> Result<RawReply, Errno> {
-        self.end_transaction(gfid).await;
-        let file = self.files.0.lock().remove(&(gfid, fd));
+    pub(super) async fn release(self, gfid: Gfid, fd: i64) -> Result<RawReply, Errno> {
+        self.set.end_transaction(gfid).await;
+        let file = self.set.files.0.lock().remove(&(gfid, fd));
         file.map(|_| success(())).ok_or(Errno::BADF)
     }
 
     /// Opens a file on the connected bricks that do not have it open, and gives them its POSIX locks.
-    pub(super) async fn reopen_file(&self, file: &OpenFile) {
-        let is_open = |brick: &usize| file.fd(self.numbers[*brick]) != ANONYMOUS_FD;
+    pub(super) async fn reopen_file(self, file: &OpenFile) {
+        let is_open = |brick: &usize| file.fd(self.set.numbers[*brick]) != ANONYMOUS_FD;
         let (holders, up): (BrickSet, BrickSet) =
-            (self.all().iter().filter(is_open).collect(), self.snapshot().still_connected());
+            (self.set.all().iter().filter(is_open).collect(), self.set.snapshot().still_connected());
         let flags = brick_flags(file.flags) & !(O_CREAT | O_EXCL);
         let opened = self.open_on(file, up.difference(holders), &Caller::default(), flags).await.succeeded();
-        self.retake_locks(file, holders, opened).await;
+        self.set.posix_locks().retake_locks(file, holders, opened).await;
     }
 
     /// Reopens all files on the bricks that have reconnected.
-    pub async fn reopen(&self) {
-        let files: Vec<Arc<OpenFile>> = self.files.0.lock().values().cloned().collect();
+    pub async fn reopen(self) {
+        let files: Vec<Arc<OpenFile>> = self.set.files.0.lock().values().cloned().collect();
         for file in files {
             self.reopen_file(&file).await;
         }
     }
 
     /// Takes over the descriptor `fd` from the same set in the previous graph. Returns false if it is closed.
-    pub async fn adopt(&self, before: &Self, gfid: Gfid, fd: i64) -> bool {
+    pub async fn adopt(self, before: &DisperseSet, gfid: Gfid, fd: i64) -> bool {
         let Some(file) = before.files.0.lock().remove(&(gfid, fd)) else { return false };
-        self.files.0.lock().insert((gfid, fd), Arc::clone(&file));
+        self.set.files.0.lock().insert((gfid, fd), Arc::clone(&file));
         self.reopen_file(&file).await;
         true
     }

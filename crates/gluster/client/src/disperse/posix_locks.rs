@@ -6,7 +6,7 @@ use gluster_format::dict::Dict;
 use gluster_format::fop::{FGetXattr, Flush, Lk, LockCommand, LockKind, LockRange, Reply, Request};
 use gluster_format::rpc::Caller;
 
-use super::DisperseSet;
+use super::PosixLocks;
 use super::answers::Answers;
 use super::open_files::OpenFile;
 use super::target::Target;
@@ -15,9 +15,9 @@ use crate::brick_set::BrickSet;
 use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, retake_xdata, rollback, subtract};
 use crate::transport::RawReply;
 
-impl DisperseSet {
+impl PosixLocks<'_> {
     async fn send_lock(
-        &self,
+        self,
         file: &OpenFile,
         bricks: BrickSet,
         caller: &Caller<'_>,
@@ -25,21 +25,21 @@ impl DisperseSet {
         (range, xdata): (&LockRange<'_>, &Dict<'_>),
     ) -> Answers {
         let request = |brick: usize| {
-            let (gfid, fd, range) = (file.gfid(), file.fd(self.numbers[brick]), range.clone());
+            let (gfid, fd, range) = (file.gfid(), file.fd(self.set.numbers[brick]), range.clone());
             Request::Lk(Lk { gfid, fd, command, kind: range.kind, range, xdata: xdata.clone() })
         };
-        self.send(&self.snapshot(), bricks, caller, request).await
+        self.set.send(&self.set.snapshot(), bricks, caller, request).await
     }
 
     /// Asks one brick after the other. All clients use the same order, so they cannot deadlock. Unlocks go in
     /// reverse, so a client that gets the first brick finds the others free. As on a replica set, a request blocks only
     /// while no brick has granted it.
-    pub(super) async fn posix_lock(&self, caller: &Caller<'_>, lock: &Lk<'_>) -> Result<RawReply, Errno> {
-        let file = self.files.get(lock.gfid, lock.fd).ok_or(Errno::BADFD)?;
+    pub(super) async fn posix_lock(self, caller: &Caller<'_>, lock: &Lk<'_>) -> Result<RawReply, Errno> {
+        let file = self.set.files.get(lock.gfid, lock.fd).ok_or(Errno::BADFD)?;
         let range = LockRange { owner: lock.range.owner.to_vec().into(), ..lock.range };
         let is_unlock = range.kind == LockKind::Unlock as u32;
         let is_test = lock.command == LockCommand::Get as u32;
-        let mut order: Vec<usize> = self.all().iter().collect();
+        let mut order: Vec<usize> = self.set.all().iter().collect();
         if is_unlock {
             order.reverse();
             self.record_lock(&file, &range);
@@ -57,13 +57,13 @@ impl DisperseSet {
                 break;
             }
         }
-        let granted = refusal.map_or_else(|| answers.require(self.data_bricks()), Err);
+        let granted = refusal.map_or_else(|| answers.require(self.set.data_bricks()), Err);
         match granted {
             _ if is_unlock || is_test => {}
             Ok(_) => self.record_lock(&file, &range),
             Err(_) => {
                 let held: Vec<LockRange<'static>> =
-                    self.files.of(lock.gfid).iter().flat_map(|file| file.locks()).collect();
+                    self.set.files.of(lock.gfid).iter().flat_map(|file| file.locks()).collect();
                 for step in rollback(&held, &range) {
                     self.send_lock(
                         &file,
@@ -87,8 +87,8 @@ impl DisperseSet {
     }
 
     /// Replaces what the range's owner held on its bytes, through any open file of the inode.
-    fn record_lock(&self, through: &Arc<OpenFile>, range: &LockRange<'static>) {
-        for file in self.files.of(through.gfid()) {
+    fn record_lock(self, through: &Arc<OpenFile>, range: &LockRange<'static>) {
+        for file in self.set.files.of(through.gfid()) {
             let is_held = Arc::ptr_eq(&file, through) && range.kind != LockKind::Unlock as u32;
             file.change_locks(|locks| {
                 *locks = subtract(locks, range);
@@ -99,8 +99,8 @@ impl DisperseSet {
 
     /// Gives a file's locks to the bricks that have `reopened` it. If the `holders` that never lost them are too
     /// few, another client may have a lock by now, or may have had it.
-    pub(super) async fn retake_locks(&self, file: &OpenFile, holders: BrickSet, reopened: BrickSet) {
-        let is_exclusive = holders.len() >= self.data_bricks();
+    pub(super) async fn retake_locks(self, file: &OpenFile, holders: BrickSet, reopened: BrickSet) {
+        let is_exclusive = holders.len() >= self.set.data_bricks();
         let xdata = retake_xdata(is_exclusive);
         for range in file.locks().iter().filter(|_| !reopened.is_empty()) {
             let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
@@ -112,9 +112,9 @@ impl DisperseSet {
                 if refusing.is_empty() {
                     break;
                 }
-                let _ = self.transport.sleep(RETAKE_PAUSE).await;
+                let _ = self.set.transport.sleep(RETAKE_PAUSE).await;
             }
-            let is_doubtful = self.options.has_strict_locks() || !refusing.is_empty();
+            let is_doubtful = self.set.options.has_strict_locks() || !refusing.is_empty();
             if is_doubtful && !is_exclusive {
                 file.lose_locks();
             }
@@ -122,29 +122,29 @@ impl DisperseSet {
     }
 
     /// Releases the caller's locks on a file, as close(2) does.
-    pub(super) async fn flush(&self, caller: &Caller<'_>, flush: &Flush<'_>) -> Result<RawReply, Errno> {
-        for file in self.files.of(flush.gfid) {
+    pub(super) async fn flush(self, caller: &Caller<'_>, flush: &Flush<'_>) -> Result<RawReply, Errno> {
+        for file in self.set.files.of(flush.gfid) {
             file.change_locks(|locks| locks.retain(|lock| lock.owner != caller.lock_owner));
         }
-        let target = Target::new(flush.gfid, self.files.get(flush.gfid, flush.fd));
+        let target = Target::new(flush.gfid, self.set.files.get(flush.gfid, flush.fd));
         let request =
-            |brick: usize| Request::Flush(Flush { fd: target.fd(self.numbers[brick]), ..flush.clone() });
-        let answers = self.send(&self.snapshot(), self.all(), caller, request).await;
-        let succeeded = answers.require(self.data_bricks())?;
+            |brick: usize| Request::Flush(Flush { fd: target.fd(self.set.numbers[brick]), ..flush.clone() });
+        let answers = self.set.send(&self.set.snapshot(), self.set.all(), caller, request).await;
+        let succeeded = answers.require(self.set.data_bricks())?;
         answers.take(succeeded)
     }
 
     /// Passes the cancellation of a blocked lock request to all bricks, one of which has the request.
     pub(super) async fn interrupt_lock(
-        &self,
+        self,
         caller: &Caller<'_>,
         get: &FGetXattr<'_>,
     ) -> Result<RawReply, Errno> {
-        let target = Target::new(get.gfid, self.files.get(get.gfid, get.fd));
+        let target = Target::new(get.gfid, self.set.files.get(get.gfid, get.fd));
         let request = |brick: usize| {
-            Request::FGetXattr(FGetXattr { fd: target.fd(self.numbers[brick]), ..get.clone() })
+            Request::FGetXattr(FGetXattr { fd: target.fd(self.set.numbers[brick]), ..get.clone() })
         };
-        let answers = self.send(&self.snapshot(), self.all(), caller, request).await;
+        let answers = self.set.send(&self.set.snapshot(), self.set.all(), caller, request).await;
         let succeeded = answers.require(1)?;
         answers.take(succeeded)
     }

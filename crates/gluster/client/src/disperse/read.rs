@@ -1,7 +1,6 @@
 //! Reads a file: fetches fragments, decodes them, and checks them against a spare one.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use gluster_erasure::CHUNK_BYTES;
 use gluster_format::Gfid;
@@ -11,13 +10,13 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::Xdr;
 
-use super::DisperseSet;
 use super::answers::{Answers, encode, success};
 use super::claims::CONTENTS;
 use super::eager_lock::Access;
 use super::stripes::{self, Findings};
 use super::target::Target;
 use super::transaction::Transaction;
+use super::{DisperseSet, FileIo, StripeReader};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::transport::RawReply;
@@ -62,10 +61,11 @@ impl DisperseSet {
         order.rotate_left((turn % among.len().max(1) as u64) as usize);
         order
     }
+}
 
+impl StripeReader<'_> {
     pub(super) async fn fetch(
-        &self,
-        transaction: &Transaction,
+        self,
         (target, caller): (&Target, &Caller<'_>),
         bricks: BrickSet,
         stripes: &Range<u64>,
@@ -73,136 +73,73 @@ impl DisperseSet {
         let offset = stripes.start * CHUNK_BYTES as u64;
         let length = (stripes.end - stripes.start) as usize * CHUNK_BYTES;
         let request = |brick: usize| {
-            let (gfid, fd) = (target.gfid(), target.fd(self.numbers[brick]));
+            let (gfid, fd) = (target.gfid(), target.fd(self.set.numbers[brick]));
             Request::Read(Read { gfid, fd, offset, size: length as u32, ..Read::default() })
         };
-        Fetched { answers: self.send(transaction.connected(), bricks, caller, request).await, length }
+        Fetched {
+            answers: self.set.send(self.transaction.connected(), bricks, caller, request).await,
+            length,
+        }
     }
 
     /// Appends whole stripes of a file to `data`. Returns a brick's attributes, and what the spare fragments
     /// showed. Torn stripes that were not known before are among the findings, and not an error.
     async fn decode_stripes(
-        &self,
-        transaction: &Transaction,
+        self,
         through: (&Target, &Caller<'_>),
         stripes: &Range<u64>,
         data: &mut Vec<u8>,
     ) -> Result<(Iatt, Findings), Errno> {
-        let allowed = self.options.read_mask().unwrap_or_else(|| self.all());
-        let good = transaction.require(self.data_bricks())?.intersection(allowed);
-        if good.len() < self.data_bricks() || !transaction.contents().is_readable(stripes) {
+        let allowed = self.set.options.read_mask().unwrap_or_else(|| self.set.all());
+        let good = self.transaction.require(self.set.data_bricks())?.intersection(allowed);
+        if good.len() < self.set.data_bricks() || !self.transaction.contents().is_readable(stripes) {
             return Err(Errno::IO);
         }
-        let order = self.read_order(&transaction.gfid(), good);
-        let first: BrickSet = order.into_iter().take(self.data_bricks() + 1).collect();
+        let order = self.set.read_order(&self.transaction.gfid(), good);
+        let first: BrickSet = order.into_iter().take(self.set.data_bricks() + 1).collect();
         let (start, mut untried) = (data.len(), good.difference(first));
-        let mut fetched = self.fetch(transaction, through, first, stripes).await;
+        let mut fetched = self.fetch(through, first, stripes).await;
         loop {
-            if untried.is_empty() || fetched.require(self.data_bricks() + 1).is_ok() {
-                fetched.require(self.data_bricks())?;
+            if untried.is_empty() || fetched.require(self.set.data_bricks() + 1).is_ok() {
+                fetched.require(self.set.data_bricks())?;
                 data.truncate(start);
-                let mut findings =
-                    stripes::decode(self.code(), &fetched.fragments(), transaction.found().is_clean(), data);
+                let mut findings = stripes::decode(
+                    self.set.code(),
+                    &fetched.fragments(),
+                    self.transaction.found().is_clean(),
+                    data,
+                );
                 if untried.is_empty() || findings == Findings::default() {
                     if !findings.torn.is_empty() {
-                        Box::pin(self.ask_spare_witnesses(
-                            transaction,
-                            stripes.start,
-                            &mut findings,
-                            &mut data[start..],
-                        ))
-                        .await;
+                        Box::pin(self.ask_spare_witnesses(stripes.start, &mut findings, &mut data[start..]))
+                            .await;
                     }
                     let mut replies: Vec<(usize, ReadReply<'_>)> = fetched.answers.decoded();
                     return Ok((replies.swap_remove(0).1.attributes, findings));
                 }
             }
-            let more = self.fetch(transaction, through, std::mem::take(&mut untried), stripes).await;
+            let more = self.fetch(through, std::mem::take(&mut untried), stripes).await;
             fetched.answers.extend(more.answers);
         }
     }
 
     /// Reads one stripe that is about to be changed in part.
-    pub(super) async fn read_stripe(
-        &self,
-        transaction: &Transaction,
-        target: &Target,
-        stripe: u64,
-    ) -> Result<Vec<u8>, Errno> {
-        if let Some((_, data)) = transaction.contents().tail.take_if(|(cached, _)| *cached == stripe) {
+    pub(super) async fn read_stripe(self, target: &Target, stripe: u64) -> Result<Vec<u8>, Errno> {
+        if let Some((_, data)) = self.transaction.contents().tail.take_if(|(cached, _)| *cached == stripe) {
             return Ok(data);
         }
         let (stripes, mut data) = (stripe..stripe + 1, Vec::new());
-        let (_, findings) =
-            self.decode_stripes(transaction, (target, &Caller::default()), &stripes, &mut data).await?;
+        let (_, findings) = self.decode_stripes((target, &Caller::default()), &stripes, &mut data).await?;
         if findings != Findings::default() {
-            Box::pin(self.repair(transaction, &stripes, BrickSet::NONE)).await?;
+            Box::pin(self.transaction.repairer().repair(&stripes, BrickSet::NONE)).await?;
         }
         if findings.torn.is_empty() { Ok(data) } else { Err(Errno::IO) }
     }
 
-    pub(super) async fn read(
-        self: &Arc<Self>,
-        caller: &Caller<'_>,
-        read: &Read<'_>,
-    ) -> Result<RawReply, Errno> {
-        let target = self.target_of(read.gfid, read.fd)?;
-        let wanted_end = read.offset.saturating_add(read.size.clamp(1, READ_BYTES_MAX).into());
-        let transaction =
-            self.join(read.gfid, self.stripes_of(read.offset..wanted_end), Access::Read).await?;
-        let (good, size) = (self.require_readable(&transaction).await?, transaction.size());
-        let mut header = ReadReply { xdata: Dict::ABSENT, ..ReadReply::default() };
-        if read.offset >= size || read.size == 0 {
-            let (_, fragment) = transaction.found().fragments(good).next().ok_or(Errno::IO)?;
-            header.attributes = self.file_attributes(fragment.attributes.clone(), size);
-            return Ok(encode(&header));
-        }
-        // The stripes are decoded into the reply, and its header then overwrites what precedes the offset.
-        let end = wanted_end.min(size);
-        let (stripes, mut record) = (self.stripes_of(read.offset..end), encode(&header).record);
-        let (attributes, findings) =
-            self.decode_stripes(&transaction, (&target, caller), &stripes, &mut record).await?;
-        drop(transaction);
-        if findings != Findings::default() {
-            // If the repair fails, the next read finds the same.
-            let _ = Box::pin(self.repair_after_read(read.gfid, stripes)).await;
-        }
-        if !findings.torn.is_empty() {
-            return Err(Errno::IO);
-        }
-        header.size = (end - read.offset) as u32;
-        (header.result, header.attributes) = (header.size as i32, self.file_attributes(attributes, size));
-        let (results, mut bytes) = ((read.offset % self.stripe_bytes()) as usize, Vec::new());
-        header.write(&mut bytes);
-        record[results..][..bytes.len()].copy_from_slice(&bytes);
-        record.truncate(results + bytes.len() + header.size as usize);
-        Ok(RawReply { record, results })
-    }
-
-    async fn repair_after_read(self: &Arc<Self>, gfid: Gfid, stripes: Range<u64>) -> Result<(), Errno> {
-        let transaction = self.join(gfid, stripes.clone(), Access::Write).await?;
-        self.repair(&transaction, &stripes, BrickSet::NONE).await.map(drop)
-    }
-
-    /// The good bricks of a file. Logs it if all bricks are reachable and too few are good.
-    pub(super) async fn require_readable(&self, transaction: &Transaction) -> Result<BrickSet, Errno> {
-        let good = transaction.require(self.data_bricks());
-        if good == Err(Errno::IO) {
-            self.report(transaction.gfid(), transaction.found().present(), &transaction.found().describe())
-                .await;
-        }
-        good
-    }
-
     /// The first stripe at or after `stripe` that is data, or a hole if `finds_hole`. A stripe is a hole only if
     /// it is one on all good bricks.
-    pub(super) async fn seek_stripe(
-        &self,
-        transaction: &Transaction,
-        stripe: u64,
-        finds_hole: bool,
-    ) -> Result<u64, Errno> {
-        let (gfid, offset) = (transaction.gfid(), stripe * CHUNK_BYTES as u64);
+    pub(super) async fn seek_stripe(self, stripe: u64, finds_hole: bool) -> Result<u64, Errno> {
+        let (gfid, offset) = (self.transaction.gfid(), stripe * CHUNK_BYTES as u64);
         let request = |target: &Target, number: usize| {
             Request::Seek(Seek {
                 gfid,
@@ -212,9 +149,10 @@ impl DisperseSet {
                 ..Seek::default()
             })
         };
-        let answers = self.send_own(transaction, transaction.require(self.data_bricks())?, request).await;
-        if answers.succeeded().union(answers.failed_with(Errno::NXIO)).len() < self.data_bricks() {
-            return Err(answers.error(self.data_bricks()));
+        let answers =
+            self.transaction.send_own(self.transaction.require(self.set.data_bricks())?, request).await;
+        if answers.succeeded().union(answers.failed_with(Errno::NXIO)).len() < self.set.data_bricks() {
+            return Err(answers.error(self.set.data_bricks()));
         }
         let offsets =
             answers.decoded::<Reply<'_, SeekOffset>>().into_iter().map(|(_, reply)| reply.body.offset);
@@ -224,18 +162,71 @@ impl DisperseSet {
         };
         Ok(found.map_or(u64::MAX, |found| found.max(stripe)))
     }
+}
 
-    pub(super) async fn seek(self: &Arc<Self>, seek: &Seek<'_>) -> Result<RawReply, Errno> {
-        let transaction = self.join(seek.gfid, CONTENTS, Access::Read).await?;
-        self.require_readable(&transaction).await?;
+impl FileIo<'_> {
+    pub(super) async fn read(self, caller: &Caller<'_>, read: &Read<'_>) -> Result<RawReply, Errno> {
+        let target = self.set.target_of(read.gfid, read.fd)?;
+        let wanted_end = read.offset.saturating_add(read.size.clamp(1, READ_BYTES_MAX).into());
+        let transaction =
+            self.set.join(read.gfid, self.set.stripes_of(read.offset..wanted_end), Access::Read).await?;
+        let (good, size) = (transaction.require_readable().await?, transaction.size());
+        let mut header = ReadReply { xdata: Dict::ABSENT, ..ReadReply::default() };
+        if read.offset >= size || read.size == 0 {
+            let (_, fragment) = transaction.found().fragments(good).next().ok_or(Errno::IO)?;
+            header.attributes = self.set.file_attributes(fragment.attributes.clone(), size);
+            return Ok(encode(&header));
+        }
+        // The stripes are decoded into the reply, and its header then overwrites what precedes the offset.
+        let end = wanted_end.min(size);
+        let (stripes, mut record) = (self.set.stripes_of(read.offset..end), encode(&header).record);
+        let (attributes, findings) =
+            transaction.reader().decode_stripes((&target, caller), &stripes, &mut record).await?;
+        drop(transaction);
+        if findings != Findings::default() {
+            // If the repair fails, the next read finds the same.
+            let _ = Box::pin(self.repair_after_read(read.gfid, stripes)).await;
+        }
+        if !findings.torn.is_empty() {
+            return Err(Errno::IO);
+        }
+        header.size = (end - read.offset) as u32;
+        (header.result, header.attributes) = (header.size as i32, self.set.file_attributes(attributes, size));
+        let (results, mut bytes) = ((read.offset % self.set.stripe_bytes()) as usize, Vec::new());
+        header.write(&mut bytes);
+        record[results..][..bytes.len()].copy_from_slice(&bytes);
+        record.truncate(results + bytes.len() + header.size as usize);
+        Ok(RawReply { record, results })
+    }
+
+    async fn repair_after_read(self, gfid: Gfid, stripes: Range<u64>) -> Result<(), Errno> {
+        let transaction = self.set.join(gfid, stripes.clone(), Access::Write).await?;
+        transaction.repairer().repair(&stripes, BrickSet::NONE).await.map(drop)
+    }
+
+    pub(super) async fn seek(self, seek: &Seek<'_>) -> Result<RawReply, Errno> {
+        let transaction = self.set.join(seek.gfid, CONTENTS, Access::Read).await?;
+        transaction.require_readable().await?;
         let (size, finds_hole) = (transaction.size(), seek.what == 1);
         if seek.offset >= size {
             return Err(Errno::NXIO);
         }
-        let stripe = self.seek_stripe(&transaction, seek.offset / self.stripe_bytes(), finds_hole).await?;
-        match stripe.saturating_mul(self.stripe_bytes()).clamp(seek.offset, size) {
+        let stripe =
+            transaction.reader().seek_stripe(seek.offset / self.set.stripe_bytes(), finds_hole).await?;
+        match stripe.saturating_mul(self.set.stripe_bytes()).clamp(seek.offset, size) {
             offset if offset == size && !finds_hole => Err(Errno::NXIO),
             offset => Ok(success(SeekOffset { offset })),
         }
+    }
+}
+
+impl Transaction {
+    /// The good bricks of a file. Logs it if all bricks are reachable and too few are good.
+    pub(super) async fn require_readable(&self) -> Result<BrickSet, Errno> {
+        let good = self.require(self.set.data_bricks());
+        if good == Err(Errno::IO) {
+            self.set.report(self.gfid(), self.found().present(), &self.found().describe()).await;
+        }
+        good
     }
 }

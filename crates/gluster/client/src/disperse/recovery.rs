@@ -4,69 +4,71 @@ use gluster_erasure::CHUNK_BYTES;
 use gluster_format::dict::Dict;
 use gluster_format::rpc::Caller;
 
-use super::DisperseSet;
 use super::fragment::{DATA, DIRTY, Fragment, METADATA, SIZE, VERSION, counters};
 use super::health::Health;
 use super::journal::Extent;
 use super::read::Fetched;
 use super::repair::Verdict;
 use super::target::Target;
-use super::transaction::{Change, Transaction, flushed};
-use super::{stripes, version};
+use super::transaction::{Change, flushed};
+use super::{Recovery, stripes, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 
-impl DisperseSet {
+impl Recovery<'_> {
     /// Does one step of recovery. Returns true if the transaction can be used as it is, and false if it has
     /// changed the bricks and must be replaced.
-    pub(super) async fn recover(&self, transaction: &Transaction) -> Result<bool, Errno> {
-        if !transaction.found().behind().is_empty() {
-            return self.catch_up(transaction).await.map(|()| false);
+    pub(super) async fn recover(self) -> Result<bool, Errno> {
+        if !self.transaction.found().behind().is_empty() {
+            return self.catch_up().await.map(|()| false);
         }
         // Operations then fail with the right error, and a healer can still repair the metadata.
-        let Ok(good) = transaction.require(self.data_bricks()) else { return Ok(true) };
-        if !transaction.found().unbacked().is_empty() {
-            return self.tear_unbacked(transaction).await.map(|()| false);
+        let Ok(good) = self.transaction.require(self.set.data_bricks()) else { return Ok(true) };
+        if !self.transaction.found().unbacked().is_empty() {
+            return self.tear_unbacked().await.map(|()| false);
         }
-        let journal = transaction.contents().journal.clone();
+        let journal = self.transaction.contents().journal.clone();
         let mut verdicts: Vec<(Verdict, Fetched, bool)> = Vec::new();
         for extent in journal.extents() {
-            let stripes =
-                extent.stripes.start..extent.stripes.end.min(self.stripes_of(0..transaction.size()).end);
+            let stripes = extent.stripes.start
+                ..extent.stripes.end.min(self.set.stripes_of(0..self.transaction.size()).end);
             if !stripes.is_empty() {
-                let fetched = self.fetch_own(transaction, good, &stripes).await;
-                fetched.require(self.data_bricks())?;
-                let (verdict, is_new) = self.judge(transaction.found(), extent, &fetched.fragments());
+                let fetched = self.transaction.reader().fetch_own(good, &stripes).await;
+                fetched.require(self.set.data_bricks())?;
+                let (verdict, is_new) = self.judge(self.transaction.found(), extent, &fetched.fragments());
                 verdicts.push((verdict, fetched, is_new));
             }
         }
-        let is_waiting = !journal.members().intersection(transaction.found().unreachable()).is_empty();
+        let is_waiting = !journal.members().intersection(self.transaction.found().unreachable()).is_empty();
         if is_waiting && verdicts.iter().any(|(verdict, ..)| !verdict.torn.is_empty()) {
-            transaction.contents().undecided =
+            self.transaction.contents().undecided =
                 journal.extents().iter().map(|it| it.stripes.clone()).collect();
             return Ok(true);
         }
         // A healer cannot know what the write has done to its sinks.
-        transaction.drop_bricks(transaction.found().healing());
-        transaction.begin_recovery();
-        self.prepare(transaction, Change::Data).await?;
+        self.transaction.drop_bricks(self.transaction.found().healing());
+        self.transaction.begin_recovery();
+        self.transaction.prepare(Change::Data).await?;
         for (verdict, fetched, is_new) in &mut verdicts {
-            let count = verdict.data.len() as u64 / self.stripe_bytes();
+            let count = verdict.data.len() as u64 / self.set.stripe_bytes();
             let stripes = verdict.first..verdict.first + count;
             if !*is_new {
                 // A torn stripe has no old data. Fragments rebuilt from the others would make garbage look whole.
-                verdict.torn.extend(transaction.contents().journal.torn_within(&stripes));
+                verdict.torn.extend(self.transaction.contents().journal.torn_within(&stripes));
                 verdict.torn.sort_by_key(|torn| torn.start);
             }
-            let (rewritten, _) =
-                self.rewrite_fragments(transaction, verdict, &fetched.fragments(), fetched.require(0)?).await;
-            self.confirm(transaction, Change::Data, rewritten).await?;
+            let (rewritten, _) = self
+                .transaction
+                .repairer()
+                .rewrite_fragments(verdict, &fetched.fragments(), fetched.require(0)?)
+                .await;
+            self.transaction.confirm(Change::Data, rewritten).await?;
             if *is_new {
-                transaction.contents().journal.remove_torn(&stripes);
+                self.transaction.contents().journal.remove_torn(&stripes);
             }
-            self.record_torn(transaction, verdict).await;
+            self.transaction.repairer().record_torn(verdict).await;
         }
-        let mut contents = transaction.contents();
+        let mut contents = self.transaction.contents();
         journal.extents().iter().for_each(|extent| contents.journal.finish(extent.serial));
         contents.needs_flush = true;
         Ok(false)
@@ -74,27 +76,30 @@ impl DisperseSet {
 
     /// Records the stripes that too few fragments reach as torn, so that the rest of the file can be used. Nothing
     /// is left of those that no fragment reaches, so they are cut off first.
-    async fn tear_unbacked(&self, transaction: &Transaction) -> Result<(), Errno> {
-        let (stripes, size) = (transaction.found().unbacked().clone(), transaction.size());
-        let what =
-            format!("too few fragments reach bytes {} to {}", stripes.start * self.stripe_bytes(), size - 1);
-        self.report(transaction.gfid(), transaction.good(), &what).await;
-        transaction.begin_recovery();
-        self.prepare(transaction, Change::Data).await?;
-        let lengths = transaction.found().fragments(self.all()).map(|(_, it)| it.attributes.size);
+    async fn tear_unbacked(self) -> Result<(), Errno> {
+        let (stripes, size) = (self.transaction.found().unbacked().clone(), self.transaction.size());
+        let what = format!(
+            "too few fragments reach bytes {} to {}",
+            stripes.start * self.set.stripe_bytes(),
+            size - 1
+        );
+        self.set.report(self.transaction.gfid(), self.transaction.good(), &what).await;
+        self.transaction.begin_recovery();
+        self.transaction.prepare(Change::Data).await?;
+        let lengths = self.transaction.found().fragments(self.set.all()).map(|(_, it)| it.attributes.size);
         let reached = lengths.max().unwrap_or_default().div_ceil(CHUNK_BYTES as u64);
         if reached < stripes.end {
-            return self.store_size(transaction, reached * self.stripe_bytes()).await;
+            return self.transaction.writer().store_size(reached * self.set.stripe_bytes()).await;
         }
-        transaction.contents().journal.add_torn(stripes);
-        self.store_journal(transaction).await?;
-        let target = self.writable_target(transaction.gfid());
-        self.set_lengths(transaction, &target, &Caller::default(), size).await.map(drop)
+        self.transaction.contents().journal.add_torn(stripes);
+        self.transaction.store_journal().await?;
+        let target = self.set.writable_target(self.transaction.gfid());
+        self.transaction.writer().set_lengths(&target, &Caller::default(), size).await.map(drop)
     }
 
     /// Copies the metadata to the sources that the latest version has left out, before they get that version.
-    async fn spread_latest_metadata(&self, transaction: &Transaction) -> Result<(), Errno> {
-        let (found, bricks) = (transaction.found(), self.numbers.len());
+    async fn spread_latest_metadata(self) -> Result<(), Errno> {
+        let (found, bricks) = (self.transaction.found(), self.set.numbers.len());
         let latest = found.version()[METADATA];
         let current = found.select(|it| it.version[METADATA] == latest);
         let Some(members) = version::members(bricks, latest) else { return Ok(()) };
@@ -109,21 +114,21 @@ impl DisperseSet {
         if stale.is_empty() {
             return Ok(());
         }
-        let (_, wanted) = self.copies(transaction, current).await.pop().ok_or(Errno::NOTCONN)?;
+        let (_, wanted) = self.transaction.metadata().copies(current).await.pop().ok_or(Errno::NOTCONN)?;
         for brick in stale.iter() {
             let (_, (own, _)) =
-                self.copies(transaction, BrickSet::one(brick)).await.pop().ok_or(Errno::NOTCONN)?;
+                self.transaction.metadata().copies(BrickSet::one(brick)).await.pop().ok_or(Errno::NOTCONN)?;
             if own != wanted.0 {
-                self.copy_metadata(transaction, brick, &own, &wanted).await?;
+                self.transaction.metadata().copy_metadata(brick, &own, &wanted).await?;
             }
         }
         Ok(())
     }
 
     /// Gives the bricks that are behind the version and size of the others.
-    async fn catch_up(&self, transaction: &Transaction) -> Result<(), Errno> {
-        Box::pin(self.spread_latest_metadata(transaction)).await?;
-        let found = transaction.found();
+    async fn catch_up(self) -> Result<(), Errno> {
+        Box::pin(self.spread_latest_metadata()).await?;
+        let found = self.transaction.found();
         for (brick, fragment) in found.fragments(found.behind()) {
             let difference =
                 |counter: usize, wanted: u64, own: u64| match found.sources(counter).contains(brick) {
@@ -142,14 +147,14 @@ impl DisperseSet {
                 (VERSION.as_bytes(), counters(&steps)),
             ]);
             let request = |target: &Target, number: usize| target.add(number, values.clone(), flushed());
-            let answers = self.send_own(transaction, BrickSet::one(brick), request).await;
+            let answers = self.transaction.send_own(BrickSet::one(brick), request).await;
             answers.require(1)?;
         }
         Ok(())
     }
 
     /// Decides what the stripes of an interrupted write are to hold, and whether that is the new data.
-    fn judge(&self, found: &Health, extent: &Extent, fragments: &[(usize, &[u8])]) -> (Verdict, bool) {
+    fn judge(self, found: &Health, extent: &Extent, fragments: &[(usize, &[u8])]) -> (Verdict, bool) {
         let sums: Vec<(usize, u32)> =
             fragments.iter().map(|(brick, it)| (*brick, crc32c::crc32c(it))).collect();
         let matching = |wanted: &[u32]| -> BrickSet {
@@ -162,7 +167,7 @@ impl DisperseSet {
         // Fragments of unknown age count only if a spare one confirms them.
         let choices: [(BrickSet, usize); 4] = [(new, 0), (old, 0), (all.difference(new), 1), (all, 1)];
         let witnesses =
-            choices.into_iter().find(|(bricks, spare)| bricks.len() >= self.data_bricks() + spare);
+            choices.into_iter().find(|(bricks, spare)| bricks.len() >= self.set.data_bricks() + spare);
         let mut verdict = Verdict { first: extent.stripes.start, data: Vec::new(), torn: Vec::new() };
         let length = fragments[0].1.len();
         let is_discard = fragments
@@ -171,15 +176,15 @@ impl DisperseSet {
             && all.iter().all(|brick| extent.new[brick] == extent.new[all.iter().next().unwrap_or_default()]);
         match witnesses {
             Some((bricks, _)) if !is_discard => {
-                verdict.torn = stripes::decode_from(self.code(), fragments, bricks, &mut verdict.data);
+                verdict.torn = stripes::decode_from(self.set.code(), fragments, bricks, &mut verdict.data);
             }
             _ => {
-                verdict.data.resize(length * self.data_bricks(), 0);
+                verdict.data.resize(length * self.set.data_bricks(), 0);
                 verdict
                     .torn
-                    .extend((!is_discard).then(|| 0..verdict.data.len() as u64 / self.stripe_bytes()));
+                    .extend((!is_discard).then(|| 0..verdict.data.len() as u64 / self.set.stripe_bytes()));
             }
         }
-        (verdict, is_discard || new.len() >= self.data_bricks())
+        (verdict, is_discard || new.len() >= self.set.data_bricks())
     }
 }

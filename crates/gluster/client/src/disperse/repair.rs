@@ -7,10 +7,10 @@ use gluster_erasure::CHUNK_BYTES;
 use gluster_format::fop::{Reply, Request, Write};
 use gluster_format::rpc::Caller;
 
-use super::DisperseSet;
 use super::read::Fetched;
 use super::stripes::{self, Findings, Fragments};
-use super::transaction::{Change, Transaction};
+use super::transaction::Change;
+use super::{StripeReader, StripeRepair};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::HEALER_PID;
@@ -59,32 +59,32 @@ impl Verdict {
     }
 }
 
-impl DisperseSet {
+impl StripeRepair<'_> {
     /// Writes part of a fragment, from chunk `first` on. Returns whether the brick has taken all of it.
-    async fn write_chunks(&self, transaction: &Transaction, brick: usize, first: u64, bytes: &[u8]) -> bool {
-        let target = self.writable_target(transaction.gfid());
-        let (gfid, fd, size) = (target.gfid(), target.fd(self.numbers[brick]), bytes.len() as u32);
+    async fn write_chunks(self, brick: usize, first: u64, bytes: &[u8]) -> bool {
+        let target = self.set.writable_target(self.transaction.gfid());
+        let (gfid, fd, size) = (target.gfid(), target.fd(self.set.numbers[brick]), bytes.len() as u32);
         let request = |_| {
             Request::Write(Write { gfid, fd, offset: first * CHUNK_BYTES as u64, size, ..Write::default() })
         };
         let caller = Caller { pid: HEALER_PID, ..Caller::default() };
         let answers = self
-            .send_with(transaction.connected(), BrickSet::one(brick), &caller, &[bytes.to_vec()], request)
+            .set
+            .send_with(
+                self.transaction.connected(),
+                BrickSet::one(brick),
+                &caller,
+                &[bytes.to_vec()],
+                request,
+            )
             .await;
         answers.decoded::<Reply<'_, ()>>().iter().any(|(_, reply)| reply.result as u32 == size)
     }
 
     /// Writes the fragments of `data`, from stripe `first` on, to `bricks`. Returns those that succeeded.
-    pub(super) async fn rewrite(
-        &self,
-        transaction: &Transaction,
-        first: u64,
-        data: &[u8],
-        bricks: BrickSet,
-    ) -> BrickSet {
-        let fragments = self.code().encode(data, &bricks.iter().collect::<Vec<usize>>());
-        let writes =
-            bricks.iter().zip(&fragments).map(|(brick, it)| self.write_chunks(transaction, brick, first, it));
+    pub(super) async fn rewrite(self, first: u64, data: &[u8], bricks: BrickSet) -> BrickSet {
+        let fragments = self.set.code().encode(data, &bricks.iter().collect::<Vec<usize>>());
+        let writes = bricks.iter().zip(&fragments).map(|(brick, it)| self.write_chunks(brick, first, it));
         bricks
             .iter()
             .zip(join_all(writes).await)
@@ -96,19 +96,18 @@ impl DisperseSet {
     /// Gives `changed` the stripes that `unchanged` have, except the torn ones, which would then look whole. Returns
     /// whether that has succeeded on all.
     pub(super) async fn restore_from(
-        &self,
-        transaction: &Transaction,
+        self,
         unchanged: BrickSet,
         stripes: &Range<u64>,
         changed: BrickSet,
     ) -> bool {
-        let is_whole = |stripe: &u64| !transaction.contents().journal.is_torn(&(*stripe..stripe + 1));
+        let is_whole = |stripe: &u64| !self.transaction.contents().journal.is_torn(&(*stripe..stripe + 1));
         for run in stripes::runs(stripes.clone().filter(is_whole)) {
-            let fetched = self.fetch_own(transaction, unchanged, &run).await;
+            let fetched = self.transaction.reader().fetch_own(unchanged, &run).await;
             let mut data: Vec<u8> = Vec::new();
-            if fetched.require(self.data_bricks()).is_err()
-                || !stripes::decode(self.code(), &fetched.fragments(), false, &mut data).torn.is_empty()
-                || self.rewrite(transaction, run.start, &data, changed).await != changed
+            if fetched.require(self.set.data_bricks()).is_err()
+                || !stripes::decode(self.set.code(), &fetched.fragments(), false, &mut data).torn.is_empty()
+                || self.rewrite(run.start, &data, changed).await != changed
             {
                 return false;
             }
@@ -116,26 +115,15 @@ impl DisperseSet {
         true
     }
 
-    pub(super) async fn fetch_own(
-        &self,
-        transaction: &Transaction,
-        bricks: BrickSet,
-        stripes: &Range<u64>,
-    ) -> Fetched {
-        let caller = Caller { pid: HEALER_PID, ..Caller::default() };
-        self.fetch(transaction, (&self.target(transaction.gfid()), &caller), bricks, stripes).await
-    }
-
     /// Makes the fragments on `bricks` fit a verdict, given what they have at `present`. Returns the bricks that
     /// fit now, and the number of bytes written.
     pub(super) async fn rewrite_fragments(
-        &self,
-        transaction: &Transaction,
+        self,
         verdict: &Verdict,
         present: &Fragments<'_>,
         bricks: BrickSet,
     ) -> (BrickSet, u64) {
-        let wanted = self.code().encode(&verdict.data, &bricks.iter().collect::<Vec<usize>>());
+        let wanted = self.set.code().encode(&verdict.data, &bricks.iter().collect::<Vec<usize>>());
         let mut writes: Vec<(usize, u64, &[u8])> = Vec::new();
         for (brick, wanted) in bricks.iter().zip(&wanted) {
             let own = present.iter().find(|(other, _)| *other == brick).map(|(_, bytes)| *bytes);
@@ -149,7 +137,7 @@ impl DisperseSet {
         }
         let mut pending = Vec::new();
         for &(brick, first, bytes) in &writes {
-            pending.push(self.write_chunks(transaction, brick, first, bytes));
+            pending.push(self.write_chunks(brick, first, bytes));
         }
         let outcomes = join_all(pending).await;
         let failed: BrickSet =
@@ -157,18 +145,85 @@ impl DisperseSet {
         (bricks.difference(failed), writes.iter().map(|(_, _, bytes)| bytes.len() as u64).sum())
     }
 
+    /// Adds the torn stripes of a verdict to the transaction's journal, and logs the new ones.
+    pub(super) async fn record_torn(self, verdict: &Verdict) {
+        let torn: Vec<Range<u64>> = verdict.torn_stripes().collect();
+        let is_new = torn.iter().any(|torn| !self.transaction.contents().journal.is_torn(torn));
+        torn.iter().for_each(|torn| self.transaction.contents().journal.add_torn(torn.clone()));
+        if let (true, Some(first), Some(last)) = (is_new, torn.first(), torn.last()) {
+            let (start, end) = (first.start * self.set.stripe_bytes(), last.end * self.set.stripe_bytes());
+            let what = format!("the fragments of bytes {start} to {} contradict each other", end - 1);
+            self.set.report(self.transaction.gfid(), self.transaction.good(), &what).await;
+        }
+    }
+
+    /// Checks stripes on all good bricks, repairs those that are outvoted, and copies the stripes to `sinks`,
+    /// where they are holes. The caller has claimed the stripes for writing.
+    pub(super) async fn repair(self, stripes: &Range<u64>, sinks: BrickSet) -> Result<Repaired, Errno> {
+        let good = self.transaction.require(self.set.data_bricks())?;
+        let stripes = stripes.start..stripes.end.min(self.set.stripes_of(0..self.transaction.size()).end);
+        if stripes.is_empty() {
+            return Ok(Repaired { sinks, copied_bytes: 0 });
+        }
+        let fetched = self.transaction.reader().fetch_own(good, &stripes).await;
+        let read = fetched.require(self.set.data_bricks())?;
+        let (fragments, mut data) = (fetched.fragments(), Vec::new());
+        let mut findings =
+            stripes::decode(self.set.code(), &fragments, self.transaction.found().is_clean(), &mut data);
+        Box::pin(self.transaction.reader().ask_spare_witnesses(stripes.start, &mut findings, &mut data))
+            .await;
+        let Findings { wrong, mut torn } = findings;
+        let known = self.transaction.contents().journal.torn_within(&stripes);
+        if read.len() == self.set.data_bricks() {
+            // Without a spare fragment, any stripe seems to be whole.
+            torn.clone_from(&known);
+        }
+        // Healing leaves holes for a torn stripe, so zeros on all bricks do not show that it was overwritten.
+        let bytes_of = |stripe: u64| {
+            &data[(stripe * self.set.stripe_bytes()) as usize..][..self.set.stripe_bytes() as usize]
+        };
+        let is_torn = |stripe: &u64| {
+            let contains = |ranges: &[Range<u64>]| ranges.iter().any(|it| it.contains(stripe));
+            contains(&torn) || contains(&known) && bytes_of(*stripe).iter().all(|byte| *byte == 0)
+        };
+        let torn = stripes::runs((0..stripes.end - stripes.start).filter(is_torn));
+        let verdict = Verdict { first: stripes.start, data, torn };
+        if !wrong.is_empty() || verdict.torn != known || read != good {
+            self.transaction.prepare_repair(Change::Data).await?;
+            self.transaction.contents().journal.remove_torn(&stripes);
+            self.record_torn(&verdict).await;
+            let (rewritten, _) = self.rewrite_fragments(&verdict, &fragments, wrong).await;
+            self.transaction.contents().needs_flush = true;
+            self.transaction
+                .confirm_repair(
+                    Change::Data,
+                    read.difference(wrong).union(rewritten).union(self.transaction.found().healing()),
+                )
+                .await?;
+            self.transaction.store_journal().await?;
+        }
+        if !wrong.is_empty() {
+            let bricks: Vec<usize> = wrong.iter().collect();
+            let what = format!("the other bricks have outvoted the fragments on bricks {bricks:?}");
+            self.set.report(self.transaction.gfid(), read, &what).await;
+        }
+        let (sinks, copied_bytes) = self.rewrite_fragments(&verdict, &[], sinks).await;
+        Ok(Repaired { sinks, copied_bytes })
+    }
+}
+
+impl StripeReader<'_> {
+    pub(super) async fn fetch_own(self, bricks: BrickSet, stripes: &Range<u64>) -> Fetched {
+        let caller = Caller { pid: HEALER_PID, ..Caller::default() };
+        self.fetch((&self.set.target(self.transaction.gfid()), &caller), bricks, stripes).await
+    }
+
     /// Decodes the torn stripes of `data`, which starts at stripe `first`, again with the chunks of bricks that are
     /// not good but current. Updates `data` and `findings` for each stripe that a spare chunk then confirms.
-    pub(super) async fn ask_spare_witnesses(
-        &self,
-        transaction: &Transaction,
-        first: u64,
-        findings: &mut Findings,
-        data: &mut [u8],
-    ) {
+    pub(super) async fn ask_spare_witnesses(self, first: u64, findings: &mut Findings, data: &mut [u8]) {
         let mut torn: Vec<u64> = Vec::new();
         for at in findings.torn.clone().into_iter().flatten() {
-            match self.decode_with_spare_witnesses(transaction, first + at).await {
+            match self.decode_with_spare_witnesses(first + at).await {
                 Some((bytes, wrong)) => {
                     data[at as usize * bytes.len()..][..bytes.len()].copy_from_slice(&bytes);
                     findings.wrong = findings.wrong.union(wrong);
@@ -180,88 +235,15 @@ impl DisperseSet {
     }
 
     /// The data of `stripe`, and the good bricks whose chunks are outvoted.
-    async fn decode_with_spare_witnesses(
-        &self,
-        transaction: &Transaction,
-        stripe: u64,
-    ) -> Option<(Vec<u8>, BrickSet)> {
-        let (good, spare) = (transaction.good(), transaction.found().spare_witnesses(stripe));
+    async fn decode_with_spare_witnesses(self, stripe: u64) -> Option<(Vec<u8>, BrickSet)> {
+        let (good, spare) = (self.transaction.good(), self.transaction.found().spare_witnesses(stripe));
         if spare.is_empty() {
             return None;
         }
-        let fetched = self.fetch_own(transaction, good.union(spare), &(stripe..stripe + 1)).await;
-        fetched.require(good.union(spare).len().max(self.data_bricks() + 1)).ok()?;
+        let fetched = self.fetch_own(good.union(spare), &(stripe..stripe + 1)).await;
+        fetched.require(good.union(spare).len().max(self.set.data_bricks() + 1)).ok()?;
         let mut data: Vec<u8> = Vec::new();
-        let findings = stripes::decode(self.code(), &fetched.fragments(), false, &mut data);
+        let findings = stripes::decode(self.set.code(), &fetched.fragments(), false, &mut data);
         findings.torn.is_empty().then(|| (data, findings.wrong.intersection(good)))
-    }
-
-    /// Adds the torn stripes of a verdict to the transaction's journal, and logs the new ones.
-    pub(super) async fn record_torn(&self, transaction: &Transaction, verdict: &Verdict) {
-        let torn: Vec<Range<u64>> = verdict.torn_stripes().collect();
-        let is_new = torn.iter().any(|torn| !transaction.contents().journal.is_torn(torn));
-        torn.iter().for_each(|torn| transaction.contents().journal.add_torn(torn.clone()));
-        if let (true, Some(first), Some(last)) = (is_new, torn.first(), torn.last()) {
-            let (start, end) = (first.start * self.stripe_bytes(), last.end * self.stripe_bytes());
-            let what = format!("the fragments of bytes {start} to {} contradict each other", end - 1);
-            self.report(transaction.gfid(), transaction.good(), &what).await;
-        }
-    }
-
-    /// Checks stripes on all good bricks, repairs those that are outvoted, and copies the stripes to `sinks`,
-    /// where they are holes. The caller has claimed the stripes for writing.
-    pub(super) async fn repair(
-        &self,
-        transaction: &Transaction,
-        stripes: &Range<u64>,
-        sinks: BrickSet,
-    ) -> Result<Repaired, Errno> {
-        let good = transaction.require(self.data_bricks())?;
-        let stripes = stripes.start..stripes.end.min(self.stripes_of(0..transaction.size()).end);
-        if stripes.is_empty() {
-            return Ok(Repaired { sinks, copied_bytes: 0 });
-        }
-        let fetched = self.fetch_own(transaction, good, &stripes).await;
-        let read = fetched.require(self.data_bricks())?;
-        let (fragments, mut data) = (fetched.fragments(), Vec::new());
-        let mut findings =
-            stripes::decode(self.code(), &fragments, transaction.found().is_clean(), &mut data);
-        Box::pin(self.ask_spare_witnesses(transaction, stripes.start, &mut findings, &mut data)).await;
-        let Findings { wrong, mut torn } = findings;
-        let known = transaction.contents().journal.torn_within(&stripes);
-        if read.len() == self.data_bricks() {
-            // Without a spare fragment, any stripe seems to be whole.
-            torn.clone_from(&known);
-        }
-        // Healing leaves holes for a torn stripe, so zeros on all bricks do not show that it was overwritten.
-        let bytes_of =
-            |stripe: u64| &data[(stripe * self.stripe_bytes()) as usize..][..self.stripe_bytes() as usize];
-        let is_torn = |stripe: &u64| {
-            let contains = |ranges: &[Range<u64>]| ranges.iter().any(|it| it.contains(stripe));
-            contains(&torn) || contains(&known) && bytes_of(*stripe).iter().all(|byte| *byte == 0)
-        };
-        let torn = stripes::runs((0..stripes.end - stripes.start).filter(is_torn));
-        let verdict = Verdict { first: stripes.start, data, torn };
-        if !wrong.is_empty() || verdict.torn != known || read != good {
-            self.prepare_repair(transaction, Change::Data).await?;
-            transaction.contents().journal.remove_torn(&stripes);
-            self.record_torn(transaction, &verdict).await;
-            let (rewritten, _) = self.rewrite_fragments(transaction, &verdict, &fragments, wrong).await;
-            transaction.contents().needs_flush = true;
-            self.confirm_repair(
-                transaction,
-                Change::Data,
-                read.difference(wrong).union(rewritten).union(transaction.found().healing()),
-            )
-            .await?;
-            self.store_journal(transaction).await?;
-        }
-        if !wrong.is_empty() {
-            let bricks: Vec<usize> = wrong.iter().collect();
-            let what = format!("the other bricks have outvoted the fragments on bricks {bricks:?}");
-            self.report(transaction.gfid(), read, &what).await;
-        }
-        let (sinks, copied_bytes) = self.rewrite_fragments(transaction, &verdict, &[], sinks).await;
-        Ok(Repaired { sinks, copied_bytes })
     }
 }

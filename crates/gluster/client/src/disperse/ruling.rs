@@ -3,12 +3,10 @@
 //! A name stays if enough bricks to decode have it. An interrupted rename can leave too few under every name
 //! of an inode; it is then completed, where upstream would remove them all.
 
-use std::sync::Arc;
-
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 
-use super::DisperseSet;
+use super::NameHeal;
 use super::answers::groups;
 use super::claims::ATTRIBUTES;
 use super::eager_lock::Access;
@@ -40,10 +38,10 @@ impl Ruling {
     }
 }
 
-impl DisperseSet {
+impl NameHeal<'_> {
     /// Rules on a name in a locked directory.
     pub(super) async fn rule(
-        self: &Arc<Self>,
+        self,
         transaction: &Transaction,
         name: &[u8],
         entries: &Entries,
@@ -62,7 +60,7 @@ impl DisperseSet {
                 .filter(|(brick, _)| holders.contains(*brick))
                 .min_by_key(|(it, _)| !good.contains(*it));
             let Some((_, attributes)) = witness.filter(|_| !is_parked(name)) else { continue };
-            if holders.len() >= self.data_bricks() {
+            if holders.len() >= self.set.data_bricks() {
                 for (brick, rival) in named().filter(|(brick, _)| good.difference(holders).contains(*brick)) {
                     if self
                         .is_irreversible(brick, rival, attributes, (transaction.gfid(), name.to_vec()))
@@ -77,24 +75,24 @@ impl DisperseSet {
                 ruling.remnant = Some(gfid);
                 continue;
             }
-            let inode = self.survey(gfid).await;
+            let inode = self.set.health(gfid).await;
             let has_good_holder = !holders.intersection(good).is_empty();
             let is_unknown = !inode.unreachable().intersection(good).is_empty()
-                || inode.named().len() < self.data_bricks()
-                    && inode.may_be_on_unreachable(self.data_bricks());
+                || inode.named().len() < self.set.data_bricks()
+                    && inode.may_be_on_unreachable(self.set.data_bricks());
             if has_good_holder && is_unknown {
                 return Err(Errno::NOTCONN);
             }
-            if inode.named().len() < self.data_bricks() {
+            if inode.named().len() < self.set.data_bricks() {
                 has_victim |= has_good_holder;
-                needs_unreachable |=
-                    has_good_holder && inode.named().union(inode.unreachable()).len() >= self.data_bricks();
+                needs_unreachable |= has_good_holder
+                    && inode.named().union(inode.unreachable()).len() >= self.set.data_bricks();
                 continue;
             }
             if has_good_holder && is_on_all_good && !inode.absent().intersection(good).is_empty() {
                 half_replaced = half_replaced.or(Some(attributes));
                 // Undo the rename if its target is readable, or the stale bricks' name for it would be restored.
-                if inode.sources(DATA).len() >= self.data_bricks() {
+                if inode.sources(DATA).len() >= self.set.data_bricks() {
                     replacement = Some(attributes);
                     undone = Some(Ruling::keep(attributes));
                 }
@@ -152,19 +150,19 @@ impl DisperseSet {
 
     /// Whether `brick` has renamed the file `moved` over `target` at `entry`, and no brick has another name for it that
     /// lasts. That happens if a power cut undoes the rename elsewhere, after the old name or its directory has gone.
-    async fn is_irreversible(&self, brick: usize, moved: &Iatt, target: &Iatt, entry: Dentry) -> bool {
+    async fn is_irreversible(self, brick: usize, moved: &Iatt, target: &Iatt, entry: Dentry) -> bool {
         // A target that has been written since must stay.
         if kind(target.mode) == DIRECTORY
             || (target.mtime, target.mtime_nsec) > (moved.ctime, moved.ctime_nsec)
-            || self.survey(target.gfid).await.named().contains(brick)
-            || !self.is_named_everywhere(moved.gfid).await
+            || self.set.health(target.gfid).await.named().contains(brick)
+            || !self.set.is_named_everywhere(moved.gfid).await
         {
             return false;
         }
         let is_known = |it: &Dentry| *it == entry || is_parked(&it.1);
-        for other in self.all().iter() {
-            let Some(found) = self.healer(other).locate(moved.gfid, is_known).await else { return false };
-            if !is_known(&found) && self.survey(found.0).await.absent().len() < self.data_bricks() {
+        for other in self.set.all().iter() {
+            let Some(found) = self.set.brick(other).locate(moved.gfid, is_known).await else { return false };
+            if !is_known(&found) && self.set.health(found.0).await.absent().len() < self.set.data_bricks() {
                 return false;
             }
         }
@@ -173,25 +171,22 @@ impl DisperseSet {
 
     /// Whether an interrupted change of the directory has removed a file from the good bricks `lacking` its name,
     /// and with them the fragments that it takes to read it.
-    async fn is_remnant(
-        self: &Arc<Self>,
-        directory: &Transaction,
-        gfid: Gfid,
-        lacking: BrickSet,
-    ) -> Result<bool, Errno> {
+    async fn is_remnant(self, directory: &Transaction, gfid: Gfid, lacking: BrickSet) -> Result<bool, Errno> {
         let is_cut_short = |file: &Health| {
             // An unlinked fragment lasts only as long as it is open.
             let unlinked = file.present().difference(file.named());
             file.is_file()
-                && file.sources(DATA).difference(unlinked).len() < self.data_bricks()
+                && file.sources(DATA).difference(unlinked).len() < self.set.data_bricks()
                 && !file.absent().union(unlinked).intersection(lacking).is_empty()
         };
-        if lacking.is_empty() || !directory.found().is_dirty(DATA) || !is_cut_short(&self.survey(gfid).await)
+        if lacking.is_empty()
+            || !directory.found().is_dirty(DATA)
+            || !is_cut_short(&self.set.health(gfid).await)
         {
             return Ok(false);
         }
         // Without the lock, a writer's versions may only seem to differ.
-        let file = self.join(gfid, ATTRIBUTES, Access::Read).await?;
+        let file = self.set.join(gfid, ATTRIBUTES, Access::Read).await?;
         match is_cut_short(file.found()) {
             true if !file.found().unreachable().is_empty() => Err(Errno::NOTCONN),
             is_remnant => Ok(is_remnant),
@@ -200,16 +195,16 @@ impl DisperseSet {
 
     /// Whether no brick has an inode under another name than `entry`, except as a parked one. That happens when
     /// the bricks have lost different parts of a series of renames.
-    async fn is_last_name(&self, inode: &Health, holders: BrickSet, entry: Dentry, gfid: Gfid) -> bool {
+    async fn is_last_name(self, inode: &Health, holders: BrickSet, entry: Dentry, gfid: Gfid) -> bool {
         let has_links = |it: &Fragment| kind(it.attributes.mode) != DIRECTORY && it.attributes.nlink > 1;
         inode.select(has_links).intersection(holders).is_empty()
             && self.is_only_parked(gfid, inode.named().difference(holders), Some(&entry)).await
     }
 
     /// Whether all of `bricks` are known to have an inode under no other name than a parked one, or `except`.
-    pub(super) async fn is_only_parked(&self, gfid: Gfid, bricks: BrickSet, except: Option<&Dentry>) -> bool {
+    pub(super) async fn is_only_parked(self, gfid: Gfid, bricks: BrickSet, except: Option<&Dentry>) -> bool {
         for brick in bricks.iter() {
-            let found = self.healer(brick).locate(gfid, |(_, name)| is_parked(name)).await;
+            let found = self.set.brick(brick).locate(gfid, |(_, name)| is_parked(name)).await;
             if found.is_none_or(|found| Some(&found) != except && !is_parked(&found.1)) {
                 return false;
             }
@@ -217,15 +212,15 @@ impl DisperseSet {
         true
     }
 
-    async fn has_parked_name(&self, gfid: Gfid, brick: usize) -> bool {
-        let found = self.healer(brick).locate(gfid, |(_, name)| !is_parked(name)).await;
+    async fn has_parked_name(self, gfid: Gfid, brick: usize) -> bool {
+        let found = self.set.brick(brick).locate(gfid, |(_, name)| !is_parked(name)).await;
         found.is_some_and(|(_, name)| is_parked(&name))
     }
 
     /// Rules on a name that too few bricks have, the `holders`. It is half of a rename if the inode depends on
     /// both the holders and the `others`, and has no more names on the holders, not counting a parked one.
     async fn rule_on_rename(
-        &self,
+        self,
         inode: &Health,
         holders: BrickSet,
         others: BrickSet,
@@ -239,7 +234,7 @@ impl DisperseSet {
             let is_staged = links(holder) > 1 && self.has_parked_name(attributes.gfid, holder.0).await;
             names.push(links(holder) - u32::from(is_staged));
         }
-        let is_renamed = others.len() < self.data_bricks()
+        let is_renamed = others.len() < self.set.data_bricks()
             && names.into_iter().min() <= inode.fragments(others).map(links).max();
         // A rename sets the ctime.
         let latest = |bricks: BrickSet| {

@@ -3,15 +3,13 @@
 //! DHT expects a brick's locks and descriptors to last exactly as long as the connection. The set's connection
 //! therefore ends, and everything is released, when too few bricks are left or a lock has lost too many.
 
-use std::sync::Arc;
-
 use gluster_format::fop::{EntryLockCommand, LockCommand, LockKind, LockRange, Request};
 use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 
-use super::DisperseSet;
 use super::answers::success;
 use super::brick_lock::{BrickLock, LockId, Scope};
+use super::{DisperseSet, Locker};
 use crate::Errno;
 use crate::transport::RawReply;
 
@@ -37,17 +35,22 @@ impl DisperseSet {
             let has_lost_lock = state.locks.iter().any(|lock| lock.holders().len() < self.data_bricks());
             if state.is_connected && !is_connected || has_lost_lock {
                 state.generation += 1;
-                state.locks.drain(..).for_each(|lock| self.transport.spawn(Box::pin(self.unlock(&lock))));
+                state
+                    .locks
+                    .drain(..)
+                    .for_each(|lock| self.transport.spawn(Box::pin(self.locker().unlock(&lock))));
                 self.files.close_all();
             }
             (state.epoch, state.is_connected) = (Some(epoch), is_connected);
         }
         state.is_connected.then_some(state.generation)
     }
+}
 
+impl Locker<'_> {
     /// Takes or releases one of DHT's locks.
     pub(super) async fn forward_lock(
-        self: &Arc<Self>,
+        self,
         caller: &Caller<'static>,
         request: &Request<'_>,
     ) -> Result<RawReply, Errno> {
@@ -67,24 +70,24 @@ impl DisperseSet {
             _ => return Err(Errno::INVAL),
         };
         // Rebalance locks in the subvolume's own domain, which would block this layer's transactions.
-        let suffix: &[u8] = if **domain == *self.name.as_bytes() { b":dht" } else { b"" };
+        let suffix: &[u8] = if **domain == *self.set.name.as_bytes() { b":dht" } else { b"" };
         let id = LockId { gfid, domain: [domain, suffix].concat(), scope, owner: caller.clone() };
         match kind.ok_or(Errno::INVAL)? {
             LockKind::Unlock => {
                 let lock = {
-                    let locks = &mut self.session.0.lock().locks;
+                    let locks = &mut self.set.session.0.lock().locks;
                     locks.swap_remove(locks.iter().position(|lock| *lock.id() == id).ok_or(Errno::INVAL)?)
                 };
                 self.unlock(&lock).await;
             }
             kind => {
-                let connection = self.connection();
+                let connection = self.set.connection();
                 let lock = self.lock(id, kind, waits).await?;
-                if self.connection() != connection {
+                if self.set.connection() != connection {
                     self.unlock(&lock).await;
                     return Err(Errno::NOTCONN);
                 }
-                let state = &mut self.session.0.lock();
+                let state = &mut self.set.session.0.lock();
                 state.locks.push(lock);
                 // A brick may have disconnected since the check.
                 state.epoch = None;

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use super::fragment::{DATA, METADATA};
 use super::health::Health;
-use super::lookup::attributes_in;
+use super::lookup::{attributes_in, lookup_request};
 use super::metadata::xattrs_in;
 use super::transaction::Transaction;
 use super::{DisperseSet, version};
@@ -47,7 +47,7 @@ pub struct SinkEntry<'a> {
 
 impl SinkEntry<'_> {
     fn healer(&self) -> HealerClient {
-        self.set.healer(self.brick)
+        self.set.brick(self.brick)
     }
 
     /// Sends a change to the brick, as long as the directory is still locked there and for other clients.
@@ -122,15 +122,15 @@ impl SinkEntry<'_> {
         }
         let good = match parent == self.transaction.gfid() {
             true => self.transaction.good(),
-            false => self.set.survey(parent).await.good(),
+            false => self.set.health(parent).await.good(),
         };
         for brick in good.iter().filter(|brick| *brick != self.brick && good.contains(self.brick)) {
-            let entry = match self.set.healer(brick).call(DisperseSet::lookup_request(parent, name)).await {
+            let entry = match self.set.brick(brick).call(lookup_request(parent, name)).await {
                 Err(Errno::NOENT | Errno::NODATA | Errno::STALE) => continue,
                 answer => attributes_in(&answer?)?,
             };
             if kind(entry.mode) == DIRECTORY
-                && self.set.survey(entry.gfid).await.absent().contains(self.brick)
+                && self.set.health(entry.gfid).await.absent().contains(self.brick)
             {
                 return Ok(Some(entry));
             }
@@ -176,7 +176,7 @@ impl SinkEntry<'_> {
 
     /// Whether removing this entry would take a fragment from an inode that may still exist.
     async fn is_needed(&self, attributes: &Iatt) -> bool {
-        let inode = self.set.survey(attributes.gfid).await;
+        let inode = self.set.health(attributes.gfid).await;
         if self.remnant == Some(attributes.gfid)
             || kind(attributes.mode) != DIRECTORY
                 && inode.select(|it| it.attributes.nlink > 1).contains(self.brick)
@@ -191,7 +191,8 @@ impl SinkEntry<'_> {
             inode.unreachable()
         };
         inode.named().union(unknown).len() >= self.set.data_bricks()
-            && !(unknown.is_empty() && self.set.is_only_parked(attributes.gfid, inode.named(), None).await)
+            && !(unknown.is_empty()
+                && self.set.names().is_only_parked(attributes.gfid, inode.named(), None).await)
     }
 
     /// Removes the entry, and a directory's contents from the bottom up.
@@ -232,7 +233,7 @@ impl SinkEntry<'_> {
     /// Surveys an inode. If this brick lacks it, first makes sure that no transaction counts on the fragment that an
     /// interrupted removal has taken. A directory is locked for its removal, so no other client's transaction spans that.
     async fn survey_for_copy(&self, wanted: &Iatt) -> Result<Health, Errno> {
-        let inode = self.set.survey(wanted.gfid).await;
+        let inode = self.set.health(wanted.gfid).await;
         if !inode.absent().contains(self.brick) {
             return Ok(inode);
         }
@@ -241,7 +242,7 @@ impl SinkEntry<'_> {
             return Ok(inode);
         }
         self.set.wait_for_holders(wanted.gfid).await?;
-        Ok(self.set.survey(wanted.gfid).await)
+        Ok(self.set.health(wanted.gfid).await)
     }
 
     /// Adds the xattrs that make a new file a sharded file or a link file. No version is lower than that of a file
@@ -255,7 +256,7 @@ impl SinkEntry<'_> {
         for holder in holders.iter() {
             let answer = self
                 .set
-                .healer(holder)
+                .brick(holder)
                 .call(Request::GetXattr(GetXattr { gfid, ..GetXattr::default() }))
                 .await?;
             for (key, value) in xattrs_in(&answer)? {
@@ -288,7 +289,7 @@ impl SinkEntry<'_> {
             .ok_or(Errno::AGAIN)?;
 
         let has_data = matches!(kind(mode), FILE | DIRECTORY);
-        self.set.mark_for_new_copy(gfid, &inode, has_data).await?;
+        self.set.healer().mark_for_new_copy(gfid, &inode, has_data).await?;
         let latest = |counter: usize| {
             if !inode.sources(counter).is_empty() {
                 return inode.version()[counter];
@@ -312,7 +313,7 @@ impl SinkEntry<'_> {
             DIRECTORY => Request::MkDir(MkDir { parent, mode, name, xdata, ..MkDir::default() }),
             SYMBOLIC_LINK => {
                 let request = Request::ReadLink(ReadLink { gfid, size: 4096, ..ReadLink::default() });
-                let answer = self.set.healer(holder).call(request).await?;
+                let answer = self.set.brick(holder).call(request).await?;
                 let target = answer.decode::<Reply<'_, Target<'_>>>()?.0.body.path.into_owned().into();
                 Request::SymLink(SymLink { parent, name, target, xdata, ..SymLink::default() })
             }

@@ -1,5 +1,7 @@
 //! A transaction: all that this client does to an inode between taking and releasing its lock.
 
+use std::sync::Arc;
+
 use gluster_format::Gfid;
 use gluster_format::brick::SYNC_XATTROP;
 use gluster_format::dict::{Dict, Value};
@@ -48,6 +50,7 @@ pub fn flush_version(target: &Target, number: usize) -> Request<'static> {
 
 /// A locked inode. A brick that misses a change is dropped, and takes no further part.
 pub struct Transaction {
+    pub(super) set: Arc<DisperseSet>,
     lock: BrickLock,
     is_exclusive: bool,
     found: Health,
@@ -76,10 +79,16 @@ struct Marks {
 }
 
 impl Transaction {
-    pub fn new(lock: BrickLock, is_exclusive: bool, found: Health, contents: Contents) -> Self {
+    pub fn new(
+        set: Arc<DisperseSet>,
+        lock: BrickLock,
+        is_exclusive: bool,
+        found: Health,
+        contents: Contents,
+    ) -> Self {
         let marks = Marks { version: found.version(), ..Marks::default() };
         let (marks, contents) = (marks.into(), contents.into());
-        Self { lock, is_exclusive, found, marks, contents, marking: ().into(), journaling: ().into() }
+        Self { set, lock, is_exclusive, found, marks, contents, marking: ().into(), journaling: ().into() }
     }
 
     pub const fn gfid(&self) -> Gfid {
@@ -198,173 +207,23 @@ impl DisperseSet {
         self.fragments(&self.send(connected, bricks, &Caller::default(), request).await)
     }
 
-    /// Sends a request of this layer's own to some bricks of a transaction. `request` gets the inode and the
-    /// brick's transport number.
-    pub(super) async fn send_own<'r>(
-        &self,
-        transaction: &Transaction,
-        bricks: BrickSet,
-        request: impl Fn(&Target, usize) -> Request<'r>,
-    ) -> Answers {
-        let target = self.target(transaction.gfid());
-        let request = |brick: usize| request(&target, self.numbers[brick]);
-        self.send(transaction.connected(), bricks, &Caller::default(), request).await
+    /// The state of an inode on all bricks, without a lock. An unlinked file counts as absent.
+    pub(super) async fn health(&self, gfid: Gfid) -> Health {
+        Health::new(
+            self.inspect(&self.snapshot(), self.all(), &Target::new(gfid, None)).await,
+            self.data_bricks(),
+        )
     }
 
-    /// `quorum-count` binds applications only. Otherwise an inode with fewer good bricks could never be healed.
-    fn quorum(&self, transaction: &Transaction) -> usize {
-        if transaction.marks.lock().is_recovery { self.data_bricks() } else { self.options.quorum() }
+    /// Whether every brick is connected and has a good fragment of a file. Fails with ESTALE if none has the file.
+    pub async fn is_healed(&self, gfid: Gfid) -> Result<bool, Errno> {
+        let file = self.health(gfid).await;
+        if file.absent() == self.all() { Err(Errno::STALE) } else { Ok(file.good() == self.all()) }
     }
 
-    /// The pre-op: makes the bricks ready for a change, and returns those that must receive it.
-    pub(super) async fn prepare(&self, transaction: &Transaction, change: Change) -> Result<BrickSet, Errno> {
-        transaction.require(self.quorum(transaction))?;
-        self.prepare_repair(transaction, change).await
-    }
-
-    /// Like [`Self::prepare`], regardless of `quorum-count`.
-    pub(super) async fn prepare_repair(
-        &self,
-        transaction: &Transaction,
-        change: Change,
-    ) -> Result<BrickSet, Errno> {
-        transaction.require(self.data_bricks())?;
-        if change == Change::Data && !transaction.contents().undecided.is_empty() {
-            return Err(Errno::NOTCONN);
-        }
-        self.mark(transaction, change).await
-    }
-
-    /// Records that a change has reached only the bricks `done`. It may be acknowledged if this succeeds.
-    pub(super) async fn confirm(
-        &self,
-        transaction: &Transaction,
-        change: Change,
-        done: BrickSet,
-    ) -> Result<(), Errno> {
-        self.confirm_repair(transaction, change, done).await?;
-        transaction.require(self.quorum(transaction)).map(drop)
-    }
-
-    /// Like [`Self::confirm`], regardless of `quorum-count`.
-    pub(super) async fn confirm_repair(
-        &self,
-        transaction: &Transaction,
-        change: Change,
-        done: BrickSet,
-    ) -> Result<(), Errno> {
-        transaction.drop_bricks(transaction.members(change).difference(done));
-        self.mark(transaction, change).await.map_err(|errno| transaction.abandon(errno))?;
-        transaction.require(self.data_bricks()).map(drop)
-    }
-
-    /// Marks the members dirty, and steps their version until it differs from that of all other bricks.
-    async fn mark(&self, transaction: &Transaction, change: Change) -> Result<BrickSet, Errno> {
-        let _marking = transaction.marking.lock().await;
-        loop {
-            let good = transaction.require(self.data_bricks())?;
-            let members = transaction.members(change);
-            let old = *transaction.marks.lock();
-            let (mut new, mut dirty) = (old, [0; 2]);
-            for &counter in change.counters() {
-                // A change of metadata alone does not involve the bricks that are being healed.
-                let wanted = if counter == DATA { members } else { good };
-                let stepped = version::members(self.numbers.len(), old.version[counter]);
-                let is_outdated = old.version[counter] == 0 || stepped.is_some_and(|it| it != good);
-                if old.members[counter] != Some(wanted) && (wanted != self.all() || is_outdated) {
-                    new.version[counter] = version::next(self.numbers.len(), old.version[counter], good);
-                }
-                dirty[counter] = old.members[counter].is_none().into();
-                new.members[counter] = Some(wanted);
-            }
-            if new.members == old.members {
-                return Ok(members);
-            }
-            if old.version == [0; 2] {
-                let lost = self.store_zero_version(transaction, members).await;
-                if !lost.is_empty() {
-                    transaction.drop_bricks(lost);
-                    continue;
-                }
-            }
-            let answers = self.send_mark(transaction, members, dirty, (old.version, new.version)).await;
-            transaction.drop_bricks(members.difference(answers.succeeded()));
-            if transaction.good().len() < self.data_bricks() {
-                return Err(transaction.abandon(answers.error(self.data_bricks())));
-            }
-            let marks = &mut transaction.marks.lock();
-            (marks.version, marks.members) = (new.version, new.members);
-        }
-    }
-
-    /// Gives a version to the `members` that have none, because an interrupted step is completed only from a stored
-    /// version. Returns those that have disconnected, and that the step must therefore not name.
-    async fn store_zero_version(&self, transaction: &Transaction, members: BrickSet) -> BrickSet {
-        let unversioned = transaction.found.select(|it| !it.has_version).intersection(members);
-        if unversioned.is_empty() && transaction.gfid() != gluster_format::ROOT {
-            return BrickSet::NONE;
-        }
-        let zeros = |target: &Target, number| target.set_xattr(number, VERSION.as_bytes(), counters(&[0; 2]));
-        self.send_own(transaction, unversioned, zeros).await;
-        // Another client may have been interrupted before this flush.
-        self.send_own(transaction, members, flush_version).await.failed_with(Errno::NOTCONN)
-    }
-
-    async fn send_mark(
-        &self,
-        transaction: &Transaction,
-        members: BrickSet,
-        dirty: [u64; 2],
-        (old, new): ([u64; 2], [u64; 2]),
-    ) -> Answers {
-        let values = |number: usize| {
-            let mut steps = [DATA, METADATA].map(|at| new[at].wrapping_sub(old[at]));
-            // A brick that is being healed misses changes of metadata, and must not reach a good brick's version.
-            if transaction.found.healing().iter().any(|brick| self.numbers[brick] == number) {
-                steps[METADATA] = 0;
-            }
-            let version = (new != old).then(|| (VERSION.as_bytes(), counters(&steps)));
-            Dict::from_iter([(DIRTY.as_bytes(), counters(&dirty))].into_iter().chain(version))
-        };
-        // If a power cut undid the step, the stale bricks would look as good as these. Only a first step that
-        // names all bricks can be inferred, and a brick that is being healed is not named.
-        let needs_flush = new != old
-            && (transaction.good() != self.all() || (0..2).any(|at| old[at] != 0 && old[at] != new[at]));
-        let xdata = if needs_flush { flushed() } else { Dict::ABSENT };
-
-        self.send_own(transaction, members, |target, number| {
-            target.add(number, values(number), xdata.clone())
-        })
-        .await
-    }
-
-    /// The post-op: clears this transaction's dirty marks, unless they are all that tells a healer of its work.
-    pub(super) async fn conclude(&self, transaction: &Transaction) -> Result<(), Errno> {
-        let change = match [DATA, METADATA].map(|counter| transaction.has_marked(counter)) {
-            [true, _] => Change::Data,
-            [false, true] => Change::Metadata,
-            [false, false] => return Ok(()),
-        };
-        if change == Change::Data {
-            self.settle_contents(transaction).await?;
-        }
-        // A brick that has disconnected may have lost what it had not flushed.
-        let members = self.mark(transaction, change).await?;
-        let is_complete = transaction.good() == self.all();
-        let is_sound = change == Change::Metadata || transaction.contents().is_sound();
-        let mut dirty: [u64; 2] = [0; 2];
-        for &counter in change.counters() {
-            let stays_dirty = !transaction.marks.lock().is_healed
-                && transaction.found.fragments(transaction.good()).all(|(_, it)| it.dirty[counter] > 0);
-            if stays_dirty || is_complete && (is_sound || counter == METADATA) {
-                dirty[counter] = 1u64.wrapping_neg();
-            }
-        }
-        let values: Dict<'_> = Dict::from_iter([(DIRTY.as_bytes(), counters(&dirty))]);
-        let bricks = if dirty == [0; 2] { BrickSet::NONE } else { members };
-        self.send_own(transaction, bricks, |target, number| target.add(number, values.clone(), Dict::ABSENT))
-            .await;
-        Ok(())
+    /// Whether every brick is connected and has a name for an inode.
+    pub async fn is_named_everywhere(&self, gfid: Gfid) -> bool {
+        self.health(gfid).await.named() == self.all()
     }
 
     /// Sends a change to the good bricks that `transactions` have in common, and confirms it on the largest
@@ -379,12 +238,12 @@ impl DisperseSet {
     ) -> (Answers, Result<BrickSet, Errno>) {
         let mut bricks = self.all();
         for transaction in transactions {
-            match self.prepare(transaction, change).await {
+            match transaction.prepare(change).await {
                 Ok(members) => bricks = bricks.intersection(members),
                 Err(errno) => return (Answers::default(), Err(errno)),
             }
         }
-        if bricks.len() < self.quorum(transactions[0]) {
+        if bricks.len() < transactions[0].quorum() {
             return (Answers::default(), Err(Errno::NOTCONN));
         }
         let answers = self.send(transactions[0].connected(), bricks, caller, request).await;
@@ -393,10 +252,161 @@ impl DisperseSet {
         for transaction in transactions {
             if agreed.len() < self.data_bricks() {
                 outcome = Err(transaction.abandon(answers.error(self.data_bricks())));
-            } else if let Err(errno) = self.confirm(transaction, change, agreed).await {
+            } else if let Err(errno) = transaction.confirm(change, agreed).await {
                 outcome = Err(errno);
             }
         }
         (answers, outcome)
+    }
+}
+
+impl Transaction {
+    /// Sends a request of this layer's own to some bricks of a transaction. `request` gets the inode and the
+    /// brick's transport number.
+    pub(super) async fn send_own<'r>(
+        &self,
+        bricks: BrickSet,
+        request: impl Fn(&Target, usize) -> Request<'r>,
+    ) -> Answers {
+        let target = self.set.target(self.gfid());
+        let request = |brick: usize| request(&target, self.set.numbers[brick]);
+        self.set.send(self.connected(), bricks, &Caller::default(), request).await
+    }
+
+    /// `quorum-count` binds applications only. Otherwise an inode with fewer good bricks could never be healed.
+    fn quorum(&self) -> usize {
+        if self.marks.lock().is_recovery { self.set.data_bricks() } else { self.set.options.quorum() }
+    }
+
+    /// The pre-op: makes the bricks ready for a change, and returns those that must receive it.
+    pub(super) async fn prepare(&self, change: Change) -> Result<BrickSet, Errno> {
+        self.require(self.quorum())?;
+        self.prepare_repair(change).await
+    }
+
+    /// Like [`Self::prepare`], regardless of `quorum-count`.
+    pub(super) async fn prepare_repair(&self, change: Change) -> Result<BrickSet, Errno> {
+        self.require(self.set.data_bricks())?;
+        if change == Change::Data && !self.contents().undecided.is_empty() {
+            return Err(Errno::NOTCONN);
+        }
+        self.mark(change).await
+    }
+
+    /// Records that a change has reached only the bricks `done`. It may be acknowledged if this succeeds.
+    pub(super) async fn confirm(&self, change: Change, done: BrickSet) -> Result<(), Errno> {
+        self.confirm_repair(change, done).await?;
+        self.require(self.quorum()).map(drop)
+    }
+
+    /// Like [`Self::confirm`], regardless of `quorum-count`.
+    pub(super) async fn confirm_repair(&self, change: Change, done: BrickSet) -> Result<(), Errno> {
+        self.drop_bricks(self.members(change).difference(done));
+        self.mark(change).await.map_err(|errno| self.abandon(errno))?;
+        self.require(self.set.data_bricks()).map(drop)
+    }
+
+    /// Marks the members dirty, and steps their version until it differs from that of all other bricks.
+    async fn mark(&self, change: Change) -> Result<BrickSet, Errno> {
+        let _marking = self.marking.lock().await;
+        loop {
+            let good = self.require(self.set.data_bricks())?;
+            let members = self.members(change);
+            let old = *self.marks.lock();
+            let (mut new, mut dirty) = (old, [0; 2]);
+            for &counter in change.counters() {
+                // A change of metadata alone does not involve the bricks that are being healed.
+                let wanted = if counter == DATA { members } else { good };
+                let stepped = version::members(self.set.numbers.len(), old.version[counter]);
+                let is_outdated = old.version[counter] == 0 || stepped.is_some_and(|it| it != good);
+                if old.members[counter] != Some(wanted) && (wanted != self.set.all() || is_outdated) {
+                    new.version[counter] = version::next(self.set.numbers.len(), old.version[counter], good);
+                }
+                dirty[counter] = old.members[counter].is_none().into();
+                new.members[counter] = Some(wanted);
+            }
+            if new.members == old.members {
+                return Ok(members);
+            }
+            if old.version == [0; 2] {
+                let lost = self.store_zero_version(members).await;
+                if !lost.is_empty() {
+                    self.drop_bricks(lost);
+                    continue;
+                }
+            }
+            let answers = self.send_mark(members, dirty, (old.version, new.version)).await;
+            self.drop_bricks(members.difference(answers.succeeded()));
+            if self.good().len() < self.set.data_bricks() {
+                return Err(self.abandon(answers.error(self.set.data_bricks())));
+            }
+            let marks = &mut self.marks.lock();
+            (marks.version, marks.members) = (new.version, new.members);
+        }
+    }
+
+    /// Gives a version to the `members` that have none, because an interrupted step is completed only from a stored
+    /// version. Returns those that have disconnected, and that the step must therefore not name.
+    async fn store_zero_version(&self, members: BrickSet) -> BrickSet {
+        let unversioned = self.found.select(|it| !it.has_version).intersection(members);
+        if unversioned.is_empty() && self.gfid() != gluster_format::ROOT {
+            return BrickSet::NONE;
+        }
+        let zeros = |target: &Target, number| target.set_xattr(number, VERSION.as_bytes(), counters(&[0; 2]));
+        self.send_own(unversioned, zeros).await;
+        // Another client may have been interrupted before this flush.
+        self.send_own(members, flush_version).await.failed_with(Errno::NOTCONN)
+    }
+
+    async fn send_mark(
+        &self,
+        members: BrickSet,
+        dirty: [u64; 2],
+        (old, new): ([u64; 2], [u64; 2]),
+    ) -> Answers {
+        let values = |number: usize| {
+            let mut steps = [DATA, METADATA].map(|at| new[at].wrapping_sub(old[at]));
+            // A brick that is being healed misses changes of metadata, and must not reach a good brick's version.
+            if self.found.healing().iter().any(|brick| self.set.numbers[brick] == number) {
+                steps[METADATA] = 0;
+            }
+            let version = (new != old).then(|| (VERSION.as_bytes(), counters(&steps)));
+            Dict::from_iter([(DIRTY.as_bytes(), counters(&dirty))].into_iter().chain(version))
+        };
+        // If a power cut undid the step, the stale bricks would look as good as these. Only a first step that
+        // names all bricks can be inferred, and a brick that is being healed is not named.
+        let needs_flush = new != old
+            && (self.good() != self.set.all() || (0..2).any(|at| old[at] != 0 && old[at] != new[at]));
+        let xdata = if needs_flush { flushed() } else { Dict::ABSENT };
+
+        self.send_own(members, |target, number| target.add(number, values(number), xdata.clone())).await
+    }
+
+    /// The post-op: clears this transaction's dirty marks, unless they are all that tells a healer of its work.
+    pub(super) async fn conclude(&self) -> Result<(), Errno> {
+        let change = match [DATA, METADATA].map(|counter| self.has_marked(counter)) {
+            [true, _] => Change::Data,
+            [false, true] => Change::Metadata,
+            [false, false] => return Ok(()),
+        };
+        if change == Change::Data {
+            self.settle_contents().await?;
+        }
+        // A brick that has disconnected may have lost what it had not flushed.
+        let members = self.mark(change).await?;
+        let is_complete = self.good() == self.set.all();
+        let is_sound = change == Change::Metadata || self.contents().is_sound();
+        let mut dirty: [u64; 2] = [0; 2];
+        for &counter in change.counters() {
+            let stays_dirty = !self.marks.lock().is_healed
+                && self.found.fragments(self.good()).all(|(_, it)| it.dirty[counter] > 0);
+            if stays_dirty || is_complete && (is_sound || counter == METADATA) {
+                dirty[counter] = 1u64.wrapping_neg();
+            }
+        }
+        let values: Dict<'_> = Dict::from_iter([(DIRTY.as_bytes(), counters(&dirty))]);
+        let bricks = if dirty == [0; 2] { BrickSet::NONE } else { members };
+        self.send_own(bricks, |target, number| target.add(number, values.clone(), Dict::ABSENT)).await;
+        Ok(())
     }
 }

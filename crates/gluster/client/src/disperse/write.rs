@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
-use std::sync::Arc;
 
 use gluster_erasure::CHUNK_BYTES;
 use gluster_format::Gfid;
@@ -10,13 +9,13 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Fsync, PrePost, Reply, Request, Write};
 use gluster_format::rpc::Caller;
 
-use super::DisperseSet;
 use super::answers::{Answers, encode};
 use super::claims::{ATTRIBUTES, CONTENTS};
 use super::eager_lock::{Access, Joined};
 use super::journal::{EXTENT_STRIPES_MAX, Extent, JOURNAL};
 use super::target::Target;
 use super::transaction::{Change, Transaction};
+use super::{DisperseSet, FileIo, StripeWriter};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::open_flags::{O_APPEND, O_DSYNC};
@@ -33,25 +32,26 @@ pub struct Writer<'a> {
 /// The number and the former data of each stripe that a write changes in part.
 type OldStripes = Vec<(u64, Vec<u8>)>;
 
-impl DisperseSet {
+impl FileIo<'_> {
     pub(super) async fn write(
-        self: &Arc<Self>,
+        self,
         caller: &Caller<'_>,
         write: &Write<'_>,
         payload: &[u8],
     ) -> Result<RawReply, Errno> {
         let bytes = payload.get(..write.size as usize).ok_or(Errno::INVAL)?;
-        let target = self.target_of(write.gfid, write.fd)?;
+        let target = self.set.target_of(write.gfid, write.fd)?;
         let flags = write.flags | target.flags();
         let end = write.offset.saturating_add(write.size.into());
         let in_place = match flags & O_APPEND {
             0 => Some(
-                self.join(
-                    write.gfid,
-                    self.stripes_of(write.offset..end + u64::from(bytes.is_empty())),
-                    Access::Write,
-                )
-                .await?,
+                self.set
+                    .join(
+                        write.gfid,
+                        self.set.stripes_of(write.offset..end + u64::from(bytes.is_empty())),
+                        Access::Write,
+                    )
+                    .await?,
             ),
             _ => None,
         };
@@ -63,16 +63,36 @@ impl DisperseSet {
         let offset = if flags & O_APPEND == 0 { write.offset } else { size };
         let end = super::resize::checked_end(offset, write.size.into())?;
         let writer = Writer { target: &target, caller, flags: write.flags & !O_APPEND, xdata: &write.xdata };
-        let reply = self.write_bytes(&transaction, &writer, offset, bytes).await?;
+        let reply = transaction.writer().write_bytes(&writer, offset, bytes).await?;
         if end > size && !bytes.is_empty() {
-            self.store_size(&transaction, end).await?;
+            transaction.writer().store_size(end).await?;
             if flags & O_DSYNC != 0 {
-                self.flush_file(&transaction, &Dict::ABSENT).await?;
+                transaction.flush_file(&Dict::ABSENT).await?;
             }
         }
-        self.sized_reply(&reply, write.size as i32, [size, transaction.size()])
+        self.set.sized_reply(&reply, write.size as i32, [size, transaction.size()])
     }
 
+    pub(super) async fn fsync(self, fsync: &Fsync<'_>) -> Result<RawReply, Errno> {
+        self.set.target_of(fsync.gfid, fsync.fd)?;
+        let transaction = self.set.join(fsync.gfid, ATTRIBUTES, Access::Sync).await?;
+        if !transaction.contents().undecided.is_empty() {
+            return Err(Errno::NOTCONN);
+        }
+        let reply = transaction.flush_file(&fsync.xdata).await?;
+        self.set.sized_reply(&reply, 0, [transaction.size(); 2])
+    }
+
+    /// Joins a transaction in order to change a file's size, once nothing is left beyond the present one.
+    pub(super) async fn join_to_resize(self, gfid: Gfid) -> Result<Joined, Errno> {
+        let transaction = self.set.join(gfid, CONTENTS, Access::Write).await?;
+        transaction.require_readable().await?;
+        Box::pin(transaction.writer().trim()).await?;
+        Ok(transaction)
+    }
+}
+
+impl DisperseSet {
     /// Converts a brick's reply to a change of a file, given the file's size before and after.
     pub(super) fn sized_reply(
         &self,
@@ -85,18 +105,19 @@ impl DisperseSet {
             PrePost { pre: self.file_attributes(body.pre, pre), post: self.file_attributes(body.post, post) };
         Ok(encode(&Reply { result, errno: 0, xdata, body }))
     }
+}
 
+impl StripeWriter<'_> {
     /// Writes `bytes` without changing the stored size. Returns a good brick's reply.
     pub(super) async fn write_bytes(
-        &self,
-        transaction: &Transaction,
+        self,
         writer: &Writer<'_>,
         offset: u64,
         bytes: &[u8],
     ) -> Result<RawReply, Errno> {
-        self.require_readable(transaction).await?;
-        let (size, end) = (transaction.size(), offset + bytes.len() as u64);
-        let stripes: Range<u64> = if bytes.is_empty() { 0..0 } else { self.stripes_of(offset..end) };
+        self.transaction.require_readable().await?;
+        let (size, end) = (self.transaction.size(), offset + bytes.len() as u64);
+        let stripes: Range<u64> = if bytes.is_empty() { 0..0 } else { self.set.stripes_of(offset..end) };
         if stripes.end - stripes.start > EXTENT_STRIPES_MAX {
             return Err(Errno::INVAL);
         }
@@ -104,30 +125,30 @@ impl DisperseSet {
         for stripe in
             [stripes.clone().next(), (stripes.start + 1..stripes.end).next_back()].into_iter().flatten()
         {
-            let stored = stripe * self.stripe_bytes()..size.min((stripe + 1) * self.stripe_bytes());
+            let stored = stripe * self.set.stripe_bytes()..size.min((stripe + 1) * self.set.stripe_bytes());
             if !stored.is_empty() && (stored.start < offset || end < stored.end) {
-                old.push((stripe, self.read_stripe(transaction, writer.target, stripe).await?));
+                old.push((stripe, self.transaction.reader().read_stripe(writer.target, stripe).await?));
             }
         }
         let data = self.complete_stripes(&stripes, &old, offset, bytes);
-        transaction.contents().tail.take_if(|(cached, _)| stripes.contains(cached));
-        let reply = self.write_stripes(transaction, writer, &stripes, &data, &old).await?;
-        if end >= size && !bytes.is_empty() && !end.is_multiple_of(self.stripe_bytes()) {
-            let last = data[data.len() - self.stripe_bytes() as usize..].to_vec();
-            transaction.contents().tail = Some((stripes.end - 1, last));
+        self.transaction.contents().tail.take_if(|(cached, _)| stripes.contains(cached));
+        let reply = self.write_stripes(writer, &stripes, &data, &old).await?;
+        if end >= size && !bytes.is_empty() && !end.is_multiple_of(self.set.stripe_bytes()) {
+            let last = data[data.len() - self.set.stripe_bytes() as usize..].to_vec();
+            self.transaction.contents().tail = Some((stripes.end - 1, last));
         }
         Ok(reply)
     }
 
     /// Pads `bytes` to whole stripes, with old data or zeros.
     fn complete_stripes<'a>(
-        &self,
+        self,
         stripes: &Range<u64>,
         old: &OldStripes,
         offset: u64,
         bytes: &'a [u8],
     ) -> Cow<'a, [u8]> {
-        let position = |stripe: u64| ((stripe - stripes.start) * self.stripe_bytes()) as usize;
+        let position = |stripe: u64| ((stripe - stripes.start) * self.set.stripe_bytes()) as usize;
         if bytes.len() == position(stripes.end) {
             return bytes.into();
         }
@@ -135,51 +156,53 @@ impl DisperseSet {
         for (stripe, old) in old {
             data[position(*stripe)..][..old.len()].copy_from_slice(old);
         }
-        data[(offset % self.stripe_bytes()) as usize..][..bytes.len()].copy_from_slice(bytes);
+        data[(offset % self.set.stripe_bytes()) as usize..][..bytes.len()].copy_from_slice(bytes);
         data.into()
     }
 
     async fn write_stripes(
-        &self,
-        transaction: &Transaction,
+        self,
         writer: &Writer<'_>,
         stripes: &Range<u64>,
         data: &[u8],
         old: &OldStripes,
     ) -> Result<RawReply, Errno> {
-        let members = self.prepare(transaction, Change::Data).await?;
-        let fragments = self.code().encode(data, &members.iter().collect::<Vec<usize>>());
-        let overwritten = stripes.start..stripes.end.min(self.stripes_of(0..transaction.size()).end);
+        let members = self.transaction.prepare(Change::Data).await?;
+        let fragments = self.set.code().encode(data, &members.iter().collect::<Vec<usize>>());
+        let overwritten = stripes.start..stripes.end.min(self.set.stripes_of(0..self.transaction.size()).end);
         let extents = self.extents(&overwritten, members, &fragments, old);
         let (offset, length) = (stripes.start * CHUNK_BYTES as u64, fragments[0].len());
         let request = |brick: usize| {
-            let (gfid, fd) = (transaction.gfid(), writer.target.fd(self.numbers[brick]));
+            let (gfid, fd) = (self.transaction.gfid(), writer.target.fd(self.set.numbers[brick]));
             let (size, flags, xdata) = (length as u32, writer.flags, writer.xdata.clone());
             Request::Write(Write { gfid, fd, offset, size, flags, xdata })
         };
-        let send = || self.send_with(transaction.connected(), members, writer.caller, &fragments, request);
-        let (serial, answers) = self.journaled(transaction, members, extents, send).await;
+        let send =
+            || self.set.send_with(self.transaction.connected(), members, writer.caller, &fragments, request);
+        let (serial, answers) = self.transaction.journaled(members, extents, send).await;
         let replies = answers.decoded::<Reply<'_, ()>>().into_iter();
         let done: BrickSet =
             replies.filter(|(_, it)| it.result as usize == length).map(|(brick, _)| brick).collect();
-        if done.intersection(transaction.good()).len() < self.data_bricks() {
-            return Err(Box::pin(self.undo(transaction, serial, &overwritten, old, &answers)).await);
+        if done.intersection(self.transaction.good()).len() < self.set.data_bricks() {
+            return Err(Box::pin(self.undo(serial, &overwritten, old, &answers)).await);
         }
-        self.finish_overwrite(transaction, serial, stripes, done).await?;
-        answers.take(done.intersection(transaction.good()))
+        self.finish_overwrite(serial, stripes, done).await?;
+        answers.take(done.intersection(self.transaction.good()))
     }
 
     /// Confirms an overwrite of whole stripes on the bricks `done`, and removes it from the journal.
     pub(super) async fn finish_overwrite(
-        &self,
-        transaction: &Transaction,
+        self,
         serial: Option<u64>,
         stripes: &Range<u64>,
         done: BrickSet,
     ) -> Result<(), Errno> {
-        self.confirm(transaction, Change::Data, done).await.map_err(|errno| transaction.abandon(errno))?;
+        self.transaction
+            .confirm(Change::Data, done)
+            .await
+            .map_err(|errno| self.transaction.abandon(errno))?;
         if let Some(serial) = serial {
-            let mut contents = transaction.contents();
+            let mut contents = self.transaction.contents();
             contents.journal.finish(serial);
             contents.journal.remove_torn(stripes);
             contents.needs_flush = true;
@@ -190,14 +213,14 @@ impl DisperseSet {
     /// The journal entries for the `overwritten` stripes, with which `fragments` begin. A stripe whose old data is
     /// known gets its own.
     fn extents(
-        &self,
+        self,
         overwritten: &Range<u64>,
         members: BrickSet,
         fragments: &[Vec<u8>],
         old: &OldStripes,
     ) -> Vec<Extent> {
         let checksums = |fragments: &[Vec<u8>], bytes: Range<usize>| -> Vec<u32> {
-            let mut sums: Vec<u32> = vec![0; self.numbers.len()];
+            let mut sums: Vec<u32> = vec![0; self.set.numbers.len()];
             members
                 .iter()
                 .zip(fragments)
@@ -214,17 +237,53 @@ impl DisperseSet {
             stripes: pair[0]..pair[1],
             new: checksums(fragments, position(pair[0])..position(pair[1])),
             old: old.iter().find(|(stripe, _)| *stripe == pair[0]).map(|(_, data)| {
-                checksums(&self.code().encode(data, &members.iter().collect::<Vec<usize>>()), 0..CHUNK_BYTES)
+                checksums(
+                    &self.set.code().encode(data, &members.iter().collect::<Vec<usize>>()),
+                    0..CHUNK_BYTES,
+                )
             }),
         };
         bounds.windows(2).map(extent).collect()
     }
 
+    /// Restores what it can of the stripes that a failed write has changed on some bricks, and returns the write's
+    /// error. Where a brick's answer is unknown, the next transaction decides from the journal.
+    pub(super) async fn undo(
+        self,
+        serial: Option<u64>,
+        overwritten: &Range<u64>,
+        old: &[(u64, Vec<u8>)],
+        answers: &Answers,
+    ) -> Errno {
+        let changed = answers.succeeded();
+        if !answers.failed_with(Errno::NOTCONN).is_empty() {
+            return self.transaction.abandon(Errno::NOTCONN);
+        }
+        let unchanged = self.transaction.good().difference(changed);
+        let mut is_restored = old.len() == overwritten.clone().count() || changed.is_empty();
+        if !is_restored && unchanged.len() >= self.set.data_bricks() {
+            is_restored = self.transaction.repairer().restore_from(unchanged, overwritten, changed).await;
+        } else {
+            for (stripe, data) in old {
+                is_restored &= self.transaction.repairer().rewrite(*stripe, data, changed).await == changed;
+            }
+        }
+        if let Some(serial) = serial.filter(|_| is_restored) {
+            self.transaction.contents().journal.finish(serial);
+            // On failure the transaction is abandoned, and the journal stays.
+            let _ = self.transaction.store_journal().await;
+        }
+        // Only a full disk makes a brick write less than it was given.
+        let errno = answers.iter().find_map(|(_, answer)| answer.err()).unwrap_or(Errno::NOSPC);
+        if changed.is_empty() { errno } else { self.transaction.abandon(errno) }
+    }
+}
+
+impl Transaction {
     /// Sends the journal with `extents` added, and directly behind it the change that `send` makes. A brick that
     /// receives the change has therefore received the journal. Returns the extents' serial number, if any.
     pub(super) async fn journaled<F: Future<Output = Answers>>(
         &self,
-        transaction: &Transaction,
         members: BrickSet,
         extents: Vec<Extent>,
         send: impl FnOnce() -> F,
@@ -232,16 +291,16 @@ impl DisperseSet {
         if extents.is_empty() {
             return (None, send().await);
         }
-        let mut turn = Some(transaction.journaling().await);
-        let target = self.target(transaction.gfid());
+        let mut turn = Some(self.journaling().await);
+        let target = self.set.target(self.gfid());
         let (serial, has_room, stored) = {
-            let mut contents = transaction.contents();
+            let mut contents = self.contents();
             let serial = contents.journal.begin(members, extents);
             contents.is_journal_stored = true;
             let value = Value::Binary(contents.journal.encode().into());
             let request =
-                |brick: usize| target.set_xattr(self.numbers[brick], JOURNAL.as_bytes(), value.clone());
-            let stored = self.send(transaction.connected(), members, &Caller::default(), request);
+                |brick: usize| target.set_xattr(self.set.numbers[brick], JOURNAL.as_bytes(), value.clone());
+            let stored = self.set.send(self.connected(), members, &Caller::default(), request);
             (serial, contents.journal.has_room(), stored)
         };
         let sent = send();
@@ -252,11 +311,11 @@ impl DisperseSet {
     }
 
     /// Replaces the bricks' journal with the current one, or removes it if that is empty.
-    pub(super) async fn store_journal(&self, transaction: &Transaction) -> Result<(), Errno> {
-        let _turn = transaction.journaling().await;
-        let members = transaction.members(Change::Data);
+    pub(super) async fn store_journal(&self) -> Result<(), Errno> {
+        let _turn = self.journaling().await;
+        let members = self.members(Change::Data);
         let value: Option<Value<'_>> = {
-            let mut contents = transaction.contents();
+            let mut contents = self.contents();
             let is_needed = !contents.journal.extents().is_empty() || !contents.journal.torn().is_empty();
             if !std::mem::replace(&mut contents.is_journal_stored, is_needed) && !is_needed {
                 return Ok(());
@@ -268,94 +327,39 @@ impl DisperseSet {
             Some(value) => target.set_xattr(number, JOURNAL.as_bytes(), value.clone()),
             None => target.remove_xattr(number, JOURNAL.as_bytes()),
         };
-        let answers = self.send_own(transaction, members, request).await;
-        self.confirm_answers(transaction, &answers).await
+        let answers = self.send_own(members, request).await;
+        self.confirm_answers(&answers).await
     }
 
     /// Confirms a change of a file's contents on the bricks that have answered with success.
-    pub(super) async fn confirm_answers(
-        &self,
-        transaction: &Transaction,
-        answers: &Answers,
-    ) -> Result<(), Errno> {
-        let done = answers.require(self.data_bricks()).map_err(|errno| transaction.abandon(errno))?;
-        self.confirm(transaction, Change::Data, done).await
-    }
-
-    /// Restores what it can of the stripes that a failed write has changed on some bricks, and returns the write's
-    /// error. Where a brick's answer is unknown, the next transaction decides from the journal.
-    pub(super) async fn undo(
-        &self,
-        transaction: &Transaction,
-        serial: Option<u64>,
-        overwritten: &Range<u64>,
-        old: &[(u64, Vec<u8>)],
-        answers: &Answers,
-    ) -> Errno {
-        let changed = answers.succeeded();
-        if !answers.failed_with(Errno::NOTCONN).is_empty() {
-            return transaction.abandon(Errno::NOTCONN);
-        }
-        let unchanged = transaction.good().difference(changed);
-        let mut is_restored = old.len() == overwritten.clone().count() || changed.is_empty();
-        if !is_restored && unchanged.len() >= self.data_bricks() {
-            is_restored = self.restore_from(transaction, unchanged, overwritten, changed).await;
-        } else {
-            for (stripe, data) in old {
-                is_restored &= self.rewrite(transaction, *stripe, data, changed).await == changed;
-            }
-        }
-        if let Some(serial) = serial.filter(|_| is_restored) {
-            transaction.contents().journal.finish(serial);
-            // On failure the transaction is abandoned, and the journal stays.
-            let _ = self.store_journal(transaction).await;
-        }
-        // Only a full disk makes a brick write less than it was given.
-        let errno = answers.iter().find_map(|(_, answer)| answer.err()).unwrap_or(Errno::NOSPC);
-        if changed.is_empty() { errno } else { transaction.abandon(errno) }
+    pub(super) async fn confirm_answers(&self, answers: &Answers) -> Result<(), Errno> {
+        let done = answers.require(self.set.data_bricks()).map_err(|errno| self.abandon(errno))?;
+        self.confirm(Change::Data, done).await
     }
 
     /// Flushes a file on the bricks, and returns a good brick's reply. The size is an xattr, so fdatasync(2)
     /// would not do.
-    async fn flush_file(&self, transaction: &Transaction, xdata: &Dict<'_>) -> Result<RawReply, Errno> {
-        let gfid = transaction.gfid();
-        transaction.require(self.data_bricks())?;
-        transaction.contents().needs_flush = false;
+    async fn flush_file(&self, xdata: &Dict<'_>) -> Result<RawReply, Errno> {
+        let gfid = self.gfid();
+        self.require(self.set.data_bricks())?;
+        self.contents().needs_flush = false;
         let request = |target: &Target, number: usize| {
             Request::Fsync(Fsync { gfid, fd: target.fd(number), data_only: 0, xdata: xdata.clone() })
         };
-        let answers = self.send_own(transaction, transaction.members(Change::Data), request).await;
+        let answers = self.send_own(self.members(Change::Data), request).await;
         // A brick that has not flushed may lose the data, even if it has missed no write.
-        if answers.succeeded() != self.all() {
-            self.confirm_answers(transaction, &answers).await?;
+        if answers.succeeded() != self.set.all() {
+            self.confirm_answers(&answers).await?;
         }
-        answers.take(transaction.good())
-    }
-
-    pub(super) async fn fsync(self: &Arc<Self>, fsync: &Fsync<'_>) -> Result<RawReply, Errno> {
-        self.target_of(fsync.gfid, fsync.fd)?;
-        let transaction = self.join(fsync.gfid, ATTRIBUTES, Access::Sync).await?;
-        if !transaction.contents().undecided.is_empty() {
-            return Err(Errno::NOTCONN);
-        }
-        let reply = self.flush_file(&transaction, &fsync.xdata).await?;
-        self.sized_reply(&reply, 0, [transaction.size(); 2])
+        answers.take(self.good())
     }
 
     /// Flushes what a transaction has overwritten, after which its journal entries are not needed.
-    pub(super) async fn settle_contents(&self, transaction: &Transaction) -> Result<(), Errno> {
-        transaction.require(self.data_bricks())?;
-        if transaction.contents().needs_flush {
-            self.flush_file(transaction, &Dict::ABSENT).await?;
+    pub(super) async fn settle_contents(&self) -> Result<(), Errno> {
+        self.require(self.set.data_bricks())?;
+        if self.contents().needs_flush {
+            self.flush_file(&Dict::ABSENT).await?;
         }
-        self.store_journal(transaction).await
-    }
-
-    /// Joins a transaction in order to change a file's size, once nothing is left beyond the present one.
-    pub(super) async fn join_to_resize(self: &Arc<Self>, gfid: Gfid) -> Result<Joined, Errno> {
-        let transaction = self.join(gfid, CONTENTS, Access::Write).await?;
-        self.require_readable(&transaction).await?;
-        Box::pin(self.trim(&transaction)).await?;
-        Ok(transaction)
+        self.store_journal().await
     }
 }

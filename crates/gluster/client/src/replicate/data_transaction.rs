@@ -52,7 +52,7 @@ impl Replicate {
         match self.lock_and_pre_op_once(gfid, fds).await {
             // A brick grants the lock through an anonymous descriptor even if it lacks the file.
             Err(Errno::NOENT | Errno::STALE)
-                if Box::pin(self.fill_path(gfid, Absence::Unexplained)).await =>
+                if Box::pin(self.names().fill_path(gfid, Absence::Unexplained)).await =>
             {
                 Box::pin(self.lock_and_pre_op_once(gfid, fds)).await
             }

@@ -129,7 +129,7 @@ impl Replicate {
             self.fail_short_writes(&mut replies, None, caller, payload, request).await;
             return if replies.succeeded().is_empty() { Err(replies.error()) } else { Ok(replies) };
         }
-        self.refuse_split_brain(inode).await?;
+        self.healer().refuse_split_brain(inode).await?;
         let transaction = self.join_transaction(inode, fds).await?;
         let outcome = match precondition() {
             Ok(()) => self.write_in_transaction(&transaction, caller, payload, request).await,

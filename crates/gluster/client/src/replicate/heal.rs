@@ -32,19 +32,16 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use gluster_format::dict::Value;
-use gluster_format::fop::{Request, SetAttr};
-use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 use parking_lot::Mutex;
 
-use super::{Loc, Replicate, Replies, TransactionType};
+use super::{Loc, Replicate, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::graph::Subvolume;
 use crate::healer_client::{HEALER_PID, HealerClient};
 use crate::inode::{DIRECTORY, FILE};
-use crate::transport::RawReply;
 
 use anonymous_dir::AnonymousInodeDir;
 use copies::{BrickCopy, differ};
@@ -89,7 +86,7 @@ impl HealOutcome {
 }
 
 /// The self-heal options and state of one replica set, shared by all its heals.
-pub(super) struct SelfHeal {
+pub(super) struct HealState {
     /// The lock domain in which healers exclude each other (`AFR_SH_DATA_DOMAIN_FMT`).
     domain: String,
     /// The names of the bricks' `protocol/client` translators, by replica index.
@@ -106,7 +103,7 @@ pub(super) struct SelfHeal {
     link_locks: sink_entries::LinkLocks,
 }
 
-impl SelfHeal {
+impl HealState {
     pub fn new(subvolume: &Subvolume, unit_bytes: u64, replica_set: Weak<Replicate>) -> Self {
         let options = HealOptions::read(&subvolume.replicate, unit_bytes);
         Self {
@@ -138,7 +135,63 @@ fn changelog_value(counts: [i32; 3]) -> Value<'static> {
     Value::Binary(counts.map(i32::to_be_bytes).concat().into())
 }
 
+/// Heals single inodes: compares their copies, and starts the kinds of heal that they need.
+#[derive(Clone, Copy)]
+pub(crate) struct Healer<'a> {
+    set: &'a Replicate,
+}
+
+/// Copies a file's data from a source to the sinks.
+#[derive(Clone, Copy)]
+struct DataHeal<'a> {
+    set: &'a Replicate,
+    job: &'a HealJob<'a>,
+}
+
+/// Copies an inode's owner, mode, times and xattrs from a source to the sinks.
+#[derive(Clone, Copy)]
+struct MetadataHeal<'a> {
+    job: &'a HealJob<'a>,
+}
+
+/// Makes the bricks agree on the entries of directories.
+#[derive(Clone, Copy)]
+pub(crate) struct NameHeal<'a> {
+    set: &'a Replicate,
+    healer: Healer<'a>,
+}
+
+/// Reports split-brains, and resolves them by a policy or by an administrator's choice.
+#[derive(Clone, Copy)]
+pub(crate) struct SplitBrainResolver<'a> {
+    set: &'a Replicate,
+    healer: Healer<'a>,
+}
+
+/// Walks a brick's indices or tree, for the self-heal daemon and for `heal info`.
+#[derive(Clone, Copy)]
+pub(crate) struct Crawler<'a> {
+    set: &'a Replicate,
+    healer: Healer<'a>,
+}
+
 impl Replicate {
+    pub const fn healer(&self) -> Healer<'_> {
+        Healer { set: self }
+    }
+
+    pub const fn names(&self) -> NameHeal<'_> {
+        NameHeal { set: self, healer: self.healer() }
+    }
+
+    pub const fn split_brain(&self) -> SplitBrainResolver<'_> {
+        SplitBrainResolver { set: self, healer: self.healer() }
+    }
+
+    pub const fn crawler(&self) -> Crawler<'_> {
+        Crawler { set: self, healer: self.healer() }
+    }
+
     pub(super) fn healer_caller(&self) -> Caller<'static> {
         Caller { pid: HEALER_PID, ..self.internal_caller() }
     }
@@ -150,30 +203,20 @@ impl Replicate {
     }
 
     /// One brick, for calls with the healer's credentials.
-    pub(super) fn healer(&self, member: usize) -> HealerClient {
+    pub(super) fn brick(&self, member: usize) -> HealerClient {
         HealerClient::new(&self.transport, self.bricks[member].number)
     }
+}
 
-    /// Sends a modifying request of a self-heal to one brick. Fails with ENOTCONN instead if a brick
-    /// connection has changed since the heal began, because the heal's locks may be lost.
-    async fn call_for_job(
-        &self,
-        job: &HealJob,
-        member: usize,
-        request: Request<'_>,
-    ) -> Result<RawReply, Errno> {
-        self.check_connections(job)?;
-        self.healer(member).call(request).await
-    }
-
+impl Healer<'_> {
     /// Heals an inode on the connected bricks. `kinds`, indexed by [`TransactionType`], selects data,
     /// metadata and entry heal.
     ///
     /// # Errors
     /// EIO in split-brain; ENOTCONN if a required brick is down; EAGAIN if another healer has the inode;
     /// ENOENT or ESTALE if no brick has it.
-    async fn heal(&self, gfid: Gfid, kinds: [bool; 3]) -> Result<HealOutcome, Errno> {
-        let job = self.start_heal_job(gfid)?;
+    async fn heal(self, gfid: Gfid, kinds: [bool; 3]) -> Result<HealOutcome, Errno> {
+        let job = self.start_job(gfid)?;
         let replies = self.lookup_copies(Loc::Inode(gfid)).await;
         let errors: Vec<Errno> =
             job.members.iter().filter_map(|at| replies[at].as_ref().err().copied()).collect();
@@ -197,37 +240,37 @@ impl Replicate {
         let named: BrickSet = job.members.iter().filter(|at| copies[*at].attributes.nlink > 0).collect();
         if let Some(member) = named.iter().next().filter(|_| named != job.members) {
             // The file's changelog is its claim to the name. After any other failure, only `heal full` repairs the name.
-            if Box::pin(self.heal_path(member, gfid)).await == Err(Errno::NOTCONN) {
+            if Box::pin(self.set.names().heal_path(member, gfid)).await == Err(Errno::NOTCONN) {
                 return Err(Errno::NOTCONN);
             }
         }
         if job.is_partial() {
             counters.retain(|counter| !blamed(&copies, *counter).intersection(job.members).is_empty());
-        } else if !self.split_brain_kinds(&job, &copies).is_empty()
-            && (self.self_heal.options.favorite_child.is_none()
-                || Box::pin(self.elect_source(&job, None)).await.is_err())
+        } else if !self.set.split_brain().kinds(&job, &copies).is_empty()
+            && (self.set.self_heal.options.favorite_child.is_none()
+                || Box::pin(self.set.split_brain().elect_source(&job, None)).await.is_err())
         {
-            self.report_split_brain(gfid, b"").await;
+            self.set.split_brain().report(gfid, b"").await;
         }
         Box::pin(self.heal_kinds(&job, &counters)).await
     }
 
     /// Heals an inode in every respect, whatever the options allow a mount.
-    pub async fn heal_now(&self, gfid: Gfid) -> Result<(), Errno> {
+    pub async fn heal_now(self, gfid: Gfid) -> Result<(), Errno> {
         self.heal(gfid, [true; 3]).await.map(drop)
     }
 
-    async fn heal_kinds(&self, job: &HealJob, counters: &[TransactionType]) -> Result<HealOutcome, Errno> {
+    async fn heal_kinds(self, job: &HealJob<'_>, counters: &[TransactionType]) -> Result<HealOutcome, Errno> {
         let mut outcomes = Vec::new();
         let mut needs_metadata = counters.contains(&TransactionType::Metadata);
         if counters.contains(&TransactionType::Data) {
-            outcomes.push(self.heal_data(job, &mut needs_metadata).await);
+            outcomes.push(job.data().heal(&mut needs_metadata).await);
         }
         if needs_metadata {
-            outcomes.push(self.heal_metadata(job).await);
+            outcomes.push(job.metadata().heal().await);
         }
         if counters.contains(&TransactionType::Entry) {
-            outcomes.push(self.heal_entries(job).await);
+            outcomes.push(self.set.names().heal_entries(job).await);
         }
         let rank = |outcome: &Result<HealOutcome, Errno>| match outcome {
             Err(Errno::IO) => 0,
@@ -246,13 +289,14 @@ impl Replicate {
 
     /// The kinds of heal that an inode needs, because a changelog is set or the `present` copies differ
     /// (`afr_selfheal_unlocked_inspect`).
-    fn needed_heals(&self, copies: &[BrickCopy], present: BrickSet) -> Vec<TransactionType> {
+    fn needed_heals(self, copies: &[BrickCopy], present: BrickSet) -> Vec<TransactionType> {
         let is = |kind| present.iter().any(|place| copies[place].kind() == kind);
         let needs = |counter: &TransactionType| {
             let is_marked = !blamed(copies, *counter).is_empty()
                 || copies.iter().any(|copies| copies.dirty[*counter as usize] != 0);
-            let sizes_differ =
-                || differ(copies, present.intersection(self.data_bricks()), |copies| copies.attributes.size);
+            let sizes_differ = || {
+                differ(copies, present.intersection(self.set.data_bricks()), |copies| copies.attributes.size)
+            };
             match counter {
                 TransactionType::Data => is(FILE) && (is_marked || sizes_differ()),
                 TransactionType::Metadata => {
@@ -271,23 +315,14 @@ impl Replicate {
 
     /// Blames a new or replaced brick for the whole root directory, so that self-heal fills it
     /// (`afr_handle_empty_brick`). Fails with ENOTCONN if no other brick is connected.
-    pub async fn mark_empty(&self, empty: usize) -> Result<(), Errno> {
+    pub async fn mark_empty(self, empty: usize) -> Result<(), Errno> {
         let empty = BrickSet::one(empty);
         let mut outcome = Err(Errno::NOTCONN);
         // No lock is needed: a healer subtracts only the counts that it has seen.
-        for member in self.up().difference(empty).iter() {
-            self.add_blame(member, ROOT, self.transaction_types(DIRECTORY), 1, empty).await?;
+        for member in self.set.up().difference(empty).iter() {
+            self.add_blame(member, ROOT, self.set.transaction_types(DIRECTORY), 1, empty).await?;
             outcome = Ok(());
         }
         outcome
-    }
-
-    /// Sets an inode's three timestamps on the bricks `on` to those in `attributes`.
-    async fn set_times(&self, on: BrickSet, gfid: Gfid, attributes: &Iatt) -> Replies {
-        let request = |_| {
-            let attributes = attributes.clone();
-            Request::SetAttr(SetAttr { gfid, attributes, valid: SET_TIMES, ..SetAttr::default() })
-        };
-        self.call(on, &self.healer_caller(), &[], request).await
     }
 }

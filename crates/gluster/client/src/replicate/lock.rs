@@ -162,7 +162,8 @@ impl Replicate {
         loop {
             match self.lock_in_order(owner.clone(), &locks).await {
                 Err(Refusal { missing: Some(gfid), .. })
-                    if fills_left > 0 && Box::pin(self.fill_path(gfid, Absence::Unexplained)).await =>
+                    if fills_left > 0
+                        && Box::pin(self.names().fill_path(gfid, Absence::Unexplained)).await =>
                 {
                     fills_left -= 1
                 }

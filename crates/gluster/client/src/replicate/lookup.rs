@@ -84,7 +84,7 @@ impl Replicate {
         if matches!(place, Loc::Inode(_)) || !found.readable.is_split_brain() {
             return Ok(found);
         }
-        if Box::pin(self.handle_split_brain(&found)).await {
+        if Box::pin(self.split_brain().handle(&found)).await {
             return self.lookup_and_reconcile(caller, place).await;
         }
         // The good copy is on a disconnected brick (`afr_attempt_readsubvol_set`).
@@ -113,7 +113,7 @@ impl Replicate {
             look = self.lookup_once(caller, place).await;
         }
         if let ((Err(_), Some(LookupMismatch::Name)), Loc::Inode(gfid)) = (&look, place)
-            && Box::pin(self.fill_path(gfid, Absence::Unexplained)).await
+            && Box::pin(self.names().fill_path(gfid, Absence::Unexplained)).await
         {
             look = self.lookup_once(caller, place).await;
         }
@@ -121,13 +121,15 @@ impl Replicate {
             ((_, Some(LookupMismatch::Name)), Loc::Name(parent, name)) => {
                 let reconcile = || Box::pin(self.reconcile_name(caller, parent, name));
                 match reconcile().await {
-                    Err(Errno::NOTCONN) if Box::pin(self.fill_name(parent, name)).await => reconcile().await,
+                    Err(Errno::NOTCONN) if Box::pin(self.names().fill_name(parent, name)).await => {
+                        reconcile().await
+                    }
                     found => found,
                 }
             }
             // No changelog records this difference, so the self-heal daemon will not find it.
             ((Ok(found), Some(LookupMismatch::Attributes)), _) => {
-                self.heal_in_background(found.attributes.gfid);
+                self.healer().heal_in_background(found.attributes.gfid);
                 Ok(found)
             }
             ((found, _), _) => found,
@@ -238,11 +240,11 @@ impl Replicate {
         name: &[u8],
     ) -> Result<LookupResult, Errno> {
         // If the heal fails otherwise, the directory's changelog decides below.
-        let heal = || Box::pin(self.heal_name_and_former_names(parent, name));
+        let heal = || Box::pin(self.names().heal_name_and_former_names(parent, name));
         let is_split = self.up() == self.all()
             && match heal().await {
                 Err(Errno::NOENT | Errno::STALE) => {
-                    Box::pin(self.fill_path(parent, Absence::Unexplained)).await
+                    Box::pin(self.names().fill_path(parent, Absence::Unexplained)).await
                         && heal().await == Err(Errno::IO)
                 }
                 healed => healed == Err(Errno::IO),
@@ -263,7 +265,7 @@ impl Replicate {
         }
         if matches!(sources, Err(Errno::NOENT | Errno::STALE))
             && !answers.succeeded().is_empty()
-            && !Box::pin(self.is_in_parked_tree(answers.succeeded(), parent)).await
+            && !Box::pin(self.names().is_in_parked_tree(answers.succeeded(), parent)).await
         {
             // If a power cut has taken the directory from the other bricks, its heal brings the name back.
             return Err(Errno::NOTCONN);
@@ -284,7 +286,7 @@ impl Replicate {
                 sources_without_name.difference(self.accused(&replies, TransactionType::Data)).is_empty();
             let may_be_outvoted = self.intersects_every_quorum(self.all().difference(answers.absent()));
             let is_open = is_suspect && may_be_outvoted
-                || Box::pin(self.may_be_last_name(replies[0].0, replies[0].1.body.pre.gfid)).await;
+                || Box::pin(self.names().may_be_last_name(replies[0].0, replies[0].1.body.pre.gfid)).await;
             return Err(if is_open { Errno::NOTCONN } else { Errno::NOENT });
         }
         let deciding = if sources_with_name.is_empty() { bricks_of(&replies) } else { sources_with_name };
@@ -361,8 +363,8 @@ impl Replicate {
             _ => Self::longest(replies, unblamed(TransactionType::Data).intersection(self.data_bricks())),
         };
         let mut readable = Readable::new(data, unblamed(TransactionType::Metadata), epoch);
-        self.apply_heal_policy(gfid, mode, present, &mut readable);
-        let choice = readable.is_split_brain().then(|| self.split_brain_choice(&gfid)).flatten();
+        self.healer().apply_heal_policy(gfid, mode, present, &mut readable);
+        let choice = readable.is_split_brain().then(|| self.split_brain().choice(&gfid)).flatten();
         // A file without good data is unreadable, but its good metadata still has the size of a sharded file.
         let good_metadata =
             if choice.is_some() { BrickSet::NONE } else { unblamed(TransactionType::Metadata) };

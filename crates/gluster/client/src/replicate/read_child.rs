@@ -148,7 +148,7 @@ impl Replicate {
             // The directory's entries are about to be merged. Until then, list any brick's, as upstream does.
             self.all()
         } else {
-            self.split_brain_choice(&inode.gfid).map_or(BrickSet::NONE, BrickSet::one)
+            self.split_brain().choice(&inode.gfid).map_or(BrickSet::NONE, BrickSet::one)
         }
     }
 

@@ -60,7 +60,7 @@ impl Replicate {
         }
         let (caller, place) = (Caller::default(), Loc::Inode(inode.gfid));
         let found = match Box::pin(self.lookup(&caller, place)).await {
-            Ok(found) if Box::pin(self.handle_split_brain(&found)).await => {
+            Ok(found) if Box::pin(self.split_brain().handle(&found)).await => {
                 Box::pin(self.lookup(&caller, place)).await
             }
             // Upstream's bricks reach an unlinked file only through its descriptors.

@@ -85,7 +85,7 @@ impl Replicate {
                 // Heal after unlocking, because a layout writer locks metadata before entries. If the heal
                 // fails, so does the retry.
                 Err(LAYOUTS_DIFFER) if is_first => {
-                    let _ = Box::pin(self.reconcile_metadata(transaction.targets[0].0)).await;
+                    let _ = Box::pin(self.healer().reconcile_metadata(transaction.targets[0].0)).await;
                 }
                 Err(LAYOUTS_DIFFER) => return Err(Errno::IO),
                 done => return done,
@@ -148,7 +148,7 @@ impl Replicate {
         if transaction.creates.is_some() && marked.is_some_and(|verdict| !self.has_quorum(verdict.sources)) {
             // A stale brick that still has the name would refuse, and the others would keep a creation that no
             // changelog records.
-            Box::pin(self.heal_locked_names(held.members, &transaction.targets)).await;
+            Box::pin(self.names().heal_locked_names(held.members, &transaction.targets)).await;
         }
         let bricks = marked.map_or(held.members, |verdict| verdict.replied);
         // A change that cannot reach a quorum would only make the bricks differ.

@@ -157,7 +157,7 @@ impl Volume {
                     let answer = Box::pin(replicate.call(up, caller, &[], request)).await.into_best(up)?;
                     return Ok(answer.decode::<Reply<'_, Attributes>>()?.0.body.attributes);
                 }
-                Err(Errno::IO) => return Box::pin(replicate.split_brain_attributes(gfid)).await,
+                Err(Errno::IO) => return Box::pin(replicate.split_brain().attributes(gfid)).await,
                 answer => answer?,
             };
             let found = answer.decode::<Reply<'_, Attributes>>()?.0.body.attributes;
@@ -223,7 +223,7 @@ impl Volume {
             body(done?)
         };
         let set_all = async |at: usize| {
-            self.subvolumes[at].prepare_metadata_change(inode).await?;
+            self.subvolumes[at].healer().prepare_metadata_change(inode).await?;
             let done = set(at, attributes).await?;
             if !inode.is_directory() && self.is_migrated_away(inode, at, &done.pre).await {
                 // Restore the mode, or the migrated source would look like the real file.

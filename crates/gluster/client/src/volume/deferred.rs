@@ -155,8 +155,12 @@ impl Volume {
         let set = &self.subvolumes[at];
         set.snapshot_connections().still_connected().len() == set.replica_count()
             && match header.kind {
-                Kind::Create | Kind::MkDir => set.heal_name(header.parent, &header.name).await.is_ok(),
-                Kind::Unlink | Kind::RmDir => set.finish_removal(header.parent, &header.name).await.is_ok(),
+                Kind::Create | Kind::MkDir => {
+                    set.names().heal_name(header.parent, &header.name).await.is_ok()
+                }
+                Kind::Unlink | Kind::RmDir => {
+                    set.names().finish_removal(header.parent, &header.name).await.is_ok()
+                }
                 Kind::SetAttr => false,
             }
     }
@@ -254,8 +258,8 @@ impl Volume {
         }
         if !self.subvolumes[at].is_undisturbed(&header.gfid) {
             // Each brick may have missed another unlink, so that too few copies are empty.
-            Box::pin(self.subvolumes[at].finish_removals_in(header.gfid)).await?;
-            let _ = Box::pin(self.subvolumes[at].heal_now(header.gfid)).await;
+            Box::pin(self.subvolumes[at].names().finish_removals_in(header.gfid)).await?;
+            let _ = Box::pin(self.subvolumes[at].healer().heal_now(header.gfid)).await;
         }
         self.send_rmdir(
             &caller(header, header.time.clone().into(), CTIME | PARENT_TIMES),

@@ -291,7 +291,7 @@ impl Volume {
     ) -> Result<Iatt, Errno> {
         let mut layout = self.layout(caller, parent).await?;
         self.prepare_parent(caller, parent, inode).await?;
-        self.subvolumes[inode.subvolume()].introduce(inode).await;
+        self.subvolumes[inode.subvolume()].healer().introduce(inode).await;
         loop {
             let hashed = self.hashed_subvolume(&layout, name)?;
             let pinned = if self.is_distributed() { Some(self.pin(inode).await?) } else { None };

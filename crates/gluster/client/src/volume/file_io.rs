@@ -127,8 +127,8 @@ impl Volume {
         flags: u32,
     ) -> Result<Arc<Handle>, Errno> {
         let open = async |at: usize| {
-            if flags & O_TRUNC != 0 || self.subvolumes[at].split_brain_choice(&inode.gfid).is_none() {
-                self.subvolumes[at].refuse_split_brain(&inode).await?;
+            if flags & O_TRUNC != 0 || self.subvolumes[at].split_brain().choice(&inode.gfid).is_none() {
+                self.subvolumes[at].healer().refuse_split_brain(&inode).await?;
             }
             let connected = self.subvolumes[at].snapshot_connections();
             let fds = if flags & (O_ACCMODE | O_TRUNC) != 0 {
@@ -178,7 +178,7 @@ impl Volume {
             Box::pin(self.close_file(inode, &Fds::new(at, fds).bound_to(&connected))).await;
             if !(std::mem::take(&mut may_fill)
                 && replicate.is_outvoted_by_absence(&replies)
-                && Box::pin(replicate.fill_path(inode.gfid, Absence::Unexplained)).await)
+                && Box::pin(replicate.names().fill_path(inode.gfid, Absence::Unexplained)).await)
             {
                 return Err(replies.error());
             }

@@ -42,7 +42,7 @@ impl Volume {
         };
         if let (Some(set), Some(previous)) = (self.disperse_set(at), before.disperse_set(fds.subvolume)) {
             let mut connected = self.subvolumes[at].snapshot_connections();
-            if !set.adopt(previous, inode.gfid, fds[0]).await {
+            if !set.descriptors().adopt(previous, inode.gfid, fds[0]).await {
                 // The next use opens the file again.
                 (connected.epoch, connected.connections) = (0, vec![None]);
             }
@@ -84,7 +84,7 @@ impl Volume {
     /// Opens and locks every open file on all connected bricks of its subvolume, so that any of them may be removed.
     pub(crate) async fn spread_open_files(&self) {
         for set in self.disperse_sets() {
-            set.reopen().await;
+            set.descriptors().reopen().await;
         }
         for handle in self.open_files() {
             let bricks = self.brick_numbers(handle.fds().subvolume);

@@ -35,7 +35,7 @@ macro_rules! with_set {
 
 impl Volume {
     async fn servers(&self, at: usize) -> Vec<(usize, Option<Uuid>)> {
-        with_set!(self, at, |set| set.servers().await)
+        with_set!(self, at, |set| set.crawler().servers().await)
     }
 
     /// The connected bricks on `server`, or on all servers if it is `None`.
@@ -62,8 +62,9 @@ impl Volume {
     /// ENOTCONN if the brick disconnects or too few bricks are connected.
     pub async fn heal(&self, brick: BrickPosition, is_full: bool) -> Result<CrawlStats, Errno> {
         let at = brick.subvolume;
-        let stats = with_set!(self, at, |set| set.crawl(brick.replica, is_full).await)?;
-        for gfid in self.disperse_set(at).map(|set| set.take_torn_link_files()).unwrap_or_default() {
+        let stats = with_set!(self, at, |set| set.crawler().crawl(brick.replica, is_full).await)?;
+        for gfid in self.disperse_set(at).map(|set| set.crawler().take_torn_link_files()).unwrap_or_default()
+        {
             // The crawl has counted a failure, and the next one finds the link file again.
             let _ = Box::pin(self.discard_abandoned_copy(at, gfid)).await;
             // Crawls would keep the healer's own eager locks busy, and with them their dirty marks.
@@ -76,17 +77,17 @@ impl Volume {
 
     /// The counters of the crawl that is running in a brick's subvolume.
     pub fn heal_progress(&self, brick: BrickPosition) -> CrawlStats {
-        with_set!(self, brick.subvolume, |set| set.crawl_progress())
+        with_set!(self, brick.subvolume, |set| set.crawler().crawl_progress())
     }
 
     /// Whether enough bricks of a brick's subvolume are connected to heal.
     pub fn can_heal(&self, brick: BrickPosition) -> bool {
-        with_set!(self, brick.subvolume, |set| set.can_heal())
+        with_set!(self, brick.subvolume, |set| set.healer().can_heal())
     }
 
     /// The longest pause between two index crawls (`cluster.heal-timeout`).
     pub fn heal_timeout(&self) -> Duration {
-        with_set!(self, 0, |set| set.heal_timeout())
+        with_set!(self, 0, |set| set.crawler().heal_timeout())
     }
 
     /// The UUID of a brick's server, if the brick is connected and reports it.
@@ -100,7 +101,7 @@ impl Volume {
     /// # Errors
     /// ENOTCONN if the brick disconnects.
     pub async fn heal_info(&self, brick: BrickPosition, report: impl FnMut(HealEntry)) -> Result<(), Errno> {
-        with_set!(self, brick.subvolume, |set| set.heal_info(brick.replica, report).await)
+        with_set!(self, brick.subvolume, |set| set.crawler().heal_info(brick.replica, report).await)
     }
 
     /// Makes the other replicas blame a new or replaced brick for everything, so that self-heal fills it.
@@ -108,6 +109,6 @@ impl Volume {
     /// # Errors
     /// ENOTCONN if no other replica is connected.
     pub async fn mark_empty(&self, brick: BrickPosition) -> Result<(), Errno> {
-        with_set!(self, brick.subvolume, |set| set.mark_empty(brick.replica).await)
+        with_set!(self, brick.subvolume, |set| set.healer().mark_empty(brick.replica).await)
     }
 }

@@ -173,13 +173,15 @@ impl Volume {
                     if copy.has_name(parent, name).await? {
                         continue;
                     }
-                    if Box::pin(copy.subvolume().unpark_directory(copy.gfid, parent, name)).await? {
+                    if Box::pin(copy.subvolume().names().unpark_directory(copy.gfid, parent, name)).await? {
                         return Err(Errno::AGAIN);
                     }
                     let member = found.readable.data.iter().next().unwrap_or_default();
-                    return Ok(Some(copy.subvolume().locate(member, copy.gfid).await.ok_or(Errno::AGAIN)?));
+                    return Ok(Some(
+                        copy.subvolume().names().locate(member, copy.gfid).await.ok_or(Errno::AGAIN)?,
+                    ));
                 }
-                Box::pin(copy.subvolume().park_subdirectories(copy.gfid)).await?;
+                Box::pin(copy.subvolume().names().park_subdirectories(copy.gfid)).await?;
                 if !self.subvolumes[hashed].still_holds(&guard) {
                     return Err(Errno::AGAIN);
                 }

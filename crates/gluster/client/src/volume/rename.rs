@@ -131,9 +131,9 @@ impl Volume {
         let mut survivors = BrickSet::NONE;
         if let Some(target) = &target {
             self.keep_open(caller, target).await?;
-            survivors = self.subvolumes[target.subvolume()].prepare_removal(target).await?;
+            survivors = self.subvolumes[target.subvolume()].names().prepare_removal(target).await?;
         }
-        let linked = self.subvolumes[source.subvolume()].prepare_rename(&source).await;
+        let linked = self.subvolumes[source.subvolume()].names().prepare_rename(&source).await;
         let files = self.pin_files(&source, target.as_ref()).await?;
         let done = match self.protect_both(&old, &new).await {
             Ok(names) => {
@@ -149,10 +149,14 @@ impl Volume {
         };
         files.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
         done?;
-        self.subvolumes[source.subvolume()].record_removal(linked, source.gfid, (old.parent, old.name)).await;
+        self.subvolumes[source.subvolume()]
+            .names()
+            .record_removal(linked, source.gfid, (old.parent, old.name))
+            .await;
         if let Some(target) = target {
             target.note_unlink(names);
             self.subvolumes[target.subvolume()]
+                .names()
                 .record_removal(survivors, target.gfid, (new.parent, new.name))
                 .await;
         }
@@ -386,7 +390,7 @@ impl Volume {
                 }
                 return Err(errno);
             }
-            self.subvolumes[source_subvolume].prepare_removal(source).await?;
+            self.subvolumes[source_subvolume].names().prepare_removal(source).await?;
             let mut xdata = internal_xdata();
             uncounted.into_iter().for_each(|key| xdata.push(key.as_bytes(), Value::text("yes")));
             self.unlink_after_rename((source_subvolume, source.gfid), old, xdata, held).await?;

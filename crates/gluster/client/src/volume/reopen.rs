@@ -28,7 +28,7 @@ impl Volume {
     /// Reopens all open files on the bricks that have reconnected.
     pub async fn reopen(&self) {
         for set in self.disperse_sets() {
-            set.reopen().await;
+            set.descriptors().reopen().await;
         }
         for handle in self.inodes.handles() {
             // An error is reported at the handle's next use.
@@ -174,10 +174,10 @@ async fn open_again(
     if absent.is_empty() || replicate.replica_count() == 1 || !is_urgent {
         return replies;
     }
-    if replicate.fill_path(open.gfid, Absence::OfOpenFile).await {
+    if replicate.names().fill_path(open.gfid, Absence::OfOpenFile).await {
         replies.push(open_on(absent).await);
     } else if occasion == Occasion::BrickChange {
-        replies.extend(replicate.open_nameless(&open, absent).await);
+        replies.extend(replicate.names().open_nameless(&open, absent).await);
     }
     replies
 }

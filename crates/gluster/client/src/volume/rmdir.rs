@@ -44,7 +44,7 @@ impl Volume {
         self.remove_stale_link_files(caller, &directory).await?;
         for (at, set) in self.subvolumes.iter().enumerate() {
             if directory.readable(at).is_some_and(|known| known.data.len() < set.replica_count()) {
-                optional(Box::pin(set.check_removable(directory.gfid)).await)?;
+                optional(Box::pin(set.names().check_removable(directory.gfid)).await)?;
             }
         }
         let entry = self.entry(caller, parent, name).await?;

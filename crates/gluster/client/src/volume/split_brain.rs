@@ -28,8 +28,8 @@ pub enum FileName<'a> {
 impl FileName<'_> {
     async fn identify(self, on: &Replicate) -> Result<(Gfid, u32), Errno> {
         match self {
-            Self::Path(path) => on.identify_path(path).await,
-            Self::Gfid(gfid) => on.identify(Loc::Inode(gfid)).await,
+            Self::Path(path) => on.split_brain().identify_path(path).await,
+            Self::Gfid(gfid) => on.split_brain().identify(Loc::Inode(gfid)).await,
         }
     }
 }
@@ -75,7 +75,7 @@ impl Volume {
         let mut outcomes = Vec::new();
         for subvolume in &self.subvolumes {
             if let Ok((gfid, _)) = file.identify(subvolume).await {
-                outcomes.push(subvolume.resolve(gfid, by).await);
+                outcomes.push(subvolume.split_brain().resolve(gfid, by).await);
             }
         }
         combined(outcomes)
@@ -93,10 +93,10 @@ impl Volume {
     ) -> Result<(), ResolveError> {
         let mut outcomes = Vec::new();
         for subvolume in &self.subvolumes {
-            if let Ok((directory, _)) = subvolume.identify_path(parent).await
-                && subvolume.identify(Loc::Name(directory, name)).await == Err(Errno::IO)
+            if let Ok((directory, _)) = subvolume.split_brain().identify_path(parent).await
+                && subvolume.split_brain().identify(Loc::Name(directory, name)).await == Err(Errno::IO)
             {
-                outcomes.push(subvolume.resolve_name(directory, name, by).await);
+                outcomes.push(subvolume.split_brain().resolve_name(directory, name, by).await);
             }
         }
         combined(outcomes)
@@ -116,7 +116,7 @@ impl Volume {
         }
         let (mut split, mut choices) = ([false; 2], Vec::new());
         for set in self.replica_sets(inode) {
-            if let Some((own, bricks)) = set.split_brain_status(inode.gfid).await? {
+            if let Some((own, bricks)) = set.split_brain().status(inode.gfid).await? {
                 split = [split[0] || own[0], split[1] || own[1]];
                 choices.extend_from_slice(bricks);
             }
@@ -147,15 +147,15 @@ impl Volume {
         if name == CHOICE_TIMEOUT {
             let minutes: u32 = String::from_utf8_lossy(value).parse().map_err(|_| Errno::INVAL)?;
             for set in &self.subvolumes {
-                set.set_split_brain_choice_timeout(Duration::from_secs(60) * minutes);
+                set.split_brain().set_choice_timeout(Duration::from_secs(60) * minutes);
             }
             return Ok(());
         }
         let mut outcome = Err(Errno::INVAL);
         for set in self.replica_sets(inode) {
             let done = match name {
-                CHOICE => set.set_split_brain_choice(inode.gfid, value).await,
-                _ => set.finalize_split_brain(inode.gfid, value).await,
+                CHOICE => set.split_brain().set_choice(inode.gfid, value).await,
+                _ => set.split_brain().finalize(inode.gfid, value).await,
             };
             outcome = if done == Err(Errno::INVAL) { outcome } else { outcome.or(done) };
         }

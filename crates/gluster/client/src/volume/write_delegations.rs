@@ -33,7 +33,7 @@ impl Volume {
     /// Heals a file that has buffered changes, after any background heal of this mount.
     pub(crate) async fn heal_delegated(&self, file: &Inode) -> Result<(), Errno> {
         for _ in 0..GRACE_MIN.as_millis() / PAUSE.as_millis() {
-            match self.subvolumes[file.subvolume()].heal_now(file.gfid).await {
+            match self.subvolumes[file.subvolume()].healer().heal_now(file.gfid).await {
                 Err(Errno::AGAIN) => _ = self.transport.sleep(PAUSE).await,
                 outcome => return outcome,
             }

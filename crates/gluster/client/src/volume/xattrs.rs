@@ -235,7 +235,7 @@ impl Volume {
         let is_made = AtomicBool::new(false);
         let make = async |at: usize| {
             let change = if is_made.load(Relaxed) { change.repeated() } else { change };
-            self.subvolumes[at].prepare_metadata_change(inode).await?;
+            self.subvolumes[at].healer().prepare_metadata_change(inode).await?;
             let held = Box::pin(self.lock_outside_switch(inode, at)).await?;
             let done = self.change_xattr(caller, inode, at, change, Some(&held)).await;
             self.subvolumes[at].unlock(held);
@@ -279,7 +279,7 @@ impl Volume {
             change.locks.clear();
             replicate.transact_locked(held, caller, &change, request).await
         } else {
-            replicate.prepare_metadata_change(inode).await?;
+            replicate.healer().prepare_metadata_change(inode).await?;
             replicate.transact(caller, change, request).await
         };
         match done {

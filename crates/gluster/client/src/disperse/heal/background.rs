@@ -11,9 +11,9 @@ use gluster_format::Gfid;
 
 use super::Outcome;
 use crate::Errno;
-use crate::disperse::DisperseSet;
 use crate::disperse::fragment::METADATA;
 use crate::disperse::health::Health;
+use crate::disperse::{DisperseSet, Healer};
 use crate::heal_queue::HealQueue;
 use crate::state::TranslatorState;
 
@@ -38,44 +38,46 @@ fn has_sink(inode: &Health) -> bool {
     !inode.good().is_empty() && (is_missing || is_damaged || !outdated.is_empty())
 }
 
-impl DisperseSet {
+impl Healer<'_> {
     /// Lets lookups start heals, up to `background-heals`.
-    pub fn enable_background_heals(&self) {
-        self.background.is_enabled.store(true, Relaxed);
+    pub fn enable_background_heals(self) {
+        self.set.background.is_enabled.store(true, Relaxed);
     }
 
     /// Starts or queues a heal if a lookup has found a brick that needs one.
-    pub(in crate::disperse) fn heal_if_stale(self: &Arc<Self>, gfid: Gfid, inode: &Health) {
-        let (running_max, queued_max) = self.options.background_heals();
-        if self.background.is_enabled.load(Relaxed)
+    pub(in crate::disperse) fn heal_if_stale(self, gfid: Gfid, inode: &Health) {
+        let (running_max, queued_max) = self.set.options.background_heals();
+        if self.set.background.is_enabled.load(Relaxed)
             && has_sink(inode)
-            && self.background.queue.lock().admit(gfid, running_max, queued_max)
+            && self.set.background.queue.lock().admit(gfid, running_max, queued_max)
         {
-            self.transport.spawn(Arc::clone(self).run_heal_queue(gfid));
+            self.set.transport.spawn(Self::run_heal_queue(Arc::clone(self.set), gfid));
         }
     }
 
     /// Returns a boxed future, because a heal makes lookups, which leads back here.
-    fn run_heal_queue(self: Arc<Self>, first: Gfid) -> crate::Task {
+    fn run_heal_queue(set: Arc<DisperseSet>, first: Gfid) -> crate::Task {
         Box::pin(async move {
             let mut next = Some(first);
             while let Some(gfid) = next {
                 // After a failure the inode stays in the bricks' indices, for the self-heal daemon.
-                let _ = self.heal(gfid, false).await;
-                next = self.background.queue.lock().next_after(gfid);
+                let _ = set.healer().heal(gfid, false).await;
+                next = set.background.queue.lock().next_after(gfid);
             }
         })
     }
 
     /// Heals an inode now, after any other healer. Returns the bricks' states in the form of `trusted.ec.heal`.
-    pub async fn heal_on_request(self: &Arc<Self>, gfid: Gfid) -> Result<String, Errno> {
+    pub async fn heal_on_request(self, gfid: Gfid) -> Result<String, Errno> {
         while self.heal(gfid, true).await? == Outcome::Busy {
-            self.transport.sleep(BUSY_PAUSE).await.map_err(|_| Errno::NOTCONN)?;
+            self.set.transport.sleep(BUSY_PAUSE).await.map_err(|_| Errno::NOTCONN)?;
         }
-        let good = self.survey(gfid).await.good();
-        Ok(format!("Good: {}, Bad: {}", self.mask(good), self.mask(self.all().difference(good))))
+        let good = self.set.health(gfid).await.good();
+        Ok(format!("Good: {}, Bad: {}", self.set.mask(good), self.set.mask(self.set.all().difference(good))))
     }
+}
 
+impl DisperseSet {
     pub(in crate::disperse) fn add_background_state(&self, state: &mut TranslatorState) {
         let (running_max, queued_max) = self.options.background_heals();
         let (running, queued) = self.background.queue.lock().counts();

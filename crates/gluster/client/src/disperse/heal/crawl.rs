@@ -1,6 +1,5 @@
 //! The self-heal daemon's crawls of a disperse set's brick, and the list for `heal info`.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -9,8 +8,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::Outcome;
-use crate::brick_set::BrickSet;
-use crate::disperse::DisperseSet;
+use crate::disperse::Crawler;
 use crate::disperse::fragment::Fragment;
 use crate::disperse::sink_entries::is_parked;
 use crate::healer_client::PENDING_INDEX;
@@ -39,43 +37,33 @@ fn is_torn_link_file(fragment: &Fragment) -> bool {
     is_link(&fragment.attributes) && fragment.journal.as_ref().is_some_and(|it| !it.torn().is_empty())
 }
 
-impl DisperseSet {
+impl Crawler<'_> {
     /// The connected bricks, each with its server's UUID if the brick reports one.
-    pub async fn servers(&self) -> Vec<(usize, Option<Uuid>)> {
-        let ask = async |brick: usize| (brick, self.healer(brick).server().await);
-        futures_util::future::join_all(self.snapshot().still_connected().iter().map(&ask)).await
+    pub async fn servers(self) -> Vec<(usize, Option<Uuid>)> {
+        let ask = async |brick: usize| (brick, self.set.brick(brick).server().await);
+        futures_util::future::join_all(self.set.snapshot().still_connected().iter().map(&ask)).await
     }
 
-    pub fn crawl_progress(&self) -> CrawlStats {
-        *self.progress.stats.lock()
+    pub fn crawl_progress(self) -> CrawlStats {
+        *self.set.progress.stats.lock()
     }
 
     /// Returns and forgets the link files that crawls could not heal. Only DHT can tell whether their data is needed.
-    pub fn take_torn_link_files(&self) -> Vec<Gfid> {
-        std::mem::take(&mut self.progress.torn_link_files.lock())
+    pub fn take_torn_link_files(self) -> Vec<Gfid> {
+        std::mem::take(&mut self.set.progress.torn_link_files.lock())
     }
 
-    pub const fn heal_timeout(&self) -> Duration {
-        self.options.heal_timeout()
+    pub fn heal_timeout(self) -> Duration {
+        self.set.options.heal_timeout()
     }
 
-    /// Whether enough bricks are connected to recover interrupted writes, if not to heal a brick.
-    pub fn can_heal(&self) -> bool {
-        self.connection().is_some()
-    }
-
-    /// Makes the healers fill a new or replaced brick, by putting the root into the other bricks' indices.
-    pub async fn mark_empty(&self, empty: usize) -> Result<(), Errno> {
-        self.request_heal(ROOT, self.all().difference(BrickSet::one(empty)), true).await
-    }
-
-    async fn heal_and_count(self: &Arc<Self>, gfid: Gfid, is_thorough: bool) -> Result<Outcome, Errno> {
-        let outcome = Box::pin(self.heal(gfid, is_thorough)).await;
-        if outcome == Err(Errno::IO) && !self.survey(gfid).await.select(is_torn_link_file).is_empty() {
-            let torn: &mut Vec<Gfid> = &mut self.progress.torn_link_files.lock();
+    async fn heal_and_count(self, gfid: Gfid, is_thorough: bool) -> Result<Outcome, Errno> {
+        let outcome = Box::pin(self.set.healer().heal(gfid, is_thorough)).await;
+        if outcome == Err(Errno::IO) && !self.set.health(gfid).await.select(is_torn_link_file).is_empty() {
+            let torn: &mut Vec<Gfid> = &mut self.set.progress.torn_link_files.lock();
             torn.extend((torn.len() < TORN_LINK_FILES_MAX).then_some(gfid));
         }
-        let stats = &mut self.progress.stats.lock();
+        let stats = &mut self.set.progress.stats.lock();
         match outcome {
             Ok(Outcome::Healed { copied_bytes }) => {
                 (stats.healed, stats.copied_bytes) = (stats.healed + 1, stats.copied_bytes + copied_bytes);
@@ -87,9 +75,9 @@ impl DisperseSet {
     }
 
     /// Heals what a brick's index lists, or everything if `is_full`.
-    pub async fn crawl(self: &Arc<Self>, brick: usize, is_full: bool) -> Result<CrawlStats, Errno> {
-        *self.progress.stats.lock() = CrawlStats::default();
-        self.connection().ok_or(Errno::NOTCONN)?;
+    pub async fn crawl(self, brick: usize, is_full: bool) -> Result<CrawlStats, Errno> {
+        *self.set.progress.stats.lock() = CrawlStats::default();
+        self.set.connection().ok_or(Errno::NOTCONN)?;
         if is_full {
             self.full_crawl(brick).await?;
         } else {
@@ -98,10 +86,10 @@ impl DisperseSet {
         Ok(self.crawl_progress())
     }
 
-    async fn index_crawl(self: &Arc<Self>, brick: usize) -> Result<(), Errno> {
+    async fn index_crawl(self, brick: usize) -> Result<(), Errno> {
         // No index leads to a brick that was emptied by hand. A failure shows in the counters.
         let _ = self.heal_and_count(ROOT, false).await;
-        let healer = &self.healer(brick);
+        let healer = &self.set.brick(brick);
         let index = healer.index_gfid(PENDING_INDEX).await?;
         let busy: Mutex<Vec<Gfid>> = Mutex::default();
         let heal = async |name: Vec<u8>| {
@@ -109,7 +97,7 @@ impl DisperseSet {
             let Some(gfid) = gfid else { return };
             match self.heal_and_count(gfid, false).await {
                 Ok(Outcome::Busy) if busy.lock().len() < BUSY_MAX => busy.lock().push(gfid),
-                Err(_) if self.survey(gfid).await.absent().contains(brick) => {
+                Err(_) if self.set.health(gfid).await.absent().contains(brick) => {
                     healer.remove_internal_entry(index, &name, false).await;
                 }
                 _ => {}
@@ -120,7 +108,7 @@ impl DisperseSet {
             reader => reader?,
         };
         while let Some(names) = reader.next_names().await? {
-            stream::iter(names).for_each_concurrent(self.options.concurrent_heals(), &heal).await;
+            stream::iter(names).for_each_concurrent(self.set.options.concurrent_heals(), &heal).await;
         }
         let busy: Vec<Gfid> = std::mem::take(&mut busy.lock());
         self.retry_busy(busy).await;
@@ -129,9 +117,9 @@ impl DisperseSet {
 
     /// Tries for a while to get the inodes that other healers had. Upstream's mounts start to heal a file again and
     /// again while they write to it, and never finish.
-    async fn retry_busy(self: &Arc<Self>, mut busy: Vec<Gfid>) {
+    async fn retry_busy(self, mut busy: Vec<Gfid>) {
         for _ in 0..BUSY_ROUNDS {
-            if busy.is_empty() || self.transport.sleep(BUSY_PAUSE).await.is_err() {
+            if busy.is_empty() || self.set.transport.sleep(BUSY_PAUSE).await.is_err() {
                 return;
             }
             for gfid in std::mem::take(&mut busy) {
@@ -140,12 +128,12 @@ impl DisperseSet {
         }
     }
 
-    async fn full_crawl(self: &Arc<Self>, brick: usize) -> Result<(), Errno> {
+    async fn full_crawl(self, brick: usize) -> Result<(), Errno> {
         let mut directories = vec![ROOT];
         while let Some(directory) = directories.pop() {
             // A failure shows in the counters.
             let _ = self.heal_and_count(directory, true).await;
-            let mut reader = match self.healer(brick).open_directory(directory).await {
+            let mut reader = match self.set.brick(brick).open_directory(directory).await {
                 Err(Errno::NOENT | Errno::STALE) => continue,
                 reader => reader?,
             };
@@ -156,22 +144,18 @@ impl DisperseSet {
                 directories.extend(subdirectories.map(|(_, attributes)| attributes.gfid));
                 let heals =
                     stream::iter(entries).map(|(_, attributes)| self.heal_and_count(attributes.gfid, true));
-                heals.buffer_unordered(self.options.concurrent_heals()).count().await;
+                heals.buffer_unordered(self.set.options.concurrent_heals()).count().await;
             }
         }
         Ok(())
     }
 
     /// Reports each inode in a brick's index that needs healing.
-    pub async fn heal_info(
-        self: &Arc<Self>,
-        brick: usize,
-        mut report: impl FnMut(HealEntry),
-    ) -> Result<(), Errno> {
-        let healer = &self.healer(brick);
+    pub async fn heal_info(self, brick: usize, mut report: impl FnMut(HealEntry)) -> Result<(), Errno> {
+        let healer = &self.set.brick(brick);
         let entry = async |gfid: Gfid| {
-            let inode = self.survey(gfid).await;
-            if !inode.present().contains(brick) || !self.needs_healing(gfid, &inode).await {
+            let inode = self.set.health(gfid).await;
+            if !inode.present().contains(brick) || !self.set.healer().needs_healing(gfid, &inode).await {
                 return None;
             }
             Some(HealEntry { gfid, path: healer.path(gfid).await, status: HealStatus::Pending })

@@ -4,7 +4,6 @@
 //! to be copied only once. A client that cannot reach the sink steps the version of the other bricks.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::dict::Value;
@@ -12,8 +11,7 @@ use gluster_format::fop::{Fsync, Request};
 
 use crate::Errno;
 use crate::brick_set::BrickSet;
-
-use crate::disperse::DisperseSet;
+use crate::disperse::Healer;
 use crate::disperse::brick_lock::BrickLock;
 use crate::disperse::eager_lock::Access;
 use crate::disperse::fragment::{DATA, METADATA, SIZE, VERSION};
@@ -41,37 +39,38 @@ impl Sinks<'_> {
     }
 }
 
-impl DisperseSet {
+impl Healer<'_> {
     /// Returns the number of bytes written to sinks.
-    pub(super) async fn heal_data(self: &Arc<Self>, gfid: Gfid, heal_lock: &BrickLock) -> Result<u64, Errno> {
+    pub(super) async fn heal_data(self, gfid: Gfid, heal_lock: &BrickLock) -> Result<u64, Errno> {
         let transaction = self.join_unchanged(gfid).await?;
         let mut sinks = self.empty_sinks(&transaction, heal_lock).await?;
         let torn = transaction.contents().journal.torn().to_vec();
         let is_rebuilding = !sinks.bricks.is_empty();
         // A file with torn stripes stays dirty. The rest of it is checked once they are overwritten.
         let ranges = if is_rebuilding || torn.is_empty() {
-            vec![self.stripes_of(0..transaction.size())]
+            vec![self.set.stripes_of(0..transaction.size())]
         } else {
             torn
         };
         drop(transaction);
-        self.end_transaction(gfid).await;
-        let window = self.options.heal_window() * self.transport.heal_unit_bytes() / self.stripe_bytes();
+        self.set.end_transaction(gfid).await;
+        let window =
+            self.set.options.heal_window() * self.set.transport.heal_unit_bytes() / self.set.stripe_bytes();
         let mut copied_bytes: u64 = 0;
         for Range { mut start, end } in ranges {
             while start < end {
                 let stripes = start..end.min(start + window.clamp(1, EXTENT_STRIPES_MAX));
-                let transaction = self.join(gfid, stripes.clone(), Access::Write).await?;
+                let transaction = self.set.join(gfid, stripes.clone(), Access::Write).await?;
                 sinks.check(&transaction);
                 if is_rebuilding && sinks.bricks.is_empty() || !transaction.contents().undecided.is_empty() {
                     return Err(Errno::NOTCONN);
                 }
-                let repaired = self.repair(&transaction, &stripes, sinks.bricks).await?;
+                let repaired = transaction.repairer().repair(&stripes, sinks.bricks).await?;
                 (sinks.bricks, copied_bytes) = (repaired.sinks, copied_bytes + repaired.copied_bytes);
                 // Holes are skipped where the bricks can find them.
                 let may_skip = stripes.end < end && transaction.contents().journal.torn().is_empty();
                 let next = if may_skip {
-                    self.seek_stripe(&transaction, stripes.end, false).await.ok()
+                    transaction.reader().seek_stripe(stripes.end, false).await.ok()
                 } else {
                     None
                 };
@@ -86,11 +85,11 @@ impl DisperseSet {
 
     /// Marks the stale bricks as being healed, and turns their fragments into holes.
     async fn empty_sinks<'a>(
-        &self,
+        self,
         transaction: &Transaction,
         heal_lock: &'a BrickLock,
     ) -> Result<Sinks<'a>, Errno> {
-        self.require_readable(transaction).await?;
+        transaction.require_readable().await?;
         if !transaction.contents().undecided.is_empty() {
             return Err(Errno::NOTCONN);
         }
@@ -105,18 +104,17 @@ impl DisperseSet {
         }
         for (sink, fragment) in found.fragments(bricks) {
             let version = [found.version()[DATA] | HEALING, fragment.version[METADATA]];
-            self.set_counters(transaction, sink, VERSION, &version).await?;
-            self.set_counters(transaction, sink, SIZE, &[found.size()]).await?;
-            for length in [0, self.fragment_bytes(found.size())] {
-                self.heal_brick(transaction, sink, |target, number| set_length(target, number, length))
-                    .await?;
+            transaction.set_counters(sink, VERSION, &version).await?;
+            transaction.set_counters(sink, SIZE, &[found.size()]).await?;
+            for length in [0, self.set.fragment_bytes(found.size())] {
+                transaction.heal_brick(sink, |target, number| set_length(target, number, length)).await?;
             }
         }
         Ok(Sinks { bricks, heal_lock })
     }
 
     /// Flushes the sinks, and makes them good.
-    async fn finish_sinks(self: &Arc<Self>, gfid: Gfid, mut sinks: Sinks<'_>) -> Result<(), Errno> {
+    async fn finish_sinks(self, gfid: Gfid, mut sinks: Sinks<'_>) -> Result<(), Errno> {
         let flush = |target: &Target, number: usize| {
             Request::Fsync(Fsync { gfid, fd: target.fd(number), ..Fsync::default() })
         };
@@ -128,12 +126,12 @@ impl DisperseSet {
             None => target.remove_xattr(number, JOURNAL.as_bytes()),
         };
         for sink in sinks.bricks.iter() {
-            self.heal_brick(&transaction, sink, &copy_journal).await?;
-            self.heal_brick(&transaction, sink, flush).await?;
+            transaction.heal_brick(sink, &copy_journal).await?;
+            transaction.heal_brick(sink, flush).await?;
         }
         self.promote(&transaction, sinks.bricks).await?;
         drop(transaction);
-        self.end_transaction(gfid).await;
+        self.set.end_transaction(gfid).await;
         Ok(())
     }
 }

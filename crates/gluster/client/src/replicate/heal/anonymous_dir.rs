@@ -7,11 +7,11 @@ use gluster_format::{Gfid, ROOT, volfile};
 use uuid::Uuid;
 
 use super::names::{holders, with_gfid};
-use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealJob, tombstones};
+use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealJob, NameHeal, tombstones};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, Inode, kind};
-use crate::replicate::{Loc, Replicate, TransactionType};
+use crate::replicate::{Loc, TransactionType};
 
 /// The most components of a path. Damaged gfid handles can form a cycle.
 pub(super) const DEPTH_MAX: usize = 2048;
@@ -40,13 +40,13 @@ pub(super) fn parked_name(inode: &BrickCopy) -> Vec<u8> {
     Uuid::from_bytes(inode.attributes.gfid).to_string().into_bytes()
 }
 
-impl Replicate {
-    pub fn is_anonymous_dir(&self, directory: Gfid) -> bool {
-        self.self_heal.anonymous_dir.as_ref().is_some_and(|anonymous_dir| anonymous_dir.gfid == directory)
+impl NameHeal<'_> {
+    pub fn is_anonymous_dir(self, directory: Gfid) -> bool {
+        self.set.self_heal.anonymous_dir.as_ref().is_some_and(|anonymous_dir| anonymous_dir.gfid == directory)
     }
 
     /// Whether each of `bricks` has parked `directory` or one of its ancestors.
-    pub(in crate::replicate) async fn is_in_parked_tree(&self, bricks: BrickSet, directory: Gfid) -> bool {
+    pub(in crate::replicate) async fn is_in_parked_tree(self, bricks: BrickSet, directory: Gfid) -> bool {
         for brick in bricks.iter() {
             let mut at = directory;
             for _ in 0..DEPTH_MAX {
@@ -65,12 +65,12 @@ impl Replicate {
 
     /// Makes sure that `sink` has the directory. If it is new there, the other bricks get it too, as with upstream.
     pub(super) async fn create_anonymous_dir(
-        &self,
+        self,
         sink: usize,
         anonymous_dir: &AnonymousInodeDir,
     ) -> Result<(), Errno> {
         if self.create_anonymous_dir_on(sink, anonymous_dir).await? {
-            for other in self.up().iter().filter(|other| *other != sink) {
+            for other in self.set.up().iter().filter(|other| *other != sink) {
                 // A brick that misses this gets the directory when it is a sink itself.
                 let _ = self.create_anonymous_dir_on(other, anonymous_dir).await;
             }
@@ -80,14 +80,14 @@ impl Replicate {
 
     /// Returns whether the directory is new.
     async fn create_anonymous_dir_on(
-        &self,
+        self,
         member: usize,
         anonymous_dir: &AnonymousInodeDir,
     ) -> Result<bool, Errno> {
         let xdata = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(anonymous_dir.gfid))]);
         let name = anonymous_dir.name.as_bytes().into();
         let request = MkDir { parent: ROOT, mode: 0o755, name, xdata: xdata.clone(), ..MkDir::default() };
-        match self.healer(member).call(Request::MkDir(request)).await {
+        match self.set.brick(member).call(Request::MkDir(request)).await {
             // A crash may have left the directory without its gfid or handle. A lookup repairs that.
             Err(Errno::EXIST) => {
                 let request = Lookup {
@@ -96,7 +96,7 @@ impl Replicate {
                     xdata,
                     ..Lookup::default()
                 };
-                self.healer(member).call(Request::Lookup(request)).await.map(|_| false)
+                self.set.brick(member).call(Request::Lookup(request)).await.map(|_| false)
             }
             made => made.map(|_| true),
         }
@@ -104,13 +104,14 @@ impl Replicate {
 
     /// Links a file into the anonymous inode directory before it loses a name, if other bricks may have the
     /// file. Returns whether it has parked a file that had several names.
-    pub(super) async fn park(&self, job: &HealJob, sink: usize, file: &BrickCopy) -> Result<bool, Errno> {
+    pub(super) async fn park(self, job: &HealJob<'_>, sink: usize, file: &BrickCopy) -> Result<bool, Errno> {
         let gfid = file.attributes.gfid;
-        let Some(anonymous_dir) = self.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
+        let Some(anonymous_dir) =
+            self.set.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
         else {
             return Ok(false);
         };
-        let lookups = self.lookup_copies(Loc::Inode(gfid)).await;
+        let lookups = self.healer.lookup_copies(Loc::Inode(gfid)).await;
         if lookups.iter().filter(|seen| !matches!(seen, Err(Errno::NOENT | Errno::STALE))).count() < 2 {
             return Ok(false);
         }
@@ -123,7 +124,7 @@ impl Replicate {
             new_name: parked_name(file).into(),
             ..Link::default()
         };
-        match self.call_for_job(job, sink, Request::Link(request)).await {
+        match job.call(sink, Request::Link(request)).await {
             Ok(_) | Err(Errno::EXIST) => Ok(lookups[sink].as_ref().is_ok_and(|it| it.attributes.nlink > 1)),
             Err(errno) => Err(errno),
         }
@@ -131,18 +132,19 @@ impl Replicate {
 
     /// Prepares for creating the directory `gfid` again. The new copy takes over the gfid handle of a parked one,
     /// through which the handles of its subdirectories lead, so those are parked by themselves.
-    pub async fn park_subdirectories(&self, gfid: Gfid) -> Result<(), Errno> {
-        let (Some(anonymous_dir), Ok(job)) = (&self.self_heal.anonymous_dir, self.start_heal_job(gfid))
+    pub async fn park_subdirectories(self, gfid: Gfid) -> Result<(), Errno> {
+        let (Some(anonymous_dir), Ok(job)) = (&self.set.self_heal.anonymous_dir, self.healer.start_job(gfid))
         else {
             return Ok(());
         };
         let name = Uuid::from_bytes(gfid).to_string();
-        let parked = self.lookup_copies(Loc::Name(anonymous_dir.gfid, name.as_bytes())).await;
+        let parked = self.healer.lookup_copies(Loc::Name(anonymous_dir.gfid, name.as_bytes())).await;
         for brick in job.members.iter().filter(|brick| parked[*brick].is_ok()) {
-            let Ok(mut list) = self.healer(brick).open_directory(gfid).await else { continue };
+            let Ok(mut list) = self.set.brick(brick).open_directory(gfid).await else { continue };
             while let Ok(Some(names)) = list.next_names().await {
                 for name in names {
-                    if let Some(child) = with_gfid(&self.lookup_copies(Loc::Name(gfid, &name)).await[brick])
+                    if let Some(child) =
+                        with_gfid(&self.healer.lookup_copies(Loc::Name(gfid, &name)).await[brick])
                         && child.kind() == DIRECTORY
                         && self
                             .rename_on(&job, brick, (gfid, &name), (anonymous_dir.gfid, &parked_name(child)))
@@ -160,12 +162,13 @@ impl Replicate {
     /// Prepares the removal of one of a file's names. If the bricks with good data have missed a hard link, they would
     /// lose the file and leave that link with stale copies, so one of them parks it, or else gets the link.
     /// Returns the bricks on which to [record the removal](Self::record_removal).
-    pub async fn prepare_removal(&self, file: &Inode) -> Result<BrickSet, Errno> {
+    pub async fn prepare_removal(self, file: &Inode) -> Result<BrickSet, Errno> {
         let lookups = self.copies_if_degraded(file).await;
         Box::pin(self.record_last_links(file.gfid, &lookups)).await;
         let copies = || lookups.iter().flatten();
         let good = || {
             let unblamed = self
+                .set
                 .data_bricks()
                 .iter()
                 .filter(|brick| !copies().any(|it| it.blames(*brick, TransactionType::Data)));
@@ -181,9 +184,9 @@ impl Replicate {
             return Err(Errno::NOTCONN);
         }
         if let Some((brick, copy)) = good().next().filter(|_| has_missed_link)
-            && let Ok(job) = self.start_heal_job(file.gfid)
+            && let Ok(job) = self.healer.start_job(file.gfid)
         {
-            match self.self_heal.uses_anonymous_inodes() {
+            match self.set.self_heal.uses_anonymous_inodes() {
                 true => drop(Box::pin(self.park(&job, brick, copy)).await?),
                 false => Box::pin(self.heal_missed_link(brick, file.gfid)).await?,
             }
@@ -193,19 +196,19 @@ impl Replicate {
 
     /// Removes the parked name of a file that has a proper one again, or that an administrator has given up. Parked
     /// on several bricks, it would be kept as the victim of an interrupted rename.
-    pub(super) async fn unpark(&self, sink: usize, file: &BrickCopy) {
-        if let Some(anonymous_dir) = &self.self_heal.anonymous_dir {
-            self.healer(sink).remove_internal_entry(anonymous_dir.gfid, &parked_name(file), false).await;
+    pub(super) async fn unpark(self, sink: usize, file: &BrickCopy) {
+        if let Some(anonymous_dir) = &self.set.self_heal.anonymous_dir {
+            self.set.brick(sink).remove_internal_entry(anonymous_dir.gfid, &parked_name(file), false).await;
         }
     }
 
     /// Unparks a file that has just lost one of several names on `sink`, if all bricks agree on another. The parked
     /// name would otherwise keep the file after its removal.
-    pub(super) async fn unpark_if_named(&self, job: &HealJob, sink: usize, file: &BrickCopy) {
+    pub(super) async fn unpark_if_named(self, job: &HealJob<'_>, sink: usize, file: &BrickCopy) {
         if let Some((parent, name)) = self.locate(sink, file.attributes.gfid).await
             && !self.is_anonymous_dir(parent)
             && !job.is_partial()
-            && holders(&self.lookup_copies(Loc::Name(parent, &name)).await, file) == job.members
+            && holders(&self.healer.lookup_copies(Loc::Name(parent, &name)).await, file) == job.members
         {
             self.unpark(sink, file).await;
         }
@@ -216,9 +219,9 @@ impl Replicate {
     ///
     /// # Errors
     /// ENOTCONN if the brick disconnects.
-    pub(super) async fn name_parked_inodes(&self, member: usize) -> Result<(), Errno> {
+    pub(super) async fn name_parked_inodes(self, member: usize) -> Result<(), Errno> {
         for (_, gfid) in self.parked_inodes(member).await? {
-            let lookups = self.lookup_copies(Loc::Inode(gfid)).await;
+            let lookups = self.healer.lookup_copies(Loc::Inode(gfid)).await;
             if lookups[member].as_ref().is_ok_and(|own| own.kind() == DIRECTORY || own.attributes.nlink == 1)
             {
                 for holder in (0..lookups.len()).filter(|at| *at != member && lookups[*at].is_ok()) {
@@ -231,10 +234,10 @@ impl Replicate {
     }
 
     /// The names in a brick's anonymous inode directory, each with the gfid that it spells.
-    async fn parked_inodes(&self, member: usize) -> Result<Vec<(Vec<u8>, Gfid)>, Errno> {
+    async fn parked_inodes(self, member: usize) -> Result<Vec<(Vec<u8>, Gfid)>, Errno> {
         let mut parked: Vec<(Vec<u8>, Gfid)> = Vec::new();
-        let Some(anonymous_dir) = &self.self_heal.anonymous_dir else { return Ok(parked) };
-        let mut list = match self.healer(member).open_directory(anonymous_dir.gfid).await {
+        let Some(anonymous_dir) = &self.set.self_heal.anonymous_dir else { return Ok(parked) };
+        let mut list = match self.set.brick(member).open_directory(anonymous_dir.gfid).await {
             Err(Errno::NOENT | Errno::STALE) => return Ok(parked),
             list => list?,
         };
@@ -252,10 +255,10 @@ impl Replicate {
     ///
     /// # Errors
     /// ENOTCONN if the brick disconnects.
-    pub async fn clean_anonymous_dir(&self, member: usize, is_idle: bool) -> Result<(), Errno> {
-        let Some(anonymous_dir) = &self.self_heal.anonymous_dir else { return Ok(()) };
+    pub async fn clean_anonymous_dir(self, member: usize, is_idle: bool) -> Result<(), Errno> {
+        let Some(anonymous_dir) = &self.set.self_heal.anonymous_dir else { return Ok(()) };
         for (name, gfid) in self.parked_inodes(member).await? {
-            let lookups = self.lookup_copies(Loc::Inode(gfid)).await;
+            let lookups = self.healer.lookup_copies(Loc::Inode(gfid)).await;
             let is_unsure = |seen: &Result<BrickCopy, Errno>| {
                 seen.as_ref().is_err_and(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE))
             };
@@ -264,7 +267,7 @@ impl Replicate {
             if !is_idle && (is_directory || lookups.iter().flatten().count() > 1) {
                 continue;
             }
-            let named = self.lookup_copies(Loc::Name(anonymous_dir.gfid, &name)).await;
+            let named = self.healer.lookup_copies(Loc::Name(anonymous_dir.gfid, &name)).await;
             // An inode can go if every brick that has it has parked it, or if it has another name on this
             // brick. An interrupted unlink leaves a file with only its gfid handle.
             let is_nowhere_else = lookups.iter().zip(&named).all(|(inode, name)| {
@@ -274,14 +277,14 @@ impl Replicate {
             // Several bricks parked it, each in favour of another's name, so it may never have been
             // deleted by an application.
             if is_nowhere_else && named.iter().flatten().count() > 1 && !is_named {
-                let (brick, directory) = (&self.self_heal.children[member], &anonymous_dir.name);
+                let (brick, directory) = (&self.set.self_heal.children[member], &anonymous_dir.name);
                 let gfid = Uuid::from_bytes(gfid);
                 tracing::warn!(
                     brick,
                     "{directory}/{gfid} lost all its names in an interrupted rename; copy it back into the volume, or remove it"
                 );
             } else if is_nowhere_else || is_named {
-                self.healer(member).remove_internal_entry(anonymous_dir.gfid, &name, is_directory).await;
+                self.set.brick(member).remove_internal_entry(anonymous_dir.gfid, &name, is_directory).await;
             }
         }
         Ok(())

@@ -7,13 +7,13 @@ use gluster_format::fop::{Lookup, PrePost, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::{brick, quota};
 
-use super::tombstones;
+use super::{Healer, tombstones};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{is_link, kind};
 use crate::keys::DIRTY;
 use crate::layout::LINK;
-use crate::replicate::{Loc, Replicate, TransactionType};
+use crate::replicate::{Loc, TransactionType};
 use crate::transport::RawReply;
 
 /// One brick's copy of an inode, as a healer's LOOKUP reports it.
@@ -96,25 +96,25 @@ pub(super) fn differ<'a, K: PartialEq>(
     among.iter().zip(among.iter().skip(1)).any(|(a, b)| key(&copies[a]) != key(&copies[b]))
 }
 
-impl Replicate {
+impl Healer<'_> {
     /// Looks up a name or gfid on every brick, with all xattrs. The results are indexed by replica. Also
     /// feeds the round-trip time to the throttle.
-    pub(super) async fn lookup_copies(&self, place: Loc<'_>) -> Vec<Result<BrickCopy, Errno>> {
-        let mut xdata = self.lookup_xdata.clone();
+    pub(super) async fn lookup_copies(self, place: Loc<'_>) -> Vec<Result<BrickCopy, Errno>> {
+        let mut xdata = self.set.lookup_xdata.clone();
         xdata.push(&b"list-xattr"[..], Value::Int(1));
         xdata.push(&b"gfidless-lookup"[..], Value::Int(1));
-        let start = self.clock();
+        let start = self.set.clock();
         let replies = self.lookup_copies_with(place, xdata).await;
         if replies.iter().any(Result::is_ok)
-            && let Some(round_trip) = self.clock().checked_sub(start)
+            && let Some(round_trip) = self.set.clock().checked_sub(start)
         {
-            self.self_heal.throttle.lock().observe(round_trip);
+            self.set.self_heal.throttle.lock().observe(round_trip);
         }
         replies
     }
 
     pub(super) async fn lookup_copies_with(
-        &self,
+        self,
         place: Loc<'_>,
         xdata: Dict<'static>,
     ) -> Vec<Result<BrickCopy, Errno>> {
@@ -125,18 +125,23 @@ impl Replicate {
                 Loc::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
             })
         };
-        let replies = self.call(self.all(), &self.healer_caller(), &[], request).await;
+        let replies = self.set.call(self.set.all(), &self.set.healer_caller(), &[], request).await;
         replies.all.into_iter().map(|(_, reply)| self.decode_copy(&reply?)).collect()
     }
 
-    pub(super) fn decode_copy(&self, answer: &RawReply) -> Result<BrickCopy, Errno> {
+    pub(super) fn decode_copy(self, answer: &RawReply) -> Result<BrickCopy, Errno> {
         let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
         let xattrs = reply.xdata.pairs.iter().filter(|(name, _)| !is_brick_local(name));
         let is_locked = |domain| reply.xdata.number(lock_count_key(domain)).is_some_and(|count| count > 0);
         Ok(BrickCopy {
-            has_writer: is_locked(&self.name),
-            has_healer: is_locked(&self.self_heal.domain),
-            pending: self.bricks.iter().map(|brick| counts(reply.xdata.get(&brick.pending_key))).collect(),
+            has_writer: is_locked(&self.set.name),
+            has_healer: is_locked(&self.set.self_heal.domain),
+            pending: self
+                .set
+                .bricks
+                .iter()
+                .map(|brick| counts(reply.xdata.get(&brick.pending_key)))
+                .collect(),
             dirty: counts(reply.xdata.get(DIRTY)),
             xattrs: xattrs
                 .filter_map(|(name, value)| Some((name.to_vec(), value.as_bytes()?.to_vec())))

@@ -8,13 +8,12 @@ use gluster_format::{Gfid, ROOT};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::{ALL_KINDS, ANONYMOUS_INODE_DIR_PREFIX, HealOutcome};
-use super::{DIRTY_INDEX, ENTRY_CHANGES_INDEX};
+use super::{ALL_KINDS, ANONYMOUS_INODE_DIR_PREFIX, Crawler, DIRTY_INDEX, ENTRY_CHANGES_INDEX, HealOutcome};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::PENDING_INDEX;
 use crate::inode::DIRECTORY;
-use crate::replicate::{Loc, Replicate};
+use crate::replicate::Loc;
 
 /// The counts of healed, split-brain and failed inodes, and of bytes copied, in one self-heal crawl.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -48,29 +47,29 @@ impl CrawlStats {
 #[derive(Default)]
 pub(super) struct CrawlProgress(Mutex<CrawlStats>);
 
-impl Replicate {
+impl Crawler<'_> {
     /// The connected bricks, each with its server's UUID if the brick reports one.
-    pub async fn servers(&self) -> Vec<(usize, Option<Uuid>)> {
-        let ask = async |member: usize| (member, self.healer(member).server().await);
-        join_all(self.up().iter().map(&ask)).await
+    pub async fn servers(self) -> Vec<(usize, Option<Uuid>)> {
+        let ask = async |member: usize| (member, self.set.brick(member).server().await);
+        join_all(self.set.up().iter().map(&ask)).await
     }
 
     /// Heals every inode in a brick's indices.
     ///
     /// # Errors
     /// ENOTCONN if the brick disconnects.
-    async fn index_crawl(&self, member: usize) -> Result<(), Errno> {
+    async fn index_crawl(self, member: usize) -> Result<(), Errno> {
         self.index_blaming_root(member).await;
         // Directories first: a new file can be healed only once the sink has its name.
         for index_key in [ENTRY_CHANGES_INDEX, PENDING_INDEX, DIRTY_INDEX] {
-            let index = self.healer(member).index_gfid(index_key).await?;
-            let mut list = match self.healer(member).open_directory(index).await {
+            let index = self.set.brick(member).index_gfid(index_key).await?;
+            let mut list = match self.set.brick(member).open_directory(index).await {
                 Err(Errno::NOENT | Errno::STALE) => continue,
                 list => list?,
             };
             while let Some(names) = list.next_names().await? {
                 let step = |name| self.heal_indexed(member, index, name, index_key == ENTRY_CHANGES_INDEX);
-                self.throttled(names.into_iter().map(step).collect(), 1).await;
+                self.healer.throttled(names.into_iter().map(step).collect(), 1).await;
             }
         }
         Ok(())
@@ -78,32 +77,34 @@ impl Replicate {
 
     /// Puts the root back into a brick's index if it blames another brick. That blame alone leads to a new replica's
     /// files, and a process with the previous volfile, which does not see it, removes the index entry as stale.
-    async fn index_blaming_root(&self, member: usize) {
-        let root = self.lookup_copies(Loc::Inode(ROOT)).await.swap_remove(member);
+    async fn index_blaming_root(self, member: usize) {
+        let root = self.healer.lookup_copies(Loc::Inode(ROOT)).await.swap_remove(member);
         if root.is_ok_and(|root| root.pending.iter().any(|counts| *counts != [0; 3])) {
             // If this fails, the next crawl tries again.
-            let _ = self.add_blame(member, ROOT, &[], 0, BrickSet::NONE).await;
+            let _ = self.healer.add_blame(member, ROOT, &[], 0, BrickSet::NONE).await;
         }
     }
 
-    async fn heal_indexed(&self, member: usize, index: Gfid, name: Vec<u8>, is_directory: bool) {
+    async fn heal_indexed(self, member: usize, index: Gfid, name: Vec<u8>, is_directory: bool) {
         let Ok(gfid) = Uuid::try_parse_ascii(&name).map(Uuid::into_bytes) else { return };
-        let mut outcome = self.heal(gfid, ALL_KINDS).await;
+        let mut outcome = self.healer.heal(gfid, ALL_KINDS).await;
         // Normally the parent directory is marked too and healed in this crawl, but not if the client died
         // while creating the inode.
         if outcome == Ok(HealOutcome::NameMissing)
             && self.crawl_progress().healed == 0
-            && Box::pin(self.heal_path(member, gfid)).await.is_ok()
+            && Box::pin(self.set.names().heal_path(member, gfid)).await.is_ok()
         {
-            outcome = self.heal(gfid, ALL_KINDS).await;
+            outcome = self.healer.heal(gfid, ALL_KINDS).await;
         }
         match outcome {
             Err(Errno::NOENT | Errno::STALE) => {
-                self.healer(member).remove_internal_entry(index, &name, is_directory).await
+                self.set.brick(member).remove_internal_entry(index, &name, is_directory).await
             }
             // Adding zero makes the brick drop a stale index entry. If that fails, the next crawl finds it
             // again.
-            Ok(HealOutcome::NotNeeded) => drop(self.add_blame(member, gfid, &[], 0, BrickSet::NONE).await),
+            Ok(HealOutcome::NotNeeded) => {
+                _ = self.healer.add_blame(member, gfid, &[], 0, BrickSet::NONE).await
+            }
             // The directory is also in one of the other indices, and is counted there.
             Err(_) if is_directory => return,
             _ => {}
@@ -111,31 +112,31 @@ impl Replicate {
         self.tally(outcome);
     }
 
-    fn tally(&self, outcome: Result<HealOutcome, Errno>) {
-        self.self_heal.progress.0.lock().count(outcome);
+    fn tally(self, outcome: Result<HealOutcome, Errno>) {
+        self.set.self_heal.progress.0.lock().count(outcome);
     }
 
     /// The counters of the running crawl, or else of the last one.
-    pub fn crawl_progress(&self) -> CrawlStats {
-        *self.self_heal.progress.0.lock()
+    pub fn crawl_progress(self) -> CrawlStats {
+        *self.set.self_heal.progress.0.lock()
     }
 
     /// The longest pause between two index crawls (`heal-timeout`).
-    pub const fn heal_timeout(&self) -> Duration {
-        self.self_heal.options.timeout
+    pub const fn heal_timeout(self) -> Duration {
+        self.set.self_heal.options.timeout
     }
 
     /// Runs an index crawl of a brick, or a full crawl if `is_full`. Fails with ENOTCONN if too few bricks
     /// are connected.
-    pub async fn crawl(&self, member: usize, is_full: bool) -> Result<CrawlStats, Errno> {
-        *self.self_heal.progress.0.lock() = CrawlStats::default();
-        if self.replica_count() < 2 {
+    pub async fn crawl(self, member: usize, is_full: bool) -> Result<CrawlStats, Errno> {
+        *self.set.self_heal.progress.0.lock() = CrawlStats::default();
+        if self.set.replica_count() < 2 {
             return Ok(CrawlStats::default());
         }
-        if !self.can_heal() {
+        if !self.healer.can_heal() {
             return Err(Errno::NOTCONN);
         }
-        let blame = Box::pin(self.thin_arbiter_counts(member)).await;
+        let blame = Box::pin(self.set.thin_arbiter_counts(member)).await;
         if is_full {
             self.full_crawl(member).await?;
         } else {
@@ -144,23 +145,23 @@ impl Replicate {
             self.index_crawl(member).await?;
             let is_idle = self.crawl_progress() == CrawlStats::default();
             if is_idle {
-                self.name_parked_inodes(member).await?;
+                self.set.names().name_parked_inodes(member).await?;
             } else {
                 self.name_parked_on_others(member).await;
             }
-            self.clean_anonymous_dir(member, is_idle).await?;
+            self.set.names().clean_anonymous_dir(member, is_idle).await?;
         }
         if let Some(before) = blame {
             // If this fails, the next crawl tries again.
-            let _ = Box::pin(self.clear_thin_arbiter(member, before)).await;
+            let _ = Box::pin(self.set.clear_thin_arbiter(member, before)).await;
         }
         Ok(self.crawl_progress())
     }
 
-    async fn name_parked_on_others(&self, member: usize) {
-        for sink in self.up().iter().filter(|sink| *sink != member) {
+    async fn name_parked_on_others(self, member: usize) {
+        for sink in self.set.up().iter().filter(|sink| *sink != member) {
             // A sink that is lost now does this in its own next crawl.
-            let _ = self.name_parked_inodes(sink).await;
+            let _ = self.set.names().name_parked_inodes(sink).await;
         }
     }
 
@@ -168,33 +169,33 @@ impl Replicate {
     ///
     /// # Errors
     /// ENOTCONN if the brick disconnects.
-    async fn full_crawl(&self, member: usize) -> Result<(), Errno> {
+    async fn full_crawl(self, member: usize) -> Result<(), Errno> {
         let mut directories = vec![ROOT];
-        self.tally(self.heal(ROOT, ALL_KINDS).await);
+        self.tally(self.healer.heal(ROOT, ALL_KINDS).await);
         while let Some(directory) = directories.pop() {
-            let mut list = match self.healer(member).open_directory(directory).await {
+            let mut list = match self.set.brick(member).open_directory(directory).await {
                 Err(Errno::NOENT | Errno::STALE) => continue,
                 list => list?,
             };
             while let Some(names) = list.next_names().await? {
                 let steps =
                     names.into_iter().map(|name| self.heal_crawled(member, directory, name)).collect();
-                directories.extend(self.throttled(steps, 1).await.into_iter().flatten());
+                directories.extend(self.healer.throttled(steps, 1).await.into_iter().flatten());
             }
         }
         Ok(())
     }
 
     /// Heals a name and its inode. Returns the gfid if the inode is a directory.
-    async fn heal_crawled(&self, member: usize, directory: Gfid, name: Vec<u8>) -> Option<Gfid> {
+    async fn heal_crawled(self, member: usize, directory: Gfid, name: Vec<u8>) -> Option<Gfid> {
         if directory == ROOT && name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes()) {
             return None;
         }
-        if let Err(errno) = self.heal_name(directory, &name).await {
+        if let Err(errno) = self.set.names().heal_name(directory, &name).await {
             self.tally(Err(errno));
         }
-        let found = self.lookup_copies(Loc::Name(directory, &name)).await.swap_remove(member).ok()?;
-        self.tally(self.heal(found.attributes.gfid, ALL_KINDS).await);
+        let found = self.healer.lookup_copies(Loc::Name(directory, &name)).await.swap_remove(member).ok()?;
+        self.tally(self.healer.heal(found.attributes.gfid, ALL_KINDS).await);
         (found.kind() == DIRECTORY).then_some(found.attributes.gfid)
     }
 }

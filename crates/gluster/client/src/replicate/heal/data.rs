@@ -7,12 +7,12 @@ use gluster_format::fop::{
     ANONYMOUS_FD, Checksum, FTruncate, RChecksum, Read, ReadReply, Reply, Request, Write,
 };
 
-use super::{BrickCopy, HealJob, HealOutcome, blamed};
+use super::{BrickCopy, DataHeal, HealOutcome, blamed};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::FILE;
 use crate::lock_ranges::METADATA_START;
-use crate::replicate::{Replicate, TransactionType};
+use crate::replicate::TransactionType;
 
 /// How much copying one data block counts against self-heal's concurrency limit.
 const BLOCK_WEIGHT: usize = 8;
@@ -61,57 +61,53 @@ impl CopyResult {
     }
 }
 
-impl Replicate {
+impl DataHeal<'_> {
     /// Heals a file's data. Clears `needs_metadata` if it healed the metadata under the same lock.
-    pub(super) async fn heal_data(
-        &self,
-        job: &HealJob,
-        needs_metadata: &mut bool,
-    ) -> Result<HealOutcome, Errno> {
-        let heal_lock = self.try_lock(job.members, self.healers_lock(job.gfid)).await?;
+    pub(super) async fn heal(self, needs_metadata: &mut bool) -> Result<HealOutcome, Errno> {
+        let heal_lock = self.set.try_lock(self.job.members, self.job.healers_lock()).await?;
         let (mut large, with_metadata) = (None, *needs_metadata);
         let begin = async {
-            let Some(mut plan) = self.plan_data_heal(job).await? else { return Ok(HealOutcome::InUse) };
-            if plan.size(plan.source) <= self.transport.heal_unit_bytes() {
-                return self.copy_small(job, &plan, needs_metadata).await;
+            let Some(mut plan) = self.plan().await? else { return Ok(HealOutcome::InUse) };
+            if plan.size(plan.source) <= self.set.transport.heal_unit_bytes() {
+                return self.copy_small(&plan, needs_metadata).await;
             }
-            Box::pin(self.fill_short(job, &mut plan)).await?;
+            Box::pin(self.fill_short(&mut plan)).await?;
             large = Some(plan);
             Ok(HealOutcome::InUse)
         };
         let begin = Box::pin(begin);
         let begin = async {
             if with_metadata {
-                self.with_lock(job, self.range_lock(job.gfid, METADATA_START, 0), begin).await
+                self.job.with_lock(self.job.range_lock(METADATA_START, 0), begin).await
             } else {
                 begin.await
             }
         };
-        let mut healed = self.with_lock(job, self.range_lock(job.gfid, 0, 0), begin).await;
+        let mut healed = self.job.with_lock(self.job.range_lock(0, 0), begin).await;
         if let Some(plan) = large {
-            healed = self.copy_large(job, &plan).await;
+            healed = self.copy_large(&plan).await;
         }
-        self.unlock(heal_lock);
+        self.set.unlock(heal_lock);
         healed
     }
 
     /// The bricks that are sources for a file's data; empty in split-brain.
-    pub(super) fn data_sources(&self, job: &HealJob, copies: &[BrickCopy]) -> BrickSet {
-        let direction = self.direction_of(job, copies, TransactionType::Data);
+    pub(super) fn sources(self, copies: &[BrickCopy]) -> BrickSet {
+        let direction = self.job.direction(copies, TransactionType::Data);
         let (mut sources, forgiven) =
-            (direction.sources, direction.forgiven.intersection(self.data_bricks()));
+            (direction.sources, direction.forgiven.intersection(self.set.data_bricks()));
         // Two data bricks that blame each other are both good if the arbiter shows an interrupted write. An
         // arbiter that was added to an existing split-brain shows none.
-        let is_interrupted = self.all().difference(self.data_bricks()).iter().any(|arbiter| {
+        let is_interrupted = self.set.all().difference(self.set.data_bricks()).iter().any(|arbiter| {
             direction.witness[arbiter] != 0 && !copies[arbiter].blames(arbiter, TransactionType::Data)
                 || direction.forgiven.contains(arbiter) && direction.witness.iter().any(|count| *count != 0)
         });
         // A clean arbiter must not prevent the data bricks from being forgiven.
-        if sources.intersection(self.data_bricks()).is_empty() {
+        if sources.intersection(self.set.data_bricks()).is_empty() {
             // A brick that only the arbiter blames has missed no acknowledged write. Such blame can outlive
             // the dirty mark, if a brick dies while the changelogs are being updated.
             let is_undisputed = |replica: &usize| {
-                !self.data_bricks().iter().any(|by| copies[by].blames(*replica, TransactionType::Data))
+                !self.set.data_bricks().iter().any(|by| copies[by].blames(*replica, TransactionType::Data))
             };
             let undisputed: BrickSet = forgiven.iter().filter(is_undisputed).collect();
             if forgiven.len() == 1 || is_interrupted {
@@ -120,11 +116,11 @@ impl Replicate {
                 sources = undisputed;
             }
         }
-        let complete = sources.intersection(self.data_bricks());
+        let complete = sources.intersection(self.set.data_bricks());
         if complete.is_empty() {
             // Copies that are all empty cannot differ. Otherwise only the arbiter is unblamed, and it has no
             // data.
-            let is_empty = !job.is_partial() && copies.iter().all(|copies| copies.attributes.size == 0);
+            let is_empty = !self.job.is_partial() && copies.iter().all(|copies| copies.attributes.size == 0);
             return if is_empty { BrickSet::one(0) } else { BrickSet::NONE };
         }
         let sizes: BTreeSet<u64> = complete.iter().map(|replica| copies[replica].attributes.size).collect();
@@ -142,143 +138,142 @@ impl Replicate {
 
     /// Chooses the source and sinks, and truncates or extends the sinks to the source's size. Returns `None`
     /// if there are no sinks.
-    async fn plan_data_heal(&self, job: &HealJob) -> Result<Option<DataHealPlan>, Errno> {
-        let copies = self.inspect(job).await?;
-        let sources = self.data_sources(job, &copies);
-        let source =
-            self.nearest(sources.intersection(self.data_bricks())).iter().next().ok_or(job.no_source())?;
-        let mut plan =
-            DataHealPlan { copies, source, sinks: job.members.difference(sources), short: BrickSet::NONE };
+    async fn plan(self) -> Result<Option<DataHealPlan>, Errno> {
+        let copies = self.job.inspect().await?;
+        let sources = self.sources(&copies);
+        let source = self
+            .set
+            .nearest(sources.intersection(self.set.data_bricks()))
+            .iter()
+            .next()
+            .ok_or(self.job.no_source())?;
+        let mut plan = DataHealPlan {
+            copies,
+            source,
+            sinks: self.job.members.difference(sources),
+            short: BrickSet::NONE,
+        };
         if plan.sinks.is_empty() {
             return Ok(None);
         }
-        let (gfid, offset) = (job.gfid, plan.size(source));
+        let (gfid, offset) = (self.job.gfid, plan.size(source));
         let resized =
-            plan.sinks.intersection(self.data_bricks()).iter().filter(|sink| plan.size(*sink) != offset);
+            plan.sinks.intersection(self.set.data_bricks()).iter().filter(|sink| plan.size(*sink) != offset);
         let resized: BrickSet = resized.collect();
         // Blame a sink before resizing it, or it would look like a source if this heal were interrupted.
         // Blame no other sink: a client that reaches only that brick would blame the source in turn and cause
         // a split-brain.
         plan.short = resized.difference(blamed(&plan.copies, TransactionType::Data));
-        self.blame_sinks(job, &mut plan.copies, TransactionType::Data, resized).await?;
+        self.job.blame_sinks(&mut plan.copies, TransactionType::Data, resized).await?;
         let request =
             |_| Request::FTruncate(FTruncate { gfid, fd: ANONYMOUS_FD, offset, ..FTruncate::default() });
-        self.check_connections(job)?;
-        let replies = self.call(resized, &self.healer_caller(), &[], request).await;
+        self.job.check_connections()?;
+        let replies = self.set.call(resized, &self.set.healer_caller(), &[], request).await;
         if replies.succeeded() == resized { Ok(Some(plan)) } else { Err(replies.error()) }
     }
 
     /// Heals a small file's data in a single copy operation, and its metadata too where possible. The caller
     /// holds the lock on the whole file.
-    async fn copy_small(
-        &self,
-        job: &HealJob,
-        plan: &DataHealPlan,
-        needs_metadata: &mut bool,
-    ) -> Result<HealOutcome, Errno> {
-        let mut copied = self.copy_range(job, plan, 0, plan.size(plan.source)).await?;
+    async fn copy_small(self, plan: &DataHealPlan, needs_metadata: &mut bool) -> Result<HealOutcome, Errno> {
+        let mut copied = self.copy_range(plan, 0, plan.size(plan.source)).await?;
         let mut counters = &[TransactionType::Data][..];
-        if *needs_metadata && self.metadata_sources(job, &plan.copies) == job.members.difference(plan.sinks) {
-            let failed = self.copy_metadata(job, &plan.copies, plan.source, plan.sinks).await;
+        if *needs_metadata
+            && self.job.metadata().sources(&plan.copies) == self.job.members.difference(plan.sinks)
+        {
+            let failed = self.job.metadata().copy(&plan.copies, plan.source, plan.sinks).await;
             copied.failed = copied.failed.union(failed);
             (counters, *needs_metadata) = (&[TransactionType::Data, TransactionType::Metadata], false);
         }
-        self.set_times(plan.sinks.difference(copied.failed), job.gfid, &plan.copies[plan.source].attributes)
-            .await;
-        self.flush_sinks(job, plan, &mut copied).await;
-        self.undo_pending(job, &plan.copies, counters, copied.failed, &Dict::default()).await?;
+        self.job.set_times(plan.sinks.difference(copied.failed), &plan.copies[plan.source].attributes).await;
+        self.flush_sinks(plan, &mut copied).await;
+        self.job.undo_pending(&plan.copies, counters, copied.failed, &Dict::default()).await?;
         copied.outcome()
     }
 
     /// Copies the missing end of the file to the bricks that are sinks only because their copy is too short,
     /// and removes their blame before writers are let in again. The caller holds the lock on the whole file.
-    async fn fill_short(&self, job: &HealJob, plan: &mut DataHealPlan) -> Result<(), Errno> {
+    async fn fill_short(self, plan: &mut DataHealPlan) -> Result<(), Errno> {
         let Some(start) = plan.short.iter().map(|sink| plan.size(sink)).min() else { return Ok(()) };
-        let (length, mut copied) = (self.self_heal.options.block_bytes, CopyResult::default());
+        let (length, mut copied) = (self.set.self_heal.options.block_bytes, CopyResult::default());
         for offset in (start..plan.size(plan.source)).step_by(length as usize) {
-            copied.failed = copied.failed.union(self.copy_range(job, plan, offset, length).await?.failed);
+            copied.failed = copied.failed.union(self.copy_range(plan, offset, length).await?.failed);
         }
-        self.flush_sinks(job, plan, &mut copied).await;
+        self.flush_sinks(plan, &mut copied).await;
         copied.outcome()?;
-        for accuser in job.members.iter() {
+        for accuser in self.job.members.iter() {
             let filled =
                 plan.short.iter().filter(|sink| plan.copies[accuser].blames(*sink, TransactionType::Data));
-            self.check_connections(job)?;
-            self.add_blame(accuser, job.gfid, &[TransactionType::Data], -1, filled.collect()).await?;
+            self.job.check_connections()?;
+            self.set
+                .healer()
+                .add_blame(accuser, self.job.gfid, &[TransactionType::Data], -1, filled.collect())
+                .await?;
         }
-        plan.copies = self.inspect(job).await?;
+        plan.copies = self.job.inspect().await?;
         Ok(())
     }
 
-    async fn copy_large(&self, job: &HealJob, plan: &DataHealPlan) -> Result<HealOutcome, Errno> {
-        let receivers = plan.sinks.intersection(self.data_bricks());
-        let mut offsets = (0..plan.size(plan.source)).step_by(self.self_heal.options.block_bytes as usize);
+    async fn copy_large(self, plan: &DataHealPlan) -> Result<HealOutcome, Errno> {
+        let receivers = plan.sinks.intersection(self.set.data_bricks());
+        let mut offsets =
+            (0..plan.size(plan.source)).step_by(self.set.self_heal.options.block_bytes as usize);
         let mut copied = CopyResult::default();
         while !receivers.difference(copied.failed).is_empty() {
-            let blocks: Vec<_> = offsets
-                .by_ref()
-                .take(BLOCKS_PER_FLUSH)
-                .map(|offset| self.copy_block(job, plan, offset))
-                .collect();
+            let blocks: Vec<_> =
+                offsets.by_ref().take(BLOCKS_PER_FLUSH).map(|offset| self.copy_block(plan, offset)).collect();
             if blocks.is_empty() {
                 break;
             }
-            for block in self.throttled(blocks, BLOCK_WEIGHT).await {
+            for block in self.set.healer().throttled(blocks, BLOCK_WEIGHT).await {
                 let CopyResult { bytes, failed } = block?;
                 copied = CopyResult { bytes: copied.bytes + bytes, failed: copied.failed.union(failed) };
             }
-            self.flush_sinks(job, plan, &mut copied).await;
+            self.flush_sinks(plan, &mut copied).await;
         }
         let finish = async {
-            let now = self.confirm_source(job, plan).await?;
-            self.set_times(plan.sinks.difference(copied.failed), job.gfid, &now[plan.source].attributes)
-                .await;
-            self.undo_pending(job, &plan.copies, &[TransactionType::Data], copied.failed, &Dict::default())
+            let now = self.confirm_source(plan).await?;
+            self.job.set_times(plan.sinks.difference(copied.failed), &now[plan.source].attributes).await;
+            self.job
+                .undo_pending(&plan.copies, &[TransactionType::Data], copied.failed, &Dict::default())
                 .await
         };
-        self.with_lock(job, self.range_lock(job.gfid, 0, 0), finish).await?;
+        self.job.with_lock(self.job.range_lock(0, 0), finish).await?;
         copied.outcome()
     }
 
-    async fn flush_sinks(&self, job: &HealJob, plan: &DataHealPlan, copied: &mut CopyResult) {
-        let stable = self.flush_copies(job, FILE, plan.sinks.difference(copied.failed)).await;
+    async fn flush_sinks(self, plan: &DataHealPlan, copied: &mut CopyResult) {
+        let stable = self.job.flush_copies(FILE, plan.sinks.difference(copied.failed)).await;
         copied.failed = plan.sinks.difference(stable);
     }
 
     /// Looks up the copies again. Fails with EAGAIN if the source has missed a write since the plan was made.
-    async fn confirm_source(&self, job: &HealJob, plan: &DataHealPlan) -> Result<Vec<BrickCopy>, Errno> {
-        let now = self.inspect(job).await?;
+    async fn confirm_source(self, plan: &DataHealPlan) -> Result<Vec<BrickCopy>, Errno> {
+        let now = self.job.inspect().await?;
         let blames = |copies: &BrickCopy| copies.pending(plan.source)[TransactionType::Data as usize];
         if now.iter().map(blames).eq(plan.copies.iter().map(blames)) { Ok(now) } else { Err(Errno::AGAIN) }
     }
 
-    async fn copy_block(&self, job: &HealJob, plan: &DataHealPlan, offset: u64) -> Result<CopyResult, Errno> {
-        let length = self.self_heal.options.block_bytes;
+    async fn copy_block(self, plan: &DataHealPlan, offset: u64) -> Result<CopyResult, Errno> {
+        let length = self.set.self_heal.options.block_bytes;
         let copy = async {
-            self.confirm_source(job, plan).await?;
-            self.copy_range(job, plan, offset, length).await
+            self.confirm_source(plan).await?;
+            self.copy_range(plan, offset, length).await
         };
-        self.with_lock(job, self.range_lock(job.gfid, offset, length), copy).await
+        self.job.with_lock(self.job.range_lock(offset, length), copy).await
     }
 
     /// Copies one range to the sinks on which it differs. The caller holds a lock on the range.
-    async fn copy_range(
-        &self,
-        job: &HealJob,
-        plan: &DataHealPlan,
-        offset: u64,
-        length: u64,
-    ) -> Result<CopyResult, Errno> {
-        let (gfid, fd, size) = (job.gfid, ANONYMOUS_FD, length as u32);
+    async fn copy_range(self, plan: &DataHealPlan, offset: u64, length: u64) -> Result<CopyResult, Errno> {
+        let (gfid, fd, size) = (self.job.gfid, ANONYMOUS_FD, length as u32);
         let mut sinks =
-            if length == 0 { BrickSet::NONE } else { plan.sinks.intersection(self.data_bricks()) };
+            if length == 0 { BrickSet::NONE } else { plan.sinks.intersection(self.set.data_bricks()) };
         // The plan extended these sinks, so they have a hole at this offset.
         let extended: BrickSet = sinks.iter().filter(|sink| offset >= plan.size(*sink)).collect();
         // Even the `full` algorithm compares a sparse file, or it would fill the sinks' holes with zeros.
-        if sinks != extended && (self.self_heal.options.compares_blocks || plan.is_source_sparse()) {
+        if sinks != extended && (self.set.self_heal.options.compares_blocks || plan.is_source_sparse()) {
             let request =
                 |_| Request::RChecksum(RChecksum { gfid, fd, offset, size, ..RChecksum::default() });
-            let sums = self.call(sinks.with(plan.source), &self.healer_caller(), &[], request).await;
+            let sums = self.set.call(sinks.with(plan.source), &self.set.healer_caller(), &[], request).await;
             let sum = |of: usize| {
                 let (_, answer) = sums.successes().find(|(member, _)| *member == of)?;
                 Some(answer.decode::<Reply<'_, Checksum<'_>>>().ok()?.0.body.strong.into_owned())
@@ -290,7 +285,8 @@ impl Replicate {
             return Ok(CopyResult::default());
         }
         let answer = self
-            .healer(plan.source)
+            .set
+            .brick(plan.source)
             .call(Request::Read(Read { gfid, fd, offset, size, ..Read::default() }))
             .await?;
         let (reply, bytes) = answer.decode::<ReadReply<'_>>()?;
@@ -299,10 +295,10 @@ impl Replicate {
         if plan.is_source_sparse() && bytes.iter().all(|byte| *byte == 0) {
             sinks = sinks.difference(extended);
         }
-        self.check_connections(job)?;
+        self.job.check_connections()?;
         let size = bytes.len() as u32;
         let request = |_| Request::Write(Write { gfid, fd, offset, size, ..Write::default() });
-        let replies = self.call(sinks, &self.healer_caller(), bytes, request).await;
+        let replies = self.set.call(sinks, &self.set.healer_caller(), bytes, request).await;
         // A full disk may accept only part of the write.
         let whole = replies
             .successes()

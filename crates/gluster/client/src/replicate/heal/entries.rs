@@ -6,51 +6,46 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{ANONYMOUS_FD, Fsync, Lookup, Request};
 use uuid::Uuid;
 
-use super::ENTRY_CHANGES_INDEX;
 use super::direction::Direction;
-use super::{BrickCopy, HealJob, HealOutcome, blamed};
+use super::{BrickCopy, ENTRY_CHANGES_INDEX, HealJob, HealOutcome, NameHeal, blamed};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::DIRECTORY;
-use crate::replicate::{Loc, Lock, Replicate, TransactionType};
+use crate::replicate::{Loc, Lock, TransactionType};
 
 /// The XATTROP xdata key that makes a brick purge the directory's granular index once its changelog is zero.
 const PURGE_INDEX_KEY: &str = "glusterfs.xattrop-purge-index";
 
-impl Replicate {
-    pub(super) async fn heal_entries(&self, job: &HealJob) -> Result<HealOutcome, Errno> {
-        let lock = Lock::Entry { domain: &self.self_heal.domain, directory: job.gfid, name: b"" };
-        let heal_lock = self.try_lock(job.members, lock).await?;
+impl NameHeal<'_> {
+    pub(super) async fn heal_entries(self, job: &HealJob<'_>) -> Result<HealOutcome, Errno> {
+        let lock = Lock::Entry { domain: &self.set.self_heal.domain, directory: job.gfid, name: b"" };
+        let heal_lock = self.set.try_lock(job.members, lock).await?;
         let healed = self.heal_entries_locked(job).await;
-        self.unlock(heal_lock);
+        self.set.unlock(heal_lock);
         healed
-    }
-
-    fn directory_lock(&self, directory: Gfid) -> Lock<'_> {
-        Lock::Entry { domain: &self.name, directory, name: b"" }
     }
 
     /// The bricks that are sources for a directory's entries. If all are blamed, all are sources and their
     /// entries are merged; that fails with ENOTCONN unless every brick is connected.
-    pub(super) fn entry_sources(&self, job: &HealJob, copies: &[BrickCopy]) -> Result<BrickSet, Errno> {
-        let Direction { sources, rivals, .. } = self.direction_of(job, copies, TransactionType::Entry);
+    pub(super) fn entry_sources(self, job: &HealJob<'_>, copies: &[BrickCopy]) -> Result<BrickSet, Errno> {
+        let Direction { sources, rivals, .. } = job.direction(copies, TransactionType::Entry);
         let sources = if sources.is_empty() { job.members } else { sources.union(rivals) };
         if job.is_partial() && sources == job.members { Err(Errno::NOTCONN) } else { Ok(sources) }
     }
 
     /// Fails with ENOTEMPTY if a directory needs healing, and has entries in a good copy or in too many for a quorum.
     /// Its removal would take effect on only some bricks.
-    pub async fn check_removable(&self, directory: Gfid) -> Result<(), Errno> {
-        let copies = self.lookup_copies(Loc::Inode(directory)).await;
+    pub async fn check_removable(self, directory: Gfid) -> Result<(), Errno> {
+        let copies = self.healer.lookup_copies(Loc::Inode(directory)).await;
         let is_blamed =
             |brick: usize| copies.iter().flatten().any(|it| it.blames(brick, TransactionType::Entry));
         let is_dirty = copies.iter().flatten().any(|it| it.dirty[TransactionType::Entry as usize] != 0);
-        if !is_dirty && !self.all().iter().any(is_blamed) {
+        if !is_dirty && !self.set.all().iter().any(is_blamed) {
             return Ok(());
         }
         let mut occupied = BrickSet::NONE;
-        for brick in self.all().iter().filter(|brick| copies[*brick].is_ok()) {
-            let mut list = self.healer(brick).open_directory(directory).await?;
+        for brick in self.set.all().iter().filter(|brick| copies[*brick].is_ok()) {
+            let mut list = self.set.brick(brick).open_directory(directory).await?;
             while let Some(names) = list.next_names().await? {
                 if !names.is_empty() {
                     occupied = occupied.with(brick);
@@ -58,19 +53,19 @@ impl Replicate {
                 }
             }
         }
-        if !occupied.iter().all(is_blamed) || !self.has_quorum(self.all().difference(occupied)) {
+        if !occupied.iter().all(is_blamed) || !self.set.has_quorum(self.set.all().difference(occupied)) {
             return Err(Errno::NOTEMPTY);
         }
-        if self.has_quorum(self.up().difference(occupied)) { Ok(()) } else { Err(Errno::NOTCONN) }
+        if self.set.has_quorum(self.set.up().difference(occupied)) { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
-    async fn heal_entries_locked(&self, job: &HealJob) -> Result<HealOutcome, Errno> {
+    async fn heal_entries_locked(self, job: &HealJob<'_>) -> Result<HealOutcome, Errno> {
         let directory = job.gfid;
-        let copies = self.with_lock(job, self.directory_lock(directory), self.inspect(job)).await?;
+        let copies = job.with_lock(job.name_lock(b""), job.inspect()).await?;
         let sources = self.entry_sources(job, &copies)?;
         // A data count on a directory means that the granular index is incomplete. So may be the connected
         // bricks' indices while a brick is down.
-        let is_full = !self.has_granular_entry_heal
+        let is_full = !self.set.has_granular_entry_heal
             || job.is_partial()
             || !blamed(&copies, TransactionType::Data).is_empty();
         match self.heal_names(job, sources, is_full).await {
@@ -82,11 +77,11 @@ impl Replicate {
         // Flush first: a sink must not lose its new entries in a power failure once it is unblamed. A sink
         // that disconnects here fails the job later.
         let flush = |_| Request::FsyncDir(Fsync { gfid: directory, fd: ANONYMOUS_FD, ..Fsync::default() });
-        self.call(job.members.difference(sources), &self.healer_caller(), &[], flush).await;
+        self.set.call(job.members.difference(sources), &self.set.healer_caller(), &[], flush).await;
         let finish = async {
-            let now = self.inspect(job).await?;
+            let now = job.inspect().await?;
             if let Some(source) = sources.iter().max_by_key(|replica| now[*replica].mtime()) {
-                self.set_times(job.members, directory, &now[source].attributes).await;
+                job.set_times(job.members, &now[source].attributes).await;
             }
             let counters: &[TransactionType] = if is_full {
                 &[TransactionType::Entry, TransactionType::Data]
@@ -97,17 +92,17 @@ impl Replicate {
             if !job.is_partial() {
                 xdata.push(PURGE_INDEX_KEY.as_bytes(), Value::Int(1));
             }
-            self.undo_pending(job, &copies, counters, BrickSet::NONE, &xdata).await
+            job.undo_pending(&copies, counters, BrickSet::NONE, &xdata).await
         };
-        self.with_lock(job, self.directory_lock(directory), finish).await?;
+        job.with_lock(job.name_lock(b""), finish).await?;
         // Blame that a power cut brought back would condemn the names that the former sinks have gained since.
-        self.flush_copies(job, DIRECTORY, sources).await;
+        job.flush_copies(DIRECTORY, sources).await;
         Ok(HealOutcome::DONE)
     }
 
     /// Heals every name that any brick lists, or has in its granular index. A failure on one name does not
     /// stop the others.
-    async fn heal_names(&self, job: &HealJob, sources: BrickSet, is_full: bool) -> Result<(), Errno> {
+    async fn heal_names(self, job: &HealJob<'_>, sources: BrickSet, is_full: bool) -> Result<(), Errno> {
         let mut outcome = Ok(());
         // Sinks first: an inode that they must unlink may have another name on the sources.
         for member in job.members.difference(sources).iter().chain(sources.iter()) {
@@ -115,19 +110,19 @@ impl Replicate {
             if !is_full && index.is_none() {
                 continue;
             }
-            let mut list = self.healer(member).open_directory(index.unwrap_or(job.gfid)).await?;
+            let mut list = self.set.brick(member).open_directory(index.unwrap_or(job.gfid)).await?;
             while let Some(names) = list.next_names().await? {
                 let steps: Vec<_> =
                     names.into_iter().map(|name| self.heal_listed(job, member, index, name)).collect();
-                outcome = self.throttled(steps, 1).await.into_iter().fold(outcome, Result::and);
+                outcome = self.healer.throttled(steps, 1).await.into_iter().fold(outcome, Result::and);
             }
         }
         outcome
     }
 
     async fn heal_listed(
-        &self,
-        job: &HealJob,
+        self,
+        job: &HealJob<'_>,
         member: usize,
         index: Option<Gfid>,
         name: Vec<u8>,
@@ -136,22 +131,22 @@ impl Replicate {
             self.heal_name_locked(job, &name, None).await.map_err(|why| why.errno())?;
             // Remove the index entry under the lock, so that a later change of the name stays recorded.
             if let Some(index) = index {
-                self.healer(member).remove_internal_entry(index, &name, false).await;
+                self.set.brick(member).remove_internal_entry(index, &name, false).await;
             }
             Ok(())
         };
-        self.with_lock(job, self.name_lock(job, &name), heal).await
+        job.with_lock(job.name_lock(&name), heal).await
     }
 
     /// The gfid of a brick's granular index for `directory`, if the brick has one.
-    async fn granular_index(&self, member: usize, directory: Gfid) -> Result<Option<Gfid>, Errno> {
-        let parent = self.healer(member).index_gfid(ENTRY_CHANGES_INDEX).await?;
+    async fn granular_index(self, member: usize, directory: Gfid) -> Result<Option<Gfid>, Errno> {
+        let parent = self.set.brick(member).index_gfid(ENTRY_CHANGES_INDEX).await?;
         let name = Uuid::from_bytes(directory).to_string();
         let request =
             |_| Request::Lookup(Lookup { parent, name: name.as_bytes().into(), ..Lookup::default() });
         let one = BrickSet::one(member);
-        match self.call(one, &self.healer_caller(), &[], request).await.into_best(one) {
-            Ok(answer) => Ok(Some(self.decode_copy(&answer)?.attributes.gfid)),
+        match self.set.call(one, &self.set.healer_caller(), &[], request).await.into_best(one) {
+            Ok(answer) => Ok(Some(self.healer.decode_copy(&answer)?.attributes.gfid)),
             Err(Errno::NOENT) => Ok(None),
             Err(errno) => Err(errno),
         }

@@ -2,18 +2,21 @@
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{ANONYMOUS_FD, Fsync, LockKind, Request, XattrOp};
+use gluster_format::fop::{ANONYMOUS_FD, Fsync, LockKind, Request, SetAttr, XattrOp};
+use gluster_format::iatt::Iatt;
 
 use super::direction::{Direction, PendingMatrix};
-use super::{BrickCopy, changelog_value};
+use super::{BrickCopy, DataHeal, Healer, MetadataHeal, SET_TIMES, changelog_value};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE};
 use crate::keys::DIRTY;
-use crate::replicate::{Loc, Lock, Replicate, TransactionType};
+use crate::replicate::{Loc, Lock, Replicate, Replies, TransactionType};
+use crate::transport::RawReply;
 
 /// One attempt to heal an inode, on the bricks that were connected when it started.
-pub(super) struct HealJob {
+pub(super) struct HealJob<'s> {
+    set: &'s Replicate,
     pub gfid: Gfid,
     /// The bricks that take part in the heal: those that were connected when it started.
     pub members: BrickSet,
@@ -24,7 +27,15 @@ pub(super) struct HealJob {
     connections: Vec<Option<u32>>,
 }
 
-impl HealJob {
+impl HealJob<'_> {
+    pub const fn data(&self) -> DataHeal<'_> {
+        DataHeal { set: self.set, job: self }
+    }
+
+    pub const fn metadata(&self) -> MetadataHeal<'_> {
+        MetadataHeal { job: self }
+    }
+
     pub const fn is_partial(&self) -> bool {
         !self.absent.is_empty()
     }
@@ -41,67 +52,28 @@ pub(super) fn blamed(copies: &[BrickCopy], counter: TransactionType) -> BrickSet
     (0..copies.len()).filter(|replica| copies.iter().any(|by| by.blames(*replica, counter))).collect()
 }
 
-impl Replicate {
+impl<'s> Healer<'s> {
     /// Whether enough bricks are connected to heal: at least two, and a quorum, so that one of them has every
     /// acknowledged change.
-    pub fn can_heal(&self) -> bool {
-        self.can_heal_with(self.up())
+    pub fn can_heal(self) -> bool {
+        self.can_heal_with(self.set.up())
     }
 
-    fn can_heal_with(&self, members: BrickSet) -> bool {
-        members.len() >= 2 && self.has_quorum(members)
+    fn can_heal_with(self, members: BrickSet) -> bool {
+        members.len() >= 2 && self.set.has_quorum(members)
     }
 
     /// Starts a heal of `gfid` on the connected bricks. Fails with ENOTCONN if there are too few.
-    pub(super) fn start_heal_job(&self, gfid: Gfid) -> Result<HealJob, Errno> {
-        let connections = self.snapshot_connections().connections;
-        let members = self.all().iter().filter(|replica| connections[*replica].is_some()).collect();
-        let job = HealJob { gfid, members, absent: self.all().difference(members), connections };
+    pub(super) fn start_job(self, gfid: Gfid) -> Result<HealJob<'s>, Errno> {
+        let connections = self.set.snapshot_connections().connections;
+        let members = self.set.all().iter().filter(|replica| connections[*replica].is_some()).collect();
+        let job =
+            HealJob { set: self.set, gfid, members, absent: self.set.all().difference(members), connections };
         if self.can_heal_with(members) { Ok(job) } else { Err(Errno::NOTCONN) }
     }
 
-    /// Fails with ENOTCONN if any brick has connected or disconnected since the job started.
-    pub(super) fn check_connections(&self, job: &HealJob) -> Result<(), Errno> {
-        if self.snapshot_connections().connections == job.connections { Ok(()) } else { Err(Errno::NOTCONN) }
-    }
-
-    /// An exclusive range lock in the writers' domain. Bricks treat the metadata range as separate, even from
-    /// the whole-file range `(0, 0)`.
-    pub(super) fn range_lock(&self, gfid: Gfid, start: u64, length: u64) -> Lock<'_> {
-        Lock::Inode { domain: &self.name, gfid, range: (start, length), kind: LockKind::Write }
-    }
-
-    /// The lock that keeps other healers from healing a file's data.
-    pub(super) fn healers_lock(&self, gfid: Gfid) -> Lock<'_> {
-        Lock::Inode { domain: &self.self_heal.domain, gfid, range: (0, 0), kind: LockKind::Write }
-    }
-
-    /// Runs `work` with `lock` held on all of the job's bricks.
-    pub(super) async fn with_lock<T>(
-        &self,
-        job: &HealJob,
-        lock: Lock<'_>,
-        work: impl Future<Output = Result<T, Errno>>,
-    ) -> Result<T, Errno> {
-        self.check_connections(job)?;
-        let held = self.lock_on(job.members, lock).await?;
-        let outcome = work.await;
-        self.unlock(held);
-        outcome
-    }
-
-    /// Looks up each brick's copy of the job's inode, by replica index. A disconnected brick gets an empty
-    /// copy, which blames no brick.
-    pub(super) async fn inspect(&self, job: &HealJob) -> Result<Vec<BrickCopy>, Errno> {
-        let replies = self.lookup_copies(Loc::Inode(job.gfid)).await;
-        self.check_connections(job)?;
-        let reply =
-            |(replica, reply)| if job.absent.contains(replica) { Ok(BrickCopy::default()) } else { reply };
-        replies.into_iter().enumerate().map(reply).collect()
-    }
-
     /// Determines sources and sinks from the changelogs of all bricks.
-    pub(super) fn direction(&self, copies: &[BrickCopy], counter: TransactionType) -> Direction {
+    pub(super) fn direction(self, copies: &[BrickCopy], counter: TransactionType) -> Direction {
         let row =
             |by: &BrickCopy| (0..copies.len()).map(|replica| by.pending(replica)[counter as usize]).collect();
         let dirty = copies.iter().map(|copies| copies.dirty[counter as usize]).collect();
@@ -112,24 +84,107 @@ impl Replicate {
         };
         let unfilled: BrickSet = (0..copies.len()).filter(is_unfilled).collect();
         PendingMatrix { pending: copies.iter().map(row).collect(), dirty, unfilled }
-            .direction(|accusers| self.quorum_count() > 0 && !self.has_quorum(accusers))
+            .direction(|accusers| self.set.quorum_count() > 0 && !self.set.has_quorum(accusers))
+    }
+
+    /// Adds `by` to the pending counts that the brick `on` holds against the bricks `whom`.
+    pub(super) async fn add_blame(
+        self,
+        on: usize,
+        gfid: Gfid,
+        counters: &[TransactionType],
+        by: i32,
+        whom: BrickSet,
+    ) -> Result<(), Errno> {
+        let values = self.set.changelog_delta(counters, 0, by, whom);
+        self.set
+            .brick(on)
+            .call(Request::XattrOp(XattrOp { gfid, values, ..XattrOp::default() }))
+            .await
+            .map(drop)
+    }
+}
+
+impl HealJob<'_> {
+    /// Fails with ENOTCONN if any brick has connected or disconnected since the job started.
+    pub(super) fn check_connections(&self) -> Result<(), Errno> {
+        if self.set.snapshot_connections().connections == self.connections {
+            Ok(())
+        } else {
+            Err(Errno::NOTCONN)
+        }
+    }
+
+    /// An exclusive range lock in the writers' domain. Bricks treat the metadata range as separate, even from
+    /// the whole-file range `(0, 0)`.
+    pub(super) fn range_lock(&self, start: u64, length: u64) -> Lock<'_> {
+        Lock::Inode { domain: &self.set.name, gfid: self.gfid, range: (start, length), kind: LockKind::Write }
+    }
+
+    /// The lock that keeps other healers from healing a file's data.
+    pub(super) fn healers_lock(&self) -> Lock<'_> {
+        Lock::Inode {
+            domain: &self.set.self_heal.domain,
+            gfid: self.gfid,
+            range: (0, 0),
+            kind: LockKind::Write,
+        }
+    }
+
+    /// The lock on one name in the directory, or on all if `name` is empty.
+    pub(super) fn name_lock<'a>(&'a self, name: &'a [u8]) -> Lock<'a> {
+        Lock::Entry { domain: &self.set.name, directory: self.gfid, name }
+    }
+
+    /// Sends a modifying request of a self-heal to one brick. Fails with ENOTCONN instead if a brick
+    /// connection has changed since the heal began, because the heal's locks may be lost.
+    pub(super) async fn call(&self, member: usize, request: Request<'_>) -> Result<RawReply, Errno> {
+        self.check_connections()?;
+        self.set.brick(member).call(request).await
+    }
+
+    /// Sets an inode's three timestamps on the bricks `on` to those in `attributes`.
+    pub(super) async fn set_times(&self, on: BrickSet, attributes: &Iatt) -> Replies {
+        let request = |_| {
+            let attributes = attributes.clone();
+            Request::SetAttr(SetAttr { gfid: self.gfid, attributes, valid: SET_TIMES, ..SetAttr::default() })
+        };
+        self.set.call(on, &self.set.healer_caller(), &[], request).await
+    }
+
+    /// Runs `work` with `lock` held on all of the job's bricks.
+    pub(super) async fn with_lock<T>(
+        &self,
+        lock: Lock<'_>,
+        work: impl Future<Output = Result<T, Errno>>,
+    ) -> Result<T, Errno> {
+        self.check_connections()?;
+        let held = self.set.lock_on(self.members, lock).await?;
+        let outcome = work.await;
+        self.set.unlock(held);
+        outcome
+    }
+
+    /// Looks up each brick's copy of the job's inode, by replica index. A disconnected brick gets an empty
+    /// copy, which blames no brick.
+    pub(super) async fn inspect(&self) -> Result<Vec<BrickCopy>, Errno> {
+        let replies = self.set.healer().lookup_copies(Loc::Inode(self.gfid)).await;
+        self.check_connections()?;
+        let reply =
+            |(replica, reply)| if self.absent.contains(replica) { Ok(BrickCopy::default()) } else { reply };
+        replies.into_iter().enumerate().map(reply).collect()
     }
 
     /// Determines the sources and sinks of a heal among the bricks that take part in it. While a brick of the
     /// replica set is down, only unblamed bricks are sources, and interrupted transactions are left until it
     /// returns.
-    pub(super) fn direction_of(
-        &self,
-        job: &HealJob,
-        copies: &[BrickCopy],
-        counter: TransactionType,
-    ) -> Direction {
-        if !job.is_partial() {
-            return self.direction(copies, counter);
+    pub(super) fn direction(&self, copies: &[BrickCopy], counter: TransactionType) -> Direction {
+        if !self.is_partial() {
+            return self.set.healer().direction(copies, counter);
         }
-        let sinks = job.members.intersection(blamed(copies, counter));
+        let sinks = self.members.intersection(blamed(copies, counter));
         Direction {
-            sources: job.members.difference(sinks),
+            sources: self.members.difference(sinks),
             forgiven: BrickSet::NONE,
             rivals: BrickSet::NONE,
             sinks,
@@ -137,46 +192,31 @@ impl Replicate {
         }
     }
 
-    /// Adds `by` to the pending counts that the brick `on` holds against the bricks `whom`.
-    pub(super) async fn add_blame(
-        &self,
-        on: usize,
-        gfid: Gfid,
-        counters: &[TransactionType],
-        by: i32,
-        whom: BrickSet,
-    ) -> Result<(), Errno> {
-        let values = self.changelog_delta(counters, 0, by, whom);
-        self.healer(on).call(Request::XattrOp(XattrOp { gfid, values, ..XattrOp::default() })).await.map(drop)
-    }
-
     /// Subtracts `count` from the dirty mark on the brick `on`.
     pub(super) async fn clear_dirty(
         &self,
-        job: &HealJob,
         on: usize,
         counter: TransactionType,
         count: i32,
     ) -> Result<(), Errno> {
-        let values = self.changelog_delta(&[counter], count.wrapping_neg(), 0, BrickSet::NONE);
-        let request = XattrOp { gfid: job.gfid, values, ..XattrOp::default() };
-        self.call_for_job(job, on, Request::XattrOp(request)).await.map(drop)
+        let values = self.set.changelog_delta(&[counter], count.wrapping_neg(), 0, BrickSet::NONE);
+        let request = XattrOp { gfid: self.gfid, values, ..XattrOp::default() };
+        self.call(on, Request::XattrOp(request)).await.map(drop)
     }
 
     /// Makes every other brick blame the `sinks`, unless it does already, and updates the copies to match.
     pub(super) async fn blame_sinks(
         &self,
-        job: &HealJob,
         copies: &mut [BrickCopy],
         counter: TransactionType,
         sinks: BrickSet,
     ) -> Result<(), Errno> {
-        for source in job.members.difference(sinks).iter() {
+        for source in self.members.difference(sinks).iter() {
             let unblamed: BrickSet =
                 sinks.iter().filter(|sink| !copies[source].blames(*sink, counter)).collect();
             if !unblamed.is_empty() {
-                self.check_connections(job)?;
-                self.add_blame(source, job.gfid, &[counter], 1, unblamed).await?;
+                self.check_connections()?;
+                self.set.healer().add_blame(source, self.gfid, &[counter], 1, unblamed).await?;
                 unblamed.iter().for_each(|sink| copies[source].pending[sink][counter as usize] = 1);
             }
         }
@@ -185,40 +225,39 @@ impl Replicate {
 
     /// Makes the healed copies on `sinks` durable, because nothing marks them once their blame is cleared. Returns those that
     /// have not failed. Symbolic links and special files cannot be flushed.
-    pub(super) async fn flush_copies(&self, job: &HealJob, kind: u32, sinks: BrickSet) -> BrickSet {
-        if !self.ensures_durability || !matches!(kind, FILE | DIRECTORY) {
+    pub(super) async fn flush_copies(&self, kind: u32, sinks: BrickSet) -> BrickSet {
+        if !self.set.ensures_durability || !matches!(kind, FILE | DIRECTORY) {
             return sinks;
         }
         let request = |_| {
-            let flush = Fsync { gfid: job.gfid, fd: ANONYMOUS_FD, ..Fsync::default() };
+            let flush = Fsync { gfid: self.gfid, fd: ANONYMOUS_FD, ..Fsync::default() };
             if kind == FILE { Request::Fsync(flush) } else { Request::FsyncDir(flush) }
         };
-        self.call(sinks, &self.healer_caller(), &[], request).await.succeeded()
+        self.set.call(sinks, &self.set.healer_caller(), &[], request).await.succeeded()
     }
 
     /// Subtracts from the changelogs the counts that were read at the start (upstream's "undo pending").
     /// Bricks in `failed` stay blamed. So do disconnected bricks, which the healed bricks now blame as well.
     pub(super) async fn undo_pending(
         &self,
-        job: &HealJob,
         copies: &[BrickCopy],
         counters: &[TransactionType],
         failed: BrickSet,
         xdata: &Dict<'static>,
     ) -> Result<(), Errno> {
-        self.check_connections(job)?;
+        self.check_connections()?;
         let pending = |member: usize, replica: usize| -> Value<'static> {
             let mut by = [0; 3];
             for &counter in counters {
                 let old = copies[member].pending(replica)[counter as usize];
-                by[counter as usize] = match (job.absent.contains(replica), failed.contains(replica)) {
+                by[counter as usize] = match (self.absent.contains(replica), failed.contains(replica)) {
                     (true, _) => i32::from(old == 0 && blamed(copies, counter).contains(replica)),
                     (false, true) => 1,
                     (false, false) => old.wrapping_neg(),
                 };
             }
-            if job.absent.contains(replica)
-                && self.has_granular_entry_heal
+            if self.absent.contains(replica)
+                && self.set.has_granular_entry_heal
                 && by[TransactionType::Entry as usize] != 0
             {
                 // This brick has no granular index for the disconnected one, so force a full entry heal.
@@ -228,16 +267,16 @@ impl Replicate {
         };
         let request = |member: usize| {
             let mut dirty = [0; 3];
-            for &counter in counters.iter().filter(|_| !job.is_partial() && !failed.contains(member)) {
+            for &counter in counters.iter().filter(|_| !self.is_partial() && !failed.contains(member)) {
                 dirty[counter as usize] = copies[member].dirty[counter as usize].wrapping_neg();
             }
             let mut values = Dict::from_iter([(DIRTY.as_bytes().to_vec(), changelog_value(dirty))]);
-            for (replica, brick) in self.bricks.iter().enumerate() {
+            for (replica, brick) in self.set.bricks.iter().enumerate() {
                 values.push(brick.pending_key.clone().into_bytes(), pending(member, replica));
             }
-            Request::XattrOp(XattrOp { gfid: job.gfid, values, xdata: xdata.clone(), ..XattrOp::default() })
+            Request::XattrOp(XattrOp { gfid: self.gfid, values, xdata: xdata.clone(), ..XattrOp::default() })
         };
-        let replies = self.call(job.members, &self.healer_caller(), &[], request).await;
-        if replies.succeeded() == job.members { Ok(()) } else { Err(replies.error()) }
+        let replies = self.set.call(self.members, &self.set.healer_caller(), &[], request).await;
+        if replies.succeeded() == self.members { Ok(()) } else { Err(replies.error()) }
     }
 }

@@ -4,12 +4,12 @@ use gluster_format::Gfid;
 
 use super::names::{holders, with_gfid};
 use super::tombstones::{was_on, was_removed};
-use super::{BrickCopy, HealJob};
+use super::{BrickCopy, HealJob, NameHeal};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
 use crate::inode::DIRECTORY;
-use crate::replicate::{Loc, Replicate, TransactionType};
+use crate::replicate::{Loc, TransactionType};
 
 /// A name of an inode that a name heal would remove.
 struct DoomedEntry {
@@ -18,14 +18,14 @@ struct DoomedEntry {
     is_vouched_for: bool,
 }
 
-impl Replicate {
+impl NameHeal<'_> {
     /// Keeps name heal from removing all names of an inode. After an interrupted rename, two bricks can have
     /// the inode under different names, each of which a heal would remove. In that case `name` is kept. If
     /// another inode is entitled to `name`, or if only the other name is on a heal source, the inode is
     /// instead renamed to its other name, and the function returns true.
     pub(super) async fn save_last_names<'a>(
-        &self,
-        job: &HealJob,
+        self,
+        job: &HealJob<'_>,
         parent: &[BrickCopy],
         name: &[u8],
         lookups: &'a [Result<BrickCopy, Errno>],
@@ -80,7 +80,7 @@ impl Replicate {
                 // A source that is left with neither name of its rename could later vouch for the absence of both.
                 if !copies.is_empty()
                     && sources.contains(sink)
-                    && self.replica_count() > 2
+                    && self.set.replica_count() > 2
                     && copy.kind() != DIRECTORY
                     && let Some(home) = Box::pin(self.entry_missing_on(sink, gfid)).await
                 {
@@ -92,16 +92,19 @@ impl Replicate {
             // A sink may have missed the unlink of `name`, while a failed link left the other name.
             let prefers_other = !copies.is_empty() || is_vouched_for && !sources.contains(sink);
             if prefers_other
-                && matches!(self.lookup_copies(Loc::Name(other.0, &other.1)).await[sink], Err(Errno::NOENT))
+                && matches!(
+                    self.healer.lookup_copies(Loc::Name(other.0, &other.1)).await[sink],
+                    Err(Errno::NOENT)
+                )
             {
                 // This brick may be the only source before the other inode has taken `name`, so it keeps the name until
                 // then. That needs quorum and changelog to decide between the two inodes.
                 let alone = BrickSet::one(sink);
                 if !copies.is_empty()
                     && copy.kind() != DIRECTORY
-                    && (self.replica_count() > 2
-                        || self.has_quorum(alone) && self.intersects_every_quorum(alone))
-                    && !self.direction(parent, TransactionType::Entry).sources.is_empty()
+                    && (self.set.replica_count() > 2
+                        || self.set.has_quorum(alone) && self.set.intersects_every_quorum(alone))
+                    && !self.healer.direction(parent, TransactionType::Entry).sources.is_empty()
                 {
                     Box::pin(self.add_name(job, sink, copy, &other)).await?;
                     continue;
@@ -112,14 +115,14 @@ impl Replicate {
             }
             // Both names are taken. A lone rival on a brick that has missed writes to this file is from before a power cut.
             if let [(brick, rival)] = copies[..]
-                && self.replica_count() > 2
+                && self.set.replica_count() > 2
                 && holders(lookups, rival).len() == 1
                 && copy.blames(brick, TransactionType::Data)
             {
                 *copies = vec![(sink, copy)];
             }
             // If the other name is preferred but still taken here, the file is parked until the heal of that name.
-            if copies.is_empty() && !(prefers_other && self.self_heal.uses_anonymous_inodes()) {
+            if copies.is_empty() && !(prefers_other && self.set.self_heal.uses_anonymous_inodes()) {
                 copies.push((sink, copy));
             }
         }
@@ -133,13 +136,13 @@ impl Replicate {
     /// One of the two must therefore be a heal source, unless the rest still have the inode or missed its creation,
     /// and no source may have removed it. `sources` are the heal sources of the directory of the entry `healed`.
     async fn doomed_entry(
-        &self,
+        self,
         others: BrickSet,
         gfid: Gfid,
         healed: (Gfid, &[u8]),
         sources: BrickSet,
     ) -> Option<DoomedEntry> {
-        let copies = self.lookup_copies(Loc::Inode(gfid)).await;
+        let copies = self.healer.lookup_copies(Loc::Inode(gfid)).await;
         if was_removed(&copies, healed.0, healed.1) {
             return None;
         }
@@ -151,12 +154,12 @@ impl Replicate {
             .collect();
         let mut places: Vec<(usize, Dentry)> = Vec::new();
         for holder in named.iter() {
-            places.push((holder, self.healer(holder).locate(gfid, is_void).await?));
+            places.push((holder, self.set.brick(holder).locate(gfid, is_void).await?));
         }
         places.retain(|(_, entry)| !is_void(entry));
         // A removal takes a file from some brick, or leaves a tombstone if it parks the file.
         let is_everywhere = named == others
-            && !copies.iter().flatten().any(|copy| self.all().iter().any(|brick| was_on(copy, brick)));
+            && !copies.iter().flatten().any(|copy| self.set.all().iter().any(|brick| was_on(copy, brick)));
         if places.len() == 2 && places[0].1 != places[1].1 {
             places = Box::pin(self.without_former_name(places, gfid, &copies)).await.ok()?;
         }
@@ -181,14 +184,14 @@ impl Replicate {
         // Any removal would then have needed both holders for its quorum.
         let was_nowhere_else =
             !lacking.is_empty() && witnesses.is_empty() && lacking.iter().all(never_had_it);
-        let is_alive = (self.replica_count() == 2
+        let is_alive = (self.set.replica_count() == 2
             || is_everywhere
             || was_nowhere_else
             || !sources.difference(others).is_empty()
             || sources_there.contains(holder))
             && witnesses.iter().all(has_missed_it);
         let is_doomed = claims.first() != Some(&gfid);
-        let is_there = self.lookup_copies(Loc::Name(entry.0, &entry.1)).await[holder]
+        let is_there = self.healer.lookup_copies(Loc::Name(entry.0, &entry.1)).await[holder]
             .as_ref()
             .is_ok_and(|seen| seen.attributes.gfid == gfid);
         let is_vouched_for = claims.is_empty() && sources_there.contains(holder);
@@ -198,7 +201,7 @@ impl Replicate {
     /// When three bricks have an inode under three names, one has missed an earlier rename. Drops that brick from
     /// `places`, the names on two of them. Returns none if it is the third brick, and a later name is available.
     async fn without_former_name(
-        &self,
+        self,
         mut places: Vec<(usize, Dentry)>,
         gfid: Gfid,
         copies: &[Result<BrickCopy, Errno>],
@@ -208,7 +211,7 @@ impl Replicate {
             copies[brick].as_ref().ok().map(|it| (it.attributes.ctime, it.attributes.ctime_nsec))
         };
         places.sort_by_key(|(holder, _)| ctime(*holder));
-        let is_third_oldest = self.all().iter().any(|brick| ctime(brick) < ctime(places[0].0));
+        let is_third_oldest = self.set.all().iter().any(|brick| ctime(brick) < ctime(places[0].0));
         let mut current: Vec<(usize, Dentry)> = Vec::new();
         for (holder, entry) in &places {
             let (sources, claimants) = self.claimants(entry).await?;
@@ -216,7 +219,7 @@ impl Replicate {
                 Some(target) => sources.contains(*holder) && self.has_replaced(*holder, *target).await,
                 None => true,
             };
-            if is_third_oldest && is_available && self.self_heal.uses_anonymous_inodes() {
+            if is_third_oldest && is_available && self.set.self_heal.uses_anonymous_inodes() {
                 return Ok(Vec::new());
             }
             if sources.contains(*holder) || claimants.contains(&gfid) {

@@ -6,60 +6,61 @@ use gluster_format::fop::{RemoveXattr, Request, SetAttr, SetXattr};
 use gluster_format::shard::is_internal_directory;
 
 use super::job::blamed;
-use super::{BrickCopy, HealJob, HealOutcome};
+use super::{BrickCopy, HealOutcome, Healer, MetadataHeal};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::DIRECTORY;
 use crate::lock_ranges::METADATA_START;
-use crate::replicate::{Replicate, TransactionType};
+use crate::replicate::TransactionType;
 
 /// The SETATTR mask for mode and ownership: `GF_SET_ATTR_MODE | GF_SET_ATTR_UID | GF_SET_ATTR_GID`.
 const SET_MODE_AND_OWNER: i32 = 0x1 | 0x2 | 0x4;
 
-impl Replicate {
+impl Healer<'_> {
     /// Waits for any metadata transaction on the inode, and heals one that was interrupted.
-    pub(in crate::replicate) async fn reconcile_metadata(&self, gfid: Gfid) -> Result<HealOutcome, Errno> {
-        self.heal_metadata(&self.start_heal_job(gfid)?).await
+    pub(in crate::replicate) async fn reconcile_metadata(self, gfid: Gfid) -> Result<HealOutcome, Errno> {
+        self.start_job(gfid)?.metadata().heal().await
+    }
+}
+
+impl MetadataHeal<'_> {
+    pub(super) async fn heal(self) -> Result<HealOutcome, Errno> {
+        self.job.with_lock(self.job.range_lock(METADATA_START, 0), self.heal_locked()).await
     }
 
-    pub(super) async fn heal_metadata(&self, job: &HealJob) -> Result<HealOutcome, Errno> {
-        self.with_lock(job, self.range_lock(job.gfid, METADATA_START, 0), self.heal_metadata_locked(job))
-            .await
-    }
-
-    async fn heal_metadata_locked(&self, job: &HealJob) -> Result<HealOutcome, Errno> {
-        let mut copies = self.inspect(job).await?;
-        let sources = self.metadata_sources(job, &copies);
-        let source = sources.iter().next().ok_or(job.no_source())?;
-        let sinks = job.members.difference(sources);
+    async fn heal_locked(self) -> Result<HealOutcome, Errno> {
+        let mut copies = self.job.inspect().await?;
+        let sources = self.sources(&copies);
+        let source = sources.iter().next().ok_or(self.job.no_source())?;
+        let sinks = self.job.members.difference(sources);
         if sinks.is_empty() {
             return Ok(HealOutcome::InUse);
         }
         let is_dirty = |copy: &BrickCopy| copy.dirty[TransactionType::Metadata as usize] != 0;
         if blamed(&copies, TransactionType::Metadata).is_empty() && !copies.iter().any(is_dirty) {
             // Nothing else would lead a healer back to a half-changed sink.
-            self.blame_sinks(job, &mut copies, TransactionType::Metadata, sinks).await?;
+            self.job.blame_sinks(&mut copies, TransactionType::Metadata, sinks).await?;
         }
-        let copied = sinks.difference(self.copy_metadata(job, &copies, source, sinks).await);
-        self.set_times(copied, job.gfid, &copies[source].attributes).await;
-        let failed = sinks.difference(self.flush_copies(job, copies[source].kind(), copied).await);
-        self.undo_pending(job, &copies, &[TransactionType::Metadata], failed, &Dict::default()).await?;
+        let copied = sinks.difference(self.copy(&copies, source, sinks).await);
+        self.job.set_times(copied, &copies[source].attributes).await;
+        let failed = sinks.difference(self.job.flush_copies(copies[source].kind(), copied).await);
+        self.job.undo_pending(&copies, &[TransactionType::Metadata], failed, &Dict::default()).await?;
         if failed.is_empty() { Ok(HealOutcome::DONE) } else { Err(Errno::NOTCONN) }
     }
 
     /// The sources for an inode's metadata, which is identical on all of them; empty in split-brain.
-    pub(super) fn metadata_sources(&self, job: &HealJob, copies: &[BrickCopy]) -> BrickSet {
-        let direction = self.direction_of(job, copies, TransactionType::Metadata);
+    pub(super) fn sources(self, copies: &[BrickCopy]) -> BrickSet {
+        let direction = self.job.direction(copies, TransactionType::Metadata);
         let is_same = |a: usize, b: usize| {
             copies[a].mode_and_owner() == copies[b].mode_and_owner() && copies[a].xattrs == copies[b].xattrs
         };
         let Some(first) = direction.sources.iter().next() else {
             // Clients can create such a directory on different bricks independently, and never change its metadata.
-            if !job.is_partial() && is_internal_directory(job.gfid) {
+            if !self.job.is_partial() && is_internal_directory(self.job.gfid) {
                 let fullest = (0..copies.len()).max_by_key(|replica| copies[*replica].xattrs.len());
                 return fullest.into_iter().collect();
             }
-            if job.is_partial() || !(1..copies.len()).all(|replica| is_same(0, replica)) {
+            if self.job.is_partial() || !(1..copies.len()).all(|replica| is_same(0, replica)) {
                 return BrickSet::NONE;
             }
             // The bricks blame each other but agree, except perhaps on a directory's timestamps.
@@ -73,50 +74,38 @@ impl Replicate {
     }
 
     /// Copies mode, ownership and xattrs, but not timestamps. Returns the sinks on which that failed.
-    pub(super) async fn copy_metadata(
-        &self,
-        job: &HealJob,
-        copies: &[BrickCopy],
-        source: usize,
-        sinks: BrickSet,
-    ) -> BrickSet {
+    pub(super) async fn copy(self, copies: &[BrickCopy], source: usize, sinks: BrickSet) -> BrickSet {
         let mut failed = BrickSet::NONE;
         for sink in sinks.iter() {
-            if self.copy_metadata_to(job, sink, &copies[sink], &copies[source]).await.is_err() {
+            if self.copy_to(sink, &copies[sink], &copies[source]).await.is_err() {
                 failed = failed.with(sink);
             }
         }
         failed
     }
 
-    async fn copy_metadata_to(
-        &self,
-        job: &HealJob,
-        sink: usize,
-        current: &BrickCopy,
-        wanted: &BrickCopy,
-    ) -> Result<(), Errno> {
-        let gfid = job.gfid;
+    async fn copy_to(self, sink: usize, current: &BrickCopy, wanted: &BrickCopy) -> Result<(), Errno> {
+        let gfid = self.job.gfid;
         if current.mode_and_owner() != wanted.mode_and_owner() {
             let attributes = wanted.attributes.clone();
-            self.call_for_job(
-                job,
-                sink,
-                Request::SetAttr(SetAttr {
-                    gfid,
-                    attributes,
-                    valid: SET_MODE_AND_OWNER,
-                    ..SetAttr::default()
-                }),
-            )
-            .await?;
+            self.job
+                .call(
+                    sink,
+                    Request::SetAttr(SetAttr {
+                        gfid,
+                        attributes,
+                        valid: SET_MODE_AND_OWNER,
+                        ..SetAttr::default()
+                    }),
+                )
+                .await?;
         }
         for name in current.xattrs.keys() {
             if wanted.xattrs.contains_key(name) {
                 continue;
             }
             let request = RemoveXattr { gfid, name: (&**name).into(), ..RemoveXattr::default() };
-            match self.call_for_job(job, sink, Request::RemoveXattr(request)).await {
+            match self.job.call(sink, Request::RemoveXattr(request)).await {
                 Ok(_) | Err(Errno::NODATA) => {}
                 Err(errno) => return Err(errno),
             }
@@ -125,8 +114,7 @@ impl Replicate {
         let values: Dict<'_> =
             wanted.xattrs.iter().map(|(name, value)| (&**name, Value::Binary((&**value).into()))).collect();
         if !values.pairs.is_empty() {
-            self.call_for_job(job, sink, Request::SetXattr(SetXattr { gfid, values, ..SetXattr::default() }))
-                .await?;
+            self.job.call(sink, Request::SetXattr(SetXattr { gfid, values, ..SetXattr::default() })).await?;
         }
         Ok(())
     }

@@ -3,11 +3,11 @@
 use futures_util::future::join;
 use gluster_format::{Gfid, ROOT};
 
-use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealJob, Resolution, ResolveError};
+use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealJob, NameHeal, Resolution, ResolveError};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE};
-use crate::replicate::{Loc, Lock, Replicate, TransactionType};
+use crate::replicate::{Loc, TransactionType};
 use crate::shard_names::SHARD_DIRECTORY;
 
 /// The copy in a lookup result, unless the brick crashed before it gave the name a gfid.
@@ -24,44 +24,40 @@ pub(super) fn holders(lookups: &[Result<BrickCopy, Errno>], inode: &BrickCopy) -
         .collect()
 }
 
-impl Replicate {
+impl NameHeal<'_> {
     /// Makes the bricks agree on one directory entry.
     ///
     /// # Errors
     /// EIO in a gfid or type split-brain; ENOTCONN if a required brick is down; EAGAIN if another name must
     /// be healed first.
-    pub async fn heal_name(&self, directory: Gfid, name: &[u8]) -> Result<(), Errno> {
-        self.heal_name_by(&self.start_heal_job(directory)?, name, None).await.map_err(ResolveError::errno)
+    pub async fn heal_name(self, directory: Gfid, name: &[u8]) -> Result<(), Errno> {
+        self.heal_name_by(&self.healer.start_job(directory)?, name, None).await.map_err(ResolveError::errno)
     }
 
     /// Heals names that the caller has already locked on `members`. Failures are ignored.
-    pub(in crate::replicate) async fn heal_locked_names(&self, members: BrickSet, names: &[(Gfid, &[u8])]) {
+    pub(in crate::replicate) async fn heal_locked_names(self, members: BrickSet, names: &[(Gfid, &[u8])]) {
         for (directory, name) in names {
-            if let Some(job) = self.start_heal_job(*directory).ok().filter(|job| job.members == members) {
+            if let Some(job) = self.healer.start_job(*directory).ok().filter(|job| job.members == members) {
                 // If the heal fails, the directory's changelog decides later.
                 let _ = self.heal_name_locked(&job, name, None).await;
             }
         }
     }
 
-    pub(super) fn name_lock<'a>(&'a self, job: &HealJob, name: &'a [u8]) -> Lock<'a> {
-        Lock::Entry { domain: &self.name, directory: job.gfid, name }
-    }
-
     /// Locks and heals one name. A `resolution` decides a gfid split-brain.
     pub(super) async fn heal_name_by(
-        &self,
-        job: &HealJob,
+        self,
+        job: &HealJob<'_>,
         name: &[u8],
         resolution: Option<Resolution<'_>>,
     ) -> Result<(), ResolveError> {
         let heal = async { Ok(self.heal_name_locked(job, name, resolution).await) };
-        self.with_lock(job, self.name_lock(job, name), heal).await?
+        job.with_lock(job.name_lock(name), heal).await?
     }
 
     pub(super) async fn heal_name_locked(
-        &self,
-        job: &HealJob,
+        self,
+        job: &HealJob<'_>,
         name: &[u8],
         resolution: Option<Resolution<'_>>,
     ) -> Result<(), ResolveError> {
@@ -69,7 +65,8 @@ impl Replicate {
         if directory == ROOT && name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes()) {
             return Ok(());
         }
-        let (parent, lookups) = join(self.inspect(job), self.lookup_copies(Loc::Name(directory, name))).await;
+        let (parent, lookups) =
+            join(job.inspect(), self.healer.lookup_copies(Loc::Name(directory, name))).await;
         let parent = parent?;
         let error =
             |replica: usize| lookups[replica].as_ref().err().copied().filter(|errno| *errno != Errno::NOENT);
@@ -77,7 +74,7 @@ impl Replicate {
             return Err(errno.into());
         }
         if resolution.is_none() && self.has_foreign_type(self.entry_sources(job, &parent)?, &lookups) {
-            self.report_split_brain(directory, name).await;
+            self.set.split_brain().report(directory, name).await;
             return Err(Errno::IO.into());
         }
         let found = |replica: usize| with_gfid(&lookups[replica]);
@@ -90,7 +87,7 @@ impl Replicate {
         let source = match self.name_source(job, &parent, &copies, resolution) {
             Ok(source) => source,
             Err(why) => {
-                self.report_split_brain(directory, name).await;
+                self.set.split_brain().report(directory, name).await;
                 return Err(why);
             }
         };
@@ -125,10 +122,10 @@ impl Replicate {
 
     /// Whether a source has an entry without a gfid, whose type differs from that on another source. With overlapping
     /// quorums such an entry was never acknowledged, and counts as the remains of an interrupted creation.
-    fn has_foreign_type(&self, sources: BrickSet, lookups: &[Result<BrickCopy, Errno>]) -> bool {
+    fn has_foreign_type(self, sources: BrickSet, lookups: &[Result<BrickCopy, Errno>]) -> bool {
         let entries = || sources.iter().filter_map(|source| lookups[source].as_ref().ok());
         let mut foreign = entries().filter(|entry| entry.attributes.gfid == Gfid::default());
-        !self.intersects_every_quorum(self.all())
+        !self.set.intersects_every_quorum(self.set.all())
             && foreign.any(|entry| entries().any(|other| other.kind() != entry.kind()))
     }
 
@@ -136,8 +133,8 @@ impl Replicate {
     /// replica index and the inode that this brick has under the name. Normally only bricks that are heal
     /// sources for the parent directory count.
     pub(super) fn claims<'a>(
-        &self,
-        job: &HealJob,
+        self,
+        job: &HealJob<'_>,
         parent: &[BrickCopy],
         lookups: &'a [Result<BrickCopy, Errno>],
         is_chosen: bool,
@@ -148,7 +145,7 @@ impl Replicate {
         // If a majority still has the name, no removal was acknowledged. The source lost it in a power
         // failure or an interrupted transaction.
         let has_majority = |members: BrickSet| {
-            self.intersects_every_quorum(members) && 2 * members.len() > self.replica_count()
+            self.set.intersects_every_quorum(members) && 2 * members.len() > self.set.replica_count()
         };
         // A copy that blames all sources was changed while they were down, so they may have lost the name in
         // a crash.
@@ -162,7 +159,7 @@ impl Replicate {
         // the source has lost, before it blames the source. If a healer made the sink's directory, which then
         // blames itself, its names are not left over from an earlier quorum setting either.
         let is_in_use = |copy: &BrickCopy, have: BrickSet| {
-            self.has_quorum(have)
+            self.set.has_quorum(have)
                 && (copy.kind() != FILE
                     || have.iter().all(|replica| !copy.blames(replica, TransactionType::Data)))
                 && copies.iter().all(|(replica, _)| !sources.contains(*replica))
@@ -171,7 +168,7 @@ impl Replicate {
         let prevails = |copy| {
             let have = holders(lookups, copy);
             has_majority(have)
-                || self.intersects_every_quorum(have) && (is_ahead(copy) || is_in_use(copy, have))
+                || self.set.intersects_every_quorum(have) && (is_ahead(copy) || is_in_use(copy, have))
         };
         if !is_chosen && let Some(copy) = copies.iter().find(|(_, copy)| prevails(copy)) {
             return Ok(vec![*copy]);
@@ -186,18 +183,21 @@ impl Replicate {
         // directory of the shards, which would make files unreadable that are otherwise intact.
         let is_hollow = |copy: &BrickCopy| {
             (copy.kind() == FILE || copy.attributes.gfid == SHARD_DIRECTORY.gfid)
-                && holders(lookups, copy).intersection(self.data_bricks()).is_empty()
+                && holders(lookups, copy).intersection(self.set.data_bricks()).is_empty()
         };
-        let is_unmarked = !job.is_partial() && !sources.intersection(self.data_bricks()).is_empty();
+        let is_unmarked = !job.is_partial() && !sources.intersection(self.set.data_bricks()).is_empty();
         copies.retain(|(replica, copy)| sources.contains(*replica) && !(is_unmarked && is_hollow(copy)));
         // A brick that has quorum by itself may have acknowledged an fsync, before the other lost the name in a power cut.
         // It has also served alone if only it has had the pre-op of an interrupted change.
         let was_used_alone = |replica: usize, copy: &BrickCopy| {
             let alone = BrickSet::one(replica);
-            let unblamed = self.all().iter().filter(|brick| !copy.blames(*brick, TransactionType::Data));
-            let dirty =
-                self.all().iter().filter(|brick| parent[*brick].dirty[TransactionType::Entry as usize] != 0);
-            self.has_quorum(alone) && (unblamed.eq([replica]) || dirty.eq([replica]))
+            let unblamed = self.set.all().iter().filter(|brick| !copy.blames(*brick, TransactionType::Data));
+            let dirty = self
+                .set
+                .all()
+                .iter()
+                .filter(|brick| parent[*brick].dirty[TransactionType::Entry as usize] != 0);
+            self.set.has_quorum(alone) && (unblamed.eq([replica]) || dirty.eq([replica]))
         };
         // Among unacknowledged names the first prevails. An application has used a file that has contents.
         copies.sort_by_key(|(replica, copy)| (!was_used_alone(*replica, copy), copy.attributes.size == 0));
@@ -208,8 +208,8 @@ impl Replicate {
     /// since a directory cannot have two names. Returns whether it moved one back. If the old name is taken,
     /// the directory is removed from `copies`, the candidates for `name`.
     async fn undo_partial_directory_rename(
-        &self,
-        job: &HealJob,
+        self,
+        job: &HealJob<'_>,
         name: &[u8],
         lookups: &[Result<BrickCopy, Errno>],
         copies: &mut Vec<(usize, &BrickCopy)>,
@@ -233,8 +233,8 @@ impl Replicate {
 
     /// Chooses which of the sources' `copies` keeps the name. Returns `None` if no source has the name.
     fn name_source(
-        &self,
-        job: &HealJob,
+        self,
+        job: &HealJob<'_>,
         parent: &[BrickCopy],
         copies: &[(usize, &BrickCopy)],
         resolution: Option<Resolution<'_>>,
@@ -248,8 +248,8 @@ impl Replicate {
         }
         // Under majority quorum every source has every acknowledged name. If sources disagree, none of these
         // names was acknowledged.
-        let is_unacknowledged = 2 * self.quorum_count() > self.replica_count()
-            && !self.direction(parent, TransactionType::Entry).sources.is_empty();
+        let is_unacknowledged = 2 * self.set.quorum_count() > self.set.replica_count()
+            && !self.healer.direction(parent, TransactionType::Entry).sources.is_empty();
         // A client died while it replaced a link file. Either will do, because lookups repair a stale one.
         let are_link_files = copies.iter().all(|(_, other)| other.is_empty_link_file());
         if (is_unacknowledged || are_link_files) && resolution.is_none() {
@@ -260,6 +260,6 @@ impl Replicate {
         if !is_same_type && !matches!(resolution, Some(Resolution::SourceBrick(_))) {
             return Err(Errno::IO.into());
         }
-        self.choose_copy(copies, resolution).map(Some)
+        self.set.split_brain().choose_copy(copies, resolution).map(Some)
     }
 }

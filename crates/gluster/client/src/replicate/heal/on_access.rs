@@ -7,11 +7,11 @@ use gluster_format::Gfid;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::ResolveError;
+use super::{Healer, ResolveError, SplitBrainResolver};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, Inode, Readable, kind};
-use crate::replicate::{LookupResult, Replicate};
+use crate::replicate::LookupResult;
 
 /// The minimum time between two log messages about the same split-brain.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -47,18 +47,18 @@ impl Inode {
     }
 }
 
-impl Replicate {
+impl Healer<'_> {
     /// Acts on the result of a LOOKUP: starts a background heal if a copy is stale, and makes a file
     /// completely unreadable if its data or metadata has no good copy (`afr_inode_get_readable`).
     pub(in crate::replicate) fn apply_heal_policy(
-        &self,
+        self,
         gfid: Gfid,
         mode: u32,
         there: BrickSet,
         readable: &mut Readable,
     ) {
         let is_directory = kind(mode) == DIRECTORY;
-        let with_data = if is_directory { there } else { there.intersection(self.data_bricks()) };
+        let with_data = if is_directory { there } else { there.intersection(self.set.data_bricks()) };
         if readable.data != with_data || readable.metadata != there {
             self.heal_in_background(gfid);
         }
@@ -67,61 +67,21 @@ impl Replicate {
         }
     }
 
-    /// Applies `favorite-child-policy` to an inode in split-brain, or else logs the split-brain. Returns
-    /// whether the lookup should be repeated.
-    pub(in crate::replicate) async fn handle_split_brain(&self, found: &LookupResult) -> bool {
-        let gfid = found.attributes.gfid;
-        if !found.readable.is_split_brain() || self.up() != self.all() {
-            return false;
-        }
-        if self.self_heal.options.favorite_child.is_some()
-            && let Ok(job) = self.start_heal_job(gfid)
-        {
-            match Box::pin(self.elect_source(&job, None)).await {
-                Ok(()) => return true,
-                // The split-brain was resolved meanwhile, or the copies are equal and a heal only has to
-                // clear the changelogs.
-                Err(ResolveError::NotSplit) => {
-                    return Box::pin(self.heal(gfid, [true, true, false])).await.is_ok();
-                }
-                Err(_) => {}
-            }
-        }
-        self.report_split_brain(gfid, b"").await;
-        false
-    }
-
-    /// Logs a split-brain with its path, subject to a rate limit. A non-empty `name` means a gfid or type
-    /// split-brain of that entry in the directory `gfid`.
-    pub(super) async fn report_split_brain(&self, gfid: Gfid, name: &[u8]) {
-        if !self.self_heal.reports.admit(gfid, name, self.clock()) {
-            return;
-        }
-        let mut path = self.healer(0).path(gfid).await;
-        if !name.is_empty() && !path.ends_with(b"/") {
-            path.push(b'/');
-        }
-        path.extend(name);
-        let (path, gfid) = (String::from_utf8_lossy(&path), Uuid::from_bytes(gfid));
-        let what = if name.is_empty() { "split-brain" } else { "gfid or type split-brain" };
-        tracing::error!(%gfid, replica = %self.name, "{path:?} is in {what}: see `gluster volume heal VOLNAME split-brain`");
-    }
-
     /// Looks the inode up if the bricks have changed since its last lookup, which gives it to new ones. They grant a
     /// lock on it even if they lack it, and would then outvote the others with ESTALE.
-    pub async fn introduce(&self, inode: &Inode) -> Option<Readable> {
-        match inode.readable(self.index).filter(|known| self.is_of_current_epoch(known)) {
+    pub async fn introduce(self, inode: &Inode) -> Option<Readable> {
+        match inode.readable(self.set.index).filter(|known| self.set.is_of_current_epoch(known)) {
             // The change that follows reports any error.
-            None => Box::pin(self.readable(inode)).await.ok(),
+            None => Box::pin(self.set.readable(inode)).await.ok(),
             known => known,
         }
     }
 
     /// Gives new bricks the inode and, if the quorum needs them, its metadata. Refuses a split-brain.
-    pub async fn prepare_metadata_change(&self, inode: &Inode) -> Result<(), Errno> {
+    pub async fn prepare_metadata_change(self, inode: &Inode) -> Result<(), Errno> {
         let readable = self.introduce(inode).await;
-        if readable.is_some_and(|it| !it.is_split_brain() && !self.has_quorum(it.metadata))
-            && self.is_connected()
+        if readable.is_some_and(|it| !it.is_split_brain() && !self.set.has_quorum(it.metadata))
+            && self.set.is_connected()
         {
             let _ = Box::pin(self.reconcile_metadata(inode.gfid)).await;
         }
@@ -129,12 +89,54 @@ impl Replicate {
     }
 
     /// Fails with EIO if the inode was in split-brain at its last lookup and still is.
-    pub async fn refuse_split_brain(&self, inode: &Inode) -> Result<(), Errno> {
-        let was_split = inode.readable(self.index).is_some_and(|known| known.is_split_brain());
-        if was_split && Box::pin(self.readable(inode)).await?.is_split_brain() {
+    pub async fn refuse_split_brain(self, inode: &Inode) -> Result<(), Errno> {
+        let was_split = inode.readable(self.set.index).is_some_and(|known| known.is_split_brain());
+        if was_split && Box::pin(self.set.readable(inode)).await?.is_split_brain() {
             Err(Errno::IO)
         } else {
             Ok(())
         }
+    }
+}
+
+impl SplitBrainResolver<'_> {
+    /// Applies `favorite-child-policy` to an inode in split-brain, or else logs the split-brain. Returns
+    /// whether the lookup should be repeated.
+    pub(in crate::replicate) async fn handle(self, found: &LookupResult) -> bool {
+        let gfid = found.attributes.gfid;
+        if !found.readable.is_split_brain() || self.set.up() != self.set.all() {
+            return false;
+        }
+        if self.set.self_heal.options.favorite_child.is_some()
+            && let Ok(job) = self.healer.start_job(gfid)
+        {
+            match Box::pin(self.elect_source(&job, None)).await {
+                Ok(()) => return true,
+                // The split-brain was resolved meanwhile, or the copies are equal and a heal only has to
+                // clear the changelogs.
+                Err(ResolveError::NotSplit) => {
+                    return Box::pin(self.healer.heal(gfid, [true, true, false])).await.is_ok();
+                }
+                Err(_) => {}
+            }
+        }
+        self.report(gfid, b"").await;
+        false
+    }
+
+    /// Logs a split-brain with its path, subject to a rate limit. A non-empty `name` means a gfid or type
+    /// split-brain of that entry in the directory `gfid`.
+    pub(super) async fn report(self, gfid: Gfid, name: &[u8]) {
+        if !self.set.self_heal.reports.admit(gfid, name, self.set.clock()) {
+            return;
+        }
+        let mut path = self.set.brick(0).path(gfid).await;
+        if !name.is_empty() && !path.ends_with(b"/") {
+            path.push(b'/');
+        }
+        path.extend(name);
+        let (path, gfid) = (String::from_utf8_lossy(&path), Uuid::from_bytes(gfid));
+        let what = if name.is_empty() { "split-brain" } else { "gfid or type split-brain" };
+        tracing::error!(%gfid, replica = %self.set.name, "{path:?} is in {what}: see `gluster volume heal VOLNAME split-brain`");
     }
 }

@@ -3,21 +3,22 @@
 
 use gluster_format::Gfid;
 
+use super::NameHeal;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
-use crate::replicate::{Loc, Replicate};
+use crate::replicate::Loc;
 
-impl Replicate {
+impl NameHeal<'_> {
     /// Removes a name if a quorum lacks it. Otherwise a power cut may have undone a rename, and the name be needed.
-    pub async fn finish_removal(&self, directory: Gfid, name: &[u8]) -> Result<(), Errno> {
-        let job = self.start_heal_job(directory)?;
-        let lookups = self.lookup_copies(Loc::Name(directory, name)).await;
-        self.check_connections(&job)?;
+    pub async fn finish_removal(self, directory: Gfid, name: &[u8]) -> Result<(), Errno> {
+        let job = self.healer.start_job(directory)?;
+        let lookups = self.healer.lookup_copies(Loc::Name(directory, name)).await;
+        job.check_connections()?;
         let lacks = |brick: &usize| matches!(lookups[*brick], Err(Errno::NOENT | Errno::STALE));
         let lacking: BrickSet = job.members.iter().filter(lacks).collect();
         // Without overlapping quorums, one brick is no evidence against another.
-        if self.has_quorum(lacking) && self.intersects_every_quorum(lacking) {
+        if self.set.has_quorum(lacking) && self.set.intersects_every_quorum(lacking) {
             for (brick, old) in lookups.iter().enumerate() {
                 self.replace_entry(&job, brick, name, old.as_ref().ok(), None).await?;
             }
@@ -27,12 +28,12 @@ impl Replicate {
 
     /// Removes the stale entries from all copies of a directory that is known to be empty. Does nothing unless all
     /// bricks are connected.
-    pub async fn finish_removals_in(&self, directory: Gfid) -> Result<(), Errno> {
-        if !self.can_heal() || self.up() != self.all() {
+    pub async fn finish_removals_in(self, directory: Gfid) -> Result<(), Errno> {
+        if !self.healer.can_heal() || self.set.up() != self.set.all() {
             return Ok(());
         }
-        for brick in self.all().iter() {
-            let Some(mut list) = optional(self.healer(brick).open_directory(directory).await)? else {
+        for brick in self.set.all().iter() {
+            let Some(mut list) = optional(self.set.brick(brick).open_directory(directory).await)? else {
                 continue;
             };
             while let Some(names) = list.next_names().await? {

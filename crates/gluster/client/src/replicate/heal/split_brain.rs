@@ -8,11 +8,11 @@ use std::time::Duration;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
-use super::{ALL_KINDS, BrickCopy, HealJob, HealOutcome};
+use super::{ALL_KINDS, BrickCopy, HealJob, HealOutcome, SplitBrainResolver};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE};
-use crate::replicate::{Loc, Replicate, TransactionType};
+use crate::replicate::{Loc, TransactionType};
 
 /// The delay between attempts to take the self-heal lock.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -127,20 +127,20 @@ impl FavoriteChild {
     }
 }
 
-impl Replicate {
+impl SplitBrainResolver<'_> {
     /// The replica index of the brick whose `protocol/client` has this name.
-    pub fn replica_named(&self, name: &[u8]) -> Option<usize> {
-        self.self_heal.children.iter().position(|child| child.as_bytes() == name)
+    pub fn replica_named(self, name: &[u8]) -> Option<usize> {
+        self.set.self_heal.children.iter().position(|child| child.as_bytes() == name)
     }
 
     /// Chooses the copy to keep, by `resolution` if given, and otherwise by `favorite-child-policy`.
     pub(super) fn choose_copy(
-        &self,
+        self,
         copies: &Copies<'_>,
         resolution: Option<Resolution<'_>>,
     ) -> Result<usize, ResolveError> {
         let mut copies = copies.to_vec();
-        copies.retain(|(place, copy)| copy.kind() != FILE || self.data_bricks().contains(*place));
+        copies.retain(|(place, copy)| copy.kind() != FILE || self.set.data_bricks().contains(*place));
         match resolution {
             Some(Resolution::BiggerFile) => {
                 only(greatest(&copies, |copy| copy.attributes.size)).ok_or(ResolveError::SameSize)
@@ -153,16 +153,18 @@ impl Replicate {
                 .filter(|member| copies.iter().any(|(place, _)| place == member))
                 .ok_or(ResolveError::Brick),
             None => {
-                let policy = self.self_heal.options.favorite_child;
-                policy.and_then(|policy| policy.choose(&copies, self.replica_count())).ok_or(Errno::IO.into())
+                let policy = self.set.self_heal.options.favorite_child;
+                policy
+                    .and_then(|policy| policy.choose(&copies, self.set.replica_count()))
+                    .ok_or(Errno::IO.into())
             }
         }
     }
 
     /// Which of data and metadata are in split-brain.
-    pub(super) fn split_brain_kinds(&self, job: &HealJob, seen: &[BrickCopy]) -> Vec<TransactionType> {
-        let data = seen[0].kind() == FILE && self.data_sources(job, seen).is_empty();
-        let metadata = self.metadata_sources(job, seen).is_empty();
+    pub(super) fn kinds(self, job: &HealJob<'_>, seen: &[BrickCopy]) -> Vec<TransactionType> {
+        let data = seen[0].kind() == FILE && job.data().sources(seen).is_empty();
+        let metadata = job.metadata().sources(seen).is_empty();
         [data.then_some(TransactionType::Data), metadata.then_some(TransactionType::Metadata)]
             .into_iter()
             .flatten()
@@ -171,25 +173,25 @@ impl Replicate {
 
     /// Makes one brick the source for whatever is in split-brain. All bricks must be connected.
     pub(super) async fn elect_source(
-        &self,
-        job: &HealJob,
+        self,
+        job: &HealJob<'_>,
         resolution: Option<Resolution<'_>>,
     ) -> Result<(), ResolveError> {
         if job.is_partial() {
             return Err(Errno::NOTCONN.into());
         }
         let elect = async { Ok(self.elect_source_locked(job, resolution).await) };
-        let without_writers = self.with_lock(job, self.range_lock(job.gfid, 0, 0), elect);
-        self.with_lock(job, self.healers_lock(job.gfid), without_writers).await?
+        let without_writers = job.with_lock(job.range_lock(0, 0), elect);
+        job.with_lock(job.healers_lock(), without_writers).await?
     }
 
     async fn elect_source_locked(
-        &self,
-        job: &HealJob,
+        self,
+        job: &HealJob<'_>,
         resolution: Option<Resolution<'_>>,
     ) -> Result<(), ResolveError> {
-        let mut seen = self.inspect(job).await?;
-        let counters = self.split_brain_kinds(job, &seen);
+        let mut seen = job.inspect().await?;
+        let counters = self.kinds(job, &seen);
         if counters.is_empty() {
             return Err(ResolveError::NotSplit);
         }
@@ -203,31 +205,30 @@ impl Replicate {
             let source = self.choose_copy(&copies, resolution)?;
             // Blame the sinks before clearing the source's blame, so that no other brick ever looks like the
             // source.
-            self.blame_sinks(job, &mut seen, counter, self.all().difference(BrickSet::one(source))).await?;
+            job.blame_sinks(&mut seen, counter, self.set.all().difference(BrickSet::one(source))).await?;
             for (member, seen) in seen.iter().enumerate() {
                 let by = seen.pending(source)[counter as usize].wrapping_neg();
-                self.add_blame(member, job.gfid, &[counter], by, BrickSet::one(source)).await?;
+                self.healer.add_blame(member, job.gfid, &[counter], by, BrickSet::one(source)).await?;
                 // A sink's unfinished transactions are given up with its copy.
                 if member != source && seen.dirty[counter as usize] != 0 {
-                    self.clear_dirty(job, member, counter, seen.dirty[counter as usize]).await?;
+                    job.clear_dirty(member, counter, seen.dirty[counter as usize]).await?;
                 }
             }
-            let (gfid, source) = (Uuid::from_bytes(job.gfid), &self.self_heal.children[source]);
+            let (gfid, source) = (Uuid::from_bytes(job.gfid), &self.set.self_heal.children[source]);
             tracing::warn!(%gfid, ?counter, %source, "split-brain resolved: the other copies are overwritten");
         }
         Ok(())
     }
 
     /// Resolves an inode's split-brain and heals it. A directory's entries are merged.
-    pub async fn resolve(&self, gfid: Gfid, resolution: Resolution<'_>) -> Result<(), ResolveError> {
-        let elected = self.elect_source(&self.start_heal_job(gfid)?, Some(resolution)).await;
+    pub async fn resolve(self, gfid: Gfid, resolution: Resolution<'_>) -> Result<(), ResolveError> {
+        let elected = self.elect_source(&self.healer.start_job(gfid)?, Some(resolution)).await;
         if !matches!(elected, Ok(()) | Err(ResolveError::NotSplit | ResolveError::Metadata)) {
             return elected;
         }
         // Without a split-brain the changelogs would pick the source, which may not be the one that the
         // administrator chose.
-        let was_split =
-            elected != Err(ResolveError::NotSplit) || self.split_brain_status(gfid).await?.is_some();
+        let was_split = elected != Err(ResolveError::NotSplit) || self.status(gfid).await?.is_some();
         match (elected, self.heal_with_retry(gfid, [was_split, was_split, true]).await) {
             (Ok(()), Ok(_)) | (Err(ResolveError::NotSplit), Ok(HealOutcome::Done { .. })) => Ok(()),
             (Err(why), Ok(_)) | (Err(why @ ResolveError::Metadata), _) => Err(why),
@@ -236,20 +237,20 @@ impl Replicate {
     }
 
     /// Heals an inode, waiting for any other healer that is working on it.
-    async fn heal_with_retry(&self, gfid: Gfid, kinds: [bool; 3]) -> Result<HealOutcome, Errno> {
+    async fn heal_with_retry(self, gfid: Gfid, kinds: [bool; 3]) -> Result<HealOutcome, Errno> {
         // Retry only for files, whose heal takes long. Entry heal may keep failing with EAGAIN until another
         // directory is healed.
-        let mut outcome = self.heal(gfid, kinds).await;
+        let mut outcome = self.healer.heal(gfid, kinds).await;
         while outcome == Err(Errno::AGAIN) && self.identify(Loc::Inode(gfid)).await?.1 == FILE {
-            let _ = self.transport.sleep(RETRY_DELAY).await;
-            outcome = self.heal(gfid, kinds).await;
+            let _ = self.set.transport.sleep(RETRY_DELAY).await;
+            outcome = self.healer.heal(gfid, kinds).await;
         }
         outcome
     }
 
     /// The gfid and file type at a location, regardless of changelogs. Fails with EIO if the bricks disagree.
-    pub async fn identify(&self, place: Loc<'_>) -> Result<(Gfid, u32), Errno> {
-        let replies = self.lookup_copies(place).await;
+    pub async fn identify(self, place: Loc<'_>) -> Result<(Gfid, u32), Errno> {
+        let replies = self.healer.lookup_copies(place).await;
         let mut found = replies.iter().flatten().map(|seen| (seen.attributes.gfid, seen.kind()));
         let Some(first) = found.next() else {
             let errors = replies.iter().filter_map(|reply| reply.as_ref().err().copied());
@@ -260,7 +261,7 @@ impl Replicate {
 
     /// The gfid and file type at a path from the volume's root. Fails with EIO if the bricks disagree on any
     /// component.
-    pub async fn identify_path(&self, path: &[u8]) -> Result<(Gfid, u32), Errno> {
+    pub async fn identify_path(self, path: &[u8]) -> Result<(Gfid, u32), Errno> {
         let mut found = (ROOT, DIRECTORY);
         for name in path.split(|byte| *byte == b'/').filter(|name| !matches!(*name, b"" | b".")) {
             found = self.identify(Loc::Name(found.0, name)).await?;
@@ -270,12 +271,12 @@ impl Replicate {
 
     /// Resolves a name that has different gfids or types on the bricks, and heals the inode that keeps it.
     pub async fn resolve_name(
-        &self,
+        self,
         directory: Gfid,
         name: &[u8],
         resolution: Resolution<'_>,
     ) -> Result<(), ResolveError> {
-        self.heal_name_by(&self.start_heal_job(directory)?, name, Some(resolution)).await?;
+        self.set.names().heal_name_by(&self.healer.start_job(directory)?, name, Some(resolution)).await?;
         let (gfid, _) = self.identify(Loc::Name(directory, name)).await?;
         // The changelogs now name the source, so if this heal fails the self-heal daemon finishes it.
         let _ = self.heal_with_retry(gfid, ALL_KINDS).await;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use crate::replicate::Replicate;
+use super::Healer;
 
 /// Queueing delay above which healing backs off.
 const TARGET_DELAY: Duration = Duration::from_millis(5);
@@ -53,12 +53,12 @@ impl Throttle {
     }
 }
 
-impl Replicate {
+impl Healer<'_> {
     /// Runs the self-heal operations in `steps` with as much concurrency as the throttle allows. Each counts
     /// as `weight` against the concurrency limit. The results are unordered. No operation is cancelled,
     /// because it may hold locks.
-    pub(super) async fn throttled<F: Future>(&self, steps: Vec<F>, weight: usize) -> Vec<F::Output> {
-        let throttle = &self.self_heal.throttle;
+    pub(super) async fn throttled<F: Future>(self, steps: Vec<F>, weight: usize) -> Vec<F::Output> {
+        let throttle = &self.set.self_heal.throttle;
         let mut results = Vec::with_capacity(steps.len());
         let mut running = FuturesUnordered::new();
         for step in steps {
@@ -67,7 +67,7 @@ impl Replicate {
             }
             let pause = throttle.lock().pause;
             if weight >= WINDOW_MIN && running.is_empty() && !pause.is_zero() {
-                let _ = self.transport.sleep(pause).await;
+                let _ = self.set.transport.sleep(pause).await;
             }
             running.push(step);
         }

@@ -7,10 +7,10 @@ use gluster_format::Gfid;
 use gluster_format::dict::Dict;
 use gluster_format::fop::{Request, SetXattr};
 
-use super::{BrickCopy, changelog_value};
+use super::{BrickCopy, NameHeal, changelog_value};
 use crate::brick_set::BrickSet;
 use crate::inode::Readable;
-use crate::replicate::{Loc, Replicate};
+use crate::replicate::Loc;
 use crate::{Errno, Inode, hash};
 
 /// A tombstone has the form of a clean changelog, which GlusterFS neither compares nor shows to applications.
@@ -46,25 +46,26 @@ pub(super) fn survivors(copies: &[Result<BrickCopy, Errno>]) -> BrickSet {
     (0..copies.len()).filter(|brick| has_last_link && copies[*brick].as_ref().is_ok_and(survives)).collect()
 }
 
-impl Replicate {
+impl NameHeal<'_> {
     /// The copies of a file, or none if all bricks are connected and have good data.
-    pub(super) async fn copies_if_degraded(&self, file: &Inode) -> Vec<Result<BrickCopy, Errno>> {
-        let is_whole = |known: Readable| known.data == self.data_bricks() && self.up() == self.all();
-        if self.replica_count() == 1 || file.readable(self.index).is_none_or(is_whole) {
+    pub(super) async fn copies_if_degraded(self, file: &Inode) -> Vec<Result<BrickCopy, Errno>> {
+        let is_whole =
+            |known: Readable| known.data == self.set.data_bricks() && self.set.up() == self.set.all();
+        if self.set.replica_count() == 1 || file.readable(self.set.index).is_none_or(is_whole) {
             return Vec::new();
         }
-        Box::pin(self.lookup_copies(Loc::Inode(file.gfid))).await
+        Box::pin(self.healer.lookup_copies(Loc::Inode(file.gfid))).await
     }
 
     /// The bricks on which to record that a rename has removed the old name of `file`.
-    pub async fn prepare_rename(&self, file: &Inode) -> BrickSet {
+    pub async fn prepare_rename(self, file: &Inode) -> BrickSet {
         survivors(&self.copies_if_degraded(file).await)
     }
 
     /// Records that the bricks with one link have had a file that is about to lose a name. Self-heal needs to know
     /// that even if the removal is not acknowledged.
-    pub(super) async fn record_last_links(&self, gfid: Gfid, copies: &[Result<BrickCopy, Errno>]) {
-        for (brick, copy) in copies.iter().enumerate().filter(|_| self.replica_count() > 2) {
+    pub(super) async fn record_last_links(self, gfid: Gfid, copies: &[Result<BrickCopy, Errno>]) {
+        for (brick, copy) in copies.iter().enumerate().filter(|_| self.set.replica_count() > 2) {
             if copy.as_ref().is_ok_and(|it| it.attributes.nlink == 1) {
                 self.write_tombstone(survivors(copies), gfid, holder_key(brick)).await;
             }
@@ -72,18 +73,18 @@ impl Replicate {
     }
 
     /// Records that a quorum has removed a name of the file `gfid`. [`Self::prepare_removal`] returns the `survivors`.
-    pub async fn record_removal(&self, survivors: BrickSet, gfid: Gfid, (parent, name): (Gfid, &[u8])) {
+    pub async fn record_removal(self, survivors: BrickSet, gfid: Gfid, (parent, name): (Gfid, &[u8])) {
         if !survivors.is_empty() {
             self.write_tombstone(survivors, gfid, key(parent, name)).await;
         }
     }
 
-    async fn write_tombstone(&self, bricks: BrickSet, gfid: Gfid, key: Vec<u8>) {
+    async fn write_tombstone(self, bricks: BrickSet, gfid: Gfid, key: Vec<u8>) {
         for brick in bricks.iter() {
             let values: Dict<'_> = Dict::from_iter([(key.clone(), changelog_value([0; 3]))]);
             let request = Request::SetXattr(SetXattr { gfid, values, ..SetXattr::default() });
             // Without the tombstone, self-heal errs on the side of keeping the file.
-            let _ = Box::pin(self.healer(brick).call(request)).await;
+            let _ = Box::pin(self.set.brick(brick).call(request)).await;
         }
     }
 }

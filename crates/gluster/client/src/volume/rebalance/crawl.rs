@@ -100,7 +100,7 @@ impl Volume {
                 .filter(|_| tally.failures > 0)
             {
                 for member in 0..subvolume.replica_count() {
-                    subvolume.clean_anonymous_dir(member, true).await?;
+                    subvolume.names().clean_anonymous_dir(member, true).await?;
                 }
             }
         }

@@ -82,7 +82,7 @@ pub(super) async fn create_destination<'a>(
             Some(found) if found.attributes.gfid == source.gfid => {
                 if found.readable.data != destination.subvolume().data_bricks() {
                     // If the blame stays, the verification of the copy fails.
-                    let _ = Box::pin(destination.subvolume().heal_now(source.gfid)).await;
+                    let _ = Box::pin(destination.subvolume().healer().heal_now(source.gfid)).await;
                 }
                 continue;
             }

@@ -99,11 +99,11 @@ impl SubvolumeInode<'_> {
         let mut candidates: std::collections::BTreeSet<Name> = stored.chain(known.iter().cloned()).collect();
         if let Some(set) = self.volume.disperse_set(self.at) {
             // The set has answered from one brick, which may have missed a hard link.
-            candidates.extend(set.recorded_names(self.gfid).await);
+            candidates.extend(set.names().recorded_names(self.gfid).await);
         }
         let mut names = Vec::new();
         for (parent, name) in candidates {
-            if !self.subvolume().is_anonymous_dir(parent) && self.has_name(parent, &name).await? {
+            if !self.subvolume().names().is_anonymous_dir(parent) && self.has_name(parent, &name).await? {
                 names.push((parent, name));
             }
         }
