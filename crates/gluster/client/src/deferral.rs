@@ -24,15 +24,14 @@ use gluster_format::iatt::Iatt;
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::admission::Admission;
 use crate::bursts::Bursts;
 use crate::{Buffer, BufferStore, Errno, Handle, Inode, Resources, Spawner, Volume};
 use log::Log;
 use record::Record;
-pub(crate) use record::pinned_by;
 use views::Views;
 
-/// Stands for every inode.
-pub(crate) const ALL: Gfid = [0; 16];
+pub(crate) use record::pinned_by;
 
 /// How long an operation waits for others to be sent with. A new file that is open waits up to twice as long.
 const DELAY: Duration = Duration::from_millis(5);
@@ -41,6 +40,7 @@ const REMEMBERED_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("the constan
 
 pub(crate) struct Deferral {
     volume: Arc<Volume>,
+    admission: Arc<Admission>,
     store: Arc<dyn BufferStore>,
     spawner: Spawner,
     state: Mutex<State>,
@@ -50,48 +50,31 @@ struct State {
     log: Log,
     views: Views,
     bursts: Bursts,
-    is_stopped: bool,
     has_timer: bool,
-    /// The inode of each [`Exclusion`].
-    excluded: Vec<Gfid>,
     /// The second in which a directory's delegation was last refused.
     refusals: LruCache<Gfid, u64>,
     /// The errors that the next fsync of a directory must return.
     failures: LruCache<Gfid, Errno>,
 }
 
-impl State {
-    fn is_excluded(&self, gfid: &Gfid) -> bool {
-        self.is_stopped || self.excluded.iter().any(|other| other == gfid || *other == ALL)
-    }
-}
-
-/// Keeps operations on an inode and its entries from being deferred until it is dropped.
-pub(crate) struct Exclusion<'a>(&'a Deferral, Gfid);
-
-impl Drop for Exclusion<'_> {
-    fn drop(&mut self) {
-        let excluded = &mut self.0.state().excluded;
-        if let Some(at) = excluded.iter().position(|gfid| *gfid == self.1) {
-            excluded.swap_remove(at);
-        }
-    }
-}
-
 impl Deferral {
-    pub fn new(volume: Arc<Volume>, is_enabled: bool, resources: &Resources) -> Arc<Self> {
+    pub fn new(
+        volume: Arc<Volume>,
+        admission: Arc<Admission>,
+        is_enabled: bool,
+        resources: &Resources,
+    ) -> Arc<Self> {
         let state = State {
             log: Log::default(),
             views: Views::new(Arc::clone(&volume)),
             bursts: Bursts::new(resources.defers_after.filter(|_| is_enabled)),
-            is_stopped: false,
             has_timer: false,
-            excluded: Vec::new(),
             refusals: LruCache::sparse(REMEMBERED_MAX),
             failures: LruCache::sparse(REMEMBERED_MAX),
         };
         Arc::new(Self {
             volume,
+            admission,
             store: Arc::clone(&resources.buffers),
             spawner: resources.spawner.clone(),
             state: state.into(),
@@ -113,23 +96,9 @@ impl Deferral {
         join_all(pending).await;
     }
 
-    /// Like [`Self::drain`], for an operation that changes the inode or its entries.
-    pub async fn exclude(&self, gfid: Gfid) -> Exclusion<'_> {
-        self.state().excluded.push(gfid);
-        let exclusion = Exclusion(self, gfid);
-        self.drain(gfid).await;
-        self.state().views.forget(&gfid);
-        exclusion
-    }
-
-    /// Completes all operations, and defers none until [`Self::resume`].
-    pub async fn stop(&self) {
-        self.state().is_stopped = true;
-        self.exclude(ALL).await;
-    }
-
-    pub fn resume(&self) {
-        self.state().is_stopped = false;
+    /// Drops what is known about an inode that is about to be changed directly.
+    pub fn forget_view(&self, gfid: &Gfid) {
+        self.state().views.forget(gfid);
     }
 
     /// Waits for a new file that has data, so that close(2) can report its loss.
@@ -146,13 +115,8 @@ impl Deferral {
         self.state().failures.pop(directory).map_or(Ok(()), Err)
     }
 
-    /// An inode's attributes, if they are known. Otherwise the bricks have them when this returns.
-    pub async fn attributes(&self, gfid: Gfid) -> Option<Iatt> {
-        let known = self.state().views.valid(&gfid).map(|view| view.attributes().clone());
-        if known.is_none() {
-            self.drain(gfid).await;
-        }
-        known
+    pub fn attributes(&self, gfid: &Gfid) -> Option<Iatt> {
+        self.state().views.valid(gfid).map(|view| view.attributes().clone())
     }
 
     /// The result of a lookup, if it is known. Otherwise the bricks have the name when this returns.

@@ -1,54 +1,42 @@
 //! The top of the client's stack of layers: what a mount calls.
 
-mod buffering;
 mod entries;
+mod lifecycle;
+mod locks;
+mod write;
 
-use std::ops::Deref;
 use std::sync::Arc;
 
-use gluster_format::ROOT;
-use gluster_format::fop::LockRange;
+use gluster_format::fop::StatFs;
 use gluster_format::iatt::Iatt;
 use gluster_format::lease::SHARD_XATTR_PREFIX;
 use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, ROOT};
 
-use crate::deferral::{ALL, Deferral};
-use crate::open_flags::O_WRONLY;
+use crate::admission::ALL;
+use crate::gate::Gate;
 use crate::quick_read::QuickRead;
 use crate::shard::{ShardedFile, Sharding};
 use crate::shard_names::SHARD_DIRECTORY;
-use crate::volume::{ChangeOptions, DataChange, DataTarget};
-use crate::write_behind::WriteBehind;
+use crate::volume::DataTarget;
 use crate::{
-    Allocation, DirEntry, DirStream, Errno, Graph, Handle, Inode, ReadBytes, Resources, SetAttributes,
+    DirEntry, DirStream, Errno, Graph, Handle, Health, Inode, ReadBytes, Resources, SetAttributes,
     TranslatorState, Volume,
 };
-
-pub use buffering::inodes_to_reclaim;
 
 /// Setting this xattr on a directory removes it with everything below it.
 const REMOVE_TREE: &[u8] = b"glusterfs.dht.nuke";
 
-/// A volume as applications see it, whether or not it is sharded.
+/// A volume as applications see it, whether or not it is sharded. Every operation passes the gate before it reaches
+/// sharding or the [`Volume`].
 ///
-/// It has a method for each operation that sharding, write-behind or prefetching changes. All others are the
-/// [`Volume`]'s, to which it dereferences.
-///
-/// Self-heal and rebalance use the `Volume` alone, where shards are ordinary files.
+/// An operation fails with the bricks' error, with ENOTCONN without quorum, and with EIO if the inode is in split-brain
+/// or damaged.
 pub struct FileSystem {
     volume: Arc<Volume>,
     sharding: Option<Arc<Sharding>>,
-    write_behind: Arc<WriteBehind>,
-    deferral: Arc<Deferral>,
+    gate: Gate,
     quick_read: Option<QuickRead>,
-}
-
-impl Deref for FileSystem {
-    type Target = Volume;
-
-    fn deref(&self) -> &Volume {
-        &self.volume
-    }
 }
 
 // The sharding layer's futures are boxed, so that they do not enlarge those of an unsharded volume.
@@ -63,11 +51,10 @@ impl FileSystem {
         volume.enable_background_heals();
         // A delegation covers one copy of one inode, which neither shards nor fragments are.
         let writes_behind = graph.writes_behind && !graph.is_sharded() && !graph.is_dispersed();
-        let write_behind = WriteBehind::new(Arc::clone(&volume), writes_behind, resources);
+        let gate = Gate::new(Arc::clone(&volume), writes_behind, resources);
         let quick_read = (graph.prefetches_files && !graph.is_sharded())
             .then(|| QuickRead::new(Arc::clone(&volume), spawner.clone()));
-        let deferral = Deferral::new(Arc::clone(&volume), writes_behind, resources);
-        Self { volume, sharding, write_behind, deferral, quick_read }
+        Self { volume, sharding, gate, quick_read }
     }
 
     /// The sharding layer's section of a statedump.
@@ -97,7 +84,7 @@ impl FileSystem {
     /// Remembers the order in which applications see files, for prefetching.
     fn note_seen(&self, attributes: &Iatt) {
         self.quick_read.iter().for_each(|it| it.note_seen(attributes));
-        self.write_behind.note_seen(attributes);
+        self.gate.note_seen(attributes);
     }
 
     async fn settle(&self, handle: &Handle) {
@@ -106,48 +93,83 @@ impl FileSystem {
         }
     }
 
-    /// Opens a file.
-    ///
-    /// # Errors
-    /// Those of [`Volume::open`].
+    /// The volume's availability, which needs no call.
+    pub fn health(&self) -> Health<'_> {
+        self.volume.health()
+    }
+
+    pub fn is_distributed(&self) -> bool {
+        self.volume.is_distributed()
+    }
+
+    /// The number of calls to bricks so far, including those for the deferred operations that have been acknowledged.
+    pub async fn brick_calls(&self) -> u64 {
+        self.gate.drain_deferred(ALL).await;
+        self.volume.transport().calls()
+    }
+
+    /// The root directory, which always exists. On the volume's first mount this also writes its layout.
+    pub async fn root(&self, caller: &Caller<'_>) -> Result<Arc<Inode>, Errno> {
+        Ok(self.volume.root(caller).await?.0)
+    }
+
+    /// Finds an inode by gfid. Fails with ESTALE if it does not exist.
+    pub async fn resolve(&self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
+        self.gate.drain_deferred(gfid).await;
+        self.volume.resolve(gfid).await
+    }
+
+    /// The volume's capacity and free space, or those of the quota on the directory `inode`.
+    pub async fn statfs(&self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs, Errno> {
+        self.gate.drain_deferred(ALL).await;
+        self.volume.statfs(caller, inode).await
+    }
+
+    pub async fn read_link(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<u8>, Errno> {
+        self.gate.drain_deferred(inode.gfid).await;
+        self.volume.read_link(caller, inode).await
+    }
+
+    /// Heals an inode's fragments, and says which bricks are good. Fails with ENODATA unless the volume is dispersed.
+    pub async fn heal_fragments(&self, inode: &Inode) -> Result<String, Errno> {
+        self.gate.drain(inode.gfid).await;
+        self.volume.heal_fragments(inode).await
+    }
+
+    /// Stores the times of an inode from before `features.ctime` on its bricks, so that they agree afterwards.
+    pub async fn store_times(&self, inode: &Inode, found: &Iatt) -> Result<(), Errno> {
+        let _exclusion = self.gate.exclude(inode.gfid).await;
+        self.volume.store_times(inode, found).await
+    }
+
+    /// Buffers a change of attributes if possible, and returns an estimate of the result, which must not be cached.
+    /// Returns `None` if [`Self::set_attributes`] has to make the change.
+    pub fn buffer_attributes(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Arc<Inode>,
+        changes: &SetAttributes,
+    ) -> Option<Iatt> {
+        self.gate.buffer_attributes(caller, inode, changes)
+    }
+
     pub async fn open(
         &self,
         caller: &Caller<'_>,
         inode: Arc<Inode>,
         flags: u32,
     ) -> Result<Arc<Handle>, Errno> {
-        let _exclusion = self.exclude(inode.gfid).await;
+        let _exclusion = self.gate.exclude(inode.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.open(caller, inode, flags)).await,
             None => self.volume.open(caller, inode, flags).await,
         }
     }
 
-    /// Reopens a file that a dead process had open, and reclaims its POSIX locks.
-    ///
-    /// # Errors
-    /// Those of [`Volume::reclaim`].
-    pub async fn reclaim(
-        &self,
-        inode: Arc<Inode>,
-        flags: u32,
-        locks: &[LockRange<'static>],
-    ) -> Result<Arc<Handle>, Errno> {
-        match &self.sharding {
-            Some(sharding) => Box::pin(sharding.reclaim(inode, flags, locks)).await,
-            None => self.volume.reclaim(inode, flags, locks).await,
-        }
-    }
-
-    /// Reads an inode's attributes.
-    ///
-    /// # Errors
-    /// Those of [`Volume::attributes`].
     pub async fn attributes(&self, caller: &Caller<'_>, inode: &Arc<Inode>) -> Result<Iatt, Errno> {
-        if let Some(known) = self.deferral.attributes(inode.gfid).await {
+        if let Some(known) = self.gate.attributes(inode.gfid).await {
             return Ok(known);
         }
-        self.write_behind.drain(inode.gfid).await;
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.attributes()).await,
             None => self.volume.attributes(caller, inode).await,
@@ -155,58 +177,23 @@ impl FileSystem {
     }
 
     /// Changes an inode's mode, owner or times, and returns the new attributes.
-    ///
-    /// # Errors
-    /// Those of [`Volume::set_attributes`].
     pub async fn set_attributes(
         &self,
         caller: &Caller<'_>,
         inode: &Arc<Inode>,
         changes: &SetAttributes,
     ) -> Result<Iatt, Errno> {
-        if let Some(changed) = self.deferral.set_attributes(caller, inode, changes).await {
+        if let Some(changed) = self.gate.deferral().set_attributes(caller, inode, changes).await {
             return Ok(changed);
         }
-        let _exclusion = self.exclude(inode.gfid).await;
+        let _exclusion = self.gate.exclude(inode.gfid).await;
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.set_attributes(caller, changes)).await,
             None => self.volume.set_attributes(caller, inode, changes).await,
         }
     }
 
-    /// Sets the size of a file that need not be open, and returns the new attributes.
-    ///
-    /// # Errors
-    /// Those of [`Volume::truncate`], and EIO if the file is damaged.
-    pub async fn truncate(&self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
-        let _exclusion = self.exclude(inode.gfid).await;
-        match self.file((inode, None)).await? {
-            Some(file) => Box::pin(file.truncate(caller, size)).await,
-            None => self.volume.truncate(caller, inode, size).await,
-        }
-    }
-
-    /// Sets the size of an open file, and returns the new attributes.
-    ///
-    /// # Errors
-    /// Those of [`Volume::truncate_open`], and EIO if the file is damaged.
-    pub async fn truncate_open(
-        &self,
-        caller: &Caller<'_>,
-        handle: &Handle,
-        size: u64,
-    ) -> Result<Iatt, Errno> {
-        let _exclusion = self.exclude(handle.inode.gfid).await;
-        match self.open_file(handle).await? {
-            Some(file) => Box::pin(file.truncate(caller, size)).await,
-            None => self.volume.truncate_open(caller, handle, size).await,
-        }
-    }
-
     /// Reads `size` bytes at `offset`, or fewer at the end of the file.
-    ///
-    /// # Errors
-    /// Those of [`Volume::read`], and EIO if the file is damaged.
     pub async fn read(
         &self,
         caller: &Caller<'_>,
@@ -214,7 +201,7 @@ impl FileSystem {
         offset: u64,
         size: u32,
     ) -> Result<ReadBytes, Errno> {
-        self.drain(handle.inode.gfid).await;
+        self.gate.drain(handle.inode.gfid).await;
         if let Some(quick_read) = self.quick_read.as_ref().filter(|_| !handle.has_lost_locks())
             && let Some(read) = quick_read.read(&handle.inode, offset, size).await
         {
@@ -226,95 +213,7 @@ impl FileSystem {
         }
     }
 
-    /// Writes `bytes` at `offset`, and returns the file's new attributes.
-    ///
-    /// # Errors
-    /// Those of [`Volume::write`], and EIO if the file is damaged.
-    pub async fn write(
-        &self,
-        caller: &Caller<'_>,
-        handle: &Handle,
-        offset: u64,
-        bytes: &[u8],
-    ) -> Result<Iatt, Errno> {
-        let _exclusion = self.exclude(handle.inode.gfid).await;
-        handle.writer.check_write()?;
-        match self.open_file(handle).await? {
-            Some(file) => Box::pin(file.write(caller, offset, bytes)).await,
-            None => self.volume.write(caller, handle, offset, bytes).await,
-        }
-    }
-
-    /// Like `write`, but without the alignment that `O_DIRECT` requires of `handle`.
-    ///
-    /// # Errors
-    /// Those of [`Self::write`].
-    pub async fn write_unaligned(
-        &self,
-        caller: &Caller<'_>,
-        handle: &Handle,
-        offset: u64,
-        bytes: &[u8],
-    ) -> Result<Iatt, Errno> {
-        handle.writer.check_write()?;
-        self.volume.check_locks(handle).await?;
-        if let Ok(ordinary) = self.open(caller, Arc::clone(&handle.inode), O_WRONLY).await {
-            let written = self.write(caller, &ordinary, offset, bytes).await;
-            self.release(&ordinary).await;
-            return written;
-        }
-        // The file may be deleted, or the caller squashed. Anonymous descriptors are only the second choice, because
-        // bricks refuse them once their reserve is reached.
-        let _exclusion = self.exclude(handle.inode.gfid).await;
-        let target = (&handle.inode, None);
-        let written = match self.file(target).await? {
-            Some(file) => Box::pin(file.write(caller, offset, bytes)).await,
-            None => {
-                let change = DataChange::Write { offset, bytes };
-                self.volume
-                    .change_data(caller, target, change, ChangeOptions::default())
-                    .await
-                    .map(|it| it.post)
-            }
-        };
-        self.release_eager_lock(handle).await;
-        written
-    }
-
-    /// Completes an append that a dead process had begun. Returns false if it has had no effect.
-    ///
-    /// # Errors
-    /// Those of [`Volume::finish_append`], and EIO if the file is damaged.
-    pub async fn finish_append(&self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
-        let _exclusion = self.exclude(handle.inode.gfid).await;
-        match self.open_file(handle).await? {
-            Some(file) => Box::pin(file.finish_append(offset, bytes)).await,
-            None => self.volume.finish_append(handle, offset, bytes).await,
-        }
-    }
-
-    /// Allocates, deallocates or zeroes a byte range, as fallocate(2) does.
-    ///
-    /// # Errors
-    /// Those of [`Volume::allocate`], and EIO if the file is damaged.
-    pub async fn allocate(
-        &self,
-        caller: &Caller<'_>,
-        handle: &Handle,
-        what: Allocation,
-        range: (u64, u64),
-    ) -> Result<(), Errno> {
-        let _exclusion = self.exclude(handle.inode.gfid).await;
-        match self.open_file(handle).await? {
-            Some(file) => Box::pin(file.allocate(caller, what, range)).await,
-            None => self.volume.allocate(caller, handle, what, range).await,
-        }
-    }
-
     /// Finds the next data or hole at or after `offset`.
-    ///
-    /// # Errors
-    /// Those of [`Volume::seek`], and EIO if the file is damaged.
     pub async fn seek(
         &self,
         caller: &Caller<'_>,
@@ -322,78 +221,16 @@ impl FileSystem {
         offset: u64,
         finds_hole: bool,
     ) -> Result<u64, Errno> {
-        self.drain(handle.inode.gfid).await;
+        self.gate.drain(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.seek(caller, offset, finds_hole)).await,
             None => self.volume.seek(caller, handle, offset, finds_hole).await,
         }
     }
 
-    /// Makes a file's completed writes durable.
-    ///
-    /// # Errors
-    /// Those of [`Volume::fsync`], and EIO if the file is damaged.
-    pub async fn fsync(&self, caller: &Caller<'_>, handle: &Handle, data_only: bool) -> Result<(), Errno> {
-        self.drain(handle.inode.gfid).await;
-        let synced = match self.open_file(handle).await? {
-            Some(file) => Box::pin(file.fsync(caller, data_only)).await,
-            None => self.volume.fsync(caller, handle, data_only).await,
-        };
-        handle.writer.take_failure().and(synced)
-    }
-
-    /// Handles close(2).
-    ///
-    /// # Errors
-    /// Those of [`Volume::flush`].
-    pub async fn flush(&self, caller: &Caller<'_>, handle: &Handle) -> Result<(), Errno> {
-        self.deferral.close(handle).await;
-        self.write_behind.close(handle).await;
-        self.settle(handle).await;
-        self.volume.flush(caller, handle).await.and(handle.writer.check_close())
-    }
-
-    /// Ends the transactions that this client keeps open on a file, before a graph switch or an upgrade.
-    pub async fn release_eager_lock(&self, handle: &Handle) {
-        self.settle(handle).await;
-        self.volume.release_eager_lock(handle).await;
-    }
-
-    /// Prepares for a change of bricks, while no operation runs: leaves nothing buffered and no transaction open, and
-    /// nothing open or locked on only some bricks. [`Self::resume_buffering`] undoes the first.
-    pub async fn quiesce(&self) {
-        self.stop_buffering().await;
-        for handle in self.volume.open_files() {
-            self.release_eager_lock(&handle).await;
-        }
-        // Their timers would otherwise act on this graph's bricks after the switch.
-        for inode in self.volume.possibly_unsettled() {
-            if let Some(sharding) = &self.sharding {
-                Box::pin(sharding.quiesce(&inode)).await;
-            }
-            self.volume.release_eager_lock_of(&inode).await;
-        }
-        self.volume.spread_open_files().await;
-        self.volume.release_eager_locks().await;
-    }
-
-    /// Gives the volume what GlusterFS's client needs to read the file. Call it before each write.
-    ///
-    /// # Errors
-    /// If the file is sharded, and `/.shard` is missing and cannot be created.
-    pub async fn prepare_write(&self, handle: &Handle) -> Result<(), Errno> {
-        let Some(sharding) = &self.sharding else { return Ok(()) };
-        match Box::pin(sharding.ensure_directory()).await {
-            Err(errno) if self.open_file(handle).await?.is_some() => Err(errno),
-            // The file is older than the volume's sharding.
-            _ => Ok(()),
-        }
-    }
-
     /// Closes an open file on the bricks.
     pub async fn release(&self, handle: &Handle) {
-        self.deferral.close(handle).await;
-        self.write_behind.close(handle).await;
+        self.gate.close(handle).await;
         handle.writer.release();
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.release(handle)).await,
@@ -402,29 +239,23 @@ impl FileSystem {
     }
 
     /// Reads one xattr, or all if `name` is empty.
-    ///
-    /// # Errors
-    /// Those of [`Volume::xattrs`].
     pub async fn xattrs(
         &self,
         caller: &Caller<'_>,
         inode: &Inode,
         name: &[u8],
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
-        self.await_deferred(inode).await;
+        self.gate.drain_deferred(inode.gfid).await;
         // A buffered change may alter an ACL or remove capabilities, but adds no xattr. The kernel asks for the
         // capabilities before writes, and must not wait if there are none.
-        if self.write_behind.is_buffered(&inode.gfid) {
+        if self.gate.is_buffered(&inode.gfid) {
             Box::pin(self.volume.xattrs(caller, inode, name)).await?;
-            self.write_behind.drain(inode.gfid).await;
+            self.gate.drain_writes(inode.gfid).await;
         }
         self.volume.xattrs(caller, inode, name).await
     }
 
     /// Sets an xattr, or removes it if `value` is `None`.
-    ///
-    /// # Errors
-    /// Those of [`Volume::set_xattr`].
     pub async fn set_xattr(
         &self,
         caller: &Caller<'_>,
@@ -433,7 +264,7 @@ impl FileSystem {
         value: Option<&[u8]>,
         flags: u32,
     ) -> Result<(), Errno> {
-        let _exclusion = self.exclude(if name == REMOVE_TREE { ALL } else { inode.gfid }).await;
+        let _exclusion = self.gate.exclude(if name == REMOVE_TREE { ALL } else { inode.gfid }).await;
         if inode.is_directory() {
             // Bricks do not delegate a directory that has an ACL.
             self.volume.end_write_delegation(inode.gfid);
@@ -451,20 +282,14 @@ impl FileSystem {
         self.volume.set_xattr(caller, inode, name, value, flags).await
     }
 
-    /// Opens a directory stream.
-    ///
-    /// # Errors
-    /// ENOTDIR if the inode is not a directory.
     pub fn open_dir(&self, directory: Arc<Inode>) -> Result<DirStream, Errno> {
         let has_shards = self.sharding.is_some() && directory.gfid == ROOT;
         let listing = self.volume.open_dir(directory)?;
         Ok(if has_shards { listing.hiding(SHARD_DIRECTORY.name) } else { listing })
     }
 
-    /// Lists entries as [`Volume::read_dir`] does, and remembers their order for prefetching.
-    ///
-    /// # Errors
-    /// Those of [`Volume::read_dir`].
+    /// Passes entries to `take`, starting at entry `number`, until it returns false or the current batch ends. Returns
+    /// false at the end of the directory. A listing that lacks entries ends with ENOTCONN.
     pub async fn read_dir(
         &self,
         caller: &Caller<'_>,
@@ -472,7 +297,7 @@ impl FileSystem {
         number: u64,
         mut take: impl FnMut(u64, &DirEntry) -> bool,
     ) -> Result<bool, Errno> {
-        self.deferral.drain(listing.directory()).await;
+        self.gate.drain_deferred(listing.directory()).await;
         let note = |number: u64, entry: &DirEntry| {
             if entry.is_leased {
                 self.note_seen(&entry.attributes);
@@ -482,10 +307,14 @@ impl FileSystem {
         self.volume.read_dir(caller, listing, number, note).await
     }
 
+    pub async fn close_dir(&self, listing: &DirStream) {
+        self.volume.close_dir(listing).await;
+    }
+
     /// The inode and attributes of a listed entry, if they can be trusted without a lookup.
     pub fn resolve_entry(&self, named: &DirEntry) -> Option<(Arc<Inode>, Iatt)> {
         let inode = self.volume.inode_of_entry(named)?;
-        if self.write_behind.is_buffered(&inode.gfid) {
+        if self.gate.is_buffered(&inode.gfid) {
             return None;
         }
         let attributes = match &self.sharding {

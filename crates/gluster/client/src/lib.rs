@@ -13,6 +13,7 @@
 
 #![forbid(unsafe_code)]
 
+mod admission;
 mod brick_set;
 mod buffer_store;
 mod bursts;
@@ -22,6 +23,7 @@ mod dht_options;
 mod disperse;
 mod errno;
 mod file_system;
+mod gate;
 mod graph;
 mod hash;
 mod heal_queue;
@@ -46,7 +48,8 @@ mod write_behind;
 
 pub use buffer_store::{Buffer, BufferStore, Resources};
 pub use errno::Errno;
-pub use file_system::{FileSystem, inodes_to_reclaim};
+pub use file_system::FileSystem;
+pub use gate::inodes_to_reclaim;
 pub use graph::{Graph, Unsupported};
 pub use inode::{Handle, Inode, WriteFailure};
 pub use quorum::Quorum;
@@ -57,6 +60,6 @@ pub use state::TranslatorState;
 pub use transport::{RawReply, Task, Transport};
 pub use volume::rebalance::{RebalancePlan, RebalanceProgress};
 pub use volume::{
-    Allocation, BrickPosition, DirEntry, DirStream, DirectoryQuota, FileName, QuotaCrawl, ReadBytes,
+    Allocation, BrickPosition, DirEntry, DirStream, DirectoryQuota, FileName, Health, QuotaCrawl, ReadBytes,
     SetAttributes, Volume,
 };

@@ -51,6 +51,11 @@ pub trait Transport: Send + Sync {
         self.connection(brick).is_some()
     }
 
+    /// The number of calls that have been sent on the current connections, if they are counted.
+    fn calls(&self) -> u64 {
+        0
+    }
+
     /// How long acknowledged changes wait for bricks that are away (`network.ping-timeout`).
     fn retention(&self) -> Duration {
         gluster_format::ping_timeout::DEFAULT

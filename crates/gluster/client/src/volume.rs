@@ -65,6 +65,7 @@ pub(crate) use entry_ops::create_or_open;
 pub use file_io::{Allocation, ReadBytes};
 pub(crate) use file_io::{ChangeOptions, DataChange, DataTarget};
 pub use healing::BrickPosition;
+pub use health::Health;
 pub(crate) use layering::{Expected, FileLock, Inspection, Presence};
 pub use listing::{DirEntry, DirStream};
 pub use quota::DirectoryQuota;
@@ -172,21 +173,6 @@ impl Volume {
     fn brick_numbers(&self, at: usize) -> Vec<usize> {
         self.disperse_set(at)
             .map_or_else(|| self.subvolumes[at].brick_numbers(), |set| set.brick_numbers().to_vec())
-    }
-
-    /// Whether all bricks are connected, and have been since the transport's `epoch`.
-    pub(crate) fn has_had_all_bricks_since(&self, epoch: u64) -> bool {
-        let is_whole = |at: usize| match self.disperse_set(at) {
-            Some(set) => set.has_all_bricks(),
-            None => self.subvolumes[at].up().len() == self.subvolumes[at].replica_count(),
-        };
-        self.transport.epoch() == epoch && (0..self.subvolumes.len()).all(is_whole)
-    }
-
-    /// Whether a subvolume that `remove-brick` is emptying has lost its quorum.
-    pub fn has_lost_decommissioned(&self) -> bool {
-        let mut subvolumes = self.subvolumes.iter().zip(&self.options.is_decommissioned);
-        subvolumes.any(|(it, is_leaving)| *is_leaving && (it.up().is_empty() || !it.is_connected()))
     }
 
     /// Whether the volume has more than one subvolume. With only one, DHT passes operations straight through,

@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! - A file has a [`Queue`] exactly while its delegations are pinned and one task flushes it.
-//! - Any other operation on the file waits for the queue, and no change is buffered while another modifies the file.
+//! - No change is buffered while the gate excludes the file.
 //! - A buffered change reaches the bricks, or its loss is reported through the file's descriptors.
 
 mod change;
@@ -15,12 +15,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{Either, join_all, select};
+use futures_util::future::{Either, select};
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{CallTime, Caller};
 use parking_lot::Mutex;
 
+use crate::admission::Admission;
 use crate::buffer_store::BufferStore;
 use crate::inode::SPECIAL_MODE_BITS;
 use crate::open_flags::{O_APPEND, O_DIRECT, O_DSYNC};
@@ -37,46 +38,33 @@ const DELAY: Duration = Duration::from_millis(10);
 
 pub(crate) struct WriteBehind {
     volume: Arc<Volume>,
+    admission: Arc<Admission>,
     store: Arc<dyn BufferStore>,
     spawner: Spawner,
     is_enabled: bool,
     /// Changes of attributes are buffered too, and all changes linger. Otherwise a write is sent as soon as the earlier
     /// ones are answered, like with upstream's `trickling-writes`, because the mount never learns of a syncfs(2).
     defers: bool,
-    state: Mutex<State>,
+    queues: Mutex<BTreeMap<Gfid, Queue>>,
     walks: Mutex<Walks>,
 }
 
-#[derive(Default)]
-struct State {
-    is_stopped: bool,
-    queues: BTreeMap<Gfid, Queue>,
-    /// The file of each [`Exclusion`].
-    excluded: Vec<Gfid>,
-}
-
-/// Keeps a file's changes from being buffered until it is dropped.
-pub(crate) struct Exclusion<'a>(&'a WriteBehind, Gfid);
-
-impl Drop for Exclusion<'_> {
-    fn drop(&mut self) {
-        let excluded = &mut self.0.state.lock().excluded;
-        if let Some(at) = excluded.iter().position(|gfid| *gfid == self.1) {
-            excluded.swap_remove(at);
-        }
-    }
-}
-
 impl WriteBehind {
-    pub fn new(volume: Arc<Volume>, is_enabled: bool, resources: &Resources) -> Arc<Self> {
+    pub fn new(
+        volume: Arc<Volume>,
+        admission: Arc<Admission>,
+        is_enabled: bool,
+        resources: &Resources,
+    ) -> Arc<Self> {
         let Resources { spawner, buffers: store, defers_after } = resources.clone();
         Arc::new(Self {
             volume,
+            admission,
             store,
             spawner,
             is_enabled,
             defers: defers_after.is_some(),
-            state: Mutex::default(),
+            queues: Mutex::default(),
             walks: Walks::new(defers_after).into(),
         })
     }
@@ -86,49 +74,28 @@ impl WriteBehind {
     }
 
     fn with_queue<T>(&self, gfid: &Gfid, act: impl FnOnce(&mut Queue) -> T) -> Option<T> {
-        self.state.lock().queues.get_mut(gfid).map(act)
+        self.queues.lock().get_mut(gfid).map(act)
     }
 
     pub fn is_buffered(&self, gfid: &Gfid) -> bool {
-        self.state.lock().queues.contains_key(gfid)
+        self.queues.lock().contains_key(gfid)
     }
 
     pub fn buffered_files(&self) -> Vec<Gfid> {
-        self.state.lock().queues.keys().copied().collect()
+        self.queues.lock().keys().copied().collect()
     }
 
-    /// Waits until the file's buffered changes have reached the bricks or have failed.
-    pub async fn exclude(&self, gfid: Gfid) -> Exclusion<'_> {
-        self.state.lock().excluded.push(gfid);
-        let exclusion = Exclusion(self, gfid);
+    /// Waits until the file's buffered changes have reached the bricks or have failed. The caller has excluded new ones.
+    pub async fn flush_now(&self, gfid: Gfid) {
         while let Some(progress) = self.with_queue(&gfid, Queue::close) {
             let _ = progress.await;
         }
-        exclusion
     }
 
-    /// Like [`Self::exclude`], for an operation that only reads.
-    pub async fn drain(&self, gfid: Gfid) {
-        drop(self.exclude(gfid).await);
-    }
-
-    /// Flushes all files, and buffers nothing until [`Self::resume`].
-    pub async fn stop(&self) {
-        self.state.lock().is_stopped = true;
-        join_all(self.buffered_files().into_iter().map(|gfid| self.drain(gfid))).await;
-    }
-
-    pub fn resume(&self) {
-        self.state.lock().is_stopped = false;
-    }
-
-    /// Flushes a file that is being closed, and gives its delegation up.
-    pub async fn close(&self, handle: &Handle) {
-        if handle.is_writable() {
-            self.drain(handle.inode.gfid).await;
-            handle.writer.set_pid(None);
-            self.replicas(&handle.inode).end_write_delegation(handle.inode.gfid);
-        }
+    /// Gives up the delegation of a flushed file that is being closed.
+    pub fn end_writing(&self, handle: &Handle) {
+        handle.writer.set_pid(None);
+        self.replicas(&handle.inode).end_write_delegation(handle.inode.gfid);
     }
 
     /// Buffers a write if possible, and returns the file's expected attributes. Otherwise the caller's own write
@@ -198,15 +165,15 @@ impl WriteBehind {
         decide: impl FnOnce(&Iatt) -> Option<Operation<'a>>,
     ) -> Option<Iatt> {
         let (gfid, replicas) = (inode.gfid, self.replicas(inode));
-        let state = &mut self.state.lock();
-        if state.is_stopped || state.excluded.contains(&gfid) {
+        let queues = &mut self.queues.lock();
+        if !self.admission.may_write_behind(&gfid) {
             return None;
         }
         let push = |queue: &mut Queue| {
             let file = Some(queue.attributes()).filter(|file| file.mode & SPECIAL_MODE_BITS == 0)?;
             queue.push(&*self.store, decide(file)?, origin).then(|| queue.attributes().clone())
         };
-        if let Some(queue) = state.queues.get_mut(&gfid) {
+        if let Some(queue) = queues.get_mut(&gfid) {
             return replicas.may_buffer_more(&gfid).then(|| push(queue))?;
         }
         let mut queue = Queue::new(replicas.pin(gfid)?);
@@ -214,7 +181,7 @@ impl WriteBehind {
             replicas.unpin(&gfid);
             return None;
         };
-        state.queues.insert(gfid, queue);
+        queues.insert(gfid, queue);
         let (this, inode, replicas) = (Arc::clone(self), Arc::clone(inode), Arc::clone(replicas));
         self.spawner.spawn(async move || this.flush(&inode, &replicas).await);
         Some(expected)
@@ -235,8 +202,8 @@ impl WriteBehind {
             let mut batch = self.with_queue(gfid, Queue::take_batch).unwrap_or_default();
             overdue = overdue.saturating_sub(batch.len());
             let outcome = change::apply(&self.volume, inode, &batch).await;
-            let state = &mut self.state.lock();
-            let queue = state.queues.get_mut(gfid).expect("only this task removes the queue");
+            let queues = &mut self.queues.lock();
+            let queue = queues.get_mut(gfid).expect("only this task removes the queue");
             match outcome {
                 Ok(()) => queue.finish_batch(batch),
                 Err(errno) => {
@@ -248,7 +215,7 @@ impl WriteBehind {
                 }
             }
             if queue.is_empty() {
-                state.queues.remove(gfid);
+                queues.remove(gfid);
                 replicas.unpin(gfid);
                 if inode.handles().iter().all(|handle| handle.writer.pid().is_none()) {
                     replicas.end_write_delegation(*gfid);

@@ -193,11 +193,6 @@ impl BrickConnections {
         self.all().iter().filter_map(|link| link.current.lock().clone()).collect()
     }
 
-    /// The total number of RPC calls made on the brick connections that are currently open.
-    pub fn calls(&self) -> u64 {
-        self.open_connections().iter().map(|connection| connection.calls()).sum()
-    }
-
     fn send(
         &self,
         brick: usize,
@@ -363,6 +358,10 @@ impl Transport for BrickConnections {
         payload: &[u8],
     ) -> oneshot::Receiver<RawReply> {
         self.send(brick, caller, CompoundPurpose::Request(request), payload)
+    }
+
+    fn calls(&self) -> u64 {
+        self.open_connections().iter().map(|connection| connection.calls()).sum()
     }
 
     fn with_session(&self, brick: usize, look: &mut dyn FnMut(&mut Session, Duration)) {

@@ -202,7 +202,7 @@ impl Handler {
 
     async fn inode(&self, volume: &FileSystem, node: u64) -> Result<Arc<Inode>, Errno> {
         let resolve = async |gfid: Gfid| match gfid {
-            ROOT => volume.root(&Caller::default()).await.map(|(root, _)| root),
+            ROOT => volume.root(&Caller::default()).await,
             _ => volume.resolve(gfid).await,
         };
         self.nodes.get(node, async |gfid| Box::pin(resolve(gfid)).await.map_err(to_fuse_errno)).await

@@ -9,7 +9,7 @@ use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
-use gluster_client::Volume;
+use gluster_client::Health;
 use rustix::io::Errno;
 
 use crate::volfile::Findings;
@@ -85,11 +85,11 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// Returns `healthy`, or `degraded:` and the reason. A GlusterFS mount reports this text as the value of the
 /// virtual xattr [`XATTR`].
-pub(crate) fn of(volume: &Volume, findings: &Findings) -> String {
+pub(crate) fn of(health: Health<'_>, findings: &Findings) -> String {
     if let Some(why) = findings.objection() {
         return format!("degraded: I/O fails because {why}");
     }
-    match volume.unavailable_subvolumes() {
+    match health.unavailable_subvolumes() {
         names if names.is_empty() => HEALTHY.to_owned(),
         names => format!("degraded: too few bricks of {}", names.join(", ")),
     }

@@ -249,7 +249,7 @@ fn root_or_deferred(
 /// Looks up the directory that becomes the mount's root.
 fn root(volume: &FileSystem, subdirectory: &str) -> Result<Arc<Inode>, RootError> {
     let caller = Caller::default();
-    let (mut inode, _) = block_on(volume.root(&caller)).map_err(RootError::VolumeRoot)?;
+    let mut inode = block_on(volume.root(&caller)).map_err(RootError::VolumeRoot)?;
     for name in subdirectory.split('/').filter(|name| !name.is_empty()) {
         let found = block_on(volume.lookup(&caller, &inode, name.as_bytes()));
         inode = found.map_err(|errno| RootError::Subdirectory { path: subdirectory.to_owned(), errno })?.0;

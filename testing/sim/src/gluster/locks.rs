@@ -85,7 +85,6 @@ impl Mount {
         loop {
             let (volume, handle) = (self.volume(), self.handle(fd)?);
             let (client, file) = (self.client(), id(&handle.inode.gfid));
-            volume.await_deferred(&handle.inode).await;
             let connections = self.world().connections_to_file(client, file);
             let outcome = match volume.lock(&caller, &handle, LockCommand::Set, &range).await {
                 Err(Errno::AGAIN) if !request.waits => return Ok(()),

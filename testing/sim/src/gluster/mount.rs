@@ -53,6 +53,7 @@ pub type Fd = u32;
 pub struct Mount {
     transport: SimTransport,
     volume: RefCell<Rc<FileSystem>>,
+    distribution: RefCell<Arc<Volume>>,
     subvolumes: Cell<usize>,
     pub gate: Gate,
     files: RefCell<BTreeMap<Fd, Arc<Handle>>>,
@@ -64,7 +65,7 @@ pub struct Mount {
     pub seen: RefCell<BTreeMap<Key, Id>>,
 }
 
-fn file_system(transport: &SimTransport, graph: &Graph, spawner: &Spawner) -> Rc<FileSystem> {
+fn file_system(transport: &SimTransport, graph: &Graph, spawner: &Spawner) -> (Rc<FileSystem>, Arc<Volume>) {
     let number = |brick: &volfile::Volume| brick.get("remote-subvolume")?.parse().ok();
     let bricks: Option<Vec<usize>> = graph.bricks.iter().map(number).collect();
     let volume = Arc::new(Volume::new(graph, &bricks.expect("numbers"), Arc::new(transport.clone())));
@@ -75,13 +76,15 @@ fn file_system(transport: &SimTransport, graph: &Graph, spawner: &Spawner) -> Rc
     };
     let resources =
         Resources { spawner: spawner.clone(), buffers: Arc::new(transport.clone()), defers_after };
-    Rc::new(FileSystem::new(graph, volume, &resources))
+    (Rc::new(FileSystem::new(graph, Arc::clone(&volume), &resources)), volume)
 }
 
 impl Mount {
     pub fn new(transport: SimTransport, graph: &Graph, spawner: &Spawner) -> Self {
+        let (volume, distribution) = file_system(&transport, graph, spawner);
         Self {
-            volume: file_system(&transport, graph, spawner).into(),
+            volume: volume.into(),
+            distribution: distribution.into(),
             subvolumes: graph.subvolumes.len().into(),
             transport,
             gate: Gate::default(),
@@ -97,13 +100,19 @@ impl Mount {
         Rc::clone(&self.volume.borrow())
     }
 
+    /// The layers below the gate, which daemons and brick connections call.
+    pub fn distribution(&self) -> Arc<Volume> {
+        self.distribution.borrow().clone()
+    }
+
     pub fn subvolumes(&self) -> usize {
         self.subvolumes.get()
     }
 
     /// Moves the cached inodes and open files of a paused client to a new graph.
     pub async fn switch_graph(&self, graph: &Graph, spawner: &Spawner) {
-        let volume = file_system(&self.transport, graph, spawner);
+        let (volume, distribution) = file_system(&self.transport, graph, spawner);
+        self.distribution.replace(distribution);
         let before = self.volume.replace(Rc::clone(&volume));
         self.subvolumes.set(graph.subvolumes.len());
         let adopt = |(id, inode): (Id, Arc<Inode>)| Some((id, volume.adopt(&before, &inode)?));
@@ -274,7 +283,7 @@ impl Mount {
 
     pub async fn look_up_root(&self) -> Result<Found, Errno> {
         let at = self.now();
-        Ok(self.cache_inode(self.volume().root(&self.caller).await?.0, at))
+        Ok(self.cache_inode(self.volume().root(&self.caller).await?, at))
     }
 
     /// Returns the simulated volume's root directory. Like the kernel, this client looks it up only once.
@@ -311,7 +320,7 @@ impl Mount {
     /// an interrupted rename has left it without a link file.
     fn may_overlook(&self, key: Key, view: View, epoch: u64) -> bool {
         let had_outage =
-            self.transport.epoch() != epoch || !self.volume().unavailable_subvolumes().is_empty();
+            self.transport.epoch() != epoch || !self.volume().health().unavailable_subvolumes().is_empty();
         let world = self.world();
         had_outage
             && world.shape.subvolumes > 1
@@ -390,7 +399,7 @@ impl Mount {
                 assert_eq!(named.name.len(), 1, "{} is listed", named.name.escape_ascii());
                 names.push((
                     char::from(named.name[0]),
-                    self.volume().inode_of_entry(named).map(|inode| id(&inode.gfid)),
+                    self.distribution().inode_of_entry(named).map(|inode| id(&inode.gfid)),
                 ));
                 true
             };

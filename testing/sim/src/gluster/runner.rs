@@ -227,10 +227,10 @@ impl Runner {
                     self.start_jobs(client);
                 }
                 (Effect::Connected, Some(process)) => {
-                    process.start(async |mount| mount.volume().reopen().await)
+                    process.start(async |mount| mount.distribution().reopen().await)
                 }
                 (Effect::Contended(gfid, domain), Some(process)) => {
-                    process.mount.volume().yield_lock(&gfid, &domain);
+                    process.mount.distribution().yield_lock(&gfid, &domain);
                 }
                 _ => {}
             }
@@ -321,7 +321,7 @@ async fn heal_periodically(mount: &Mount) {
             continue;
         }
         // Failures are found again by the final checks.
-        let _ = mount.volume().heal(BrickPosition { subvolume, replica }, mount.random(10) == 0).await;
+        let _ = mount.distribution().heal(BrickPosition { subvolume, replica }, mount.random(10) == 0).await;
     }
 }
 
@@ -337,7 +337,8 @@ pub async fn rebalance(mount: &Mount) -> Result<u64, Errno> {
     };
     let progress = RebalanceProgress::default();
     mount.world().is_rebalanced = false;
-    let failures = mount.volume().rebalance(&plan, &progress).await.map(|()| progress.failures.into_inner());
+    let failures =
+        mount.distribution().rebalance(&plan, &progress).await.map(|()| progress.failures.into_inner());
     mount.world().is_rebalanced = failures == Ok(0);
     failures
 }

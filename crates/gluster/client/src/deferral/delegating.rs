@@ -7,7 +7,8 @@ use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::rpc::Caller;
 
-use super::{ALL, Deferral};
+use super::Deferral;
+use crate::admission::ALL;
 use crate::replicate::Replicate;
 use crate::{Errno, LogicalTime};
 
@@ -33,7 +34,7 @@ impl Deferral {
                 return Some(());
             }
             let is_refused = [directory, ALL].iter().any(|gfid| state.refusals.peek(gfid) == Some(&now_s));
-            if is_refused || state.is_excluded(&directory) || state.log.touches(&directory) {
+            if is_refused || !self.admission.may_defer(&directory) || state.log.touches(&directory) {
                 return None;
             }
             state.views.forget(&directory);
@@ -60,7 +61,8 @@ impl Deferral {
             set.has_write_delegation(&gfid) && set.is_unchanged_since(&gfid, since) && set.is_healthy(&gfid)
         };
         let state = &mut self.state();
-        if sets.iter().all(is_current) && !state.is_excluded(&gfid) && state.views.get(&gfid).is_none() {
+        if sets.iter().all(is_current) && self.admission.may_defer(&gfid) && state.views.get(&gfid).is_none()
+        {
             state.views.insert(inode, attributes, false);
         }
         Ok(())

@@ -8,8 +8,8 @@ use futures_util::future::Shared;
 use gluster_format::Gfid;
 use gluster_format::deferral::{Header, Kind};
 
-use super::ALL;
 use super::record::Record;
+use crate::admission::ALL;
 
 /// Operations start without delay once this many wait.
 const BATCH: usize = 32;

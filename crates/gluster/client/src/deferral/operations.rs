@@ -110,8 +110,8 @@ impl Deferral {
             && parent.layout() == Some(layout)
             && is_permitted(header, parent.attributes())
             && header.mode & SPECIAL_MODE_BITS == 0
-            && !state.is_excluded(&header.parent)
-            && !state.is_excluded(&header.gfid)
+            && self.admission.may_defer(&header.parent)
+            && self.admission.may_defer(&header.gfid)
             && (expected.is_some()
                 || self.volume.subvolumes().iter().all(|set| set.may_request_delegation(&header.parent)));
         let directory = is_certain.then(|| parent.attributes().clone())?;
@@ -233,7 +233,7 @@ impl Deferral {
         let view = state
             .views
             .valid(&gfid)
-            .filter(|it| changes.is_permitted(caller, it.attributes()) && !state.is_excluded(&gfid))?;
+            .filter(|it| changes.is_permitted(caller, it.attributes()) && self.admission.may_defer(&gfid))?;
         let added: Amendment<'_> = amendment(self.time(caller), changes, &[]);
         if !state.log.amendable(&gfid).is_some_and(|record| record.amend(&added)) {
             let header = Header {
@@ -250,7 +250,7 @@ impl Deferral {
     /// Appends to a new file that has not been sent yet.
     pub fn write(&self, caller: &Caller<'_>, handle: &Handle, offset: u64, bytes: &[u8]) -> Option<Iatt> {
         let (gfid, state) = (&handle.inode.gfid, &mut self.state());
-        let file = state.views.valid(gfid).filter(|_| !state.is_excluded(gfid))?.attributes();
+        let file = state.views.valid(gfid).filter(|_| self.admission.may_defer(gfid))?.attributes();
         (offset == file.size || handle.flags & O_APPEND != 0).then_some(())?;
         let time = self.time(caller);
         let changes = SetAttributes { mtime: Some(time.clone().into()), ..SetAttributes::default() };

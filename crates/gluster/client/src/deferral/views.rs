@@ -10,7 +10,7 @@ use gluster_format::Gfid;
 use gluster_format::deferral::{Header, Kind};
 use gluster_format::iatt::Iatt;
 
-use super::ALL;
+use crate::admission::ALL;
 use crate::layout::Layout;
 use crate::replicate::Replicate;
 use crate::session::is_plain_name;

@@ -7,14 +7,11 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::FileSystem;
-use crate::deferral::ALL;
+use crate::admission::ALL;
 use crate::{Errno, Handle, Inode};
 
 impl FileSystem {
     /// Resolves `name` in `parent`. On a sharded volume `/.shard` fails with EPERM.
-    ///
-    /// # Errors
-    /// Those of [`crate::Volume::lookup`].
     pub async fn lookup(
         &self,
         caller: &Caller<'_>,
@@ -27,16 +24,11 @@ impl FileSystem {
         }
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.lookup(caller, parent, name)).await,
-            None => {
-                self.lookup_drained(caller, parent, name).await.inspect(|(_, found)| self.note_seen(found))
-            }
+            None => self.gate.lookup(caller, parent, name).await.inspect(|(_, found)| self.note_seen(found)),
         }
     }
 
     /// Creates and opens a regular file. Without `O_EXCL`, opens an existing one.
-    ///
-    /// # Errors
-    /// Those of [`crate::Volume::create`].
     pub async fn create(
         &self,
         caller: &Caller<'_>,
@@ -45,10 +37,10 @@ impl FileSystem {
         flags: u32,
         mode: (u32, u32),
     ) -> Result<(Arc<Handle>, Iatt), Errno> {
-        if let Some(created) = self.deferral.create(caller, (parent.gfid, name), flags, mode).await {
+        if let Some(created) = self.gate.deferral().create(caller, (parent.gfid, name), flags, mode).await {
             return Ok(created);
         }
-        let _exclusion = self.exclude(parent.gfid).await;
+        let _exclusion = self.gate.exclude(parent.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.create(caller, (parent, name), flags, mode)).await,
             None => Box::pin(self.volume.create(caller, parent, name, flags, mode)).await,
@@ -56,9 +48,6 @@ impl FileSystem {
     }
 
     /// Creates a FIFO, socket, device or regular file without opening it.
-    ///
-    /// # Errors
-    /// Those of [`crate::Volume::mknod`].
     pub async fn mknod(
         &self,
         caller: &Caller<'_>,
@@ -67,7 +56,7 @@ impl FileSystem {
         dev: u64,
         mode: (u32, u32),
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let _exclusion = self.exclude(parent.gfid).await;
+        let _exclusion = self.gate.exclude(parent.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.mknod(caller, (parent, name), dev, mode)).await,
             None => Box::pin(self.volume.mknod(caller, parent, name, dev, mode)).await,
@@ -75,15 +64,12 @@ impl FileSystem {
     }
 
     /// Removes the name of a non-directory. Shards are deleted in the background.
-    ///
-    /// # Errors
-    /// Those of [`crate::Volume::unlink`].
     pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
-        self.drain_named(caller, &[(parent, name)]).await;
-        if self.deferral.unlink(caller, (parent.gfid, name)).await.is_some() {
+        self.gate.drain_named(caller, &[(parent, name)]).await;
+        if self.gate.deferral().unlink(caller, (parent.gfid, name)).await.is_some() {
             return Ok(());
         }
-        let _exclusion = self.exclude(parent.gfid).await;
+        let _exclusion = self.gate.exclude(parent.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.unlink(caller, parent, name)).await,
             None => Box::pin(self.volume.unlink(caller, parent, name)).await,
@@ -91,23 +77,20 @@ impl FileSystem {
     }
 
     /// Renames `old` to `new`, each a parent and a name, replacing any existing target.
-    ///
-    /// # Errors
-    /// Those of [`crate::Volume::rename`].
     pub async fn rename(
         &self,
         caller: &Caller<'_>,
         old: (&Inode, &[u8]),
         new: (&Inode, &[u8]),
     ) -> Result<(), Errno> {
-        let _parents = [self.exclude(old.0.gfid).await, self.exclude(new.0.gfid).await];
+        let _parents = [self.gate.exclude(old.0.gfid).await, self.gate.exclude(new.0.gfid).await];
         let moves_directory = self.volume.subvolumes().iter().all(|set| set.has_leases())
             && !Box::pin(self.volume.lookup(caller, old.0, old.1))
                 .await
                 .is_ok_and(|(inode, _)| !inode.is_directory());
         // A directory is often renamed to publish what has been created below it.
-        let _others = if moves_directory { Some(self.exclude(ALL).await) } else { None };
-        self.drain_named(caller, &[old, new]).await;
+        let _others = if moves_directory { Some(self.gate.exclude(ALL).await) } else { None };
+        self.gate.drain_named(caller, &[old, new]).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.rename(caller, old, new)).await,
             None => Box::pin(self.volume.rename(caller, old, new)).await,
@@ -115,9 +98,6 @@ impl FileSystem {
     }
 
     /// Creates a hard link to `inode`.
-    ///
-    /// # Errors
-    /// Those of [`crate::Volume::link`].
     pub async fn link(
         &self,
         caller: &Caller<'_>,
@@ -125,18 +105,14 @@ impl FileSystem {
         parent: &Inode,
         name: &[u8],
     ) -> Result<Iatt, Errno> {
-        let _exclusion = self.exclude(inode.gfid).await;
-        let _parent = self.exclude(parent.gfid).await;
+        let _exclusion = self.gate.exclude(inode.gfid).await;
+        let _parent = self.gate.exclude(parent.gfid).await;
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.with_size(self.volume.link(caller, inode, parent, name))).await,
             None => Box::pin(self.volume.link(caller, inode, parent, name)).await,
         }
     }
 
-    /// Creates a symbolic link.
-    ///
-    /// # Errors
-    /// Those of [`crate::Volume::symlink`].
     pub async fn symlink(
         &self,
         caller: &Caller<'_>,
@@ -145,14 +121,10 @@ impl FileSystem {
         target: &[u8],
         umask: u32,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let _exclusion = self.exclude(parent.gfid).await;
+        let _exclusion = self.gate.exclude(parent.gfid).await;
         Box::pin(self.volume.symlink(caller, parent, name, target, umask)).await
     }
 
-    /// Creates a directory.
-    ///
-    /// # Errors
-    /// Those of [`crate::Volume::mkdir`].
     pub async fn mkdir(
         &self,
         caller: &Caller<'_>,
@@ -160,33 +132,27 @@ impl FileSystem {
         name: &[u8],
         mode: (u32, u32),
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        if let Some(made) = self.deferral.mkdir(caller, (parent.gfid, name), mode).await {
+        if let Some(made) = self.gate.deferral().mkdir(caller, (parent.gfid, name), mode).await {
             return Ok(made);
         }
-        let _exclusion = self.exclude(parent.gfid).await;
+        let _exclusion = self.gate.exclude(parent.gfid).await;
         Box::pin(self.volume.mkdir(caller, parent, name, mode)).await
     }
 
     /// Removes an empty directory.
-    ///
-    /// # Errors
-    /// Those of [`crate::Volume::rmdir`].
     pub async fn rmdir(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
-        if self.deferral.rmdir(caller, (parent.gfid, name)).await.is_some() {
+        if self.gate.deferral().rmdir(caller, (parent.gfid, name)).await.is_some() {
             return Ok(());
         }
         // Another client may give the name to any directory meanwhile.
-        let _exclusion = self.exclude(ALL).await;
+        let _exclusion = self.gate.exclude(ALL).await;
         Box::pin(self.volume.rmdir(caller, parent, name)).await
     }
 
     /// Makes a directory's entries durable.
-    ///
-    /// # Errors
-    /// Those of [`crate::Volume::sync_directory`], or that of a deferred operation in the directory.
     pub async fn sync_directory(&self, directory: &Inode) -> Result<(), Errno> {
-        self.deferral.drain(directory.gfid).await;
+        self.gate.drain_deferred(directory.gfid).await;
         let synced = self.volume.sync_directory(directory).await;
-        self.deferral.take_failure(&directory.gfid).and(synced)
+        self.gate.deferral().take_failure(&directory.gfid).and(synced)
     }
 }

@@ -304,14 +304,14 @@ impl Sharding {
                     return Ok(Outcome::Postponed);
                 }
                 self.remove_shards(file, geometry.shards()).await?;
-                if !self.volume.has_had_all_bricks_since(epoch) {
+                if !self.volume.health().has_had_all_bricks_since(epoch) {
                     self.deleter.lock().removals.entry(file).and_modify(|it| it.swept_in = Some(epoch));
                 }
             }
             _ => return Ok(Outcome::Postponed),
         }
         // A disconnected brick may have a shard that an interrupted deletion took from the others.
-        if !self.volume.has_had_all_bricks_since(epoch) {
+        if !self.volume.health().has_had_all_bricks_since(epoch) {
             return Ok(Outcome::Postponed);
         }
         if let Some(directory) = directory {

@@ -111,7 +111,7 @@ impl ShardedFile<'_> {
         let sync = BlockChange::if_present(DataChange::Sync { data_only: false });
         loop {
             let epoch = self.volume.transport().epoch();
-            if self.state.has_resized() && !self.volume.has_had_all_bricks_since(epoch) {
+            if self.state.has_resized() && !self.volume.health().has_had_all_bricks_since(epoch) {
                 let _turn = self.state.updating.lock().await;
                 let mut base = Box::pin(self.base()).await?;
                 if !base.inspection.xattrs.is_complete() {

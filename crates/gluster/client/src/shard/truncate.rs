@@ -124,7 +124,7 @@ impl ShardedFile<'_> {
             self.sharding.remove_healed_shards(self.inode.gfid, range, &locked.lock).await?;
         self.state.delay(Delayed { blocks: (blocks as i64).wrapping_neg(), mtime: None });
         // A disconnected brick may have a shard whose creation was interrupted.
-        if kept.is_empty() && self.volume.has_had_all_bricks_since(epoch) {
+        if kept.is_empty() && self.volume.health().has_had_all_bricks_since(epoch) {
             return Ok(());
         }
         self.sharding.mark(self.inode, locked.base.geometry).await?;

@@ -151,7 +151,8 @@ impl Volume {
     /// without a link file. That is true of many files during a rebalance, so nothing is presumed then.
     pub(crate) async fn is_presumed_absent(&self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) -> bool {
         let layout = self.inodes.find(&parent).and_then(|parent| parent.layout());
-        let Some(layout) = layout.filter(|it| !it.is_migrating() && self.has_subvolume_down()) else {
+        let Some(layout) = layout.filter(|it| !it.is_migrating() && self.health().has_subvolume_down())
+        else {
             return false;
         };
         let Some(hashed) = layout.hashed_subvolume(name) else { return false };
@@ -160,7 +161,7 @@ impl Volume {
             Err(Errno::NOENT) => true,
             _ if at == hashed => false,
             Ok(found) => found.is_link_file(),
-            Err(Errno::NOTCONN) => self.is_down(at),
+            Err(Errno::NOTCONN) => self.health().is_down(at),
             Err(errno) => *errno == Errno::STALE,
         });
         // A rebalance may have moved the file away since the layout was cached.
@@ -175,7 +176,7 @@ impl Volume {
     /// The subvolume on which `name` is locked and created. A hole in the layout fails with ENOTCONN if it may be the
     /// range of a subvolume that is down, and otherwise with EIO.
     pub(super) fn hashed_subvolume(&self, layout: &Layout, name: &[u8]) -> Result<usize, Errno> {
-        let hole = || if self.has_subvolume_down() { Errno::NOTCONN } else { Errno::IO };
+        let hole = || if self.health().has_subvolume_down() { Errno::NOTCONN } else { Errno::IO };
         layout.hashed_subvolume(name).ok_or_else(hole)
     }
 

@@ -63,7 +63,7 @@ impl Volume {
                 .mkdir_everywhere(caller, parent.gfid, name, mode, gfid, (&parent_layout, hashed))
                 .await?;
             // A heal creates the missing copies and the layout, but only if every subvolume replies.
-            if !absent.is_empty() && !absent.iter().any(|at| self.is_down(*at)) {
+            if !absent.is_empty() && !absent.iter().any(|at| self.health().is_down(*at)) {
                 return Ok((attributes, None));
             }
             let layout = self.child_layout_without(&absent, gfid, (parent.gfid, name), hashed).await;
@@ -143,7 +143,7 @@ impl Volume {
                 // Another client's lookup may have healed the directory onto this subvolume already.
                 Ok(_) | Err(Errno::EXIST) => {}
                 Err(Errno::NOENT | Errno::STALE) => absent.push(at),
-                Err(Errno::NOTCONN) if self.is_down(at) => absent.push(at),
+                Err(Errno::NOTCONN) if self.health().is_down(at) => absent.push(at),
                 // The hashed subvolume has decided on the quota, which does not apply to the heal that follows.
                 Err(Errno::DQUOT) => absent.push(at),
                 Err(errno) => return Err(errno),

@@ -48,7 +48,7 @@ impl Volume {
                 names.iter().for_each(|name| take(name));
             }
         }
-        let is_whole = self.transport.epoch() == epoch && self.unavailable_subvolumes().is_empty();
+        let is_whole = self.transport.epoch() == epoch && self.health().unavailable_subvolumes().is_empty();
         if is_whole { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 

@@ -100,16 +100,6 @@ impl Volume {
         outcome
     }
 
-    /// Releases the locks held through a handle. Closing it is not enough: a brick keeps a descriptor while a call refers to it.
-    pub async fn unlock_all(&self, handle: &Handle) {
-        for lock in handle.locks() {
-            let caller = Caller { lock_owner: lock.owner.clone(), ..Caller::default() };
-            let unlock = LockRange { kind: LockKind::Unlock as u32, ..lock };
-            // A brick that cannot be reached drops them with the connection.
-            let _ = self.lock(&caller, handle, LockCommand::Set, &unlock).await;
-        }
-    }
-
     /// Blocks until a lock is granted or `interrupt` completes.
     ///
     /// # Errors

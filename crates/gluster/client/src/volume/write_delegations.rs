@@ -53,7 +53,7 @@ impl Volume {
             let outcome = attempt().await;
             // Any other error may be a stale brick's, which hides the absence of a good one.
             let is_final = matches!(outcome, Ok(_) | Err(Errno::NOSPC | Errno::DQUOT | Errno::FBIG));
-            if is_final || self.has_had_all_bricks_since(epoch) {
+            if is_final || self.health().has_had_all_bricks_since(epoch) {
                 return outcome;
             }
             while self.transport.epoch() == epoch {

@@ -157,7 +157,7 @@ fn fail_over(connections: &BrickConnections) {
             liveness.shares_outage.store(false, Relaxed);
             continue;
         };
-        if !volume.can_spare(brick) {
+        if !volume.health().can_spare(brick) {
             liveness.shares_outage.store(true, Relaxed);
         } else if peer == PeerState::Dead
             && !liveness.shares_outage.load(Relaxed)

@@ -37,7 +37,7 @@ impl BrickConnections {
         }
         subject.state += &format!(", {connected} of {} bricks connected", links.len());
         let volume = self.volume();
-        for name in volume.iter().flat_map(|volume| volume.unavailable_subvolumes()) {
+        for name in volume.iter().flat_map(|volume| volume.health().unavailable_subvolumes()) {
             subject.raise_for(
                 &condition::FILESYSTEM_UNAVAILABLE,
                 name,

@@ -206,7 +206,6 @@ impl Handler {
         volume: &FileSystem,
         inode: Arc<Inode>,
     ) -> Outcome {
-        volume.await_all_deferred().await;
         // The mount's root may be a subdirectory with a quota.
         let directory = if inode.is_directory() { inode } else { self.inode(volume, ROOT_ID).await? };
         let found = volume.statfs(caller, &directory).await.map_err(to_fuse_errno)?;

@@ -71,7 +71,7 @@ impl Handler {
             return Err(Errno::OPNOTSUPP);
         }
         let gfid = self.nodes.gfid(node).ok_or(Errno::STALE)?;
-        self.volume().await.await_all_deferred().await;
+        self.volume().await.resolve(gfid).await.map_err(to_fuse_errno)?;
         // Each migration has threads and connections of its own.
         let _turn = self.migrating.lock().await;
         let (volfile, (sender, receiver)) = (self.introspection.volfile(), oneshot::channel());

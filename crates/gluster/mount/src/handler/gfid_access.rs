@@ -62,7 +62,6 @@ impl Handler {
     async fn look_up_gfid(&self, request: &Request<'_>, name: &OsStr) -> Outcome {
         let gfid = Uuid::try_parse_ascii(name.as_bytes()).map_err(|_| Errno::NOENT)?;
         let volume = Arc::clone(&*self.volume().await);
-        volume.await_all_deferred().await;
         let absent = |errno| match to_fuse_errno(errno) {
             Errno::STALE => Errno::NOENT,
             errno => errno,

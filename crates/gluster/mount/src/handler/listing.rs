@@ -79,13 +79,13 @@ impl Handler {
                 Err(_) if !out.as_bytes().is_empty() => break,
                 // Another replica has the entries, or the subvolume has returned.
                 Err(Errno::NOTCONN)
-                    if restarts < RESTARTS_MAX && volume.unavailable_subvolumes().is_empty() =>
+                    if restarts < RESTARTS_MAX && volume.health().unavailable_subvolumes().is_empty() =>
                 {
                     restarts += 1;
                     Box::pin(self.reopen_directory(volume, node, read.fh)).await?;
                 }
                 Err(Errno::NOTCONN)
-                    if self.options.allows_partial_listings && volume.has_available_subvolume() =>
+                    if self.options.allows_partial_listings && volume.health().has_available_subvolume() =>
                 {
                     break;
                 }

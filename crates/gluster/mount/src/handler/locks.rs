@@ -158,7 +158,6 @@ impl Handler {
         self.closing.wait_for(node).await;
         let (file, range) = (self.file(args.fh).await?, range(args));
         let caller = Caller { lock_owner: range.owner.clone(), ..caller.clone() };
-        file.volume.await_deferred(&file.handle.inode).await;
         let found = file.volume.lock(&caller, &file.handle, command, &range).await.map_err(to_fuse_errno);
         if command != LockCommand::Get {
             self.record_locks(node, args.fh);

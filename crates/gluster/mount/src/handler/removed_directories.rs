@@ -34,7 +34,7 @@ impl Handler {
             }
             let found = volume.attributes(&Caller::default(), &inode).await.map_err(to_fuse_errno);
             if !matches!(found, Err(Errno::NOENT | Errno::STALE))
-                || !volume.unavailable_subvolumes().is_empty()
+                || !volume.health().unavailable_subvolumes().is_empty()
             {
                 return None;
             }

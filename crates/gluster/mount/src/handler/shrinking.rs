@@ -56,7 +56,7 @@ fn is_idempotent(operation: &Operation<'_>) -> bool {
 impl Handler {
     /// Delays an fsync while a commit may be under way. It cannot be repeated, because it reports an error only once.
     pub(super) async fn await_commit(&self) {
-        while self.volume().await.has_lost_decommissioned()
+        while self.volume().await.health().has_lost_decommissioned()
             && self.shrinking.allows_retry(true, Instant::now())
         {
             let _ = self.connections.sleep(RETRY_PAUSE).await;
@@ -65,7 +65,7 @@ impl Handler {
 
     /// Pauses and returns true if a request that has failed with ENOTCONN may succeed in the next graph.
     pub(super) async fn pause_for_retry(&self, request: &Request<'_>, admission: &mut Admission<'_>) -> bool {
-        let is_lost = self.volume().await.has_lost_decommissioned();
+        let is_lost = self.volume().await.health().has_lost_decommissioned();
         is_idempotent(&request.operation)
             && self.shrinking.allows_retry(is_lost, Instant::now())
             && admission.suspend_during(self.connections.sleep(RETRY_PAUSE)).await.is_ok()

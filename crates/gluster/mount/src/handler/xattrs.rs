@@ -60,15 +60,14 @@ impl Handler {
                 Err(Errno::OPNOTSUPP)
             }
             Operation::Getxattr(args, name) if name == crate::health::XATTR => {
-                sized(crate::health::of(volume, &self.findings()).into_bytes(), args.size)
+                sized(crate::health::of(volume.health(), &self.findings()).into_bytes(), args.size)
             }
             Operation::Getxattr(args, name) if name == GFID => sized(inode.gfid.to_vec(), args.size),
             Operation::Getxattr(args, name) if name == GFID_AS_TEXT => {
                 sized(uuid::Uuid::from_bytes(inode.gfid).to_string().into_bytes(), args.size)
             }
             Operation::Getxattr(args, name) if name == COUNTS => {
-                volume.await_all_deferred().await;
-                let (requests, calls) = (self.traffic.requests(), self.connections.calls());
+                let (calls, requests) = (volume.brick_calls().await, self.traffic.requests());
                 let waiters = self.waiters.lock().count();
                 sized(
                     format!("requests={requests} calls={calls} lock-waiters={waiters}").into_bytes(),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use fuse::MountFlags;
 use futures_executor::block_on;
-use gluster_client::{Resources, Volume};
+use gluster_client::{Health, Resources};
 
 use crate::connections::BrickConnections;
 use crate::handler::{Handler, Pause};
@@ -42,7 +42,7 @@ pub(super) struct QuorumPause<'a> {
 impl Drop for QuorumPause<'_> {
     fn drop(&mut self) {
         if let Some(volume) = self.follower.connections.volume() {
-            self.follower.await_quorum(&volume);
+            self.follower.await_quorum(volume.health());
         }
     }
 }
@@ -75,12 +75,12 @@ impl VolfileFollower {
         watch(servers, (*port, *family), true, volume, text, self);
     }
 
-    fn await_quorum(&self, volume: &Volume) {
+    fn await_quorum(&self, health: Health<'_>) {
         let deadline = Instant::now() + QUORUM_TIMEOUT;
-        while volume.unavailable_subvolumes().len() > self.excused.get() && Instant::now() < deadline {
+        while health.unavailable_subvolumes().len() > self.excused.get() && Instant::now() < deadline {
             std::thread::sleep(QUORUM_POLL);
         }
-        self.excused.set(volume.unavailable_subvolumes().len());
+        self.excused.set(health.unavailable_subvolumes().len());
     }
 
     fn switch(&self, text: &str) -> Result<Findings, Findings> {
@@ -97,7 +97,7 @@ impl VolfileFollower {
         if let Err(why) = self.store.save_volfile(text) {
             tracing::warn!(%why, "cannot store the new volfile with the supervisor; a restarted daemon would use the old one");
         }
-        self.await_quorum(&volume);
+        self.await_quorum(volume.health());
         self.connections.set_timestamp_mode(volfile.times());
         block_on(self.handler.switch_graph(&volume));
         self.handler.set_translators(volfile.translators());
@@ -111,7 +111,8 @@ impl Follower for VolfileFollower {
     type Pause<'a> = QuorumPause<'a>;
 
     fn pause(&self) -> QuorumPause<'_> {
-        self.excused.set(self.connections.volume().map_or(0, |old| old.unavailable_subvolumes().len()));
+        self.excused
+            .set(self.connections.volume().map_or(0, |old| old.health().unavailable_subvolumes().len()));
         QuorumPause { follower: self, _pause: block_on(self.handler.pause()) }
     }
 

@@ -67,8 +67,11 @@ impl<'a> StartupWait<'a> {
         connections: &BrickConnections,
     ) -> Result<(), DaemonError> {
         let mut usable_since = None;
-        while !self.is_over() && !volume.unavailable_subvolumes().is_empty() && !connections.is_refused() {
-            if volume.has_available_subvolume()
+        while !self.is_over()
+            && !volume.health().unavailable_subvolumes().is_empty()
+            && !connections.is_refused()
+        {
+            if volume.health().has_available_subvolume()
                 && usable_since.get_or_insert_with(Instant::now).elapsed() >= SUBVOLUME_TIMEOUT
             {
                 break;

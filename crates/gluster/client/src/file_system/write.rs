@@ -1,0 +1,143 @@
+//! The operations that change a file's data or make it durable. A write goes on through `gate.rs` and
+//! `write_behind.rs`, or through `shard/write.rs`, to `volume/write.rs`.
+
+use std::sync::Arc;
+
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::FileSystem;
+use crate::open_flags::O_WRONLY;
+use crate::volume::{ChangeOptions, DataChange};
+use crate::{Allocation, Errno, Handle, Inode};
+
+impl FileSystem {
+    /// Like [`Self::write`], but may return before the bricks have the data, and with the error of an earlier write. The
+    /// times and the block count in the result are then outdated.
+    pub async fn write_buffered(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Arc<Handle>,
+        offset: u64,
+        bytes: &[u8],
+    ) -> Result<Iatt, Errno> {
+        match self.gate.write(caller, handle, offset, bytes).await? {
+            Some(expected) => Ok(expected),
+            None => Box::pin(self.write(caller, handle, offset, bytes)).await,
+        }
+    }
+
+    /// Writes `bytes` at `offset`, and returns the file's new attributes.
+    pub async fn write(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        offset: u64,
+        bytes: &[u8],
+    ) -> Result<Iatt, Errno> {
+        let _exclusion = self.gate.exclude(handle.inode.gfid).await;
+        handle.writer.check_write()?;
+        match self.open_file(handle).await? {
+            Some(file) => Box::pin(file.write(caller, offset, bytes)).await,
+            None => self.volume.write(caller, handle, offset, bytes).await,
+        }
+    }
+
+    /// Like `write`, but without the alignment that `O_DIRECT` requires of `handle`.
+    pub async fn write_unaligned(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        offset: u64,
+        bytes: &[u8],
+    ) -> Result<Iatt, Errno> {
+        handle.writer.check_write()?;
+        self.volume.check_locks(handle).await?;
+        if let Ok(ordinary) = self.open(caller, Arc::clone(&handle.inode), O_WRONLY).await {
+            let written = self.write(caller, &ordinary, offset, bytes).await;
+            self.release(&ordinary).await;
+            return written;
+        }
+        // The file may be deleted, or the caller squashed. Anonymous descriptors are only the second choice, because
+        // bricks refuse them once their reserve is reached.
+        let _exclusion = self.gate.exclude(handle.inode.gfid).await;
+        let target = (&handle.inode, None);
+        let written = match self.file(target).await? {
+            Some(file) => Box::pin(file.write(caller, offset, bytes)).await,
+            None => {
+                let change = DataChange::Write { offset, bytes };
+                self.volume
+                    .change_data(caller, target, change, ChangeOptions::default())
+                    .await
+                    .map(|it| it.post)
+            }
+        };
+        self.release_eager_lock(handle).await;
+        written
+    }
+
+    /// Gives the volume what GlusterFS's client needs to read the file. Call it before each write.
+    pub async fn prepare_write(&self, handle: &Handle) -> Result<(), Errno> {
+        let Some(sharding) = &self.sharding else { return Ok(()) };
+        match Box::pin(sharding.ensure_directory()).await {
+            Err(errno) if self.open_file(handle).await?.is_some() => Err(errno),
+            // The file is older than the volume's sharding.
+            _ => Ok(()),
+        }
+    }
+
+    /// Sets the size of a file that need not be open, and returns the new attributes.
+    pub async fn truncate(&self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
+        let _exclusion = self.gate.exclude(inode.gfid).await;
+        match self.file((inode, None)).await? {
+            Some(file) => Box::pin(file.truncate(caller, size)).await,
+            None => self.volume.truncate(caller, inode, size).await,
+        }
+    }
+
+    /// Sets the size of an open file, and returns the new attributes.
+    pub async fn truncate_open(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        size: u64,
+    ) -> Result<Iatt, Errno> {
+        let _exclusion = self.gate.exclude(handle.inode.gfid).await;
+        match self.open_file(handle).await? {
+            Some(file) => Box::pin(file.truncate(caller, size)).await,
+            None => self.volume.truncate_open(caller, handle, size).await,
+        }
+    }
+
+    /// Allocates, deallocates or zeroes a byte range, as fallocate(2) does.
+    pub async fn allocate(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        what: Allocation,
+        range: (u64, u64),
+    ) -> Result<(), Errno> {
+        let _exclusion = self.gate.exclude(handle.inode.gfid).await;
+        match self.open_file(handle).await? {
+            Some(file) => Box::pin(file.allocate(caller, what, range)).await,
+            None => self.volume.allocate(caller, handle, what, range).await,
+        }
+    }
+
+    /// Makes a file's completed writes durable.
+    pub async fn fsync(&self, caller: &Caller<'_>, handle: &Handle, data_only: bool) -> Result<(), Errno> {
+        self.gate.drain(handle.inode.gfid).await;
+        let synced = match self.open_file(handle).await? {
+            Some(file) => Box::pin(file.fsync(caller, data_only)).await,
+            None => self.volume.fsync(caller, handle, data_only).await,
+        };
+        handle.writer.take_failure().and(synced)
+    }
+
+    /// Handles close(2).
+    pub async fn flush(&self, caller: &Caller<'_>, handle: &Handle) -> Result<(), Errno> {
+        self.gate.close(handle).await;
+        self.settle(handle).await;
+        self.volume.flush(caller, handle).await.and(handle.writer.check_close())
+    }
+}
