@@ -13,9 +13,17 @@ pub(crate) struct ConnectionSnapshot {
     /// For each brick of the replica set, a number that identifies the client's connection to it and changes
     /// on every reconnect. `None` if the brick was disconnected.
     pub connections: Vec<Option<u32>>,
-    transport: Arc<dyn Transport>,
-    /// The volume-wide numbers by which the RPC layer addresses the replica set's bricks, in replica order.
-    bricks: Arc<[usize]>,
+    members: Members,
+}
+
+/// Returns the number of the current connection to a whole disperse set.
+pub(crate) type SetConnection = Arc<dyn Fn() -> Option<u32> + Send + Sync>;
+
+#[derive(Clone)]
+enum Members {
+    /// Bricks, by transport number.
+    Bricks(Arc<dyn Transport>, Arc<[usize]>),
+    Set(SetConnection),
 }
 
 impl ConnectionSnapshot {
@@ -25,15 +33,22 @@ impl ConnectionSnapshot {
         Self {
             epoch,
             connections: bricks.iter().map(|brick| transport.connection(*brick)).collect(),
-            transport: Arc::clone(transport),
-            bricks,
+            members: Members::Bricks(Arc::clone(transport), bricks),
         }
+    }
+
+    pub fn of_set(epoch: u64, connection: &SetConnection) -> Self {
+        Self { epoch, connections: vec![connection()], members: Members::Set(Arc::clone(connection)) }
     }
 
     /// Whether a brick was connected at the snapshot and still has that same connection.
     pub fn is_still_connected(&self, replica: usize) -> bool {
         self.connections[replica].is_some()
-            && self.connections[replica] == self.transport.connection(self.bricks[replica])
+            && self.connections[replica]
+                == match &self.members {
+                    Members::Bricks(transport, bricks) => transport.connection(bricks[replica]),
+                    Members::Set(connection) => connection(),
+                }
     }
 
     /// The bricks that still have the connection they had at the snapshot.

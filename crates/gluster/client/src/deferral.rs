@@ -195,7 +195,7 @@ impl Deferral {
         let records = Record::inherit(inherited);
         let pinned: Vec<Gfid> = records.iter().flat_map(|record| pinned_by(&record.header())).collect();
         async move {
-            for set in self.volume.subvolumes() {
+            for set in self.volume.replica_sets() {
                 pinned.iter().for_each(|gfid| set.confine(*gfid));
             }
             if !records.is_empty() {
@@ -205,7 +205,7 @@ impl Deferral {
                 let outcome = self.volume.apply_deferred(&record.header(), &record.effect(), None).await;
                 self.retire(record, outcome);
             }
-            for set in self.volume.subvolumes() {
+            for set in self.volume.replica_sets() {
                 pinned.iter().for_each(|gfid| set.unpin(gfid));
             }
         }

@@ -1,7 +1,6 @@
 //! Dispersal (`cluster/disperse`): erasure coding across the bricks of a disperse set.
 //!
-//! This layer lies below DHT and has the same interface above and below, [`Transport`]. To DHT a disperse set
-//! is one brick, whose requests [`DisperseSet::serve`] executes.
+//! DHT addresses a disperse set as a whole, with requests that [`DisperseSet::serve`] executes.
 //!
 //! Each brick stores a version, a dirty mark and the file's size with every inode. Bricks with the same version
 //! and size are *good* if there are enough of them to decode. The invariants are:
@@ -27,7 +26,6 @@ mod hard_links;
 mod heal;
 mod health;
 mod journal;
-mod layer;
 mod listing;
 mod lookup;
 mod metadata;
@@ -43,6 +41,7 @@ mod ruling;
 mod session;
 mod sink_entries;
 mod stripes;
+mod submission;
 mod target;
 mod transaction;
 mod version;
@@ -68,7 +67,7 @@ use answers::encode;
 use transaction::Transaction;
 
 pub(crate) use entries::REMOVED_DIRECTORY;
-pub(crate) use layer::Dispersal;
+pub(crate) use submission::Detach;
 
 /// The bricks of one disperse set, and this client's state for them. Bricks are addressed by their index in the
 /// set, which is also their row in the code.
@@ -257,7 +256,12 @@ impl Transaction {
 }
 
 impl DisperseSet {
-    fn new(name: &str, numbers: &[usize], options: DisperseOptions, transport: Arc<dyn Transport>) -> Self {
+    pub fn new(
+        name: &str,
+        numbers: &[usize],
+        options: DisperseOptions,
+        transport: Arc<dyn Transport>,
+    ) -> Self {
         Self {
             name: name.to_owned(),
             numbers: numbers.into(),

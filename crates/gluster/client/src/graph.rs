@@ -84,13 +84,6 @@ pub struct Subvolume {
     pub(crate) requested_xattrs: &'static [&'static str],
 }
 
-impl Subvolume {
-    /// A disperse set as DHT sees it.
-    pub(crate) fn as_one_brick(&self) -> Self {
-        Self { bricks: vec![0], disperse: None, ..self.clone() }
-    }
-}
-
 /// Why this client cannot use a volfile.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Unsupported {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use futures_channel::oneshot;
 use gluster_format::dict::Value;
 use gluster_format::fop::{
     Entry, EntryPlus, GetXattr, Listing, Lookup, OpenDir, OpenedFd, PrePost, ReadDir, Release, Reply,
@@ -39,23 +40,46 @@ const READDIR_BYTES: u32 = 128 << 10;
 /// A directory entry: the parent's gfid and the name.
 pub type Dentry = (Gfid, Vec<u8>);
 
-/// One brick, called with a healer's credentials.
+/// Something that answers requests: a brick, or a disperse set as a whole.
+pub trait Endpoint {
+    /// The receiver is cancelled by a disconnect.
+    fn send(&self, caller: &Caller<'_>, request: Request<'_>) -> oneshot::Receiver<RawReply>;
+}
+
 #[derive(Clone)]
-pub struct HealerClient {
+pub struct Brick {
     transport: Arc<dyn Transport>,
-    /// The brick's transport number.
     number: usize,
 }
 
+impl Endpoint for Brick {
+    fn send(&self, caller: &Caller<'_>, request: Request<'_>) -> oneshot::Receiver<RawReply> {
+        self.transport.call(self.number, caller, &request, &[])
+    }
+}
+
+/// Calls an endpoint with a healer's credentials.
+#[derive(Clone)]
+pub struct HealerClient<E = Brick>(pub E);
+
 impl HealerClient {
     pub fn new(transport: &Arc<dyn Transport>, number: usize) -> Self {
-        Self { transport: Arc::clone(transport), number }
+        Self(Brick { transport: Arc::clone(transport), number })
     }
 
+    pub async fn open_directory(&self, gfid: Gfid) -> Result<DirectoryReader, Errno> {
+        let connection = self.0.transport.connection(self.0.number);
+        let answer = self.call(Request::OpenDir(OpenDir { gfid, ..OpenDir::default() })).await?;
+        let fd = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+        Ok(DirectoryReader { brick: self.clone(), connection, gfid, fd, offset: 0 })
+    }
+}
+
+impl<E: Endpoint> HealerClient<E> {
     pub async fn call(&self, request: Request<'_>) -> Result<RawReply, Errno> {
         let creates = matches!(request, Request::MkNod(_) | Request::MkDir(_));
         let pid = if creates { SELF_HEALD_PID } else { HEALER_PID };
-        let receiver = self.transport.call(self.number, &Caller { pid, ..Caller::default() }, &request, &[]);
+        let receiver = self.0.send(&Caller { pid, ..Caller::default() }, request);
         let reply = receiver.await.map_err(|_| Errno::NOTCONN)?;
         reply.status().map(|()| reply)
     }
@@ -154,13 +178,6 @@ impl HealerClient {
         };
         drop(self.call(request).await);
     }
-
-    pub async fn open_directory(&self, gfid: Gfid) -> Result<DirectoryReader, Errno> {
-        let connection = self.transport.connection(self.number);
-        let answer = self.call(Request::OpenDir(OpenDir { gfid, ..OpenDir::default() })).await?;
-        let fd = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
-        Ok(DirectoryReader { brick: self.clone(), connection, gfid, fd, offset: 0 })
-    }
 }
 
 /// An open directory on one brick, with the READDIR position. Dropping it closes the directory.
@@ -175,7 +192,7 @@ pub struct DirectoryReader {
 
 impl DirectoryReader {
     fn is_connected(&self) -> bool {
-        self.brick.transport.connection(self.brick.number) == self.connection
+        self.brick.0.transport.connection(self.brick.0.number) == self.connection
     }
 
     fn request(&self) -> Result<ReadDir<'static>, Errno> {
@@ -209,7 +226,7 @@ impl Drop for DirectoryReader {
         if self.is_connected() {
             let request = Request::ReleaseDir(Release { gfid: self.gfid, fd: self.fd, ..Release::default() });
             let caller = Caller { pid: HEALER_PID, ..Caller::default() };
-            drop(self.brick.transport.call(self.brick.number, &caller, &request, &[]));
+            drop(self.brick.0.send(&caller, request));
         }
     }
 }

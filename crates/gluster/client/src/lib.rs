@@ -42,6 +42,7 @@ mod shard;
 mod shard_names;
 mod spawner;
 mod state;
+mod subvolume;
 mod transport;
 mod volume;
 mod write_behind;

@@ -32,14 +32,13 @@ use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::graph::Subvolume;
 use crate::keys::DIRTY;
-use crate::layout::{LAYOUT, LINK, MDS, RENAME, VOLUME_COMMIT};
 use crate::quorum::Quorum;
 use crate::transport::Transport;
 
 pub(crate) use changelog::TransactionType;
 pub(crate) use heal::{ANONYMOUS_INODE_DIR_PREFIX, Absence};
 pub use heal::{CrawlStats, HealEntry, HealStatus, Resolution, ResolveError};
-pub(crate) use lock::{HeldLocks, Lock};
+pub(crate) use lock::{HeldLocks, Lock, LockStep};
 pub(crate) use lookup::{Loc, LookupResult};
 pub(crate) use replies::Replies;
 pub(crate) use transaction::Transaction;
@@ -111,12 +110,7 @@ impl Replicate {
             }
             lookup_xdata.push(DIRTY.as_bytes(), Value::Uint(12));
         }
-        for (key, size) in [(LAYOUT, 16), (MDS, 4), (LINK, 256), (VOLUME_COMMIT, 4), (RENAME, 1024)] {
-            lookup_xdata.push(key.as_bytes(), Value::Uint(size));
-        }
-        for key in subvolume.requested_xattrs {
-            lookup_xdata.push(key.as_bytes(), Value::Uint(0));
-        }
+        LookupResult::xattrs(subvolume.requested_xattrs).for_each(|(key, size)| lookup_xdata.push(key, size));
         Self {
             index,
             name: subvolume.name.clone(),

@@ -52,11 +52,11 @@ use gluster_format::{Gfid, ROOT};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::dht_options::DhtOptions;
-use crate::disperse::{Dispersal, DisperseSet};
-use crate::graph::{Graph, Subvolume};
+use crate::graph::Graph;
 use crate::inode::{Inode, InodeTable};
 use crate::layout::Layout;
 use crate::replicate::{Loc, LookupResult, Replicate};
+use crate::subvolume::Subvolume;
 use crate::transport::Transport;
 
 pub use attributes::SetAttributes;
@@ -94,9 +94,7 @@ const DIRECTORY_BLOCKS: u64 = 8;
 /// subvolume holds either the file or a link file that points to it.
 pub struct Volume {
     transport: Arc<dyn Transport>,
-    subvolumes: Vec<Arc<Replicate>>,
-    /// The layer below, if the volume is dispersed. Each of `subvolumes` is then one of its bricks.
-    dispersal: Option<Arc<Dispersal>>,
+    subvolumes: Vec<Subvolume>,
     inodes: InodeTable,
     options: DhtOptions,
     usage: disk_usage::UsageCache,
@@ -108,24 +106,11 @@ impl Volume {
     /// Creates the volume that `graph` describes. `bricks` maps each brick of the graph to its transport
     /// number.
     pub fn new(graph: &Graph, bricks: &[usize], transport: Arc<dyn Transport>) -> Self {
-        let dispersal = Dispersal::new(graph, bricks, &transport);
-        let replicate = |(at, subvolume): (usize, &Subvolume)| {
-            Arc::new_cyclic(|this| match &dispersal {
-                Some(dispersal) => Replicate::new(
-                    at,
-                    &subvolume.as_one_brick(),
-                    &[at],
-                    Arc::clone(dispersal) as _,
-                    this.clone(),
-                ),
-                None => Replicate::new(at, subvolume, bricks, Arc::clone(&transport), this.clone()),
-            })
-        };
-        let subvolumes = graph.subvolumes.iter().enumerate().map(replicate).collect();
+        let subvolume = |(at, subvolume)| Subvolume::new(at, subvolume, bricks, Arc::clone(&transport));
+        let subvolumes = graph.subvolumes.iter().enumerate().map(subvolume).collect();
         Self {
             transport,
             subvolumes,
-            dispersal,
             inodes: InodeTable::default(),
             options: DhtOptions::new(graph),
             usage: disk_usage::UsageCache::default(),
@@ -138,22 +123,23 @@ impl Volume {
         self.inodes.find(gfid)
     }
 
-    pub(crate) fn subvolumes(&self) -> &[Arc<Replicate>] {
+    pub(crate) fn subvolumes(&self) -> &[Subvolume] {
         &self.subvolumes
     }
 
-    /// Subvolume `at` as the layer below sees it, if the volume is dispersed.
-    fn disperse_set(&self, at: usize) -> Option<&Arc<DisperseSet>> {
-        self.disperse_sets().get(at)
+    /// The subvolumes that have an inode: all for a directory.
+    pub(crate) fn holders_of(&self, inode: &Inode) -> &[Subvolume] {
+        if inode.is_directory() { &self.subvolumes } else { &self.subvolumes[inode.subvolume()..][..1] }
     }
 
-    fn disperse_sets(&self) -> &[Arc<DisperseSet>] {
-        self.dispersal.as_ref().map_or(&[], |dispersal| dispersal.sets())
+    /// Empty if the volume is dispersed.
+    pub(crate) fn replica_sets(&self) -> impl Iterator<Item = &Arc<Replicate>> {
+        self.subvolumes.iter().filter_map(Subvolume::replicas)
     }
 
     /// Lets lookups start heals of dispersed inodes. Replica sets follow their options alone.
     pub(crate) fn enable_background_heals(&self) {
-        self.disperse_sets().iter().for_each(|set| set.healer().enable_background_heals());
+        self.subvolumes.iter().for_each(|it| it.healer().enable_background_heals());
     }
 
     /// Heals an inode's fragments now, and says which bricks are good. A directory gets a line for each set.
@@ -161,18 +147,11 @@ impl Volume {
     /// # Errors
     /// ENODATA unless the volume is dispersed, or the heal's error.
     pub async fn heal_fragments(&self, inode: &Inode) -> Result<String, Errno> {
-        let all = self.dispersal.as_ref().ok_or(Errno::NODATA)?.sets();
         let mut lines: Vec<String> = Vec::new();
-        for set in if inode.is_directory() { all } else { &all[inode.subvolume()..][..1] } {
-            lines.push(set.healer().heal_on_request(inode.gfid).await?);
+        for subvolume in self.holders_of(inode) {
+            lines.push(subvolume.healer().heal_fragments(inode.gfid).await?);
         }
         Ok(lines.join("\n"))
-    }
-
-    /// The transport numbers of the bricks of subvolume `at`.
-    fn brick_numbers(&self, at: usize) -> Vec<usize> {
-        self.disperse_set(at)
-            .map_or_else(|| self.subvolumes[at].brick_numbers(), |set| set.brick_numbers().to_vec())
     }
 
     /// Whether the volume has more than one subvolume. With only one, DHT passes operations straight through,
@@ -186,8 +165,8 @@ impl Volume {
     /// # Errors
     /// ENOTCONN if too few bricks are connected.
     pub async fn root(&self, caller: &Caller<'_>) -> Result<(Arc<Inode>, Iatt), Errno> {
-        for subvolume in &self.subvolumes {
-            subvolume.prepare_thin_arbiter().await;
+        for set in self.replica_sets() {
+            set.prepare_thin_arbiter().await;
         }
         self.lookup_directory(caller, Loc::Inode(ROOT), ROOT).await
     }

@@ -69,8 +69,8 @@ impl WriteBehind {
         })
     }
 
-    fn replicas(&self, inode: &Inode) -> &Arc<Replicate> {
-        &self.volume.subvolumes()[inode.subvolume()]
+    fn replicas(&self, inode: &Inode) -> Option<&Arc<Replicate>> {
+        self.volume.subvolumes()[inode.subvolume()].replicas()
     }
 
     fn with_queue<T>(&self, gfid: &Gfid, act: impl FnOnce(&mut Queue) -> T) -> Option<T> {
@@ -95,7 +95,7 @@ impl WriteBehind {
     /// Gives up the delegation of a flushed file that is being closed.
     pub fn end_writing(&self, handle: &Handle) {
         handle.writer.set_pid(None);
-        self.replicas(&handle.inode).end_write_delegation(handle.inode.gfid);
+        self.replicas(&handle.inode).inspect(|set| set.end_write_delegation(handle.inode.gfid));
     }
 
     /// Buffers a write if possible, and returns the file's expected attributes. Otherwise the caller's own write
@@ -124,7 +124,7 @@ impl WriteBehind {
             |file: &Iatt| Some(Operation::Write { offset: if appends { file.size } else { offset }, bytes });
         let expected = self.push(inode, origin, write);
         if expected.is_none() {
-            self.replicas(inode).want_write_delegation(inode.gfid);
+            self.replicas(inode).inspect(|set| set.want_write_delegation(inode.gfid));
         }
         Ok(expected)
     }
@@ -164,7 +164,7 @@ impl WriteBehind {
         origin: Origin,
         decide: impl FnOnce(&Iatt) -> Option<Operation<'a>>,
     ) -> Option<Iatt> {
-        let (gfid, replicas) = (inode.gfid, self.replicas(inode));
+        let (gfid, replicas) = (inode.gfid, self.replicas(inode)?);
         let queues = &mut self.queues.lock();
         if !self.admission.may_write_behind(&gfid) {
             return None;

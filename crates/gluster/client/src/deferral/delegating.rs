@@ -39,7 +39,7 @@ impl Deferral {
             }
             state.views.forget(&directory);
         }
-        self.volume.subvolumes().iter().all(|set| set.may_request_delegation(&directory)).then_some(())?;
+        self.volume.replica_sets().all(|set| set.may_request_delegation(&directory)).then_some(())?;
         let started = Box::pin(self.start_view(directory)).await;
         if let Err(errno) = started {
             self.state().refusals.put(if errno == Errno::OPNOTSUPP { ALL } else { directory }, now_s);
@@ -50,8 +50,8 @@ impl Deferral {
 
     /// May succeed without a view, if another operation has interfered.
     async fn start_view(&self, gfid: Gfid) -> Result<(), Errno> {
-        let sets = self.volume.subvolumes();
-        join_all(sets.iter().map(|set| set.request_delegation(gfid)))
+        let sets = || self.volume.replica_sets();
+        join_all(sets().map(|set| set.request_delegation(gfid)))
             .await
             .into_iter()
             .collect::<Result<(), Errno>>()?;
@@ -61,8 +61,7 @@ impl Deferral {
             set.has_write_delegation(&gfid) && set.is_unchanged_since(&gfid, since) && set.is_healthy(&gfid)
         };
         let state = &mut self.state();
-        if sets.iter().all(is_current) && self.admission.may_defer(&gfid) && state.views.get(&gfid).is_none()
-        {
+        if sets().all(is_current) && self.admission.may_defer(&gfid) && state.views.get(&gfid).is_none() {
             state.views.insert(inode, attributes, false);
         }
         Ok(())

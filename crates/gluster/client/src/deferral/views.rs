@@ -52,12 +52,8 @@ impl View {
         self.layout.as_ref()
     }
 
-    fn sets<'v>(&self, volume: &'v Volume) -> &'v [Arc<Replicate>] {
-        if self.inode.is_directory() {
-            volume.subvolumes()
-        } else {
-            &volume.subvolumes()[self.inode.subvolume()..][..1]
-        }
+    fn sets<'v>(&self, volume: &'v Volume) -> impl Iterator<Item = &'v Arc<Replicate>> + use<'v> {
+        volume.holders_of(&self.inode).iter().filter_map(|it| it.replicas())
     }
 }
 
@@ -77,9 +73,8 @@ impl Views {
 
     /// The view, if it can answer requests and take further operations.
     pub fn valid(&self, gfid: &Gfid) -> Option<&View> {
-        self.get(gfid).filter(|it| {
-            !it.is_obsolete && it.sets(&self.volume).iter().all(|set| set.has_write_delegation(gfid))
-        })
+        self.get(gfid)
+            .filter(|it| !it.is_obsolete && it.sets(&self.volume).all(|set| set.has_write_delegation(gfid)))
     }
 
     /// Adds an inode that has no view. If it `is_new`, this claims its delegations.
@@ -87,7 +82,7 @@ impl Views {
         let (gfid, layout) = (inode.gfid, inode.layout());
         let view =
             View { inode, attributes, layout, names: BTreeMap::new(), is_new, is_obsolete: false, pins: 0 };
-        view.sets(&self.volume).iter().filter(|_| is_new).for_each(|set| set.claim(gfid));
+        view.sets(&self.volume).filter(|_| is_new).for_each(|set| set.claim(gfid));
         self.all.insert(gfid, view);
     }
 
@@ -108,14 +103,14 @@ impl Views {
     pub fn pin(&mut self, gfid: &Gfid) {
         let view = self.all.get_mut(gfid).expect("the operation was checked against this view");
         view.pins += 1;
-        view.sets(&self.volume).iter().for_each(|set| set.pin_granted(*gfid));
+        view.sets(&self.volume).for_each(|set| set.pin_granted(*gfid));
     }
 
     pub fn unpin(&mut self, gfid: &Gfid) {
         let view = self.all.get_mut(gfid).expect("a pinned view is kept");
         view.pins -= 1;
         if view.pins == 0 {
-            view.sets(&self.volume).iter().for_each(|set| set.unpin(gfid));
+            view.sets(&self.volume).for_each(|set| set.unpin(gfid));
             if view.is_obsolete || !view.inode.is_directory() {
                 self.all.remove(gfid);
             }
@@ -134,12 +129,11 @@ impl Views {
             None => {}
         }
         let (sets, hashed) = (self.volume.subvolumes(), view.layout()?.hashed_subvolume(name)?);
-        let found = sets[hashed].cached_name(parent, name)?;
+        let cached = |at: usize| sets[at].replicas()?.cached_name(parent, name);
+        let found = cached(hashed)?;
         let elsewhere =
             found.filter(|gfid| self.volume.cached_inode(gfid).is_some_and(|it| it.is_directory()));
-        (0..sets.len())
-            .all(|at| at == hashed || sets[at].cached_name(parent, name) == Some(elsewhere))
-            .then_some(found)
+        (0..sets.len()).all(|at| at == hashed || cached(at) == Some(elsewhere)).then_some(found)
     }
 
     pub fn is_empty_directory(&self, gfid: &Gfid) -> bool {
@@ -147,7 +141,7 @@ impl Views {
             let has_no_other =
                 |set: &Arc<Replicate>| set.has_only_names(gfid, &|name| view.names.contains_key(name));
             view.names.values().all(|it| matches!(it.kind, Kind::Unlink | Kind::RmDir))
-                && (view.is_new || self.volume.subvolumes().iter().all(has_no_other))
+                && (view.is_new || self.volume.replica_sets().all(has_no_other))
         })
     }
 

@@ -28,7 +28,7 @@ struct State {
 
 impl DisperseSet {
     /// The number of the current connection to the set, as [`crate::Transport::connection`] defines it.
-    pub(super) fn connection(&self) -> Option<u32> {
+    pub fn connection(&self) -> Option<u32> {
         let (epoch, mut state) = (self.transport.epoch(), self.session.0.lock());
         if state.epoch != Some(epoch) {
             let is_connected = self.is_served_by(|number| self.transport.connection(number).is_some());

@@ -29,7 +29,7 @@ pub(crate) enum Lock<'a> {
 }
 
 /// Whether a request to a brick takes a lock without blocking, waits for it, or releases it.
-enum LockStep {
+pub(crate) enum LockStep {
     Try,
     Wait,
     Unlock,
@@ -48,7 +48,7 @@ impl Lock<'_> {
         *gfid
     }
 
-    fn request(&self, step: &LockStep, member: usize) -> Request<'_> {
+    pub fn request(&self, step: &LockStep, member: usize) -> Request<'_> {
         match self {
             Self::Open { domain, gfid, start, fds } => {
                 let command =
@@ -109,7 +109,7 @@ pub(crate) struct HeldLocks<'a> {
     /// released them.
     pub connected: ConnectionSnapshot,
     /// Each INODELK or ENTRYLK that is held, with the bricks that granted it.
-    locks: Vec<(Lock<'a>, BrickSet)>,
+    pub locks: Vec<(Lock<'a>, BrickSet)>,
 }
 
 /// The pid in a replica set's internal lock requests: 0 unless the process is a rebalance. Upstream's bricks
@@ -257,23 +257,9 @@ impl Replicate {
         })
     }
 
-    /// Whether the locks have excluded other clients ever since they were taken.
-    pub fn still_holds(&self, held: &HeldLocks<'_>) -> bool {
-        self.has_quorum(held.members.intersection(held.connected.still_connected()))
-    }
-
     /// Releases one lock and waits for the bricks' replies.
     pub async fn unlock_one(&self, owner: &Caller<'_>, bricks: BrickSet, lock: &Lock<'_>) {
         self.call(bricks, owner, &[], |member| lock.request(&LockStep::Unlock, member)).await;
-    }
-
-    /// Releases the locks in reverse order. Waits for the replies to those that were taken through an open
-    /// file, which may be closed next.
-    pub async fn unlock_before_close(&self, mut held: HeldLocks<'_>) {
-        while let Some((lock, members)) = held.locks.pop_if(|(lock, _)| matches!(lock, Lock::Open { .. })) {
-            self.unlock_one(&held.owner, members.intersection(held.connected.still_connected()), &lock).await;
-        }
-        self.unlock(held);
     }
 
     /// Releases the locks in reverse order, without waiting for replies.

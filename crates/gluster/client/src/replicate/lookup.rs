@@ -49,6 +49,31 @@ pub(crate) struct LookupResult {
 }
 
 impl LookupResult {
+    /// The xattrs that a LOOKUP must request for [`Self::new`], and those for the layer above DHT.
+    pub fn xattrs(requested: &[&'static str]) -> impl Iterator<Item = (&'static [u8], Value<'static>)> {
+        let own = [(LAYOUT, 16), (MDS, 4), (LINK, 256), (VOLUME_COMMIT, 4), (RENAME, 1024)];
+        let all = own.into_iter().chain(requested.iter().map(|key| (*key, 0)));
+        all.map(|(key, size)| (key.as_bytes(), Value::Uint(size)))
+    }
+
+    /// The result that a single reply stands for, without the requested xattrs.
+    pub fn new(reply: &Reply<'_, PrePost>, readable: Readable) -> Self {
+        let bytes = |key: &str| reply.xdata.get(key).and_then(Value::as_bytes);
+        Self {
+            attributes: reply.body.pre.clone(),
+            readable,
+            longest: reply.body.pre.size,
+            is_from_all: true,
+            has_stale_metadata: false,
+            range: bytes(LAYOUT).and_then(HashRange::decode),
+            commit: reply.xdata.text(VOLUME_COMMIT).and_then(|text| str::from_utf8(text).ok()?.parse().ok()),
+            rename: bytes(RENAME).map(<[u8]>::to_vec),
+            missed_xattr_changes: bytes(MDS).map(|count| count.try_into().map_or(0, i32::from_be_bytes)),
+            link_to: reply.xdata.text(LINK).map(|name| String::from_utf8_lossy(name).into_owned()),
+            requested: RequestedXattrs::default(),
+        }
+    }
+
     /// Whether the inode is a DHT link file, whose data is on another subvolume.
     pub fn is_link_file(&self) -> bool {
         self.link_to.is_some() && is_link(&self.attributes)
@@ -390,7 +415,6 @@ impl Replicate {
                 .map(|(_, reply)| (reply.body.pre.atime, reply.body.pre.atime_nsec));
         let (atime, atime_nsec) =
             atimes.max().unwrap_or((contents.body.pre.atime, contents.body.pre.atime_nsec));
-        let bytes = |key: &str| reply.xdata.get(key).and_then(Value::as_bytes);
         let mut requested = RequestedXattrs::default();
         if !self.requested_xattrs.is_empty() && kind(mode) == FILE {
             let is_source = |at: usize, other| good_metadata.contains(at) || std::ptr::eq(other, reply);
@@ -412,14 +436,9 @@ impl Replicate {
             longest: sizes.fold(contents.body.pre.size, u64::max),
             requested,
             attributes: Iatt { mode, uid, gid, atime, atime_nsec, ..contents.body.pre },
-            readable,
             is_from_all: present == self.all(),
             has_stale_metadata: good_metadata.is_empty() && choice.is_none() && present != self.all(),
-            range: bytes(LAYOUT).and_then(HashRange::decode),
-            commit: reply.xdata.text(VOLUME_COMMIT).and_then(|text| str::from_utf8(text).ok()?.parse().ok()),
-            rename: bytes(RENAME).map(<[u8]>::to_vec),
-            missed_xattr_changes: bytes(MDS).map(|count| count.try_into().map_or(0, i32::from_be_bytes)),
-            link_to: reply.xdata.text(LINK).map(|name| String::from_utf8_lossy(name).into_owned()),
+            ..LookupResult::new(reply, readable)
         })
     }
 }

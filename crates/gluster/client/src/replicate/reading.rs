@@ -10,17 +10,6 @@ use crate::inode::Inode;
 use crate::transport::RawReply;
 
 impl Replicate {
-    /// Sends a request to one brick with a good copy, and fails over to another if it disconnects.
-    pub async fn read<'r>(
-        &self,
-        inode: &Inode,
-        caller: &Caller<'_>,
-        counter: TransactionType,
-        request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<RawReply, Errno> {
-        self.read_from(inode, caller, counter, request).await.map(|(_, answer)| answer)
-    }
-
     /// Sends a request to one brick with a good copy, failing over to another if it disconnects. Returns the
     /// reply with the replica index of the brick that sent it.
     pub async fn read_from<'r>(

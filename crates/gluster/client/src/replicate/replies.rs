@@ -22,6 +22,11 @@ pub(crate) struct Replies {
 }
 
 impl Replies {
+    /// The reply of a subvolume that answers as one member.
+    pub fn of_one(reply: Result<RawReply, Errno>) -> Self {
+        Self { all: vec![(0, reply)], ..Self::default() }
+    }
+
     pub fn succeeded(&self) -> BrickSet {
         self.all.iter().filter(|(_, reply)| reply.is_ok()).map(|(replica, _)| *replica).collect()
     }

@@ -266,7 +266,7 @@ impl Sharding {
     /// self-heal has cleared. Returns the number of blocks that have been freed.
     async fn retire(&self, shard: &Arc<Inode>, size_lock: &FileLock<'_>) -> Result<u64, Errno> {
         let mut freed: u64 = 0;
-        if self.volume.subvolumes()[shard.subvolume()].replica_count() > 1 {
+        if self.volume.subvolumes()[shard.subvolume()].member_count() > 1 {
             let options = ChangeOptions { is_exact: true, lock: Some(size_lock) };
             freed = self
                 .volume

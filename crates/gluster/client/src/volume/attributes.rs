@@ -149,15 +149,17 @@ impl Volume {
                 Some(fds) => Request::FStat(FStat { gfid, fd: fds[member], ..FStat::default() }),
                 None => Request::Stat(Stat { gfid, ..Stat::default() }),
             };
-            let replicate = &self.subvolumes[at];
-            let (member, answer) = match replicate.read_from(inode, caller, counter, request).await {
-                Err(Errno::IO) if gfid == ROOT && replicate.needs_thin_arbiter() => {
+            let subvolume = &self.subvolumes[at];
+            let (member, answer) = match subvolume.read_from(inode, caller, counter, request).await {
+                Err(Errno::IO)
+                    if gfid == ROOT && subvolume.replicas().is_some_and(|set| set.needs_thin_arbiter()) =>
+                {
                     // The kernel needs the root's attributes to reach `.meta`, and to unmount.
-                    let up = replicate.up();
-                    let answer = Box::pin(replicate.call(up, caller, &[], request)).await.into_best(up)?;
+                    let up = subvolume.up();
+                    let answer = Box::pin(subvolume.call(up, caller, &[], request)).await.into_best(up)?;
                     return Ok(answer.decode::<Reply<'_, Attributes>>()?.0.body.attributes);
                 }
-                Err(Errno::IO) => return Box::pin(replicate.split_brain().attributes(gfid)).await,
+                Err(Errno::IO) => return Box::pin(subvolume.healer().split_brain_attributes(gfid)).await,
                 answer => answer?,
             };
             let found = answer.decode::<Reply<'_, Attributes>>()?.0.body.attributes;
@@ -170,7 +172,7 @@ impl Volume {
                 return Ok(found);
             }
             // That brick has good data but stale metadata, so read mode and owner from another.
-            let answer = Box::pin(replicate.read(inode, caller, TransactionType::Metadata, request)).await?;
+            let answer = Box::pin(subvolume.read(inode, caller, TransactionType::Metadata, request)).await?;
             let Iatt { mode, uid, gid, .. } = answer.decode::<Reply<'_, Attributes>>()?.0.body.attributes;
             Ok(Iatt { mode, uid, gid, ..found })
         };
@@ -207,19 +209,19 @@ impl Volume {
                     None => Request::SetAttr(SetAttr { gfid, attributes, valid, ..SetAttr::default() }),
                 }
             };
-            let (replicate, change) =
+            let (subvolume, change) =
                 (&self.subvolumes[at], self.metadata_transaction(at, inode.gfid, open.as_ref()));
             let current = inode.readable(at).map_or(BrickSet::NONE, |readable| readable.metadata);
             let body =
                 |replies: Replies| Ok(replies.into_best(current)?.decode::<Reply<'_, PrePost>>()?.0.body);
             if !has_owner || !self.can_migrate(inode) {
-                return body(replicate.transact(caller, change, request).await?);
+                return body(subvolume.transact(caller, change, request).await?);
             }
             // A chmod would make a migrated source look like the real file. Like a chown, it would also end the
             // mirroring of writes to a destination that some replicas have published.
             let held = Box::pin(self.lock_outside_switch(inode, at)).await?;
-            let done = replicate.transact_locked(&held, caller, &change, request).await;
-            replicate.unlock(held);
+            let done = subvolume.transact_locked(&held, caller, &change, request).await;
+            subvolume.unlock(held);
             body(done?)
         };
         let set_all = async |at: usize| {

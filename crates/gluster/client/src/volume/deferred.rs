@@ -60,7 +60,7 @@ impl Volume {
 
     fn target(&self, at: usize, layout: Option<&Layout>) -> Target<'_> {
         Target {
-            subvolume: self.subvolumes[at].name.as_bytes().into(),
+            subvolume: self.subvolumes[at].name().as_bytes().into(),
             range: layout.and_then(|it| it.ranges[at]).map(HashRange::encode),
         }
     }
@@ -152,8 +152,8 @@ impl Volume {
     /// Makes the bricks agree on the name of an operation that has failed, and returns whether they do. It can then
     /// succeed on all of them, which needs no source among the directory's copies.
     async fn align_replicas(&self, at: usize, header: &Header<'_>) -> bool {
-        let set = &self.subvolumes[at];
-        set.snapshot_connections().still_connected().len() == set.replica_count()
+        let Some(set) = self.subvolumes[at].replicas() else { return false };
+        self.subvolumes[at].has_all_bricks()
             && match header.kind {
                 Kind::Create | Kind::MkDir => {
                     set.names().heal_name(header.parent, &header.name).await.is_ok()
@@ -191,7 +191,7 @@ impl Volume {
         let request = |member: usize| {
             let mut xdata = xdata(header);
             xdata.push(ATTRIBUTES_KEY.as_bytes(), Value::Iatt(file.clone().into()));
-            if !effect.contents.is_empty() && self.subvolumes[at].data_bricks().contains(member) {
+            if !effect.contents.is_empty() && self.subvolumes[at].data_members().contains(member) {
                 xdata.push(CONTENTS_KEY.as_bytes(), Value::Binary(effect.contents[..].into()));
             }
             let flags = handle.map_or(0, |handle| handle.flags);
@@ -201,7 +201,7 @@ impl Volume {
         let replies =
             self.subvolumes[at].transact(&caller(header, (s, nsec), PARENT_TIMES), change, request).await?;
         let connected = replies.connected.clone().ok_or(Errno::NOTCONN)?;
-        let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()];
+        let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].member_count()];
         for (member, answer) in replies.successes() {
             fds[member] = answer.decode::<Reply<'_, Created>>()?.0.body.fd as i64;
         }
@@ -256,10 +256,10 @@ impl Volume {
         if self.is_distributed() {
             request.xdata.push(FLUSH_ON_REUSE_KEY.as_bytes(), Value::Int(1));
         }
-        if !self.subvolumes[at].is_undisturbed(&header.gfid) {
+        if let Some(set) = self.subvolumes[at].replicas().filter(|set| !set.is_undisturbed(&header.gfid)) {
             // Each brick may have missed another unlink, so that too few copies are empty.
-            Box::pin(self.subvolumes[at].names().finish_removals_in(header.gfid)).await?;
-            let _ = Box::pin(self.subvolumes[at].healer().heal_now(header.gfid)).await;
+            Box::pin(set.names().finish_removals_in(header.gfid)).await?;
+            let _ = Box::pin(set.healer().heal_now(header.gfid)).await;
         }
         self.send_rmdir(
             &caller(header, header.time.clone().into(), CTIME | PARENT_TIMES),

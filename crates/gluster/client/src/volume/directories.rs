@@ -134,7 +134,7 @@ impl Volume {
     async fn heal_layout(&self, caller: &Caller<'_>, gfid: Gfid) -> Result<(Layout, Iatt), Errno> {
         let held = self.lock_layout(gfid).await?;
         // Another client or an administrator may have repaired the layout before we got the lock.
-        self.subvolumes.iter().for_each(|subvolume| subvolume.forget_attributes(&gfid));
+        self.replica_sets().for_each(|set| set.forget_attributes(&gfid));
         let found = self.lookup_on_all(caller, Loc::Inode(gfid)).await;
         let mut done = self.merge_directory_lookups(&found, gfid);
         // The range of an unreachable subvolume is no hole.
@@ -195,7 +195,7 @@ impl Volume {
         let caller = Caller::default();
         let mut change = self.metadata_transaction(at, gfid, None);
         change.locks.extend(is_in_use.then(|| Lock::Entry {
-            domain: &self.subvolumes[at].name,
+            domain: self.subvolumes[at].name(),
             directory: gfid,
             name: b"",
         }));
@@ -205,7 +205,7 @@ impl Volume {
     /// Describes an AFR metadata transaction on an inode. With `open`, the lock is taken through those
     /// descriptors.
     pub(super) fn metadata_transaction(&self, at: usize, gfid: Gfid, open: Option<&Fds>) -> Transaction<'_> {
-        let domain = &*self.subvolumes[at].name;
+        let domain = self.subvolumes[at].name();
         Transaction {
             kind: TransactionType::Metadata,
             locks: vec![match open {

@@ -224,11 +224,7 @@ impl Volume {
             }
             // Keep the record: a disconnected brick may be the only one that applied the rename, and
             // self-heal may spread it.
-            if self
-                .subvolumes
-                .iter()
-                .any(|subvolume| subvolume.snapshot_connections().connections.contains(&None))
-            {
+            if self.subvolumes.iter().any(|subvolume| subvolume.has_member_down()) {
                 return Ok(());
             }
             self.retire_intent(gfid, intent, epoch).await

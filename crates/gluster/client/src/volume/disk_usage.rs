@@ -80,7 +80,7 @@ impl Volume {
         // A limit on the root is the same on every subvolume, and says nothing about their disks.
         let xdata = Dict::from_iter([(IGNORE_DEEM_STATFS.as_bytes(), Value::Int(1))]);
         let request = |_| Request::StatFs(StatFsOf { gfid: ROOT, xdata: xdata.clone() });
-        let replies = subvolume.call(subvolume.data_bricks(), &Caller::default(), &[], request).await;
+        let replies = subvolume.call(subvolume.data_members(), &Caller::default(), &[], request).await;
         let bricks = replies.successes().filter_map(|(_, answer)| {
             let StatFs { frsize, blocks, bavail, files, ffree, .. } =
                 answer.decode::<Reply<'_, StatFs>>().ok()?.0.body;
@@ -107,8 +107,9 @@ impl Volume {
     /// Chooses the subvolume for a new file: the one that NUFA prefers if that is usable, and otherwise as
     /// [`Self::placement`].
     pub(crate) async fn placement_of_new(&self, layout: &Layout, hashed: usize) -> usize {
-        let is_local =
-            |at: &usize| self.brick_numbers(*at).into_iter().any(|brick| self.transport.is_local(brick));
+        let is_local = |at: &usize| {
+            self.subvolumes[*at].brick_numbers().into_iter().any(|brick| self.transport.is_local(brick))
+        };
         let preferred = match self.options.preference {
             Preference::None => None,
             Preference::Local => (0..self.subvolumes.len()).find(is_local),

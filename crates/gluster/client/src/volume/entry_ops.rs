@@ -51,7 +51,7 @@ impl Volume {
         parent: Gfid,
         name: &'a [u8],
     ) -> Transaction<'a> {
-        let domain = &*self.subvolumes[at].name;
+        let domain = self.subvolumes[at].name();
         Transaction {
             kind: TransactionType::Entry,
             locks: vec![Lock::Entry { domain, directory: parent, name }],
@@ -68,11 +68,11 @@ impl Volume {
         (parent, name): (Gfid, &'a [u8]),
         creates: (Gfid, u32),
     ) -> Transaction<'a> {
-        let replicate = &self.subvolumes[at];
+        let subvolume = &self.subvolumes[at];
         let readable = self.inodes.find(&parent).and_then(|parent| parent.readable(at));
-        if readable.is_some_and(|readable| !replicate.has_quorum(readable.data)) {
+        if readable.is_some_and(|readable| !subvolume.has_quorum(readable.data)) {
             // Usually the name does not exist.
-            let _ = Box::pin(replicate.lookup(&Caller::default(), Loc::Name(parent, name))).await;
+            let _ = Box::pin(subvolume.lookup(&Caller::default(), Loc::Name(parent, name))).await;
         }
         Transaction { creates: Some(creates), ..self.entry_transaction(at, parent, name) }
     }
@@ -137,7 +137,7 @@ impl Volume {
                 })
             })
             .await?;
-        let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()];
+        let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].member_count()];
         for (member, answer) in replies.successes() {
             fds[member] = answer.decode::<Reply<'_, Created>>()?.0.body.fd as i64;
         }
@@ -261,7 +261,7 @@ impl Volume {
                 (GFID_REQUEST_KEY, Value::Gfid(gfid)),
                 (INTERNAL_FOP_KEY, Value::text("yes")),
                 (FORCE_REPLACE_KEY, Value::text("yes")),
-                (LINK, Value::text(&self.subvolumes[cached].name)),
+                (LINK, Value::text(self.subvolumes[cached].name())),
             ]
             .map(|(key, value)| (key.as_bytes(), value)),
         );
@@ -291,7 +291,9 @@ impl Volume {
     ) -> Result<Iatt, Errno> {
         let mut layout = self.layout(caller, parent).await?;
         self.prepare_parent(caller, parent, inode).await?;
-        self.subvolumes[inode.subvolume()].healer().introduce(inode).await;
+        if let Some(set) = self.subvolumes[inode.subvolume()].replicas() {
+            set.healer().introduce(inode).await;
+        }
         loop {
             let hashed = self.hashed_subvolume(&layout, name)?;
             let pinned = if self.is_distributed() { Some(self.pin(inode).await?) } else { None };

@@ -16,7 +16,7 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle, Inode};
 use crate::open_flags::{O_ACCMODE, O_TRUNC};
-use crate::replicate::{Absence, TransactionType};
+use crate::replicate::{Absence, Replicate, TransactionType};
 
 /// The xdata key that makes a brick serialize writes to a file, so that each reply shows only the effect of
 /// its own write (`GLUSTERFS_WRITE_UPDATE_ATOMIC`).
@@ -127,8 +127,10 @@ impl Volume {
         flags: u32,
     ) -> Result<Arc<Handle>, Errno> {
         let open = async |at: usize| {
-            if flags & O_TRUNC != 0 || self.subvolumes[at].split_brain().choice(&inode.gfid).is_none() {
-                self.subvolumes[at].healer().refuse_split_brain(&inode).await?;
+            if let Some(set) = self.subvolumes[at].replicas()
+                && (flags & O_TRUNC != 0 || set.split_brain().choice(&inode.gfid).is_none())
+            {
+                set.healer().refuse_split_brain(&inode).await?;
             }
             let connected = self.subvolumes[at].snapshot_connections();
             let fds = if flags & (O_ACCMODE | O_TRUNC) != 0 {
@@ -139,7 +141,7 @@ impl Volume {
                 // permission.
                 self.open_on_all(&Caller::default(), at, &inode, flags).await?
             } else {
-                vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()]
+                vec![ANONYMOUS_FD; self.subvolumes[at].member_count()]
             };
             Ok(((Fds::new(at, fds), connected), None))
         };
@@ -147,7 +149,7 @@ impl Volume {
             // Upstream's brick opens no unlinked file, but serves anonymous descriptors while it is open.
             Err(errno @ (Errno::NOENT | Errno::STALE)) if flags & (O_ACCMODE | O_TRUNC) == 0 => {
                 let at = inode.unlinked_fds().ok_or(errno)?.subvolume;
-                let fds = vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()];
+                let fds = vec![ANONYMOUS_FD; self.subvolumes[at].member_count()];
                 (Fds::new(at, fds), self.subvolumes[at].snapshot_connections())
             }
             opened => opened?,
@@ -162,24 +164,24 @@ impl Volume {
         inode: &Inode,
         flags: u32,
     ) -> Result<Vec<i64>, Errno> {
-        let replicate = &self.subvolumes[at];
+        let subvolume = &self.subvolumes[at];
         let request = |_| Request::Open(Open { gfid: inode.gfid, flags, ..Open::default() });
         let mut may_fill = true;
         loop {
-            let mut fds = vec![ANONYMOUS_FD; replicate.replica_count()];
-            let connected = replicate.snapshot_connections();
-            let replies = replicate.call(connected.still_connected(), caller, &[], request).await;
+            let mut fds = vec![ANONYMOUS_FD; subvolume.member_count()];
+            let connected = subvolume.snapshot_connections();
+            let replies = subvolume.call(connected.still_connected(), caller, &[], request).await;
             for (member, answer) in replies.successes() {
                 fds[member] = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
             }
-            if replicate.has_quorum(replies.succeeded()) {
+            if subvolume.has_quorum(replies.succeeded()) {
                 return Ok(fds);
             }
             Box::pin(self.close_file(inode, &Fds::new(at, fds).bound_to(&connected))).await;
-            if !(std::mem::take(&mut may_fill)
-                && replicate.is_outvoted_by_absence(&replies)
-                && Box::pin(replicate.names().fill_path(inode.gfid, Absence::Unexplained)).await)
-            {
+            let is_outvoted =
+                |set: &&Arc<Replicate>| std::mem::take(&mut may_fill) && set.is_outvoted_by_absence(&replies);
+            let set = subvolume.replicas().filter(is_outvoted).ok_or(replies.error())?;
+            if !Box::pin(set.names().fill_path(inode.gfid, Absence::Unexplained)).await {
                 return Err(replies.error());
             }
         }
@@ -212,12 +214,14 @@ impl Volume {
     }
 
     pub(super) async fn close_file(&self, inode: &Inode, fds: &Fds) {
-        let (gfid, replicate) = (inode.gfid, &self.subvolumes[fds.subvolume]);
-        replicate.release_before_close(inode, fds).await;
+        let (gfid, subvolume) = (inode.gfid, &self.subvolumes[fds.subvolume]);
+        if let Some(set) = subvolume.replicas() {
+            set.release_before_close(inode, fds).await;
+        }
         let members: BrickSet = (0..fds.len()).filter(|member| fds[*member] != ANONYMOUS_FD).collect();
         let request =
             |member: usize| Request::Release(Release { gfid, fd: fds[member], ..Release::default() });
-        replicate.send(members, &Caller::default(), request);
+        subvolume.send(members, &Caller::default(), request);
     }
 
     /// Reads `size` bytes at `offset`, or fewer at the end of the file.
@@ -390,15 +394,15 @@ impl Volume {
     /// The bricks' error, or ENOTCONN without quorum.
     pub async fn flush(&self, caller: &Caller<'_>, handle: &Handle) -> Result<(), Errno> {
         let (gfid, fds) = (handle.inode.gfid, handle.fds());
-        let replicate = &self.subvolumes[fds.subvolume];
-        replicate.release_eager_lock(&handle.inode).await;
+        let subvolume = &self.subvolumes[fds.subvolume];
+        subvolume.finish_writes(&handle.inode).await;
         // POSIX: closing any descriptor releases all of the owner's locks on the file.
         let forget = |handle: Arc<Handle>| handle.forget_locks(&caller.lock_owner);
         if handle.inode.handles().into_iter().map(forget).filter(|had_locks| *had_locks).count() == 0 {
             return Ok(());
         }
         let request = |member: usize| Request::Flush(Flush { gfid, fd: fds[member], ..Flush::default() });
-        replicate.call_quorum(caller, request).await.map(drop)
+        subvolume.call_quorum(caller, request).await.map(drop)
     }
 
     /// Finds the next data or hole at or after `offset` (`SEEK_DATA`, `SEEK_HOLE`).

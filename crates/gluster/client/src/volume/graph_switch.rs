@@ -16,9 +16,9 @@ use crate::replicate::Loc;
 impl Volume {
     /// The subvolume that shares a brick with subvolume `at` of the previous graph.
     fn successor(&self, before: &Self, at: usize) -> Option<usize> {
-        let old = before.brick_numbers(at);
+        let old = before.subvolumes[at].brick_numbers();
         (0..self.subvolumes.len())
-            .find(|now| self.brick_numbers(*now).iter().any(|brick| old.contains(brick)))
+            .find(|now| self.subvolumes[*now].brick_numbers().iter().any(|brick| old.contains(brick)))
     }
 
     /// Carries an inode over from the previous graph. Returns `None` if its subvolume was removed; it must
@@ -34,34 +34,17 @@ impl Volume {
     /// # Errors
     /// ESTALE if the file no longer exists, or the bricks' error.
     pub async fn adopt_open(&self, before: &Self, old: &Handle) -> Result<Arc<Handle>, Errno> {
-        let (fds, known) = (old.fds(), old.connected());
+        let fds = old.fds();
         // The inode's subvolume may differ from that of the descriptors. The file is then reopened there.
         let inode = self.adopt(before, &old.inode);
         let (Some(inode), Some(at)) = (inode, self.successor(before, fds.subvolume)) else {
             return self.open_migrated(old).await;
         };
-        if let (Some(set), Some(previous)) = (self.disperse_set(at), before.disperse_set(fds.subvolume)) {
-            let mut connected = self.subvolumes[at].snapshot_connections();
-            if !set.descriptors().adopt(previous, inode.gfid, fds[0]).await {
-                // The next use opens the file again.
-                (connected.epoch, connected.connections) = (0, vec![None]);
-            }
-            return Ok(old.moved(inode, Fds::new(at, fds.to_vec()), connected));
-        }
-        let numbers = before.subvolumes[fds.subvolume].brick_numbers();
-        let places: Vec<Option<usize>> = self.subvolumes[at]
-            .brick_numbers()
-            .iter()
-            .map(|brick| numbers.iter().position(|other| other == brick))
-            .collect();
-        let fds = places.iter().map(|place| place.map_or(ANONYMOUS_FD, |place| (*fds)[place])).collect();
-        let mut connected = self.subvolumes[at].snapshot_connections();
-        connected.connections =
-            places.iter().map(|place| place.and_then(|place| known.connections[place])).collect();
-        // Mark the snapshot stale, so that the file is opened on any new bricks.
-        connected.epoch = 0;
+        let (fds, connected) = self.subvolumes[at].adopt(&before.subvolumes[fds.subvolume], old).await;
         let handle = old.moved(inode, Fds::new(at, fds), connected);
-        self.reopen_handle(&handle, before.occasion_for(old, &self.brick_numbers(at))).await;
+        if !self.subvolumes[at].hides_bricks() {
+            self.reopen_handle(&handle, before.occasion_for(old, &self.subvolumes[at].brick_numbers())).await;
+        }
         Ok(handle)
     }
 
@@ -83,11 +66,11 @@ impl Volume {
 
     /// Opens and locks every open file on all connected bricks of its subvolume, so that any of them may be removed.
     pub(crate) async fn spread_open_files(&self) {
-        for set in self.disperse_sets() {
-            set.descriptors().reopen().await;
+        for subvolume in &self.subvolumes {
+            subvolume.reopen_hidden().await;
         }
         for handle in self.open_files() {
-            let bricks = self.brick_numbers(handle.fds().subvolume);
+            let bricks = self.subvolumes[handle.fds().subvolume].brick_numbers();
             self.reopen_handle(&handle, self.occasion_for(&handle, &bricks)).await;
         }
     }
@@ -95,11 +78,7 @@ impl Volume {
     /// Releases the eager lock on an open file once its writes have finished. After a volfile change,
     /// this lets the volume built from the new volfile write to the file.
     pub async fn release_eager_lock(&self, handle: &Handle) {
-        let at = handle.fds().subvolume;
-        match self.disperse_set(at) {
-            Some(set) => set.end_transaction(handle.inode.gfid).await,
-            None => self.subvolumes[at].release_eager_lock(&handle.inode).await,
-        }
+        self.subvolumes[handle.fds().subvolume].release_eager_lock(&handle.inode).await;
     }
 
     /// The inodes on which a timer may still have work to do.
@@ -109,15 +88,14 @@ impl Volume {
 
     /// Releases the eager locks that outlast open files, before the process exits.
     pub async fn release_eager_locks(&self) {
-        for set in self.disperse_sets() {
-            set.end_transactions().await;
+        for subvolume in &self.subvolumes {
+            subvolume.release_eager_locks().await;
         }
     }
 
     /// Handles a brick's notice that another client wants this client's INODELK in `domain`.
     pub fn yield_lock(&self, gfid: &Gfid, domain: &[u8]) {
-        self.disperse_sets().iter().for_each(|set| set.yield_lock(gfid, domain));
-        self.subvolumes.iter().for_each(|set| set.yield_verdict(domain));
+        self.subvolumes.iter().for_each(|subvolume| subvolume.yield_lock(gfid, domain));
     }
 
     /// Reopens a file whose subvolume was removed, on the subvolume that it was migrated to.

@@ -9,6 +9,7 @@ use super::Volume;
 use crate::Errno;
 use crate::replicate::{CrawlStats, HealEntry};
 use crate::state::TranslatorState;
+use crate::subvolume::Subvolume;
 
 /// The position of a brick in a volume.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -19,28 +20,10 @@ pub struct BrickPosition {
     pub replica: usize,
 }
 
-/// Evaluates an expression with `$set` bound to the bricks of subvolume `$at`: a disperse set or a replica set,
-/// which offer a healer the same methods.
-macro_rules! with_set {
-    ($volume:expr, $at:expr, |$set:ident| $body:expr) => {
-        match $volume.disperse_set($at) {
-            Some($set) => $body,
-            None => {
-                let $set = &$volume.subvolumes[$at];
-                $body
-            }
-        }
-    };
-}
-
 impl Volume {
-    async fn servers(&self, at: usize) -> Vec<(usize, Option<Uuid>)> {
-        with_set!(self, at, |set| set.crawler().servers().await)
-    }
-
     /// The connected bricks on `server`, or on all servers if it is `None`.
     pub async fn bricks_of(&self, server: Option<Uuid>) -> Vec<BrickPosition> {
-        let servers = join_all((0..self.subvolumes.len()).map(|at| self.servers(at))).await;
+        let servers = join_all(self.subvolumes.iter().map(|it| it.healer().servers())).await;
         let bricks = servers.into_iter().enumerate().flat_map(|(subvolume, servers)| {
             let own = servers.into_iter().filter(move |(_, other)| server.is_none() || *other == server);
             own.map(move |(replica, _)| BrickPosition { subvolume, replica })
@@ -50,10 +33,7 @@ impl Volume {
 
     /// The state of DHT and of each subvolume, for a statedump.
     pub fn translator_states(&self) -> Vec<TranslatorState> {
-        (0..self.subvolumes.len())
-            .map(|at| with_set!(self, at, |set| set.state()))
-            .chain([self.options.state()])
-            .collect()
+        self.subvolumes.iter().map(Subvolume::state).chain([self.options.state()]).collect()
     }
 
     /// Runs an index crawl of a brick, or a full crawl if `is_full`. Only one crawl may run per subvolume.
@@ -62,14 +42,13 @@ impl Volume {
     /// ENOTCONN if the brick disconnects or too few bricks are connected.
     pub async fn heal(&self, brick: BrickPosition, is_full: bool) -> Result<CrawlStats, Errno> {
         let at = brick.subvolume;
-        let stats = with_set!(self, at, |set| set.crawler().crawl(brick.replica, is_full).await)?;
-        for gfid in self.disperse_set(at).map(|set| set.crawler().take_torn_link_files()).unwrap_or_default()
-        {
+        let (stats, torn) = self.subvolumes[at].healer().crawl(brick.replica, is_full).await?;
+        for gfid in torn {
             // The crawl has counted a failure, and the next one finds the link file again.
             let _ = Box::pin(self.discard_abandoned_copy(at, gfid)).await;
             // Crawls would keep the healer's own eager locks busy, and with them their dirty marks.
-            for set in (0..self.subvolumes.len()).filter_map(|at| self.disperse_set(at)) {
-                set.end_transaction(gfid).await;
+            for subvolume in &self.subvolumes {
+                subvolume.end_transaction(gfid).await;
             }
         }
         Ok(stats)
@@ -77,22 +56,22 @@ impl Volume {
 
     /// The counters of the crawl that is running in a brick's subvolume.
     pub fn heal_progress(&self, brick: BrickPosition) -> CrawlStats {
-        with_set!(self, brick.subvolume, |set| set.crawler().crawl_progress())
+        self.subvolumes[brick.subvolume].healer().crawl_progress()
     }
 
     /// Whether enough bricks of a brick's subvolume are connected to heal.
     pub fn can_heal(&self, brick: BrickPosition) -> bool {
-        with_set!(self, brick.subvolume, |set| set.healer().can_heal())
+        self.subvolumes[brick.subvolume].healer().can_heal()
     }
 
     /// The longest pause between two index crawls (`cluster.heal-timeout`).
     pub fn heal_timeout(&self) -> Duration {
-        with_set!(self, 0, |set| set.crawler().heal_timeout())
+        self.subvolumes[0].healer().heal_timeout()
     }
 
     /// The UUID of a brick's server, if the brick is connected and reports it.
     pub async fn server_of(&self, brick: BrickPosition) -> Option<Uuid> {
-        let servers = self.servers(brick.subvolume).await;
+        let servers = self.subvolumes[brick.subvolume].healer().servers().await;
         servers.into_iter().find(|(member, _)| *member == brick.replica)?.1
     }
 
@@ -101,7 +80,7 @@ impl Volume {
     /// # Errors
     /// ENOTCONN if the brick disconnects.
     pub async fn heal_info(&self, brick: BrickPosition, report: impl FnMut(HealEntry)) -> Result<(), Errno> {
-        with_set!(self, brick.subvolume, |set| set.crawler().heal_info(brick.replica, report).await)
+        self.subvolumes[brick.subvolume].healer().heal_info(brick.replica, report).await
     }
 
     /// Makes the other replicas blame a new or replaced brick for everything, so that self-heal fills it.
@@ -109,6 +88,6 @@ impl Volume {
     /// # Errors
     /// ENOTCONN if no other replica is connected.
     pub async fn mark_empty(&self, brick: BrickPosition) -> Result<(), Errno> {
-        with_set!(self, brick.subvolume, |set| set.healer().mark_empty(brick.replica).await)
+        self.subvolumes[brick.subvolume].healer().mark_empty(brick.replica).await
     }
 }

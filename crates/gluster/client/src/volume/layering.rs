@@ -19,7 +19,8 @@ use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::inode::{Fds, Inode, RequestedXattrs, is_link};
 use crate::layout::LINK;
-use crate::replicate::{HeldLocks, Loc, Lock, LookupResult, Replicate};
+use crate::replicate::{HeldLocks, Loc, Lock, LookupResult};
+use crate::subvolume::Subvolume;
 use crate::transport::Transport;
 
 /// The XATTROP operation that adds arrays of big-endian 64-bit numbers (`GF_XATTROP_ADD_ARRAY64`).
@@ -96,7 +97,7 @@ impl Volume {
 
     /// Releases this client's eager lock on a file that it has written through anonymous descriptors.
     pub(crate) async fn release_eager_lock_of(&self, inode: &Inode) {
-        self.subvolumes[inode.subvolume()].release_eager_lock(inode).await;
+        self.subvolumes[inode.subvolume()].finish_writes(inode).await;
     }
 
     async fn lookup_file(&self, at: usize, gfid: Gfid, fds: Option<&Fds>) -> Result<LookupResult, Errno> {
@@ -140,14 +141,9 @@ impl Volume {
         Ok(self.search(&Caller::default(), Loc::Inode(gfid)).await?.0)
     }
 
-    /// Whether every replica of a file is connected and good.
+    /// Whether every brick of a file is connected and good.
     pub(crate) async fn is_healed(&self, inode: &Inode) -> Result<bool, Errno> {
-        if let Some(set) = self.disperse_set(inode.subvolume()) {
-            return set.is_healed(inode.gfid).await;
-        }
-        let subvolume = &self.subvolumes[inode.subvolume()];
-        let readable = subvolume.readable(inode).await?;
-        Ok(readable.data == subvolume.data_bricks() && readable.metadata.len() == subvolume.replica_count())
+        self.subvolumes[inode.subvolume()].healer().is_healed(inode).await
     }
 
     /// Whether a file still has the name under which this client last saw it.
@@ -279,7 +275,7 @@ impl Volume {
             return Err(Errno::IO);
         }
         // A disperse set may settle on another value than it has shown, so a difference could overshoot.
-        let flags = if self.dispersal.is_some() { GET_AND_SET } else { ADD_ARRAY64 };
+        let flags = if self.subvolumes[at].hides_bricks() { GET_AND_SET } else { ADD_ARRAY64 };
         let difference = |old: Option<&[u8]>| -> Vec<u8> {
             let old = old.filter(|_| flags == ADD_ARRAY64);
             let old = old.unwrap_or_default().as_chunks().0.iter().map(|word| u64::from_be_bytes(*word));
@@ -289,7 +285,7 @@ impl Volume {
         let differences: Vec<(usize, Vec<u8>)> =
             found.requested.all_values(key).map(|(member, old)| (member, difference(old))).collect();
         // A disperse set does not show the bricks that an interrupted update has missed.
-        if self.dispersal.is_none()
+        if flags == ADD_ARRAY64
             && found.requested.is_complete()
             && differences.iter().flat_map(|it| &it.1).all(|byte| *byte == 0)
         {
@@ -321,11 +317,10 @@ impl Volume {
         }
         let mut all: Vec<Presence> = Vec::new();
         let searches = self.subvolumes.iter().map(|subvolume| presence_on(subvolume, gfid));
-        for (at, found) in join_all(searches).await.into_iter().enumerate() {
-            all.push(match (found?, self.disperse_set(at)) {
-                (Presence::Linked, Some(set)) if !set.is_named_everywhere(gfid).await => Presence::Lingering,
-                (Presence::Partial, Some(_)) => Presence::Lingering,
-                (found, _) => found,
+        for (subvolume, found) in self.subvolumes.iter().zip(join_all(searches).await) {
+            all.push(match found? {
+                Presence::Linked if subvolume.healer().hides_missing_name(gfid).await => Presence::Lingering,
+                found => found,
             });
         }
         let by_priority = [Presence::Linked, Presence::Lingering, Presence::Partial, Presence::Unseen];
@@ -333,11 +328,11 @@ impl Volume {
     }
 }
 
-async fn presence_on(subvolume: &Replicate, gfid: Gfid) -> Result<Presence, Errno> {
+async fn presence_on(subvolume: &Subvolume, gfid: Gfid) -> Result<Presence, Errno> {
     let xdata: Dict<'_> =
         Dict::from_iter([UNLINKED_LOOKUP, LINK].map(|key| (key.as_bytes(), Value::Uint(1))));
     let request = |_| Request::Lookup(Lookup { gfid, xdata: xdata.clone(), ..Lookup::default() });
-    let all = BrickSet::first(subvolume.replica_count());
+    let all = BrickSet::first(subvolume.member_count());
     let replies = subvolume.call(all, &Caller::default(), &[], request).await;
     let replied = replies.succeeded().union(replies.absent());
     let (mut present, mut linked) = (BrickSet::NONE, BrickSet::NONE);

@@ -56,7 +56,7 @@ impl Volume {
     ) -> Vec<(usize, u64)> {
         let options = &self.options;
         let mut order: Vec<usize> = (0..self.subvolumes.len()).collect();
-        order.sort_by_key(|at| &self.subvolumes[*at].name);
+        order.sort_by_key(|at| self.subvolumes[*at].name());
         let id = Uuid::from_bytes(gfid).to_string();
         let first = options.hash.of(if options.rotates_by_gfid { id.as_bytes() } else { path });
         order.rotate_left(first as usize % self.subvolumes.len());
@@ -173,15 +173,19 @@ impl Volume {
                     if copy.has_name(parent, name).await? {
                         continue;
                     }
-                    if Box::pin(copy.subvolume().names().unpark_directory(copy.gfid, parent, name)).await? {
+                    if let Some(set) = copy.subvolume().replicas()
+                        && Box::pin(set.names().unpark_directory(copy.gfid, parent, name)).await?
+                    {
                         return Err(Errno::AGAIN);
                     }
                     let member = found.readable.data.iter().next().unwrap_or_default();
                     return Ok(Some(
-                        copy.subvolume().names().locate(member, copy.gfid).await.ok_or(Errno::AGAIN)?,
+                        copy.subvolume().healer().locate(member, copy.gfid).await.ok_or(Errno::AGAIN)?,
                     ));
                 }
-                Box::pin(copy.subvolume().names().park_subdirectories(copy.gfid)).await?;
+                if let Some(set) = copy.subvolume().replicas() {
+                    Box::pin(set.names().park_subdirectories(copy.gfid)).await?;
+                }
                 if !self.subvolumes[hashed].still_holds(&guard) {
                     return Err(Errno::AGAIN);
                 }

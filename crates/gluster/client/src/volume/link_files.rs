@@ -80,7 +80,7 @@ impl Volume {
             match data.filter(|(_, data)| data.attributes.gfid == instance.gfid) {
                 Some((cached, _)) if at == hashed => {
                     is_linked = true;
-                    if link.link_to.as_ref() != Some(&self.subvolumes[cached].name) {
+                    if link.link_to.as_deref() != Some(self.subvolumes[cached].name()) {
                         instance.set_link_to(cached).await?;
                     }
                 }

@@ -195,7 +195,8 @@ impl Volume {
 
     pub(super) fn close_cursor(&self, directory: &Inode, cursor: &mut Cursor) {
         if let Some(OpenCopy { member, fd, connection }) = cursor.open.take()
-            && (self.dispersal.is_some() || connection == self.connection_to(cursor.subvolume, member))
+            && (self.subvolumes[cursor.subvolume].hides_bricks()
+                || connection == self.connection_to(cursor.subvolume, member))
         {
             let request = |_| Request::ReleaseDir(Release { gfid: directory.gfid, fd, ..Release::default() });
             self.subvolumes[cursor.subvolume].send(BrickSet::one(member), &Caller::default(), request);
@@ -291,16 +292,15 @@ impl Volume {
         if std::mem::take(&mut cursor.was_whole) {
             return Ok(None);
         }
-        if cursor.open.is_some() || self.lists_bare(cursor) {
+        let Some(set) =
+            self.subvolumes[at].replicas().filter(|_| cursor.open.is_none() && !self.lists_bare(cursor))
+        else {
             return self.fetch(caller, directory, cursor).await;
-        }
+        };
         if at == 0 {
-            join_all(
-                self.subvolumes.iter().map(|subvolume| subvolume.prefetch_directory(caller, &directory.gfid)),
-            )
-            .await;
+            join_all(self.replica_sets().map(|set| set.prefetch_directory(caller, &directory.gfid))).await;
         }
-        let Some(all) = self.subvolumes[at].cached_listing(caller, directory).await else {
+        let Some(all) = set.cached_listing(caller, directory).await else {
             return self.fetch(caller, directory, cursor).await;
         };
         cursor.was_whole = true;
@@ -320,9 +320,11 @@ impl Volume {
     }
 
     /// Whether a listing uses READDIR, which reads no inodes. It cannot tell a link file from its data file, so it
-    /// relies on the record of listed names. A disperse set needs the attributes to find damaged entries.
+    /// relies on the record of listed names.
     fn lists_bare(&self, cursor: &Cursor) -> bool {
-        cursor.wants_only_names && !self.options.forces_readdirp && self.disperse_sets().is_empty()
+        cursor.wants_only_names
+            && !self.options.forces_readdirp
+            && self.subvolumes[cursor.subvolume].can_list_bare()
     }
 
     /// Reads the next batch from the cursor's subvolume. Returns `None` at the subvolume's end.
@@ -353,7 +355,7 @@ impl Volume {
             if is_bare {
                 return Request::ReadDir(read);
             }
-            let keys = [LINK, RECORD].iter().chain(subvolume.requested_xattrs);
+            let keys = [LINK, RECORD].iter().chain(subvolume.requested_xattrs());
             let xdata: Dict<'_> = keys.map(|key| (key.as_bytes(), Value::Uint(256))).collect();
             Request::ReadDirP(ReadDir { xdata, ..read })
         };
@@ -384,7 +386,7 @@ impl Volume {
             is_link: is_link(&entry.attributes) && entry.values.contains(LINK),
             is_in_migration: entry.values.contains(RECORD)
                 || entry.values.contains(LINK) && !is_link(&entry.attributes),
-            requested: RequestedXattrs::new(subvolume.requested_xattrs, [(member, &entry.values)], false),
+            requested: RequestedXattrs::new(subvolume.requested_xattrs(), [(member, &entry.values)], false),
             attributes: entry.attributes,
             is_leased: false,
             is_hashed: false,

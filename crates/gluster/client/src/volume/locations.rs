@@ -29,7 +29,7 @@ impl Volume {
                 return Err(Errno::INVAL);
             }
             let hashed = self.layout(&Caller::default(), inode).await?.hashed_subvolume(child);
-            return Ok(Some(self.subvolumes[hashed.ok_or(Errno::NODATA)?].name.clone().into_bytes()));
+            return Ok(Some(self.subvolumes[hashed.ok_or(Errno::NODATA)?].name().into()));
         }
         let is_path = PATHINFO.iter().any(|key| key.as_bytes() == name);
         if !is_path && name != NODE_UUID.as_bytes() && name != NODE_UUID_LIST.as_bytes() {
@@ -46,7 +46,8 @@ impl Volume {
             let values = self.ask_bricks(at, inode, if is_path { PATHINFO[0] } else { NODE_UUID }).await;
             let Some(first) = values.iter().flatten().next() else { continue };
             parts.push(if is_path {
-                self.paths_in(at, &values)
+                self.subvolumes[at]
+                    .pathinfo(values.iter().flatten().map(String::as_str).collect::<Vec<_>>().join(" "))
             } else if name == NODE_UUID.as_bytes() {
                 first.clone()
             } else {
@@ -67,17 +68,7 @@ impl Volume {
             let value = HealerClient::new(&self.transport, number).text_xattr(inode.gfid, key).await?;
             Some(String::from_utf8_lossy(&value).into_owned())
         };
-        join_all(self.brick_numbers(at).into_iter().map(&ask)).await
-    }
-
-    fn paths_in(&self, at: usize, values: &[Option<String>]) -> String {
-        let paths = values.iter().flatten().map(String::as_str).collect::<Vec<&str>>().join(" ");
-        let name = &self.subvolumes[at].name;
-        match self.disperse_set(at) {
-            Some(_) => format!("(<EC:{name}> {paths})"),
-            None if values.len() > 1 => format!("(<REPLICATE:{name}> {paths})"),
-            None => paths,
-        }
+        join_all(self.subvolumes[at].brick_numbers().into_iter().map(&ask)).await
     }
 
     /// Wraps the subvolumes' paths as `cluster/distribute` does, and adds a directory's hash ranges.
@@ -90,7 +81,7 @@ impl Volume {
         let Some(layout) = inode.layout().filter(|_| inode.is_directory()) else { return paths };
         let mut ranges: Vec<(u32, u32, &str)> = (layout.ranges.iter().zip(&self.subvolumes))
             .map(|(range, set)| (range.unwrap_or_default(), set))
-            .map(|(range, set)| (range.start, range.stop, set.name.as_str()))
+            .map(|(range, set)| (range.start, range.stop, set.name()))
             .collect();
         ranges.sort_unstable();
         let ranges: Vec<String> =

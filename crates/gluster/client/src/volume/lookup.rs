@@ -209,15 +209,15 @@ impl Volume {
                     })
                 };
                 // A disconnected replica may have assigned a gfid already.
-                let replicate = &self.subvolumes[at];
-                if replicate.snapshot_connections().connections.contains(&None) {
+                let subvolume = &self.subvolumes[at];
+                if subvolume.has_member_down() {
                     return Err(Errno::NOTCONN);
                 }
                 if is_elsewhere {
-                    replicate.remove_half_made_directory(&dht_caller(), parent, name).await;
+                    subvolume.healer().remove_half_made_directory(&dht_caller(), parent, name).await;
                 }
-                replicate
-                    .call(replicate.snapshot_connections().still_connected(), &dht_caller(), &[], request)
+                subvolume
+                    .call(subvolume.snapshot_connections().still_connected(), &dht_caller(), &[], request)
                     .await;
             }
             Ok(())
@@ -254,7 +254,7 @@ impl Volume {
     /// spread that file although the name now belongs to another subvolume.
     pub(crate) async fn blame_disconnected_bricks(&self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
         for (at, subvolume) in self.subvolumes.iter().enumerate() {
-            if subvolume.snapshot_connections().connections.contains(&None) {
+            if subvolume.has_member_down() {
                 let nothing = Request::Stat(Stat { gfid: parent, ..Stat::default() });
                 optional(
                     self.inode_on(at, parent)

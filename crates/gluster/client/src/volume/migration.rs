@@ -14,7 +14,6 @@ use super::rebalance::RECORD;
 use super::rename::FILE_MIGRATE_DOMAIN;
 use super::{FileLock, Volume};
 use crate::Errno;
-use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::inode::{FILE, Fds, Handle, Inode, is_link, kind};
 use crate::open_flags::{O_APPEND, O_WRONLY};
@@ -206,7 +205,7 @@ impl Volume {
 
     /// Returns GlusterFS anonymous fds, which need no OPEN call, for every brick of subvolume `at`.
     pub(super) fn anonymous_fds(&self, at: usize) -> Fds {
-        Fds::new(at, vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()])
+        Fds::new(at, vec![ANONYMOUS_FD; self.subvolumes[at].member_count()])
     }
 
     /// The descriptors of an open file, or anonymous ones on subvolume `at`.
@@ -231,9 +230,8 @@ impl Volume {
         let change = async |fds: &Fds| {
             let at = fds.subvolume;
             let request = |member: usize| request(at, fds[member]);
-            let replies =
-                self.subvolumes[at].write((inode, fds), caller, payload, holds_lock, request).await?;
-            Ok(replies.into_best(BrickSet::NONE)?.decode::<Reply<'_, PrePost>>()?.0.body)
+            let reply = self.subvolumes[at].write((inode, fds), caller, payload, holds_lock, request).await?;
+            Ok(reply.decode::<Reply<'_, PrePost>>()?.0.body)
         };
         let change_all = async |at: usize| {
             let fds = self.fds_on(at, handle).await?;
@@ -261,7 +259,7 @@ impl Volume {
             } else {
                 let copy = change(&self.anonymous_fds(to)).await;
                 // Release at once, because the rebalance process needs this lock for every block.
-                self.subvolumes[to].release_eager_lock(inode).await;
+                self.subvolumes[to].finish_writes(inode).await;
                 copy
             };
             let Err(errno) = copy else { return Ok((changed, None)) };

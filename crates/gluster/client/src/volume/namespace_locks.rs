@@ -1,14 +1,13 @@
 //! DHT's locks on a directory's layout and on its names.
 
-use std::sync::Arc;
-
 use gluster_format::Gfid;
 use gluster_format::fop::LockKind;
 
 use super::Volume;
 use super::rename::HashedEntry;
 use crate::Errno;
-use crate::replicate::{HeldLocks, Lock, Replicate};
+use crate::replicate::{HeldLocks, Lock};
+use crate::subvolume::Subvolume;
 
 /// The lock domain for a directory's layout (`DHT_LAYOUT_HEAL_DOMAIN`). Layout changes lock it exclusively;
 /// operations that place a name take a shared lock.
@@ -28,7 +27,7 @@ impl Volume {
     /// 10 precedes number 2.
     fn in_lock_order(&self) -> Vec<usize> {
         let mut all: Vec<usize> = (0..self.subvolumes.len()).collect();
-        all.sort_by_key(|at| &self.subvolumes[*at].name);
+        all.sort_by_key(|at| self.subvolumes[*at].name());
         all
     }
 
@@ -69,7 +68,7 @@ impl Volume {
         (directory, name): (Gfid, &[u8]),
         work: impl Future<Output = Result<T, Errno>>,
     ) -> Result<T, Errno> {
-        let mut all: Vec<(&Arc<Replicate>, HeldLocks<'_>)> = Vec::new();
+        let mut all: Vec<(&Subvolume, HeldLocks<'_>)> = Vec::new();
         let mut error = Errno::NOTCONN;
         for at in self.in_lock_order() {
             let subvolume = &self.subvolumes[at];
@@ -117,7 +116,8 @@ impl Volume {
         old: &HashedEntry<'a>,
         new: &HashedEntry<'a>,
     ) -> Result<Vec<(usize, HeldLocks<'a>)>, Errno> {
-        let order = |entry: &HashedEntry<'a>| (&self.subvolumes[entry.hashed].name, entry.parent, entry.name);
+        let order =
+            |entry: &HashedEntry<'a>| (self.subvolumes[entry.hashed].name(), entry.parent, entry.name);
         let [first, second] = if order(old) <= order(new) { [old, new] } else { [new, old] };
         let guard = self.protect_namespace(first.hashed, first.parent, first.name).await?;
         let other = if (first.hashed, first.parent) == (second.hashed, second.parent) {

@@ -10,17 +10,17 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::healer_client::HealerClient;
-use crate::replicate::Replicate;
+use crate::subvolume::Subvolume;
 use crate::transport::RawReply;
 
 /// The xdata key that asks how often a file is open on a brick.
 const OPEN_COUNT: &str = "glusterfs.open-fd-count";
 
 /// The bricks that have the file, if every brick has replied and none has it open or under a name.
-async fn orphans_on(subvolume: &Replicate, gfid: Gfid) -> BrickSet {
+async fn orphans_on(subvolume: &Subvolume, gfid: Gfid) -> BrickSet {
     let xdata: Dict<'_> = Dict::from_iter([(OPEN_COUNT.as_bytes(), Value::Uint(4))]);
     let request = |_| Request::Lookup(Lookup { gfid, xdata: xdata.clone(), ..Lookup::default() });
-    let all = BrickSet::first(subvolume.replica_count());
+    let all = BrickSet::first(subvolume.member_count());
     let replies = subvolume.call(all, &Caller::default(), &[], request).await;
     let is_orphan = |answer: &RawReply| {
         let decoded = answer.decode::<Reply<'_, PrePost>>();
@@ -40,7 +40,7 @@ impl Volume {
         mut take: impl FnMut(&[u8]),
     ) -> Result<(), Errno> {
         let epoch = self.transport.epoch();
-        let bricks = (0..self.subvolumes.len()).flat_map(|at| self.brick_numbers(at));
+        let bricks = (0..self.subvolumes.len()).flat_map(|at| self.subvolumes[at].brick_numbers());
         for brick in bricks.filter(|brick| self.transport.connection(*brick).is_some()) {
             let client = HealerClient::new(&self.transport, brick);
             let Some(mut reader) = optional(client.open_directory(directory).await)? else { continue };
@@ -74,8 +74,8 @@ impl Volume {
                 ..Unlink::default()
             })
         };
-        for (at, set) in self.subvolumes.iter().enumerate().filter(|_| self.dispersal.is_none()) {
-            let all = BrickSet::first(set.replica_count());
+        for (at, set) in self.subvolumes.iter().enumerate().filter(|(_, it)| !it.hides_bricks()) {
+            let all = BrickSet::first(set.member_count());
             let orphans = orphans_on(set, gfid).await;
             if orphans.is_empty() && set.call(all, root, &[], lookup).await.succeeded().is_empty() {
                 continue;

@@ -67,7 +67,7 @@ impl Volume {
         command: LockCommand,
         range: &LockRange<'static>,
     ) -> Result<RawReply, Errno> {
-        let replicate = &self.subvolumes[fds.subvolume];
+        let subvolume = &self.subvolumes[fds.subvolume];
         let request = |at: usize, command: LockCommand, range: &LockRange<'static>| {
             let (gfid, command, range) = (handle.inode.gfid, command as u32, range.clone());
             Request::Lk(Lk { gfid, fd: fds[at], command, kind: range.kind, range, ..Lk::default() })
@@ -78,7 +78,7 @@ impl Volume {
             let one = BrickSet::one(if is_unlock { fds.len() - 1 - turn } else { turn });
             let may_block = command != LockCommand::SetWait || granted.is_empty();
             let command = if may_block { command } else { LockCommand::Set };
-            match replicate.call(one, caller, &[], |at| request(at, command, range)).await.into_best(one) {
+            match subvolume.call(one, caller, &[], |at| request(at, command, range)).await.into_best(one) {
                 Ok(answer) => (granted, outcome) = (granted.union(one), Ok(answer)),
                 Err(errno @ (Errno::AGAIN | Errno::INTR)) => {
                     outcome = Err(errno);
@@ -88,13 +88,13 @@ impl Volume {
                 Err(errno) => outcome = outcome.map_err(|earlier| earlier.higher(errno)),
             }
         }
-        if outcome.is_ok() && !replicate.has_quorum(granted) {
+        if outcome.is_ok() && !subvolume.has_quorum(granted) {
             outcome = Err(Errno::NOTCONN);
         }
         if outcome.is_err() && !is_unlock && command != LockCommand::Get {
             let held: Vec<_> = handle.inode.handles().iter().flat_map(|handle| handle.locks()).collect();
             for step in rollback(&held, range) {
-                replicate.call(granted, caller, &[], |at| request(at, LockCommand::Set, &step)).await;
+                subvolume.call(granted, caller, &[], |at| request(at, LockCommand::Set, &step)).await;
             }
         }
         outcome

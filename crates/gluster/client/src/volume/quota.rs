@@ -94,10 +94,15 @@ impl Volume {
     }
 
     async fn subvolume_quota(&self, at: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
-        let bricks = join_all(self.brick_numbers(at).into_iter().map(|brick| self.brick_quota(brick, gfid)));
-        if let Some(set) = self.disperse_set(at) {
+        let bricks = join_all(
+            self.subvolumes[at].brick_numbers().into_iter().map(|brick| self.brick_quota(brick, gfid)),
+        );
+        if self.subvolumes[at].hides_bricks() {
             let found = merge_set(bricks.await)?;
-            return Ok(DirectoryQuota { usage: found.usage.map(|usage| set.whole_usage(usage)), ..found });
+            return Ok(DirectoryQuota {
+                usage: found.usage.map(|usage| self.subvolumes[at].whole_usage(usage)),
+                ..found
+            });
         }
         let (mut bricks, found) = join(bricks, self.inode_on(at, gfid).lookup()).await;
         // A replica that has missed deletions still counts the deleted files.
@@ -139,15 +144,17 @@ impl Volume {
 
     /// Whether every connected brick has loaded a volfile with quota, and so stores limits under the right names.
     pub async fn is_counted(&self) -> bool {
-        let bricks = (0..self.subvolumes.len()).flat_map(|at| self.brick_numbers(at));
+        let bricks = (0..self.subvolumes.len()).flat_map(|at| self.subvolumes[at].brick_numbers());
         let roots = join_all(bricks.map(|brick| self.brick_quota(brick, ROOT))).await;
         roots.iter().flatten().all(|root| root.usage.is_some())
     }
 
     /// Whether any brick of subvolume `at` keeps quota figures.
     pub(crate) async fn is_counted_on(&self, at: usize) -> bool {
-        let roots =
-            join_all(self.brick_numbers(at).into_iter().map(|brick| self.brick_quota(brick, ROOT))).await;
+        let roots = join_all(
+            self.subvolumes[at].brick_numbers().into_iter().map(|brick| self.brick_quota(brick, ROOT)),
+        )
+        .await;
         roots.iter().flatten().any(|root| root.usage.is_some())
     }
 

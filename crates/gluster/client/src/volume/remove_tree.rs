@@ -47,7 +47,7 @@ impl Volume {
 
     /// A directory's parent and name, from the first brick whose path for it is current.
     async fn name_of(&self, caller: &Caller<'_>, directory: &Inode) -> Result<(Arc<Inode>, Vec<u8>), Errno> {
-        for number in self.brick_numbers(directory.subvolume()) {
+        for number in self.subvolumes[directory.subvolume()].brick_numbers() {
             let path = HealerClient::new(&self.transport, number).path(directory.gfid).await;
             let mut inode = self.root(caller).await?.0;
             for name in path.split(|byte| *byte == b'/').skip(1).filter(|name| !name.is_empty()) {

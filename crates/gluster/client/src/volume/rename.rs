@@ -131,9 +131,9 @@ impl Volume {
         let mut survivors = BrickSet::NONE;
         if let Some(target) = &target {
             self.keep_open(caller, target).await?;
-            survivors = self.subvolumes[target.subvolume()].names().prepare_removal(target).await?;
+            survivors = self.subvolumes[target.subvolume()].healer().prepare_removal(target).await?;
         }
-        let linked = self.subvolumes[source.subvolume()].names().prepare_rename(&source).await;
+        let linked = self.subvolumes[source.subvolume()].healer().prepare_rename(&source).await;
         let files = self.pin_files(&source, target.as_ref()).await?;
         let done = match self.protect_both(&old, &new).await {
             Ok(names) => {
@@ -150,13 +150,13 @@ impl Volume {
         files.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
         done?;
         self.subvolumes[source.subvolume()]
-            .names()
+            .healer()
             .record_removal(linked, source.gfid, (old.parent, old.name))
             .await;
         if let Some(target) = target {
             target.note_unlink(names);
             self.subvolumes[target.subvolume()]
-                .names()
+                .healer()
                 .record_removal(survivors, target.gfid, (new.parent, new.name))
                 .await;
         }
@@ -182,7 +182,7 @@ impl Volume {
         let mut files: Vec<_> =
             std::iter::once(source).chain(target).map(|file| (file.subvolume(), file)).collect();
         // All clients lock in this order, which changes when a file migrates.
-        files.sort_by_key(|(at, file)| (&self.subvolumes[*at].name, file.gfid));
+        files.sort_by_key(|(at, file)| (self.subvolumes[*at].name(), file.gfid));
         let mut all = Vec::new();
         for (at, file) in files {
             match self.pin_on(file, Some(at)).await {
@@ -251,17 +251,17 @@ impl Volume {
         target: Option<&Inode>,
         held: &HeldNames<'_>,
     ) -> Result<(), Errno> {
-        if self.dispersal.is_some() && target.is_some() {
+        if self.subvolumes[at].needs_durable_names() && target.is_some() {
             // A power cut could otherwise leave the source and the target on too few bricks each.
             let flushed = Box::pin(self.inode_on(at, old.0).sync_directory_on_each(old.0)).await;
             flushed.into_iter().collect::<Result<(), Errno>>()?;
         }
-        let domain = &*self.subvolumes[at].name;
+        let domain = self.subvolumes[at].name();
         let mut names = vec![old, new];
         let mut xdata: Dict<'_> = Dict::default();
         if let Some(removed) = target.filter(|target| target.is_directory()) {
             names.push((removed.gfid, &[]));
-            self.name_removed_directory(&mut xdata, removed.gfid);
+            self.subvolumes[at].name_removed_directory(&mut xdata, removed.gfid);
         }
         names.sort_unstable();
         names.dedup();
@@ -296,7 +296,9 @@ impl Volume {
         held: &HeldNames<'_>,
     ) -> Result<(), Errno> {
         // The flush before a dispersed rename must cover the file that is renamed.
-        if self.is_distributed() || self.dispersal.is_some() && target.is_some() {
+        if self.is_distributed()
+            || self.subvolumes[source.subvolume()].needs_durable_names() && target.is_some()
+        {
             self.confirm_name(caller, old, Some(source)).await?;
         }
         if self.confirms_names(expected) {
@@ -390,7 +392,7 @@ impl Volume {
                 }
                 return Err(errno);
             }
-            self.subvolumes[source_subvolume].names().prepare_removal(source).await?;
+            self.subvolumes[source_subvolume].healer().prepare_removal(source).await?;
             let mut xdata = internal_xdata();
             uncounted.into_iter().for_each(|key| xdata.push(key.as_bytes(), Value::text("yes")));
             self.unlink_after_rename((source_subvolume, source.gfid), old, xdata, held).await?;

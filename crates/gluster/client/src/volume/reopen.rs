@@ -13,7 +13,8 @@ use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle};
 use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, retake_xdata};
 use crate::open_flags::CREATION_FLAGS;
-use crate::replicate::{Absence, Replicate, Replies};
+use crate::replicate::{Absence, Replies};
+use crate::subvolume::Subvolume;
 
 /// Why a file is opened on further bricks.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -27,8 +28,8 @@ pub(super) enum Occasion {
 impl Volume {
     /// Reopens all open files on the bricks that have reconnected.
     pub async fn reopen(&self) {
-        for set in self.disperse_sets() {
-            set.descriptors().reopen().await;
+        for subvolume in &self.subvolumes {
+            subvolume.reopen_hidden().await;
         }
         for handle in self.inodes.handles() {
             // An error is reported at the handle's next use.
@@ -58,7 +59,7 @@ impl Volume {
             return Ok(());
         }
         let fds = self.current_fds(handle).await?;
-        self.disperse_set(fds.subvolume).map_or(Ok(()), |set| set.check_locks(handle.inode.gfid, fds[0]))
+        self.subvolumes[fds.subvolume].check_hidden_locks(handle.inode.gfid, &fds)
     }
 
     /// Opens a file, and takes its POSIX locks, on the connected bricks that do not have it open.
@@ -67,14 +68,14 @@ impl Volume {
         if handle.is_closed() {
             return;
         }
-        let (old, subvolume) = (handle.fds(), handle.inode.subvolume());
-        let replicate = &self.subvolumes[subvolume];
-        let (mut known, mut now) = (handle.connected(), replicate.snapshot_connections());
-        let (mut fds, has_moved) = (old.to_vec(), subvolume != old.subvolume);
+        let (old, index) = (handle.fds(), handle.inode.subvolume());
+        let subvolume = &self.subvolumes[index];
+        let (mut known, mut now) = (handle.connected(), subvolume.snapshot_connections());
+        let (mut fds, has_moved) = (old.to_vec(), index != old.subvolume);
         if has_moved {
             // No brick of the new subvolume has the file open yet.
             (fds, known.connections) =
-                (vec![ANONYMOUS_FD; replicate.replica_count()], vec![None; replicate.replica_count()]);
+                (vec![ANONYMOUS_FD; subvolume.member_count()], vec![None; subvolume.member_count()]);
         } else if known.epoch == now.epoch && !fds.contains(&ANONYMOUS_FD) {
             return;
         }
@@ -87,7 +88,7 @@ impl Volume {
         let reconnected: BrickSet = (0..fds.len()).filter(is_new).collect();
         let opened = if old.is_open() { reconnected } else { BrickSet::NONE };
         opened.iter().for_each(|at| fds[at] = ANONYMOUS_FD);
-        let replies = open_again(replicate, handle, opened, occasion).await;
+        let replies = open_again(subvolume, handle, opened, occasion).await;
         for (at, answer) in replies.iter().flat_map(Replies::successes) {
             if let Ok((reply, _)) = answer.decode::<Reply<'_, OpenedFd>>() {
                 fds[at] = reply.body.fd;
@@ -95,16 +96,16 @@ impl Volume {
         }
         let holders: BrickSet =
             (0..fds.len()).filter(|at| now.connections[*at].is_some() && !is_new(at)).collect();
-        let is_exclusive = replicate.intersects_every_quorum(holders)
+        let is_exclusive = subvolume.replicas().is_some_and(|set| set.intersects_every_quorum(holders))
             || occasion == Occasion::BrickChange && !holders.is_empty();
-        let may_retake = has_moved || is_exclusive || replicate.may_retake_locks(holders);
+        let may_retake = has_moved || is_exclusive || subvolume.may_retake_locks(holders);
         let xdata = retake_xdata(is_exclusive);
         let mut refusing = BrickSet::NONE;
         for range in handle.locks().iter().filter(|_| !reconnected.is_empty()) {
             let bricks = reconnected.difference(refusing);
             if may_retake {
                 refusing = refusing
-                    .union(self.retake_lock(replicate, (handle, &fds), bricks, (range, &xdata)).await);
+                    .union(self.retake_lock(subvolume, (handle, &fds), bricks, (range, &xdata)).await);
             }
             if !may_retake || !is_exclusive && !refusing.is_empty() {
                 handle.lose_locks();
@@ -116,7 +117,7 @@ impl Volume {
             let request = |at: usize| {
                 Request::Release(Release { gfid: handle.inode.gfid, fd: fds[at], ..Release::default() })
             };
-            replicate.send(
+            subvolume.send(
                 refusing.iter().filter(|at| fds[*at] != ANONYMOUS_FD).collect(),
                 &Caller::default(),
                 request,
@@ -127,7 +128,7 @@ impl Volume {
             // For a disconnected brick, keep the connection on which its descriptor was obtained.
             *now = now.or(known);
         }
-        if let Some(left) = handle.set_fds(subvolume, fds, now) {
+        if let Some(left) = handle.set_fds(index, fds, now) {
             self.close_file(&handle.inode, &left).await;
         }
     }
@@ -135,7 +136,7 @@ impl Volume {
     /// Takes a lock on `bricks`. Returns those on which another owner has it.
     async fn retake_lock(
         &self,
-        replicate: &Replicate,
+        subvolume: &Subvolume,
         (handle, fds): (&Handle, &[i64]),
         mut bricks: BrickSet,
         (range, xdata): (&LockRange<'static>, &Dict<'static>),
@@ -146,7 +147,7 @@ impl Volume {
             Request::Lk(Lk { gfid, fd: fds[at], command, kind: range.kind, range, xdata: xdata.clone() })
         };
         for _ in 0..RETAKE_ATTEMPTS {
-            bricks = replicate.call(bricks, &caller, &[], request).await.failed_with(Errno::AGAIN);
+            bricks = subvolume.call(bricks, &caller, &[], request).await.failed_with(Errno::AGAIN);
             if bricks.is_empty() {
                 break;
             }
@@ -158,26 +159,28 @@ impl Volume {
 
 /// Opens a file on `bricks`. Those that lack it get it at once if its quorum, its locks or a change of bricks cannot wait for self-heal.
 async fn open_again(
-    replicate: &Replicate,
+    subvolume: &Subvolume,
     handle: &Handle,
     bricks: BrickSet,
     occasion: Occasion,
 ) -> Vec<Replies> {
     let open = Open { gfid: handle.inode.gfid, flags: handle.flags & !CREATION_FLAGS, ..Open::default() };
     let open_on =
-        async |bricks| replicate.call(bricks, &Caller::default(), &[], |_| Request::Open(open.clone())).await;
+        async |bricks| subvolume.call(bricks, &Caller::default(), &[], |_| Request::Open(open.clone())).await;
     let mut replies = vec![open_on(bricks).await];
     let absent = replies[0].absent();
     let is_urgent = occasion == Occasion::BrickChange
         || !handle.locks().is_empty()
-        || !replicate.has_quorum(BrickSet::first(replicate.replica_count()).difference(absent));
-    if absent.is_empty() || replicate.replica_count() == 1 || !is_urgent {
+        || !subvolume.has_quorum(BrickSet::first(subvolume.member_count()).difference(absent));
+    let Some(set) =
+        subvolume.replicas().filter(|set| !absent.is_empty() && set.replica_count() > 1 && is_urgent)
+    else {
         return replies;
-    }
-    if replicate.names().fill_path(open.gfid, Absence::OfOpenFile).await {
+    };
+    if set.names().fill_path(open.gfid, Absence::OfOpenFile).await {
         replies.push(open_on(absent).await);
     } else if occasion == Occasion::BrickChange {
-        replies.extend(replicate.names().open_nameless(&open, absent).await);
+        replies.extend(set.names().open_nameless(&open, absent).await);
     }
     replies
 }

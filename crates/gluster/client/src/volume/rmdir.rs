@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use gluster_format::Gfid;
-use gluster_format::dict::{Dict, Value};
+use gluster_format::dict::Value;
 use gluster_format::fop::{Request, RmDir};
 use gluster_format::lease::FLUSH_ON_REUSE_KEY;
 use gluster_format::rpc::Caller;
@@ -12,7 +12,6 @@ use super::lookup::{ATTEMPTS_MAX, is_complete};
 use super::subvolume_inode::dht_caller;
 use super::{CTIME, PARENT_TIMES, Volume};
 use crate::Errno;
-use crate::disperse::REMOVED_DIRECTORY;
 use crate::errno::optional;
 use crate::inode::Inode;
 use crate::replicate::{Loc, Lock, LookupResult};
@@ -42,7 +41,7 @@ impl Volume {
             return Err(Errno::NOTDIR);
         }
         self.remove_stale_link_files(caller, &directory).await?;
-        for (at, set) in self.subvolumes.iter().enumerate() {
+        for (at, set) in self.replica_sets().enumerate() {
             if directory.readable(at).is_some_and(|known| known.data.len() < set.replica_count()) {
                 optional(Box::pin(set.names().check_removable(directory.gfid)).await)?;
             }
@@ -89,12 +88,12 @@ impl Volume {
         }
         // Flush first: a power failure may bring back one copy after the name has been reused, and only an
         // empty copy can be discarded.
-        if !self.subvolumes.iter().all(|subvolume| subvolume.flushes_on_reuse()) {
+        if !self.subvolumes.iter().all(|it| it.replicas().is_some_and(|set| set.flushes_on_reuse())) {
             Box::pin(self.flush_directory(directory.gfid)).await?;
         }
         let others = (0..self.subvolumes.len()).filter(|at| *at != last);
         let remove = async |at: usize| {
-            if self.subvolumes[at].snapshot_connections().connections.contains(&None) {
+            if self.subvolumes[at].has_member_down() {
                 // This fails if only the absent brick can tell whether the directory has been renamed.
                 Box::pin(self.inode_on(at, directory.gfid).has_name(parent, name)).await?;
             }
@@ -166,13 +165,6 @@ impl Volume {
         self.send_rmdir(caller, at, request, gfid).await
     }
 
-    /// Tells a disperse set, which takes its own locks, which directory a request removes.
-    pub(super) fn name_removed_directory(&self, xdata: &mut Dict<'_>, gfid: Gfid) {
-        if self.dispersal.is_some() {
-            xdata.push(REMOVED_DIRECTORY.as_bytes(), Value::Gfid(gfid));
-        }
-    }
-
     pub(super) async fn send_rmdir(
         &self,
         caller: &Caller<'_>,
@@ -180,9 +172,9 @@ impl Volume {
         mut request: RmDir<'_>,
         gfid: Gfid,
     ) -> Result<(), Errno> {
-        self.name_removed_directory(&mut request.xdata, gfid);
+        self.subvolumes[at].name_removed_directory(&mut request.xdata, gfid);
         let (parent, name) = (request.parent, &request.name);
-        let domain = &*self.subvolumes[at].name;
+        let domain = self.subvolumes[at].name();
         let mut change = self.entry_transaction(at, parent, name);
         // Also lock all entries of the directory itself. All clients lock in gfid order.
         let inside = Lock::Entry { domain, directory: gfid, name: &[] };

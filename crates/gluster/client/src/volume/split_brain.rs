@@ -53,7 +53,7 @@ impl Volume {
     /// EIO if a name on the path is in gfid or type split-brain; ENOENT, ESTALE or ENOTCONN.
     pub async fn names_directory(&self, file: FileName<'_>) -> Result<bool, Errno> {
         let mut outcome = Err(Errno::NOTCONN);
-        for subvolume in &self.subvolumes {
+        for subvolume in self.replica_sets() {
             outcome = match file.identify(subvolume).await {
                 Ok((_, kind)) => Ok(kind == DIRECTORY),
                 Err(Errno::IO) => return Err(Errno::IO),
@@ -73,7 +73,7 @@ impl Volume {
         by: Resolution<'_>,
     ) -> Result<(), ResolveError> {
         let mut outcomes = Vec::new();
-        for subvolume in &self.subvolumes {
+        for subvolume in self.replica_sets() {
             if let Ok((gfid, _)) = file.identify(subvolume).await {
                 outcomes.push(subvolume.split_brain().resolve(gfid, by).await);
             }
@@ -92,7 +92,7 @@ impl Volume {
         by: Resolution<'_>,
     ) -> Result<(), ResolveError> {
         let mut outcomes = Vec::new();
-        for subvolume in &self.subvolumes {
+        for subvolume in self.replica_sets() {
             if let Ok((directory, _)) = subvolume.split_brain().identify_path(parent).await
                 && subvolume.split_brain().identify(Loc::Name(directory, name)).await == Err(Errno::IO)
             {
@@ -102,20 +102,22 @@ impl Volume {
         combined(outcomes)
     }
 
-    /// The replicated subvolumes that hold an inode.
-    fn replica_sets(&self, inode: &Inode) -> Vec<&Replicate> {
-        let holders =
-            if inode.is_directory() { &self.subvolumes } else { &self.subvolumes[inode.subvolume()..][..1] };
-        holders.iter().map(|set| &**set).filter(|set| set.replica_count() > 1).collect()
+    /// The sets of several replicas that hold an inode.
+    fn replicated_holders(&self, inode: &Inode) -> Vec<&Replicate> {
+        self.holders_of(inode)
+            .iter()
+            .filter_map(|it| Some(&**it.replicas()?))
+            .filter(|set| set.replica_count() > 1)
+            .collect()
     }
 
     /// The value of `replica.split-brain-status` if `name` asks for it; `None` for any other xattr.
     pub(super) async fn replica_xattr(&self, inode: &Inode, name: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
-        if name != STATUS || self.replica_sets(inode).is_empty() {
+        if name != STATUS || self.replicated_holders(inode).is_empty() {
             return Ok(None);
         }
         let (mut split, mut choices) = ([false; 2], Vec::new());
-        for set in self.replica_sets(inode) {
+        for set in self.replicated_holders(inode) {
             if let Some((own, bricks)) = set.split_brain().status(inode.gfid).await? {
                 split = [split[0] || own[0], split[1] || own[1]];
                 choices.extend_from_slice(bricks);
@@ -146,13 +148,13 @@ impl Volume {
         let value = value.strip_suffix(b"\0").unwrap_or(value);
         if name == CHOICE_TIMEOUT {
             let minutes: u32 = String::from_utf8_lossy(value).parse().map_err(|_| Errno::INVAL)?;
-            for set in &self.subvolumes {
+            for set in self.replica_sets() {
                 set.split_brain().set_choice_timeout(Duration::from_secs(60) * minutes);
             }
             return Ok(());
         }
         let mut outcome = Err(Errno::INVAL);
-        for set in self.replica_sets(inode) {
+        for set in self.replicated_holders(inode) {
             let done = match name {
                 CHOICE => set.split_brain().set_choice(inode.gfid, value).await,
                 _ => set.split_brain().finalize(inode.gfid, value).await,

@@ -9,7 +9,7 @@ use gluster_format::{Gfid, ROOT};
 use super::Volume;
 use crate::Errno;
 use crate::inode::Inode;
-use crate::replicate::Replicate;
+use crate::subvolume::Subvolume;
 
 /// The STATFS result of one brick or subvolume.
 #[derive(Clone, Debug)]
@@ -48,12 +48,12 @@ impl Volume {
 
 /// Calls STATFS on a subvolume's data bricks. Returns their results, and the first error other than ENOTCONN.
 async fn statfs_bricks(
-    subvolume: &Replicate,
+    subvolume: &Subvolume,
     caller: &Caller<'_>,
     gfid: Gfid,
 ) -> (Vec<Figures>, Option<Errno>) {
     let request = |_| Request::StatFs(StatFsOf { gfid, ..StatFsOf::default() });
-    let replies = subvolume.call(subvolume.data_bricks(), caller, &[], request).await;
+    let replies = subvolume.call(subvolume.data_members(), caller, &[], request).await;
     let figures = replies.successes().filter_map(|(_, answer)| {
         let (reply, _) = answer.decode::<Reply<'_, StatFs>>().ok()?;
         Some(Figures { is_of_quota: reply.xdata.contains(DEEM_STATFS), statfs: reply.body })

@@ -21,7 +21,8 @@ use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::inode::FILE;
 use crate::layout::LINK;
-use crate::replicate::{Loc, LookupResult, Replicate, Replies, Transaction};
+use crate::replicate::{Loc, LookupResult, Replies, Transaction};
+use crate::subvolume::Subvolume;
 
 /// The pid `GF_CLIENT_PID_DEFRAG`. Bricks exempt it from root squashing, and show it the xattr with the
 /// stored timestamps.
@@ -59,12 +60,12 @@ impl<'a> SubvolumeInode<'a> {
         Self { is_strict: true, ..self }
     }
 
-    pub fn subvolume(self) -> &'a Replicate {
+    pub fn subvolume(self) -> &'a Subvolume {
         &self.volume.subvolumes[self.at]
     }
 
     pub fn members(self) -> BrickSet {
-        BrickSet::first(self.subvolume().replica_count())
+        BrickSet::first(self.subvolume().member_count())
     }
 
     /// Sends a request directly to each brick in `members`, outside any AFR transaction. Fails unless it
@@ -229,7 +230,7 @@ impl<'a> SubvolumeInode<'a> {
 
     /// Sets the inode's `linkto` xattr to the subvolume `to`.
     pub async fn set_link_to(self, to: usize) -> Result<(), Errno> {
-        self.set_xattr(LINK, &[self.volume.subvolumes[to].name.as_bytes(), b"\0"].concat()).await
+        self.set_xattr(LINK, &[self.volume.subvolumes[to].name().as_bytes(), b"\0"].concat()).await
     }
 
     pub async fn remove_xattr(self, key: &str) -> Result<(), Errno> {
@@ -249,7 +250,7 @@ impl<'a> SubvolumeInode<'a> {
     pub async fn create_link_file(self, parent: Gfid, name: &[u8], to: usize) -> Result<(), Errno> {
         let mut xdata = gfid_xdata(self.gfid);
         xdata.pairs.extend(internal_xdata().pairs);
-        xdata.push(LINK.as_bytes(), Value::text(&self.volume.subvolumes[to].name));
+        xdata.push(LINK.as_bytes(), Value::text(self.volume.subvolumes[to].name()));
         let request = MkNod { parent, mode: LINK_MODE, name: name.into(), xdata, ..MkNod::default() };
         self.create(parent, name, FILE, Request::MkNod(request)).await
     }

@@ -20,7 +20,8 @@ use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::inode::{Handle, Inode};
 use crate::open_flags::CREATION_FLAGS;
-use crate::replicate::{Loc, Lock, LookupResult, Replicate};
+use crate::replicate::{Loc, Lock, LookupResult};
+use crate::subvolume::Subvolume;
 
 /// How often a lock is tried when reclaiming it. The brick may not have noticed yet that the previous
 /// process's connection is closed.
@@ -97,8 +98,8 @@ impl Volume {
     /// The bricks' error.
     pub async fn finish_append(&self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
         let fds = self.current_fds(handle).await?;
-        let (gfid, replicate) = (handle.inode.gfid, &self.subvolumes[fds.subvolume]);
-        let sources = replicate.readable(&handle.inode).await?.data;
+        let (gfid, subvolume) = (handle.inode.gfid, &self.subvolumes[fds.subvolume]);
+        let sources = subvolume.readable(&handle.inode).await?.data;
         let mut reached = BrickSet::NONE;
         for member in sources.iter() {
             if self.has_appended((fds.subvolume, member), gfid, offset, bytes).await? {
@@ -112,7 +113,7 @@ impl Volume {
         let request =
             |at: usize| Request::Write(Write { gfid, fd: fds[at], offset, size, flags, ..Write::default() });
         let caller = self.with_timestamp(&Caller::default(), CTIME | MTIME);
-        let replies = replicate.call(missed, &caller, bytes, request).await;
+        let replies = subvolume.call(missed, &caller, bytes, request).await;
         if replies.succeeded() == missed { Ok(true) } else { Err(replies.error()) }
     }
 
@@ -156,8 +157,8 @@ impl Volume {
     ) -> Result<bool, Errno> {
         let caller = &self.with_timestamp(&Caller::default(), CTIME | PARENT_TIMES);
         let (old, new) = (self.entry(caller, from, old).await?, self.entry(caller, to, new).await?);
-        for replicate in self.subvolumes.iter().filter(|replicate| replicate.replica_count() > 1) {
-            rename_on_laggards(replicate, caller, &old, &new).await?;
+        for subvolume in self.subvolumes.iter().filter(|subvolume| subvolume.member_count() > 1) {
+            rename_on_laggards(subvolume, caller, &old, &new).await?;
         }
         let (old_copies, new_copies) = (self.copies(&old).await?, self.copies(&new).await?);
         let is_source =
@@ -212,20 +213,20 @@ impl Volume {
 /// Repeats an interrupted rename on the replicas that it has not reached. If it were left to self-heal, that
 /// would keep both names or find a split-brain at the new one.
 async fn rename_on_laggards(
-    replicate: &Replicate,
+    subvolume: &Subvolume,
     caller: &Caller<'_>,
     old: &HashedEntry<'_>,
     new: &HashedEntry<'_>,
 ) -> Result<(), Errno> {
     let mut names = [(old.parent, old.name), (new.parent, new.name)];
     names.sort_unstable();
-    let locks = names.map(|(directory, name)| Lock::Entry { domain: &replicate.name, directory, name });
-    let Some(held) = optional(replicate.lock(locks.into()).await)? else { return Ok(()) };
+    let locks = names.map(|(directory, name)| Lock::Entry { domain: subvolume.name(), directory, name });
+    let Some(held) = optional(subvolume.lock(locks.into()).await)? else { return Ok(()) };
     let gfids = async |entry: &HashedEntry<'_>| -> Vec<(usize, Gfid)> {
         let request = |_| {
             Request::Lookup(Lookup { parent: entry.parent, name: entry.name.into(), ..Lookup::default() })
         };
-        let replies = replicate.call(held.members, caller, &[], request).await;
+        let replies = subvolume.call(held.members, caller, &[], request).await;
         replies
             .successes()
             .filter_map(|(at, answer)| {
@@ -250,7 +251,7 @@ async fn rename_on_laggards(
             ..Rename::default()
         })
     };
-    let replies = replicate.call(laggards, caller, &[], request).await;
-    replicate.unlock(held);
+    let replies = subvolume.call(laggards, caller, &[], request).await;
+    subvolume.unlock(held);
     if replies.succeeded() == laggards { Ok(()) } else { Err(replies.error()) }
 }

@@ -73,10 +73,10 @@ impl Volume {
     ) -> Result<bool, Errno> {
         self.keep_open(caller, inode).await?;
         let cached = inode.subvolume();
-        let survivors = self.subvolumes[cached].names().prepare_removal(inode).await?;
+        let survivors = self.subvolumes[cached].healer().prepare_removal(inode).await?;
         let remove = async {
             self.unlink_on(caller, cached, parent, name, Dict::default()).await?;
-            self.subvolumes[cached].names().record_removal(survivors, inode.gfid, (parent, name)).await;
+            self.subvolumes[cached].healer().record_removal(survivors, inode.gfid, (parent, name)).await;
             Ok::<(), Errno>(())
         };
         let Some(hashed) = hashed else {

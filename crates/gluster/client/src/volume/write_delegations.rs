@@ -19,21 +19,20 @@ pub(super) struct LastingOutage(Mutex<Option<u64>>);
 impl Volume {
     /// The inodes whose write delegations a new connection to `brick` must reclaim.
     pub fn pinned_on(&self, brick: usize) -> Vec<Gfid> {
-        self.subvolumes
-            .iter()
+        self.replica_sets()
             .filter(|set| set.brick_numbers().contains(&brick))
             .flat_map(|set| set.pinned())
             .collect()
     }
 
     pub(crate) fn end_write_delegation(&self, gfid: Gfid) {
-        self.subvolumes.iter().for_each(|set| set.end_write_delegation(gfid));
+        self.replica_sets().for_each(|set| set.end_write_delegation(gfid));
     }
 
     /// Heals a file that has buffered changes, after any background heal of this mount.
     pub(crate) async fn heal_delegated(&self, file: &Inode) -> Result<(), Errno> {
         for _ in 0..GRACE_MIN.as_millis() / PAUSE.as_millis() {
-            match self.subvolumes[file.subvolume()].healer().heal_now(file.gfid).await {
+            match self.subvolumes[file.subvolume()].healer().heal_members(file.gfid).await {
                 Err(Errno::AGAIN) => _ = self.transport.sleep(PAUSE).await,
                 outcome => return outcome,
             }

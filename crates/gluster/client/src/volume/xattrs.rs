@@ -57,8 +57,9 @@ impl XattrChange<'_> {
 impl Volume {
     pub(super) fn is_internal_xattr(&self, name: &[u8]) -> bool {
         // A dispersed volume has no changelogs, but its bricks would index a dirty mark.
-        let is_unused =
-            self.dispersal.is_some() && name.starts_with(AFR_PREFIX.as_bytes()) && name != DIRTY.as_bytes();
+        let is_unused = self.subvolumes[0].replicas().is_none()
+            && name.starts_with(AFR_PREFIX.as_bytes())
+            && name != DIRTY.as_bytes();
         INTERNAL_PREFIXES.iter().any(|own| name.starts_with(own.as_bytes()))
             && name != FENCED.as_bytes()
             && !is_unused
@@ -263,7 +264,7 @@ impl Volume {
         XattrChange { name, value, flags, is_repeated }: XattrChange<'_>,
         held: Option<&HeldLocks<'_>>,
     ) -> Result<Option<Iatt>, Errno> {
-        let (gfid, replicate) = (inode.gfid, &self.subvolumes[at]);
+        let (gfid, subvolume) = (inode.gfid, &self.subvolumes[at]);
         let request = |_| {
             let xdata = self.attributes_xdata();
             match value {
@@ -277,10 +278,10 @@ impl Volume {
         let mut change = self.metadata_transaction(at, gfid, None);
         let done = if let Some(held) = held {
             change.locks.clear();
-            replicate.transact_locked(held, caller, &change, request).await
+            subvolume.transact_locked(held, caller, &change, request).await
         } else {
-            replicate.healer().prepare_metadata_change(inode).await?;
-            replicate.transact(caller, change, request).await
+            subvolume.healer().prepare_metadata_change(inode).await?;
+            subvolume.transact(caller, change, request).await
         };
         match done {
             Err(Errno::NODATA) if is_repeated && value.is_none() => Ok(None),

@@ -91,8 +91,7 @@ impl WriteBehind {
         for file in walks.following(changed).iter().filter_map(|gfid| self.volume.cached_inode(gfid)) {
             let this = Arc::clone(self);
             self.spawner.spawn(async move || {
-                let replicas = this.replicas(&file);
-                if this.admission.may_write_behind(&file.gfid)
+                if let Some(replicas) = this.replicas(&file) && this.admission.may_write_behind(&file.gfid)
                     && replicas.is_uncontended(&file.gfid)
                     // A delegation would hide a dirty mark from self-heal.
                     && replicas.is_healthy(&file.gfid)

@@ -43,7 +43,7 @@ pub(super) async fn copy(
         }
         let block = offset..attributes.size.min(offset + BLOCK_BYTES);
         to.file
-            .with_inode_lock(&to.file.subvolume().name, copy_block((from, member), to, &block, is_sparse))
+            .with_inode_lock(to.file.subvolume().name(), copy_block((from, member), to, &block, is_sparse))
             .await?;
         // Abort if our source brick has become stale: a client that cannot reach it writes only to the
         // others.
@@ -73,7 +73,7 @@ async fn copy_block(
             let bytes = run[0].start..run[run.len() - 1].end;
             to.write(block.start + bytes.start as u64, &wanted[bytes]).await?;
         }
-        let copies = to.read(to.file.subvolume().data_bricks(), block);
+        let copies = to.read(to.file.subvolume().data_members(), block);
         let (source, copies) = futures_util::future::join(from.read(member, block), copies).await;
         let copies = copies?;
         wanted = source?.swap_remove(0);

@@ -96,7 +96,7 @@ impl Volume {
             for subvolume in plan
                 .subvolumes
                 .iter()
-                .filter_map(|at| self.subvolumes.get(*at))
+                .filter_map(|at| self.subvolumes.get(*at)?.replicas())
                 .filter(|_| tally.failures > 0)
             {
                 for member in 0..subvolume.replica_count() {
@@ -113,11 +113,7 @@ impl Crawl<'_> {
         if self.progress.stop.load(Relaxed) {
             return Err(Errno::INTR);
         }
-        let is_offline = self
-            .volume
-            .subvolumes
-            .iter()
-            .any(|subvolume| subvolume.snapshot_connections().connections.contains(&None));
+        let is_offline = self.volume.subvolumes.iter().any(|subvolume| subvolume.has_member_down());
         if is_offline { Err(Errno::NOTCONN) } else { Ok(()) }
     }
 
@@ -179,7 +175,7 @@ impl Crawl<'_> {
             if self.pass != Pass::Layouts && !is_own {
                 continue;
             }
-            if !plan.moves_data && volume.disperse_sets().is_empty() {
+            if !plan.moves_data && volume.subvolumes[at].can_list_bare() {
                 volume.add_subdirectories(directory, at, &mut children).await?;
                 self.check()?;
                 continue;

@@ -80,9 +80,9 @@ pub(super) async fn create_destination<'a>(
             // Reuse the inode: a client may still have it open from an earlier attempt, and would mirror
             // writes into a replaced one.
             Some(found) if found.attributes.gfid == source.gfid => {
-                if found.readable.data != destination.subvolume().data_bricks() {
+                if found.readable.data != destination.subvolume().data_members() {
                     // If the blame stays, the verification of the copy fails.
-                    let _ = Box::pin(destination.subvolume().healer().heal_now(source.gfid)).await;
+                    let _ = Box::pin(destination.subvolume().healer().heal_members(source.gfid)).await;
                 }
                 continue;
             }
@@ -137,7 +137,7 @@ impl<'a> Migration<'a> {
     /// not mirror; EINTR if the rebalance was stopped.
     pub async fn run(&self, progress: &RebalanceProgress) -> Result<(), Errno> {
         self.source.posix_lock(LockCommand::Get, LockKind::Write).await?;
-        if self.source.file.volume.dispersal.is_some() {
+        if self.destination.file.subvolume().needs_durable_names() {
             // A version step cannot be completed on a brick that has lost the inode in a power failure.
             self.destination.file.sync_names(self.names).await?;
         }
@@ -207,7 +207,7 @@ impl<'a> Migration<'a> {
             let copy = destination.lookup().await?;
             // chmod and chown clear the phase-1 bits, and later writes have reached the source only.
             let is_mirrored = source.inspect().await?.iter().all(ReplicaState::is_mirrored);
-            let is_complete = copy.readable.data == destination.subvolume().data_bricks();
+            let is_complete = copy.readable.data == destination.subvolume().data_members();
             if !is_mirrored || !is_complete || source.names(self.names).await? != self.names {
                 break;
             }
@@ -320,7 +320,7 @@ pub(super) async fn remove_retired_source(
     let connected = source.subvolume().snapshot_connections();
     let copies = destination.inspect().await?;
     if copies.iter().any(ReplicaState::is_link_file)
-        || ![0, destination.subvolume().replica_count()].contains(&copies.len())
+        || ![0, destination.subvolume().member_count()].contains(&copies.len())
     {
         return Err(Errno::IO);
     }
@@ -332,7 +332,7 @@ pub(super) async fn remove_retired_source(
     }
     source.sync_names(names).await?;
     // A brick that has lost power before the flush may have the source again, and only the marks lead to it.
-    if connected.still_connected().len() != source.subvolume().replica_count() {
+    if connected.still_connected().len() != source.subvolume().member_count() {
         return Err(Errno::NOTCONN);
     }
     optional(clear_marks(destination).await).map(drop)
@@ -342,7 +342,7 @@ pub(super) async fn remove_retired_source(
 /// no source for the rest.
 async fn empty_if_stale(source: SubvolumeInode<'_>) -> Result<(), Errno> {
     let set = source.subvolume();
-    if set.replica_count() == 1 || source.lookup().await?.readable.data == set.data_bricks() {
+    if set.member_count() == 1 || source.lookup().await?.readable.data == set.data_members() {
         return Ok(());
     }
     let file = source.open().await?;

@@ -31,7 +31,7 @@ impl<'a> SubvolumeInode<'a> {
         let subvolume = self.subvolume();
         let mut open = OpenFile {
             file: self,
-            fds: vec![ANONYMOUS_FD; subvolume.replica_count()],
+            fds: vec![ANONYMOUS_FD; subvolume.member_count()],
             connections: subvolume.snapshot_connections().connections,
             epoch: self.volume.transport.epoch(),
         };
@@ -70,7 +70,7 @@ impl<'a> SubvolumeInode<'a> {
     /// Runs `work` under AFR's data and metadata locks, which keep clients and healers from changing the
     /// file. Clients take no such locks on a subvolume with a single brick.
     pub(super) async fn frozen<T>(self, work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
-        self.with_inode_lock(&self.subvolume().name, self.with_metadata_locked(work)).await
+        self.with_inode_lock(self.subvolume().name(), self.with_metadata_locked(work)).await
     }
 
     /// Like [`Self::frozen`], but on a single brick that brick holds writes back instead.
@@ -78,7 +78,7 @@ impl<'a> SubvolumeInode<'a> {
         self,
         work: impl Future<Output = Result<T, Errno>>,
     ) -> Result<T, Errno> {
-        match self.subvolume().replica_count() == 1 && self.volume.dispersal.is_none() {
+        match self.subvolume().is_single_brick() {
             true => self.frozen(self.with_inode_lock(lock_domain::HOLD_WRITES, work)).await,
             false => self.frozen(work).await,
         }
@@ -88,7 +88,7 @@ impl<'a> SubvolumeInode<'a> {
         self,
         work: impl Future<Output = Result<T, Errno>>,
     ) -> Result<T, Errno> {
-        let domain = &self.subvolume().name;
+        let domain = self.subvolume().name();
         // Bricks keep this range in a domain of its own.
         let metadata =
             Lock::Inode { domain, gfid: self.gfid, range: (METADATA_START, 0), kind: LockKind::Write };
@@ -100,7 +100,7 @@ impl<'a> SubvolumeInode<'a> {
     }
 
     pub(super) async fn truncate(self, size: u64) -> Result<(), Errno> {
-        let locks = vec![self.whole_lock(&self.subvolume().name)];
+        let locks = vec![self.whole_lock(self.subvolume().name())];
         let change = Transaction {
             kind: TransactionType::Data,
             locks,
@@ -136,7 +136,7 @@ impl OpenFile<'_> {
     /// Whether unflushed writes may have been lost although the file is still open. A disperse set stays connected
     /// while one of its bricks loses power, even if the file has no fragment to spare.
     pub fn may_have_lost_writes(&self) -> bool {
-        self.file.volume.dispersal.is_some() && self.file.volume.transport.epoch() != self.epoch
+        self.file.subvolume().hides_bricks() && self.file.volume.transport.epoch() != self.epoch
     }
 
     pub fn close(&self) {
@@ -207,7 +207,7 @@ impl OpenFile<'_> {
     pub(super) async fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
         let (gfid, size) = (self.file.gfid, bytes.len() as u32);
         let request = |fd| Request::Write(Write { gfid, fd, offset, size, ..Write::default() });
-        self.call(self.file.subvolume().data_bricks(), bytes, request).await.map(drop)
+        self.call(self.file.subvolume().data_members(), bytes, request).await.map(drop)
     }
 
     /// Returns the offset of the file's next data at or after `offset` on the brick `member`, like

@@ -97,13 +97,12 @@ impl SubvolumeInode<'_> {
         let stored =
             values.filter_map(|it| brick::parse_gfid2path(it)).map(|(parent, name)| (parent, name.to_vec()));
         let mut candidates: std::collections::BTreeSet<Name> = stored.chain(known.iter().cloned()).collect();
-        if let Some(set) = self.volume.disperse_set(self.at) {
-            // The set has answered from one brick, which may have missed a hard link.
-            candidates.extend(set.names().recorded_names(self.gfid).await);
-        }
+        candidates.extend(self.subvolume().healer().hidden_names(self.gfid).await);
         let mut names = Vec::new();
         for (parent, name) in candidates {
-            if !self.subvolume().names().is_anonymous_dir(parent) && self.has_name(parent, &name).await? {
+            if !self.subvolume().replicas().is_some_and(|set| set.names().is_anonymous_dir(parent))
+                && self.has_name(parent, &name).await?
+            {
                 names.push((parent, name));
             }
         }
@@ -115,7 +114,7 @@ impl SubvolumeInode<'_> {
     pub(super) async fn has_link_count(self, links: usize) -> Result<bool, Errno> {
         let agreeing =
             self.inspect().await?.iter().filter(|it| it.attributes.nlink as usize == links).count();
-        Ok(2 * agreeing > self.subvolume().replica_count())
+        Ok(2 * agreeing > self.subvolume().member_count())
     }
 
     /// Fsyncs the parent directories of `names`, skipping any that no longer exist.

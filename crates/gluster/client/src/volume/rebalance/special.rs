@@ -36,7 +36,7 @@ pub(super) async fn migrate(source: SubvolumeInode<'_>, to: usize, names: &[Name
     let now = optional(source.lookup().await)?
         .map_or_else(|| identity(&attributes), |found| identity(&found.attributes));
     let equal = copies.iter().filter(|copy| identity(&copy.attributes) == now).count();
-    if equal != destination.subvolume().replica_count()
+    if equal != destination.subvolume().member_count()
         || read_target(destination, &attributes).await? != target
     {
         return Err(Errno::BUSY);

@@ -8,7 +8,8 @@ use gluster_format::fop::{Entry, Listing, OpenDir, OpenedFd, ReadDir, Release, R
 
 use crate::brick_set::BrickSet;
 use crate::inode::Inode;
-use crate::replicate::{Loc, Replicate, TransactionType};
+use crate::replicate::{Loc, TransactionType};
+use crate::subvolume::Subvolume;
 use crate::volume::entry_ops::is_directory;
 use crate::volume::listing::{DT_DIR, READDIR_BYTES};
 use crate::volume::subvolume_inode::dht_caller;
@@ -61,7 +62,7 @@ fn may_be_subdirectory(entry: &Entry<'_>) -> bool {
         && !entry.name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes())
 }
 
-async fn add(subvolume: &Replicate, parent: Gfid, name: Vec<u8>, known: &mut Subdirectories) {
+async fn add(subvolume: &Subvolume, parent: Gfid, name: Vec<u8>, known: &mut Subdirectories) {
     if known.range((name.clone(), Gfid::default())..).next().is_some_and(|(other, _)| *other == name) {
         return;
     }

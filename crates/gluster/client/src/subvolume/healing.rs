@@ -1,0 +1,148 @@
+//! A subvolume's self-heal: crawls for the daemon, and what DHT's operations ask of it before they change an inode.
+//! A disperse set prepares its inodes itself.
+
+use std::time::Duration;
+
+use gluster_format::Gfid;
+use gluster_format::fop::{Request, RmDir};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+use uuid::Uuid;
+
+use super::{Dispersed, Subvolume, WHOLE, with_set};
+use crate::brick_set::BrickSet;
+use crate::healer_client::{Dentry, HealerClient};
+use crate::replicate::Loc;
+use crate::{CrawlStats, Errno, HealEntry, Inode};
+
+/// The self-heal of one subvolume. A `brick` is an index within the set.
+#[derive(Clone, Copy)]
+pub(crate) struct SubvolumeHealer<'a>(&'a Subvolume);
+
+impl Subvolume {
+    pub const fn healer(&self) -> SubvolumeHealer<'_> {
+        SubvolumeHealer(self)
+    }
+}
+
+impl SubvolumeHealer<'_> {
+    /// The connected bricks, each with its server.
+    pub async fn servers(self) -> Vec<(usize, Option<Uuid>)> {
+        with_set!(self.0, |set| set.crawler().servers().await)
+    }
+
+    /// Also returns the link files whose data is torn, which only DHT can discard.
+    pub async fn crawl(self, brick: usize, is_full: bool) -> Result<(CrawlStats, Vec<Gfid>), Errno> {
+        let stats = with_set!(self.0, |set| set.crawler().crawl(brick, is_full).await)?;
+        Ok((
+            stats,
+            self.0.disperse_set().into_iter().flat_map(|set| set.crawler().take_torn_link_files()).collect(),
+        ))
+    }
+
+    pub fn crawl_progress(self) -> CrawlStats {
+        with_set!(self.0, |set| set.crawler().crawl_progress())
+    }
+
+    pub fn can_heal(self) -> bool {
+        with_set!(self.0, |set| set.healer().can_heal())
+    }
+
+    pub fn heal_timeout(self) -> Duration {
+        with_set!(self.0, |set| set.crawler().heal_timeout())
+    }
+
+    pub async fn heal_info(self, brick: usize, report: impl FnMut(HealEntry)) -> Result<(), Errno> {
+        with_set!(self.0, |set| set.crawler().heal_info(brick, report).await)
+    }
+
+    pub async fn mark_empty(self, brick: usize) -> Result<(), Errno> {
+        with_set!(self.0, |set| set.healer().mark_empty(brick).await)
+    }
+
+    /// Lets lookups start heals of dispersed inodes. Replica sets follow their options alone.
+    pub fn enable_background_heals(self) {
+        self.0.disperse_set().inspect(|set| set.healer().enable_background_heals());
+    }
+
+    /// Says which bricks are good afterwards. Fails with ENODATA for a replica set.
+    pub async fn heal_fragments(self, gfid: Gfid) -> Result<String, Errno> {
+        self.0.disperse_set().ok_or(Errno::NODATA)?.healer().heal_on_request(gfid).await
+    }
+
+    /// Fails with ENOTCONN unless there are members to heal from each other.
+    pub async fn heal_members(self, gfid: Gfid) -> Result<(), Errno> {
+        self.0.replicas().ok_or(Errno::NOTCONN)?.healer().heal_now(gfid).await
+    }
+
+    /// Whether every brick is connected and has a good copy of the file.
+    pub async fn is_healed(self, inode: &Inode) -> Result<bool, Errno> {
+        if let Some(set) = self.0.disperse_set() {
+            return set.is_healed(inode.gfid).await;
+        }
+        let readable = self.0.readable(inode).await?;
+        Ok(readable.data == self.0.data_members() && readable.metadata.len() == self.0.member_count())
+    }
+
+    /// Whether a brick that is not a member of its own may lack the file's name.
+    pub async fn hides_missing_name(self, gfid: Gfid) -> bool {
+        let Some(set) = self.0.disperse_set() else { return false };
+        !set.is_named_everywhere(gfid).await
+    }
+
+    /// The names that the bricks record for an inode, if the members' replies may lack some.
+    pub async fn hidden_names(self, gfid: Gfid) -> Vec<Dentry> {
+        let Some(set) = self.0.disperse_set() else { return Vec::new() };
+        set.names().recorded_names(gfid).await.into_iter().collect()
+    }
+
+    /// Finds a name of an inode on one member.
+    pub async fn locate(self, member: usize, gfid: Gfid) -> Option<Dentry> {
+        match self.0 {
+            Subvolume::Replicated(set) => set.names().locate(member, gfid).await,
+            Subvolume::Dispersed(it) => HealerClient(it).locate(gfid, |_| false).await,
+        }
+    }
+
+    /// Removes a directory from the members that have it empty and without a gfid.
+    pub async fn remove_half_made_directory(self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) {
+        if let Some(set) = self.0.replicas() {
+            set.remove_half_made_directory(caller, parent, name).await;
+        } else if matches!(self.0.lookup(caller, Loc::Name(parent, name)).await, Err(Errno::NODATA)) {
+            let removal = |_| Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() });
+            self.0.call(WHOLE, caller, &[], removal).await;
+        }
+    }
+
+    /// The attributes of an inode that cannot be read, if the cause is a split-brain.
+    pub async fn split_brain_attributes(self, gfid: Gfid) -> Result<Iatt, Errno> {
+        match self.0 {
+            Subvolume::Replicated(set) => set.split_brain().attributes(gfid).await,
+            Subvolume::Dispersed(it) => {
+                it.lookup(&Caller::default(), Loc::Inode(gfid)).await.and(Err(Errno::IO))
+            }
+        }
+    }
+
+    pub async fn prepare_metadata_change(self, inode: &Inode) -> Result<(), Errno> {
+        let Some(set) = self.0.replicas() else { return Ok(()) };
+        set.healer().prepare_metadata_change(inode).await
+    }
+
+    /// Returns the members to pass to [`Self::record_removal`] once the file has lost a name.
+    pub async fn prepare_removal(self, file: &Inode) -> Result<BrickSet, Errno> {
+        let Some(set) = self.0.replicas() else { return Ok(BrickSet::NONE) };
+        set.names().prepare_removal(file).await
+    }
+
+    pub async fn prepare_rename(self, file: &Inode) -> BrickSet {
+        let Some(set) = self.0.replicas() else { return BrickSet::NONE };
+        set.names().prepare_rename(file).await
+    }
+
+    pub async fn record_removal(self, survivors: BrickSet, gfid: Gfid, entry: (Gfid, &[u8])) {
+        if let Some(set) = self.0.replicas() {
+            set.names().record_removal(survivors, gfid, entry).await;
+        }
+    }
+}
