@@ -22,6 +22,7 @@ mod short_writes;
 mod state;
 mod thin_arbiter;
 mod transaction;
+mod write;
 mod write_delegations;
 
 use std::sync::{Arc, Weak};

@@ -186,6 +186,10 @@ impl Replicate {
         for lock in locks {
             match self.lock_one(&held, lock).await {
                 Ok(members) => {
+                    debug_assert!(
+                        members.difference(held.members).is_empty(),
+                        "a brick lacks an earlier lock"
+                    );
                     held.members = members;
                     held.locks.push((lock.clone(), members));
                 }

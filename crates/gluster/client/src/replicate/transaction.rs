@@ -33,7 +33,7 @@ const LAYOUTS_DIFFER: Errno = Errno(85);
 #[derive(Clone, Debug)]
 pub(crate) struct Transaction<'a> {
     pub kind: TransactionType,
-    /// The locks that the AFR transaction takes on the bricks, in the order in which it takes them.
+    /// In the order in which they are taken.
     pub locks: Vec<Lock<'a>>,
     /// The inodes whose changelogs record the change. For a directory, also the affected name.
     pub targets: Vec<(Gfid, &'a [u8])>,
@@ -140,10 +140,11 @@ impl Replicate {
         if transaction.kind == TransactionType::Entry && transaction.creates.is_none() {
             self.check_preconditions(held, transaction, &request(0)).await?;
         }
+        let locked = LockedTransaction { set: self, held, transaction };
         let marked = if held.members.intersection(held.connected.still_connected()) == self.all() {
             None
         } else {
-            Some(Box::pin(self.pre_op(held, transaction)).await?)
+            Some(Box::pin(locked.pre_op()).await?)
         };
         if transaction.creates.is_some() && marked.is_some_and(|verdict| !self.has_quorum(verdict.sources)) {
             // A stale brick that still has the name would refuse, and the others would keep a creation that no
@@ -158,7 +159,7 @@ impl Replicate {
         let mut replies = self.call_on(&held.connected, bricks, caller, &[], &request).await;
         // On a stale brick the name may refer to a different inode, so check which inode each brick acted on.
         let names_inode = transaction.creates.is_some() || matches!(request(0), Request::Rename(_));
-        let concluded = self.finish_transaction(held, transaction, marked, &mut replies, names_inode).await;
+        let concluded = locked.finish(marked, &mut replies, names_inode).await;
         if concluded.is_err() {
             // A new brick has no layout yet, and its EIO would hide the others' reason.
             if transaction.creates.is_some()
@@ -168,9 +169,7 @@ impl Replicate {
             {
                 return Err(LAYOUTS_DIFFER);
             }
-            if Box::pin(self.undo(held, transaction, &request(0), &replies)).await?
-                && transaction.creates.is_some()
-            {
+            if Box::pin(locked.undo(&request(0), &replies)).await? && transaction.creates.is_some() {
                 return Err(LAYOUTS_DIFFER);
             }
             // With the bricks whose replies were lost, the name may have been created in spite of one brick's
@@ -185,30 +184,35 @@ impl Replicate {
         } else if replies.succeeded() != self.all()
             && let Request::Rename(rename) = request(0)
         {
-            Box::pin(self.drop_old_name(held, replies.succeeded(), rename.old_parent, &rename.old_name))
-                .await?;
+            Box::pin(locked.drop_old_name(replies.succeeded(), rename.old_parent, &rename.old_name)).await?;
         }
+        debug_assert!(concluded.is_err() || self.has_quorum(replies.succeeded()), "no quorum has the change");
         concluded.map(|()| Replies { connected: Some(held.connected.clone()), ..replies })
     }
+}
 
+/// The steps of a transaction that holds its locks.
+#[derive(Clone, Copy)]
+struct LockedTransaction<'a> {
+    set: &'a Replicate,
+    held: &'a HeldLocks<'a>,
+    transaction: &'a Transaction<'a>,
+}
+
+impl LockedTransaction<'_> {
     /// Unlinks a renamed file's old name on the bricks that still have it. This happens on a stale brick that
     /// had the file under both names, where rename(2) does nothing. Together with the bricks that missed the
     /// rename, such a brick would form a majority for the old name.
-    async fn drop_old_name(
-        &self,
-        held: &HeldLocks<'_>,
-        done: BrickSet,
-        parent: Gfid,
-        name: &[u8],
-    ) -> Result<(), Errno> {
-        let lookups = self.call_lookup(done, &held.owner, Loc::Name(parent, name)).await;
+    async fn drop_old_name(self, done: BrickSet, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+        let lookups = self.set.call_lookup(done, &self.held.owner, Loc::Name(parent, name)).await;
         if lookups.succeeded() == done {
             return Ok(());
         }
         let stale = if lookups.absent().is_empty() { BrickSet::NONE } else { lookups.succeeded() };
         let removal = |_| Request::Unlink(Unlink { parent, name: name.into(), ..Unlink::default() });
-        let removed = self.call_on(&held.connected, stale, &held.owner, &[], removal).await.succeeded();
-        if self.has_quorum(removed.union(lookups.absent())) { Ok(()) } else { Err(Errno::NOTCONN) }
+        let removed =
+            self.set.call_on(&self.held.connected, stale, &self.held.owner, &[], removal).await.succeeded();
+        if self.set.has_quorum(removed.union(lookups.absent())) { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
     /// Rolls back a failed create or link on the bricks where it succeeded. Bricks can disagree when it races
@@ -217,66 +221,56 @@ impl Replicate {
     ///
     /// Fails with ENOTCONN if a brick was lost with the name. Self-heal may spread it, so the caller must not
     /// create the name on another subvolume.
-    async fn undo(
-        &self,
-        held: &HeldLocks<'_>,
-        transaction: &Transaction<'_>,
-        request: &Request<'_>,
-        replies: &Replies,
-    ) -> Result<bool, Errno> {
+    async fn undo(self, request: &Request<'_>, replies: &Replies) -> Result<bool, Errno> {
         if matches!(request, Request::Create(_)) {
-            self.close_created(held, replies);
+            self.close_created(replies);
         }
-        let made = match (request, transaction.creates) {
+        let made = match (request, self.transaction.creates) {
             (Request::Link(_), _) if !replies.absent().is_empty() => replies.succeeded(),
             (_, Some((new, _))) if !replies.failed_with(Errno::IO).is_empty() => {
                 bricks_with(&replies.inodes(), new)
             }
             _ => return Ok(false),
         };
-        let (parent, name) = transaction.targets[0];
+        let (parent, name) = self.transaction.targets[0];
         let removal = |_| match request {
             Request::MkDir(_) => Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() }),
             _ => Request::Unlink(Unlink { parent, name: name.into(), ..Unlink::default() }),
         };
         // If a quorum may have the name, another client may already be using it.
-        if made.is_empty() || self.has_quorum(made.union(replies.unreachable())) {
+        if made.is_empty() || self.set.has_quorum(made.union(replies.unreachable())) {
             return Ok(false);
         }
-        let removed = self.call_on(&held.connected, made, &held.owner, &[], removal).await;
+        let removed = self.set.call_on(&self.held.connected, made, &self.held.owner, &[], removal).await;
         let flush = |_| Request::FsyncDir(Fsync { gfid: parent, fd: ANONYMOUS_FD, ..Fsync::default() });
-        self.call_on(&held.connected, made, &held.owner, &[], flush).await;
-        if made.intersection(held.connected.still_connected()) != made {
+        self.set.call_on(&self.held.connected, made, &self.held.owner, &[], flush).await;
+        if made.intersection(self.held.connected.still_connected()) != made {
             return Err(Errno::NOTCONN);
         }
         Ok(removed.succeeded() == made && replies.unreachable().is_empty())
     }
 
-    fn close_created(&self, held: &HeldLocks<'_>, replies: &Replies) {
+    fn close_created(self, replies: &Replies) {
         for (member, answer) in
-            replies.successes().filter(|(member, _)| held.connected.is_still_connected(*member))
+            replies.successes().filter(|(member, _)| self.held.connected.is_still_connected(*member))
         {
             if let Ok((Reply { body: Created { attributes, fd, .. }, .. }, _)) = answer.decode() {
                 let request = |_| {
                     Request::Release(Release { gfid: attributes.gfid, fd: fd as i64, ..Release::default() })
                 };
-                self.send(BrickSet::one(member), &held.owner, request);
+                self.set.send(BrickSet::one(member), &self.held.owner, request);
             }
         }
     }
 
     /// Sets the dirty mark. Fails with EIO if every locked brick is blamed, because a change on them would
     /// conflict with the good copy elsewhere.
-    async fn pre_op(
-        &self,
-        held: &HeldLocks<'_>,
-        transaction: &Transaction<'_>,
-    ) -> Result<ChangelogVerdict, Errno> {
-        self.check_with_thin_arbiter(held.members).await?;
-        let verdict = self.update_changelogs(held, held.members, transaction, 1, BrickSet::NONE).await;
-        if !self.has_quorum(verdict.replied) || verdict.sources.is_empty() {
-            self.update_changelogs(held, verdict.replied, transaction, -1, BrickSet::NONE).await;
-            return Err(match self.has_quorum(verdict.replied) {
+    async fn pre_op(self) -> Result<ChangelogVerdict, Errno> {
+        self.set.check_with_thin_arbiter(self.held.members).await?;
+        let verdict = self.update_changelogs(self.held.members, 1, BrickSet::NONE).await;
+        if !self.set.has_quorum(verdict.replied) || verdict.sources.is_empty() {
+            self.update_changelogs(verdict.replied, -1, BrickSet::NONE).await;
+            return Err(match self.set.has_quorum(verdict.replied) {
                 true => Errno::IO,
                 false if verdict.lacks_space => Errno::NOSPC,
                 false => Errno::NOTCONN,
@@ -285,30 +279,27 @@ impl Replicate {
         Ok(verdict)
     }
 
-    async fn finish_transaction(
-        &self,
-        held: &HeldLocks<'_>,
-        transaction: &Transaction<'_>,
+    async fn finish(
+        self,
         marked: Option<ChangelogVerdict>,
         replies: &mut Replies,
         names_inode: bool,
     ) -> Result<(), Errno> {
         if let Some(errno) = replies.common_error() {
             if let Some(verdict) = marked {
-                Box::pin(self.update_changelogs(held, verdict.replied, transaction, -1, BrickSet::NONE))
-                    .await;
+                Box::pin(self.update_changelogs(verdict.replied, -1, BrickSet::NONE)).await;
             }
             return Err(errno);
         }
         let inodes = if names_inode { replies.inodes() } else { Vec::new() };
         let with = |gfid: Gfid| bricks_with(&inodes, gfid);
-        if replies.succeeded() != self.all() || inodes.iter().any(|(_, gfid)| with(*gfid) != self.all()) {
+        if replies.succeeded() != self.set.all()
+            || inodes.iter().any(|(_, gfid)| with(*gfid) != self.set.all())
+        {
             // On an error the dirty mark stays, and self-heal resolves the inode.
             let verdict = match marked {
                 Some(verdict) => verdict,
-                None => {
-                    Box::pin(self.update_changelogs(held, held.members, transaction, 1, BrickSet::NONE)).await
-                }
+                None => Box::pin(self.update_changelogs(self.held.members, 1, BrickSet::NONE)).await,
             };
             let groups = inodes
                 .iter()
@@ -320,12 +311,13 @@ impl Replicate {
             }
             replies.prefer(verdict.sources);
             replies.is_overruled =
-                verdict.replied == self.all() && replies.refusal_of(verdict.sources).is_some();
+                verdict.replied == self.set.all() && replies.refusal_of(verdict.sources).is_some();
             // A new brick's ESTALE or EIO must not hide why the good copies have refused.
             let error = |_| replies.refusal_of(verdict.sources).unwrap_or_else(|| replies.error());
-            Box::pin(self.post_op(held, transaction, verdict, replies)).await.map_err(error)?;
+            Box::pin(self.post_op(verdict, replies)).await.map_err(error)?;
         }
-        replies.created = transaction
+        replies.created = self
+            .transaction
             .creates
             .map_or(BrickSet::NONE, |(gfid, _)| with(gfid).intersection(replies.succeeded()));
         Ok(())
@@ -333,100 +325,79 @@ impl Replicate {
 
     /// Blames the bricks that missed the change, and clears the dirty mark. `verdict` is the result of the
     /// pre-op.
-    async fn post_op(
-        &self,
-        held: &HeldLocks<'_>,
-        transaction: &Transaction<'_>,
-        mut verdict: ChangelogVerdict,
-        replies: &Replies,
-    ) -> Result<(), Errno> {
-        let (done, missed) =
-            (replies.succeeded().intersection(verdict.replied), self.all().difference(replies.succeeded()));
+    async fn post_op(self, mut verdict: ChangelogVerdict, replies: &Replies) -> Result<(), Errno> {
+        let (done, missed) = (
+            replies.succeeded().intersection(verdict.replied),
+            self.set.all().difference(replies.succeeded()),
+        );
         let mut guard = None;
-        if transaction.kind == TransactionType::Entry
-            && self.has_quorum(done)
+        if self.transaction.kind == TransactionType::Entry
+            && self.set.has_quorum(done)
             && !missed.difference(verdict.blamed_by_all).is_empty()
         {
-            let directories: BTreeSet<Gfid> = transaction.targets.iter().map(|(gfid, _)| *gfid).collect();
+            let directories: BTreeSet<Gfid> =
+                self.transaction.targets.iter().map(|(gfid, _)| *gfid).collect();
             let lock =
                 |gfid| Lock::Inode { domain: BLAME_DOMAIN, gfid, range: (0, 0), kind: LockKind::Write };
-            guard = Some(self.lock(directories.into_iter().map(lock).collect()).await?);
-            verdict = self.update_changelogs(held, verdict.replied, transaction, 0, BrickSet::NONE).await;
+            guard = Some(self.set.lock(directories.into_iter().map(lock).collect()).await?);
+            verdict = self.update_changelogs(verdict.replied, 0, BrickSet::NONE).await;
         }
         let mut recorded = BrickSet::NONE;
-        if self.has_quorum(done.intersection(verdict.replied))
+        if self.set.has_quorum(done.intersection(verdict.replied))
             && !done.intersection(verdict.sources).is_empty()
         {
-            let record = Box::pin(self.record_missed(held, transaction, done, replies));
+            let record = Box::pin(self.record_missed(done, replies));
             recorded = self
-                .blame_on_thin_arbiter(missed, transaction.missed_kinds(), record)
+                .set
+                .blame_on_thin_arbiter(missed, self.transaction.missed_kinds(), record)
                 .await
                 .unwrap_or_default();
-            self.invalidate_readable(missed);
+            self.set.invalidate_readable(missed);
         }
-        guard.into_iter().for_each(|guard| self.unlock(guard));
-        if self.has_quorum(recorded) { Ok(()) } else { Err(Errno::NOTCONN) }
+        guard.into_iter().for_each(|guard| self.set.unlock(guard));
+        if self.set.has_quorum(recorded) { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
     /// Makes the bricks `done` blame those that have not succeeded. Returns the bricks that have recorded that.
-    async fn record_missed(
-        &self,
-        held: &HeldLocks<'_>,
-        transaction: &Transaction<'_>,
-        done: BrickSet,
-        replies: &Replies,
-    ) -> BrickSet {
-        let missed = self.all().difference(replies.succeeded());
-        for (gfid, name) in &transaction.targets {
+    async fn record_missed(self, done: BrickSet, replies: &Replies) -> BrickSet {
+        let missed = self.set.all().difference(replies.succeeded());
+        let keys: Vec<&str> =
+            missed.iter().map(|brick| self.set.bricks[brick].pending_key.as_str()).collect();
+        for (gfid, name) in &self.transaction.targets {
             let (gfid, name) = (Uuid::from_bytes(*gfid), String::from_utf8_lossy(name));
-            let (missed, why) = (self.describe_bricks(missed), replies.error());
+            let (missed, why) = (keys.join(", "), replies.error());
             tracing::warn!(%gfid, %name, missed, ?why, "an operation did not reach all bricks; the inode is marked for self-heal");
         }
         // A symbolic link is healed completely with its name. Blaming it would make the healer look for
         // file data.
-        if let Some((gfid, kind)) = transaction.creates.filter(|(_, kind)| *kind != SYMBOLIC_LINK) {
+        if let Some((gfid, kind)) = self.transaction.creates.filter(|(_, kind)| *kind != SYMBOLIC_LINK) {
             // A brick that did not reply, or that has the name, may have the inode, and other clients may
             // have written to it there.
             let lacking =
                 missed.difference(replies.unreachable()).difference(replies.failed_with(Errno::EXIST));
-            self.blame_for_new_inode(
-                &held.owner,
-                done.intersection(held.connected.still_connected()),
-                lacking,
-                gfid,
-                kind,
-            )
-            .await;
+            let on = done.intersection(self.held.connected.still_connected());
+            self.set.blame_for_new_inode(&self.held.owner, on, lacking, gfid, kind).await;
         }
-        self.update_changelogs(held, done, transaction, -1, missed).await.replied
+        self.update_changelogs(done, -1, missed).await.replied
     }
 
     /// Updates the changelogs on the bricks `on`: adds `dirty` to the dirty mark, and 1 to the pending count
     /// of each brick in `missed`. The verdict is the intersection over all of the transaction's inodes.
-    async fn update_changelogs(
-        &self,
-        held: &HeldLocks<'_>,
-        on: BrickSet,
-        transaction: &Transaction<'_>,
-        dirty: i32,
-        missed: BrickSet,
-    ) -> ChangelogVerdict {
-        let values = self.changelog_delta(&[transaction.kind], dirty, 1, missed);
+    async fn update_changelogs(self, on: BrickSet, dirty: i32, missed: BrickSet) -> ChangelogVerdict {
+        let values = self.set.changelog_delta(&[self.transaction.kind], dirty, 1, missed);
         let mut all =
-            ChangelogVerdict { replied: on, sources: on, lacks_space: false, blamed_by_all: self.all() };
-        for (gfid, name) in &transaction.targets {
+            ChangelogVerdict { replied: on, sources: on, lacks_space: false, blamed_by_all: self.set.all() };
+        for (gfid, name) in &self.transaction.targets {
             let mut xdata = Dict::default();
-            if self.has_granular_entry_heal && !name.is_empty() {
+            if self.set.has_granular_entry_heal && !name.is_empty() {
                 xdata.push(ENTRY_INDEX_KEY.as_bytes(), Value::text(name));
             }
             let request = |_| {
                 let (values, xdata) = (values.clone(), xdata.clone());
                 Request::XattrOp(XattrOp { gfid: *gfid, values, xdata, ..XattrOp::default() })
             };
-            let one = self.verdict(
-                &self.call_on(&held.connected, on, &held.owner, &[], request).await,
-                transaction.kind,
-            );
+            let replies = self.set.call_on(&self.held.connected, on, &self.held.owner, &[], request).await;
+            let one = self.set.verdict(&replies, self.transaction.kind);
             all = ChangelogVerdict {
                 replied: all.replied.intersection(one.replied),
                 lacks_space: all.lacks_space || one.lacks_space,
@@ -435,10 +406,5 @@ impl Replicate {
             };
         }
         all
-    }
-
-    /// The changelog keys of `members`, as a list for log messages.
-    fn describe_bricks(&self, members: BrickSet) -> String {
-        members.iter().map(|place| self.bricks[place].pending_key.as_str()).collect::<Vec<_>>().join(", ")
     }
 }

@@ -50,6 +50,8 @@ impl Throttle {
         } else {
             self.pause = delay.min(PAUSE_MAX);
         }
+        debug_assert!((WINDOW_MIN.min(self.window_max)..=self.window_max).contains(&self.window), "{self:?}");
+        debug_assert!(self.pause.is_zero() || self.window <= WINDOW_MIN, "pausing with an open window");
     }
 }
 

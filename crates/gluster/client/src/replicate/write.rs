@@ -1,0 +1,90 @@
+//! The path of a write on a replica set: join the file's [eager lock](super::eager_lock), send the request
+//! within its [data transaction](super::data_transaction), and leave the lock for the next write.
+
+use std::sync::Arc;
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Reply, Request};
+use gluster_format::rpc::Caller;
+
+use super::eager_lock::EagerLock;
+use super::{Replicate, Replies};
+use crate::Errno;
+use crate::inode::{Fds, Inode};
+
+/// The xdata key that makes WRITE and FSYNC report the number of locks in a domain, and the key of the answer.
+const LOCK_COUNT_REQUEST_KEY: &str = "glusterfs.inodelk-dom-count";
+const LOCK_COUNT_KEY: &str = "glusterfs.inodelk-count";
+
+/// Whether another client is waiting for the file's lock.
+fn is_contended(replies: &Replies) -> bool {
+    let decoded = replies.successes().filter_map(|(_, answer)| answer.decode::<Reply<'_, ()>>().ok());
+    decoded.filter_map(|(reply, _)| reply.xdata.number(LOCK_COUNT_KEY)).any(|locks| locks > 1)
+}
+
+impl Replicate {
+    /// Runs an operation that changes a file's data within a data transaction, and returns the bricks'
+    /// replies. Each attempt is sent only if `precondition` holds then.
+    pub async fn write<'r>(
+        self: &Arc<Self>,
+        (inode, fds): (&Arc<Inode>, &Fds),
+        caller: &Caller<'_>,
+        payload: &[u8],
+        precondition: impl Fn() -> Result<(), Errno>,
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Result<Replies, Errno> {
+        loop {
+            precondition()?;
+            let epoch = self.transport.epoch();
+            match self.try_to_write((inode, fds), caller, payload, &precondition, &request).await {
+                // The set of connected bricks has changed, so retry. Bricks that have already applied the
+                // write apply it again.
+                Err(Errno::IO | Errno::NOTCONN) if self.transport.epoch() != epoch => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn try_to_write<'r>(
+        self: &Arc<Self>,
+        (inode, fds): (&Arc<Inode>, &Fds),
+        caller: &Caller<'_>,
+        payload: &[u8],
+        precondition: impl Fn() -> Result<(), Errno>,
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Result<Replies, Errno> {
+        if self.bricks.len() == 1 {
+            let mut replies = self.call(self.all(), caller, payload, &request).await;
+            self.fail_short_writes(&mut replies, None, caller, payload, request).await;
+            return if replies.succeeded().is_empty() { Err(replies.error()) } else { Ok(replies) };
+        }
+        self.healer().refuse_split_brain(inode).await?;
+        let eager_lock = inode.eager_lock::<EagerLock>(self.index);
+        let transaction = eager_lock.join(self, inode, fds).await?;
+        let outcome = match precondition() {
+            Ok(()) => transaction.write(caller, payload, request).await,
+            Err(errno) => Err(errno),
+        };
+        let keeps_lock = outcome.as_ref().is_ok_and(|it| transaction.is_on_all(it) && !is_contended(it));
+        eager_lock.leave(self, inode, !keeps_lock).await;
+        outcome
+    }
+
+    /// The xdata for WRITE and FSYNC, which asks whether other clients are waiting for the lock.
+    pub fn write_xdata(&self) -> Dict<'static> {
+        if self.bricks.len() == 1 {
+            return Dict::default();
+        }
+        Dict::from_iter([(LOCK_COUNT_REQUEST_KEY.as_bytes().to_vec(), Value::text(&self.name))])
+    }
+
+    /// Called on flush and fsync, so that the application then finds no lock of this client on the file.
+    pub async fn release_eager_lock(&self, inode: &Inode) {
+        inode.eager_lock::<EagerLock>(self.index).release().await;
+    }
+
+    /// Releases the eager lock if it was taken through `fds`, so that they can be closed.
+    pub async fn release_before_close(&self, inode: &Inode, fds: &Fds) {
+        inode.eager_lock::<EagerLock>(self.index).release_before_close(fds).await;
+    }
+}
