@@ -49,6 +49,7 @@ mod write;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use futures_util::future::BoxFuture;
 use gluster_erasure::{CHUNK_BYTES, Code};
@@ -60,6 +61,8 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::graph::DisperseOptions;
+use crate::heal_progress::CrawlProgress;
+use crate::heal_queue::HealQueue;
 use crate::healer_client::HealerClient;
 use crate::state::TranslatorState;
 use crate::transport::{RawReply, Transport};
@@ -82,8 +85,11 @@ pub(crate) struct DisperseSet {
     files: open_files::OpenFiles,
     directories: listing::OpenDirectories,
     session: session::Session,
-    progress: heal::Progress,
-    background: heal::BackgroundHeals,
+    progress: CrawlProgress,
+    torn_link_files: heal::TornLinkFiles,
+    background: HealQueue,
+    /// Off for the daemons, and for `heal info`, which must not change what it reports.
+    heals_on_lookup: AtomicBool,
 }
 
 /// Takes and releases INODELK and ENTRYLK locks across the bricks.
@@ -262,6 +268,7 @@ impl DisperseSet {
         options: DisperseOptions,
         transport: Arc<dyn Transport>,
     ) -> Self {
+        let (running_max, queued_max) = options.background_heals();
         Self {
             name: name.to_owned(),
             numbers: numbers.into(),
@@ -271,8 +278,10 @@ impl DisperseSet {
             files: open_files::OpenFiles::default(),
             directories: listing::OpenDirectories::default(),
             session: session::Session::default(),
-            progress: heal::Progress::default(),
-            background: heal::BackgroundHeals::default(),
+            progress: CrawlProgress::default(),
+            torn_link_files: heal::TornLinkFiles::default(),
+            background: HealQueue::new(running_max, queued_max),
+            heals_on_lookup: AtomicBool::new(false),
         }
     }
 
@@ -430,7 +439,12 @@ impl DisperseSet {
         if let Some(allowed) = self.options.read_mask() {
             state.add("read-mask", self.mask(allowed));
         }
-        self.add_background_state(&mut state);
+        let ((running_max, queued_max), (running, queued)) =
+            (self.options.background_heals(), self.background.counts());
+        state.add("background-heals", running_max);
+        state.add("heal-wait-qlength", queued_max);
+        state.add("healers", running);
+        state.add("heal-waiters", queued);
         state.add("read-policy", if self.options.reads_round_robin() { "round-robin" } else { "gfid-hash" });
         state.add("quorum-count", self.options.quorum_count());
         state

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use futures_channel::oneshot;
+use futures_util::future::join_all;
 use gluster_format::dict::Value;
 use gluster_format::fop::{
     Entry, EntryPlus, GetXattr, Listing, Lookup, OpenDir, OpenedFd, PrePost, ReadDir, Release, Reply,
@@ -15,6 +16,8 @@ use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
 use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::errno::optional;
 use crate::transport::{RawReply, Transport};
 
 /// The pid `GF_CLIENT_PID_SELF_HEALD`, for calls that create an inode. Upstream's bricks need it for their
@@ -25,6 +28,11 @@ const SELF_HEALD_PID: i32 = -6;
 /// internal pid from one thread, and their idle threads spin while a second such call is queued
 /// (`iot_worker`).
 pub const HEALER_PID: i32 = -4;
+
+/// A healer's credentials.
+pub fn healer_caller() -> Caller<'static> {
+    Caller { pid: HEALER_PID, ..Caller::default() }
+}
 
 /// The virtual xattr that returns the gfid of a brick's index of inodes with pending counts
 /// (`indices/xattrop`).
@@ -67,6 +75,11 @@ impl HealerClient {
         Self(Brick { transport: Arc::clone(transport), number })
     }
 
+    /// Opens one of the brick's indices, unless the brick has not created it yet.
+    pub async fn open_index(&self, index_key: &str) -> Result<Option<DirectoryReader>, Errno> {
+        optional(self.open_directory(self.index_gfid(index_key).await?).await)
+    }
+
     pub async fn open_directory(&self, gfid: Gfid) -> Result<DirectoryReader, Errno> {
         let connection = self.0.transport.connection(self.0.number);
         let answer = self.call(Request::OpenDir(OpenDir { gfid, ..OpenDir::default() })).await?;
@@ -99,11 +112,6 @@ impl<E: Endpoint> HealerClient<E> {
     /// The value of a virtual xattr that is text, or `None` if the brick does not provide it.
     pub async fn text_xattr(&self, gfid: Gfid, key: &str) -> Option<Vec<u8>> {
         Value::Text(self.xattr(gfid, key).await.ok()?.into()).as_text().map(<[u8]>::to_vec)
-    }
-
-    /// The UUID of the brick's server, if the brick reports one.
-    pub async fn server(&self) -> Option<Uuid> {
-        Uuid::try_parse_ascii(&self.text_xattr(ROOT, "trusted.glusterfs.node-uuid").await?).ok()
     }
 
     /// The gfid of one of the brick's index directories.
@@ -180,6 +188,15 @@ impl<E: Endpoint> HealerClient<E> {
     }
 }
 
+/// Each of `bricks`, with its server's UUID if the brick reports one.
+pub async fn servers(bricks: BrickSet, client: impl Fn(usize) -> HealerClient) -> Vec<(usize, Option<Uuid>)> {
+    let ask = async |brick: usize| {
+        let text = client(brick).text_xattr(ROOT, "trusted.glusterfs.node-uuid").await;
+        (brick, text.and_then(|text| Uuid::try_parse_ascii(&text).ok()))
+    };
+    join_all(bricks.iter().map(&ask)).await
+}
+
 /// An open directory on one brick, with the READDIR position. Dropping it closes the directory.
 pub struct DirectoryReader {
     brick: HealerClient,
@@ -191,6 +208,10 @@ pub struct DirectoryReader {
 }
 
 impl DirectoryReader {
+    pub const fn gfid(&self) -> Gfid {
+        self.gfid
+    }
+
     fn is_connected(&self) -> bool {
         self.brick.0.transport.connection(self.brick.0.number) == self.connection
     }
@@ -225,8 +246,7 @@ impl Drop for DirectoryReader {
     fn drop(&mut self) {
         if self.is_connected() {
             let request = Request::ReleaseDir(Release { gfid: self.gfid, fd: self.fd, ..Release::default() });
-            let caller = Caller { pid: HEALER_PID, ..Caller::default() };
-            drop(self.brick.0.send(&caller, request));
+            drop(self.brick.0.send(&healer_caller(), request));
         }
     }
 }

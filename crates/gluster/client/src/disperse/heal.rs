@@ -13,8 +13,7 @@ use gluster_format::fop::LockKind;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
-pub use background::BackgroundHeals;
-pub use crawl::Progress;
+pub use crawl::TornLinkFiles;
 
 use super::answers::Answers;
 use super::brick_lock::BrickLock;
@@ -29,23 +28,12 @@ use super::transaction::{Transaction, flush_version, flushed};
 use super::{Healer, NameHeal, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::healer_client::{Dentry, HEALER_PID};
+use crate::heal_progress::HealOutcome;
+use crate::healer_client::{Dentry, HEALER_PID, healer_caller};
 use crate::inode::{DIRECTORY, FILE};
 
 /// The most directories that a healer creates on a sink for one inode, which is what `PATH_MAX` allows.
 const DEPTH_MAX: usize = 2048;
-
-/// What a healer has done with an inode.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Outcome {
-    Healed {
-        copied_bytes: u64,
-    },
-    /// Another healer has the inode.
-    Busy,
-    /// There is nothing to do, or nothing that can be done now.
-    Skipped,
-}
 
 impl Healer<'_> {
     /// Whether enough bricks are connected to recover interrupted writes, if not to heal a brick.
@@ -75,9 +63,7 @@ impl Healer<'_> {
             let values: Dict<'_> = Dict::from_iter([(DIRTY.as_bytes(), counters(&counts(brick)))]);
             target.add(self.set.numbers[brick], values, xdata.clone())
         };
-        self.set
-            .send(&self.set.snapshot(), bricks, &Caller { pid: HEALER_PID, ..Caller::default() }, request)
-            .await
+        self.set.send(&self.set.snapshot(), bricks, &healer_caller(), request).await
     }
 
     /// Puts an inode into the indices of `bricks`. Upstream's healer never clears the data mark of an inode
@@ -162,7 +148,7 @@ impl Healer<'_> {
     }
 
     /// Heals an inode. With `is_thorough`, its metadata and entries are compared even if it is in order.
-    async fn heal(self, gfid: Gfid, is_thorough: bool) -> Result<Outcome, Errno> {
+    async fn heal(self, gfid: Gfid, is_thorough: bool) -> Result<HealOutcome, Errno> {
         let mut inode = self.set.health(gfid).await;
         if !inode.absent().is_empty() && !inode.present().is_empty() {
             self.set.names().heal_path(gfid).await?;
@@ -175,7 +161,7 @@ impl Healer<'_> {
             && !(is_thorough && (inode.kind() == DIRECTORY || self.differs_in_metadata(gfid).await?))
         {
             self.add_dirty(gfid, self.set.all(), |_| [0; 2]).await;
-            return Ok(Outcome::Skipped);
+            return Ok(HealOutcome::NotNeeded);
         }
         if inode.present() != self.set.all() && inode.present() == inode.good() {
             // The version must move on before an unreachable brick returns without its unflushed writes.
@@ -183,11 +169,11 @@ impl Healer<'_> {
                 drop(self.set.join(gfid, EVERYTHING, Access::Write).await?);
                 self.set.end_transaction(gfid).await;
             }
-            return Ok(Outcome::Skipped);
+            return Ok(HealOutcome::NotNeeded);
         }
         let domain = format!("{}:self-heal", self.set.name);
         let lock = match self.lock_for_healing(gfid, &domain).await {
-            Err(Errno::AGAIN) => return Ok(Outcome::Busy),
+            Err(Errno::AGAIN) => return Ok(HealOutcome::InUse),
             lock => lock?,
         };
         let outcome = self.heal_exclusively(gfid, &lock).await;
@@ -215,7 +201,7 @@ impl Healer<'_> {
         }
     }
 
-    async fn heal_exclusively(self, gfid: Gfid, heal_lock: &BrickLock) -> Result<Outcome, Errno> {
+    async fn heal_exclusively(self, gfid: Gfid, heal_lock: &BrickLock) -> Result<HealOutcome, Errno> {
         let transaction = self.join_unchanged(gfid).await?;
         let (found, mut dirty) = (transaction.found(), vec![[0; 2]; self.set.numbers.len()]);
         found.fragments(self.set.all()).for_each(|(brick, it)| dirty[brick] = it.dirty);
@@ -255,7 +241,7 @@ impl Healer<'_> {
             transaction.note_healed();
             self.add_dirty(gfid, self.set.all(), subtracted).await.require(self.set.numbers.len())?;
         }
-        Ok(if was_in_order { Outcome::Skipped } else { Outcome::Healed { copied_bytes } })
+        Ok(if was_in_order { HealOutcome::NotNeeded } else { HealOutcome::Done { copied_bytes } })
     }
 
     /// Cutting the fragments changes their mtime, although the file's contents stay the same.

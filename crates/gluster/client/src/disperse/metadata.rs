@@ -19,7 +19,7 @@ use super::transaction::{Change, Transaction};
 use super::{DisperseSet, MetadataOps, MetadataRepair};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::healer_client::HEALER_PID;
+use crate::healer_client::{HEALER_PID, healer_caller};
 use crate::inode::{SYMBOLIC_LINK, kind};
 use crate::transport::RawReply;
 
@@ -269,9 +269,8 @@ impl MetadataRepair<'_> {
     /// The value of `trusted.glusterfs.mdata` on a brick with good metadata. Only a healer can read it.
     async fn stored_times(self) -> Option<Value<'static>> {
         let (gfid, sources) = (self.transaction.gfid(), self.transaction.found().sources(METADATA));
-        let caller = Caller { pid: HEALER_PID, ..Caller::default() };
         let list = |_| Request::GetXattr(GetXattr { gfid, ..GetXattr::default() });
-        let answers = self.set.send(self.transaction.connected(), sources, &caller, list).await;
+        let answers = self.set.send(self.transaction.connected(), sources, &healer_caller(), list).await;
         answers.decoded::<Reply<'_, Values<'_>>>().iter().find_map(|(_, reply)| {
             Some(Value::Binary(reply.body.values.get(brick::MDATA)?.as_bytes()?.to_vec().into()))
         })
@@ -341,9 +340,9 @@ impl Transaction {
         request: impl Fn(&Target, usize) -> Request<'r>,
     ) -> Result<(), Errno> {
         let (one, target) = (BrickSet::one(brick), self.set.writable_target(self.gfid()));
-        let caller = Caller { pid: HEALER_PID, ..Caller::default() };
-        let answers =
-            self.set.send(self.connected(), one, &caller, |_| request(&target, self.set.numbers[brick]));
+        let answers = self
+            .set
+            .send(self.connected(), one, &healer_caller(), |_| request(&target, self.set.numbers[brick]));
         answers.await.take(one).map(drop)
     }
 }

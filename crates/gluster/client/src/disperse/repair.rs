@@ -13,7 +13,7 @@ use super::transaction::Change;
 use super::{StripeReader, StripeRepair};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::healer_client::HEALER_PID;
+use crate::healer_client::{HEALER_PID, healer_caller};
 
 /// Chunks that need no write are rewritten anyway if fewer than this many lie between two that do. A hole that
 /// small would save no block.
@@ -67,13 +67,12 @@ impl StripeRepair<'_> {
         let request = |_| {
             Request::Write(Write { gfid, fd, offset: first * CHUNK_BYTES as u64, size, ..Write::default() })
         };
-        let caller = Caller { pid: HEALER_PID, ..Caller::default() };
         let answers = self
             .set
             .send_with(
                 self.transaction.connected(),
                 BrickSet::one(brick),
-                &caller,
+                &healer_caller(),
                 &[bytes.to_vec()],
                 request,
             )
@@ -214,8 +213,7 @@ impl StripeRepair<'_> {
 
 impl StripeReader<'_> {
     pub(super) async fn fetch_own(self, bricks: BrickSet, stripes: &Range<u64>) -> Fetched {
-        let caller = Caller { pid: HEALER_PID, ..Caller::default() };
-        self.fetch((&self.set.target(self.transaction.gfid()), &caller), bricks, stripes).await
+        self.fetch((&self.set.target(self.transaction.gfid()), &healer_caller()), bricks, stripes).await
     }
 
     /// Decodes the torn stripes of `data`, which starts at stripe `first`, again with the chunks of bricks that are

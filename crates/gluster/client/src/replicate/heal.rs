@@ -5,7 +5,6 @@
 //! counts that it read at the start, so a change that is missed during the heal stays recorded.
 
 mod anonymous_dir;
-mod background;
 mod copies;
 mod crawl;
 mod data;
@@ -40,12 +39,13 @@ use super::{Loc, Replicate, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::graph::Subvolume;
+use crate::heal_progress::{CrawlProgress, HealOutcome};
+use crate::heal_queue::HealQueue;
 use crate::healer_client::{HEALER_PID, HealerClient};
 use crate::inode::{DIRECTORY, FILE};
 
 use anonymous_dir::AnonymousInodeDir;
 use copies::{BrickCopy, differ};
-pub use crawl::CrawlStats;
 pub(crate) use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
 pub use info::{HealEntry, HealStatus};
 use job::{HealJob, blamed};
@@ -66,25 +66,6 @@ const ENTRY_CHANGES_INDEX: &str = "glusterfs.xattrop_entry_changes_gfid";
 /// The SETATTR mask for all three timestamps: `GF_SET_ATTR_ATIME | GF_SET_ATTR_MTIME | GF_SET_ATTR_CTIME`.
 const SET_TIMES: i32 = 0x10 | 0x20 | 0x40;
 
-/// The result of an attempt to heal one inode, unless it failed.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum HealOutcome {
-    /// The sinks are up to date now.
-    Done { copied_bytes: u64 },
-    /// The inode's AFR changelog is set but no brick is a sink, usually because a client's transaction is in
-    /// progress.
-    InUse,
-    /// Some bricks lack the inode, so its name must be healed first.
-    NameMissing,
-    /// The copies agree and no changelog is set.
-    NotNeeded,
-}
-
-impl HealOutcome {
-    /// A successful heal that copied no file data.
-    const DONE: Self = Self::Done { copied_bytes: 0 };
-}
-
 /// The self-heal options and state of one replica set, shared by all its heals.
 pub(super) struct HealState {
     /// The lock domain in which healers exclude each other (`AFR_SH_DATA_DOMAIN_FMT`).
@@ -96,10 +77,12 @@ pub(super) struct HealState {
     /// `use-anonymous-inode`.
     anonymous_dir: Option<AnonymousInodeDir>,
     throttle: Mutex<throttle::Throttle>,
-    background: background::BackgroundHeals,
+    background: HealQueue,
+    /// A background heal outlives the call that started it, and so needs a reference of its own.
+    replica_set: Weak<Replicate>,
     choices: split_brain_choices::SplitBrainChoices,
     reports: on_access::ReportLimiter,
-    progress: crawl::CrawlProgress,
+    progress: CrawlProgress,
     link_locks: sink_entries::LinkLocks,
 }
 
@@ -111,11 +94,12 @@ impl HealState {
             children: subvolume.replicate.subvolumes.clone(),
             anonymous_dir: AnonymousInodeDir::from_options(&subvolume.replicate),
             throttle: throttle::Throttle::new(options.concurrent_max).into(),
+            background: HealQueue::new(options.background_max, options.queued_max),
+            replica_set,
             options,
-            background: background::BackgroundHeals::new(replica_set),
             choices: split_brain_choices::SplitBrainChoices::default(),
             reports: on_access::ReportLimiter::default(),
-            progress: crawl::CrawlProgress::default(),
+            progress: CrawlProgress::default(),
             link_locks: sink_entries::LinkLocks::default(),
         }
     }

@@ -7,7 +7,8 @@ use uuid::Uuid;
 
 use super::Volume;
 use crate::Errno;
-use crate::replicate::{CrawlStats, HealEntry};
+use crate::heal_progress::CrawlStats;
+use crate::replicate::HealEntry;
 use crate::state::TranslatorState;
 use crate::subvolume::Subvolume;
 

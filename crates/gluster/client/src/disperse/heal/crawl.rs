@@ -7,13 +7,14 @@ use gluster_format::{Gfid, ROOT};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::Outcome;
 use crate::disperse::Crawler;
 use crate::disperse::fragment::Fragment;
 use crate::disperse::sink_entries::is_parked;
-use crate::healer_client::PENDING_INDEX;
+use crate::errno::optional;
+use crate::heal_progress::{CrawlStats, HealOutcome};
+use crate::healer_client::{PENDING_INDEX, servers};
 use crate::inode::{DIRECTORY, is_link, kind};
-use crate::{CrawlStats, Errno, HealEntry, HealStatus};
+use crate::{Errno, HealEntry, HealStatus};
 
 /// The number of inodes that `heal info` looks up concurrently.
 const CONCURRENT_LOOKUPS: usize = 16;
@@ -26,12 +27,9 @@ const BUSY_PAUSE: Duration = Duration::from_millis(25);
 /// The most link files with torn stripes that one crawl records.
 const TORN_LINK_FILES_MAX: usize = 1024;
 
-/// The results of the running or most recent crawl. Only one crawl may run on a set at a time.
+/// The link files that crawls could not heal. Only DHT can tell whether their data is needed.
 #[derive(Default)]
-pub struct Progress {
-    stats: Mutex<CrawlStats>,
-    torn_link_files: Mutex<Vec<Gfid>>,
-}
+pub struct TornLinkFiles(Mutex<Vec<Gfid>>);
 
 fn is_torn_link_file(fragment: &Fragment) -> bool {
     is_link(&fragment.attributes) && fragment.journal.as_ref().is_some_and(|it| !it.torn().is_empty())
@@ -40,43 +38,34 @@ fn is_torn_link_file(fragment: &Fragment) -> bool {
 impl Crawler<'_> {
     /// The connected bricks, each with its server's UUID if the brick reports one.
     pub async fn servers(self) -> Vec<(usize, Option<Uuid>)> {
-        let ask = async |brick: usize| (brick, self.set.brick(brick).server().await);
-        futures_util::future::join_all(self.set.snapshot().still_connected().iter().map(&ask)).await
+        servers(self.set.snapshot().still_connected(), |brick| self.set.brick(brick)).await
     }
 
     pub fn crawl_progress(self) -> CrawlStats {
-        *self.set.progress.stats.lock()
+        self.set.progress.get()
     }
 
-    /// Returns and forgets the link files that crawls could not heal. Only DHT can tell whether their data is needed.
     pub fn take_torn_link_files(self) -> Vec<Gfid> {
-        std::mem::take(&mut self.set.progress.torn_link_files.lock())
+        std::mem::take(&mut self.set.torn_link_files.0.lock())
     }
 
     pub fn heal_timeout(self) -> Duration {
         self.set.options.heal_timeout()
     }
 
-    async fn heal_and_count(self, gfid: Gfid, is_thorough: bool) -> Result<Outcome, Errno> {
+    async fn heal_and_count(self, gfid: Gfid, is_thorough: bool) -> Result<HealOutcome, Errno> {
         let outcome = Box::pin(self.set.healer().heal(gfid, is_thorough)).await;
         if outcome == Err(Errno::IO) && !self.set.health(gfid).await.select(is_torn_link_file).is_empty() {
-            let torn: &mut Vec<Gfid> = &mut self.set.progress.torn_link_files.lock();
+            let torn: &mut Vec<Gfid> = &mut self.set.torn_link_files.0.lock();
             torn.extend((torn.len() < TORN_LINK_FILES_MAX).then_some(gfid));
         }
-        let stats = &mut self.set.progress.stats.lock();
-        match outcome {
-            Ok(Outcome::Healed { copied_bytes }) => {
-                (stats.healed, stats.copied_bytes) = (stats.healed + 1, stats.copied_bytes + copied_bytes);
-            }
-            Ok(Outcome::Busy | Outcome::Skipped) | Err(Errno::NOENT | Errno::STALE) => {}
-            Err(_) => stats.failed += 1,
-        }
+        self.set.progress.count(outcome);
         outcome
     }
 
     /// Heals what a brick's index lists, or everything if `is_full`.
     pub async fn crawl(self, brick: usize, is_full: bool) -> Result<CrawlStats, Errno> {
-        *self.set.progress.stats.lock() = CrawlStats::default();
+        self.set.progress.reset();
         self.set.connection().ok_or(Errno::NOTCONN)?;
         if is_full {
             self.full_crawl(brick).await?;
@@ -90,22 +79,18 @@ impl Crawler<'_> {
         // No index leads to a brick that was emptied by hand. A failure shows in the counters.
         let _ = self.heal_and_count(ROOT, false).await;
         let healer = &self.set.brick(brick);
-        let index = healer.index_gfid(PENDING_INDEX).await?;
+        let Some(mut reader) = healer.open_index(PENDING_INDEX).await? else { return Ok(()) };
+        let index = reader.gfid();
         let busy: Mutex<Vec<Gfid>> = Mutex::default();
         let heal = async |name: Vec<u8>| {
-            let gfid = Uuid::try_parse_ascii(&name).ok().map(Uuid::into_bytes);
-            let Some(gfid) = gfid else { return };
+            let Ok(gfid) = Uuid::try_parse_ascii(&name).map(Uuid::into_bytes) else { return };
             match self.heal_and_count(gfid, false).await {
-                Ok(Outcome::Busy) if busy.lock().len() < BUSY_MAX => busy.lock().push(gfid),
+                Ok(HealOutcome::InUse) if busy.lock().len() < BUSY_MAX => busy.lock().push(gfid),
                 Err(_) if self.set.health(gfid).await.absent().contains(brick) => {
                     healer.remove_internal_entry(index, &name, false).await;
                 }
                 _ => {}
             }
-        };
-        let mut reader = match healer.open_directory(index).await {
-            Err(Errno::NOENT | Errno::STALE) => return Ok(()),
-            reader => reader?,
         };
         while let Some(names) = reader.next_names().await? {
             stream::iter(names).for_each_concurrent(self.set.options.concurrent_heals(), &heal).await;
@@ -123,7 +108,9 @@ impl Crawler<'_> {
                 return;
             }
             for gfid in std::mem::take(&mut busy) {
-                busy.extend((self.heal_and_count(gfid, false).await == Ok(Outcome::Busy)).then_some(gfid));
+                busy.extend(
+                    (self.heal_and_count(gfid, false).await == Ok(HealOutcome::InUse)).then_some(gfid),
+                );
             }
         }
     }
@@ -133,9 +120,8 @@ impl Crawler<'_> {
         while let Some(directory) = directories.pop() {
             // A failure shows in the counters.
             let _ = self.heal_and_count(directory, true).await;
-            let mut reader = match self.set.brick(brick).open_directory(directory).await {
-                Err(Errno::NOENT | Errno::STALE) => continue,
-                reader => reader?,
+            let Some(mut reader) = optional(self.set.brick(brick).open_directory(directory).await)? else {
+                continue;
             };
             while let Some(mut entries) = reader.next_entries().await? {
                 entries.retain(|(name, attributes)| attributes.gfid != Gfid::default() && !is_parked(name));
@@ -160,10 +146,7 @@ impl Crawler<'_> {
             }
             Some(HealEntry { gfid, path: healer.path(gfid).await, status: HealStatus::Pending })
         };
-        let mut reader = match healer.open_directory(healer.index_gfid(PENDING_INDEX).await?).await {
-            Err(Errno::NOENT | Errno::STALE) => return Ok(()),
-            reader => reader?,
-        };
+        let Some(mut reader) = healer.open_index(PENDING_INDEX).await? else { return Ok(()) };
         while let Some(names) = reader.next_names().await? {
             let gfids =
                 names.iter().filter_map(|name| Uuid::try_parse_ascii(name).ok()).map(Uuid::into_bytes);

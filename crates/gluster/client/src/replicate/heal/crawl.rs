@@ -3,70 +3,30 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use gluster_format::{Gfid, ROOT};
-use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::{ALL_KINDS, ANONYMOUS_INODE_DIR_PREFIX, Crawler, DIRTY_INDEX, ENTRY_CHANGES_INDEX, HealOutcome};
 use crate::Errno;
-use crate::brick_set::BrickSet;
-use crate::healer_client::PENDING_INDEX;
+use crate::errno::optional;
+use crate::heal_progress::CrawlStats;
+use crate::healer_client::{PENDING_INDEX, servers};
 use crate::inode::DIRECTORY;
 use crate::replicate::Loc;
-
-/// The counts of healed, split-brain and failed inodes, and of bytes copied, in one self-heal crawl.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct CrawlStats {
-    /// The number of inodes healed.
-    pub healed: u64,
-    /// The number of inodes or directory entries that this self-heal crawl found in split-brain.
-    pub split: u64,
-    /// The number of heals that failed for a reason other than split-brain.
-    pub failed: u64,
-    /// Bytes of file data written to sinks.
-    pub copied_bytes: u64,
-}
-
-impl CrawlStats {
-    fn count(&mut self, outcome: Result<HealOutcome, Errno>) {
-        match outcome {
-            Ok(HealOutcome::Done { copied_bytes }) => {
-                self.healed += 1;
-                self.copied_bytes += copied_bytes;
-            }
-            Ok(HealOutcome::InUse | HealOutcome::NameMissing | HealOutcome::NotNeeded)
-            | Err(Errno::NOENT | Errno::STALE) => {}
-            Err(Errno::IO) => self.split += 1,
-            Err(_) => self.failed += 1,
-        }
-    }
-}
-
-/// The counters of a replica set's running or most recent crawl. Only one crawl may run at a time.
-#[derive(Default)]
-pub(super) struct CrawlProgress(Mutex<CrawlStats>);
 
 impl Crawler<'_> {
     /// The connected bricks, each with its server's UUID if the brick reports one.
     pub async fn servers(self) -> Vec<(usize, Option<Uuid>)> {
-        let ask = async |member: usize| (member, self.set.brick(member).server().await);
-        join_all(self.set.up().iter().map(&ask)).await
+        servers(self.set.up(), |member| self.set.brick(member)).await
     }
 
     /// Heals every inode in a brick's indices.
-    ///
-    /// # Errors
-    /// ENOTCONN if the brick disconnects.
     async fn index_crawl(self, member: usize) -> Result<(), Errno> {
         self.index_blaming_root(member).await;
         // Directories first: a new file can be healed only once the sink has its name.
         for index_key in [ENTRY_CHANGES_INDEX, PENDING_INDEX, DIRTY_INDEX] {
-            let index = self.set.brick(member).index_gfid(index_key).await?;
-            let mut list = match self.set.brick(member).open_directory(index).await {
-                Err(Errno::NOENT | Errno::STALE) => continue,
-                list => list?,
-            };
+            let Some(mut list) = self.set.brick(member).open_index(index_key).await? else { continue };
+            let index = list.gfid();
             while let Some(names) = list.next_names().await? {
                 let step = |name| self.heal_indexed(member, index, name, index_key == ENTRY_CHANGES_INDEX);
                 self.healer.throttled(names.into_iter().map(step).collect(), 1).await;
@@ -80,8 +40,7 @@ impl Crawler<'_> {
     async fn index_blaming_root(self, member: usize) {
         let root = self.healer.lookup_copies(Loc::Inode(ROOT)).await.swap_remove(member);
         if root.is_ok_and(|root| root.pending.iter().any(|counts| *counts != [0; 3])) {
-            // If this fails, the next crawl tries again.
-            let _ = self.healer.add_blame(member, ROOT, &[], 0, BrickSet::NONE).await;
+            self.healer.update_index(member, ROOT).await;
         }
     }
 
@@ -100,11 +59,7 @@ impl Crawler<'_> {
             Err(Errno::NOENT | Errno::STALE) => {
                 self.set.brick(member).remove_internal_entry(index, &name, is_directory).await
             }
-            // Adding zero makes the brick drop a stale index entry. If that fails, the next crawl finds it
-            // again.
-            Ok(HealOutcome::NotNeeded) => {
-                _ = self.healer.add_blame(member, gfid, &[], 0, BrickSet::NONE).await
-            }
+            Ok(HealOutcome::NotNeeded) => self.healer.update_index(member, gfid).await,
             // The directory is also in one of the other indices, and is counted there.
             Err(_) if is_directory => return,
             _ => {}
@@ -113,12 +68,15 @@ impl Crawler<'_> {
     }
 
     fn tally(self, outcome: Result<HealOutcome, Errno>) {
-        self.set.self_heal.progress.0.lock().count(outcome);
+        match outcome {
+            Err(Errno::IO) => self.set.self_heal.progress.count_split_brain(),
+            _ => self.set.self_heal.progress.count(outcome),
+        }
     }
 
     /// The counters of the running crawl, or else of the last one.
     pub fn crawl_progress(self) -> CrawlStats {
-        *self.set.self_heal.progress.0.lock()
+        self.set.self_heal.progress.get()
     }
 
     /// The longest pause between two index crawls (`heal-timeout`).
@@ -129,7 +87,7 @@ impl Crawler<'_> {
     /// Runs an index crawl of a brick, or a full crawl if `is_full`. Fails with ENOTCONN if too few bricks
     /// are connected.
     pub async fn crawl(self, member: usize, is_full: bool) -> Result<CrawlStats, Errno> {
-        *self.set.self_heal.progress.0.lock() = CrawlStats::default();
+        self.set.self_heal.progress.reset();
         if self.set.replica_count() < 2 {
             return Ok(CrawlStats::default());
         }
@@ -166,16 +124,12 @@ impl Crawler<'_> {
     }
 
     /// Walks a brick's whole tree and heals every name and inode.
-    ///
-    /// # Errors
-    /// ENOTCONN if the brick disconnects.
     async fn full_crawl(self, member: usize) -> Result<(), Errno> {
         let mut directories = vec![ROOT];
         self.tally(self.healer.heal(ROOT, ALL_KINDS).await);
         while let Some(directory) = directories.pop() {
-            let mut list = match self.set.brick(member).open_directory(directory).await {
-                Err(Errno::NOENT | Errno::STALE) => continue,
-                list => list?,
+            let Some(mut list) = optional(self.set.brick(member).open_directory(directory).await)? else {
+                continue;
             };
             while let Some(names) = list.next_names().await? {
                 let steps =

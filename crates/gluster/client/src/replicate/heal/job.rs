@@ -87,6 +87,12 @@ impl<'s> Healer<'s> {
             .direction(|accusers| self.set.quorum_count() > 0 && !self.set.has_quorum(accusers))
     }
 
+    /// Adds zero to a changelog, which makes the brick add a missing index entry or drop a stale one. After a
+    /// failure, the next crawl or lookup tries again.
+    pub(super) async fn update_index(self, on: usize, gfid: Gfid) {
+        let _ = self.add_blame(on, gfid, &[], 0, BrickSet::NONE).await;
+    }
+
     /// Adds `by` to the pending counts that the brick `on` holds against the bricks `whom`.
     pub(super) async fn add_blame(
         self,

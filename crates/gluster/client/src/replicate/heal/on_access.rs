@@ -1,17 +1,18 @@
 //! How a mount reacts to stale copies and split-brain that a lookup finds.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_format::Gfid;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::{Healer, ResolveError, SplitBrainResolver};
+use super::{HealState, Healer, ResolveError, SplitBrainResolver};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, Inode, Readable, kind};
-use crate::replicate::LookupResult;
+use crate::replicate::{LookupResult, Replicate};
 
 /// The minimum time between two log messages about the same split-brain.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -40,6 +41,15 @@ impl ReportLimiter {
     }
 }
 
+async fn heal_from_mount(set: Arc<Replicate>, gfid: Gfid) {
+    if set.healer().heal(gfid, set.self_heal.options.from_mount).await == Err(Errno::IO) {
+        // `heal info` shows a split-brain only if an index lists it.
+        for member in set.up().iter() {
+            set.healer().update_index(member, gfid).await;
+        }
+    }
+}
+
 impl Inode {
     /// Whether a file had no good copy when it was last looked up.
     pub fn is_in_split_brain(&self) -> bool {
@@ -64,6 +74,18 @@ impl Healer<'_> {
         }
         if !is_directory && (readable.data.is_empty() || readable.metadata.is_empty()) {
             (readable.data, readable.metadata) = (BrickSet::NONE, BrickSet::NONE);
+        }
+    }
+
+    /// Starts or queues a heal, if the options allow a mount any kind (`afr_throttled_selfheal`).
+    pub(in crate::replicate) fn heal_in_background(self, gfid: Gfid) {
+        let HealState { options, background, replica_set, .. } = &self.set.self_heal;
+        if options.from_mount.contains(&true)
+            && let Some(set) = replica_set.upgrade()
+        {
+            background.submit(&*self.set.transport, gfid, move |gfid| {
+                Box::pin(heal_from_mount(Arc::clone(&set), gfid))
+            });
         }
     }
 
