@@ -25,6 +25,7 @@ mod fragment;
 mod hard_links;
 mod heal;
 mod health;
+mod inspect;
 mod journal;
 mod listing;
 mod lookup;

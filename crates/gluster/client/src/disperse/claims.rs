@@ -74,6 +74,7 @@ impl Drop for Claim {
             if queue.entries[at].grant.is_some() && !queue.is_blocked(at) {
                 queue.entries[at].grant.take().map(|grant| grant.send(()));
             }
+            debug_assert_eq!(queue.entries[at].grant.is_some(), queue.is_blocked(at), "conflicting claims");
         }
     }
 }

@@ -10,20 +10,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gluster_format::Gfid;
-use gluster_format::fop::LockKind;
 use parking_lot::Mutex;
 
 use super::DisperseSet;
 use super::claims::{Claim, Claims, EVERYTHING};
-use super::contents::Contents;
-use super::health::Health;
 use super::transaction::Transaction;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-
-/// How often a client recovers an inode and locks it again before it gives up. Each round but the last is lost
-/// only to another failure.
-const RECOVERIES_MAX: usize = 4;
 
 /// What an operation does with its range of an inode.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -87,7 +80,32 @@ impl Drop for EagerLock {
     }
 }
 
+impl Transaction {
+    fn is_usable(&self, access: Access) -> bool {
+        let is_hampered =
+            self.good().len() < self.set.options.quorum() || !self.contents().undecided.is_empty();
+        let may_improve = is_hampered && self.connected().epoch != self.set.transport.epoch();
+        !self.is_broken() && !may_improve && (access == Access::Read || self.is_exclusive())
+    }
+}
+
 impl EagerLock {
+    /// Arranges for the end of a transaction that has just begun.
+    fn keep(self: &Arc<Self>, transaction: &Arc<Transaction>) {
+        self.is_held.store(true, Relaxed);
+        // A client that queued before this one was granted the lock causes no notice.
+        let is_contended = transaction.is_exclusive() || transaction.lock().had_to_wait();
+        let timeout = self.set.options.lock_timeout(transaction.found().is_file());
+        if is_contended && transaction.found().locks() > 1 {
+            self.end_soon();
+        }
+        if !timeout.is_zero() {
+            self.set
+                .transport
+                .spawn(Box::pin(Arc::clone(self).watch(Arc::downgrade(transaction), timeout / 2)));
+        }
+    }
+
     /// Ends the transaction once the operations that have begun are done.
     async fn end(&self) {
         let _claim = self.claims.acquire(EVERYTHING, true).await;
@@ -95,7 +113,7 @@ impl EagerLock {
         self.is_ending.store(false, Relaxed);
         if let Some(transaction) = current.take() {
             self.is_held.store(false, Relaxed);
-            self.set.end(&transaction).await;
+            transaction.end().await;
         }
     }
 
@@ -164,7 +182,7 @@ impl DisperseSet {
             let claim = lock.claims.acquire(range.clone(), access == Access::Write).await;
             let mut current = lock.current.lock().await;
             let transaction = match &*current {
-                Some(transaction) if self.is_usable(transaction, access) => Arc::clone(transaction),
+                Some(transaction) if transaction.is_usable(access) => Arc::clone(transaction),
                 Some(_) => {
                     drop((current, claim));
                     lock.end().await;
@@ -172,67 +190,15 @@ impl DisperseSet {
                 }
                 None => {
                     let is_exclusive = lock.wants_exclusive.swap(false, Relaxed) || access != Access::Read;
-                    let transaction = Arc::new(Box::pin(self.begin(gfid, is_exclusive)).await?);
-                    self.keep(&lock, &transaction);
+                    let transaction = Arc::new(Box::pin(Transaction::begin(self, gfid, is_exclusive)).await?);
+                    lock.keep(&transaction);
                     Arc::clone(current.insert(transaction))
                 }
             };
+            debug_assert!(lock.is_held.load(Relaxed), "a transaction runs that lookups do not know of");
             drop(current);
             return Ok(Joined { transaction, lock, _claim: claim });
         }
-    }
-
-    fn is_usable(&self, transaction: &Transaction, access: Access) -> bool {
-        let is_hampered =
-            transaction.good().len() < self.options.quorum() || !transaction.contents().undecided.is_empty();
-        let may_improve = is_hampered && transaction.connected().epoch != self.transport.epoch();
-        !transaction.is_broken() && !may_improve && (access == Access::Read || transaction.is_exclusive())
-    }
-
-    /// Arranges for the end of a transaction that has just begun.
-    fn keep(&self, lock: &Arc<EagerLock>, transaction: &Arc<Transaction>) {
-        lock.is_held.store(true, Relaxed);
-        // A client that queued before this one was granted the lock causes no notice.
-        let is_contended = transaction.is_exclusive() || transaction.lock().had_to_wait();
-        let timeout = self.options.lock_timeout(transaction.found().is_file());
-        if is_contended && transaction.found().locks() > 1 {
-            lock.end_soon();
-        }
-        if !timeout.is_zero() {
-            self.transport.spawn(Box::pin(Arc::clone(lock).watch(Arc::downgrade(transaction), timeout / 2)));
-        }
-    }
-
-    /// Locks an inode, and finishes what an earlier transaction has left half done.
-    async fn begin(self: &Arc<Self>, gfid: Gfid, mut is_exclusive: bool) -> Result<Transaction, Errno> {
-        for _ in 0..RECOVERIES_MAX {
-            let kind = if is_exclusive { LockKind::Write } else { LockKind::Read };
-            let lock = self.locker().lock(self.locker().whole_inode(gfid, &self.name, 0), kind, true).await?;
-            let mut fragments = self.inspect(lock.connected(), lock.holders(), &self.target(gfid)).await;
-            lock.absent().iter().for_each(|brick| fragments[brick] = Err(Errno::STALE));
-            let found = Health::new(fragments, self.data_bricks());
-            let contents = Contents::new(&found, self.fragment_bytes(found.size()));
-            let transaction = Transaction::new(Arc::clone(self), lock, is_exclusive, found, contents);
-            let found = transaction.found();
-            let is_ready = match found.needs_recovery() {
-                _ if found.absent().len() > self.redundancy() => Err(Errno::STALE),
-                true if is_exclusive => transaction.recovery().recover().await,
-                needs_recovery => Ok(!needs_recovery),
-            };
-            if is_ready == Ok(true) {
-                return Ok(transaction);
-            }
-            self.end(&transaction).await;
-            is_ready?;
-            is_exclusive = true;
-        }
-        Err(Errno::NOTCONN)
-    }
-
-    async fn end(&self, transaction: &Transaction) {
-        // After a failure the dirty mark stays, which is all that a later transaction needs.
-        let _ = Box::pin(transaction.conclude()).await;
-        self.locker().unlock(transaction.lock()).await;
     }
 
     pub(super) fn holds_lock(&self, gfid: &Gfid) -> bool {

@@ -10,7 +10,6 @@ mod entries;
 
 use gluster_format::dict::Dict;
 use gluster_format::fop::LockKind;
-use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
 pub use crawl::TornLinkFiles;
@@ -119,7 +118,7 @@ impl Healer<'_> {
                 || inode.good() == self.set.all() && inode.journal().is_none() && !inode.needs_recovery())
     }
 
-    /// Whether an inode needs healing, given a survey. A busy inode's bricks differ for a moment with every change,
+    /// Whether an inode needs healing, given its state without a lock. A busy inode's bricks differ for a moment with every change,
     /// so they are then compared under its lock.
     async fn needs_healing(self, gfid: Gfid, inode: &Health) -> bool {
         let is_abandoned = inode.locks() == 0 && !inode.select(|it| it.dirty != [0; 2]).is_empty();
@@ -323,7 +322,7 @@ impl Healer<'_> {
         if sinks.is_empty() {
             return Ok(());
         }
-        let sources = transaction.metadata().copies(transaction.require(self.set.data_bricks())?).await;
+        let sources = transaction.metadata().copies(transaction.require_decodable()?).await;
         let wanted = self.set.prevailing(&sources)?;
         for (sink, (own, _)) in transaction.metadata().copies(sinks).await {
             transaction.metadata().copy_metadata(sink, &own, wanted).await?;

@@ -74,6 +74,13 @@ impl Journal {
 
     /// Starts a new edition for `members`, with `extents` added. Returns its serial number.
     pub fn begin(&mut self, members: BrickSet, extents: Vec<Extent>) -> u64 {
+        for Extent { stripes, .. } in &extents {
+            debug_assert!(
+                (1..=EXTENT_STRIPES_MAX).contains(&(stripes.end - stripes.start)),
+                "{stripes:?} would not decode"
+            );
+            debug_assert!(!self.extents.iter().any(|it| overlap(&it.stripes, stripes)), "two writes overlap");
+        }
         (self.serial, self.members) = (self.serial.saturating_add(1), members);
         self.extents.extend(extents.into_iter().map(|extent| Extent { serial: self.serial, ..extent }));
         self.serial
@@ -103,6 +110,7 @@ impl Journal {
             let end = self.torn.remove(at).end;
             self.torn[at - 1].end = end.max(self.torn[at - 1].end);
         }
+        debug_assert!(self.torn.len() <= TORN_RANGES_MAX && self.torn.is_sorted_by(|a, b| a.end < b.start));
     }
 
     fn gap_before(&self, at: usize) -> u64 {

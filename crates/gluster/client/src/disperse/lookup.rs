@@ -15,7 +15,7 @@ use super::answers::{Answers, groups};
 use super::fragment::{DATA, Fragment, PREFIX};
 use super::health::Health;
 use super::metadata::{Metadata, shared_xattrs};
-use super::{DisperseSet, Lookups, fragment, version};
+use super::{Lookups, fragment, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE, kind};
@@ -190,14 +190,5 @@ impl Lookups<'_> {
         head.write(&mut record);
         record.extend_from_slice(rest);
         Ok(RawReply { record, results: 0 })
-    }
-}
-
-impl DisperseSet {
-    /// Sends a request about an inode to all bricks, without a lock.
-    pub(super) async fn ask_all(&self, caller: &Caller<'_>, gfid: Gfid, request: &Request<'_>) -> Answers {
-        let target = self.target(gfid);
-        let request = |brick: usize| target.address(self.numbers[brick], request.clone());
-        self.send(&self.snapshot(), self.all(), caller, request).await
     }
 }

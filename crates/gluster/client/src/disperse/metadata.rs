@@ -15,11 +15,11 @@ use super::eager_lock::{Access, Joined};
 use super::fragment::{DATA, METADATA, PREFIX};
 use super::lookup::attributes_in;
 use super::target::Target;
-use super::transaction::{Change, Transaction};
+use super::transaction::Change;
 use super::{DisperseSet, MetadataOps, MetadataRepair};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::healer_client::{HEALER_PID, healer_caller};
+use crate::healer_client::healer_caller;
 use crate::inode::{SYMBOLIC_LINK, kind};
 use crate::transport::RawReply;
 
@@ -226,7 +226,7 @@ impl MetadataRepair<'_> {
 
     /// Makes the metadata of the good bricks equal. Returns whether it differed.
     pub(super) async fn reconcile(self) -> Result<bool, Errno> {
-        let copies = self.copies(self.transaction.require(self.set.data_bricks())?).await;
+        let copies = self.copies(self.transaction.require_decodable()?).await;
         // The inode's lock does not keep another client from unlinking it.
         if copies.len() < self.set.data_bricks()
             && self.set.health(self.transaction.gfid()).await.absent().len() > self.set.redundancy()
@@ -329,20 +329,5 @@ impl DisperseSet {
             )
         };
         copies.iter().max_by_key(rank).map(|(_, copy)| copy).ok_or(Errno::NOTCONN)
-    }
-}
-
-impl Transaction {
-    /// Sends one brick a request that changes it on a healer's behalf.
-    pub(super) async fn heal_brick<'r>(
-        &self,
-        brick: usize,
-        request: impl Fn(&Target, usize) -> Request<'r>,
-    ) -> Result<(), Errno> {
-        let (one, target) = (BrickSet::one(brick), self.set.writable_target(self.gfid()));
-        let answers = self
-            .set
-            .send(self.connected(), one, &healer_caller(), |_| request(&target, self.set.numbers[brick]));
-        answers.await.take(one).map(drop)
     }
 }

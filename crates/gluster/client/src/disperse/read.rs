@@ -15,7 +15,6 @@ use super::claims::CONTENTS;
 use super::eager_lock::Access;
 use super::stripes::{self, Findings};
 use super::target::Target;
-use super::transaction::Transaction;
 use super::{DisperseSet, FileIo, StripeReader};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -91,7 +90,7 @@ impl StripeReader<'_> {
         data: &mut Vec<u8>,
     ) -> Result<(Iatt, Findings), Errno> {
         let allowed = self.set.options.read_mask().unwrap_or_else(|| self.set.all());
-        let good = self.transaction.require(self.set.data_bricks())?.intersection(allowed);
+        let good = self.transaction.require_decodable()?.intersection(allowed);
         if good.len() < self.set.data_bricks() || !self.transaction.contents().is_readable(stripes) {
             return Err(Errno::IO);
         }
@@ -149,8 +148,7 @@ impl StripeReader<'_> {
                 ..Seek::default()
             })
         };
-        let answers =
-            self.transaction.send_own(self.transaction.require(self.set.data_bricks())?, request).await;
+        let answers = self.transaction.send_own(self.transaction.require_decodable()?, request).await;
         if answers.succeeded().union(answers.failed_with(Errno::NXIO)).len() < self.set.data_bricks() {
             return Err(answers.error(self.set.data_bricks()));
         }
@@ -217,16 +215,5 @@ impl FileIo<'_> {
             offset if offset == size && !finds_hole => Err(Errno::NXIO),
             offset => Ok(success(SeekOffset { offset })),
         }
-    }
-}
-
-impl Transaction {
-    /// The good bricks of a file. Logs it if all bricks are reachable and too few are good.
-    pub(super) async fn require_readable(&self) -> Result<BrickSet, Errno> {
-        let good = self.require(self.set.data_bricks());
-        if good == Err(Errno::IO) {
-            self.set.report(self.gfid(), self.found().present(), &self.found().describe()).await;
-        }
-        good
     }
 }

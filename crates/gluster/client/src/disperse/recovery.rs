@@ -23,7 +23,7 @@ impl Recovery<'_> {
             return self.catch_up().await.map(|()| false);
         }
         // Operations then fail with the right error, and a healer can still repair the metadata.
-        let Ok(good) = self.transaction.require(self.set.data_bricks()) else { return Ok(true) };
+        let Ok(good) = self.transaction.require_decodable() else { return Ok(true) };
         if !self.transaction.found().unbacked().is_empty() {
             return self.tear_unbacked().await.map(|()| false);
         }

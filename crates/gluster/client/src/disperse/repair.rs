@@ -5,7 +5,6 @@ use std::ops::Range;
 use futures_util::future::join_all;
 use gluster_erasure::CHUNK_BYTES;
 use gluster_format::fop::{Reply, Request, Write};
-use gluster_format::rpc::Caller;
 
 use super::read::Fetched;
 use super::stripes::{self, Findings, Fragments};
@@ -13,7 +12,7 @@ use super::transaction::Change;
 use super::{StripeReader, StripeRepair};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::healer_client::{HEALER_PID, healer_caller};
+use crate::healer_client::healer_caller;
 
 /// Chunks that need no write are rewritten anyway if fewer than this many lie between two that do. A hole that
 /// small would save no block.
@@ -159,7 +158,7 @@ impl StripeRepair<'_> {
     /// Checks stripes on all good bricks, repairs those that are outvoted, and copies the stripes to `sinks`,
     /// where they are holes. The caller has claimed the stripes for writing.
     pub(super) async fn repair(self, stripes: &Range<u64>, sinks: BrickSet) -> Result<Repaired, Errno> {
-        let good = self.transaction.require(self.set.data_bricks())?;
+        let good = self.transaction.require_decodable()?;
         let stripes = stripes.start..stripes.end.min(self.set.stripes_of(0..self.transaction.size()).end);
         if stripes.is_empty() {
             return Ok(Repaired { sinks, copied_bytes: 0 });

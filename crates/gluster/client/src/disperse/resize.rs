@@ -16,7 +16,7 @@ use gluster_format::rpc::Caller;
 use super::answers::encode;
 use super::claims::CONTENTS;
 use super::eager_lock::Access;
-use super::fragment::{SIZE, counters};
+use super::fragment::{DATA, SIZE, counters};
 use super::journal::{EXTENT_STRIPES_MAX, Extent};
 use super::target::{Target, internal};
 use super::transaction::Change;
@@ -42,6 +42,7 @@ pub fn set_length(target: &Target, number: usize, offset: u64) -> Request<'stati
 
 impl StripeWriter<'_> {
     pub(super) async fn store_size(self, size: u64) -> Result<(), Errno> {
+        debug_assert!(self.transaction.has_marked(DATA), "a new size precedes the dirty mark");
         let values: Dict<'_> =
             Dict::from_iter([(SIZE.as_bytes(), counters(&[size.wrapping_sub(self.transaction.size())]))]);
         let request = |target: &Target, number: usize| target.add(number, values.clone(), Dict::ABSENT);

@@ -43,6 +43,7 @@ impl DisperseSet {
             }
             (state.epoch, state.is_connected) = (Some(epoch), is_connected);
         }
+        debug_assert!(state.is_connected || state.locks.is_empty(), "a lock outlives its connection");
         state.is_connected.then_some(state.generation)
     }
 }

@@ -1,25 +1,32 @@
 //! A transaction: all that this client does to an inode between taking and releasing its lock.
 
+mod journaling;
+
 use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::brick::SYNC_XATTROP;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Attributes, Reply, Request};
+use gluster_format::fop::{LockKind, Request};
 use gluster_format::rpc::Caller;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::answers::Answers;
 use super::brick_lock::BrickLock;
 use super::contents::Contents;
-use super::fragment::{self, DATA, DIRTY, Fragment, METADATA, VERSION, counters};
+use super::fragment::{DATA, DIRTY, METADATA, VERSION, counters};
 use super::health::Health;
 use super::target::Target;
 use super::{DisperseSet, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::healer_client::healer_caller;
 use crate::transport::RawReply;
+
+/// How often a client recovers an inode and locks it again before it gives up. Each round but the last is lost
+/// only to another failure.
+const RECOVERIES_MAX: usize = 4;
 
 /// The kind of a change, which selects the counters that record it.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -78,17 +85,67 @@ struct Marks {
     is_recovery: bool,
 }
 
+impl Marks {
+    fn check_invariants(&self, before: &Self) {
+        debug_assert!(self.members[METADATA].is_some(), "a change has not marked the metadata");
+        for counter in [DATA, METADATA] {
+            let (Some(members), Some(earlier)) = (self.members[counter], before.members[counter]) else {
+                continue;
+            };
+            debug_assert!(
+                members.difference(earlier).is_empty(),
+                "a brick that missed a change has rejoined"
+            );
+            debug_assert!(
+                members == earlier || self.version[counter] != before.version[counter],
+                "a dropped brick has the current version"
+            );
+        }
+    }
+}
+
 impl Transaction {
-    pub fn new(
-        set: Arc<DisperseSet>,
-        lock: BrickLock,
-        is_exclusive: bool,
-        found: Health,
-        contents: Contents,
-    ) -> Self {
-        let marks = Marks { version: found.version(), ..Marks::default() };
-        let (marks, contents) = (marks.into(), contents.into());
-        Self { set, lock, is_exclusive, found, marks, contents, marking: ().into(), journaling: ().into() }
+    /// Locks an inode, and finishes what an earlier transaction has left half done.
+    pub async fn begin(set: &Arc<DisperseSet>, gfid: Gfid, mut is_exclusive: bool) -> Result<Self, Errno> {
+        for _ in 0..RECOVERIES_MAX {
+            let kind = if is_exclusive { LockKind::Write } else { LockKind::Read };
+            let lock = set.locker().lock(set.locker().whole_inode(gfid, &set.name, 0), kind, true).await?;
+            let mut fragments = set.inspect(lock.connected(), lock.holders(), &set.target(gfid)).await;
+            lock.absent().iter().for_each(|brick| fragments[brick] = Err(Errno::STALE));
+            let found = Health::new(fragments, set.data_bricks());
+            let contents = Contents::new(&found, set.fragment_bytes(found.size()));
+            let marks = Marks { version: found.version(), ..Marks::default() }.into();
+            let (contents, marking, journaling) = (contents.into(), ().into(), ().into());
+            let transaction = Self {
+                set: Arc::clone(set),
+                lock,
+                is_exclusive,
+                found,
+                marks,
+                contents,
+                marking,
+                journaling,
+            };
+            let found = transaction.found();
+            let is_ready = match found.needs_recovery() {
+                _ if found.absent().len() > set.redundancy() => Err(Errno::STALE),
+                true if is_exclusive => transaction.recovery().recover().await,
+                needs_recovery => Ok(!needs_recovery),
+            };
+            if is_ready == Ok(true) {
+                return Ok(transaction);
+            }
+            transaction.end().await;
+            is_ready?;
+            is_exclusive = true;
+        }
+        Err(Errno::NOTCONN)
+    }
+
+    pub async fn end(&self) {
+        // After a failure the dirty mark stays, which is all that a later transaction needs.
+        let _ = Box::pin(self.conclude()).await;
+        self.set.locker().unlock(&self.lock).await;
     }
 
     pub const fn gfid(&self) -> Gfid {
@@ -118,10 +175,6 @@ impl Transaction {
 
     pub fn size(&self) -> u64 {
         self.contents().size
-    }
-
-    pub async fn journaling(&self) -> futures_util::lock::MutexGuard<'_, ()> {
-        self.journaling.lock().await
     }
 
     /// Those of `bricks` that still hold the lock and have missed nothing.
@@ -169,6 +222,20 @@ impl Transaction {
         errno
     }
 
+    /// The good bricks, if they are enough to decode.
+    pub fn require_decodable(&self) -> Result<BrickSet, Errno> {
+        self.require(self.set.data_bricks())
+    }
+
+    /// Like [`Self::require_decodable`], but logs the damage if all bricks are reachable and too few are good.
+    pub async fn require_readable(&self) -> Result<BrickSet, Errno> {
+        let good = self.require_decodable();
+        if good == Err(Errno::IO) {
+            self.set.report(self.gfid(), self.found().present(), &self.found().describe()).await;
+        }
+        good
+    }
+
     /// The good bricks, if they are at least `needed`. The error tells a lack of bricks from damage.
     pub fn require(&self, needed: usize) -> Result<BrickSet, Errno> {
         let is_complete = self.found.unreachable().is_empty() && self.good() == self.found.good();
@@ -179,91 +246,10 @@ impl Transaction {
             _ => Err(if is_complete { Errno::IO } else { Errno::NOTCONN }),
         }
     }
-}
 
-impl DisperseSet {
-    /// Converts the answers to a LOOKUP or STAT that has asked for the bricks' state.
-    pub(super) fn fragments(&self, answers: &Answers) -> Vec<Result<Fragment, Errno>> {
-        let mut fragments = vec![Err(Errno::NOTCONN); self.numbers.len()];
-        for (brick, answer) in answers.iter() {
-            fragments[brick] =
-                answer.and_then(RawReply::decode::<Reply<'_, Attributes>>).map(|(reply, _)| {
-                    Fragment::read(reply.body.attributes, &reply.xdata, self.code(), self.numbers.len())
-                });
-        }
-        fragments
-    }
-
-    /// Reads the state of an inode from `bricks`.
-    pub(super) async fn inspect(
-        &self,
-        connected: &ConnectionSnapshot,
-        bricks: BrickSet,
-        target: &Target,
-    ) -> Vec<Result<Fragment, Errno>> {
-        let mut xdata: Dict<'_> = Dict::default();
-        fragment::request_state(&mut xdata, &self.name);
-        let request = |brick: usize| target.stat(self.numbers[brick], xdata.clone());
-        self.fragments(&self.send(connected, bricks, &Caller::default(), request).await)
-    }
-
-    /// The state of an inode on all bricks, without a lock. An unlinked file counts as absent.
-    pub(super) async fn health(&self, gfid: Gfid) -> Health {
-        Health::new(
-            self.inspect(&self.snapshot(), self.all(), &Target::new(gfid, None)).await,
-            self.data_bricks(),
-        )
-    }
-
-    /// Whether every brick is connected and has a good fragment of a file. Fails with ESTALE if none has the file.
-    pub async fn is_healed(&self, gfid: Gfid) -> Result<bool, Errno> {
-        let file = self.health(gfid).await;
-        if file.absent() == self.all() { Err(Errno::STALE) } else { Ok(file.good() == self.all()) }
-    }
-
-    /// Whether every brick is connected and has a name for an inode.
-    pub async fn is_named_everywhere(&self, gfid: Gfid) -> bool {
-        self.health(gfid).await.named() == self.all()
-    }
-
-    /// Sends a change to the good bricks that `transactions` have in common, and confirms it on the largest
-    /// group whose answers have the same `key`. Returns all answers, and that group.
-    pub(super) async fn apply<'r, K: PartialEq>(
-        &self,
-        transactions: &[&Transaction],
-        change: Change,
-        caller: &Caller<'_>,
-        request: impl Fn(usize) -> Request<'r>,
-        key: fn(&RawReply) -> Result<K, Errno>,
-    ) -> (Answers, Result<BrickSet, Errno>) {
-        let mut bricks = self.all();
-        for transaction in transactions {
-            match transaction.prepare(change).await {
-                Ok(members) => bricks = bricks.intersection(members),
-                Err(errno) => return (Answers::default(), Err(errno)),
-            }
-        }
-        if bricks.len() < transactions[0].quorum() {
-            return (Answers::default(), Err(Errno::NOTCONN));
-        }
-        let answers = self.send(transactions[0].connected(), bricks, caller, request).await;
-        let agreed = answers.vote(key).first().map_or(BrickSet::NONE, |(_, group)| *group);
-        let mut outcome = Ok(agreed);
-        for transaction in transactions {
-            if agreed.len() < self.data_bricks() {
-                outcome = Err(transaction.abandon(answers.error(self.data_bricks())));
-            } else if let Err(errno) = transaction.confirm(change, agreed).await {
-                outcome = Err(errno);
-            }
-        }
-        (answers, outcome)
-    }
-}
-
-impl Transaction {
     /// Sends a request of this layer's own to some bricks of a transaction. `request` gets the inode and the
     /// brick's transport number.
-    pub(super) async fn send_own<'r>(
+    pub async fn send_own<'r>(
         &self,
         bricks: BrickSet,
         request: impl Fn(&Target, usize) -> Request<'r>,
@@ -273,20 +259,33 @@ impl Transaction {
         self.set.send(self.connected(), bricks, &Caller::default(), request).await
     }
 
+    /// Sends one brick a request that changes it on a healer's behalf.
+    pub async fn heal_brick<'r>(
+        &self,
+        brick: usize,
+        request: impl Fn(&Target, usize) -> Request<'r>,
+    ) -> Result<(), Errno> {
+        let (one, target) = (BrickSet::one(brick), self.set.writable_target(self.gfid()));
+        let answers = self
+            .set
+            .send(self.connected(), one, &healer_caller(), |_| request(&target, self.set.numbers[brick]));
+        answers.await.take(one).map(drop)
+    }
+
     /// `quorum-count` binds applications only. Otherwise an inode with fewer good bricks could never be healed.
     fn quorum(&self) -> usize {
         if self.marks.lock().is_recovery { self.set.data_bricks() } else { self.set.options.quorum() }
     }
 
     /// The pre-op: makes the bricks ready for a change, and returns those that must receive it.
-    pub(super) async fn prepare(&self, change: Change) -> Result<BrickSet, Errno> {
+    pub async fn prepare(&self, change: Change) -> Result<BrickSet, Errno> {
         self.require(self.quorum())?;
         self.prepare_repair(change).await
     }
 
     /// Like [`Self::prepare`], regardless of `quorum-count`.
-    pub(super) async fn prepare_repair(&self, change: Change) -> Result<BrickSet, Errno> {
-        self.require(self.set.data_bricks())?;
+    pub async fn prepare_repair(&self, change: Change) -> Result<BrickSet, Errno> {
+        self.require_decodable()?;
         if change == Change::Data && !self.contents().undecided.is_empty() {
             return Err(Errno::NOTCONN);
         }
@@ -294,23 +293,24 @@ impl Transaction {
     }
 
     /// Records that a change has reached only the bricks `done`. It may be acknowledged if this succeeds.
-    pub(super) async fn confirm(&self, change: Change, done: BrickSet) -> Result<(), Errno> {
+    pub async fn confirm(&self, change: Change, done: BrickSet) -> Result<(), Errno> {
         self.confirm_repair(change, done).await?;
         self.require(self.quorum()).map(drop)
     }
 
     /// Like [`Self::confirm`], regardless of `quorum-count`.
-    pub(super) async fn confirm_repair(&self, change: Change, done: BrickSet) -> Result<(), Errno> {
+    pub async fn confirm_repair(&self, change: Change, done: BrickSet) -> Result<(), Errno> {
         self.drop_bricks(self.members(change).difference(done));
         self.mark(change).await.map_err(|errno| self.abandon(errno))?;
-        self.require(self.set.data_bricks()).map(drop)
+        self.require_decodable().map(drop)
     }
 
     /// Marks the members dirty, and steps their version until it differs from that of all other bricks.
     async fn mark(&self, change: Change) -> Result<BrickSet, Errno> {
+        debug_assert!(self.is_exclusive, "a change under a shared lock");
         let _marking = self.marking.lock().await;
         loop {
-            let good = self.require(self.set.data_bricks())?;
+            let good = self.require_decodable()?;
             let members = self.members(change);
             let old = *self.marks.lock();
             let (mut new, mut dirty) = (old, [0; 2]);
@@ -342,6 +342,7 @@ impl Transaction {
             }
             let marks = &mut self.marks.lock();
             (marks.version, marks.members) = (new.version, new.members);
+            marks.check_invariants(&old);
         }
     }
 
@@ -383,7 +384,7 @@ impl Transaction {
     }
 
     /// The post-op: clears this transaction's dirty marks, unless they are all that tells a healer of its work.
-    pub(super) async fn conclude(&self) -> Result<(), Errno> {
+    async fn conclude(&self) -> Result<(), Errno> {
         let change = match [DATA, METADATA].map(|counter| self.has_marked(counter)) {
             [true, _] => Change::Data,
             [false, true] => Change::Metadata,
@@ -394,6 +395,10 @@ impl Transaction {
         }
         // A brick that has disconnected may have lost what it had not flushed.
         let members = self.mark(change).await?;
+        debug_assert!(
+            change == Change::Metadata || !self.contents().needs_flush,
+            "an overwrite is not flushed"
+        );
         let is_complete = self.good() == self.set.all();
         let is_sound = change == Change::Metadata || self.contents().is_sound();
         let mut dirty: [u64; 2] = [0; 2];
@@ -408,5 +413,40 @@ impl Transaction {
         let bricks = if dirty == [0; 2] { BrickSet::NONE } else { members };
         self.send_own(bricks, |target, number| target.add(number, values.clone(), Dict::ABSENT)).await;
         Ok(())
+    }
+}
+
+impl DisperseSet {
+    /// Sends a change to the good bricks that `transactions` have in common, and confirms it on the largest
+    /// group whose answers have the same `key`. Returns all answers, and that group.
+    pub(super) async fn apply<'r, K: PartialEq>(
+        &self,
+        transactions: &[&Transaction],
+        change: Change,
+        caller: &Caller<'_>,
+        request: impl Fn(usize) -> Request<'r>,
+        key: fn(&RawReply) -> Result<K, Errno>,
+    ) -> (Answers, Result<BrickSet, Errno>) {
+        let mut bricks = self.all();
+        for transaction in transactions {
+            match transaction.prepare(change).await {
+                Ok(members) => bricks = bricks.intersection(members),
+                Err(errno) => return (Answers::default(), Err(errno)),
+            }
+        }
+        if bricks.len() < transactions[0].quorum() {
+            return (Answers::default(), Err(Errno::NOTCONN));
+        }
+        let answers = self.send(transactions[0].connected(), bricks, caller, request).await;
+        let agreed = answers.vote(key).first().map_or(BrickSet::NONE, |(_, group)| *group);
+        let mut outcome = Ok(agreed);
+        for transaction in transactions {
+            if agreed.len() < self.data_bricks() {
+                outcome = Err(transaction.abandon(answers.error(self.data_bricks())));
+            } else if let Err(errno) = transaction.confirm(change, agreed).await {
+                outcome = Err(errno);
+            }
+        }
+        (answers, outcome)
     }
 }

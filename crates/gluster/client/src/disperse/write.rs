@@ -5,16 +5,16 @@ use std::ops::Range;
 
 use gluster_erasure::CHUNK_BYTES;
 use gluster_format::Gfid;
-use gluster_format::dict::{Dict, Value};
+use gluster_format::dict::Dict;
 use gluster_format::fop::{Fsync, PrePost, Reply, Request, Write};
 use gluster_format::rpc::Caller;
 
 use super::answers::{Answers, encode};
 use super::claims::{ATTRIBUTES, CONTENTS};
 use super::eager_lock::{Access, Joined};
-use super::journal::{EXTENT_STRIPES_MAX, Extent, JOURNAL};
+use super::journal::{EXTENT_STRIPES_MAX, Extent};
 use super::target::Target;
-use super::transaction::{Change, Transaction};
+use super::transaction::Change;
 use super::{DisperseSet, FileIo, StripeWriter};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -276,90 +276,5 @@ impl StripeWriter<'_> {
         // Only a full disk makes a brick write less than it was given.
         let errno = answers.iter().find_map(|(_, answer)| answer.err()).unwrap_or(Errno::NOSPC);
         if changed.is_empty() { errno } else { self.transaction.abandon(errno) }
-    }
-}
-
-impl Transaction {
-    /// Sends the journal with `extents` added, and directly behind it the change that `send` makes. A brick that
-    /// receives the change has therefore received the journal. Returns the extents' serial number, if any.
-    pub(super) async fn journaled<F: Future<Output = Answers>>(
-        &self,
-        members: BrickSet,
-        extents: Vec<Extent>,
-        send: impl FnOnce() -> F,
-    ) -> (Option<u64>, Answers) {
-        if extents.is_empty() {
-            return (None, send().await);
-        }
-        let mut turn = Some(self.journaling().await);
-        let target = self.set.target(self.gfid());
-        let (serial, has_room, stored) = {
-            let mut contents = self.contents();
-            let serial = contents.journal.begin(members, extents);
-            contents.is_journal_stored = true;
-            let value = Value::Binary(contents.journal.encode().into());
-            let request =
-                |brick: usize| target.set_xattr(self.set.numbers[brick], JOURNAL.as_bytes(), value.clone());
-            let stored = self.set.send(self.connected(), members, &Caller::default(), request);
-            (serial, contents.journal.has_room(), stored)
-        };
-        let sent = send();
-        // A brick without the journal still has the change, or is dropped for missing it.
-        stored.await;
-        turn.take_if(|_| has_room);
-        (Some(serial), sent.await)
-    }
-
-    /// Replaces the bricks' journal with the current one, or removes it if that is empty.
-    pub(super) async fn store_journal(&self) -> Result<(), Errno> {
-        let _turn = self.journaling().await;
-        let members = self.members(Change::Data);
-        let value: Option<Value<'_>> = {
-            let mut contents = self.contents();
-            let is_needed = !contents.journal.extents().is_empty() || !contents.journal.torn().is_empty();
-            if !std::mem::replace(&mut contents.is_journal_stored, is_needed) && !is_needed {
-                return Ok(());
-            }
-            contents.journal.begin(members, Vec::new());
-            is_needed.then(|| Value::Binary(contents.journal.encode().into()))
-        };
-        let request = |target: &Target, number: usize| match &value {
-            Some(value) => target.set_xattr(number, JOURNAL.as_bytes(), value.clone()),
-            None => target.remove_xattr(number, JOURNAL.as_bytes()),
-        };
-        let answers = self.send_own(members, request).await;
-        self.confirm_answers(&answers).await
-    }
-
-    /// Confirms a change of a file's contents on the bricks that have answered with success.
-    pub(super) async fn confirm_answers(&self, answers: &Answers) -> Result<(), Errno> {
-        let done = answers.require(self.set.data_bricks()).map_err(|errno| self.abandon(errno))?;
-        self.confirm(Change::Data, done).await
-    }
-
-    /// Flushes a file on the bricks, and returns a good brick's reply. The size is an xattr, so fdatasync(2)
-    /// would not do.
-    async fn flush_file(&self, xdata: &Dict<'_>) -> Result<RawReply, Errno> {
-        let gfid = self.gfid();
-        self.require(self.set.data_bricks())?;
-        self.contents().needs_flush = false;
-        let request = |target: &Target, number: usize| {
-            Request::Fsync(Fsync { gfid, fd: target.fd(number), data_only: 0, xdata: xdata.clone() })
-        };
-        let answers = self.send_own(self.members(Change::Data), request).await;
-        // A brick that has not flushed may lose the data, even if it has missed no write.
-        if answers.succeeded() != self.set.all() {
-            self.confirm_answers(&answers).await?;
-        }
-        answers.take(self.good())
-    }
-
-    /// Flushes what a transaction has overwritten, after which its journal entries are not needed.
-    pub(super) async fn settle_contents(&self) -> Result<(), Errno> {
-        self.require(self.set.data_bricks())?;
-        if self.contents().needs_flush {
-            self.flush_file(&Dict::ABSENT).await?;
-        }
-        self.store_journal().await
     }
 }

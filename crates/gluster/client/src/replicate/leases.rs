@@ -94,7 +94,7 @@ impl Replicate {
     /// Prefetches a directory's entries into each connected brick's session cache, as far as the bricks
     /// allow.
     pub async fn prefetch_directory(&self, caller: &Caller<'_>, directory: &Gfid) {
-        let survey = async |member: usize| {
+        let prefetch = async |member: usize| {
             let mut last = None;
             while let Some(page) =
                 self.with_session(member, |session, _| session.next_page(directory, last.is_none()))
@@ -109,7 +109,7 @@ impl Replicate {
                     .await;
             }
         };
-        join_all(self.up().iter().map(survey)).await;
+        join_all(self.up().iter().map(prefetch)).await;
     }
 
     /// Lists a directory from the session cache of a brick with good entries. Returns `None` if no such cache
