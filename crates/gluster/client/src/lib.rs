@@ -33,6 +33,7 @@ mod inode;
 mod keys;
 mod layout;
 mod lock_ranges;
+mod lock_request;
 mod open_flags;
 mod quick_read;
 mod quorum;

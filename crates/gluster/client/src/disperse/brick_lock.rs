@@ -6,9 +6,7 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 use gluster_format::Gfid;
-use gluster_format::fop::{
-    ANONYMOUS_FD, EntryLk, EntryLockCommand, FInodeLk, InodeLk, LockCommand, LockKind, LockRange, Request,
-};
+use gluster_format::fop::{ANONYMOUS_FD, LockKind, Request};
 use gluster_format::rpc::Caller;
 
 use super::answers::Answers;
@@ -16,6 +14,7 @@ use super::{DisperseSet, Locker};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::lock_request::LockStep;
 
 /// Bounds a wait that is out of the lock order, and could therefore be part of a cycle.
 const OUT_OF_ORDER_WAIT: Duration = Duration::from_secs(5);
@@ -49,43 +48,11 @@ pub struct BrickLock {
 }
 
 impl LockId {
-    fn request(&self, fd: i64, kind: LockKind, waits: bool) -> Request<'_> {
-        let (gfid, domain) = (self.gfid, self.domain.as_slice().into());
+    fn request(&self, fd: i64, step: LockStep) -> Request<'_> {
+        let fd = (fd != ANONYMOUS_FD).then_some(fd);
         match &self.scope {
-            &Scope::Bytes(start, length) => {
-                let command = if waits { LockCommand::SetWait } else { LockCommand::Set } as u32;
-                let kind = kind as u32;
-                let range = LockRange { kind, start, length, ..LockRange::default() };
-                if fd == ANONYMOUS_FD {
-                    return Request::InodeLk(InodeLk {
-                        gfid,
-                        command,
-                        kind,
-                        range,
-                        domain,
-                        ..Default::default()
-                    });
-                }
-                Request::FInodeLk(FInodeLk { gfid, fd, command, kind, range, domain, ..Default::default() })
-            }
-            Scope::Name(name) => {
-                let command = match (kind, waits) {
-                    (LockKind::Unlock, _) => EntryLockCommand::Unlock,
-                    (_, true) => EntryLockCommand::Lock,
-                    (_, false) => EntryLockCommand::TryLock,
-                };
-                let (command, kind) = (command as u32, LockKind::Write as u32);
-                let (name_bytes, name) = ((!name.is_empty()).into(), name.as_slice().into());
-                Request::EntryLk(EntryLk {
-                    gfid,
-                    command,
-                    kind,
-                    name_bytes,
-                    name,
-                    domain,
-                    ..Default::default()
-                })
-            }
+            Scope::Bytes(start, length) => step.on_range(&self.domain, self.gfid, fd, *start, *length),
+            Scope::Name(name) => step.on_name(&self.domain, self.gfid, name),
         }
     }
 }
@@ -115,36 +82,44 @@ impl BrickLock {
 }
 
 impl Locker<'_> {
-    /// The lock on a whole inode in `domain`, for a new owner with this `pid`.
-    pub(super) fn whole_inode(self, gfid: Gfid, domain: &str, pid: i32) -> LockId {
-        let lock_owner: Vec<u8> = self.set.transport.new_lock_owner().to_be_bytes().into();
-        let owner = Caller { pid, lock_owner: lock_owner.into(), ..Caller::default() };
-        LockId { gfid, domain: domain.into(), scope: Scope::Bytes(0, 0), owner }
+    /// Locks a whole inode in `domain`, for a new owner with this `pid`.
+    pub(super) async fn lock_inode(
+        self,
+        gfid: Gfid,
+        domain: &str,
+        pid: i32,
+        kind: LockKind,
+        waits: bool,
+    ) -> Result<BrickLock, Errno> {
+        let lock_owner = self.set.transport.new_lock_owner().to_be_bytes().to_vec().into();
+        let owner = Caller { pid, lock_owner, ..Caller::default() };
+        let id = LockId { gfid, domain: domain.into(), scope: Scope::Bytes(0, 0), owner };
+        self.lock(id, kind, waits).await
     }
 
     /// Takes a lock on all connected bricks. Fails with EAGAIN if it is taken, unless the caller `waits`.
     pub(super) async fn lock(self, id: LockId, kind: LockKind, waits: bool) -> Result<BrickLock, Errno> {
         let (connected, target) = (self.set.snapshot(), self.set.target(id.gfid));
-        let ask = |bricks: BrickSet, kind: LockKind, waits: bool| {
-            let request = |brick: usize| id.request(target.fd(self.set.numbers[brick]), kind, waits);
+        let ask = |bricks: BrickSet, step: LockStep| {
+            let request = |brick: usize| id.request(target.fd(self.set.numbers[brick]), step);
             self.set.send(&connected, bricks, &id.owner, request)
         };
-        let mut answers = ask(self.set.all(), kind, false).await;
+        let mut answers = ask(self.set.all(), LockStep::Try(kind)).await;
         let had_to_wait = !answers.failed_with(Errno::AGAIN).is_empty();
         if had_to_wait {
-            ask(answers.succeeded(), LockKind::Unlock, false).await;
+            ask(answers.succeeded(), LockStep::Unlock).await;
             if !waits {
                 return Err(Errno::AGAIN);
             }
             // All clients wait for the bricks in the same order, so they cannot deadlock.
             answers = Answers::default();
             for brick in self.set.all().iter() {
-                answers.extend(ask(BrickSet::one(brick), kind, true).await);
+                answers.extend(ask(BrickSet::one(brick), LockStep::Wait(kind)).await);
             }
         }
         let granted = answers.succeeded().intersection(connected.still_connected());
         if granted.len() < self.set.data_bricks() {
-            ask(granted, LockKind::Unlock, false).await;
+            ask(granted, LockStep::Unlock).await;
             let error = answers.error(self.set.redundancy() + 1);
             return Err(if answers.succeeded() == granted { error } else { Errno::NOTCONN });
         }
@@ -155,8 +130,7 @@ impl Locker<'_> {
     /// Sends the requests that release a lock. The result completes when the bricks have replied.
     pub(super) fn unlock(self, lock: &BrickLock) -> impl Future<Output = ()> + Send + use<> {
         let target = self.set.target(lock.id.gfid);
-        let request =
-            |brick: usize| lock.id.request(target.fd(self.set.numbers[brick]), LockKind::Unlock, false);
+        let request = |brick: usize| lock.id.request(target.fd(self.set.numbers[brick]), LockStep::Unlock);
         let answers = self.set.send(&lock.connected, lock.granted, &lock.id.owner, request);
         async move {
             answers.await;
@@ -172,9 +146,7 @@ impl DisperseSet {
         let set = Arc::clone(self);
         let (sender, granted) = oneshot::channel::<()>();
         self.transport.spawn(Box::pin(async move {
-            if let Ok(lock) =
-                set.locker().lock(set.locker().whole_inode(gfid, &set.name, 0), LockKind::Write, true).await
-            {
+            if let Ok(lock) = set.locker().lock_inode(gfid, &set.name, 0, LockKind::Write, true).await {
                 set.locker().unlock(&lock).await;
                 let _ = sender.send(());
             }

@@ -183,13 +183,7 @@ impl Healer<'_> {
 
     /// Takes the lock that excludes other healers. If two get a part each, both give way, so each tries again.
     async fn lock_for_healing(self, gfid: Gfid, domain: &str) -> Result<BrickLock, Errno> {
-        let attempt = || {
-            self.set.locker().lock(
-                self.set.locker().whole_inode(gfid, domain, HEALER_PID),
-                LockKind::Write,
-                false,
-            )
-        };
+        let attempt = || self.set.locker().lock_inode(gfid, domain, HEALER_PID, LockKind::Write, false);
         match attempt().await {
             Err(Errno::AGAIN) => {
                 let pause_us: u64 = 20 * u64::from(self.set.transport.new_gfid()[8]);

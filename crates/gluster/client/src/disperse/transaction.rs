@@ -109,7 +109,7 @@ impl Transaction {
     pub async fn begin(set: &Arc<DisperseSet>, gfid: Gfid, mut is_exclusive: bool) -> Result<Self, Errno> {
         for _ in 0..RECOVERIES_MAX {
             let kind = if is_exclusive { LockKind::Write } else { LockKind::Read };
-            let lock = set.locker().lock(set.locker().whole_inode(gfid, &set.name, 0), kind, true).await?;
+            let lock = set.locker().lock_inode(gfid, &set.name, 0, kind, true).await?;
             let mut fragments = set.inspect(lock.connected(), lock.holders(), &set.target(gfid)).await;
             lock.absent().iter().for_each(|brick| fragments[brick] = Err(Errno::STALE));
             let found = Health::new(fragments, set.data_bricks());

@@ -3,9 +3,7 @@
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use gluster_format::Gfid;
-use gluster_format::fop::{
-    EntryLk, EntryLockCommand, FInodeLk, InodeLk, LockCommand, LockKind, LockRange, Request,
-};
+use gluster_format::fop::{LockKind, Request};
 use gluster_format::rpc::Caller;
 
 use super::{Absence, Replicate};
@@ -13,9 +11,7 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::Fds;
-
-/// `ENTRYLK_WRLCK`. This client takes no shared entry locks.
-const EXCLUSIVE: u32 = 1;
+use crate::lock_request::LockStep;
 
 /// A lock to take on the bricks. Locks conflict only within the same `domain`.
 #[derive(Clone, Debug)]
@@ -26,13 +22,6 @@ pub(crate) enum Lock<'a> {
     Open { domain: &'a str, gfid: Gfid, start: u64, fds: Fds },
     /// An ENTRYLK on one name in a directory, or on all names if `name` is empty.
     Entry { domain: &'a str, directory: Gfid, name: &'a [u8] },
-}
-
-/// Whether a request to a brick takes a lock without blocking, waits for it, or releases it.
-pub(crate) enum LockStep {
-    Try,
-    Wait,
-    Unlock,
 }
 
 /// Why a quorum has not granted a lock.
@@ -48,52 +37,19 @@ impl Lock<'_> {
         *gfid
     }
 
-    pub fn request(&self, step: &LockStep, member: usize) -> Request<'_> {
-        match self {
-            Self::Open { domain, gfid, start, fds } => {
-                let command =
-                    if matches!(step, LockStep::Wait) { LockCommand::SetWait } else { LockCommand::Set };
-                let kind =
-                    if matches!(step, LockStep::Unlock) { LockKind::Unlock } else { LockKind::Write } as u32;
-                Request::FInodeLk(FInodeLk {
-                    gfid: *gfid,
-                    fd: fds[member],
-                    command: command as u32,
-                    kind,
-                    range: LockRange { kind, start: *start, ..LockRange::default() },
-                    domain: domain.as_bytes().into(),
-                    ..FInodeLk::default()
-                })
+    pub const fn kind(&self) -> LockKind {
+        if let Self::Inode { kind, .. } = self { *kind } else { LockKind::Write }
+    }
+
+    pub fn request(&self, step: LockStep, member: usize) -> Request<'_> {
+        match *self {
+            Self::Open { domain, gfid, start, ref fds } => {
+                step.on_range(domain.as_bytes(), gfid, Some(fds[member]), start, 0)
             }
-            Self::Inode { domain, gfid, range: (start, length), kind } => {
-                let command =
-                    if matches!(step, LockStep::Wait) { LockCommand::SetWait } else { LockCommand::Set };
-                let kind = if matches!(step, LockStep::Unlock) { LockKind::Unlock } else { *kind } as u32;
-                Request::InodeLk(InodeLk {
-                    gfid: *gfid,
-                    command: command as u32,
-                    kind,
-                    range: LockRange { kind, start: *start, length: *length, ..LockRange::default() },
-                    domain: domain.as_bytes().into(),
-                    ..InodeLk::default()
-                })
+            Self::Inode { domain, gfid, range: (start, length), .. } => {
+                step.on_range(domain.as_bytes(), gfid, None, start, length)
             }
-            Self::Entry { domain, directory, name } => {
-                let command = match step {
-                    LockStep::Try => EntryLockCommand::TryLock,
-                    LockStep::Wait => EntryLockCommand::Lock,
-                    LockStep::Unlock => EntryLockCommand::Unlock,
-                };
-                Request::EntryLk(EntryLk {
-                    gfid: *directory,
-                    command: command as u32,
-                    kind: EXCLUSIVE,
-                    name_bytes: (!name.is_empty()).into(),
-                    name: (*name).into(),
-                    domain: domain.as_bytes().into(),
-                    ..EntryLk::default()
-                })
-            }
+            Self::Entry { domain, directory, name } => step.on_name(domain.as_bytes(), directory, name),
         }
     }
 }
@@ -101,14 +57,13 @@ impl Lock<'_> {
 /// Locks held on a replica set. They are not released on drop: pass them to [`Replicate::unlock`].
 #[derive(Debug)]
 pub(crate) struct HeldLocks<'a> {
-    /// The RPC credentials, including the lock owner, under which these AFR locks were taken.
+    /// The credentials with the lock owner.
     pub owner: Caller<'static>,
-    /// The bricks of the replica set that granted every one of these locks.
+    /// The bricks that granted all of the locks.
     pub members: BrickSet,
-    /// The state of the brick connections when these locks were taken. A brick that has reconnected since has
-    /// released them.
+    /// A brick that has reconnected since this snapshot has released the locks.
     pub connected: ConnectionSnapshot,
-    /// Each INODELK or ENTRYLK that is held, with the bricks that granted it.
+    /// Each lock, with the bricks that granted it.
     pub locks: Vec<(Lock<'a>, BrickSet)>,
 }
 
@@ -118,8 +73,7 @@ pub(crate) struct HeldLocks<'a> {
 pub(super) struct LockPid(AtomicI32);
 
 impl Replicate {
-    /// Makes this replica set send the negative `pid` of an internal client, such as rebalance, in all later
-    /// lock requests. Bricks then do not delay that client's UNLINKs for those locks.
+    /// Sends the negative `pid` of an internal client in all later lock requests; see [`LockPid`].
     pub fn lock_as_internal_client(&self, pid: i32) {
         self.lock_pid.0.store(pid, Ordering::Relaxed);
     }
@@ -186,10 +140,7 @@ impl Replicate {
         for lock in locks {
             match self.lock_one(&held, lock).await {
                 Ok(members) => {
-                    debug_assert!(
-                        members.difference(held.members).is_empty(),
-                        "a brick lacks an earlier lock"
-                    );
+                    debug_assert!(members.difference(held.members).is_empty(), "a lock is missing");
                     held.members = members;
                     held.locks.push((lock.clone(), members));
                 }
@@ -206,7 +157,8 @@ impl Replicate {
     /// (`afr_selfheal_tie_breaker_inodelk`). That client then does the work.
     pub async fn try_lock<'a>(&self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>, Errno> {
         let (owner, connected) = (self.owner_for(Some(&lock)), self.snapshot_connections());
-        let tried = self.call(members, &owner, &[], |member| lock.request(&LockStep::Try, member)).await;
+        let tried =
+            self.call(members, &owner, &[], |member| lock.request(LockStep::Try(lock.kind()), member)).await;
         let granted = tried.succeeded();
         let held = HeldLocks { owner, members: granted, connected, locks: vec![(lock.clone(), granted)] };
         if granted == members {
@@ -238,16 +190,16 @@ impl Replicate {
 
     async fn lock_one(&self, held: &HeldLocks<'_>, lock: &Lock<'_>) -> Result<BrickSet, Refusal> {
         let ask = |bricks, step| {
-            self.call_on(&held.connected, bricks, &held.owner, &[], move |member| lock.request(&step, member))
+            self.call_on(&held.connected, bricks, &held.owner, &[], move |member| lock.request(step, member))
         };
-        let mut replies = ask(held.members, LockStep::Try).await;
+        let mut replies = ask(held.members, LockStep::Try(lock.kind())).await;
         if replies.errors().any(|errno| errno == Errno::AGAIN) {
             // Fall back to blocking locks, one brick at a time. All clients use the same order, so they
             // cannot deadlock.
             ask(replies.succeeded(), LockStep::Unlock).await;
             replies.all.clear();
             for replica in held.members.iter() {
-                replies.all.extend(ask(BrickSet::one(replica), LockStep::Wait).await.all);
+                replies.all.extend(ask(BrickSet::one(replica), LockStep::Wait(lock.kind())).await.all);
             }
         }
         let granted = replies.succeeded().intersection(held.connected.still_connected());
@@ -263,14 +215,14 @@ impl Replicate {
 
     /// Releases one lock and waits for the bricks' replies.
     pub async fn unlock_one(&self, owner: &Caller<'_>, bricks: BrickSet, lock: &Lock<'_>) {
-        self.call(bricks, owner, &[], |member| lock.request(&LockStep::Unlock, member)).await;
+        self.call(bricks, owner, &[], |member| lock.request(LockStep::Unlock, member)).await;
     }
 
     /// Releases the locks in reverse order, without waiting for replies.
     pub fn unlock(&self, held: HeldLocks<'_>) {
         for (lock, members) in held.locks.iter().rev() {
             for replica in members.intersection(held.connected.still_connected()).iter() {
-                let request = lock.request(&LockStep::Unlock, replica);
+                let request = lock.request(LockStep::Unlock, replica);
                 drop(self.transport.call(self.bricks[replica].number, &held.owner, &request, &[]));
             }
         }

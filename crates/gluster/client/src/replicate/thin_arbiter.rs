@@ -10,9 +10,7 @@ use std::sync::Arc;
 
 use self::verdict::{Verdict, VerdictCache};
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{
-    Create, Created, InodeLk, LockCommand, LockKind, LockRange, Release, Reply, Request, Values, XattrOp,
-};
+use gluster_format::fop::{Create, Created, LockKind, Release, Reply, Request, Values, XattrOp};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
@@ -20,6 +18,7 @@ use super::{Replicate, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::{HealerClient, PENDING_INDEX};
+use crate::lock_request::LockStep;
 use crate::open_flags::O_RDWR;
 use crate::transport::RawReply;
 
@@ -46,18 +45,6 @@ impl ThinArbiter {
     pub fn new(number: usize, file: String) -> Self {
         Self { number, file, cache: Arc::default() }
     }
-}
-
-fn lock_request<'a>(gfid: Gfid, domain: &'a str, command: LockCommand, range: LockRange<'a>) -> Request<'a> {
-    let (command, kind) = (command as u32, range.kind);
-    Request::InodeLk(InodeLk {
-        gfid,
-        command,
-        kind,
-        range,
-        domain: domain.as_bytes().into(),
-        ..InodeLk::default()
-    })
 }
 
 /// A replica set's file on the thin arbiter, with the lock owner of one operation on it.
@@ -99,13 +86,11 @@ impl ArbiterFile<'_> {
         domain: &str,
         work: impl Future<Output = Result<T, Errno>>,
     ) -> Result<T, Errno> {
-        let request = |command: LockCommand, kind: LockKind| {
-            lock_request(self.gfid, domain, command, LockRange { kind: kind as u32, ..LockRange::default() })
-        };
+        let request = |step: LockStep| step.on_range(domain.as_bytes(), self.gfid, None, 0, 0);
         let connection = self.set.transport.connection(self.number);
-        self.call(request(LockCommand::SetWait, LockKind::Write)).await?;
+        self.call(request(LockStep::Wait(LockKind::Write))).await?;
         let outcome = work.await;
-        self.call(request(LockCommand::Set, LockKind::Unlock)).await?;
+        self.call(request(LockStep::Unlock)).await?;
         // A reconnect has dropped the lock.
         if self.set.transport.connection(self.number) == connection { outcome } else { Err(Errno::NOTCONN) }
     }
@@ -141,13 +126,9 @@ impl Replicate {
             // If another client has been faster, the lookup finds its file.
             if let Ok(answer) = client.call(Request::Create(create)).await {
                 let Created { attributes, fd, .. } = answer.decode::<Reply<'_, Created>>()?.0.body;
-                let release = Release { gfid: attributes.gfid, fd: fd as i64, ..Release::default() };
-                drop(self.transport.call(
-                    arbiter.number,
-                    &Caller::default(),
-                    &Request::Release(release),
-                    &[],
-                ));
+                let release =
+                    Request::Release(Release { gfid: attributes.gfid, fd: fd as i64, ..Release::default() });
+                drop(self.transport.call(arbiter.number, &Caller::default(), &release, &[]));
             }
             found = client.lookup(ROOT, name).await;
         }
@@ -207,12 +188,8 @@ impl Replicate {
         }
         let blame = async {
             if let Some(verdict) = arbiter.cache.against(missed) {
-                let file = ArbiterFile {
-                    set: self,
-                    number: arbiter.number,
-                    gfid: verdict.gfid(),
-                    owner: self.healer_caller(),
-                };
+                let (number, owner) = (arbiter.number, self.healer_caller());
+                let file = ArbiterFile { set: self, number, gfid: verdict.gfid(), owner };
                 return file.under(&verdict, record).await.inspect_err(|_| arbiter.cache.recall());
             }
             let file = self.arbiter_file(arbiter).await?;
@@ -240,7 +217,7 @@ impl Replicate {
     /// its crawl.
     pub(super) async fn clear_thin_arbiter(&self, source: usize, before: Counts) -> Result<(), Errno> {
         let Some(arbiter) = &self.thin_arbiter else { return Ok(()) };
-        let brick = HealerClient::new(&self.transport, self.bricks[source].number);
+        let brick = self.brick(source);
         let mut index = brick.open_directory(brick.index_gfid(PENDING_INDEX).await?).await?;
         while let Some(names) = index.next_names().await? {
             if names.iter().any(|name| uuid::Uuid::try_parse_ascii(name).is_ok()) {

@@ -14,7 +14,8 @@ use crate::connection_snapshot::{ConnectionSnapshot, SetConnection};
 use crate::disperse::{Detach, DisperseSet};
 use crate::healer_client::Endpoint;
 use crate::inode::{FILE, Fds, Readable, ReadableEpoch, RequestedXattrs, kind};
-use crate::replicate::{HeldLocks, Loc, Lock, LockStep, LookupResult, Replies};
+use crate::lock_request::LockStep;
+use crate::replicate::{HeldLocks, Loc, Lock, LookupResult, Replies};
 use crate::{Errno, RawReply, Transport, graph};
 
 /// The only member of a dispersed subvolume: the set as a whole.
@@ -175,10 +176,10 @@ impl Dispersed {
             |held: &HeldLocks<'_>| held.connected.is_still_connected(0).then_some(()).ok_or(Errno::NOTCONN);
         is_connected(&held)?;
         for lock in locks {
-            let ask = |step| self.call_on(&held.connected, &held.owner, lock.request(&step, 0));
-            let mut granted = ask(LockStep::Try).await.map(drop);
+            let ask = |step| self.call_on(&held.connected, &held.owner, lock.request(step, 0));
+            let mut granted = ask(LockStep::Try(lock.kind())).await.map(drop);
             if granted == Err(Errno::AGAIN) {
-                granted = ask(LockStep::Wait).await.map(drop);
+                granted = ask(LockStep::Wait(lock.kind())).await.map(drop);
             }
             if let Err(errno) = granted.and_then(|()| is_connected(&held)) {
                 self.unlock(held);
@@ -191,7 +192,7 @@ impl Dispersed {
 
     pub(super) fn unlock(&self, held: HeldLocks<'_>) {
         for (lock, _) in held.locks.iter().rev().filter(|_| held.connected.is_still_connected(0)) {
-            drop(self.send(&held.owner, lock.request(&LockStep::Unlock, 0)));
+            drop(self.send(&held.owner, lock.request(LockStep::Unlock, 0)));
         }
     }
 }

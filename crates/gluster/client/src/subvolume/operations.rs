@@ -13,7 +13,8 @@ use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::healer_client::{Endpoint, HEALER_PID};
 use crate::inode::{Fds, Readable};
-use crate::replicate::{HeldLocks, Loc, Lock, LockStep, LookupResult, Replies, Transaction, TransactionType};
+use crate::lock_request::LockStep;
+use crate::replicate::{HeldLocks, Loc, Lock, LookupResult, Replies, Transaction, TransactionType};
 use crate::{Errno, Handle, Inode, RawReply};
 
 impl Subvolume {
@@ -204,7 +205,7 @@ impl Subvolume {
 
     /// Releases one lock and waits for the replies.
     pub async fn unlock_one(&self, owner: &Caller<'_>, members: BrickSet, lock: &Lock<'_>) {
-        self.call(members, owner, &[], |member| lock.request(&LockStep::Unlock, member)).await;
+        self.call(members, owner, &[], |member| lock.request(LockStep::Unlock, member)).await;
     }
 
     /// Like [`Self::unlock`], but waits for the locks that were taken through an open file, which may be closed next.

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_format::Gfid;
-use gluster_format::fop::{LockCommand, LockKind, LockRange, Request};
+use gluster_format::fop::{LockKind, Request};
 use gluster_format::rpc::Caller;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
-use super::{ArbiterFile, NOTIFY_DOMAIN, lock_request};
+use super::{ArbiterFile, NOTIFY_DOMAIN};
 use crate::brick_set::BrickSet;
+use crate::lock_request::LockStep;
 use crate::transport::Transport;
 
 /// Bounds a healer's wait if the contention notice is lost or switched off.
@@ -43,7 +44,7 @@ impl Verdict {
             owner: file.owner.clone(),
             byte: u32::from_be_bytes([a, b, c, d]),
         };
-        file.call(verdict.request(LockKind::Write)).await.ok().map(|_| verdict)
+        file.call(verdict.request(LockStep::Try(LockKind::Write))).await.ok().map(|_| verdict)
     }
 
     pub const fn gfid(&self) -> Gfid {
@@ -55,17 +56,15 @@ impl Verdict {
         self.transport.connection(self.number) == self.connection
     }
 
-    fn request(&self, kind: LockKind) -> Request<'static> {
-        let range =
-            LockRange { kind: kind as u32, start: self.byte.into(), length: 1, ..LockRange::default() };
-        lock_request(self.gfid, NOTIFY_DOMAIN, LockCommand::Set, range)
+    fn request(&self, step: LockStep) -> Request<'static> {
+        step.on_range(NOTIFY_DOMAIN.as_bytes(), self.gfid, None, self.byte.into(), 1)
     }
 }
 
 impl Drop for Verdict {
     fn drop(&mut self) {
         if self.is_locked() {
-            drop(self.transport.call(self.number, &self.owner, &self.request(LockKind::Unlock), &[]));
+            drop(self.transport.call(self.number, &self.owner, &self.request(LockStep::Unlock), &[]));
         }
     }
 }
@@ -81,24 +80,20 @@ struct State {
 pub(super) struct VerdictCache(Mutex<State>);
 
 impl VerdictCache {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-
     pub fn against(&self, stale: BrickSet) -> Option<Arc<Verdict>> {
-        let verdict = self.state().verdict.clone();
+        let verdict = self.0.lock().verdict.clone();
         verdict.filter(|verdict| verdict.stale == stale && verdict.is_locked())
     }
 
     pub fn recalls(&self) -> u64 {
-        self.state().recalls
+        self.0.lock().recalls
     }
 
     /// Caches a verdict, unless there has been a recall since [`Self::recalls`] returned `recalls`.
     pub fn keep(self: &Arc<Self>, verdict: Verdict, recalls: u64) {
         let verdict = Arc::new(verdict);
         let replaced = {
-            let mut state = self.state();
+            let mut state = self.0.lock();
             if state.recalls != recalls {
                 return;
             }
@@ -115,7 +110,7 @@ impl VerdictCache {
 
     pub fn recall(&self) {
         let recalled = {
-            let mut state = self.state();
+            let mut state = self.0.lock();
             state.recalls += 1;
             state.verdict.take()
         };
