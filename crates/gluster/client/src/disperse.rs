@@ -33,7 +33,6 @@ mod metadata;
 mod names;
 mod open_files;
 mod posix_locks;
-mod quota;
 mod read;
 mod recovery;
 mod repair;
@@ -56,6 +55,7 @@ use futures_util::future::BoxFuture;
 use gluster_erasure::{CHUNK_BYTES, Code};
 use gluster_format::Gfid;
 use gluster_format::fop::{Reply, Request, StatFs};
+use gluster_format::quota::Usage;
 use gluster_format::rpc::Caller;
 
 use crate::Errno;
@@ -194,6 +194,28 @@ struct MetadataRepair<'a> {
     transaction: &'a Transaction,
 }
 
+impl Transaction {
+    fn reader(&self) -> StripeReader<'_> {
+        StripeReader { set: &self.set, transaction: self }
+    }
+
+    fn writer(&self) -> StripeWriter<'_> {
+        StripeWriter { set: &self.set, transaction: self }
+    }
+
+    fn repairer(&self) -> StripeRepair<'_> {
+        StripeRepair { set: &self.set, transaction: self }
+    }
+
+    fn recovery(&self) -> Recovery<'_> {
+        Recovery { set: &self.set, transaction: self }
+    }
+
+    fn metadata(&self) -> MetadataRepair<'_> {
+        MetadataRepair { set: &self.set, transaction: self }
+    }
+}
+
 impl DisperseSet {
     const fn locker(&self) -> Locker<'_> {
         Locker { set: self }
@@ -238,31 +260,7 @@ impl DisperseSet {
     pub const fn crawler(self: &Arc<Self>) -> Crawler<'_> {
         Crawler { set: self }
     }
-}
 
-impl Transaction {
-    fn reader(&self) -> StripeReader<'_> {
-        StripeReader { set: &self.set, transaction: self }
-    }
-
-    fn writer(&self) -> StripeWriter<'_> {
-        StripeWriter { set: &self.set, transaction: self }
-    }
-
-    fn repairer(&self) -> StripeRepair<'_> {
-        StripeRepair { set: &self.set, transaction: self }
-    }
-
-    fn recovery(&self) -> Recovery<'_> {
-        Recovery { set: &self.set, transaction: self }
-    }
-
-    fn metadata(&self) -> MetadataRepair<'_> {
-        MetadataRepair { set: &self.set, transaction: self }
-    }
-}
-
-impl DisperseSet {
     pub fn new(
         name: &str,
         numbers: &[usize],
@@ -311,6 +309,11 @@ impl DisperseSet {
     /// The length of each fragment of a file of `size` bytes.
     const fn fragment_bytes(&self, size: u64) -> u64 {
         size.div_ceil(self.stripe_bytes()) * CHUNK_BYTES as u64
+    }
+
+    /// The fragments of whole stripes for each of `bricks`.
+    fn encode_for(&self, bricks: BrickSet, data: &[u8]) -> Vec<Vec<u8>> {
+        self.code().encode(data, &bricks.iter().collect::<Vec<_>>())
     }
 
     fn all(&self) -> BrickSet {
@@ -411,7 +414,11 @@ impl DisperseSet {
         Ok(encode(&fullest))
     }
 
-    /// The bricks' transport numbers.
+    /// The usage of whole files, given that of one brick's fragments.
+    pub fn whole_usage(&self, fragments: Usage) -> Usage {
+        Usage { bytes: fragments.bytes.saturating_mul(self.data_bricks() as i64), ..fragments }
+    }
+
     pub fn brick_numbers(&self) -> &[usize] {
         &self.numbers
     }

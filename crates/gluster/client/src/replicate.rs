@@ -80,17 +80,15 @@ pub(crate) struct Replicate {
     pub requested_xattrs: &'static [&'static str],
 }
 
-/// One brick of a replica set.
 struct Brick {
-    /// The volume-wide number by which the RPC layer addresses this brick.
+    /// The number by which the transport addresses this brick.
     number: usize,
     /// The name of the changelog xattr that counts this brick's pending changes.
     pending_key: String,
 }
 
 impl Replicate {
-    /// Creates the replica set with this `index` in the volume. `numbers` maps each brick of the graph to its transport
-    /// number.
+    /// `numbers` maps each brick of the graph to its transport number.
     pub fn new(
         index: usize,
         subvolume: &Subvolume,
@@ -141,8 +139,7 @@ impl Replicate {
         self.name == name || self.alias == name
     }
 
-    /// Returns the volume-wide numbers by which the RPC layer addresses this replica set's bricks, in replica
-    /// order.
+    /// The bricks' transport numbers, in replica order.
     pub fn brick_numbers(&self) -> Vec<usize> {
         self.bricks.iter().map(|brick| brick.number).collect()
     }
@@ -163,8 +160,7 @@ impl Replicate {
             .collect()
     }
 
-    /// Whether the usable bricks of this replica set form a quorum that includes a brick other than the
-    /// arbiter. `is_usable` is called with each brick's volume-wide number.
+    /// Whether the usable bricks are a quorum with a data brick. `is_usable` is called with transport numbers.
     pub fn is_served_by(&self, is_usable: impl Fn(usize) -> bool) -> bool {
         let usable: BrickSet =
             self.all().iter().filter(|replica| is_usable(self.bricks[*replica].number)).collect();
@@ -173,7 +169,6 @@ impl Replicate {
         is_arbitrated && self.has_quorum(usable) && !usable.intersection(self.data_bricks()).is_empty()
     }
 
-    /// Takes a snapshot of the current connections to the bricks.
     pub fn snapshot_connections(&self) -> ConnectionSnapshot {
         ConnectionSnapshot::now(&self.transport, self.bricks.iter().map(|brick| brick.number).collect())
     }
@@ -211,7 +206,6 @@ impl Replicate {
         2 * self.quorum_count() > all && (twice > all || twice == all && members.contains(0))
     }
 
-    /// Whether a quorum of bricks is connected.
     pub fn is_connected(&self) -> bool {
         self.has_quorum(self.up())
     }

@@ -77,8 +77,8 @@ impl Healer<'_> {
         self.add_dirty(gfid, bricks, |_| [has_data.into(), 1]).await.require(1).map(drop)
     }
 
-    /// Like [`Self::request_heal`], before a brick gets an empty copy. A first mark is flushed, or a power cut could
-    /// keep that copy and take all that leads to it.
+    /// Like [`Self::request_heal`], before a brick gets an empty copy. The first mark is flushed, or a power cut
+    /// could leave that copy without an index entry that leads a healer to it.
     pub(super) async fn mark_for_new_copy(
         self,
         gfid: Gfid,
@@ -105,8 +105,8 @@ impl Healer<'_> {
         }
     }
 
-    /// Whether all bricks are up to date, and at most one transaction is open and still running.
-    fn is_in_order(self, inode: &Health) -> bool {
+    /// Whether all bricks are up to date, and any dirty mark is that of a running transaction.
+    fn is_healthy(self, inode: &Health) -> bool {
         let is_running = inode.locks() > 0;
         let in_step = inode.select(|it| {
             it.damage.is_none()
@@ -122,7 +122,7 @@ impl Healer<'_> {
     /// so they are then compared under its lock.
     async fn needs_healing(self, gfid: Gfid, inode: &Health) -> bool {
         let is_abandoned = inode.locks() == 0 && !inode.select(|it| it.dirty != [0; 2]).is_empty();
-        if self.is_in_order(inode) {
+        if self.is_healthy(inode) {
             return false;
         }
         if is_abandoned || inode.present() != self.set.all() || !inode.healing().is_empty() {
@@ -146,7 +146,7 @@ impl Healer<'_> {
         Ok(copies.iter().any(|(_, copy)| copy.0 != copies[0].1.0))
     }
 
-    /// Heals an inode. With `is_thorough`, its metadata and entries are compared even if it is in order.
+    /// Heals an inode. With `is_thorough`, its metadata and entries are compared even if it is healthy.
     async fn heal(self, gfid: Gfid, is_thorough: bool) -> Result<HealOutcome, Errno> {
         let mut inode = self.set.health(gfid).await;
         if !inode.absent().is_empty() && !inode.present().is_empty() {
@@ -181,7 +181,7 @@ impl Healer<'_> {
         outcome
     }
 
-    /// Takes the lock that excludes other healers. If two get a part each, both give way, so each tries again.
+    /// Takes the lock that excludes other healers. Two that collide both fail, so each retries after a random pause.
     async fn lock_for_healing(self, gfid: Gfid, domain: &str) -> Result<BrickLock, Errno> {
         let attempt = || self.set.locker().lock_inode(gfid, domain, HEALER_PID, LockKind::Write, false);
         match attempt().await {
@@ -198,7 +198,7 @@ impl Healer<'_> {
         let transaction = self.join_unchanged(gfid).await?;
         let (found, mut dirty) = (transaction.found(), vec![[0; 2]; self.set.numbers.len()]);
         found.fragments(self.set.all()).for_each(|(brick, it)| dirty[brick] = it.dirty);
-        let (kind, was_in_order) =
+        let (kind, was_healthy) =
             (found.kind(), found.good() == self.set.all() && dirty.iter().all(|it| *it == [0; 2]));
         let has_damage = !found.select(|it| it.damage.is_some()).is_empty();
         self.reset_damaged(&transaction).await?;
@@ -234,7 +234,7 @@ impl Healer<'_> {
             transaction.note_healed();
             self.add_dirty(gfid, self.set.all(), subtracted).await.require(self.set.numbers.len())?;
         }
-        Ok(if was_in_order { HealOutcome::NotNeeded } else { HealOutcome::Done { copied_bytes } })
+        Ok(if was_healthy { HealOutcome::NotNeeded } else { HealOutcome::Done { copied_bytes } })
     }
 
     /// Cutting the fragments changes their mtime, although the file's contents stay the same.
@@ -328,11 +328,8 @@ impl Healer<'_> {
     /// Heals a symbolic link, FIFO, socket or device, which got its contents when it was created.
     async fn heal_special(self, gfid: Gfid) -> Result<(), Errno> {
         let transaction = self.join_unchanged(gfid).await?;
-        self.promote(
-            &transaction,
-            transaction.found().present().difference(transaction.found().sources(DATA)),
-        )
-        .await?;
+        let sinks = transaction.found().present().difference(transaction.found().sources(DATA));
+        self.promote(&transaction, sinks).await?;
         drop(transaction);
         self.set.end_transaction(gfid).await;
         Ok(())

@@ -75,10 +75,7 @@ impl Journal {
     /// Starts a new edition for `members`, with `extents` added. Returns its serial number.
     pub fn begin(&mut self, members: BrickSet, extents: Vec<Extent>) -> u64 {
         for Extent { stripes, .. } in &extents {
-            debug_assert!(
-                (1..=EXTENT_STRIPES_MAX).contains(&(stripes.end - stripes.start)),
-                "{stripes:?} would not decode"
-            );
+            debug_assert!((1..=EXTENT_STRIPES_MAX).contains(&(stripes.end - stripes.start)), "{stripes:?}");
             debug_assert!(!self.extents.iter().any(|it| overlap(&it.stripes, stripes)), "two writes overlap");
         }
         (self.serial, self.members) = (self.serial.saturating_add(1), members);

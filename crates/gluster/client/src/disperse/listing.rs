@@ -35,6 +35,7 @@ const NAMES_MAX: usize = 1 << 20;
 #[derive(Default)]
 pub struct OpenDirectories(Mutex<BTreeMap<i64, OpenDirectory>>);
 
+#[derive(Default)]
 struct OpenDirectory {
     gfid: Gfid,
     /// `None` before the first read.
@@ -63,13 +64,7 @@ impl Lister<'_> {
     /// No brick is called until the first read, which also checks the caller's permission.
     pub(super) fn open_directory(self, gfid: Gfid) -> RawReply {
         let fd = self.set.new_fd();
-        let directory = OpenDirectory {
-            gfid,
-            source: None,
-            returned: FxHashSet::default(),
-            is_repeating: false,
-            finished: BrickSet::NONE,
-        };
+        let directory = OpenDirectory { gfid, ..OpenDirectory::default() };
         self.set.directories.0.lock().insert(fd, directory);
         success(OpenedFd { fd })
     }
@@ -156,12 +151,8 @@ impl Lister<'_> {
             };
             let (fd, offset) = (source.fd, source.offset);
             let request = |_| Request::ReadDirP(ReadDir { fd, offset, xdata: xdata.clone(), ..*read });
-            let page = match self
-                .set
-                .send(&source.connected, source.brick, caller, request)
-                .await
-                .take(source.brick)
-            {
+            let answers = self.set.send(&source.connected, source.brick, caller, request);
+            let page = match answers.await.take(source.brick) {
                 Err(Errno::NOTCONN) if directory.returned.len() < NAMES_MAX => {
                     (directory.source, directory.is_repeating) = (None, true);
                     continue;
@@ -185,11 +176,9 @@ impl Lister<'_> {
                 directory.returned.extend((directory.returned.len() < NAMES_MAX).then(|| hasher.finish()));
                 !is_repeated
             });
-            reply
-                .body
-                .0
-                .iter_mut()
-                .for_each(|entry| self.present_entry(entry, source.has_current_attributes));
+            for entry in &mut reply.body.0 {
+                self.present_entry(entry, source.has_current_attributes);
+            }
             if !reply.body.0.is_empty() {
                 return Ok(encode(&reply));
             }

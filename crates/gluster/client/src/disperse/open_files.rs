@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gluster_format::Gfid;
-use gluster_format::fop::{ANONYMOUS_FD, LockRange, Open, OpenedFd, Release, Reply, Request};
+use gluster_format::fop::{ANONYMOUS_FD, LockKind, LockRange, Open, OpenedFd, Release, Reply, Request};
 use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 
@@ -61,7 +61,9 @@ impl OpenFile {
     }
 
     pub fn change_locks(&self, change: impl FnOnce(&mut Vec<LockRange<'static>>)) {
-        change(&mut self.state.lock().locks);
+        let locks = &mut self.state.lock().locks;
+        change(locks);
+        debug_assert!(locks.iter().all(|it| it.kind != LockKind::Unlock as u32), "an unlock is recorded");
     }
 
     pub fn lose_locks(&self) {

@@ -22,7 +22,8 @@ impl PosixLocks<'_> {
         bricks: BrickSet,
         caller: &Caller<'_>,
         command: u32,
-        (range, xdata): (&LockRange<'_>, &Dict<'_>),
+        range: &LockRange<'_>,
+        xdata: &Dict<'_>,
     ) -> Answers {
         let request = |brick: usize| {
             let (gfid, fd, range) = (file.gfid(), file.fd(self.set.numbers[brick]), range.clone());
@@ -49,7 +50,7 @@ impl PosixLocks<'_> {
             let may_block = lock.command != LockCommand::SetWait as u32 || answers.succeeded().is_empty();
             let command = if may_block { lock.command } else { LockCommand::Set as u32 };
             answers.extend(
-                self.send_lock(&file, BrickSet::one(brick), caller, command, (&range, &lock.xdata)).await,
+                self.send_lock(&file, BrickSet::one(brick), caller, command, &range, &lock.xdata).await,
             );
             refusal =
                 [Errno::AGAIN, Errno::INTR].into_iter().find(|it| answers.failed_with(*it).contains(brick));
@@ -65,14 +66,8 @@ impl PosixLocks<'_> {
                 let held: Vec<LockRange<'static>> =
                     self.set.files.of(lock.gfid).iter().flat_map(|file| file.locks()).collect();
                 for step in rollback(&held, &range) {
-                    self.send_lock(
-                        &file,
-                        answers.succeeded(),
-                        caller,
-                        LockCommand::Set as u32,
-                        (&step, &Dict::default()),
-                    )
-                    .await;
+                    let (granted, command) = (answers.succeeded(), LockCommand::Set as u32);
+                    self.send_lock(&file, granted, caller, command, &step, &Dict::default()).await;
                 }
             }
         }
@@ -107,7 +102,7 @@ impl PosixLocks<'_> {
             let mut refusing = reopened;
             for _ in 0..RETAKE_ATTEMPTS {
                 let answers =
-                    self.send_lock(file, refusing, &caller, LockCommand::Set as u32, (range, &xdata)).await;
+                    self.send_lock(file, refusing, &caller, LockCommand::Set as u32, range, &xdata).await;
                 refusing = answers.failed_with(Errno::AGAIN);
                 if refusing.is_empty() {
                     break;

@@ -65,7 +65,8 @@ impl DisperseSet {
 impl StripeReader<'_> {
     pub(super) async fn fetch(
         self,
-        (target, caller): (&Target, &Caller<'_>),
+        target: &Target,
+        caller: &Caller<'_>,
         bricks: BrickSet,
         stripes: &Range<u64>,
     ) -> Fetched {
@@ -85,7 +86,8 @@ impl StripeReader<'_> {
     /// showed. Torn stripes that were not known before are among the findings, and not an error.
     async fn decode_stripes(
         self,
-        through: (&Target, &Caller<'_>),
+        target: &Target,
+        caller: &Caller<'_>,
         stripes: &Range<u64>,
         data: &mut Vec<u8>,
     ) -> Result<(Iatt, Findings), Errno> {
@@ -97,17 +99,13 @@ impl StripeReader<'_> {
         let order = self.set.read_order(&self.transaction.gfid(), good);
         let first: BrickSet = order.into_iter().take(self.set.data_bricks() + 1).collect();
         let (start, mut untried) = (data.len(), good.difference(first));
-        let mut fetched = self.fetch(through, first, stripes).await;
+        let mut fetched = self.fetch(target, caller, first, stripes).await;
         loop {
             if untried.is_empty() || fetched.require(self.set.data_bricks() + 1).is_ok() {
                 fetched.require(self.set.data_bricks())?;
                 data.truncate(start);
-                let mut findings = stripes::decode(
-                    self.set.code(),
-                    &fetched.fragments(),
-                    self.transaction.found().is_clean(),
-                    data,
-                );
+                let is_clean = self.transaction.found().is_clean();
+                let mut findings = stripes::decode(self.set.code(), &fetched.fragments(), is_clean, data);
                 if untried.is_empty() || findings == Findings::default() {
                     if !findings.torn.is_empty() {
                         Box::pin(self.ask_spare_witnesses(stripes.start, &mut findings, &mut data[start..]))
@@ -117,7 +115,7 @@ impl StripeReader<'_> {
                     return Ok((replies.swap_remove(0).1.attributes, findings));
                 }
             }
-            let more = self.fetch(through, std::mem::take(&mut untried), stripes).await;
+            let more = self.fetch(target, caller, std::mem::take(&mut untried), stripes).await;
             fetched.answers.extend(more.answers);
         }
     }
@@ -128,7 +126,7 @@ impl StripeReader<'_> {
             return Ok(data);
         }
         let (stripes, mut data) = (stripe..stripe + 1, Vec::new());
-        let (_, findings) = self.decode_stripes((target, &Caller::default()), &stripes, &mut data).await?;
+        let (_, findings) = self.decode_stripes(target, &Caller::default(), &stripes, &mut data).await?;
         if findings != Findings::default() {
             Box::pin(self.transaction.repairer().repair(&stripes, BrickSet::NONE)).await?;
         }
@@ -140,13 +138,8 @@ impl StripeReader<'_> {
     pub(super) async fn seek_stripe(self, stripe: u64, finds_hole: bool) -> Result<u64, Errno> {
         let (gfid, offset) = (self.transaction.gfid(), stripe * CHUNK_BYTES as u64);
         let request = |target: &Target, number: usize| {
-            Request::Seek(Seek {
-                gfid,
-                fd: target.fd(number),
-                offset,
-                what: finds_hole.into(),
-                ..Seek::default()
-            })
+            let (fd, what) = (target.fd(number), finds_hole.into());
+            Request::Seek(Seek { gfid, fd, offset, what, ..Seek::default() })
         };
         let answers = self.transaction.send_own(self.transaction.require_decodable()?, request).await;
         if answers.succeeded().union(answers.failed_with(Errno::NXIO)).len() < self.set.data_bricks() {
@@ -179,7 +172,7 @@ impl FileIo<'_> {
         let end = wanted_end.min(size);
         let (stripes, mut record) = (self.set.stripes_of(read.offset..end), encode(&header).record);
         let (attributes, findings) =
-            transaction.reader().decode_stripes((&target, caller), &stripes, &mut record).await?;
+            transaction.reader().decode_stripes(&target, caller, &stripes, &mut record).await?;
         drop(transaction);
         if findings != Findings::default() {
             // If the repair fails, the next read finds the same.

@@ -57,11 +57,9 @@ impl Recovery<'_> {
                 verdict.torn.extend(self.transaction.contents().journal.torn_within(&stripes));
                 verdict.torn.sort_by_key(|torn| torn.start);
             }
-            let (rewritten, _) = self
-                .transaction
-                .repairer()
-                .rewrite_fragments(verdict, &fetched.fragments(), fetched.require(0)?)
-                .await;
+            let (present, bricks) = (fetched.fragments(), fetched.require(0)?);
+            let (rewritten, _) =
+                self.transaction.repairer().rewrite_fragments(verdict, &present, bricks).await;
             self.transaction.confirm(Change::Data, rewritten).await?;
             if *is_new {
                 self.transaction.contents().journal.remove_torn(&stripes);
@@ -78,11 +76,8 @@ impl Recovery<'_> {
     /// is left of those that no fragment reaches, so they are cut off first.
     async fn tear_unbacked(self) -> Result<(), Errno> {
         let (stripes, size) = (self.transaction.found().unbacked().clone(), self.transaction.size());
-        let what = format!(
-            "too few fragments reach bytes {} to {}",
-            stripes.start * self.set.stripe_bytes(),
-            size - 1
-        );
+        let start = stripes.start * self.set.stripe_bytes();
+        let what = format!("too few fragments reach bytes {start} to {}", size - 1);
         self.set.report(self.transaction.gfid(), self.transaction.good(), &what).await;
         self.transaction.begin_recovery();
         self.transaction.prepare(Change::Data).await?;
@@ -138,11 +133,9 @@ impl Recovery<'_> {
             let steps = [DATA, METADATA].map(|at| difference(at, found.version()[at], fragment.version[at]));
             let growth = difference(DATA, found.size(), fragment.size);
             // The brick may be behind in more than its version, so a healer has to compare it with the others.
+            let dirty = [steps[DATA] | growth, steps[METADATA]].map(|it| (it != 0).into());
             let values: Dict<'_> = Dict::from_iter([
-                (
-                    DIRTY.as_bytes(),
-                    counters(&[steps[DATA] | growth, steps[METADATA]].map(|it| (it != 0).into())),
-                ),
+                (DIRTY.as_bytes(), counters(&dirty)),
                 (SIZE.as_bytes(), counters(&[growth])),
                 (VERSION.as_bytes(), counters(&steps)),
             ]);

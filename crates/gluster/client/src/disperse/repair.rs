@@ -26,7 +26,7 @@ pub struct Verdict {
     pub torn: Vec<Range<u64>>,
 }
 
-/// The outcome of [`DisperseSet::repair`].
+/// The outcome of [`StripeRepair::repair`].
 pub struct Repaired {
     /// The sinks that have received all their data.
     pub sinks: BrickSet,
@@ -66,22 +66,14 @@ impl StripeRepair<'_> {
         let request = |_| {
             Request::Write(Write { gfid, fd, offset: first * CHUNK_BYTES as u64, size, ..Write::default() })
         };
-        let answers = self
-            .set
-            .send_with(
-                self.transaction.connected(),
-                BrickSet::one(brick),
-                &healer_caller(),
-                &[bytes.to_vec()],
-                request,
-            )
-            .await;
+        let (connected, one) = (self.transaction.connected(), BrickSet::one(brick));
+        let answers = self.set.send_with(connected, one, &healer_caller(), &[bytes.to_vec()], request).await;
         answers.decoded::<Reply<'_, ()>>().iter().any(|(_, reply)| reply.result as u32 == size)
     }
 
     /// Writes the fragments of `data`, from stripe `first` on, to `bricks`. Returns those that succeeded.
     pub(super) async fn rewrite(self, first: u64, data: &[u8], bricks: BrickSet) -> BrickSet {
-        let fragments = self.set.code().encode(data, &bricks.iter().collect::<Vec<usize>>());
+        let fragments = self.set.encode_for(bricks, data);
         let writes = bricks.iter().zip(&fragments).map(|(brick, it)| self.write_chunks(brick, first, it));
         bricks
             .iter()
@@ -121,16 +113,13 @@ impl StripeRepair<'_> {
         present: &Fragments<'_>,
         bricks: BrickSet,
     ) -> (BrickSet, u64) {
-        let wanted = self.set.code().encode(&verdict.data, &bricks.iter().collect::<Vec<usize>>());
+        let wanted = self.set.encode_for(bricks, &verdict.data);
         let mut writes: Vec<(usize, u64, &[u8])> = Vec::new();
         for (brick, wanted) in bricks.iter().zip(&wanted) {
             let own = present.iter().find(|(other, _)| *other == brick).map(|(_, bytes)| *bytes);
             for run in verdict.differences(wanted, own) {
-                writes.push((
-                    brick,
-                    verdict.first + run.start as u64,
-                    &wanted[run.start * CHUNK_BYTES..run.end * CHUNK_BYTES],
-                ));
+                let bytes = &wanted[run.start * CHUNK_BYTES..run.end * CHUNK_BYTES];
+                writes.push((brick, verdict.first + run.start as u64, bytes));
             }
         }
         let mut pending = Vec::new();
@@ -192,12 +181,8 @@ impl StripeRepair<'_> {
             self.record_torn(&verdict).await;
             let (rewritten, _) = self.rewrite_fragments(&verdict, &fragments, wrong).await;
             self.transaction.contents().needs_flush = true;
-            self.transaction
-                .confirm_repair(
-                    Change::Data,
-                    read.difference(wrong).union(rewritten).union(self.transaction.found().healing()),
-                )
-                .await?;
+            let done = read.difference(wrong).union(rewritten).union(self.transaction.found().healing());
+            self.transaction.confirm_repair(Change::Data, done).await?;
             self.transaction.store_journal().await?;
         }
         if !wrong.is_empty() {
@@ -212,7 +197,7 @@ impl StripeRepair<'_> {
 
 impl StripeReader<'_> {
     pub(super) async fn fetch_own(self, bricks: BrickSet, stripes: &Range<u64>) -> Fetched {
-        self.fetch((&self.set.target(self.transaction.gfid()), &healer_caller()), bricks, stripes).await
+        self.fetch(&self.set.target(self.transaction.gfid()), &healer_caller(), bricks, stripes).await
     }
 
     /// Decodes the torn stripes of `data`, which starts at stripe `first`, again with the chunks of bricks that are

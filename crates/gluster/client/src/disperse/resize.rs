@@ -20,7 +20,7 @@ use super::fragment::{DATA, SIZE, counters};
 use super::journal::{EXTENT_STRIPES_MAX, Extent};
 use super::target::{Target, internal};
 use super::transaction::Change;
-use super::write::Writer;
+use super::write::WriteContext;
 use super::{FileIo, StripeWriter};
 use crate::Errno;
 use crate::transport::RawReply;
@@ -67,7 +67,7 @@ impl StripeWriter<'_> {
                 .any(|byte| *byte != 0)
         {
             let writer =
-                Writer { target: &target, caller: &Caller::default(), flags: 0, xdata: &Dict::ABSENT };
+                WriteContext { target: &target, caller: &Caller::default(), flags: 0, xdata: &Dict::ABSENT };
             self.write_bytes(&writer, size, &vec![0; self.set.stripe_bytes() as usize - used]).await?;
         }
         self.transaction.contents().has_loose_tail = false;
@@ -115,7 +115,11 @@ impl StripeWriter<'_> {
         }
     }
 
-    async fn discard_stripes(self, writer: &Writer<'_>, stripes: Range<u64>) -> Result<RawReply, Errno> {
+    async fn discard_stripes(
+        self,
+        writer: &WriteContext<'_>,
+        stripes: Range<u64>,
+    ) -> Result<RawReply, Errno> {
         let members = self.transaction.prepare(Change::Data).await?;
         let [offset, size] = [stripes.start, stripes.end - stripes.start].map(|it| it * CHUNK_BYTES as u64);
         let new = vec![crc32c::crc32c(&vec![0; size as usize]); self.set.numbers.len()];
@@ -180,12 +184,8 @@ impl FileIo<'_> {
         let (old, stripes) = (transaction.size(), self.set.stripes_of(fallocate.offset..end));
         let [offset, size] = [stripes.start, stripes.end - stripes.start].map(|it| it * CHUNK_BYTES as u64);
         let request = |brick: usize| {
-            Request::Fallocate(Fallocate {
-                fd: target.fd(self.set.numbers[brick]),
-                offset,
-                size,
-                ..fallocate.clone()
-            })
+            let fd = target.fd(self.set.numbers[brick]);
+            Request::Fallocate(Fallocate { fd, offset, size, ..fallocate.clone() })
         };
         let (answers, agreed) =
             self.set.apply(&[&transaction], Change::Data, caller, request, |_| Ok(())).await;
@@ -226,7 +226,7 @@ impl FileIo<'_> {
         let (start, end) = (discard.offset.min(size), wanted_end.min(size));
         let whole_start = start.next_multiple_of(self.set.stripe_bytes()).min(end);
         let whole_end = (end - end % self.set.stripe_bytes()).max(whole_start);
-        let writer = Writer { target: &target, caller, flags: 0, xdata: &Dict::ABSENT };
+        let writer = WriteContext { target: &target, caller, flags: 0, xdata: &Dict::ABSENT };
         let zeros = |bytes: Range<u64>| vec![0; (bytes.end - bytes.start) as usize];
         let mut reply = transaction.writer().write_bytes(&writer, start, &zeros(start..whole_start)).await?;
         if whole_end < end {

@@ -92,14 +92,9 @@ impl Marks {
             let (Some(members), Some(earlier)) = (self.members[counter], before.members[counter]) else {
                 continue;
             };
-            debug_assert!(
-                members.difference(earlier).is_empty(),
-                "a brick that missed a change has rejoined"
-            );
-            debug_assert!(
-                members == earlier || self.version[counter] != before.version[counter],
-                "a dropped brick has the current version"
-            );
+            debug_assert!(members.difference(earlier).is_empty(), "a dropped brick has rejoined");
+            let has_stepped = self.version[counter] != before.version[counter];
+            debug_assert!(members == earlier || has_stepped, "a dropped brick has the current version");
         }
     }
 }
@@ -395,10 +390,7 @@ impl Transaction {
         }
         // A brick that has disconnected may have lost what it had not flushed.
         let members = self.mark(change).await?;
-        debug_assert!(
-            change == Change::Metadata || !self.contents().needs_flush,
-            "an overwrite is not flushed"
-        );
+        debug_assert!(change == Change::Metadata || !self.contents().needs_flush, "unflushed overwrite");
         let is_complete = self.good() == self.set.all();
         let is_sound = change == Change::Metadata || self.contents().is_sound();
         let mut dirty: [u64; 2] = [0; 2];

@@ -21,8 +21,8 @@ use crate::brick_set::BrickSet;
 use crate::open_flags::{O_APPEND, O_DSYNC};
 use crate::transport::RawReply;
 
-/// Who writes, and how.
-pub struct Writer<'a> {
+/// The descriptor, credentials and options of a write's requests to the bricks.
+pub struct WriteContext<'a> {
     pub target: &'a Target,
     pub caller: &'a Caller<'a>,
     pub flags: u32,
@@ -44,15 +44,10 @@ impl FileIo<'_> {
         let flags = write.flags | target.flags();
         let end = write.offset.saturating_add(write.size.into());
         let in_place = match flags & O_APPEND {
-            0 => Some(
-                self.set
-                    .join(
-                        write.gfid,
-                        self.set.stripes_of(write.offset..end + u64::from(bytes.is_empty())),
-                        Access::Write,
-                    )
-                    .await?,
-            ),
+            0 => {
+                let stripes = self.set.stripes_of(write.offset..end + u64::from(bytes.is_empty()));
+                Some(self.set.join(write.gfid, stripes, Access::Write).await?)
+            }
             _ => None,
         };
         let transaction = match in_place.filter(|transaction| end <= transaction.size()) {
@@ -62,7 +57,8 @@ impl FileIo<'_> {
         let size = transaction.size();
         let offset = if flags & O_APPEND == 0 { write.offset } else { size };
         let end = super::resize::checked_end(offset, write.size.into())?;
-        let writer = Writer { target: &target, caller, flags: write.flags & !O_APPEND, xdata: &write.xdata };
+        let writer =
+            WriteContext { target: &target, caller, flags: write.flags & !O_APPEND, xdata: &write.xdata };
         let reply = transaction.writer().write_bytes(&writer, offset, bytes).await?;
         if end > size && !bytes.is_empty() {
             transaction.writer().store_size(end).await?;
@@ -111,7 +107,7 @@ impl StripeWriter<'_> {
     /// Writes `bytes` without changing the stored size. Returns a good brick's reply.
     pub(super) async fn write_bytes(
         self,
-        writer: &Writer<'_>,
+        writer: &WriteContext<'_>,
         offset: u64,
         bytes: &[u8],
     ) -> Result<RawReply, Errno> {
@@ -162,13 +158,13 @@ impl StripeWriter<'_> {
 
     async fn write_stripes(
         self,
-        writer: &Writer<'_>,
+        writer: &WriteContext<'_>,
         stripes: &Range<u64>,
         data: &[u8],
         old: &OldStripes,
     ) -> Result<RawReply, Errno> {
         let members = self.transaction.prepare(Change::Data).await?;
-        let fragments = self.set.code().encode(data, &members.iter().collect::<Vec<usize>>());
+        let fragments = self.set.encode_for(members, data);
         let overwritten = stripes.start..stripes.end.min(self.set.stripes_of(0..self.transaction.size()).end);
         let extents = self.extents(&overwritten, members, &fragments, old);
         let (offset, length) = (stripes.start * CHUNK_BYTES as u64, fragments[0].len());
@@ -197,10 +193,8 @@ impl StripeWriter<'_> {
         stripes: &Range<u64>,
         done: BrickSet,
     ) -> Result<(), Errno> {
-        self.transaction
-            .confirm(Change::Data, done)
-            .await
-            .map_err(|errno| self.transaction.abandon(errno))?;
+        let confirmed = self.transaction.confirm(Change::Data, done).await;
+        confirmed.map_err(|errno| self.transaction.abandon(errno))?;
         if let Some(serial) = serial {
             let mut contents = self.transaction.contents();
             contents.journal.finish(serial);
@@ -236,12 +230,10 @@ impl StripeWriter<'_> {
             serial: 0,
             stripes: pair[0]..pair[1],
             new: checksums(fragments, position(pair[0])..position(pair[1])),
-            old: old.iter().find(|(stripe, _)| *stripe == pair[0]).map(|(_, data)| {
-                checksums(
-                    &self.set.code().encode(data, &members.iter().collect::<Vec<usize>>()),
-                    0..CHUNK_BYTES,
-                )
-            }),
+            old: old
+                .iter()
+                .find(|(stripe, _)| *stripe == pair[0])
+                .map(|(_, data)| checksums(&self.set.encode_for(members, data), 0..CHUNK_BYTES)),
         };
         bounds.windows(2).map(extent).collect()
     }

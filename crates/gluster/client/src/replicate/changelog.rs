@@ -22,7 +22,6 @@ pub(crate) enum TransactionType {
 }
 
 impl TransactionType {
-    /// Whether this kind's counter in the changelog xattr is non-zero.
     pub fn is_set(self, changelog: &[u8]) -> bool {
         let at = 4 * self as usize;
         changelog.get(at..at + 4).is_some_and(|number| number != [0; 4])
@@ -78,9 +77,7 @@ impl Replicate {
         verdict
     }
 
-    /// Marks a newly created inode as needing heal on the bricks `missed`, by raising all AFR changelog
-    /// counters that apply to its file type `kind` on the bricks `on`. Returns the bricks on which that
-    /// succeeded.
+    /// Makes the bricks `on` blame `missed` in every counter of a new inode. Returns those that succeeded.
     pub(super) async fn blame_for_new_inode(
         &self,
         caller: &Caller<'_>,
@@ -108,8 +105,7 @@ impl Replicate {
         }
     }
 
-    /// Builds the XATTROP dictionary that adds `dirty` to the dirty mark and `by` to the pending counts of
-    /// `missed`.
+    /// The operand that adds `dirty` to the dirty mark, and `by` to the pending counts of `missed`.
     pub(super) fn changelog_delta(
         &self,
         counters: &[TransactionType],

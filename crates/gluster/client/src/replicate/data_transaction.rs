@@ -86,10 +86,7 @@ impl DataTransaction {
 
     fn check_invariants(&self, Progress { in_sync, changes, synced, overwritten, .. }: &Progress) {
         debug_assert!(self.marked.difference(self.locked).is_empty(), "a brick is marked without the lock");
-        debug_assert!(
-            in_sync.difference(self.marked).is_empty(),
-            "a brick is written without the dirty mark"
-        );
+        debug_assert!(in_sync.difference(self.marked).is_empty(), "a brick lacks the dirty mark");
         debug_assert!(self.set.has_quorum(*in_sync), "no quorum has all acknowledged writes");
         debug_assert!(!in_sync.intersection(self.sources).is_empty(), "no source is left to heal from");
         debug_assert!(synced <= changes && overwritten <= changes, "a write has not been counted");
@@ -191,11 +188,8 @@ impl DataTransaction {
                 let request = |at: usize| {
                     Request::Fsync(Fsync { gfid: self.gfid, fd: self.fds[at], data_only: 1, xdata: xdata() })
                 };
-                stable = self
-                    .set
-                    .call_on(&self.connected, progress.in_sync, &self.owner, &[], request)
-                    .await
-                    .succeeded();
+                let flush = self.set.call_on(&self.connected, progress.in_sync, &self.owner, &[], request);
+                stable = flush.await.succeeded();
             }
             progress.is_torn = self.blame_failed_bricks(progress, stable).await.is_err();
         }
@@ -209,8 +203,7 @@ impl DataTransaction {
         self.set.unlock_one(&self.owner, locked, &data_lock(&self.set.name, self.gfid, &self.fds)).await;
     }
 
-    /// Updates the data changelogs on the bricks `on`: adds `dirty` to the dirty mark, and `by` to the pending
-    /// count of each brick in `missed`.
+    /// On the bricks `on`, adds `dirty` to the dirty mark, and `by` to the pending counts of `missed`.
     async fn update_changelogs(&self, on: BrickSet, dirty: i32, by: i32, missed: BrickSet) -> Replies {
         let values = self.set.changelog_delta(&[TransactionType::Data], dirty, by, missed);
         let request = |at: usize| {

@@ -194,11 +194,7 @@ impl Replicate {
 
 impl Healer<'_> {
     /// Heals an inode on the connected bricks. `kinds`, indexed by [`TransactionType`], selects data,
-    /// metadata and entry heal.
-    ///
-    /// # Errors
-    /// EIO in split-brain; ENOTCONN if a required brick is down; EAGAIN if another healer has the inode;
-    /// ENOENT or ESTALE if no brick has it.
+    /// metadata and entry heal. Fails with EIO in split-brain, and with EAGAIN if another healer has the inode.
     async fn heal(self, gfid: Gfid, kinds: [bool; 3]) -> Result<HealOutcome, Errno> {
         let job = self.start_job(gfid)?;
         let replies = self.lookup_copies(Loc::Inode(gfid)).await;
@@ -223,7 +219,8 @@ impl Healer<'_> {
         // of that remains once the file is healed.
         let named: BrickSet = job.members.iter().filter(|at| copies[*at].attributes.nlink > 0).collect();
         if let Some(member) = named.iter().next().filter(|_| named != job.members) {
-            // The file's changelog is its claim to the name. After any other failure, only `heal full` repairs the name.
+            // Healing the file clears the changelog that shows its right to the name, so wait for a lost brick.
+            // After any other failure, only `heal full` repairs the name.
             if Box::pin(self.set.names().heal_path(member, gfid)).await == Err(Errno::NOTCONN) {
                 return Err(Errno::NOTCONN);
             }
@@ -241,7 +238,7 @@ impl Healer<'_> {
 
     /// Heals an inode in every respect, whatever the options allow a mount.
     pub async fn heal_now(self, gfid: Gfid) -> Result<(), Errno> {
-        self.heal(gfid, [true; 3]).await.map(drop)
+        self.heal(gfid, ALL_KINDS).await.map(drop)
     }
 
     async fn heal_kinds(self, job: &HealJob<'_>, counters: &[TransactionType]) -> Result<HealOutcome, Errno> {

@@ -277,13 +277,8 @@ impl Replicate {
         let held = self.lock(vec![Lock::Entry { domain: &self.name, directory: parent, name }]).await?;
         let epoch = self.readable_epoch();
         let sources = self.entry_readable(caller, parent).await;
-        let answers = self
-            .call_lookup(
-                held.members.intersection(held.connected.still_connected()),
-                caller,
-                Loc::Name(parent, name),
-            )
-            .await;
+        let holders = held.members.intersection(held.connected.still_connected());
+        let answers = self.call_lookup(holders, caller, Loc::Name(parent, name)).await;
         self.unlock(held);
         if is_split && !answers.failed_with(Errno::NODATA).is_empty() {
             return Err(Errno::IO);
@@ -307,12 +302,12 @@ impl Replicate {
         {
             // A source that lacks the name but is blamed for the inode's data may have lost the name in a
             // power failure.
-            let is_suspect =
+            let may_have_lost_name =
                 sources_without_name.difference(self.accused(&replies, TransactionType::Data)).is_empty();
             let may_be_outvoted = self.intersects_every_quorum(self.all().difference(answers.absent()));
-            let is_open = is_suspect && may_be_outvoted
+            let is_undecided = may_have_lost_name && may_be_outvoted
                 || Box::pin(self.names().may_be_last_name(replies[0].0, replies[0].1.body.pre.gfid)).await;
-            return Err(if is_open { Errno::NOTCONN } else { Errno::NOENT });
+            return Err(if is_undecided { Errno::NOTCONN } else { Errno::NOENT });
         }
         let deciding = if sources_with_name.is_empty() { bricks_of(&replies) } else { sources_with_name };
         if differ(&replies, deciding, |found| found.gfid) {
@@ -350,11 +345,7 @@ impl Replicate {
     /// dirty copy's size is ignored, because a write or truncation may be in progress.
     fn longest(replies: &LookupReplies<'_>, among: BrickSet) -> BrickSet {
         let is_dirty = |reply: &Reply<'_, PrePost>| {
-            reply
-                .xdata
-                .get(DIRTY)
-                .and_then(Value::as_bytes)
-                .is_some_and(|mark| TransactionType::Data.is_set(mark))
+            TransactionType::Data.is_set(reply.xdata.get(DIRTY).and_then(Value::as_bytes).unwrap_or_default())
         };
         let copies = replies.iter().filter(|(at, _)| among.contains(*at));
         let size =
@@ -394,13 +385,13 @@ impl Replicate {
         let good_metadata =
             if choice.is_some() { BrickSet::NONE } else { unblamed(TransactionType::Metadata) };
         let best = |counter, first: BrickSet, second: BrickSet| {
-            let is_convicted = |at| {
+            let is_ruled_out = |at| {
                 first.is_empty()
                     && (self.is_blamed_by_quorum(replies, counter, at)
                         || counter == TransactionType::Data && !self.data_bricks().contains(at))
             };
             let rank =
-                |at: usize| (choice != Some(at), !first.contains(at), is_convicted(at), !second.contains(at));
+                |at: usize| (choice != Some(at), !first.contains(at), is_ruled_out(at), !second.contains(at));
             &replies.iter().min_by_key(|(at, _)| rank(*at)).expect("a quorum of bricks has replied").1
         };
         // One brick may have the good data and another the good metadata.

@@ -3,8 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// For this many seconds after a brick failed to answer a lookup, operations are assumed to possibly rely on
-/// that lookup's incomplete result.
+/// How long after a lookup an operation may still rely on its result.
 const LOOKUP_AGE_S: u64 = 10;
 
 /// For each replica, when a lookup last got no reply from it, in seconds since the Unix epoch.
@@ -22,8 +21,6 @@ impl MissedLookups {
         self.0[replica].store(now.as_secs(), Ordering::Relaxed);
     }
 
-    /// Whether the brick `replica` failed to answer a lookup so recently that an operation starting at `now`
-    /// may still depend on that lookup's result.
     pub fn is_recent(&self, replica: usize, now: Duration) -> bool {
         self.0[replica].load(Ordering::Relaxed) + LOOKUP_AGE_S > now.as_secs()
     }

@@ -18,23 +18,20 @@ const UPSTREAM_READ_BYTES: usize = 128 << 10;
 /// The values of `read-hash-mode`: the policy that chooses the replica to read from.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum ReadHashMode {
-    /// `read-hash-mode` 0: read from the first brick that has a good copy.
+    /// 0: the first brick with a good copy.
     First,
-    /// `read-hash-mode` 1 and 2: choose the brick by a hash of the gfid XORed with this salt. In mode 2 each
-    /// client has its own salt.
+    /// 1 and 2: by a hash of the gfid XORed with this salt. In mode 2 each client has its own.
     Hash(Gfid),
-    /// `read-hash-mode` 3: read from the brick with the fewest reads in flight.
+    /// 3: the fewest reads in flight.
     FewestReads,
-    /// `read-hash-mode` 4: read from the brick with the lowest latency.
+    /// 4: the lowest latency.
     LowestLatency,
-    /// `read-hash-mode` 5: read from the brick with the lowest product of latency and reads in flight.
+    /// 5: the lowest product of both.
     LatencyTimesReads,
 }
 
-/// The read load that this client measures on one brick.
 #[derive(Debug, Default)]
 struct Load {
-    /// The number of reads in flight.
     reads: AtomicU64,
     /// A moving average of the reads' round-trip times.
     latency_ns: AtomicU64,
@@ -152,8 +149,7 @@ impl Replicate {
         }
     }
 
-    /// Returns the bricks in `members` that run on the same machine as this client, or all of `members` if
-    /// none does.
+    /// The bricks in `members` that run on this machine, or all of them if none does.
     pub(super) fn nearest(&self, members: BrickSet) -> BrickSet {
         narrow(
             members,
@@ -161,7 +157,6 @@ impl Replicate {
         )
     }
 
-    /// Adds the read policy to the replica set's state.
     pub(super) fn describe_read_policy(&self, state: &mut TranslatorState) {
         let policy = &self.read_policy;
         let is_local =

@@ -26,8 +26,7 @@ impl Replicate {
         ReadableEpoch { generation: self.readable_generation(), time: LogicalTime::now() }
     }
 
-    /// Whether no brick has connected, disconnected or been blamed by this client since `readable` was
-    /// determined.
+    /// Whether the generation is still the one in which `readable` was determined.
     pub(super) fn is_of_current_epoch(&self, readable: &Readable) -> bool {
         readable.epoch.generation == self.readable_generation()
     }

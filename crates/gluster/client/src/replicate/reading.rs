@@ -10,8 +10,8 @@ use crate::inode::Inode;
 use crate::transport::RawReply;
 
 impl Replicate {
-    /// Sends a request to one brick with a good copy, failing over to another if it disconnects. Returns the
-    /// reply with the replica index of the brick that sent it.
+    /// Sends a request to one brick with a good copy, and fails over to another if it disconnects. Also returns
+    /// the replica index of that brick.
     pub async fn read_from<'r>(
         &self,
         inode: &Inode,

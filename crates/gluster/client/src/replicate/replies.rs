@@ -12,12 +12,11 @@ use crate::transport::RawReply;
 #[derive(Debug, Default)]
 pub(crate) struct Replies {
     pub(super) all: Vec<(usize, Result<RawReply, Errno>)>,
-    /// The bricks on which this AFR transaction created a new file or directory.
+    /// The bricks on which the transaction created an inode.
     pub created: BrickSet,
     /// The change has succeeded only on stale bricks, and all good copies have refused it. Self-heal will undo it.
     pub(super) is_overruled: bool,
-    /// The brick connections that were current when the transaction ran, so that a later reconnect can be
-    /// detected.
+    /// The connections on which the transaction ran.
     pub connected: Option<ConnectionSnapshot>,
 }
 
@@ -27,8 +26,12 @@ impl Replies {
         Self { all: vec![(0, reply)], ..Self::default() }
     }
 
+    fn select(&self, is_selected: impl Fn(Option<Errno>) -> bool) -> BrickSet {
+        self.all.iter().filter(|(_, it)| is_selected(it.as_ref().err().copied())).map(|(at, _)| *at).collect()
+    }
+
     pub fn succeeded(&self) -> BrickSet {
-        self.all.iter().filter(|(_, reply)| reply.is_ok()).map(|(replica, _)| *replica).collect()
+        self.select(|error| error.is_none())
     }
 
     pub fn errors(&self) -> impl Iterator<Item = Errno> {
@@ -37,16 +40,11 @@ impl Replies {
 
     /// The bricks that replied, with success or any error but ENOTCONN.
     pub(super) fn replied(&self) -> BrickSet {
-        self.all
-            .iter()
-            .filter(|(_, reply)| !matches!(reply, Err(Errno::NOTCONN)))
-            .map(|(replica, _)| *replica)
-            .collect()
+        self.select(|error| error != Some(Errno::NOTCONN))
     }
 
-    /// The bricks that were called but did not reply (ENOTCONN).
     pub(super) fn unreachable(&self) -> BrickSet {
-        self.all.iter().map(|(replica, _)| *replica).collect::<BrickSet>().difference(self.replied())
+        self.failed_with(Errno::NOTCONN)
     }
 
     /// The bricks that lack the name or inode (ENOENT or ESTALE).
@@ -55,30 +53,21 @@ impl Replies {
     }
 
     pub fn failed_with(&self, errno: Errno) -> BrickSet {
-        self.all
-            .iter()
-            .filter(|(_, reply)| reply.as_ref().err() == Some(&errno))
-            .map(|(replica, _)| *replica)
-            .collect()
+        self.select(|error| error == Some(errno))
     }
 
-    /// The replica index of each brick that succeeded, with the gfid in its reply. Use it only for operations
-    /// whose reply starts with the inode's attributes.
+    /// The gfid in each successful reply, for operations whose reply starts with the inode's attributes.
     pub(super) fn inodes(&self) -> Vec<(usize, Gfid)> {
         let gfid =
             |reply: &RawReply| Some(reply.decode::<Reply<'_, Attributes>>().ok()?.0.body.attributes.gfid);
         self.successes().map(|(replica, reply)| (replica, gfid(reply).unwrap_or_default())).collect()
     }
 
-    /// Replaces the reply of each brick in `members` with the error EIO.
     pub(super) fn mark_failed(&mut self, members: BrickSet) {
-        self.all
-            .iter_mut()
-            .filter(|(replica, _)| members.contains(*replica))
-            .for_each(|(_, reply)| *reply = Err(Errno::IO));
+        self.all.iter_mut().filter(|(at, _)| members.contains(*at)).for_each(|it| it.1 = Err(Errno::IO));
     }
 
-    /// Reorders the bricks' replies so that those from the bricks in `members` come first.
+    /// Moves the replies of `members` to the front.
     pub(super) fn prefer(&mut self, members: BrickSet) {
         self.all.sort_by_key(|(replica, _)| !members.contains(*replica));
     }
@@ -109,7 +98,6 @@ impl Replies {
         best.map(|(_, reply)| reply).ok_or(error)
     }
 
-    /// The successful replies, with their replica indices.
     pub fn successes(&self) -> impl Iterator<Item = (usize, &RawReply)> {
         self.all.iter().filter_map(|(replica, reply)| Some((*replica, reply.as_ref().ok()?)))
     }

@@ -301,12 +301,8 @@ impl LockedTransaction<'_> {
                 Some(verdict) => verdict,
                 None => Box::pin(self.update_changelogs(self.held.members, 1, BrickSet::NONE)).await,
             };
-            let groups = inodes
-                .iter()
-                .rev()
-                .filter(|(at, _)| verdict.sources.contains(*at))
-                .map(|(_, gfid)| with(*gfid));
-            if let Some(right) = groups.max_by_key(|group| group.len()) {
+            let of_sources = inodes.iter().rev().filter(|(at, _)| verdict.sources.contains(*at));
+            if let Some(right) = of_sources.map(|(_, gfid)| with(*gfid)).max_by_key(|group| group.len()) {
                 replies.mark_failed(replies.succeeded().difference(right));
             }
             replies.prefer(verdict.sources);
@@ -316,20 +312,16 @@ impl LockedTransaction<'_> {
             let error = |_| replies.refusal_of(verdict.sources).unwrap_or_else(|| replies.error());
             Box::pin(self.post_op(verdict, replies)).await.map_err(error)?;
         }
-        replies.created = self
-            .transaction
-            .creates
-            .map_or(BrickSet::NONE, |(gfid, _)| with(gfid).intersection(replies.succeeded()));
+        let created = self.transaction.creates.map_or(BrickSet::NONE, |(gfid, _)| with(gfid));
+        replies.created = created.intersection(replies.succeeded());
         Ok(())
     }
 
     /// Blames the bricks that missed the change, and clears the dirty mark. `verdict` is the result of the
     /// pre-op.
     async fn post_op(self, mut verdict: ChangelogVerdict, replies: &Replies) -> Result<(), Errno> {
-        let (done, missed) = (
-            replies.succeeded().intersection(verdict.replied),
-            self.set.all().difference(replies.succeeded()),
-        );
+        let done = replies.succeeded().intersection(verdict.replied);
+        let missed = self.set.all().difference(replies.succeeded());
         let mut guard = None;
         if self.transaction.kind == TransactionType::Entry
             && self.set.has_quorum(done)
@@ -347,11 +339,8 @@ impl LockedTransaction<'_> {
             && !done.intersection(verdict.sources).is_empty()
         {
             let record = Box::pin(self.record_missed(done, replies));
-            recorded = self
-                .set
-                .blame_on_thin_arbiter(missed, self.transaction.missed_kinds(), record)
-                .await
-                .unwrap_or_default();
+            let kinds = self.transaction.missed_kinds();
+            recorded = self.set.blame_on_thin_arbiter(missed, kinds, record).await.unwrap_or_default();
             self.set.invalidate_readable(missed);
         }
         guard.into_iter().for_each(|guard| self.set.unlock(guard));

@@ -11,7 +11,7 @@ use gluster_format::Gfid;
 use gluster_format::fop::{Effect, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::Replicate;
 use crate::session::delegation_request;
@@ -22,10 +22,6 @@ use crate::{CompoundPurpose, Errno};
 pub(super) struct PinnedInodes(Mutex<BTreeSet<Gfid>>);
 
 impl Replicate {
-    fn pinned_inodes(&self) -> MutexGuard<'_, BTreeSet<Gfid>> {
-        self.pinned.0.lock()
-    }
-
     /// Makes the next write to the file request a write delegation from each brick.
     pub fn want_write_delegation(&self, gfid: Gfid) {
         self.for_each_session(|session, now| session.want_write_delegation(now, gfid));
@@ -45,11 +41,8 @@ impl Replicate {
         if self.has_write_delegation(&gfid) {
             return Ok(());
         }
-        self.call(self.all(), &Caller::default(), &[], |_| delegation_request(gfid))
-            .await
-            .errors()
-            .next()
-            .map_or(Ok(()), Err)
+        let replies = self.call(self.all(), &Caller::default(), &[], |_| delegation_request(gfid)).await;
+        replies.errors().next().map_or(Ok(()), Err)
     }
 
     pub fn claim(&self, gfid: Gfid) {
@@ -67,7 +60,7 @@ impl Replicate {
     }
 
     pub fn pinned(&self) -> Vec<Gfid> {
-        self.pinned_inodes().iter().copied().collect()
+        self.pinned.0.lock().iter().copied().collect()
     }
 
     /// Whether no brick has been disconnected since the inode was pinned.
@@ -79,7 +72,7 @@ impl Replicate {
         self.for_each_session(|session, _| session.end_write_delegation(gfid));
     }
 
-    /// Gives up all that are not pinned, so that no other client waits for them after this one has gone.
+    /// Gives up the delegations that are not pinned, so that no other client waits for them after an unmount.
     pub fn end_write_delegations(&self) {
         self.for_each_session(|session, _| session.end_idle_write_delegations(Duration::MAX));
     }
@@ -106,15 +99,11 @@ impl Replicate {
 
     /// Restricts the file's locks and changes to the bricks whose delegation is pinned.
     pub fn confine(&self, gfid: Gfid) {
-        self.pinned_inodes().insert(gfid);
-    }
-
-    fn is_confined(&self, gfid: &Gfid) -> bool {
-        self.pinned_inodes().contains(gfid)
+        self.pinned.0.lock().insert(gfid);
     }
 
     pub fn unpin(&self, gfid: &Gfid) {
-        self.pinned_inodes().remove(gfid);
+        self.pinned.0.lock().remove(gfid);
         for (member, brick) in self.bricks.iter().enumerate() {
             if self.with_session(member, |session, _| Some(session.unpin(gfid))) == Some(true) {
                 drop(self.transport.call_session(brick.number, &Caller::default(), CompoundPurpose::Renewal));
@@ -126,7 +115,7 @@ impl Replicate {
     pub(super) fn lacks_delegation(&self, member: usize, request: &Request<'_>) -> bool {
         let reach = request.footprint().filter(|it| matches!(it.effect, Effect::Changes | Effect::Locks));
         reach.iter().flat_map(|reach| reach.inodes()).any(|gfid| {
-            self.is_confined(&gfid)
+            self.pinned.0.lock().contains(&gfid)
                 && self.with_session(member, |session, _| Some(session.is_pinned(&gfid))) != Some(true)
         })
     }

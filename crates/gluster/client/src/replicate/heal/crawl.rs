@@ -98,7 +98,7 @@ impl Crawler<'_> {
         if is_full {
             self.full_crawl(member).await?;
         } else {
-            // An interrupted name heal may have staged a file, whose claim to the name rests on its changelog.
+            // An interrupted name heal may have parked a file. Name it before a heal clears its changelog.
             self.name_parked_on_others(member).await;
             self.index_crawl(member).await?;
             let is_idle = self.crawl_progress() == CrawlStats::default();

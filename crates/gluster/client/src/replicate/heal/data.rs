@@ -21,9 +21,8 @@ const BLOCK_WEIGHT: usize = 8;
 /// fsync(2).
 const BLOCKS_PER_FLUSH: usize = 4;
 
-/// The source brick and the sinks that were chosen for healing a file's data.
 struct DataHealPlan {
-    /// Each brick's copy of the file, as it was found at the start of the heal.
+    /// The copies as they were at the start of the heal.
     copies: Vec<BrickCopy>,
     source: usize,
     sinks: BrickSet,
@@ -42,10 +41,9 @@ impl DataHealPlan {
     }
 }
 
-/// The number of bytes that a data heal has written to the sinks, and the sinks on which it failed.
 #[derive(Default)]
 struct CopyResult {
-    /// The number of bytes that self-heal wrote while copying, summed over all sink bricks.
+    /// Summed over all sinks.
     bytes: u64,
     /// The sinks on which a write or flush failed.
     failed: BrickSet,
@@ -141,18 +139,10 @@ impl DataHeal<'_> {
     async fn plan(self) -> Result<Option<DataHealPlan>, Errno> {
         let copies = self.job.inspect().await?;
         let sources = self.sources(&copies);
-        let source = self
-            .set
-            .nearest(sources.intersection(self.set.data_bricks()))
-            .iter()
-            .next()
-            .ok_or(self.job.no_source())?;
-        let mut plan = DataHealPlan {
-            copies,
-            source,
-            sinks: self.job.members.difference(sources),
-            short: BrickSet::NONE,
-        };
+        let nearest = self.set.nearest(sources.intersection(self.set.data_bricks()));
+        let source = nearest.iter().next().ok_or(self.job.no_source())?;
+        let sinks = self.job.members.difference(sources);
+        let mut plan = DataHealPlan { copies, source, sinks, short: BrickSet::NONE };
         if plan.sinks.is_empty() {
             return Ok(None);
         }
@@ -204,10 +194,8 @@ impl DataHeal<'_> {
             let filled =
                 plan.short.iter().filter(|sink| plan.copies[accuser].blames(*sink, TransactionType::Data));
             self.job.check_connections()?;
-            self.set
-                .healer()
-                .add_blame(accuser, self.job.gfid, &[TransactionType::Data], -1, filled.collect())
-                .await?;
+            let (gfid, filled) = (self.job.gfid, filled.collect());
+            self.set.healer().add_blame(accuser, gfid, &[TransactionType::Data], -1, filled).await?;
         }
         plan.copies = self.job.inspect().await?;
         Ok(())
@@ -284,11 +272,8 @@ impl DataHeal<'_> {
         if sinks.is_empty() {
             return Ok(CopyResult::default());
         }
-        let answer = self
-            .set
-            .brick(plan.source)
-            .call(Request::Read(Read { gfid, fd, offset, size, ..Read::default() }))
-            .await?;
+        let read = Request::Read(Read { gfid, fd, offset, size, ..Read::default() });
+        let answer = self.set.brick(plan.source).call(read).await?;
         let (reply, bytes) = answer.decode::<ReadReply<'_>>()?;
         let bytes = &bytes[..bytes.len().min(reply.size as usize)];
         // Zeros that the source has allocated, as in a preallocated image, are allocated on the sinks too.

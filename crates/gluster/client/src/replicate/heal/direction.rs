@@ -23,8 +23,8 @@ pub(super) struct Direction {
     pub forgiven: BrickSet,
     /// The bricks that a source blames.
     pub sinks: BrickSet,
-    /// Bricks that may have changes which the sources lack. Either their blame of a source is disregarded only because
-    /// they blame themselves too, or they blame each other while no source blames any brick.
+    /// Bricks that may have changes which the sources lack: those that blame a source and themselves, or
+    /// that blame each other while no source blames any brick.
     pub rivals: BrickSet,
     /// For each brick, the number of transactions that it has seen start but not finish (AFR's witness
     /// count).

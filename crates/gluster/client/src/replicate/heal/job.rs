@@ -18,7 +18,6 @@ use crate::transport::RawReply;
 pub(super) struct HealJob<'s> {
     set: &'s Replicate,
     pub gfid: Gfid,
-    /// The bricks that take part in the heal: those that were connected when it started.
     pub members: BrickSet,
     /// The bricks that were disconnected when the heal started. Their pending counts are never cleared.
     pub absent: BrickSet,
@@ -40,11 +39,15 @@ impl HealJob<'_> {
         !self.absent.is_empty()
     }
 
-    /// The error for a heal that has no source: EIO (split-brain) if all bricks took part, otherwise
-    /// ENOTCONN.
+    /// EIO (split-brain) if all bricks took part, otherwise ENOTCONN.
     pub const fn no_source(&self) -> Errno {
         if self.is_partial() { Errno::NOTCONN } else { Errno::IO }
     }
+}
+
+/// Healing takes two bricks, and a quorum, so that one of them has every acknowledged change.
+fn is_enough(set: &Replicate, members: BrickSet) -> bool {
+    members.len() >= 2 && set.has_quorum(members)
 }
 
 /// The bricks that at least one copy's changelog blames.
@@ -53,14 +56,8 @@ pub(super) fn blamed(copies: &[BrickCopy], counter: TransactionType) -> BrickSet
 }
 
 impl<'s> Healer<'s> {
-    /// Whether enough bricks are connected to heal: at least two, and a quorum, so that one of them has every
-    /// acknowledged change.
     pub fn can_heal(self) -> bool {
-        self.can_heal_with(self.set.up())
-    }
-
-    fn can_heal_with(self, members: BrickSet) -> bool {
-        members.len() >= 2 && self.set.has_quorum(members)
+        is_enough(self.set, self.set.up())
     }
 
     /// Starts a heal of `gfid` on the connected bricks. Fails with ENOTCONN if there are too few.
@@ -69,7 +66,7 @@ impl<'s> Healer<'s> {
         let members = self.set.all().iter().filter(|replica| connections[*replica].is_some()).collect();
         let job =
             HealJob { set: self.set, gfid, members, absent: self.set.all().difference(members), connections };
-        if self.can_heal_with(members) { Ok(job) } else { Err(Errno::NOTCONN) }
+        if is_enough(self.set, members) { Ok(job) } else { Err(Errno::NOTCONN) }
     }
 
     /// Determines sources and sinks from the changelogs of all bricks.
@@ -129,12 +126,8 @@ impl HealJob<'_> {
 
     /// The lock that keeps other healers from healing a file's data.
     pub(super) fn healers_lock(&self) -> Lock<'_> {
-        Lock::Inode {
-            domain: &self.set.self_heal.domain,
-            gfid: self.gfid,
-            range: (0, 0),
-            kind: LockKind::Write,
-        }
+        let domain = &self.set.self_heal.domain;
+        Lock::Inode { domain, gfid: self.gfid, range: (0, 0), kind: LockKind::Write }
     }
 
     /// The lock on one name in the directory, or on all if `name` is empty.
@@ -149,7 +142,6 @@ impl HealJob<'_> {
         self.set.brick(member).call(request).await
     }
 
-    /// Sets an inode's three timestamps on the bricks `on` to those in `attributes`.
     pub(super) async fn set_times(&self, on: BrickSet, attributes: &Iatt) -> Replies {
         let request = |_| {
             let attributes = attributes.clone();
@@ -181,21 +173,14 @@ impl HealJob<'_> {
         replies.into_iter().enumerate().map(reply).collect()
     }
 
-    /// Determines the sources and sinks of a heal among the bricks that take part in it. While a brick of the
-    /// replica set is down, only unblamed bricks are sources, and interrupted transactions are left until it
-    /// returns.
+    /// While a brick is down, only unblamed bricks are sources, and interrupted transactions wait for it.
     pub(super) fn direction(&self, copies: &[BrickCopy], counter: TransactionType) -> Direction {
         if !self.is_partial() {
             return self.set.healer().direction(copies, counter);
         }
         let sinks = self.members.intersection(blamed(copies, counter));
-        Direction {
-            sources: self.members.difference(sinks),
-            forgiven: BrickSet::NONE,
-            rivals: BrickSet::NONE,
-            sinks,
-            witness: vec![0; copies.len()],
-        }
+        let (sources, witness) = (self.members.difference(sinks), vec![0; copies.len()]);
+        Direction { sources, sinks, witness, forgiven: BrickSet::NONE, rivals: BrickSet::NONE }
     }
 
     /// Subtracts `count` from the dirty mark on the brick `on`.

@@ -87,18 +87,9 @@ impl MetadataHeal<'_> {
     async fn copy_to(self, sink: usize, current: &BrickCopy, wanted: &BrickCopy) -> Result<(), Errno> {
         let gfid = self.job.gfid;
         if current.mode_and_owner() != wanted.mode_and_owner() {
-            let attributes = wanted.attributes.clone();
-            self.job
-                .call(
-                    sink,
-                    Request::SetAttr(SetAttr {
-                        gfid,
-                        attributes,
-                        valid: SET_MODE_AND_OWNER,
-                        ..SetAttr::default()
-                    }),
-                )
-                .await?;
+            let (attributes, valid) = (wanted.attributes.clone(), SET_MODE_AND_OWNER);
+            let request = SetAttr { gfid, attributes, valid, ..SetAttr::default() };
+            self.job.call(sink, Request::SetAttr(request)).await?;
         }
         for name in current.xattrs.keys() {
             if wanted.xattrs.contains_key(name) {

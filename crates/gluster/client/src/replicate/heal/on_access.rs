@@ -20,8 +20,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of split-brain log messages per [`REPORT_INTERVAL`].
 const REPORTS_MAX: usize = 256;
 
-/// Limits split-brain log messages: each inode or name once per [`REPORT_INTERVAL`], and at most
-/// [`REPORTS_MAX`] in all.
+/// The split-brains that were logged within the last [`REPORT_INTERVAL`].
 #[derive(Debug, Default)]
 pub(super) struct ReportLimiter(Mutex<VecDeque<Report>>);
 
@@ -89,8 +88,8 @@ impl Healer<'_> {
         }
     }
 
-    /// Looks the inode up if the bricks have changed since its last lookup, which gives it to new ones. They grant a
-    /// lock on it even if they lack it, and would then outvote the others with ESTALE.
+    /// Makes sure that added bricks have the inode, by a lookup if the bricks have changed since the last one.
+    /// A brick grants a lock on an inode that it lacks, and would then outvote the others with ESTALE.
     pub async fn introduce(self, inode: &Inode) -> Option<Readable> {
         match inode.readable(self.set.index).filter(|known| self.set.is_of_current_epoch(known)) {
             // The change that follows reports any error.

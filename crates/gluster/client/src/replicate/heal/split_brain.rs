@@ -34,17 +34,16 @@ pub enum ResolveError {
     /// The inode is not in split-brain.
     #[error("File not in split-brain")]
     NotSplit,
-    /// A split-brain cannot be resolved by size, because more than one copy has the largest.
+    /// More than one copy has the largest size.
     #[error("No bigger file")]
     SameSize,
-    /// A split-brain cannot be resolved by mtime, because more than one copy has the latest.
+    /// More than one copy has the latest mtime.
     #[error("No difference in mtime")]
     SameMtime,
     /// A metadata split-brain cannot be resolved by size or mtime.
     #[error("Use source-brick option to heal metadata split-brain")]
     Metadata,
-    /// The brick that the administrator chose as the source for resolving a split-brain is in another replica
-    /// set, or is an arbiter and has no data.
+    /// The chosen brick is in another replica set, or is an arbiter.
     #[error("Invalid brick name")]
     Brick,
     /// A call to the bricks failed.
@@ -97,13 +96,9 @@ fn only(members: BrickSet) -> Option<usize> {
 
 impl FavoriteChild {
     pub fn named(name: &str) -> Option<Self> {
-        let all = [
-            ("size", Self::Size),
-            ("ctime", Self::Ctime),
-            ("mtime", Self::Mtime),
-            ("majority", Self::Majority),
-        ];
-        all.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, policy)| policy)
+        let at =
+            ["size", "ctime", "mtime", "majority"].iter().position(|it| it.eq_ignore_ascii_case(name))?;
+        Some([Self::Size, Self::Ctime, Self::Mtime, Self::Majority][at])
     }
 
     /// Picks the copy to keep in a set of `replicas` bricks, if the policy gives a result

@@ -17,8 +17,7 @@ use crate::replicate::{Loc, TransactionType};
 /// How long a `replica.split-brain-choice` lasts by default (`AFR_DEFAULT_SPB_CHOICE_TIMEOUT`).
 const CHOICE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The replicas that the administrator has chosen to read from. An inode has at most one choice, which
-/// expires.
+/// The replicas that the administrator has chosen to read from.
 #[derive(Debug, Default)]
 pub(super) struct SplitBrainChoices(Mutex<Choices>);
 
@@ -31,8 +30,7 @@ struct Choices {
 }
 
 impl SplitBrainChoices {
-    /// Sets the replica from which an inode in split-brain is read, or clears the choice if `replica` is
-    /// `None`. Also drops all expired choices.
+    /// Sets or clears an inode's choice, and drops all expired ones.
     fn choose(&self, gfid: Gfid, replica: Option<usize>, now: Duration) {
         let choices = &mut self.0.lock();
         let until = now + choices.timeout.unwrap_or(CHOICE_TIMEOUT);
@@ -53,8 +51,7 @@ impl<'s> SplitBrainResolver<'s> {
         }
     }
 
-    /// The replica that the administrator has selected with `replica.split-brain-choice`, unless the choice
-    /// has expired.
+    /// The value of `replica.split-brain-choice`, unless it has expired.
     pub fn choice(self, gfid: &Gfid) -> Option<usize> {
         let choice = self.set.self_heal.choices.0.lock().by_inode.get(gfid).copied();
         choice.filter(|(_, until)| self.set.clock() < *until).map(|(member, _)| member)

@@ -18,14 +18,12 @@ const TARGET_DELAY: Duration = Duration::from_millis(5);
 /// the volume lacks redundancy until they finish.
 const WINDOW_MIN: usize = 8;
 
-/// The longest pause before self-heal copies a data block, so that healing progresses however busy the bricks
-/// are.
+/// Healing must progress however busy the bricks are.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// Adapts self-heal's concurrency to the bricks' queueing delay.
 #[derive(Debug)]
 pub(super) struct Throttle {
-    /// Self-heal's current concurrency limit, as the total weight of the operations that may run at once.
+    /// The total weight of the operations that may run at once.
     window: usize,
     window_max: usize,
     /// The shortest round-trip time so far, taken as the time without queueing.
@@ -56,9 +54,8 @@ impl Throttle {
 }
 
 impl Healer<'_> {
-    /// Runs the self-heal operations in `steps` with as much concurrency as the throttle allows. Each counts
-    /// as `weight` against the concurrency limit. The results are unordered. No operation is cancelled,
-    /// because it may hold locks.
+    /// Runs `steps`, each of this `weight`, as concurrently as the throttle allows. The results are unordered.
+    /// No step is cancelled, because it may hold locks.
     pub(super) async fn throttled<F: Future>(self, steps: Vec<F>, weight: usize) -> Vec<F::Output> {
         let throttle = &self.set.self_heal.throttle;
         let mut results = Vec::with_capacity(steps.len());
