@@ -196,7 +196,7 @@ impl Deferral {
         let pinned: Vec<Gfid> = records.iter().flat_map(|record| pinned_by(&record.header())).collect();
         async move {
             for set in self.volume.replica_sets() {
-                pinned.iter().for_each(|gfid| set.confine(*gfid));
+                pinned.iter().for_each(|gfid| set.delegations().confine(*gfid));
             }
             if !records.is_empty() {
                 tracing::info!("replaying {} deferred operations", records.len());
@@ -206,7 +206,7 @@ impl Deferral {
                 self.retire(record, outcome);
             }
             for set in self.volume.replica_sets() {
-                pinned.iter().for_each(|gfid| set.unpin(gfid));
+                pinned.iter().for_each(|gfid| set.delegations().unpin(gfid));
             }
         }
     }

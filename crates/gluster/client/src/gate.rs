@@ -80,7 +80,7 @@ impl Gate {
         self.admission.set_stopped(true);
         let files = self.write_behind.buffered_files().into_iter().map(|file| self.drain_writes(file));
         join(self.exclude(ALL), join_all(files)).await;
-        self.volume.replica_sets().for_each(|set| set.end_write_delegations());
+        self.volume.replica_sets().for_each(|set| set.delegations().end_write_delegations());
     }
 
     pub fn resume(&self) {

@@ -48,8 +48,7 @@ pub(crate) use transaction::Transaction;
 /// transactions; with a single brick, changes need no locks or changelogs.
 ///
 /// Bricks are addressed by replica index, their position in the set. `changelog.rs` states the invariants
-/// that transactions maintain. The topology and options never change; each piece of mutable state is a part
-/// whose fields are private to its module.
+/// that transactions maintain. Each job, such as [`Locker`], is a type that borrows the set.
 pub(crate) struct Replicate {
     /// The position of this replica set among the volume's DHT subvolumes.
     index: usize,
@@ -87,7 +86,78 @@ struct Brick {
     pending_key: String,
 }
 
+/// Takes and releases INODELK and ENTRYLK locks across the bricks.
+#[derive(Clone, Copy)]
+pub(crate) struct Locker<'a> {
+    set: &'a Replicate,
+}
+
+/// Looks up names and inodes, and reconciles replies that disagree.
+#[derive(Clone, Copy)]
+pub(crate) struct Lookups<'a> {
+    set: &'a Replicate,
+}
+
+/// Sends a request to one brick with a good copy.
+#[derive(Clone, Copy)]
+pub(crate) struct Reader<'a> {
+    set: &'a Replicate,
+}
+
+/// Runs entry and metadata transactions.
+#[derive(Clone, Copy)]
+pub(crate) struct Transactor<'a> {
+    set: &'a Replicate,
+}
+
+/// Consults and updates the thin arbiter. Does nothing for a set without one.
+#[derive(Clone, Copy)]
+pub(crate) struct Arbitration<'a> {
+    set: &'a Replicate,
+}
+
+/// Answers questions from the leases and caches of all bricks' sessions.
+#[derive(Clone, Copy)]
+pub(crate) struct Leases<'a> {
+    set: &'a Replicate,
+}
+
+/// Requests, pins and returns an inode's write delegations on all bricks.
+#[derive(Clone, Copy)]
+pub(crate) struct Delegations<'a> {
+    set: &'a Replicate,
+    leases: Leases<'a>,
+}
+
 impl Replicate {
+    pub const fn locker(&self) -> Locker<'_> {
+        Locker { set: self }
+    }
+
+    pub const fn lookups(&self) -> Lookups<'_> {
+        Lookups { set: self }
+    }
+
+    pub const fn reader(&self) -> Reader<'_> {
+        Reader { set: self }
+    }
+
+    pub const fn transactor(&self) -> Transactor<'_> {
+        Transactor { set: self }
+    }
+
+    pub const fn arbitration(&self) -> Arbitration<'_> {
+        Arbitration { set: self }
+    }
+
+    pub const fn leases(&self) -> Leases<'_> {
+        Leases { set: self }
+    }
+
+    pub const fn delegations(&self) -> Delegations<'_> {
+        Delegations { set: self, leases: self.leases() }
+    }
+
     /// `numbers` maps each brick of the graph to its transport number.
     pub fn new(
         index: usize,

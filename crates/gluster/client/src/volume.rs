@@ -166,7 +166,7 @@ impl Volume {
     /// ENOTCONN if too few bricks are connected.
     pub async fn root(&self, caller: &Caller<'_>) -> Result<(Arc<Inode>, Iatt), Errno> {
         for set in self.replica_sets() {
-            set.prepare_thin_arbiter().await;
+            set.arbitration().prepare().await;
         }
         self.lookup_directory(caller, Loc::Inode(ROOT), ROOT).await
     }

@@ -95,7 +95,7 @@ impl WriteBehind {
     /// Gives up the delegation of a flushed file that is being closed.
     pub fn end_writing(&self, handle: &Handle) {
         handle.writer.set_pid(None);
-        self.replicas(&handle.inode).inspect(|set| set.end_write_delegation(handle.inode.gfid));
+        self.replicas(&handle.inode).inspect(|set| set.delegations().end_write_delegation(handle.inode.gfid));
     }
 
     /// Buffers a write if possible, and returns the file's expected attributes. Otherwise the caller's own write
@@ -124,7 +124,7 @@ impl WriteBehind {
             |file: &Iatt| Some(Operation::Write { offset: if appends { file.size } else { offset }, bytes });
         let expected = self.push(inode, origin, write);
         if expected.is_none() {
-            self.replicas(inode).inspect(|set| set.want_write_delegation(inode.gfid));
+            self.replicas(inode).inspect(|set| set.delegations().want_write_delegation(inode.gfid));
         }
         Ok(expected)
     }
@@ -174,11 +174,11 @@ impl WriteBehind {
             queue.push(&*self.store, decide(file)?, origin).then(|| queue.attributes().clone())
         };
         if let Some(queue) = queues.get_mut(&gfid) {
-            return replicas.may_buffer_more(&gfid).then(|| push(queue))?;
+            return replicas.delegations().may_buffer_more(&gfid).then(|| push(queue))?;
         }
-        let mut queue = Queue::new(replicas.pin(gfid)?);
+        let mut queue = Queue::new(replicas.delegations().pin(gfid)?);
         let Some(expected) = push(&mut queue) else {
-            replicas.unpin(&gfid);
+            replicas.delegations().unpin(&gfid);
             return None;
         };
         queues.insert(gfid, queue);
@@ -216,9 +216,9 @@ impl WriteBehind {
             }
             if queue.is_empty() {
                 queues.remove(gfid);
-                replicas.unpin(gfid);
+                replicas.delegations().unpin(gfid);
                 if inode.handles().iter().all(|handle| handle.writer.pid().is_none()) {
-                    replicas.end_write_delegation(*gfid);
+                    replicas.delegations().end_write_delegation(*gfid);
                 }
                 return;
             }

@@ -39,7 +39,10 @@ impl Deferral {
             }
             state.views.forget(&directory);
         }
-        self.volume.replica_sets().all(|set| set.may_request_delegation(&directory)).then_some(())?;
+        self.volume
+            .replica_sets()
+            .all(|set| set.delegations().may_request_delegation(&directory))
+            .then_some(())?;
         let started = Box::pin(self.start_view(directory)).await;
         if let Err(errno) = started {
             self.state().refusals.put(if errno == Errno::OPNOTSUPP { ALL } else { directory }, now_s);
@@ -51,14 +54,16 @@ impl Deferral {
     /// May succeed without a view, if another operation has interfered.
     async fn start_view(&self, gfid: Gfid) -> Result<(), Errno> {
         let sets = || self.volume.replica_sets();
-        join_all(sets().map(|set| set.request_delegation(gfid)))
+        join_all(sets().map(|set| set.delegations().request_delegation(gfid)))
             .await
             .into_iter()
             .collect::<Result<(), Errno>>()?;
         let since = LogicalTime::now();
         let (inode, attributes) = self.volume.settled_directory(gfid).await?;
         let is_current = |set: &Arc<Replicate>| {
-            set.has_write_delegation(&gfid) && set.is_unchanged_since(&gfid, since) && set.is_healthy(&gfid)
+            set.delegations().has_write_delegation(&gfid)
+                && set.leases().is_unchanged_since(&gfid, since)
+                && set.leases().is_healthy(&gfid)
         };
         let state = &mut self.state();
         if sets().all(is_current) && self.admission.may_defer(&gfid) && state.views.get(&gfid).is_none() {

@@ -113,7 +113,10 @@ impl Deferral {
             && self.admission.may_defer(&header.parent)
             && self.admission.may_defer(&header.gfid)
             && (expected.is_some()
-                || self.volume.replica_sets().all(|set| set.may_request_delegation(&header.parent)));
+                || self
+                    .volume
+                    .replica_sets()
+                    .all(|set| set.delegations().may_request_delegation(&header.parent)));
         let directory = is_certain.then(|| parent.attributes().clone())?;
         header.sequence = state.log.next_sequence();
         let group = (header.kind == Kind::Create && directory.mode & SET_GID != 0)
@@ -184,7 +187,7 @@ impl Deferral {
         let is_simple = !file.is_directory()
             && file.handles().iter().all(|handle| handle.is_closed())
             && (state.views.valid(&file.gfid).is_some()
-                || self.volume.subvolumes()[hashed].replicas()?.has_one_name(&file.gfid));
+                || self.volume.subvolumes()[hashed].replicas()?.leases().has_one_name(&file.gfid));
         let mut header = Header {
             targets: is_simple.then(|| self.volume.file_targets(hashed))?,
             ..self.header(caller, Kind::Unlink, file.gfid, (parent, name))

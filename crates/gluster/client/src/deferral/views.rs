@@ -73,8 +73,9 @@ impl Views {
 
     /// The view, if it can answer requests and take further operations.
     pub fn valid(&self, gfid: &Gfid) -> Option<&View> {
-        self.get(gfid)
-            .filter(|it| !it.is_obsolete && it.sets(&self.volume).all(|set| set.has_write_delegation(gfid)))
+        self.get(gfid).filter(|it| {
+            !it.is_obsolete && it.sets(&self.volume).all(|set| set.delegations().has_write_delegation(gfid))
+        })
     }
 
     /// Adds an inode that has no view. If it `is_new`, this claims its delegations.
@@ -82,7 +83,7 @@ impl Views {
         let (gfid, layout) = (inode.gfid, inode.layout());
         let view =
             View { inode, attributes, layout, names: BTreeMap::new(), is_new, is_obsolete: false, pins: 0 };
-        view.sets(&self.volume).filter(|_| is_new).for_each(|set| set.claim(gfid));
+        view.sets(&self.volume).filter(|_| is_new).for_each(|set| set.delegations().claim(gfid));
         self.all.insert(gfid, view);
     }
 
@@ -103,14 +104,14 @@ impl Views {
     pub fn pin(&mut self, gfid: &Gfid) {
         let view = self.all.get_mut(gfid).expect("the operation was checked against this view");
         view.pins += 1;
-        view.sets(&self.volume).for_each(|set| set.pin_granted(*gfid));
+        view.sets(&self.volume).for_each(|set| set.delegations().pin_granted(*gfid));
     }
 
     pub fn unpin(&mut self, gfid: &Gfid) {
         let view = self.all.get_mut(gfid).expect("a pinned view is kept");
         view.pins -= 1;
         if view.pins == 0 {
-            view.sets(&self.volume).for_each(|set| set.unpin(gfid));
+            view.sets(&self.volume).for_each(|set| set.delegations().unpin(gfid));
             if view.is_obsolete || !view.inode.is_directory() {
                 self.all.remove(gfid);
             }
@@ -129,7 +130,7 @@ impl Views {
             None => {}
         }
         let (sets, hashed) = (self.volume.subvolumes(), view.layout()?.hashed_subvolume(name)?);
-        let cached = |at: usize| sets[at].replicas()?.cached_name(parent, name);
+        let cached = |at: usize| sets[at].replicas()?.leases().cached_name(parent, name);
         let found = cached(hashed)?;
         let elsewhere =
             found.filter(|gfid| self.volume.cached_inode(gfid).is_some_and(|it| it.is_directory()));
@@ -138,8 +139,9 @@ impl Views {
 
     pub fn is_empty_directory(&self, gfid: &Gfid) -> bool {
         self.valid(gfid).is_some_and(|view| {
-            let has_no_other =
-                |set: &Arc<Replicate>| set.has_only_names(gfid, &|name| view.names.contains_key(name));
+            let has_no_other = |set: &Arc<Replicate>| {
+                set.leases().has_only_names(gfid, &|name| view.names.contains_key(name))
+            };
             view.names.values().all(|it| matches!(it.kind, Kind::Unlink | Kind::RmDir))
                 && (view.is_new || self.volume.replica_sets().all(has_no_other))
         })

@@ -1,10 +1,10 @@
 //! Sends one request to several bricks of a replica set.
 
 use futures_channel::oneshot;
-use gluster_format::fop::Request;
+use gluster_format::fop::{Lookup, Request};
 use gluster_format::rpc::Caller;
 
-use super::{Replicate, Replies};
+use super::{Loc, Replicate, Replies};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
@@ -20,7 +20,7 @@ impl Replicate {
     ) -> Replies {
         let call = |replica: usize| {
             let request = request(replica);
-            if self.lacks_delegation(replica, &request) {
+            if self.delegations().lacks_delegation(replica, &request) {
                 return oneshot::channel().1;
             }
             self.transport.call(self.bricks[replica].number, caller, &request, payload)
@@ -58,6 +58,17 @@ impl Replicate {
     ) -> Result<Replies, Errno> {
         let replies = self.call(self.up(), caller, &[], request).await;
         if self.has_quorum(replies.succeeded()) { Ok(replies) } else { Err(replies.error()) }
+    }
+
+    pub(super) async fn call_lookup(&self, bricks: BrickSet, caller: &Caller<'_>, place: Loc<'_>) -> Replies {
+        let request = |_| {
+            let xdata = self.lookup_xdata.clone();
+            Request::Lookup(match place {
+                Loc::Name(parent, name) => Lookup { parent, name: name.into(), xdata, ..Lookup::default() },
+                Loc::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
+            })
+        };
+        self.call(bricks, caller, &[], request).await
     }
 
     /// Sends a request to each of the given bricks and ignores the replies.

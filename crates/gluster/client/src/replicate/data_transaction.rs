@@ -68,7 +68,7 @@ impl DataTransaction {
 
     async fn lock_and_pre_op(set: &Arc<Replicate>, gfid: Gfid, fds: &Fds) -> Result<Self, Errno> {
         let HeldLocks { owner, members: locked, connected, .. } =
-            set.lock(vec![data_lock(&set.name, gfid, fds)]).await?;
+            set.locker().lock(vec![data_lock(&set.name, gfid, fds)]).await?;
         let progress = Progress { in_sync: set.all(), ..Progress::default() }.into();
         let (set, fds, marked, sources) = (Arc::clone(set), fds.clone(), BrickSet::NONE, BrickSet::NONE);
         let mut begun = Self { set, gfid, fds, connected, owner, locked, marked, sources, progress };
@@ -119,7 +119,7 @@ impl DataTransaction {
         }
         if !missed.is_empty() {
             let record = Box::pin(self.update_changelogs(kept, 0, 1, missed));
-            let recorded = self.set.blame_on_thin_arbiter(missed, &[TransactionType::Data], record).await;
+            let recorded = self.set.arbitration().blame(missed, &[TransactionType::Data], record).await;
             self.set.invalidate_readable(missed);
             let recorded = recorded?.succeeded();
             if !self.set.has_quorum(recorded) {
@@ -200,7 +200,10 @@ impl DataTransaction {
         self.update_changelogs(clean, -1, 0, BrickSet::NONE).await;
         // Wait for the unlock: a brick may process a later close before earlier calls on that descriptor.
         let locked = self.locked.intersection(self.connected.still_connected());
-        self.set.unlock_one(&self.owner, locked, &data_lock(&self.set.name, self.gfid, &self.fds)).await;
+        self.set
+            .locker()
+            .unlock_one(&self.owner, locked, &data_lock(&self.set.name, self.gfid, &self.fds))
+            .await;
     }
 
     /// On the bricks `on`, adds `dirty` to the dirty mark, and `by` to the pending counts of `missed`.

@@ -177,7 +177,7 @@ impl Replicate {
     }
 
     pub(super) fn healer_caller(&self) -> Caller<'static> {
-        Caller { pid: HEALER_PID, ..self.internal_caller() }
+        Caller { pid: HEALER_PID, ..self.locker().internal_caller() }
     }
 
     /// The transport's wall-clock time since the Unix epoch.

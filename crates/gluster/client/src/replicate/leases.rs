@@ -8,7 +8,7 @@ use gluster_format::dict::Value;
 use gluster_format::lease::Facts;
 use gluster_format::rpc::Caller;
 
-use super::{DIRTY, Replicate};
+use super::{DIRTY, Leases};
 use crate::inode::Inode;
 use crate::layout::LINK;
 use crate::session::{CachedDirEntry, CompoundPurpose, LeaseCoverage, LogicalTime, Session};
@@ -18,46 +18,48 @@ fn is_clean(facts: &Facts<'_>) -> bool {
     facts.xattrs.get(DIRTY).and_then(Value::as_bytes).is_none_or(|mark| mark.iter().all(|byte| *byte == 0))
 }
 
-impl Replicate {
+impl Leases<'_> {
     pub(super) fn with_session<T>(
-        &self,
+        self,
         member: usize,
         look: impl Fn(&mut Session, Duration) -> Option<T>,
     ) -> Option<T> {
         let mut seen = None;
-        self.transport
-            .with_session(self.bricks[member].number, &mut |session, now| seen = look(session, now));
+        self.set
+            .transport
+            .with_session(self.set.bricks[member].number, &mut |session, now| seen = look(session, now));
         seen
     }
 
     /// Whether all bricks are connected with leases, and their sessions pass `check`.
-    pub(super) fn all_sessions(&self, check: impl Fn(&mut Session, Duration) -> bool) -> bool {
-        self.all()
+    pub(super) fn all_sessions(self, check: impl Fn(&mut Session, Duration) -> bool) -> bool {
+        self.set
+            .all()
             .iter()
             .all(|member| self.with_session(member, |it, now| Some(check(it, now))) == Some(true))
     }
 
-    pub(super) fn for_each_session(&self, mut act: impl FnMut(&mut Session, Duration)) {
-        self.bricks.iter().for_each(|brick| self.transport.with_session(brick.number, &mut act));
+    pub(super) fn for_each_session(self, mut act: impl FnMut(&mut Session, Duration)) {
+        self.set.bricks.iter().for_each(|brick| self.set.transport.with_session(brick.number, &mut act));
     }
 
     /// What a name in a delegated directory refers to, if all bricks are known to agree.
-    pub fn cached_name(&self, directory: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
+    pub fn cached_name(self, directory: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
         let on = |member: usize| self.with_session(member, |it, _| it.cached_name(directory, name));
-        on(0).filter(|first| (1..self.bricks.len()).all(|member| on(member) == Some(*first)))
+        on(0).filter(|first| (1..self.set.bricks.len()).all(|member| on(member) == Some(*first)))
     }
 
-    pub fn has_only_names(&self, directory: &Gfid, accept: &dyn Fn(&[u8]) -> bool) -> bool {
+    pub fn has_only_names(self, directory: &Gfid, accept: &dyn Fn(&[u8]) -> bool) -> bool {
         self.all_sessions(|it, _| it.has_only_names(directory, accept))
     }
 
     /// Whether all bricks are known to have the inode, with clean changelogs.
-    pub fn is_healthy(&self, gfid: &Gfid) -> bool {
+    pub fn is_healthy(self, gfid: &Gfid) -> bool {
         self.all_sessions(|it, _| it.cached_facts(gfid).is_some_and(|facts| is_clean(&facts)))
     }
 
     /// Whether a file is known to be healthy, to have one name, and to be no part of a migration.
-    pub fn has_one_name(&self, gfid: &Gfid) -> bool {
+    pub fn has_one_name(self, gfid: &Gfid) -> bool {
         let is_simple = |facts: Facts<'_>| {
             is_clean(&facts) && facts.attributes.nlink == 1 && !facts.xattrs.contains(LINK)
         };
@@ -65,35 +67,35 @@ impl Replicate {
     }
 
     /// Makes the next lookup of a directory reach the bricks. No lease is recalled for a change made directly on a disk.
-    pub fn forget_attributes(&self, directory: &Gfid) {
+    pub fn forget_attributes(self, directory: &Gfid) {
         self.for_each_session(|session, _| session.forget_attributes(directory));
     }
 
     /// Whether every connected brick has negotiated leases.
-    pub fn has_leases(&self) -> bool {
-        self.up().iter().all(|member| self.with_session(member, |_, _| Some(())).is_some())
+    pub fn has_leases(self) -> bool {
+        self.set.up().iter().all(|member| self.with_session(member, |_, _| Some(())).is_some())
     }
 
     /// Whether all bricks are connected, and can postpone the flush of an RMDIR until the name is reused.
-    pub fn flushes_on_reuse(&self) -> bool {
+    pub fn flushes_on_reuse(self) -> bool {
         self.all_sessions(|it, _| it.flushes_on_reuse())
     }
 
     /// Whether every brick that grants leases has held one on `gfid` for this client without interruption
     /// since `since`.
-    pub(super) fn is_leased_since(&self, gfid: &Gfid, since: LogicalTime) -> bool {
+    pub(super) fn is_leased_since(self, gfid: &Gfid, since: LogicalTime) -> bool {
         let cover = |member| self.with_session(member, |session, _| Some(session.coverage(gfid, since)));
-        self.all().iter().filter_map(cover).all(|cover| matches!(cover, LeaseCoverage::Until(_)))
+        self.set.all().iter().filter_map(cover).all(|cover| matches!(cover, LeaseCoverage::Until(_)))
     }
 
     /// Whether the leases of all bricks prove that the inode has not changed after `since`.
-    pub fn is_unchanged_since(&self, gfid: &Gfid, since: LogicalTime) -> bool {
+    pub fn is_unchanged_since(self, gfid: &Gfid, since: LogicalTime) -> bool {
         self.all_sessions(|it, now| it.is_unchanged_since(now, gfid, since))
     }
 
     /// Prefetches a directory's entries into each connected brick's session cache, as far as the bricks
     /// allow.
-    pub async fn prefetch_directory(&self, caller: &Caller<'_>, directory: &Gfid) {
+    pub async fn prefetch_directory(self, caller: &Caller<'_>, directory: &Gfid) {
         let prefetch = async |member: usize| {
             let mut last = None;
             while let Some(page) =
@@ -104,22 +106,19 @@ impl Replicate {
                     return;
                 }
                 let _ = self
+                    .set
                     .transport
-                    .call_session(self.bricks[member].number, caller, CompoundPurpose::Survey(&page))
+                    .call_session(self.set.bricks[member].number, caller, CompoundPurpose::Survey(&page))
                     .await;
             }
         };
-        join_all(self.up().iter().map(prefetch)).await;
+        join_all(self.set.up().iter().map(prefetch)).await;
     }
 
     /// Lists a directory from the session cache of a brick with good entries. Returns `None` if no such cache
     /// is complete.
-    pub async fn cached_listing(
-        &self,
-        caller: &Caller<'_>,
-        directory: &Inode,
-    ) -> Option<Vec<CachedDirEntry>> {
-        let members = self.readable(directory).await.ok()?.data;
+    pub async fn cached_listing(self, caller: &Caller<'_>, directory: &Inode) -> Option<Vec<CachedDirEntry>> {
+        let members = self.set.readable(directory).await.ok()?.data;
         members.iter().find_map(|member| {
             self.with_session(member, |session, now| session.listing(now, caller, &directory.gfid))
         })

@@ -2,11 +2,11 @@
 
 use gluster_format::Gfid;
 use gluster_format::dict::Value;
-use gluster_format::fop::{Attributes, FStat, Lookup, PrePost, Reply, Request, RmDir};
+use gluster_format::fop::{Attributes, FStat, PrePost, Reply, Request, RmDir};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::{Absence, DIRTY, Lock, Replicate, Replies, TransactionType};
+use super::{Absence, DIRTY, Lock, Lookups, Replies, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE, Fds, Readable, ReadableEpoch, RequestedXattrs, is_link, kind};
@@ -102,27 +102,27 @@ fn differ<K: PartialEq>(replies: &LookupReplies<'_>, among: BrickSet, key: impl 
     keys.next().is_some_and(|first| keys.any(|other| other != first))
 }
 
-impl Replicate {
+impl Lookups<'_> {
     /// Looks up a name or gfid on all connected bricks. A name on which they disagree is healed first.
-    pub async fn lookup(&self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult, Errno> {
+    pub async fn lookup(self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult, Errno> {
         let found = self.lookup_and_reconcile(caller, place).await?;
         if matches!(place, Loc::Inode(_)) || !found.readable.is_split_brain() {
             return Ok(found);
         }
-        if Box::pin(self.split_brain().handle(&found)).await {
+        if Box::pin(self.set.split_brain().handle(&found)).await {
             return self.lookup_and_reconcile(caller, place).await;
         }
         // The good copy is on a disconnected brick (`afr_attempt_readsubvol_set`).
-        if self.quorum_count() > 0 && !found.is_from_all { Err(Errno::NOTCONN) } else { Ok(found) }
+        if self.set.quorum_count() > 0 && !found.is_from_all { Err(Errno::NOTCONN) } else { Ok(found) }
     }
 
     /// Like a lookup by gfid, but through descriptors, which still reach a file that has been unlinked.
-    pub async fn lookup_open(&self, gfid: Gfid, fds: &Fds) -> Result<LookupResult, Errno> {
-        let epoch = self.readable_epoch();
+    pub async fn lookup_open(self, gfid: Gfid, fds: &Fds) -> Result<LookupResult, Errno> {
+        let epoch = self.set.readable_epoch();
         let request =
-            |at: usize| Request::FStat(FStat { gfid, fd: fds[at], xdata: self.lookup_xdata.clone() });
-        let answers = self.call_quorum(&Caller::default(), request).await?;
-        self.check_with_thin_arbiter(answers.replied()).await?;
+            |at: usize| Request::FStat(FStat { gfid, fd: fds[at], xdata: self.set.lookup_xdata.clone() });
+        let answers = self.set.call_quorum(&Caller::default(), request).await?;
+        self.set.arbitration().check(answers.replied()).await?;
         let mut replies: LookupReplies<'_> = Vec::new();
         for (at, answer) in answers.successes() {
             let (Reply { result, errno, xdata, body }, _) = answer.decode::<Reply<'_, Attributes>>()?;
@@ -132,13 +132,13 @@ impl Replicate {
         if replies.is_empty() { Err(answers.error()) } else { self.combine_lookups(&replies, epoch) }
     }
 
-    async fn lookup_and_reconcile(&self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult, Errno> {
+    async fn lookup_and_reconcile(self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult, Errno> {
         let mut look = self.lookup_once(caller, place).await;
         if matches!(look.1, Some(LookupMismatch::Attributes)) {
             look = self.lookup_once(caller, place).await;
         }
         if let ((Err(_), Some(LookupMismatch::Name)), Loc::Inode(gfid)) = (&look, place)
-            && Box::pin(self.names().fill_path(gfid, Absence::Unexplained)).await
+            && Box::pin(self.set.names().fill_path(gfid, Absence::Unexplained)).await
         {
             look = self.lookup_once(caller, place).await;
         }
@@ -146,7 +146,7 @@ impl Replicate {
             ((_, Some(LookupMismatch::Name)), Loc::Name(parent, name)) => {
                 let reconcile = || Box::pin(self.reconcile_name(caller, parent, name));
                 match reconcile().await {
-                    Err(Errno::NOTCONN) if Box::pin(self.names().fill_name(parent, name)).await => {
+                    Err(Errno::NOTCONN) if Box::pin(self.set.names().fill_name(parent, name)).await => {
                         reconcile().await
                     }
                     found => found,
@@ -154,52 +154,41 @@ impl Replicate {
             }
             // No changelog records this difference, so the self-heal daemon will not find it.
             ((Ok(found), Some(LookupMismatch::Attributes)), _) => {
-                self.healer().heal_in_background(found.attributes.gfid);
+                self.set.healer().heal_in_background(found.attributes.gfid);
                 Ok(found)
             }
             ((found, _), _) => found,
         }
     }
 
-    pub(super) async fn call_lookup(&self, bricks: BrickSet, caller: &Caller<'_>, place: Loc<'_>) -> Replies {
-        let request = |_| {
-            let xdata = self.lookup_xdata.clone();
-            Request::Lookup(match place {
-                Loc::Name(parent, name) => Lookup { parent, name: name.into(), xdata, ..Lookup::default() },
-                Loc::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
-            })
-        };
-        self.call(bricks, caller, &[], request).await
-    }
-
     /// Removes a directory from the bricks that have it empty and without a gfid. Such a copy may carry the
     /// MDS mark, but has missed every change since its MKDIR, so it must be made again and not adopted.
-    pub async fn remove_half_made_directory(&self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) {
-        let lookups = self.call_lookup(self.up(), caller, Loc::Name(parent, name)).await;
+    pub async fn remove_half_made_directory(self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) {
+        let lookups = self.set.call_lookup(self.set.up(), caller, Loc::Name(parent, name)).await;
         let removal = |_| Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() });
         // A directory with contents was put on the brick by hand. It stays, and gets a gfid.
-        self.call(lookups.failed_with(Errno::NODATA), caller, &[], removal).await;
+        self.set.call(lookups.failed_with(Errno::NODATA), caller, &[], removal).await;
     }
 
     /// Decodes the successful replies. Fails with ENOTCONN unless a quorum has replied.
-    fn decode_lookups<'a>(&self, replies: &'a Replies) -> Result<LookupReplies<'a>, Errno> {
-        if !self.has_quorum(replies.replied()) {
+    fn decode_lookups<'a>(self, replies: &'a Replies) -> Result<LookupReplies<'a>, Errno> {
+        if !self.set.has_quorum(replies.replied()) {
             return Err(Errno::NOTCONN);
         }
         replies.successes().map(|(place, answer)| Ok((place, answer.decode()?.0))).collect()
     }
 
     async fn lookup_once(
-        &self,
+        self,
         caller: &Caller<'_>,
         place: Loc<'_>,
     ) -> (Result<LookupResult, Errno>, Option<LookupMismatch>) {
-        let epoch = self.readable_epoch();
-        let answers = self.call_lookup(self.up(), caller, place).await;
-        for brick in self.all().difference(answers.replied()).iter() {
-            self.missed_lookups.record(brick, self.clock());
+        let epoch = self.set.readable_epoch();
+        let answers = self.set.call_lookup(self.set.up(), caller, place).await;
+        for brick in self.set.all().difference(answers.replied()).iter() {
+            self.set.missed_lookups.record(brick, self.set.clock());
         }
-        if let Err(errno) = self.check_with_thin_arbiter(answers.replied()).await {
+        if let Err(errno) = self.set.arbitration().check(answers.replied()).await {
             return (Err(errno), None);
         }
         let replies = match self.decode_lookups(&answers) {
@@ -207,12 +196,13 @@ impl Replicate {
             Err(errno) => return (Err(errno), None),
         };
         // A brick was killed after creating the name but before setting its gfid.
-        let is_half_made = self.replica_count() > 1 && answers.errors().any(|errno| errno == Errno::NODATA);
+        let is_half_made =
+            self.set.replica_count() > 1 && answers.errors().any(|errno| errno == Errno::NODATA);
         if replies.is_empty() {
             // A replaced brick is empty, so its ENOENT counts only if it is a source for the parent
             // directory.
             if let Loc::Name(parent, _) = place
-                && answers.replied() != self.all()
+                && answers.replied() != self.set.all()
             {
                 match Box::pin(self.entry_readable(caller, parent)).await {
                     Ok(sources) if sources.intersection(answers.replied()).is_empty() => {
@@ -227,13 +217,13 @@ impl Replicate {
         let found = self.combine_lookups(&replies, epoch);
         let mismatch = if is_half_made
             || !answers.absent().is_empty()
-            || differ(&replies, self.all(), |found| found.gfid)
+            || differ(&replies, self.set.all(), |found| found.gfid)
         {
             Some(LookupMismatch::Name)
         } else {
-            let unblamed = |counter| self.all().difference(self.accused(&replies, counter));
+            let unblamed = |counter| self.set.all().difference(self.accused(&replies, counter));
             let size = |found: &Iatt| (kind(found.mode) == FILE).then_some(found.size);
-            (differ(&replies, unblamed(TransactionType::Data).intersection(self.data_bricks()), size)
+            (differ(&replies, unblamed(TransactionType::Data).intersection(self.set.data_bricks()), size)
                 || differ(&replies, unblamed(TransactionType::Metadata), |found| {
                     (found.mode, found.uid, found.gid)
                 }))
@@ -242,8 +232,8 @@ impl Replicate {
         match found {
             // The inode is being removed, or only a stale brick still has it.
             Err(_)
-                if self.has_quorum(answers.absent())
-                    || answers.succeeded().union(answers.absent()) == self.all() =>
+                if self.set.has_quorum(answers.absent())
+                    || answers.succeeded().union(answers.absent()) == self.set.all() =>
             {
                 (Err(answers.error()), mismatch)
             }
@@ -252,40 +242,44 @@ impl Replicate {
     }
 
     /// The bricks that have all entries of `directory`.
-    async fn entry_readable(&self, caller: &Caller<'_>, directory: Gfid) -> Result<BrickSet, Errno> {
+    async fn entry_readable(self, caller: &Caller<'_>, directory: Gfid) -> Result<BrickSet, Errno> {
         Ok(self.lookup_once(caller, Loc::Inode(directory)).await.0?.readable.data)
     }
 
     /// Resolves a name on which the bricks disagree, under an entry lock. A client may be changing the name,
     /// or may have died doing so without setting a dirty mark.
     async fn reconcile_name(
-        &self,
+        self,
         caller: &Caller<'_>,
         parent: Gfid,
         name: &[u8],
     ) -> Result<LookupResult, Errno> {
         // If the heal fails otherwise, the directory's changelog decides below.
-        let heal = || Box::pin(self.names().heal_name_and_former_names(parent, name));
-        let is_split = self.up() == self.all()
+        let heal = || Box::pin(self.set.names().heal_name_and_former_names(parent, name));
+        let is_split = self.set.up() == self.set.all()
             && match heal().await {
                 Err(Errno::NOENT | Errno::STALE) => {
-                    Box::pin(self.names().fill_path(parent, Absence::Unexplained)).await
+                    Box::pin(self.set.names().fill_path(parent, Absence::Unexplained)).await
                         && heal().await == Err(Errno::IO)
                 }
                 healed => healed == Err(Errno::IO),
             };
-        let held = self.lock(vec![Lock::Entry { domain: &self.name, directory: parent, name }]).await?;
-        let epoch = self.readable_epoch();
+        let held = self
+            .set
+            .locker()
+            .lock(vec![Lock::Entry { domain: &self.set.name, directory: parent, name }])
+            .await?;
+        let epoch = self.set.readable_epoch();
         let sources = self.entry_readable(caller, parent).await;
         let holders = held.members.intersection(held.connected.still_connected());
-        let answers = self.call_lookup(holders, caller, Loc::Name(parent, name)).await;
-        self.unlock(held);
+        let answers = self.set.call_lookup(holders, caller, Loc::Name(parent, name)).await;
+        self.set.locker().unlock(held);
         if is_split && !answers.failed_with(Errno::NODATA).is_empty() {
             return Err(Errno::IO);
         }
         if matches!(sources, Err(Errno::NOENT | Errno::STALE))
             && !answers.succeeded().is_empty()
-            && !Box::pin(self.names().is_in_parked_tree(answers.succeeded(), parent)).await
+            && !Box::pin(self.set.names().is_in_parked_tree(answers.succeeded(), parent)).await
         {
             // If a power cut has taken the directory from the other bricks, its heal brings the name back.
             return Err(Errno::NOTCONN);
@@ -298,15 +292,17 @@ impl Replicate {
         }
         if sources_with_name.is_empty()
             && !sources_without_name.is_empty()
-            && !self.intersects_every_quorum(bricks_of(&replies))
+            && !self.set.intersects_every_quorum(bricks_of(&replies))
         {
             // A source that lacks the name but is blamed for the inode's data may have lost the name in a
             // power failure.
             let may_have_lost_name =
                 sources_without_name.difference(self.accused(&replies, TransactionType::Data)).is_empty();
-            let may_be_outvoted = self.intersects_every_quorum(self.all().difference(answers.absent()));
+            let may_be_outvoted =
+                self.set.intersects_every_quorum(self.set.all().difference(answers.absent()));
             let is_undecided = may_have_lost_name && may_be_outvoted
-                || Box::pin(self.names().may_be_last_name(replies[0].0, replies[0].1.body.pre.gfid)).await;
+                || Box::pin(self.set.names().may_be_last_name(replies[0].0, replies[0].1.body.pre.gfid))
+                    .await;
             return Err(if is_undecided { Errno::NOTCONN } else { Errno::NOENT });
         }
         let deciding = if sources_with_name.is_empty() { bricks_of(&replies) } else { sources_with_name };
@@ -320,24 +316,24 @@ impl Replicate {
         self.combine_lookups(&replies, epoch)
     }
 
-    fn accused(&self, replies: &LookupReplies<'_>, counter: TransactionType) -> BrickSet {
+    fn accused(self, replies: &LookupReplies<'_>, counter: TransactionType) -> BrickSet {
         replies
             .iter()
-            .map(|(_, reply)| self.blamed_in(&reply.xdata, counter))
+            .map(|(_, reply)| self.set.blamed_in(&reply.xdata, counter))
             .fold(BrickSet::NONE, BrickSet::union)
     }
 
     /// Whether a quorum blames `brick`. If every brick is blamed, self-heal picks its sources among those
     /// that no quorum blames.
     fn is_blamed_by_quorum(
-        &self,
+        self,
         replies: &LookupReplies<'_>,
         counter: TransactionType,
         brick: usize,
     ) -> bool {
         let accusers =
-            replies.iter().filter(|(_, reply)| self.blamed_in(&reply.xdata, counter).contains(brick));
-        self.has_quorum(accusers.map(|(by, _)| *by).collect())
+            replies.iter().filter(|(_, reply)| self.set.blamed_in(&reply.xdata, counter).contains(brick));
+        self.set.has_quorum(accusers.map(|(by, _)| *by).collect())
     }
 
     /// Drops copies that are shorter than the longest clean one (`afr_accuse_smallfiles`). Appends are not
@@ -356,31 +352,31 @@ impl Replicate {
     /// Combines the replies about one inode. Fails with ENOTCONN unless a quorum has the inode: fewer bricks
     /// may not know that they are stale.
     fn combine_lookups(
-        &self,
+        self,
         replies: &LookupReplies<'_>,
         epoch: ReadableEpoch,
     ) -> Result<LookupResult, Errno> {
         let present = bricks_of(replies);
-        if !self.has_quorum(present) {
+        if !self.set.has_quorum(present) {
             return Err(Errno::NOTCONN);
         }
         let Iatt { gfid, mode, .. } = replies[0].1.body.pre;
         let unblamed = |counter| present.difference(self.accused(replies, counter));
         let data = match kind(mode) {
-            DIRECTORY if unblamed(TransactionType::Entry).is_empty() && present == self.all() => {
+            DIRECTORY if unblamed(TransactionType::Entry).is_empty() && present == self.set.all() => {
                 let sane = replies.iter().filter(|(at, reply)| {
-                    !self.blamed_in(&reply.xdata, TransactionType::Entry).contains(*at)
+                    !self.set.blamed_in(&reply.xdata, TransactionType::Entry).contains(*at)
                 });
                 sane.map(|(at, _)| *at)
                     .filter(|at| !self.is_blamed_by_quorum(replies, TransactionType::Entry, *at))
                     .collect()
             }
             DIRECTORY => unblamed(TransactionType::Entry),
-            _ => Self::longest(replies, unblamed(TransactionType::Data).intersection(self.data_bricks())),
+            _ => Self::longest(replies, unblamed(TransactionType::Data).intersection(self.set.data_bricks())),
         };
         let mut readable = Readable::new(data, unblamed(TransactionType::Metadata), epoch);
-        self.healer().apply_heal_policy(gfid, mode, present, &mut readable);
-        let choice = readable.is_split_brain().then(|| self.split_brain().choice(&gfid)).flatten();
+        self.set.healer().apply_heal_policy(gfid, mode, present, &mut readable);
+        let choice = readable.is_split_brain().then(|| self.set.split_brain().choice(&gfid)).flatten();
         // A file without good data is unreadable, but its good metadata still has the size of a sharded file.
         let good_metadata =
             if choice.is_some() { BrickSet::NONE } else { unblamed(TransactionType::Metadata) };
@@ -388,7 +384,7 @@ impl Replicate {
             let is_ruled_out = |at| {
                 first.is_empty()
                     && (self.is_blamed_by_quorum(replies, counter, at)
-                        || counter == TransactionType::Data && !self.data_bricks().contains(at))
+                        || counter == TransactionType::Data && !self.set.data_bricks().contains(at))
             };
             let rank =
                 |at: usize| (choice != Some(at), !first.contains(at), is_ruled_out(at), !second.contains(at));
@@ -407,7 +403,7 @@ impl Replicate {
         let (atime, atime_nsec) =
             atimes.max().unwrap_or((contents.body.pre.atime, contents.body.pre.atime_nsec));
         let mut requested = RequestedXattrs::default();
-        if !self.requested_xattrs.is_empty() && kind(mode) == FILE {
+        if !self.set.requested_xattrs.is_empty() && kind(mode) == FILE {
             let is_source = |at: usize, other| good_metadata.contains(at) || std::ptr::eq(other, reply);
             let sources: BrickSet =
                 replies.iter().filter(|(at, other)| is_source(*at, other)).map(|(at, _)| *at).collect();
@@ -417,9 +413,12 @@ impl Replicate {
                 .filter(|at| self.is_blamed_by_quorum(replies, TransactionType::Metadata, *at))
                 .collect();
             let xdata = replies.iter().map(|(at, reply)| (*at, &reply.xdata));
-            requested =
-                RequestedXattrs::new(self.requested_xattrs, xdata, sources.union(stale) == self.all())
-                    .without(present.difference(sources));
+            requested = RequestedXattrs::new(
+                self.set.requested_xattrs,
+                xdata,
+                sources.union(stale) == self.set.all(),
+            )
+            .without(present.difference(sources));
         }
         let sizes =
             replies.iter().filter(|(at, _)| readable.data.contains(*at)).map(|(_, it)| it.body.pre.size);
@@ -427,8 +426,8 @@ impl Replicate {
             longest: sizes.fold(contents.body.pre.size, u64::max),
             requested,
             attributes: Iatt { mode, uid, gid, atime, atime_nsec, ..contents.body.pre },
-            is_from_all: present == self.all(),
-            has_stale_metadata: good_metadata.is_empty() && choice.is_none() && present != self.all(),
+            is_from_all: present == self.set.all(),
+            has_stale_metadata: good_metadata.is_empty() && choice.is_none() && present != self.set.all(),
             ..LookupResult::new(reply, readable)
         })
     }

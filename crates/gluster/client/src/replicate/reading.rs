@@ -3,40 +3,40 @@
 use gluster_format::fop::Request;
 use gluster_format::rpc::Caller;
 
-use super::{Replicate, TransactionType};
+use super::{Reader, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::Inode;
 use crate::transport::RawReply;
 
-impl Replicate {
+impl Reader<'_> {
     /// Sends a request to one brick with a good copy, and fails over to another if it disconnects. Also returns
     /// the replica index of that brick.
     pub async fn read_from<'r>(
-        &self,
+        self,
         inode: &Inode,
         caller: &Caller<'_>,
         counter: TransactionType,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<(usize, RawReply), Errno> {
         loop {
-            let epoch = self.transport.epoch();
+            let epoch = self.set.transport.epoch();
             match self.try_to_read(inode, caller, counter, &request).await {
                 // The set of connected bricks has changed, so a retry may succeed.
-                Err(Errno::IO | Errno::NOTCONN) if self.transport.epoch() != epoch => {}
+                Err(Errno::IO | Errno::NOTCONN) if self.set.transport.epoch() != epoch => {}
                 outcome => return outcome,
             }
         }
     }
 
     async fn try_to_read<'r>(
-        &self,
+        self,
         inode: &Inode,
         caller: &Caller<'_>,
         counter: TransactionType,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<(usize, RawReply), Errno> {
-        let readable = self.readable(inode).await?;
+        let readable = self.set.readable(inode).await?;
         let mut members = self.read_candidates(inode, readable, counter);
         if members.is_empty() {
             // No brick has a good copy: split-brain.
@@ -44,7 +44,7 @@ impl Replicate {
         }
         while let Some(replica) = self.read_child(&inode.gfid, members, readable) {
             let one = BrickSet::one(replica);
-            match self.measured(replica, self.call(one, caller, &[], &request)).await.into_best(one) {
+            match self.measured(replica, self.set.call(one, caller, &[], &request)).await.into_best(one) {
                 Err(Errno::NOTCONN) => members = members.difference(one),
                 answer => return Ok((replica, answer?)),
             }

@@ -12,7 +12,7 @@ use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
 use super::changelog::ChangelogVerdict;
-use super::{HeldLocks, Loc, Lock, Replicate, Replies, TransactionType};
+use super::{HeldLocks, Loc, Lock, Replicate, Replies, TransactionType, Transactor};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
@@ -64,28 +64,28 @@ pub(super) fn bricks_with(inodes: &[(usize, Gfid)], gfid: Gfid) -> BrickSet {
     inodes.iter().filter(|(_, other)| *other == gfid).map(|(at, _)| *at).collect()
 }
 
-impl Replicate {
+impl Transactor<'_> {
     /// Locks, runs the transaction on the bricks and unlocks. Returns the bricks' replies if a quorum
     /// succeeded.
     pub async fn transact<'r>(
-        &self,
+        self,
         caller: &Caller<'_>,
         transaction: Transaction<'_>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies, Errno> {
-        if self.bricks.len() == 1 {
-            return self.transact_single(self.snapshot_connections(), caller, request).await;
+        if self.set.bricks.len() == 1 {
+            return self.transact_single(self.set.snapshot_connections(), caller, request).await;
         }
         let mut is_first = true;
         loop {
-            let held = self.lock(transaction.locks.clone()).await?;
+            let held = self.set.locker().lock(transaction.locks.clone()).await?;
             let done = self.transact_locked(&held, caller, &transaction, &request).await;
-            self.unlock(held);
+            self.set.locker().unlock(held);
             match done {
                 // Heal after unlocking, because a layout writer locks metadata before entries. If the heal
                 // fails, so does the retry.
                 Err(LAYOUTS_DIFFER) if is_first => {
-                    let _ = Box::pin(self.healer().reconcile_metadata(transaction.targets[0].0)).await;
+                    let _ = Box::pin(self.set.healer().reconcile_metadata(transaction.targets[0].0)).await;
                 }
                 Err(LAYOUTS_DIFFER) => return Err(Errno::IO),
                 done => return done,
@@ -96,29 +96,29 @@ impl Replicate {
 
     /// Runs a transaction that creates nothing. Fails with ENOTCONN unless `is_allowed` holds once it has its locks.
     pub async fn transact_if<'r>(
-        &self,
+        self,
         caller: &Caller<'_>,
         transaction: Transaction<'_>,
         is_allowed: impl Fn() -> bool,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies, Errno> {
-        let locks = if self.bricks.len() == 1 { Vec::new() } else { transaction.locks.clone() };
-        let held = self.lock(locks).await?;
+        let locks = if self.set.bricks.len() == 1 { Vec::new() } else { transaction.locks.clone() };
+        let held = self.set.locker().lock(locks).await?;
         let done = match is_allowed() {
             true => self.transact_locked(&held, caller, &transaction, request).await,
             false => Err(Errno::NOTCONN),
         };
-        self.unlock(held);
+        self.set.locker().unlock(held);
         done
     }
 
     async fn transact_single<'r>(
-        &self,
+        self,
         connected: ConnectionSnapshot,
         caller: &Caller<'_>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies, Errno> {
-        let replies = self.call_on(&connected, self.all(), caller, &[], request).await;
+        let replies = self.set.call_on(&connected, self.set.all(), caller, &[], request).await;
         if replies.succeeded().is_empty() {
             Err(replies.error())
         } else {
@@ -128,35 +128,37 @@ impl Replicate {
 
     /// Runs a transaction whose locks the caller already holds.
     pub async fn transact_locked<'r>(
-        &self,
+        self,
         held: &HeldLocks<'_>,
         caller: &Caller<'_>,
         transaction: &Transaction<'_>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies, Errno> {
-        if self.bricks.len() == 1 {
+        if self.set.bricks.len() == 1 {
             return self.transact_single(held.connected.clone(), caller, request).await;
         }
         if transaction.kind == TransactionType::Entry && transaction.creates.is_none() {
-            self.check_preconditions(held, transaction, &request(0)).await?;
+            self.set.check_preconditions(held, transaction, &request(0)).await?;
         }
-        let locked = LockedTransaction { set: self, held, transaction };
-        let marked = if held.members.intersection(held.connected.still_connected()) == self.all() {
+        let locked = LockedTransaction { set: self.set, held, transaction };
+        let marked = if held.members.intersection(held.connected.still_connected()) == self.set.all() {
             None
         } else {
             Some(Box::pin(locked.pre_op()).await?)
         };
-        if transaction.creates.is_some() && marked.is_some_and(|verdict| !self.has_quorum(verdict.sources)) {
+        if transaction.creates.is_some()
+            && marked.is_some_and(|verdict| !self.set.has_quorum(verdict.sources))
+        {
             // A stale brick that still has the name would refuse, and the others would keep a creation that no
             // changelog records.
-            Box::pin(self.names().heal_locked_names(held.members, &transaction.targets)).await;
+            Box::pin(self.set.names().heal_locked_names(held.members, &transaction.targets)).await;
         }
         let bricks = marked.map_or(held.members, |verdict| verdict.replied);
         // A change that cannot reach a quorum would only make the bricks differ.
-        if !self.has_quorum(bricks.intersection(held.connected.still_connected())) {
+        if !self.set.has_quorum(bricks.intersection(held.connected.still_connected())) {
             return Err(Errno::NOTCONN);
         }
-        let mut replies = self.call_on(&held.connected, bricks, caller, &[], &request).await;
+        let mut replies = self.set.call_on(&held.connected, bricks, caller, &[], &request).await;
         // On a stale brick the name may refer to a different inode, so check which inode each brick acted on.
         let names_inode = transaction.creates.is_some() || matches!(request(0), Request::Rename(_));
         let concluded = locked.finish(marked, &mut replies, names_inode).await;
@@ -177,16 +179,19 @@ impl Replicate {
             if (concluded == Err(Errno::EXIST)
                 || concluded == Err(Errno::IO) && transaction.creates.is_some())
                 && !replies.is_overruled
-                && self.has_quorum(replies.succeeded().union(replies.unreachable().intersection(bricks)))
+                && self.set.has_quorum(replies.succeeded().union(replies.unreachable().intersection(bricks)))
             {
                 return Err(Errno::NOTCONN);
             }
-        } else if replies.succeeded() != self.all()
+        } else if replies.succeeded() != self.set.all()
             && let Request::Rename(rename) = request(0)
         {
             Box::pin(locked.drop_old_name(replies.succeeded(), rename.old_parent, &rename.old_name)).await?;
         }
-        debug_assert!(concluded.is_err() || self.has_quorum(replies.succeeded()), "no quorum has the change");
+        debug_assert!(
+            concluded.is_err() || self.set.has_quorum(replies.succeeded()),
+            "no quorum has the change"
+        );
         concluded.map(|()| Replies { connected: Some(held.connected.clone()), ..replies })
     }
 }
@@ -266,7 +271,7 @@ impl LockedTransaction<'_> {
     /// Sets the dirty mark. Fails with EIO if every locked brick is blamed, because a change on them would
     /// conflict with the good copy elsewhere.
     async fn pre_op(self) -> Result<ChangelogVerdict, Errno> {
-        self.set.check_with_thin_arbiter(self.held.members).await?;
+        self.set.arbitration().check(self.held.members).await?;
         let verdict = self.update_changelogs(self.held.members, 1, BrickSet::NONE).await;
         if !self.set.has_quorum(verdict.replied) || verdict.sources.is_empty() {
             self.update_changelogs(verdict.replied, -1, BrickSet::NONE).await;
@@ -331,7 +336,7 @@ impl LockedTransaction<'_> {
                 self.transaction.targets.iter().map(|(gfid, _)| *gfid).collect();
             let lock =
                 |gfid| Lock::Inode { domain: BLAME_DOMAIN, gfid, range: (0, 0), kind: LockKind::Write };
-            guard = Some(self.set.lock(directories.into_iter().map(lock).collect()).await?);
+            guard = Some(self.set.locker().lock(directories.into_iter().map(lock).collect()).await?);
             verdict = self.update_changelogs(verdict.replied, 0, BrickSet::NONE).await;
         }
         let mut recorded = BrickSet::NONE;
@@ -340,10 +345,10 @@ impl LockedTransaction<'_> {
         {
             let record = Box::pin(self.record_missed(done, replies));
             let kinds = self.transaction.missed_kinds();
-            recorded = self.set.blame_on_thin_arbiter(missed, kinds, record).await.unwrap_or_default();
+            recorded = self.set.arbitration().blame(missed, kinds, record).await.unwrap_or_default();
             self.set.invalidate_readable(missed);
         }
-        guard.into_iter().for_each(|guard| self.set.unlock(guard));
+        guard.into_iter().for_each(|guard| self.set.locker().unlock(guard));
         if self.set.has_quorum(recorded) { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 

@@ -107,7 +107,7 @@ impl SubvolumeHealer<'_> {
     /// Removes a directory from the members that have it empty and without a gfid.
     pub async fn remove_half_made_directory(self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) {
         if let Some(set) = self.0.replicas() {
-            set.remove_half_made_directory(caller, parent, name).await;
+            set.lookups().remove_half_made_directory(caller, parent, name).await;
         } else if matches!(self.0.lookup(caller, Loc::Name(parent, name)).await, Err(Errno::NODATA)) {
             let removal = |_| Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() });
             self.0.call(WHOLE, caller, &[], removal).await;

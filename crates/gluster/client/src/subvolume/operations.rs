@@ -1,4 +1,4 @@
-//! Requests, locks and transactions on a subvolume. [`Replicate`](crate::replicate::Replicate) documents each. A `request` closure is
+//! Requests, locks and transactions on a subvolume. [`crate::replicate`] documents each. A `request` closure is
 //! called with the member's index.
 
 use std::sync::Arc;
@@ -53,14 +53,14 @@ impl Subvolume {
 
     pub async fn lookup(&self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult, Errno> {
         match self {
-            Self::Replicated(set) => set.lookup(caller, place).await,
+            Self::Replicated(set) => set.lookups().lookup(caller, place).await,
             Self::Dispersed(it) => it.lookup(caller, place).await,
         }
     }
 
     pub async fn lookup_open(&self, gfid: Gfid, fds: &Fds) -> Result<LookupResult, Errno> {
         match self {
-            Self::Replicated(set) => set.lookup_open(gfid, fds).await,
+            Self::Replicated(set) => set.lookups().lookup_open(gfid, fds).await,
             Self::Dispersed(it) => it.lookup_open(gfid, fds).await,
         }
     }
@@ -86,7 +86,7 @@ impl Subvolume {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<(usize, RawReply), Errno> {
         match self {
-            Self::Replicated(set) => set.read_from(inode, caller, counter, request).await,
+            Self::Replicated(set) => set.reader().read_from(inode, caller, counter, request).await,
             Self::Dispersed(it) => Ok((0, it.call_until_steady(caller, &[], || Ok(request(0))).await?)),
         }
     }
@@ -131,7 +131,7 @@ impl Subvolume {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies, Errno> {
         match self {
-            Self::Replicated(set) => set.transact(caller, transaction, request).await,
+            Self::Replicated(set) => set.transactor().transact(caller, transaction, request).await,
             Self::Dispersed(it) => it.transact(it.snapshot(), caller, request(0)).await,
         }
     }
@@ -145,7 +145,9 @@ impl Subvolume {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies, Errno> {
         match self {
-            Self::Replicated(set) => set.transact_if(caller, transaction, is_allowed, request).await,
+            Self::Replicated(set) => {
+                set.transactor().transact_if(caller, transaction, is_allowed, request).await
+            }
             Self::Dispersed(it) => {
                 let connected = it.lock(None, Vec::new()).await?.connected;
                 if is_allowed() {
@@ -165,28 +167,30 @@ impl Subvolume {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies, Errno> {
         match self {
-            Self::Replicated(set) => set.transact_locked(held, caller, transaction, request).await,
+            Self::Replicated(set) => {
+                set.transactor().transact_locked(held, caller, transaction, request).await
+            }
             Self::Dispersed(it) => it.transact(held.connected.clone(), caller, request(0)).await,
         }
     }
 
     pub fn lock_as_internal_client(&self, pid: i32) {
         match self {
-            Self::Replicated(set) => set.lock_as_internal_client(pid),
+            Self::Replicated(set) => set.locker().lock_as_internal_client(pid),
             Self::Dispersed(it) => it.lock_as_internal_client(pid),
         }
     }
 
     pub async fn lock<'a>(&self, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>, Errno> {
         match self {
-            Self::Replicated(set) => set.lock(locks).await,
+            Self::Replicated(set) => set.locker().lock(locks).await,
             Self::Dispersed(it) => it.lock(None, locks).await,
         }
     }
 
     pub async fn lock_without_delaying_unlink<'a>(&self, lock: Lock<'a>) -> Result<HeldLocks<'a>, Errno> {
         match self {
-            Self::Replicated(set) => set.lock_without_delaying_unlink(lock).await,
+            Self::Replicated(set) => set.locker().lock_without_delaying_unlink(lock).await,
             Self::Dispersed(it) => it.lock(Some(HEALER_PID), vec![lock]).await,
         }
     }
@@ -198,7 +202,7 @@ impl Subvolume {
 
     pub fn unlock(&self, held: HeldLocks<'_>) {
         match self {
-            Self::Replicated(set) => set.unlock(held),
+            Self::Replicated(set) => set.locker().unlock(held),
             Self::Dispersed(it) => it.unlock(held),
         }
     }
@@ -246,7 +250,7 @@ impl Subvolume {
     /// Handles a brick's notice that another client wants this client's INODELK in `domain`.
     pub fn yield_lock(&self, gfid: &Gfid, domain: &[u8]) {
         match self {
-            Self::Replicated(set) => set.yield_verdict(domain),
+            Self::Replicated(set) => set.arbitration().yield_verdict(domain),
             Self::Dispersed(it) => it.set.yield_lock(gfid, domain),
         }
     }

@@ -152,7 +152,8 @@ impl Volume {
             let subvolume = &self.subvolumes[at];
             let (member, answer) = match subvolume.read_from(inode, caller, counter, request).await {
                 Err(Errno::IO)
-                    if gfid == ROOT && subvolume.replicas().is_some_and(|set| set.needs_thin_arbiter()) =>
+                    if gfid == ROOT
+                        && subvolume.replicas().is_some_and(|set| set.arbitration().is_needed()) =>
                 {
                     // The kernel needs the root's attributes to reach `.meta`, and to unmount.
                     let up = subvolume.up();

@@ -256,7 +256,9 @@ impl Volume {
         if self.is_distributed() {
             request.xdata.push(FLUSH_ON_REUSE_KEY.as_bytes(), Value::Int(1));
         }
-        if let Some(set) = self.subvolumes[at].replicas().filter(|set| !set.is_undisturbed(&header.gfid)) {
+        if let Some(set) =
+            self.subvolumes[at].replicas().filter(|set| !set.delegations().is_undisturbed(&header.gfid))
+        {
             // Each brick may have missed another unlink, so that too few copies are empty.
             Box::pin(set.names().finish_removals_in(header.gfid)).await?;
             let _ = Box::pin(set.healer().heal_now(header.gfid)).await;

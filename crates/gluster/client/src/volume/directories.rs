@@ -134,7 +134,7 @@ impl Volume {
     async fn heal_layout(&self, caller: &Caller<'_>, gfid: Gfid) -> Result<(Layout, Iatt), Errno> {
         let held = self.lock_layout(gfid).await?;
         // Another client or an administrator may have repaired the layout before we got the lock.
-        self.replica_sets().for_each(|set| set.forget_attributes(&gfid));
+        self.replica_sets().for_each(|set| set.leases().forget_attributes(&gfid));
         let found = self.lookup_on_all(caller, Loc::Inode(gfid)).await;
         let mut done = self.merge_directory_lookups(&found, gfid);
         // The range of an unreachable subvolume is no hole.

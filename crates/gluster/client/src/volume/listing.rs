@@ -298,9 +298,10 @@ impl Volume {
             return self.fetch(caller, directory, cursor).await;
         };
         if at == 0 {
-            join_all(self.replica_sets().map(|set| set.prefetch_directory(caller, &directory.gfid))).await;
+            join_all(self.replica_sets().map(|set| set.leases().prefetch_directory(caller, &directory.gfid)))
+                .await;
         }
-        let Some(all) = set.cached_listing(caller, directory).await else {
+        let Some(all) = set.leases().cached_listing(caller, directory).await else {
             return self.fetch(caller, directory, cursor).await;
         };
         cursor.was_whole = true;

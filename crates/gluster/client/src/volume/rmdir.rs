@@ -88,7 +88,8 @@ impl Volume {
         }
         // Flush first: a power failure may bring back one copy after the name has been reused, and only an
         // empty copy can be discarded.
-        if !self.subvolumes.iter().all(|it| it.replicas().is_some_and(|set| set.flushes_on_reuse())) {
+        if !self.subvolumes.iter().all(|it| it.replicas().is_some_and(|set| set.leases().flushes_on_reuse()))
+        {
             Box::pin(self.flush_directory(directory.gfid)).await?;
         }
         let others = (0..self.subvolumes.len()).filter(|at| *at != last);

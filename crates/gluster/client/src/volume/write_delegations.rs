@@ -21,12 +21,12 @@ impl Volume {
     pub fn pinned_on(&self, brick: usize) -> Vec<Gfid> {
         self.replica_sets()
             .filter(|set| set.brick_numbers().contains(&brick))
-            .flat_map(|set| set.pinned())
+            .flat_map(|set| set.delegations().pinned())
             .collect()
     }
 
     pub(crate) fn end_write_delegation(&self, gfid: Gfid) {
-        self.replica_sets().for_each(|set| set.end_write_delegation(gfid));
+        self.replica_sets().for_each(|set| set.delegations().end_write_delegation(gfid));
     }
 
     /// Heals a file that has buffered changes, after any background heal of this mount.

@@ -29,11 +29,11 @@ pub(crate) async fn replay(volume: &Volume, inherited: Vec<Box<dyn Buffer>>) -> 
     }
     let replay_file = async |(gfid, mut changes): (Gfid, VecDeque<Change>)| {
         tracing::info!(gfid = %uuid::Uuid::from_bytes(gfid), "replaying {} buffered changes", changes.len());
-        volume.replica_sets().for_each(|set| set.confine(gfid));
+        volume.replica_sets().for_each(|set| set.delegations().confine(gfid));
         let outcome = apply_all(volume, gfid, &mut changes).await;
         let failure: Option<Arc<WriteFailure>> =
             outcome.err().and_then(|errno| change::give_up(errno, changes.into()));
-        volume.replica_sets().for_each(|set| set.unpin(&gfid));
+        volume.replica_sets().for_each(|set| set.delegations().unpin(&gfid));
         failure
     };
     failures.extend(join_all(files.into_iter().map(&replay_file)).await.into_iter().flatten());

@@ -92,10 +92,10 @@ impl WriteBehind {
             let this = Arc::clone(self);
             self.spawner.spawn(async move || {
                 if let Some(replicas) = this.replicas(&file) && this.admission.may_write_behind(&file.gfid)
-                    && replicas.is_uncontended(&file.gfid)
+                    && replicas.delegations().is_uncontended(&file.gfid)
                     // A delegation would hide a dirty mark from self-heal.
-                    && replicas.is_healthy(&file.gfid)
-                    && replicas.request_delegation(file.gfid).await == Err(Errno::OPNOTSUPP)
+                    && replicas.leases().is_healthy(&file.gfid)
+                    && replicas.delegations().request_delegation(file.gfid).await == Err(Errno::OPNOTSUPP)
                 {
                     this.walks.lock().paused_until = now + REFUSAL_PAUSE;
                 }

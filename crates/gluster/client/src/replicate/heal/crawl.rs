@@ -94,7 +94,7 @@ impl Crawler<'_> {
         if !self.healer.can_heal() {
             return Err(Errno::NOTCONN);
         }
-        let blame = Box::pin(self.set.thin_arbiter_counts(member)).await;
+        let blame = Box::pin(self.set.arbitration().counts(member)).await;
         if is_full {
             self.full_crawl(member).await?;
         } else {
@@ -111,7 +111,7 @@ impl Crawler<'_> {
         }
         if let Some(before) = blame {
             // If this fails, the next crawl tries again.
-            let _ = Box::pin(self.set.clear_thin_arbiter(member, before)).await;
+            let _ = Box::pin(self.set.arbitration().clear(member, before)).await;
         }
         Ok(self.crawl_progress())
     }

@@ -62,7 +62,7 @@ impl CopyResult {
 impl DataHeal<'_> {
     /// Heals a file's data. Clears `needs_metadata` if it healed the metadata under the same lock.
     pub(super) async fn heal(self, needs_metadata: &mut bool) -> Result<HealOutcome, Errno> {
-        let heal_lock = self.set.try_lock(self.job.members, self.job.healers_lock()).await?;
+        let heal_lock = self.set.locker().try_lock(self.job.members, self.job.healers_lock()).await?;
         let (mut large, with_metadata) = (None, *needs_metadata);
         let begin = async {
             let Some(mut plan) = self.plan().await? else { return Ok(HealOutcome::InUse) };
@@ -85,7 +85,7 @@ impl DataHeal<'_> {
         if let Some(plan) = large {
             healed = self.copy_large(&plan).await;
         }
-        self.set.unlock(heal_lock);
+        self.set.locker().unlock(heal_lock);
         healed
     }
 
@@ -139,7 +139,7 @@ impl DataHeal<'_> {
     async fn plan(self) -> Result<Option<DataHealPlan>, Errno> {
         let copies = self.job.inspect().await?;
         let sources = self.sources(&copies);
-        let nearest = self.set.nearest(sources.intersection(self.set.data_bricks()));
+        let nearest = self.set.reader().nearest(sources.intersection(self.set.data_bricks()));
         let source = nearest.iter().next().ok_or(self.job.no_source())?;
         let sinks = self.job.members.difference(sources);
         let mut plan = DataHealPlan { copies, source, sinks, short: BrickSet::NONE };

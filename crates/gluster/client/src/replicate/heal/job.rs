@@ -157,9 +157,9 @@ impl HealJob<'_> {
         work: impl Future<Output = Result<T, Errno>>,
     ) -> Result<T, Errno> {
         self.check_connections()?;
-        let held = self.set.lock_on(self.members, lock).await?;
+        let held = self.set.locker().lock_on(self.members, lock).await?;
         let outcome = work.await;
-        self.set.unlock(held);
+        self.set.locker().unlock(held);
         outcome
     }
 

@@ -90,7 +90,7 @@ impl NameHeal<'_> {
         };
         // The caller holds the lock of `name`, so waiting for this one could deadlock.
         let lock = Lock::Entry { domain: &self.set.name, directory: new.0, name: &new.1 };
-        let Ok(held) = self.set.try_lock(BrickSet::one(sink), lock).await else { return Ok(false) };
+        let Ok(held) = self.set.locker().try_lock(BrickSet::one(sink), lock).await else { return Ok(false) };
         let rename = async {
             let lookups = self.healer.lookup_copies(Loc::Name(new.0, &new.1)).await;
             let has_inode = |brick: usize| lookups[brick].as_ref().is_ok_and(|it| it.attributes.gfid == gfid);
@@ -114,7 +114,7 @@ impl NameHeal<'_> {
             self.rename_on(job, sink, (job.gfid, name), (new.0, &new.1)).await.map(|()| true)
         };
         let renamed = rename.await;
-        self.set.unlock(held);
+        self.set.locker().unlock(held);
         renamed
     }
 
@@ -189,9 +189,9 @@ impl NameHeal<'_> {
         (parent, name): &Dentry,
     ) -> Result<(), Errno> {
         let lock = Lock::Entry { domain: &self.set.name, directory: *parent, name };
-        let held = self.set.try_lock(BrickSet::one(on), lock).await?;
+        let held = self.set.locker().try_lock(BrickSet::one(on), lock).await?;
         let linked = self.create_entry(job, on, on, (*parent, name), file).await;
-        self.set.unlock(held);
+        self.set.locker().unlock(held);
         linked.map_err(|errno| if errno == Errno::NOTCONN { errno } else { Errno::AGAIN })
     }
 
@@ -220,7 +220,7 @@ impl NameHeal<'_> {
         other: &Dentry,
     ) -> Result<bool, Errno> {
         let lock = Lock::Entry { domain: &self.set.name, directory: other.0, name: &other.1 };
-        let held = self.set.try_lock(BrickSet::one(on), lock).await?;
+        let held = self.set.locker().try_lock(BrickSet::one(on), lock).await?;
         let moved = async {
             let request = Lookup { parent: old_parent, name: old_name.into(), ..Lookup::default() };
             if self
@@ -236,7 +236,7 @@ impl NameHeal<'_> {
             Box::pin(self.restore_replaced_directory(on, old_parent, old_name)).await
         };
         let moved = moved.await;
-        self.set.unlock(held);
+        self.set.locker().unlock(held);
         if moved == Err(Errno::NOTCONN) { Err(Errno::NOTCONN) } else { Ok(moved.is_ok()) }
     }
 }

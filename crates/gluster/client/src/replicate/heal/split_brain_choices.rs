@@ -43,7 +43,7 @@ impl<'s> SplitBrainResolver<'s> {
     /// The attributes of one copy of an inode in split-brain; EIO for any other inode. The kernel needs them
     /// for its permission check before it passes on a request for `replica.split-brain-status`.
     pub async fn attributes(self, gfid: Gfid) -> Result<Iatt, Errno> {
-        let found = self.set.lookup(&Caller::default(), Loc::Inode(gfid)).await?;
+        let found = self.set.lookups().lookup(&Caller::default(), Loc::Inode(gfid)).await?;
         if found.readable.is_split_brain() && found.is_from_all {
             Ok(found.attributes)
         } else {
