@@ -26,12 +26,11 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::admission::Admission;
 use crate::bursts::Bursts;
-use crate::{Buffer, BufferStore, Errno, Handle, Inode, Resources, Spawner, Volume};
+use crate::{BufferStore, Errno, Handle, Inode, Resources, Spawner, Volume};
 use log::Log;
-use record::Record;
 use views::Views;
 
-pub(crate) use record::pinned_by;
+pub(crate) use record::{Record, pinned_by};
 
 /// How long an operation waits for others to be sent with. A new file that is open waits up to twice as long.
 const DELAY: Duration = Duration::from_millis(5);
@@ -163,7 +162,8 @@ impl Deferral {
     async fn complete(&self, sequence: u64, handle: Option<&Handle>) {
         let record = self.state().log.start(sequence);
         let header = record.header();
-        let outcome = Box::pin(self.volume.apply_deferred(&header, &record.effect(), handle)).await;
+        let outcome =
+            Box::pin(self.volume.deferred().apply_deferred(&header, &record.effect(), handle)).await;
         if let Some((errno, handle)) = outcome.err().zip(handle) {
             handle.writer.fail(header.gfid, errno);
         }
@@ -176,7 +176,7 @@ impl Deferral {
         pinned.iter().for_each(|gfid| state.views.unpin(gfid));
         let ended = state.log.finish(sequence);
         if kind == Kind::RmDir || kind == Kind::Create && !ended.is_open() {
-            self.volume.end_write_delegation(gfid);
+            self.volume.delegations().end_write_delegation(gfid);
         }
     }
 
@@ -190,24 +190,19 @@ impl Deferral {
         record.discard(outcome);
     }
 
-    /// Completes the operations that a dead process had deferred, and removes their buffers from `inherited`.
-    pub fn replay(&self, inherited: &mut Vec<Box<dyn Buffer>>) -> impl Future<Output = ()> + use<'_> {
-        let records = Record::inherit(inherited);
+    /// Completes the operations that a dead process had deferred.
+    pub async fn replay(&self, records: Vec<Record>) {
         let pinned: Vec<Gfid> = records.iter().flat_map(|record| pinned_by(&record.header())).collect();
-        async move {
-            for set in self.volume.replica_sets() {
-                pinned.iter().for_each(|gfid| set.delegations().confine(*gfid));
-            }
-            if !records.is_empty() {
-                tracing::info!("replaying {} deferred operations", records.len());
-            }
+        if !records.is_empty() {
+            tracing::info!("replaying {} deferred operations", records.len());
+        }
+        let apply = async {
             for record in records {
-                let outcome = self.volume.apply_deferred(&record.header(), &record.effect(), None).await;
+                let outcome =
+                    self.volume.deferred().apply_deferred(&record.header(), &record.effect(), None).await;
                 self.retire(record, outcome);
             }
-            for set in self.volume.replica_sets() {
-                pinned.iter().for_each(|gfid| set.delegations().unpin(gfid));
-            }
-        }
+        };
+        self.volume.delegations().confined(&pinned, apply).await;
     }
 }

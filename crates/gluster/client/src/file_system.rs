@@ -48,7 +48,7 @@ impl FileSystem {
             .shard
             .clone()
             .map(|options| Arc::new(Sharding::new(Arc::clone(&volume), options, spawner.clone())));
-        volume.enable_background_heals();
+        volume.healer().enable_background_heals();
         // A delegation covers one copy of one inode, which neither shards nor fragments are.
         let writes_behind = graph.writes_behind && !graph.is_sharded() && !graph.is_dispersed();
         let gate = Gate::new(Arc::clone(&volume), writes_behind, resources);
@@ -116,30 +116,30 @@ impl FileSystem {
     /// Finds an inode by gfid. Fails with ESTALE if it does not exist.
     pub async fn resolve(&self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
         self.gate.drain_deferred(gfid).await;
-        self.volume.resolve(gfid).await
+        self.volume.resolver().resolve(gfid).await
     }
 
     /// The volume's capacity and free space, or those of the quota on the directory `inode`.
     pub async fn statfs(&self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs, Errno> {
         self.gate.drain_deferred(ALL).await;
-        self.volume.statfs(caller, inode).await
+        self.volume.space().statfs(caller, inode).await
     }
 
     pub async fn read_link(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<u8>, Errno> {
         self.gate.drain_deferred(inode.gfid).await;
-        self.volume.read_link(caller, inode).await
+        self.volume.reader().read_link(caller, inode).await
     }
 
     /// Heals an inode's fragments, and says which bricks are good. Fails with ENODATA unless the volume is dispersed.
     pub async fn heal_fragments(&self, inode: &Inode) -> Result<String, Errno> {
         self.gate.drain(inode.gfid).await;
-        self.volume.heal_fragments(inode).await
+        self.volume.healer().heal_fragments(inode).await
     }
 
     /// Stores the times of an inode from before `features.ctime` on its bricks, so that they agree afterwards.
     pub async fn store_times(&self, inode: &Inode, found: &Iatt) -> Result<(), Errno> {
         let _exclusion = self.gate.exclude(inode.gfid).await;
-        self.volume.store_times(inode, found).await
+        self.volume.metadata().store_times(inode, found).await
     }
 
     /// Buffers a change of attributes if possible, and returns an estimate of the result, which must not be cached.
@@ -162,7 +162,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(inode.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.open(caller, inode, flags)).await,
-            None => self.volume.open(caller, inode, flags).await,
+            None => self.volume.descriptors().open(caller, inode, flags).await,
         }
     }
 
@@ -172,7 +172,7 @@ impl FileSystem {
         }
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.attributes()).await,
-            None => self.volume.attributes(caller, inode).await,
+            None => self.volume.metadata().attributes(caller, inode).await,
         }
     }
 
@@ -189,7 +189,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(inode.gfid).await;
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.set_attributes(caller, changes)).await,
-            None => self.volume.set_attributes(caller, inode, changes).await,
+            None => self.volume.metadata().set_attributes(caller, inode, changes).await,
         }
     }
 
@@ -209,7 +209,7 @@ impl FileSystem {
         }
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.read(caller, offset, size)).await,
-            None => self.volume.read(caller, handle, offset, size).await,
+            None => self.volume.reader().read(caller, handle, offset, size).await,
         }
     }
 
@@ -224,7 +224,7 @@ impl FileSystem {
         self.gate.drain(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.seek(caller, offset, finds_hole)).await,
-            None => self.volume.seek(caller, handle, offset, finds_hole).await,
+            None => self.volume.reader().seek(caller, handle, offset, finds_hole).await,
         }
     }
 
@@ -234,7 +234,7 @@ impl FileSystem {
         handle.writer.release();
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.release(handle)).await,
-            None => self.volume.release(handle).await,
+            None => self.volume.descriptors().release(handle).await,
         }
     }
 
@@ -249,10 +249,10 @@ impl FileSystem {
         // A buffered change may alter an ACL or remove capabilities, but adds no xattr. The kernel asks for the
         // capabilities before writes, and must not wait if there are none.
         if self.gate.is_buffered(&inode.gfid) {
-            Box::pin(self.volume.xattrs(caller, inode, name)).await?;
+            Box::pin(self.volume.metadata().xattrs(caller, inode, name)).await?;
             self.gate.drain_writes(inode.gfid).await;
         }
-        self.volume.xattrs(caller, inode, name).await
+        self.volume.metadata().xattrs(caller, inode, name).await
     }
 
     /// Sets an xattr, or removes it if `value` is `None`.
@@ -267,7 +267,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(if name == REMOVE_TREE { ALL } else { inode.gfid }).await;
         if inode.is_directory() {
             // Bricks do not delegate a directory that has an ACL.
-            self.volume.end_write_delegation(inode.gfid);
+            self.volume.delegations().end_write_delegation(inode.gfid);
         }
         if self.sharding.is_some() && name.starts_with(SHARD_XATTR_PREFIX.as_bytes()) {
             return Err(Errno::PERM);
@@ -276,15 +276,15 @@ impl FileSystem {
             // The bricks would not delete the shards of the files.
             return match self.sharding {
                 Some(_) => Err(Errno::OPNOTSUPP),
-                None => Box::pin(self.volume.remove_tree(caller, inode)).await,
+                None => Box::pin(self.volume.remover().remove_tree(caller, inode)).await,
             };
         }
-        self.volume.set_xattr(caller, inode, name, value, flags).await
+        self.volume.metadata().set_xattr(caller, inode, name, value, flags).await
     }
 
     pub fn open_dir(&self, directory: Arc<Inode>) -> Result<DirStream, Errno> {
         let has_shards = self.sharding.is_some() && directory.gfid == ROOT;
-        let listing = self.volume.open_dir(directory)?;
+        let listing = self.volume.lister().open_dir(directory)?;
         Ok(if has_shards { listing.hiding(SHARD_DIRECTORY.name) } else { listing })
     }
 
@@ -304,11 +304,11 @@ impl FileSystem {
             }
             take(number, entry)
         };
-        self.volume.read_dir(caller, listing, number, note).await
+        self.volume.lister().read_dir(caller, listing, number, note).await
     }
 
     pub async fn close_dir(&self, listing: &DirStream) {
-        self.volume.close_dir(listing).await;
+        self.volume.lister().close_dir(listing).await;
     }
 
     /// The inode and attributes of a listed entry, if they can be trusted without a lookup.

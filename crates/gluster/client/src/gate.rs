@@ -14,9 +14,9 @@ use gluster_format::write_delegation::BufferHeader;
 use gluster_format::xdr::{Reader, Xdr};
 
 use crate::admission::{ALL, Admission, Exclusion};
-use crate::deferral::{Deferral, pinned_by};
-use crate::write_behind::{self, WriteBehind};
-use crate::{Buffer, Errno, Handle, Inode, Resources, SetAttributes, Volume, WriteFailure};
+use crate::deferral::{Deferral, Record, pinned_by};
+use crate::write_behind::WriteBehind;
+use crate::{Buffer, Errno, Handle, Inode, Resources, SetAttributes, Volume, WriteFailure, write_behind};
 
 pub(crate) struct Gate {
     volume: Arc<Volume>,
@@ -80,7 +80,7 @@ impl Gate {
         self.admission.set_stopped(true);
         let files = self.write_behind.buffered_files().into_iter().map(|file| self.drain_writes(file));
         join(self.exclude(ALL), join_all(files)).await;
-        self.volume.replica_sets().for_each(|set| set.delegations().end_write_delegations());
+        self.volume.delegations().end_all();
     }
 
     pub fn resume(&self) {
@@ -88,7 +88,8 @@ impl Gate {
     }
 
     pub async fn replay(&self, mut inherited: Vec<Box<dyn Buffer>>) -> Vec<Arc<WriteFailure>> {
-        join(self.deferral.replay(&mut inherited), write_behind::replay(&self.volume, inherited)).await.1
+        let records = Record::inherit(&mut inherited);
+        join(self.deferral.replay(records), write_behind::replay(&self.volume, inherited)).await.1
     }
 
     /// Flushes what close(2) must be able to report the loss of, and gives a writer's delegation up.
@@ -156,11 +157,11 @@ impl Gate {
         let was_deferring = self.deferral.is_pending(&ALL);
         let mut buffered = self.write_behind.buffered_files();
         loop {
-            let (inode, attributes) = Box::pin(self.volume.lookup(caller, parent, name)).await?;
+            let (inode, attributes) = Box::pin(self.volume.resolver().lookup(caller, parent, name)).await?;
             if was_deferring && inode.is_directory() {
                 let current = match self.attributes(inode.gfid).await {
                     Some(known) => known,
-                    None => Box::pin(self.volume.attributes(caller, &inode)).await?,
+                    None => Box::pin(self.volume.metadata().attributes(caller, &inode)).await?,
                 };
                 return Ok((inode, current));
             }

@@ -64,6 +64,6 @@ pub use state::TranslatorState;
 pub use transport::{RawReply, Task, Transport};
 pub use volume::rebalance::{RebalancePlan, RebalanceProgress};
 pub use volume::{
-    Allocation, BrickPosition, DirEntry, DirStream, DirectoryQuota, FileName, Health, QuotaCrawl, ReadBytes,
-    SetAttributes, Volume,
+    Allocation, BrickPosition, Descriptors, DirEntry, DirStream, DirectoryQuota, FileName, Healer, Health,
+    Quota, QuotaCrawl, ReadBytes, Rebalancer, SetAttributes, SplitBrainAdmin, Volume, WriteDelegations,
 };

@@ -1,5 +1,5 @@
-//! The distribution layer (DHT, `cluster/distribute`), and the file system operations that it offers to a
-//! mount.
+//! The distribution layer (DHT, `cluster/distribute`). A mount reaches its file operations only through a
+//! [`FileSystem`](crate::FileSystem). Self-heal, rebalance and quota call it directly, and see shards as ordinary files.
 
 mod attributes;
 mod commit_hash;
@@ -9,7 +9,6 @@ mod directory_renames;
 mod directory_xattrs;
 mod disk_usage;
 mod entry_ops;
-mod file_io;
 mod graph_switch;
 mod healing;
 mod health;
@@ -23,10 +22,12 @@ mod lookup;
 mod migration;
 mod mkdir;
 mod namespace_locks;
+mod open;
 mod orphans;
 mod posix_locks;
 mod quota;
 mod quota_crawl;
+mod read;
 pub(crate) mod rebalance;
 mod remove_tree;
 mod rename;
@@ -40,34 +41,68 @@ mod takeover;
 #[cfg(test)]
 mod tests;
 mod unlink;
+mod write;
 mod write_delegations;
 mod xattrs;
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
+use gluster_format::fop::{ANONYMOUS_FD, LockKind};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{CallTime, Caller};
 use gluster_format::{Gfid, ROOT};
+use uuid::Uuid;
 
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::dht_options::DhtOptions;
 use crate::graph::Graph;
-use crate::inode::{Inode, InodeTable};
+use crate::inode::{Fds, Inode, InodeTable};
 use crate::layout::Layout;
-use crate::replicate::{Loc, LookupResult, Replicate};
+use crate::lock_ranges::METADATA_START;
+use crate::replicate::{Loc, Lock, LookupResult, Replicate, Transaction, TransactionType};
 use crate::subvolume::Subvolume;
 use crate::transport::Transport;
+use crate::{Errno, TranslatorState};
+use attributes::Metadata;
+use deferred::DeferredOps;
+use directories::Directories;
+use disk_usage::Space;
+use entry_ops::Creator;
+use graph_switch::GraphSwitch;
+use layering::Layering;
+use link_files::LinkFiles;
+use listing::Lister;
+use lookup::Resolver;
+use migration::Migrations;
+use namespace_locks::NamespaceLocks;
+use orphans::Orphans;
+use posix_locks::PosixLocks;
+use read::FileReader;
+use rename::{HashedEntry, Renamer};
+use takeover::Takeover;
+use unlink::Remover;
+use write::FileWriter;
 
 pub use attributes::SetAttributes;
 pub(crate) use deferred::Effect;
 pub(crate) use entry_ops::create_or_open;
-pub use file_io::{Allocation, ReadBytes};
-pub(crate) use file_io::{ChangeOptions, DataChange, DataTarget};
 pub use healing::BrickPosition;
+pub use healing::Healer;
 pub use health::Health;
-pub(crate) use layering::{Expected, FileLock, Inspection, Presence};
+pub use open::Descriptors;
+pub use quota::Quota;
+pub(crate) use read::DataTarget;
+pub use read::ReadBytes;
+pub use rebalance::crawl::Rebalancer;
+pub use split_brain::SplitBrainAdmin;
+pub use write::Allocation;
+pub(crate) use write::{ChangeOptions, DataChange};
+pub use write_delegations::WriteDelegations;
+
+pub(crate) use layering::{Expected, FileLock, Inspection};
 pub use listing::{DirEntry, DirStream};
+pub(crate) use orphans::Presence;
 pub use quota::DirectoryQuota;
 pub use quota_crawl::QuotaCrawl;
 
@@ -82,12 +117,16 @@ pub(crate) const ATIME: u32 = 4;
 /// The `MDATA_*` bits that update the parent directory's ctime and mtime.
 pub(crate) const PARENT_TIMES: u32 = 8 | 16;
 
+/// Limit on the depth of a reconstructed path. Cached names can form a cycle after other clients' renames.
+const DEPTH_MAX: usize = 2048;
+
 /// The size that every directory reports, whatever it occupies on the bricks (`DHT_DIR_STAT_SIZE`,
 /// `DHT_DIR_STAT_BLOCKS`).
 const DIRECTORY_BYTES: u64 = 4096;
 const DIRECTORY_BLOCKS: u64 = 8;
 
-/// A client's view of one volume, with an `async` method for each file system operation.
+/// A client's view of one volume: the state that the jobs of distribution share. Their operations fail with the bricks'
+/// error, or with ENOTCONN without quorum.
 ///
 /// A volume is built from one [`Graph`] and never changes its topology; a new volfile means a new `Volume`. A
 /// directory exists on every subvolume. A file's data is on one (its cached subvolume), and its name's hashed
@@ -127,48 +166,24 @@ impl Volume {
         &self.subvolumes
     }
 
-    /// The subvolumes that have an inode: all for a directory.
-    pub(crate) fn holders_of(&self, inode: &Inode) -> &[Subvolume] {
-        if inode.is_directory() { &self.subvolumes } else { &self.subvolumes[inode.subvolume()..][..1] }
-    }
-
     /// Empty if the volume is dispersed.
     pub(crate) fn replica_sets(&self) -> impl Iterator<Item = &Arc<Replicate>> {
         self.subvolumes.iter().filter_map(Subvolume::replicas)
     }
 
-    /// Lets lookups start heals of dispersed inodes. Replica sets follow their options alone.
-    pub(crate) fn enable_background_heals(&self) {
-        self.subvolumes.iter().for_each(|it| it.healer().enable_background_heals());
-    }
-
-    /// Heals an inode's fragments now, and says which bricks are good. A directory gets a line for each set.
-    ///
-    /// # Errors
-    /// ENODATA unless the volume is dispersed, or the heal's error.
-    pub async fn heal_fragments(&self, inode: &Inode) -> Result<String, Errno> {
-        let mut lines: Vec<String> = Vec::new();
-        for subvolume in self.holders_of(inode) {
-            lines.push(subvolume.healer().heal_fragments(inode.gfid).await?);
-        }
-        Ok(lines.join("\n"))
-    }
-
     /// Whether the volume has more than one subvolume. With only one, DHT passes operations straight through,
     /// as upstream does.
-    pub fn is_distributed(&self) -> bool {
+    pub(crate) fn is_distributed(&self) -> bool {
         self.subvolumes.len() > 1
     }
 
     /// Looks up the root directory. On the volume's first mount this also writes the root's layout.
-    ///
-    /// # Errors
-    /// ENOTCONN if too few bricks are connected.
-    pub async fn root(&self, caller: &Caller<'_>) -> Result<(Arc<Inode>, Iatt), Errno> {
+    /// Fails with ENOTCONN if too few bricks are connected.
+    pub(crate) async fn root(&self, caller: &Caller<'_>) -> Result<(Arc<Inode>, Iatt), Errno> {
         for set in self.replica_sets() {
             set.arbitration().prepare().await;
         }
-        self.lookup_directory(caller, Loc::Inode(ROOT), ROOT).await
+        self.directories().lookup_directory(caller, Loc::Inode(ROOT), ROOT).await
     }
 
     /// Returns a copy of the caller's credentials that also carries the current time, and the mask `changes`
@@ -217,7 +232,7 @@ impl Volume {
         if let Some(layout) = directory.layout().filter(|layout| is_fresh && !can_fill_hole(layout)) {
             return Ok(layout);
         }
-        self.lookup_directory(caller, Loc::Inode(directory.gfid), directory.gfid).await?;
+        self.directories().lookup_directory(caller, Loc::Inode(directory.gfid), directory.gfid).await?;
         directory.layout().ok_or(Errno::STALE)
     }
 
@@ -229,13 +244,253 @@ impl Volume {
         directory: &Inode,
         outdated: &Layout,
     ) -> Result<Arc<Layout>, Errno> {
-        Box::pin(self.lookup_directory(caller, Loc::Inode(directory.gfid), directory.gfid)).await?;
+        Box::pin(self.directories().lookup_directory(caller, Loc::Inode(directory.gfid), directory.gfid))
+            .await?;
         directory.layout().filter(|layout| **layout != *outdated).ok_or(Errno::IO)
     }
 
     /// The index of the subvolume that a link file's `linkto` value names.
     fn subvolume_named(&self, name: &str) -> Option<usize> {
         self.subvolumes.iter().position(|subvolume| subvolume.is_named(name))
+    }
+
+    pub(crate) const fn transport(&self) -> &Arc<dyn Transport> {
+        &self.transport
+    }
+
+    /// A directory's path for log messages, which is empty for the root.
+    pub(crate) fn describe_directory(&self, gfid: Gfid) -> String {
+        if gfid == ROOT { String::new() } else { self.path(gfid, None).escape_ascii().to_string() }
+    }
+
+    /// A directory's path from the cached names, with `child` appended. An unknown ancestor is written as
+    /// `<gfid:…>`, as upstream does.
+    pub(crate) fn path(&self, mut gfid: Gfid, child: Option<&[u8]>) -> Vec<u8> {
+        let mut names: Vec<Vec<u8>> = child.into_iter().map(<[u8]>::to_vec).collect();
+        while gfid != ROOT && names.len() < DEPTH_MAX {
+            let Some((parent, name)) = self.inodes.find(&gfid).and_then(|inode| inode.name()) else { break };
+            names.push(name);
+            gfid = parent;
+        }
+        if gfid == ROOT && names.is_empty() {
+            return b"/".to_vec();
+        }
+        names.push(if gfid == ROOT {
+            Vec::new()
+        } else {
+            format!("<gfid:{}>", Uuid::from_bytes(gfid)).into()
+        });
+        names.reverse();
+        names.join(&b'/')
+    }
+
+    fn empty_layout(&self) -> Layout {
+        Layout { ranges: vec![None; self.subvolumes.len()], mds: None, hash: Arc::clone(&self.options.hash) }
+    }
+
+    /// The subvolume on which `name` is locked and created. A hole in the layout fails with ENOTCONN if it may be the
+    /// range of a subvolume that is down, and otherwise with EIO.
+    fn hashed_subvolume(&self, layout: &Layout, name: &[u8]) -> Result<usize, Errno> {
+        let hole = || if self.health().has_subvolume_down() { Errno::NOTCONN } else { Errno::IO };
+        layout.hashed_subvolume(name).ok_or_else(hole)
+    }
+
+    async fn entry<'a>(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &'a [u8],
+    ) -> Result<HashedEntry<'a>, Errno> {
+        let hashed = self.hashed_subvolume(&*self.layout(caller, parent).await?, name)?;
+        Ok(HashedEntry { parent: parent.gfid, name, hashed })
+    }
+
+    /// Returns GlusterFS anonymous fds, which need no OPEN call, for every brick of subvolume `at`.
+    fn anonymous_fds(&self, at: usize) -> Fds {
+        Fds::new(at, vec![ANONYMOUS_FD; self.subvolumes[at].member_count()])
+    }
+
+    fn can_migrate(&self, inode: &Inode) -> bool {
+        self.is_distributed() && !inode.is_directory() && !inode.is_unlinked()
+    }
+
+    async fn lookup_on_all(&self, caller: &Caller<'_>, place: Loc<'_>) -> Vec<Result<LookupResult, Errno>> {
+        join_all(self.subvolumes.iter().map(|subvolume| subvolume.lookup(caller, place))).await
+    }
+
+    /// Describes an AFR metadata transaction on an inode. With `open`, the lock is taken through those
+    /// descriptors.
+    fn metadata_transaction(&self, at: usize, gfid: Gfid, open: Option<&Fds>) -> Transaction<'_> {
+        let domain = self.subvolumes[at].name();
+        Transaction {
+            kind: TransactionType::Metadata,
+            locks: vec![match open {
+                Some(fds) => Lock::Open { domain, gfid, start: METADATA_START, fds: fds.clone() },
+                None => Lock::Inode { domain, gfid, range: (METADATA_START, 0), kind: LockKind::Write },
+            }],
+            targets: vec![(gfid, &[])],
+            creates: None,
+        }
+    }
+
+    /// Builds the description of an AFR entry transaction on subvolume `at` that locks and changes `name` in
+    /// the directory `parent`.
+    fn entry_transaction<'a>(&'a self, at: usize, parent: Gfid, name: &'a [u8]) -> Transaction<'a> {
+        let domain = self.subvolumes[at].name();
+        Transaction {
+            kind: TransactionType::Entry,
+            locks: vec![Lock::Entry { domain, directory: parent, name }],
+            targets: vec![(parent, name)],
+            creates: None,
+        }
+    }
+
+    /// The state of DHT and of each subvolume, for a statedump.
+    pub fn translator_states(&self) -> Vec<TranslatorState> {
+        self.subvolumes.iter().map(Subvolume::state).chain([self.options.state()]).collect()
+    }
+
+    /// Handles a brick's notice that another client wants this client's INODELK in `domain`.
+    pub fn yield_lock(&self, gfid: &Gfid, domain: &[u8]) {
+        self.subvolumes.iter().for_each(|subvolume| subvolume.yield_lock(gfid, domain));
+    }
+
+    /// The inode of a listed entry, unless that needs a lookup.
+    pub fn inode_of_entry(&self, named: &DirEntry) -> Option<Arc<Inode>> {
+        Some(self.inodes.get_or_insert(
+            named.attributes.gfid,
+            named.attributes.mode,
+            named.trusted_subvolume()?,
+        ))
+    }
+
+    /// Splits `NAME@VOLUME-dht:SUBVOLUME`, with which an application creates `NAME` on that subvolume.
+    pub(crate) fn explicit_placement<'n>(&self, name: &'n [u8]) -> Option<(&'n [u8], usize)> {
+        let (file, suffix) = name.split_at(name.iter().rposition(|byte| *byte == b'@').filter(|at| *at > 0)?);
+        let subvolume =
+            str::from_utf8(&suffix[1..]).ok()?.strip_prefix(&self.options.name)?.strip_prefix(':')?;
+        Some((file, self.subvolume_named(subvolume)?))
+    }
+}
+
+// The jobs. Each borrows what it needs, and offers the others only its non-private methods.
+impl Volume {
+    pub(crate) const fn resolver(&self) -> Resolver<'_> {
+        Resolver { volume: self }
+    }
+
+    pub(crate) const fn directories(&self) -> Directories<'_> {
+        Directories { volume: self }
+    }
+
+    pub(crate) const fn link_files(&self) -> LinkFiles<'_> {
+        LinkFiles { volume: self }
+    }
+
+    pub(crate) const fn creator(&self) -> Creator<'_> {
+        Creator { volume: self }
+    }
+
+    pub(crate) const fn remover(&self) -> Remover<'_> {
+        Remover { volume: self }
+    }
+
+    pub(crate) const fn renamer(&self) -> Renamer<'_> {
+        Renamer { volume: self }
+    }
+
+    pub(crate) const fn lister(&self) -> Lister<'_> {
+        Lister { volume: self }
+    }
+
+    pub(crate) const fn metadata(&self) -> Metadata<'_> {
+        Metadata { volume: self }
+    }
+
+    pub const fn descriptors(&self) -> Descriptors<'_> {
+        Descriptors { volume: self }
+    }
+
+    pub(crate) const fn reader(&self) -> FileReader<'_> {
+        FileReader { volume: self }
+    }
+
+    pub(crate) const fn writer(&self) -> FileWriter<'_> {
+        FileWriter { volume: self }
+    }
+
+    pub(crate) const fn posix_locks(&self) -> PosixLocks<'_> {
+        PosixLocks { volume: self }
+    }
+
+    pub(crate) const fn migrations(&self) -> Migrations<'_> {
+        Migrations { volume: self }
+    }
+
+    pub const fn rebalancer(&self) -> Rebalancer<'_> {
+        Rebalancer { volume: self }
+    }
+
+    pub const fn quota(&self) -> Quota<'_> {
+        Quota { volume: self }
+    }
+
+    pub const fn healer(&self) -> Healer<'_> {
+        Healer { volume: self }
+    }
+
+    pub fn split_brain(&self) -> SplitBrainAdmin<'_> {
+        SplitBrainAdmin { subvolumes: &self.subvolumes }
+    }
+
+    pub(crate) fn namespace(&self) -> NamespaceLocks<'_> {
+        NamespaceLocks { subvolumes: &self.subvolumes }
+    }
+
+    pub(crate) fn space(&self) -> Space<'_> {
+        Space {
+            subvolumes: &self.subvolumes,
+            transport: &*self.transport,
+            options: &self.options,
+            usage: &self.usage,
+        }
+    }
+
+    pub fn delegations(&self) -> WriteDelegations<'_> {
+        WriteDelegations {
+            subvolumes: &self.subvolumes,
+            transport: &*self.transport,
+            health: self.health(),
+            lasting_outage: &self.lasting_outage,
+        }
+    }
+
+    pub(crate) const fn deferred(&self) -> DeferredOps<'_> {
+        DeferredOps { volume: self }
+    }
+
+    pub(crate) const fn takeover(&self) -> Takeover<'_> {
+        Takeover { volume: self }
+    }
+
+    pub(crate) const fn graph_switch(&self) -> GraphSwitch<'_> {
+        GraphSwitch { volume: self }
+    }
+
+    pub(crate) const fn layering(&self) -> Layering<'_> {
+        Layering { volume: self }
+    }
+
+    pub(crate) const fn orphans(&self) -> Orphans<'_> {
+        Orphans { volume: self }
+    }
+
+    pub fn health(&self) -> Health<'_> {
+        Health {
+            subvolumes: &self.subvolumes,
+            is_decommissioned: &self.options.is_decommissioned,
+            transport: &*self.transport,
+        }
     }
 }
 
@@ -252,4 +507,9 @@ fn merge(into: &mut Iatt, other: &Iatt) {
 pub(crate) fn as_directory(mut attributes: Iatt) -> Iatt {
     (attributes.size, attributes.blocks) = (DIRECTORY_BYTES, DIRECTORY_BLOCKS);
     attributes
+}
+
+/// The subvolumes that have an inode: all for a directory.
+pub(crate) fn holders_of<'a>(all: &'a [Subvolume], inode: &Inode) -> &'a [Subvolume] {
+    if inode.is_directory() { all } else { &all[inode.subvolume()..][..1] }
 }

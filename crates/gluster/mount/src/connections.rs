@@ -303,7 +303,7 @@ impl BrickConnections {
                     link.was_tried.store(true, Release);
                     tracing::info!("connected to {}", link.translator.name);
                     if let Some(volume) = self.volume() {
-                        self.spawn(Box::pin(async move { volume.reopen().await }));
+                        self.spawn(Box::pin(async move { volume.descriptors().reopen().await }));
                     }
                     observe::refresh();
                     let ended = connection.run_timers(&link.liveness);

@@ -92,7 +92,7 @@ impl Runner {
             replica: brick % self.shape.replicas(),
         };
         let sweep = self.run_job(self.shape.healer(), "healing", async move |mount| {
-            mount.distribution().heal(place, is_full).await
+            mount.distribution().healer().heal(place, is_full).await
         });
         self.world.lock().note(|| format!("== sweep of b{brick}, full {is_full}: {sweep:?}"));
         self.wait(20 * MS);

@@ -227,7 +227,7 @@ impl Runner {
                     self.start_jobs(client);
                 }
                 (Effect::Connected, Some(process)) => {
-                    process.start(async |mount| mount.distribution().reopen().await)
+                    process.start(async |mount| mount.distribution().descriptors().reopen().await)
                 }
                 (Effect::Contended(gfid, domain), Some(process)) => {
                     process.mount.distribution().yield_lock(&gfid, &domain);
@@ -321,7 +321,11 @@ async fn heal_periodically(mount: &Mount) {
             continue;
         }
         // Failures are found again by the final checks.
-        let _ = mount.distribution().heal(BrickPosition { subvolume, replica }, mount.random(10) == 0).await;
+        let _ = mount
+            .distribution()
+            .healer()
+            .heal(BrickPosition { subvolume, replica }, mount.random(10) == 0)
+            .await;
     }
 }
 
@@ -337,8 +341,12 @@ pub async fn rebalance(mount: &Mount) -> Result<u64, Errno> {
     };
     let progress = RebalanceProgress::default();
     mount.world().is_rebalanced = false;
-    let failures =
-        mount.distribution().rebalance(&plan, &progress).await.map(|()| progress.failures.into_inner());
+    let failures = mount
+        .distribution()
+        .rebalancer()
+        .rebalance(&plan, &progress)
+        .await
+        .map(|()| progress.failures.into_inner());
     mount.world().is_rebalanced = failures == Ok(0);
     failures
 }

@@ -478,7 +478,11 @@ impl World {
     }
 
     pub fn connect(&mut self, client: usize, brick: usize) {
-        let wanted = self.links[client].volume.upgrade().map(|it| it.pinned_on(brick)).unwrap_or_default();
+        let wanted = self.links[client]
+            .volume
+            .upgrade()
+            .map(|it| it.delegations().pinned_on(brick))
+            .unwrap_or_default();
         self.connect_reclaiming(client, brick, &wanted);
     }
 

@@ -46,7 +46,7 @@ impl Deferral {
         let started = Box::pin(self.start_view(directory)).await;
         if let Err(errno) = started {
             self.state().refusals.put(if errno == Errno::OPNOTSUPP { ALL } else { directory }, now_s);
-            self.volume.end_write_delegation(directory);
+            self.volume.delegations().end_write_delegation(directory);
         }
         started.ok()
     }
@@ -59,7 +59,7 @@ impl Deferral {
             .into_iter()
             .collect::<Result<(), Errno>>()?;
         let since = LogicalTime::now();
-        let (inode, attributes) = self.volume.settled_directory(gfid).await?;
+        let (inode, attributes) = self.volume.deferred().settled_directory(gfid).await?;
         let is_current = |set: &Arc<Replicate>| {
             set.delegations().has_write_delegation(&gfid)
                 && set.leases().is_unchanged_since(&gfid, since)

@@ -136,18 +136,18 @@ impl Deferral {
         (flags & (O_DSYNC | O_DIRECT) == 0 && self.volume.explicit_placement(name).is_none()).then_some(())?;
         self.prepare(caller, parent).await?;
         let (layout, hashed) = self.place(&parent, name)?;
-        (self.volume.has_ample_space().await
-            && self.volume.placement_of_new(&layout, hashed).await == hashed)
+        (self.volume.space().has_ample_space().await
+            && self.volume.space().placement_of_new(&layout, hashed).await == hashed)
             .then_some(())?;
         let mut header = Header {
             mode: mode & !umask & 0o7777,
-            targets: self.volume.file_targets(hashed),
+            targets: self.volume.deferred().file_targets(hashed),
             ..self.header(caller, Kind::Create, self.volume.transport().new_gfid(), (parent, name))
         };
         let state = &mut self.state();
         let (record, directory) = self.record_entry(state, &mut header, &layout)?;
         let attributes = initial_attributes(&header, &directory);
-        let handle = self.volume.register_deferred_file(hashed, &attributes, flags);
+        let handle = self.volume.deferred().register_deferred_file(hashed, &attributes, flags);
         state.views.insert(Arc::clone(&handle.inode), attributes.clone(), true);
         self.submit(state, record, Some(Arc::clone(&handle)));
         Some((handle, attributes))
@@ -161,18 +161,18 @@ impl Deferral {
     ) -> Option<(Arc<Inode>, Iatt)> {
         self.prepare(caller, parent).await?;
         let (layout, hashed) = self.place(&parent, name)?;
-        self.volume.has_ample_space().await.then_some(())?;
+        self.volume.space().has_ample_space().await.then_some(())?;
         let gfid = self.volume.transport().new_gfid();
-        let own = self.volume.child_layout(gfid, (parent, name), hashed).await;
+        let own = self.volume.directories().child_layout(gfid, (parent, name), hashed).await;
         let mut header = Header {
             mode: mode & !umask & 0o7777,
-            targets: self.volume.directory_targets(hashed, Some(&own)),
+            targets: self.volume.deferred().directory_targets(hashed, Some(&own)),
             ..self.header(caller, Kind::MkDir, gfid, (parent, name))
         };
         let state = &mut self.state();
         let (record, directory) = self.record_entry(state, &mut header, &layout)?;
         let attributes = initial_attributes(&header, &directory);
-        let inode = self.volume.register_deferred_directory((parent, name), &attributes, own);
+        let inode = self.volume.deferred().register_deferred_directory((parent, name), &attributes, own);
         state.views.insert(Arc::clone(&inode), attributes.clone(), true);
         self.submit(state, record, None);
         Some((inode, attributes))
@@ -189,7 +189,7 @@ impl Deferral {
             && (state.views.valid(&file.gfid).is_some()
                 || self.volume.subvolumes()[hashed].replicas()?.leases().has_one_name(&file.gfid));
         let mut header = Header {
-            targets: is_simple.then(|| self.volume.file_targets(hashed))?,
+            targets: is_simple.then(|| self.volume.deferred().file_targets(hashed))?,
             ..self.header(caller, Kind::Unlink, file.gfid, (parent, name))
         };
         let (record, _) = self.record_entry(state, &mut header, &layout)?;
@@ -209,7 +209,7 @@ impl Deferral {
             targets: state
                 .views
                 .is_empty_directory(&gfid)
-                .then(|| self.volume.directory_targets(hashed, None))?,
+                .then(|| self.volume.deferred().directory_targets(hashed, None))?,
             ..self.header(caller, Kind::RmDir, gfid, (parent, name))
         };
         let (record, _) = self.record_entry(state, &mut header, &layout)?;
@@ -242,7 +242,7 @@ impl Deferral {
             let header = Header {
                 sequence: state.log.next_sequence(),
                 time: added.time.clone(),
-                targets: self.volume.directory_targets(view.layout()?.heal_source()?, None),
+                targets: self.volume.deferred().directory_targets(view.layout()?.heal_source()?, None),
                 ..self.header(&Caller::default(), Kind::SetAttr, gfid, (gfid, &[]))
             };
             self.submit(state, Record::new(&*self.store, &header, Some(&added))?, None);

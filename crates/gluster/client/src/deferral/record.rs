@@ -31,7 +31,7 @@ pub(super) fn amendment<'a>(time: Timestamp, changes: &SetAttributes, data: &'a 
     }
 }
 
-pub(super) struct Record(Box<dyn Buffer>);
+pub(crate) struct Record(Box<dyn Buffer>);
 
 impl Record {
     /// Returns `None` if the store is exhausted.

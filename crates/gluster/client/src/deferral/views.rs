@@ -14,6 +14,7 @@ use crate::admission::ALL;
 use crate::layout::Layout;
 use crate::replicate::Replicate;
 use crate::session::is_plain_name;
+use crate::volume::holders_of;
 use crate::{Inode, SetAttributes, Volume};
 
 /// Beyond this many views, those without operations are given up.
@@ -53,7 +54,7 @@ impl View {
     }
 
     fn sets<'v>(&self, volume: &'v Volume) -> impl Iterator<Item = &'v Arc<Replicate>> + use<'v> {
-        volume.holders_of(&self.inode).iter().filter_map(|it| it.replicas())
+        holders_of(volume.subvolumes(), &self.inode).iter().filter_map(|it| it.replicas())
     }
 }
 
@@ -97,7 +98,7 @@ impl Views {
         if self.all.len() > VIEWS_MAX {
             self.all
                 .extract_if(.., |_, view| view.pins == 0)
-                .for_each(|(gfid, _)| self.volume.end_write_delegation(gfid));
+                .for_each(|(gfid, _)| self.volume.delegations().end_write_delegation(gfid));
         }
     }
 

@@ -43,7 +43,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(parent.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.create(caller, (parent, name), flags, mode)).await,
-            None => Box::pin(self.volume.create(caller, parent, name, flags, mode)).await,
+            None => Box::pin(self.volume.creator().create(caller, parent, name, flags, mode)).await,
         }
     }
 
@@ -59,7 +59,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(parent.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.mknod(caller, (parent, name), dev, mode)).await,
-            None => Box::pin(self.volume.mknod(caller, parent, name, dev, mode)).await,
+            None => Box::pin(self.volume.creator().mknod(caller, parent, name, dev, mode)).await,
         }
     }
 
@@ -72,7 +72,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(parent.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.unlink(caller, parent, name)).await,
-            None => Box::pin(self.volume.unlink(caller, parent, name)).await,
+            None => Box::pin(self.volume.remover().unlink(caller, parent, name)).await,
         }
     }
 
@@ -85,7 +85,7 @@ impl FileSystem {
     ) -> Result<(), Errno> {
         let _parents = [self.gate.exclude(old.0.gfid).await, self.gate.exclude(new.0.gfid).await];
         let moves_directory = self.volume.subvolumes().iter().all(|set| set.has_leases())
-            && !Box::pin(self.volume.lookup(caller, old.0, old.1))
+            && !Box::pin(self.volume.resolver().lookup(caller, old.0, old.1))
                 .await
                 .is_ok_and(|(inode, _)| !inode.is_directory());
         // A directory is often renamed to publish what has been created below it.
@@ -93,7 +93,7 @@ impl FileSystem {
         self.gate.drain_named(caller, &[old, new]).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.rename(caller, old, new)).await,
-            None => Box::pin(self.volume.rename(caller, old, new)).await,
+            None => Box::pin(self.volume.renamer().rename(caller, old, new)).await,
         }
     }
 
@@ -108,8 +108,10 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(inode.gfid).await;
         let _parent = self.gate.exclude(parent.gfid).await;
         match self.intact(inode).await? {
-            Some(sharded) => Box::pin(sharded.with_size(self.volume.link(caller, inode, parent, name))).await,
-            None => Box::pin(self.volume.link(caller, inode, parent, name)).await,
+            Some(sharded) => {
+                Box::pin(sharded.with_size(self.volume.creator().link(caller, inode, parent, name))).await
+            }
+            None => Box::pin(self.volume.creator().link(caller, inode, parent, name)).await,
         }
     }
 
@@ -122,7 +124,7 @@ impl FileSystem {
         umask: u32,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
         let _exclusion = self.gate.exclude(parent.gfid).await;
-        Box::pin(self.volume.symlink(caller, parent, name, target, umask)).await
+        Box::pin(self.volume.creator().symlink(caller, parent, name, target, umask)).await
     }
 
     pub async fn mkdir(
@@ -136,7 +138,7 @@ impl FileSystem {
             return Ok(made);
         }
         let _exclusion = self.gate.exclude(parent.gfid).await;
-        Box::pin(self.volume.mkdir(caller, parent, name, mode)).await
+        Box::pin(self.volume.creator().mkdir(caller, parent, name, mode)).await
     }
 
     /// Removes an empty directory.
@@ -146,13 +148,13 @@ impl FileSystem {
         }
         // Another client may give the name to any directory meanwhile.
         let _exclusion = self.gate.exclude(ALL).await;
-        Box::pin(self.volume.rmdir(caller, parent, name)).await
+        Box::pin(self.volume.remover().rmdir(caller, parent, name)).await
     }
 
     /// Makes a directory's entries durable.
     pub async fn sync_directory(&self, directory: &Inode) -> Result<(), Errno> {
         self.gate.drain_deferred(directory.gfid).await;
-        let synced = self.volume.sync_directory(directory).await;
+        let synced = self.volume.directories().flush_directory(directory.gfid).await;
         self.gate.deferral().take_failure(&directory.gfid).and(synced)
     }
 }

@@ -21,41 +21,41 @@ impl FileSystem {
     /// Ends the transactions that this client keeps open on a file, before a graph switch or an upgrade.
     pub async fn release_eager_lock(&self, handle: &Handle) {
         self.settle(handle).await;
-        self.volume.release_eager_lock(handle).await;
+        self.volume.graph_switch().release_eager_lock(handle).await;
     }
 
     /// Prepares for a change of bricks, while no operation runs: leaves nothing buffered and no transaction open, and
     /// nothing open or locked on only some bricks. [`Self::resume_buffering`] undoes the first.
     pub async fn quiesce(&self) {
         self.stop_buffering().await;
-        for handle in self.volume.open_files() {
+        for handle in self.volume.graph_switch().open_files() {
             self.release_eager_lock(&handle).await;
         }
         // Their timers would otherwise act on this graph's bricks after the switch.
-        for inode in self.volume.possibly_unsettled() {
+        for inode in self.volume.graph_switch().possibly_unsettled() {
             if let Some(sharding) = &self.sharding {
                 Box::pin(sharding.quiesce(&inode)).await;
             }
-            self.volume.release_eager_lock_of(&inode).await;
+            self.volume.layering().release_eager_lock_of(&inode).await;
         }
-        self.volume.spread_open_files().await;
-        self.volume.release_eager_locks().await;
+        self.volume.graph_switch().spread_open_files().await;
+        self.volume.graph_switch().release_eager_locks().await;
     }
 
     /// Releases the eager locks that outlast open files, before the process exits.
     pub async fn release_eager_locks(&self) {
-        self.volume.release_eager_locks().await;
+        self.volume.graph_switch().release_eager_locks().await;
     }
 
     /// Carries an inode over from the previous graph, which buffers nothing. Returns `None` if its subvolume was
     /// removed; it must then be looked up.
     pub fn adopt(&self, before: &Self, inode: &Inode) -> Option<Arc<Inode>> {
-        self.volume.adopt(&before.volume, inode)
+        self.volume.graph_switch().adopt(&before.volume, inode)
     }
 
     /// Carries an open file and its POSIX locks over from the previous graph. Fails with ESTALE if it has been removed.
     pub async fn adopt_open(&self, before: &Self, old: &Handle) -> Result<Arc<Handle>, Errno> {
-        self.volume.adopt_open(&before.volume, old).await
+        self.volume.graph_switch().adopt_open(&before.volume, old).await
     }
 
     /// Completes the changes that a dead process had buffered, before any other operation. The caller must report the
@@ -73,7 +73,7 @@ impl FileSystem {
     ) -> Result<Arc<Handle>, Errno> {
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.reclaim(inode, flags, locks)).await,
-            None => self.volume.reclaim(inode, flags, locks).await,
+            None => self.volume.takeover().reclaim(inode, flags, locks).await,
         }
     }
 
@@ -82,7 +82,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.finish_append(offset, bytes)).await,
-            None => self.volume.finish_append(handle, offset, bytes).await,
+            None => self.volume.takeover().finish_append(handle, offset, bytes).await,
         }
     }
 
@@ -95,6 +95,6 @@ impl FileSystem {
         is_known: impl Fn(&Gfid) -> bool,
     ) -> Result<bool, Errno> {
         let _parents = [self.gate.exclude(old.0.gfid).await, self.gate.exclude(new.0.gfid).await];
-        self.volume.finish_rename(old, new, is_known).await
+        self.volume.takeover().finish_rename(old, new, is_known).await
     }
 }

@@ -17,7 +17,7 @@ impl FileSystem {
         range: &LockRange<'static>,
     ) -> Result<LockRange<'static>, Errno> {
         self.gate.drain_deferred(handle.inode.gfid).await;
-        self.volume.lock(caller, handle, command, range).await
+        self.volume.posix_locks().lock(caller, handle, command, range).await
     }
 
     /// Blocks until a lock is granted. Fails with EINTR if `interrupt` completes first.
@@ -29,7 +29,7 @@ impl FileSystem {
         interrupt: oneshot::Receiver<()>,
     ) -> Result<(), Errno> {
         self.gate.drain_deferred(handle.inode.gfid).await;
-        self.volume.wait_for_lock(caller, handle, range, interrupt).await
+        self.volume.posix_locks().wait_for_lock(caller, handle, range, interrupt).await
     }
 
     /// Releases the locks held through a handle. Closing it is not enough: a brick keeps a descriptor while a call refers to it.

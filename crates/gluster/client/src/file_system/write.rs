@@ -39,7 +39,7 @@ impl FileSystem {
         handle.writer.check_write()?;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.write(caller, offset, bytes)).await,
-            None => self.volume.write(caller, handle, offset, bytes).await,
+            None => self.volume.writer().write(caller, handle, offset, bytes).await,
         }
     }
 
@@ -52,7 +52,7 @@ impl FileSystem {
         bytes: &[u8],
     ) -> Result<Iatt, Errno> {
         handle.writer.check_write()?;
-        self.volume.check_locks(handle).await?;
+        self.volume.descriptors().check_locks(handle).await?;
         if let Ok(ordinary) = self.open(caller, Arc::clone(&handle.inode), O_WRONLY).await {
             let written = self.write(caller, &ordinary, offset, bytes).await;
             self.release(&ordinary).await;
@@ -67,6 +67,7 @@ impl FileSystem {
             None => {
                 let change = DataChange::Write { offset, bytes };
                 self.volume
+                    .writer()
                     .change_data(caller, target, change, ChangeOptions::default())
                     .await
                     .map(|it| it.post)
@@ -91,7 +92,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(inode.gfid).await;
         match self.file((inode, None)).await? {
             Some(file) => Box::pin(file.truncate(caller, size)).await,
-            None => self.volume.truncate(caller, inode, size).await,
+            None => self.volume.writer().truncate(caller, inode, size).await,
         }
     }
 
@@ -105,7 +106,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.truncate(caller, size)).await,
-            None => self.volume.truncate_open(caller, handle, size).await,
+            None => self.volume.writer().truncate_open(caller, handle, size).await,
         }
     }
 
@@ -120,7 +121,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.allocate(caller, what, range)).await,
-            None => self.volume.allocate(caller, handle, what, range).await,
+            None => self.volume.writer().allocate(caller, handle, what, range).await,
         }
     }
 
@@ -129,7 +130,7 @@ impl FileSystem {
         self.gate.drain(handle.inode.gfid).await;
         let synced = match self.open_file(handle).await? {
             Some(file) => Box::pin(file.fsync(caller, data_only)).await,
-            None => self.volume.fsync(caller, handle, data_only).await,
+            None => self.volume.writer().fsync(caller, handle, data_only).await,
         };
         handle.writer.take_failure().and(synced)
     }
@@ -138,6 +139,6 @@ impl FileSystem {
     pub async fn flush(&self, caller: &Caller<'_>, handle: &Handle) -> Result<(), Errno> {
         self.gate.close(handle).await;
         self.settle(handle).await;
-        self.volume.flush(caller, handle).await.and(handle.writer.check_close())
+        self.volume.descriptors().flush(caller, handle).await.and(handle.writer.check_close())
     }
 }

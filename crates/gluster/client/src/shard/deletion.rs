@@ -149,24 +149,31 @@ impl Sharding {
             }
         };
         let marker = (directory.gfid, name.as_bytes());
-        self.check_directories(self.volume.with_entry_lock(&self.options.domain, marker, work).await)
+        self.check_directories(
+            self.volume.namespace().with_entry_lock(&self.options.domain, marker, work).await,
+        )
     }
 
     async fn write_marker(&self, directory: &Inode, name: &str, geometry: Geometry) -> Result<(), Errno> {
         let (root, name) = (&Caller::default(), name.as_bytes());
         let geometry = Geometry::new(geometry.block_size, geometry.size);
-        let Some((marker, _)) = optional(self.volume.lookup(root, directory, name).await)? else {
+        let Some((marker, _)) = optional(self.volume.resolver().lookup(root, directory, name).await)? else {
             // As an internal operation it may use the space that `storage.reserve` keeps free.
             let mut xdata = geometry.xdata();
             xdata.pairs.extend(internal_xdata().pairs);
-            return self.volume.mknod_with(root, directory, name, 0, (FILE, 0), &xdata).await.map(drop);
+            return self
+                .volume
+                .creator()
+                .mknod_with(root, directory, name, 0, (FILE, 0), &xdata)
+                .await
+                .map(drop);
         };
-        let seen = self.volume.inspect(&marker).await?;
+        let seen = self.volume.layering().inspect(&marker).await?;
         let update = |xattrs: &RequestedXattrs| {
             let old = self.decode(xattrs).ok().flatten().map_or(0, |old| old.size);
             Ok(Geometry { size: geometry.size.max(old), ..geometry }.counters())
         };
-        self.volume.update_counters((&marker, &seen), FILE_SIZE, update).await.map(drop)
+        self.volume.layering().update_counters((&marker, &seen), FILE_SIZE, update).await.map(drop)
     }
 
     /// Acts on all markers and remembered removals. Returns whether none is left.
@@ -180,7 +187,7 @@ impl Sharding {
                 Ok(_) => is_done = false,
                 Err(_) => report_damaged_marker(&name.escape_ascii().to_string()),
             };
-            is_done &= self.volume.list_every_copy(directory.gfid, take).await.is_ok();
+            is_done &= self.volume.orphans().list_every_copy(directory.gfid, take).await.is_ok();
         }
         for file in files {
             let swept_in = self.deleter.lock().removals.get(&file).and_then(|it| it.swept_in);
@@ -203,7 +210,7 @@ impl Sharding {
         file: Gfid,
         directory: Option<&Inode>,
     ) -> Result<Outcome, Errno> {
-        let inode = self.volume.find_file(file).await?;
+        let inode = self.volume.resolver().find_file(file).await?;
         let Some(sharded) = self.intact_file(&inode).await? else {
             return self.delete_locked(file, directory, Some(Survivor::Damaged)).await;
         };
@@ -225,20 +232,24 @@ impl Sharding {
     ) -> Result<Outcome, Errno> {
         let (name, delete) = (marker_name(file), Box::pin(self.delete(file, directory, survivor)));
         let Some(directory) = directory else { return delete.await };
-        self.volume.with_entry_lock(&self.options.domain, (directory.gfid, name.as_bytes()), delete).await
+        self.volume
+            .namespace()
+            .with_entry_lock(&self.options.domain, (directory.gfid, name.as_bytes()), delete)
+            .await
     }
 
     /// What the bricks have of a file, once the handles that interrupted unlinks have left are gone.
     async fn presence_after_cleanup(&self, file: Gfid) -> Result<Presence, Errno> {
-        let presence = self.volume.presence(file).await?;
+        let presence = self.volume.orphans().presence(file).await?;
         if !matches!(presence, Presence::Absent | Presence::Unseen)
             && let Some(directory) = self.directory(SHARD_DIRECTORY, false).await?
             && self
                 .volume
+                .orphans()
                 .remove_orphaned_handles(file, directory.gfid, shard_name(file, 0).as_bytes())
                 .await?
         {
-            return self.volume.presence(file).await;
+            return self.volume.orphans().presence(file).await;
         }
         Ok(presence)
     }
@@ -255,7 +266,7 @@ impl Sharding {
         let mut geometry = removal.map(|removal| removal.geometry);
         if let Some(directory) = directory
             && let Some((marker, _)) =
-                optional(self.volume.lookup_strictly(root, directory, name.as_bytes()).await)?
+                optional(self.volume.resolver().lookup_strictly(root, directory, name.as_bytes()).await)?
         {
             let marked = match self.decode(&marker.requested_xattrs()) {
                 Ok(Some(marked)) => marked,
@@ -285,7 +296,7 @@ impl Sharding {
                 Some(Survivor::Damaged) => return Ok(Outcome::Postponed),
                 Some(Survivor::Locked(locked)) => {
                     let beyond = locked.base.geometry.shards().end..geometry.shards().end;
-                    self.volume.check_file_lock(&locked.lock)?;
+                    self.volume.layering().check_file_lock(&locked.lock)?;
                     let removed = self.remove_healed_shards(file, beyond, &locked.lock).await?;
 
                     // Self-heal may yet choose the smaller size that some replica records.
@@ -298,9 +309,12 @@ impl Sharding {
             },
             presence if is_gone(presence) => {
                 // A power failure must not bring the file back without its shards.
-                self.volume.flush_directory(parent.or(directory.map(|it| it.gfid)).unwrap_or(ROOT)).await?;
+                self.volume
+                    .directories()
+                    .flush_directory(parent.or(directory.map(|it| it.gfid)).unwrap_or(ROOT))
+                    .await?;
                 // The first search can have missed a file that migrated between two replies.
-                if !is_gone(self.volume.presence(file).await?) {
+                if !is_gone(self.volume.orphans().presence(file).await?) {
                     return Ok(Outcome::Postponed);
                 }
                 self.remove_shards(file, geometry.shards()).await?;
@@ -315,7 +329,7 @@ impl Sharding {
             return Ok(Outcome::Postponed);
         }
         if let Some(directory) = directory {
-            optional(self.volume.unlink(root, directory, name.as_bytes()).await)?;
+            optional(self.volume.remover().unlink(root, directory, name.as_bytes()).await)?;
         }
         self.deleter.lock().removals.remove(&file);
         Ok(Outcome::Done)

@@ -32,7 +32,7 @@ impl Sharding {
             return Err(Errno::PERM);
         }
         self.start_deleter();
-        let (inode, mut attributes) = self.volume.lookup(caller, parent, name).await?;
+        let (inode, mut attributes) = self.volume.resolver().lookup(caller, parent, name).await?;
         let path = || format!("{}/{}", self.volume.describe_directory(parent.gfid), name.escape_ascii());
         if inode.kind == FILE
             && let Storage::Sharded(geometry) = self.learn(&inode, &inode.requested_xattrs(), path)
@@ -66,8 +66,11 @@ impl Sharding {
         let geometry = Geometry::new(self.options.block_size, 0);
         let xdata = &geometry.xdata();
         let create = || async move {
-            let (handle, attributes) =
-                self.volume.create_new(caller, parent, name, flags & !O_APPEND, mode, xdata).await?;
+            let (handle, attributes) = self
+                .volume
+                .creator()
+                .create_new(caller, parent, name, flags & !O_APPEND, mode, xdata)
+                .await?;
             handle.withhold_flags(flags & O_APPEND);
             handle.inode.set_name(parent.gfid, name);
             FileState::of(&handle.inode).note_created(geometry);
@@ -79,7 +82,7 @@ impl Sharding {
             if flags & O_TRUNC != 0 {
                 attributes = match self.file((&inode, None)).await? {
                     Some(file) => file.truncate(caller, 0).await?,
-                    None => self.volume.truncate(caller, &inode, 0).await?,
+                    None => self.volume.writer().truncate(caller, &inode, 0).await?,
                 };
             }
             Ok((self.open(caller, inode, flags & !CREATION_FLAGS).await?, attributes))
@@ -97,7 +100,7 @@ impl Sharding {
         // Upstream gives special files the xattrs too.
         let geometry = Geometry::new(self.options.block_size, 0);
         let (inode, attributes) =
-            self.volume.mknod_with(caller, parent, name, dev, mode, &geometry.xdata()).await?;
+            self.volume.creator().mknod_with(caller, parent, name, dev, mode, &geometry.xdata()).await?;
         inode.set_name(parent.gfid, name);
         FileState::of(&inode).note_created(geometry);
         Ok((inode, attributes))
@@ -111,15 +114,16 @@ impl Sharding {
         flags: u32,
     ) -> Result<Arc<Handle>, Errno> {
         let Some(file) = self.file((&inode, None)).await? else {
-            return self.volume.open(caller, inode, flags).await;
+            return self.volume.descriptors().open(caller, inode, flags).await;
         };
         file.state.note_opened();
-        let handle = self.volume.open(caller, Arc::clone(&inode), flags & !(O_APPEND | O_TRUNC)).await?;
+        let handle =
+            self.volume.descriptors().open(caller, Arc::clone(&inode), flags & !(O_APPEND | O_TRUNC)).await?;
         handle.withhold_flags(flags & O_APPEND);
         if flags & O_TRUNC != 0
             && let Err(errno) = Box::pin(file.truncate(caller, 0)).await
         {
-            self.volume.release(&handle).await;
+            self.volume.descriptors().release(&handle).await;
             return Err(errno);
         }
         Ok(handle)
@@ -132,7 +136,7 @@ impl Sharding {
         locks: &[LockRange<'static>],
     ) -> Result<Arc<Handle>, Errno> {
         let withheld = self.file((&inode, None)).await?.map_or(0, |_| flags & O_APPEND);
-        let handle = self.volume.reclaim(inode, flags & !withheld, locks).await?;
+        let handle = self.volume.takeover().reclaim(inode, flags & !withheld, locks).await?;
         handle.withhold_flags(withheld);
         Ok(handle)
     }
@@ -158,7 +162,7 @@ impl Sharding {
         if let Err(errno) = self.mark_if_replaced(handle).await {
             tracing::debug!(?errno, "cannot check whether a closed file has been removed");
         }
-        self.volume.release(handle).await;
+        self.volume.descriptors().release(handle).await;
         if FileState::of(&handle.inode).has_marker() {
             self.wake_deleter();
         }
@@ -172,8 +176,12 @@ impl Sharding {
     ) -> Result<(), Errno> {
         for _ in 0..ATTEMPTS_MAX {
             let (inode, _) = self.lookup(caller, parent, name).await?;
-            let unlink =
-                self.volume.unlink_expected(caller, parent, name, Expected::Exactly(Some(inode.gfid)));
+            let unlink = self.volume.remover().unlink_expected(
+                caller,
+                parent,
+                name,
+                Expected::Exactly(Some(inode.gfid)),
+            );
             match self.remove_name(&inode, parent, Box::pin(unlink)).await {
                 Err(Errno::AGAIN) => {}
                 done => return done,
@@ -193,7 +201,7 @@ impl Sharding {
             let target = optional(self.lookup(caller, new.0, new.1).await)?.map(|found| found.0);
             seen = target.as_ref().map(|target| target.gfid);
             let expected = Expected::Exactly(seen);
-            let rename = Box::pin(self.volume.rename_expected(caller, old, new, expected));
+            let rename = Box::pin(self.volume.renamer().rename_expected(caller, old, new, expected));
             let done = match &target {
                 Some(target) => self.remove_name(target, new.0, rename).await,
                 None => rename.await,
@@ -222,14 +230,14 @@ impl Sharding {
         let done = if geometry.shards().is_empty() && inode.handles().is_empty() {
             // Like upstream, create the directory before a removal needs it, when the volume may be full.
             let _ = Box::pin(self.directory(MARKER_DIRECTORY, true)).await;
-            match self.volume.check_file_lock(&locked.lock) {
+            match self.volume.layering().check_file_lock(&locked.lock) {
                 Ok(()) => removal.await,
                 Err(_) => return file.unlock(locked, Err(Errno::AGAIN)).await.map(drop),
             }
         } else {
             Box::pin(self.remove_with_marker(inode, geometry, parent.gfid, removal)).await
         };
-        if !self.volume.has_excluded_others(&locked.lock, inode) {
+        if !self.volume.layering().has_excluded_others(&locked.lock, inode) {
             self.mark_after_lost_lock(inode, Geometry::new(geometry.block_size, FILE_SIZE_MAX)).await;
         }
         file.unlock(locked, done).await.map(drop)

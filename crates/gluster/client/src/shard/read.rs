@@ -27,7 +27,7 @@ impl BlockOperation for Read {
         caller: &Caller<'_>,
         target: DataTarget<'_>,
     ) -> Result<ReadBytes, Errno> {
-        volume.read_data(caller, target, self.0.offset, self.0.length as u32).await
+        volume.reader().read_data(caller, target, self.0.offset, self.0.length as u32).await
     }
 }
 
@@ -40,7 +40,7 @@ impl BlockOperation for Seek {
     type Output = u64;
 
     async fn run(&self, volume: &Volume, caller: &Caller<'_>, target: DataTarget<'_>) -> Result<u64, Errno> {
-        volume.seek_data(caller, target, self.offset, self.finds_hole).await
+        volume.reader().seek_data(caller, target, self.offset, self.finds_hole).await
     }
 }
 

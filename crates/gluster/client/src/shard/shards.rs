@@ -149,16 +149,17 @@ impl Sharding {
     ) -> Result<Option<Arc<Inode>>, Errno> {
         let root = &Caller::default();
         let make = async {
-            match self.volume.mkdir_as(root, parent, wanted.name, (0o755, 0), wanted.gfid).await {
-                Err(Errno::EXIST) => self.volume.lookup(root, parent, wanted.name).await,
+            match self.volume.creator().mkdir_as(root, parent, wanted.name, (0o755, 0), wanted.gfid).await {
+                Err(Errno::EXIST) => self.volume.resolver().lookup(root, parent, wanted.name).await,
                 other => other,
             }
         };
-        let found = match self.volume.lookup_strictly(root, parent, wanted.name).await {
+        let found = match self.volume.resolver().lookup_strictly(root, parent, wanted.name).await {
             Err(Errno::NOENT) if !creates => return Ok(None),
             Err(Errno::NOENT) => make.await,
             Err(Errno::NOTCONN)
-                if creates && self.volume.is_presumed_absent(root, parent.gfid, wanted.name).await =>
+                if creates
+                    && self.volume.resolver().is_presumed_absent(root, parent.gfid, wanted.name).await =>
             {
                 make.await
             }
@@ -181,7 +182,12 @@ impl Sharding {
         let name = shard_name(file, index);
         for attempt in 0..ATTEMPTS_MAX {
             let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else { return Ok(None) };
-            match self.volume.lookup_strictly(&Caller::default(), &directory, name.as_bytes()).await {
+            match self
+                .volume
+                .resolver()
+                .lookup_strictly(&Caller::default(), &directory, name.as_bytes())
+                .await
+            {
                 Err(Errno::NOENT) => return Ok(None),
                 stale @ Err(Errno::STALE) => drop(self.check_directories(stale)),
                 // The name cannot be healed while a brick lacks the directory, which only its own lookup restores.
@@ -204,7 +210,7 @@ impl Sharding {
         let prefix = marker_name(file) + ".";
         let index = |name: &[u8]| str::from_utf8(name.strip_prefix(prefix.as_bytes())?).ok()?.parse().ok();
         let take = |name: &[u8]| found.extend(index(name).filter(|index: &u64| range.contains(index)));
-        Box::pin(self.volume.list_every_copy(directory.gfid, take)).await?;
+        Box::pin(self.volume.orphans().list_every_copy(directory.gfid, take)).await?;
         Ok(Vec::from_iter(found))
     }
 
@@ -238,7 +244,8 @@ impl Sharding {
             // A brick that lost power before the flush has the shards again, and self-heal would spread them.
             for index in &total.gone {
                 let name = shard_name(file, *index);
-                Box::pin(self.volume.blame_disconnected_bricks(directory.gfid, name.as_bytes())).await?;
+                Box::pin(self.volume.resolver().blame_disconnected_bricks(directory.gfid, name.as_bytes()))
+                    .await?;
             }
             total.kept.clear();
             for batch in self.candidates(file, range.clone()).await?.rchunks(self.options.deletion_rate.get())
@@ -253,7 +260,7 @@ impl Sharding {
             if total.gone.is_empty() {
                 return Ok(total);
             }
-            self.volume.sync_directory(&directory).await?;
+            self.volume.directories().flush_directory(directory.gfid).await?;
             if self.volume.transport().epoch() == epoch {
                 return Ok(total);
             }
@@ -270,14 +277,18 @@ impl Sharding {
             let options = ChangeOptions { is_exact: true, lock: Some(size_lock) };
             freed = self
                 .volume
+                .writer()
                 .change_data(&Caller::default(), (shard, None), DataChange::Truncate(0), options)
                 .await?
                 .pre
                 .blocks;
         }
         let sync = DataChange::Sync { data_only: false };
-        self.volume.change_data(&Caller::default(), (shard, None), sync, ChangeOptions::default()).await?;
-        self.volume.release_eager_lock_of(shard).await;
+        self.volume
+            .writer()
+            .change_data(&Caller::default(), (shard, None), sync, ChangeOptions::default())
+            .await?;
+        self.volume.layering().release_eager_lock_of(shard).await;
         Ok(freed)
     }
 
@@ -296,11 +307,11 @@ impl Sharding {
         };
 
         // The post-op would fail once the shard is gone.
-        self.volume.release_eager_lock_of(&shard).await;
+        self.volume.layering().release_eager_lock_of(&shard).await;
         if let Some(size_lock) = size_lock {
             let epoch = self.volume.transport().epoch();
             let kept = |blocks: u64| Ok(Removed { blocks, kept: vec![index], gone: Vec::new() });
-            if optional(Box::pin(self.volume.is_healed(&shard)).await)? == Some(false) {
+            if optional(Box::pin(self.volume.layering().is_healed(&shard)).await)? == Some(false) {
                 return kept(0);
             }
             if let Some(freed) = optional(Box::pin(self.retire(&shard, size_lock)).await)?
@@ -309,10 +320,13 @@ impl Sharding {
                 return kept(freed);
             }
             // Without the lock, the shard may hold what another client has written since.
-            self.volume.check_file_lock(size_lock)?;
+            self.volume.layering().check_file_lock(size_lock)?;
         }
-        let removed =
-            self.volume.unlink(&Caller::default(), &directory, shard_name(file, index).as_bytes()).await;
+        let removed = self
+            .volume
+            .remover()
+            .unlink(&Caller::default(), &directory, shard_name(file, index).as_bytes())
+            .await;
         match removed {
             Err(Errno::NOENT) => Ok(Removed::default()),
             removed => {
@@ -361,7 +375,7 @@ impl ShardedFile<'_> {
             )));
         }
         if let Some(handle) = self.handle {
-            self.volume.check_locks(handle).await?;
+            self.volume.descriptors().check_locks(handle).await?;
         }
         for _ in 0..ATTEMPTS_MAX {
             let shard = match self.cached_shard(index) {
@@ -425,7 +439,11 @@ impl ShardedFile<'_> {
         }
         let directory = self.sharding.directory(SHARD_DIRECTORY, true).await?.ok_or(Errno::IO)?;
         let name = shard_name(self.inode.gfid, index);
-        Ok(self.volume.is_presumed_absent(&Caller::default(), directory.gfid, name.as_bytes()).await)
+        Ok(self
+            .volume
+            .resolver()
+            .is_presumed_absent(&Caller::default(), directory.gfid, name.as_bytes())
+            .await)
     }
 
     /// Looks up a shard by name. Fails with EIO if it cannot be a block of this file.
@@ -456,8 +474,9 @@ impl ShardedFile<'_> {
         let directory = self.sharding.directory(SHARD_DIRECTORY, true).await?.ok_or(Errno::IO)?;
         let name = shard_name(self.inode.gfid, index);
         // Without the lock a truncation could pass, and leave the shard beyond the end of the file.
-        self.volume.check_file_lock(lock)?;
-        let made = self.volume.mknod(&Caller::default(), &directory, name.as_bytes(), 0, (mode, 0)).await;
+        self.volume.layering().check_file_lock(lock)?;
+        let made =
+            self.volume.creator().mknod(&Caller::default(), &directory, name.as_bytes(), 0, (mode, 0)).await;
         match self.sharding.check_directories(made) {
             Err(Errno::EXIST | Errno::NOENT | Errno::STALE) => Ok(None),
             made => Ok(Some(made?.0)),

@@ -48,7 +48,7 @@ impl ShardedFile<'_> {
         let cached = |index: u64| self.sharding.cache.lock().peek(self.inode.gfid, index);
         let shards: Vec<Arc<Inode>> = self.state.take_written().into_iter().filter_map(cached).collect();
         for batch in shards.chunks(PARALLEL_MAX) {
-            join_all(batch.iter().map(|shard| self.volume.release_eager_lock_of(shard))).await;
+            join_all(batch.iter().map(|shard| self.volume.layering().release_eager_lock_of(shard))).await;
         }
     }
 
@@ -56,7 +56,8 @@ impl ShardedFile<'_> {
     /// the size lock would otherwise wait for them to time out, since no further write here shows it waiting.
     pub(super) async fn release_if_contended(&self) {
         if self.state.is_contended(self.volume.transport().now().0) {
-            Box::pin(join(self.release_shards(), self.volume.release_eager_lock_of(self.inode))).await;
+            Box::pin(join(self.release_shards(), self.volume.layering().release_eager_lock_of(self.inode)))
+                .await;
         }
     }
 
@@ -82,7 +83,7 @@ impl ShardedFile<'_> {
             let is_newer = |time| replaces_mtime(time, (it.mtime, it.mtime_nsec), (it.ctime, it.ctime_nsec));
             if delayed.mtime.is_some_and(is_newer) && it.nlink > 0 {
                 let changes = SetAttributes { mtime: delayed.mtime, ..SetAttributes::default() };
-                self.volume.set_attributes(&Caller::default(), self.inode, &changes).await?;
+                self.volume.metadata().set_attributes(&Caller::default(), self.inode, &changes).await?;
             }
             self.state.note_stored(Delayed { blocks: 0, ..delayed });
             Ok::<(), Errno>(())
@@ -138,7 +139,7 @@ impl ShardedFile<'_> {
         if (unsynced.has_removals || !unsynced.is_tracked)
             && let Some(directory) = self.sharding.directory(SHARD_DIRECTORY, false).await?
         {
-            self.volume.sync_directory(&directory).await?;
+            self.volume.directories().flush_directory(directory.gfid).await?;
         }
         Ok(())
     }

@@ -22,7 +22,7 @@ impl BlockOperation for Measure {
     type Output = u64;
 
     async fn run(&self, volume: &Volume, _: &Caller<'_>, target: DataTarget<'_>) -> Result<u64, Errno> {
-        Ok(volume.inspect(target.0).await?.longest)
+        Ok(volume.layering().inspect(target.0).await?.longest)
     }
 }
 
@@ -36,7 +36,7 @@ impl ShardedFile<'_> {
             let done = self.resize(caller, &mut locked, size).await;
             if size < old.size
                 && !old.shards().is_empty()
-                && !self.volume.has_excluded_others(&locked.lock, self.inode)
+                && !self.volume.layering().has_excluded_others(&locked.lock, self.inode)
             {
                 // Another client may have compared the marker with the old size, and removed it.
                 Box::pin(self.sharding.mark_after_lost_lock(self.inode, old)).await;
@@ -69,7 +69,7 @@ impl ShardedFile<'_> {
         if size == seen && size >= self.hint.block_size {
             // Under a lease no other call would reach the base file's bricks, which may just have lost this size.
             let touch = SetAttributes { mtime: Some(self.now()), ..SetAttributes::default() };
-            Box::pin(self.volume.set_attributes(&Caller::default(), self.inode, &touch)).await?;
+            Box::pin(self.volume.metadata().set_attributes(&Caller::default(), self.inode, &touch)).await?;
         }
         self.discard_beyond(caller, locked, size).await?;
         self.store_size(&mut locked.base, |old| if has_stayed() && old <= seen { size } else { old }).await?;
@@ -97,7 +97,7 @@ impl ShardedFile<'_> {
         if index == 0 || length > 0 {
             self.cut_block(caller, locked, index, length).await?;
         }
-        self.volume.check_file_lock(&locked.lock)
+        self.volume.layering().check_file_lock(&locked.lock)
     }
 
     async fn cut_block(
@@ -158,7 +158,7 @@ impl ShardedFile<'_> {
                 }
                 self.cut_block(caller, locked, index, length).await?;
             }
-            return self.volume.check_file_lock(&locked.lock);
+            return self.volume.layering().check_file_lock(&locked.lock);
         }
     }
 }

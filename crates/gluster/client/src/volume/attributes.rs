@@ -1,7 +1,5 @@
 //! Inode attributes: stat(2), chmod(2), chown(2), utimes(2) and truncate(2).
 
-use std::sync::Arc;
-
 use futures_util::future::join_all;
 use gluster_format::ROOT;
 use gluster_format::fop::{Attributes, FSetAttr, FStat, PrePost, Reply, Request, SetAttr, Stat};
@@ -10,7 +8,7 @@ use gluster_format::rpc::Caller;
 
 use super::layouts::ownership;
 use super::migration::PHASE_ONE_BITS;
-use super::{CTIME, ChangeOptions, DataChange, Volume, as_directory, merge};
+use super::{CTIME, Volume, as_directory, merge};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{Inode, is_link};
@@ -87,25 +85,31 @@ impl SetAttributes {
     }
 }
 
-impl Volume {
+/// Reads and changes an inode's attributes and xattrs.
+#[derive(Clone, Copy)]
+pub(crate) struct Metadata<'v> {
+    pub(super) volume: &'v Volume,
+}
+
+impl Metadata<'_> {
     /// Runs `act` on every subvolume for a directory, or on the cached subvolume for a file. Returns the
     /// resulting attributes.
     async fn on_all_copies(
-        &self,
+        self,
         inode: &Inode,
         act: impl AsyncFn(usize) -> Result<Iatt, Errno>,
     ) -> Result<Iatt, Errno> {
         if inode.is_directory() {
-            let results = join_all((0..self.subvolumes.len()).map(|at| act(at))).await;
+            let results = join_all((0..self.volume.subvolumes.len()).map(|at| act(at))).await;
             let mut owners = results.iter().flatten().map(ownership);
             if inode.gfid == ROOT && owners.next().is_some_and(|first| owners.any(|other| other != first)) {
                 // A lookup heals the copies, and the kernel never looks the root up. The next call tries again.
-                let _ = Box::pin(self.resolve(ROOT)).await;
+                let _ = Box::pin(self.volume.resolver().resolve(ROOT)).await;
             }
             return Self::merge_directory_attributes(inode, results);
         }
         let act = async |at| act(at).await.map(|found| (found.clone(), Some(found)));
-        self.on_cached_subvolume(inode, act).await
+        self.volume.migrations().on_cached_subvolume(inode, act).await
     }
 
     /// Merges the attributes that the DHT subvolumes report for one directory. Owner and mode come from the
@@ -136,10 +140,8 @@ impl Volume {
     }
 
     /// Reads an inode's attributes from bricks with good copies.
-    ///
-    /// # Errors
-    /// ENOENT or ESTALE if the inode no longer exists; ENOTCONN without quorum; EIO without a good copy.
-    pub async fn attributes(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Iatt, Errno> {
+    /// Fails with ENOENT or ESTALE if the inode no longer exists; ENOTCONN without quorum; EIO without a good copy.
+    pub async fn attributes(self, caller: &Caller<'_>, inode: &Inode) -> Result<Iatt, Errno> {
         let open = &inode.unlinked_fds();
         let ask = async |at: usize| {
             let counter =
@@ -149,7 +151,7 @@ impl Volume {
                 Some(fds) => Request::FStat(FStat { gfid, fd: fds[member], ..FStat::default() }),
                 None => Request::Stat(Stat { gfid, ..Stat::default() }),
             };
-            let subvolume = &self.subvolumes[at];
+            let subvolume = &self.volume.subvolumes[at];
             let (member, answer) = match subvolume.read_from(inode, caller, counter, request).await {
                 Err(Errno::IO)
                     if gfid == ROOT
@@ -164,9 +166,9 @@ impl Volume {
                 answer => answer?,
             };
             let found = answer.decode::<Reply<'_, Attributes>>()?.0.body.attributes;
-            if is_link(&found) && self.can_migrate(inode) {
+            if is_link(&found) && self.volume.can_migrate(inode) {
                 // A migration publishes its destination on one replica after the other, and lookups decide when it counts.
-                let copy = Box::pin(self.inode_on(at, gfid).lookup()).await?;
+                let copy = Box::pin(self.volume.inode_on(at, gfid).lookup()).await?;
                 return Ok(copy.attributes);
             }
             if inode.readable(at).is_none_or(|readable| readable.metadata.contains(member)) {
@@ -182,11 +184,8 @@ impl Volume {
 
     /// Changes an inode's mode, owner or times, and returns the new attributes. If the caller has a time, that
     /// becomes the ctime, and an atime and mtime that both equal it need only the right to write.
-    ///
-    /// # Errors
-    /// The bricks' error, or ENOTCONN without quorum.
     pub async fn set_attributes(
-        &self,
+        self,
         caller: &Caller<'_>,
         inode: &Inode,
         changes: &SetAttributes,
@@ -197,7 +196,8 @@ impl Volume {
         let (attributes, valid) = changes.request();
         let (attributes, valid) = (&attributes, &(valid | if is_touch { BOTH_NOW } else { 0 }));
         // Bricks derive the ctime of a change of times themselves.
-        let caller = &self.with_own_timestamp(caller, if has_owner || *valid == 0 { CTIME } else { 0 });
+        let caller =
+            &self.volume.with_own_timestamp(caller, if has_owner || *valid == 0 { CTIME } else { 0 });
         let open = &inode.unlinked_fds();
         let set = async |at: usize, attributes: &Iatt| {
             let request = |member: usize| {
@@ -210,37 +210,42 @@ impl Volume {
                     None => Request::SetAttr(SetAttr { gfid, attributes, valid, ..SetAttr::default() }),
                 }
             };
-            let (subvolume, change) =
-                (&self.subvolumes[at], self.metadata_transaction(at, inode.gfid, open.as_ref()));
+            let (subvolume, change) = (
+                &self.volume.subvolumes[at],
+                self.volume.metadata_transaction(at, inode.gfid, open.as_ref()),
+            );
             let current = inode.readable(at).map_or(BrickSet::NONE, |readable| readable.metadata);
             let body =
                 |replies: Replies| Ok(replies.into_best(current)?.decode::<Reply<'_, PrePost>>()?.0.body);
-            if !has_owner || !self.can_migrate(inode) {
+            if !has_owner || !self.volume.can_migrate(inode) {
                 return body(subvolume.transact(caller, change, request).await?);
             }
             // A chmod would make a migrated source look like the real file. Like a chown, it would also end the
             // mirroring of writes to a destination that some replicas have published.
-            let held = Box::pin(self.lock_outside_switch(inode, at)).await?;
+            let held = Box::pin(self.volume.migrations().lock_outside_switch(inode, at)).await?;
             let done = subvolume.transact_locked(&held, caller, &change, request).await;
             subvolume.unlock(held);
             body(done?)
         };
         let set_all = async |at: usize| {
-            self.subvolumes[at].healer().prepare_metadata_change(inode).await?;
+            self.volume.subvolumes[at].healer().prepare_metadata_change(inode).await?;
             let done = set(at, attributes).await?;
-            if !inode.is_directory() && self.is_migrated_away(inode, at, &done.pre).await {
+            if !inode.is_directory() && self.volume.migrations().is_migrated_away(inode, at, &done.pre).await
+            {
                 // Restore the mode, or the migrated source would look like the real file.
-                self.inode_on(at, inode.gfid).chmod(done.pre.mode).await?;
+                self.volume.inode_on(at, inode.gfid).chmod(done.pre.mode).await?;
                 return Ok(done.pre);
             }
-            if changes.mode.is_some() && self.is_migrated_by_upstream(inode, at, &done.pre).await? {
+            if changes.mode.is_some()
+                && self.volume.migrations().is_migrated_by_upstream(inode, at, &done.pre).await?
+            {
                 // Keep the phase-1 bits, so that writers still see that the file is being migrated.
                 let marked = Iatt { mode: attributes.mode | PHASE_ONE_BITS, ..attributes.clone() };
                 return Ok(set(at, &marked).await?.post);
             }
             Ok(done.post)
         };
-        if inode.is_directory() && self.is_distributed() {
+        if inode.is_directory() && self.volume.is_distributed() {
             let layout = inode.layout().filter(|_| has_owner);
             // Change the MDS first, which `replicate_from_mds` relies on.
             let first = match layout.as_ref().and_then(|layout| layout.heal_source()) {
@@ -251,11 +256,11 @@ impl Volume {
                 Some((model, results)) if *model == at => results.clone(),
                 _ => set_all(at).await,
             };
-            let results = join_all((0..self.subvolumes.len()).map(&set_once)).await;
+            let results = join_all((0..self.volume.subvolumes.len()).map(&set_once)).await;
             // A failure on the MDS fails the call, because a heal would undo the change on the others. If the
             // MDS is unknown, any failed subvolume may be it. If it is being removed, it may have handed over
             // its attributes already.
-            let is_leaving: &[bool] = &self.options.is_decommissioned;
+            let is_leaving: &[bool] = &self.volume.options.is_decommissioned;
             let owner = layout.and_then(|layout| layout.mds).filter(|owner| !is_leaving[*owner]);
             for (at, results) in
                 results.iter().enumerate().filter(|_| has_owner && inode.gfid != gluster_format::ROOT)
@@ -270,14 +275,13 @@ impl Volume {
     }
 
     /// Stores the times of an inode from before `features.ctime` on its bricks, so that they agree from now on.
-    ///
-    /// # Errors
-    /// The bricks' error, or ENOTCONN without quorum.
-    pub async fn store_times(&self, inode: &Inode, found: &Iatt) -> Result<(), Errno> {
+    pub async fn store_times(self, inode: &Inode, found: &Iatt) -> Result<(), Errno> {
         let Iatt { atime, mtime, ctime, atime_nsec, mtime_nsec, ctime_nsec, .. } = *found;
         let times = Times { atime, mtime, ctime, atime_nsec, mtime_nsec, ctime_nsec };
-        for at in (0..self.subvolumes.len()).filter(|at| inode.is_directory() || *at == inode.subvolume()) {
-            let copy = self.inode_on(at, inode.gfid);
+        for at in
+            (0..self.volume.subvolumes.len()).filter(|at| inode.is_directory() || *at == inode.subvolume())
+        {
+            let copy = self.volume.inode_on(at, inode.gfid);
             // While a copy is stale or absent, this would only add to what must be healed.
             let readable = copy.lookup().await?.readable;
             if readable.metadata == copy.members() && !readable.data.is_empty() {
@@ -285,16 +289,5 @@ impl Volume {
             }
         }
         Ok(())
-    }
-
-    /// Sets the size of a file that need not be open, and returns the new attributes.
-    ///
-    /// # Errors
-    /// The bricks' error, or ENOTCONN without quorum.
-    pub async fn truncate(&self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
-        Ok(self
-            .change_data(caller, (inode, None), DataChange::Truncate(size), ChangeOptions::default())
-            .await?
-            .post)
     }
 }

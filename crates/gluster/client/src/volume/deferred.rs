@@ -45,56 +45,69 @@ fn xdata<'a>(header: &Header<'_>) -> Dict<'a> {
     xdata
 }
 
-impl Volume {
+#[derive(Clone, Copy)]
+pub(crate) struct DeferredOps<'v> {
+    pub(super) volume: &'v Volume,
+}
+
+impl<'v> DeferredOps<'v> {
     /// Looks a directory up. Fails with EAGAIN if its layout is being changed.
-    pub(crate) async fn settled_directory(&self, gfid: Gfid) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let found = self.lookup_directory(&Caller::default(), Loc::Inode(gfid), gfid).await?;
+    pub async fn settled_directory(self, gfid: Gfid) -> Result<(Arc<Inode>, Iatt), Errno> {
+        let found =
+            self.volume.directories().lookup_directory(&Caller::default(), Loc::Inode(gfid), gfid).await?;
         let is_settled =
             |it: Arc<Layout>| it.is_complete() && !it.is_migrating() && !it.ranges.contains(&None);
-        if found.0.layout().is_some_and(is_settled) && !self.options.is_decommissioned.contains(&true) {
+        if found.0.layout().is_some_and(is_settled) && !self.volume.options.is_decommissioned.contains(&true)
+        {
             Ok(found)
         } else {
             Err(Errno::AGAIN)
         }
     }
 
-    fn target(&self, at: usize, layout: Option<&Layout>) -> Target<'_> {
+    fn target(self, at: usize, layout: Option<&Layout>) -> Target<'v> {
         Target {
-            subvolume: self.subvolumes[at].name().as_bytes().into(),
+            subvolume: self.volume.subvolumes[at].name().as_bytes().into(),
             range: layout.and_then(|it| it.ranges[at]).map(HashRange::encode),
         }
     }
 
-    pub(crate) fn file_targets(&self, at: usize) -> Listing<Target<'_>> {
+    pub fn file_targets(self, at: usize) -> Listing<Target<'v>> {
         Listing(vec![self.target(at, None)])
     }
 
-    pub(crate) fn directory_targets(&self, first: usize, layout: Option<&Layout>) -> Listing<Target<'_>> {
-        let count = self.subvolumes.len();
+    pub fn directory_targets(self, first: usize, layout: Option<&Layout>) -> Listing<Target<'v>> {
+        let count = self.volume.subvolumes.len();
         Listing((first..first + count).map(|at| self.target(at % count, layout)).collect())
     }
 
     /// The handle gets its descriptors in [`Self::apply_deferred`].
-    pub(crate) fn register_deferred_file(&self, at: usize, attributes: &Iatt, flags: u32) -> Arc<Handle> {
-        let inode = self.register_new_inode(at, attributes, BrickSet::NONE);
-        Handle::new(inode, flags, self.anonymous_fds(at), self.subvolumes[at].snapshot_connections())
+    pub fn register_deferred_file(self, at: usize, attributes: &Iatt, flags: u32) -> Arc<Handle> {
+        let inode = self.volume.register_new_inode(at, attributes, BrickSet::NONE);
+        Handle::new(
+            inode,
+            flags,
+            self.volume.anonymous_fds(at),
+            self.volume.subvolumes[at].snapshot_connections(),
+        )
     }
 
-    pub(crate) fn register_deferred_directory(
-        &self,
+    pub fn register_deferred_directory(
+        self,
         (parent, name): (Gfid, &[u8]),
         attributes: &Iatt,
         layout: Layout,
     ) -> Arc<Inode> {
-        let inode = self.register_new_inode(layout.mds.unwrap_or_default(), attributes, BrickSet::NONE);
+        let inode =
+            self.volume.register_new_inode(layout.mds.unwrap_or_default(), attributes, BrickSet::NONE);
         inode.set_name(parent, name);
-        inode.set_layout(layout, self.transport.now().0);
+        inode.set_layout(layout, self.volume.transport.now().0);
         inode
     }
 
     /// Executes an operation, waiting for bricks that are briefly away. A new file is opened for `handle`.
-    pub(crate) async fn apply_deferred(
-        &self,
+    pub async fn apply_deferred(
+        self,
         header: &Header<'_>,
         effect: &Effect,
         handle: Option<&Handle>,
@@ -102,7 +115,7 @@ impl Volume {
         let index = |target: &Target<'_>| {
             str::from_utf8(&target.subvolume)
                 .ok()
-                .and_then(|name| self.subvolume_named(name))
+                .and_then(|name| self.volume.subvolume_named(name))
                 .ok_or(Errno::STALE)
         };
         let (first, others) = header.targets.0.split_first().ok_or(Errno::INVAL)?;
@@ -116,23 +129,27 @@ impl Volume {
                 Kind::RmDir => Box::pin(self.rmdir_deferred(at, header)).await,
                 Kind::SetAttr => Box::pin(self.set_deferred(at, header, effect)).await,
             };
-            self.outlast_outage(async || {
-                let outcome = attempt().await;
-                if outcome.is_err() && Box::pin(self.align_replicas(at, header)).await {
-                    return attempt().await;
-                }
-                outcome
-            })
-            .await
+            self.volume
+                .delegations()
+                .outlast_outage(async || {
+                    let outcome = attempt().await;
+                    if outcome.is_err() && Box::pin(self.align_replicas(at, header)).await {
+                        return attempt().await;
+                    }
+                    outcome
+                })
+                .await
         };
         // A lookup that this mount began earlier must not heal the directory while some subvolumes lack it.
         let mut guard: Option<HeldLocks<'_>> = None;
         if !others.is_empty() && header.kind != Kind::SetAttr {
             guard = Some(
-                self.outlast_outage(async || {
-                    self.protect_namespace(hashed, header.parent, &header.name).await
-                })
-                .await?,
+                self.volume
+                    .delegations()
+                    .outlast_outage(async || {
+                        self.volume.namespace().protect_namespace(hashed, header.parent, &header.name).await
+                    })
+                    .await?,
             );
         }
         let mut phases = [std::slice::from_ref(first), others];
@@ -145,15 +162,15 @@ impl Volume {
                 outcome = join_all(phase.iter().map(&apply)).await.into_iter().collect();
             }
         }
-        guard.into_iter().for_each(|held| self.subvolumes[hashed].unlock(held));
+        guard.into_iter().for_each(|held| self.volume.subvolumes[hashed].unlock(held));
         outcome
     }
 
     /// Makes the bricks agree on the name of an operation that has failed, and returns whether they do. It can then
     /// succeed on all of them, which needs no source among the directory's copies.
-    async fn align_replicas(&self, at: usize, header: &Header<'_>) -> bool {
-        let Some(set) = self.subvolumes[at].replicas() else { return false };
-        self.subvolumes[at].has_all_bricks()
+    async fn align_replicas(self, at: usize, header: &Header<'_>) -> bool {
+        let Some(set) = self.volume.subvolumes[at].replicas() else { return false };
+        self.volume.subvolumes[at].has_all_bricks()
             && match header.kind {
                 Kind::Create | Kind::MkDir => {
                     set.names().heal_name(header.parent, &header.name).await.is_ok()
@@ -166,7 +183,7 @@ impl Volume {
     }
 
     async fn create_deferred(
-        &self,
+        self,
         at: usize,
         header: &Header<'_>,
         effect: &Effect,
@@ -191,17 +208,18 @@ impl Volume {
         let request = |member: usize| {
             let mut xdata = xdata(header);
             xdata.push(ATTRIBUTES_KEY.as_bytes(), Value::Iatt(file.clone().into()));
-            if !effect.contents.is_empty() && self.subvolumes[at].data_members().contains(member) {
+            if !effect.contents.is_empty() && self.volume.subvolumes[at].data_members().contains(member) {
                 xdata.push(CONTENTS_KEY.as_bytes(), Value::Binary(effect.contents[..].into()));
             }
             let flags = handle.map_or(0, |handle| handle.flags);
             Request::Create(Create { parent, flags, mode: file.mode, umask: 0, name: name.clone(), xdata })
         };
-        let change = self.entry_transaction(at, parent, name);
-        let replies =
-            self.subvolumes[at].transact(&caller(header, (s, nsec), PARENT_TIMES), change, request).await?;
+        let change = self.volume.entry_transaction(at, parent, name);
+        let replies = self.volume.subvolumes[at]
+            .transact(&caller(header, (s, nsec), PARENT_TIMES), change, request)
+            .await?;
         let connected = replies.connected.clone().ok_or(Errno::NOTCONN)?;
-        let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].member_count()];
+        let mut fds = vec![ANONYMOUS_FD; self.volume.subvolumes[at].member_count()];
         for (member, answer) in replies.successes() {
             fds[member] = answer.decode::<Reply<'_, Created>>()?.0.body.fd as i64;
         }
@@ -212,13 +230,18 @@ impl Volume {
                 return Ok(());
             }
         }
-        self.close_file(&self.inodes.get_or_insert(gfid, FILE, at), &Fds::new(at, fds).bound_to(&connected))
+        self.volume
+            .descriptors()
+            .close_file(
+                &self.volume.inodes.get_or_insert(gfid, FILE, at),
+                &Fds::new(at, fds).bound_to(&connected),
+            )
             .await;
         Ok(())
     }
 
     async fn mkdir_deferred(
-        &self,
+        self,
         at: usize,
         header: &Header<'_>,
         target: &Target<'_>,
@@ -234,50 +257,56 @@ impl Volume {
         }
         let request =
             |_| Request::MkDir(MkDir { parent, mode, umask: 0, name: name.clone(), xdata: xdata.clone() });
-        let change = self.entry_transaction(at, parent, name);
+        let change = self.volume.entry_transaction(at, parent, name);
         let caller = caller(header, header.time.clone().into(), CTIME | MTIME | ATIME | PARENT_TIMES);
-        self.subvolumes[at].transact(&caller, change, request).await.map(drop)
+        self.volume.subvolumes[at].transact(&caller, change, request).await.map(drop)
     }
 
-    async fn unlink_deferred(&self, at: usize, header: &Header<'_>) -> Result<(), Errno> {
+    async fn unlink_deferred(self, at: usize, header: &Header<'_>) -> Result<(), Errno> {
         let &Header { parent, ref name, .. } = header;
         let request =
             |_| Request::Unlink(Unlink { parent, name: name.clone(), flags: 0, xdata: xdata(header) });
         let caller = caller(header, header.time.clone().into(), CTIME | PARENT_TIMES);
-        self.subvolumes[at]
-            .transact(&caller, self.entry_transaction(at, parent, name), request)
+        self.volume.subvolumes[at]
+            .transact(&caller, self.volume.entry_transaction(at, parent, name), request)
             .await
             .map(drop)
     }
 
-    async fn rmdir_deferred(&self, at: usize, header: &Header<'_>) -> Result<(), Errno> {
+    async fn rmdir_deferred(self, at: usize, header: &Header<'_>) -> Result<(), Errno> {
         let mut request =
             RmDir { parent: header.parent, name: header.name.clone(), flags: 0, xdata: xdata(header) };
-        if self.is_distributed() {
+        if self.volume.is_distributed() {
             request.xdata.push(FLUSH_ON_REUSE_KEY.as_bytes(), Value::Int(1));
         }
-        if let Some(set) =
-            self.subvolumes[at].replicas().filter(|set| !set.delegations().is_undisturbed(&header.gfid))
+        if let Some(set) = self.volume.subvolumes[at]
+            .replicas()
+            .filter(|set| !set.delegations().is_undisturbed(&header.gfid))
         {
             // Each brick may have missed another unlink, so that too few copies are empty.
             Box::pin(set.names().finish_removals_in(header.gfid)).await?;
             let _ = Box::pin(set.healer().heal_now(header.gfid)).await;
         }
-        self.send_rmdir(
-            &caller(header, header.time.clone().into(), CTIME | PARENT_TIMES),
-            at,
-            request,
-            header.gfid,
-        )
-        .await
+        self.volume
+            .remover()
+            .send_rmdir(
+                &caller(header, header.time.clone().into(), CTIME | PARENT_TIMES),
+                at,
+                request,
+                header.gfid,
+            )
+            .await
     }
 
-    async fn set_deferred(&self, at: usize, header: &Header<'_>, effect: &Effect) -> Result<(), Errno> {
+    async fn set_deferred(self, at: usize, header: &Header<'_>, effect: &Effect) -> Result<(), Errno> {
         let (gfid, (attributes, valid)) = (header.gfid, effect.changes.request());
         let request = |_| {
             Request::SetAttr(SetAttr { gfid, attributes: attributes.clone(), valid, ..SetAttr::default() })
         };
-        let change = self.metadata_transaction(at, gfid, None);
-        self.subvolumes[at].transact(&caller(header, effect.ctime, CTIME), change, request).await.map(drop)
+        let change = self.volume.metadata_transaction(at, gfid, None);
+        self.volume.subvolumes[at]
+            .transact(&caller(header, effect.ctime, CTIME), change, request)
+            .await
+            .map(drop)
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{LockKind, Request, SetXattr};
+use gluster_format::fop::{Request, SetXattr};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
@@ -14,35 +14,40 @@ use super::entry_ops::{INTERNAL_FOP_KEY, is_directory};
 use super::lookup::is_complete;
 use super::{Volume, as_directory, merge};
 use crate::Errno;
-use crate::inode::{Fds, Inode};
+use crate::inode::Inode;
 use crate::layout::{LAYOUT, Layout, UNCOMMITTED};
-use crate::lock_ranges::METADATA_START;
-use crate::replicate::{Loc, Lock, LookupResult, Transaction, TransactionType};
+use crate::replicate::{Loc, Lock, LookupResult};
 
-impl Volume {
+/// Keeps the copies of a directory and its layout consistent across subvolumes.
+#[derive(Clone, Copy)]
+pub(crate) struct Directories<'v> {
+    pub(super) volume: &'v Volume,
+}
+
+impl Directories<'_> {
     /// Looks up a directory on all subvolumes, and heals missing copies and layout holes. Fails with EAGAIN
     /// if a subvolume has another inode under the name.
     pub(super) async fn lookup_directory(
-        &self,
+        self,
         caller: &Caller<'_>,
         place: Loc<'_>,
         gfid: Gfid,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let read_s = self.transport.now().0;
-        let found = self.lookup_after_renames(caller, place).await?;
+        let read_s = self.volume.transport.now().0;
+        let found = self.volume.renamer().lookup_after_renames(caller, place).await?;
         self.complete_directory(caller, place, gfid, (found, read_s)).await
     }
 
     /// Continues [`Self::lookup_directory`] with the results of all subvolumes, which were requested at `read_s`.
     pub(super) async fn complete_directory(
-        &self,
+        self,
         caller: &Caller<'_>,
         place: Loc<'_>,
         gfid: Gfid,
         (found, read_s): (Vec<Result<LookupResult, Errno>>, u64),
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
         if gfid == gluster_format::ROOT {
-            self.commit_hash.update_from_root(&found);
+            self.volume.commit_hash.update_from_root(&found);
         }
         if found.iter().any(|found| matches!(found, Err(Errno::NODATA))) {
             return Err(Errno::NODATA);
@@ -53,7 +58,7 @@ impl Volume {
         }
         let (mut layout, mut attributes) = self.merge_directory_lookups(&found, gfid)?;
         let inode =
-            self.inodes.get_or_insert(gfid, attributes.mode, layout.heal_source().unwrap_or_default());
+            self.volume.inodes.get_or_insert(gfid, attributes.mode, layout.heal_source().unwrap_or_default());
         for (at, found) in found.iter().enumerate() {
             inode.set_readable(at, found.as_ref().ok().map(|found| found.readable));
         }
@@ -73,13 +78,16 @@ impl Volume {
             }
             self.heal_directory_xattrs(&found, &layout).await;
             // Without DHT, the rest of the hash space belongs to subvolumes that this client does not see.
-            let is_partial_view = self.options.is_absent && layout.ranges.iter().all(Option::is_some);
+            let is_partial_view = self.volume.options.is_absent && layout.ranges.iter().all(Option::is_some);
             if !layout.is_complete() && !is_partial_view {
                 // Wait for a concurrent mkdir, which holds the name's lock until it has written the layout.
                 if let Loc::Name(parent, name) = place
                     && let Some(hashed) = layout.mds
                 {
-                    Box::pin(self.with_namespace_lock(hashed, (parent, name), async { Ok(()) })).await?;
+                    Box::pin(
+                        self.volume.namespace().with_namespace_lock(hashed, (parent, name), async { Ok(()) }),
+                    )
+                    .await?;
                 }
                 (layout, attributes) = self.heal_layout(caller, gfid).await.map_err(replaced)?;
             }
@@ -88,21 +96,13 @@ impl Volume {
         Ok((inode, as_directory(attributes)))
     }
 
-    pub(super) async fn lookup_on_all(
-        &self,
-        caller: &Caller<'_>,
-        place: Loc<'_>,
-    ) -> Vec<Result<LookupResult, Errno>> {
-        join_all(self.subvolumes.iter().map(|subvolume| subvolume.lookup(caller, place))).await
-    }
-
     /// Combines the subvolumes' lookup results for a directory into its layout and attributes.
     pub(super) fn merge_directory_lookups(
-        &self,
+        self,
         found: &[Result<LookupResult, Errno>],
         gfid: Gfid,
     ) -> Result<(Layout, Iatt), Errno> {
-        let mut layout = self.empty_layout();
+        let mut layout = self.volume.empty_layout();
         let mut merged: Option<Iatt> = None;
         for (at, found) in found.iter().enumerate() {
             let Ok(found) = found else { continue };
@@ -131,11 +131,11 @@ impl Volume {
     }
 
     /// Writes a new layout for a directory whose layout has holes or overlaps.
-    async fn heal_layout(&self, caller: &Caller<'_>, gfid: Gfid) -> Result<(Layout, Iatt), Errno> {
-        let held = self.lock_layout(gfid).await?;
+    async fn heal_layout(self, caller: &Caller<'_>, gfid: Gfid) -> Result<(Layout, Iatt), Errno> {
+        let held = self.volume.namespace().lock_layout(gfid).await?;
         // Another client or an administrator may have repaired the layout before we got the lock.
-        self.replica_sets().for_each(|set| set.leases().forget_attributes(&gfid));
-        let found = self.lookup_on_all(caller, Loc::Inode(gfid)).await;
+        self.volume.replica_sets().for_each(|set| set.leases().forget_attributes(&gfid));
+        let found = self.volume.lookup_on_all(caller, Loc::Inode(gfid)).await;
         let mut done = self.merge_directory_lookups(&found, gfid);
         // The range of an unreachable subvolume is no hole.
         if let Ok((layout, _)) = &mut done
@@ -147,12 +147,15 @@ impl Volume {
                 Err(errno) => done = Err(errno),
             }
         }
-        self.unlock_layout(held);
+        self.volume.namespace().unlock_layout(held);
         done
     }
 
-    async fn replace_layout(&self, gfid: Gfid, old: &Layout) -> Result<Layout, Errno> {
-        let new = Layout { mds: old.mds, ..self.new_layout(gfid, &self.path(gfid, None), UNCOMMITTED).await };
+    async fn replace_layout(self, gfid: Gfid, old: &Layout) -> Result<Layout, Errno> {
+        let new = Layout {
+            mds: old.mds,
+            ..self.new_layout(gfid, &self.volume.path(gfid, None), UNCOMMITTED).await
+        };
         match self.prepare_new_holders(gfid, old, &new).await {
             // A split brain can be resolved only if the lookup succeeds.
             Ok(()) | Err(Errno::IO) => self.write_layout(gfid, &new).await.map(|()| new),
@@ -160,12 +163,12 @@ impl Volume {
         }
     }
 
-    pub(super) async fn write_layout(&self, gfid: Gfid, layout: &Layout) -> Result<(), Errno> {
+    pub(super) async fn write_layout(self, gfid: Gfid, layout: &Layout) -> Result<(), Errno> {
         self.write_ranges(gfid, layout, true).await
     }
 
     pub(super) async fn write_ranges(
-        &self,
+        self,
         gfid: Gfid,
         layout: &Layout,
         is_in_use: bool,
@@ -181,7 +184,7 @@ impl Volume {
     /// Writes one subvolume's hash range. If the directory `is_in_use`, its entries are locked too, so that
     /// the replicas cannot disagree on whether a create used an outdated layout.
     async fn write_range(
-        &self,
+        self,
         at: usize,
         gfid: Gfid,
         values: Dict<'static>,
@@ -193,27 +196,77 @@ impl Volume {
             Request::SetXattr(SetXattr { gfid, values, xdata, ..SetXattr::default() })
         };
         let caller = Caller::default();
-        let mut change = self.metadata_transaction(at, gfid, None);
+        let mut change = self.volume.metadata_transaction(at, gfid, None);
         change.locks.extend(is_in_use.then(|| Lock::Entry {
-            domain: self.subvolumes[at].name(),
+            domain: self.volume.subvolumes[at].name(),
             directory: gfid,
             name: b"",
         }));
-        self.subvolumes[at].transact(&caller, change, request).await.map(drop)
+        self.volume.subvolumes[at].transact(&caller, change, request).await.map(drop)
     }
 
-    /// Describes an AFR metadata transaction on an inode. With `open`, the lock is taken through those
-    /// descriptors.
-    pub(super) fn metadata_transaction(&self, at: usize, gfid: Gfid, open: Option<&Fds>) -> Transaction<'_> {
-        let domain = self.subvolumes[at].name();
-        Transaction {
-            kind: TransactionType::Metadata,
-            locks: vec![match open {
-                Some(fds) => Lock::Open { domain, gfid, start: METADATA_START, fds: fds.clone() },
-                None => Lock::Inode { domain, gfid, range: (METADATA_START, 0), kind: LockKind::Write },
-            }],
-            targets: vec![(gfid, &[])],
-            creates: None,
+    /// Heals a directory and its ancestors, from the top down, so that they exist on all subvolumes.
+    async fn heal_directory_path(self, caller: &Caller<'_>, gfid: Gfid) -> Result<(), Errno> {
+        let mut path = Vec::new();
+        let mut at = self.volume.inodes.find(&gfid);
+        while let Some(directory) = at {
+            let Some((parent, name)) = directory.name() else { break };
+            path.push((parent, name, directory.gfid));
+            at = self.volume.inodes.find(&parent);
         }
+        for (parent, name, gfid) in path.into_iter().rev() {
+            // The name may belong to another directory by now.
+            self.lookup_directory(caller, Loc::Name(parent, &name), gfid)
+                .await
+                .map_err(|errno| if errno == Errno::AGAIN { Errno::STALE } else { errno })?;
+        }
+        Ok(())
+    }
+
+    /// Creates `parent` on the subvolumes where `inode` is about to get a name in it. A subvolume lacks a directory
+    /// that was made before it was added, or while it was down.
+    pub(super) async fn prepare_parent(
+        self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        inode: &Inode,
+    ) -> Result<(), Errno> {
+        let is_missing = |layout: Arc<Layout>| match inode.is_directory() {
+            true => layout.ranges.contains(&None),
+            false => self.volume.is_distributed() && layout.ranges[inode.subvolume()].is_none(),
+        };
+        if parent.layout().is_some_and(is_missing) {
+            Box::pin(self.heal_path_for(caller, parent.gfid)).await?;
+        }
+        Ok(())
+    }
+
+    /// Heals a directory and its ancestors. The caller needs no right to search those, and root may be squashed.
+    pub(super) async fn heal_path_for(self, caller: &Caller<'_>, gfid: Gfid) -> Result<(), Errno> {
+        match self.heal_directory_path(caller, gfid).await {
+            Err(Errno::ACCES) => self.heal_directory_path(&Caller::default(), gfid).await,
+            healed => healed,
+        }
+    }
+
+    /// Makes a directory's entries durable on all connected bricks that have it. Upstream's bricks acknowledge this
+    /// without flushing.
+    pub async fn flush_directory(self, gfid: Gfid) -> Result<(), Errno> {
+        let sync = |at| self.volume.inode_on(at, gfid).sync_directory_on_each(gfid);
+        for (subvolume, all) in
+            self.volume.subvolumes.iter().zip(join_all((0..self.volume.subvolumes.len()).map(sync)).await)
+        {
+            let all: Vec<_> = all.into_iter().map(crate::errno::optional).collect();
+            let flushed = (0..all.len()).filter(|member| all[*member] == Ok(Some(()))).collect();
+            // A replica whose disk has failed counts as one that is down.
+            if !subvolume.has_quorum(flushed) {
+                for done in
+                    all.into_iter().filter(|done| *done != Err(Errno::NOTCONN) || !subvolume.is_connected())
+                {
+                    done?;
+                }
+            }
+        }
+        Ok(())
     }
 }

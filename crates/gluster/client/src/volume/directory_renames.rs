@@ -9,10 +9,9 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
-use super::Volume;
 use super::lookup::is_complete;
 use super::namespace_locks::HeldNames;
-use super::rename::HashedEntry;
+use super::rename::{HashedEntry, Renamer};
 use super::subvolume_inode::{SubvolumeInode, dht_caller};
 use crate::Errno;
 use crate::errno::optional;
@@ -58,10 +57,10 @@ fn intents(found: &[Result<LookupResult, Errno>]) -> Vec<(Gfid, RenameIntent<'_>
     all
 }
 
-impl Volume {
+impl<'v> Renamer<'v> {
     /// Renames a directory on all subvolumes. The caller holds the namespace locks of both names.
     pub(super) async fn rename_directory(
-        &self,
+        self,
         caller: &Caller<'_>,
         source: &Inode,
         old: &HashedEntry<'_>,
@@ -70,16 +69,17 @@ impl Volume {
         names: &HeldNames<'_>,
     ) -> Result<(), Errno> {
         let lock = Lock::Inode { domain: TOPOLOGY_DOMAIN, gfid: ROOT, range: (0, 0), kind: LockKind::Write };
-        let held =
-            self.subvolumes[0].lock(Vec::from_iter((old.parent != new.parent).then_some(lock))).await?;
+        let held = self.volume.subvolumes[0]
+            .lock(Vec::from_iter((old.parent != new.parent).then_some(lock)))
+            .await?;
         let renamed = self.rename_copies(caller, source, old, new, target, names).await;
-        self.subvolumes[0].unlock(held);
+        self.volume.subvolumes[0].unlock(held);
         renamed
     }
 
     /// Records the intent, then renames on the new name's hashed subvolume, and then on the others.
     async fn rename_copies(
-        &self,
+        self,
         caller: &Caller<'_>,
         source: &Inode,
         old: &HashedEntry<'_>,
@@ -90,42 +90,42 @@ impl Volume {
         let (gfid, intent) =
             (source.gfid, RenameIntent { old: old.parent_and_name(), new: new.parent_and_name() });
         let rename = self.rename_at(caller, new.hashed, intent.old, intent.new, target, names);
-        if !self.is_distributed() {
+        if !self.volume.is_distributed() {
             // The rename locks `target` against new entries. Another directory could be empty on only some replicas.
-            self.confirm_name(caller, new, target).await?;
+            self.volume.resolver().confirm_name(caller, new, target).await?;
             return rename.await;
         }
-        if !self.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
+        if !self.volume.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
             return Err(Errno::NOTCONN);
         }
-        let epoch = self.transport.epoch();
-        self.confirm_entry(caller, old, Some(source)).await?;
-        self.confirm_entry(caller, new, target).await?;
-        self.confirm_layout(old).await?;
-        self.confirm_layout(new).await?;
+        let epoch = self.volume.transport.epoch();
+        self.volume.resolver().confirm_entry(caller, old, Some(source)).await?;
+        self.volume.resolver().confirm_entry(caller, new, target).await?;
+        self.volume.resolver().confirm_layout(old).await?;
+        self.volume.resolver().confirm_layout(new).await?;
         // Remove the target from the other subvolumes first: any may find it not empty, and a replaced target
         // cannot be restored.
         if let Some(target) = target {
-            self.rmdir_except_hashed(caller, intent.new, target, new.hashed).await?;
+            self.volume.remover().rmdir_except_hashed(caller, intent.new, target, new.hashed).await?;
         }
         let record = intent.encode();
         let recorded = self.subvolume_inodes(gfid).map(|copy| copy.set_xattr(RENAME, &record));
         join_all(recorded).await.into_iter().collect::<Result<(), _>>()?;
-        self.flush_directory(gfid).await?;
+        self.volume.directories().flush_directory(gfid).await?;
         rename.await?;
-        let others: Vec<_> = (0..self.subvolumes.len()).filter(|at| *at != new.hashed).collect();
+        let others: Vec<_> = (0..self.volume.subvolumes.len()).filter(|at| *at != new.hashed).collect();
         self.rename_on(caller, &others, gfid, intent).await?;
         self.retire_intent(gfid, intent, epoch).await
     }
 
-    fn subvolume_inodes(&self, gfid: Gfid) -> impl Iterator<Item = SubvolumeInode<'_>> {
-        (0..self.subvolumes.len()).map(move |at| self.inode_on(at, gfid))
+    fn subvolume_inodes(self, gfid: Gfid) -> impl Iterator<Item = SubvolumeInode<'v>> {
+        (0..self.volume.subvolumes.len()).map(move |at| self.volume.inode_on(at, gfid))
     }
 
     /// Renames a directory on the subvolumes listed in `behind`, which still have the old name. If one
     /// refuses, all are rolled back to the old name.
     async fn rename_on(
-        &self,
+        self,
         caller: &Caller<'_>,
         behind: &[usize],
         gfid: Gfid,
@@ -134,24 +134,24 @@ impl Volume {
         let rename = async |at: usize, old: (Gfid, &[u8]), new: (Gfid, &[u8])| {
             // A reconnect may have dropped our locks, and another client may have finished the rename and
             // reused the name.
-            if !self.inode_on(at, gfid).has_name(old.0, old.1).await? {
+            if !self.volume.inode_on(at, gfid).has_name(old.0, old.1).await? {
                 return Ok(());
             }
             match self.rename_at(caller, at, old, new, None, &[]).await {
                 // A client that has lost its locks has renamed this copy meanwhile.
-                Err(Errno::NOENT) if self.inode_on(at, gfid).has_name(new.0, new.1).await? => Ok(()),
+                Err(Errno::NOENT) if self.volume.inode_on(at, gfid).has_name(new.0, new.1).await? => Ok(()),
                 renamed => renamed,
             }
         };
-        let epoch = self.transport.epoch();
+        let epoch = self.volume.transport.epoch();
         let done: Result<(), Errno> =
             join_all(behind.iter().map(|at| rename(*at, old, new))).await.into_iter().collect();
         // The refusal may come from a stale replica, while the good replica's reply was lost.
-        if done.is_err() && self.transport.epoch() != epoch {
+        if done.is_err() && self.volume.transport.epoch() != epoch {
             return Err(Errno::NOTCONN);
         }
         if !matches!(done, Ok(()) | Err(Errno::NOTCONN | Errno::IO)) {
-            for at in 0..self.subvolumes.len() {
+            for at in 0..self.volume.subvolumes.len() {
                 rename(at, new, old).await?;
             }
         }
@@ -160,13 +160,15 @@ impl Volume {
 
     /// Flushes both parents and removes the intent record. The record stays if a brick has reconnected since
     /// `epoch`, because it may have lost the rename in a power failure.
-    async fn retire_intent(&self, gfid: Gfid, intent: RenameIntent<'_>, epoch: u64) -> Result<(), Errno> {
-        self.flush_directory(intent.new.0).await?;
+    async fn retire_intent(self, gfid: Gfid, intent: RenameIntent<'_>, epoch: u64) -> Result<(), Errno> {
+        self.volume.directories().flush_directory(intent.new.0).await?;
         if intent.old.0 != intent.new.0 {
-            self.flush_directory(intent.old.0).await?;
+            self.volume.directories().flush_directory(intent.old.0).await?;
         }
         let retire = async |copy: SubvolumeInode<'_>| {
-            if RenameIntent::of(&copy.lookup().await?) == Some(intent) && self.transport.epoch() == epoch {
+            if RenameIntent::of(&copy.lookup().await?) == Some(intent)
+                && self.volume.transport.epoch() == epoch
+            {
                 copy.remove_xattrs(&[RENAME]).await?;
             }
             Ok::<_, Errno>(())
@@ -179,11 +181,11 @@ impl Volume {
     /// Looks up a name on all subvolumes, after finishing any rename recorded there. Fails with EAGAIN if
     /// another rename has started. The caller must not hold any namespace lock.
     pub(super) async fn lookup_after_renames(
-        &self,
+        self,
         caller: &Caller<'_>,
         place: Loc<'_>,
     ) -> Result<Vec<Result<LookupResult, Errno>>, Errno> {
-        let before = self.lookup_on_all(caller, place).await;
+        let before = self.volume.lookup_on_all(caller, place).await;
         let ended = intents(&before);
         if ended.is_empty() || matches!(place, Loc::Inode(_)) || !is_complete(&before) {
             return Ok(before);
@@ -191,7 +193,7 @@ impl Volume {
         for (gfid, intent) in &ended {
             Box::pin(self.recover_rename(*gfid, *intent)).await?;
         }
-        let found = self.lookup_on_all(caller, place).await;
+        let found = self.volume.lookup_on_all(caller, place).await;
         if intents(&found).iter().all(|intent| ended.contains(intent)) {
             Ok(found)
         } else {
@@ -200,12 +202,14 @@ impl Volume {
     }
 
     /// Waits for a directory rename in progress, or finishes an abandoned one.
-    pub(super) async fn recover_rename(&self, gfid: Gfid, intent: RenameIntent<'_>) -> Result<(), Errno> {
-        let epoch = self.transport.epoch();
+    pub(super) async fn recover_rename(self, gfid: Gfid, intent: RenameIntent<'_>) -> Result<(), Errno> {
+        let epoch = self.volume.transport.epoch();
         let (old, new) = join(self.hashed_entry(intent.old), self.hashed_entry(intent.new)).await;
         let names = match (old?, new?) {
-            (Some(old), Some(new)) => self.protect_both(&old, &new).await,
+            (Some(old), Some(new)) => self.volume.namespace().protect_both(&old, &new).await,
             (Some(one), None) | (None, Some(one)) => self
+                .volume
+                .namespace()
                 .protect_namespace(one.hashed, one.parent, one.name)
                 .await
                 .map(|held| vec![(one.hashed, held)]),
@@ -224,32 +228,32 @@ impl Volume {
             }
             // Keep the record: a disconnected brick may be the only one that applied the rename, and
             // self-heal may spread it.
-            if self.subvolumes.iter().any(|subvolume| subvolume.has_member_down()) {
+            if self.volume.subvolumes.iter().any(|subvolume| subvolume.has_member_down()) {
                 return Ok(());
             }
             self.retire_intent(gfid, intent, epoch).await
         };
         let ended = end.await;
-        self.release_names(names, ended)
+        self.volume.namespace().release_names(names, ended)
     }
 
     /// Finds the hashed subvolume on which a name must be locked. Returns `None` if the parent, or its copy
     /// with that hash range, has been removed.
     pub(super) async fn hashed_entry<'a>(
-        &self,
+        self,
         (parent, name): (Gfid, &'a [u8]),
     ) -> Result<Option<HashedEntry<'a>>, Errno> {
-        let found = self.lookup_on_all(&dht_caller(), Loc::Inode(parent)).await;
+        let found = self.volume.lookup_on_all(&dht_caller(), Loc::Inode(parent)).await;
         if !is_complete(&found) {
             return Err(Errno::NOTCONN);
         }
-        let hashed = optional(self.merge_directory_lookups(&found, parent))?
+        let hashed = optional(self.volume.directories().merge_directory_lookups(&found, parent))?
             .and_then(|(layout, _)| layout.hashed_subvolume(name));
         Ok(hashed.map(|belongs| HashedEntry { parent, name, hashed: belongs }))
     }
 
     /// The subvolumes on which the directory `gfid` has this name.
-    async fn holders(&self, gfid: Gfid, (parent, name): (Gfid, &[u8])) -> Result<Vec<usize>, Errno> {
+    async fn holders(self, gfid: Gfid, (parent, name): (Gfid, &[u8])) -> Result<Vec<usize>, Errno> {
         let mut holders = Vec::new();
         let replies = join_all(self.subvolume_inodes(gfid).map(|copy| copy.has_name(parent, name))).await;
         for (at, has) in replies.into_iter().enumerate() {

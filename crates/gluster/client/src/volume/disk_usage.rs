@@ -12,9 +12,10 @@ use gluster_format::rpc::Caller;
 use gluster_format::write_delegation::{AMPLE_BYTES, AMPLE_INODES};
 use parking_lot::Mutex;
 
-use super::Volume;
-use crate::dht_options::Preference;
+use crate::Transport;
+use crate::dht_options::{DhtOptions, Preference};
 use crate::layout::Layout;
+use crate::subvolume::Subvolume;
 
 /// The fastest rate at which a subvolume is assumed to fill up. A free-space measurement is cached until a
 /// subvolume that fills this fast would reach its `min-free-disk` limit.
@@ -53,9 +54,18 @@ pub(super) type Usages = Arc<[Option<Usage>]>;
 #[derive(Debug, Default)]
 pub(super) struct UsageCache(Mutex<(Usages, std::ops::Range<u64>)>);
 
-impl Volume {
+/// Measures free space, and places files by it.
+#[derive(Clone, Copy)]
+pub(crate) struct Space<'v> {
+    pub(super) subvolumes: &'v [Subvolume],
+    pub(super) transport: &'v dyn Transport,
+    pub(super) options: &'v DhtOptions,
+    pub(super) usage: &'v UsageCache,
+}
+
+impl Space<'_> {
     /// The usage of all subvolumes, from the cache or measured again if that has expired.
-    pub(super) async fn usages(&self) -> Usages {
+    pub(super) async fn usages(self) -> Usages {
         let cache = || self.usage.0.lock();
         let now = self.transport.now().0;
         let (cached, valid) = cache().clone();
@@ -69,13 +79,13 @@ impl Volume {
     }
 
     /// Whether every subvolume has much more room than a mount's deferred operations can take.
-    pub(crate) async fn has_ample_space(&self) -> bool {
+    pub async fn has_ample_space(self) -> bool {
         self.usages().await.iter().all(|usage| {
             usage.is_some_and(|it| it.spare_bytes > AMPLE_BYTES && it.spare_inodes > AMPLE_INODES)
         })
     }
 
-    pub(super) async fn measure(&self, at: usize) -> Option<Usage> {
+    pub(super) async fn measure(self, at: usize) -> Option<Usage> {
         let subvolume = &self.subvolumes[at];
         // A limit on the root is the same on every subvolume, and says nothing about their disks.
         let xdata = Dict::from_iter([(IGNORE_DEEM_STATFS.as_bytes(), Value::Int(1))]);
@@ -96,17 +106,9 @@ impl Volume {
         bricks.min_by_key(|usage| usage.free_bytes)
     }
 
-    /// Splits `NAME@VOLUME-dht:SUBVOLUME`, with which an application creates `NAME` on that subvolume.
-    pub(crate) fn explicit_placement<'n>(&self, name: &'n [u8]) -> Option<(&'n [u8], usize)> {
-        let (file, suffix) = name.split_at(name.iter().rposition(|byte| *byte == b'@').filter(|at| *at > 0)?);
-        let subvolume =
-            str::from_utf8(&suffix[1..]).ok()?.strip_prefix(&self.options.name)?.strip_prefix(':')?;
-        Some((file, self.subvolume_named(subvolume)?))
-    }
-
     /// Chooses the subvolume for a new file: the one that NUFA prefers if that is usable, and otherwise as
     /// [`Self::placement`].
-    pub(crate) async fn placement_of_new(&self, layout: &Layout, hashed: usize) -> usize {
+    pub async fn placement_of_new(self, layout: &Layout, hashed: usize) -> usize {
         let is_local = |at: &usize| {
             self.subvolumes[*at].brick_numbers().into_iter().any(|brick| self.transport.is_local(brick))
         };
@@ -127,8 +129,8 @@ impl Volume {
 
     /// Chooses the subvolume for a file of `bytes` bytes (`dht_free_disk_available_subvol`). That is
     /// `hashed`, unless it is full or decommissioned and another one has space.
-    pub(super) async fn placement(&self, layout: &Layout, hashed: usize, bytes: u64) -> usize {
-        if !self.is_distributed() {
+    pub(super) async fn placement(self, layout: &Layout, hashed: usize, bytes: u64) -> usize {
+        if self.subvolumes.len() == 1 {
             return hashed;
         }
         let usages = self.usages().await;

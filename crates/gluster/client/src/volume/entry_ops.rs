@@ -14,12 +14,12 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::inode::{DIRECTORY, FILE, Fds, Handle, Inode, SYMBOLIC_LINK, kind};
-use crate::layout::{LAYOUT, LINK, Layout};
+use crate::layout::{LAYOUT, Layout};
 use crate::open_flags::{CREATION_FLAGS, O_EXCL, O_TRUNC};
-use crate::replicate::{Loc, Lock, Replies, Transaction, TransactionType};
+use crate::replicate::{Loc, Replies, Transaction};
 
 /// The xdata key that carries the gfid for a new inode.
-const GFID_REQUEST_KEY: &str = "gfid-req";
+pub(super) const GFID_REQUEST_KEY: &str = "gfid-req";
 /// The xdata key that makes a brick compare the parent's layout with the one in the request, and refuse if
 /// they differ.
 const PARENT_CHECK_KEY: &str = "glusterfs.preop.parent.key";
@@ -31,7 +31,13 @@ pub(super) const FORCE_REPLACE_KEY: &str = "force-replace";
 /// The mode of a link file: `S_IFREG | S_ISVTX`.
 pub(super) const LINK_MODE: u32 = 0o101_000;
 
-impl Volume {
+/// Places and creates new names.
+#[derive(Clone, Copy)]
+pub(crate) struct Creator<'v> {
+    pub(super) volume: &'v Volume,
+}
+
+impl<'v> Creator<'v> {
     /// The xdata for CREATE and MKDIR: the new gfid, and the hash range that the brick should verify. Other
     /// requests carry only the gfid, because the brick would store the range as an xattr of the new inode.
     pub(super) fn create_xdata(layout: &Layout, at: usize, gfid: Gfid) -> Dict<'static> {
@@ -43,47 +49,28 @@ impl Volume {
         xdata
     }
 
-    /// Builds the description of an AFR entry transaction on subvolume `at` that locks and changes `name` in
-    /// the directory `parent`.
-    pub(super) fn entry_transaction<'a>(
-        &'a self,
-        at: usize,
-        parent: Gfid,
-        name: &'a [u8],
-    ) -> Transaction<'a> {
-        let domain = self.subvolumes[at].name();
-        Transaction {
-            kind: TransactionType::Entry,
-            locks: vec![Lock::Entry { domain, directory: parent, name }],
-            targets: vec![(parent, name)],
-            creates: None,
-        }
-    }
-
     /// Like [`Self::entry_transaction`], for a name that is to lead to the inode `creates`, with its file type. Heals
     /// the name first if the directory's good copies are no quorum: new replicas would accept a name that exists.
-    pub(super) async fn creating_transaction<'a>(
-        &'a self,
+    pub(super) async fn creating_transaction(
+        self,
         at: usize,
-        (parent, name): (Gfid, &'a [u8]),
+        (parent, name): (Gfid, &'v [u8]),
         creates: (Gfid, u32),
-    ) -> Transaction<'a> {
-        let subvolume = &self.subvolumes[at];
-        let readable = self.inodes.find(&parent).and_then(|parent| parent.readable(at));
+    ) -> Transaction<'v> {
+        let subvolume = &self.volume.subvolumes[at];
+        let readable = self.volume.inodes.find(&parent).and_then(|parent| parent.readable(at));
         if readable.is_some_and(|readable| !subvolume.has_quorum(readable.data)) {
             // Usually the name does not exist.
             let _ = Box::pin(subvolume.lookup(&Caller::default(), Loc::Name(parent, name))).await;
         }
-        Transaction { creates: Some(creates), ..self.entry_transaction(at, parent, name) }
+        Transaction { creates: Some(creates), ..self.volume.entry_transaction(at, parent, name) }
     }
 
     /// Creates and opens a regular file. Without `O_EXCL`, opens an existing one. `mode` is the mode and the
     /// umask.
-    ///
-    /// # Errors
-    /// EEXIST with `O_EXCL` if the name exists, or the bricks' error.
+    /// Fails with EEXIST with `O_EXCL` if the name exists.
     pub async fn create(
-        &self,
+        self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
@@ -97,25 +84,25 @@ impl Volume {
 
     /// Opens a file that another client created after the kernel's lookup.
     async fn open_existing(
-        &self,
+        self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
         flags: u32,
     ) -> Result<(Arc<Handle>, Iatt), Errno> {
-        let name = self.explicit_placement(name).map_or(name, |(name, _)| name);
-        let (inode, mut attributes) = self.lookup(caller, parent, name).await?;
+        let name = self.volume.explicit_placement(name).map_or(name, |(name, _)| name);
+        let (inode, mut attributes) = self.volume.resolver().lookup(caller, parent, name).await?;
         if flags & O_TRUNC != 0 {
-            attributes = self.truncate(caller, &inode, 0).await?;
+            attributes = self.volume.writer().truncate(caller, &inode, 0).await?;
         }
-        Ok((self.open(caller, inode, flags & !CREATION_FLAGS).await?, attributes))
+        Ok((self.volume.descriptors().open(caller, inode, flags & !CREATION_FLAGS).await?, attributes))
     }
 
     /// Creates a file, always with `O_EXCL`: otherwise a brick would open a link file or a stale copy, and
     /// truncate it outside any data transaction.
     /// Bricks store the xattrs in `extra` on the new file.
-    pub(crate) async fn create_new(
-        &self,
+    pub async fn create_new(
+        self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
@@ -123,7 +110,7 @@ impl Volume {
         (mode, umask): (u32, u32),
         extra: &Dict<'static>,
     ) -> Result<(Arc<Handle>, Iatt), Errno> {
-        let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
+        let caller = &self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let (at, replies) = self
             .create_entry(caller, parent, (name, FILE), true, extra, |name, xdata| {
                 let (parent, name) = (parent.gfid, name.into());
@@ -137,23 +124,21 @@ impl Volume {
                 })
             })
             .await?;
-        let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].member_count()];
+        let mut fds = vec![ANONYMOUS_FD; self.volume.subvolumes[at].member_count()];
         for (member, answer) in replies.successes() {
             fds[member] = answer.decode::<Reply<'_, Created>>()?.0.body.fd as i64;
         }
         let (made, connected) = (replies.created, replies.connected.clone().ok_or(Errno::NOTCONN)?);
         let best = replies.into_best(BrickSet::NONE)?;
         let attributes = best.decode::<Reply<'_, Created>>()?.0.body.attributes;
-        let inode = self.register_new_inode(at, &attributes, made);
+        let inode = self.volume.register_new_inode(at, &attributes, made);
         Ok((Handle::new(inode, flags, Fds::new(at, fds), connected), attributes))
     }
 
     /// Creates a FIFO, socket, device or regular file without opening it.
-    ///
-    /// # Errors
-    /// EEXIST if the name exists, or the bricks' error.
+    /// Fails with EEXIST if the name exists.
     pub async fn mknod(
-        &self,
+        self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
@@ -164,8 +149,8 @@ impl Volume {
     }
 
     /// Like [`Self::mknod`]. Bricks store the xattrs in `extra` on the new inode.
-    pub(crate) async fn mknod_with<'n>(
-        &self,
+    pub async fn mknod_with<'n>(
+        self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &'n [u8],
@@ -173,7 +158,7 @@ impl Volume {
         (mode, umask): (u32, u32),
         extra: &Dict<'static>,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
+        let caller = &self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let request = |name: &'n [u8], xdata: &Dict<'static>| {
             let (parent, name) = (parent.gfid, name.into());
             Request::MkNod(MkNod { parent, dev, mode, umask, name, xdata: xdata.clone() })
@@ -183,18 +168,16 @@ impl Volume {
     }
 
     /// Creates a symbolic link to `target`.
-    ///
-    /// # Errors
-    /// EEXIST if the name exists, or the bricks' error.
+    /// Fails with EEXIST if the name exists.
     pub async fn symlink<'n>(
-        &self,
+        self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &'n [u8],
         target: &'n [u8],
         umask: u32,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
+        let caller = &self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let request = |name: &'n [u8], xdata: &Dict<'static>| {
             let (parent, name, target) = (parent.gfid, name.into(), target.into());
             Request::SymLink(SymLink { parent, name, umask, target, xdata: xdata.clone() })
@@ -205,18 +188,18 @@ impl Volume {
         self.register_created(made)
     }
 
-    fn register_created(&self, (at, replies): (usize, Replies)) -> Result<(Arc<Inode>, Iatt), Errno> {
+    fn register_created(self, (at, replies): (usize, Replies)) -> Result<(Arc<Inode>, Iatt), Errno> {
         let made = replies.created;
         let answer = replies.into_best(BrickSet::NONE)?;
         let attributes = answer.decode::<Reply<'_, Linked>>()?.0.body.attributes;
-        Ok((self.register_new_inode(at, &attributes, made), attributes))
+        Ok((self.volume.register_new_inode(at, &attributes, made), attributes))
     }
 
     /// Creates a non-directory on the subvolume that the layout and free space select. If `is_checked` is
     /// true, the brick compares layouts and refuses an outdated one; the layout is then reread and the create
     /// retried.
     async fn create_entry<'r>(
-        &self,
+        self,
         caller: &Caller<'_>,
         parent: &Inode,
         (name, kind): (&'r [u8], u32),
@@ -224,96 +207,77 @@ impl Volume {
         extra: &Dict<'static>,
         request: impl Fn(&'r [u8], &Dict<'static>) -> Request<'r>,
     ) -> Result<(usize, Replies), Errno> {
-        let placed = self.explicit_placement(name).filter(|_| is_checked);
+        let placed = self.volume.explicit_placement(name).filter(|_| is_checked);
         let name = placed.map_or(name, |(name, _)| name);
-        let mut layout = self.layout(caller, parent).await?;
+        let mut layout = self.volume.layout(caller, parent).await?;
         loop {
-            let hashed = self.hashed_subvolume(&layout, name)?;
+            let hashed = self.volume.hashed_subvolume(&layout, name)?;
             let at = match placed {
-                Some((_, at)) if !self.options.is_decommissioned[at] => at,
-                _ if kind == FILE => self.placement_of_new(&layout, hashed).await,
+                Some((_, at)) if !self.volume.options.is_decommissioned[at] => at,
+                _ if kind == FILE => self.volume.space().placement_of_new(&layout, hashed).await,
                 _ => hashed,
             };
-            let gfid = self.transport.new_gfid();
+            let gfid = self.volume.transport.new_gfid();
             let mut xdata = if is_checked { Self::create_xdata(&layout, at, gfid) } else { gfid_xdata(gfid) };
             xdata.pairs.extend_from_slice(&extra.pairs);
             let change = self.creating_transaction(at, (parent.gfid, name), (gfid, kind)).await;
-            let create = self.subvolumes[at].transact(caller, change, |_| request(name, &xdata));
-            match self.create_at((parent.gfid, name), &layout, gfid, (hashed, at), is_checked, create).await {
+            let create = self.volume.subvolumes[at].transact(caller, change, |_| request(name, &xdata));
+            match self
+                .volume
+                .link_files()
+                .create_at((parent.gfid, name), &layout, gfid, (hashed, at), is_checked, create)
+                .await
+            {
                 Ok(replies) => return Ok((at, replies)),
-                Err(Errno::IO | Errno::AGAIN) => layout = self.newer_layout(caller, parent, &layout).await?,
+                Err(Errno::IO | Errno::AGAIN) => {
+                    layout = self.volume.newer_layout(caller, parent, &layout).await?
+                }
                 Err(errno) => return Err(errno),
             }
         }
     }
 
-    /// Creates a link file on the first of the two subvolumes that points to the second.
-    pub(super) async fn create_link_file(
-        &self,
-        caller: &Caller<'_>,
-        (hashed, cached): (usize, usize),
-        gfid: Gfid,
-        parent: Gfid,
-        name: &[u8],
-    ) -> Result<(), Errno> {
-        let xdata = Dict::from_iter(
-            [
-                (GFID_REQUEST_KEY, Value::Gfid(gfid)),
-                (INTERNAL_FOP_KEY, Value::text("yes")),
-                (FORCE_REPLACE_KEY, Value::text("yes")),
-                (LINK, Value::text(self.subvolumes[cached].name())),
-            ]
-            .map(|(key, value)| (key.as_bytes(), value)),
-        );
-        // The caller owns the link file, so that the caller can rename it in a sticky directory.
-        let caller = self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
-        let request = |_| {
-            let (name, xdata) = (name.into(), xdata.clone());
-            Request::MkNod(MkNod { parent, mode: LINK_MODE, name, xdata, ..MkNod::default() })
-        };
-        let change = self.creating_transaction(hashed, (parent, name), (gfid, FILE)).await;
-        match self.subvolumes[hashed].transact(&caller, change, request).await {
-            Err(Errno::EXIST) if self.inode_on(hashed, gfid).has_name(parent, name).await? => Ok(()),
-            made => made.map(drop),
-        }
-    }
-
     /// Creates a hard link to `inode`, and a link file if the new name hashes to another subvolume.
-    ///
-    /// # Errors
-    /// EEXIST if the name exists, or the bricks' error.
+    /// Fails with EEXIST if the name exists.
     pub async fn link(
-        &self,
+        self,
         caller: &Caller<'_>,
         inode: &Arc<Inode>,
         parent: &Inode,
         name: &[u8],
     ) -> Result<Iatt, Errno> {
-        let mut layout = self.layout(caller, parent).await?;
-        self.prepare_parent(caller, parent, inode).await?;
-        if let Some(set) = self.subvolumes[inode.subvolume()].replicas() {
+        let mut layout = self.volume.layout(caller, parent).await?;
+        self.volume.directories().prepare_parent(caller, parent, inode).await?;
+        if let Some(set) = self.volume.subvolumes[inode.subvolume()].replicas() {
             set.healer().introduce(inode).await;
         }
         loop {
-            let hashed = self.hashed_subvolume(&layout, name)?;
-            let pinned = if self.is_distributed() { Some(self.pin(inode).await?) } else { None };
+            let hashed = self.volume.hashed_subvolume(&layout, name)?;
+            let pinned = if self.volume.is_distributed() {
+                Some(self.volume.migrations().pin(inode).await?)
+            } else {
+                None
+            };
             let (cached, xdata) = (inode.subvolume(), Dict::default());
             let link = self.link_on(caller, cached, inode.gfid, parent.gfid, name, &xdata);
-            let linked =
-                self.create_at((parent.gfid, name), &layout, inode.gfid, (hashed, cached), false, link).await;
+            let linked = self
+                .volume
+                .link_files()
+                .create_at((parent.gfid, name), &layout, inode.gfid, (hashed, cached), false, link)
+                .await;
             if let (Ok(file), true) = (&linked, hashed != cached) {
-                Box::pin(self.give_link_file_away(caller, hashed, file)).await;
+                Box::pin(self.volume.link_files().give_link_file_away(caller, hashed, file)).await;
             }
-            self.unpin(pinned);
+            self.volume.migrations().unpin(pinned);
             match linked {
-                Err(Errno::AGAIN) => layout = self.newer_layout(caller, parent, &layout).await?,
+                Err(Errno::AGAIN) => layout = self.volume.newer_layout(caller, parent, &layout).await?,
                 linked => return linked,
             }
         }
     }
 
     pub(super) async fn link_on(
-        &self,
+        self,
         caller: &Caller<'_>,
         at: usize,
         gfid: Gfid,
@@ -321,13 +285,13 @@ impl Volume {
         name: &[u8],
         xdata: &Dict<'static>,
     ) -> Result<Iatt, Errno> {
-        let caller = self.with_timestamp(caller, CTIME | PARENT_TIMES);
+        let caller = self.volume.with_timestamp(caller, CTIME | PARENT_TIMES);
         let request = |_| {
             let (new_name, xdata) = (name.into(), xdata.clone());
             Request::Link(Link { gfid, new_parent, new_name, xdata })
         };
-        let replies = self.subvolumes[at]
-            .transact(&caller, self.entry_transaction(at, new_parent, name), request)
+        let replies = self.volume.subvolumes[at]
+            .transact(&caller, self.volume.entry_transaction(at, new_parent, name), request)
             .await?;
         let answer = replies.into_best(BrickSet::NONE)?;
         Ok(answer.decode::<Reply<'_, Linked>>()?.0.body.attributes)

@@ -1,24 +1,13 @@
 //! The volume's availability, judged from connection state without calling a brick.
 
-use super::Volume;
 use crate::Transport;
 use crate::subvolume::Subvolume;
 
 #[derive(Clone, Copy)]
 pub struct Health<'a> {
-    subvolumes: &'a [Subvolume],
-    is_decommissioned: &'a [bool],
-    transport: &'a dyn Transport,
-}
-
-impl Volume {
-    pub fn health(&self) -> Health<'_> {
-        Health {
-            subvolumes: &self.subvolumes,
-            is_decommissioned: &self.options.is_decommissioned,
-            transport: &*self.transport,
-        }
-    }
+    pub(super) subvolumes: &'a [Subvolume],
+    pub(super) is_decommissioned: &'a [bool],
+    pub(super) transport: &'a dyn Transport,
 }
 
 impl<'a> Health<'a> {

@@ -2,26 +2,18 @@
 //! and locks of its own. All of them follow a file through migrations, and reach it after it was unlinked while
 //! open.
 
-use std::sync::Arc;
-
-use futures_util::future::join_all;
 use gluster_format::Gfid;
-use gluster_format::brick::UNLINKED_LOOKUP;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{FXattrOp, LockKind, Lookup, PrePost, Reply, Request, Values, XattrOp};
+use gluster_format::fop::{FXattrOp, LockKind, Reply, Request, Values, XattrOp};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
 use super::lookup::ATTEMPTS_MAX;
 use crate::Errno;
-use crate::brick_set::BrickSet;
 use crate::errno::optional;
-use crate::inode::{Fds, Inode, RequestedXattrs, is_link};
-use crate::layout::LINK;
+use crate::inode::{Fds, Inode, RequestedXattrs};
 use crate::replicate::{HeldLocks, Loc, Lock, LookupResult};
-use crate::subvolume::Subvolume;
-use crate::transport::Transport;
 
 /// The XATTROP operation that adds arrays of big-endian 64-bit numbers (`GF_XATTROP_ADD_ARRAY64`).
 const ADD_ARRAY64: u32 = 1;
@@ -58,58 +50,33 @@ pub(crate) struct Inspection {
     fds: Option<Fds>,
 }
 
-/// An exclusive INODELK on a whole file. It is not released on drop: pass it to [`Volume::unlock_file`].
+/// An exclusive INODELK on a whole file. It is not released on drop: pass it to [`Layering::unlock_file`].
 pub(crate) struct FileLock<'a> {
     at: usize,
     held: HeldLocks<'a>,
 }
 
-/// What the bricks have of a file.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Presence {
-    /// Every brick of a subvolume has the file under a name.
-    Linked,
-    /// A majority of the replicas has the file under a name, and the others lack it. That can last, if self-heal
-    /// keeps the file in the anonymous inode directory.
-    Partial,
-    /// The file is unlinked but open, or too few of its bricks are known to have it.
-    Lingering,
-    /// No connected brick has the file, but a disconnected one may.
-    Unseen,
-    Absent,
+#[derive(Clone, Copy)]
+pub(crate) struct Layering<'v> {
+    pub(super) volume: &'v Volume,
 }
 
-impl Volume {
-    pub(crate) const fn transport(&self) -> &Arc<dyn Transport> {
-        &self.transport
-    }
-
-    /// An inode's path as far as this client knows it, for log messages.
-    pub(crate) fn describe_directory(&self, gfid: Gfid) -> String {
-        const DEPTH_MAX: usize = 256;
-        let (mut at, mut path) = (gfid, String::new());
-        for _ in 0..DEPTH_MAX {
-            let Some((parent, name)) = self.inodes.find(&at).and_then(|inode| inode.name()) else { break };
-            (at, path) = (parent, format!("/{}{path}", name.escape_ascii()));
-        }
-        if at == gluster_format::ROOT { path } else { format!("<gfid:{}>{path}", uuid::Uuid::from_bytes(at)) }
-    }
-
+impl Layering<'_> {
     /// Releases this client's eager lock on a file that it has written through anonymous descriptors.
-    pub(crate) async fn release_eager_lock_of(&self, inode: &Inode) {
-        self.subvolumes[inode.subvolume()].finish_writes(inode).await;
+    pub async fn release_eager_lock_of(self, inode: &Inode) {
+        self.volume.subvolumes[inode.subvolume()].finish_writes(inode).await;
     }
 
-    async fn lookup_file(&self, at: usize, gfid: Gfid, fds: Option<&Fds>) -> Result<LookupResult, Errno> {
+    async fn lookup_file(self, at: usize, gfid: Gfid, fds: Option<&Fds>) -> Result<LookupResult, Errno> {
         let found = match fds {
-            Some(fds) => Box::pin(self.subvolumes[fds.subvolume].lookup_open(gfid, fds)).await,
-            None => self.subvolumes[at].lookup(&Caller::default(), Loc::Inode(gfid)).await,
+            Some(fds) => Box::pin(self.volume.subvolumes[fds.subvolume].lookup_open(gfid, fds)).await,
+            None => self.volume.subvolumes[at].lookup(&Caller::default(), Loc::Inode(gfid)).await,
         }?;
         if found.has_stale_metadata { Err(Errno::NOTCONN) } else { Ok(found) }
     }
 
     /// Reads a file's attributes and requested xattrs. Under a lease this needs no call.
-    pub(crate) async fn inspect(&self, inode: &Inode) -> Result<Inspection, Errno> {
+    pub async fn inspect(self, inode: &Inode) -> Result<Inspection, Errno> {
         let look = async |at: usize| {
             let LookupResult { attributes, requested, longest, .. } =
                 self.lookup_file(at, inode.gfid, None).await?;
@@ -118,7 +85,7 @@ impl Volume {
                 Some(attributes),
             ))
         };
-        let errno = match self.on_cached_subvolume(inode, look).await {
+        let errno = match self.volume.migrations().on_cached_subvolume(inode, look).await {
             Err(errno @ (Errno::NOENT | Errno::STALE)) => errno,
             found => return found,
         };
@@ -136,38 +103,33 @@ impl Volume {
         })
     }
 
-    /// Finds a file by its gfid.
-    pub(crate) async fn find_file(&self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
-        Ok(self.search(&Caller::default(), Loc::Inode(gfid)).await?.0)
-    }
-
     /// Whether every brick of a file is connected and good.
-    pub(crate) async fn is_healed(&self, inode: &Inode) -> Result<bool, Errno> {
-        self.subvolumes[inode.subvolume()].healer().is_healed(inode).await
+    pub async fn is_healed(self, inode: &Inode) -> Result<bool, Errno> {
+        self.volume.subvolumes[inode.subvolume()].healer().is_healed(inode).await
     }
 
     /// Whether a file still has the name under which this client last saw it.
-    pub(crate) async fn keeps_name(&self, inode: &Inode) -> Result<bool, Errno> {
+    pub async fn keeps_name(self, inode: &Inode) -> Result<bool, Errno> {
         let Some((parent, name)) = inode.name() else { return Ok(false) };
-        self.inode_on(inode.subvolume(), inode.gfid).has_name(parent, &name).await
+        self.volume.inode_on(inode.subvolume(), inode.gfid).has_name(parent, &name).await
     }
 
     /// Like [`Self::keeps_name`], but first waits for a rename that is in progress. A create takes no namespace
     /// lock, so that rename may replace the file without knowing of it.
-    pub(crate) async fn keeps_name_after_renames(&self, inode: &Inode) -> Result<bool, Errno> {
+    pub async fn keeps_name_after_renames(self, inode: &Inode) -> Result<bool, Errno> {
         let Some((parent, name)) = inode.name() else { return Ok(false) };
         let root = &Caller::default();
-        let directory = match self.inodes.find(&parent) {
+        let directory = match self.volume.inodes.find(&parent) {
             Some(directory) => directory,
-            None => self.lookup_directory(root, Loc::Inode(parent), parent).await?.0,
+            None => self.volume.directories().lookup_directory(root, Loc::Inode(parent), parent).await?.0,
         };
-        let hashed = self.entry(root, &directory, &name).await?.hashed;
-        self.with_namespace_lock(hashed, (parent, &name), self.keeps_name(inode)).await
+        let hashed = self.volume.entry(root, &directory, &name).await?.hashed;
+        self.volume.namespace().with_namespace_lock(hashed, (parent, &name), self.keeps_name(inode)).await
     }
 
     /// Locks a whole file in `domain`, and inspects it under the lock.
-    pub(crate) async fn lock_file<'a>(
-        &self,
+    pub async fn lock_file<'a>(
+        self,
         domain: &'a str,
         inode: &Inode,
     ) -> Result<(FileLock<'a>, Inspection), Errno> {
@@ -179,7 +141,7 @@ impl Volume {
                     (inode.subvolume(), Lock::Inode { domain, gfid, range: (0, 0), kind: LockKind::Write })
                 }
             };
-            let held = optional(self.subvolumes[at].lock_without_delaying_unlink(lock).await)?;
+            let held = optional(self.volume.subvolumes[at].lock_without_delaying_unlink(lock).await)?;
             let lock = held.map(|held| FileLock { at, held });
             let found = self.inspect(inode).await;
             match (lock, found) {
@@ -197,17 +159,17 @@ impl Volume {
     }
 
     /// Fails with ENOTCONN if a reconnect has released the lock.
-    pub(crate) fn check_file_lock(&self, lock: &FileLock<'_>) -> Result<(), Errno> {
-        if self.subvolumes[lock.at].still_holds(&lock.held) { Ok(()) } else { Err(Errno::NOTCONN) }
+    pub fn check_file_lock(self, lock: &FileLock<'_>) -> Result<(), Errno> {
+        if self.volume.subvolumes[lock.at].still_holds(&lock.held) { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
     /// Whether the lock has kept other clients out so far. It stays behind when a rebalance moves the file.
-    pub(crate) fn has_excluded_others(&self, lock: &FileLock<'_>, inode: &Inode) -> bool {
+    pub fn has_excluded_others(self, lock: &FileLock<'_>, inode: &Inode) -> bool {
         self.check_file_lock(lock).is_ok() && inode.subvolume() == lock.at
     }
 
-    pub(crate) async fn unlock_file(&self, lock: FileLock<'_>) {
-        self.subvolumes[lock.at].unlock_before_close(lock.held).await;
+    pub async fn unlock_file(self, lock: FileLock<'_>) {
+        self.volume.subvolumes[lock.at].unlock_before_close(lock.held).await;
     }
 
     /// Updates the requested xattr `key`, an array of 64-bit counters, in a metadata transaction. `update`
@@ -215,8 +177,8 @@ impl Volume {
     /// value, so replicas that differed agree afterwards, and an upstream client's concurrent XATTROP on a
     /// single brick, which takes no lock, is not lost. A disperse set is sent the new value instead.
     /// `seen` is a recent inspection of the file.
-    pub(crate) async fn update_counters<const N: usize>(
-        &self,
+    pub async fn update_counters<const N: usize>(
+        self,
         (inode, seen): (&Inode, &Inspection),
         key: &str,
         update: impl Fn(&RequestedXattrs) -> Result<[u64; N], Errno>,
@@ -224,16 +186,17 @@ impl Volume {
         let (gfid, fds): (Gfid, Option<&Fds>) = (inode.gfid, seen.fds.as_ref());
         let run = async |at: usize| {
             let at = fds.map_or(at, |fds| fds.subvolume);
-            let held = if fds.is_none() && self.can_migrate(inode) {
-                Box::pin(self.lock_outside_switch(inode, at)).await?
+            let held = if fds.is_none() && self.volume.can_migrate(inode) {
+                Box::pin(self.volume.migrations().lock_outside_switch(inode, at)).await?
             } else {
-                self.subvolumes[at].lock(self.metadata_transaction(at, gfid, fds).locks).await?
+                self.volume.subvolumes[at].lock(self.volume.metadata_transaction(at, gfid, fds).locks).await?
             };
             let change = async {
                 let found = self.lookup_file(at, gfid, fds).await?;
                 let new = update(&found.requested)?;
                 let after = self.set_counters((at, &held), fds, found, (key, new)).await?;
-                let Some(to) = self.migration_destination(inode, at, &after).await? else {
+                let Some(to) = self.volume.migrations().migration_destination(inode, at, &after).await?
+                else {
                     return Ok((new, Some(after)));
                 };
                 // A destination that has disappeared belonged to an aborted migration.
@@ -241,31 +204,32 @@ impl Volume {
                 Ok((new, mirrored.is_none().then_some(after)))
             };
             let done = change.await;
-            self.subvolumes[at].unlock_before_close(held).await;
+            self.volume.subvolumes[at].unlock_before_close(held).await;
             done
         };
-        self.on_cached_subvolume(inode, run).await
+        self.volume.migrations().on_cached_subvolume(inode, run).await
     }
 
     async fn mirror_counters<const N: usize>(
-        &self,
+        self,
         to: usize,
         gfid: Gfid,
         counters: (&str, [u64; N]),
     ) -> Result<(), Errno> {
-        let held = self.subvolumes[to].lock(self.metadata_transaction(to, gfid, None).locks).await?;
+        let held =
+            self.volume.subvolumes[to].lock(self.volume.metadata_transaction(to, gfid, None).locks).await?;
         let change = async {
             self.set_counters((to, &held), None, self.lookup_file(to, gfid, None).await?, counters).await
         };
         let done = change.await;
-        self.subvolumes[to].unlock(held);
+        self.volume.subvolumes[to].unlock(held);
         done.map(drop)
     }
 
     /// Brings the counters from the values that were `found` under the metadata lock to `new`. Returns the
     /// file's attributes, with its mode at that moment.
     async fn set_counters<const N: usize>(
-        &self,
+        self,
         (at, held): (usize, &HeldLocks<'_>),
         fds: Option<&Fds>,
         found: LookupResult,
@@ -275,7 +239,7 @@ impl Volume {
             return Err(Errno::IO);
         }
         // A disperse set may settle on another value than it has shown, so a difference could overshoot.
-        let flags = if self.subvolumes[at].hides_bricks() { GET_AND_SET } else { ADD_ARRAY64 };
+        let flags = if self.volume.subvolumes[at].hides_bricks() { GET_AND_SET } else { ADD_ARRAY64 };
         let difference = |old: Option<&[u8]>| -> Vec<u8> {
             let old = old.filter(|_| flags == ADD_ARRAY64);
             let old = old.unwrap_or_default().as_chunks().0.iter().map(|word| u64::from_be_bytes(*word));
@@ -302,52 +266,12 @@ impl Volume {
                 None => Request::XattrOp(XattrOp { gfid, flags, values, xdata }),
             }
         };
-        let change = self.metadata_transaction(at, gfid, fds);
-        let replies = self.subvolumes[at].transact_locked(held, &Caller::default(), &change, request).await?;
+        let change = self.volume.metadata_transaction(at, gfid, fds);
+        let replies =
+            self.volume.subvolumes[at].transact_locked(held, &Caller::default(), &change, request).await?;
         let answer = replies.into_best(found.readable.metadata)?;
         let reply: Reply<'_, Values<'_>> = answer.decode()?.0;
         let mode = reply.xdata.number(WITH_MODE).map_or(found.attributes.mode, |mode| mode as u32);
         Ok(Iatt { mode, ..found.attributes })
-    }
-
-    /// Asks every brick for a file. Fails with ENOTCONN if a subvolume has no quorum.
-    pub(crate) async fn presence(&self, gfid: Gfid) -> Result<Presence, Errno> {
-        if self.inodes.find(&gfid).is_some_and(|inode| inode.unlinked_fds().is_some()) {
-            return Ok(Presence::Lingering);
-        }
-        let mut all: Vec<Presence> = Vec::new();
-        let searches = self.subvolumes.iter().map(|subvolume| presence_on(subvolume, gfid));
-        for (subvolume, found) in self.subvolumes.iter().zip(join_all(searches).await) {
-            all.push(match found? {
-                Presence::Linked if subvolume.healer().hides_missing_name(gfid).await => Presence::Lingering,
-                found => found,
-            });
-        }
-        let by_priority = [Presence::Linked, Presence::Lingering, Presence::Partial, Presence::Unseen];
-        Ok(by_priority.into_iter().find(|presence| all.contains(presence)).unwrap_or(Presence::Absent))
-    }
-}
-
-async fn presence_on(subvolume: &Subvolume, gfid: Gfid) -> Result<Presence, Errno> {
-    let xdata: Dict<'_> =
-        Dict::from_iter([UNLINKED_LOOKUP, LINK].map(|key| (key.as_bytes(), Value::Uint(1))));
-    let request = |_| Request::Lookup(Lookup { gfid, xdata: xdata.clone(), ..Lookup::default() });
-    let all = BrickSet::first(subvolume.member_count());
-    let replies = subvolume.call(all, &Caller::default(), &[], request).await;
-    let replied = replies.succeeded().union(replies.absent());
-    let (mut present, mut linked) = (BrickSet::NONE, BrickSet::NONE);
-    for (member, answer) in replies.successes() {
-        let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
-        if !is_link(&reply.body.pre) || !reply.xdata.contains(LINK) {
-            present = present.with(member);
-            linked = if reply.body.pre.nlink > 0 { linked.with(member) } else { linked };
-        }
-    }
-    match () {
-        () if replied.is_empty() || !subvolume.has_quorum(replied) => Err(Errno::NOTCONN),
-        () if linked == all => Ok(Presence::Linked),
-        () if replied == all && present == linked && 2 * linked.len() > all.len() => Ok(Presence::Partial),
-        () if !present.is_empty() => Ok(Presence::Lingering),
-        () => Ok(if replied == all { Presence::Absent } else { Presence::Unseen }),
     }
 }

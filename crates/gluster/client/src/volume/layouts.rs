@@ -1,7 +1,5 @@
 //! Computes new layouts, and heals directories that are missing or differ on a subvolume (`dht-selfheal.c`).
 
-use std::sync::Arc;
-
 use gluster_format::brick::MDATA;
 use gluster_format::dict::Value;
 use gluster_format::fop::{MkDir, Request};
@@ -9,63 +7,40 @@ use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
+use super::SetAttributes;
+use super::directories::Directories;
 use super::directory_renames::RenameIntent;
 use super::entry_ops::gfid_xdata;
 use super::lookup::ATTEMPTS_MAX;
 use super::subvolume_inode::{SubvolumeInode, Xattrs, dht_caller};
-use super::{SetAttributes, Volume};
 use crate::Errno;
 use crate::errno::optional;
 use crate::inode::DIRECTORY;
 use crate::layout::{HashRange, LAYOUT, Layout, UNCOMMITTED};
 use crate::replicate::LookupResult;
 
-/// Limit on the depth of a reconstructed path. Cached names can form a cycle after other clients' renames.
-const DEPTH_MAX: usize = 2048;
-
-impl Volume {
-    /// A directory's path from the cached names, with `child` appended. An unknown ancestor is written as
-    /// `<gfid:…>`, as upstream does.
-    pub(crate) fn path(&self, mut gfid: Gfid, child: Option<&[u8]>) -> Vec<u8> {
-        let mut names: Vec<Vec<u8>> = child.into_iter().map(<[u8]>::to_vec).collect();
-        while gfid != ROOT && names.len() < DEPTH_MAX {
-            let Some((parent, name)) = self.inodes.find(&gfid).and_then(|inode| inode.name()) else { break };
-            names.push(name);
-            gfid = parent;
-        }
-        if gfid == ROOT && names.is_empty() {
-            return b"/".to_vec();
-        }
-        names.push(if gfid == ROOT {
-            Vec::new()
-        } else {
-            format!("<gfid:{}>", Uuid::from_bytes(gfid)).into()
-        });
-        names.reverse();
-        names.join(&b'/')
-    }
-
+impl Directories<'_> {
     /// The subvolumes that get a hash range in a directory, in range order, with their weights. If the
     /// directory `is_new`, full subvolumes are left out. The `absent` ones always are.
     pub(super) async fn shares(
-        &self,
+        self,
         gfid: Gfid,
         path: &[u8],
         is_new: bool,
         absent: &[usize],
     ) -> Vec<(usize, u64)> {
-        let options = &self.options;
-        let mut order: Vec<usize> = (0..self.subvolumes.len()).collect();
-        order.sort_by_key(|at| self.subvolumes[*at].name());
+        let options = &self.volume.options;
+        let mut order: Vec<usize> = (0..self.volume.subvolumes.len()).collect();
+        order.sort_by_key(|at| self.volume.subvolumes[*at].name());
         let id = Uuid::from_bytes(gfid).to_string();
         let first = options.hash.of(if options.rotates_by_gfid { id.as_bytes() } else { path });
-        order.rotate_left(first as usize % self.subvolumes.len());
+        order.rotate_left(first as usize % self.volume.subvolumes.len());
         order.retain(|at| !absent.contains(at));
         if order.iter().any(|at| !options.is_decommissioned[*at]) {
             order.retain(|at| !options.is_decommissioned[*at]);
         }
         if is_new && order.len() > 1 {
-            let usages = self.usages().await;
+            let usages = self.volume.space().usages().await;
             let has_room = |at: &usize| usages[*at].is_none_or(|usage| usage.fits(0));
             if order.iter().any(has_room) {
                 order.retain(has_room);
@@ -73,7 +48,7 @@ impl Volume {
         }
         order.truncate(options.spread);
         if options.is_weighted && order.len() > 1 {
-            let usages = self.usages().await;
+            let usages = self.volume.space().usages().await;
             let mib = |at: usize| Some(usages[at]?.total_bytes.div_ceil(1 << 20)).filter(|mib| *mib > 0);
             if let Some(shares) = order.iter().map(|at| Some((*at, mib(*at)?))).collect() {
                 return shares;
@@ -83,36 +58,36 @@ impl Volume {
     }
 
     /// The layout that upstream would assign to a directory whose layout is damaged.
-    pub(super) async fn new_layout(&self, gfid: Gfid, path: &[u8], commit: u32) -> Layout {
-        self.empty_layout().divided(&self.shares(gfid, path, false, &[]).await, commit)
+    pub(super) async fn new_layout(self, gfid: Gfid, path: &[u8], commit: u32) -> Layout {
+        self.volume.empty_layout().divided(&self.shares(gfid, path, false, &[]).await, commit)
     }
 
     /// The layout of a directory that is being created. It has no misplaced names, so it is committed from the start.
-    pub(crate) async fn child_layout(&self, gfid: Gfid, entry: (Gfid, &[u8]), first: usize) -> Layout {
+    pub async fn child_layout(self, gfid: Gfid, entry: (Gfid, &[u8]), first: usize) -> Layout {
         self.child_layout_without(&[], gfid, entry, first).await
     }
 
     /// Like [`Self::child_layout`], for a directory that the `absent` subvolumes do not have.
     pub(super) async fn child_layout_without(
-        &self,
+        self,
         absent: &[usize],
         gfid: Gfid,
         (parent, name): (Gfid, &[u8]),
         first: usize,
     ) -> Layout {
-        let commit = if self.options.optimizes_lookups { self.commit_hash.current() } else { UNCOMMITTED };
-        let shares = self.shares(gfid, &self.path(parent, Some(name)), true, absent).await;
-        let mut layout = Layout { mds: Some(first), ..self.empty_layout().divided(&shares, commit) };
+        let commit = if self.volume.options.optimizes_lookups {
+            self.volume.commit_hash.current()
+        } else {
+            UNCOMMITTED
+        };
+        let shares = self.shares(gfid, &self.volume.path(parent, Some(name)), true, absent).await;
+        let mut layout = Layout { mds: Some(first), ..self.volume.empty_layout().divided(&shares, commit) };
         absent.iter().for_each(|at| layout.ranges[*at] = None);
         layout
     }
 
-    pub(super) fn empty_layout(&self) -> Layout {
-        Layout { ranges: vec![None; self.subvolumes.len()], mds: None, hash: Arc::clone(&self.options.hash) }
-    }
-
     /// Copies the MDS's owner and mode to subvolumes that differ (`dht_dir_attr_heal`).
-    pub(super) async fn heal_owner(&self, found: &[Result<LookupResult, Errno>], layout: &Layout) {
+    pub(super) async fn heal_owner(self, found: &[Result<LookupResult, Errno>], layout: &Layout) {
         // The root has no MDS, and a new brick's root has no hash range.
         let is_root = found.iter().flatten().any(|found| found.attributes.gfid == ROOT);
         let source = if is_root { layout.heal_source() } else { layout.mds };
@@ -121,17 +96,17 @@ impl Volume {
         };
         let differs = |own: &LookupResult| ownership(&own.attributes) != ownership(attributes);
         for at in (0..found.len()).filter(|at| found[*at].as_ref().is_ok_and(differs)) {
-            let copy = self.inode_on(at, attributes.gfid);
+            let copy = self.volume.inode_on(at, attributes.gfid);
             let apply = async |attributes: &Iatt, _: &Xattrs| copy.set(ownership(attributes)).await;
             // The next lookup tries again.
-            let _ = Box::pin(replicate_from_mds(self.inode_on(model, attributes.gfid), apply)).await;
+            let _ = Box::pin(replicate_from_mds(self.volume.inode_on(model, attributes.gfid), apply)).await;
         }
     }
 
     /// Copies a directory's metadata to the subvolumes that have a hash range only in the `new` layout. Bricks check
     /// permissions, and inherit groups and default ACLs, from their own copy, whose heal may have been interrupted.
     pub(super) async fn prepare_new_holders(
-        &self,
+        self,
         gfid: Gfid,
         old: &Layout,
         new: &Layout,
@@ -141,7 +116,8 @@ impl Volume {
         for at in
             (0..new.ranges.len()).filter(|at| *at != model && has_range(new, *at) && !has_range(old, *at))
         {
-            copy_directory_metadata(self.inode_on(model, gfid), self.inode_on(at, gfid)).await?;
+            copy_directory_metadata(self.volume.inode_on(model, gfid), self.volume.inode_on(at, gfid))
+                .await?;
         }
         Ok(())
     }
@@ -149,7 +125,7 @@ impl Volume {
     /// Creates a directory on the subvolumes that lack it, with its owner, mode, times and xattrs. The caller
     /// must not hold the name's namespace lock.
     pub(super) async fn heal_directory(
-        &self,
+        self,
         (parent, name): (Gfid, &[u8]),
         found: &[Result<LookupResult, Errno>],
         layout: &mut Layout,
@@ -158,16 +134,17 @@ impl Volume {
         let at = layout.heal_source().or_else(|| found.iter().position(Result::is_ok)).unwrap_or_default();
         let (Ok(model), false) = (&found[at], missing.is_empty()) else { return Ok(()) };
         let record = &model.rename;
-        let (mode, model) = (model.attributes.mode & 0o7777, self.inode_on(at, model.attributes.gfid));
+        let (mode, model) = (model.attributes.mode & 0o7777, self.volume.inode_on(at, model.attributes.gfid));
         // Without the lock, this would resurrect a directory that is being removed or renamed.
-        let hashed = self.hashed_entry((parent, name)).await?.map_or(model.at, |entry| entry.hashed);
-        let guard = self.protect_namespace(hashed, parent, name).await?;
+        let hashed =
+            self.volume.renamer().hashed_entry((parent, name)).await?.map_or(model.at, |entry| entry.hashed);
+        let guard = self.volume.namespace().protect_namespace(hashed, parent, name).await?;
         let healed = async {
             if !model.has_name(parent, name).await? || model.lookup().await?.rename != *record {
                 return Err(Errno::AGAIN);
             }
             for at in &missing {
-                let copy = self.inode_on(*at, model.gfid);
+                let copy = self.volume.inode_on(*at, model.gfid);
                 if let Some(found) = optional(copy.lookup().await)? {
                     // A concurrent mkdir has finished meanwhile.
                     if copy.has_name(parent, name).await? {
@@ -186,7 +163,7 @@ impl Volume {
                 if let Some(set) = copy.subvolume().replicas() {
                     Box::pin(set.names().park_subdirectories(copy.gfid)).await?;
                 }
-                if !self.subvolumes[hashed].still_holds(&guard) {
+                if !self.volume.subvolumes[hashed].still_holds(&guard) {
                     return Err(Errno::AGAIN);
                 }
                 let mut xdata = gfid_xdata(model.gfid);
@@ -206,7 +183,14 @@ impl Volume {
                     Err(errno @ (Errno::NOENT | Errno::STALE))
                         if !model.has_name(parent, name).await? && copy.has_name(parent, name).await? =>
                     {
-                        let _ = Box::pin(self.rmdir_at(&dht_caller(), *at, parent, name, model.gfid)).await;
+                        let _ = Box::pin(self.volume.remover().rmdir_at(
+                            &dht_caller(),
+                            *at,
+                            parent,
+                            name,
+                            model.gfid,
+                        ))
+                        .await;
                         return Err(errno);
                     }
                     copied => copied?,
@@ -216,13 +200,13 @@ impl Volume {
             Ok(None)
         };
         let healed = healed.await;
-        self.subvolumes[hashed].unlock(guard);
+        self.volume.subvolumes[hashed].unlock(guard);
         let Some((other_parent, other_name)) = healed? else { return Ok(()) };
         // The subvolume has the directory under another name: upstream's renames leave no record. A second
         // directory with this gfid would hide the first one's files, so finish the rename.
         let intent = RenameIntent { old: (other_parent, &other_name), new: (parent, name) };
         if intent.old != intent.new {
-            self.recover_rename(model.gfid, intent).await?;
+            self.volume.renamer().recover_rename(model.gfid, intent).await?;
         }
         Err(Errno::AGAIN)
     }

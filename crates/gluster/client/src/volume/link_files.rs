@@ -4,21 +4,30 @@
 use std::sync::Arc;
 
 use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{MkNod, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::Volume;
+use super::entry_ops::{FORCE_REPLACE_KEY, GFID_REQUEST_KEY, INTERNAL_FOP_KEY, LINK_MODE};
 use super::lookup::{ATTEMPTS_MAX, data_file_among};
 use super::rename::HashedEntry;
 use super::subvolume_inode::{dht_caller, internal_xdata};
+use super::{ATIME, CTIME, MTIME, PARENT_TIMES, Volume};
 use crate::Errno;
 use crate::errno::optional;
-use crate::inode::Inode;
+use crate::inode::{FILE, Inode};
 use crate::keys::{ONLY_CLOSED, ONLY_LINK_FILE};
-use crate::layout::Layout;
+use crate::layout::{LINK, Layout};
 use crate::replicate::Loc;
 
-impl Volume {
+/// Creates, redirects and removes link files.
+#[derive(Clone, Copy)]
+pub(crate) struct LinkFiles<'v> {
+    pub(super) volume: &'v Volume,
+}
+
+impl LinkFiles<'_> {
     /// Continues a lookup on all subvolumes after the hashed one had nothing, or a stale link file
     /// (`has_link`).
     ///
@@ -26,13 +35,13 @@ impl Volume {
     /// file or directory from the hashed subvolume alone and leave the layout committed, which would make an
     /// fsynced file unreachable.
     pub(super) async fn lookup_everywhere(
-        &self,
+        self,
         caller: &Caller<'_>,
         (parent, name): (Gfid, &[u8]),
         hashed: usize,
         has_link: bool,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let found = self.search(caller, Loc::Name(parent, name)).await;
+        let found = self.volume.resolver().search(caller, Loc::Name(parent, name)).await;
         let needs_repair = match &found {
             Ok((inode, _)) => !inode.is_directory() && inode.subvolume() != hashed,
             Err(errno) => has_link && *errno == Errno::NOENT,
@@ -52,35 +61,39 @@ impl Volume {
 
     /// Creates, redirects or removes a name's link file so that it matches the file's location. Returns
     /// whether the name exists.
-    pub(super) async fn repair_link_file(&self, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
-        let (directory, _) = self.lookup_directory(&dht_caller(), Loc::Inode(parent), parent).await?;
-        let hashed = self.layout(&dht_caller(), &directory).await?.hashed_subvolume(name).ok_or(Errno::IO)?;
-        self.with_namespace_lock(hashed, (parent, name), self.repair_link_file_locked(parent, name, hashed))
+    pub(super) async fn repair_link_file(self, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
+        let (directory, _) =
+            self.volume.directories().lookup_directory(&dht_caller(), Loc::Inode(parent), parent).await?;
+        let hashed =
+            self.volume.layout(&dht_caller(), &directory).await?.hashed_subvolume(name).ok_or(Errno::IO)?;
+        self.volume
+            .namespace()
+            .with_namespace_lock(hashed, (parent, name), self.repair_link_file_locked(parent, name, hashed))
             .await
     }
 
     pub(super) async fn repair_link_file_locked(
-        &self,
+        self,
         parent: Gfid,
         name: &[u8],
         hashed: usize,
     ) -> Result<bool, Errno> {
-        let found = self.lookup_on_all(&dht_caller(), Loc::Name(parent, name)).await;
+        let found = self.volume.lookup_on_all(&dht_caller(), Loc::Name(parent, name)).await;
         let data = data_file_among(&found, Some(hashed));
         let found: Vec<_> = found.iter().cloned().map(optional).collect::<Result<_, _>>()?;
         let present = || found.iter().enumerate().filter_map(|(at, found)| Some((at, found.as_ref()?)));
         let links = present().filter(|(_, found)| found.is_link_file());
         if data.is_none() && found[hashed].is_some() {
             // A brick that has missed an interrupted unlink would bring the file back, beside the name's next one.
-            Box::pin(self.blame_disconnected_bricks(parent, name)).await?;
+            Box::pin(self.volume.resolver().blame_disconnected_bricks(parent, name)).await?;
         }
         let mut is_linked = found[hashed].as_ref().is_some_and(|found| !found.is_link_file());
         for (at, link) in links {
-            let instance = self.inode_on(at, link.attributes.gfid);
+            let instance = self.volume.inode_on(at, link.attributes.gfid);
             match data.filter(|(_, data)| data.attributes.gfid == instance.gfid) {
                 Some((cached, _)) if at == hashed => {
                     is_linked = true;
-                    if link.link_to.as_deref() != Some(self.subvolumes[cached].name()) {
+                    if link.link_to.as_deref() != Some(self.volume.subvolumes[cached].name()) {
                         instance.set_link_to(cached).await?;
                     }
                 }
@@ -96,7 +109,7 @@ impl Volume {
         }
         match data {
             Some((cached, data)) if !is_linked && !super::entry_ops::is_directory(&data.attributes) => {
-                let link = self.inode_on(hashed, data.attributes.gfid);
+                let link = self.volume.inode_on(hashed, data.attributes.gfid);
                 // The bricks would give the link file's xattrs to a migrated copy that has another name.
                 if data.link_to.is_some()
                     && optional(link.lookup().await)?.is_some_and(|it| !it.is_link_file())
@@ -114,7 +127,7 @@ impl Volume {
     /// unlinks remove link files without a lock, so a create may have taken the name on the hashed subvolume. The
     /// rename replaces that file too, which would otherwise hide the renamed one.
     pub(super) async fn link_renamed_file(
-        &self,
+        self,
         caller: &Caller<'_>,
         entry: &HashedEntry<'_>,
         cached: usize,
@@ -126,20 +139,25 @@ impl Volume {
                 Err(Errno::BUSY | Errno::EXIST) => {}
                 done => return done,
             }
-            if !self.inode_on(cached, gfid).has_name(parent, name).await? {
+            if !self.volume.inode_on(cached, gfid).has_name(parent, name).await? {
                 // The renamed file has been unlinked since, so the other file is its successor.
                 return Ok(());
             }
-            optional(self.unlink_on(&Caller::default(), hashed, parent, name, internal_xdata()).await)?;
+            optional(
+                self.volume
+                    .remover()
+                    .unlink_on(&Caller::default(), hashed, parent, name, internal_xdata())
+                    .await,
+            )?;
         }
         Err(Errno::STALE)
     }
 
     /// Gives a new link file the owner of its `file`, so that this owner can remove it from a sticky directory
     /// with upstream's client. A link file that keeps its creator as owner works otherwise.
-    pub(super) async fn give_link_file_away(&self, creator: &Caller<'_>, hashed: usize, file: &Iatt) {
+    pub(super) async fn give_link_file_away(self, creator: &Caller<'_>, hashed: usize, file: &Iatt) {
         if (file.uid, file.gid) != (0, 0) || (creator.uid, creator.gid) != (0, 0) {
-            let _ = self.inode_on(hashed, file.gfid).chown(file).await;
+            let _ = self.volume.inode_on(hashed, file.gfid).chown(file).await;
         }
     }
 
@@ -147,7 +165,7 @@ impl Volume {
     /// file is first created on the hashed one. Fails with EAGAIN if the name now hashes elsewhere.
     /// `is_checked` means that the request carries the parent's layout, so the brick may detect that instead.
     pub(super) async fn create_at<T>(
-        &self,
+        self,
         (parent, name): (Gfid, &[u8]),
         layout: &Layout,
         gfid: Gfid,
@@ -155,16 +173,18 @@ impl Volume {
         is_checked: bool,
         create: impl Future<Output = Result<T, Errno>>,
     ) -> Result<T, Errno> {
-        if at == hashed && !layout.is_migrating() && (is_checked || !self.is_distributed()) {
+        if at == hashed && !layout.is_migrating() && (is_checked || !self.volume.is_distributed()) {
             return create.await;
         }
         // The lock keeps lookups from removing the new link file as stale.
-        let guard = self.protect_namespace(hashed, parent, name).await?;
-        let link = self.inode_on(hashed, gfid);
+        let guard = self.volume.namespace().protect_namespace(hashed, parent, name).await?;
+        let link = self.volume.inode_on(hashed, gfid);
         let created = async {
-            self.confirm_layout(&HashedEntry { parent, name, hashed }).await?;
+            self.volume.resolver().confirm_layout(&HashedEntry { parent, name, hashed }).await?;
             // A client with the previous layout may have created the name on another subvolume.
-            if layout.is_migrating() && !self.is_name_free(&dht_caller(), parent, name).await? {
+            if layout.is_migrating()
+                && !self.volume.resolver().is_name_free(&dht_caller(), parent, name).await?
+            {
                 return Err(Errno::EXIST);
             }
             if at != hashed {
@@ -177,7 +197,66 @@ impl Volume {
             // If this fails too, the next lookup repairs it.
             let _ = Box::pin(self.repair_link_file_locked(parent, name, hashed)).await;
         }
-        self.subvolumes[hashed].unlock(guard);
+        self.volume.subvolumes[hashed].unlock(guard);
         created
+    }
+
+    /// Creates a link file on the first of the two subvolumes that points to the second.
+    pub(super) async fn create_link_file(
+        self,
+        caller: &Caller<'_>,
+        (hashed, cached): (usize, usize),
+        gfid: Gfid,
+        parent: Gfid,
+        name: &[u8],
+    ) -> Result<(), Errno> {
+        let xdata = Dict::from_iter(
+            [
+                (GFID_REQUEST_KEY, Value::Gfid(gfid)),
+                (INTERNAL_FOP_KEY, Value::text("yes")),
+                (FORCE_REPLACE_KEY, Value::text("yes")),
+                (LINK, Value::text(self.volume.subvolumes[cached].name())),
+            ]
+            .map(|(key, value)| (key.as_bytes(), value)),
+        );
+        // The caller owns the link file, so that the caller can rename it in a sticky directory.
+        let caller = self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
+        let request = |_| {
+            let (name, xdata) = (name.into(), xdata.clone());
+            Request::MkNod(MkNod { parent, mode: LINK_MODE, name, xdata, ..MkNod::default() })
+        };
+        let change = self.volume.creator().creating_transaction(hashed, (parent, name), (gfid, FILE)).await;
+        match self.volume.subvolumes[hashed].transact(&caller, change, request).await {
+            Err(Errno::EXIST) if self.volume.inode_on(hashed, gfid).has_name(parent, name).await? => Ok(()),
+            made => made.map(drop),
+        }
+    }
+
+    /// Creates a name's link file, replacing that of the name's previous file. Upstream's bricks do not
+    /// always honour `force-replace`.
+    pub(super) async fn replace_link_file(
+        self,
+        caller: &Caller<'_>,
+        entry: &HashedEntry<'_>,
+        source_subvolume: usize,
+        gfid: Gfid,
+    ) -> Result<(), Errno> {
+        let make = || {
+            self.create_link_file(caller, (entry.hashed, source_subvolume), gfid, entry.parent, entry.name)
+        };
+        match make().await {
+            Err(Errno::EXIST) => {
+                let mut xdata = internal_xdata();
+                xdata.push(ONLY_LINK_FILE.as_bytes(), Value::Int(1));
+                optional(
+                    self.volume
+                        .remover()
+                        .unlink_on(&Caller::default(), entry.hashed, entry.parent, entry.name, xdata)
+                        .await,
+                )?;
+                make().await
+            }
+            made => made,
+        }
     }
 }

@@ -113,12 +113,16 @@ impl Cursor {
     }
 }
 
-impl Volume {
+/// Reads directory streams.
+#[derive(Clone, Copy)]
+pub(crate) struct Lister<'v> {
+    pub(super) volume: &'v Volume,
+}
+
+impl Lister<'_> {
     /// Opens a directory stream. No brick is called until the first read.
-    ///
-    /// # Errors
-    /// ENOTDIR if the inode is not a directory.
-    pub fn open_dir(&self, directory: Arc<Inode>) -> Result<DirStream, Errno> {
+    /// Fails with ENOTDIR if the inode is not a directory.
+    pub fn open_dir(self, directory: Arc<Inode>) -> Result<DirStream, Errno> {
         if !directory.is_directory() {
             return Err(Errno::NOTDIR);
         }
@@ -132,7 +136,7 @@ impl Volume {
     /// The bricks' error. A listing that lacks entries, because a subvolume is down or a brick was lost while it was
     /// being read, fails with ENOTCONN after the other subvolumes' entries.
     pub async fn read_dir(
-        &self,
+        self,
         caller: &Caller<'_>,
         listing: &DirStream,
         number: u64,
@@ -143,7 +147,7 @@ impl Volume {
             self.close_cursor(&listing.directory, &mut cursor);
             *cursor = Cursor { wants_only_names: cursor.wants_only_names, ..Cursor::default() };
         }
-        let layout = self.layout(caller, &listing.directory).await?;
+        let layout = self.volume.layout(caller, &listing.directory).await?;
         while number >= cursor.first + cursor.batch.len() as u64 {
             if !self.advance(caller, &listing.directory, &layout, &mut cursor).await? {
                 return Ok(false);
@@ -159,57 +163,29 @@ impl Volume {
         Ok(true)
     }
 
-    /// Makes a directory's entries durable on all connected bricks that have it. Upstream's bricks
-    /// acknowledge this without flushing.
-    ///
-    /// # Errors
-    /// ENOTCONN if a subvolume has no quorum, or the bricks' error.
-    pub async fn sync_directory(&self, directory: &Inode) -> Result<(), Errno> {
-        self.flush_directory(directory.gfid).await
-    }
-
-    pub(crate) async fn flush_directory(&self, gfid: Gfid) -> Result<(), Errno> {
-        let sync = |at| self.inode_on(at, gfid).sync_directory_on_each(gfid);
-        for (subvolume, all) in
-            self.subvolumes.iter().zip(join_all((0..self.subvolumes.len()).map(sync)).await)
-        {
-            let all: Vec<_> = all.into_iter().map(crate::errno::optional).collect();
-            let flushed = (0..all.len()).filter(|member| all[*member] == Ok(Some(()))).collect();
-            // A replica whose disk has failed counts as one that is down.
-            if !subvolume.has_quorum(flushed) {
-                for done in
-                    all.into_iter().filter(|done| *done != Err(Errno::NOTCONN) || !subvolume.is_connected())
-                {
-                    done?;
-                }
-            }
-        }
-        Ok(())
-    }
-
     /// Closes a directory stream's descriptor on the brick.
-    pub async fn close_dir(&self, listing: &DirStream) {
+    pub async fn close_dir(self, listing: &DirStream) {
         let mut cursor = listing.cursor.lock().await;
         self.close_cursor(&listing.directory, &mut cursor);
     }
 
-    pub(super) fn close_cursor(&self, directory: &Inode, cursor: &mut Cursor) {
+    pub(super) fn close_cursor(self, directory: &Inode, cursor: &mut Cursor) {
         if let Some(OpenCopy { member, fd, connection }) = cursor.open.take()
-            && (self.subvolumes[cursor.subvolume].hides_bricks()
+            && (self.volume.subvolumes[cursor.subvolume].hides_bricks()
                 || connection == self.connection_to(cursor.subvolume, member))
         {
             let request = |_| Request::ReleaseDir(Release { gfid: directory.gfid, fd, ..Release::default() });
-            self.subvolumes[cursor.subvolume].send(BrickSet::one(member), &Caller::default(), request);
+            self.volume.subvolumes[cursor.subvolume].send(BrickSet::one(member), &Caller::default(), request);
         }
     }
 
-    fn connection_to(&self, at: usize, member: usize) -> Option<u32> {
-        self.subvolumes[at].snapshot_connections().connections[member]
+    fn connection_to(self, at: usize, member: usize) -> Option<u32> {
+        self.volume.subvolumes[at].snapshot_connections().connections[member]
     }
 
     /// Loads the next batch of visible entries. Returns false at the end of the directory.
     async fn advance(
-        &self,
+        self,
         caller: &Caller<'_>,
         directory: &Inode,
         layout: &Layout,
@@ -218,7 +194,7 @@ impl Volume {
         cursor.first += cursor.batch.len() as u64;
         cursor.batch.clear();
         cursor.dedup.observe(layout);
-        while cursor.subvolume < self.subvolumes.len() {
+        while cursor.subvolume < self.volume.subvolumes.len() {
             match self.next_batch(caller, directory, cursor).await {
                 Ok(Some(mut names)) => {
                     names
@@ -227,11 +203,11 @@ impl Volume {
                         .for_each(|link| cursor.dedup.note_link_file(&link.name));
                     names.retain(|named| {
                         self.is_shown(layout, named, &cursor.dedup)
-                            && (!self.is_distributed() || cursor.dedup.admit(&named.name))
+                            && (!self.volume.is_distributed() || cursor.dedup.admit(&named.name))
                     });
                     for named in &mut names {
-                        named.is_hashed =
-                            !self.is_distributed() || layout.hashed_subvolume(&named.name) == Some(named.at);
+                        named.is_hashed = !self.volume.is_distributed()
+                            || layout.hashed_subvolume(&named.name) == Some(named.at);
                     }
                     cursor.batch = names;
                     if !cursor.batch.is_empty() {
@@ -249,8 +225,8 @@ impl Volume {
                 Err(errno) => return Err(errno),
             }
             (cursor.subvolume, cursor.offset, cursor.open) = (cursor.subvolume + 1, 0, None);
-            if self.is_distributed()
-                && cursor.subvolume == self.subvolumes.len()
+            if self.volume.is_distributed()
+                && cursor.subvolume == self.volume.subvolumes.len()
                 && cursor.dedup.start_second_pass()
             {
                 cursor.subvolume = 0;
@@ -259,7 +235,7 @@ impl Volume {
         while cursor.failure.is_none()
             && let Some(name) = cursor.dedup.next_unresolved()
         {
-            let found = Box::pin(self.lookup_on_all(caller, Loc::Name(directory.gfid, &name))).await;
+            let found = Box::pin(self.volume.lookup_on_all(caller, Loc::Name(directory.gfid, &name))).await;
             let file = data_file_among(&found, layout.hashed_subvolume(&name));
             if file.is_none() && found.iter().any(|found| matches!(found, Err(Errno::NOTCONN))) {
                 cursor.failure = Some(Errno::NOTCONN);
@@ -283,7 +259,7 @@ impl Volume {
     /// Reads the next batch of directory entries from the cursor's subvolume. Uses the lease cache if that
     /// has all of the subvolume's entries, and READDIRP otherwise.
     async fn next_batch(
-        &self,
+        self,
         caller: &Caller<'_>,
         directory: &Inode,
         cursor: &mut Cursor,
@@ -292,14 +268,19 @@ impl Volume {
         if std::mem::take(&mut cursor.was_whole) {
             return Ok(None);
         }
-        let Some(set) =
-            self.subvolumes[at].replicas().filter(|_| cursor.open.is_none() && !self.lists_bare(cursor))
+        let Some(set) = self.volume.subvolumes[at]
+            .replicas()
+            .filter(|_| cursor.open.is_none() && !self.lists_bare(cursor))
         else {
             return self.fetch(caller, directory, cursor).await;
         };
         if at == 0 {
-            join_all(self.replica_sets().map(|set| set.leases().prefetch_directory(caller, &directory.gfid)))
-                .await;
+            join_all(
+                self.volume
+                    .replica_sets()
+                    .map(|set| set.leases().prefetch_directory(caller, &directory.gfid)),
+            )
+            .await;
         }
         let Some(all) = set.leases().cached_listing(caller, directory).await else {
             return self.fetch(caller, directory, cursor).await;
@@ -322,21 +303,21 @@ impl Volume {
 
     /// Whether a listing uses READDIR, which reads no inodes. It cannot tell a link file from its data file, so it
     /// relies on the record of listed names.
-    fn lists_bare(&self, cursor: &Cursor) -> bool {
+    fn lists_bare(self, cursor: &Cursor) -> bool {
         cursor.wants_only_names
-            && !self.options.forces_readdirp
-            && self.subvolumes[cursor.subvolume].can_list_bare()
+            && !self.volume.options.forces_readdirp
+            && self.volume.subvolumes[cursor.subvolume].can_list_bare()
     }
 
     /// Reads the next batch from the cursor's subvolume. Returns `None` at the subvolume's end.
     pub(super) async fn fetch(
-        &self,
+        self,
         caller: &Caller<'_>,
         directory: &Inode,
         cursor: &mut Cursor,
     ) -> Result<Option<Vec<DirEntry>>, Errno> {
         let (at, gfid) = (cursor.subvolume, directory.gfid);
-        let subvolume = &self.subvolumes[at];
+        let subvolume = &self.volume.subvolumes[at];
         let OpenCopy { member, fd, .. } = match cursor.open {
             Some(open) if open.connection != self.connection_to(at, open.member) => {
                 return Err(Errno::NOTCONN);
@@ -399,29 +380,20 @@ impl Volume {
     /// Whether an entry belongs in a directory listing. Link files do not. A subdirectory is listed from the
     /// first subvolume on which it is seen, since a new subvolume may lack it. Once the listing has too many
     /// names to remember, a subdirectory is listed only from its hashed subvolume.
-    fn is_shown(&self, layout: &Layout, named: &DirEntry, once: &ListingDedup) -> bool {
+    fn is_shown(self, layout: &Layout, named: &DirEntry, once: &ListingDedup) -> bool {
         if named.is_private() {
             return false;
         }
         if (named.is_directory() || named.is_bare) && !once.has_room() {
             let belongs =
-                layout.hashed_subvolume(&named.name).filter(|at| self.subvolumes[*at].is_connected());
+                layout.hashed_subvolume(&named.name).filter(|at| self.volume.subvolumes[*at].is_connected());
             return belongs.unwrap_or_default() == named.at;
         }
         !named.is_link
     }
 
-    /// Returns the inode for a directory entry from a listing, if the entry's attributes can be trusted
-    /// without a LOOKUP. That requires a non-directory that has a gfid and is on its hashed subvolume.
-    pub fn inode_of_entry(&self, named: &DirEntry) -> Option<Arc<Inode>> {
-        // A disperse set clears the validity flags of attributes that one fragment cannot vouch for.
-        let is_valid = named.attributes.flags != 0 && named.attributes.gfid != [0; 16];
-        let is_known = named.is_hashed && is_valid && !is_directory(&named.attributes);
-        is_known.then(|| self.inodes.get_or_insert(named.attributes.gfid, named.attributes.mode, named.at))
-    }
-
     /// Whether one subvolume's copy of a directory has no entry.
-    pub(super) async fn is_empty_on(&self, at: usize, directory: &Inode) -> Result<bool, Errno> {
+    pub(super) async fn is_empty_on(self, at: usize, directory: &Inode) -> Result<bool, Errno> {
         let mut cursor = Cursor::on(at);
         while let Some(names) =
             self.fetch(&super::subvolume_inode::dht_caller(), directory, &mut cursor).await?
@@ -435,11 +407,9 @@ impl Volume {
     }
 
     /// Removes stale link files from an otherwise empty directory.
-    ///
-    /// # Errors
-    /// ENOTEMPTY if the directory has any other entry.
+    /// Fails with ENOTEMPTY if the directory has any other entry.
     pub(super) async fn remove_stale_link_files(
-        &self,
+        self,
         caller: &Caller<'_>,
         directory: &Inode,
     ) -> Result<(), Errno> {
@@ -451,7 +421,7 @@ impl Volume {
         for link in links {
             // Repair under the name's lock: the data file may be about to be created, or may have replaced
             // the link file.
-            if Box::pin(self.repair_link_file(directory.gfid, &link.name)).await? {
+            if Box::pin(self.volume.link_files().repair_link_file(directory.gfid, &link.name)).await? {
                 return Err(Errno::NOTEMPTY);
             }
         }
@@ -459,9 +429,9 @@ impl Volume {
     }
 
     /// Lists a directory's link files. Fails with ENOTEMPTY if it has any other entry.
-    async fn link_files_in(&self, caller: &Caller<'_>, directory: &Inode) -> Result<Vec<DirEntry>, Errno> {
+    async fn link_files_in(self, caller: &Caller<'_>, directory: &Inode) -> Result<Vec<DirEntry>, Errno> {
         let mut links = Vec::new();
-        for subvolume in 0..self.subvolumes.len() {
+        for subvolume in 0..self.volume.subvolumes.len() {
             let mut cursor = Cursor::on(subvolume);
             while let Some(names) = self.next_batch(caller, directory, &mut cursor).await? {
                 let mut rest = names.into_iter().filter(|named| !named.is_dot()).peekable();
@@ -477,6 +447,14 @@ impl Volume {
 }
 
 impl DirEntry {
+    /// The subvolume, if the attributes can be trusted without a LOOKUP. That requires a non-directory that has a gfid
+    /// and is on its hashed subvolume.
+    pub(super) fn trusted_subvolume(&self) -> Option<usize> {
+        // A disperse set clears the validity flags of attributes that one fragment cannot prove.
+        let is_valid = self.attributes.flags != 0 && self.attributes.gfid != [0; 16];
+        (self.is_hashed && is_valid && !is_directory(&self.attributes)).then_some(self.at)
+    }
+
     pub(super) fn is_directory(&self) -> bool {
         self.kind == DT_DIR || is_directory(&self.attributes)
     }

@@ -10,12 +10,13 @@ use gluster_format::rpc::Caller;
 
 use super::Volume;
 use super::entry_ops::{gfid_xdata, is_directory};
+use super::layering::Expected;
 use super::migration::is_phase_one;
+use super::rename::HashedEntry;
 use super::subvolume_inode::dht_caller;
 use crate::Errno;
 use crate::errno::optional;
 use crate::inode::Inode;
-use crate::layout::Layout;
 use crate::replicate::{Loc, LookupResult};
 use crate::shard_names::reserved_gfid;
 
@@ -41,14 +42,18 @@ pub(super) fn is_complete(found: &[Result<LookupResult, Errno>]) -> bool {
     !found.iter().any(|found| matches!(found, Err(Errno::NOTCONN | Errno::IO)))
 }
 
-impl Volume {
+/// Resolves names and gfids to inodes.
+#[derive(Clone, Copy)]
+pub(crate) struct Resolver<'v> {
+    pub(super) volume: &'v Volume,
+}
+
+impl Resolver<'_> {
     /// Resolves `name` in `parent`, following link files and healing what is inconsistent.
-    ///
-    /// # Errors
-    /// ENOENT if the name does not exist, which its hashed subvolume decides while another is down; ENOTCONN without
-    /// quorum; EIO in split-brain; ESTALE if the name keeps changing.
+    /// Fails with ENOENT if the name does not exist, which its hashed subvolume decides while another is down; ENOTCONN
+    /// without quorum; EIO in split-brain; ESTALE if the name keeps changing.
     pub async fn lookup(
-        &self,
+        self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
@@ -62,8 +67,8 @@ impl Volume {
     }
 
     /// Like [`Self::lookup`], but fails with ENOENT only if every subvolume has said that it lacks the name.
-    pub(crate) async fn lookup_strictly(
-        &self,
+    pub async fn lookup_strictly(
+        self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
@@ -73,8 +78,10 @@ impl Volume {
                 Err(Errno::AGAIN | Errno::NODATA) => Box::pin(self.repair_name(parent, name)).await?,
                 // Either a power failure has undone the unlink, or this lookup raced with it.
                 Ok((inode, attributes)) if inode.is_unlinked() => {
-                    if Box::pin(self.inode_on(inode.subvolume(), inode.gfid).has_name(parent.gfid, name))
-                        .await?
+                    if Box::pin(
+                        self.volume.inode_on(inode.subvolume(), inode.gfid).has_name(parent.gfid, name),
+                    )
+                    .await?
                     {
                         inode.note_link();
                     }
@@ -89,22 +96,28 @@ impl Volume {
     /// One attempt at a lookup. Fails with EAGAIN if the subvolumes' replies are inconsistent, and with
     /// ENODATA if one has the name without a gfid.
     async fn lookup_once(
-        &self,
+        self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let layout = self.layout(caller, parent).await?;
+        let layout = self.volume.layout(caller, parent).await?;
         let place = Loc::Name(parent.gfid, name);
         let Some(mut at) = layout.hashed_subvolume(name) else {
             return Box::pin(self.search(caller, place)).await;
         };
-        let (hashed, read_s) = (at, self.transport.now().0);
-        let elsewhere =
-            |has_link| Box::pin(self.lookup_everywhere(caller, (parent.gfid, name), hashed, has_link));
-        let mut found = match self.subvolumes[at].lookup(caller, place).await {
-            Err(Errno::NOENT | Errno::STALE) if self.is_distributed() => {
-                let is_balanced = layout.commit() == Some(self.commit_hash.current());
+        let (hashed, read_s) = (at, self.volume.transport.now().0);
+        let elsewhere = |has_link| {
+            Box::pin(self.volume.link_files().lookup_everywhere(
+                caller,
+                (parent.gfid, name),
+                hashed,
+                has_link,
+            ))
+        };
+        let mut found = match self.volume.subvolumes[at].lookup(caller, place).await {
+            Err(Errno::NOENT | Errno::STALE) if self.volume.is_distributed() => {
+                let is_balanced = layout.commit() == Some(self.volume.commit_hash.current());
                 if is_balanced && Box::pin(self.is_absent_elsewhere(caller, place, hashed)).await {
                     return Err(Errno::NOENT);
                 }
@@ -114,17 +127,22 @@ impl Volume {
         };
         let gfid = found.attributes.gfid;
         if is_directory(&found.attributes) {
-            if !self.is_distributed() && found.rename.is_none() {
-                return Box::pin(self.complete_directory(caller, place, gfid, (vec![Ok(found)], read_s)))
-                    .await;
+            if !self.volume.is_distributed() && found.rename.is_none() {
+                return Box::pin(self.volume.directories().complete_directory(
+                    caller,
+                    place,
+                    gfid,
+                    (vec![Ok(found)], read_s),
+                ))
+                .await;
             }
-            return self.lookup_directory(caller, place, gfid).await;
+            return self.volume.directories().lookup_directory(caller, place, gfid).await;
         }
         if found.is_link_file() {
-            let Some(to) = found.link_to.and_then(|link| self.subvolume_named(&link)) else {
+            let Some(to) = found.link_to.and_then(|link| self.volume.subvolume_named(&link)) else {
                 return elsewhere(true).await;
             };
-            (at, found) = match self.subvolumes[to].lookup(caller, place).await {
+            (at, found) = match self.volume.subvolumes[to].lookup(caller, place).await {
                 Ok(found) if !found.is_link_file() && found.attributes.gfid == gfid => (to, found),
                 Ok(_) | Err(Errno::NOENT | Errno::STALE) => return elsewhere(true).await,
                 Err(errno) => return Err(errno),
@@ -133,12 +151,12 @@ impl Volume {
         if found.link_to.is_some() && is_phase_one(&found.attributes) {
             return Box::pin(self.search(caller, place)).await;
         }
-        Ok((self.register_inode(at, &found), found.attributes))
+        Ok((self.volume.register_inode(at, &found), found.attributes))
     }
 
-    async fn is_absent_elsewhere(&self, caller: &Caller<'_>, place: Loc<'_>, hashed: usize) -> bool {
-        let others = (0..self.subvolumes.len()).filter(|at| *at != hashed);
-        join_all(others.map(|at| self.subvolumes[at].lookup(caller, place)))
+    async fn is_absent_elsewhere(self, caller: &Caller<'_>, place: Loc<'_>, hashed: usize) -> bool {
+        let others = (0..self.volume.subvolumes.len()).filter(|at| *at != hashed);
+        join_all(others.map(|at| self.volume.subvolumes[at].lookup(caller, place)))
             .await
             .iter()
             .all(|found| matches!(found, Err(Errno::NOENT)))
@@ -149,100 +167,99 @@ impl Volume {
     ///
     /// As with upstream, a file on the absent subvolume is overlooked if a new layout or a power failure has left it
     /// without a link file. That is true of many files during a rebalance, so nothing is presumed then.
-    pub(crate) async fn is_presumed_absent(&self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) -> bool {
-        let layout = self.inodes.find(&parent).and_then(|parent| parent.layout());
-        let Some(layout) = layout.filter(|it| !it.is_migrating() && self.health().has_subvolume_down())
+    pub async fn is_presumed_absent(self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) -> bool {
+        let layout = self.volume.inodes.find(&parent).and_then(|parent| parent.layout());
+        let Some(layout) =
+            layout.filter(|it| !it.is_migrating() && self.volume.health().has_subvolume_down())
         else {
             return false;
         };
         let Some(hashed) = layout.hashed_subvolume(name) else { return false };
-        let found = self.lookup_on_all(caller, Loc::Name(parent, name)).await;
+        let found = self.volume.lookup_on_all(caller, Loc::Name(parent, name)).await;
         let is_absent = found.iter().enumerate().all(|(at, found)| match found {
             Err(Errno::NOENT) => true,
             _ if at == hashed => false,
             Ok(found) => found.is_link_file(),
-            Err(Errno::NOTCONN) => self.health().is_down(at),
+            Err(Errno::NOTCONN) => self.volume.health().is_down(at),
             Err(errno) => *errno == Errno::STALE,
         });
         // A rebalance may have moved the file away since the layout was cached.
         is_absent
             && self
+                .volume
                 .inode_on(hashed, parent)
                 .lookup()
                 .await
                 .is_ok_and(|now| now.range == layout.ranges[hashed])
     }
 
-    /// The subvolume on which `name` is locked and created. A hole in the layout fails with ENOTCONN if it may be the
-    /// range of a subvolume that is down, and otherwise with EIO.
-    pub(super) fn hashed_subvolume(&self, layout: &Layout, name: &[u8]) -> Result<usize, Errno> {
-        let hole = || if self.health().has_subvolume_down() { Errno::NOTCONN } else { Errno::IO };
-        layout.hashed_subvolume(name).ok_or_else(hole)
-    }
-
     /// Waits for a client that is changing the name, then repairs it. Assigns a gfid to an entry that was put
     /// on a brick by hand or whose creation was interrupted. Fails with EIO if the subvolumes have different
     /// directories and none is empty.
-    async fn repair_name(&self, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
-        let hashed = self.layout(&dht_caller(), parent).await?.hashed_subvolume(name).unwrap_or_default();
+    async fn repair_name(self, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
+        let hashed =
+            self.volume.layout(&dht_caller(), parent).await?.hashed_subvolume(name).unwrap_or_default();
         let parent = parent.gfid;
-        self.with_namespace_lock(hashed, (parent, name), async {
-            let found = self.lookup_on_all(&dht_caller(), Loc::Name(parent, name)).await;
-            let all = || found.iter().flatten().map(|found| &found.attributes);
-            let mut directory = all().find(|found| is_directory(found)).map(|found| found.gfid);
-            if directory.is_some_and(|gfid| all().any(|other| other.gfid != gfid)) {
-                return self.remove_conflicting_directory((parent, name), &found).await;
-            }
-            let is_elsewhere = directory.is_some();
-            for at in (0..found.len()).filter(|at| matches!(found[*at], Err(Errno::NODATA))) {
-                if directory.is_none() && !is_complete(&found) {
-                    return Err(Errno::NOTCONN);
+        self.volume
+            .namespace()
+            .with_namespace_lock(hashed, (parent, name), async {
+                let found = self.volume.lookup_on_all(&dht_caller(), Loc::Name(parent, name)).await;
+                let all = || found.iter().flatten().map(|found| &found.attributes);
+                let mut directory = all().find(|found| is_directory(found)).map(|found| found.gfid);
+                if directory.is_some_and(|gfid| all().any(|other| other.gfid != gfid)) {
+                    return self.volume.remover().remove_conflicting_directory((parent, name), &found).await;
                 }
-                let new_gfid = || reserved_gfid(parent, name).unwrap_or_else(|| self.transport.new_gfid());
-                let gfid = *directory.get_or_insert_with(new_gfid);
-                let request = |_| {
-                    Request::Lookup(Lookup {
-                        parent,
-                        name: name.into(),
-                        xdata: gfid_xdata(gfid),
-                        ..Lookup::default()
-                    })
-                };
-                // A disconnected replica may have assigned a gfid already.
-                let subvolume = &self.subvolumes[at];
-                if subvolume.has_member_down() {
-                    return Err(Errno::NOTCONN);
+                let is_elsewhere = directory.is_some();
+                for at in (0..found.len()).filter(|at| matches!(found[*at], Err(Errno::NODATA))) {
+                    if directory.is_none() && !is_complete(&found) {
+                        return Err(Errno::NOTCONN);
+                    }
+                    let new_gfid =
+                        || reserved_gfid(parent, name).unwrap_or_else(|| self.volume.transport.new_gfid());
+                    let gfid = *directory.get_or_insert_with(new_gfid);
+                    let request = |_| {
+                        Request::Lookup(Lookup {
+                            parent,
+                            name: name.into(),
+                            xdata: gfid_xdata(gfid),
+                            ..Lookup::default()
+                        })
+                    };
+                    // A disconnected replica may have assigned a gfid already.
+                    let subvolume = &self.volume.subvolumes[at];
+                    if subvolume.has_member_down() {
+                        return Err(Errno::NOTCONN);
+                    }
+                    if is_elsewhere {
+                        subvolume.healer().remove_half_made_directory(&dht_caller(), parent, name).await;
+                    }
+                    subvolume
+                        .call(subvolume.snapshot_connections().still_connected(), &dht_caller(), &[], request)
+                        .await;
                 }
-                if is_elsewhere {
-                    subvolume.healer().remove_half_made_directory(&dht_caller(), parent, name).await;
-                }
-                subvolume
-                    .call(subvolume.snapshot_connections().still_connected(), &dht_caller(), &[], request)
-                    .await;
-            }
-            Ok(())
-        })
-        .await
+                Ok(())
+            })
+            .await
     }
 
     /// Whether a name is unused: no subvolume has anything but a link file under it, or it is presumed absent.
     pub(super) async fn is_name_free(
-        &self,
+        self,
         caller: &Caller<'_>,
         parent: Gfid,
         name: &[u8],
     ) -> Result<bool, Errno> {
-        let layout = self.inodes.find(&parent).and_then(|parent| parent.layout());
+        let layout = self.volume.inodes.find(&parent).and_then(|parent| parent.layout());
         let is_migrating = layout.is_some_and(|layout| layout.is_migrating());
         for _ in 0..ATTEMPTS_MAX {
-            let epoch = self.transport.epoch();
+            let epoch = self.volume.transport.epoch();
             if is_migrating {
                 Box::pin(self.blame_disconnected_bricks(parent, name)).await?;
             }
-            let found = self.lookup_on_all(caller, Loc::Name(parent, name)).await;
+            let found = self.volume.lookup_on_all(caller, Loc::Name(parent, name)).await;
             match data_file_among(&found, None) {
                 None if !is_complete(&found) => break,
-                None if is_migrating && self.transport.epoch() != epoch => {}
+                None if is_migrating && self.volume.transport.epoch() != epoch => {}
                 file => return Ok(file.is_none()),
             }
         }
@@ -252,13 +269,14 @@ impl Volume {
     /// Blames disconnected bricks for a name, with an entry transaction that changes nothing. Such a brick
     /// may have accepted a create under the previous layout that the others refused, and self-heal would
     /// spread that file although the name now belongs to another subvolume.
-    pub(crate) async fn blame_disconnected_bricks(&self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
-        for (at, subvolume) in self.subvolumes.iter().enumerate() {
+    pub async fn blame_disconnected_bricks(self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+        for (at, subvolume) in self.volume.subvolumes.iter().enumerate() {
             if subvolume.has_member_down() {
                 let nothing = Request::Stat(Stat { gfid: parent, ..Stat::default() });
                 optional(
-                    self.inode_on(at, parent)
-                        .transact(self.entry_transaction(at, parent, name), nothing)
+                    self.volume
+                        .inode_on(at, parent)
+                        .transact(self.volume.entry_transaction(at, parent, name), nothing)
                         .await,
                 )?;
             }
@@ -268,17 +286,21 @@ impl Volume {
 
     /// Looks for a name or gfid on all subvolumes, since a migrated file may not be on its hashed one.
     pub(super) async fn search(
-        &self,
+        self,
         caller: &Caller<'_>,
         place: Loc<'_>,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let mut found = self.lookup_on_all(caller, place).await;
+        let mut found = self.volume.lookup_on_all(caller, place).await;
         if found.iter().any(Result::is_ok) && found.iter().flatten().all(LookupResult::is_link_file) {
             // A migration may have switched between the replies of its destination and its source.
-            found = self.lookup_on_all(caller, place).await;
+            found = self.volume.lookup_on_all(caller, place).await;
         }
         if let Some(directory) = found.iter().flatten().find(|found| is_directory(&found.attributes)) {
-            return self.lookup_directory(caller, place, directory.attributes.gfid).await;
+            return self
+                .volume
+                .directories()
+                .lookup_directory(caller, place, directory.attributes.gfid)
+                .await;
         }
         // A disconnected subvolume may have the file, which is an error. A new subvolume may lack the
         // directory, which is not.
@@ -290,12 +312,71 @@ impl Volume {
                 .link_to
                 .as_ref()
                 .filter(|_| is_phase_one(&file.attributes))
-                .and_then(|link| self.subvolume_named(link));
+                .and_then(|link| self.volume.subvolume_named(link));
             return destination
                 .and_then(failure)
-                .map_or_else(|| Ok((self.register_inode(at, file), file.attributes.clone())), Err);
+                .map_or_else(|| Ok((self.volume.register_inode(at, file), file.attributes.clone())), Err);
         }
         let is_stale = found.iter().all(|found| matches!(found, Err(Errno::STALE)));
         Err((0..found.len()).find_map(failure).unwrap_or(if is_stale { Errno::STALE } else { Errno::NOENT }))
+    }
+
+    /// Finds an inode by gfid, on any subvolume.
+    /// Fails with ESTALE if it no longer exists; ENOTCONN without quorum; EIO in split-brain.
+    pub async fn resolve(self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
+        let found = self.search(&Caller::default(), Loc::Inode(gfid)).await;
+        let (inode, attributes) =
+            found.map_err(|errno| if errno == Errno::NOENT { Errno::STALE } else { errno })?;
+        if attributes.nlink == 0 {
+            inode.note_unlink(0);
+        }
+        Ok(inode)
+    }
+
+    /// Finds a file by its gfid.
+    pub async fn find_file(self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
+        Ok(self.search(&Caller::default(), Loc::Inode(gfid)).await?.0)
+    }
+
+    /// Fails with EAGAIN unless a locked name still refers to `expected`, or is still unused if that is
+    /// `None`.
+    pub(super) async fn confirm_entry(
+        self,
+        caller: &Caller<'_>,
+        entry: &HashedEntry<'_>,
+        expected: Option<&Inode>,
+    ) -> Result<(), Errno> {
+        if self.volume.is_distributed() { self.confirm_name(caller, entry, expected).await } else { Ok(()) }
+    }
+
+    /// Whether a name must be checked again under its lock, before it is removed or replaced.
+    pub(super) fn confirms_names(self, expected: Expected) -> bool {
+        self.volume.is_distributed() || expected != Expected::Anything
+    }
+
+    pub(super) async fn confirm_name(
+        self,
+        caller: &Caller<'_>,
+        entry: &HashedEntry<'_>,
+        expected: Option<&Inode>,
+    ) -> Result<(), Errno> {
+        let holds = match expected {
+            Some(inode) => {
+                self.volume.inode_on(inode.subvolume(), inode.gfid).has_name(entry.parent, entry.name).await?
+            }
+            None => self.is_name_free(caller, entry.parent, entry.name).await?,
+        };
+        if holds { Ok(()) } else { Err(Errno::AGAIN) }
+    }
+
+    /// Fails with EAGAIN if the name now hashes to another subvolume, where other clients would lock and
+    /// create it.
+    pub(super) async fn confirm_layout(self, entry: &HashedEntry<'_>) -> Result<(), Errno> {
+        if !self.volume.is_distributed() {
+            return Ok(());
+        }
+        let mut layout = self.volume.empty_layout();
+        layout.ranges[entry.hashed] = self.volume.inode_on(entry.hashed, entry.parent).lookup().await?.range;
+        layout.hashed_subvolume(entry.name).map(drop).ok_or(Errno::AGAIN)
     }
 }

@@ -9,9 +9,9 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, shard};
 
-use super::entry_ops::gfid_xdata;
+use super::entry_ops::{Creator, gfid_xdata};
 use super::subvolume_inode::internal_xdata;
-use super::{ATIME, CTIME, MTIME, PARENT_TIMES, Volume, as_directory};
+use super::{ATIME, CTIME, MTIME, PARENT_TIMES, as_directory};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
@@ -19,41 +19,39 @@ use crate::inode::{DIRECTORY, Inode};
 use crate::layout::{Layout, MDS};
 use crate::replicate::Loc;
 
-impl Volume {
+impl Creator<'_> {
     /// Creates a directory on all subvolumes and writes its layout. `mode` is the mode and the umask.
-    ///
-    /// # Errors
-    /// EEXIST if the name exists, or the bricks' error.
+    /// Fails with EEXIST if the name exists.
     pub async fn mkdir(
-        &self,
+        self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
         mode: (u32, u32),
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        self.mkdir_as(caller, parent, name, mode, self.transport.new_gfid()).await
+        self.mkdir_as(caller, parent, name, mode, self.volume.transport.new_gfid()).await
     }
 
     /// Creates a directory with the given gfid. Retries keep the gfid, because a replica with an outdated
     /// layout may have accepted an earlier attempt.
-    pub(crate) async fn mkdir_as(
-        &self,
+    pub async fn mkdir_as(
+        self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
         mode: (u32, u32),
         gfid: Gfid,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
-        let parent_layout = self.layout(caller, parent).await?;
-        let hashed = self.hashed_subvolume(&parent_layout, name)?;
+        let caller = &self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
+        let parent_layout = self.volume.layout(caller, parent).await?;
+        let hashed = self.volume.hashed_subvolume(&parent_layout, name)?;
         if parent_layout.ranges.contains(&None) {
-            Box::pin(self.heal_path_for(caller, parent.gfid)).await?;
+            Box::pin(self.volume.directories().heal_path_for(caller, parent.gfid)).await?;
         }
         let make = async {
             if parent_layout.is_migrating() {
                 // An interrupted mkdir may have left the directory on the name's previous hashed subvolume.
-                for found in self.lookup_on_all(caller, Loc::Name(parent.gfid, name)).await {
+                for found in self.volume.lookup_on_all(caller, Loc::Name(parent.gfid, name)).await {
                     if optional(found)?.is_some_and(|found| found.attributes.gfid != gfid) {
                         return Err(Errno::EXIST);
                     }
@@ -63,65 +61,44 @@ impl Volume {
                 .mkdir_everywhere(caller, parent.gfid, name, mode, gfid, (&parent_layout, hashed))
                 .await?;
             // A heal creates the missing copies and the layout, but only if every subvolume replies.
-            if !absent.is_empty() && !absent.iter().any(|at| self.health().is_down(*at)) {
+            if !absent.is_empty() && !absent.iter().any(|at| self.volume.health().is_down(*at)) {
                 return Ok((attributes, None));
             }
-            let layout = self.child_layout_without(&absent, gfid, (parent.gfid, name), hashed).await;
-            let held = self.lock_layout_without(&absent, gfid).await?;
-            let written = self.write_ranges(gfid, &layout, false).await;
-            self.unlock_layout(held);
+            let layout = self
+                .volume
+                .directories()
+                .child_layout_without(&absent, gfid, (parent.gfid, name), hashed)
+                .await;
+            let held = self.volume.namespace().lock_layout_without(&absent, gfid).await?;
+            let written = self.volume.directories().write_ranges(gfid, &layout, false).await;
+            self.volume.namespace().unlock_layout(held);
             written.map(|()| (attributes, Some(layout)))
         };
-        let (attributes, layout) = match self.with_namespace_lock(hashed, (parent.gfid, name), make).await {
-            // The brick rejected the request because our layout of the parent is outdated.
-            Err(Errno::IO) => {
-                self.newer_layout(caller, parent, &parent_layout).await?;
-                return Box::pin(self.mkdir_as(caller, parent, name, mode, gfid)).await;
-            }
-            made => made?,
-        };
-        let inode = self.register_new_inode(hashed, &attributes, BrickSet::NONE);
+        let (attributes, layout) =
+            match self.volume.namespace().with_namespace_lock(hashed, (parent.gfid, name), make).await {
+                // The brick rejected the request because our layout of the parent is outdated.
+                Err(Errno::IO) => {
+                    self.volume.newer_layout(caller, parent, &parent_layout).await?;
+                    return Box::pin(self.mkdir_as(caller, parent, name, mode, gfid)).await;
+                }
+                made => made?,
+            };
+        let inode = self.volume.register_new_inode(hashed, &attributes, BrickSet::NONE);
         inode.set_readable(hashed, None);
         inode.set_name(parent.gfid, name);
         match layout {
-            Some(layout) => inode.set_layout(layout, self.transport.now().0),
+            Some(layout) => inode.set_layout(layout, self.volume.transport.now().0),
             // Heal after unlocking, because the parent may need a new layout. The directory exists even if this
             // fails, and the next lookup tries again.
-            None => drop(Box::pin(self.heal_path_for(caller, gfid)).await),
+            None => drop(Box::pin(self.volume.directories().heal_path_for(caller, gfid)).await),
         }
         Ok((inode, as_directory(attributes)))
-    }
-
-    /// Creates `parent` on the subvolumes where `inode` is about to get a name in it. A subvolume lacks a directory
-    /// that was made before it was added, or while it was down.
-    pub(super) async fn prepare_parent(
-        &self,
-        caller: &Caller<'_>,
-        parent: &Inode,
-        inode: &Inode,
-    ) -> Result<(), Errno> {
-        let is_missing = |layout: Arc<Layout>| match inode.is_directory() {
-            true => layout.ranges.contains(&None),
-            false => self.is_distributed() && layout.ranges[inode.subvolume()].is_none(),
-        };
-        if parent.layout().is_some_and(is_missing) {
-            Box::pin(self.heal_path_for(caller, parent.gfid)).await?;
-        }
-        Ok(())
-    }
-
-    /// Heals a directory and its ancestors. The caller needs no right to search those, and root may be squashed.
-    async fn heal_path_for(&self, caller: &Caller<'_>, gfid: Gfid) -> Result<(), Errno> {
-        match self.heal_directory_path(caller, gfid).await {
-            Err(Errno::ACCES) => self.heal_directory_path(&Caller::default(), gfid).await,
-            healed => healed,
-        }
     }
 
     /// Creates the directory on the hashed subvolume, which becomes its MDS, and then on the others. Also
     /// returns those that have not made it.
     async fn mkdir_everywhere(
-        &self,
+        self,
         caller: &Caller<'_>,
         parent: Gfid,
         name: &[u8],
@@ -132,7 +109,7 @@ impl Volume {
         let mut xdata = Self::create_xdata(parent_layout, hashed, gfid);
         xdata.push(MDS.as_bytes(), Value::Binary(vec![0; 4].into()));
         let attributes = self.mkdir_at(caller, hashed, (parent, name), mode, gfid, xdata).await?;
-        let others = (0..self.subvolumes.len()).filter(|at| *at != hashed);
+        let others = (0..self.volume.subvolumes.len()).filter(|at| *at != hashed);
         let made = others.clone().map(|at| {
             let xdata = gfid_xdata(gfid);
             self.mkdir_at(caller, at, (parent, name), mode, gfid, xdata)
@@ -143,7 +120,7 @@ impl Volume {
                 // Another client's lookup may have healed the directory onto this subvolume already.
                 Ok(_) | Err(Errno::EXIST) => {}
                 Err(Errno::NOENT | Errno::STALE) => absent.push(at),
-                Err(Errno::NOTCONN) if self.health().is_down(at) => absent.push(at),
+                Err(Errno::NOTCONN) if self.volume.health().is_down(at) => absent.push(at),
                 // The hashed subvolume has decided on the quota, which does not apply to the heal that follows.
                 Err(Errno::DQUOT) => absent.push(at),
                 Err(errno) => return Err(errno),
@@ -153,7 +130,7 @@ impl Volume {
     }
 
     async fn mkdir_at(
-        &self,
+        self,
         caller: &Caller<'_>,
         at: usize,
         (parent, name): (Gfid, &[u8]),
@@ -170,7 +147,7 @@ impl Volume {
             let (name, xdata) = (name.into(), xdata.clone());
             Request::MkDir(MkDir { parent, mode, umask, name, xdata })
         };
-        let replies = self.subvolumes[at].transact(caller, change, request).await?;
+        let replies = self.volume.subvolumes[at].transact(caller, change, request).await?;
         let answer = replies.into_best(BrickSet::NONE)?;
         Ok(answer.decode::<Reply<'_, Linked>>()?.0.body.attributes)
     }

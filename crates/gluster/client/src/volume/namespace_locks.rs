@@ -3,7 +3,6 @@
 use gluster_format::Gfid;
 use gluster_format::fop::LockKind;
 
-use super::Volume;
 use super::rename::HashedEntry;
 use crate::Errno;
 use crate::replicate::{HeldLocks, Lock};
@@ -22,26 +21,27 @@ pub(super) type HeldNames<'a> = [(usize, HeldLocks<'a>)];
 /// The locks on a directory's layout, each with its subvolume.
 type HeldLayout = Vec<(usize, HeldLocks<'static>)>;
 
-impl Volume {
+#[derive(Clone, Copy)]
+pub(crate) struct NamespaceLocks<'v> {
+    pub(super) subvolumes: &'v [Subvolume],
+}
+
+impl NamespaceLocks<'_> {
     /// The subvolumes in locking order: sorted by name, as upstream does (`dht_lock_request_cmp`), so number
     /// 10 precedes number 2.
-    fn in_lock_order(&self) -> Vec<usize> {
+    fn in_lock_order(self) -> Vec<usize> {
         let mut all: Vec<usize> = (0..self.subvolumes.len()).collect();
         all.sort_by_key(|at| self.subvolumes[*at].name());
         all
     }
 
     /// Locks a directory's layout exclusively on all subvolumes.
-    pub(super) async fn lock_layout(&self, gfid: Gfid) -> Result<HeldLayout, Errno> {
+    pub(super) async fn lock_layout(self, gfid: Gfid) -> Result<HeldLayout, Errno> {
         self.lock_layout_without(&[], gfid).await
     }
 
     /// Like [`Self::lock_layout`], for a directory that the `absent` subvolumes do not have.
-    pub(super) async fn lock_layout_without(
-        &self,
-        absent: &[usize],
-        gfid: Gfid,
-    ) -> Result<HeldLayout, Errno> {
+    pub(super) async fn lock_layout_without(self, absent: &[usize], gfid: Gfid) -> Result<HeldLayout, Errno> {
         let mut all = Vec::new();
         for at in self.in_lock_order().into_iter().filter(|at| !absent.contains(at)) {
             let lock = Lock::Inode { domain: LAYOUT_HEAL_DOMAIN, gfid, range: (0, 0), kind: LockKind::Write };
@@ -56,14 +56,14 @@ impl Volume {
         Ok(all)
     }
 
-    pub(super) fn unlock_layout(&self, all: HeldLayout) {
+    pub(super) fn unlock_layout(self, all: HeldLayout) {
         all.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
     }
 
     /// Runs `work` under an ENTRYLK for a layer above DHT. Upstream sends such a lock to one subvolume, which
     /// depends on the directory's layout, so it is taken on all that are connected and have the directory.
-    pub(crate) async fn with_entry_lock<T>(
-        &self,
+    pub async fn with_entry_lock<T>(
+        self,
         domain: &str,
         (directory, name): (Gfid, &[u8]),
         work: impl Future<Output = Result<T, Errno>>,
@@ -85,7 +85,7 @@ impl Volume {
     /// Locks a name against concurrent create, remove and rename, and the parent's layout against change
     /// (`dht_protect_namespace`).
     pub(super) async fn protect_namespace<'a>(
-        &self,
+        self,
         at: usize,
         parent: Gfid,
         name: &'a [u8],
@@ -100,7 +100,7 @@ impl Volume {
     /// Runs `work` while the name is locked against concurrent create, remove and rename, and the parent's
     /// layout against change.
     pub(super) async fn with_namespace_lock<T>(
-        &self,
+        self,
         at: usize,
         (parent, name): (Gfid, &[u8]),
         work: impl Future<Output = Result<T, Errno>>,
@@ -112,7 +112,7 @@ impl Volume {
 
     /// Takes the namespace locks of two names, in the order that all clients use (`dht_order_rename_lock`).
     pub(super) async fn protect_both<'a>(
-        &self,
+        self,
         old: &HashedEntry<'a>,
         new: &HashedEntry<'a>,
     ) -> Result<Vec<(usize, HeldLocks<'a>)>, Errno> {
@@ -137,14 +137,14 @@ impl Volume {
     }
 
     /// Whether namespace locks have excluded other clients ever since they were taken.
-    pub(super) fn holds_names(&self, names: &HeldNames<'_>) -> bool {
+    pub(super) fn holds_names(self, names: &HeldNames<'_>) -> bool {
         names.iter().all(|(at, held)| self.subvolumes[*at].still_holds(held))
     }
 
     /// Releases namespace locks, and returns the result of the work that was `done` under them. A success becomes
     /// ENOTCONN if a reconnect has dropped a lock, because another client's heal may have undone part of the work.
     pub(super) fn release_names<T>(
-        &self,
+        self,
         names: Vec<(usize, HeldLocks<'_>)>,
         done: Result<T, Errno>,
     ) -> Result<T, Errno> {

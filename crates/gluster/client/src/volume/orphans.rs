@@ -1,6 +1,8 @@
 //! Finds what interrupted removals have left on single bricks: a name, or only a file's gfid handle.
 
+use futures_util::future::join_all;
 use gluster_format::Gfid;
+use gluster_format::brick::UNLINKED_LOOKUP;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Link, Lookup, PrePost, Reply, Request, Unlink};
 use gluster_format::rpc::Caller;
@@ -10,6 +12,8 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::healer_client::HealerClient;
+use crate::inode::is_link;
+use crate::layout::LINK;
 use crate::subvolume::Subvolume;
 use crate::transport::RawReply;
 
@@ -31,36 +35,34 @@ async fn orphans_on(subvolume: &Subvolume, gfid: Gfid) -> BrickSet {
     if is_certain { replies.succeeded() } else { BrickSet::NONE }
 }
 
-impl Volume {
+#[derive(Clone, Copy)]
+pub(crate) struct Orphans<'v> {
+    pub(super) volume: &'v Volume,
+}
+
+impl Orphans<'_> {
     /// Passes to `take` the names that any connected brick has in a directory, some of them several times. Fails
     /// with ENOTCONN if names may be missing.
-    pub(crate) async fn list_every_copy(
-        &self,
-        directory: Gfid,
-        mut take: impl FnMut(&[u8]),
-    ) -> Result<(), Errno> {
-        let epoch = self.transport.epoch();
-        let bricks = (0..self.subvolumes.len()).flat_map(|at| self.subvolumes[at].brick_numbers());
-        for brick in bricks.filter(|brick| self.transport.connection(*brick).is_some()) {
-            let client = HealerClient::new(&self.transport, brick);
+    pub async fn list_every_copy(self, directory: Gfid, mut take: impl FnMut(&[u8])) -> Result<(), Errno> {
+        let epoch = self.volume.transport.epoch();
+        let bricks =
+            (0..self.volume.subvolumes.len()).flat_map(|at| self.volume.subvolumes[at].brick_numbers());
+        for brick in bricks.filter(|brick| self.volume.transport.connection(*brick).is_some()) {
+            let client = HealerClient::new(&self.volume.transport, brick);
             let Some(mut reader) = optional(client.open_directory(directory).await)? else { continue };
             while let Some(names) = reader.next_names().await? {
                 names.iter().for_each(|name| take(name));
             }
         }
-        let is_whole = self.transport.epoch() == epoch && self.health().unavailable_subvolumes().is_empty();
+        let is_whole = self.volume.transport.epoch() == epoch
+            && self.volume.health().unavailable_subvolumes().is_empty();
         if is_whole { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
     /// Removes the orphaned handles of a file. No request does that, so the file gets the unused `name` in
     /// `parent` and loses it again, as it does if an interrupted attempt has left that name. Returns whether anything
     /// was removed. A disperse set outvotes such a brick instead.
-    pub(crate) async fn remove_orphaned_handles(
-        &self,
-        gfid: Gfid,
-        parent: Gfid,
-        name: &[u8],
-    ) -> Result<bool, Errno> {
+    pub async fn remove_orphaned_handles(self, gfid: Gfid, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
         let (root, mut has_removed) = (&Caller::default(), false);
         let link = |_| {
             Request::Link(Link { gfid, new_parent: parent, new_name: name.into(), xdata: internal_xdata() })
@@ -74,18 +76,74 @@ impl Volume {
                 ..Unlink::default()
             })
         };
-        for (at, set) in self.subvolumes.iter().enumerate().filter(|(_, it)| !it.hides_bricks()) {
+        for (at, set) in self.volume.subvolumes.iter().enumerate().filter(|(_, it)| !it.hides_bricks()) {
             let all = BrickSet::first(set.member_count());
             let orphans = orphans_on(set, gfid).await;
             if orphans.is_empty() && set.call(all, root, &[], lookup).await.succeeded().is_empty() {
                 continue;
             }
             // Without the lock, self-heal could spread the name.
-            let held = set.lock(self.entry_transaction(at, parent, name).locks).await?;
+            let held = set.lock(self.volume.entry_transaction(at, parent, name).locks).await?;
             set.call(orphans, root, &[], link).await;
             has_removed |= !set.call(all, root, &[], unlink).await.succeeded().is_empty();
             set.unlock(held);
         }
         Ok(has_removed)
+    }
+
+    /// Asks every brick for a file. Fails with ENOTCONN if a subvolume has no quorum.
+    pub async fn presence(self, gfid: Gfid) -> Result<Presence, Errno> {
+        if self.volume.inodes.find(&gfid).is_some_and(|inode| inode.unlinked_fds().is_some()) {
+            return Ok(Presence::Lingering);
+        }
+        let mut all: Vec<Presence> = Vec::new();
+        let searches = self.volume.subvolumes.iter().map(|subvolume| presence_on(subvolume, gfid));
+        for (subvolume, found) in self.volume.subvolumes.iter().zip(join_all(searches).await) {
+            all.push(match found? {
+                Presence::Linked if subvolume.healer().hides_missing_name(gfid).await => Presence::Lingering,
+                found => found,
+            });
+        }
+        let by_priority = [Presence::Linked, Presence::Lingering, Presence::Partial, Presence::Unseen];
+        Ok(by_priority.into_iter().find(|presence| all.contains(presence)).unwrap_or(Presence::Absent))
+    }
+}
+
+/// What the bricks have of a file.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Presence {
+    /// Every brick of a subvolume has the file under a name.
+    Linked,
+    /// A majority of the replicas has the file under a name, and the others lack it. That can last, if self-heal
+    /// keeps the file in the anonymous inode directory.
+    Partial,
+    /// The file is unlinked but open, or too few of its bricks are known to have it.
+    Lingering,
+    /// No connected brick has the file, but a disconnected one may.
+    Unseen,
+    Absent,
+}
+
+async fn presence_on(subvolume: &Subvolume, gfid: Gfid) -> Result<Presence, Errno> {
+    let xdata: Dict<'_> =
+        Dict::from_iter([UNLINKED_LOOKUP, LINK].map(|key| (key.as_bytes(), Value::Uint(1))));
+    let request = |_| Request::Lookup(Lookup { gfid, xdata: xdata.clone(), ..Lookup::default() });
+    let all = BrickSet::first(subvolume.member_count());
+    let replies = subvolume.call(all, &Caller::default(), &[], request).await;
+    let replied = replies.succeeded().union(replies.absent());
+    let (mut present, mut linked) = (BrickSet::NONE, BrickSet::NONE);
+    for (member, answer) in replies.successes() {
+        let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
+        if !is_link(&reply.body.pre) || !reply.xdata.contains(LINK) {
+            present = present.with(member);
+            linked = if reply.body.pre.nlink > 0 { linked.with(member) } else { linked };
+        }
+    }
+    match () {
+        () if replied.is_empty() || !subvolume.has_quorum(replied) => Err(Errno::NOTCONN),
+        () if linked == all => Ok(Presence::Linked),
+        () if replied == all && present == linked && 2 * linked.len() > all.len() => Ok(Presence::Partial),
+        () if !present.is_empty() => Ok(Presence::Lingering),
+        () => Ok(if replied == all { Presence::Absent } else { Presence::Unseen }),
     }
 }

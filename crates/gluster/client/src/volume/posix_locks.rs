@@ -21,13 +21,16 @@ const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a waiter asks again while the lock's holder lacks it on the first brick.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-impl Volume {
+#[derive(Clone, Copy)]
+pub(crate) struct PosixLocks<'v> {
+    pub(super) volume: &'v Volume,
+}
+
+impl PosixLocks<'_> {
     /// Takes, tests or releases a POSIX lock. A test returns the conflicting lock, if any.
-    ///
-    /// # Errors
-    /// EAGAIN if another owner holds a conflicting lock; ENOTCONN without quorum.
+    /// Fails with EAGAIN if another owner holds a conflicting lock; ENOTCONN without quorum.
     pub async fn lock(
-        &self,
+        self,
         caller: &Caller<'_>,
         handle: &Handle,
         command: LockCommand,
@@ -41,13 +44,13 @@ impl Volume {
         let ask = async |_| {
             if !handle.fds().is_open() {
                 // Bricks tie a lock to a descriptor, and an anonymous one ends with the call.
-                self.keep_open(&Caller::default(), &handle.inode).await?;
+                self.volume.descriptors().keep_open(&Caller::default(), &handle.inode).await?;
             }
-            let fds = self.current_fds(handle).await?;
+            let fds = self.volume.descriptors().current_fds(handle).await?;
             let answer = self.lock_in_turn(caller, (handle, &fds), command, range).await?;
-            Ok((answer, self.locked_file(&handle.inode, fds.subvolume).await))
+            Ok((answer, self.volume.migrations().locked_file(&handle.inode, fds.subvolume).await))
         };
-        let answer = self.on_cached_subvolume(&handle.inode, ask).await?;
+        let answer = self.volume.migrations().on_cached_subvolume(&handle.inode, ask).await?;
         let found = answer.decode::<Reply<'_, LockRange<'_>>>()?.0.body;
         if command != LockCommand::Get && !is_unlock {
             record(handle, range);
@@ -61,13 +64,13 @@ impl Volume {
     /// A request blocks only while no brick has granted it. Otherwise it would keep the holder from taking its lock on a
     /// brick that is new or has restarted, and would win once the remaining bricks are replaced too.
     async fn lock_in_turn(
-        &self,
+        self,
         caller: &Caller<'_>,
         (handle, fds): (&Handle, &Fds),
         command: LockCommand,
         range: &LockRange<'static>,
     ) -> Result<RawReply, Errno> {
-        let subvolume = &self.subvolumes[fds.subvolume];
+        let subvolume = &self.volume.subvolumes[fds.subvolume];
         let request = |at: usize, command: LockCommand, range: &LockRange<'static>| {
             let (gfid, command, range) = (handle.inode.gfid, command as u32, range.clone());
             Request::Lk(Lk { gfid, fd: fds[at], command, kind: range.kind, range, ..Lk::default() })
@@ -101,11 +104,9 @@ impl Volume {
     }
 
     /// Blocks until a lock is granted or `interrupt` completes.
-    ///
-    /// # Errors
-    /// EINTR if interrupted before the grant; otherwise the errors of [`Self::lock`].
+    /// Fails with EINTR if interrupted before the grant; otherwise the errors of [`Self::lock`].
     pub async fn wait_for_lock(
-        &self,
+        self,
         caller: &Caller<'_>,
         handle: &Handle,
         range: &LockRange<'static>,
@@ -117,7 +118,7 @@ impl Volume {
                 // A cancellation also hits other threads that wait for the same range.
                 Either::Left((Err(Errno::INTR), _)) => continue,
                 Either::Left((Err(Errno::AGAIN), _)) => {
-                    match select(self.transport.sleep(POLL_INTERVAL), &mut interrupt).await {
+                    match select(self.volume.transport.sleep(POLL_INTERVAL), &mut interrupt).await {
                         Either::Left(_) => continue,
                         Either::Right(_) => return Err(Errno::INTR),
                     }
@@ -128,7 +129,7 @@ impl Volume {
             loop {
                 self.cancel_wait(caller, handle, range);
                 if let Either::Left((outcome, _)) =
-                    select(&mut lock, self.transport.sleep(CANCEL_INTERVAL)).await
+                    select(&mut lock, self.volume.transport.sleep(CANCEL_INTERVAL)).await
                 {
                     return outcome
                         .map(drop)
@@ -138,14 +139,14 @@ impl Volume {
         }
     }
 
-    fn cancel_wait(&self, caller: &Caller<'_>, handle: &Handle, range: &LockRange<'_>) {
+    fn cancel_wait(self, caller: &Caller<'_>, handle: &Handle, range: &LockRange<'_>) {
         let (gfid, fds) = (handle.inode.gfid, handle.fds());
         let name = format!("{INTERRUPT_LOCK}{},{}-{}", range.whence, range.start, range.length);
         let request = |at: usize| {
             let (name_bytes, name) = (name.len() as u32, name.as_bytes().into());
             Request::FGetXattr(FGetXattr { gfid, fd: fds[at], name_bytes, name, ..FGetXattr::default() })
         };
-        self.subvolumes[fds.subvolume].send(BrickSet::first(fds.len()), caller, request);
+        self.volume.subvolumes[fds.subvolume].send(BrickSet::first(fds.len()), caller, request);
     }
 }
 

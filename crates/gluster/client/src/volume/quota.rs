@@ -83,28 +83,35 @@ fn merge_set(bricks: Vec<Result<DirectoryQuota, Errno>>) -> Result<DirectoryQuot
     Ok(DirectoryQuota { usage: merged.usage.map(settled), ..merged })
 }
 
-impl Volume {
+/// Reads a volume's usage and sets its limits.
+#[derive(Clone, Copy)]
+pub struct Quota<'v> {
+    pub(super) volume: &'v Volume,
+}
+
+impl Quota<'_> {
     /// A directory's limits, and its usage on the subvolumes that reply. Takes no lock and repairs nothing,
     /// because the brick that asks may be holding up a locked operation.
-    ///
-    /// # Errors
-    /// ENOENT or ESTALE if the directory does not exist; ENOTCONN if no brick replies.
-    pub async fn directory_quota(&self, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
-        merge_all(join_all((0..self.subvolumes.len()).map(|at| self.subvolume_quota(at, gfid))).await, total)
+    /// Fails with ENOENT or ESTALE if the directory does not exist; ENOTCONN if no brick replies.
+    pub async fn directory_quota(self, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
+        merge_all(
+            join_all((0..self.volume.subvolumes.len()).map(|at| self.subvolume_quota(at, gfid))).await,
+            total,
+        )
     }
 
-    async fn subvolume_quota(&self, at: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
+    async fn subvolume_quota(self, at: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
         let bricks = join_all(
-            self.subvolumes[at].brick_numbers().into_iter().map(|brick| self.brick_quota(brick, gfid)),
+            self.volume.subvolumes[at].brick_numbers().into_iter().map(|brick| self.brick_quota(brick, gfid)),
         );
-        if self.subvolumes[at].hides_bricks() {
+        if self.volume.subvolumes[at].hides_bricks() {
             let found = merge_set(bricks.await)?;
             return Ok(DirectoryQuota {
-                usage: found.usage.map(|usage| self.subvolumes[at].whole_usage(usage)),
+                usage: found.usage.map(|usage| self.volume.subvolumes[at].whole_usage(usage)),
                 ..found
             });
         }
-        let (mut bricks, found) = join(bricks, self.inode_on(at, gfid).lookup()).await;
+        let (mut bricks, found) = join(bricks, self.volume.inode_on(at, gfid).lookup()).await;
         // A replica that has missed deletions still counts the deleted files.
         let current = found.map_or(BrickSet::NONE, |found| found.readable.data);
         if current.iter().any(|replica| bricks[replica].is_ok()) {
@@ -113,14 +120,14 @@ impl Volume {
         merge_set(bricks)
     }
 
-    pub(super) async fn brick_quota(&self, brick: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
+    pub(super) async fn brick_quota(self, brick: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
         let xdata: Dict<'_> = quota::PUBLIC
             .iter()
             .chain(&[quota::PARENTS])
             .map(|name| (name.as_bytes(), Value::Uint(1)))
             .collect();
         let request = Request::Lookup(Lookup { gfid, xdata, ..Lookup::default() });
-        let answer = HealerClient::new(&self.transport, brick).call(request).await?;
+        let answer = HealerClient::new(&self.volume.transport, brick).call(request).await?;
         let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
         let value = |name: &str| reply.xdata.get(name).and_then(Value::as_bytes);
         let damaged = |why| {
@@ -138,55 +145,55 @@ impl Volume {
     }
 
     /// The path of a directory that [`Self::directory_quota`] has found.
-    pub async fn quota_path(&self, directory: &DirectoryQuota) -> Vec<u8> {
-        HealerClient::new(&self.transport, directory.brick).path(directory.attributes.gfid).await
+    pub async fn quota_path(self, directory: &DirectoryQuota) -> Vec<u8> {
+        HealerClient::new(&self.volume.transport, directory.brick).path(directory.attributes.gfid).await
     }
 
     /// Whether every connected brick has loaded a volfile with quota, and so stores limits under the right names.
-    pub async fn is_counted(&self) -> bool {
-        let bricks = (0..self.subvolumes.len()).flat_map(|at| self.subvolumes[at].brick_numbers());
+    pub async fn is_counted(self) -> bool {
+        let bricks =
+            (0..self.volume.subvolumes.len()).flat_map(|at| self.volume.subvolumes[at].brick_numbers());
         let roots = join_all(bricks.map(|brick| self.brick_quota(brick, ROOT))).await;
         roots.iter().flatten().all(|root| root.usage.is_some())
     }
 
     /// Whether any brick of subvolume `at` keeps quota figures.
-    pub(crate) async fn is_counted_on(&self, at: usize) -> bool {
+    pub(crate) async fn is_counted_on(self, at: usize) -> bool {
         let roots = join_all(
-            self.subvolumes[at].brick_numbers().into_iter().map(|brick| self.brick_quota(brick, ROOT)),
+            self.volume.subvolumes[at].brick_numbers().into_iter().map(|brick| self.brick_quota(brick, ROOT)),
         )
         .await;
         roots.iter().flatten().any(|root| root.usage.is_some())
     }
 
     /// Resolves the path of a directory, and creates it on subvolumes that lack it. Follows no symbolic link.
-    ///
-    /// # Errors
-    /// ENOENT, ENOTDIR, or the bricks' error.
-    pub async fn directory_at(&self, path: &[u8]) -> Result<Gfid, Errno> {
-        let mut inodes = vec![self.root(&dht_caller()).await?.0];
+    /// Fails with ENOENT, ENOTDIR.
+    pub async fn directory_at(self, path: &[u8]) -> Result<Gfid, Errno> {
+        let mut inodes = vec![self.volume.root(&dht_caller()).await?.0];
         for name in path.split(|byte| *byte == b'/') {
             match (name, &inodes[..]) {
                 (b"" | b".", _) | (b"..", [_]) | (_, []) => {}
                 (b"..", _) => drop(inodes.pop()),
-                (_, [.., parent]) => inodes.push(self.lookup(&dht_caller(), parent, name).await?.0),
+                (_, [.., parent]) => {
+                    inodes.push(self.volume.resolver().lookup(&dht_caller(), parent, name).await?.0)
+                }
             }
         }
         inodes.pop().filter(|inode| inode.is_directory()).map(|inode| inode.gfid).ok_or(Errno::NOTDIR)
     }
 
     /// Stores a directory's limit in the xattr `name` on every subvolume, or removes it.
-    ///
-    /// # Errors
-    /// ENODATA if there is no limit to remove; ENOTCONN if a subvolume is down, which would keep the old limit.
-    pub async fn set_quota_limit(&self, gfid: Gfid, name: &str, limit: Option<Limit>) -> Result<(), Errno> {
-        if !self.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
+    /// Fails with ENODATA if there is no limit to remove; ENOTCONN if a subvolume is down, which would keep the old
+    /// limit.
+    pub async fn set_quota_limit(self, gfid: Gfid, name: &str, limit: Option<Limit>) -> Result<(), Errno> {
+        if !self.volume.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
             return Err(Errno::NOTCONN);
         }
         let mut outcome = Err(if limit.is_some() { Errno::NOENT } else { Errno::NODATA });
-        for at in 0..self.subvolumes.len() {
+        for at in 0..self.volume.subvolumes.len() {
             let changed = match limit {
-                Some(limit) => self.inode_on(at, gfid).set_xattr(name, &limit.encode()).await,
-                None => self.inode_on(at, gfid).remove_xattr(name).await,
+                Some(limit) => self.volume.inode_on(at, gfid).set_xattr(name, &limit.encode()).await,
+                None => self.volume.inode_on(at, gfid).remove_xattr(name).await,
             };
             // A subvolume that lacks the directory gets the limit when the directory is healed.
             if changed != Err(Errno::NODATA) && optional(changed)?.is_some() {
@@ -197,12 +204,12 @@ impl Volume {
     }
 
     /// Copies the root's limits to a new subvolume. Other directories get theirs when they are created there.
-    pub(super) async fn heal_root_limits(&self) -> Result<(), Errno> {
+    pub(super) async fn heal_root_limits(self) -> Result<(), Errno> {
         let whole = self.directory_quota(ROOT).await?;
         for (name, limit) in LIMITS.into_iter().filter_map(|name| Some((name, whole.limit(name)?))) {
-            for at in 0..self.subvolumes.len() {
+            for at in 0..self.volume.subvolumes.len() {
                 if self.subvolume_quota(at, ROOT).await?.limit(name).is_none() {
-                    self.inode_on(at, ROOT).set_xattr(name, &limit.encode()).await?;
+                    self.volume.inode_on(at, ROOT).set_xattr(name, &limit.encode()).await?;
                 }
             }
         }

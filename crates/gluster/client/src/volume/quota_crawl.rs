@@ -8,8 +8,8 @@ use gluster_format::fop::{Request, SetXattr};
 use gluster_format::quota::CLEANUP;
 use gluster_format::{Gfid, ROOT};
 
-use super::Volume;
 use super::entry_ops::is_directory;
+use super::quota::Quota;
 use crate::Errno;
 use crate::errno::optional;
 use crate::healer_client::HealerClient;
@@ -40,25 +40,23 @@ impl QuotaCrawl {
     }
 }
 
-impl Volume {
+impl Quota<'_> {
     /// Crawls the brick with this transport number. Returns how many inodes it has visited.
-    ///
-    /// # Errors
-    /// EAGAIN if the brick does not count yet, or the brick's error. The crawl can be repeated.
-    pub async fn crawl_for_quota(&self, number: usize, crawl: QuotaCrawl) -> Result<u64, Errno> {
+    /// Fails with EAGAIN if the brick does not count yet, or the brick's error. The crawl can be repeated.
+    pub async fn crawl_for_quota(self, number: usize, crawl: QuotaCrawl) -> Result<u64, Errno> {
         let is_counting = async || Ok::<bool, Errno>(self.brick_quota(number, ROOT).await?.usage.is_some());
         for _ in 0..RELOAD_POLLS {
             if is_counting().await? == (crawl == QuotaCrawl::Count) {
                 break;
             }
-            let _ = self.transport.sleep(RELOAD_POLL).await;
+            let _ = self.volume.transport.sleep(RELOAD_POLL).await;
         }
         // A cleanup goes ahead either way: if quota is on again, the brick spares the current xattrs.
         if crawl == QuotaCrawl::Count && !is_counting().await? {
             return Err(Errno::AGAIN);
         }
         let healed = if crawl == QuotaCrawl::Count { self.heal_root_limits().await } else { Ok(()) };
-        let brick = HealerClient::new(&self.transport, number);
+        let brick = HealerClient::new(&self.volume.transport, number);
         crawl.visit(&brick, ROOT).await?;
         let (mut directories, mut visited): (Vec<Gfid>, u64) = (vec![ROOT], 1);
         while let Some(parent) = directories.pop() {

@@ -7,7 +7,7 @@
 //! *Invariant:* all state is on the bricks, so running the same plan again resumes an interrupted rebalance.
 
 mod copy;
-mod crawl;
+pub(super) mod crawl;
 mod file;
 mod fix_layout;
 mod migrate;

@@ -8,16 +8,17 @@ use gluster_format::fop::RmDir;
 use gluster_format::rpc::Caller;
 
 use super::lookup::is_complete;
-use super::{CTIME, PARENT_TIMES, Volume};
+use super::unlink::Remover;
+use super::{CTIME, PARENT_TIMES};
 use crate::Errno;
 use crate::errno::optional;
 use crate::healer_client::HealerClient;
 use crate::inode::Inode;
 use crate::replicate::Loc;
 
-impl Volume {
+impl Remover<'_> {
     /// Only root may do this, because it skips the permission checks on the contents.
-    pub(crate) async fn remove_tree(&self, caller: &Caller<'_>, directory: &Inode) -> Result<(), Errno> {
+    pub async fn remove_tree(self, caller: &Caller<'_>, directory: &Inode) -> Result<(), Errno> {
         if !directory.is_directory() {
             return Err(Errno::OPNOTSUPP);
         }
@@ -25,11 +26,11 @@ impl Volume {
             return Err(Errno::PERM);
         }
         let (parent, name) = self.name_of(caller, directory).await?;
-        let caller = &self.with_timestamp(caller, CTIME | PARENT_TIMES);
-        let entry = self.entry(caller, &parent, &name).await?;
+        let caller = &self.volume.with_timestamp(caller, CTIME | PARENT_TIMES);
+        let entry = self.volume.entry(caller, &parent, &name).await?;
         let remove = async {
-            self.confirm_layout(&entry).await?;
-            let found = self.lookup_on_all(caller, Loc::Name(parent.gfid, &name)).await;
+            self.volume.resolver().confirm_layout(&entry).await?;
+            let found = self.volume.lookup_on_all(caller, Loc::Name(parent.gfid, &name)).await;
             if !is_complete(&found) {
                 return Err(Errno::NOTCONN);
             }
@@ -37,21 +38,25 @@ impl Volume {
                 return Err(Errno::STALE);
             }
             let request = RmDir { parent: parent.gfid, name: name[..].into(), flags: 1, ..RmDir::default() };
-            for at in (0..self.subvolumes.len()).filter(|at| *at != entry.hashed).chain([entry.hashed]) {
+            for at in (0..self.volume.subvolumes.len()).filter(|at| *at != entry.hashed).chain([entry.hashed])
+            {
                 optional(self.send_rmdir(caller, at, request.clone(), directory.gfid).await)?;
             }
             Ok(())
         };
-        self.with_namespace_lock(entry.hashed, (parent.gfid, &name), remove).await
+        self.volume.namespace().with_namespace_lock(entry.hashed, (parent.gfid, &name), remove).await
     }
 
     /// A directory's parent and name, from the first brick whose path for it is current.
-    async fn name_of(&self, caller: &Caller<'_>, directory: &Inode) -> Result<(Arc<Inode>, Vec<u8>), Errno> {
-        for number in self.subvolumes[directory.subvolume()].brick_numbers() {
-            let path = HealerClient::new(&self.transport, number).path(directory.gfid).await;
-            let mut inode = self.root(caller).await?.0;
+    async fn name_of(self, caller: &Caller<'_>, directory: &Inode) -> Result<(Arc<Inode>, Vec<u8>), Errno> {
+        for number in self.volume.subvolumes[directory.subvolume()].brick_numbers() {
+            let path = HealerClient::new(&self.volume.transport, number).path(directory.gfid).await;
+            let mut inode = self.volume.root(caller).await?.0;
             for name in path.split(|byte| *byte == b'/').skip(1).filter(|name| !name.is_empty()) {
-                let Some((child, _)) = optional(self.lookup(caller, &inode, name).await)? else { break };
+                let Some((child, _)) = optional(self.volume.resolver().lookup(caller, &inode, name).await)?
+                else {
+                    break;
+                };
                 if child.gfid == directory.gfid {
                     return Ok((inode, name.to_vec()));
                 }

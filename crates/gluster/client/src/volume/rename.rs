@@ -39,13 +39,17 @@ impl<'a> HashedEntry<'a> {
     }
 }
 
-impl Volume {
+/// Renames across subvolumes, and finishes interrupted renames of directories.
+#[derive(Clone, Copy)]
+pub(crate) struct Renamer<'v> {
+    pub(super) volume: &'v Volume,
+}
+
+impl Renamer<'_> {
     /// Renames `old` to `new`, each a parent and a name, replacing any existing target.
-    ///
-    /// # Errors
-    /// ENOENT, ENOTEMPTY, EISDIR, ENOTDIR, or the bricks' error.
+    /// Fails with ENOENT, ENOTEMPTY, EISDIR, ENOTDIR.
     pub async fn rename(
-        &self,
+        self,
         caller: &Caller<'_>,
         old: (&Inode, &[u8]),
         new: (&Inode, &[u8]),
@@ -55,8 +59,8 @@ impl Volume {
 
     /// Like [`Self::rename`], but fails with EAGAIN unless the new name refers to the `expected` inode. The
     /// caller then has to retry.
-    pub(crate) async fn rename_expected(
-        &self,
+    pub async fn rename_expected(
+        self,
         caller: &Caller<'_>,
         old: (&Inode, &[u8]),
         new: (&Inode, &[u8]),
@@ -67,7 +71,12 @@ impl Volume {
             match self.try_to_rename(caller, old, new, expected, &mut target).await {
                 Err(Errno::AGAIN) => {
                     for parent in [old.0.gfid, new.0.gfid] {
-                        Box::pin(self.lookup_directory(caller, Loc::Inode(parent), parent)).await?;
+                        Box::pin(self.volume.directories().lookup_directory(
+                            caller,
+                            Loc::Inode(parent),
+                            parent,
+                        ))
+                        .await?;
                     }
                     if expected != Expected::Anything {
                         return Err(Errno::AGAIN);
@@ -82,15 +91,15 @@ impl Volume {
     /// One attempt at a rename. Fails with EAGAIN if either name changed before it was locked. Leaves the
     /// inode that had the new name in `seen`.
     async fn try_to_rename(
-        &self,
+        self,
         caller: &Caller<'_>,
         (from, old): (&Inode, &[u8]),
         (to, new): (&Inode, &[u8]),
         expected: Expected,
         seen: &mut Option<Gfid>,
     ) -> Result<(), Errno> {
-        let (source, attributes) = self.lookup(caller, from, old).await?;
-        let target = match self.lookup(caller, to, new).await {
+        let (source, attributes) = self.volume.resolver().lookup(caller, from, old).await?;
+        let target = match self.volume.resolver().lookup(caller, to, new).await {
             Ok(target) => Some(target),
             Err(Errno::NOENT) => None,
             Err(errno) => return Err(errno),
@@ -101,61 +110,63 @@ impl Volume {
         match &target {
             // An absent brick may have missed the interrupted rename that gave the file this name.
             Some(target) if target.gfid == source.gfid => {
-                return Box::pin(self.blame_disconnected_bricks(to.gfid, new)).await;
+                return Box::pin(self.volume.resolver().blame_disconnected_bricks(to.gfid, new)).await;
             }
             Some(target) if target.is_directory() && !source.is_directory() => return Err(Errno::ISDIR),
             Some(target) if !target.is_directory() && source.is_directory() => return Err(Errno::NOTDIR),
             _ => {}
         }
-        let (old, new) = (self.entry(caller, from, old).await?, self.entry(caller, to, new).await?);
-        let caller = &self.with_timestamp(caller, CTIME | PARENT_TIMES);
-        self.prepare_parent(caller, to, &source).await?;
+        let (old, new) =
+            (self.volume.entry(caller, from, old).await?, self.volume.entry(caller, to, new).await?);
+        let caller = &self.volume.with_timestamp(caller, CTIME | PARENT_TIMES);
+        self.volume.directories().prepare_parent(caller, to, &source).await?;
         if source.is_directory() {
             if let Some(target) = &target {
-                self.remove_stale_link_files(caller, target).await?;
+                self.volume.lister().remove_stale_link_files(caller, target).await?;
             }
-            let names = self.protect_both(&old, &new).await?;
+            let names = self.volume.namespace().protect_both(&old, &new).await?;
             let done =
                 Box::pin(self.rename_directory(caller, &source, &old, &new, target.as_deref(), &names)).await;
-            let done = self.release_names(names, done);
+            let done = self.volume.namespace().release_names(names, done);
             if done.is_ok() {
                 source.set_name(new.parent, new.name);
                 target.inspect(|replaced| replaced.note_unlink(1));
             } else if target.is_some() {
                 // This lookup, or a later one, recreates the target on the subvolumes where it was already
                 // removed.
-                let _ = Box::pin(self.lookup(caller, to, new.name)).await;
+                let _ = Box::pin(self.volume.resolver().lookup(caller, to, new.name)).await;
             }
             return done;
         }
         let mut survivors = BrickSet::NONE;
         if let Some(target) = &target {
-            self.keep_open(caller, target).await?;
-            survivors = self.subvolumes[target.subvolume()].healer().prepare_removal(target).await?;
+            self.volume.descriptors().keep_open(caller, target).await?;
+            survivors = self.volume.subvolumes[target.subvolume()].healer().prepare_removal(target).await?;
         }
-        let linked = self.subvolumes[source.subvolume()].healer().prepare_rename(&source).await;
+        let linked = self.volume.subvolumes[source.subvolume()].healer().prepare_rename(&source).await;
         let files = self.pin_files(&source, target.as_ref()).await?;
-        let done = match self.protect_both(&old, &new).await {
+        let done = match self.volume.namespace().protect_both(&old, &new).await {
             Ok(names) => {
                 let done = self
                     .rename_file(caller, &source, target.as_deref(), (&old, &new), expected, &names)
                     .await;
                 if done.is_ok() && source.subvolume() != new.hashed {
-                    Box::pin(self.give_link_file_away(caller, new.hashed, &attributes)).await;
+                    Box::pin(self.volume.link_files().give_link_file_away(caller, new.hashed, &attributes))
+                        .await;
                 }
-                self.release_names(names, done)
+                self.volume.namespace().release_names(names, done)
             }
             Err(errno) => Err(errno),
         };
-        files.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
+        files.into_iter().for_each(|(at, held)| self.volume.subvolumes[at].unlock(held));
         done?;
-        self.subvolumes[source.subvolume()]
+        self.volume.subvolumes[source.subvolume()]
             .healer()
             .record_removal(linked, source.gfid, (old.parent, old.name))
             .await;
         if let Some(target) = target {
             target.note_unlink(names);
-            self.subvolumes[target.subvolume()]
+            self.volume.subvolumes[target.subvolume()]
                 .healer()
                 .record_removal(survivors, target.gfid, (new.parent, new.name))
                 .await;
@@ -163,34 +174,24 @@ impl Volume {
         Ok(())
     }
 
-    pub(super) async fn entry<'a>(
-        &self,
-        caller: &Caller<'_>,
-        parent: &Inode,
-        name: &'a [u8],
-    ) -> Result<HashedEntry<'a>, Errno> {
-        let hashed = self.hashed_subvolume(&*self.layout(caller, parent).await?, name)?;
-        Ok(HashedEntry { parent: parent.gfid, name, hashed })
-    }
-
     /// Locks the source and target of a rename against migration.
     async fn pin_files(
-        &self,
+        self,
         source: &Arc<Inode>,
         target: Option<&Arc<Inode>>,
     ) -> Result<Vec<(usize, HeldLocks<'static>)>, Errno> {
         let mut files: Vec<_> =
             std::iter::once(source).chain(target).map(|file| (file.subvolume(), file)).collect();
         // All clients lock in this order, which changes when a file migrates.
-        files.sort_by_key(|(at, file)| (self.subvolumes[*at].name(), file.gfid));
+        files.sort_by_key(|(at, file)| (self.volume.subvolumes[*at].name(), file.gfid));
         let mut all = Vec::new();
         for (at, file) in files {
-            match self.pin_on(file, Some(at)).await {
+            match self.volume.migrations().pin_on(file, Some(at)).await {
                 Ok(pinned) => all.push(pinned),
                 // The target has disappeared, which is no obstacle.
                 Err(Errno::NOENT | Errno::STALE) if file.gfid != source.gfid => {}
                 Err(errno) => {
-                    all.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
+                    all.into_iter().for_each(|(at, held)| self.volume.subvolumes[at].unlock(held));
                     return Err(errno);
                 }
             }
@@ -198,52 +199,10 @@ impl Volume {
         Ok(all)
     }
 
-    /// Fails with EAGAIN unless a locked name still refers to `expected`, or is still unused if that is
-    /// `None`.
-    pub(super) async fn confirm_entry(
-        &self,
-        caller: &Caller<'_>,
-        entry: &HashedEntry<'_>,
-        expected: Option<&Inode>,
-    ) -> Result<(), Errno> {
-        if self.is_distributed() { self.confirm_name(caller, entry, expected).await } else { Ok(()) }
-    }
-
-    /// Whether a name must be checked again under its lock, before it is removed or replaced.
-    pub(super) fn confirms_names(&self, expected: Expected) -> bool {
-        self.is_distributed() || expected != Expected::Anything
-    }
-
-    pub(super) async fn confirm_name(
-        &self,
-        caller: &Caller<'_>,
-        entry: &HashedEntry<'_>,
-        expected: Option<&Inode>,
-    ) -> Result<(), Errno> {
-        let holds = match expected {
-            Some(inode) => {
-                self.inode_on(inode.subvolume(), inode.gfid).has_name(entry.parent, entry.name).await?
-            }
-            None => self.is_name_free(caller, entry.parent, entry.name).await?,
-        };
-        if holds { Ok(()) } else { Err(Errno::AGAIN) }
-    }
-
-    /// Fails with EAGAIN if the name now hashes to another subvolume, where other clients would lock and
-    /// create it.
-    pub(super) async fn confirm_layout(&self, entry: &HashedEntry<'_>) -> Result<(), Errno> {
-        if !self.is_distributed() {
-            return Ok(());
-        }
-        let mut layout = self.empty_layout();
-        layout.ranges[entry.hashed] = self.inode_on(entry.hashed, entry.parent).lookup().await?.range;
-        layout.hashed_subvolume(entry.name).map(drop).ok_or(Errno::AGAIN)
-    }
-
     /// Renames on one subvolume. Fails with ENOTCONN if a reconnect has dropped one of the `held` locks, since
     /// another client may then rely on the names.
     pub(super) async fn rename_at(
-        &self,
+        self,
         caller: &Caller<'_>,
         at: usize,
         old: (Gfid, &[u8]),
@@ -251,17 +210,17 @@ impl Volume {
         target: Option<&Inode>,
         held: &HeldNames<'_>,
     ) -> Result<(), Errno> {
-        if self.subvolumes[at].needs_durable_names() && target.is_some() {
+        if self.volume.subvolumes[at].needs_durable_names() && target.is_some() {
             // A power cut could otherwise leave the source and the target on too few bricks each.
-            let flushed = Box::pin(self.inode_on(at, old.0).sync_directory_on_each(old.0)).await;
+            let flushed = Box::pin(self.volume.inode_on(at, old.0).sync_directory_on_each(old.0)).await;
             flushed.into_iter().collect::<Result<(), Errno>>()?;
         }
-        let domain = self.subvolumes[at].name();
+        let domain = self.volume.subvolumes[at].name();
         let mut names = vec![old, new];
         let mut xdata: Dict<'_> = Dict::default();
         if let Some(removed) = target.filter(|target| target.is_directory()) {
             names.push((removed.gfid, &[]));
-            self.subvolumes[at].name_removed_directory(&mut xdata, removed.gfid);
+            self.volume.subvolumes[at].name_removed_directory(&mut xdata, removed.gfid);
         }
         names.sort_unstable();
         names.dedup();
@@ -281,13 +240,16 @@ impl Volume {
                 xdata: xdata.clone(),
             })
         };
-        self.subvolumes[at].transact_if(caller, change, || self.holds_names(held), request).await.map(drop)
+        self.volume.subvolumes[at]
+            .transact_if(caller, change, || self.volume.namespace().holds_names(held), request)
+            .await
+            .map(drop)
     }
 
     /// Renames a non-directory. The data stays on its subvolume, and the new name's hashed subvolume gets a
     /// link file if necessary. The new name appears before the old one disappears.
     async fn rename_file(
-        &self,
+        self,
         caller: &Caller<'_>,
         source: &Arc<Inode>,
         target: Option<&Inode>,
@@ -296,15 +258,15 @@ impl Volume {
         held: &HeldNames<'_>,
     ) -> Result<(), Errno> {
         // The flush before a dispersed rename must cover the file that is renamed.
-        if self.is_distributed()
-            || self.subvolumes[source.subvolume()].needs_durable_names() && target.is_some()
+        if self.volume.is_distributed()
+            || self.volume.subvolumes[source.subvolume()].needs_durable_names() && target.is_some()
         {
-            self.confirm_name(caller, old, Some(source)).await?;
+            self.volume.resolver().confirm_name(caller, old, Some(source)).await?;
         }
-        if self.confirms_names(expected) {
-            self.confirm_name(caller, new, target).await?;
+        if self.volume.resolver().confirms_names(expected) {
+            self.volume.resolver().confirm_name(caller, new, target).await?;
         }
-        self.confirm_layout(new).await?;
+        self.volume.resolver().confirm_layout(new).await?;
         let (source_subvolume, target_subvolume) = (source.subvolume(), target.map(Inode::subvolume));
         // Retry as root on EPERM: a rename needs no right to link the file (`protected_hardlinks`), and link
         // files may belong to root. The kernel has already checked the sticky bit.
@@ -313,7 +275,7 @@ impl Volume {
             .rename_at(caller, at, old.parent_and_name(), new.parent_and_name(), target, held)
             .await
         {
-            Err(Errno::PERM) if self.is_distributed() => {
+            Err(Errno::PERM) if self.volume.is_distributed() => {
                 Box::pin(self.rename_at(root, at, old.parent_and_name(), new.parent_and_name(), target, held))
                     .await
             }
@@ -322,41 +284,56 @@ impl Volume {
         if source_subvolume == new.hashed || target_subvolume == Some(source_subvolume) {
             rename(source_subvolume).await?;
             if source_subvolume != new.hashed {
-                self.link_renamed_file(caller, new, source_subvolume, source.gfid).await?;
+                self.volume
+                    .link_files()
+                    .link_renamed_file(caller, new, source_subvolume, source.gfid)
+                    .await?;
             }
         } else if target.is_none() {
             // The link file claims the name first, because a create takes no lock and would make a second
             // file with that name.
-            match self.replace_link_file(caller, new, source_subvolume, source.gfid).await {
+            match self.volume.link_files().replace_link_file(caller, new, source_subvolume, source.gfid).await
+            {
                 Err(Errno::BUSY | Errno::EXIST) => return Err(Errno::AGAIN),
                 claimed => claimed?,
             }
             let renamed = rename(source_subvolume).await;
             // Upstream's lookups remove a dangling link file without taking a lock.
             if renamed.is_err()
-                || self.inode_on(new.hashed, source.gfid).has_name(new.parent, new.name).await == Ok(false)
+                || self.volume.inode_on(new.hashed, source.gfid).has_name(new.parent, new.name).await
+                    == Ok(false)
             {
                 // If these fail, the next lookup repairs it.
                 if renamed.is_ok() && expected == Expected::Anything {
-                    let _ =
-                        Box::pin(self.link_renamed_file(caller, new, source_subvolume, source.gfid)).await;
+                    let _ = Box::pin(self.volume.link_files().link_renamed_file(
+                        caller,
+                        new,
+                        source_subvolume,
+                        source.gfid,
+                    ))
+                    .await;
                 }
-                let _ = Box::pin(self.repair_link_file_locked(new.parent, new.name, new.hashed)).await;
+                let _ = Box::pin(
+                    self.volume.link_files().repair_link_file_locked(new.parent, new.name, new.hashed),
+                )
+                .await;
             }
             renamed?;
         } else {
             // Renaming a link file replaces the target atomically.
             if new.hashed != old.hashed
-                || !self.inode_on(old.hashed, source.gfid).has_name(old.parent, old.name).await?
+                || !self.volume.inode_on(old.hashed, source.gfid).has_name(old.parent, old.name).await?
             {
-                self.create_link_file(
-                    caller,
-                    (new.hashed, source_subvolume),
-                    source.gfid,
-                    old.parent,
-                    old.name,
-                )
-                .await?;
+                self.volume
+                    .link_files()
+                    .create_link_file(
+                        caller,
+                        (new.hashed, source_subvolume),
+                        source.gfid,
+                        old.parent,
+                        old.name,
+                    )
+                    .await?;
             }
             let uncounted = (old.parent == new.parent).then_some(DONT_ACCOUNT_KEY);
             let xdata = [INTERNAL_FOP_KEY, FORCE_REPLACE_KEY]
@@ -365,20 +342,34 @@ impl Volume {
                 .map(|key| (key.as_bytes(), Value::text("yes")))
                 .collect();
             let link = async || match self
+                .volume
+                .creator()
                 .link_on(caller, source_subvolume, source.gfid, new.parent, new.name, &xdata)
                 .await
             {
                 Err(Errno::PERM) => {
-                    Box::pin(self.link_on(root, source_subvolume, source.gfid, new.parent, new.name, &xdata))
-                        .await
+                    Box::pin(self.volume.creator().link_on(
+                        root,
+                        source_subvolume,
+                        source.gfid,
+                        new.parent,
+                        new.name,
+                        &xdata,
+                    ))
+                    .await
                 }
                 linked => linked,
             };
             match link().await {
-                Err(Errno::EXIST) if !self.holds_names(held) => return Err(Errno::NOTCONN),
+                Err(Errno::EXIST) if !self.volume.namespace().holds_names(held) => {
+                    return Err(Errno::NOTCONN);
+                }
                 // An interrupted rename has left a file there, hidden by the target.
                 Err(Errno::EXIST) => {
-                    self.unlink_on(caller, source_subvolume, new.parent, new.name, Dict::default()).await?;
+                    self.volume
+                        .remover()
+                        .unlink_on(caller, source_subvolume, new.parent, new.name, Dict::default())
+                        .await?;
                     link().await?
                 }
                 linked => linked?,
@@ -386,13 +377,14 @@ impl Volume {
             if let Err(errno) = rename(new.hashed).await {
                 // After these errors some replicas may have replaced the target.
                 if ![Errno::NOTCONN, Errno::IO, Errno::NOENT, Errno::STALE].contains(&errno) {
-                    self.inode_on(source_subvolume, source.gfid)
+                    self.volume
+                        .inode_on(source_subvolume, source.gfid)
                         .unlink(new.parent, new.name, uncounted.as_slice())
                         .await?;
                 }
                 return Err(errno);
             }
-            self.subvolumes[source_subvolume].healer().prepare_removal(source).await?;
+            self.volume.subvolumes[source_subvolume].healer().prepare_removal(source).await?;
             let mut xdata = internal_xdata();
             uncounted.into_iter().for_each(|key| xdata.push(key.as_bytes(), Value::text("yes")));
             self.unlink_after_rename((source_subvolume, source.gfid), old, xdata, held).await?;
@@ -405,48 +397,33 @@ impl Volume {
         }
         if old.hashed != source_subvolume {
             // If this fails, the next lookup removes it.
-            let _ =
-                self.inode_on(old.hashed, source.gfid).unlink(old.parent, old.name, &[ONLY_LINK_FILE]).await;
+            let _ = self
+                .volume
+                .inode_on(old.hashed, source.gfid)
+                .unlink(old.parent, old.name, &[ONLY_LINK_FILE])
+                .await;
         }
         Ok(())
     }
 
     /// Removes a name that a rename has taken from the file `gfid`. If a lock was lost, another file may have it by now.
     async fn unlink_after_rename(
-        &self,
+        self,
         (at, gfid): (usize, Gfid),
         entry: &HashedEntry<'_>,
         xdata: Dict<'static>,
         held: &HeldNames<'_>,
     ) -> Result<(), Errno> {
-        if self.holds_names(held) || self.inode_on(at, gfid).has_name(entry.parent, entry.name).await? {
-            optional(self.unlink_on(&Caller::default(), at, entry.parent, entry.name, xdata).await)?;
+        if self.volume.namespace().holds_names(held)
+            || self.volume.inode_on(at, gfid).has_name(entry.parent, entry.name).await?
+        {
+            optional(
+                self.volume
+                    .remover()
+                    .unlink_on(&Caller::default(), at, entry.parent, entry.name, xdata)
+                    .await,
+            )?;
         }
         Ok(())
-    }
-
-    /// Creates a name's link file, replacing that of the name's previous file. Upstream's bricks do not
-    /// always honour `force-replace`.
-    pub(super) async fn replace_link_file(
-        &self,
-        caller: &Caller<'_>,
-        entry: &HashedEntry<'_>,
-        source_subvolume: usize,
-        gfid: Gfid,
-    ) -> Result<(), Errno> {
-        let make = || {
-            self.create_link_file(caller, (entry.hashed, source_subvolume), gfid, entry.parent, entry.name)
-        };
-        match make().await {
-            Err(Errno::EXIST) => {
-                let mut xdata = internal_xdata();
-                xdata.push(ONLY_LINK_FILE.as_bytes(), Value::Int(1));
-                optional(
-                    self.unlink_on(&Caller::default(), entry.hashed, entry.parent, entry.name, xdata).await,
-                )?;
-                make().await
-            }
-            made => made,
-        }
     }
 }

@@ -7,7 +7,7 @@ use gluster_format::fop::{
 };
 use gluster_format::rpc::Caller;
 
-use super::Volume;
+use super::open::Descriptors;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle};
@@ -25,13 +25,13 @@ pub(super) enum Occasion {
     BrickChange,
 }
 
-impl Volume {
+impl Descriptors<'_> {
     /// Reopens all open files on the bricks that have reconnected.
-    pub async fn reopen(&self) {
-        for subvolume in &self.subvolumes {
+    pub async fn reopen(self) {
+        for subvolume in &self.volume.subvolumes {
             subvolume.reopen_hidden().await;
         }
-        for handle in self.inodes.handles() {
+        for handle in self.volume.inodes.handles() {
             // An error is reported at the handle's next use.
             let _ = self.current_fds(&handle).await;
         }
@@ -39,37 +39,36 @@ impl Volume {
 
     /// The current descriptors of an open file. Reopens it first if a brick has reconnected or the file has
     /// migrated.
-    ///
-    /// # Errors
-    /// EBADFD if a POSIX lock held through the handle has been lost.
-    pub(super) async fn current_fds(&self, handle: &Handle) -> Result<Fds, Errno> {
+    /// Fails with EBADFD if a POSIX lock held through the handle has been lost.
+    pub(super) async fn current_fds(self, handle: &Handle) -> Result<Fds, Errno> {
         let is_elsewhere = || handle.fds().subvolume != handle.inode.subvolume();
-        if handle.connected().epoch != self.transport.epoch() || is_elsewhere() || handle.is_reopen_due() {
+        if handle.connected().epoch != self.volume.transport.epoch()
+            || is_elsewhere()
+            || handle.is_reopen_due()
+        {
             Box::pin(self.reopen_handle(handle, Occasion::Recovery)).await;
         }
         if handle.has_lost_locks() { Err(Errno::BADFD) } else { Ok(handle.fds()) }
     }
 
     /// Takes a file's POSIX locks again if a brick has reconnected, for I/O that does not use its descriptors.
-    ///
-    /// # Errors
-    /// EBADFD if one has been lost.
-    pub(crate) async fn check_locks(&self, handle: &Handle) -> Result<(), Errno> {
+    /// Fails with EBADFD if one has been lost.
+    pub(crate) async fn check_locks(self, handle: &Handle) -> Result<(), Errno> {
         if handle.locks().is_empty() && !handle.has_lost_locks() {
             return Ok(());
         }
         let fds = self.current_fds(handle).await?;
-        self.subvolumes[fds.subvolume].check_hidden_locks(handle.inode.gfid, &fds)
+        self.volume.subvolumes[fds.subvolume].check_hidden_locks(handle.inode.gfid, &fds)
     }
 
     /// Opens a file, and takes its POSIX locks, on the connected bricks that do not have it open.
-    pub(super) async fn reopen_handle(&self, handle: &Handle, occasion: Occasion) {
+    pub(super) async fn reopen_handle(self, handle: &Handle, occasion: Occasion) {
         let _guard = handle.reopen_lock.lock().await;
         if handle.is_closed() {
             return;
         }
         let (old, index) = (handle.fds(), handle.inode.subvolume());
-        let subvolume = &self.subvolumes[index];
+        let subvolume = &self.volume.subvolumes[index];
         let (mut known, mut now) = (handle.connected(), subvolume.snapshot_connections());
         let (mut fds, has_moved) = (old.to_vec(), index != old.subvolume);
         if has_moved {
@@ -135,7 +134,7 @@ impl Volume {
 
     /// Takes a lock on `bricks`. Returns those on which another owner has it.
     async fn retake_lock(
-        &self,
+        self,
         subvolume: &Subvolume,
         (handle, fds): (&Handle, &[i64]),
         mut bricks: BrickSet,
@@ -151,9 +150,17 @@ impl Volume {
             if bricks.is_empty() {
                 break;
             }
-            let _ = self.transport.sleep(RETAKE_PAUSE).await;
+            let _ = self.volume.transport.sleep(RETAKE_PAUSE).await;
         }
         bricks
+    }
+
+    /// The descriptors of an open file, or anonymous ones on subvolume `at`.
+    pub(super) async fn fds_on(self, at: usize, handle: Option<&Handle>) -> Result<Fds, Errno> {
+        match handle {
+            Some(handle) => self.current_fds(handle).await,
+            None => Ok(self.volume.anonymous_fds(at)),
+        }
     }
 }
 

@@ -1,13 +1,15 @@
 //! The commands of `gluster volume heal VOLNAME split-brain`, and the mount's virtual xattrs `replica.*`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_format::Gfid;
 
-use super::Volume;
+use super::holders_of;
 use crate::Errno;
 use crate::inode::{DIRECTORY, Inode};
 use crate::replicate::{Loc, Replicate, Resolution, ResolveError};
+use crate::subvolume::Subvolume;
 
 /// The virtual xattrs `GF_AFR_SBRAIN_STATUS`, `GF_AFR_SBRAIN_CHOICE`, `GF_AFR_SPB_CHOICE_TIMEOUT` (in
 /// minutes) and `GF_AFR_SBRAIN_RESOLVE`.
@@ -46,12 +48,20 @@ fn combined(outcomes: Vec<Result<(), ResolveError>>) -> Result<(), ResolveError>
     outcomes.into_iter().max_by_key(rank).unwrap_or(Err(ResolveError::NotSplit))
 }
 
-impl Volume {
+/// Inspects and resolves split-brains. A dispersed volume has none.
+#[derive(Clone, Copy)]
+pub struct SplitBrainAdmin<'v> {
+    pub(super) subvolumes: &'v [Subvolume],
+}
+
+impl<'v> SplitBrainAdmin<'v> {
+    fn replica_sets(self) -> impl Iterator<Item = &'v Arc<Replicate>> {
+        self.subvolumes.iter().filter_map(Subvolume::replicas)
+    }
+
     /// Whether `file` is a directory. Heals nothing, and works in a data or metadata split-brain.
-    ///
-    /// # Errors
-    /// EIO if a name on the path is in gfid or type split-brain; ENOENT, ESTALE or ENOTCONN.
-    pub async fn names_directory(&self, file: FileName<'_>) -> Result<bool, Errno> {
+    /// Fails with EIO if a name on the path is in gfid or type split-brain; ENOENT, ESTALE or ENOTCONN.
+    pub async fn names_directory(self, file: FileName<'_>) -> Result<bool, Errno> {
         let mut outcome = Err(Errno::NOTCONN);
         for subvolume in self.replica_sets() {
             outcome = match file.identify(subvolume).await {
@@ -68,7 +78,7 @@ impl Volume {
     /// # Errors
     /// If the file is not in split-brain, `by` selects no copy, or a brick fails.
     pub async fn resolve_split_brain(
-        &self,
+        self,
         file: FileName<'_>,
         by: Resolution<'_>,
     ) -> Result<(), ResolveError> {
@@ -86,7 +96,7 @@ impl Volume {
     /// # Errors
     /// If the name is not in split-brain, `by` selects no copy, or a brick fails.
     pub async fn resolve_name(
-        &self,
+        self,
         parent: &[u8],
         name: &[u8],
         by: Resolution<'_>,
@@ -103,8 +113,8 @@ impl Volume {
     }
 
     /// The sets of several replicas that hold an inode.
-    fn replicated_holders(&self, inode: &Inode) -> Vec<&Replicate> {
-        self.holders_of(inode)
+    fn replicated_holders(self, inode: &Inode) -> Vec<&'v Replicate> {
+        holders_of(self.subvolumes, inode)
             .iter()
             .filter_map(|it| Some(&**it.replicas()?))
             .filter(|set| set.replica_count() > 1)
@@ -112,7 +122,7 @@ impl Volume {
     }
 
     /// The value of `replica.split-brain-status` if `name` asks for it; `None` for any other xattr.
-    pub(super) async fn replica_xattr(&self, inode: &Inode, name: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
+    pub(super) async fn replica_xattr(self, inode: &Inode, name: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
         if name != STATUS || self.replicated_holders(inode).is_empty() {
             return Ok(None);
         }
@@ -132,15 +142,10 @@ impl Volume {
         ))
     }
 
-    /// Whether setting the xattr `name` is a split-brain command.
-    pub(super) fn is_split_brain_command(name: &[u8]) -> bool {
-        [CHOICE, CHOICE_TIMEOUT, FINALIZE].contains(&name)
-    }
-
     /// Executes a split-brain command that was given by setting an xattr. For a directory it is enough that
     /// one replica set accepts it.
     pub(super) async fn split_brain_command(
-        &self,
+        self,
         inode: &Inode,
         name: &[u8],
         value: &[u8],
@@ -163,4 +168,9 @@ impl Volume {
         }
         outcome
     }
+}
+
+/// Whether setting the xattr `name` is a split-brain command.
+pub(super) fn is_split_brain_command(name: &[u8]) -> bool {
+    [CHOICE, CHOICE_TIMEOUT, FINALIZE].contains(&name)
 }

@@ -6,7 +6,7 @@ use gluster_format::quota::DEEM_STATFS;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
-use super::Volume;
+use super::disk_usage::Space;
 use crate::Errno;
 use crate::inode::Inode;
 use crate::subvolume::Subvolume;
@@ -24,13 +24,13 @@ impl Figures {
     }
 }
 
-impl Volume {
+impl Space<'_> {
     /// Sums the capacity and free space of all subvolumes that reply. `inode` matters only if it is a
     /// directory with a quota.
     ///
     /// # Errors
     /// The bricks' error, if none replies successfully.
-    pub async fn statfs(&self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs, Errno> {
+    pub async fn statfs(self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs, Errno> {
         let directory = if inode.is_directory() { inode.gfid } else { ROOT };
         let calls = self.subvolumes.iter().map(async |subvolume| {
             let (mut results, mut error) = statfs_bricks(subvolume, caller, directory).await;

@@ -186,7 +186,7 @@ impl<'a> SubvolumeInode<'a> {
         let answer = self.call(member, &[], request).await?.into_best(member)?;
         let mut xattrs = to_xattrs(&answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values);
         xattrs.retain(|key, _| {
-            !self.volume.is_internal_xattr(key)
+            !self.volume.metadata().is_internal_xattr(key)
                 || key == brick::MDATA.as_bytes()
                 || key == SELINUX_LABEL.as_bytes()
                 || LIMITS.iter().any(|limit| key == limit.as_bytes())
@@ -203,8 +203,9 @@ impl<'a> SubvolumeInode<'a> {
         }
         for member in current.iter() {
             let present = self.xattrs_on(member).await?;
-            for key in
-                present.keys().filter(|key| !wanted.contains_key(*key) && !self.volume.is_internal_xattr(key))
+            for key in present
+                .keys()
+                .filter(|key| !wanted.contains_key(*key) && !self.volume.metadata().is_internal_xattr(key))
             {
                 self.remove_xattrs(&[key]).await?;
             }

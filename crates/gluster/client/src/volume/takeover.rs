@@ -33,36 +33,25 @@ const RECLAIM_PAUSE: Duration = Duration::from_millis(20);
 const APPENDED_BYTES_MAX: usize = 64 << 20;
 const SEARCH_READ_BYTES: u32 = 1 << 20;
 
-impl Volume {
-    /// Finds an inode by gfid, on any subvolume.
-    ///
-    /// # Errors
-    /// ESTALE if it no longer exists; ENOTCONN without quorum; EIO in split-brain.
-    pub async fn resolve(&self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
-        let found = self.search(&Caller::default(), Loc::Inode(gfid)).await;
-        let (inode, attributes) =
-            found.map_err(|errno| if errno == Errno::NOENT { Errno::STALE } else { errno })?;
-        if attributes.nlink == 0 {
-            inode.note_unlink(0);
-        }
-        Ok(inode)
-    }
+#[derive(Clone, Copy)]
+pub(crate) struct Takeover<'v> {
+    pub(super) volume: &'v Volume,
+}
 
+impl Takeover<'_> {
     /// Reopens a file and reclaims its POSIX locks. If another client has taken one, the handle fails with
     /// EBADFD from then on.
-    ///
-    /// # Errors
-    /// The bricks' error.
     pub async fn reclaim(
-        &self,
+        self,
         inode: Arc<Inode>,
         flags: u32,
         locks: &[LockRange<'static>],
     ) -> Result<Arc<Handle>, Errno> {
-        let handle = self.open(&Caller::default(), inode, flags & !CREATION_FLAGS).await?;
+        let handle =
+            self.volume.descriptors().open(&Caller::default(), inode, flags & !CREATION_FLAGS).await?;
         let mut outcome = Ok(());
         if handle.inode.is_unlinked() {
-            outcome = self.keep_open(&Caller::default(), &handle.inode).await;
+            outcome = self.volume.descriptors().keep_open(&Caller::default(), &handle.inode).await;
         }
         for range in locks {
             if outcome.is_ok() {
@@ -73,18 +62,18 @@ impl Volume {
             Ok(()) => {}
             Err(Errno::AGAIN) => handle.lose_locks(),
             Err(errno) => {
-                self.release(&handle).await;
+                self.volume.descriptors().release(&handle).await;
                 return Err(errno);
             }
         }
         Ok(handle)
     }
 
-    async fn reclaim_lock(&self, handle: &Handle, range: &LockRange<'static>) -> Result<(), Errno> {
+    async fn reclaim_lock(self, handle: &Handle, range: &LockRange<'static>) -> Result<(), Errno> {
         let owner = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
         for _ in 0..RECLAIM_ATTEMPTS {
-            match self.lock(&owner, handle, LockCommand::Set, range).await {
-                Err(Errno::AGAIN) => drop(self.transport.sleep(RECLAIM_PAUSE).await),
+            match self.volume.posix_locks().lock(&owner, handle, LockCommand::Set, range).await {
+                Err(Errno::AGAIN) => drop(self.volume.transport.sleep(RECLAIM_PAUSE).await),
                 outcome => return outcome.map(drop),
             }
         }
@@ -93,12 +82,9 @@ impl Volume {
 
     /// Completes an append that reached only some replicas. Returns false if it reached none. `offset` is the
     /// file size that the writer saw.
-    ///
-    /// # Errors
-    /// The bricks' error.
-    pub async fn finish_append(&self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
-        let fds = self.current_fds(handle).await?;
-        let (gfid, subvolume) = (handle.inode.gfid, &self.subvolumes[fds.subvolume]);
+    pub async fn finish_append(self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
+        let fds = self.volume.descriptors().current_fds(handle).await?;
+        let (gfid, subvolume) = (handle.inode.gfid, &self.volume.subvolumes[fds.subvolume]);
         let sources = subvolume.readable(&handle.inode).await?.data;
         let mut reached = BrickSet::NONE;
         for member in sources.iter() {
@@ -112,14 +98,14 @@ impl Volume {
         let (size, flags, missed) = (bytes.len() as u32, handle.flags, sources.difference(reached));
         let request =
             |at: usize| Request::Write(Write { gfid, fd: fds[at], offset, size, flags, ..Write::default() });
-        let caller = self.with_timestamp(&Caller::default(), CTIME | MTIME);
+        let caller = self.volume.with_timestamp(&Caller::default(), CTIME | MTIME);
         let replies = subvolume.call(missed, &caller, bytes, request).await;
         if replies.succeeded() == missed { Ok(true) } else { Err(replies.error()) }
     }
 
     /// Whether one brick's copy contains `bytes` at or after `start`.
     async fn has_appended(
-        &self,
+        self,
         (at, member): (usize, usize),
         gfid: Gfid,
         start: u64,
@@ -131,8 +117,10 @@ impl Volume {
             let (fd, offset) = (gluster_format::fop::ANONYMOUS_FD, start + tail.len() as u64);
             let request =
                 |_| Request::Read(Read { gfid, fd, offset, size: SEARCH_READ_BYTES, ..Read::default() });
-            let answer =
-                self.subvolumes[at].call(one, &Caller::default(), &[], request).await.into_best(one)?;
+            let answer = self.volume.subvolumes[at]
+                .call(one, &Caller::default(), &[], request)
+                .await
+                .into_best(one)?;
             let (reply, payload) = answer.decode::<ReadReply<'_>>()?;
             let read = &payload[..payload.len().min(reply.size as usize)];
             tail.extend_from_slice(read);
@@ -146,18 +134,16 @@ impl Volume {
     /// Completes a rename that has taken effect on some subvolume. Returns false if it has on none.
     /// `is_known` says whether an inode may be the source, as opposed to one that another client has put
     /// there since.
-    ///
-    /// # Errors
-    /// The bricks' error.
     pub async fn finish_rename(
-        &self,
+        self,
         (from, old): (&Inode, &[u8]),
         (to, new): (&Inode, &[u8]),
         is_known: impl Fn(&Gfid) -> bool,
     ) -> Result<bool, Errno> {
-        let caller = &self.with_timestamp(&Caller::default(), CTIME | PARENT_TIMES);
-        let (old, new) = (self.entry(caller, from, old).await?, self.entry(caller, to, new).await?);
-        for subvolume in self.subvolumes.iter().filter(|subvolume| subvolume.member_count() > 1) {
+        let caller = &self.volume.with_timestamp(&Caller::default(), CTIME | PARENT_TIMES);
+        let (old, new) =
+            (self.volume.entry(caller, from, old).await?, self.volume.entry(caller, to, new).await?);
+        for subvolume in self.volume.subvolumes.iter().filter(|subvolume| subvolume.member_count() > 1) {
             rename_on_laggards(subvolume, caller, &old, &new).await?;
         }
         let (old_copies, new_copies) = (self.copies(&old).await?, self.copies(&new).await?);
@@ -180,28 +166,35 @@ impl Volume {
         if is_directory(&source.attributes) {
             for (at, _) in old_copies.iter().filter(is_same) {
                 optional(
-                    self.rename_at(caller, *at, old.parent_and_name(), new.parent_and_name(), None, &[])
+                    self.volume
+                        .renamer()
+                        .rename_at(caller, *at, old.parent_and_name(), new.parent_and_name(), None, &[])
                         .await,
                 )?;
             }
             return Ok(true);
         }
         for (at, _) in new_copies.iter().filter(|copy| !is_same(copy)) {
-            optional(self.unlink_on(caller, *at, new.parent, new.name, Dict::default()).await)?;
+            optional(
+                self.volume.remover().unlink_on(caller, *at, new.parent, new.name, Dict::default()).await,
+            )?;
         }
         if *has != new.hashed {
-            self.replace_link_file(caller, &new, *has, gfid).await?;
+            self.volume.link_files().replace_link_file(caller, &new, *has, gfid).await?;
         }
         for (at, _) in old_copies.iter().filter(is_same) {
-            optional(self.unlink_on(caller, *at, old.parent, old.name, Dict::default()).await)?;
+            optional(
+                self.volume.remover().unlink_on(caller, *at, old.parent, old.name, Dict::default()).await,
+            )?;
         }
         Ok(true)
     }
 
     /// Looks up a name on each subvolume, without DHT's repairs.
-    async fn copies(&self, entry: &HashedEntry<'_>) -> Result<Vec<(usize, LookupResult)>, Errno> {
+    async fn copies(self, entry: &HashedEntry<'_>) -> Result<Vec<(usize, LookupResult)>, Errno> {
         let (caller, place) = (Caller::default(), Loc::Name(entry.parent, entry.name));
-        let all = join_all(self.subvolumes.iter().map(|subvolume| subvolume.lookup(&caller, place))).await;
+        let all =
+            join_all(self.volume.subvolumes.iter().map(|subvolume| subvolume.lookup(&caller, place))).await;
         let there = all
             .into_iter()
             .enumerate()

@@ -13,46 +13,52 @@ use crate::Errno;
 use crate::inode::Inode;
 use crate::keys::ONLY_LINK_FILE;
 
-impl Volume {
+/// Removes files, directories and trees.
+#[derive(Clone, Copy)]
+pub(crate) struct Remover<'v> {
+    pub(super) volume: &'v Volume,
+}
+
+impl Remover<'_> {
     /// Removes the name of a non-directory, and its link file if it has one.
-    ///
-    /// # Errors
-    /// ENOENT, EISDIR, or the bricks' error.
-    pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
+    /// Fails with ENOENT, EISDIR.
+    pub async fn unlink(self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
         self.unlink_expected(caller, parent, name, Expected::Anything).await
     }
 
     /// Like [`Self::unlink`], but fails with EAGAIN unless the name refers to the `expected` inode.
-    pub(crate) async fn unlink_expected(
-        &self,
+    pub async fn unlink_expected(
+        self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
         expected: Expected,
     ) -> Result<(), Errno> {
         for _ in 0..ATTEMPTS_MAX {
-            let (inode, found) = self.lookup(caller, parent, name).await?;
+            let (inode, found) = self.volume.resolver().lookup(caller, parent, name).await?;
             expected.check(Some(&inode))?;
             if inode.is_directory() {
                 return Err(Errno::ISDIR);
             }
-            let layout = self.layout(caller, parent).await?;
+            let layout = self.volume.layout(caller, parent).await?;
             // Upstream's bricks delay an UNLINK while another client has the inode locked
             // (`pl_inode_remove_prepare`). A rename locks the inode before the name, so unlink must use the
             // same order.
-            let may_wait = self.is_distributed() && !self.subvolumes[inode.subvolume()].has_leases();
+            let may_wait =
+                self.volume.is_distributed() && !self.volume.subvolumes[inode.subvolume()].has_leases();
             let mut pinned = None;
             if may_wait || layout.is_migrating() {
-                pinned = crate::errno::optional(Box::pin(self.pin(&inode)).await)?;
+                pinned = crate::errno::optional(Box::pin(self.volume.migrations().pin(&inode)).await)?;
                 if pinned.is_none() {
                     continue;
                 }
             }
-            let hashed = layout.hashed_subvolume(name).filter(|_| self.confirms_names(expected));
+            let hashed =
+                layout.hashed_subvolume(name).filter(|_| self.volume.resolver().confirms_names(expected));
             let removed = self.unlink_found(caller, &inode, (parent.gfid, name), hashed).await;
-            self.unpin(pinned);
+            self.volume.migrations().unpin(pinned);
             if removed == Err(Errno::AGAIN) {
-                self.newer_layout(caller, parent, &layout).await?;
+                self.volume.newer_layout(caller, parent, &layout).await?;
             } else if removed? {
                 inode.note_unlink(found.nlink);
                 return Ok(());
@@ -65,54 +71,65 @@ impl Volume {
     /// Returns false if the name now belongs to another file, and fails with EAGAIN if it now hashes
     /// elsewhere. Without a `hashed` subvolume, takes no lock.
     async fn unlink_found(
-        &self,
+        self,
         caller: &Caller<'_>,
         inode: &Inode,
         (parent, name): (Gfid, &[u8]),
         hashed: Option<usize>,
     ) -> Result<bool, Errno> {
-        self.keep_open(caller, inode).await?;
+        self.volume.descriptors().keep_open(caller, inode).await?;
         let cached = inode.subvolume();
-        let survivors = self.subvolumes[cached].healer().prepare_removal(inode).await?;
+        let survivors = self.volume.subvolumes[cached].healer().prepare_removal(inode).await?;
         let remove = async {
             self.unlink_on(caller, cached, parent, name, Dict::default()).await?;
-            self.subvolumes[cached].healer().record_removal(survivors, inode.gfid, (parent, name)).await;
+            self.volume.subvolumes[cached]
+                .healer()
+                .record_removal(survivors, inode.gfid, (parent, name))
+                .await;
             Ok::<(), Errno>(())
         };
         let Some(hashed) = hashed else {
             return remove.await.map(|()| true);
         };
-        self.with_namespace_lock(hashed, (parent, name), async {
-            let (entry, file) = (HashedEntry { parent, name, hashed }, self.inode_on(cached, inode.gfid));
-            let (is_current, has_name) = join(self.confirm_layout(&entry), file.has_name(parent, name)).await;
-            if !is_current.and(has_name)? {
-                return Ok(false);
-            }
-            remove.await?;
-            if hashed != cached {
-                // If this fails, the next lookup removes it.
-                let _ = self.inode_on(hashed, inode.gfid).unlink(parent, name, &[ONLY_LINK_FILE]).await;
-            }
-            Ok(true)
-        })
-        .await
+        self.volume
+            .namespace()
+            .with_namespace_lock(hashed, (parent, name), async {
+                let (entry, file) =
+                    (HashedEntry { parent, name, hashed }, self.volume.inode_on(cached, inode.gfid));
+                let (is_current, has_name) =
+                    join(self.volume.resolver().confirm_layout(&entry), file.has_name(parent, name)).await;
+                if !is_current.and(has_name)? {
+                    return Ok(false);
+                }
+                remove.await?;
+                if hashed != cached {
+                    // If this fails, the next lookup removes it.
+                    let _ = self
+                        .volume
+                        .inode_on(hashed, inode.gfid)
+                        .unlink(parent, name, &[ONLY_LINK_FILE])
+                        .await;
+                }
+                Ok(true)
+            })
+            .await
     }
 
     pub(super) async fn unlink_on(
-        &self,
+        self,
         caller: &Caller<'_>,
         at: usize,
         parent: Gfid,
         name: &[u8],
         xdata: Dict<'static>,
     ) -> Result<(), Errno> {
-        let caller = self.with_timestamp(caller, CTIME | PARENT_TIMES);
+        let caller = self.volume.with_timestamp(caller, CTIME | PARENT_TIMES);
         let request = |_| {
             let (name, xdata) = (name.into(), xdata.clone());
             Request::Unlink(Unlink { parent, name, flags: 0, xdata })
         };
-        self.subvolumes[at]
-            .transact(&caller, self.entry_transaction(at, parent, name), request)
+        self.volume.subvolumes[at]
+            .transact(&caller, self.volume.entry_transaction(at, parent, name), request)
             .await
             .map(drop)
     }

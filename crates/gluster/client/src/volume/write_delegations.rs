@@ -1,5 +1,6 @@
 //! A mount's write delegations on all subvolumes, and their recovery after a disconnect.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_format::Gfid;
@@ -7,8 +8,10 @@ use gluster_format::ping_timeout::RESUME_MARGIN;
 use gluster_format::write_delegation::GRACE_MIN;
 use parking_lot::Mutex;
 
-use super::Volume;
-use crate::{Errno, Inode};
+use super::Health;
+use crate::replicate::Replicate;
+use crate::subvolume::Subvolume;
+use crate::{Errno, Inode, Transport};
 
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -16,21 +19,46 @@ const PAUSE: Duration = Duration::from_millis(10);
 #[derive(Debug, Default)]
 pub(super) struct LastingOutage(Mutex<Option<u64>>);
 
-impl Volume {
+#[derive(Clone, Copy)]
+pub struct WriteDelegations<'v> {
+    pub(super) subvolumes: &'v [Subvolume],
+    pub(super) transport: &'v dyn Transport,
+    pub(super) health: Health<'v>,
+    pub(super) lasting_outage: &'v LastingOutage,
+}
+
+impl<'v> WriteDelegations<'v> {
+    fn replica_sets(self) -> impl Iterator<Item = &'v Arc<Replicate>> {
+        self.subvolumes.iter().filter_map(Subvolume::replicas)
+    }
+
     /// The inodes whose write delegations a new connection to `brick` must reclaim.
-    pub fn pinned_on(&self, brick: usize) -> Vec<Gfid> {
+    pub fn pinned_on(self, brick: usize) -> Vec<Gfid> {
         self.replica_sets()
             .filter(|set| set.brick_numbers().contains(&brick))
             .flat_map(|set| set.delegations().pinned())
             .collect()
     }
 
-    pub(crate) fn end_write_delegation(&self, gfid: Gfid) {
+    pub(crate) fn end_write_delegation(self, gfid: Gfid) {
         self.replica_sets().for_each(|set| set.delegations().end_write_delegation(gfid));
     }
 
+    /// Replays a dead process's changes to `inodes`, only on the bricks that have let this one reclaim the delegations.
+    pub(crate) async fn confined<T>(self, inodes: &[Gfid], replay: impl Future<Output = T>) -> T {
+        self.replica_sets().for_each(|set| inodes.iter().for_each(|gfid| set.delegations().confine(*gfid)));
+        let outcome = replay.await;
+        self.replica_sets().for_each(|set| inodes.iter().for_each(|gfid| set.delegations().unpin(gfid)));
+        outcome
+    }
+
+    /// Gives up all that are not pinned, so that no other client waits for them after this one has gone.
+    pub(crate) fn end_all(self) {
+        self.replica_sets().for_each(|set| set.delegations().end_write_delegations());
+    }
+
     /// Heals a file that has buffered changes, after any background heal of this mount.
-    pub(crate) async fn heal_delegated(&self, file: &Inode) -> Result<(), Errno> {
+    pub(crate) async fn heal_delegated(self, file: &Inode) -> Result<(), Errno> {
         for _ in 0..GRACE_MIN.as_millis() / PAUSE.as_millis() {
             match self.subvolumes[file.subvolume()].healer().heal_members(file.gfid).await {
                 Err(Errno::AGAIN) => _ = self.transport.sleep(PAUSE).await,
@@ -42,7 +70,7 @@ impl Volume {
 
     /// Repeats an acknowledged change whenever a brick returns, for as long as bricks keep its delegations.
     pub(crate) async fn outlast_outage<T>(
-        &self,
+        self,
         attempt: impl AsyncFn() -> Result<T, Errno>,
     ) -> Result<T, Errno> {
         let retention = GRACE_MIN.max(self.transport.retention() + RESUME_MARGIN);
@@ -52,7 +80,7 @@ impl Volume {
             let outcome = attempt().await;
             // Any other error may be a stale brick's, which hides the absence of a good one.
             let is_final = matches!(outcome, Ok(_) | Err(Errno::NOSPC | Errno::DQUOT | Errno::FBIG));
-            if is_final || self.health().has_had_all_bricks_since(epoch) {
+            if is_final || self.health.has_had_all_bricks_since(epoch) {
                 return outcome;
             }
             while self.transport.epoch() == epoch {

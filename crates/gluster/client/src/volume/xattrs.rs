@@ -10,8 +10,10 @@ use gluster_format::fop::{Attributes, GetXattr, RemoveXattr, Reply, Request, Set
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
+use super::CTIME;
+use super::attributes::Metadata;
 use super::migration::attributes_in;
-use super::{CTIME, Volume};
+use super::split_brain::is_split_brain_command;
 use crate::Errno;
 use crate::errno::optional;
 use crate::inode::Inode;
@@ -54,10 +56,10 @@ impl XattrChange<'_> {
     }
 }
 
-impl Volume {
-    pub(super) fn is_internal_xattr(&self, name: &[u8]) -> bool {
+impl Metadata<'_> {
+    pub(super) fn is_internal_xattr(self, name: &[u8]) -> bool {
         // A dispersed volume has no changelogs, but its bricks would index a dirty mark.
-        let is_unused = self.subvolumes[0].replicas().is_none()
+        let is_unused = self.volume.subvolumes[0].replicas().is_none()
             && name.starts_with(AFR_PREFIX.as_bytes())
             && name != DIRTY.as_bytes();
         INTERNAL_PREFIXES.iter().any(|own| name.starts_with(own.as_bytes()))
@@ -66,11 +68,9 @@ impl Volume {
     }
 
     /// Reads the xattr `name`, or all visible xattrs if `name` is empty, as pairs of name and value.
-    ///
-    /// # Errors
-    /// ENODATA if the xattr does not exist or is internal, or the bricks' error.
+    /// Fails with ENODATA if the xattr does not exist or is internal.
     pub async fn xattrs(
-        &self,
+        self,
         caller: &Caller<'_>,
         inode: &Inode,
         name: &[u8],
@@ -81,7 +81,7 @@ impl Volume {
         if self.is_internal_xattr(name) {
             return Err(Errno::NODATA);
         }
-        if let Some(value) = self.replica_xattr(inode, name).await? {
+        if let Some(value) = self.volume.split_brain().replica_xattr(inode, name).await? {
             return Ok(vec![(name.to_vec(), value)]);
         }
         if name.starts_with(REAL_NAME) && inode.is_directory() {
@@ -89,13 +89,13 @@ impl Volume {
         }
         let model = inode.layout().and_then(|layout| layout.heal_source());
         let ask = async |at: usize| {
-            if self.can_migrate(inode) {
+            if self.volume.can_migrate(inode) {
                 return self.read_movable_xattrs(caller, inode, at, name).await;
             }
             let at = model.filter(|_| inode.is_directory()).unwrap_or(at);
             Ok((Some(self.read_xattrs(caller, inode, at, name).await?), None))
         };
-        let answer = self.on_cached_subvolume(inode, ask).await?.ok_or(Errno::NODATA)?;
+        let answer = self.volume.migrations().on_cached_subvolume(inode, ask).await?.ok_or(Errno::NODATA)?;
         let values = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values;
         let visible = values.pairs.iter().filter(|(key, _)| !self.is_internal_xattr(key));
         Ok(visible.filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect())
@@ -103,14 +103,15 @@ impl Volume {
 
     /// Asks every subvolume, because names that differ in case have different hashes.
     async fn real_name(
-        &self,
+        self,
         caller: &Caller<'_>,
         directory: &Inode,
         key: &[u8],
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
         let mut error = Errno::NODATA;
         for answer in
-            join_all((0..self.subvolumes.len()).map(|at| self.read_xattrs(caller, directory, at, key))).await
+            join_all((0..self.volume.subvolumes.len()).map(|at| self.read_xattrs(caller, directory, at, key)))
+                .await
         {
             match answer {
                 Ok(answer) => {
@@ -126,7 +127,7 @@ impl Volume {
     }
 
     async fn read_xattrs(
-        &self,
+        self,
         caller: &Caller<'_>,
         inode: &Inode,
         at: usize,
@@ -135,13 +136,13 @@ impl Volume {
         let (gfid, name_bytes) = (inode.gfid, name.len() as u32);
         let request =
             |_| Request::GetXattr(GetXattr { gfid, name_bytes, name: name.into(), ..GetXattr::default() });
-        self.subvolumes[at].read(inode, caller, TransactionType::Metadata, request).await
+        self.volume.subvolumes[at].read(inode, caller, TransactionType::Metadata, request).await
     }
 
     /// Reads xattrs of a file that may be migrating; ENODATA becomes `None`. Also reads the attributes,
     /// because a GETXATTR reply does not reveal a migration.
     async fn read_movable_xattrs(
-        &self,
+        self,
         caller: &Caller<'_>,
         inode: &Inode,
         at: usize,
@@ -150,15 +151,15 @@ impl Volume {
         let read = self.read_xattrs(caller, inode, at, name);
         let (answer, seen) = if name.is_empty() || name == ACCESS_ACL {
             // A destination gets its ACL only after it has become the file, so finish any switch first.
-            let found = self.inode_on(at, inode.gfid).lookup().await?;
-            if Box::pin(self.is_switching(inode, at, &found)).await? {
-                Box::pin(self.finish_switch(inode, at)).await?;
+            let found = self.volume.inode_on(at, inode.gfid).lookup().await?;
+            if Box::pin(self.volume.migrations().is_switching(inode, at, &found)).await? {
+                Box::pin(self.volume.migrations().finish_switch(inode, at)).await?;
             }
             (read.await, found.attributes)
         } else {
             // Either order will do: a source keeps the xattrs that it had when it was last the file.
             let request = |_| Request::Stat(Stat { gfid: inode.gfid, ..Stat::default() });
-            let stat = self.subvolumes[at].read(inode, caller, TransactionType::Metadata, request);
+            let stat = self.volume.subvolumes[at].read(inode, caller, TransactionType::Metadata, request);
             let (answer, stat) = join(read, stat).await;
             (answer, stat?.decode::<Reply<'_, Attributes>>()?.0.body.attributes)
         };
@@ -169,35 +170,33 @@ impl Volume {
     }
 
     /// Sets an xattr, or removes it if `value` is `None`. `flags` are those of setxattr(2).
-    ///
-    /// # Errors
-    /// EPERM for an internal xattr; EEXIST, ENODATA, or the bricks' error.
+    /// Fails with EPERM for an internal xattr; EEXIST, ENODATA.
     pub async fn set_xattr(
-        &self,
+        self,
         caller: &Caller<'_>,
         inode: &Inode,
         name: &[u8],
         value: Option<&[u8]>,
         flags: u32,
     ) -> Result<(), Errno> {
-        if let Some(value) = value.filter(|_| Self::is_split_brain_command(name)) {
-            return Box::pin(self.split_brain_command(inode, name, value)).await;
+        if let Some(value) = value.filter(|_| is_split_brain_command(name)) {
+            return Box::pin(self.volume.split_brain().split_brain_command(inode, name, value)).await;
         }
         if name == FIX_LAYOUT && value.is_some() {
-            return Box::pin(self.fix_layout_on_request(caller, inode)).await;
+            return Box::pin(self.volume.rebalancer().fix_layout_on_request(caller, inode)).await;
         }
         let is_of_distribution = name.starts_with(GLUSTERFS_PREFIX.as_bytes());
         if name.starts_with(BITROT_PREFIX)
-            || self.is_internal_xattr(name) && (self.is_distributed() || !is_of_distribution)
+            || self.is_internal_xattr(name) && (self.volume.is_distributed() || !is_of_distribution)
         {
             return Err(Errno::PERM);
         }
-        let caller = &self.with_timestamp(caller, CTIME);
+        let caller = &self.volume.with_timestamp(caller, CTIME);
         let change = XattrChange { name, value, flags, is_repeated: false };
         if inode.is_directory() {
             return self.change_directory_xattr(caller, inode, change).await;
         }
-        if self.can_migrate(inode) {
+        if self.volume.can_migrate(inode) {
             return self.change_movable_xattr(caller, inode, change).await;
         }
         self.change_xattr(caller, inode, inode.subvolume(), change, None).await.map(drop)
@@ -206,29 +205,29 @@ impl Volume {
     /// Changes a directory's xattr on the MDS first, which [`super::layouts::replicate_from_mds`] relies on,
     /// and then on the other subvolumes.
     async fn change_directory_xattr(
-        &self,
+        self,
         caller: &Caller<'_>,
         inode: &Inode,
         change: XattrChange<'_>,
     ) -> Result<(), Errno> {
         let model = inode.layout().and_then(|layout| layout.heal_source()).unwrap_or(inode.subvolume());
         self.change_xattr(caller, inode, model, change, None).await?;
-        let others = (0..self.subvolumes.len()).filter(|at| *at != model);
+        let others = (0..self.volume.subvolumes.len()).filter(|at| *at != model);
         let done = join_all(others.map(|at| self.change_xattr(caller, inode, at, change.repeated(), None)));
         // A subvolume that lacks the directory gets the xattr when the directory is healed.
         let failure = (done.await.into_iter().filter_map(|done| optional(done).err()))
             .min_by_key(|errno| *errno == Errno::NOTCONN);
         match (failure, inode.layout().and_then(|layout| layout.mds)) {
             // An MDS that is being removed may have handed over already, and its count would go with it.
-            (Some(Errno::NOTCONN), Some(mds)) if !self.options.is_decommissioned[mds] => {
-                Box::pin(self.count_missed_xattr_change(mds, inode.gfid)).await
+            (Some(Errno::NOTCONN), Some(mds)) if !self.volume.options.is_decommissioned[mds] => {
+                Box::pin(self.volume.directories().count_missed_xattr_change(mds, inode.gfid)).await
             }
             (failure, _) => failure.map_or(Ok(()), Err),
         }
     }
 
     async fn change_movable_xattr(
-        &self,
+        self,
         caller: &Caller<'_>,
         inode: &Inode,
         change: XattrChange<'_>,
@@ -236,15 +235,16 @@ impl Volume {
         let is_made = AtomicBool::new(false);
         let make = async |at: usize| {
             let change = if is_made.load(Relaxed) { change.repeated() } else { change };
-            self.subvolumes[at].healer().prepare_metadata_change(inode).await?;
-            let held = Box::pin(self.lock_outside_switch(inode, at)).await?;
+            self.volume.subvolumes[at].healer().prepare_metadata_change(inode).await?;
+            let held = Box::pin(self.volume.migrations().lock_outside_switch(inode, at)).await?;
             let done = self.change_xattr(caller, inode, at, change, Some(&held)).await;
-            self.subvolumes[at].unlock(held);
+            self.volume.subvolumes[at].unlock(held);
             let Some(seen) = done? else { return Ok(((), None)) };
             is_made.store(true, Relaxed);
             // Upstream's rebalance takes no lock, and relies on clients to repeat changes on the destination.
             if let Some(copy) =
-                optional(Box::pin(self.migration_destination(inode, at, &seen)).await)?.flatten()
+                optional(Box::pin(self.volume.migrations().migration_destination(inode, at, &seen)).await)?
+                    .flatten()
                 && let Err(Errno::NOTCONN) =
                     Box::pin(self.change_xattr(caller, inode, copy, change.repeated(), None)).await
             {
@@ -252,21 +252,21 @@ impl Volume {
             }
             Ok(((), Some(seen)))
         };
-        self.on_cached_subvolume(inode, make).await
+        self.volume.migrations().on_cached_subvolume(inode, make).await
     }
 
     /// Changes an xattr on one subvolume's copy. Returns the inode's attributes if the bricks report them.
     async fn change_xattr(
-        &self,
+        self,
         caller: &Caller<'_>,
         inode: &Inode,
         at: usize,
         XattrChange { name, value, flags, is_repeated }: XattrChange<'_>,
         held: Option<&HeldLocks<'_>>,
     ) -> Result<Option<Iatt>, Errno> {
-        let (gfid, subvolume) = (inode.gfid, &self.subvolumes[at]);
+        let (gfid, subvolume) = (inode.gfid, &self.volume.subvolumes[at]);
         let request = |_| {
-            let xdata = self.attributes_xdata();
+            let xdata = self.volume.migrations().attributes_xdata();
             match value {
                 Some(value) => {
                     let values = Dict::from_iter([(name, Value::Binary(value.into()))]);
@@ -275,7 +275,7 @@ impl Volume {
                 None => Request::RemoveXattr(RemoveXattr { gfid, name: name.into(), xdata }),
             }
         };
-        let mut change = self.metadata_transaction(at, gfid, None);
+        let mut change = self.volume.metadata_transaction(at, gfid, None);
         let done = if let Some(held) = held {
             change.locks.clear();
             subvolume.transact_locked(held, caller, &change, request).await

@@ -134,23 +134,24 @@ impl Change {
 pub(super) async fn apply(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<(), Errno> {
     let attempt = async || match send(volume, inode, batch).await {
         // Interrupted attempts can leave every brick blamed, and the delegation keeps the self-heal daemon away.
-        Err(Errno::IO) if Box::pin(volume.heal_delegated(inode)).await.is_ok() => {
+        Err(Errno::IO) if Box::pin(volume.delegations().heal_delegated(inode)).await.is_ok() => {
             Box::pin(send(volume, inode, batch)).await
         }
         outcome => outcome,
     };
-    volume.outlast_outage(attempt).await
+    volume.delegations().outlast_outage(attempt).await
 }
 
 /// Sends a batch's writes in parallel, or its attributes in one call.
 async fn send(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<(), Errno> {
     if let Some(last) = batch.last().filter(|last| last.range().is_none()) {
         let merged = batch.iter().fold(SetAttributes::default(), |all, it| it.attributes_after(all));
-        return Box::pin(volume.set_attributes(&last.caller(), inode, &merged)).await.map(drop);
+        return Box::pin(volume.metadata().set_attributes(&last.caller(), inode, &merged)).await.map(drop);
     }
     let write = async |(change, offset): (&Change, u64)| {
         let data = DataChange::Write { offset, bytes: change.data() };
         volume
+            .writer()
             .change_data(
                 &change.caller(),
                 (inode, change.origin.handle.as_deref()),

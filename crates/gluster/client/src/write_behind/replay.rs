@@ -29,23 +29,19 @@ pub(crate) async fn replay(volume: &Volume, inherited: Vec<Box<dyn Buffer>>) -> 
     }
     let replay_file = async |(gfid, mut changes): (Gfid, VecDeque<Change>)| {
         tracing::info!(gfid = %uuid::Uuid::from_bytes(gfid), "replaying {} buffered changes", changes.len());
-        volume.replica_sets().for_each(|set| set.delegations().confine(gfid));
-        let outcome = apply_all(volume, gfid, &mut changes).await;
-        let failure: Option<Arc<WriteFailure>> =
-            outcome.err().and_then(|errno| change::give_up(errno, changes.into()));
-        volume.replica_sets().for_each(|set| set.delegations().unpin(&gfid));
-        failure
+        let outcome = volume.delegations().confined(&[gfid], apply_all(volume, gfid, &mut changes)).await;
+        change::give_up(outcome.err()?, changes.into())
     };
     failures.extend(join_all(files.into_iter().map(&replay_file)).await.into_iter().flatten());
     failures
 }
 
 async fn apply_all(volume: &Volume, gfid: Gfid, changes: &mut VecDeque<Change>) -> Result<(), Errno> {
-    let inode = volume.outlast_outage(async || volume.resolve(gfid).await).await?;
+    let inode = volume.delegations().outlast_outage(async || volume.resolver().resolve(gfid).await).await?;
     while let Some(oldest) = changes.front() {
         change::apply(volume, &inode, std::slice::from_ref(oldest)).await?;
         changes.drain(..1).for_each(|done| done.into_buffer().discard());
     }
-    volume.release_eager_lock_of(&inode).await;
+    volume.layering().release_eager_lock_of(&inode).await;
     Ok(())
 }

@@ -59,7 +59,10 @@ impl BrickConnections {
             self.leasing.get().map(|leasing| leasing.reclaims.lock().clone()).unwrap_or_default();
         let number = self.all().iter().position(|other| std::ptr::eq(&**other, link));
         inodes.extend(
-            self.volume().zip(number).into_iter().flat_map(|(volume, number)| volume.pinned_on(number)),
+            self.volume()
+                .zip(number)
+                .into_iter()
+                .flat_map(|(volume, number)| volume.delegations().pinned_on(number)),
         );
         inodes.sort_unstable();
         inodes.dedup();

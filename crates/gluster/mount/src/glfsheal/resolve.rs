@@ -31,10 +31,10 @@ pub fn file(volume: &Volume, typed: &[u8], by: Resolution<'_>) -> Result<(), Fai
     }
     if let Some((directory, name)) = path.parent().zip(path.file_name()) {
         let parent = directory.as_os_str().as_bytes();
-        block_on(volume.names_directory(FileName::Path(parent))).map_err(|errno| {
+        block_on(volume.split_brain().names_directory(FileName::Path(parent))).map_err(|errno| {
             Failure::plain(format!("Lookup failed on {}:{}", directory.display(), strerror(errno)))
         })?;
-        match block_on(volume.resolve_name(parent, name.as_bytes(), by)) {
+        match block_on(volume.split_brain().resolve_name(parent, name.as_bytes(), by)) {
             Ok(()) => {
                 print_line(format!("GFID split-brain resolved for file {shown}"));
                 return Ok(());
@@ -53,7 +53,8 @@ pub fn file(volume: &Volume, typed: &[u8], by: Resolution<'_>) -> Result<(), Fai
 }
 
 fn inode(volume: &Volume, file: FileName<'_>, shown: &str, by: Resolution<'_>) -> Result<(), Failure> {
-    let is_directory = block_on(volume.names_directory(file)).map_err(|errno| lookup_failed(shown, errno))?;
+    let is_directory =
+        block_on(volume.split_brain().names_directory(file)).map_err(|errno| lookup_failed(shown, errno))?;
     match by {
         Resolution::BiggerFile if is_directory => {
             return Err(Failure::plain("'bigger-file' not a valid option for directories.".into()));
@@ -65,7 +66,7 @@ fn inode(volume: &Volume, file: FileName<'_>, shown: &str, by: Resolution<'_>) -
         }
         _ => {}
     }
-    block_on(volume.resolve_split_brain(file, by)).map_err(|why| match why {
+    block_on(volume.split_brain().resolve_split_brain(file, by)).map_err(|why| match why {
         ResolveError::Failed(errno) => Failure(errno, format!("Healing {shown} failed:{}.", strerror(errno))),
         why => Failure::plain(format!("Healing {shown} failed: {why}.")),
     })?;
@@ -77,7 +78,7 @@ fn inode(volume: &Volume, file: FileName<'_>, shown: &str, by: Resolution<'_>) -
 /// (`split-brain source-brick` without a file name).
 pub fn all(volume: &Volume, brick: &Brick) -> Result<(), Failure> {
     let mut split = Vec::new();
-    block_on(volume.heal_info(brick.position, |entry| {
+    block_on(volume.healer().heal_info(brick.position, |entry| {
         split.extend((entry.status == HealStatus::SplitBrain).then_some(entry.gfid));
     }))
     .map_err(|errno| Failure(errno, format!("Status: {}\nNumber of healed entries: -\n", strerror(errno))))?;

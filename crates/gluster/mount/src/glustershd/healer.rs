@@ -146,7 +146,7 @@ impl Healer {
             self.schedule.lock().is_crawling = false;
             observe::refresh();
             let is_quiet = !has_healed && trigger == CrawlTrigger::Timeout;
-            pause = if is_quiet { (pause * 2).min(volume.heal_timeout()) } else { PAUSE_MIN };
+            pause = if is_quiet { (pause * 2).min(volume.healer().heal_timeout()) } else { PAUSE_MIN };
             // Healing a directory puts its new entries into the index.
             wait = if has_healed { Duration::ZERO } else { pause };
         }
@@ -176,8 +176,8 @@ impl Healer {
 
     /// This server's bricks whose replica sets have enough bricks connected to heal.
     fn bricks(&self, volume: &Volume) -> Vec<BrickPosition> {
-        let mut bricks = block_on(volume.bricks_of(self.server));
-        bricks.retain(|brick| volume.can_heal(*brick));
+        let mut bricks = block_on(volume.healer().bricks_of(self.server));
+        bricks.retain(|brick| volume.healer().can_heal(*brick));
         bricks
     }
 
@@ -200,7 +200,7 @@ impl Healer {
             (Instant::now(), CrawlEvent { kind: kind.into(), start: ctime(), ..CrawlEvent::default() });
         self.crawls.lock().entry(brick).or_default().running = Some((crawl.clone(), Arc::clone(volume)));
         let BrickPosition { subvolume, replica } = brick;
-        if let Err(why) = block_on(volume.heal(brick, is_full)) {
+        if let Err(why) = block_on(volume.healer().heal(brick, is_full)) {
             tracing::warn!(
                 volume = self.graph.name(),
                 subvolume,
@@ -209,7 +209,7 @@ impl Healer {
                 "{kind} crawl interrupted"
             );
         }
-        let stats @ CrawlStats { healed, split, failed, copied_bytes } = volume.heal_progress(brick);
+        let stats @ CrawlStats { healed, split, failed, copied_bytes } = volume.healer().heal_progress(brick);
         if stats != CrawlStats::default() {
             let took_ms = start.elapsed().as_millis();
             tracing::info!(
@@ -270,8 +270,9 @@ impl Healer {
     fn statistics(&self) -> Dict<'static> {
         let mut output = Dict::default();
         for (brick, History { ended, running, .. }) in &*self.crawls.lock() {
-            let running =
-                running.iter().map(|(crawl, volume)| counted(crawl.clone(), volume.heal_progress(*brick)));
+            let running = running
+                .iter()
+                .map(|(crawl, volume)| counted(crawl.clone(), volume.healer().heal_progress(*brick)));
             let all: Vec<CrawlEvent> = ended.iter().cloned().chain(running).collect();
             CrawlEvent::write_all(&all, (brick.subvolume, brick.replica), &mut output);
         }

@@ -57,15 +57,19 @@ struct Crawl<'a> {
     is_in_internal_trash: bool,
 }
 
-impl Volume {
+/// Fixes layouts and migrates files.
+#[derive(Clone, Copy)]
+pub struct Rebalancer<'v> {
+    pub(in crate::volume) volume: &'v Volume,
+}
+
+impl Rebalancer<'_> {
     /// Runs a rebalance to completion. If the volfile has `decommissioned-bricks`, it drains those
     /// subvolumes. Files that cannot be migrated are logged, counted in `progress`, and stay usable.
-    ///
-    /// # Errors
-    /// ENOTCONN if a brick is offline; call it again later to resume. EINTR if it was stopped.
-    pub async fn rebalance(&self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<(), Errno> {
+    /// Fails with ENOTCONN if a brick is offline; call it again later to resume. EINTR if it was stopped.
+    pub async fn rebalance(self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<(), Errno> {
         let mut crawl = Crawl {
-            volume: self,
+            volume: self.volume,
             plan,
             progress,
             pass: Pass::Layouts,
@@ -73,20 +77,23 @@ impl Volume {
             is_in_internal_trash: false,
         };
         crawl.check()?;
-        self.subvolumes.iter().for_each(|subvolume| subvolume.lock_as_internal_client(dht_caller().pid));
+        self.volume
+            .subvolumes
+            .iter()
+            .for_each(|subvolume| subvolume.lock_as_internal_client(dht_caller().pid));
         // `remove-brick` leaves layouts uncommitted. It renumbers subvolumes, so upstream's client then
         // replaces link files. With a committed layout a concurrent lookup would miss the file, and a shard
         // would read as zeros.
-        let is_removal = self.options.is_decommissioned.contains(&true);
+        let is_removal = self.volume.options.is_decommissioned.contains(&true);
         let commit = format!("{}\0", plan.commit_hash ^ u32::from(is_removal));
-        for at in 0..self.subvolumes.len() {
-            self.inode_on(at, ROOT).strict().set_xattr(VOLUME_COMMIT, commit.as_bytes()).await?;
+        for at in 0..self.volume.subvolumes.len() {
+            self.volume.inode_on(at, ROOT).strict().set_xattr(VOLUME_COMMIT, commit.as_bytes()).await?;
         }
         let work = crawl.run(Pass::Layouts).await?.work;
         progress.work_done.store(0, Relaxed);
         progress.work_total.store(work, Relaxed);
         for number in (0..PASSES_MAX).filter(|_| plan.moves_data) {
-            let _ = self.transport.sleep(LAYOUT_GRACE).await;
+            let _ = self.volume.transport.sleep(LAYOUT_GRACE).await;
             let tally = crawl.run(Pass::Files { is_first: number == 0 }).await?;
             if tally.failures == 0 && tally.leaving == 0 {
                 break;
@@ -96,7 +103,7 @@ impl Volume {
             for subvolume in plan
                 .subvolumes
                 .iter()
-                .filter_map(|at| self.subvolumes.get(*at)?.replicas())
+                .filter_map(|at| self.volume.subvolumes.get(*at)?.replicas())
                 .filter(|_| tally.failures > 0)
             {
                 for member in 0..subvolume.replica_count() {
@@ -139,14 +146,18 @@ impl Crawl<'_> {
             self.is_in_internal_trash =
                 gfid == INTERNAL_TRASH_GFID || stack.iter().any(|(_, it)| it.gfid == INTERNAL_TRASH_GFID);
             let visit = async {
-                let (directory, _) =
-                    match self.volume.lookup_directory(&dht_caller(), Loc::Name(parent, &name), gfid).await {
-                        // The directory has been replaced, or lacks its gfid on some subvolume.
-                        Err(Errno::AGAIN | Errno::NODATA) => {
-                            Box::pin(self.volume.lookup_strictly(&dht_caller(), &above, &name)).await?
-                        }
-                        found => found?,
-                    };
+                let (directory, _) = match self
+                    .volume
+                    .directories()
+                    .lookup_directory(&dht_caller(), Loc::Name(parent, &name), gfid)
+                    .await
+                {
+                    // The directory has been replaced, or lacks its gfid on some subvolume.
+                    Err(Errno::AGAIN | Errno::NODATA) => {
+                        Box::pin(self.volume.resolver().lookup_strictly(&dht_caller(), &above, &name)).await?
+                    }
+                    found => found?,
+                };
                 if !directory.is_directory() {
                     return Err(Errno::NOENT);
                 }
@@ -167,7 +178,7 @@ impl Crawl<'_> {
     async fn visit(&mut self, directory: &Arc<Inode>) -> Result<BTreeSet<(Vec<u8>, Gfid)>, Errno> {
         let (volume, plan) = (self.volume, self.plan);
         let mark = if plan.moves_data { MIGRATING } else { UNCOMMITTED };
-        let layout = volume.fix_layout(directory.gfid, mark, plan.commit_hash).await?;
+        let layout = volume.rebalancer().fix_layout(directory.gfid, mark, plan.commit_hash).await?;
         let mut children = BTreeSet::new();
         for at in 0..volume.subvolumes.len() {
             let is_own = plan.moves_data && plan.subvolumes.contains(&at);
@@ -176,7 +187,7 @@ impl Crawl<'_> {
                 continue;
             }
             if !plan.moves_data && volume.subvolumes[at].can_list_bare() {
-                volume.add_subdirectories(directory, at, &mut children).await?;
+                volume.rebalancer().add_subdirectories(directory, at, &mut children).await?;
                 self.check()?;
                 continue;
             }
@@ -185,7 +196,7 @@ impl Crawl<'_> {
             let failures = self.tally.failures;
             let mut cursor = Cursor::on(at);
             let listed = async {
-                while let Some(batch) = volume.fetch(&dht_caller(), directory, &mut cursor).await? {
+                while let Some(batch) = volume.lister().fetch(&dht_caller(), directory, &mut cursor).await? {
                     let entries = batch.into_iter().filter(|entry| !entry.is_private());
                     let (directories, files): (Vec<_>, Vec<_>) = entries.partition(DirEntry::is_directory);
                     children.extend(directories.into_iter().map(|entry| (entry.name, entry.attributes.gfid)));
@@ -196,9 +207,9 @@ impl Crawl<'_> {
                 }
                 Ok(())
             };
-            listed.await.inspect_err(|_| volume.close_cursor(directory, &mut cursor))?;
+            listed.await.inspect_err(|_| volume.lister().close_cursor(directory, &mut cursor))?;
             if has_work && self.pass != Pass::Layouts && self.tally.failures == failures {
-                volume.hand_over(directory.gfid, &layout, at).await?;
+                volume.rebalancer().hand_over(directory.gfid, &layout, at).await?;
                 self.set_commit(directory.gfid, &layout, at, plan.commit_hash).await?;
             }
         }
@@ -219,7 +230,7 @@ impl Crawl<'_> {
             }
             new
         };
-        self.volume.update_layout(gfid, update).await.map(drop)
+        self.volume.rebalancer().update_layout(gfid, update).await.map(drop)
     }
 
     async fn process_files<'e>(

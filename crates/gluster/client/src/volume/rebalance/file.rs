@@ -53,7 +53,7 @@ impl Candidate<'_> {
         }
         let hashed = self.layout.hashed_subvolume(self.name).ok_or(Errno::IO)?;
         if self.is_in_migration {
-            volume.recover_migration(at, self.gfid, &[self.name()]).await?;
+            volume.migrations().recover_migration(at, self.gfid, &[self.name()]).await?;
         }
         if hashed == at {
             return Ok(Outcome::Settled);
@@ -61,7 +61,7 @@ impl Candidate<'_> {
         let mut names = vec![self.name()];
         let outcome = if moves { self.migrate(hashed, &mut names).await? } else { Outcome::Settled };
         for (parent, name) in names {
-            optional(volume.repair_link_file(parent, &name).await)?;
+            optional(volume.link_files().repair_link_file(parent, &name).await)?;
         }
         Ok(outcome)
     }
@@ -146,13 +146,14 @@ impl Candidate<'_> {
     ) -> Result<Result<usize, SkipReason>, Errno> {
         let (volume, bytes) = (self.volume, allocated_bytes(file));
         if volume.options.is_decommissioned[self.at] {
-            return Ok(Ok(volume.placement(self.layout, hashed, bytes).await));
+            return Ok(Ok(volume.space().placement(self.layout, hashed, bytes).await));
         }
         if links > 1 {
             // Its names hash to different subvolumes, and each would pull it to its own.
             return Ok(Err(SkipReason::HardLinks));
         }
-        let (from, to) = futures_util::future::join(volume.measure(self.at), volume.measure(hashed)).await;
+        let (from, to) =
+            futures_util::future::join(volume.space().measure(self.at), volume.space().measure(hashed)).await;
         let (from, to) = from.zip(to).ok_or(Errno::NOTCONN)?;
         let percent = |free: u64, total: u64| free as f64 * 100.0 / total.max(1) as f64;
         let lead = percent(from.free_bytes, from.total_bytes)

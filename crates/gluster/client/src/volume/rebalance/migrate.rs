@@ -131,9 +131,7 @@ impl<'a> Migration<'a> {
     }
 
     /// Runs the migration. After an error the file is intact, but needs [`super::recover`].
-    ///
-    /// # Errors
-    /// EAGAIN if an application holds a lock on the file; EBUSY if the file changed in a way that clients do
+    /// Fails with EAGAIN if an application holds a lock on the file; EBUSY if the file changed in a way that clients do
     /// not mirror; EINTR if the rebalance was stopped.
     pub async fn run(&self, progress: &RebalanceProgress) -> Result<(), Errno> {
         self.source.posix_lock(LockCommand::Get, LockKind::Write).await?;

@@ -8,24 +8,24 @@ use gluster_format::iatt::Iatt;
 use super::copy::is_equal;
 use super::migrate::{Migration, clear_marks, remove_retired_source};
 use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
+use crate::Errno;
 use crate::errno::optional;
 use crate::layout::LINK;
 use crate::volume::entry_ops::LINK_MODE;
-use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
+use crate::volume::migration::{Migrations, PHASE_ONE_BITS, is_phase_one};
 use crate::volume::rename::FILE_MIGRATE_DOMAIN;
 use crate::volume::subvolume_inode::SubvolumeInode;
-use crate::{Errno, Volume};
 
-impl Volume {
+impl Migrations<'_> {
     /// Waits for a running rebalance migration of the file `gfid`, or completes or rolls back an abandoned
     /// one. `at` is the index of the migration's source or destination subvolume.
     pub(in crate::volume) async fn recover_migration(
-        &self,
+        self,
         at: usize,
         gfid: Gfid,
         known: &[Name],
     ) -> Result<(), Errno> {
-        let here = self.inode_on(at, gfid).strict();
+        let here = self.volume.inode_on(at, gfid).strict();
         let other = here.inspect().await?.iter().find_map(|replica| replica.link_to);
         for at in other.into_iter().chain([at]) {
             let file = SubvolumeInode { at, ..here };
@@ -35,8 +35,8 @@ impl Volume {
     }
 
     /// Frees the data that an abandoned migration has left in the link file `gfid` on subvolume `at`.
-    pub(in crate::volume) async fn discard_abandoned_copy(&self, at: usize, gfid: Gfid) -> Result<(), Errno> {
-        let copy = self.inode_on(at, gfid).strict();
+    pub(in crate::volume) async fn discard_abandoned_copy(self, at: usize, gfid: Gfid) -> Result<(), Errno> {
+        let copy = self.volume.inode_on(at, gfid).strict();
         let link_to = copy.inspect().await?.iter().find_map(|replica| replica.link_to);
         let Some(other) = link_to.filter(|other| *other != at) else { return Ok(()) };
         let file = SubvolumeInode { at: other, ..copy };
@@ -56,9 +56,7 @@ impl Volume {
 
 /// Rolls an interrupted migration forward or back; does nothing to an unmarked file. The caller holds the
 /// file's `dht.file.migrate` lock.
-///
-/// # Errors
-/// EEXIST if source and destination have diverged. Both are kept.
+/// Fails with EEXIST if source and destination have diverged. Both are kept.
 pub(super) async fn recover(file: SubvolumeInode<'_>, known: &[Name]) -> Result<(), Errno> {
     let replicas = file.inspect().await?;
     let other = replicas.iter().find_map(|replica| replica.link_to).filter(|at| *at != file.at);

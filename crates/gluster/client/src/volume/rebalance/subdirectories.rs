@@ -6,14 +6,15 @@ use gluster_format::Gfid;
 use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
 use gluster_format::fop::{Entry, Listing, OpenDir, OpenedFd, ReadDir, Release, Reply, Request};
 
+use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::Inode;
 use crate::replicate::{Loc, TransactionType};
 use crate::subvolume::Subvolume;
 use crate::volume::entry_ops::is_directory;
 use crate::volume::listing::{DT_DIR, READDIR_BYTES};
+use crate::volume::rebalance::crawl::Rebalancer;
 use crate::volume::subvolume_inode::dht_caller;
-use crate::{Errno, Volume};
 
 /// The `d_type` of every entry on a file system that stores none, such as XFS with `ftype=0`.
 const DT_UNKNOWN: u32 = 0;
@@ -21,15 +22,15 @@ const DT_UNKNOWN: u32 = 0;
 /// Names of directories with their gfids. The gfid is zero where a lookup did not show it.
 type Subdirectories = BTreeSet<(Vec<u8>, Gfid)>;
 
-impl Volume {
+impl Rebalancer<'_> {
     /// Adds the subdirectories that `directory` has on subvolume `at` to `known`, unless their names are there.
     pub(super) async fn add_subdirectories(
-        &self,
+        self,
         directory: &Inode,
         at: usize,
         known: &mut Subdirectories,
     ) -> Result<(), Errno> {
-        let (subvolume, gfid) = (&self.subvolumes[at], directory.gfid);
+        let (subvolume, gfid) = (&self.volume.subvolumes[at], directory.gfid);
         let open = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
         let (member, opened) =
             subvolume.read_from(directory, &dht_caller(), TransactionType::Data, open).await?;

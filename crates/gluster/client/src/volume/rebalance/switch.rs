@@ -7,29 +7,31 @@
 use gluster_format::rpc::Caller;
 
 use super::record::{MigrationRecord, RECORD};
+use crate::Errno;
 use crate::errno::optional;
 use crate::inode::Inode;
 use crate::replicate::{HeldLocks, Loc, LookupResult};
-use crate::{Errno, Volume};
+use crate::volume::migration::Migrations;
 
 /// How often one client operation tries to finish an abandoned migration of its file. If the file is still
 /// marked as migrating after that, source and destination have diverged, and must stay usable.
 const ATTEMPTS_MAX: usize = 4;
 
-impl Volume {
+impl<'v> Migrations<'v> {
     /// Takes a file's metadata lock, even on a single brick, at a time when no migration is about to replace
     /// the source with the destination. Fails with ESTALE if the file has left subvolume `at`.
     pub(in crate::volume) async fn lock_outside_switch(
-        &self,
+        self,
         inode: &Inode,
         at: usize,
-    ) -> Result<HeldLocks<'_>, Errno> {
+    ) -> Result<HeldLocks<'v>, Errno> {
         let mut attempts: usize = 0;
         loop {
-            let held =
-                self.subvolumes[at].lock(self.metadata_transaction(at, inode.gfid, None).locks).await?;
+            let held = self.volume.subvolumes[at]
+                .lock(self.volume.metadata_transaction(at, inode.gfid, None).locks)
+                .await?;
             let is_switching = async {
-                let found = self.inode_on(at, inode.gfid).lookup().await?;
+                let found = self.volume.inode_on(at, inode.gfid).lookup().await?;
                 if found.link_to.is_some() {
                     self.confirm_subvolume(inode, at).await?;
                 }
@@ -39,7 +41,7 @@ impl Volume {
             if is_switching == Ok(false) {
                 return Ok(held);
             }
-            self.subvolumes[at].unlock(held);
+            self.volume.subvolumes[at].unlock(held);
             is_switching?;
             self.finish_switch(inode, at).await?;
             attempts += 1;
@@ -50,16 +52,16 @@ impl Volume {
     /// destination replaces the source. Asking a quorum is enough, because the rebalance process records this
     /// stage on every brick before it continues.
     pub(in crate::volume) async fn is_switching(
-        &self,
+        self,
         inode: &Inode,
         at: usize,
         found: &LookupResult,
     ) -> Result<bool, Errno> {
-        let Some(other) = found.link_to.as_ref().and_then(|link| self.subvolume_named(link)) else {
+        let Some(other) = found.link_to.as_ref().and_then(|link| self.volume.subvolume_named(link)) else {
             return Ok(false);
         };
         for at in [at, other] {
-            let replicas = self.inode_on(at, inode.gfid).reachable_replicas(&[RECORD]).await?;
+            let replicas = self.volume.inode_on(at, inode.gfid).reachable_replicas(&[RECORD]).await?;
             if replicas
                 .iter()
                 .any(|(_, xattrs)| MigrationRecord::from_xattrs(xattrs) == Some(MigrationRecord::Verified))
@@ -72,12 +74,12 @@ impl Volume {
 
     /// Waits until a file's migration has replaced the source with the destination, or recovers the migration
     /// if it was abandoned. Fails with ESTALE if the file is then no longer on subvolume `at`.
-    pub(in crate::volume) async fn finish_switch(&self, inode: &Inode, at: usize) -> Result<(), Errno> {
+    pub(in crate::volume) async fn finish_switch(self, inode: &Inode, at: usize) -> Result<(), Errno> {
         match self.recover_migration(at, inode.gfid, &[]).await {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(errno) => return Err(errno),
         }
-        optional(self.search(&Caller::default(), Loc::Inode(inode.gfid)).await)?;
+        optional(self.volume.resolver().search(&Caller::default(), Loc::Inode(inode.gfid)).await)?;
         if inode.subvolume() == at { Ok(()) } else { Err(Errno::STALE) }
     }
 }

@@ -1,0 +1,272 @@
+//! Changes a file's data on its subvolume, and on the destination too while it migrates. A write comes from
+//! `file_system/write.rs`, and goes on to `replicate/write.rs` or `disperse/write.rs`.
+
+use std::sync::Arc;
+
+use gluster_format::brick::PROTECT_WRITES;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{
+    Discard, FTruncate, Fallocate, Fsync, PrePost, Reply, Request, SetXattr, Truncate, Write, ZeroFill,
+};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::{CallTime, Caller};
+
+use super::migration::PHASE_ONE_BITS;
+use super::read::DataTarget;
+use super::{CTIME, FileLock, MTIME, Volume};
+use crate::Errno;
+use crate::inode::{Fds, Handle, Inode};
+use crate::open_flags::{O_APPEND, O_WRONLY};
+use crate::replicate::Loc;
+
+/// The xdata key that makes a brick serialize writes to a file, so that each reply shows only the effect of
+/// its own write (`GLUSTERFS_WRITE_UPDATE_ATOMIC`).
+const ATOMIC_UPDATE_KEY: &str = "glusterfs.write-update-atomic";
+
+/// An operation that runs in a data transaction.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DataChange<'a> {
+    Write {
+        offset: u64,
+        bytes: &'a [u8],
+    },
+    Truncate(u64),
+    /// [`Allocation::ZeroRange`] ignores `keeps_size` here.
+    Allocate {
+        what: Allocation,
+        offset: u64,
+        size: u64,
+    },
+    Sync {
+        data_only: bool,
+    },
+}
+
+/// What a layer above DHT requires of a [`DataChange`].
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ChangeOptions<'a> {
+    /// The attributes from before and after differ by nothing but this change.
+    pub is_exact: bool,
+    /// The change fails with ENOTCONN once this lock is lost. Repeated after a reconnect, it could destroy what the
+    /// lock's next holder has written.
+    pub lock: Option<&'a FileLock<'a>>,
+}
+
+/// The modes of fallocate(2).
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Allocation {
+    /// Allocate disk space for the range.
+    Allocate {
+        /// `FALLOC_FL_KEEP_SIZE`: do not extend the file.
+        keeps_size: bool,
+    },
+    /// Deallocate the range (`FALLOC_FL_PUNCH_HOLE`).
+    PunchHole,
+    /// Fill the range with zeros (`FALLOC_FL_ZERO_RANGE`).
+    ZeroRange {
+        /// `FALLOC_FL_KEEP_SIZE`: stop at the end of the file.
+        keeps_size: bool,
+    },
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct FileWriter<'v> {
+    pub(super) volume: &'v Volume,
+}
+
+impl FileWriter<'_> {
+    /// Writes `bytes` at `offset` on all replicas, and returns the file's new attributes.
+    pub async fn write(
+        self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        offset: u64,
+        bytes: &[u8],
+    ) -> Result<Iatt, Errno> {
+        let (s, nsec) = self.volume.transport.now();
+        let time = handle.write_time(CallTime { s, nsec, changes: 0 });
+        let caller = &Caller { time: caller.time.or(Some(*time)), ..caller.clone() };
+        self.change_open_file(caller, handle, DataChange::Write { offset, bytes }).await
+    }
+
+    /// Sets the size of an open file, and returns the new attributes.
+    pub async fn truncate_open(self, caller: &Caller<'_>, handle: &Handle, size: u64) -> Result<Iatt, Errno> {
+        self.change_open_file(caller, handle, DataChange::Truncate(size)).await
+    }
+
+    /// Allocates, deallocates or zeroes a byte range, as fallocate(2) does.
+    pub async fn allocate(
+        self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        what: Allocation,
+        (offset, mut size): (u64, u64),
+    ) -> Result<(), Errno> {
+        if what == (Allocation::ZeroRange { keeps_size: true }) {
+            let end = self.volume.metadata().attributes(caller, &handle.inode).await?.size;
+            size = size.min(end.saturating_sub(offset));
+            if size == 0 {
+                return Ok(());
+            }
+        }
+        self.change_open_file(caller, handle, DataChange::Allocate { what, offset, size }).await.map(drop)
+    }
+
+    /// Makes a file's completed writes durable, as fsync(2) or fdatasync(2) does.
+    ///
+    /// # Errors
+    /// The bricks' error. Earlier writes may then be lost.
+    pub async fn fsync(self, caller: &Caller<'_>, handle: &Handle, data_only: bool) -> Result<(), Errno> {
+        self.change_open_file(caller, handle, DataChange::Sync { data_only }).await.map(drop)
+    }
+
+    async fn change_open_file(
+        self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        change: DataChange<'_>,
+    ) -> Result<Iatt, Errno> {
+        Ok(self
+            .change_data(caller, (&handle.inode, Some(handle)), change, ChangeOptions::default())
+            .await?
+            .post)
+    }
+
+    /// Applies a change to a file's data, and returns its attributes from before and after.
+    pub async fn change_data(
+        self,
+        caller: &Caller<'_>,
+        (inode, handle): DataTarget<'_>,
+        change: DataChange<'_>,
+        ChangeOptions { is_exact, lock }: ChangeOptions<'_>,
+    ) -> Result<PrePost, Errno> {
+        let (gfid, flags) = (inode.gfid, handle.map_or(0, |handle| handle.flags));
+        let with_exactness = |mut xdata: Dict<'static>| {
+            xdata.pairs.extend(is_exact.then(|| (ATOMIC_UPDATE_KEY.as_bytes().into(), Value::Uint(4))));
+            xdata
+        };
+        let request = |at: usize, fd: i64| match change {
+            DataChange::Write { offset, bytes } => {
+                let xdata = with_exactness(self.volume.subvolumes[at].write_xdata());
+                Request::Write(Write { gfid, fd, offset, size: bytes.len() as u32, flags, xdata })
+            }
+            DataChange::Truncate(offset) if handle.is_none() => {
+                Request::Truncate(Truncate { gfid, offset, ..Truncate::default() })
+            }
+            DataChange::Truncate(offset) => {
+                Request::FTruncate(FTruncate { gfid, fd, offset, ..FTruncate::default() })
+            }
+            DataChange::Allocate { what, offset, size } => {
+                let xdata = with_exactness(Dict::default());
+                match what {
+                    Allocation::Allocate { keeps_size } => Request::Fallocate(Fallocate {
+                        gfid,
+                        fd,
+                        flags: keeps_size.into(),
+                        offset,
+                        size,
+                        xdata,
+                    }),
+                    Allocation::PunchHole => Request::Discard(Discard { gfid, fd, offset, size, xdata }),
+                    Allocation::ZeroRange { .. } => {
+                        Request::ZeroFill(ZeroFill { gfid, fd, offset, size, xdata })
+                    }
+                }
+            }
+            DataChange::Sync { data_only } => {
+                let xdata = self.volume.subvolumes[at].write_xdata();
+                Request::Fsync(Fsync { gfid, fd, data_only: data_only.into(), xdata })
+            }
+        };
+        let stamped = self.volume.with_own_timestamp(caller, CTIME | MTIME);
+        let (caller, payload): (&Caller<'_>, &[u8]) = match change {
+            DataChange::Write { bytes, .. } => (&stamped, bytes),
+            DataChange::Sync { .. } => (caller, &[]),
+            _ => (&stamped, &[]),
+        };
+        self.modify_data(caller, (inode, handle), payload, lock, request).await
+    }
+
+    /// Sets the size of a file that need not be open, and returns the new attributes.
+    pub async fn truncate(self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
+        Ok(self
+            .change_data(caller, (inode, None), DataChange::Truncate(size), ChangeOptions::default())
+            .await?
+            .post)
+    }
+
+    /// Runs a write, truncate, fallocate or fsync, and mirrors it to the destination during a migration.
+    /// `request` gets the subvolume index and the brick's descriptor.
+    async fn modify_data<'r>(
+        self,
+        caller: &Caller<'_>,
+        (inode, handle): DataTarget<'_>,
+        payload: &[u8],
+        lock: Option<&FileLock<'_>>,
+        request: impl Fn(usize, i64) -> Request<'r>,
+    ) -> Result<PrePost, Errno> {
+        let holds_lock = || lock.map_or(Ok(()), |lock| self.volume.layering().check_file_lock(lock));
+        let change = async |fds: &Fds| {
+            let at = fds.subvolume;
+            let request = |member: usize| request(at, fds[member]);
+            let reply =
+                self.volume.subvolumes[at].write((inode, fds), caller, payload, holds_lock, request).await?;
+            Ok(reply.decode::<Reply<'_, PrePost>>()?.0.body)
+        };
+        let change_all = async |at: usize| {
+            let fds = self.volume.descriptors().fds_on(at, handle).await?;
+            let changed = change(&fds).await?;
+            let Some(to) =
+                self.volume.migrations().migration_destination(inode, fds.subvolume, &changed.post).await?
+            else {
+                return Ok((changed.clone(), Some(changed.post)));
+            };
+            if caller.time.is_some() {
+                self.protect_destination(inode, to).await;
+            }
+            let copy = if handle.is_some_and(|handle| handle.flags & O_APPEND != 0) {
+                // The source has ignored the offset (`O_APPEND`), and so must the destination.
+                let append = async {
+                    let connected = self.volume.subvolumes[to].snapshot_connections();
+                    let fds = Fds::new(
+                        to,
+                        self.volume
+                            .descriptors()
+                            .open_on_all(&Caller::default(), to, inode, O_WRONLY | O_APPEND)
+                            .await?,
+                    )
+                    .bound_to(&connected);
+                    let copy = change(&fds).await;
+                    self.volume.descriptors().close_file(inode, &fds).await;
+                    copy
+                };
+                Box::pin(append).await
+            } else {
+                let copy = change(&self.volume.anonymous_fds(to)).await;
+                // Release at once, because the rebalance process needs this lock for every block.
+                self.volume.subvolumes[to].finish_writes(inode).await;
+                copy
+            };
+            let Err(errno) = copy else { return Ok((changed, None)) };
+            // The failure on the destination does not matter if the migration has been aborted or has
+            // finished.
+            let now = self.volume.subvolumes[fds.subvolume].lookup(caller, Loc::Inode(inode.gfid)).await?;
+            if now.attributes.mode & PHASE_ONE_BITS == PHASE_ONE_BITS && now.link_to.is_some() {
+                return Err(errno);
+            }
+            Ok((changed, Some(now.attributes)))
+        };
+        self.volume.migrations().on_cached_subvolume(inode, change_all).await
+    }
+
+    /// Marks a migrating file's copy on the destination subvolume `to` as modified, before a write is
+    /// repeated there. Upstream's rebalance process then does not overwrite that write with older data.
+    async fn protect_destination(self, inode: &Inode, to: usize) {
+        let request = |_| {
+            let values = Dict::from_iter([(PROTECT_WRITES.as_bytes(), Value::text("1"))]);
+            Request::SetXattr(SetXattr { gfid: inode.gfid, values, ..SetXattr::default() })
+        };
+        // If the destination is gone, the mirrored write reports that.
+        let _ = self.volume.subvolumes[to].call_quorum(&Caller::default(), request).await;
+    }
+}
