@@ -224,10 +224,7 @@ impl Replicate {
     }
 
     pub fn up(&self) -> BrickSet {
-        self.all()
-            .iter()
-            .filter(|replica| self.transport.connection(self.bricks[*replica].number).is_some())
-            .collect()
+        self.all().iter().filter(|at| self.transport.connection(self.bricks[*at].number).is_some()).collect()
     }
 
     /// Whether the usable bricks are a quorum with a data brick. `is_usable` is called with transport numbers.
@@ -240,7 +237,7 @@ impl Replicate {
     }
 
     pub fn snapshot_connections(&self) -> ConnectionSnapshot {
-        ConnectionSnapshot::now(&self.transport, self.bricks.iter().map(|brick| brick.number).collect())
+        ConnectionSnapshot::now(&self.transport, self.bricks.iter().map(|it| it.number).collect())
     }
 
     /// The bricks that store file data: all except the arbiter.

@@ -19,7 +19,6 @@ use crate::lock_request::LockStep;
 /// Bounds a wait that is out of the lock order, and could therefore be part of a cycle.
 const OUT_OF_ORDER_WAIT: Duration = Duration::from_secs(5);
 
-/// The part of an inode that a lock covers.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Scope {
     /// A start and a length. Length 0 extends to the end of the file.
@@ -28,7 +27,6 @@ pub enum Scope {
     Name(Vec<u8>),
 }
 
-/// What identifies a lock on a brick.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LockId {
     pub gfid: Gfid,

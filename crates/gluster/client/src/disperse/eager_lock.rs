@@ -153,16 +153,9 @@ impl DisperseSet {
         all.get(&gfid).and_then(Weak::upgrade).unwrap_or_else(|| {
             let (claims, current, wants_exclusive, was_used, is_ending, is_held) = Default::default();
             let set = Arc::clone(self);
-            let lock = Arc::new(EagerLock {
-                set,
-                gfid,
-                claims,
-                current,
-                wants_exclusive,
-                was_used,
-                is_ending,
-                is_held,
-            });
+            let lock =
+                EagerLock { set, gfid, claims, current, wants_exclusive, was_used, is_ending, is_held };
+            let lock = Arc::new(lock);
             all.insert(gfid, Arc::downgrade(&lock));
             lock
         })
@@ -224,7 +217,6 @@ impl DisperseSet {
         }
     }
 
-    /// Ends all of this client's transactions.
     pub async fn end_transactions(&self) {
         let all: Vec<Gfid> = self.eager_locks.0.lock().keys().copied().collect();
         join_all(all.into_iter().map(|gfid| self.end_transaction(gfid))).await;

@@ -87,10 +87,8 @@ impl Healer<'_> {
     ) -> Result<(), Errno> {
         let is_first = inode.select(|it| it.dirty != [0; 2]).is_empty();
         let xdata = if is_first { flushed() } else { Dict::ABSENT };
-        self.add_dirty_with(gfid, inode.present(), |_| [has_data.into(), 1], &xdata)
-            .await
-            .require(1)
-            .map(drop)
+        let answers = self.add_dirty_with(gfid, inode.present(), |_| [has_data.into(), 1], &xdata).await;
+        answers.require(1).map(drop)
     }
 
     /// Joins a transaction that has changed nothing, so that its findings are the bricks' present state.

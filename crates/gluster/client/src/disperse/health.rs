@@ -54,7 +54,6 @@ impl Health {
         among.iter().filter_map(|brick| Some((brick, self.fragments.get(brick)?.as_ref().ok()?)))
     }
 
-    /// The bricks that have the inode in a state that `is_selected` accepts.
     pub fn select(&self, is_selected: impl Fn(&Fragment) -> bool) -> BrickSet {
         let all = self.fragments(BrickSet::first(self.fragments.len()));
         all.filter(|(_, fragment)| is_selected(fragment)).map(|(brick, _)| brick).collect()
@@ -220,7 +219,6 @@ impl Health {
         if bricks.len() >= data_bricks { Some(commonest) } else { counts().map(|(_, links)| links).min() }
     }
 
-    /// The bricks that lack the inode.
     pub fn absent(&self) -> BrickSet {
         let is_absent = |brick: &usize| matches!(self.fragments[*brick], Err(Errno::NOENT | Errno::STALE));
         (0..self.fragments.len()).filter(is_absent).collect()
@@ -269,7 +267,6 @@ impl Health {
         self.unbacked.end..u64::MAX
     }
 
-    /// The inode's file type.
     pub fn kind(&self) -> u32 {
         let kinds =
             self.fragments(self.present()).map(|(brick, it)| (brick, crate::inode::kind(it.attributes.mode)));

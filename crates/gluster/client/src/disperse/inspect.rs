@@ -35,7 +35,6 @@ impl DisperseSet {
         fragments
     }
 
-    /// Reads the state of an inode from `bricks`.
     pub(super) async fn inspect(
         &self,
         connected: &ConnectionSnapshot,

@@ -32,7 +32,7 @@ pub struct Extent {
     pub stripes: Range<u64>,
     /// The CRC-32C of each brick's new fragment.
     pub new: Vec<u32>,
-    /// The same for the old fragments, if the writer has read them.
+    /// The checksums of the old fragments, if the writer has read them.
     pub old: Option<Vec<u32>>,
 }
 
@@ -72,7 +72,7 @@ impl Journal {
         self.extents.is_empty() || self.encode().len() < BYTES_MAX
     }
 
-    /// Starts a new edition for `members`, with `extents` added. Returns its serial number.
+    /// Raises the serial number, and adds `extents` under it. The journal is then sent to `members`.
     pub fn begin(&mut self, members: BrickSet, extents: Vec<Extent>) -> u64 {
         for Extent { stripes, .. } in &extents {
             debug_assert!((1..=EXTENT_STRIPES_MAX).contains(&(stripes.end - stripes.start)), "{stripes:?}");

@@ -48,14 +48,13 @@ struct OpenDirectory {
     finished: BrickSet,
 }
 
-/// The brick that a directory is read from.
 struct Source {
     brick: BrickSet,
     connected: ConnectionSnapshot,
     fd: i64,
     offset: u64,
     /// No inode awaits healing, so the brick's attributes of the entries are current.
-    has_current_attributes: bool,
+    is_current: bool,
     /// A healer cannot replace a directory atomically, so it may have left a name unused on this brick.
     may_lack_name: bool,
 }
@@ -88,7 +87,7 @@ impl Lister<'_> {
         fragment::request_state(&mut lookup.xdata, &self.set.name);
         lookup.xdata.push(HAS_PENDING.as_bytes(), Value::Int(1));
         let answers = self.set.ask_all(&Caller::default(), gfid, &Request::Lookup(lookup)).await;
-        let has_current_attributes = answers
+        let is_current = answers
             .decoded::<Reply<'_, ()>>()
             .iter()
             .all(|(_, reply)| reply.xdata.number(HAS_PENDING) == Some(0));
@@ -107,14 +106,7 @@ impl Lister<'_> {
                 Err(Errno::NOTCONN) => {}
                 opened => {
                     let fd = opened?.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
-                    return Ok(Source {
-                        brick,
-                        connected,
-                        fd,
-                        offset: 0,
-                        has_current_attributes,
-                        may_lack_name,
-                    });
+                    return Ok(Source { brick, connected, fd, offset: 0, is_current, may_lack_name });
                 }
             }
         }
@@ -177,7 +169,7 @@ impl Lister<'_> {
                 !is_repeated
             });
             for entry in &mut reply.body.0 {
-                self.present_entry(entry, source.has_current_attributes);
+                self.present_entry(entry, source.is_current);
             }
             if !reply.body.0.is_empty() {
                 return Ok(encode(&reply));
@@ -198,7 +190,6 @@ impl Lister<'_> {
         }
     }
 
-    /// Flushes a directory on `bricks`, and returns their answers.
     pub(super) async fn flush_directory(
         self,
         connected: &ConnectionSnapshot,
@@ -208,11 +199,8 @@ impl Lister<'_> {
         let caller = &Caller::default();
         let open = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
         let opened = self.set.send(connected, bricks, caller, open).await;
-        let fds: BTreeMap<usize, i64> = opened
-            .decoded::<Reply<'_, OpenedFd>>()
-            .into_iter()
-            .map(|(brick, reply)| (brick, reply.body.fd))
-            .collect();
+        let fd_of = |(brick, reply): (usize, Reply<'_, OpenedFd>)| (brick, reply.body.fd);
+        let fds: BTreeMap<usize, i64> = opened.decoded().into_iter().map(fd_of).collect();
         let flush = |brick: usize| Request::FsyncDir(Fsync { gfid, fd: fds[&brick], ..Fsync::default() });
         let answers = self.set.send(connected, fds.keys().copied().collect(), caller, flush).await;
         fds.iter().for_each(|(brick, fd)| self.close_directory(gfid, connected, BrickSet::one(*brick), *fd));

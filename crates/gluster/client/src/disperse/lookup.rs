@@ -60,10 +60,8 @@ impl Lookups<'_> {
                 Some(gfid) => gfid?,
                 None => {
                     answers = Answers::default();
-                    Box::pin(self.set.names().settle_name(lookup.parent, &lookup.name))
-                        .await?
-                        .inode
-                        .ok_or(Errno::NOENT)?
+                    let settled = Box::pin(self.set.names().settle_name(lookup.parent, &lookup.name)).await?;
+                    settled.inode.ok_or(Errno::NOENT)?
                 }
             };
             let by_gfid = Lookup { gfid, xdata: lookup.xdata.clone(), ..Lookup::default() };

@@ -170,7 +170,6 @@ impl Descriptors<'_> {
         Ok(fd)
     }
 
-    /// Opens `file` on `bricks`, with these flags.
     async fn open_on(self, file: &OpenFile, bricks: BrickSet, caller: &Caller<'_>, flags: u32) -> Answers {
         let connected = self.set.snapshot();
         let request = |_| Request::Open(Open { gfid: file.gfid, flags, ..Open::default() });

@@ -26,7 +26,6 @@ pub struct Verdict {
     pub torn: Vec<Range<u64>>,
 }
 
-/// The outcome of [`StripeRepair::repair`].
 pub struct Repaired {
     /// The sinks that have received all their data.
     pub sinks: BrickSet,

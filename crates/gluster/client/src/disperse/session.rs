@@ -35,10 +35,9 @@ impl DisperseSet {
             let has_lost_lock = state.locks.iter().any(|lock| lock.holders().len() < self.data_bricks());
             if state.is_connected && !is_connected || has_lost_lock {
                 state.generation += 1;
-                state
-                    .locks
-                    .drain(..)
-                    .for_each(|lock| self.transport.spawn(Box::pin(self.locker().unlock(&lock))));
+                for lock in state.locks.drain(..) {
+                    self.transport.spawn(Box::pin(self.locker().unlock(&lock)));
+                }
                 self.files.close_all();
             }
             (state.epoch, state.is_connected) = (Some(epoch), is_connected);

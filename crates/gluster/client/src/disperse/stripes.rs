@@ -18,7 +18,6 @@ pub struct Findings {
     pub torn: Vec<Range<u64>>,
 }
 
-/// The bricks of `fragments` whose chunk of `stripe` is all zeros.
 fn zero_chunks(fragments: &Fragments<'_>, stripe: usize) -> BrickSet {
     let is_zero = |bytes: &[u8]| bytes[stripe * CHUNK_BYTES..][..CHUNK_BYTES] == [0; CHUNK_BYTES];
     fragments.iter().filter(|(_, bytes)| is_zero(bytes)).map(|(brick, _)| *brick).collect()

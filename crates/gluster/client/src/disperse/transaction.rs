@@ -217,12 +217,11 @@ impl Transaction {
         errno
     }
 
-    /// The good bricks, if they are enough to decode.
     pub fn require_decodable(&self) -> Result<BrickSet, Errno> {
         self.require(self.set.data_bricks())
     }
 
-    /// Like [`Self::require_decodable`], but logs the damage if all bricks are reachable and too few are good.
+    /// The good bricks, if they can decode. Logs the damage if all bricks are reachable and too few are good.
     pub async fn require_readable(&self) -> Result<BrickSet, Errno> {
         let good = self.require_decodable();
         if good == Err(Errno::IO) {

@@ -215,10 +215,9 @@ impl StripeWriter<'_> {
     ) -> Vec<Extent> {
         let checksums = |fragments: &[Vec<u8>], bytes: Range<usize>| -> Vec<u32> {
             let mut sums: Vec<u32> = vec![0; self.set.numbers.len()];
-            members
-                .iter()
-                .zip(fragments)
-                .for_each(|(brick, it)| sums[brick] = crc32c::crc32c(&it[bytes.clone()]));
+            for (brick, it) in members.iter().zip(fragments) {
+                sums[brick] = crc32c::crc32c(&it[bytes.clone()]);
+            }
             sums
         };
         let mut bounds = vec![overwritten.start, overwritten.end.max(overwritten.start)];

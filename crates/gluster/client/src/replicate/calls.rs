@@ -50,16 +50,6 @@ impl Replicate {
         replies
     }
 
-    /// Sends a request to all connected bricks. Fails unless a quorum succeeds.
-    pub async fn call_quorum<'r>(
-        &self,
-        caller: &Caller<'_>,
-        request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies, Errno> {
-        let replies = self.call(self.up(), caller, &[], request).await;
-        if self.has_quorum(replies.succeeded()) { Ok(replies) } else { Err(replies.error()) }
-    }
-
     pub(super) async fn call_lookup(&self, bricks: BrickSet, caller: &Caller<'_>, place: Loc<'_>) -> Replies {
         let request = |_| {
             let xdata = self.lookup_xdata.clone();

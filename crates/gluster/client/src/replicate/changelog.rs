@@ -44,14 +44,12 @@ pub(super) struct ChangelogVerdict {
     pub replied: BrickSet,
     /// The bricks that replied and that no reply blames. For data, the arbiter is excluded.
     pub sources: BrickSet,
-    /// The bricks that every reply blames.
     pub blamed_by_all: BrickSet,
     /// A brick had no room to update its changelog.
     pub lacks_space: bool,
 }
 
 impl Replicate {
-    /// The bricks that one brick's changelog blames, for the given transaction type.
     pub(super) fn blamed_in(&self, changelog: &Dict<'_>, counter: TransactionType) -> BrickSet {
         let counts =
             |replica: usize| changelog.get(&self.bricks[replica].pending_key).and_then(Value::as_bytes);

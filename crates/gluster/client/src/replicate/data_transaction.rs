@@ -40,7 +40,6 @@ struct Progress {
     in_sync: BrickSet,
     /// A write failed but may have reached some bricks. The dirty mark must stay, for self-heal.
     is_torn: bool,
-    /// The number of writes so far.
     changes: u64,
     /// The number of the last write that an fsync has covered.
     synced: u64,

@@ -53,7 +53,6 @@ pub(crate) use new_replicas::Absence;
 use options::HealOptions;
 pub use split_brain::{Resolution, ResolveError};
 
-/// Selects data, metadata and entry heal.
 const ALL_KINDS: [bool; 3] = [true; 3];
 
 /// The virtual xattr that returns the gfid of a brick's index of dirty inodes (`indices/dirty`).
@@ -104,7 +103,6 @@ impl HealState {
         }
     }
 
-    /// Whether entry self-heal keeps renamed inodes (`use-anonymous-inode`).
     pub const fn uses_anonymous_inodes(&self) -> bool {
         self.anonymous_dir.is_some()
     }

@@ -24,7 +24,6 @@ pub(crate) enum Lock<'a> {
     Entry { domain: &'a str, directory: Gfid, name: &'a [u8] },
 }
 
-/// Why a quorum has not granted a lock.
 struct Refusal {
     errno: Errno,
     /// The inode to be locked, if the quorum was missed only because some bricks lack it.
@@ -65,6 +64,13 @@ pub(crate) struct HeldLocks<'a> {
     pub connected: ConnectionSnapshot,
     /// Each lock, with the bricks that granted it.
     pub locks: Vec<(Lock<'a>, BrickSet)>,
+}
+
+impl HeldLocks<'_> {
+    /// The bricks that still hold all of the locks.
+    pub fn holders(&self) -> BrickSet {
+        self.members.intersection(self.connected.still_connected())
+    }
 }
 
 /// The pid in a replica set's internal lock requests: 0 unless the process is a rebalance. Upstream's bricks
@@ -136,17 +142,16 @@ impl Locker<'_> {
             return Err(Refusal { errno: Errno::NOTCONN, missing: None });
         }
         for lock in locks {
-            match self.lock_one(&held, lock).await {
-                Ok(members) => {
-                    debug_assert!(members.difference(held.members).is_empty(), "a lock is missing");
-                    held.members = members;
-                    held.locks.push((lock.clone(), members));
-                }
+            let members = match self.lock_one(&held, lock).await {
+                Ok(members) => members,
                 Err(refusal) => {
                     self.unlock(held);
                     return Err(refusal);
                 }
-            }
+            };
+            debug_assert!(members.difference(held.members).is_empty(), "a brick lacks an earlier lock");
+            held.members = members;
+            held.locks.push((lock.clone(), members));
         }
         Ok(held)
     }
@@ -222,10 +227,8 @@ impl Locker<'_> {
     /// Releases the locks in reverse order, without waiting for replies.
     pub fn unlock(self, held: HeldLocks<'_>) {
         for (lock, members) in held.locks.iter().rev() {
-            for replica in members.intersection(held.connected.still_connected()).iter() {
-                let request = lock.request(LockStep::Unlock, replica);
-                drop(self.set.transport.call(self.set.bricks[replica].number, &held.owner, &request, &[]));
-            }
+            let holders = members.intersection(held.connected.still_connected());
+            self.set.send(holders, &held.owner, |member| lock.request(LockStep::Unlock, member));
         }
     }
 }

@@ -15,7 +15,6 @@ use crate::layout::{HashRange, LAYOUT, LINK, MDS, RENAME, VOLUME_COMMIT};
 /// The target of a lookup (upstream's `loc_t`).
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Loc<'a> {
-    /// A parent directory and a name in it.
     Name(Gfid, &'a [u8]),
     /// An inode by gfid (a nameless lookup).
     Inode(Gfid),
@@ -74,13 +73,11 @@ impl LookupResult {
         }
     }
 
-    /// Whether the inode is a DHT link file, whose data is on another subvolume.
     pub fn is_link_file(&self) -> bool {
         self.link_to.is_some() && is_link(&self.attributes)
     }
 }
 
-/// The successful LOOKUP replies, with their replica indices.
 type LookupReplies<'a> = Vec<(usize, Reply<'a, PrePost>)>;
 
 /// A disagreement between the bricks that one round of LOOKUP cannot settle.
@@ -121,7 +118,10 @@ impl Lookups<'_> {
         let epoch = self.set.readable_epoch();
         let request =
             |at: usize| Request::FStat(FStat { gfid, fd: fds[at], xdata: self.set.lookup_xdata.clone() });
-        let answers = self.set.call_quorum(&Caller::default(), request).await?;
+        let answers = self.set.call(self.set.up(), &Caller::default(), &[], request).await;
+        if !self.set.has_quorum(answers.succeeded()) {
+            return Err(answers.error());
+        }
         self.set.arbitration().check(answers.replied()).await?;
         let mut replies: LookupReplies<'_> = Vec::new();
         for (at, answer) in answers.successes() {
@@ -188,10 +188,8 @@ impl Lookups<'_> {
         for brick in self.set.all().difference(answers.replied()).iter() {
             self.set.missed_lookups.record(brick, self.set.clock());
         }
-        if let Err(errno) = self.set.arbitration().check(answers.replied()).await {
-            return (Err(errno), None);
-        }
-        let replies = match self.decode_lookups(&answers) {
+        let arbitrated = self.set.arbitration().check(answers.replied()).await;
+        let replies = match arbitrated.and_then(|()| self.decode_lookups(&answers)) {
             Ok(replies) => replies,
             Err(errno) => return (Err(errno), None),
         };
@@ -215,26 +213,19 @@ impl Lookups<'_> {
             return (Err(answers.error()), is_half_made.then_some(LookupMismatch::Name));
         }
         let found = self.combine_lookups(&replies, epoch);
-        let mismatch = if is_half_made
-            || !answers.absent().is_empty()
-            || differ(&replies, self.set.all(), |found| found.gfid)
-        {
+        let (all, absent) = (self.set.all(), answers.absent());
+        let mismatch = if is_half_made || !absent.is_empty() || differ(&replies, all, |found| found.gfid) {
             Some(LookupMismatch::Name)
         } else {
-            let unblamed = |counter| self.set.all().difference(self.accused(&replies, counter));
+            let unblamed = |counter| all.difference(self.accused(&replies, counter));
             let size = |found: &Iatt| (kind(found.mode) == FILE).then_some(found.size);
             (differ(&replies, unblamed(TransactionType::Data).intersection(self.set.data_bricks()), size)
-                || differ(&replies, unblamed(TransactionType::Metadata), |found| {
-                    (found.mode, found.uid, found.gid)
-                }))
+                || differ(&replies, unblamed(TransactionType::Metadata), |it| (it.mode, it.uid, it.gid)))
             .then_some(LookupMismatch::Attributes)
         };
         match found {
             // The inode is being removed, or only a stale brick still has it.
-            Err(_)
-                if self.set.has_quorum(answers.absent())
-                    || answers.succeeded().union(answers.absent()) == self.set.all() =>
-            {
+            Err(_) if self.set.has_quorum(absent) || answers.succeeded().union(absent) == all => {
                 (Err(answers.error()), mismatch)
             }
             found => (found, mismatch),
@@ -264,15 +255,11 @@ impl Lookups<'_> {
                 }
                 healed => healed == Err(Errno::IO),
             };
-        let held = self
-            .set
-            .locker()
-            .lock(vec![Lock::Entry { domain: &self.set.name, directory: parent, name }])
-            .await?;
+        let locks = vec![Lock::Entry { domain: &self.set.name, directory: parent, name }];
+        let held = self.set.locker().lock(locks).await?;
         let epoch = self.set.readable_epoch();
         let sources = self.entry_readable(caller, parent).await;
-        let holders = held.members.intersection(held.connected.still_connected());
-        let answers = self.set.call_lookup(holders, caller, Loc::Name(parent, name)).await;
+        let answers = self.set.call_lookup(held.holders(), caller, Loc::Name(parent, name)).await;
         self.set.locker().unlock(held);
         if is_split && !answers.failed_with(Errno::NODATA).is_empty() {
             return Err(Errno::IO);
@@ -317,10 +304,7 @@ impl Lookups<'_> {
     }
 
     fn accused(self, replies: &LookupReplies<'_>, counter: TransactionType) -> BrickSet {
-        replies
-            .iter()
-            .map(|(_, reply)| self.set.blamed_in(&reply.xdata, counter))
-            .fold(BrickSet::NONE, BrickSet::union)
+        replies.iter().fold(BrickSet::NONE, |all, (_, it)| all.union(self.set.blamed_in(&it.xdata, counter)))
     }
 
     /// Whether a quorum blames `brick`. If every brick is blamed, self-heal picks its sources among those
@@ -391,10 +375,8 @@ impl Lookups<'_> {
             &replies.iter().min_by_key(|(at, _)| rank(*at)).expect("a quorum of bricks has replied").1
         };
         // One brick may have the good data and another the good metadata.
-        let (contents, reply) = (
-            best(TransactionType::Data, readable.data, readable.metadata),
-            best(TransactionType::Metadata, good_metadata, readable.data),
-        );
+        let contents = best(TransactionType::Data, readable.data, readable.metadata);
+        let reply = best(TransactionType::Metadata, good_metadata, readable.data);
         let Iatt { mode, uid, gid, .. } = reply.body.pre;
         // A read updates the atime only on the brick that serves it.
         let atimes =
@@ -413,12 +395,8 @@ impl Lookups<'_> {
                 .filter(|at| self.is_blamed_by_quorum(replies, TransactionType::Metadata, *at))
                 .collect();
             let xdata = replies.iter().map(|(at, reply)| (*at, &reply.xdata));
-            requested = RequestedXattrs::new(
-                self.set.requested_xattrs,
-                xdata,
-                sources.union(stale) == self.set.all(),
-            )
-            .without(present.difference(sources));
+            let (is_complete, blamed) = (sources.union(stale) == self.set.all(), present.difference(sources));
+            requested = RequestedXattrs::new(self.set.requested_xattrs, xdata, is_complete).without(blamed);
         }
         let sizes =
             replies.iter().filter(|(at, _)| readable.data.contains(*at)).map(|(_, it)| it.body.pre.size);

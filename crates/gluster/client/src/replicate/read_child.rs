@@ -39,7 +39,6 @@ struct Load {
     had_large_read: AtomicBool,
 }
 
-/// The options and load measurements that select a replica for reading.
 #[derive(Debug)]
 pub(super) struct ReadPolicy {
     /// The replica chosen with `read-subvolume-index` or `read-subvolume`.
@@ -47,7 +46,6 @@ pub(super) struct ReadPolicy {
     /// `choose-local`: prefer a brick on this machine.
     prefers_local: bool,
     mode: ReadHashMode,
-    /// Each brick's load, by replica index.
     loads: Vec<Load>,
 }
 
@@ -178,7 +176,6 @@ impl Reader<'_> {
         state.add("read-hash-mode", mode);
     }
 
-    /// Picks the brick to read from among `candidates`, by the volume's read policy.
     pub(super) fn read_child(self, gfid: &Gfid, candidates: BrickSet, readable: Readable) -> Option<usize> {
         let policy = &self.set.read_policy;
         let among = narrow(candidates, self.set.data_bricks());

@@ -5,7 +5,6 @@ use crate::quorum::Quorum;
 use crate::state::TranslatorState;
 
 impl Replicate {
-    /// The connections and the quorum of this replica set.
     pub fn state(&self) -> TranslatorState {
         let mut state = TranslatorState::new("cluster/replicate", &self.name);
         let up = self.up();

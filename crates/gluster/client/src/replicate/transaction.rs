@@ -141,11 +141,8 @@ impl Transactor<'_> {
             self.set.check_preconditions(held, transaction, &request(0)).await?;
         }
         let locked = LockedTransaction { set: self.set, held, transaction };
-        let marked = if held.members.intersection(held.connected.still_connected()) == self.set.all() {
-            None
-        } else {
-            Some(Box::pin(locked.pre_op()).await?)
-        };
+        let marked =
+            if held.holders() == self.set.all() { None } else { Some(Box::pin(locked.pre_op()).await?) };
         if transaction.creates.is_some()
             && marked.is_some_and(|verdict| !self.set.has_quorum(verdict.sources))
         {
@@ -188,11 +185,9 @@ impl Transactor<'_> {
         {
             Box::pin(locked.drop_old_name(replies.succeeded(), rename.old_parent, &rename.old_name)).await?;
         }
-        debug_assert!(
-            concluded.is_err() || self.set.has_quorum(replies.succeeded()),
-            "no quorum has the change"
-        );
-        concluded.map(|()| Replies { connected: Some(held.connected.clone()), ..replies })
+        concluded?;
+        debug_assert!(self.set.has_quorum(replies.succeeded()), "no quorum has an acknowledged change");
+        Ok(Replies { connected: Some(held.connected.clone()), ..replies })
     }
 }
 
@@ -205,6 +200,11 @@ struct LockedTransaction<'a> {
 }
 
 impl LockedTransaction<'_> {
+    /// Sends a request as the owner of the locks.
+    async fn call<'r>(self, bricks: BrickSet, request: impl Fn(usize) -> Request<'r>) -> Replies {
+        self.set.call_on(&self.held.connected, bricks, &self.held.owner, &[], request).await
+    }
+
     /// Unlinks a renamed file's old name on the bricks that still have it. This happens on a stale brick that
     /// had the file under both names, where rename(2) does nothing. Together with the bricks that missed the
     /// rename, such a brick would form a majority for the old name.
@@ -215,8 +215,7 @@ impl LockedTransaction<'_> {
         }
         let stale = if lookups.absent().is_empty() { BrickSet::NONE } else { lookups.succeeded() };
         let removal = |_| Request::Unlink(Unlink { parent, name: name.into(), ..Unlink::default() });
-        let removed =
-            self.set.call_on(&self.held.connected, stale, &self.held.owner, &[], removal).await.succeeded();
+        let removed = self.call(stale, removal).await.succeeded();
         if self.set.has_quorum(removed.union(lookups.absent())) { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
@@ -246,9 +245,9 @@ impl LockedTransaction<'_> {
         if made.is_empty() || self.set.has_quorum(made.union(replies.unreachable())) {
             return Ok(false);
         }
-        let removed = self.set.call_on(&self.held.connected, made, &self.held.owner, &[], removal).await;
+        let removed = self.call(made, removal).await;
         let flush = |_| Request::FsyncDir(Fsync { gfid: parent, fd: ANONYMOUS_FD, ..Fsync::default() });
-        self.set.call_on(&self.held.connected, made, &self.held.owner, &[], flush).await;
+        self.call(made, flush).await;
         if made.intersection(self.held.connected.still_connected()) != made {
             return Err(Errno::NOTCONN);
         }
@@ -256,14 +255,11 @@ impl LockedTransaction<'_> {
     }
 
     fn close_created(self, replies: &Replies) {
-        for (member, answer) in
-            replies.successes().filter(|(member, _)| self.held.connected.is_still_connected(*member))
-        {
+        let connected = &self.held.connected;
+        for (member, answer) in replies.successes().filter(|(at, _)| connected.is_still_connected(*at)) {
             if let Ok((Reply { body: Created { attributes, fd, .. }, .. }, _)) = answer.decode() {
-                let request = |_| {
-                    Request::Release(Release { gfid: attributes.gfid, fd: fd as i64, ..Release::default() })
-                };
-                self.set.send(BrickSet::one(member), &self.held.owner, request);
+                let release = Release { gfid: attributes.gfid, fd: fd as i64, ..Release::default() };
+                self.set.send(BrickSet::one(member), &self.held.owner, |_| Request::Release(release.clone()));
             }
         }
     }
@@ -298,9 +294,8 @@ impl LockedTransaction<'_> {
         }
         let inodes = if names_inode { replies.inodes() } else { Vec::new() };
         let with = |gfid: Gfid| bricks_with(&inodes, gfid);
-        if replies.succeeded() != self.set.all()
-            || inodes.iter().any(|(_, gfid)| with(*gfid) != self.set.all())
-        {
+        let all = self.set.all();
+        if replies.succeeded() != all || inodes.iter().any(|(_, gfid)| with(*gfid) != all) {
             // On an error the dirty mark stays, and self-heal resolves the inode.
             let verdict = match marked {
                 Some(verdict) => verdict,
@@ -311,8 +306,7 @@ impl LockedTransaction<'_> {
                 replies.mark_failed(replies.succeeded().difference(right));
             }
             replies.prefer(verdict.sources);
-            replies.is_overruled =
-                verdict.replied == self.set.all() && replies.refusal_of(verdict.sources).is_some();
+            replies.is_overruled = verdict.replied == all && replies.refusal_of(verdict.sources).is_some();
             // A new brick's ESTALE or EIO must not hide why the good copies have refused.
             let error = |_| replies.refusal_of(verdict.sources).unwrap_or_else(|| replies.error());
             Box::pin(self.post_op(verdict, replies)).await.map_err(error)?;
@@ -390,14 +384,11 @@ impl LockedTransaction<'_> {
                 let (values, xdata) = (values.clone(), xdata.clone());
                 Request::XattrOp(XattrOp { gfid: *gfid, values, xdata, ..XattrOp::default() })
             };
-            let replies = self.set.call_on(&self.held.connected, on, &self.held.owner, &[], request).await;
-            let one = self.set.verdict(&replies, self.transaction.kind);
-            all = ChangelogVerdict {
-                replied: all.replied.intersection(one.replied),
-                lacks_space: all.lacks_space || one.lacks_space,
-                sources: all.sources.intersection(one.sources),
-                blamed_by_all: all.blamed_by_all.intersection(one.blamed_by_all),
-            };
+            let one = self.set.verdict(&self.call(on, request).await, self.transaction.kind);
+            all.replied = all.replied.intersection(one.replied);
+            all.lacks_space |= one.lacks_space;
+            all.sources = all.sources.intersection(one.sources);
+            all.blamed_by_all = all.blamed_by_all.intersection(one.blamed_by_all);
         }
         all
     }

@@ -36,7 +36,6 @@ impl Delegations<'_> {
         self.leases.all_sessions(|session, _| session.is_uncontended(gfid))
     }
 
-    /// Gets an inode's write delegation from all bricks.
     pub async fn request_delegation(self, gfid: Gfid) -> Result<(), Errno> {
         if self.has_write_delegation(&gfid) {
             return Ok(());

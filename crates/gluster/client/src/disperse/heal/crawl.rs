@@ -16,7 +16,6 @@ use crate::healer_client::{PENDING_INDEX, servers};
 use crate::inode::{DIRECTORY, is_link, kind};
 use crate::{Errno, HealEntry, HealStatus};
 
-/// The number of inodes that `heal info` looks up concurrently.
 const CONCURRENT_LOOKUPS: usize = 16;
 
 /// The most inodes that a crawl tries again because another healer had them, how often, and after what pause.
@@ -24,7 +23,6 @@ const BUSY_MAX: usize = 64;
 const BUSY_ROUNDS: usize = 40;
 const BUSY_PAUSE: Duration = Duration::from_millis(25);
 
-/// The most link files with torn stripes that one crawl records.
 const TORN_LINK_FILES_MAX: usize = 1024;
 
 /// The link files that crawls could not heal. Only DHT can tell whether their data is needed.
@@ -36,7 +34,6 @@ fn is_torn_link_file(fragment: &Fragment) -> bool {
 }
 
 impl Crawler<'_> {
-    /// The connected bricks, each with its server's UUID if the brick reports one.
     pub async fn servers(self) -> Vec<(usize, Option<Uuid>)> {
         servers(self.set.snapshot().still_connected(), |brick| self.set.brick(brick)).await
     }

@@ -15,12 +15,10 @@ use crate::inode::DIRECTORY;
 use crate::replicate::Loc;
 
 impl Crawler<'_> {
-    /// The connected bricks, each with its server's UUID if the brick reports one.
     pub async fn servers(self) -> Vec<(usize, Option<Uuid>)> {
         servers(self.set.up(), |member| self.set.brick(member)).await
     }
 
-    /// Heals every inode in a brick's indices.
     async fn index_crawl(self, member: usize) -> Result<(), Errno> {
         self.index_blaming_root(member).await;
         // Directories first: a new file can be healed only once the sink has its name.
@@ -74,12 +72,10 @@ impl Crawler<'_> {
         }
     }
 
-    /// The counters of the running crawl, or else of the last one.
     pub fn crawl_progress(self) -> CrawlStats {
         self.set.self_heal.progress.get()
     }
 
-    /// The longest pause between two index crawls (`heal-timeout`).
     pub const fn heal_timeout(self) -> Duration {
         self.set.self_heal.options.timeout
     }
@@ -123,7 +119,6 @@ impl Crawler<'_> {
         }
     }
 
-    /// Walks a brick's whole tree and heals every name and inode.
     async fn full_crawl(self, member: usize) -> Result<(), Errno> {
         let mut directories = vec![ROOT];
         self.tally(self.healer.heal(ROOT, ALL_KINDS).await);

@@ -13,7 +13,6 @@ pub(super) struct PendingMatrix {
     pub unfilled: BrickSet,
 }
 
-/// The sources and sinks that follow from a [`PendingMatrix`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Direction {
     /// The bricks to heal from. Empty means split-brain.
@@ -67,12 +66,10 @@ impl PendingMatrix {
                 !self.unfilled.contains(*replica) && sources.iter().any(|source| blames(*replica, source))
             }
             false => {
+                let is_mutual = |other: usize| blames(*replica, other) && blames(other, *replica);
                 !sources.iter().any(blames_others)
                     && forgiven.contains(*replica)
-                    && sane
-                        .difference(sources)
-                        .iter()
-                        .any(|other| blames(*replica, other) && blames(other, *replica))
+                    && sane.difference(sources).iter().any(is_mutual)
             }
         };
         let rivals: BrickSet = all.clone().filter(is_rival).collect();
@@ -82,11 +79,8 @@ impl PendingMatrix {
             let is_doubted = sources.contains(accuser) && !accusers(accuser).is_empty();
             let mut count = i64::from(self.dirty[accuser]) + i64::from(is_doubted);
             if blames_itself(accuser) {
-                count += all
-                    .clone()
-                    .filter(|accused| *accused != accuser)
-                    .map(|accused| i64::from(self.pending[accuser][accused]))
-                    .sum::<i64>();
+                let others = all.clone().filter(|accused| *accused != accuser);
+                count += others.map(|accused| i64::from(self.pending[accuser][accused])).sum::<i64>();
                 if no_brick_blames_others || blames_others(accuser) {
                     count += i64::from(self.pending[accuser][accuser]);
                 }
@@ -106,12 +100,7 @@ mod tests {
     }
 
     fn direction(by: [[i32; 3]; 3]) -> (BrickSet, BrickSet) {
-        let blames = PendingMatrix {
-            pending: by.iter().map(|row| row.to_vec()).collect(),
-            dirty: vec![0; 3],
-            unfilled: BrickSet::NONE,
-        };
-        let found = blames.direction(|accusers| accusers.len() < 2);
+        let found = matrix(by).direction(|accusers| accusers.len() < 2);
         (found.sources, found.sinks)
     }
 
@@ -120,11 +109,7 @@ mod tests {
     /// changelogs.
     #[test]
     fn a_forgiven_brick_counts_as_interrupted() {
-        let blames = PendingMatrix {
-            pending: vec![vec![0, 0, 0], vec![1, 0, 1], vec![0, 1, 0]],
-            dirty: vec![0; 3],
-            unfilled: BrickSet::NONE,
-        };
+        let blames = matrix([[0, 0, 0], [1, 0, 1], [0, 1, 0]]);
         assert_eq!(blames.direction(|accusers| accusers.len() < 2).witness, [1; 3]);
     }
 
@@ -164,11 +149,7 @@ mod tests {
 
     #[test]
     fn an_emptied_brick_is_a_sink_before_another_blames_it() {
-        let blames = PendingMatrix {
-            pending: vec![vec![1, 0], vec![0, 0]],
-            dirty: vec![0; 2],
-            unfilled: BrickSet::one(0),
-        };
+        let blames = PendingMatrix { unfilled: BrickSet::one(0), ..matrix([[1, 0], [0, 0]]) };
         assert_eq!(blames.direction(|_| false).sources, BrickSet::one(1));
     }
 }

@@ -69,7 +69,6 @@ impl<'s> Healer<'s> {
         if is_enough(self.set, members) { Ok(job) } else { Err(Errno::NOTCONN) }
     }
 
-    /// Determines sources and sinks from the changelogs of all bricks.
     pub(super) fn direction(self, copies: &[BrickCopy], counter: TransactionType) -> Direction {
         let row =
             |by: &BrickCopy| (0..copies.len()).map(|replica| by.pending(replica)[counter as usize]).collect();
@@ -183,7 +182,6 @@ impl HealJob<'_> {
         Direction { sources, sinks, witness, forgiven: BrickSet::NONE, rivals: BrickSet::NONE }
     }
 
-    /// Subtracts `count` from the dirty mark on the brick `on`.
     pub(super) async fn clear_dirty(
         &self,
         on: usize,

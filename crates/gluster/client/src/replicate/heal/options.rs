@@ -10,7 +10,6 @@ use super::split_brain::FavoriteChild;
 /// and a single WRITE.
 const WINDOW_UNITS_MAX: u64 = 8;
 
-/// The self-heal options of a replica set, with defaults applied.
 #[derive(Debug)]
 pub(super) struct HealOptions {
     /// `data-self-heal`, `metadata-self-heal`, `entry-self-heal`: the kinds of heal that a mount performs,

@@ -75,7 +75,6 @@ pub(super) enum FavoriteChild {
 /// The candidate copies in a split-brain, with their replica indices.
 type Copies<'a> = [(usize, &'a BrickCopy)];
 
-/// The bricks whose copies have the greatest `key`.
 fn greatest<K: Ord>(copies: &Copies<'_>, key: impl Fn(&BrickCopy) -> K) -> BrickSet {
     let most = copies.iter().map(|(_, copy)| key(copy)).max();
     copies.iter().filter(|(_, copy)| Some(key(copy)) == most).map(|(place, _)| *place).collect()
