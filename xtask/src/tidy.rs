@@ -4,6 +4,7 @@ mod dependencies;
 mod features;
 mod layers;
 mod manifests;
+mod modules;
 mod sources;
 mod text;
 
@@ -25,6 +26,9 @@ pub fn run(workspace: &Workspace) -> anyhow::Result<bool> {
         text::check(workspace.root(), file, &content, &mut violations);
         if file.ends_with(".rs") {
             sources::check(file, &content, &mut violations);
+            let read =
+                |other: &str| std::fs::read_to_string(workspace.root().join(other)).unwrap_or_default();
+            modules::check(file, &content, read, &mut violations);
         }
     }
     for violation in &violations {
