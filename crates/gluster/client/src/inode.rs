@@ -85,8 +85,12 @@ impl Inode {
         self.kind == DIRECTORY
     }
 
+    /// Checks what the previous step has left.
     fn ctx(&self) -> MutexGuard<'_, InodeCtx> {
-        self.ctx.lock()
+        let ctx = self.ctx.lock();
+        debug_assert!(self.is_directory() || ctx.layout.is_none() && ctx.last_attributes.is_none());
+        debug_assert!(has_unique_keys(&ctx.readable) && has_unique_keys(&ctx.eager_locks));
+        ctx
     }
 
     /// If this client has unlinked the inode but still has it open, returns the brick descriptors of one of
@@ -119,6 +123,7 @@ impl Inode {
     pub(crate) fn register_handle(&self, handle: &Arc<Handle>) {
         let handles = &mut self.handles.lock();
         handles.retain(|known| known.strong_count() > 0);
+        debug_assert!(std::ptr::eq(&*handle.inode, self), "the file is open on another inode");
         handles.push(Arc::downgrade(handle));
     }
 
@@ -214,6 +219,10 @@ impl Inode {
     }
 }
 
+fn has_unique_keys<T>(pairs: &[(usize, T)]) -> bool {
+    (1..pairs.len()).all(|at| pairs[..at].iter().all(|(key, _)| *key != pairs[at].0))
+}
+
 /// Maps gfids to the inodes in use, so that all hard links of a file share one [`Inode`].
 #[derive(Debug, Default)]
 pub(crate) struct InodeTable(Mutex<FxHashMap<Gfid, Weak<Inode>>>);
@@ -241,7 +250,7 @@ impl InodeTable {
 
     /// The inode with this gfid, if it is still in use.
     pub fn find(&self, gfid: &Gfid) -> Option<Arc<Inode>> {
-        self.0.lock().get(gfid).and_then(Weak::upgrade)
+        self.0.lock().get(gfid).and_then(Weak::upgrade).inspect(|inode| debug_assert_eq!(inode.gfid, *gfid))
     }
 
     /// Copies an inode from another graph's table into this one, with `subvolume` as its cached subvolume.

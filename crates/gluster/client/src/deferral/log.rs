@@ -51,6 +51,11 @@ impl Operation {
         [self.gfid, self.parent, ALL].contains(gfid)
     }
 
+    /// Whether a later operation on `gfid` and this name must wait for this one.
+    fn precedes(&self, gfid: &Gfid, parent: &Gfid, name: &[u8]) -> bool {
+        self.touches(gfid) || self.decides(parent, name)
+    }
+
     /// Whether the operation changes this name, or its directory as a whole.
     pub fn decides(&self, parent: &Gfid, name: &[u8]) -> bool {
         self.gfid == *parent || self.parent == *parent && *self.name == *name
@@ -88,7 +93,7 @@ impl Log {
     pub fn push(&mut self, record: Record) -> (u64, impl Future<Output = ()> + Send + use<>) {
         let Header { sequence, kind, gfid, parent, name, .. } = record.header();
         let name: Box<[u8]> = name.into();
-        let earlier = self.operations.values().filter(|it| it.touches(&gfid) || it.decides(&parent, &name));
+        let earlier = self.operations.values().filter(|it| it.precedes(&gfid, &parent, &name));
         let (predecessors, ends): (Vec<u64>, Vec<Done>) =
             earlier.map(|it| (it.sequence, it.done.clone())).unzip();
         let is_open = kind == Kind::Create;
@@ -112,6 +117,7 @@ impl Log {
         };
         self.operations.insert(sequence, operation);
         self.next_sequence = sequence + 1;
+        self.check();
         let is_complete = |it: &Operation| it.trigger.is_some() && !it.is_open;
         if self.operations.values().filter(|it| is_complete(it)).count() >= BATCH {
             self.hurry(is_complete);
@@ -139,6 +145,19 @@ impl Log {
                 sequences.append(&mut operation.predecessors);
             }
         }
+        self.check();
+    }
+
+    fn check(&self) {
+        for it in self.operations.values().filter(|_| cfg!(debug_assertions)) {
+            assert!(
+                it.sequence < self.next_sequence && it.predecessors.iter().all(|other| *other < it.sequence)
+            );
+            assert!(
+                it.record.is_some() || it.trigger.is_none(),
+                "an operation has started before it was due"
+            );
+        }
     }
 
     fn latest(&mut self, gfid: &Gfid) -> Option<&mut Operation> {
@@ -160,6 +179,8 @@ impl Log {
     }
 
     pub fn start(&mut self, sequence: u64) -> Record {
+        let Operation { gfid, parent, name, .. } = &self.operations[&sequence];
+        debug_assert!(!self.operations.range(..sequence).any(|(_, it)| it.precedes(gfid, parent, name)));
         self.operations.get_mut(&sequence).and_then(|it| it.record.take()).expect("an operation starts once")
     }
 

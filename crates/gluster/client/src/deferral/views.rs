@@ -112,6 +112,7 @@ impl Views {
         let view = self.all.get_mut(gfid).expect("a pinned view is kept");
         view.pins -= 1;
         if view.pins == 0 {
+            debug_assert!(view.names.is_empty(), "a pending name has no operation");
             view.sets(&self.volume).for_each(|set| set.delegations().unpin(gfid));
             if view.is_obsolete || !view.inode.is_directory() {
                 self.all.remove(gfid);

@@ -114,6 +114,15 @@ impl Default for Cache {
 }
 
 impl Cache {
+    /// Large caches are skipped, to keep the cost of a step constant.
+    fn check(&self) {
+        if cfg!(debug_assertions) && self.leases.len() <= 64 {
+            assert_eq!(self.bytes, self.leases.iter().map(|(_, lease)| lease.bytes()).sum::<usize>());
+            let has_ended = |gfid| self.recalled.contains(gfid) || self.dropped.contains_key(gfid);
+            assert!(!self.leases.iter().any(|(gfid, _)| has_ended(gfid)), "an ended lease is in use");
+        }
+    }
+
     pub fn is_empty(&self) -> bool {
         self.leases.is_empty() && self.dropped.is_empty()
     }
@@ -168,6 +177,7 @@ impl Cache {
         self.remove(&gfid);
         self.leases.put(gfid, Lease { is_delegated: true, ..Lease::default() });
         self.bytes += LEASE_BYTES;
+        self.check();
     }
 
     pub fn listing(&mut self, caller: &Caller<'_>, directory: &Gfid) -> Option<Vec<CachedDirEntry>> {
@@ -311,6 +321,7 @@ impl Cache {
         }
         changed().for_each(|gfid| self.activity[gfid].changed = LogicalTime::now());
         self.evict(now, sent, statement);
+        self.check();
     }
 
     fn accept(&mut self, now: Duration, sent: LogicalTime, grant: &Grant<'_>, is_steady: bool) {
@@ -394,6 +405,7 @@ impl Cache {
         self.remove(gfid);
         self.dropped.remove(gfid);
         self.activity[gfid].ended = LogicalTime::now();
+        self.check();
     }
 
     pub fn is_quiet_since(&self, gfid: &Gfid, since: LogicalTime) -> bool {

@@ -62,6 +62,20 @@ struct Fields {
     contended_until_s: u64,
 }
 
+impl Fields {
+    fn check(&self) {
+        for shards in [&self.unsynced.shards, &self.written] {
+            debug_assert!(shards.len() <= TRACKED_MAX && !shards.contains(&0), "block 0 is the base file");
+        }
+        debug_assert!(self.timer.is_none_or(|timer| timer == self.timers_started), "an old timer is current");
+        debug_assert!(
+            !matches!(self.storage, Storage::Sharded(it) if it.agreed_size > it.size),
+            "{:?}",
+            self.storage
+        );
+    }
+}
+
 /// The sharding layer's context of an inode.
 #[derive(Debug, Default)]
 pub(crate) struct FileState {
@@ -87,7 +101,10 @@ impl FileState {
 
     /// Returns the previous value.
     pub(super) fn set_storage(&self, storage: Storage) -> Storage {
-        std::mem::replace(&mut self.fields.lock().storage, storage)
+        let fields = &mut self.fields.lock();
+        let previous = std::mem::replace(&mut fields.storage, storage);
+        fields.check();
+        previous
     }
 
     pub(super) fn note_created(&self, geometry: Geometry) {
@@ -153,6 +170,7 @@ impl FileState {
         if fields.written.len() < TRACKED_MAX {
             fields.written.insert(index);
         }
+        fields.check();
     }
 
     pub(super) fn note_removals(&self) {
@@ -184,6 +202,7 @@ impl FileState {
         }
         fields.timers_started += 1;
         fields.timer = Some(fields.timers_started);
+        fields.check();
         fields.timer
     }
 

@@ -89,7 +89,18 @@ impl Queue {
         if self.is_due() {
             self.flusher = None;
         }
+        self.check();
         true
+    }
+
+    fn check(&self) {
+        debug_assert!(self.changes.iter().map(Change::position).is_sorted_by(|a, b| a.0 == b.0 && a.1 < b.1));
+        debug_assert!(self.bytes >= self.waiting_bytes(), "buffered data is not counted");
+        debug_assert!(self.flusher.is_none() || !self.is_due(), "a due flush is being delayed");
+    }
+
+    fn waiting_bytes(&self) -> usize {
+        self.changes.iter().map(|change| change.data().len()).sum()
     }
 
     fn attributes_after(&self, operation: Operation<'_>) -> Iatt {
@@ -106,6 +117,7 @@ impl Queue {
     /// Has everything flushed now. The receiver completes when the next batch has been.
     pub fn close(&mut self) -> oneshot::Receiver<()> {
         (self.is_closed, self.flusher) = (true, None);
+        self.check();
         self.progress()
     }
 
@@ -129,6 +141,7 @@ impl Queue {
         {
             batch.push(next);
         }
+        self.check();
         batch
     }
 
@@ -137,6 +150,7 @@ impl Queue {
             self.bytes -= change.data().len();
             change.into_buffer().discard();
         }
+        debug_assert_eq!(self.bytes, self.waiting_bytes(), "only one batch is in flight");
         self.waiters.clear();
     }
 
