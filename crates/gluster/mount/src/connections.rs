@@ -91,6 +91,8 @@ struct BrickLink {
     is_local: AtomicBool,
     /// The reason for the last failure to connect, or the last disconnect.
     last_error: Mutex<String>,
+    /// The last attempt to connect has failed because the brick did not authenticate this client.
+    is_refused: AtomicBool,
     /// The brick has left the graph: do not reconnect.
     is_removed: AtomicBool,
     current: Mutex<Option<Arc<Connection>>>,
@@ -237,6 +239,7 @@ impl BrickConnections {
                     was_tried: AtomicBool::new(false),
                     is_local: AtomicBool::new(false),
                     last_error: Mutex::default(),
+                    is_refused: AtomicBool::new(false),
                     is_removed: AtomicBool::new(false),
                     current: Mutex::default(),
                     changes: AtomicU32::new(0),
@@ -292,6 +295,8 @@ impl BrickConnections {
         while !link.is_removed.load(Acquire) {
             let connected = self.handshake(link, count);
             count += 1;
+            link.is_refused
+                .store(connected.as_ref().is_err_and(handshake::is_failed_authentication), Release);
             let why = match connected {
                 Ok(connection) => {
                     *link.current.lock() = Some(Arc::clone(&connection));
@@ -338,7 +343,7 @@ impl BrickConnections {
 
     /// Whether a disconnected brick has refused to authenticate this client.
     pub fn is_refused(&self) -> bool {
-        self.describe_disconnected().contains(REFUSAL)
+        self.all().iter().any(|link| link.is_refused.load(Acquire) && !link.is_removed.load(Acquire))
     }
 
     /// Records that a brick has connected or disconnected, which starts a new epoch.

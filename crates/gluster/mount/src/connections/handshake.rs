@@ -17,11 +17,26 @@ use gluster_rpc::client::{call, protocol_error};
 use mount_options::glusterfs::Family;
 
 use super::connection::Connection;
-use super::{BrickConnections, BrickLink};
+use super::{BrickConnections, BrickLink, REFUSAL};
 use crate::portmap::brick_port;
 use crate::tcp::{connect, connect_privileged, with_tls_advice};
 
 const VOLUME_ID_KEY: &str = "volume-id";
+
+/// A brick's answer to SETVOLUME, if it does not admit this client.
+#[derive(Debug, thiserror::Error)]
+#[error("the brick refused this client: {why}")]
+struct Refusal {
+    why: String,
+    is_of_authentication: bool,
+}
+
+pub(super) fn is_failed_authentication(error: &io::Error) -> bool {
+    error
+        .get_ref()
+        .and_then(|cause| cause.downcast_ref::<Refusal>())
+        .is_some_and(|it| it.is_of_authentication)
+}
 
 impl BrickConnections {
     /// Makes the bricks of any other volume than the first one refuse this client. A mount must not write to a
@@ -98,7 +113,7 @@ impl BrickConnections {
             let why = String::from_utf8_lossy(reply_dict.text("ERROR").unwrap_or(b"no reason")).into_owned();
             return Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
-                format!("the brick refused this client: {why}"),
+                Refusal { is_of_authentication: why.starts_with(REFUSAL), why },
             ));
         }
         if let Some((kept, id)) = volume_id.zip(reply_dict.text(VOLUME_ID_KEY)) {
