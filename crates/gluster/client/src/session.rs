@@ -58,7 +58,7 @@ pub enum CompoundPurpose<'a> {
     /// arguments.
     Request(&'a Request<'a>),
     /// The call to the brick fetches one page of a directory listing into the client's cache, ahead of need.
-    Survey(&'a Survey),
+    Prefetch(&'a Survey),
     /// No request: the call only renews the lease term, and carries any deferred requests and returned
     /// leases.
     Renewal,
@@ -204,12 +204,12 @@ impl Session {
         purpose: CompoundPurpose<'_>,
         to: &mut Vec<u8>,
     ) -> InFlightCall {
-        let (request, survey) = match purpose {
+        let (request, prefetch) = match purpose {
             CompoundPurpose::Request(request @ Request::Lookup(lookup)) => {
                 (Some(request), self.cache.note_miss(now, &lookup.parent))
             }
             CompoundPurpose::Request(request) => (Some(request), None),
-            CompoundPurpose::Survey(survey) => (None, Some(survey.clone())),
+            CompoundPurpose::Prefetch(prefetch) => (None, Some(prefetch.clone())),
             CompoundPurpose::Renewal => {
                 self.end_idle_write_delegations(now);
                 self.cache.returnable(now, RETURNED_MAX).into_iter().for_each(|gfid| self.return_lease(gfid));
@@ -221,7 +221,7 @@ impl Session {
             preludes_before: self.preludes,
             deferred: Listing(std::mem::take(&mut self.deferred)),
             returned: Listing(std::mem::take(&mut self.returned)),
-            survey,
+            survey: prefetch,
             procedure: request.map(Request::procedure),
         };
         self.preludes += u64::from(compound.has_prelude());

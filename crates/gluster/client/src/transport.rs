@@ -32,7 +32,7 @@ pub trait Transport: Send + Sync {
     /// on the clock by which they expire. Does nothing if leases were not negotiated with the brick.
     fn with_session(&self, _brick: usize, _look: &mut dyn FnMut(&mut Session, Duration)) {}
 
-    /// Sends a survey or a renewal. The receiver is cancelled if the connection has no session.
+    /// Sends a prefetch or a renewal. The receiver is cancelled if the connection has no session.
     fn call_session(
         &self,
         _brick: usize,

@@ -108,7 +108,7 @@ impl Leases<'_> {
                 let _ = self
                     .set
                     .transport
-                    .call_session(self.set.bricks[member].number, caller, CompoundPurpose::Survey(&page))
+                    .call_session(self.set.bricks[member].number, caller, CompoundPurpose::Prefetch(&page))
                     .await;
             }
         };

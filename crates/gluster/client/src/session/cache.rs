@@ -25,7 +25,7 @@ const DIRECTORY_BYTES: usize = 512;
 
 /// After this many lookups in a directory have missed the lease cache, the first page of its entries is
 /// prefetched.
-const MISSES_BEFORE_SURVEY: u32 = 5;
+const MISSES_BEFORE_PREFETCH: u32 = 5;
 const NAMES_PER_PREFETCH: u32 = 256;
 /// This many misses without a pause are a walk through a tree, as by `git status`. A directory's first miss then
 /// prefetches a small page.
@@ -216,7 +216,7 @@ impl Cache {
         let names = self.names(directory)?;
         let names_max: u32 = match names.misses {
             1 if self.walk.0 > MISSES_OF_A_WALK => NAMES_PER_WALK,
-            MISSES_BEFORE_SURVEY => NAMES_PER_PREFETCH,
+            MISSES_BEFORE_PREFETCH => NAMES_PER_PREFETCH,
             _ => return None,
         };
         Some(Survey { directory: *directory, offset: names.next_offset()?, names_max })

@@ -10,7 +10,7 @@ const NAME_BYTES: usize = 96;
 
 /// The client stops prefetching a directory's entries from a brick at this many, because more would delay the
 /// start of a listing too long.
-const SURVEYED_MAX: usize = 32 << 10;
+const PREFETCHED_MAX: usize = 32 << 10;
 
 /// The longest file name (`NAME_MAX`).
 const NAME_BYTES_MAX: usize = 255;
@@ -29,7 +29,7 @@ pub(super) struct Names {
     /// The removed directories whose names the brick must be asked about, so that it flushes their removal.
     unflushed: BTreeSet<Box<[u8]>>,
     /// The READDIR offset up to which the directory's entries have been prefetched into the cache.
-    surveyed: u64,
+    prefetched: u64,
     /// Whether the cache has every entry of the directory, so that a name that is not cached does not exist.
     is_complete: bool,
     /// The number of lookups in this directory that missed the lease cache and went to the brick.
@@ -77,14 +77,14 @@ impl Names {
     }
 
     pub fn restart_prefetch(&mut self) {
-        (self.surveyed, self.is_complete, self.misses) = (0, false, 0);
+        (self.prefetched, self.is_complete, self.misses) = (0, false, 0);
     }
 
     pub fn add(&mut self, page: &Page<'_>) {
         page.names.0.iter().for_each(|binding| self.set(&binding.name, binding.gfid));
         match page.next {
-            _ if page.offset != self.surveyed => {}
-            Some(next) => self.surveyed = next,
+            _ if page.offset != self.prefetched => {}
+            Some(next) => self.prefetched = next,
             None => self.is_complete = true,
         }
     }
@@ -92,7 +92,7 @@ impl Names {
     /// The READDIR offset at which prefetching of this directory continues. `None` if all entries are cached,
     /// or as many as may be prefetched.
     pub fn next_offset(&self) -> Option<u64> {
-        (!self.is_complete && self.known.len() < SURVEYED_MAX).then_some(self.surveyed)
+        (!self.is_complete && self.known.len() < PREFETCHED_MAX).then_some(self.prefetched)
     }
 
     pub fn inodes(&self) -> impl DoubleEndedIterator<Item = Gfid> {
@@ -102,6 +102,6 @@ impl Names {
     /// All entries sorted by name, if the cache is complete and small enough to list at once.
     pub fn all(&self) -> Option<impl Iterator<Item = (&[u8], Gfid)>> {
         let all = self.known.iter().filter_map(|(name, gfid)| Some((&**name, (*gfid)?)));
-        (self.is_complete && self.known.len() < 2 * SURVEYED_MAX).then_some(all)
+        (self.is_complete && self.known.len() < 2 * PREFETCHED_MAX).then_some(all)
     }
 }
