@@ -7,7 +7,6 @@ pub(crate) struct BrickSet(u32);
 impl BrickSet {
     pub const NONE: Self = Self(0);
 
-    /// The set of the replicas `0..count`.
     pub const fn first(count: usize) -> Self {
         Self(if count >= 32 { u32::MAX } else { (1 << count) - 1 })
     }

@@ -6,17 +6,14 @@ use std::sync::Arc;
 use crate::brick_set::BrickSet;
 use crate::transport::Transport;
 
-/// The connections to a subvolume's bricks at one point in time.
 #[derive(Clone)]
 pub(crate) struct ConnectionSnapshot {
     pub epoch: u64,
-    /// For each brick of the replica set, a number that identifies the client's connection to it and changes
-    /// on every reconnect. `None` if the brick was disconnected.
+    /// For each member, the number of its connection, if it had one.
     pub connections: Vec<Option<u32>>,
     members: Members,
 }
 
-/// Returns the number of the current connection to a whole disperse set.
 pub(crate) type SetConnection = Arc<dyn Fn() -> Option<u32> + Send + Sync>;
 
 #[derive(Clone)]
@@ -41,7 +38,6 @@ impl ConnectionSnapshot {
         Self { epoch, connections: vec![connection()], members: Members::Set(Arc::clone(connection)) }
     }
 
-    /// Whether a brick was connected at the snapshot and still has that same connection.
     pub fn is_still_connected(&self, replica: usize) -> bool {
         self.connections[replica].is_some()
             && self.connections[replica]
@@ -51,7 +47,6 @@ impl ConnectionSnapshot {
                 }
     }
 
-    /// The bricks that still have the connection they had at the snapshot.
     pub fn still_connected(&self) -> BrickSet {
         (0..self.connections.len()).filter(|replica| self.is_still_connected(*replica)).collect()
     }

@@ -162,8 +162,7 @@ impl Deferral {
     async fn complete(&self, sequence: u64, handle: Option<&Handle>) {
         let record = self.state().log.start(sequence);
         let header = record.header();
-        let outcome =
-            Box::pin(self.volume.deferred().apply_deferred(&header, &record.effect(), handle)).await;
+        let outcome = Box::pin(self.volume.deferred().apply(&header, &record.effect(), handle)).await;
         if let Some((errno, handle)) = outcome.err().zip(handle) {
             handle.writer.fail(header.gfid, errno);
         }
@@ -176,7 +175,7 @@ impl Deferral {
         pinned.iter().for_each(|gfid| state.views.unpin(gfid));
         let ended = state.log.finish(sequence);
         if kind == Kind::RmDir || kind == Kind::Create && !ended.is_open() {
-            self.volume.delegations().end_write_delegation(gfid);
+            self.volume.delegations().end(gfid);
         }
     }
 
@@ -190,7 +189,6 @@ impl Deferral {
         record.discard(outcome);
     }
 
-    /// Completes the operations that a dead process had deferred.
     pub async fn replay(&self, records: Vec<Record>) {
         let pinned: Vec<Gfid> = records.iter().flat_map(|record| pinned_by(&record.header())).collect();
         if !records.is_empty() {
@@ -198,8 +196,7 @@ impl Deferral {
         }
         let apply = async {
             for record in records {
-                let outcome =
-                    self.volume.deferred().apply_deferred(&record.header(), &record.effect(), None).await;
+                let outcome = self.volume.deferred().apply(&record.header(), &record.effect(), None).await;
                 self.retire(record, outcome);
             }
         };

@@ -63,10 +63,8 @@ impl Preference {
     }
 }
 
-/// The DHT options that control how names are spread over subvolumes.
 #[derive(Debug)]
 pub(crate) struct DhtOptions {
-    /// The name of the translator.
     pub name: String,
     /// The graph has no DHT translator, as in a mount of one subvolume with `volume-name=`.
     pub is_absent: bool,

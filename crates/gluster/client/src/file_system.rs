@@ -57,7 +57,6 @@ impl FileSystem {
         Self { volume, sharding, gate, quick_read }
     }
 
-    /// The sharding layer's section of a statedump.
     pub fn sharding_state(&self) -> Option<TranslatorState> {
         self.sharding.as_deref().map(Sharding::state)
     }
@@ -81,7 +80,6 @@ impl FileSystem {
         sharding.intact_file(inode).await
     }
 
-    /// Remembers the order in which applications see files, for prefetching.
     fn note_seen(&self, attributes: &Iatt) {
         self.quick_read.iter().for_each(|it| it.note_seen(attributes));
         self.gate.note_seen(attributes);
@@ -93,7 +91,6 @@ impl FileSystem {
         }
     }
 
-    /// The volume's availability, which needs no call.
     pub fn health(&self) -> Health<'_> {
         self.volume.health()
     }
@@ -176,7 +173,6 @@ impl FileSystem {
         }
     }
 
-    /// Changes an inode's mode, owner or times, and returns the new attributes.
     pub async fn set_attributes(
         &self,
         caller: &Caller<'_>,
@@ -209,7 +205,7 @@ impl FileSystem {
         }
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.read(caller, offset, size)).await,
-            None => self.volume.reader().read(caller, handle, offset, size).await,
+            None => self.volume.reader().read(caller, (&handle.inode, Some(handle)), offset, size).await,
         }
     }
 
@@ -224,11 +220,12 @@ impl FileSystem {
         self.gate.drain(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.seek(caller, offset, finds_hole)).await,
-            None => self.volume.reader().seek(caller, handle, offset, finds_hole).await,
+            None => {
+                self.volume.reader().seek(caller, (&handle.inode, Some(handle)), offset, finds_hole).await
+            }
         }
     }
 
-    /// Closes an open file on the bricks.
     pub async fn release(&self, handle: &Handle) {
         self.gate.close(handle).await;
         handle.writer.release();
@@ -267,7 +264,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(if name == REMOVE_TREE { ALL } else { inode.gfid }).await;
         if inode.is_directory() {
             // Bricks do not delegate a directory that has an ACL.
-            self.volume.delegations().end_write_delegation(inode.gfid);
+            self.volume.delegations().end(inode.gfid);
         }
         if self.sharding.is_some() && name.starts_with(SHARD_XATTR_PREFIX.as_bytes()) {
             return Err(Errno::PERM);
@@ -284,7 +281,7 @@ impl FileSystem {
 
     pub fn open_dir(&self, directory: Arc<Inode>) -> Result<DirStream, Errno> {
         let has_shards = self.sharding.is_some() && directory.gfid == ROOT;
-        let listing = self.volume.lister().open_dir(directory)?;
+        let listing = self.volume.lister().open(directory)?;
         Ok(if has_shards { listing.hiding(SHARD_DIRECTORY.name) } else { listing })
     }
 
@@ -304,11 +301,11 @@ impl FileSystem {
             }
             take(number, entry)
         };
-        self.volume.lister().read_dir(caller, listing, number, note).await
+        self.volume.lister().read(caller, listing, number, note).await
     }
 
     pub async fn close_dir(&self, listing: &DirStream) {
-        self.volume.lister().close_dir(listing).await;
+        self.volume.lister().close(listing).await;
     }
 
     /// The inode and attributes of a listed entry, if they can be trusted without a lookup.

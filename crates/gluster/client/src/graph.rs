@@ -50,9 +50,7 @@ pub struct Graph {
     /// The `cluster/distribute` translator; empty if the volfile has none.
     pub distribute: Volume,
     pub(crate) hash: Arc<NameHash>,
-    /// The options of `features/shard`, if the volume is sharded.
     pub(crate) shard: Option<ShardOptions>,
-    /// The volfile has `performance/open-behind`.
     pub(crate) opens_behind: bool,
     /// The volfile has `performance/write-behind`, without `pass-through`.
     pub(crate) writes_behind: bool,
@@ -78,16 +76,13 @@ pub struct Subvolume {
     pub(crate) thin_arbiter: Option<(usize, String)>,
     /// The `cluster/replicate` translator; empty for a single brick.
     pub replicate: Volume,
-    /// The options of `cluster/disperse`, if this is a disperse set.
     pub(crate) disperse: Option<DisperseOptions>,
     /// The xattrs that the layer above DHT needs from every LOOKUP and READDIRP.
     pub(crate) requested_xattrs: &'static [&'static str],
 }
 
-/// Why this client cannot use a volfile.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Unsupported {
-    /// The volfile has a syntax error.
     #[error("{0}")]
     Malformed(#[from] gluster_format::Malformed),
     /// The client does not implement this translator, or not at this position in the graph.
@@ -95,7 +90,6 @@ pub enum Unsupported {
     Kind {
         /// The translator's `type` line in the volfile, such as `cluster/replicate`.
         kind: String,
-        /// The translator's name in the volfile.
         name: String,
     },
     /// This client cannot evaluate the named volfile option's value. Ignoring it would make the client
@@ -150,19 +144,12 @@ impl<'a> Node<'a> {
 }
 
 impl Graph {
-    /// Parses the text of a volfile and builds the graph.
-    ///
-    /// # Errors
-    /// If the volfile is malformed or uses an unsupported translator or option.
+    /// Parses the text of a volfile.
     pub fn read(text: &str) -> Result<Self, Unsupported> {
         Self::of(&volfile::parse(text)?)
     }
 
-    /// Builds the graph from a client volfile, or from a self-heal daemon's, whose top translator has all
-    /// replica sets as children.
-    ///
-    /// # Errors
-    /// If the volfile uses an unsupported translator or option.
+    /// Takes a client's volfile, or a self-heal daemon's, whose top translator has all replica sets as children.
     pub fn of(translators: &[Volume]) -> Result<Self, Unsupported> {
         let mut top =
             Node::last(translators).ok_or_else(|| Unsupported::Below("volume".to_owned()))?.effective()?;
@@ -196,12 +183,10 @@ impl Graph {
         Ok(graph)
     }
 
-    /// Whether the volfile has `features/shard`.
     pub const fn is_sharded(&self) -> bool {
         self.shard.is_some()
     }
 
-    /// Whether the subvolumes are disperse sets.
     pub fn is_dispersed(&self) -> bool {
         self.subvolumes.first().is_some_and(|subvolume| subvolume.disperse.is_some())
     }
@@ -259,7 +244,6 @@ impl Graph {
         Ok(())
     }
 
-    /// Whether one of [`Self::bricks`] is a thin arbiter.
     pub fn is_thin_arbiter(brick: &Volume) -> bool {
         brick.flag(THIN_ARBITER) == Some(true)
     }

@@ -20,7 +20,6 @@ pub(crate) struct NameHash {
 /// A volume option's regular expression is invalid or uses back-references.
 #[derive(Debug)]
 pub(crate) struct InvalidPattern {
-    /// The name of the option.
     pub option: &'static str,
 }
 

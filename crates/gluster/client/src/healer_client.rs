@@ -29,7 +29,6 @@ const SELF_HEALD_PID: i32 = -6;
 /// (`iot_worker`).
 pub const HEALER_PID: i32 = -4;
 
-/// A healer's credentials.
 pub fn healer_caller() -> Caller<'static> {
     Caller { pid: HEALER_PID, ..Caller::default() }
 }
@@ -42,7 +41,6 @@ pub const PENDING_INDEX: &str = "glusterfs.xattrop_index_gfid";
 /// `GFID2PATH_VIRT_XATTR_KEY` from disk.
 const PATH_KEYS: [&str; 2] = ["glusterfs.gfid2path", "glusterfs.gfidtopath"];
 
-/// The size of one READDIR request.
 const READDIR_BYTES: u32 = 128 << 10;
 
 /// A directory entry: the parent's gfid and the name.
@@ -114,7 +112,6 @@ impl<E: Endpoint> HealerClient<E> {
         Value::Text(self.xattr(gfid, key).await.ok()?.into()).as_text().map(<[u8]>::to_vec)
     }
 
-    /// The gfid of one of the brick's index directories.
     pub async fn index_gfid(&self, index_key: &str) -> Result<Gfid, Errno> {
         self.xattr(ROOT, index_key).await?.try_into().map_err(|_| Errno::IO)
     }

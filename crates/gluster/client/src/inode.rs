@@ -31,7 +31,6 @@ pub(crate) const DIRECTORY: u32 = 0o040_000;
 pub(crate) const FILE: u32 = 0o100_000;
 pub(crate) const SYMBOLIC_LINK: u32 = 0o120_000;
 
-/// Extracts the file type bits (`S_IFMT`) from a mode.
 pub(crate) const fn kind(mode: u32) -> u32 {
     mode & 0o170_000
 }
@@ -49,12 +48,9 @@ pub(crate) const SPECIAL_MODE_BITS: u32 = 0o7000;
 #[derive(Debug)]
 pub struct Inode {
     pub gfid: Gfid,
-    /// The file type: the `S_IFMT` bits of the mode.
     pub kind: u32,
     ctx: Mutex<InodeCtx>,
-    /// This client has removed the inode's last link.
     is_unlinked: AtomicBool,
-    /// This client's open files on the inode.
     handles: Mutex<Vec<Weak<Handle>>>,
     /// The sharding layer's state, which a graph switch carries over.
     shard: OnceLock<Attachment>,
@@ -93,8 +89,7 @@ impl Inode {
         ctx
     }
 
-    /// If this client has unlinked the inode but still has it open, returns the brick descriptors of one of
-    /// its open files. The inode can then be reached only through those.
+    /// The descriptors of an inode that this client has unlinked, which alone still reach it.
     pub(crate) fn unlinked_fds(&self) -> Option<Fds> {
         self.is_unlinked().then(|| self.open_fds())?
     }
@@ -113,13 +108,11 @@ impl Inode {
         self.is_unlinked.fetch_and(false, AcqRel);
     }
 
-    /// The files that this client currently has open on the inode.
     pub(crate) fn handles(&self) -> Vec<Arc<Handle>> {
         let handles = self.handles.lock();
         handles.iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Adds a newly opened file to this inode's list of open files.
     pub(crate) fn register_handle(&self, handle: &Arc<Handle>) {
         let handles = &mut self.handles.lock();
         handles.retain(|known| known.strong_count() > 0);
@@ -195,7 +188,6 @@ impl Inode {
         self.shard.get().is_some()
     }
 
-    /// Shares the sharding layer's state with the same inode in the previous graph.
     pub(crate) fn adopt_shard_state(&self, old: &Self) {
         if let Some(state) = old.shard.get() {
             self.shard.get_or_init(|| Arc::clone(state));
@@ -227,12 +219,10 @@ fn has_unique_keys<T>(pairs: &[(usize, T)]) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct InodeTable(Mutex<FxHashMap<Gfid, Weak<Inode>>>);
 
-/// The client's inode table drops the entries of inodes that are no longer in use whenever its size reaches a
-/// multiple of this.
+/// The table drops unused entries whenever its size reaches a multiple of this.
 const PRUNE_INTERVAL: usize = 4096;
 
 impl InodeTable {
-    /// The open files of all inodes in the table.
     pub fn handles(&self) -> Vec<Arc<Handle>> {
         self.all().iter().flat_map(|inode| inode.handles()).collect()
     }
@@ -248,7 +238,6 @@ impl InodeTable {
         self.0.lock().values().filter_map(Weak::upgrade).collect()
     }
 
-    /// The inode with this gfid, if it is still in use.
     pub fn find(&self, gfid: &Gfid) -> Option<Arc<Inode>> {
         self.0.lock().get(gfid).and_then(Weak::upgrade).inspect(|inode| debug_assert_eq!(inode.gfid, *gfid))
     }

@@ -3,7 +3,6 @@
 /// How many bricks of a replica set must accept a change (`quorum-type`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Quorum {
-    /// No quorum is required: a single brick is enough.
     None,
     /// At least this many bricks (`quorum-count`).
     Fixed(usize),

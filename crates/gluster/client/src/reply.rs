@@ -4,7 +4,6 @@ use gluster_format::xdr::{Reader, Xdr};
 
 use crate::Errno;
 
-/// A brick's undecoded reply to one call.
 #[derive(Debug)]
 pub struct RawReply {
     /// The whole RPC record, including the header.

@@ -42,8 +42,7 @@ pub(crate) use write_delegations::delegation_request;
 /// to the brick. Locally granted locks that the brick must be told about do not count.
 const DEFERRED_MAX: usize = 256;
 
-/// The limit on leases that the client gives back to a brick in one lease renewal call, after their inodes
-/// were evicted from its cache.
+/// The most evicted leases that one renewal returns.
 const RETURNED_MAX: usize = 64 << 10;
 
 /// A lock is granted locally only if the brick has answered a call that was sent this recently. Otherwise an outage may
@@ -54,13 +53,11 @@ const FRESH_FOR: Duration = Duration::from_millis(500);
 /// also carries the requests that the client has held back, and the leases that it gives back.
 #[derive(Clone, Copy, Debug)]
 pub enum CompoundPurpose<'a> {
-    /// The call to the brick executes this file operation. The caller appends any file data after the encoded
-    /// arguments.
+    /// The caller appends any file data after the encoded arguments.
     Request(&'a Request<'a>),
-    /// The call to the brick fetches one page of a directory listing into the client's cache, ahead of need.
+    /// Fetches one page of a directory listing into the cache.
     Prefetch(&'a Survey),
-    /// No request: the call only renews the lease term, and carries any deferred requests and returned
-    /// leases.
+    /// Only renews the lease term.
     Renewal,
 }
 
@@ -86,11 +83,9 @@ pub struct InFlightCall {
 pub enum LeaseCoverage {
     /// This brick connection has no lease on the inode, and has given no result that would need one.
     NotInvolved,
-    /// Leases keep what this brick connection has reported about the inode valid until this time, unless the
-    /// brick recalls them.
+    /// What the connection has reported is valid until this time, unless the leases are recalled.
     Until(Duration),
-    /// A lease on the inode was missing or has ended, so what this brick connection has reported about it
-    /// must not be cached.
+    /// A lease was missing or has ended, so nothing may be cached.
     Uncovered,
 }
 
@@ -114,12 +109,10 @@ pub struct Session {
 }
 
 impl Session {
-    /// How often the transport should check [`Session::is_idle`], and send a [`CompoundPurpose::Renewal`] if
-    /// it is false.
+    /// How often to send a [`CompoundPurpose::Renewal`], unless [`Session::is_idle`].
     pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 
-    /// How long a request that the client has answered locally under a lease may wait to be sent to the brick
-    /// together with another call.
+    /// How long a request that was answered locally may wait for another call.
     pub const LINGER: Duration = Duration::from_millis(20);
 
     /// Starts a session with a brick that speaks this [`gluster_format::lease::REVISION`].
@@ -132,7 +125,6 @@ impl Session {
         self.revision >= 2
     }
 
-    /// Limits the memory used for cached names and attributes.
     pub fn set_cache_limit(&mut self, bytes: usize) {
         self.cache.bytes_max = bytes;
     }
@@ -314,8 +306,7 @@ impl Session {
         self.returned.push(gfid);
     }
 
-    /// Whether anything waits to be sent to the brick with the next call: requests that were answered locally
-    /// and held back, or leases that are being returned.
+    /// Whether deferred requests or returned leases wait for the next call.
     pub fn has_prelude(&self) -> bool {
         !self.deferred.is_empty() || !self.returned.is_empty()
     }
@@ -331,8 +322,7 @@ impl Session {
         self.cache.next_page(directory, is_first)
     }
 
-    /// Returns a directory's entries from the client's cache. `None` if some are missing, or if the leases
-    /// from this brick have expired for lack of renewal.
+    /// `None` if entries are missing from the cache, or the leases have expired.
     pub fn listing(
         &mut self,
         now: Duration,

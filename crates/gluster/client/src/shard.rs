@@ -33,7 +33,6 @@ use crate::{Spawner, TranslatorState, Volume};
 
 pub(crate) use file::ShardedFile;
 
-/// The sharding layer of one graph. It calls [`Volume`] as root for everything in `/.shard`.
 pub(crate) struct Sharding {
     volume: Arc<Volume>,
     options: ShardOptions,
@@ -64,7 +63,6 @@ impl Sharding {
         state
     }
 
-    /// The number of cached shards and internal directories.
     pub fn cached_inodes(&self) -> usize {
         let cache = self.cache.lock();
         cache.shard_count() + cache.internal_directory_count()

@@ -11,7 +11,6 @@ type Start = Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>;
 #[derive(Clone)]
 pub struct Spawner(UnboundedSender<Start>);
 
-/// The receiving end of a [`Spawner`].
 pub struct BackgroundTasks(UnboundedReceiver<Start>);
 
 impl Spawner {

@@ -1,6 +1,5 @@
 //! The state of a translator, under the names that upstream's statedumps use.
 
-/// The state of one translator.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct TranslatorState {
     /// The title of the statedump's section, such as `cluster/replicate.v-replicate-0`.
@@ -17,7 +16,6 @@ impl TranslatorState {
         Self { section: format!("{kind}.{name}"), name: name.to_owned(), fields: Vec::new() }
     }
 
-    /// Appends a key and its value.
     pub fn add(&mut self, key: impl Into<String>, value: impl ToString) {
         self.fields.push((key.into(), value.to_string()));
     }

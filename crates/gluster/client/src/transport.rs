@@ -12,7 +12,6 @@ use gluster_format::rpc::Caller;
 pub use crate::reply::RawReply;
 use crate::session::{CompoundPurpose, Session};
 
-/// A background task for [`Transport::spawn`].
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Provides the client with RPC to bricks, time, task spawning and unique identifiers. The mount implements
@@ -83,16 +82,13 @@ pub trait Transport: Send + Sync {
         true
     }
 
-    /// Returns a receiver that completes after `duration`.
     fn sleep(&self, duration: Duration) -> oneshot::Receiver<()>;
 
-    /// Runs `task` in the background.
     fn spawn(&self, task: Task);
 
     /// Generates a globally unique gfid for a new inode.
     fn new_gfid(&self) -> Gfid;
 
-    /// Generates a lock owner that this client has not used before. Bricks tell its transactions apart by
-    /// lock owner.
+    /// A lock owner that this client has not used before.
     fn new_lock_owner(&self) -> u64;
 }

@@ -64,51 +64,28 @@ use crate::replicate::{Loc, Lock, LookupResult, Replicate, Transaction, Transact
 use crate::subvolume::Subvolume;
 use crate::transport::Transport;
 use crate::{Errno, TranslatorState};
-use attributes::Metadata;
-use deferred::DeferredOps;
-use directories::Directories;
 use disk_usage::Space;
-use entry_ops::Creator;
-use graph_switch::GraphSwitch;
-use layering::Layering;
-use link_files::LinkFiles;
-use listing::Lister;
-use lookup::Resolver;
-use migration::Migrations;
 use namespace_locks::NamespaceLocks;
-use orphans::Orphans;
-use posix_locks::PosixLocks;
-use read::FileReader;
-use rename::{HashedEntry, Renamer};
-use takeover::Takeover;
-use unlink::Remover;
-use write::FileWriter;
+use rename::HashedEntry;
 
 pub use attributes::SetAttributes;
 pub(crate) use deferred::Effect;
 pub(crate) use entry_ops::create_or_open;
 pub use healing::BrickPosition;
-pub use healing::Healer;
 pub use health::Health;
-pub use open::Descriptors;
-pub use quota::Quota;
-pub(crate) use read::DataTarget;
-pub use read::ReadBytes;
-pub use rebalance::crawl::Rebalancer;
-pub use split_brain::SplitBrainAdmin;
-pub use write::Allocation;
-pub(crate) use write::{ChangeOptions, DataChange};
-pub use write_delegations::WriteDelegations;
-
 pub(crate) use layering::{Expected, FileLock, Inspection};
 pub use listing::{DirEntry, DirStream};
 pub(crate) use orphans::Presence;
 pub use quota::DirectoryQuota;
 pub use quota_crawl::QuotaCrawl;
-
+pub(crate) use read::DataTarget;
+pub use read::ReadBytes;
 pub(crate) use retries::Retries;
-pub use split_brain::FileName;
+pub use split_brain::{FileName, SplitBrainAdmin};
 pub(crate) use subvolume_inode::internal_xdata;
+pub use write::Allocation;
+pub(crate) use write::{ChangeOptions, DataChange};
+pub use write_delegations::WriteDelegations;
 
 /// The `MDATA_*` bit that makes an operation update the inode's ctime. `MTIME` and `ATIME` are its siblings.
 pub(crate) const CTIME: u32 = 1;
@@ -142,8 +119,7 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Creates the volume that `graph` describes. `bricks` maps each brick of the graph to its transport
-    /// number.
+    /// `bricks` maps each brick of the graph to its transport number.
     pub fn new(graph: &Graph, bricks: &[usize], transport: Arc<dyn Transport>) -> Self {
         let subvolume = |(at, subvolume)| Subvolume::new(at, subvolume, bricks, Arc::clone(&transport));
         let subvolumes = graph.subvolumes.iter().enumerate().map(subvolume).collect();
@@ -171,23 +147,20 @@ impl Volume {
         self.subvolumes.iter().filter_map(Subvolume::replicas)
     }
 
-    /// Whether the volume has more than one subvolume. With only one, DHT passes operations straight through,
-    /// as upstream does.
+    /// With only one subvolume, DHT passes operations straight through, as upstream does.
     pub(crate) fn is_distributed(&self) -> bool {
         self.subvolumes.len() > 1
     }
 
-    /// Looks up the root directory. On the volume's first mount this also writes the root's layout.
-    /// Fails with ENOTCONN if too few bricks are connected.
+    /// On the volume's first mount this also writes the root's layout.
     pub(crate) async fn root(&self, caller: &Caller<'_>) -> Result<(Arc<Inode>, Iatt), Errno> {
         for set in self.replica_sets() {
             set.arbitration().prepare().await;
         }
-        self.directories().lookup_directory(caller, Loc::Inode(ROOT), ROOT).await
+        self.directories().lookup(caller, Loc::Inode(ROOT), ROOT).await
     }
 
-    /// Returns a copy of the caller's credentials that also carries the current time, and the mask `changes`
-    /// of the inode timestamps that the bricks must set to that time.
+    /// Adds the current time to the credentials, for the inode timestamps in the mask `changes`.
     fn with_timestamp<'a>(&self, caller: &Caller<'a>, changes: u32) -> Caller<'a> {
         let (s, nsec) = self.transport.now();
         Caller { time: Some(CallTime { s, nsec, changes }), ..caller.clone() }
@@ -201,7 +174,6 @@ impl Volume {
         }
     }
 
-    /// Enters the result of a lookup on subvolume `at` in the inode table.
     fn register_inode(&self, at: usize, found: &LookupResult) -> Arc<Inode> {
         let inode = self.inodes.get_or_insert(found.attributes.gfid, found.attributes.mode, at);
         inode.set_readable(at, Some(found.readable));
@@ -232,7 +204,7 @@ impl Volume {
         if let Some(layout) = directory.layout().filter(|layout| is_fresh && !can_fill_hole(layout)) {
             return Ok(layout);
         }
-        self.directories().lookup_directory(caller, Loc::Inode(directory.gfid), directory.gfid).await?;
+        self.directories().lookup(caller, Loc::Inode(directory.gfid), directory.gfid).await?;
         directory.layout().ok_or(Errno::STALE)
     }
 
@@ -244,8 +216,7 @@ impl Volume {
         directory: &Inode,
         outdated: &Layout,
     ) -> Result<Arc<Layout>, Errno> {
-        Box::pin(self.directories().lookup_directory(caller, Loc::Inode(directory.gfid), directory.gfid))
-            .await?;
+        Box::pin(self.directories().lookup(caller, Loc::Inode(directory.gfid), directory.gfid)).await?;
         directory.layout().filter(|layout| **layout != *outdated).ok_or(Errno::IO)
     }
 
@@ -305,7 +276,6 @@ impl Volume {
         Ok(HashedEntry { parent: parent.gfid, name, hashed })
     }
 
-    /// Returns GlusterFS anonymous fds, which need no OPEN call, for every brick of subvolume `at`.
     fn anonymous_fds(&self, at: usize) -> Fds {
         Fds::new(at, vec![ANONYMOUS_FD; self.subvolumes[at].member_count()])
     }
@@ -318,8 +288,7 @@ impl Volume {
         join_all(self.subvolumes.iter().map(|subvolume| subvolume.lookup(caller, place))).await
     }
 
-    /// Describes an AFR metadata transaction on an inode. With `open`, the lock is taken through those
-    /// descriptors.
+    /// With `open`, the lock is taken through those descriptors.
     fn metadata_transaction(&self, at: usize, gfid: Gfid, open: Option<&Fds>) -> Transaction<'_> {
         let domain = self.subvolumes[at].name();
         Transaction {
@@ -333,8 +302,6 @@ impl Volume {
         }
     }
 
-    /// Builds the description of an AFR entry transaction on subvolume `at` that locks and changes `name` in
-    /// the directory `parent`.
     fn entry_transaction<'a>(&'a self, at: usize, parent: Gfid, name: &'a [u8]) -> Transaction<'a> {
         let domain = self.subvolumes[at].name();
         Transaction {
@@ -373,72 +340,71 @@ impl Volume {
     }
 }
 
-// The jobs. Each borrows what it needs, and offers the others only its non-private methods.
+/// Defines jobs that call other jobs, and so borrow the whole volume. Each offers them only its non-private methods.
+macro_rules! jobs {
+    ($($(#[$doc:meta])* $visibility:vis $accessor:ident: $job:ident $(+ $subvolumes:ident)?,)*) => {
+        $($(#[$doc])*
+        #[derive(Clone, Copy)]
+        $visibility struct $job<'v> {
+            volume: &'v Volume,
+            $($subvolumes: &'v [Subvolume],)?
+        })*
+
+        impl Volume {
+            $($visibility fn $accessor(&self) -> $job<'_> {
+                $job { volume: self, $($subvolumes: &self.$subvolumes,)? }
+            })*
+        }
+    };
+}
+
+jobs! {
+    /// Resolves names and gfids to inodes.
+    pub(crate) resolver: Resolver + subvolumes,
+    /// Keeps the copies of a directory and its layout consistent across subvolumes.
+    pub(crate) directories: Directories + subvolumes,
+    /// Creates, redirects and removes link files.
+    pub(crate) link_files: LinkFiles + subvolumes,
+    /// Places and creates new names.
+    pub(crate) creator: Creator + subvolumes,
+    /// Removes files, directories and trees.
+    pub(crate) remover: Remover + subvolumes,
+    /// Renames across subvolumes, and finishes interrupted renames of directories.
+    pub(crate) renamer: Renamer + subvolumes,
+    /// Reads directory streams.
+    pub(crate) lister: Lister + subvolumes,
+    /// Reads and changes an inode's attributes and xattrs.
+    pub(crate) metadata: Metadata + subvolumes,
+    /// Keeps an open file's descriptors valid on the bricks of its current subvolume.
+    pub descriptors: Descriptors + subvolumes,
+    /// Reads a file's data.
+    pub(crate) reader: FileReader + subvolumes,
+    /// Changes a file's data.
+    pub(crate) writer: FileWriter + subvolumes,
+    /// Takes applications' locks.
+    pub(crate) posix_locks: PosixLocks + subvolumes,
+    /// Lets a client's operations follow, wait for or recover the migration of a file.
+    pub(crate) migrations: Migrations + subvolumes,
+    /// Fixes layouts and migrates files.
+    pub rebalancer: Rebalancer + subvolumes,
+    /// Reads a volume's usage and sets its limits.
+    pub quota: Quota + subvolumes,
+    /// Runs and inspects the self-heal of all subvolumes.
+    pub healer: Healer + subvolumes,
+    /// Sends deferred operations to the bricks.
+    pub(crate) deferred: DeferredOps + subvolumes,
+    /// Completes what a dead process had begun.
+    pub(crate) takeover: Takeover + subvolumes,
+    /// Carries inodes and open files over from the previous graph.
+    pub(crate) graph_switch: GraphSwitch + subvolumes,
+    /// Gives sharding its locks, counters and xattrs on a file.
+    pub(crate) layering: Layering + subvolumes,
+    /// Finds what interrupted removals have left on single bricks.
+    pub(crate) orphans: Orphans + subvolumes,
+}
+
+// The jobs that call no other.
 impl Volume {
-    pub(crate) const fn resolver(&self) -> Resolver<'_> {
-        Resolver { volume: self }
-    }
-
-    pub(crate) const fn directories(&self) -> Directories<'_> {
-        Directories { volume: self }
-    }
-
-    pub(crate) const fn link_files(&self) -> LinkFiles<'_> {
-        LinkFiles { volume: self }
-    }
-
-    pub(crate) const fn creator(&self) -> Creator<'_> {
-        Creator { volume: self }
-    }
-
-    pub(crate) const fn remover(&self) -> Remover<'_> {
-        Remover { volume: self }
-    }
-
-    pub(crate) const fn renamer(&self) -> Renamer<'_> {
-        Renamer { volume: self }
-    }
-
-    pub(crate) const fn lister(&self) -> Lister<'_> {
-        Lister { volume: self }
-    }
-
-    pub(crate) const fn metadata(&self) -> Metadata<'_> {
-        Metadata { volume: self }
-    }
-
-    pub const fn descriptors(&self) -> Descriptors<'_> {
-        Descriptors { volume: self }
-    }
-
-    pub(crate) const fn reader(&self) -> FileReader<'_> {
-        FileReader { volume: self }
-    }
-
-    pub(crate) const fn writer(&self) -> FileWriter<'_> {
-        FileWriter { volume: self }
-    }
-
-    pub(crate) const fn posix_locks(&self) -> PosixLocks<'_> {
-        PosixLocks { volume: self }
-    }
-
-    pub(crate) const fn migrations(&self) -> Migrations<'_> {
-        Migrations { volume: self }
-    }
-
-    pub const fn rebalancer(&self) -> Rebalancer<'_> {
-        Rebalancer { volume: self }
-    }
-
-    pub const fn quota(&self) -> Quota<'_> {
-        Quota { volume: self }
-    }
-
-    pub const fn healer(&self) -> Healer<'_> {
-        Healer { volume: self }
-    }
-
     pub fn split_brain(&self) -> SplitBrainAdmin<'_> {
         SplitBrainAdmin { subvolumes: &self.subvolumes }
     }
@@ -463,26 +429,6 @@ impl Volume {
             health: self.health(),
             lasting_outage: &self.lasting_outage,
         }
-    }
-
-    pub(crate) const fn deferred(&self) -> DeferredOps<'_> {
-        DeferredOps { volume: self }
-    }
-
-    pub(crate) const fn takeover(&self) -> Takeover<'_> {
-        Takeover { volume: self }
-    }
-
-    pub(crate) const fn graph_switch(&self) -> GraphSwitch<'_> {
-        GraphSwitch { volume: self }
-    }
-
-    pub(crate) const fn layering(&self) -> Layering<'_> {
-        Layering { volume: self }
-    }
-
-    pub(crate) const fn orphans(&self) -> Orphans<'_> {
-        Orphans { volume: self }
     }
 
     pub fn health(&self) -> Health<'_> {

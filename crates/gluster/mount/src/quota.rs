@@ -110,7 +110,7 @@ fn run(arguments: &Arguments) -> Result<(), DaemonError> {
 fn crawl(volume: &Volume, number: usize, brick: &str, purpose: QuotaCrawl) {
     let mut pause = RETRY_PAUSES.0;
     loop {
-        match block_on(volume.quota().crawl_for_quota(number, purpose)) {
+        match block_on(volume.quota().crawl(number, purpose)) {
             Ok(inodes) => return tracing::info!(brick, ?purpose, inodes, "quota crawl finished"),
             Err(errno) => tracing::warn!(brick, ?purpose, ?errno, "quota crawl failed, and is repeated"),
         }
@@ -138,12 +138,11 @@ fn answer(volume: &Volume, query: QuotaQuery) -> Result<Vec<QuotaRow>, Errno> {
     match query {
         QuotaQuery::SetLimit(kind, gfid, limit) => {
             let limit = limit.map(|(hard, soft_percent)| Limit { hard, soft_percent });
-            block_on(volume.quota().set_quota_limit(gfid.into_bytes(), kind.xattr(), limit))
-                .map(|()| Vec::new())
+            block_on(volume.quota().set_limit(gfid.into_bytes(), kind.xattr(), limit)).map(|()| Vec::new())
         }
         QuotaQuery::ByPath(kind, paths) => {
             let find = async |path: &str| {
-                volume.quota().directory_quota(volume.quota().directory_at(path.as_bytes()).await?).await
+                volume.quota().directory(volume.quota().directory_at(path.as_bytes()).await?).await
             };
             let row = |path: String| {
                 let found = block_on(find(&path));
@@ -152,9 +151,9 @@ fn answer(volume: &Volume, query: QuotaQuery) -> Result<Vec<QuotaRow>, Errno> {
             Ok(paths.into_iter().map(row).collect())
         }
         QuotaQuery::ByGfid(kind, gfids) => {
-            let row = async |gfid: Uuid| match volume.quota().directory_quota(gfid.into_bytes()).await {
+            let row = async |gfid: Uuid| match volume.quota().directory(gfid.into_bytes()).await {
                 Ok(found) if found.limit(kind.xattr()).is_some() => {
-                    let path = String::from_utf8_lossy(&volume.quota().quota_path(&found).await).into_owned();
+                    let path = String::from_utf8_lossy(&volume.quota().path(&found).await).into_owned();
                     Some((path, Ok(figures(&found, kind))))
                 }
                 // A directory stays recorded after it has been deleted.

@@ -344,7 +344,7 @@ pub async fn rebalance(mount: &Mount) -> Result<u64, Errno> {
     let failures = mount
         .distribution()
         .rebalancer()
-        .rebalance(&plan, &progress)
+        .run(&plan, &progress)
         .await
         .map(|()| progress.failures.into_inner());
     mount.world().is_rebalanced = failures == Ok(0);

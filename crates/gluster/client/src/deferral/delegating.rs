@@ -46,7 +46,7 @@ impl Deferral {
         let started = Box::pin(self.start_view(directory)).await;
         if let Err(errno) = started {
             self.state().refusals.put(if errno == Errno::OPNOTSUPP { ALL } else { directory }, now_s);
-            self.volume.delegations().end_write_delegation(directory);
+            self.volume.delegations().end(directory);
         }
         started.ok()
     }

@@ -18,7 +18,6 @@ const BATCH: usize = 32;
 const OPERATIONS_MAX: usize = 256;
 const CREATES_MAX: usize = 48;
 
-/// Completes when an operation has ended.
 pub(super) type Done = Shared<oneshot::Receiver<()>>;
 
 pub(super) struct Operation {

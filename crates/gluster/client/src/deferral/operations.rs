@@ -147,7 +147,7 @@ impl Deferral {
         let state = &mut self.state();
         let (record, directory) = self.record_entry(state, &mut header, &layout)?;
         let attributes = initial_attributes(&header, &directory);
-        let handle = self.volume.deferred().register_deferred_file(hashed, &attributes, flags);
+        let handle = self.volume.deferred().register_file(hashed, &attributes, flags);
         state.views.insert(Arc::clone(&handle.inode), attributes.clone(), true);
         self.submit(state, record, Some(Arc::clone(&handle)));
         Some((handle, attributes))
@@ -163,7 +163,7 @@ impl Deferral {
         let (layout, hashed) = self.place(&parent, name)?;
         self.volume.space().has_ample_space().await.then_some(())?;
         let gfid = self.volume.transport().new_gfid();
-        let own = self.volume.directories().child_layout(gfid, (parent, name), hashed).await;
+        let own = self.volume.directories().child_layout(&[], gfid, (parent, name), hashed).await;
         let mut header = Header {
             mode: mode & !umask & 0o7777,
             targets: self.volume.deferred().directory_targets(hashed, Some(&own)),
@@ -172,7 +172,7 @@ impl Deferral {
         let state = &mut self.state();
         let (record, directory) = self.record_entry(state, &mut header, &layout)?;
         let attributes = initial_attributes(&header, &directory);
-        let inode = self.volume.deferred().register_deferred_directory((parent, name), &attributes, own);
+        let inode = self.volume.deferred().register_directory((parent, name), &attributes, own);
         state.views.insert(Arc::clone(&inode), attributes.clone(), true);
         self.submit(state, record, None);
         Some((inode, attributes))

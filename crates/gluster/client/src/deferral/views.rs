@@ -20,7 +20,6 @@ use crate::{Inode, SetAttributes, Volume};
 /// Beyond this many views, those without operations are given up.
 const VIEWS_MAX: usize = 1024;
 
-/// The last operation on a name.
 struct PendingName {
     sequence: u64,
     kind: Kind,
@@ -98,7 +97,7 @@ impl Views {
         if self.all.len() > VIEWS_MAX {
             self.all
                 .extract_if(.., |_, view| view.pins == 0)
-                .for_each(|(gfid, _)| self.volume.delegations().end_write_delegation(gfid));
+                .for_each(|(gfid, _)| self.volume.delegations().end(gfid));
         }
     }
 

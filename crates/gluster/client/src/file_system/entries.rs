@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
+use gluster_format::dict::Dict;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::FileSystem;
 use crate::admission::ALL;
+use crate::volume::Expected;
 use crate::{Errno, Handle, Inode};
 
 impl FileSystem {
@@ -47,7 +49,6 @@ impl FileSystem {
         }
     }
 
-    /// Creates a FIFO, socket, device or regular file without opening it.
     pub async fn mknod(
         &self,
         caller: &Caller<'_>,
@@ -59,7 +60,9 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(parent.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.mknod(caller, (parent, name), dev, mode)).await,
-            None => Box::pin(self.volume.creator().mknod(caller, parent, name, dev, mode)).await,
+            None => {
+                Box::pin(self.volume.creator().mknod(caller, parent, name, dev, mode, &Dict::default())).await
+            }
         }
     }
 
@@ -72,7 +75,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(parent.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.unlink(caller, parent, name)).await,
-            None => Box::pin(self.volume.remover().unlink(caller, parent, name)).await,
+            None => Box::pin(self.volume.remover().unlink(caller, parent, name, Expected::Anything)).await,
         }
     }
 
@@ -93,11 +96,10 @@ impl FileSystem {
         self.gate.drain_named(caller, &[old, new]).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.rename(caller, old, new)).await,
-            None => Box::pin(self.volume.renamer().rename(caller, old, new)).await,
+            None => Box::pin(self.volume.renamer().rename(caller, old, new, Expected::Anything)).await,
         }
     }
 
-    /// Creates a hard link to `inode`.
     pub async fn link(
         &self,
         caller: &Caller<'_>,
@@ -138,10 +140,10 @@ impl FileSystem {
             return Ok(made);
         }
         let _exclusion = self.gate.exclude(parent.gfid).await;
-        Box::pin(self.volume.creator().mkdir(caller, parent, name, mode)).await
+        Box::pin(self.volume.creator().mkdir(caller, parent, name, mode, self.volume.transport().new_gfid()))
+            .await
     }
 
-    /// Removes an empty directory.
     pub async fn rmdir(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
         if self.gate.deferral().rmdir(caller, (parent.gfid, name)).await.is_some() {
             return Ok(());
@@ -151,10 +153,9 @@ impl FileSystem {
         Box::pin(self.volume.remover().rmdir(caller, parent, name)).await
     }
 
-    /// Makes a directory's entries durable.
     pub async fn sync_directory(&self, directory: &Inode) -> Result<(), Errno> {
         self.gate.drain_deferred(directory.gfid).await;
-        let synced = self.volume.directories().flush_directory(directory.gfid).await;
+        let synced = self.volume.directories().flush(directory.gfid).await;
         self.gate.deferral().take_failure(&directory.gfid).and(synced)
     }
 }

@@ -36,7 +36,7 @@ impl FileSystem {
             if let Some(sharding) = &self.sharding {
                 Box::pin(sharding.quiesce(&inode)).await;
             }
-            self.volume.layering().release_eager_lock_of(&inode).await;
+            self.volume.layering().finish_writes(&inode).await;
         }
         self.volume.graph_switch().spread_open_files().await;
         self.volume.graph_switch().release_eager_locks().await;

@@ -8,7 +8,7 @@ use gluster_format::rpc::Caller;
 
 use super::FileSystem;
 use crate::open_flags::O_WRONLY;
-use crate::volume::{ChangeOptions, DataChange};
+use crate::volume::DataChange;
 use crate::{Allocation, Errno, Handle, Inode};
 
 impl FileSystem {
@@ -27,7 +27,6 @@ impl FileSystem {
         }
     }
 
-    /// Writes `bytes` at `offset`, and returns the file's new attributes.
     pub async fn write(
         &self,
         caller: &Caller<'_>,
@@ -64,14 +63,7 @@ impl FileSystem {
         let target = (&handle.inode, None);
         let written = match self.file(target).await? {
             Some(file) => Box::pin(file.write(caller, offset, bytes)).await,
-            None => {
-                let change = DataChange::Write { offset, bytes };
-                self.volume
-                    .writer()
-                    .change_data(caller, target, change, ChangeOptions::default())
-                    .await
-                    .map(|it| it.post)
-            }
+            None => self.volume.writer().apply(caller, target, DataChange::Write { offset, bytes }).await,
         };
         self.release_eager_lock(handle).await;
         written
@@ -87,16 +79,14 @@ impl FileSystem {
         }
     }
 
-    /// Sets the size of a file that need not be open, and returns the new attributes.
     pub async fn truncate(&self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
         let _exclusion = self.gate.exclude(inode.gfid).await;
         match self.file((inode, None)).await? {
             Some(file) => Box::pin(file.truncate(caller, size)).await,
-            None => self.volume.writer().truncate(caller, inode, size).await,
+            None => self.volume.writer().apply(caller, (inode, None), DataChange::Truncate(size)).await,
         }
     }
 
-    /// Sets the size of an open file, and returns the new attributes.
     pub async fn truncate_open(
         &self,
         caller: &Caller<'_>,
@@ -106,11 +96,15 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.truncate(caller, size)).await,
-            None => self.volume.writer().truncate_open(caller, handle, size).await,
+            None => {
+                self.volume
+                    .writer()
+                    .apply(caller, (&handle.inode, Some(handle)), DataChange::Truncate(size))
+                    .await
+            }
         }
     }
 
-    /// Allocates, deallocates or zeroes a byte range, as fallocate(2) does.
     pub async fn allocate(
         &self,
         caller: &Caller<'_>,
@@ -125,17 +119,18 @@ impl FileSystem {
         }
     }
 
-    /// Makes a file's completed writes durable.
     pub async fn fsync(&self, caller: &Caller<'_>, handle: &Handle, data_only: bool) -> Result<(), Errno> {
         self.gate.drain(handle.inode.gfid).await;
         let synced = match self.open_file(handle).await? {
             Some(file) => Box::pin(file.fsync(caller, data_only)).await,
-            None => self.volume.writer().fsync(caller, handle, data_only).await,
+            None => {
+                let sync = DataChange::Sync { data_only };
+                self.volume.writer().apply(caller, (&handle.inode, Some(handle)), sync).await.map(drop)
+            }
         };
         handle.writer.take_failure().and(synced)
     }
 
-    /// Handles close(2).
     pub async fn flush(&self, caller: &Caller<'_>, handle: &Handle) -> Result<(), Errno> {
         self.gate.close(handle).await;
         self.settle(handle).await;

@@ -17,7 +17,6 @@ fn read_mask(text: &str, bricks: usize, code: &Code) -> Result<BrickSet, Unsuppo
     mask.filter(|mask| mask.len() >= code.data_bricks()).ok_or(Unsupported::Option(READ_MASK))
 }
 
-/// The geometry and settings of one disperse set.
 #[derive(Clone, Debug)]
 pub struct DisperseOptions {
     code: Code,
@@ -35,8 +34,7 @@ pub struct DisperseOptions {
 }
 
 impl DisperseOptions {
-    /// # Errors
-    /// If the redundancy does not fit the number of bricks, or an option is not a number in its range.
+    /// Fails if the redundancy does not fit the number of bricks, or an option is out of range.
     pub fn read(translator: &volfile::Volume, has_strict_locks: bool) -> Result<Self, Unsupported> {
         let number = |key: &'static str, default: u64, least: u64, most: u64| -> Result<u64, Unsupported> {
             let value: Option<u64> = translator.get(key).map_or(Some(default), |text| text.parse().ok());

@@ -7,7 +7,6 @@ use gluster_format::volfile;
 use super::parse_size;
 use crate::shard_names::BLOCK_SIZE_MAX;
 
-/// The options of `features/shard`.
 #[derive(Clone, Debug)]
 pub(crate) struct ShardOptions {
     /// The translator's name, which is the domain of its locks.

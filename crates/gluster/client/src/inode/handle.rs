@@ -16,20 +16,16 @@ use crate::open_flags::{O_ACCMODE, O_DIRECT};
 /// open.
 #[derive(Clone, Debug)]
 pub(crate) struct Fds {
-    /// The index of the subvolume that the bricks belong to.
     pub subvolume: usize,
     numbers: Arc<[i64]>,
-    /// The brick connections on which the file was opened. A descriptor is invalid once its brick has
-    /// reconnected.
+    /// A descriptor is invalid once its brick has reconnected.
     connected: Option<Arc<ConnectionSnapshot>>,
-    /// Identifies the open file by this pointer's address, which stays the same when the file is reopened on
-    /// the bricks.
+    /// Its address identifies the open file, also after a reopen.
     file: Arc<()>,
 }
 
 impl Fds {
-    /// Wraps the descriptors that the bricks of `subvolume` returned for a newly opened file. The result
-    /// counts as a different open file from all existing ones.
+    /// The result counts as a different open file from all existing ones.
     pub fn new(subvolume: usize, numbers: Vec<i64>) -> Self {
         Self { subvolume, numbers: numbers.into(), connected: None, file: Arc::default() }
     }
@@ -80,7 +76,6 @@ pub struct Handle {
     pub(crate) reopen_lock: futures_util::lock::Mutex<()>,
 }
 
-/// The parts of an open file that change while it is open, such as its brick descriptors and POSIX locks.
 #[derive(Debug)]
 struct HandleState {
     fds: Fds,
@@ -126,8 +121,7 @@ impl Handle {
         handle
     }
 
-    /// Creates a copy of this open file for use after a volfile change, with new brick descriptors and the
-    /// same POSIX locks.
+    /// The same open file and POSIX locks in the next graph.
     pub(crate) fn moved(&self, inode: Arc<Inode>, fds: Fds, connected: ConnectionSnapshot) -> Arc<Self> {
         let handle = Self::new(inode, self.flags, fds, connected);
         let old = self.opened();
@@ -138,7 +132,6 @@ impl Handle {
         handle
     }
 
-    /// The flags passed to open(2).
     pub fn open_flags(&self) -> u32 {
         self.flags | self.opened().withheld_flags
     }

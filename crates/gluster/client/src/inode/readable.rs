@@ -21,8 +21,6 @@ pub(crate) struct ReadableEpoch {
 }
 
 impl Readable {
-    /// Combines the bricks that a lookup found to have good data and good metadata. `epoch` must have been
-    /// taken before the lookup was sent.
     pub(crate) const fn new(data: BrickSet, metadata: BrickSet, epoch: ReadableEpoch) -> Self {
         Self { data, metadata, epoch }
     }

@@ -17,7 +17,6 @@ pub(crate) struct RequestedXattrs {
 }
 
 impl RequestedXattrs {
-    /// Extracts the xattrs `keys` from the xdata of each replica in `replies`.
     pub fn new<'a>(
         keys: &[&'static str],
         replies: impl IntoIterator<Item = (usize, &'a Dict<'a>)>,

@@ -47,7 +47,6 @@ impl WriteFailure {
     }
 }
 
-/// The write-behind state of an open file.
 #[derive(Debug, Default)]
 pub(crate) struct WriterState(Mutex<State>);
 
@@ -99,7 +98,6 @@ impl WriterState {
         let _ = self.take_failure();
     }
 
-    /// Takes the state over from the same open file in the previous graph.
     pub fn adopt(&self, old: &Self) {
         *self.0.lock() = std::mem::take(&mut old.0.lock());
     }

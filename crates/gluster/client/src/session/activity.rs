@@ -24,15 +24,13 @@ impl LogicalTime {
 /// valid reply from being cached.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Slot {
-    /// The number of this client's modifying calls in flight on the inodes whose gfids hash to this slot.
+    /// The number of this client's changes in flight.
     pub changing: u32,
-    /// When a change by this client last completed or was deferred, on any inode whose gfid hashes to this
-    /// slot.
+    /// When a change by this client last completed or was deferred.
     pub changed: LogicalTime,
-    /// When a lease was last recalled or returned, on any inode whose gfid hashes to this slot.
+    /// When a lease was last recalled or returned.
     pub ended: LogicalTime,
-    /// When a brick's reply last came without a lease, or with one that the client did not keep, for any
-    /// inode whose gfid hashes to this slot.
+    /// When a reply last came without a lease, or with one that was not kept.
     pub uncovered: LogicalTime,
 }
 
@@ -69,8 +67,7 @@ impl std::ops::IndexMut<&Gfid> for ActivityTable {
 }
 
 impl Slot {
-    /// Whether no change or lease recall has affected this group of inodes since the time `sent`, so that the
-    /// reply to a call sent then is still current.
+    /// Whether the reply to a call sent at the time `sent` is still current.
     pub fn is_quiet_since(&self, sent: LogicalTime) -> bool {
         self.changing == 0 && self.changed < sent && self.ended < sent
     }

@@ -23,8 +23,7 @@ use crate::layout::LINK;
 const LEASE_BYTES: usize = 160;
 const DIRECTORY_BYTES: usize = 512;
 
-/// After this many lookups in a directory have missed the lease cache, the first page of its entries is
-/// prefetched.
+/// After this many misses in a directory, its first page is prefetched.
 const MISSES_BEFORE_PREFETCH: u32 = 5;
 const NAMES_PER_PREFETCH: u32 = 256;
 /// This many misses without a pause are a walk through a tree, as by `git status`. A directory's first miss then
@@ -37,12 +36,10 @@ const NAMES_PER_PAGE: u32 = 2048;
 /// The lease on a larger file is kept until it is recalled, because the kernel's pages go with it.
 const CHEAP_BYTES_MAX: u64 = 1 << 20;
 
-/// A cached directory entry of one brick, with its inode's attributes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CachedDirEntry {
     pub name: Vec<u8>,
     pub attributes: Iatt,
-    /// The inode has the xattr `trusted.glusterfs.dht.linkto`.
     pub has_link: bool,
 }
 
@@ -50,8 +47,7 @@ pub struct CachedDirEntry {
 #[derive(Debug, Default)]
 struct Lease {
     is_delegated: bool,
-    /// The inode's cached attributes and xattrs ([`Facts`]), kept in their XDR encoding because that is the
-    /// most compact form.
+    /// [`Facts`] in XDR, which is their most compact form.
     facts: Option<Box<[u8]>>,
     names: Option<Box<Names>>,
 }
@@ -77,8 +73,7 @@ fn encode_facts(facts: &Facts<'_>) -> Box<[u8]> {
     bytes.as_slice().into()
 }
 
-/// A client's LRU cache of inode attributes and directory entries, with a memory limit. Each inode is cached
-/// under a lease, which the brick can recall.
+/// An LRU cache of attributes and directory entries under leases, with a memory limit.
 #[derive(Debug)]
 pub(super) struct Cache {
     leases: LruCache<Gfid, Lease, FxBuildHasher>,
@@ -92,8 +87,7 @@ pub(super) struct Cache {
     walk: (u32, Duration),
     /// Leases that the brick has recalled and that are not returned yet.
     recalled: BTreeSet<Gfid>,
-    /// Leases that were evicted or unusable but are not returned yet, with the time at which they were
-    /// dropped.
+    /// Leases that were evicted or unusable but are not returned yet, and since when.
     dropped: BTreeMap<Gfid, Duration>,
 }
 
@@ -147,8 +141,7 @@ impl Cache {
         self.facts(gfid).filter(|facts| caller.uid == 0 || !facts.has_other_xattrs)
     }
 
-    /// Resolves a name from the cache. `Some(None)` means that the name is known not to exist; `None` is a
-    /// cache miss.
+    /// `Some(None)` means that the name does not exist; `None` is a miss.
     pub fn name(&mut self, caller: &Caller<'_>, directory: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
         self.facts_for(caller, directory).filter(|_| is_plain_name(directory, name))?;
         self.names(directory)?.get(name)
@@ -226,7 +219,6 @@ impl Cache {
     /// the brick will have afterwards. Does so only if no brick is blamed and the inode is delegated to this
     /// client, which means that no other client can lock it.
     pub fn add_to_dirty_mark(&mut self, mark: &FXattrOp<'_>) -> Option<Dict<'static>> {
-        /// The XATTROP operation `GF_XATTROP_ADD_ARRAY`.
         const ADD: u32 = 0;
         let lease = self.stable_lease(&mark.gfid).filter(|lease| lease.is_delegated)?;
         let mut facts = lease.facts().filter(|_| mark.flags == ADD && mark.xdata.pairs.is_empty())?;
@@ -262,8 +254,7 @@ impl Cache {
         }
     }
 
-    /// Records that an RPC call is being sent to the brick. The inodes that the call changes are not served
-    /// from the cache until it completes.
+    /// The inodes that the call changes are not served from the cache until it completes.
     pub fn note_call(&mut self, sent: &mut InFlightCall) {
         let named =
             |(directory, name): &(Gfid, Vec<u8>)| self.leases.peek(directory)?.names.as_ref()?.get(name)?;
@@ -275,8 +266,7 @@ impl Cache {
         }
     }
 
-    /// Updates the cache when the RPC call `sent` completes. `statement` is the part of the brick's reply
-    /// that grants leases, and lists the attributes and directory entries that may be cached under them.
+    /// Completes the call `sent`, with the leases and cacheable data in its reply.
     pub fn apply_statement(&mut self, now: Duration, sent: &InFlightCall, statement: &Statement<'_>) {
         let Statement { grants, names, page } = statement;
         let changed = || {
@@ -345,8 +335,7 @@ impl Cache {
         });
     }
 
-    /// Drops from the cache the inodes that the completed RPC call `sent` has removed. Then evicts the least
-    /// recently used inodes until the cache fits its memory limit.
+    /// Drops the inodes that `sent` has removed, and then the oldest until the cache fits its limit.
     fn evict(&mut self, now: Duration, sent: &InFlightCall, statement: &Statement<'_>) {
         let is_named =
             |gfid| statement.names.0.iter().any(|name| name.directory == gfid || name.gfid == Some(gfid));
@@ -366,8 +355,7 @@ impl Cache {
         self.bytes -= self.leases.pop(gfid).map_or(0, |lease| lease.bytes());
     }
 
-    /// Returns up to `count_max` inodes whose leases may now be given back to the brick. They have left this
-    /// cache, and what the kernel cached under those leases has expired.
+    /// The dropped leases under which the kernel caches nothing any more.
     pub fn returnable(&self, now: Duration, count_max: usize) -> Vec<Gfid> {
         let is_spent = |gfid, since| now > since + 2 * KERNEL_CACHE_MAX && !self.recalled.contains(gfid);
         self.dropped

@@ -27,7 +27,6 @@ struct Key {
     extent: Extent,
 }
 
-/// A decoded INODELK or ENTRYLK request, which takes or releases a lock.
 #[derive(Clone, Debug)]
 pub(super) struct LockRequest {
     gfid: Gfid,
@@ -58,8 +57,7 @@ impl LockRequest {
         })
     }
 
-    /// Whether two INODELK or ENTRYLK requests may conflict. A false positive is harmless: the client then
-    /// asks the brick instead of granting the lock locally.
+    /// A false positive is harmless: the brick is then asked.
     fn may_conflict(&self, other: &Self) -> bool {
         const METADATA: Extent = Extent::Range(METADATA_START, 0);
         let overlaps = match (&self.key.extent, &other.key.extent) {
@@ -85,8 +83,7 @@ struct Lock {
 pub(super) struct Locks(FxHashMap<Gfid, Vec<Lock>>);
 
 impl Locks {
-    /// Grants a lock on a delegated inode locally. Returns false if it may conflict with another lock of this
-    /// client.
+    /// Returns false if the lock may conflict with another of this client.
     pub fn try_grant_locally(&mut self, caller: &Caller<'_>, request: &Request<'_>) -> bool {
         let Some(lock_request) = LockRequest::of(caller, request) else { return false };
         let locks = self.0.entry(lock_request.gfid).or_default();
@@ -98,8 +95,7 @@ impl Locks {
         is_free
     }
 
-    /// If `request` unlocks a lock that this client granted locally and never sent to the brick, releases
-    /// that lock and returns true. Returns false for any other request.
+    /// Returns whether `request` has released a local lock of which the brick never knew.
     pub fn release(&mut self, caller: &Caller<'_>, request: &Request<'_>) -> bool {
         LockRequest::of(caller, request).is_some_and(|lock_request| {
             lock_request.kind == LockKind::Unlock && self.remove(&lock_request, false)
@@ -143,8 +139,7 @@ impl Locks {
         }
     }
 
-    /// Queues the inode's locally granted locks in `prelude`, the requests sent ahead of the next call, so
-    /// that the brick takes these locks too.
+    /// Adds the inode's local locks to `prelude`, so that the brick takes them too.
     pub fn announce(&mut self, gfid: &Gfid, prelude: &mut Vec<Deferred<'static>>) {
         prelude.extend(self.0.get_mut(gfid).into_iter().flatten().filter_map(|lock| lock.unannounced.take()));
     }

@@ -5,14 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use gluster_format::lease::Page;
 use gluster_format::{Gfid, ROOT, brick};
 
-/// Estimated memory overhead of a cached name, in addition to its bytes.
 const NAME_BYTES: usize = 96;
 
-/// The client stops prefetching a directory's entries from a brick at this many, because more would delay the
-/// start of a listing too long.
+/// More would delay the start of a listing too long.
 const PREFETCHED_MAX: usize = 32 << 10;
 
-/// The longest file name (`NAME_MAX`).
 const NAME_BYTES_MAX: usize = 255;
 
 /// Whether a brick treats a name like any other.
@@ -22,7 +19,6 @@ pub(crate) fn is_plain_name(directory: &Gfid, name: &[u8]) -> bool {
         && (*directory != ROOT || name != brick::INTERNAL_DIR.as_bytes())
 }
 
-/// The positive and negative entries cached for one directory.
 #[derive(Debug, Default)]
 pub(super) struct Names {
     known: BTreeMap<Box<[u8]>, Option<Gfid>>,
@@ -32,7 +28,6 @@ pub(super) struct Names {
     prefetched: u64,
     /// Whether the cache has every entry of the directory, so that a name that is not cached does not exist.
     is_complete: bool,
-    /// The number of lookups in this directory that missed the lease cache and went to the brick.
     pub misses: u32,
     pub bytes: usize,
 }
@@ -89,8 +84,7 @@ impl Names {
         }
     }
 
-    /// The READDIR offset at which prefetching of this directory continues. `None` if all entries are cached,
-    /// or as many as may be prefetched.
+    /// Where prefetching continues. `None` if it is complete or at its limit.
     pub fn next_offset(&self) -> Option<u64> {
         (!self.is_complete && self.known.len() < PREFETCHED_MAX).then_some(self.prefetched)
     }

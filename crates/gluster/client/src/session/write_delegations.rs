@@ -29,7 +29,6 @@ struct Delegation {
     used_at: Duration,
 }
 
-/// The write delegations that this client wants or has.
 #[derive(Debug, Default)]
 pub(super) struct WriteDelegations(BTreeMap<Gfid, Delegation>);
 

@@ -22,7 +22,7 @@ use crate::Errno;
 use crate::errno::optional;
 use crate::inode::{FILE, Inode, RequestedXattrs};
 use crate::shard_names::{BLOCK_SIZE_MIN, MARKER_DIRECTORY, SHARD_DIRECTORY};
-use crate::volume::{Presence, internal_xdata};
+use crate::volume::{Expected, Presence, internal_xdata};
 
 /// The first pause before markers that had to be kept are examined again. It doubles each time.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -161,12 +161,7 @@ impl Sharding {
             // As an internal operation it may use the space that `storage.reserve` keeps free.
             let mut xdata = geometry.xdata();
             xdata.pairs.extend(internal_xdata().pairs);
-            return self
-                .volume
-                .creator()
-                .mknod_with(root, directory, name, 0, (FILE, 0), &xdata)
-                .await
-                .map(drop);
+            return self.volume.creator().mknod(root, directory, name, 0, (FILE, 0), &xdata).await.map(drop);
         };
         let seen = self.volume.layering().inspect(&marker).await?;
         let update = |xattrs: &RequestedXattrs| {
@@ -296,7 +291,7 @@ impl Sharding {
                 Some(Survivor::Damaged) => return Ok(Outcome::Postponed),
                 Some(Survivor::Locked(locked)) => {
                     let beyond = locked.base.geometry.shards().end..geometry.shards().end;
-                    self.volume.layering().check_file_lock(&locked.lock)?;
+                    self.volume.layering().check_lock(&locked.lock)?;
                     let removed = self.remove_healed_shards(file, beyond, &locked.lock).await?;
 
                     // Self-heal may yet choose the smaller size that some replica records.
@@ -311,7 +306,7 @@ impl Sharding {
                 // A power failure must not bring the file back without its shards.
                 self.volume
                     .directories()
-                    .flush_directory(parent.or(directory.map(|it| it.gfid)).unwrap_or(ROOT))
+                    .flush(parent.or(directory.map(|it| it.gfid)).unwrap_or(ROOT))
                     .await?;
                 // The first search can have missed a file that migrated between two replies.
                 if !is_gone(self.volume.orphans().presence(file).await?) {
@@ -329,7 +324,9 @@ impl Sharding {
             return Ok(Outcome::Postponed);
         }
         if let Some(directory) = directory {
-            optional(self.volume.remover().unlink(root, directory, name.as_bytes()).await)?;
+            optional(
+                self.volume.remover().unlink(root, directory, name.as_bytes(), Expected::Anything).await,
+            )?;
         }
         self.deleter.lock().removals.remove(&file);
         Ok(Outcome::Done)

@@ -29,7 +29,6 @@ pub(crate) struct ShardedFile<'a> {
     pub(super) hint: Geometry,
 }
 
-/// A sharded file's base file, as it was read from the bricks.
 pub(super) struct Base {
     pub inspection: Inspection,
     pub geometry: Geometry,
@@ -154,14 +153,14 @@ impl<'a> ShardedFile<'a> {
     pub(super) async fn lock(&self) -> Result<SizeLock<'a>, Errno> {
         let turn = self.state.updating.lock().await;
         let (lock, inspection) =
-            self.volume.layering().lock_file(&self.sharding.options.domain, self.inode).await?;
+            self.volume.layering().lock(&self.sharding.options.domain, self.inode).await?;
         match self.base_of(inspection) {
             Ok(base) => {
                 self.state.note_locked(base.geometry.size, self.volume.transport().now().0);
                 Ok(SizeLock { base, lock, _turn: turn })
             }
             Err(errno) => {
-                self.volume.layering().unlock_file(lock).await;
+                self.volume.layering().unlock(lock).await;
                 Err(errno)
             }
         }
@@ -178,7 +177,7 @@ impl<'a> ShardedFile<'a> {
         let attributes = self.attributes_of(&locked.base);
         self.state.note_unlocking(attributes.size);
         self.release_if_contended().await;
-        self.volume.layering().unlock_file(locked.lock).await;
+        self.volume.layering().unlock(locked.lock).await;
         self.start_timer();
         done.map(|()| attributes)
     }

@@ -20,7 +20,6 @@ pub(super) fn shard_name(file: Gfid, index: u64) -> String {
     format!("{}.{index}", Uuid::from_bytes(file))
 }
 
-/// The contents of a sharded file's xattrs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Geometry {
     pub block_size: u64,
@@ -34,7 +33,6 @@ pub(super) struct Geometry {
     pub cuts: u64,
 }
 
-/// What is wrong with a file's xattrs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub(super) enum Damage {
     #[error("{0} is missing")]

@@ -14,7 +14,7 @@ use crate::errno::optional;
 use crate::inode::{FILE, Handle, Inode};
 use crate::open_flags::{CREATION_FLAGS, O_APPEND, O_TRUNC};
 use crate::shard_names::{MARKER_DIRECTORY, SHARD_DIRECTORY};
-use crate::volume::{Expected, Retries, create_or_open};
+use crate::volume::{DataChange, Expected, Retries, create_or_open};
 use crate::{DirEntry, Errno};
 
 /// How often an unlink restarts because another client has changed its name.
@@ -82,7 +82,9 @@ impl Sharding {
             if flags & O_TRUNC != 0 {
                 attributes = match self.file((&inode, None)).await? {
                     Some(file) => file.truncate(caller, 0).await?,
-                    None => self.volume.writer().truncate(caller, &inode, 0).await?,
+                    None => {
+                        self.volume.writer().apply(caller, (&inode, None), DataChange::Truncate(0)).await?
+                    }
                 };
             }
             Ok((self.open(caller, inode, flags & !CREATION_FLAGS).await?, attributes))
@@ -100,7 +102,7 @@ impl Sharding {
         // Upstream gives special files the xattrs too.
         let geometry = Geometry::new(self.options.block_size, 0);
         let (inode, attributes) =
-            self.volume.creator().mknod_with(caller, parent, name, dev, mode, &geometry.xdata()).await?;
+            self.volume.creator().mknod(caller, parent, name, dev, mode, &geometry.xdata()).await?;
         inode.set_name(parent.gfid, name);
         FileState::of(&inode).note_created(geometry);
         Ok((inode, attributes))
@@ -176,12 +178,8 @@ impl Sharding {
     ) -> Result<(), Errno> {
         for _ in 0..ATTEMPTS_MAX {
             let (inode, _) = self.lookup(caller, parent, name).await?;
-            let unlink = self.volume.remover().unlink_expected(
-                caller,
-                parent,
-                name,
-                Expected::Exactly(Some(inode.gfid)),
-            );
+            let unlink =
+                self.volume.remover().unlink(caller, parent, name, Expected::Exactly(Some(inode.gfid)));
             match self.remove_name(&inode, parent, Box::pin(unlink)).await {
                 Err(Errno::AGAIN) => {}
                 done => return done,
@@ -201,7 +199,7 @@ impl Sharding {
             let target = optional(self.lookup(caller, new.0, new.1).await)?.map(|found| found.0);
             seen = target.as_ref().map(|target| target.gfid);
             let expected = Expected::Exactly(seen);
-            let rename = Box::pin(self.volume.renamer().rename_expected(caller, old, new, expected));
+            let rename = Box::pin(self.volume.renamer().rename(caller, old, new, expected));
             let done = match &target {
                 Some(target) => self.remove_name(target, new.0, rename).await,
                 None => rename.await,
@@ -230,7 +228,7 @@ impl Sharding {
         let done = if geometry.shards().is_empty() && inode.handles().is_empty() {
             // Like upstream, create the directory before a removal needs it, when the volume may be full.
             let _ = Box::pin(self.directory(MARKER_DIRECTORY, true)).await;
-            match self.volume.layering().check_file_lock(&locked.lock) {
+            match self.volume.layering().check_lock(&locked.lock) {
                 Ok(()) => removal.await,
                 Err(_) => return file.unlock(locked, Err(Errno::AGAIN)).await.map(drop),
             }

@@ -27,7 +27,7 @@ impl BlockOperation for Read {
         caller: &Caller<'_>,
         target: DataTarget<'_>,
     ) -> Result<ReadBytes, Errno> {
-        volume.reader().read_data(caller, target, self.0.offset, self.0.length as u32).await
+        volume.reader().read(caller, target, self.0.offset, self.0.length as u32).await
     }
 }
 
@@ -40,7 +40,7 @@ impl BlockOperation for Seek {
     type Output = u64;
 
     async fn run(&self, volume: &Volume, caller: &Caller<'_>, target: DataTarget<'_>) -> Result<u64, Errno> {
-        volume.reader().seek_data(caller, target, self.offset, self.finds_hole).await
+        volume.reader().seek(caller, target, self.offset, self.finds_hole).await
     }
 }
 
@@ -112,7 +112,6 @@ impl ShardedFile<'_> {
         Ok(ReadBytes::new(bytes).finish(length as usize, others))
     }
 
-    /// Finds the next data or hole at or after `offset`.
     pub async fn seek(&self, caller: &Caller<'_>, offset: u64, finds_hole: bool) -> Result<u64, Errno> {
         let (size, block_size) = (self.base().await?.geometry.size, self.hint.block_size);
         if offset >= size {

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use gluster_format::dict::Dict;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
@@ -17,7 +18,7 @@ use super::{ShardedFile, Sharding};
 use crate::errno::optional;
 use crate::inode::{FILE, Inode};
 use crate::shard_names::{InternalDirectory, SHARD_DIRECTORY};
-use crate::volume::{ChangeOptions, DataChange, FileLock};
+use crate::volume::{ChangeOptions, DataChange, Expected, FileLock};
 use crate::{Errno, LogicalTime, Volume};
 
 /// How often an operation restarts because another client has created or removed a shard.
@@ -79,14 +80,11 @@ impl ShardCache {
     }
 }
 
-/// The outcome of removing a range of shards.
 #[derive(Default)]
 pub(super) struct Removed {
     /// How many 512-byte blocks the removed shards had.
     pub blocks: u64,
-    /// The indices of the removed shards.
     gone: Vec<u64>,
-    /// The indices of the shards that were not removed.
     pub kept: Vec<u64>,
 }
 
@@ -149,7 +147,7 @@ impl Sharding {
     ) -> Result<Option<Arc<Inode>>, Errno> {
         let root = &Caller::default();
         let make = async {
-            match self.volume.creator().mkdir_as(root, parent, wanted.name, (0o755, 0), wanted.gfid).await {
+            match self.volume.creator().mkdir(root, parent, wanted.name, (0o755, 0), wanted.gfid).await {
                 Err(Errno::EXIST) => self.volume.resolver().lookup(root, parent, wanted.name).await,
                 other => other,
             }
@@ -260,7 +258,7 @@ impl Sharding {
             if total.gone.is_empty() {
                 return Ok(total);
             }
-            self.volume.directories().flush_directory(directory.gfid).await?;
+            self.volume.directories().flush(directory.gfid).await?;
             if self.volume.transport().epoch() == epoch {
                 return Ok(total);
             }
@@ -288,7 +286,7 @@ impl Sharding {
             .writer()
             .change_data(&Caller::default(), (shard, None), sync, ChangeOptions::default())
             .await?;
-        self.volume.layering().release_eager_lock_of(shard).await;
+        self.volume.layering().finish_writes(shard).await;
         Ok(freed)
     }
 
@@ -307,7 +305,7 @@ impl Sharding {
         };
 
         // The post-op would fail once the shard is gone.
-        self.volume.layering().release_eager_lock_of(&shard).await;
+        self.volume.layering().finish_writes(&shard).await;
         if let Some(size_lock) = size_lock {
             let epoch = self.volume.transport().epoch();
             let kept = |blocks: u64| Ok(Removed { blocks, kept: vec![index], gone: Vec::new() });
@@ -320,12 +318,12 @@ impl Sharding {
                 return kept(freed);
             }
             // Without the lock, the shard may hold what another client has written since.
-            self.volume.layering().check_file_lock(size_lock)?;
+            self.volume.layering().check_lock(size_lock)?;
         }
         let removed = self
             .volume
             .remover()
-            .unlink(&Caller::default(), &directory, shard_name(file, index).as_bytes())
+            .unlink(&Caller::default(), &directory, shard_name(file, index).as_bytes(), Expected::Anything)
             .await;
         match removed {
             Err(Errno::NOENT) => Ok(Removed::default()),
@@ -474,9 +472,12 @@ impl ShardedFile<'_> {
         let directory = self.sharding.directory(SHARD_DIRECTORY, true).await?.ok_or(Errno::IO)?;
         let name = shard_name(self.inode.gfid, index);
         // Without the lock a truncation could pass, and leave the shard beyond the end of the file.
-        self.volume.layering().check_file_lock(lock)?;
-        let made =
-            self.volume.creator().mknod(&Caller::default(), &directory, name.as_bytes(), 0, (mode, 0)).await;
+        self.volume.layering().check_lock(lock)?;
+        let made = self
+            .volume
+            .creator()
+            .mknod(&Caller::default(), &directory, name.as_bytes(), 0, (mode, 0), &Dict::default())
+            .await;
         match self.sharding.check_directories(made) {
             Err(Errno::EXIST | Errno::NOENT | Errno::STALE) => Ok(None),
             made => Ok(Some(made?.0)),

@@ -9,7 +9,6 @@ use super::format::Geometry;
 use crate::LogicalTime;
 use crate::inode::Inode;
 
-/// The most shards per file that are tracked individually.
 const TRACKED_MAX: usize = 65_536;
 
 /// For how many seconds a change of the size by another client counts as contention.
@@ -76,7 +75,6 @@ impl Fields {
     }
 }
 
-/// The sharding layer's context of an inode.
 #[derive(Debug, Default)]
 pub(crate) struct FileState {
     fields: Mutex<Fields>,
@@ -128,12 +126,10 @@ impl FileState {
         }
     }
 
-    /// Records the size that this client leaves behind.
     pub(super) fn note_unlocking(&self, size: u64) {
         self.fields.lock().left_size = Some(size);
     }
 
-    /// Whether other clients have changed the size recently.
     pub(super) fn is_contended(&self, now_s: u64) -> bool {
         now_s < self.fields.lock().contended_until_s
     }
@@ -147,7 +143,6 @@ impl FileState {
         self.fields.lock().has_marker = true;
     }
 
-    /// Whether this client has created a marker for the file.
     pub(super) fn has_marker(&self) -> bool {
         self.fields.lock().has_marker
     }

@@ -48,7 +48,7 @@ impl ShardedFile<'_> {
         let cached = |index: u64| self.sharding.cache.lock().peek(self.inode.gfid, index);
         let shards: Vec<Arc<Inode>> = self.state.take_written().into_iter().filter_map(cached).collect();
         for batch in shards.chunks(PARALLEL_MAX) {
-            join_all(batch.iter().map(|shard| self.volume.layering().release_eager_lock_of(shard))).await;
+            join_all(batch.iter().map(|shard| self.volume.layering().finish_writes(shard))).await;
         }
     }
 
@@ -56,8 +56,7 @@ impl ShardedFile<'_> {
     /// the size lock would otherwise wait for them to time out, since no further write here shows it waiting.
     pub(super) async fn release_if_contended(&self) {
         if self.state.is_contended(self.volume.transport().now().0) {
-            Box::pin(join(self.release_shards(), self.volume.layering().release_eager_lock_of(self.inode)))
-                .await;
+            Box::pin(join(self.release_shards(), self.volume.layering().finish_writes(self.inode))).await;
         }
     }
 
@@ -139,7 +138,7 @@ impl ShardedFile<'_> {
         if (unsynced.has_removals || !unsynced.is_tracked)
             && let Some(directory) = self.sharding.directory(SHARD_DIRECTORY, false).await?
         {
-            self.volume.directories().flush_directory(directory.gfid).await?;
+            self.volume.directories().flush(directory.gfid).await?;
         }
         Ok(())
     }

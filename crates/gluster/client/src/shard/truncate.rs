@@ -97,7 +97,7 @@ impl ShardedFile<'_> {
         if index == 0 || length > 0 {
             self.cut_block(caller, locked, index, length).await?;
         }
-        self.volume.layering().check_file_lock(&locked.lock)
+        self.volume.layering().check_lock(&locked.lock)
     }
 
     async fn cut_block(
@@ -158,7 +158,7 @@ impl ShardedFile<'_> {
                 }
                 self.cut_block(caller, locked, index, length).await?;
             }
-            return self.volume.layering().check_file_lock(&locked.lock);
+            return self.volume.layering().check_lock(&locked.lock);
         }
     }
 }

@@ -20,7 +20,6 @@ use crate::{Allocation, Errno, Volume};
 /// first.
 const APPENDED_BYTES_MAX: u32 = 4 << 20;
 
-/// A change of one block.
 pub(super) struct BlockChange<'a> {
     change: DataChange<'a>,
     /// A missing shard is created. The caller then holds the size lock, or else a concurrent truncation could leave
@@ -113,7 +112,6 @@ impl ShardedFile<'_> {
         (s as i64, nsec)
     }
 
-    /// Changes one block.
     pub(super) async fn change_block(
         &self,
         caller: &Caller<'_>,
@@ -163,7 +161,7 @@ impl ShardedFile<'_> {
         for piece in pieces(range.clone(), block_size) {
             self.grow(locked, piece.index * block_size).await?;
             self.store_due_block_count(locked).await?;
-            self.volume.layering().check_file_lock(&locked.lock)?;
+            self.volume.layering().check_lock(&locked.lock)?;
             self.change_block(caller, piece.index, BlockChange::creating(contents.of(piece), &locked.lock))
                 .await?;
         }
@@ -183,7 +181,7 @@ impl ShardedFile<'_> {
             // Upstream creates the directory at the first write. A write that needs it reports any error.
             let _ = Box::pin(self.sharding.directory(SHARD_DIRECTORY, true)).await;
         }
-        self.volume.layering().check_file_lock(&locked.lock)?;
+        self.volume.layering().check_lock(&locked.lock)?;
         let size = locked.base.geometry.size;
         if range.start > size || range.end > size && matches!(contents, Contents::Space(_)) {
             Box::pin(self.cut_leftovers(caller, locked)).await?;
@@ -191,7 +189,7 @@ impl ShardedFile<'_> {
         let cuts = locked.base.geometry.cuts;
         self.fill_under_lock(caller, locked, range, contents).await?;
         self.grow(locked, range.end).await?;
-        self.volume.layering().check_file_lock(&locked.lock)?;
+        self.volume.layering().check_lock(&locked.lock)?;
         Ok(locked.base.geometry.cuts == cuts)
     }
 

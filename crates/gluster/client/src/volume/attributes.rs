@@ -8,7 +8,7 @@ use gluster_format::rpc::Caller;
 
 use super::layouts::ownership;
 use super::migration::PHASE_ONE_BITS;
-use super::{CTIME, Volume, as_directory, merge};
+use super::{CTIME, Metadata, as_directory, merge};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{Inode, is_link};
@@ -23,8 +23,7 @@ const SET_MTIME: i32 = 0x20;
 /// `GF_ATTR_ATIME_NOW` and `GF_ATTR_MTIME_NOW`: the given times are the present, which any writer may set.
 const BOTH_NOW: i32 = 0x80 | 0x100;
 
-/// The attributes to change on an inode; `None` leaves one unchanged. Times are seconds and nanoseconds since
-/// the Unix epoch.
+/// `None` leaves an attribute unchanged. Times are seconds and nanoseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct SetAttributes {
     /// The permission bits, without the file type.
@@ -36,7 +35,6 @@ pub struct SetAttributes {
 }
 
 impl SetAttributes {
-    /// Combines these changes with `earlier` ones.
     pub(crate) fn after(self, earlier: Self) -> Self {
         Self {
             mode: self.mode.or(earlier.mode),
@@ -85,12 +83,6 @@ impl SetAttributes {
     }
 }
 
-/// Reads and changes an inode's attributes and xattrs.
-#[derive(Clone, Copy)]
-pub(crate) struct Metadata<'v> {
-    pub(super) volume: &'v Volume,
-}
-
 impl Metadata<'_> {
     /// Runs `act` on every subvolume for a directory, or on the cached subvolume for a file. Returns the
     /// resulting attributes.
@@ -100,7 +92,7 @@ impl Metadata<'_> {
         act: impl AsyncFn(usize) -> Result<Iatt, Errno>,
     ) -> Result<Iatt, Errno> {
         if inode.is_directory() {
-            let results = join_all((0..self.volume.subvolumes.len()).map(|at| act(at))).await;
+            let results = join_all((0..self.subvolumes.len()).map(|at| act(at))).await;
             let mut owners = results.iter().flatten().map(ownership);
             if inode.gfid == ROOT && owners.next().is_some_and(|first| owners.any(|other| other != first)) {
                 // A lookup heals the copies, and the kernel never looks the root up. The next call tries again.
@@ -109,11 +101,10 @@ impl Metadata<'_> {
             return Self::merge_directory_attributes(inode, results);
         }
         let act = async |at| act(at).await.map(|found| (found.clone(), Some(found)));
-        self.volume.migrations().on_cached_subvolume(inode, act).await
+        self.volume.migrations().follow(inode, act).await
     }
 
-    /// Merges the attributes that the DHT subvolumes report for one directory. Owner and mode come from the
-    /// directory's metadata subvolume (DHT's MDS).
+    /// Owner and mode come from the MDS.
     fn merge_directory_attributes(inode: &Inode, results: Vec<Result<Iatt, Errno>>) -> Result<Iatt, Errno> {
         let owner = inode.layout().and_then(|layout| layout.heal_source());
         let mut error = Errno::NOTCONN;
@@ -139,8 +130,7 @@ impl Metadata<'_> {
         Ok(as_directory(merged))
     }
 
-    /// Reads an inode's attributes from bricks with good copies.
-    /// Fails with ENOENT or ESTALE if the inode no longer exists; ENOTCONN without quorum; EIO without a good copy.
+    /// Fails with ENOENT or ESTALE if the inode has been removed, and with EIO without a good copy.
     pub async fn attributes(self, caller: &Caller<'_>, inode: &Inode) -> Result<Iatt, Errno> {
         let open = &inode.unlinked_fds();
         let ask = async |at: usize| {
@@ -151,7 +141,7 @@ impl Metadata<'_> {
                 Some(fds) => Request::FStat(FStat { gfid, fd: fds[member], ..FStat::default() }),
                 None => Request::Stat(Stat { gfid, ..Stat::default() }),
             };
-            let subvolume = &self.volume.subvolumes[at];
+            let subvolume = &self.subvolumes[at];
             let (member, answer) = match subvolume.read_from(inode, caller, counter, request).await {
                 Err(Errno::IO)
                     if gfid == ROOT
@@ -210,10 +200,8 @@ impl Metadata<'_> {
                     None => Request::SetAttr(SetAttr { gfid, attributes, valid, ..SetAttr::default() }),
                 }
             };
-            let (subvolume, change) = (
-                &self.volume.subvolumes[at],
-                self.volume.metadata_transaction(at, inode.gfid, open.as_ref()),
-            );
+            let (subvolume, change) =
+                (&self.subvolumes[at], self.volume.metadata_transaction(at, inode.gfid, open.as_ref()));
             let current = inode.readable(at).map_or(BrickSet::NONE, |readable| readable.metadata);
             let body =
                 |replies: Replies| Ok(replies.into_best(current)?.decode::<Reply<'_, PrePost>>()?.0.body);
@@ -228,7 +216,7 @@ impl Metadata<'_> {
             body(done?)
         };
         let set_all = async |at: usize| {
-            self.volume.subvolumes[at].healer().prepare_metadata_change(inode).await?;
+            self.subvolumes[at].healer().prepare_metadata_change(inode).await?;
             let done = set(at, attributes).await?;
             if !inode.is_directory() && self.volume.migrations().is_migrated_away(inode, at, &done.pre).await
             {
@@ -256,7 +244,7 @@ impl Metadata<'_> {
                 Some((model, results)) if *model == at => results.clone(),
                 _ => set_all(at).await,
             };
-            let results = join_all((0..self.volume.subvolumes.len()).map(&set_once)).await;
+            let results = join_all((0..self.subvolumes.len()).map(&set_once)).await;
             // A failure on the MDS fails the call, because a heal would undo the change on the others. If the
             // MDS is unknown, any failed subvolume may be it. If it is being removed, it may have handed over
             // its attributes already.
@@ -274,13 +262,10 @@ impl Metadata<'_> {
         self.on_all_copies(inode, set_all).await
     }
 
-    /// Stores the times of an inode from before `features.ctime` on its bricks, so that they agree from now on.
     pub async fn store_times(self, inode: &Inode, found: &Iatt) -> Result<(), Errno> {
         let Iatt { atime, mtime, ctime, atime_nsec, mtime_nsec, ctime_nsec, .. } = *found;
         let times = Times { atime, mtime, ctime, atime_nsec, mtime_nsec, ctime_nsec };
-        for at in
-            (0..self.volume.subvolumes.len()).filter(|at| inode.is_directory() || *at == inode.subvolume())
-        {
+        for at in (0..self.subvolumes.len()).filter(|at| inode.is_directory() || *at == inode.subvolume()) {
             let copy = self.volume.inode_on(at, inode.gfid);
             // While a copy is stale or absent, this would only add to what must be healed.
             let readable = copy.lookup().await?.readable;

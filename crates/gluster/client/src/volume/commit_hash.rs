@@ -16,8 +16,7 @@ impl CommitHash {
         self.0.load(Relaxed)
     }
 
-    /// Stores the volume's commit hash, taken from the first subvolume whose lookup of the root directory
-    /// returned one.
+    /// Takes the first commit hash among the subvolumes' lookups of the root.
     pub fn update_from_root(&self, root: &[Result<LookupResult, Errno>]) {
         self.0.store(root.iter().flatten().find_map(|found| found.commit).unwrap_or(0), Relaxed);
     }

@@ -18,7 +18,7 @@ use gluster_format::lease::FLUSH_ON_REUSE_KEY;
 use gluster_format::rpc::{CallTime, Caller};
 
 use super::entry_ops::gfid_xdata;
-use super::{ATIME, CTIME, MTIME, PARENT_TIMES, SetAttributes, Volume};
+use super::{ATIME, CTIME, DeferredOps, MTIME, PARENT_TIMES, SetAttributes};
 use crate::brick_set::BrickSet;
 use crate::inode::{FILE, Fds};
 use crate::layout::{HashRange, LAYOUT, Layout, MDS};
@@ -45,16 +45,10 @@ fn xdata<'a>(header: &Header<'_>) -> Dict<'a> {
     xdata
 }
 
-#[derive(Clone, Copy)]
-pub(crate) struct DeferredOps<'v> {
-    pub(super) volume: &'v Volume,
-}
-
 impl<'v> DeferredOps<'v> {
     /// Looks a directory up. Fails with EAGAIN if its layout is being changed.
     pub async fn settled_directory(self, gfid: Gfid) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let found =
-            self.volume.directories().lookup_directory(&Caller::default(), Loc::Inode(gfid), gfid).await?;
+        let found = self.volume.directories().lookup(&Caller::default(), Loc::Inode(gfid), gfid).await?;
         let is_settled =
             |it: Arc<Layout>| it.is_complete() && !it.is_migrating() && !it.ranges.contains(&None);
         if found.0.layout().is_some_and(is_settled) && !self.volume.options.is_decommissioned.contains(&true)
@@ -67,7 +61,7 @@ impl<'v> DeferredOps<'v> {
 
     fn target(self, at: usize, layout: Option<&Layout>) -> Target<'v> {
         Target {
-            subvolume: self.volume.subvolumes[at].name().as_bytes().into(),
+            subvolume: self.subvolumes[at].name().as_bytes().into(),
             range: layout.and_then(|it| it.ranges[at]).map(HashRange::encode),
         }
     }
@@ -77,22 +71,17 @@ impl<'v> DeferredOps<'v> {
     }
 
     pub fn directory_targets(self, first: usize, layout: Option<&Layout>) -> Listing<Target<'v>> {
-        let count = self.volume.subvolumes.len();
+        let count = self.subvolumes.len();
         Listing((first..first + count).map(|at| self.target(at % count, layout)).collect())
     }
 
-    /// The handle gets its descriptors in [`Self::apply_deferred`].
-    pub fn register_deferred_file(self, at: usize, attributes: &Iatt, flags: u32) -> Arc<Handle> {
+    /// The handle gets its descriptors in [`Self::apply`].
+    pub fn register_file(self, at: usize, attributes: &Iatt, flags: u32) -> Arc<Handle> {
         let inode = self.volume.register_new_inode(at, attributes, BrickSet::NONE);
-        Handle::new(
-            inode,
-            flags,
-            self.volume.anonymous_fds(at),
-            self.volume.subvolumes[at].snapshot_connections(),
-        )
+        Handle::new(inode, flags, self.volume.anonymous_fds(at), self.subvolumes[at].snapshot_connections())
     }
 
-    pub fn register_deferred_directory(
+    pub fn register_directory(
         self,
         (parent, name): (Gfid, &[u8]),
         attributes: &Iatt,
@@ -106,7 +95,7 @@ impl<'v> DeferredOps<'v> {
     }
 
     /// Executes an operation, waiting for bricks that are briefly away. A new file is opened for `handle`.
-    pub async fn apply_deferred(
+    pub async fn apply(
         self,
         header: &Header<'_>,
         effect: &Effect,
@@ -123,11 +112,11 @@ impl<'v> DeferredOps<'v> {
         let apply = async |target: &Target<'_>| {
             let at = index(target)?;
             let attempt = async || match header.kind {
-                Kind::Create => Box::pin(self.create_deferred(at, header, effect, handle)).await,
-                Kind::MkDir => Box::pin(self.mkdir_deferred(at, header, target, at == hashed)).await,
-                Kind::Unlink => Box::pin(self.unlink_deferred(at, header)).await,
-                Kind::RmDir => Box::pin(self.rmdir_deferred(at, header)).await,
-                Kind::SetAttr => Box::pin(self.set_deferred(at, header, effect)).await,
+                Kind::Create => Box::pin(self.create(at, header, effect, handle)).await,
+                Kind::MkDir => Box::pin(self.mkdir(at, header, target, at == hashed)).await,
+                Kind::Unlink => Box::pin(self.unlink(at, header)).await,
+                Kind::RmDir => Box::pin(self.rmdir(at, header)).await,
+                Kind::SetAttr => Box::pin(self.set_attributes(at, header, effect)).await,
             };
             self.volume
                 .delegations()
@@ -147,7 +136,7 @@ impl<'v> DeferredOps<'v> {
                 self.volume
                     .delegations()
                     .outlast_outage(async || {
-                        self.volume.namespace().protect_namespace(hashed, header.parent, &header.name).await
+                        self.volume.namespace().protect(hashed, header.parent, &header.name).await
                     })
                     .await?,
             );
@@ -162,15 +151,15 @@ impl<'v> DeferredOps<'v> {
                 outcome = join_all(phase.iter().map(&apply)).await.into_iter().collect();
             }
         }
-        guard.into_iter().for_each(|held| self.volume.subvolumes[hashed].unlock(held));
+        guard.into_iter().for_each(|held| self.subvolumes[hashed].unlock(held));
         outcome
     }
 
     /// Makes the bricks agree on the name of an operation that has failed, and returns whether they do. It can then
     /// succeed on all of them, which needs no source among the directory's copies.
     async fn align_replicas(self, at: usize, header: &Header<'_>) -> bool {
-        let Some(set) = self.volume.subvolumes[at].replicas() else { return false };
-        self.volume.subvolumes[at].has_all_bricks()
+        let Some(set) = self.subvolumes[at].replicas() else { return false };
+        self.subvolumes[at].has_all_bricks()
             && match header.kind {
                 Kind::Create | Kind::MkDir => {
                     set.names().heal_name(header.parent, &header.name).await.is_ok()
@@ -182,7 +171,7 @@ impl<'v> DeferredOps<'v> {
             }
     }
 
-    async fn create_deferred(
+    async fn create(
         self,
         at: usize,
         header: &Header<'_>,
@@ -208,18 +197,17 @@ impl<'v> DeferredOps<'v> {
         let request = |member: usize| {
             let mut xdata = xdata(header);
             xdata.push(ATTRIBUTES_KEY.as_bytes(), Value::Iatt(file.clone().into()));
-            if !effect.contents.is_empty() && self.volume.subvolumes[at].data_members().contains(member) {
+            if !effect.contents.is_empty() && self.subvolumes[at].data_members().contains(member) {
                 xdata.push(CONTENTS_KEY.as_bytes(), Value::Binary(effect.contents[..].into()));
             }
             let flags = handle.map_or(0, |handle| handle.flags);
             Request::Create(Create { parent, flags, mode: file.mode, umask: 0, name: name.clone(), xdata })
         };
         let change = self.volume.entry_transaction(at, parent, name);
-        let replies = self.volume.subvolumes[at]
-            .transact(&caller(header, (s, nsec), PARENT_TIMES), change, request)
-            .await?;
+        let replies =
+            self.subvolumes[at].transact(&caller(header, (s, nsec), PARENT_TIMES), change, request).await?;
         let connected = replies.connected.clone().ok_or(Errno::NOTCONN)?;
-        let mut fds = vec![ANONYMOUS_FD; self.volume.subvolumes[at].member_count()];
+        let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].member_count()];
         for (member, answer) in replies.successes() {
             fds[member] = answer.decode::<Reply<'_, Created>>()?.0.body.fd as i64;
         }
@@ -240,7 +228,7 @@ impl<'v> DeferredOps<'v> {
         Ok(())
     }
 
-    async fn mkdir_deferred(
+    async fn mkdir(
         self,
         at: usize,
         header: &Header<'_>,
@@ -259,29 +247,28 @@ impl<'v> DeferredOps<'v> {
             |_| Request::MkDir(MkDir { parent, mode, umask: 0, name: name.clone(), xdata: xdata.clone() });
         let change = self.volume.entry_transaction(at, parent, name);
         let caller = caller(header, header.time.clone().into(), CTIME | MTIME | ATIME | PARENT_TIMES);
-        self.volume.subvolumes[at].transact(&caller, change, request).await.map(drop)
+        self.subvolumes[at].transact(&caller, change, request).await.map(drop)
     }
 
-    async fn unlink_deferred(self, at: usize, header: &Header<'_>) -> Result<(), Errno> {
+    async fn unlink(self, at: usize, header: &Header<'_>) -> Result<(), Errno> {
         let &Header { parent, ref name, .. } = header;
         let request =
             |_| Request::Unlink(Unlink { parent, name: name.clone(), flags: 0, xdata: xdata(header) });
         let caller = caller(header, header.time.clone().into(), CTIME | PARENT_TIMES);
-        self.volume.subvolumes[at]
+        self.subvolumes[at]
             .transact(&caller, self.volume.entry_transaction(at, parent, name), request)
             .await
             .map(drop)
     }
 
-    async fn rmdir_deferred(self, at: usize, header: &Header<'_>) -> Result<(), Errno> {
+    async fn rmdir(self, at: usize, header: &Header<'_>) -> Result<(), Errno> {
         let mut request =
             RmDir { parent: header.parent, name: header.name.clone(), flags: 0, xdata: xdata(header) };
         if self.volume.is_distributed() {
             request.xdata.push(FLUSH_ON_REUSE_KEY.as_bytes(), Value::Int(1));
         }
-        if let Some(set) = self.volume.subvolumes[at]
-            .replicas()
-            .filter(|set| !set.delegations().is_undisturbed(&header.gfid))
+        if let Some(set) =
+            self.subvolumes[at].replicas().filter(|set| !set.delegations().is_undisturbed(&header.gfid))
         {
             // Each brick may have missed another unlink, so that too few copies are empty.
             Box::pin(set.names().finish_removals_in(header.gfid)).await?;
@@ -298,15 +285,12 @@ impl<'v> DeferredOps<'v> {
             .await
     }
 
-    async fn set_deferred(self, at: usize, header: &Header<'_>, effect: &Effect) -> Result<(), Errno> {
+    async fn set_attributes(self, at: usize, header: &Header<'_>, effect: &Effect) -> Result<(), Errno> {
         let (gfid, (attributes, valid)) = (header.gfid, effect.changes.request());
         let request = |_| {
             Request::SetAttr(SetAttr { gfid, attributes: attributes.clone(), valid, ..SetAttr::default() })
         };
         let change = self.volume.metadata_transaction(at, gfid, None);
-        self.volume.subvolumes[at]
-            .transact(&caller(header, effect.ctime, CTIME), change, request)
-            .await
-            .map(drop)
+        self.subvolumes[at].transact(&caller(header, effect.ctime, CTIME), change, request).await.map(drop)
     }
 }

@@ -12,22 +12,16 @@ use gluster_format::rpc::Caller;
 
 use super::entry_ops::{INTERNAL_FOP_KEY, is_directory};
 use super::lookup::is_complete;
-use super::{Volume, as_directory, merge};
+use super::{Directories, as_directory, merge};
 use crate::Errno;
 use crate::inode::Inode;
 use crate::layout::{LAYOUT, Layout, UNCOMMITTED};
 use crate::replicate::{Loc, Lock, LookupResult};
 
-/// Keeps the copies of a directory and its layout consistent across subvolumes.
-#[derive(Clone, Copy)]
-pub(crate) struct Directories<'v> {
-    pub(super) volume: &'v Volume,
-}
-
 impl Directories<'_> {
     /// Looks up a directory on all subvolumes, and heals missing copies and layout holes. Fails with EAGAIN
     /// if a subvolume has another inode under the name.
-    pub(super) async fn lookup_directory(
+    pub(super) async fn lookup(
         self,
         caller: &Caller<'_>,
         place: Loc<'_>,
@@ -35,11 +29,11 @@ impl Directories<'_> {
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
         let read_s = self.volume.transport.now().0;
         let found = self.volume.renamer().lookup_after_renames(caller, place).await?;
-        self.complete_directory(caller, place, gfid, (found, read_s)).await
+        self.complete(caller, place, gfid, (found, read_s)).await
     }
 
-    /// Continues [`Self::lookup_directory`] with the results of all subvolumes, which were requested at `read_s`.
-    pub(super) async fn complete_directory(
+    /// Continues [`Self::lookup`] with the results of all subvolumes, which were requested at `read_s`.
+    pub(super) async fn complete(
         self,
         caller: &Caller<'_>,
         place: Loc<'_>,
@@ -56,7 +50,7 @@ impl Directories<'_> {
         {
             return Err(Errno::AGAIN);
         }
-        let (mut layout, mut attributes) = self.merge_directory_lookups(&found, gfid)?;
+        let (mut layout, mut attributes) = self.merge_lookups(&found, gfid)?;
         let inode =
             self.volume.inodes.get_or_insert(gfid, attributes.mode, layout.heal_source().unwrap_or_default());
         for (at, found) in found.iter().enumerate() {
@@ -74,9 +68,9 @@ impl Directories<'_> {
             if let Loc::Name(parent, name) = place
                 && found.iter().any(Result::is_err)
             {
-                Box::pin(self.heal_directory((parent, name), &found, &mut layout)).await.map_err(replaced)?;
+                Box::pin(self.heal_copies((parent, name), &found, &mut layout)).await.map_err(replaced)?;
             }
-            self.heal_directory_xattrs(&found, &layout).await;
+            self.heal_xattrs(&found, &layout).await;
             // Without DHT, the rest of the hash space belongs to subvolumes that this client does not see.
             let is_partial_view = self.volume.options.is_absent && layout.ranges.iter().all(Option::is_some);
             if !layout.is_complete() && !is_partial_view {
@@ -84,10 +78,8 @@ impl Directories<'_> {
                 if let Loc::Name(parent, name) = place
                     && let Some(hashed) = layout.mds
                 {
-                    Box::pin(
-                        self.volume.namespace().with_namespace_lock(hashed, (parent, name), async { Ok(()) }),
-                    )
-                    .await?;
+                    Box::pin(self.volume.namespace().with_name(hashed, (parent, name), async { Ok(()) }))
+                        .await?;
                 }
                 (layout, attributes) = self.heal_layout(caller, gfid).await.map_err(replaced)?;
             }
@@ -97,7 +89,7 @@ impl Directories<'_> {
     }
 
     /// Combines the subvolumes' lookup results for a directory into its layout and attributes.
-    pub(super) fn merge_directory_lookups(
+    pub(super) fn merge_lookups(
         self,
         found: &[Result<LookupResult, Errno>],
         gfid: Gfid,
@@ -132,11 +124,11 @@ impl Directories<'_> {
 
     /// Writes a new layout for a directory whose layout has holes or overlaps.
     async fn heal_layout(self, caller: &Caller<'_>, gfid: Gfid) -> Result<(Layout, Iatt), Errno> {
-        let held = self.volume.namespace().lock_layout(gfid).await?;
+        let held = self.volume.namespace().lock_layout(&[], gfid).await?;
         // Another client or an administrator may have repaired the layout before we got the lock.
         self.volume.replica_sets().for_each(|set| set.leases().forget_attributes(&gfid));
         let found = self.volume.lookup_on_all(caller, Loc::Inode(gfid)).await;
-        let mut done = self.merge_directory_lookups(&found, gfid);
+        let mut done = self.merge_lookups(&found, gfid);
         // The range of an unreachable subvolume is no hole.
         if let Ok((layout, _)) = &mut done
             && is_complete(&found)
@@ -152,10 +144,8 @@ impl Directories<'_> {
     }
 
     async fn replace_layout(self, gfid: Gfid, old: &Layout) -> Result<Layout, Errno> {
-        let new = Layout {
-            mds: old.mds,
-            ..self.new_layout(gfid, &self.volume.path(gfid, None), UNCOMMITTED).await
-        };
+        let shares = self.shares(gfid, &self.volume.path(gfid, None), false, &[]).await;
+        let new = Layout { mds: old.mds, ..self.volume.empty_layout().divided(&shares, UNCOMMITTED) };
         match self.prepare_new_holders(gfid, old, &new).await {
             // A split brain can be resolved only if the lookup succeeds.
             Ok(()) | Err(Errno::IO) => self.write_layout(gfid, &new).await.map(|()| new),
@@ -198,15 +188,15 @@ impl Directories<'_> {
         let caller = Caller::default();
         let mut change = self.volume.metadata_transaction(at, gfid, None);
         change.locks.extend(is_in_use.then(|| Lock::Entry {
-            domain: self.volume.subvolumes[at].name(),
+            domain: self.subvolumes[at].name(),
             directory: gfid,
             name: b"",
         }));
-        self.volume.subvolumes[at].transact(&caller, change, request).await.map(drop)
+        self.subvolumes[at].transact(&caller, change, request).await.map(drop)
     }
 
     /// Heals a directory and its ancestors, from the top down, so that they exist on all subvolumes.
-    async fn heal_directory_path(self, caller: &Caller<'_>, gfid: Gfid) -> Result<(), Errno> {
+    async fn heal_path(self, caller: &Caller<'_>, gfid: Gfid) -> Result<(), Errno> {
         let mut path = Vec::new();
         let mut at = self.volume.inodes.find(&gfid);
         while let Some(directory) = at {
@@ -216,7 +206,7 @@ impl Directories<'_> {
         }
         for (parent, name, gfid) in path.into_iter().rev() {
             // The name may belong to another directory by now.
-            self.lookup_directory(caller, Loc::Name(parent, &name), gfid)
+            self.lookup(caller, Loc::Name(parent, &name), gfid)
                 .await
                 .map_err(|errno| if errno == Errno::AGAIN { Errno::STALE } else { errno })?;
         }
@@ -243,18 +233,18 @@ impl Directories<'_> {
 
     /// Heals a directory and its ancestors. The caller needs no right to search those, and root may be squashed.
     pub(super) async fn heal_path_for(self, caller: &Caller<'_>, gfid: Gfid) -> Result<(), Errno> {
-        match self.heal_directory_path(caller, gfid).await {
-            Err(Errno::ACCES) => self.heal_directory_path(&Caller::default(), gfid).await,
+        match self.heal_path(caller, gfid).await {
+            Err(Errno::ACCES) => self.heal_path(&Caller::default(), gfid).await,
             healed => healed,
         }
     }
 
     /// Makes a directory's entries durable on all connected bricks that have it. Upstream's bricks acknowledge this
     /// without flushing.
-    pub async fn flush_directory(self, gfid: Gfid) -> Result<(), Errno> {
+    pub async fn flush(self, gfid: Gfid) -> Result<(), Errno> {
         let sync = |at| self.volume.inode_on(at, gfid).sync_directory_on_each(gfid);
         for (subvolume, all) in
-            self.volume.subvolumes.iter().zip(join_all((0..self.volume.subvolumes.len()).map(sync)).await)
+            self.subvolumes.iter().zip(join_all((0..self.subvolumes.len()).map(sync)).await)
         {
             let all: Vec<_> = all.into_iter().map(crate::errno::optional).collect();
             let flushed = (0..all.len()).filter(|member| all[*member] == Ok(Some(()))).collect();

@@ -9,9 +9,10 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
+use super::Renamer;
 use super::lookup::is_complete;
 use super::namespace_locks::HeldNames;
-use super::rename::{HashedEntry, Renamer};
+use super::rename::HashedEntry;
 use super::subvolume_inode::{SubvolumeInode, dht_caller};
 use crate::Errno;
 use crate::errno::optional;
@@ -24,7 +25,6 @@ use crate::replicate::{Loc, Lock, LookupResult};
 /// whichever rename arrived second. Upstream has no such lock.
 const TOPOLOGY_DOMAIN: &str = "lockstep.dht.topology";
 
-/// The intent record of a directory rename: the old and new entry, each as parent gfid and name.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct RenameIntent<'a> {
     pub old: (Gfid, &'a [u8]),
@@ -32,8 +32,7 @@ pub(super) struct RenameIntent<'a> {
 }
 
 impl<'a> RenameIntent<'a> {
-    /// Encodes this record of a directory rename as an xattr value:
-    /// `OLD_PARENT_GFID/OLD_NAME/NEW_PARENT_GFID/NEW_NAME`.
+    /// The xattr's value: `OLD_PARENT_GFID/OLD_NAME/NEW_PARENT_GFID/NEW_NAME`.
     fn encode(self) -> Vec<u8> {
         let path = |(parent, name)| [Uuid::from_bytes(parent).to_string().as_bytes(), name].join(&b'/');
         [path(self.old), path(self.new)].join(&b'/')
@@ -69,11 +68,10 @@ impl<'v> Renamer<'v> {
         names: &HeldNames<'_>,
     ) -> Result<(), Errno> {
         let lock = Lock::Inode { domain: TOPOLOGY_DOMAIN, gfid: ROOT, range: (0, 0), kind: LockKind::Write };
-        let held = self.volume.subvolumes[0]
-            .lock(Vec::from_iter((old.parent != new.parent).then_some(lock)))
-            .await?;
+        let held =
+            self.subvolumes[0].lock(Vec::from_iter((old.parent != new.parent).then_some(lock))).await?;
         let renamed = self.rename_copies(caller, source, old, new, target, names).await;
-        self.volume.subvolumes[0].unlock(held);
+        self.subvolumes[0].unlock(held);
         renamed
     }
 
@@ -95,12 +93,12 @@ impl<'v> Renamer<'v> {
             self.volume.resolver().confirm_name(caller, new, target).await?;
             return rename.await;
         }
-        if !self.volume.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
+        if !self.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
             return Err(Errno::NOTCONN);
         }
         let epoch = self.volume.transport.epoch();
-        self.volume.resolver().confirm_entry(caller, old, Some(source)).await?;
-        self.volume.resolver().confirm_entry(caller, new, target).await?;
+        self.volume.resolver().confirm_name(caller, old, Some(source)).await?;
+        self.volume.resolver().confirm_name(caller, new, target).await?;
         self.volume.resolver().confirm_layout(old).await?;
         self.volume.resolver().confirm_layout(new).await?;
         // Remove the target from the other subvolumes first: any may find it not empty, and a replaced target
@@ -111,15 +109,15 @@ impl<'v> Renamer<'v> {
         let record = intent.encode();
         let recorded = self.subvolume_inodes(gfid).map(|copy| copy.set_xattr(RENAME, &record));
         join_all(recorded).await.into_iter().collect::<Result<(), _>>()?;
-        self.volume.directories().flush_directory(gfid).await?;
+        self.volume.directories().flush(gfid).await?;
         rename.await?;
-        let others: Vec<_> = (0..self.volume.subvolumes.len()).filter(|at| *at != new.hashed).collect();
+        let others: Vec<_> = (0..self.subvolumes.len()).filter(|at| *at != new.hashed).collect();
         self.rename_on(caller, &others, gfid, intent).await?;
         self.retire_intent(gfid, intent, epoch).await
     }
 
     fn subvolume_inodes(self, gfid: Gfid) -> impl Iterator<Item = SubvolumeInode<'v>> {
-        (0..self.volume.subvolumes.len()).map(move |at| self.volume.inode_on(at, gfid))
+        (0..self.subvolumes.len()).map(move |at| self.volume.inode_on(at, gfid))
     }
 
     /// Renames a directory on the subvolumes listed in `behind`, which still have the old name. If one
@@ -151,7 +149,7 @@ impl<'v> Renamer<'v> {
             return Err(Errno::NOTCONN);
         }
         if !matches!(done, Ok(()) | Err(Errno::NOTCONN | Errno::IO)) {
-            for at in 0..self.volume.subvolumes.len() {
+            for at in 0..self.subvolumes.len() {
                 rename(at, new, old).await?;
             }
         }
@@ -161,9 +159,9 @@ impl<'v> Renamer<'v> {
     /// Flushes both parents and removes the intent record. The record stays if a brick has reconnected since
     /// `epoch`, because it may have lost the rename in a power failure.
     async fn retire_intent(self, gfid: Gfid, intent: RenameIntent<'_>, epoch: u64) -> Result<(), Errno> {
-        self.volume.directories().flush_directory(intent.new.0).await?;
+        self.volume.directories().flush(intent.new.0).await?;
         if intent.old.0 != intent.new.0 {
-            self.volume.directories().flush_directory(intent.old.0).await?;
+            self.volume.directories().flush(intent.old.0).await?;
         }
         let retire = async |copy: SubvolumeInode<'_>| {
             if RenameIntent::of(&copy.lookup().await?) == Some(intent)
@@ -210,7 +208,7 @@ impl<'v> Renamer<'v> {
             (Some(one), None) | (None, Some(one)) => self
                 .volume
                 .namespace()
-                .protect_namespace(one.hashed, one.parent, one.name)
+                .protect(one.hashed, one.parent, one.name)
                 .await
                 .map(|held| vec![(one.hashed, held)]),
             (None, None) => Ok(Vec::new()),
@@ -228,13 +226,13 @@ impl<'v> Renamer<'v> {
             }
             // Keep the record: a disconnected brick may be the only one that applied the rename, and
             // self-heal may spread it.
-            if self.volume.subvolumes.iter().any(|subvolume| subvolume.has_member_down()) {
+            if self.subvolumes.iter().any(|subvolume| subvolume.has_member_down()) {
                 return Ok(());
             }
             self.retire_intent(gfid, intent, epoch).await
         };
         let ended = end.await;
-        self.volume.namespace().release_names(names, ended)
+        self.volume.namespace().release(names, ended)
     }
 
     /// Finds the hashed subvolume on which a name must be locked. Returns `None` if the parent, or its copy
@@ -247,7 +245,7 @@ impl<'v> Renamer<'v> {
         if !is_complete(&found) {
             return Err(Errno::NOTCONN);
         }
-        let hashed = optional(self.volume.directories().merge_directory_lookups(&found, parent))?
+        let hashed = optional(self.volume.directories().merge_lookups(&found, parent))?
             .and_then(|(layout, _)| layout.hashed_subvolume(name));
         Ok(hashed.map(|belongs| HashedEntry { parent, name, hashed: belongs }))
     }

@@ -5,7 +5,7 @@
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 
-use super::directories::Directories;
+use super::Directories;
 use super::layouts::replicate_from_mds;
 use super::subvolume_inode::Xattrs;
 use crate::Errno;
@@ -20,7 +20,7 @@ impl Directories<'_> {
     }
 
     /// Copies the xattrs from the MDS if it has counted missed changes. `found` is a lookup on all subvolumes.
-    pub(super) async fn heal_directory_xattrs(self, found: &[Result<LookupResult, Errno>], layout: &Layout) {
+    pub(super) async fn heal_xattrs(self, found: &[Result<LookupResult, Errno>], layout: &Layout) {
         let Some((mds, Ok(model))) = layout.mds.map(|at| (at, &found[at])) else { return };
         if let Some(missed) = model.missed_xattr_changes.filter(|missed| *missed != 0) {
             // The next lookup tries again.
@@ -30,7 +30,7 @@ impl Directories<'_> {
 
     async fn copy_xattrs_from(self, mds: usize, gfid: Gfid, missed: i32) -> Result<(), Errno> {
         let apply = async |_: &Iatt, xattrs: &Xattrs| {
-            for at in (0..self.volume.subvolumes.len()).filter(|at| *at != mds) {
+            for at in (0..self.subvolumes.len()).filter(|at| *at != mds) {
                 optional(self.volume.inode_on(at, gfid).replace_xattrs(xattrs).await)?;
             }
             Ok(())

@@ -35,8 +35,7 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// Whether the subvolume stays above `min-free-disk` and `min-free-inodes` if a file of `bytes` bytes is
-    /// added.
+    /// Whether `bytes` more keep the subvolume above `min-free-disk` and `min-free-inodes`.
     pub const fn fits(&self, bytes: u64) -> bool {
         self.spare_bytes > bytes && self.spare_inodes > 0
     }
@@ -49,8 +48,7 @@ impl Usage {
 /// Each subvolume's usage; `None` for one that did not reply.
 pub(super) type Usages = Arc<[Option<Usage>]>;
 
-/// The last measured free space of each subvolume, and the period in which that measurement may be reused, in
-/// seconds since the Unix epoch.
+/// The last measurements, and the seconds since the Unix epoch in which they may be reused.
 #[derive(Debug, Default)]
 pub(super) struct UsageCache(Mutex<(Usages, std::ops::Range<u64>)>);
 

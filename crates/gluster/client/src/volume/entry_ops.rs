@@ -9,7 +9,7 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::lookup::ATTEMPTS_MAX;
-use super::{ATIME, CTIME, MTIME, PARENT_TIMES, Volume};
+use super::{ATIME, CTIME, Creator, DataChange, MTIME, PARENT_TIMES};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
@@ -18,24 +18,15 @@ use crate::layout::{LAYOUT, Layout};
 use crate::open_flags::{CREATION_FLAGS, O_EXCL, O_TRUNC};
 use crate::replicate::{Loc, Replies, Transaction};
 
-/// The xdata key that carries the gfid for a new inode.
 pub(super) const GFID_REQUEST_KEY: &str = "gfid-req";
 /// The xdata key that makes a brick compare the parent's layout with the one in the request, and refuse if
 /// they differ.
 const PARENT_CHECK_KEY: &str = "glusterfs.preop.parent.key";
-/// The xdata key that marks a request as internal rather than an application's.
 pub(super) const INTERNAL_FOP_KEY: &str = "glusterfs-internal-fop";
 /// The xdata key that lets a brick replace an existing link file.
 pub(super) const FORCE_REPLACE_KEY: &str = "force-replace";
 
-/// The mode of a link file: `S_IFREG | S_ISVTX`.
 pub(super) const LINK_MODE: u32 = 0o101_000;
-
-/// Places and creates new names.
-#[derive(Clone, Copy)]
-pub(crate) struct Creator<'v> {
-    pub(super) volume: &'v Volume,
-}
 
 impl<'v> Creator<'v> {
     /// The xdata for CREATE and MKDIR: the new gfid, and the hash range that the brick should verify. Other
@@ -49,15 +40,15 @@ impl<'v> Creator<'v> {
         xdata
     }
 
-    /// Like [`Self::entry_transaction`], for a name that is to lead to the inode `creates`, with its file type. Heals
-    /// the name first if the directory's good copies are no quorum: new replicas would accept a name that exists.
+    /// An entry transaction for a name that is to lead to the inode `creates`, with its file type. Heals the name first
+    /// if the directory's good copies are no quorum: new replicas would accept a name that exists.
     pub(super) async fn creating_transaction(
         self,
         at: usize,
         (parent, name): (Gfid, &'v [u8]),
         creates: (Gfid, u32),
     ) -> Transaction<'v> {
-        let subvolume = &self.volume.subvolumes[at];
+        let subvolume = &self.subvolumes[at];
         let readable = self.volume.inodes.find(&parent).and_then(|parent| parent.readable(at));
         if readable.is_some_and(|readable| !subvolume.has_quorum(readable.data)) {
             // Usually the name does not exist.
@@ -66,9 +57,6 @@ impl<'v> Creator<'v> {
         Transaction { creates: Some(creates), ..self.volume.entry_transaction(at, parent, name) }
     }
 
-    /// Creates and opens a regular file. Without `O_EXCL`, opens an existing one. `mode` is the mode and the
-    /// umask.
-    /// Fails with EEXIST with `O_EXCL` if the name exists.
     pub async fn create(
         self,
         caller: &Caller<'_>,
@@ -93,7 +81,7 @@ impl<'v> Creator<'v> {
         let name = self.volume.explicit_placement(name).map_or(name, |(name, _)| name);
         let (inode, mut attributes) = self.volume.resolver().lookup(caller, parent, name).await?;
         if flags & O_TRUNC != 0 {
-            attributes = self.volume.writer().truncate(caller, &inode, 0).await?;
+            attributes = self.volume.writer().apply(caller, (&inode, None), DataChange::Truncate(0)).await?;
         }
         Ok((self.volume.descriptors().open(caller, inode, flags & !CREATION_FLAGS).await?, attributes))
     }
@@ -124,7 +112,7 @@ impl<'v> Creator<'v> {
                 })
             })
             .await?;
-        let mut fds = vec![ANONYMOUS_FD; self.volume.subvolumes[at].member_count()];
+        let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].member_count()];
         for (member, answer) in replies.successes() {
             fds[member] = answer.decode::<Reply<'_, Created>>()?.0.body.fd as i64;
         }
@@ -135,21 +123,8 @@ impl<'v> Creator<'v> {
         Ok((Handle::new(inode, flags, Fds::new(at, fds), connected), attributes))
     }
 
-    /// Creates a FIFO, socket, device or regular file without opening it.
-    /// Fails with EEXIST if the name exists.
-    pub async fn mknod(
-        self,
-        caller: &Caller<'_>,
-        parent: &Inode,
-        name: &[u8],
-        dev: u64,
-        mode: (u32, u32),
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        self.mknod_with(caller, parent, name, dev, mode, &Dict::default()).await
-    }
-
-    /// Like [`Self::mknod`]. Bricks store the xattrs in `extra` on the new inode.
-    pub async fn mknod_with<'n>(
+    /// Bricks store the xattrs in `extra` on the new inode.
+    pub async fn mknod<'n>(
         self,
         caller: &Caller<'_>,
         parent: &Inode,
@@ -167,8 +142,6 @@ impl<'v> Creator<'v> {
         self.register_created(made)
     }
 
-    /// Creates a symbolic link to `target`.
-    /// Fails with EEXIST if the name exists.
     pub async fn symlink<'n>(
         self,
         caller: &Caller<'_>,
@@ -221,7 +194,7 @@ impl<'v> Creator<'v> {
             let mut xdata = if is_checked { Self::create_xdata(&layout, at, gfid) } else { gfid_xdata(gfid) };
             xdata.pairs.extend_from_slice(&extra.pairs);
             let change = self.creating_transaction(at, (parent.gfid, name), (gfid, kind)).await;
-            let create = self.volume.subvolumes[at].transact(caller, change, |_| request(name, &xdata));
+            let create = self.subvolumes[at].transact(caller, change, |_| request(name, &xdata));
             match self
                 .volume
                 .link_files()
@@ -237,8 +210,7 @@ impl<'v> Creator<'v> {
         }
     }
 
-    /// Creates a hard link to `inode`, and a link file if the new name hashes to another subvolume.
-    /// Fails with EEXIST if the name exists.
+    /// Also creates a link file if the new name hashes to another subvolume.
     pub async fn link(
         self,
         caller: &Caller<'_>,
@@ -248,13 +220,13 @@ impl<'v> Creator<'v> {
     ) -> Result<Iatt, Errno> {
         let mut layout = self.volume.layout(caller, parent).await?;
         self.volume.directories().prepare_parent(caller, parent, inode).await?;
-        if let Some(set) = self.volume.subvolumes[inode.subvolume()].replicas() {
+        if let Some(set) = self.subvolumes[inode.subvolume()].replicas() {
             set.healer().introduce(inode).await;
         }
         loop {
             let hashed = self.volume.hashed_subvolume(&layout, name)?;
             let pinned = if self.volume.is_distributed() {
-                Some(self.volume.migrations().pin(inode).await?)
+                Some(self.volume.migrations().pin(inode, None).await?)
             } else {
                 None
             };
@@ -266,7 +238,7 @@ impl<'v> Creator<'v> {
                 .create_at((parent.gfid, name), &layout, inode.gfid, (hashed, cached), false, link)
                 .await;
             if let (Ok(file), true) = (&linked, hashed != cached) {
-                Box::pin(self.volume.link_files().give_link_file_away(caller, hashed, file)).await;
+                Box::pin(self.volume.link_files().give_away(caller, hashed, file)).await;
             }
             self.volume.migrations().unpin(pinned);
             match linked {
@@ -290,7 +262,7 @@ impl<'v> Creator<'v> {
             let (new_name, xdata) = (name.into(), xdata.clone());
             Request::Link(Link { gfid, new_parent, new_name, xdata })
         };
-        let replies = self.volume.subvolumes[at]
+        let replies = self.subvolumes[at]
             .transact(&caller, self.volume.entry_transaction(at, new_parent, name), request)
             .await?;
         let answer = replies.into_best(BrickSet::NONE)?;
@@ -321,7 +293,6 @@ where
     Err(Errno::STALE)
 }
 
-/// The xdata that asks a brick to give a new inode this gfid.
 pub(super) fn gfid_xdata(gfid: Gfid) -> Dict<'static> {
     Dict::from_iter([(GFID_REQUEST_KEY.as_bytes(), Value::Gfid(gfid))])
 }

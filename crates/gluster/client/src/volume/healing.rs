@@ -5,31 +5,23 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use uuid::Uuid;
 
-use super::{Volume, holders_of};
+use super::{Healer, holders_of};
 use crate::Errno;
 use crate::heal_progress::CrawlStats;
 use crate::inode::Inode;
 use crate::replicate::HealEntry;
 
-/// The position of a brick in a volume.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct BrickPosition {
-    /// The index of the brick's subvolume.
     pub subvolume: usize,
     /// The brick's index within the subvolume.
     pub replica: usize,
 }
 
-/// Runs and inspects the self-heal of all subvolumes.
-#[derive(Clone, Copy)]
-pub struct Healer<'v> {
-    pub(super) volume: &'v Volume,
-}
-
 impl Healer<'_> {
     /// The connected bricks on `server`, or on all servers if it is `None`.
     pub async fn bricks_of(self, server: Option<Uuid>) -> Vec<BrickPosition> {
-        let servers = join_all(self.volume.subvolumes.iter().map(|it| it.healer().servers())).await;
+        let servers = join_all(self.subvolumes.iter().map(|it| it.healer().servers())).await;
         let bricks = servers.into_iter().enumerate().flat_map(|(subvolume, servers)| {
             let own = servers.into_iter().filter(move |(_, other)| server.is_none() || *other == server);
             own.map(move |(replica, _)| BrickPosition { subvolume, replica })
@@ -41,12 +33,12 @@ impl Healer<'_> {
     /// Fails with ENOTCONN if the brick disconnects or too few bricks are connected.
     pub async fn heal(self, brick: BrickPosition, is_full: bool) -> Result<CrawlStats, Errno> {
         let at = brick.subvolume;
-        let (stats, torn) = self.volume.subvolumes[at].healer().crawl(brick.replica, is_full).await?;
+        let (stats, torn) = self.subvolumes[at].healer().crawl(brick.replica, is_full).await?;
         for gfid in torn {
             // The crawl has counted a failure, and the next one finds the link file again.
             let _ = Box::pin(self.volume.migrations().discard_abandoned_copy(at, gfid)).await;
             // Crawls would keep the healer's own eager locks busy, and with them their dirty marks.
-            for subvolume in &self.volume.subvolumes {
+            for subvolume in self.subvolumes {
                 subvolume.end_transaction(gfid).await;
             }
         }
@@ -54,48 +46,46 @@ impl Healer<'_> {
     }
 
     /// The counters of the crawl that is running in a brick's subvolume.
-    pub fn heal_progress(self, brick: BrickPosition) -> CrawlStats {
-        self.volume.subvolumes[brick.subvolume].healer().crawl_progress()
+    pub fn progress(self, brick: BrickPosition) -> CrawlStats {
+        self.subvolumes[brick.subvolume].healer().crawl_progress()
     }
 
     /// Whether enough bricks of a brick's subvolume are connected to heal.
     pub fn can_heal(self, brick: BrickPosition) -> bool {
-        self.volume.subvolumes[brick.subvolume].healer().can_heal()
+        self.subvolumes[brick.subvolume].healer().can_heal()
     }
 
     /// The longest pause between two index crawls (`cluster.heal-timeout`).
-    pub fn heal_timeout(self) -> Duration {
-        self.volume.subvolumes[0].healer().heal_timeout()
+    pub fn timeout(self) -> Duration {
+        self.subvolumes[0].healer().heal_timeout()
     }
 
     /// The UUID of a brick's server, if the brick is connected and reports it.
     pub async fn server_of(self, brick: BrickPosition) -> Option<Uuid> {
-        let servers = self.volume.subvolumes[brick.subvolume].healer().servers().await;
+        let servers = self.subvolumes[brick.subvolume].healer().servers().await;
         servers.into_iter().find(|(member, _)| *member == brick.replica)?.1
     }
 
     /// Reports each inode in a brick's indices that needs healing.
     /// Fails with ENOTCONN if the brick disconnects.
-    pub async fn heal_info(self, brick: BrickPosition, report: impl FnMut(HealEntry)) -> Result<(), Errno> {
-        self.volume.subvolumes[brick.subvolume].healer().heal_info(brick.replica, report).await
+    pub async fn info(self, brick: BrickPosition, report: impl FnMut(HealEntry)) -> Result<(), Errno> {
+        self.subvolumes[brick.subvolume].healer().heal_info(brick.replica, report).await
     }
 
     /// Makes the other replicas blame a new or replaced brick for everything, so that self-heal fills it.
     /// Fails with ENOTCONN if no other replica is connected.
     pub async fn mark_empty(self, brick: BrickPosition) -> Result<(), Errno> {
-        self.volume.subvolumes[brick.subvolume].healer().mark_empty(brick.replica).await
+        self.subvolumes[brick.subvolume].healer().mark_empty(brick.replica).await
     }
 
-    /// Lets lookups start heals of dispersed inodes. Replica sets follow their options alone.
     pub(crate) fn enable_background_heals(self) {
-        self.volume.subvolumes.iter().for_each(|it| it.healer().enable_background_heals());
+        self.subvolumes.iter().for_each(|it| it.healer().enable_background_heals());
     }
 
-    /// Heals an inode's fragments now, and says which bricks are good. A directory gets a line for each set.
-    /// Fails with ENODATA unless the volume is dispersed, or the heal's error.
+    /// A directory gets a line for each set.
     pub(crate) async fn heal_fragments(self, inode: &Inode) -> Result<String, Errno> {
         let mut lines: Vec<String> = Vec::new();
-        for subvolume in holders_of(&self.volume.subvolumes, inode) {
+        for subvolume in holders_of(self.subvolumes, inode) {
             lines.push(subvolume.healer().heal_fragments(inode.gfid).await?);
         }
         Ok(lines.join("\n"))

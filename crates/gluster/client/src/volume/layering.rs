@@ -8,7 +8,7 @@ use gluster_format::fop::{FXattrOp, LockKind, Reply, Request, Values, XattrOp};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::Volume;
+use super::Layering;
 use super::lookup::ATTEMPTS_MAX;
 use crate::Errno;
 use crate::errno::optional;
@@ -50,27 +50,22 @@ pub(crate) struct Inspection {
     fds: Option<Fds>,
 }
 
-/// An exclusive INODELK on a whole file. It is not released on drop: pass it to [`Layering::unlock_file`].
+/// An exclusive INODELK on a whole file. It is not released on drop: pass it to [`Layering::unlock`].
 pub(crate) struct FileLock<'a> {
     at: usize,
     held: HeldLocks<'a>,
 }
 
-#[derive(Clone, Copy)]
-pub(crate) struct Layering<'v> {
-    pub(super) volume: &'v Volume,
-}
-
 impl Layering<'_> {
     /// Releases this client's eager lock on a file that it has written through anonymous descriptors.
-    pub async fn release_eager_lock_of(self, inode: &Inode) {
-        self.volume.subvolumes[inode.subvolume()].finish_writes(inode).await;
+    pub async fn finish_writes(self, inode: &Inode) {
+        self.subvolumes[inode.subvolume()].finish_writes(inode).await;
     }
 
     async fn lookup_file(self, at: usize, gfid: Gfid, fds: Option<&Fds>) -> Result<LookupResult, Errno> {
         let found = match fds {
-            Some(fds) => Box::pin(self.volume.subvolumes[fds.subvolume].lookup_open(gfid, fds)).await,
-            None => self.volume.subvolumes[at].lookup(&Caller::default(), Loc::Inode(gfid)).await,
+            Some(fds) => Box::pin(self.subvolumes[fds.subvolume].lookup_open(gfid, fds)).await,
+            None => self.subvolumes[at].lookup(&Caller::default(), Loc::Inode(gfid)).await,
         }?;
         if found.has_stale_metadata { Err(Errno::NOTCONN) } else { Ok(found) }
     }
@@ -85,7 +80,7 @@ impl Layering<'_> {
                 Some(attributes),
             ))
         };
-        let errno = match self.volume.migrations().on_cached_subvolume(inode, look).await {
+        let errno = match self.volume.migrations().follow(inode, look).await {
             Err(errno @ (Errno::NOENT | Errno::STALE)) => errno,
             found => return found,
         };
@@ -103,9 +98,8 @@ impl Layering<'_> {
         })
     }
 
-    /// Whether every brick of a file is connected and good.
     pub async fn is_healed(self, inode: &Inode) -> Result<bool, Errno> {
-        self.volume.subvolumes[inode.subvolume()].healer().is_healed(inode).await
+        self.subvolumes[inode.subvolume()].healer().is_healed(inode).await
     }
 
     /// Whether a file still has the name under which this client last saw it.
@@ -121,18 +115,14 @@ impl Layering<'_> {
         let root = &Caller::default();
         let directory = match self.volume.inodes.find(&parent) {
             Some(directory) => directory,
-            None => self.volume.directories().lookup_directory(root, Loc::Inode(parent), parent).await?.0,
+            None => self.volume.directories().lookup(root, Loc::Inode(parent), parent).await?.0,
         };
         let hashed = self.volume.entry(root, &directory, &name).await?.hashed;
-        self.volume.namespace().with_namespace_lock(hashed, (parent, &name), self.keeps_name(inode)).await
+        self.volume.namespace().with_name(hashed, (parent, &name), self.keeps_name(inode)).await
     }
 
     /// Locks a whole file in `domain`, and inspects it under the lock.
-    pub async fn lock_file<'a>(
-        self,
-        domain: &'a str,
-        inode: &Inode,
-    ) -> Result<(FileLock<'a>, Inspection), Errno> {
+    pub async fn lock<'a>(self, domain: &'a str, inode: &Inode) -> Result<(FileLock<'a>, Inspection), Errno> {
         let (gfid, mut fds) = (inode.gfid, inode.unlinked_fds());
         for _ in 0..ATTEMPTS_MAX {
             let (at, lock) = match fds.take() {
@@ -141,7 +131,7 @@ impl Layering<'_> {
                     (inode.subvolume(), Lock::Inode { domain, gfid, range: (0, 0), kind: LockKind::Write })
                 }
             };
-            let held = optional(self.volume.subvolumes[at].lock_without_delaying_unlink(lock).await)?;
+            let held = optional(self.subvolumes[at].lock_without_delaying_unlink(lock).await)?;
             let lock = held.map(|held| FileLock { at, held });
             let found = self.inspect(inode).await;
             match (lock, found) {
@@ -149,7 +139,7 @@ impl Layering<'_> {
                     return Ok((lock, found));
                 }
                 (Some(lock), found) => {
-                    self.unlock_file(lock).await;
+                    self.unlock(lock).await;
                     found?;
                 }
                 (None, found) => fds = found?.fds,
@@ -159,17 +149,17 @@ impl Layering<'_> {
     }
 
     /// Fails with ENOTCONN if a reconnect has released the lock.
-    pub fn check_file_lock(self, lock: &FileLock<'_>) -> Result<(), Errno> {
-        if self.volume.subvolumes[lock.at].still_holds(&lock.held) { Ok(()) } else { Err(Errno::NOTCONN) }
+    pub fn check_lock(self, lock: &FileLock<'_>) -> Result<(), Errno> {
+        if self.subvolumes[lock.at].still_holds(&lock.held) { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
     /// Whether the lock has kept other clients out so far. It stays behind when a rebalance moves the file.
     pub fn has_excluded_others(self, lock: &FileLock<'_>, inode: &Inode) -> bool {
-        self.check_file_lock(lock).is_ok() && inode.subvolume() == lock.at
+        self.check_lock(lock).is_ok() && inode.subvolume() == lock.at
     }
 
-    pub async fn unlock_file(self, lock: FileLock<'_>) {
-        self.volume.subvolumes[lock.at].unlock_before_close(lock.held).await;
+    pub async fn unlock(self, lock: FileLock<'_>) {
+        self.subvolumes[lock.at].unlock_before_close(lock.held).await;
     }
 
     /// Updates the requested xattr `key`, an array of 64-bit counters, in a metadata transaction. `update`
@@ -189,14 +179,13 @@ impl Layering<'_> {
             let held = if fds.is_none() && self.volume.can_migrate(inode) {
                 Box::pin(self.volume.migrations().lock_outside_switch(inode, at)).await?
             } else {
-                self.volume.subvolumes[at].lock(self.volume.metadata_transaction(at, gfid, fds).locks).await?
+                self.subvolumes[at].lock(self.volume.metadata_transaction(at, gfid, fds).locks).await?
             };
             let change = async {
                 let found = self.lookup_file(at, gfid, fds).await?;
                 let new = update(&found.requested)?;
                 let after = self.set_counters((at, &held), fds, found, (key, new)).await?;
-                let Some(to) = self.volume.migrations().migration_destination(inode, at, &after).await?
-                else {
+                let Some(to) = self.volume.migrations().destination(inode, at, &after).await? else {
                     return Ok((new, Some(after)));
                 };
                 // A destination that has disappeared belonged to an aborted migration.
@@ -204,10 +193,10 @@ impl Layering<'_> {
                 Ok((new, mirrored.is_none().then_some(after)))
             };
             let done = change.await;
-            self.volume.subvolumes[at].unlock_before_close(held).await;
+            self.subvolumes[at].unlock_before_close(held).await;
             done
         };
-        self.volume.migrations().on_cached_subvolume(inode, run).await
+        self.volume.migrations().follow(inode, run).await
     }
 
     async fn mirror_counters<const N: usize>(
@@ -216,13 +205,12 @@ impl Layering<'_> {
         gfid: Gfid,
         counters: (&str, [u64; N]),
     ) -> Result<(), Errno> {
-        let held =
-            self.volume.subvolumes[to].lock(self.volume.metadata_transaction(to, gfid, None).locks).await?;
+        let held = self.subvolumes[to].lock(self.volume.metadata_transaction(to, gfid, None).locks).await?;
         let change = async {
             self.set_counters((to, &held), None, self.lookup_file(to, gfid, None).await?, counters).await
         };
         let done = change.await;
-        self.volume.subvolumes[to].unlock(held);
+        self.subvolumes[to].unlock(held);
         done.map(drop)
     }
 
@@ -239,7 +227,7 @@ impl Layering<'_> {
             return Err(Errno::IO);
         }
         // A disperse set may settle on another value than it has shown, so a difference could overshoot.
-        let flags = if self.volume.subvolumes[at].hides_bricks() { GET_AND_SET } else { ADD_ARRAY64 };
+        let flags = if self.subvolumes[at].hides_bricks() { GET_AND_SET } else { ADD_ARRAY64 };
         let difference = |old: Option<&[u8]>| -> Vec<u8> {
             let old = old.filter(|_| flags == ADD_ARRAY64);
             let old = old.unwrap_or_default().as_chunks().0.iter().map(|word| u64::from_be_bytes(*word));
@@ -267,8 +255,7 @@ impl Layering<'_> {
             }
         };
         let change = self.volume.metadata_transaction(at, gfid, fds);
-        let replies =
-            self.volume.subvolumes[at].transact_locked(held, &Caller::default(), &change, request).await?;
+        let replies = self.subvolumes[at].transact_locked(held, &Caller::default(), &change, request).await?;
         let answer = replies.into_best(found.readable.metadata)?;
         let reply: Reply<'_, Values<'_>> = answer.decode()?.0;
         let mode = reply.xdata.number(WITH_MODE).map_or(found.attributes.mode, |mode| mode as u32);

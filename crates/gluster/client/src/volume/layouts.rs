@@ -7,12 +7,11 @@ use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
-use super::SetAttributes;
-use super::directories::Directories;
 use super::directory_renames::RenameIntent;
 use super::entry_ops::gfid_xdata;
 use super::lookup::ATTEMPTS_MAX;
 use super::subvolume_inode::{SubvolumeInode, Xattrs, dht_caller};
+use super::{Directories, SetAttributes};
 use crate::Errno;
 use crate::errno::optional;
 use crate::inode::DIRECTORY;
@@ -30,11 +29,11 @@ impl Directories<'_> {
         absent: &[usize],
     ) -> Vec<(usize, u64)> {
         let options = &self.volume.options;
-        let mut order: Vec<usize> = (0..self.volume.subvolumes.len()).collect();
-        order.sort_by_key(|at| self.volume.subvolumes[*at].name());
+        let mut order: Vec<usize> = (0..self.subvolumes.len()).collect();
+        order.sort_by_key(|at| self.subvolumes[*at].name());
         let id = Uuid::from_bytes(gfid).to_string();
         let first = options.hash.of(if options.rotates_by_gfid { id.as_bytes() } else { path });
-        order.rotate_left(first as usize % self.volume.subvolumes.len());
+        order.rotate_left(first as usize % self.subvolumes.len());
         order.retain(|at| !absent.contains(at));
         if order.iter().any(|at| !options.is_decommissioned[*at]) {
             order.retain(|at| !options.is_decommissioned[*at]);
@@ -57,18 +56,9 @@ impl Directories<'_> {
         order.into_iter().map(|at| (at, 1)).collect()
     }
 
-    /// The layout that upstream would assign to a directory whose layout is damaged.
-    pub(super) async fn new_layout(self, gfid: Gfid, path: &[u8], commit: u32) -> Layout {
-        self.volume.empty_layout().divided(&self.shares(gfid, path, false, &[]).await, commit)
-    }
-
-    /// The layout of a directory that is being created. It has no misplaced names, so it is committed from the start.
-    pub async fn child_layout(self, gfid: Gfid, entry: (Gfid, &[u8]), first: usize) -> Layout {
-        self.child_layout_without(&[], gfid, entry, first).await
-    }
-
-    /// Like [`Self::child_layout`], for a directory that the `absent` subvolumes do not have.
-    pub(super) async fn child_layout_without(
+    /// The layout of a new directory, which the `absent` subvolumes lack. It has no misplaced names, so it is
+    /// committed.
+    pub async fn child_layout(
         self,
         absent: &[usize],
         gfid: Gfid,
@@ -124,7 +114,7 @@ impl Directories<'_> {
 
     /// Creates a directory on the subvolumes that lack it, with its owner, mode, times and xattrs. The caller
     /// must not hold the name's namespace lock.
-    pub(super) async fn heal_directory(
+    pub(super) async fn heal_copies(
         self,
         (parent, name): (Gfid, &[u8]),
         found: &[Result<LookupResult, Errno>],
@@ -138,7 +128,7 @@ impl Directories<'_> {
         // Without the lock, this would resurrect a directory that is being removed or renamed.
         let hashed =
             self.volume.renamer().hashed_entry((parent, name)).await?.map_or(model.at, |entry| entry.hashed);
-        let guard = self.volume.namespace().protect_namespace(hashed, parent, name).await?;
+        let guard = self.volume.namespace().protect(hashed, parent, name).await?;
         let healed = async {
             if !model.has_name(parent, name).await? || model.lookup().await?.rename != *record {
                 return Err(Errno::AGAIN);
@@ -163,7 +153,7 @@ impl Directories<'_> {
                 if let Some(set) = copy.subvolume().replicas() {
                     Box::pin(set.names().park_subdirectories(copy.gfid)).await?;
                 }
-                if !self.volume.subvolumes[hashed].still_holds(&guard) {
+                if !self.subvolumes[hashed].still_holds(&guard) {
                     return Err(Errno::AGAIN);
                 }
                 let mut xdata = gfid_xdata(model.gfid);
@@ -200,7 +190,7 @@ impl Directories<'_> {
             Ok(None)
         };
         let healed = healed.await;
-        self.volume.subvolumes[hashed].unlock(guard);
+        self.subvolumes[hashed].unlock(guard);
         let Some((other_parent, other_name)) = healed? else { return Ok(()) };
         // The subvolume has the directory under another name: upstream's renames leave no record. A second
         // directory with this gfid would hide the first one's files, so finish the rename.
@@ -235,8 +225,7 @@ pub(super) async fn replicate_from_mds(
     Ok(false)
 }
 
-/// The arguments of a SETATTR that gives an inode the same owner, group and permissions as the attributes
-/// `like`.
+/// The changes that give an inode the owner, group and permissions of `like`.
 pub(super) fn ownership(like: &Iatt) -> SetAttributes {
     let (mode, uid, gid) = (Some(like.mode & 0o7777), Some(like.uid), Some(like.gid));
     SetAttributes { mode, uid, gid, ..SetAttributes::default() }

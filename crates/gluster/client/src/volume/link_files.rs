@@ -13,19 +13,13 @@ use super::entry_ops::{FORCE_REPLACE_KEY, GFID_REQUEST_KEY, INTERNAL_FOP_KEY, LI
 use super::lookup::{ATTEMPTS_MAX, data_file_among};
 use super::rename::HashedEntry;
 use super::subvolume_inode::{dht_caller, internal_xdata};
-use super::{ATIME, CTIME, MTIME, PARENT_TIMES, Volume};
+use super::{ATIME, CTIME, LinkFiles, MTIME, PARENT_TIMES};
 use crate::Errno;
 use crate::errno::optional;
 use crate::inode::{FILE, Inode};
 use crate::keys::{ONLY_CLOSED, ONLY_LINK_FILE};
 use crate::layout::{LINK, Layout};
 use crate::replicate::Loc;
-
-/// Creates, redirects and removes link files.
-#[derive(Clone, Copy)]
-pub(crate) struct LinkFiles<'v> {
-    pub(super) volume: &'v Volume,
-}
 
 impl LinkFiles<'_> {
     /// Continues a lookup on all subvolumes after the hashed one had nothing, or a stale link file
@@ -47,7 +41,7 @@ impl LinkFiles<'_> {
             Err(errno) => has_link && *errno == Errno::NOENT,
         };
         if needs_repair {
-            match Box::pin(self.repair_link_file(parent, name)).await {
+            match Box::pin(self.repair(parent, name)).await {
                 // A rename replaced the file between the replies of two subvolumes.
                 Ok(true) if found.is_err() => return Err(Errno::AGAIN),
                 Ok(_) => {}
@@ -61,23 +55,18 @@ impl LinkFiles<'_> {
 
     /// Creates, redirects or removes a name's link file so that it matches the file's location. Returns
     /// whether the name exists.
-    pub(super) async fn repair_link_file(self, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
+    pub(super) async fn repair(self, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
         let (directory, _) =
-            self.volume.directories().lookup_directory(&dht_caller(), Loc::Inode(parent), parent).await?;
+            self.volume.directories().lookup(&dht_caller(), Loc::Inode(parent), parent).await?;
         let hashed =
             self.volume.layout(&dht_caller(), &directory).await?.hashed_subvolume(name).ok_or(Errno::IO)?;
         self.volume
             .namespace()
-            .with_namespace_lock(hashed, (parent, name), self.repair_link_file_locked(parent, name, hashed))
+            .with_name(hashed, (parent, name), self.repair_locked(parent, name, hashed))
             .await
     }
 
-    pub(super) async fn repair_link_file_locked(
-        self,
-        parent: Gfid,
-        name: &[u8],
-        hashed: usize,
-    ) -> Result<bool, Errno> {
+    pub(super) async fn repair_locked(self, parent: Gfid, name: &[u8], hashed: usize) -> Result<bool, Errno> {
         let found = self.volume.lookup_on_all(&dht_caller(), Loc::Name(parent, name)).await;
         let data = data_file_among(&found, Some(hashed));
         let found: Vec<_> = found.iter().cloned().map(optional).collect::<Result<_, _>>()?;
@@ -93,7 +82,7 @@ impl LinkFiles<'_> {
             match data.filter(|(_, data)| data.attributes.gfid == instance.gfid) {
                 Some((cached, _)) if at == hashed => {
                     is_linked = true;
-                    if link.link_to.as_deref() != Some(self.volume.subvolumes[cached].name()) {
+                    if link.link_to.as_deref() != Some(self.subvolumes[cached].name()) {
                         instance.set_link_to(cached).await?;
                     }
                 }
@@ -135,7 +124,7 @@ impl LinkFiles<'_> {
     ) -> Result<(), Errno> {
         let HashedEntry { parent, name, hashed } = *entry;
         for _ in 0..ATTEMPTS_MAX {
-            match self.replace_link_file(caller, entry, cached, gfid).await {
+            match self.replace(caller, entry, cached, gfid).await {
                 Err(Errno::BUSY | Errno::EXIST) => {}
                 done => return done,
             }
@@ -155,7 +144,7 @@ impl LinkFiles<'_> {
 
     /// Gives a new link file the owner of its `file`, so that this owner can remove it from a sticky directory
     /// with upstream's client. A link file that keeps its creator as owner works otherwise.
-    pub(super) async fn give_link_file_away(self, creator: &Caller<'_>, hashed: usize, file: &Iatt) {
+    pub(super) async fn give_away(self, creator: &Caller<'_>, hashed: usize, file: &Iatt) {
         if (file.uid, file.gid) != (0, 0) || (creator.uid, creator.gid) != (0, 0) {
             let _ = self.volume.inode_on(hashed, file.gfid).chown(file).await;
         }
@@ -177,7 +166,7 @@ impl LinkFiles<'_> {
             return create.await;
         }
         // The lock keeps lookups from removing the new link file as stale.
-        let guard = self.volume.namespace().protect_namespace(hashed, parent, name).await?;
+        let guard = self.volume.namespace().protect(hashed, parent, name).await?;
         let link = self.volume.inode_on(hashed, gfid);
         let created = async {
             self.volume.resolver().confirm_layout(&HashedEntry { parent, name, hashed }).await?;
@@ -195,14 +184,14 @@ impl LinkFiles<'_> {
         let created = created.await;
         if created.as_ref().is_err_and(|errno| *errno != Errno::AGAIN) {
             // If this fails too, the next lookup repairs it.
-            let _ = Box::pin(self.repair_link_file_locked(parent, name, hashed)).await;
+            let _ = Box::pin(self.repair_locked(parent, name, hashed)).await;
         }
-        self.volume.subvolumes[hashed].unlock(guard);
+        self.subvolumes[hashed].unlock(guard);
         created
     }
 
     /// Creates a link file on the first of the two subvolumes that points to the second.
-    pub(super) async fn create_link_file(
+    pub(super) async fn create(
         self,
         caller: &Caller<'_>,
         (hashed, cached): (usize, usize),
@@ -215,7 +204,7 @@ impl LinkFiles<'_> {
                 (GFID_REQUEST_KEY, Value::Gfid(gfid)),
                 (INTERNAL_FOP_KEY, Value::text("yes")),
                 (FORCE_REPLACE_KEY, Value::text("yes")),
-                (LINK, Value::text(self.volume.subvolumes[cached].name())),
+                (LINK, Value::text(self.subvolumes[cached].name())),
             ]
             .map(|(key, value)| (key.as_bytes(), value)),
         );
@@ -226,7 +215,7 @@ impl LinkFiles<'_> {
             Request::MkNod(MkNod { parent, mode: LINK_MODE, name, xdata, ..MkNod::default() })
         };
         let change = self.volume.creator().creating_transaction(hashed, (parent, name), (gfid, FILE)).await;
-        match self.volume.subvolumes[hashed].transact(&caller, change, request).await {
+        match self.subvolumes[hashed].transact(&caller, change, request).await {
             Err(Errno::EXIST) if self.volume.inode_on(hashed, gfid).has_name(parent, name).await? => Ok(()),
             made => made.map(drop),
         }
@@ -234,16 +223,14 @@ impl LinkFiles<'_> {
 
     /// Creates a name's link file, replacing that of the name's previous file. Upstream's bricks do not
     /// always honour `force-replace`.
-    pub(super) async fn replace_link_file(
+    pub(super) async fn replace(
         self,
         caller: &Caller<'_>,
         entry: &HashedEntry<'_>,
         source_subvolume: usize,
         gfid: Gfid,
     ) -> Result<(), Errno> {
-        let make = || {
-            self.create_link_file(caller, (entry.hashed, source_subvolume), gfid, entry.parent, entry.name)
-        };
+        let make = || self.create(caller, (entry.hashed, source_subvolume), gfid, entry.parent, entry.name);
         match make().await {
             Err(Errno::EXIST) => {
                 let mut xdata = internal_xdata();

@@ -12,7 +12,7 @@ use gluster_format::fop::{
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::Volume;
+use super::Lister;
 use super::entry_ops::is_directory;
 use super::listing_dedup::ListingDedup;
 use super::lookup::data_file_among;
@@ -23,13 +23,10 @@ use crate::layout::{LINK, Layout};
 use crate::replicate::{ANONYMOUS_INODE_DIR_PREFIX, Loc, TransactionType};
 use crate::{CachedDirEntry, Errno};
 
-/// The size of one READDIRP request.
-pub(super) const READDIR_BYTES: u32 = 128 << 10;
+const READDIR_BYTES: u32 = 128 << 10;
 
-/// The `d_type` of a directory (`DT_DIR`).
 pub(super) const DT_DIR: u32 = 4;
 
-/// One entry of a directory listing.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DirEntry {
     pub name: Vec<u8>,
@@ -37,15 +34,13 @@ pub struct DirEntry {
     pub kind: u32,
     /// The entry came from READDIR, and has no attributes.
     is_bare: bool,
-    /// The entry's attributes as reported by the one DHT subvolume that listed it. For a directory they are
-    /// incomplete, and need a lookup on all subvolumes.
+    /// From the one subvolume that listed the entry, so incomplete for a directory.
     pub attributes: Iatt,
     /// The entry came from a lease cache, so a lookup of it needs no call.
     pub is_leased: bool,
     /// The entry is on its hashed subvolume. Otherwise it may be a stale copy, which only a lookup can tell.
     is_hashed: bool,
     at: usize,
-    /// The entry is a DHT link file.
     pub(super) is_link: bool,
     /// The entry is the source or destination of a migration, which may be abandoned.
     pub(super) is_in_migration: bool,
@@ -66,7 +61,6 @@ impl DirStream {
         self.directory.gfid
     }
 
-    /// Leaves the entry `name` out of the listing.
     pub(crate) fn hiding(self, name: &'static [u8]) -> Self {
         Self { hidden: Some(name), ..self }
     }
@@ -79,20 +73,21 @@ impl DirStream {
     }
 }
 
-/// The position of a directory listing.
 #[derive(Debug, Default)]
 pub(super) struct Cursor {
     subvolume: usize,
     open: Option<OpenCopy>,
-    /// The offset for the next READDIRP request to the replica from which the directory is being listed.
+    /// For the next request to the replica that is being read.
     offset: u64,
-    /// The position in the directory listing, counted from 0, of the first entry in the buffered batch.
+    /// The number of the first entry of `batch`.
     first: u64,
     batch: Vec<DirEntry>,
     dedup: ListingDedup,
-    /// The last batch of directory entries came from a lease cache, and held all of its subvolume's entries.
+    /// The last batch came from a lease cache, and held all of its subvolume's entries.
     was_whole: bool,
     wants_only_names: bool,
+    /// Ignores `use-readdirp`, because stale link files do not matter to the reader.
+    insists_on_names: bool,
     /// Why entries are missing. It is reported in place of the end of the directory.
     failure: Option<Errno>,
 }
@@ -107,22 +102,18 @@ struct OpenCopy {
 }
 
 impl Cursor {
-    /// A directory listing position at the first entry on `subvolume`.
     pub fn on(subvolume: usize) -> Self {
         Self { subvolume, ..Self::default() }
     }
-}
 
-/// Reads directory streams.
-#[derive(Clone, Copy)]
-pub(crate) struct Lister<'v> {
-    pub(super) volume: &'v Volume,
+    pub fn names_on(subvolume: usize) -> Self {
+        Self { wants_only_names: true, insists_on_names: true, ..Self::on(subvolume) }
+    }
 }
 
 impl Lister<'_> {
-    /// Opens a directory stream. No brick is called until the first read.
-    /// Fails with ENOTDIR if the inode is not a directory.
-    pub fn open_dir(self, directory: Arc<Inode>) -> Result<DirStream, Errno> {
+    /// No brick is called until the first read.
+    pub fn open(self, directory: Arc<Inode>) -> Result<DirStream, Errno> {
         if !directory.is_directory() {
             return Err(Errno::NOTDIR);
         }
@@ -135,7 +126,7 @@ impl Lister<'_> {
     /// # Errors
     /// The bricks' error. A listing that lacks entries, because a subvolume is down or a brick was lost while it was
     /// being read, fails with ENOTCONN after the other subvolumes' entries.
-    pub async fn read_dir(
+    pub async fn read(
         self,
         caller: &Caller<'_>,
         listing: &DirStream,
@@ -163,24 +154,23 @@ impl Lister<'_> {
         Ok(true)
     }
 
-    /// Closes a directory stream's descriptor on the brick.
-    pub async fn close_dir(self, listing: &DirStream) {
+    pub async fn close(self, listing: &DirStream) {
         let mut cursor = listing.cursor.lock().await;
         self.close_cursor(&listing.directory, &mut cursor);
     }
 
     pub(super) fn close_cursor(self, directory: &Inode, cursor: &mut Cursor) {
         if let Some(OpenCopy { member, fd, connection }) = cursor.open.take()
-            && (self.volume.subvolumes[cursor.subvolume].hides_bricks()
+            && (self.subvolumes[cursor.subvolume].hides_bricks()
                 || connection == self.connection_to(cursor.subvolume, member))
         {
             let request = |_| Request::ReleaseDir(Release { gfid: directory.gfid, fd, ..Release::default() });
-            self.volume.subvolumes[cursor.subvolume].send(BrickSet::one(member), &Caller::default(), request);
+            self.subvolumes[cursor.subvolume].send(BrickSet::one(member), &Caller::default(), request);
         }
     }
 
     fn connection_to(self, at: usize, member: usize) -> Option<u32> {
-        self.volume.subvolumes[at].snapshot_connections().connections[member]
+        self.subvolumes[at].snapshot_connections().connections[member]
     }
 
     /// Loads the next batch of visible entries. Returns false at the end of the directory.
@@ -194,7 +184,7 @@ impl Lister<'_> {
         cursor.first += cursor.batch.len() as u64;
         cursor.batch.clear();
         cursor.dedup.observe(layout);
-        while cursor.subvolume < self.volume.subvolumes.len() {
+        while cursor.subvolume < self.subvolumes.len() {
             match self.next_batch(caller, directory, cursor).await {
                 Ok(Some(mut names)) => {
                     names
@@ -226,7 +216,7 @@ impl Lister<'_> {
             }
             (cursor.subvolume, cursor.offset, cursor.open) = (cursor.subvolume + 1, 0, None);
             if self.volume.is_distributed()
-                && cursor.subvolume == self.volume.subvolumes.len()
+                && cursor.subvolume == self.subvolumes.len()
                 && cursor.dedup.start_second_pass()
             {
                 cursor.subvolume = 0;
@@ -256,8 +246,7 @@ impl Lister<'_> {
         if cursor.batch.is_empty() { cursor.failure.map_or(Ok(false), Err) } else { Ok(true) }
     }
 
-    /// Reads the next batch of directory entries from the cursor's subvolume. Uses the lease cache if that
-    /// has all of the subvolume's entries, and READDIRP otherwise.
+    /// Like [`Self::fetch`], but prefers a complete lease cache.
     async fn next_batch(
         self,
         caller: &Caller<'_>,
@@ -268,9 +257,8 @@ impl Lister<'_> {
         if std::mem::take(&mut cursor.was_whole) {
             return Ok(None);
         }
-        let Some(set) = self.volume.subvolumes[at]
-            .replicas()
-            .filter(|_| cursor.open.is_none() && !self.lists_bare(cursor))
+        let Some(set) =
+            self.subvolumes[at].replicas().filter(|_| cursor.open.is_none() && !self.lists_bare(cursor))
         else {
             return self.fetch(caller, directory, cursor).await;
         };
@@ -305,8 +293,8 @@ impl Lister<'_> {
     /// relies on the record of listed names.
     fn lists_bare(self, cursor: &Cursor) -> bool {
         cursor.wants_only_names
-            && !self.volume.options.forces_readdirp
-            && self.volume.subvolumes[cursor.subvolume].can_list_bare()
+            && (cursor.insists_on_names || !self.volume.options.forces_readdirp)
+            && self.subvolumes[cursor.subvolume].can_list_bare()
     }
 
     /// Reads the next batch from the cursor's subvolume. Returns `None` at the subvolume's end.
@@ -317,7 +305,7 @@ impl Lister<'_> {
         cursor: &mut Cursor,
     ) -> Result<Option<Vec<DirEntry>>, Errno> {
         let (at, gfid) = (cursor.subvolume, directory.gfid);
-        let subvolume = &self.volume.subvolumes[at];
+        let subvolume = &self.subvolumes[at];
         let OpenCopy { member, fd, .. } = match cursor.open {
             Some(open) if open.connection != self.connection_to(at, open.member) => {
                 return Err(Errno::NOTCONN);
@@ -386,7 +374,7 @@ impl Lister<'_> {
         }
         if (named.is_directory() || named.is_bare) && !once.has_room() {
             let belongs =
-                layout.hashed_subvolume(&named.name).filter(|at| self.volume.subvolumes[*at].is_connected());
+                layout.hashed_subvolume(&named.name).filter(|at| self.subvolumes[*at].is_connected());
             return belongs.unwrap_or_default() == named.at;
         }
         !named.is_link
@@ -406,8 +394,6 @@ impl Lister<'_> {
         Ok(true)
     }
 
-    /// Removes stale link files from an otherwise empty directory.
-    /// Fails with ENOTEMPTY if the directory has any other entry.
     pub(super) async fn remove_stale_link_files(
         self,
         caller: &Caller<'_>,
@@ -421,7 +407,7 @@ impl Lister<'_> {
         for link in links {
             // Repair under the name's lock: the data file may be about to be created, or may have replaced
             // the link file.
-            if Box::pin(self.volume.link_files().repair_link_file(directory.gfid, &link.name)).await? {
+            if Box::pin(self.volume.link_files().repair(directory.gfid, &link.name)).await? {
                 return Err(Errno::NOTEMPTY);
             }
         }
@@ -431,7 +417,7 @@ impl Lister<'_> {
     /// Lists a directory's link files. Fails with ENOTEMPTY if it has any other entry.
     async fn link_files_in(self, caller: &Caller<'_>, directory: &Inode) -> Result<Vec<DirEntry>, Errno> {
         let mut links = Vec::new();
-        for subvolume in 0..self.volume.subvolumes.len() {
+        for subvolume in 0..self.subvolumes.len() {
             let mut cursor = Cursor::on(subvolume);
             while let Some(names) = self.next_batch(caller, directory, &mut cursor).await? {
                 let mut rest = names.into_iter().filter(|named| !named.is_dot()).peekable();

@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
-use super::attributes::Metadata;
+use super::Metadata;
 use crate::Errno;
 use crate::healer_client::HealerClient;
 use crate::inode::Inode;
@@ -29,14 +29,14 @@ impl Metadata<'_> {
                 return Err(Errno::INVAL);
             }
             let hashed = self.volume.layout(&Caller::default(), inode).await?.hashed_subvolume(child);
-            return Ok(Some(self.volume.subvolumes[hashed.ok_or(Errno::NODATA)?].name().into()));
+            return Ok(Some(self.subvolumes[hashed.ok_or(Errno::NODATA)?].name().into()));
         }
         let is_path = PATHINFO.iter().any(|key| key.as_bytes() == name);
         if !is_path && name != NODE_UUID.as_bytes() && name != NODE_UUID_LIST.as_bytes() {
             return Ok(None);
         }
         let holders: Vec<usize> = if inode.is_directory() {
-            (0..self.volume.subvolumes.len()).collect()
+            (0..self.subvolumes.len()).collect()
         } else {
             // A rebalance may have moved the file since its lookup.
             vec![self.volume.resolver().resolve(inode.gfid).await?.subvolume()]
@@ -46,7 +46,7 @@ impl Metadata<'_> {
             let values = self.ask_bricks(at, inode, if is_path { PATHINFO[0] } else { NODE_UUID }).await;
             let Some(first) = values.iter().flatten().next() else { continue };
             parts.push(if is_path {
-                self.volume.subvolumes[at]
+                self.subvolumes[at]
                     .pathinfo(values.iter().flatten().map(String::as_str).collect::<Vec<_>>().join(" "))
             } else if name == NODE_UUID.as_bytes() {
                 first.clone()
@@ -68,7 +68,7 @@ impl Metadata<'_> {
             let value = HealerClient::new(&self.volume.transport, number).text_xattr(inode.gfid, key).await?;
             Some(String::from_utf8_lossy(&value).into_owned())
         };
-        join_all(self.volume.subvolumes[at].brick_numbers().into_iter().map(&ask)).await
+        join_all(self.subvolumes[at].brick_numbers().into_iter().map(&ask)).await
     }
 
     /// Wraps the subvolumes' paths as `cluster/distribute` does, and adds a directory's hash ranges.
@@ -79,7 +79,7 @@ impl Metadata<'_> {
         let name = &self.volume.options.name;
         let paths = format!("(<DISTRIBUTE:{name}> {paths})");
         let Some(layout) = inode.layout().filter(|_| inode.is_directory()) else { return paths };
-        let mut ranges: Vec<(u32, u32, &str)> = (layout.ranges.iter().zip(&self.volume.subvolumes))
+        let mut ranges: Vec<(u32, u32, &str)> = (layout.ranges.iter().zip(self.subvolumes))
             .map(|(range, set)| (range.unwrap_or_default(), set))
             .map(|(range, set)| (range.start, range.stop, set.name()))
             .collect();

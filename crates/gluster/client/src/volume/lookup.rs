@@ -8,7 +8,7 @@ use gluster_format::fop::{Lookup, Request, Stat};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::Volume;
+use super::Resolver;
 use super::entry_ops::{gfid_xdata, is_directory};
 use super::layering::Expected;
 use super::migration::is_phase_one;
@@ -40,12 +40,6 @@ pub(super) fn data_file_among(
 /// Whether every subvolume gave a definite result, rather than ENOTCONN or EIO.
 pub(super) fn is_complete(found: &[Result<LookupResult, Errno>]) -> bool {
     !found.iter().any(|found| matches!(found, Err(Errno::NOTCONN | Errno::IO)))
-}
-
-/// Resolves names and gfids to inodes.
-#[derive(Clone, Copy)]
-pub(crate) struct Resolver<'v> {
-    pub(super) volume: &'v Volume,
 }
 
 impl Resolver<'_> {
@@ -115,7 +109,7 @@ impl Resolver<'_> {
                 has_link,
             ))
         };
-        let mut found = match self.volume.subvolumes[at].lookup(caller, place).await {
+        let mut found = match self.subvolumes[at].lookup(caller, place).await {
             Err(Errno::NOENT | Errno::STALE) if self.volume.is_distributed() => {
                 let is_balanced = layout.commit() == Some(self.volume.commit_hash.current());
                 if is_balanced && Box::pin(self.is_absent_elsewhere(caller, place, hashed)).await {
@@ -128,7 +122,7 @@ impl Resolver<'_> {
         let gfid = found.attributes.gfid;
         if is_directory(&found.attributes) {
             if !self.volume.is_distributed() && found.rename.is_none() {
-                return Box::pin(self.volume.directories().complete_directory(
+                return Box::pin(self.volume.directories().complete(
                     caller,
                     place,
                     gfid,
@@ -136,13 +130,13 @@ impl Resolver<'_> {
                 ))
                 .await;
             }
-            return self.volume.directories().lookup_directory(caller, place, gfid).await;
+            return self.volume.directories().lookup(caller, place, gfid).await;
         }
         if found.is_link_file() {
             let Some(to) = found.link_to.and_then(|link| self.volume.subvolume_named(&link)) else {
                 return elsewhere(true).await;
             };
-            (at, found) = match self.volume.subvolumes[to].lookup(caller, place).await {
+            (at, found) = match self.subvolumes[to].lookup(caller, place).await {
                 Ok(found) if !found.is_link_file() && found.attributes.gfid == gfid => (to, found),
                 Ok(_) | Err(Errno::NOENT | Errno::STALE) => return elsewhere(true).await,
                 Err(errno) => return Err(errno),
@@ -155,8 +149,8 @@ impl Resolver<'_> {
     }
 
     async fn is_absent_elsewhere(self, caller: &Caller<'_>, place: Loc<'_>, hashed: usize) -> bool {
-        let others = (0..self.volume.subvolumes.len()).filter(|at| *at != hashed);
-        join_all(others.map(|at| self.volume.subvolumes[at].lookup(caller, place)))
+        let others = (0..self.subvolumes.len()).filter(|at| *at != hashed);
+        join_all(others.map(|at| self.subvolumes[at].lookup(caller, place)))
             .await
             .iter()
             .all(|found| matches!(found, Err(Errno::NOENT)))
@@ -202,7 +196,7 @@ impl Resolver<'_> {
         let parent = parent.gfid;
         self.volume
             .namespace()
-            .with_namespace_lock(hashed, (parent, name), async {
+            .with_name(hashed, (parent, name), async {
                 let found = self.volume.lookup_on_all(&dht_caller(), Loc::Name(parent, name)).await;
                 let all = || found.iter().flatten().map(|found| &found.attributes);
                 let mut directory = all().find(|found| is_directory(found)).map(|found| found.gfid);
@@ -226,7 +220,7 @@ impl Resolver<'_> {
                         })
                     };
                     // A disconnected replica may have assigned a gfid already.
-                    let subvolume = &self.volume.subvolumes[at];
+                    let subvolume = &self.subvolumes[at];
                     if subvolume.has_member_down() {
                         return Err(Errno::NOTCONN);
                     }
@@ -270,7 +264,7 @@ impl Resolver<'_> {
     /// may have accepted a create under the previous layout that the others refused, and self-heal would
     /// spread that file although the name now belongs to another subvolume.
     pub async fn blame_disconnected_bricks(self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
-        for (at, subvolume) in self.volume.subvolumes.iter().enumerate() {
+        for (at, subvolume) in self.subvolumes.iter().enumerate() {
             if subvolume.has_member_down() {
                 let nothing = Request::Stat(Stat { gfid: parent, ..Stat::default() });
                 optional(
@@ -296,11 +290,7 @@ impl Resolver<'_> {
             found = self.volume.lookup_on_all(caller, place).await;
         }
         if let Some(directory) = found.iter().flatten().find(|found| is_directory(&found.attributes)) {
-            return self
-                .volume
-                .directories()
-                .lookup_directory(caller, place, directory.attributes.gfid)
-                .await;
+            return self.volume.directories().lookup(caller, place, directory.attributes.gfid).await;
         }
         // A disconnected subvolume may have the file, which is an error. A new subvolume may lack the
         // directory, which is not.
@@ -321,8 +311,7 @@ impl Resolver<'_> {
         Err((0..found.len()).find_map(failure).unwrap_or(if is_stale { Errno::STALE } else { Errno::NOENT }))
     }
 
-    /// Finds an inode by gfid, on any subvolume.
-    /// Fails with ESTALE if it no longer exists; ENOTCONN without quorum; EIO in split-brain.
+    /// Fails with ESTALE if the inode does not exist.
     pub async fn resolve(self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
         let found = self.search(&Caller::default(), Loc::Inode(gfid)).await;
         let (inode, attributes) =
@@ -333,20 +322,8 @@ impl Resolver<'_> {
         Ok(inode)
     }
 
-    /// Finds a file by its gfid.
     pub async fn find_file(self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
         Ok(self.search(&Caller::default(), Loc::Inode(gfid)).await?.0)
-    }
-
-    /// Fails with EAGAIN unless a locked name still refers to `expected`, or is still unused if that is
-    /// `None`.
-    pub(super) async fn confirm_entry(
-        self,
-        caller: &Caller<'_>,
-        entry: &HashedEntry<'_>,
-        expected: Option<&Inode>,
-    ) -> Result<(), Errno> {
-        if self.volume.is_distributed() { self.confirm_name(caller, entry, expected).await } else { Ok(()) }
     }
 
     /// Whether a name must be checked again under its lock, before it is removed or replaced.
@@ -354,6 +331,7 @@ impl Resolver<'_> {
         self.volume.is_distributed() || expected != Expected::Anything
     }
 
+    /// Fails with EAGAIN unless a locked name still refers to `expected`, or is still unused if that is `None`.
     pub(super) async fn confirm_name(
         self,
         caller: &Caller<'_>,

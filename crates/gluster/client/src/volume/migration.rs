@@ -8,7 +8,7 @@ use gluster_format::fop::{LockKind, Reply};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::Volume;
+use super::Migrations;
 use super::rebalance::RECORD;
 use super::rename::FILE_MIGRATE_DOMAIN;
 use crate::Errno;
@@ -23,16 +23,14 @@ pub(super) const PHASE_ONE_BITS: u32 = 0o3000;
 /// The xdata key that makes SETXATTR and REMOVEXATTR return the attributes, which reveal a migration
 /// (`DHT_IATT_IN_XDATA_KEY`).
 const WITH_ATTRIBUTES: &str = "dht-get-iatt-in-xattr";
-/// The most consecutive migrations of one file that a client waits for when it locks the file against
-/// migration.
+/// The most consecutive migrations of one file that a pin waits for.
 const PIN_ATTEMPTS: usize = 8;
 
 pub(super) const fn is_phase_one(attributes: &Iatt) -> bool {
     kind(attributes.mode) == FILE && attributes.mode & PHASE_ONE_BITS == PHASE_ONE_BITS
 }
 
-/// Extracts the inode's attributes from the xdata of SETXATTR or REMOVEXATTR replies, if the bricks included
-/// them.
+/// The attributes in the replies to SETXATTR or REMOVEXATTR, if any.
 pub(super) fn attributes_in(replies: &Replies) -> Option<Iatt> {
     replies.successes().find_map(|(_, answer)| {
         match answer.decode::<Reply<'_, ()>>().ok()?.0.xdata.get(WITH_ATTRIBUTES)? {
@@ -40,12 +38,6 @@ pub(super) fn attributes_in(replies: &Replies) -> Option<Iatt> {
             _ => None,
         }
     })
-}
-
-/// Lets a client's operations follow, wait for or recover the migration of a file.
-#[derive(Clone, Copy)]
-pub(crate) struct Migrations<'v> {
-    pub(super) volume: &'v Volume,
 }
 
 impl Migrations<'_> {
@@ -57,15 +49,9 @@ impl Migrations<'_> {
             .collect()
     }
 
-    /// Locks a file against migration, so that its names can be changed. Waits for a running migration, and
-    /// recovers an abandoned one. Returns the file's subvolume and the lock.
-    pub(super) async fn pin(self, inode: &Inode) -> Result<(usize, HeldLocks<'static>), Errno> {
-        self.pin_on(inode, None).await
-    }
-
-    /// Locks a file against migration, and returns its subvolume and the lock. Fails with EAGAIN if a
-    /// subvolume is `expected` and the file is on another one.
-    pub(super) async fn pin_on(
+    /// Locks a file against migration, after waiting for a running one or recovering an abandoned one. Returns the
+    /// file's subvolume and the lock. Fails with EAGAIN if the file is not on the `expected` subvolume.
+    pub(super) async fn pin(
         self,
         inode: &Inode,
         expected: Option<usize>,
@@ -81,7 +67,7 @@ impl Migrations<'_> {
             if expected.is_some_and(|expected| expected != at) {
                 return Err(Errno::AGAIN);
             }
-            if let Some(held) = optional(self.volume.subvolumes[at].lock(vec![lock.clone()]).await)? {
+            if let Some(held) = optional(self.subvolumes[at].lock(vec![lock.clone()]).await)? {
                 if !self.volume.is_distributed() {
                     return Ok((at, held));
                 }
@@ -92,9 +78,9 @@ impl Migrations<'_> {
                 }) {
                     return Ok((at, held));
                 }
-                self.volume.subvolumes[at].unlock(held);
+                self.subvolumes[at].unlock(held);
                 if optional(found)?.is_some() {
-                    match Box::pin(self.recover_migration(at, inode.gfid, &[])).await {
+                    match Box::pin(self.recover(at, inode.gfid, &[])).await {
                         Ok(()) | Err(Errno::EXIST) => {}
                         Err(errno) => return Err(errno),
                     }
@@ -120,13 +106,13 @@ impl Migrations<'_> {
     }
 
     pub(super) fn unpin(self, pinned: Option<(usize, HeldLocks<'_>)>) {
-        pinned.into_iter().for_each(|(at, held)| self.volume.subvolumes[at].unlock(held));
+        pinned.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
     }
 
     /// Whether the attributes `seen` on subvolume `at` are those of a link file, or of the source of a
     /// committed migration.
     pub(super) async fn is_migrated_away(self, inode: &Inode, at: usize, seen: &Iatt) -> bool {
-        if let Ok(Some(to)) = self.migration_destination(inode, at, seen).await {
+        if let Ok(Some(to)) = self.destination(inode, at, seen).await {
             return self
                 .volume
                 .inode_on(to, inode.gfid)
@@ -147,7 +133,7 @@ impl Migrations<'_> {
         at: usize,
         seen: &Iatt,
     ) -> Result<bool, Errno> {
-        if self.migration_destination(inode, at, seen).await?.is_none() {
+        if self.destination(inode, at, seen).await?.is_none() {
             return Ok(false);
         }
         let replicas = self.volume.inode_on(at, inode.gfid).replicas(&[RECORD]).await;
@@ -157,7 +143,7 @@ impl Migrations<'_> {
 
     /// Runs `act` on the inode's cached subvolume, and again on the new one if the file turns out to have
     /// migrated. `act` returns the last attributes that it saw, if any, which reveal a migration.
-    pub(super) async fn on_cached_subvolume<T>(
+    pub(super) async fn follow<T>(
         self,
         inode: &Inode,
         act: impl AsyncFn(usize) -> Result<(T, Option<Iatt>), Errno>,
@@ -187,7 +173,7 @@ impl Migrations<'_> {
     }
 
     /// Fails with ESTALE if the file has migrated away from subvolume `at`.
-    pub(super) async fn confirm_subvolume(self, inode: &Inode, at: usize) -> Result<(), Errno> {
+    pub(super) async fn confirm_on(self, inode: &Inode, at: usize) -> Result<(), Errno> {
         let is_plain = optional(self.volume.inode_on(at, inode.gfid).lookup().await)?
             .is_some_and(|found| found.link_to.is_none());
         if !is_plain && self.has_migrated(inode, at).await? { Err(Errno::STALE) } else { Ok(()) }
@@ -203,7 +189,7 @@ impl Migrations<'_> {
     }
 
     /// The destination subvolume, if the attributes `seen` on subvolume `at` show a migration in phase 1.
-    pub(super) async fn migration_destination(
+    pub(super) async fn destination(
         self,
         inode: &Inode,
         at: usize,
@@ -212,7 +198,7 @@ impl Migrations<'_> {
         if !is_phase_one(seen) || !self.volume.is_distributed() {
             return Ok(None);
         }
-        let found = self.volume.subvolumes[at].lookup(&Caller::default(), Loc::Inode(inode.gfid)).await?;
+        let found = self.subvolumes[at].lookup(&Caller::default(), Loc::Inode(inode.gfid)).await?;
         Ok(found.link_to.and_then(|link| self.volume.subvolume_named(&link)).filter(|to| *to != at))
     }
 }

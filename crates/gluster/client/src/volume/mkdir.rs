@@ -9,9 +9,9 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, shard};
 
-use super::entry_ops::{Creator, gfid_xdata};
+use super::entry_ops::gfid_xdata;
 use super::subvolume_inode::internal_xdata;
-use super::{ATIME, CTIME, MTIME, PARENT_TIMES, as_directory};
+use super::{ATIME, CTIME, Creator, MTIME, PARENT_TIMES, as_directory};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
@@ -20,21 +20,9 @@ use crate::layout::{Layout, MDS};
 use crate::replicate::Loc;
 
 impl Creator<'_> {
-    /// Creates a directory on all subvolumes and writes its layout. `mode` is the mode and the umask.
-    /// Fails with EEXIST if the name exists.
-    pub async fn mkdir(
-        self,
-        caller: &Caller<'_>,
-        parent: &Inode,
-        name: &[u8],
-        mode: (u32, u32),
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        self.mkdir_as(caller, parent, name, mode, self.volume.transport.new_gfid()).await
-    }
-
     /// Creates a directory with the given gfid. Retries keep the gfid, because a replica with an outdated
     /// layout may have accepted an earlier attempt.
-    pub async fn mkdir_as(
+    pub async fn mkdir(
         self,
         caller: &Caller<'_>,
         parent: &Inode,
@@ -64,22 +52,19 @@ impl Creator<'_> {
             if !absent.is_empty() && !absent.iter().any(|at| self.volume.health().is_down(*at)) {
                 return Ok((attributes, None));
             }
-            let layout = self
-                .volume
-                .directories()
-                .child_layout_without(&absent, gfid, (parent.gfid, name), hashed)
-                .await;
-            let held = self.volume.namespace().lock_layout_without(&absent, gfid).await?;
+            let layout =
+                self.volume.directories().child_layout(&absent, gfid, (parent.gfid, name), hashed).await;
+            let held = self.volume.namespace().lock_layout(&absent, gfid).await?;
             let written = self.volume.directories().write_ranges(gfid, &layout, false).await;
             self.volume.namespace().unlock_layout(held);
             written.map(|()| (attributes, Some(layout)))
         };
         let (attributes, layout) =
-            match self.volume.namespace().with_namespace_lock(hashed, (parent.gfid, name), make).await {
+            match self.volume.namespace().with_name(hashed, (parent.gfid, name), make).await {
                 // The brick rejected the request because our layout of the parent is outdated.
                 Err(Errno::IO) => {
                     self.volume.newer_layout(caller, parent, &parent_layout).await?;
-                    return Box::pin(self.mkdir_as(caller, parent, name, mode, gfid)).await;
+                    return Box::pin(self.mkdir(caller, parent, name, mode, gfid)).await;
                 }
                 made => made?,
             };
@@ -109,7 +94,7 @@ impl Creator<'_> {
         let mut xdata = Self::create_xdata(parent_layout, hashed, gfid);
         xdata.push(MDS.as_bytes(), Value::Binary(vec![0; 4].into()));
         let attributes = self.mkdir_at(caller, hashed, (parent, name), mode, gfid, xdata).await?;
-        let others = (0..self.volume.subvolumes.len()).filter(|at| *at != hashed);
+        let others = (0..self.subvolumes.len()).filter(|at| *at != hashed);
         let made = others.clone().map(|at| {
             let xdata = gfid_xdata(gfid);
             self.mkdir_at(caller, at, (parent, name), mode, gfid, xdata)
@@ -147,7 +132,7 @@ impl Creator<'_> {
             let (name, xdata) = (name.into(), xdata.clone());
             Request::MkDir(MkDir { parent, mode, umask, name, xdata })
         };
-        let replies = self.volume.subvolumes[at].transact(caller, change, request).await?;
+        let replies = self.subvolumes[at].transact(caller, change, request).await?;
         let answer = replies.into_best(BrickSet::NONE)?;
         Ok(answer.decode::<Reply<'_, Linked>>()?.0.body.attributes)
     }

@@ -15,10 +15,8 @@ const LAYOUT_HEAL_DOMAIN: &str = "dht.layout.heal";
 /// The lock domain for entry operations that span subvolumes (`DHT_ENTRY_SYNC_DOMAIN`).
 pub(super) const ENTRY_SYNC_DOMAIN: &str = "dht.entry.sync";
 
-/// Namespace locks, each with its subvolume.
 pub(super) type HeldNames<'a> = [(usize, HeldLocks<'a>)];
 
-/// The locks on a directory's layout, each with its subvolume.
 type HeldLayout = Vec<(usize, HeldLocks<'static>)>;
 
 #[derive(Clone, Copy)]
@@ -35,13 +33,8 @@ impl NamespaceLocks<'_> {
         all
     }
 
-    /// Locks a directory's layout exclusively on all subvolumes.
-    pub(super) async fn lock_layout(self, gfid: Gfid) -> Result<HeldLayout, Errno> {
-        self.lock_layout_without(&[], gfid).await
-    }
-
-    /// Like [`Self::lock_layout`], for a directory that the `absent` subvolumes do not have.
-    pub(super) async fn lock_layout_without(self, absent: &[usize], gfid: Gfid) -> Result<HeldLayout, Errno> {
+    /// Locks a directory's layout exclusively on all subvolumes but the `absent` ones.
+    pub(super) async fn lock_layout(self, absent: &[usize], gfid: Gfid) -> Result<HeldLayout, Errno> {
         let mut all = Vec::new();
         for at in self.in_lock_order().into_iter().filter(|at| !absent.contains(at)) {
             let lock = Lock::Inode { domain: LAYOUT_HEAL_DOMAIN, gfid, range: (0, 0), kind: LockKind::Write };
@@ -84,7 +77,7 @@ impl NamespaceLocks<'_> {
 
     /// Locks a name against concurrent create, remove and rename, and the parent's layout against change
     /// (`dht_protect_namespace`).
-    pub(super) async fn protect_namespace<'a>(
+    pub(super) async fn protect<'a>(
         self,
         at: usize,
         parent: Gfid,
@@ -97,17 +90,15 @@ impl NamespaceLocks<'_> {
         self.subvolumes[at].lock(locks).await
     }
 
-    /// Runs `work` while the name is locked against concurrent create, remove and rename, and the parent's
-    /// layout against change.
-    pub(super) async fn with_namespace_lock<T>(
+    pub(super) async fn with_name<T>(
         self,
         at: usize,
         (parent, name): (Gfid, &[u8]),
         work: impl Future<Output = Result<T, Errno>>,
     ) -> Result<T, Errno> {
-        let guard = self.protect_namespace(at, parent, name).await?;
+        let guard = self.protect(at, parent, name).await?;
         let done = work.await;
-        self.release_names(vec![(at, guard)], done)
+        self.release(vec![(at, guard)], done)
     }
 
     /// Takes the namespace locks of two names, in the order that all clients use (`dht_order_rename_lock`).
@@ -119,13 +110,13 @@ impl NamespaceLocks<'_> {
         let order =
             |entry: &HashedEntry<'a>| (self.subvolumes[entry.hashed].name(), entry.parent, entry.name);
         let [first, second] = if order(old) <= order(new) { [old, new] } else { [new, old] };
-        let guard = self.protect_namespace(first.hashed, first.parent, first.name).await?;
+        let guard = self.protect(first.hashed, first.parent, first.name).await?;
         let other = if (first.hashed, first.parent) == (second.hashed, second.parent) {
             // A second read lock on the layout would queue behind a writer that waits for the first.
             let lock = Lock::Entry { domain: ENTRY_SYNC_DOMAIN, directory: second.parent, name: second.name };
             self.subvolumes[second.hashed].lock(vec![lock]).await
         } else {
-            self.protect_namespace(second.hashed, second.parent, second.name).await
+            self.protect(second.hashed, second.parent, second.name).await
         };
         match other {
             Ok(other) => Ok(vec![(first.hashed, guard), (second.hashed, other)]),
@@ -137,18 +128,18 @@ impl NamespaceLocks<'_> {
     }
 
     /// Whether namespace locks have excluded other clients ever since they were taken.
-    pub(super) fn holds_names(self, names: &HeldNames<'_>) -> bool {
+    pub(super) fn holds(self, names: &HeldNames<'_>) -> bool {
         names.iter().all(|(at, held)| self.subvolumes[*at].still_holds(held))
     }
 
     /// Releases namespace locks, and returns the result of the work that was `done` under them. A success becomes
     /// ENOTCONN if a reconnect has dropped a lock, because another client's heal may have undone part of the work.
-    pub(super) fn release_names<T>(
+    pub(super) fn release<T>(
         self,
         names: Vec<(usize, HeldLocks<'_>)>,
         done: Result<T, Errno>,
     ) -> Result<T, Errno> {
-        let was_exclusive = self.holds_names(&names);
+        let was_exclusive = self.holds(&names);
         names.into_iter().rev().for_each(|(at, held)| self.subvolumes[at].unlock(held));
         done.and_then(|result| was_exclusive.then_some(result).ok_or(Errno::NOTCONN))
     }

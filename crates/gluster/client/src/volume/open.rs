@@ -5,18 +5,12 @@ use std::sync::Arc;
 use gluster_format::fop::{ANONYMOUS_FD, Flush, Open, OpenedFd, Release, Reply, Request};
 use gluster_format::rpc::Caller;
 
-use super::Volume;
+use super::Descriptors;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle, Inode};
 use crate::open_flags::{O_ACCMODE, O_TRUNC};
 use crate::replicate::{Absence, Replicate};
-
-/// Keeps an open file's descriptors valid on the bricks of its current subvolume.
-#[derive(Clone, Copy)]
-pub struct Descriptors<'v> {
-    pub(super) volume: &'v Volume,
-}
 
 impl Descriptors<'_> {
     /// Opens a file. With `performance.open-behind`, a read-only open calls no brick: it uses anonymous
@@ -29,30 +23,30 @@ impl Descriptors<'_> {
         flags: u32,
     ) -> Result<Arc<Handle>, Errno> {
         let open = async |at: usize| {
-            if let Some(set) = self.volume.subvolumes[at].replicas()
+            if let Some(set) = self.subvolumes[at].replicas()
                 && (flags & O_TRUNC != 0 || set.split_brain().choice(&inode.gfid).is_none())
             {
                 set.healer().refuse_split_brain(&inode).await?;
             }
-            let connected = self.volume.subvolumes[at].snapshot_connections();
+            let connected = self.subvolumes[at].snapshot_connections();
             let fds = if flags & (O_ACCMODE | O_TRUNC) != 0 {
                 self.open_on_all(caller, at, &inode, flags).await?
-            } else if self.volume.subvolumes[at].has_leases() || !self.volume.options.opens_behind {
+            } else if self.subvolumes[at].has_leases() || !self.volume.options.opens_behind {
                 // An OPEN keeps the file readable if another client unlinks it.
                 // Open as root, like an anonymous descriptor, because the caller may have only execute
                 // permission.
                 self.open_on_all(&Caller::default(), at, &inode, flags).await?
             } else {
-                vec![ANONYMOUS_FD; self.volume.subvolumes[at].member_count()]
+                vec![ANONYMOUS_FD; self.subvolumes[at].member_count()]
             };
             Ok(((Fds::new(at, fds), connected), None))
         };
-        let (fds, connected) = match self.volume.migrations().on_cached_subvolume(&inode, open).await {
+        let (fds, connected) = match self.volume.migrations().follow(&inode, open).await {
             // Upstream's brick opens no unlinked file, but serves anonymous descriptors while it is open.
             Err(errno @ (Errno::NOENT | Errno::STALE)) if flags & (O_ACCMODE | O_TRUNC) == 0 => {
                 let at = inode.unlinked_fds().ok_or(errno)?.subvolume;
-                let fds = vec![ANONYMOUS_FD; self.volume.subvolumes[at].member_count()];
-                (Fds::new(at, fds), self.volume.subvolumes[at].snapshot_connections())
+                let fds = vec![ANONYMOUS_FD; self.subvolumes[at].member_count()];
+                (Fds::new(at, fds), self.subvolumes[at].snapshot_connections())
             }
             opened => opened?,
         };
@@ -66,7 +60,7 @@ impl Descriptors<'_> {
         inode: &Inode,
         flags: u32,
     ) -> Result<Vec<i64>, Errno> {
-        let subvolume = &self.volume.subvolumes[at];
+        let subvolume = &self.subvolumes[at];
         let request = |_| Request::Open(Open { gfid: inode.gfid, flags, ..Open::default() });
         let mut may_fill = true;
         loop {
@@ -98,7 +92,7 @@ impl Descriptors<'_> {
             let _guard = handle.reopen_lock.lock().await;
             let known = handle.fds();
             if !known.is_open() && !handle.is_closed() {
-                let connected = self.volume.subvolumes[known.subvolume].snapshot_connections();
+                let connected = self.subvolumes[known.subvolume].snapshot_connections();
                 let fds = self.open_on_all(caller, known.subvolume, inode, handle.flags).await?;
                 handle.set_fds(known.subvolume, fds, connected);
             }
@@ -116,7 +110,7 @@ impl Descriptors<'_> {
     }
 
     pub(super) async fn close_file(self, inode: &Inode, fds: &Fds) {
-        let (gfid, subvolume) = (inode.gfid, &self.volume.subvolumes[fds.subvolume]);
+        let (gfid, subvolume) = (inode.gfid, &self.subvolumes[fds.subvolume]);
         if let Some(set) = subvolume.replicas() {
             set.release_before_close(inode, fds).await;
         }
@@ -129,7 +123,7 @@ impl Descriptors<'_> {
     /// Handles close(2): releases this client's eager lock on the file and the caller's POSIX locks.
     pub(crate) async fn flush(self, caller: &Caller<'_>, handle: &Handle) -> Result<(), Errno> {
         let (gfid, fds) = (handle.inode.gfid, handle.fds());
-        let subvolume = &self.volume.subvolumes[fds.subvolume];
+        let subvolume = &self.subvolumes[fds.subvolume];
         subvolume.finish_writes(&handle.inode).await;
         // POSIX: closing any descriptor releases all of the owner's locks on the file.
         let forget = |handle: Arc<Handle>| handle.forget_locks(&caller.lock_owner);

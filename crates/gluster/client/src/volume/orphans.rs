@@ -7,7 +7,7 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Link, Lookup, PrePost, Reply, Request, Unlink};
 use gluster_format::rpc::Caller;
 
-use super::{Volume, internal_xdata};
+use super::{Orphans, internal_xdata};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
@@ -35,18 +35,12 @@ async fn orphans_on(subvolume: &Subvolume, gfid: Gfid) -> BrickSet {
     if is_certain { replies.succeeded() } else { BrickSet::NONE }
 }
 
-#[derive(Clone, Copy)]
-pub(crate) struct Orphans<'v> {
-    pub(super) volume: &'v Volume,
-}
-
 impl Orphans<'_> {
     /// Passes to `take` the names that any connected brick has in a directory, some of them several times. Fails
     /// with ENOTCONN if names may be missing.
     pub async fn list_every_copy(self, directory: Gfid, mut take: impl FnMut(&[u8])) -> Result<(), Errno> {
         let epoch = self.volume.transport.epoch();
-        let bricks =
-            (0..self.volume.subvolumes.len()).flat_map(|at| self.volume.subvolumes[at].brick_numbers());
+        let bricks = (0..self.subvolumes.len()).flat_map(|at| self.subvolumes[at].brick_numbers());
         for brick in bricks.filter(|brick| self.volume.transport.connection(*brick).is_some()) {
             let client = HealerClient::new(&self.volume.transport, brick);
             let Some(mut reader) = optional(client.open_directory(directory).await)? else { continue };
@@ -76,7 +70,7 @@ impl Orphans<'_> {
                 ..Unlink::default()
             })
         };
-        for (at, set) in self.volume.subvolumes.iter().enumerate().filter(|(_, it)| !it.hides_bricks()) {
+        for (at, set) in self.subvolumes.iter().enumerate().filter(|(_, it)| !it.hides_bricks()) {
             let all = BrickSet::first(set.member_count());
             let orphans = orphans_on(set, gfid).await;
             if orphans.is_empty() && set.call(all, root, &[], lookup).await.succeeded().is_empty() {
@@ -97,8 +91,8 @@ impl Orphans<'_> {
             return Ok(Presence::Lingering);
         }
         let mut all: Vec<Presence> = Vec::new();
-        let searches = self.volume.subvolumes.iter().map(|subvolume| presence_on(subvolume, gfid));
-        for (subvolume, found) in self.volume.subvolumes.iter().zip(join_all(searches).await) {
+        let searches = self.subvolumes.iter().map(|subvolume| presence_on(subvolume, gfid));
+        for (subvolume, found) in self.subvolumes.iter().zip(join_all(searches).await) {
             all.push(match found? {
                 Presence::Linked if subvolume.healer().hides_missing_name(gfid).await => Presence::Lingering,
                 found => found,

@@ -8,7 +8,7 @@ use futures_util::future::{Either, select};
 use gluster_format::fop::{FGetXattr, INTERRUPT_LOCK, Lk, LockCommand, LockKind, LockRange, Reply, Request};
 use gluster_format::rpc::Caller;
 
-use super::Volume;
+use super::PosixLocks;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle};
@@ -21,14 +21,7 @@ const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a waiter asks again while the lock's holder lacks it on the first brick.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-#[derive(Clone, Copy)]
-pub(crate) struct PosixLocks<'v> {
-    pub(super) volume: &'v Volume,
-}
-
 impl PosixLocks<'_> {
-    /// Takes, tests or releases a POSIX lock. A test returns the conflicting lock, if any.
-    /// Fails with EAGAIN if another owner holds a conflicting lock; ENOTCONN without quorum.
     pub async fn lock(
         self,
         caller: &Caller<'_>,
@@ -50,7 +43,7 @@ impl PosixLocks<'_> {
             let answer = self.lock_in_turn(caller, (handle, &fds), command, range).await?;
             Ok((answer, self.volume.migrations().locked_file(&handle.inode, fds.subvolume).await))
         };
-        let answer = self.volume.migrations().on_cached_subvolume(&handle.inode, ask).await?;
+        let answer = self.volume.migrations().follow(&handle.inode, ask).await?;
         let found = answer.decode::<Reply<'_, LockRange<'_>>>()?.0.body;
         if command != LockCommand::Get && !is_unlock {
             record(handle, range);
@@ -70,7 +63,7 @@ impl PosixLocks<'_> {
         command: LockCommand,
         range: &LockRange<'static>,
     ) -> Result<RawReply, Errno> {
-        let subvolume = &self.volume.subvolumes[fds.subvolume];
+        let subvolume = &self.subvolumes[fds.subvolume];
         let request = |at: usize, command: LockCommand, range: &LockRange<'static>| {
             let (gfid, command, range) = (handle.inode.gfid, command as u32, range.clone());
             Request::Lk(Lk { gfid, fd: fds[at], command, kind: range.kind, range, ..Lk::default() })
@@ -103,8 +96,6 @@ impl PosixLocks<'_> {
         outcome
     }
 
-    /// Blocks until a lock is granted or `interrupt` completes.
-    /// Fails with EINTR if interrupted before the grant; otherwise the errors of [`Self::lock`].
     pub async fn wait_for_lock(
         self,
         caller: &Caller<'_>,
@@ -146,7 +137,7 @@ impl PosixLocks<'_> {
             let (name_bytes, name) = (name.len() as u32, name.as_bytes().into());
             Request::FGetXattr(FGetXattr { gfid, fd: fds[at], name_bytes, name, ..FGetXattr::default() })
         };
-        self.volume.subvolumes[fds.subvolume].send(BrickSet::first(fds.len()), caller, request);
+        self.subvolumes[fds.subvolume].send(BrickSet::first(fds.len()), caller, request);
     }
 }
 

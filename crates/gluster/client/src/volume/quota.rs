@@ -8,7 +8,7 @@ use gluster_format::iatt::Iatt;
 use gluster_format::quota::{Limit, Usage};
 use gluster_format::{Gfid, ROOT, quota};
 
-use super::Volume;
+use super::Quota;
 use super::subvolume_inode::dht_caller;
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -83,31 +83,22 @@ fn merge_set(bricks: Vec<Result<DirectoryQuota, Errno>>) -> Result<DirectoryQuot
     Ok(DirectoryQuota { usage: merged.usage.map(settled), ..merged })
 }
 
-/// Reads a volume's usage and sets its limits.
-#[derive(Clone, Copy)]
-pub struct Quota<'v> {
-    pub(super) volume: &'v Volume,
-}
-
 impl Quota<'_> {
     /// A directory's limits, and its usage on the subvolumes that reply. Takes no lock and repairs nothing,
     /// because the brick that asks may be holding up a locked operation.
     /// Fails with ENOENT or ESTALE if the directory does not exist; ENOTCONN if no brick replies.
-    pub async fn directory_quota(self, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
-        merge_all(
-            join_all((0..self.volume.subvolumes.len()).map(|at| self.subvolume_quota(at, gfid))).await,
-            total,
-        )
+    pub async fn directory(self, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
+        merge_all(join_all((0..self.subvolumes.len()).map(|at| self.subvolume_quota(at, gfid))).await, total)
     }
 
     async fn subvolume_quota(self, at: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
         let bricks = join_all(
-            self.volume.subvolumes[at].brick_numbers().into_iter().map(|brick| self.brick_quota(brick, gfid)),
+            self.subvolumes[at].brick_numbers().into_iter().map(|brick| self.brick_quota(brick, gfid)),
         );
-        if self.volume.subvolumes[at].hides_bricks() {
+        if self.subvolumes[at].hides_bricks() {
             let found = merge_set(bricks.await)?;
             return Ok(DirectoryQuota {
-                usage: found.usage.map(|usage| self.volume.subvolumes[at].whole_usage(usage)),
+                usage: found.usage.map(|usage| self.subvolumes[at].whole_usage(usage)),
                 ..found
             });
         }
@@ -144,30 +135,27 @@ impl Quota<'_> {
         })
     }
 
-    /// The path of a directory that [`Self::directory_quota`] has found.
-    pub async fn quota_path(self, directory: &DirectoryQuota) -> Vec<u8> {
+    /// The path of a directory that [`Self::directory`] has found.
+    pub async fn path(self, directory: &DirectoryQuota) -> Vec<u8> {
         HealerClient::new(&self.volume.transport, directory.brick).path(directory.attributes.gfid).await
     }
 
     /// Whether every connected brick has loaded a volfile with quota, and so stores limits under the right names.
     pub async fn is_counted(self) -> bool {
-        let bricks =
-            (0..self.volume.subvolumes.len()).flat_map(|at| self.volume.subvolumes[at].brick_numbers());
+        let bricks = (0..self.subvolumes.len()).flat_map(|at| self.subvolumes[at].brick_numbers());
         let roots = join_all(bricks.map(|brick| self.brick_quota(brick, ROOT))).await;
         roots.iter().flatten().all(|root| root.usage.is_some())
     }
 
-    /// Whether any brick of subvolume `at` keeps quota figures.
     pub(crate) async fn is_counted_on(self, at: usize) -> bool {
         let roots = join_all(
-            self.volume.subvolumes[at].brick_numbers().into_iter().map(|brick| self.brick_quota(brick, ROOT)),
+            self.subvolumes[at].brick_numbers().into_iter().map(|brick| self.brick_quota(brick, ROOT)),
         )
         .await;
         roots.iter().flatten().any(|root| root.usage.is_some())
     }
 
-    /// Resolves the path of a directory, and creates it on subvolumes that lack it. Follows no symbolic link.
-    /// Fails with ENOENT, ENOTDIR.
+    /// Resolves a directory's path, without symbolic links, and creates it on subvolumes that lack it.
     pub async fn directory_at(self, path: &[u8]) -> Result<Gfid, Errno> {
         let mut inodes = vec![self.volume.root(&dht_caller()).await?.0];
         for name in path.split(|byte| *byte == b'/') {
@@ -185,12 +173,12 @@ impl Quota<'_> {
     /// Stores a directory's limit in the xattr `name` on every subvolume, or removes it.
     /// Fails with ENODATA if there is no limit to remove; ENOTCONN if a subvolume is down, which would keep the old
     /// limit.
-    pub async fn set_quota_limit(self, gfid: Gfid, name: &str, limit: Option<Limit>) -> Result<(), Errno> {
-        if !self.volume.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
+    pub async fn set_limit(self, gfid: Gfid, name: &str, limit: Option<Limit>) -> Result<(), Errno> {
+        if !self.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
             return Err(Errno::NOTCONN);
         }
         let mut outcome = Err(if limit.is_some() { Errno::NOENT } else { Errno::NODATA });
-        for at in 0..self.volume.subvolumes.len() {
+        for at in 0..self.subvolumes.len() {
             let changed = match limit {
                 Some(limit) => self.volume.inode_on(at, gfid).set_xattr(name, &limit.encode()).await,
                 None => self.volume.inode_on(at, gfid).remove_xattr(name).await,
@@ -205,9 +193,9 @@ impl Quota<'_> {
 
     /// Copies the root's limits to a new subvolume. Other directories get theirs when they are created there.
     pub(super) async fn heal_root_limits(self) -> Result<(), Errno> {
-        let whole = self.directory_quota(ROOT).await?;
+        let whole = self.directory(ROOT).await?;
         for (name, limit) in LIMITS.into_iter().filter_map(|name| Some((name, whole.limit(name)?))) {
-            for at in 0..self.volume.subvolumes.len() {
+            for at in 0..self.subvolumes.len() {
                 if self.subvolume_quota(at, ROOT).await?.limit(name).is_none() {
                     self.volume.inode_on(at, ROOT).set_xattr(name, &limit.encode()).await?;
                 }

@@ -8,20 +8,18 @@ use gluster_format::fop::{Request, SetXattr};
 use gluster_format::quota::CLEANUP;
 use gluster_format::{Gfid, ROOT};
 
+use super::Quota;
 use super::entry_ops::is_directory;
-use super::quota::Quota;
 use crate::Errno;
 use crate::errno::optional;
 use crate::healer_client::HealerClient;
 
-/// How many inodes are visited at once.
 const PARALLELISM: usize = 8;
 
 /// How often, and at which interval, a brick is asked whether it has loaded its new volfile.
 const RELOAD_POLLS: u32 = 100;
 const RELOAD_POLL: Duration = Duration::from_millis(100);
 
-/// The purpose of a crawl.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum QuotaCrawl {
     /// Look up every name, which makes the brick count its inode.
@@ -43,7 +41,7 @@ impl QuotaCrawl {
 impl Quota<'_> {
     /// Crawls the brick with this transport number. Returns how many inodes it has visited.
     /// Fails with EAGAIN if the brick does not count yet, or the brick's error. The crawl can be repeated.
-    pub async fn crawl_for_quota(self, number: usize, crawl: QuotaCrawl) -> Result<u64, Errno> {
+    pub async fn crawl(self, number: usize, crawl: QuotaCrawl) -> Result<u64, Errno> {
         let is_counting = async || Ok::<bool, Errno>(self.brick_quota(number, ROOT).await?.usage.is_some());
         for _ in 0..RELOAD_POLLS {
             if is_counting().await? == (crawl == QuotaCrawl::Count) {

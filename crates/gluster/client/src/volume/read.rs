@@ -6,7 +6,7 @@ use gluster_format::Gfid;
 use gluster_format::fop::{Read, ReadLink, ReadReply, Reply, Request, Seek, SeekOffset, Target};
 use gluster_format::rpc::Caller;
 
-use super::Volume;
+use super::FileReader;
 use crate::Errno;
 use crate::inode::{Handle, Inode};
 use crate::replicate::TransactionType;
@@ -44,25 +44,8 @@ impl ReadBytes {
     }
 }
 
-#[derive(Clone, Copy)]
-pub(crate) struct FileReader<'v> {
-    pub(super) volume: &'v Volume,
-}
-
 impl FileReader<'_> {
-    /// Reads `size` bytes at `offset`, or fewer at the end of the file.
-    /// Fails with EIO in split-brain, EBADFD after a lost lock.
     pub async fn read(
-        self,
-        caller: &Caller<'_>,
-        handle: &Handle,
-        offset: u64,
-        size: u32,
-    ) -> Result<ReadBytes, Errno> {
-        self.read_data(caller, (&handle.inode, Some(handle)), offset, size).await
-    }
-
-    pub async fn read_data(
         self,
         caller: &Caller<'_>,
         (inode, handle): DataTarget<'_>,
@@ -74,9 +57,8 @@ impl FileReader<'_> {
             let request = |member: usize| {
                 Request::Read(Read { gfid: inode.gfid, fd: fds[member], offset, size, ..Read::default() })
             };
-            let answer = self.volume.subvolumes[fds.subvolume]
-                .read(inode, caller, TransactionType::Data, request)
-                .await?;
+            let answer =
+                self.subvolumes[fds.subvolume].read(inode, caller, TransactionType::Data, request).await?;
             let (reply, payload) = answer.decode::<ReadReply<'_>>()?;
             let (start, length) =
                 (answer.record.len() - payload.len(), payload.len().min(reply.size as usize));
@@ -84,22 +66,10 @@ impl FileReader<'_> {
             let length = length.min(size as usize);
             Ok((ReadBytes { buffer: answer.record, start, length, other_inodes: Vec::new() }, Some(seen)))
         };
-        self.volume.migrations().on_cached_subvolume(inode, read).await
+        self.volume.migrations().follow(inode, read).await
     }
 
-    /// Finds the next data or hole at or after `offset` (`SEEK_DATA`, `SEEK_HOLE`).
-    /// Fails with ENXIO beyond the end of the file.
     pub async fn seek(
-        self,
-        caller: &Caller<'_>,
-        handle: &Handle,
-        offset: u64,
-        finds_hole: bool,
-    ) -> Result<u64, Errno> {
-        self.seek_data(caller, (&handle.inode, Some(handle)), offset, finds_hole).await
-    }
-
-    pub async fn seek_data(
         self,
         caller: &Caller<'_>,
         (inode, handle): DataTarget<'_>,
@@ -112,23 +82,19 @@ impl FileReader<'_> {
                 let (gfid, fd, what) = (inode.gfid, fds[member], finds_hole.into());
                 Request::Seek(Seek { gfid, fd, offset, what, ..Seek::default() })
             };
-            let answer = self.volume.subvolumes[fds.subvolume]
-                .read(inode, caller, TransactionType::Data, request)
-                .await?;
+            let answer =
+                self.subvolumes[fds.subvolume].read(inode, caller, TransactionType::Data, request).await?;
             Ok((answer.decode::<Reply<'_, SeekOffset>>()?.0.body.offset, None))
         };
-        self.volume.migrations().on_cached_subvolume(inode, seek).await
+        self.volume.migrations().follow(inode, seek).await
     }
 
-    /// Reads the target of a symbolic link.
-    /// Fails with EINVAL if the inode is not a symbolic link.
     pub async fn read_link(self, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<u8>, Errno> {
         let request = |_| Request::ReadLink(ReadLink { gfid: inode.gfid, size: 4096, ..ReadLink::default() });
         let read = async |at: usize| {
-            let answer =
-                self.volume.subvolumes[at].read(inode, caller, TransactionType::Metadata, request).await?;
+            let answer = self.subvolumes[at].read(inode, caller, TransactionType::Metadata, request).await?;
             Ok((answer.decode::<Reply<'_, Target<'_>>>()?.0.body.path.into_owned(), None))
         };
-        self.volume.migrations().on_cached_subvolume(inode, read).await
+        self.volume.migrations().follow(inode, read).await
     }
 }

@@ -7,7 +7,7 @@
 //! *Invariant:* all state is on the bricks, so running the same plan again resumes an interrupted rebalance.
 
 mod copy;
-pub(super) mod crawl;
+mod crawl;
 mod file;
 mod fix_layout;
 mod migrate;
@@ -23,7 +23,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 pub(super) use record::RECORD;
 
-/// The parameters of one process's share of a rebalance.
 #[derive(Clone, Debug)]
 pub struct RebalancePlan {
     /// The volume's new commit hash: the same for all processes of a rebalance, different from earlier ones, and at least 8.
@@ -32,25 +31,21 @@ pub struct RebalancePlan {
     pub moves_data: bool,
     /// `start force`: also move files to a subvolume that is fuller than their present one.
     pub is_forced: bool,
-    /// The DHT subvolumes whose files this rebalance process migrates. Each subvolume is assigned to exactly
-    /// one process.
+    /// The subvolumes whose files this process migrates. Each belongs to exactly one process.
     pub subvolumes: Vec<usize>,
-    /// The number of files to migrate concurrently.
     pub parallelism: usize,
 }
 
 /// The counters of a running rebalance, and the flag that stops it.
 #[derive(Debug, Default)]
 pub struct RebalanceProgress {
-    /// The number of files that the rebalance has migrated.
     pub files: AtomicU64,
     /// The total size of the migrated files.
     pub bytes: AtomicU64,
-    /// The number of files that the rebalance has examined.
     pub scanned: AtomicU64,
-    /// The number of files and directories that the rebalance has failed to process.
+    /// Files and directories.
     pub failures: AtomicU64,
-    /// The number of files that the rebalance has deliberately left in place.
+    /// Files that were deliberately left in place.
     pub skipped: AtomicU64,
     /// The estimated size of the whole rebalance, in bytes plus a fixed cost per file. It is counted while
     /// the directory layouts are fixed, and is 0 until that has finished.
@@ -61,7 +56,6 @@ pub struct RebalanceProgress {
     pub stop: AtomicBool,
 }
 
-/// What a rebalance did with one file: migrated it, skipped it, or found nothing to do.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Outcome {
     Moved {
@@ -69,7 +63,6 @@ enum Outcome {
     },
     /// The file needs no migration, or no longer exists.
     Settled,
-    /// The file was left in place, for this reason.
     Skipped(SkipReason),
 }
 

@@ -8,8 +8,7 @@ use gluster_format::fop::RmDir;
 use gluster_format::rpc::Caller;
 
 use super::lookup::is_complete;
-use super::unlink::Remover;
-use super::{CTIME, PARENT_TIMES};
+use super::{CTIME, PARENT_TIMES, Remover};
 use crate::Errno;
 use crate::errno::optional;
 use crate::healer_client::HealerClient;
@@ -38,18 +37,17 @@ impl Remover<'_> {
                 return Err(Errno::STALE);
             }
             let request = RmDir { parent: parent.gfid, name: name[..].into(), flags: 1, ..RmDir::default() };
-            for at in (0..self.volume.subvolumes.len()).filter(|at| *at != entry.hashed).chain([entry.hashed])
-            {
+            for at in (0..self.subvolumes.len()).filter(|at| *at != entry.hashed).chain([entry.hashed]) {
                 optional(self.send_rmdir(caller, at, request.clone(), directory.gfid).await)?;
             }
             Ok(())
         };
-        self.volume.namespace().with_namespace_lock(entry.hashed, (parent.gfid, &name), remove).await
+        self.volume.namespace().with_name(entry.hashed, (parent.gfid, &name), remove).await
     }
 
     /// A directory's parent and name, from the first brick whose path for it is current.
     async fn name_of(self, caller: &Caller<'_>, directory: &Inode) -> Result<(Arc<Inode>, Vec<u8>), Errno> {
-        for number in self.volume.subvolumes[directory.subvolume()].brick_numbers() {
+        for number in self.subvolumes[directory.subvolume()].brick_numbers() {
             let path = HealerClient::new(&self.volume.transport, number).path(directory.gfid).await;
             let mut inode = self.volume.root(caller).await?.0;
             for name in path.split(|byte| *byte == b'/').skip(1).filter(|name| !name.is_empty()) {

@@ -10,7 +10,7 @@ use gluster_format::rpc::Caller;
 use super::entry_ops::{FORCE_REPLACE_KEY, INTERNAL_FOP_KEY};
 use super::namespace_locks::HeldNames;
 use super::subvolume_inode::internal_xdata;
-use super::{CTIME, Expected, PARENT_TIMES, Retries, Volume};
+use super::{CTIME, Expected, PARENT_TIMES, Renamer, Retries};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
@@ -25,7 +25,6 @@ pub(super) const FILE_MIGRATE_DOMAIN: &str = "dht.file.migrate";
 /// upstream's spelling). A file counts once in each parent, so removing one of two names there would uncount it.
 const DONT_ACCOUNT_KEY: &str = "glusters.marker.dont-account";
 
-/// A directory entry together with its hashed subvolume.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct HashedEntry<'a> {
     pub parent: Gfid,
@@ -39,27 +38,9 @@ impl<'a> HashedEntry<'a> {
     }
 }
 
-/// Renames across subvolumes, and finishes interrupted renames of directories.
-#[derive(Clone, Copy)]
-pub(crate) struct Renamer<'v> {
-    pub(super) volume: &'v Volume,
-}
-
 impl Renamer<'_> {
-    /// Renames `old` to `new`, each a parent and a name, replacing any existing target.
-    /// Fails with ENOENT, ENOTEMPTY, EISDIR, ENOTDIR.
+    /// Fails with EAGAIN unless the new name refers to the `expected` inode. The caller then has to retry.
     pub async fn rename(
-        self,
-        caller: &Caller<'_>,
-        old: (&Inode, &[u8]),
-        new: (&Inode, &[u8]),
-    ) -> Result<(), Errno> {
-        self.rename_expected(caller, old, new, Expected::Anything).await
-    }
-
-    /// Like [`Self::rename`], but fails with EAGAIN unless the new name refers to the `expected` inode. The
-    /// caller then has to retry.
-    pub async fn rename_expected(
         self,
         caller: &Caller<'_>,
         old: (&Inode, &[u8]),
@@ -71,12 +52,8 @@ impl Renamer<'_> {
             match self.try_to_rename(caller, old, new, expected, &mut target).await {
                 Err(Errno::AGAIN) => {
                     for parent in [old.0.gfid, new.0.gfid] {
-                        Box::pin(self.volume.directories().lookup_directory(
-                            caller,
-                            Loc::Inode(parent),
-                            parent,
-                        ))
-                        .await?;
+                        Box::pin(self.volume.directories().lookup(caller, Loc::Inode(parent), parent))
+                            .await?;
                     }
                     if expected != Expected::Anything {
                         return Err(Errno::AGAIN);
@@ -127,7 +104,7 @@ impl Renamer<'_> {
             let names = self.volume.namespace().protect_both(&old, &new).await?;
             let done =
                 Box::pin(self.rename_directory(caller, &source, &old, &new, target.as_deref(), &names)).await;
-            let done = self.volume.namespace().release_names(names, done);
+            let done = self.volume.namespace().release(names, done);
             if done.is_ok() {
                 source.set_name(new.parent, new.name);
                 target.inspect(|replaced| replaced.note_unlink(1));
@@ -141,9 +118,9 @@ impl Renamer<'_> {
         let mut survivors = BrickSet::NONE;
         if let Some(target) = &target {
             self.volume.descriptors().keep_open(caller, target).await?;
-            survivors = self.volume.subvolumes[target.subvolume()].healer().prepare_removal(target).await?;
+            survivors = self.subvolumes[target.subvolume()].healer().prepare_removal(target).await?;
         }
-        let linked = self.volume.subvolumes[source.subvolume()].healer().prepare_rename(&source).await;
+        let linked = self.subvolumes[source.subvolume()].healer().prepare_rename(&source).await;
         let files = self.pin_files(&source, target.as_ref()).await?;
         let done = match self.volume.namespace().protect_both(&old, &new).await {
             Ok(names) => {
@@ -151,22 +128,21 @@ impl Renamer<'_> {
                     .rename_file(caller, &source, target.as_deref(), (&old, &new), expected, &names)
                     .await;
                 if done.is_ok() && source.subvolume() != new.hashed {
-                    Box::pin(self.volume.link_files().give_link_file_away(caller, new.hashed, &attributes))
-                        .await;
+                    Box::pin(self.volume.link_files().give_away(caller, new.hashed, &attributes)).await;
                 }
-                self.volume.namespace().release_names(names, done)
+                self.volume.namespace().release(names, done)
             }
             Err(errno) => Err(errno),
         };
-        files.into_iter().for_each(|(at, held)| self.volume.subvolumes[at].unlock(held));
+        files.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
         done?;
-        self.volume.subvolumes[source.subvolume()]
+        self.subvolumes[source.subvolume()]
             .healer()
             .record_removal(linked, source.gfid, (old.parent, old.name))
             .await;
         if let Some(target) = target {
             target.note_unlink(names);
-            self.volume.subvolumes[target.subvolume()]
+            self.subvolumes[target.subvolume()]
                 .healer()
                 .record_removal(survivors, target.gfid, (new.parent, new.name))
                 .await;
@@ -183,15 +159,15 @@ impl Renamer<'_> {
         let mut files: Vec<_> =
             std::iter::once(source).chain(target).map(|file| (file.subvolume(), file)).collect();
         // All clients lock in this order, which changes when a file migrates.
-        files.sort_by_key(|(at, file)| (self.volume.subvolumes[*at].name(), file.gfid));
+        files.sort_by_key(|(at, file)| (self.subvolumes[*at].name(), file.gfid));
         let mut all = Vec::new();
         for (at, file) in files {
-            match self.volume.migrations().pin_on(file, Some(at)).await {
+            match self.volume.migrations().pin(file, Some(at)).await {
                 Ok(pinned) => all.push(pinned),
                 // The target has disappeared, which is no obstacle.
                 Err(Errno::NOENT | Errno::STALE) if file.gfid != source.gfid => {}
                 Err(errno) => {
-                    all.into_iter().for_each(|(at, held)| self.volume.subvolumes[at].unlock(held));
+                    all.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
                     return Err(errno);
                 }
             }
@@ -210,17 +186,17 @@ impl Renamer<'_> {
         target: Option<&Inode>,
         held: &HeldNames<'_>,
     ) -> Result<(), Errno> {
-        if self.volume.subvolumes[at].needs_durable_names() && target.is_some() {
+        if self.subvolumes[at].needs_durable_names() && target.is_some() {
             // A power cut could otherwise leave the source and the target on too few bricks each.
             let flushed = Box::pin(self.volume.inode_on(at, old.0).sync_directory_on_each(old.0)).await;
             flushed.into_iter().collect::<Result<(), Errno>>()?;
         }
-        let domain = self.volume.subvolumes[at].name();
+        let domain = self.subvolumes[at].name();
         let mut names = vec![old, new];
         let mut xdata: Dict<'_> = Dict::default();
         if let Some(removed) = target.filter(|target| target.is_directory()) {
             names.push((removed.gfid, &[]));
-            self.volume.subvolumes[at].name_removed_directory(&mut xdata, removed.gfid);
+            self.subvolumes[at].name_removed_directory(&mut xdata, removed.gfid);
         }
         names.sort_unstable();
         names.dedup();
@@ -240,8 +216,8 @@ impl Renamer<'_> {
                 xdata: xdata.clone(),
             })
         };
-        self.volume.subvolumes[at]
-            .transact_if(caller, change, || self.volume.namespace().holds_names(held), request)
+        self.subvolumes[at]
+            .transact_if(caller, change, || self.volume.namespace().holds(held), request)
             .await
             .map(drop)
     }
@@ -259,7 +235,7 @@ impl Renamer<'_> {
     ) -> Result<(), Errno> {
         // The flush before a dispersed rename must cover the file that is renamed.
         if self.volume.is_distributed()
-            || self.volume.subvolumes[source.subvolume()].needs_durable_names() && target.is_some()
+            || self.subvolumes[source.subvolume()].needs_durable_names() && target.is_some()
         {
             self.volume.resolver().confirm_name(caller, old, Some(source)).await?;
         }
@@ -292,8 +268,7 @@ impl Renamer<'_> {
         } else if target.is_none() {
             // The link file claims the name first, because a create takes no lock and would make a second
             // file with that name.
-            match self.volume.link_files().replace_link_file(caller, new, source_subvolume, source.gfid).await
-            {
+            match self.volume.link_files().replace(caller, new, source_subvolume, source.gfid).await {
                 Err(Errno::BUSY | Errno::EXIST) => return Err(Errno::AGAIN),
                 claimed => claimed?,
             }
@@ -313,10 +288,8 @@ impl Renamer<'_> {
                     ))
                     .await;
                 }
-                let _ = Box::pin(
-                    self.volume.link_files().repair_link_file_locked(new.parent, new.name, new.hashed),
-                )
-                .await;
+                let _ =
+                    Box::pin(self.volume.link_files().repair_locked(new.parent, new.name, new.hashed)).await;
             }
             renamed?;
         } else {
@@ -326,13 +299,7 @@ impl Renamer<'_> {
             {
                 self.volume
                     .link_files()
-                    .create_link_file(
-                        caller,
-                        (new.hashed, source_subvolume),
-                        source.gfid,
-                        old.parent,
-                        old.name,
-                    )
+                    .create(caller, (new.hashed, source_subvolume), source.gfid, old.parent, old.name)
                     .await?;
             }
             let uncounted = (old.parent == new.parent).then_some(DONT_ACCOUNT_KEY);
@@ -361,7 +328,7 @@ impl Renamer<'_> {
                 linked => linked,
             };
             match link().await {
-                Err(Errno::EXIST) if !self.volume.namespace().holds_names(held) => {
+                Err(Errno::EXIST) if !self.volume.namespace().holds(held) => {
                     return Err(Errno::NOTCONN);
                 }
                 // An interrupted rename has left a file there, hidden by the target.
@@ -384,7 +351,7 @@ impl Renamer<'_> {
                 }
                 return Err(errno);
             }
-            self.volume.subvolumes[source_subvolume].healer().prepare_removal(source).await?;
+            self.subvolumes[source_subvolume].healer().prepare_removal(source).await?;
             let mut xdata = internal_xdata();
             uncounted.into_iter().for_each(|key| xdata.push(key.as_bytes(), Value::text("yes")));
             self.unlink_after_rename((source_subvolume, source.gfid), old, xdata, held).await?;
@@ -414,7 +381,7 @@ impl Renamer<'_> {
         xdata: Dict<'static>,
         held: &HeldNames<'_>,
     ) -> Result<(), Errno> {
-        if self.volume.namespace().holds_names(held)
+        if self.volume.namespace().holds(held)
             || self.volume.inode_on(at, gfid).has_name(entry.parent, entry.name).await?
         {
             optional(

@@ -7,7 +7,7 @@ use gluster_format::fop::{
 };
 use gluster_format::rpc::Caller;
 
-use super::open::Descriptors;
+use super::Descriptors;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle};
@@ -16,7 +16,6 @@ use crate::open_flags::CREATION_FLAGS;
 use crate::replicate::{Absence, Replies};
 use crate::subvolume::Subvolume;
 
-/// Why a file is opened on further bricks.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(super) enum Occasion {
     /// A brick has reconnected, or self-heal may have given it the file.
@@ -28,7 +27,7 @@ pub(super) enum Occasion {
 impl Descriptors<'_> {
     /// Reopens all open files on the bricks that have reconnected.
     pub async fn reopen(self) {
-        for subvolume in &self.volume.subvolumes {
+        for subvolume in self.subvolumes {
             subvolume.reopen_hidden().await;
         }
         for handle in self.volume.inodes.handles() {
@@ -58,7 +57,7 @@ impl Descriptors<'_> {
             return Ok(());
         }
         let fds = self.current_fds(handle).await?;
-        self.volume.subvolumes[fds.subvolume].check_hidden_locks(handle.inode.gfid, &fds)
+        self.subvolumes[fds.subvolume].check_hidden_locks(handle.inode.gfid, &fds)
     }
 
     /// Opens a file, and takes its POSIX locks, on the connected bricks that do not have it open.
@@ -68,7 +67,7 @@ impl Descriptors<'_> {
             return;
         }
         let (old, index) = (handle.fds(), handle.inode.subvolume());
-        let subvolume = &self.volume.subvolumes[index];
+        let subvolume = &self.subvolumes[index];
         let (mut known, mut now) = (handle.connected(), subvolume.snapshot_connections());
         let (mut fds, has_moved) = (old.to_vec(), index != old.subvolume);
         if has_moved {
@@ -155,7 +154,6 @@ impl Descriptors<'_> {
         bricks
     }
 
-    /// The descriptors of an open file, or anonymous ones on subvolume `at`.
     pub(super) async fn fds_on(self, at: usize, handle: Option<&Handle>) -> Result<Fds, Errno> {
         match handle {
             Some(handle) => self.current_fds(handle).await,

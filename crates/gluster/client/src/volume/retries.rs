@@ -8,7 +8,6 @@ use super::lookup::ATTEMPTS_MAX;
 /// progress.
 const RACES_MAX: usize = 4096;
 
-/// Counts the attempts of one operation.
 #[derive(Default)]
 pub(crate) struct Retries {
     target: Option<Gfid>,

@@ -10,26 +10,20 @@ use gluster_format::rpc::Caller;
 use super::entry_ops::is_directory;
 use super::lookup::{ATTEMPTS_MAX, is_complete};
 use super::subvolume_inode::dht_caller;
-use super::unlink::Remover;
-use super::{CTIME, PARENT_TIMES};
+use super::{CTIME, PARENT_TIMES, Remover};
 use crate::Errno;
 use crate::errno::optional;
 use crate::inode::Inode;
 use crate::replicate::{Loc, Lock, LookupResult};
 
 impl Remover<'_> {
-    /// Removes an empty directory from all subvolumes, the hashed one last.
-    /// Fails with ENOTEMPTY, ENOTDIR, ENOENT.
+    /// Removes the copy on the hashed subvolume last.
     pub async fn rmdir(self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
         for _ in 0..ATTEMPTS_MAX {
             match self.try_rmdir(caller, parent, name).await {
                 Err(Errno::AGAIN) => {
-                    Box::pin(self.volume.directories().lookup_directory(
-                        caller,
-                        Loc::Inode(parent.gfid),
-                        parent.gfid,
-                    ))
-                    .await?;
+                    Box::pin(self.volume.directories().lookup(caller, Loc::Inode(parent.gfid), parent.gfid))
+                        .await?;
                 }
                 done => return done,
             }
@@ -52,18 +46,18 @@ impl Remover<'_> {
         }
         let entry = self.volume.entry(caller, parent, name).await?;
         let hashed = entry.hashed;
-        let held = self.volume.namespace().protect_namespace(hashed, parent.gfid, name).await?;
+        let held = self.volume.namespace().protect(hashed, parent.gfid, name).await?;
         let remove = async {
             self.volume.resolver().confirm_layout(&entry).await?;
             self.rmdir_except_hashed(caller, (parent.gfid, name), &directory, hashed).await?;
             // Without the lock, another client may be recreating the other copies from this one.
-            if !self.volume.subvolumes[hashed].still_holds(&held) {
+            if !self.subvolumes[hashed].still_holds(&held) {
                 return Err(Errno::NOTCONN);
             }
             self.rmdir_at(caller, hashed, parent.gfid, name, directory.gfid).await
         };
         let removed = remove.await;
-        let removed = self.volume.namespace().release_names(vec![(hashed, held)], removed);
+        let removed = self.volume.namespace().release(vec![(hashed, held)], removed);
         if removed.is_ok() {
             directory.note_unlink(1);
         } else if self.volume.is_distributed() {
@@ -92,17 +86,13 @@ impl Remover<'_> {
         }
         // Flush first: a power failure may bring back one copy after the name has been reused, and only an
         // empty copy can be discarded.
-        if !self
-            .volume
-            .subvolumes
-            .iter()
-            .all(|it| it.replicas().is_some_and(|set| set.leases().flushes_on_reuse()))
+        if !self.subvolumes.iter().all(|it| it.replicas().is_some_and(|set| set.leases().flushes_on_reuse()))
         {
-            Box::pin(self.volume.directories().flush_directory(directory.gfid)).await?;
+            Box::pin(self.volume.directories().flush(directory.gfid)).await?;
         }
-        let others = (0..self.volume.subvolumes.len()).filter(|at| *at != last);
+        let others = (0..self.subvolumes.len()).filter(|at| *at != last);
         let remove = async |at: usize| {
-            if self.volume.subvolumes[at].has_member_down() {
+            if self.subvolumes[at].has_member_down() {
                 // This fails if only the absent brick can tell whether the directory has been renamed.
                 Box::pin(self.volume.inode_on(at, directory.gfid).has_name(parent, name)).await?;
             }
@@ -170,7 +160,7 @@ impl Remover<'_> {
         gfid: Gfid,
     ) -> Result<(), Errno> {
         let mut request = RmDir { parent, name: name.into(), ..RmDir::default() };
-        if self.volume.is_distributed() && self.volume.subvolumes[at].has_leases() {
+        if self.volume.is_distributed() && self.subvolumes[at].has_leases() {
             request.xdata.push(FLUSH_ON_REUSE_KEY.as_bytes(), Value::Int(1));
         }
         self.send_rmdir(caller, at, request, gfid).await
@@ -183,14 +173,14 @@ impl Remover<'_> {
         mut request: RmDir<'_>,
         gfid: Gfid,
     ) -> Result<(), Errno> {
-        self.volume.subvolumes[at].name_removed_directory(&mut request.xdata, gfid);
+        self.subvolumes[at].name_removed_directory(&mut request.xdata, gfid);
         let (parent, name) = (request.parent, &request.name);
-        let domain = self.volume.subvolumes[at].name();
+        let domain = self.subvolumes[at].name();
         let mut change = self.volume.entry_transaction(at, parent, name);
         // Also lock all entries of the directory itself. All clients lock in gfid order.
         let inside = Lock::Entry { domain, directory: gfid, name: &[] };
         change.locks.insert(usize::from(gfid > parent), inside);
         let request = |_| Request::RmDir(request.clone());
-        self.volume.subvolumes[at].transact(caller, change, request).await.map(drop)
+        self.subvolumes[at].transact(caller, change, request).await.map(drop)
     }
 }

@@ -21,7 +21,6 @@ const FINALIZE: &[u8] = b"replica.split-brain-heal-finalize";
 /// The file argument of a split-brain command.
 #[derive(Clone, Copy, Debug)]
 pub enum FileName<'a> {
-    /// A path from the volume's root.
     Path(&'a [u8]),
     /// A gfid, written as `gfid:…` on the command line.
     Gfid(Gfid),
@@ -74,14 +73,7 @@ impl<'v> SplitBrainAdmin<'v> {
     }
 
     /// Resolves a data or metadata split-brain, and heals the file.
-    ///
-    /// # Errors
-    /// If the file is not in split-brain, `by` selects no copy, or a brick fails.
-    pub async fn resolve_split_brain(
-        self,
-        file: FileName<'_>,
-        by: Resolution<'_>,
-    ) -> Result<(), ResolveError> {
+    pub async fn resolve(self, file: FileName<'_>, by: Resolution<'_>) -> Result<(), ResolveError> {
         let mut outcomes = Vec::new();
         for subvolume in self.replica_sets() {
             if let Ok((gfid, _)) = file.identify(subvolume).await {
@@ -92,9 +84,6 @@ impl<'v> SplitBrainAdmin<'v> {
     }
 
     /// Resolves the gfid or type split-brain of `name` in the directory at path `parent`.
-    ///
-    /// # Errors
-    /// If the name is not in split-brain, `by` selects no copy, or a brick fails.
     pub async fn resolve_name(
         self,
         parent: &[u8],
@@ -112,7 +101,6 @@ impl<'v> SplitBrainAdmin<'v> {
         combined(outcomes)
     }
 
-    /// The sets of several replicas that hold an inode.
     fn replicated_holders(self, inode: &Inode) -> Vec<&'v Replicate> {
         holders_of(self.subvolumes, inode)
             .iter()
@@ -122,7 +110,7 @@ impl<'v> SplitBrainAdmin<'v> {
     }
 
     /// The value of `replica.split-brain-status` if `name` asks for it; `None` for any other xattr.
-    pub(super) async fn replica_xattr(self, inode: &Inode, name: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
+    pub(super) async fn xattr(self, inode: &Inode, name: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
         if name != STATUS || self.replicated_holders(inode).is_empty() {
             return Ok(None);
         }
@@ -144,12 +132,7 @@ impl<'v> SplitBrainAdmin<'v> {
 
     /// Executes a split-brain command that was given by setting an xattr. For a directory it is enough that
     /// one replica set accepts it.
-    pub(super) async fn split_brain_command(
-        self,
-        inode: &Inode,
-        name: &[u8],
-        value: &[u8],
-    ) -> Result<(), Errno> {
+    pub(super) async fn command(self, inode: &Inode, name: &[u8], value: &[u8]) -> Result<(), Errno> {
         let value = value.strip_suffix(b"\0").unwrap_or(value);
         if name == CHOICE_TIMEOUT {
             let minutes: u32 = String::from_utf8_lossy(value).parse().map_err(|_| Errno::INVAL)?;
@@ -170,7 +153,6 @@ impl<'v> SplitBrainAdmin<'v> {
     }
 }
 
-/// Whether setting the xattr `name` is a split-brain command.
 pub(super) fn is_split_brain_command(name: &[u8]) -> bool {
     [CHOICE, CHOICE_TIMEOUT, FINALIZE].contains(&name)
 }

@@ -11,7 +11,6 @@ use crate::Errno;
 use crate::inode::Inode;
 use crate::subvolume::Subvolume;
 
-/// The STATFS result of one brick or subvolume.
 #[derive(Clone, Debug)]
 struct Figures {
     statfs: StatFs,
@@ -25,11 +24,7 @@ impl Figures {
 }
 
 impl Space<'_> {
-    /// Sums the capacity and free space of all subvolumes that reply. `inode` matters only if it is a
-    /// directory with a quota.
-    ///
-    /// # Errors
-    /// The bricks' error, if none replies successfully.
+    /// Sums the subvolumes that reply. `inode` matters only if it is a directory with a quota.
     pub async fn statfs(self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs, Errno> {
         let directory = if inode.is_directory() { inode.gfid } else { ROOT };
         let calls = self.subvolumes.iter().map(async |subvolume| {

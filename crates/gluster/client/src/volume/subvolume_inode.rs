@@ -101,7 +101,6 @@ impl<'a> SubvolumeInode<'a> {
         self.subvolume().lookup(&dht_caller(), Loc::Inode(self.gfid)).await
     }
 
-    /// Whether `name` in `parent` refers to this inode on this subvolume.
     pub async fn has_name(self, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
         let found = optional(self.subvolume().lookup(&dht_caller(), Loc::Name(parent, name)).await)?;
         Ok(found.is_some_and(|found| found.attributes.gfid == self.gfid))
@@ -113,8 +112,7 @@ impl<'a> SubvolumeInode<'a> {
         self.replicas_on(self.members(), patterns).await
     }
 
-    /// The attributes, and the xattrs that match `patterns`, from each connected brick that has the inode.
-    /// The connected bricks must be a quorum.
+    /// Like [`Self::replicas`], for the connected bricks, which must be a quorum.
     pub async fn reachable_replicas(self, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
         let members = self.subvolume().snapshot_connections().still_connected();
         if !self.subvolume().has_quorum(members) {
@@ -145,8 +143,7 @@ impl<'a> SubvolumeInode<'a> {
         self.set_on_each(changes).await.map(drop)
     }
 
-    /// Changes the inode's permission bits on this subvolume, and returns its previous attributes from a
-    /// brick whose metadata needs no heal.
+    /// Returns the previous attributes, from a brick whose metadata needs no heal.
     pub async fn replace_mode(self, mode: u32) -> Result<Iatt, Errno> {
         let current = self.lookup().await?.readable.metadata;
         let changes = SetAttributes { mode: Some(mode & 0o7777), ..SetAttributes::default() };
@@ -222,14 +219,12 @@ impl<'a> SubvolumeInode<'a> {
         self.change_metadata(Request::SetXattr(request)).await.map(drop)
     }
 
-    /// Adds `delta` to an xattr that holds one 32-bit counter.
     pub async fn add_to_counter(self, key: &str, delta: i32) -> Result<(), Errno> {
         let values = Dict::from_iter([(key.as_bytes(), Value::Binary(delta.to_be_bytes().to_vec().into()))]);
         let request = XattrOp { gfid: self.gfid, values, ..XattrOp::default() };
         self.change_metadata(Request::XattrOp(request)).await.map(drop)
     }
 
-    /// Sets the inode's `linkto` xattr to the subvolume `to`.
     pub async fn set_link_to(self, to: usize) -> Result<(), Errno> {
         self.set_xattr(LINK, &[self.volume.subvolumes[to].name().as_bytes(), b"\0"].concat()).await
     }
@@ -282,12 +277,10 @@ impl<'a> SubvolumeInode<'a> {
         optional(self.transact(self.volume.entry_transaction(self.at, parent, name), request).await).map(drop)
     }
 
-    /// Fsyncs the directory `gfid` on every brick of this subvolume.
     pub async fn sync_directory(self, gfid: Gfid) -> Result<(), Errno> {
         self.sync_directory_on_each(gfid).await.into_iter().collect()
     }
 
-    /// Fsyncs the directory `gfid` on every brick of this subvolume, and returns each brick's result.
     pub async fn sync_directory_on_each(self, gfid: Gfid) -> Vec<Result<(), Errno>> {
         let sync = async |member: usize| {
             let one = BrickSet::one(member);

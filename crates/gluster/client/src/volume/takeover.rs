@@ -14,7 +14,7 @@ use gluster_format::rpc::Caller;
 
 use super::entry_ops::is_directory;
 use super::rename::HashedEntry;
-use super::{CTIME, MTIME, PARENT_TIMES, Volume};
+use super::{CTIME, MTIME, PARENT_TIMES, Takeover};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
@@ -33,14 +33,8 @@ const RECLAIM_PAUSE: Duration = Duration::from_millis(20);
 const APPENDED_BYTES_MAX: usize = 64 << 20;
 const SEARCH_READ_BYTES: u32 = 1 << 20;
 
-#[derive(Clone, Copy)]
-pub(crate) struct Takeover<'v> {
-    pub(super) volume: &'v Volume,
-}
-
 impl Takeover<'_> {
-    /// Reopens a file and reclaims its POSIX locks. If another client has taken one, the handle fails with
-    /// EBADFD from then on.
+    /// If another client has taken one of the `locks`, the handle fails with EBADFD from then on.
     pub async fn reclaim(
         self,
         inode: Arc<Inode>,
@@ -84,7 +78,7 @@ impl Takeover<'_> {
     /// file size that the writer saw.
     pub async fn finish_append(self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
         let fds = self.volume.descriptors().current_fds(handle).await?;
-        let (gfid, subvolume) = (handle.inode.gfid, &self.volume.subvolumes[fds.subvolume]);
+        let (gfid, subvolume) = (handle.inode.gfid, &self.subvolumes[fds.subvolume]);
         let sources = subvolume.readable(&handle.inode).await?.data;
         let mut reached = BrickSet::NONE;
         for member in sources.iter() {
@@ -103,7 +97,6 @@ impl Takeover<'_> {
         if replies.succeeded() == missed { Ok(true) } else { Err(replies.error()) }
     }
 
-    /// Whether one brick's copy contains `bytes` at or after `start`.
     async fn has_appended(
         self,
         (at, member): (usize, usize),
@@ -117,10 +110,8 @@ impl Takeover<'_> {
             let (fd, offset) = (gluster_format::fop::ANONYMOUS_FD, start + tail.len() as u64);
             let request =
                 |_| Request::Read(Read { gfid, fd, offset, size: SEARCH_READ_BYTES, ..Read::default() });
-            let answer = self.volume.subvolumes[at]
-                .call(one, &Caller::default(), &[], request)
-                .await
-                .into_best(one)?;
+            let answer =
+                self.subvolumes[at].call(one, &Caller::default(), &[], request).await.into_best(one)?;
             let (reply, payload) = answer.decode::<ReadReply<'_>>()?;
             let read = &payload[..payload.len().min(reply.size as usize)];
             tail.extend_from_slice(read);
@@ -132,8 +123,6 @@ impl Takeover<'_> {
     }
 
     /// Completes a rename that has taken effect on some subvolume. Returns false if it has on none.
-    /// `is_known` says whether an inode may be the source, as opposed to one that another client has put
-    /// there since.
     pub async fn finish_rename(
         self,
         (from, old): (&Inode, &[u8]),
@@ -143,7 +132,7 @@ impl Takeover<'_> {
         let caller = &self.volume.with_timestamp(&Caller::default(), CTIME | PARENT_TIMES);
         let (old, new) =
             (self.volume.entry(caller, from, old).await?, self.volume.entry(caller, to, new).await?);
-        for subvolume in self.volume.subvolumes.iter().filter(|subvolume| subvolume.member_count() > 1) {
+        for subvolume in self.subvolumes.iter().filter(|subvolume| subvolume.member_count() > 1) {
             rename_on_laggards(subvolume, caller, &old, &new).await?;
         }
         let (old_copies, new_copies) = (self.copies(&old).await?, self.copies(&new).await?);
@@ -180,7 +169,7 @@ impl Takeover<'_> {
             )?;
         }
         if *has != new.hashed {
-            self.volume.link_files().replace_link_file(caller, &new, *has, gfid).await?;
+            self.volume.link_files().replace(caller, &new, *has, gfid).await?;
         }
         for (at, _) in old_copies.iter().filter(is_same) {
             optional(
@@ -193,8 +182,7 @@ impl Takeover<'_> {
     /// Looks up a name on each subvolume, without DHT's repairs.
     async fn copies(self, entry: &HashedEntry<'_>) -> Result<Vec<(usize, LookupResult)>, Errno> {
         let (caller, place) = (Caller::default(), Loc::Name(entry.parent, entry.name));
-        let all =
-            join_all(self.volume.subvolumes.iter().map(|subvolume| subvolume.lookup(&caller, place))).await;
+        let all = join_all(self.subvolumes.iter().map(|subvolume| subvolume.lookup(&caller, place))).await;
         let there = all
             .into_iter()
             .enumerate()

@@ -48,6 +48,8 @@ fn a_layout_is_locked_in_the_order_of_the_subvolumes_names() {
         volume v-dht type cluster/distribute subvolumes v-client-9 v-client-10 end-volume";
     let port = Arc::new(RecordingTransport::default());
     let volume = Volume::new(&Graph::read(volfile).unwrap(), &[9, 10], Arc::clone(&port) as _);
-    volume.namespace().unlock_layout(volume.namespace().lock_layout(ROOT).now_or_never().unwrap().unwrap());
+    volume
+        .namespace()
+        .unlock_layout(volume.namespace().lock_layout(&[], ROOT).now_or_never().unwrap().unwrap());
     assert_eq!(*port.0.lock(), [10, 9, 10, 9]);
 }

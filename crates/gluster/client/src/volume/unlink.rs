@@ -8,26 +8,14 @@ use gluster_format::rpc::Caller;
 
 use super::lookup::ATTEMPTS_MAX;
 use super::rename::HashedEntry;
-use super::{CTIME, Expected, PARENT_TIMES, Volume};
+use super::{CTIME, Expected, PARENT_TIMES, Remover};
 use crate::Errno;
 use crate::inode::Inode;
 use crate::keys::ONLY_LINK_FILE;
 
-/// Removes files, directories and trees.
-#[derive(Clone, Copy)]
-pub(crate) struct Remover<'v> {
-    pub(super) volume: &'v Volume,
-}
-
 impl Remover<'_> {
-    /// Removes the name of a non-directory, and its link file if it has one.
-    /// Fails with ENOENT, EISDIR.
-    pub async fn unlink(self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
-        self.unlink_expected(caller, parent, name, Expected::Anything).await
-    }
-
-    /// Like [`Self::unlink`], but fails with EAGAIN unless the name refers to the `expected` inode.
-    pub async fn unlink_expected(
+    /// Also removes the link file. Fails with EAGAIN unless the name refers to the `expected` inode.
+    pub async fn unlink(
         self,
         caller: &Caller<'_>,
         parent: &Inode,
@@ -44,11 +32,10 @@ impl Remover<'_> {
             // Upstream's bricks delay an UNLINK while another client has the inode locked
             // (`pl_inode_remove_prepare`). A rename locks the inode before the name, so unlink must use the
             // same order.
-            let may_wait =
-                self.volume.is_distributed() && !self.volume.subvolumes[inode.subvolume()].has_leases();
+            let may_wait = self.volume.is_distributed() && !self.subvolumes[inode.subvolume()].has_leases();
             let mut pinned = None;
             if may_wait || layout.is_migrating() {
-                pinned = crate::errno::optional(Box::pin(self.volume.migrations().pin(&inode)).await)?;
+                pinned = crate::errno::optional(Box::pin(self.volume.migrations().pin(&inode, None)).await)?;
                 if pinned.is_none() {
                     continue;
                 }
@@ -79,13 +66,10 @@ impl Remover<'_> {
     ) -> Result<bool, Errno> {
         self.volume.descriptors().keep_open(caller, inode).await?;
         let cached = inode.subvolume();
-        let survivors = self.volume.subvolumes[cached].healer().prepare_removal(inode).await?;
+        let survivors = self.subvolumes[cached].healer().prepare_removal(inode).await?;
         let remove = async {
             self.unlink_on(caller, cached, parent, name, Dict::default()).await?;
-            self.volume.subvolumes[cached]
-                .healer()
-                .record_removal(survivors, inode.gfid, (parent, name))
-                .await;
+            self.subvolumes[cached].healer().record_removal(survivors, inode.gfid, (parent, name)).await;
             Ok::<(), Errno>(())
         };
         let Some(hashed) = hashed else {
@@ -93,7 +77,7 @@ impl Remover<'_> {
         };
         self.volume
             .namespace()
-            .with_namespace_lock(hashed, (parent, name), async {
+            .with_name(hashed, (parent, name), async {
                 let (entry, file) =
                     (HashedEntry { parent, name, hashed }, self.volume.inode_on(cached, inode.gfid));
                 let (is_current, has_name) =
@@ -128,7 +112,7 @@ impl Remover<'_> {
             let (name, xdata) = (name.into(), xdata.clone());
             Request::Unlink(Unlink { parent, name, flags: 0, xdata })
         };
-        self.volume.subvolumes[at]
+        self.subvolumes[at]
             .transact(&caller, self.volume.entry_transaction(at, parent, name), request)
             .await
             .map(drop)

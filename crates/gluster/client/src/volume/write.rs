@@ -1,8 +1,6 @@
 //! Changes a file's data on its subvolume, and on the destination too while it migrates. A write comes from
 //! `file_system/write.rs`, and goes on to `replicate/write.rs` or `disperse/write.rs`.
 
-use std::sync::Arc;
-
 use gluster_format::brick::PROTECT_WRITES;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
@@ -13,7 +11,7 @@ use gluster_format::rpc::{CallTime, Caller};
 
 use super::migration::PHASE_ONE_BITS;
 use super::read::DataTarget;
-use super::{CTIME, FileLock, MTIME, Volume};
+use super::{CTIME, FileLock, FileWriter, MTIME};
 use crate::Errno;
 use crate::inode::{Fds, Handle, Inode};
 use crate::open_flags::{O_APPEND, O_WRONLY};
@@ -69,11 +67,6 @@ pub enum Allocation {
     },
 }
 
-#[derive(Clone, Copy)]
-pub(crate) struct FileWriter<'v> {
-    pub(super) volume: &'v Volume,
-}
-
 impl FileWriter<'_> {
     /// Writes `bytes` at `offset` on all replicas, and returns the file's new attributes.
     pub async fn write(
@@ -86,12 +79,7 @@ impl FileWriter<'_> {
         let (s, nsec) = self.volume.transport.now();
         let time = handle.write_time(CallTime { s, nsec, changes: 0 });
         let caller = &Caller { time: caller.time.or(Some(*time)), ..caller.clone() };
-        self.change_open_file(caller, handle, DataChange::Write { offset, bytes }).await
-    }
-
-    /// Sets the size of an open file, and returns the new attributes.
-    pub async fn truncate_open(self, caller: &Caller<'_>, handle: &Handle, size: u64) -> Result<Iatt, Errno> {
-        self.change_open_file(caller, handle, DataChange::Truncate(size)).await
+        self.apply(caller, (&handle.inode, Some(handle)), DataChange::Write { offset, bytes }).await
     }
 
     /// Allocates, deallocates or zeroes a byte range, as fallocate(2) does.
@@ -109,27 +97,19 @@ impl FileWriter<'_> {
                 return Ok(());
             }
         }
-        self.change_open_file(caller, handle, DataChange::Allocate { what, offset, size }).await.map(drop)
+        self.apply(caller, (&handle.inode, Some(handle)), DataChange::Allocate { what, offset, size })
+            .await
+            .map(drop)
     }
 
-    /// Makes a file's completed writes durable, as fsync(2) or fdatasync(2) does.
-    ///
-    /// # Errors
-    /// The bricks' error. Earlier writes may then be lost.
-    pub async fn fsync(self, caller: &Caller<'_>, handle: &Handle, data_only: bool) -> Result<(), Errno> {
-        self.change_open_file(caller, handle, DataChange::Sync { data_only }).await.map(drop)
-    }
-
-    async fn change_open_file(
+    /// Like [`Self::change_data`] without options. Returns the new attributes.
+    pub async fn apply(
         self,
         caller: &Caller<'_>,
-        handle: &Handle,
+        target: DataTarget<'_>,
         change: DataChange<'_>,
     ) -> Result<Iatt, Errno> {
-        Ok(self
-            .change_data(caller, (&handle.inode, Some(handle)), change, ChangeOptions::default())
-            .await?
-            .post)
+        Ok(self.change_data(caller, target, change, ChangeOptions::default()).await?.post)
     }
 
     /// Applies a change to a file's data, and returns its attributes from before and after.
@@ -147,7 +127,7 @@ impl FileWriter<'_> {
         };
         let request = |at: usize, fd: i64| match change {
             DataChange::Write { offset, bytes } => {
-                let xdata = with_exactness(self.volume.subvolumes[at].write_xdata());
+                let xdata = with_exactness(self.subvolumes[at].write_xdata());
                 Request::Write(Write { gfid, fd, offset, size: bytes.len() as u32, flags, xdata })
             }
             DataChange::Truncate(offset) if handle.is_none() => {
@@ -174,7 +154,7 @@ impl FileWriter<'_> {
                 }
             }
             DataChange::Sync { data_only } => {
-                let xdata = self.volume.subvolumes[at].write_xdata();
+                let xdata = self.subvolumes[at].write_xdata();
                 Request::Fsync(Fsync { gfid, fd, data_only: data_only.into(), xdata })
             }
         };
@@ -187,14 +167,6 @@ impl FileWriter<'_> {
         self.modify_data(caller, (inode, handle), payload, lock, request).await
     }
 
-    /// Sets the size of a file that need not be open, and returns the new attributes.
-    pub async fn truncate(self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
-        Ok(self
-            .change_data(caller, (inode, None), DataChange::Truncate(size), ChangeOptions::default())
-            .await?
-            .post)
-    }
-
     /// Runs a write, truncate, fallocate or fsync, and mirrors it to the destination during a migration.
     /// `request` gets the subvolume index and the brick's descriptor.
     async fn modify_data<'r>(
@@ -205,19 +177,17 @@ impl FileWriter<'_> {
         lock: Option<&FileLock<'_>>,
         request: impl Fn(usize, i64) -> Request<'r>,
     ) -> Result<PrePost, Errno> {
-        let holds_lock = || lock.map_or(Ok(()), |lock| self.volume.layering().check_file_lock(lock));
+        let holds_lock = || lock.map_or(Ok(()), |lock| self.volume.layering().check_lock(lock));
         let change = async |fds: &Fds| {
             let at = fds.subvolume;
             let request = |member: usize| request(at, fds[member]);
-            let reply =
-                self.volume.subvolumes[at].write((inode, fds), caller, payload, holds_lock, request).await?;
+            let reply = self.subvolumes[at].write((inode, fds), caller, payload, holds_lock, request).await?;
             Ok(reply.decode::<Reply<'_, PrePost>>()?.0.body)
         };
         let change_all = async |at: usize| {
             let fds = self.volume.descriptors().fds_on(at, handle).await?;
             let changed = change(&fds).await?;
-            let Some(to) =
-                self.volume.migrations().migration_destination(inode, fds.subvolume, &changed.post).await?
+            let Some(to) = self.volume.migrations().destination(inode, fds.subvolume, &changed.post).await?
             else {
                 return Ok((changed.clone(), Some(changed.post)));
             };
@@ -227,7 +197,7 @@ impl FileWriter<'_> {
             let copy = if handle.is_some_and(|handle| handle.flags & O_APPEND != 0) {
                 // The source has ignored the offset (`O_APPEND`), and so must the destination.
                 let append = async {
-                    let connected = self.volume.subvolumes[to].snapshot_connections();
+                    let connected = self.subvolumes[to].snapshot_connections();
                     let fds = Fds::new(
                         to,
                         self.volume
@@ -244,19 +214,19 @@ impl FileWriter<'_> {
             } else {
                 let copy = change(&self.volume.anonymous_fds(to)).await;
                 // Release at once, because the rebalance process needs this lock for every block.
-                self.volume.subvolumes[to].finish_writes(inode).await;
+                self.subvolumes[to].finish_writes(inode).await;
                 copy
             };
             let Err(errno) = copy else { return Ok((changed, None)) };
             // The failure on the destination does not matter if the migration has been aborted or has
             // finished.
-            let now = self.volume.subvolumes[fds.subvolume].lookup(caller, Loc::Inode(inode.gfid)).await?;
+            let now = self.subvolumes[fds.subvolume].lookup(caller, Loc::Inode(inode.gfid)).await?;
             if now.attributes.mode & PHASE_ONE_BITS == PHASE_ONE_BITS && now.link_to.is_some() {
                 return Err(errno);
             }
             Ok((changed, Some(now.attributes)))
         };
-        self.volume.migrations().on_cached_subvolume(inode, change_all).await
+        self.volume.migrations().follow(inode, change_all).await
     }
 
     /// Marks a migrating file's copy on the destination subvolume `to` as modified, before a write is
@@ -267,6 +237,6 @@ impl FileWriter<'_> {
             Request::SetXattr(SetXattr { gfid: inode.gfid, values, ..SetXattr::default() })
         };
         // If the destination is gone, the mirrored write reports that.
-        let _ = self.volume.subvolumes[to].call_quorum(&Caller::default(), request).await;
+        let _ = self.subvolumes[to].call_quorum(&Caller::default(), request).await;
     }
 }

@@ -40,7 +40,7 @@ impl<'v> WriteDelegations<'v> {
             .collect()
     }
 
-    pub(crate) fn end_write_delegation(self, gfid: Gfid) {
+    pub(crate) fn end(self, gfid: Gfid) {
         self.replica_sets().for_each(|set| set.delegations().end_write_delegation(gfid));
     }
 
@@ -58,7 +58,7 @@ impl<'v> WriteDelegations<'v> {
     }
 
     /// Heals a file that has buffered changes, after any background heal of this mount.
-    pub(crate) async fn heal_delegated(self, file: &Inode) -> Result<(), Errno> {
+    pub(crate) async fn heal(self, file: &Inode) -> Result<(), Errno> {
         for _ in 0..GRACE_MIN.as_millis() / PAUSE.as_millis() {
             match self.subvolumes[file.subvolume()].healer().heal_members(file.gfid).await {
                 Err(Errno::AGAIN) => _ = self.transport.sleep(PAUSE).await,

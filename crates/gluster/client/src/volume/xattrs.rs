@@ -10,10 +10,9 @@ use gluster_format::fop::{Attributes, GetXattr, RemoveXattr, Reply, Request, Set
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::CTIME;
-use super::attributes::Metadata;
 use super::migration::attributes_in;
 use super::split_brain::is_split_brain_command;
+use super::{CTIME, Metadata};
 use crate::Errno;
 use crate::errno::optional;
 use crate::inode::Inode;
@@ -59,7 +58,7 @@ impl XattrChange<'_> {
 impl Metadata<'_> {
     pub(super) fn is_internal_xattr(self, name: &[u8]) -> bool {
         // A dispersed volume has no changelogs, but its bricks would index a dirty mark.
-        let is_unused = self.volume.subvolumes[0].replicas().is_none()
+        let is_unused = self.subvolumes[0].replicas().is_none()
             && name.starts_with(AFR_PREFIX.as_bytes())
             && name != DIRTY.as_bytes();
         INTERNAL_PREFIXES.iter().any(|own| name.starts_with(own.as_bytes()))
@@ -81,7 +80,7 @@ impl Metadata<'_> {
         if self.is_internal_xattr(name) {
             return Err(Errno::NODATA);
         }
-        if let Some(value) = self.volume.split_brain().replica_xattr(inode, name).await? {
+        if let Some(value) = self.volume.split_brain().xattr(inode, name).await? {
             return Ok(vec![(name.to_vec(), value)]);
         }
         if name.starts_with(REAL_NAME) && inode.is_directory() {
@@ -95,7 +94,7 @@ impl Metadata<'_> {
             let at = model.filter(|_| inode.is_directory()).unwrap_or(at);
             Ok((Some(self.read_xattrs(caller, inode, at, name).await?), None))
         };
-        let answer = self.volume.migrations().on_cached_subvolume(inode, ask).await?.ok_or(Errno::NODATA)?;
+        let answer = self.volume.migrations().follow(inode, ask).await?.ok_or(Errno::NODATA)?;
         let values = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values;
         let visible = values.pairs.iter().filter(|(key, _)| !self.is_internal_xattr(key));
         Ok(visible.filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect())
@@ -110,8 +109,7 @@ impl Metadata<'_> {
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
         let mut error = Errno::NODATA;
         for answer in
-            join_all((0..self.volume.subvolumes.len()).map(|at| self.read_xattrs(caller, directory, at, key)))
-                .await
+            join_all((0..self.subvolumes.len()).map(|at| self.read_xattrs(caller, directory, at, key))).await
         {
             match answer {
                 Ok(answer) => {
@@ -136,7 +134,7 @@ impl Metadata<'_> {
         let (gfid, name_bytes) = (inode.gfid, name.len() as u32);
         let request =
             |_| Request::GetXattr(GetXattr { gfid, name_bytes, name: name.into(), ..GetXattr::default() });
-        self.volume.subvolumes[at].read(inode, caller, TransactionType::Metadata, request).await
+        self.subvolumes[at].read(inode, caller, TransactionType::Metadata, request).await
     }
 
     /// Reads xattrs of a file that may be migrating; ENODATA becomes `None`. Also reads the attributes,
@@ -159,7 +157,7 @@ impl Metadata<'_> {
         } else {
             // Either order will do: a source keeps the xattrs that it had when it was last the file.
             let request = |_| Request::Stat(Stat { gfid: inode.gfid, ..Stat::default() });
-            let stat = self.volume.subvolumes[at].read(inode, caller, TransactionType::Metadata, request);
+            let stat = self.subvolumes[at].read(inode, caller, TransactionType::Metadata, request);
             let (answer, stat) = join(read, stat).await;
             (answer, stat?.decode::<Reply<'_, Attributes>>()?.0.body.attributes)
         };
@@ -180,7 +178,7 @@ impl Metadata<'_> {
         flags: u32,
     ) -> Result<(), Errno> {
         if let Some(value) = value.filter(|_| is_split_brain_command(name)) {
-            return Box::pin(self.volume.split_brain().split_brain_command(inode, name, value)).await;
+            return Box::pin(self.volume.split_brain().command(inode, name, value)).await;
         }
         if name == FIX_LAYOUT && value.is_some() {
             return Box::pin(self.volume.rebalancer().fix_layout_on_request(caller, inode)).await;
@@ -212,7 +210,7 @@ impl Metadata<'_> {
     ) -> Result<(), Errno> {
         let model = inode.layout().and_then(|layout| layout.heal_source()).unwrap_or(inode.subvolume());
         self.change_xattr(caller, inode, model, change, None).await?;
-        let others = (0..self.volume.subvolumes.len()).filter(|at| *at != model);
+        let others = (0..self.subvolumes.len()).filter(|at| *at != model);
         let done = join_all(others.map(|at| self.change_xattr(caller, inode, at, change.repeated(), None)));
         // A subvolume that lacks the directory gets the xattr when the directory is healed.
         let failure = (done.await.into_iter().filter_map(|done| optional(done).err()))
@@ -235,16 +233,15 @@ impl Metadata<'_> {
         let is_made = AtomicBool::new(false);
         let make = async |at: usize| {
             let change = if is_made.load(Relaxed) { change.repeated() } else { change };
-            self.volume.subvolumes[at].healer().prepare_metadata_change(inode).await?;
+            self.subvolumes[at].healer().prepare_metadata_change(inode).await?;
             let held = Box::pin(self.volume.migrations().lock_outside_switch(inode, at)).await?;
             let done = self.change_xattr(caller, inode, at, change, Some(&held)).await;
-            self.volume.subvolumes[at].unlock(held);
+            self.subvolumes[at].unlock(held);
             let Some(seen) = done? else { return Ok(((), None)) };
             is_made.store(true, Relaxed);
             // Upstream's rebalance takes no lock, and relies on clients to repeat changes on the destination.
             if let Some(copy) =
-                optional(Box::pin(self.volume.migrations().migration_destination(inode, at, &seen)).await)?
-                    .flatten()
+                optional(Box::pin(self.volume.migrations().destination(inode, at, &seen)).await)?.flatten()
                 && let Err(Errno::NOTCONN) =
                     Box::pin(self.change_xattr(caller, inode, copy, change.repeated(), None)).await
             {
@@ -252,7 +249,7 @@ impl Metadata<'_> {
             }
             Ok(((), Some(seen)))
         };
-        self.volume.migrations().on_cached_subvolume(inode, make).await
+        self.volume.migrations().follow(inode, make).await
     }
 
     /// Changes an xattr on one subvolume's copy. Returns the inode's attributes if the bricks report them.
@@ -264,7 +261,7 @@ impl Metadata<'_> {
         XattrChange { name, value, flags, is_repeated }: XattrChange<'_>,
         held: Option<&HeldLocks<'_>>,
     ) -> Result<Option<Iatt>, Errno> {
-        let (gfid, subvolume) = (inode.gfid, &self.volume.subvolumes[at]);
+        let (gfid, subvolume) = (inode.gfid, &self.subvolumes[at]);
         let request = |_| {
             let xdata = self.volume.migrations().attributes_xdata();
             match value {

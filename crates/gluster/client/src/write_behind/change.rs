@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::buffer_store::Buffer;
 use crate::inode::WriteFailure;
-use crate::volume::{ChangeOptions, DataChange};
+use crate::volume::DataChange;
 use crate::{Errno, Handle, Inode, SetAttributes, Volume};
 
 /// What an application has asked for.
@@ -134,7 +134,7 @@ impl Change {
 pub(super) async fn apply(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<(), Errno> {
     let attempt = async || match send(volume, inode, batch).await {
         // Interrupted attempts can leave every brick blamed, and the delegation keeps the self-heal daemon away.
-        Err(Errno::IO) if Box::pin(volume.delegations().heal_delegated(inode)).await.is_ok() => {
+        Err(Errno::IO) if Box::pin(volume.delegations().heal(inode)).await.is_ok() => {
             Box::pin(send(volume, inode, batch)).await
         }
         outcome => outcome,
@@ -152,12 +152,7 @@ async fn send(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<(
         let data = DataChange::Write { offset, bytes: change.data() };
         volume
             .writer()
-            .change_data(
-                &change.caller(),
-                (inode, change.origin.handle.as_deref()),
-                data,
-                ChangeOptions::default(),
-            )
+            .apply(&change.caller(), (inode, change.origin.handle.as_deref()), data)
             .await
             .map(drop)
     };

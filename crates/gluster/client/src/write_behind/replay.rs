@@ -42,6 +42,6 @@ async fn apply_all(volume: &Volume, gfid: Gfid, changes: &mut VecDeque<Change>) 
         change::apply(volume, &inode, std::slice::from_ref(oldest)).await?;
         changes.drain(..1).for_each(|done| done.into_buffer().discard());
     }
-    volume.layering().release_eager_lock_of(&inode).await;
+    volume.layering().finish_writes(&inode).await;
     Ok(())
 }

@@ -50,7 +50,7 @@ impl Listing {
     /// Returns the brick's status and the counts to print after the entries.
     fn scan(self, volume: &Volume, brick: &Brick, show: impl Fn(HealEntry)) -> (String, Vec<String>) {
         let mut counts = vec![0_u64; self.totals().len()];
-        let outcome = block_on(volume.healer().heal_info(brick.position, |entry| {
+        let outcome = block_on(volume.healer().info(brick.position, |entry| {
             for (count, (_, _, status)) in counts.iter_mut().zip(self.totals()) {
                 *count += u64::from(status.is_none_or(|status| status == entry.status));
             }
@@ -131,7 +131,7 @@ pub fn print_xml(volume: &Volume, bricks: &[Brick], listing: Listing) {
 pub fn check_healed(volume: &Volume, bricks: &[Brick]) -> Result<(), Failure> {
     let outcome = bricks.iter().try_for_each(|brick| {
         let mut outcome = Ok(());
-        block_on(volume.healer().heal_info(brick.position, |_| outcome = Err(Errno::AGAIN))).and(outcome)
+        block_on(volume.healer().info(brick.position, |_| outcome = Err(Errno::AGAIN))).and(outcome)
     });
     outcome.map_err(|errno| {
         let again = "Please execute the command again after";

@@ -66,7 +66,7 @@ fn inode(volume: &Volume, file: FileName<'_>, shown: &str, by: Resolution<'_>) -
         }
         _ => {}
     }
-    block_on(volume.split_brain().resolve_split_brain(file, by)).map_err(|why| match why {
+    block_on(volume.split_brain().resolve(file, by)).map_err(|why| match why {
         ResolveError::Failed(errno) => Failure(errno, format!("Healing {shown} failed:{}.", strerror(errno))),
         why => Failure::plain(format!("Healing {shown} failed: {why}.")),
     })?;
@@ -78,7 +78,7 @@ fn inode(volume: &Volume, file: FileName<'_>, shown: &str, by: Resolution<'_>) -
 /// (`split-brain source-brick` without a file name).
 pub fn all(volume: &Volume, brick: &Brick) -> Result<(), Failure> {
     let mut split = Vec::new();
-    block_on(volume.healer().heal_info(brick.position, |entry| {
+    block_on(volume.healer().info(brick.position, |entry| {
         split.extend((entry.status == HealStatus::SplitBrain).then_some(entry.gfid));
     }))
     .map_err(|errno| Failure(errno, format!("Status: {}\nNumber of healed entries: -\n", strerror(errno))))?;

@@ -146,7 +146,7 @@ impl Healer {
             self.schedule.lock().is_crawling = false;
             observe::refresh();
             let is_quiet = !has_healed && trigger == CrawlTrigger::Timeout;
-            pause = if is_quiet { (pause * 2).min(volume.healer().heal_timeout()) } else { PAUSE_MIN };
+            pause = if is_quiet { (pause * 2).min(volume.healer().timeout()) } else { PAUSE_MIN };
             // Healing a directory puts its new entries into the index.
             wait = if has_healed { Duration::ZERO } else { pause };
         }
@@ -209,7 +209,7 @@ impl Healer {
                 "{kind} crawl interrupted"
             );
         }
-        let stats @ CrawlStats { healed, split, failed, copied_bytes } = volume.healer().heal_progress(brick);
+        let stats @ CrawlStats { healed, split, failed, copied_bytes } = volume.healer().progress(brick);
         if stats != CrawlStats::default() {
             let took_ms = start.elapsed().as_millis();
             tracing::info!(
@@ -272,7 +272,7 @@ impl Healer {
         for (brick, History { ended, running, .. }) in &*self.crawls.lock() {
             let running = running
                 .iter()
-                .map(|(crawl, volume)| counted(crawl.clone(), volume.healer().heal_progress(*brick)));
+                .map(|(crawl, volume)| counted(crawl.clone(), volume.healer().progress(*brick)));
             let all: Vec<CrawlEvent> = ended.iter().cloned().chain(running).collect();
             CrawlEvent::write_all(&all, (brick.subvolume, brick.replica), &mut output);
         }

@@ -16,8 +16,7 @@ use crate::brick_set::BrickSet;
 
 const BLOCK_BYTES: u64 = 1 << 20;
 const PAGE_BYTES: usize = 4096;
-/// How often a migration copies a block that clients keep changing before it treats the file as too busy to
-/// migrate.
+/// How often a block that clients keep changing is copied before the file counts as too busy.
 const ROUNDS_MAX: usize = 32;
 
 /// Copies the first `attributes.size` bytes into a destination that is one hole of that size. Clients mirror
@@ -85,7 +84,6 @@ async fn copy_block(
     Err(Errno::BUSY)
 }
 
-/// Compares the sizes and data of two files.
 pub(super) async fn is_equal(one: &OpenFile<'_>, other: &OpenFile<'_>) -> Result<bool, Errno> {
     let size = one.file.lookup().await?.attributes.size;
     if size != other.file.lookup().await?.attributes.size {

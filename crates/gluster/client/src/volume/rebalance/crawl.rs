@@ -16,6 +16,7 @@ use crate::errno::optional;
 use crate::inode::Inode;
 use crate::layout::{Layout, MIGRATING, UNCOMMITTED, VOLUME_COMMIT};
 use crate::replicate::Loc;
+use crate::volume::Rebalancer;
 use crate::volume::listing::{Cursor, DirEntry};
 use crate::volume::subvolume_inode::dht_caller;
 use crate::{Errno, Volume};
@@ -29,15 +30,12 @@ const PASSES_MAX: u32 = 4;
 /// The fixed cost of migrating a file, as an equivalent number of bytes, for the time estimate.
 const FILE_WORK_BYTES: u64 = 1 << 20;
 
-/// What one walk of a rebalance over the volume's directory tree does: fix the directories' DHT layouts, or
-/// migrate files.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Pass {
     Layouts,
     Files { is_first: bool },
 }
 
-/// The work, remaining files and failures that one rebalance pass over the directory tree has counted.
 #[derive(Default)]
 struct PassStats {
     work: u64,
@@ -46,7 +44,6 @@ struct PassStats {
     failures: u64,
 }
 
-/// The state of one rebalance process's walk over the directory tree.
 struct Crawl<'a> {
     volume: &'a Volume,
     plan: &'a RebalancePlan,
@@ -57,17 +54,11 @@ struct Crawl<'a> {
     is_in_internal_trash: bool,
 }
 
-/// Fixes layouts and migrates files.
-#[derive(Clone, Copy)]
-pub struct Rebalancer<'v> {
-    pub(in crate::volume) volume: &'v Volume,
-}
-
 impl Rebalancer<'_> {
     /// Runs a rebalance to completion. If the volfile has `decommissioned-bricks`, it drains those
     /// subvolumes. Files that cannot be migrated are logged, counted in `progress`, and stay usable.
     /// Fails with ENOTCONN if a brick is offline; call it again later to resume. EINTR if it was stopped.
-    pub async fn rebalance(self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<(), Errno> {
+    pub async fn run(self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<(), Errno> {
         let mut crawl = Crawl {
             volume: self.volume,
             plan,
@@ -77,16 +68,13 @@ impl Rebalancer<'_> {
             is_in_internal_trash: false,
         };
         crawl.check()?;
-        self.volume
-            .subvolumes
-            .iter()
-            .for_each(|subvolume| subvolume.lock_as_internal_client(dht_caller().pid));
+        self.subvolumes.iter().for_each(|subvolume| subvolume.lock_as_internal_client(dht_caller().pid));
         // `remove-brick` leaves layouts uncommitted. It renumbers subvolumes, so upstream's client then
         // replaces link files. With a committed layout a concurrent lookup would miss the file, and a shard
         // would read as zeros.
         let is_removal = self.volume.options.is_decommissioned.contains(&true);
         let commit = format!("{}\0", plan.commit_hash ^ u32::from(is_removal));
-        for at in 0..self.volume.subvolumes.len() {
+        for at in 0..self.subvolumes.len() {
             self.volume.inode_on(at, ROOT).strict().set_xattr(VOLUME_COMMIT, commit.as_bytes()).await?;
         }
         let work = crawl.run(Pass::Layouts).await?.work;
@@ -103,7 +91,7 @@ impl Rebalancer<'_> {
             for subvolume in plan
                 .subvolumes
                 .iter()
-                .filter_map(|at| self.volume.subvolumes.get(*at)?.replicas())
+                .filter_map(|at| self.subvolumes.get(*at)?.replicas())
                 .filter(|_| tally.failures > 0)
             {
                 for member in 0..subvolume.replica_count() {
@@ -149,7 +137,7 @@ impl Crawl<'_> {
                 let (directory, _) = match self
                     .volume
                     .directories()
-                    .lookup_directory(&dht_caller(), Loc::Name(parent, &name), gfid)
+                    .lookup(&dht_caller(), Loc::Name(parent, &name), gfid)
                     .await
                 {
                     // The directory has been replaced, or lacks its gfid on some subvolume.

@@ -53,7 +53,7 @@ impl Candidate<'_> {
         }
         let hashed = self.layout.hashed_subvolume(self.name).ok_or(Errno::IO)?;
         if self.is_in_migration {
-            volume.migrations().recover_migration(at, self.gfid, &[self.name()]).await?;
+            volume.migrations().recover(at, self.gfid, &[self.name()]).await?;
         }
         if hashed == at {
             return Ok(Outcome::Settled);
@@ -61,7 +61,7 @@ impl Candidate<'_> {
         let mut names = vec![self.name()];
         let outcome = if moves { self.migrate(hashed, &mut names).await? } else { Outcome::Settled };
         for (parent, name) in names {
-            optional(volume.link_files().repair_link_file(parent, &name).await)?;
+            optional(volume.link_files().repair(parent, &name).await)?;
         }
         Ok(outcome)
     }

@@ -7,8 +7,8 @@ use gluster_format::rpc::Caller;
 
 use crate::layout::{HashRange, Layout, UNCOMMITTED};
 use crate::replicate::Loc;
+use crate::volume::Rebalancer;
 use crate::volume::layouts::{ownership, replicate_from_mds};
-use crate::volume::rebalance::crawl::Rebalancer;
 use crate::volume::subvolume_inode::{Xattrs, dht_caller};
 use crate::{Errno, Inode};
 
@@ -16,7 +16,7 @@ impl Rebalancer<'_> {
     /// Reads a directory's layout from the bricks. Fails with EBUSY unless every subvolume has the directory.
     async fn read_layout(self, gfid: Gfid) -> Result<Layout, Errno> {
         let found = self.volume.lookup_on_all(&dht_caller(), Loc::Inode(gfid)).await;
-        let (layout, _) = self.volume.directories().merge_directory_lookups(&found, gfid)?;
+        let (layout, _) = self.volume.directories().merge_lookups(&found, gfid)?;
         if found.iter().all(Result::is_ok) { Ok(layout) } else { Err(Errno::BUSY) }
     }
 
@@ -30,7 +30,7 @@ impl Rebalancer<'_> {
         if update(&old) == old {
             return Ok(old);
         }
-        let held = self.volume.namespace().lock_layout(gfid).await?;
+        let held = self.volume.namespace().lock_layout(&[], gfid).await?;
         let updated = async {
             let old = self.read_layout(gfid).await?;
             let new = update(&old);
@@ -57,8 +57,8 @@ impl Rebalancer<'_> {
         loop {
             let epoch = self.volume.transport.epoch();
             self.volume.directories().write_layout(gfid, layout).await?;
-            let flush = (0..self.volume.subvolumes.len())
-                .map(|at| self.volume.inode_on(at, gfid).sync_directory(gfid));
+            let flush =
+                (0..self.subvolumes.len()).map(|at| self.volume.inode_on(at, gfid).sync_directory(gfid));
             let flushed = futures_util::future::join_all(flush).await.into_iter().collect();
             // Repeat if a brick disconnected before its flush: it then gets the layout again, or is blamed.
             if self.volume.transport.epoch() == epoch {

@@ -22,7 +22,6 @@ pub(super) struct OpenFile<'a> {
     pub file: SubvolumeInode<'a>,
     fds: Vec<i64>,
     connections: Vec<Option<u32>>,
-    /// The transport's epoch at the open.
     epoch: u64,
 }
 
@@ -110,16 +109,14 @@ impl<'a> SubvolumeInode<'a> {
         self.transact(change, Request::Truncate(request)).await.map(drop)
     }
 
-    /// Looks up the file and returns the first brick of the replica set whose copy of the data needs no heal.
-    /// Fails with EIO if there is none.
+    /// The first brick whose data needs no heal. Fails with EIO if there is none.
     pub(super) async fn good_brick(self) -> Result<BrickSet, Errno> {
         self.lookup().await?.readable.data.iter().next().map(BrickSet::one).ok_or(Errno::IO)
     }
 }
 
 impl OpenFile<'_> {
-    /// The bricks on which this file is still open. A descriptor becomes invalid when the connection to its
-    /// brick is lost.
+    /// The bricks on which the descriptors are still valid.
     fn connected(&self) -> BrickSet {
         let now = self.file.subvolume().snapshot_connections().connections;
         (0..now.len())
@@ -210,8 +207,7 @@ impl OpenFile<'_> {
         self.call(self.file.subvolume().data_members(), bytes, request).await.map(drop)
     }
 
-    /// Returns the offset of the file's next data at or after `offset` on the brick `member`, like
-    /// `SEEK_DATA`, or `u64::MAX` if only a hole follows.
+    /// Like `SEEK_DATA`, but returns `u64::MAX` if only a hole follows.
     pub(super) async fn seek_data(&self, member: BrickSet, offset: u64) -> Result<u64, Errno> {
         let request = |fd| Request::Seek(Seek { gfid: self.file.gfid, fd, offset, ..Seek::default() });
         match self.call(member, &[], request).await {

@@ -13,19 +13,16 @@ use crate::volume::subvolume_inode::{SubvolumeInode, Xattrs};
 /// it.
 pub(in crate::volume) const RECORD: &str = "trusted.glusterfs.dht.migration";
 
-/// A directory entry: the parent's gfid and the name.
 pub(super) type Name = (Gfid, Vec<u8>);
 
-/// Whether a copy is the source or the destination of a file migration, and how far the migration has got. It
-/// is stored in the [`RECORD`] xattr.
+/// A copy's role and progress in a migration, as stored in [`RECORD`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum MigrationRecord {
-    /// This copy is the migration's source. `mode` is its mode before the bits that mark a migrating file
-    /// were added.
+    /// `mode` is from before the phase-1 bits were added.
     Source { mode: u32 },
-    /// This copy is the migration's destination, and its data is still incomplete.
+    /// A destination whose data is incomplete.
     Partial,
-    /// This copy is the migration's destination, and has been verified to be durable and equal to the source.
+    /// A destination that is durable and equal to the source.
     Verified,
 }
 
@@ -64,8 +61,7 @@ impl ReplicaState {
         self.has_link_to && is_link(&self.attributes)
     }
 
-    /// Whether the file is in phase 1 of a migration (data copy), in which clients repeat their changes on
-    /// the destination.
+    /// Whether the file is in phase 1, in which clients repeat their changes on the destination.
     pub fn is_mirrored(&self) -> bool {
         self.has_link_to && is_phase_one(&self.attributes)
     }
@@ -76,7 +72,6 @@ impl ReplicaState {
 }
 
 impl SubvolumeInode<'_> {
-    /// The migration state on each brick that has the inode.
     pub(super) async fn inspect(self) -> Result<Vec<ReplicaState>, Errno> {
         let replicas = self.replicas(&[RECORD, LINK]).await?.into_iter().map(|(attributes, xattrs)| {
             let link = xattrs.get(LINK.as_bytes()).map(|name| String::from_utf8_lossy(name));

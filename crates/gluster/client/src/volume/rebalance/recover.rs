@@ -11,20 +11,16 @@ use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
 use crate::Errno;
 use crate::errno::optional;
 use crate::layout::LINK;
+use crate::volume::Migrations;
 use crate::volume::entry_ops::LINK_MODE;
-use crate::volume::migration::{Migrations, PHASE_ONE_BITS, is_phase_one};
+use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
 use crate::volume::rename::FILE_MIGRATE_DOMAIN;
 use crate::volume::subvolume_inode::SubvolumeInode;
 
 impl Migrations<'_> {
     /// Waits for a running rebalance migration of the file `gfid`, or completes or rolls back an abandoned
     /// one. `at` is the index of the migration's source or destination subvolume.
-    pub(in crate::volume) async fn recover_migration(
-        self,
-        at: usize,
-        gfid: Gfid,
-        known: &[Name],
-    ) -> Result<(), Errno> {
+    pub(in crate::volume) async fn recover(self, at: usize, gfid: Gfid, known: &[Name]) -> Result<(), Errno> {
         let here = self.volume.inode_on(at, gfid).strict();
         let other = here.inspect().await?.iter().find_map(|replica| replica.link_to);
         for at in other.into_iter().chain([at]) {
@@ -150,8 +146,7 @@ async fn empty_destination(destination: SubvolumeInode<'_>) -> Result<(), Errno>
     destination.remove_xattrs(&[PROTECT_WRITES, RECORD]).await
 }
 
-/// Clears the mode bits that mark a migration's source as being in phase 1 (data copy), and removes its
-/// migration xattrs.
+/// Clears a source's phase-1 bits and migration xattrs.
 async fn leave_phase_one(source: SubvolumeInode<'_>, recorded_mode: u32) -> Result<(), Errno> {
     let locked = SubvolumeInode { is_locked: true, ..source };
     let unmark = async {

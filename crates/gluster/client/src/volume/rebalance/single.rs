@@ -8,7 +8,7 @@ use super::record::Name;
 use super::{Outcome, RebalancePlan, RebalanceProgress, SkipReason};
 use crate::Errno;
 use crate::layout::{Layout, MIGRATING, UNCOMMITTED};
-use crate::volume::rebalance::crawl::Rebalancer;
+use crate::volume::Rebalancer;
 use crate::volume::subvolume_inode::dht_caller;
 
 impl Rebalancer<'_> {

@@ -52,8 +52,7 @@ pub(super) async fn migrate(source: SubvolumeInode<'_>, to: usize, names: &[Name
     source.sync_names(names).await
 }
 
-/// Removes the link files that the migration's destination subvolume has under `names`. Returns those of the
-/// names that must still be created there.
+/// Returns those of `names` that must still be created on the destination.
 async fn remove_link_files<'n>(
     destination: SubvolumeInode<'_>,
     names: &'n [Name],

@@ -3,17 +3,14 @@
 use std::collections::BTreeSet;
 
 use gluster_format::Gfid;
-use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
-use gluster_format::fop::{Entry, Listing, OpenDir, OpenedFd, ReadDir, Release, Reply, Request};
 
 use crate::Errno;
-use crate::brick_set::BrickSet;
 use crate::inode::Inode;
-use crate::replicate::{Loc, TransactionType};
+use crate::replicate::Loc;
 use crate::subvolume::Subvolume;
+use crate::volume::Rebalancer;
 use crate::volume::entry_ops::is_directory;
-use crate::volume::listing::{DT_DIR, READDIR_BYTES};
-use crate::volume::rebalance::crawl::Rebalancer;
+use crate::volume::listing::{Cursor, DT_DIR};
 use crate::volume::subvolume_inode::dht_caller;
 
 /// The `d_type` of every entry on a file system that stores none, such as XFS with `ftype=0`.
@@ -30,37 +27,19 @@ impl Rebalancer<'_> {
         at: usize,
         known: &mut Subdirectories,
     ) -> Result<(), Errno> {
-        let (subvolume, gfid) = (&self.volume.subvolumes[at], directory.gfid);
-        let open = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
-        let (member, opened) =
-            subvolume.read_from(directory, &dht_caller(), TransactionType::Data, open).await?;
-        let (brick, fd) = (BrickSet::one(member), opened.decode::<Reply<'_, OpenedFd>>()?.0.body.fd);
+        let (lister, mut cursor) = (self.volume.lister(), Cursor::names_on(at));
         let list = async {
-            let mut offset: u64 = 0;
-            loop {
-                let read = |_| {
-                    Request::ReadDir(ReadDir { gfid, fd, offset, size: READDIR_BYTES, ..ReadDir::default() })
-                };
-                let page = subvolume.call(brick, &dht_caller(), &[], read).await.into_best(brick)?;
-                let entries = page.decode::<Reply<'_, Listing<Entry<'_>>>>()?.0.body.0;
-                let Some(last) = entries.last() else { return Ok(()) };
-                offset = last.offset;
-                for entry in entries.iter().filter(|entry| may_be_subdirectory(entry)) {
-                    add(subvolume, gfid, entry.name.to_vec(), known).await;
+            while let Some(batch) = lister.fetch(&dht_caller(), directory, &mut cursor).await? {
+                for entry in
+                    batch.into_iter().filter(|it| matches!(it.kind, DT_DIR | DT_UNKNOWN) && !it.is_private())
+                {
+                    add(&self.subvolumes[at], directory.gfid, entry.name, known).await;
                 }
             }
+            Ok(())
         };
-        let listed = list.await;
-        subvolume
-            .send(brick, &dht_caller(), |_| Request::ReleaseDir(Release { gfid, fd, ..Release::default() }));
-        listed
+        list.await.inspect_err(|_| lister.close_cursor(directory, &mut cursor))
     }
-}
-
-fn may_be_subdirectory(entry: &Entry<'_>) -> bool {
-    matches!(entry.kind, DT_DIR | DT_UNKNOWN)
-        && !matches!(&*entry.name, b"." | b"..")
-        && !entry.name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes())
 }
 
 async fn add(subvolume: &Subvolume, parent: Gfid, name: Vec<u8>, known: &mut Subdirectories) {

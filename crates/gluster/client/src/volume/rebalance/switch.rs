@@ -11,7 +11,7 @@ use crate::Errno;
 use crate::errno::optional;
 use crate::inode::Inode;
 use crate::replicate::{HeldLocks, Loc, LookupResult};
-use crate::volume::migration::Migrations;
+use crate::volume::Migrations;
 
 /// How often one client operation tries to finish an abandoned migration of its file. If the file is still
 /// marked as migrating after that, source and destination have diverged, and must stay usable.
@@ -27,13 +27,13 @@ impl<'v> Migrations<'v> {
     ) -> Result<HeldLocks<'v>, Errno> {
         let mut attempts: usize = 0;
         loop {
-            let held = self.volume.subvolumes[at]
+            let held = self.subvolumes[at]
                 .lock(self.volume.metadata_transaction(at, inode.gfid, None).locks)
                 .await?;
             let is_switching = async {
                 let found = self.volume.inode_on(at, inode.gfid).lookup().await?;
                 if found.link_to.is_some() {
-                    self.confirm_subvolume(inode, at).await?;
+                    self.confirm_on(inode, at).await?;
                 }
                 Ok(attempts < ATTEMPTS_MAX && self.is_switching(inode, at, &found).await?)
             };
@@ -41,7 +41,7 @@ impl<'v> Migrations<'v> {
             if is_switching == Ok(false) {
                 return Ok(held);
             }
-            self.volume.subvolumes[at].unlock(held);
+            self.subvolumes[at].unlock(held);
             is_switching?;
             self.finish_switch(inode, at).await?;
             attempts += 1;
@@ -75,7 +75,7 @@ impl<'v> Migrations<'v> {
     /// Waits until a file's migration has replaced the source with the destination, or recovers the migration
     /// if it was abandoned. Fails with ESTALE if the file is then no longer on subvolume `at`.
     pub(in crate::volume) async fn finish_switch(self, inode: &Inode, at: usize) -> Result<(), Errno> {
-        match self.recover_migration(at, inode.gfid, &[]).await {
+        match self.recover(at, inode.gfid, &[]).await {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(errno) => return Err(errno),
         }
