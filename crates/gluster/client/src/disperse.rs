@@ -21,6 +21,7 @@ mod claims;
 mod contents;
 mod eager_lock;
 mod entries;
+mod evidence;
 mod fragment;
 mod hard_links;
 mod heal;
@@ -37,7 +38,7 @@ mod read;
 mod recovery;
 mod repair;
 mod resize;
-mod ruling;
+
 mod session;
 mod sink_entries;
 mod stripes;

@@ -32,6 +32,8 @@ pub struct CrawlStats {
     pub split: u64,
     /// The number of heals that failed for a reason other than split-brain.
     pub failed: u64,
+    /// The number of inodes that are kept without a name. Only an index crawl counts them.
+    pub nameless: u64,
     /// Bytes of file data written to sinks.
     pub copied_bytes: u64,
 }
@@ -59,6 +61,10 @@ impl CrawlProgress {
             Ok(_) | Err(Errno::NOENT | Errno::STALE) => {}
             Err(_) => stats.failed += 1,
         }
+    }
+
+    pub fn set_nameless(&self, count: u64) {
+        self.0.lock().nameless = count;
     }
 
     pub fn count_split_brain(&self) {

@@ -34,6 +34,7 @@ mod keys;
 mod layout;
 mod lock_ranges;
 mod lock_request;
+mod name_decision;
 mod open_flags;
 mod quick_read;
 mod quorum;

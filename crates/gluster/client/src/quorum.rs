@@ -32,4 +32,19 @@ impl Quorum {
             Self::Auto => 2 * count > replicas,
         }
     }
+
+    /// The number of bricks that always form a quorum; 0 if quorum is off (`afr_get_quorum_count`).
+    pub(crate) const fn count(self, replicas: usize) -> usize {
+        match self {
+            Self::None => 0,
+            Self::Fixed(least) => least,
+            Self::Auto => replicas / 2 + 1,
+        }
+    }
+
+    /// Whether `count` of `replicas` bricks intersect every quorum, so that at least one of them has seen each
+    /// acknowledged change.
+    pub(crate) const fn is_blocked_by(self, count: usize, replicas: usize, has_first: bool) -> bool {
+        2 * self.count(replicas) > replicas && (2 * count > replicas || 2 * count == replicas && has_first)
+    }
 }

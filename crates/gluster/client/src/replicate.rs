@@ -247,11 +247,7 @@ impl Replicate {
 
     /// The number of bricks that always form a quorum; 0 if quorum is off (`afr_get_quorum_count`).
     fn quorum_count(&self) -> usize {
-        match self.quorum {
-            Quorum::None => 0,
-            Quorum::Fixed(least) => least,
-            Quorum::Auto => self.bricks.len() / 2 + 1,
-        }
+        self.quorum.count(self.bricks.len())
     }
 
     /// Whether `members` satisfy client quorum (`afr_has_quorum`).
@@ -269,8 +265,7 @@ impl Replicate {
     /// Whether `members` intersect every quorum, so that at least one of them has seen each acknowledged
     /// change.
     pub fn intersects_every_quorum(&self, members: BrickSet) -> bool {
-        let (twice, all) = (2 * members.len(), self.replica_count());
-        2 * self.quorum_count() > all && (twice > all || twice == all && members.contains(0))
+        self.quorum.is_blocked_by(members.len(), self.bricks.len(), members.contains(0))
     }
 
     pub fn is_connected(&self) -> bool {

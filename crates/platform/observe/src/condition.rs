@@ -269,6 +269,10 @@ codes! {
         "List them with `gluster volume heal {name} info split-brain`, then choose, for example `gluster \
          volume heal {name} split-brain latest-mtime FILE`. \
          `gluster volume heal {name}` counts them again.";
+    VOLUME_NAMELESS_FILES: Warning "volume-nameless-files"
+        "A rename was interrupted, and other files have taken both names. The file is kept on the bricks."
+        "`gluster volume heal {name} info` shows its path below the brick's root. Copy it into a mount if it \
+         is needed, then remove it from each brick.";
     VOLUME_REBALANCING: Info "volume-rebalancing"
         "This server is moving files for a rebalance or a remove-brick."
         "Keep all bricks up; `gluster volume status {name} tasks` shows the task.";

@@ -10,6 +10,7 @@ mod healing;
 mod migrating_xattrs;
 mod replication;
 mod sharding;
+mod torn_names;
 
 use super::script::{run, volume};
 use super::shape::{Replication, Shape};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use gluster_client::{BrickPosition, Errno};
+use gluster_client::{BrickPosition, Errno, HealEntry, HealStatus};
 
-use super::history::{Id, Key, NOTHING, View};
+use super::history::{Id, Key, NOTHING, View, id};
 use super::mount::{DIRECTORIES, FILES, Mount};
 use super::runner::{Runner, rebalance};
 use super::shape::{Phase, Rebalance};
@@ -27,6 +27,7 @@ impl Runner {
             let walked = self.run_job(client, "reading everything", Mount::walk);
             walked.unwrap_or_else(|errno| panic!("c{client} gets {errno:?} at rest"))
         });
+        let reported = self.reported_as_nameless();
         let world = self.world.lock();
         for (key, value) in &first {
             let other = second.get(key);
@@ -43,7 +44,9 @@ impl Runner {
             };
             assert!(
                 first.contains_key(&Key::Mode(survivor))
-                    || world.is_parked(survivor) && world.history.may_be_crowded_out(survivor)
+                    || world.is_parked(survivor)
+                        && reported.contains(&survivor)
+                        && world.history.may_be_crowded_out(survivor)
                     || self.shape.subvolumes > 1 && world.file_names(survivor).iter().any(is_hidden),
                 "#{survivor} was never removed and has no name"
             );
@@ -57,6 +60,26 @@ impl Runner {
             self.check_redundancy(&second);
         }
         self.check_no_shard_leaked(bricks);
+    }
+
+    /// The inodes that `heal info` shows as kept without a name.
+    fn reported_as_nameless(&mut self) -> Vec<Id> {
+        let world = self.world.lock();
+        let has_parked = world.history.survivors().into_iter().any(|inode| world.is_parked(inode));
+        drop(world);
+        let (bricks, replicas) =
+            (if has_parked { self.remaining_bricks() } else { 0 }, self.shape.replicas());
+        self.run_job(self.shape.healer(), "heal info", async move |mount| {
+            let mut reported = Vec::new();
+            for brick in (0..bricks).filter(|brick| brick / replicas < mount.subvolumes()) {
+                let place = BrickPosition { subvolume: brick / replicas, replica: brick % replicas };
+                let note = |entry: HealEntry| {
+                    reported.extend((entry.status == HealStatus::Nameless).then(|| id(&entry.gfid)))
+                };
+                mount.distribution().healer().info(place, note).await.expect("all bricks are connected");
+            }
+            reported
+        })
     }
 
     /// Resumes the simulated rebalance, which must succeed. Any decommissioned subvolume is then removed, and

@@ -50,6 +50,10 @@ use crate::Outcome;
 /// The timings that are tried before a step counts as necessary for a failure.
 const SHRINK_TIMINGS: u64 = 40;
 
+/// A step's directory does not exist, as the history allows: the step that makes it may still be running. No volume
+/// returns this error.
+const NO_DIRECTORY: Errno = Errno(i32::MAX);
+
 /// The configuration of a simulated volume with no random workload, faults or background healing.
 pub fn volume(subvolumes: usize, replication: Replication) -> Shape {
     Shape {
@@ -254,7 +258,9 @@ impl Mount {
         for action in words(step)[1..].split(|word| *word == "+") {
             if let Err(errno) = self.run_step(action).await {
                 assert!(!step.contains('!'), "{step} fails with {errno:?}");
-                self.check_error_has_cause(errno);
+                if errno != NO_DIRECTORY {
+                    self.check_error_has_cause(errno);
+                }
             }
         }
     }
@@ -307,7 +313,7 @@ impl Mount {
         let mut names = path.chars().filter(|name| *name != '/');
         let mut entry = self.entry_in(self.root().await?, names.next().expect("a path")).await?;
         for name in names {
-            entry = self.entry_in(entry.found.ok_or(Errno::NOENT)?, name).await?;
+            entry = self.entry_in(entry.found.ok_or(NO_DIRECTORY)?, name).await?;
         }
         Ok(entry)
     }

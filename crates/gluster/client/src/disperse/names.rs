@@ -1,4 +1,4 @@
-//! Decides what a name refers to when the bricks of its directory disagree.
+//! Name heal: has a name decided on which the bricks of its directory disagree, and applies the plan.
 
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
@@ -7,13 +7,14 @@ use gluster_format::rpc::Caller;
 use super::NameHeal;
 use super::claims::CONTENTS;
 use super::eager_lock::Access;
+use super::evidence::Entries;
 use super::lookup::{attributes_in, lookup_request};
-use super::ruling::{Entries, Ruling};
-use super::sink_entries::{SinkEntry, is_parked};
+use super::sink_entries::SinkEntry;
 use super::target::Target;
 use super::transaction::{Change, Transaction};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::name_decision::Plan;
 
 /// The result of healing a name.
 #[derive(Default)]
@@ -35,6 +36,11 @@ impl NameHeal<'_> {
         Ok(())
     }
 
+    /// Leaves the disconnected bricks behind in a directory's version, so that none of their entries counts.
+    pub async fn outdate_absent_bricks(self, directory: Gfid) -> Result<(), Errno> {
+        self.set.join(directory, CONTENTS, Access::Write).await?.prepare_repair(Change::Data).await.map(drop)
+    }
+
     /// Heals a file's metadata if the bricks differ in its mode. Each brick decides by itself whether it has a link
     /// file, so a conditional unlink would otherwise remove the good fragments and leave the stale ones.
     pub(super) async fn agree_on_mode(self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
@@ -53,14 +59,12 @@ impl NameHeal<'_> {
     pub(super) async fn settle_name(self, parent: Gfid, name: &[u8]) -> Result<HealedName, Errno> {
         let transaction = self.set.join(parent, CONTENTS, Access::Write).await?;
         let entries = self.entries(&transaction, name).await?;
-        let ruling = self.rule(&transaction, name, &entries).await?;
-        let Some((brick, gfid)) = ruling.renamed_on else {
-            return self.enforce(&transaction, name, &entries, ruling).await;
-        };
+        let plan = self.dispute(&transaction, name, &entries).await?.decide(true)?;
+        if plan.first.is_empty() {
+            return self.apply(&transaction, name, &entries, &plan).await;
+        }
         drop(transaction);
-        if let Some((new_parent, new_name)) =
-            self.set.brick(brick).locate(gfid, |(_, it)| is_parked(it)).await
-        {
+        for (new_parent, new_name) in plan.first {
             let other = self.set.join(new_parent, CONTENTS, Access::Write).await?;
             let healed = self.heal_name(&other, &new_name).await;
             drop(other);
@@ -76,8 +80,8 @@ impl NameHeal<'_> {
     /// Heals a name in a locked directory. The old name of an interrupted rename is kept.
     pub(super) async fn heal_name(self, transaction: &Transaction, name: &[u8]) -> Result<HealedName, Errno> {
         let entries = self.entries(transaction, name).await?;
-        let ruling = self.rule(transaction, name, &entries).await?;
-        self.enforce(transaction, name, &entries, ruling).await
+        let plan = self.dispute(transaction, name, &entries).await?.decide(false)?;
+        self.apply(transaction, name, &entries, &plan).await
     }
 
     /// The entries of the bricks that give a definite answer. Enough good bricks must be among them.
@@ -98,16 +102,20 @@ impl NameHeal<'_> {
         Ok(entries)
     }
 
-    /// Applies a ruling to every brick that differs. A good brick on which that fails is dropped.
-    async fn enforce(
+    /// Applies a plan to every brick that differs. A good brick on which that fails is dropped.
+    async fn apply(
         self,
         transaction: &Transaction,
         name: &[u8],
         entries: &Entries,
-        ruling: Ruling,
+        plan: &Plan,
     ) -> Result<HealedName, Errno> {
-        let Ruling { winner: wanted, remnant, .. } = ruling;
-        let mut healed = HealedName { inode: wanted.as_ref().map(|it| it.gfid), ..HealedName::default() };
+        let copies = entries.iter().filter_map(|(brick, entry)| Some((*brick, entry.as_ref().ok()?)));
+        let wanted = copies
+            .filter(|(_, it)| Some(it.gfid) == plan.winner)
+            .min_by_key(|(brick, _)| !transaction.good().contains(*brick))
+            .map(|(_, it)| it);
+        let mut healed = HealedName { inode: plan.winner, ..HealedName::default() };
         let wanted_entry = healed.inode.ok_or(Errno::NOENT);
         let is_right =
             |entry: &Result<Iatt, Errno>| entry.as_ref().map(|it| it.gfid).map_err(|it| *it) == wanted_entry;
@@ -118,8 +126,9 @@ impl NameHeal<'_> {
             transaction.prepare_repair(Change::Data).await?;
         }
         for (brick, entry) in entries {
-            let sink = SinkEntry { set: self.set, transaction, brick: *brick, name, remnant };
-            if !is_right(entry) && sink.replace(entry, wanted.as_ref(), &mut healed.parked).await.is_ok() {
+            let sink =
+                SinkEntry { set: self.set, transaction, brick: *brick, name, discarded: &plan.discarded };
+            if !is_right(entry) && sink.replace(entry, wanted, &mut healed.parked).await.is_ok() {
                 healed.settled = healed.settled.with(*brick);
             }
         }

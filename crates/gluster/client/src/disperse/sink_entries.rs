@@ -41,8 +41,8 @@ pub struct SinkEntry<'a> {
     pub transaction: &'a Transaction,
     pub brick: usize,
     pub name: &'a [u8],
-    /// A file whose fragments need not be kept.
-    pub remnant: Option<Gfid>,
+    /// The inodes whose fragments need not be kept.
+    pub discarded: &'a [Gfid],
 }
 
 impl SinkEntry<'_> {
@@ -176,10 +176,12 @@ impl SinkEntry<'_> {
 
     /// Whether removing this entry would take a fragment from an inode that may still exist.
     async fn is_needed(&self, attributes: &Iatt) -> bool {
+        if self.discarded.contains(&attributes.gfid) {
+            return false;
+        }
         let inode = self.set.health(attributes.gfid).await;
-        if self.remnant == Some(attributes.gfid)
-            || kind(attributes.mode) != DIRECTORY
-                && inode.select(|it| it.attributes.nlink > 1).contains(self.brick)
+        if kind(attributes.mode) != DIRECTORY
+            && inode.select(|it| it.attributes.nlink > 1).contains(self.brick)
         {
             return false;
         }
@@ -191,8 +193,18 @@ impl SinkEntry<'_> {
             inode.unreachable()
         };
         inode.named().union(unknown).len() >= self.set.data_bricks()
-            && !(unknown.is_empty()
-                && self.set.names().is_only_parked(attributes.gfid, inode.named(), None).await)
+            && !(unknown.is_empty() && self.is_only_parked(attributes.gfid, inode.named()).await)
+    }
+
+    /// Whether all of `bricks` are known to have an inode under no other name than a parked one.
+    async fn is_only_parked(&self, gfid: Gfid, bricks: BrickSet) -> bool {
+        for brick in bricks.iter() {
+            let found = self.set.brick(brick).locate(gfid, |(_, name)| is_parked(name)).await;
+            if found.is_none_or(|(_, name)| !is_parked(&name)) {
+                return false;
+            }
+        }
+        true
     }
 
     /// Removes the entry, and a directory's contents from the bottom up.
@@ -232,7 +244,7 @@ impl SinkEntry<'_> {
 
     /// Surveys an inode. If this brick lacks it, first makes sure that no transaction counts on the fragment that an
     /// interrupted removal has taken. A directory is locked for its removal, so no other client's transaction spans that.
-    async fn survey_for_copy(&self, wanted: &Iatt) -> Result<Health, Errno> {
+    async fn health_before_copy(&self, wanted: &Iatt) -> Result<Health, Errno> {
         let inode = self.set.health(wanted.gfid).await;
         if !inode.absent().contains(self.brick) {
             return Ok(inode);
@@ -272,7 +284,7 @@ impl SinkEntry<'_> {
     async fn create(&self, wanted: &Iatt) -> Result<(), Errno> {
         let (parent, name, gfid, mode) =
             (self.transaction.gfid(), self.name.into(), wanted.gfid, wanted.mode);
-        let inode = self.survey_for_copy(wanted).await?;
+        let inode = self.health_before_copy(wanted).await?;
         if inode.present().contains(self.brick) && kind(mode) == DIRECTORY {
             return Box::pin(self.move_directory_here(gfid)).await;
         }

@@ -10,9 +10,10 @@ mod crawl;
 mod data;
 mod direction;
 mod entries;
+mod evidence;
 mod info;
 mod job;
-mod last_names;
+
 mod metadata;
 mod moved;
 mod names;
@@ -25,7 +26,8 @@ mod sink_entries;
 mod split_brain;
 mod split_brain_choices;
 mod throttle;
-mod tombstones;
+pub(super) mod tombstones;
+mod vote;
 
 use std::sync::Weak;
 use std::time::Duration;

@@ -288,8 +288,7 @@ impl Lookups<'_> {
             let may_be_outvoted =
                 self.set.intersects_every_quorum(self.set.all().difference(answers.absent()));
             let is_undecided = may_have_lost_name && may_be_outvoted
-                || Box::pin(self.set.names().may_be_last_name(replies[0].0, replies[0].1.body.pre.gfid))
-                    .await;
+                || Box::pin(self.set.names().is_undecided(parent, name)).await;
             return Err(if is_undecided { Errno::NOTCONN } else { Errno::NOENT });
         }
         let deciding = if sources_with_name.is_empty() { bricks_of(&replies) } else { sources_with_name };

@@ -12,14 +12,12 @@ use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
 use super::changelog::ChangelogVerdict;
+use super::heal::tombstones::{self, ENTRY_IN_KEY};
 use super::{HeldLocks, Loc, Lock, Replicate, Replies, TransactionType, Transactor};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::{FILE, SYMBOLIC_LINK};
-
-/// The xdata key that makes a brick add a name to its granular entry index (`GF_XATTROP_ENTRY_IN_KEY`).
-const ENTRY_INDEX_KEY: &str = "glusterfs.xattrop-entry-create";
 
 /// The domain in which a directory is locked before a brick is first blamed for it. Otherwise clients that
 /// lock different names and reach different bricks could leave all bricks blamed. Upstream has no such lock.
@@ -35,7 +33,8 @@ pub(crate) struct Transaction<'a> {
     pub kind: TransactionType,
     /// In the order in which they are taken.
     pub locks: Vec<Lock<'a>>,
-    /// The inodes whose changelogs record the change. For a directory, also the affected name.
+    /// The inodes whose changelogs record the change. For a directory, also the affected name; the one that is
+    /// removed comes first.
     pub targets: Vec<(Gfid, &'a [u8])>,
     /// The gfid and file type of the inode that the transaction creates. A brick that misses the create is
     /// blamed for the whole inode.
@@ -156,9 +155,7 @@ impl Transactor<'_> {
             return Err(Errno::NOTCONN);
         }
         let mut replies = self.set.call_on(&held.connected, bricks, caller, &[], &request).await;
-        // On a stale brick the name may refer to a different inode, so check which inode each brick acted on.
-        let names_inode = transaction.creates.is_some() || matches!(request(0), Request::Rename(_));
-        let concluded = locked.finish(marked, &mut replies, names_inode).await;
+        let concluded = locked.finish(marked, &mut replies, &request(0)).await;
         if concluded.is_err() {
             // A new brick has no layout yet, and its EIO would hide the others' reason.
             if transaction.creates.is_some()
@@ -284,7 +281,7 @@ impl LockedTransaction<'_> {
         self,
         marked: Option<ChangelogVerdict>,
         replies: &mut Replies,
-        names_inode: bool,
+        request: &Request<'_>,
     ) -> Result<(), Errno> {
         if let Some(errno) = replies.common_error() {
             if let Some(verdict) = marked {
@@ -292,6 +289,8 @@ impl LockedTransaction<'_> {
             }
             return Err(errno);
         }
+        // On a stale brick the name may refer to a different inode, so check which inode each brick acted on.
+        let names_inode = self.transaction.creates.is_some() || matches!(request, Request::Rename(_));
         let inodes = if names_inode { replies.inodes() } else { Vec::new() };
         let with = |gfid: Gfid| bricks_with(&inodes, gfid);
         let all = self.set.all();
@@ -309,7 +308,7 @@ impl LockedTransaction<'_> {
             replies.is_overruled = verdict.replied == all && replies.refusal_of(verdict.sources).is_some();
             // A new brick's ESTALE or EIO must not hide why the good copies have refused.
             let error = |_| replies.refusal_of(verdict.sources).unwrap_or_else(|| replies.error());
-            Box::pin(self.post_op(verdict, replies)).await.map_err(error)?;
+            Box::pin(self.post_op(verdict, request, replies)).await.map_err(error)?;
         }
         let created = self.transaction.creates.map_or(BrickSet::NONE, |(gfid, _)| with(gfid));
         replies.created = created.intersection(replies.succeeded());
@@ -318,7 +317,12 @@ impl LockedTransaction<'_> {
 
     /// Blames the bricks that missed the change, and clears the dirty mark. `verdict` is the result of the
     /// pre-op.
-    async fn post_op(self, mut verdict: ChangelogVerdict, replies: &Replies) -> Result<(), Errno> {
+    async fn post_op(
+        self,
+        mut verdict: ChangelogVerdict,
+        request: &Request<'_>,
+        replies: &Replies,
+    ) -> Result<(), Errno> {
         let done = replies.succeeded().intersection(verdict.replied);
         let missed = self.set.all().difference(replies.succeeded());
         let mut guard = None;
@@ -337,7 +341,7 @@ impl LockedTransaction<'_> {
         if self.set.has_quorum(done.intersection(verdict.replied))
             && !done.intersection(verdict.sources).is_empty()
         {
-            let record = Box::pin(self.record_missed(done, replies));
+            let record = Box::pin(self.record_missed(done, request, replies));
             let kinds = self.transaction.missed_kinds();
             recorded = self.set.arbitration().blame(missed, kinds, record).await.unwrap_or_default();
             self.set.invalidate_readable(missed);
@@ -347,7 +351,7 @@ impl LockedTransaction<'_> {
     }
 
     /// Makes the bricks `done` blame those that have not succeeded. Returns the bricks that have recorded that.
-    async fn record_missed(self, done: BrickSet, replies: &Replies) -> BrickSet {
+    async fn record_missed(self, mut done: BrickSet, request: &Request<'_>, replies: &Replies) -> BrickSet {
         let missed = self.set.all().difference(replies.succeeded());
         let keys: Vec<&str> =
             missed.iter().map(|brick| self.set.bricks[brick].pending_key.as_str()).collect();
@@ -366,19 +370,58 @@ impl LockedTransaction<'_> {
             let on = done.intersection(self.held.connected.still_connected());
             self.set.blame_for_new_inode(&self.held.owner, on, lacking, gfid, kind).await;
         }
-        self.update_changelogs(done, -1, missed).await.replied
+        let (directory, name) = self.transaction.targets[0];
+        let is_unused = match request {
+            Request::Unlink(_) | Request::RmDir(_) | Request::Rename(_) => true,
+            // A data count on a directory demands a heal of all its names.
+            Request::Stat(_) if name.is_empty() => {
+                let values = self.set.changelog_delta(&[TransactionType::Data], 0, 1, missed);
+                let blame = |_| {
+                    Request::XattrOp(XattrOp {
+                        gfid: directory,
+                        values: values.clone(),
+                        ..XattrOp::default()
+                    })
+                };
+                done = self.call(done, blame).await.succeeded();
+                false
+            }
+            Request::Stat(_) => {
+                self.set.call_lookup(done, &self.held.owner, Loc::Name(directory, name)).await.absent()
+                    == done
+            }
+            _ => false,
+        };
+        let record = |target: usize, xdata: &mut Dict<'_>, name: &[u8]| {
+            tombstones::record_name(xdata, name, is_unused && target == 0)
+        };
+        self.update_changelogs_with(done, -1, missed, record).await.replied
     }
 
     /// Updates the changelogs on the bricks `on`: adds `dirty` to the dirty mark, and 1 to the pending count
     /// of each brick in `missed`. The verdict is the intersection over all of the transaction's inodes.
     async fn update_changelogs(self, on: BrickSet, dirty: i32, missed: BrickSet) -> ChangelogVerdict {
+        self.update_changelogs_with(on, dirty, missed, |_, _, _| ()).await
+    }
+
+    /// `amend` is called with the index, the xdata and the name of each target that has a name.
+    async fn update_changelogs_with(
+        self,
+        on: BrickSet,
+        dirty: i32,
+        missed: BrickSet,
+        amend: impl Fn(usize, &mut Dict<'_>, &[u8]),
+    ) -> ChangelogVerdict {
         let values = self.set.changelog_delta(&[self.transaction.kind], dirty, 1, missed);
         let mut all =
             ChangelogVerdict { replied: on, sources: on, lacks_space: false, blamed_by_all: self.set.all() };
-        for (gfid, name) in &self.transaction.targets {
+        for (target, (gfid, name)) in self.transaction.targets.iter().enumerate() {
             let mut xdata = Dict::default();
             if self.set.has_granular_entry_heal && !name.is_empty() {
-                xdata.push(ENTRY_INDEX_KEY.as_bytes(), Value::text(name));
+                xdata.push(ENTRY_IN_KEY.as_bytes(), Value::text(name));
+            }
+            if !name.is_empty() {
+                amend(target, &mut xdata, name);
             }
             let request = |_| {
                 let (values, xdata) = (values.clone(), xdata.clone());

@@ -212,6 +212,18 @@ impl Sharding {
         Ok(Vec::from_iter(found))
     }
 
+    /// Makes self-heal remove the shards that only a disconnected brick has. The others may have lost them in a power
+    /// failure, together with the size that leads to them.
+    pub(super) async fn outdate_unseen_shards(&self) -> Result<(), Errno> {
+        if self.volume.subvolumes().iter().all(|subvolume| subvolume.has_all_bricks()) {
+            return Ok(());
+        }
+        match self.directory(SHARD_DIRECTORY, false).await? {
+            Some(directory) => self.volume.resolver().blame_disconnected_bricks(directory.gfid, b"").await,
+            None => self.volume.resolver().blame_disconnected_bricks(ROOT, SHARD_DIRECTORY.name).await,
+        }
+    }
+
     /// Removes the shards with indices in `range` of a file that is gone.
     pub(super) async fn remove_shards(&self, file: Gfid, range: Range<u64>) -> Result<Removed, Errno> {
         self.remove_range(file, range, None).await

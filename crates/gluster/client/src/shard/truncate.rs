@@ -55,6 +55,7 @@ impl ShardedFile<'_> {
     async fn resize(&self, caller: &Caller<'_>, locked: &mut SizeLock<'_>, size: u64) -> Result<(), Errno> {
         let at = self.inode.subvolume();
         self.state.delay(Delayed { blocks: 0, mtime: Some(self.now()) });
+        Box::pin(self.sharding.outdate_unseen_shards()).await?;
         if size > locked.base.geometry.size {
             self.cut_leftovers(caller, locked).await?;
             self.grow(locked, size).await?;

@@ -4,15 +4,15 @@
 use std::time::Duration;
 
 use gluster_format::Gfid;
-use gluster_format::fop::{Request, RmDir};
+use gluster_format::fop::{Request, RmDir, Stat};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
 use super::{Dispersed, Subvolume, WHOLE, with_set};
-use crate::brick_set::BrickSet;
+
 use crate::healer_client::{Dentry, HealerClient};
-use crate::replicate::Loc;
+use crate::replicate::{Loc, Transaction};
 use crate::{CrawlStats, Errno, HealEntry, Inode};
 
 /// The self-heal of one subvolume. A `brick` is an index within the set.
@@ -129,20 +129,29 @@ impl SubvolumeHealer<'_> {
         set.healer().prepare_metadata_change(inode).await
     }
 
-    /// Returns the members to pass to [`Self::record_removal`] once the file has lost a name.
-    pub async fn prepare_removal(self, file: &Inode) -> Result<BrickSet, Errno> {
-        let Some(set) = self.0.replicas() else { return Ok(BrickSet::NONE) };
-        set.names().prepare_removal(file).await
+    pub async fn prepare_removal(self, file: &Inode, is_replaced: bool) -> Result<(), Errno> {
+        let Some(set) = self.0.replicas() else { return Ok(()) };
+        set.names().prepare_removal(file, is_replaced).await
     }
 
-    pub async fn prepare_rename(self, file: &Inode) -> BrickSet {
-        let Some(set) = self.0.replicas() else { return BrickSet::NONE };
-        set.names().prepare_rename(file).await
-    }
-
-    pub async fn record_removal(self, survivors: BrickSet, gfid: Gfid, entry: (Gfid, &[u8])) {
-        if let Some(set) = self.0.replicas() {
-            set.names().record_removal(survivors, gfid, entry).await;
+    /// Records that the disconnected bricks have missed a `change` of a directory, which itself changes nothing.
+    pub async fn blame_absent_bricks(
+        self,
+        caller: &Caller<'_>,
+        change: Transaction<'_>,
+    ) -> Result<(), Errno> {
+        let (directory, _) = change.targets[0];
+        if let Some(set) = self.0.disperse_set() {
+            return set.names().outdate_absent_bricks(directory).await;
         }
+        let nothing = |_| Request::Stat(Stat { gfid: directory, ..Stat::default() });
+        self.0.transact(caller, change, nothing).await.map(drop)
+    }
+
+    /// Heals the names in a directory that only some replicas have, although no changelog says so. A disperse set
+    /// outvotes such an entry instead.
+    pub async fn heal_unmarked_names(self, directory: Gfid) -> Result<(), Errno> {
+        let Some(set) = self.0.replicas() else { return Ok(()) };
+        set.names().heal_unmarked_names(directory).await
     }
 }

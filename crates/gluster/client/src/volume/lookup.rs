@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use gluster_format::Gfid;
-use gluster_format::fop::{Lookup, Request, Stat};
+use gluster_format::fop::{Lookup, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
@@ -262,18 +262,11 @@ impl Resolver<'_> {
 
     /// Blames disconnected bricks for a name, with an entry transaction that changes nothing. Such a brick
     /// may have accepted a create under the previous layout that the others refused, and self-heal would
-    /// spread that file although the name now belongs to another subvolume.
+    /// spread that file although the name now belongs to another subvolume. An empty name stands for all.
     pub async fn blame_disconnected_bricks(self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
-        for (at, subvolume) in self.subvolumes.iter().enumerate() {
-            if subvolume.has_member_down() {
-                let nothing = Request::Stat(Stat { gfid: parent, ..Stat::default() });
-                optional(
-                    self.volume
-                        .inode_on(at, parent)
-                        .transact(self.volume.entry_transaction(at, parent, name), nothing)
-                        .await,
-                )?;
-            }
+        for (at, subvolume) in self.subvolumes.iter().enumerate().filter(|(_, it)| !it.has_all_bricks()) {
+            let change = self.volume.entry_transaction(at, parent, name);
+            optional(subvolume.healer().blame_absent_bricks(&dht_caller(), change).await)?;
         }
         Ok(())
     }

@@ -12,7 +12,6 @@ use super::namespace_locks::HeldNames;
 use super::subvolume_inode::internal_xdata;
 use super::{CTIME, Expected, PARENT_TIMES, Renamer, Retries};
 use crate::Errno;
-use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::inode::Inode;
 use crate::keys::ONLY_LINK_FILE;
@@ -115,12 +114,12 @@ impl Renamer<'_> {
             }
             return done;
         }
-        let mut survivors = BrickSet::NONE;
+
         if let Some(target) = &target {
             self.volume.descriptors().keep_open(caller, target).await?;
-            survivors = self.subvolumes[target.subvolume()].healer().prepare_removal(target).await?;
+            self.subvolumes[target.subvolume()].healer().prepare_removal(target, true).await?;
         }
-        let linked = self.subvolumes[source.subvolume()].healer().prepare_rename(&source).await;
+
         let files = self.pin_files(&source, target.as_ref()).await?;
         let done = match self.volume.namespace().protect_both(&old, &new).await {
             Ok(names) => {
@@ -136,16 +135,9 @@ impl Renamer<'_> {
         };
         files.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
         done?;
-        self.subvolumes[source.subvolume()]
-            .healer()
-            .record_removal(linked, source.gfid, (old.parent, old.name))
-            .await;
+
         if let Some(target) = target {
             target.note_unlink(names);
-            self.subvolumes[target.subvolume()]
-                .healer()
-                .record_removal(survivors, target.gfid, (new.parent, new.name))
-                .await;
         }
         Ok(())
     }
@@ -351,7 +343,7 @@ impl Renamer<'_> {
                 }
                 return Err(errno);
             }
-            self.subvolumes[source_subvolume].healer().prepare_removal(source).await?;
+            self.subvolumes[source_subvolume].healer().prepare_removal(source, false).await?;
             let mut xdata = internal_xdata();
             uncounted.into_iter().for_each(|key| xdata.push(key.as_bytes(), Value::text("yes")));
             self.unlink_after_rename((source_subvolume, source.gfid), old, xdata, held).await?;

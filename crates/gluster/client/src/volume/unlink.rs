@@ -66,12 +66,8 @@ impl Remover<'_> {
     ) -> Result<bool, Errno> {
         self.volume.descriptors().keep_open(caller, inode).await?;
         let cached = inode.subvolume();
-        let survivors = self.subvolumes[cached].healer().prepare_removal(inode).await?;
-        let remove = async {
-            self.unlink_on(caller, cached, parent, name, Dict::default()).await?;
-            self.subvolumes[cached].healer().record_removal(survivors, inode.gfid, (parent, name)).await;
-            Ok::<(), Errno>(())
-        };
+        self.subvolumes[cached].healer().prepare_removal(inode, false).await?;
+        let remove = self.unlink_on(caller, cached, parent, name, Dict::default());
         let Some(hashed) = hashed else {
             return remove.await.map(|()| true);
         };

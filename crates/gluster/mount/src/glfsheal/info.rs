@@ -76,6 +76,7 @@ pub fn print(volume: &Volume, bricks: &[Brick], listing: Listing) {
                 HealStatus::Pending => " ",
                 HealStatus::SplitBrain => " - Is in split-brain",
                 HealStatus::PossiblyHealing => " - Possibly undergoing heal",
+                HealStatus::Nameless => " - Has lost its name",
             };
             print_line([&entry.path, remark.as_bytes()].concat());
         });

@@ -62,6 +62,8 @@ struct Schedule {
 /// The crawl statistics of one brick.
 #[derive(Default)]
 struct History {
+    /// The inodes without a name that the last index crawl has found.
+    nameless: u64,
     /// The number of inodes healed by all finished crawls.
     healed: u64,
     /// The bytes copied by all finished crawls.
@@ -209,7 +211,8 @@ impl Healer {
                 "{kind} crawl interrupted"
             );
         }
-        let stats @ CrawlStats { healed, split, failed, copied_bytes } = volume.healer().progress(brick);
+        let stats @ CrawlStats { healed, split, failed, nameless, copied_bytes } =
+            volume.healer().progress(brick);
         if stats != CrawlStats::default() {
             let took_ms = start.elapsed().as_millis();
             tracing::info!(
@@ -219,6 +222,7 @@ impl Healer {
                 healed,
                 split,
                 failed,
+                nameless,
                 copied_bytes,
                 took_ms,
                 "{kind} crawl ended"
@@ -227,6 +231,9 @@ impl Healer {
         let mut crawls = self.crawls.lock();
         let history = crawls.entry(brick).or_default();
         history.running = None;
+        if !is_full {
+            history.nameless = nameless;
+        }
         history.healed += healed;
         history.copied_bytes += copied_bytes;
         if history.ended.len() == CRAWLS_MAX {
@@ -241,8 +248,10 @@ impl Healer {
     pub fn report(&self) -> Subject {
         let mut total = CrawlStats::default();
         // Replicas on one server find the same files.
-        let mut split_by_set = BTreeMap::new();
+        let (mut split_by_set, mut nameless_by_set) = (BTreeMap::new(), BTreeMap::new());
         for (brick, history) in &*self.crawls.lock() {
+            let nameless = nameless_by_set.entry(brick.subvolume).or_insert(0);
+            *nameless = history.nameless.max(*nameless);
             total.healed += history.healed;
             total.copied_bytes += history.copied_bytes;
             if let Some(last) = history.ended.last() {
@@ -252,12 +261,19 @@ impl Healer {
             }
         }
         total.split = split_by_set.values().sum();
+        total.nameless = nameless_by_set.values().sum();
         let mut subject = Subject::new(Kind::Volume, self.graph.name(), "");
         self.graph.raise(&mut subject);
         if total.split > 0 {
             subject.raise(
                 &condition::VOLUME_SPLIT_BRAIN,
                 format!("the last crawl found {} in split brain", count(total.split, "file")),
+            );
+        }
+        if total.nameless > 0 {
+            subject.raise(
+                &condition::VOLUME_NAMELESS_FILES,
+                format!("self-heal keeps {} without a name", count(total.nameless, "file")),
             );
         }
         subject.measure(&metric::HEAL_FILES, total.healed);

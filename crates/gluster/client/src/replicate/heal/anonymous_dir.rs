@@ -2,15 +2,15 @@
 //! under another name.
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Link, Lookup, MkDir, Request};
+use gluster_format::fop::{ANONYMOUS_FD, Fsync, Link, Lookup, MkDir, Request};
 use gluster_format::{Gfid, ROOT, volfile};
 use uuid::Uuid;
 
-use super::names::{holders, with_gfid};
-use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealJob, NameHeal, tombstones};
+use super::vote::{holders, with_gfid};
+use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealEntry, HealJob, HealStatus, NameHeal};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::{DIRECTORY, Inode, kind};
+use crate::inode::{DIRECTORY, Inode, Readable};
 use crate::replicate::{Loc, TransactionType};
 
 /// The most components of a path. Damaged gfid handles can form a cycle.
@@ -38,6 +38,17 @@ impl AnonymousInodeDir {
 /// The name under which self-heal keeps an inode in the anonymous inode directory: its gfid as text.
 pub(super) fn parked_name(inode: &BrickCopy) -> Vec<u8> {
     Uuid::from_bytes(inode.attributes.gfid).to_string().into_bytes()
+}
+
+/// Why an inode is in a brick's anonymous inode directory.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Parked {
+    /// Another brick has a name for it, or may have.
+    Needed,
+    /// It has a proper name on this brick too, or has been removed.
+    Spare { is_directory: bool, is_last_copy: bool },
+    /// Several bricks have parked it, and none has a name for it. It may never have been removed by an application.
+    Nameless,
 }
 
 impl NameHeal<'_> {
@@ -161,10 +172,14 @@ impl NameHeal<'_> {
 
     /// Prepares the removal of one of a file's names. If the bricks with good data have missed a hard link, they would
     /// lose the file and leave that link with stale copies, so one of them parks it, or else gets the link.
-    /// Returns the bricks on which to [record the removal](Self::record_removal).
-    pub async fn prepare_removal(self, file: &Inode) -> Result<BrickSet, Errno> {
-        let lookups = self.copies_if_degraded(file).await;
-        Box::pin(self.record_last_links(file.gfid, &lookups)).await;
+    /// If the file `is_replaced`, its name is first made durable on the bricks that have missed an fsync of it.
+    pub async fn prepare_removal(self, file: &Inode, is_replaced: bool) -> Result<(), Errno> {
+        let is_whole =
+            |known: Readable| known.data == self.set.data_bricks() && self.set.up() == self.set.all();
+        if self.set.replica_count() == 1 || file.readable(self.set.index).is_none_or(is_whole) {
+            return Ok(());
+        }
+        let lookups = Box::pin(self.healer.lookup_copies(Loc::Inode(file.gfid))).await;
         let copies = || lookups.iter().flatten();
         let good = || {
             let unblamed = self
@@ -174,6 +189,15 @@ impl NameHeal<'_> {
                 .filter(|brick| !copies().any(|it| it.blames(*brick, TransactionType::Data)));
             unblamed.filter_map(|brick| Some((brick, lookups.get(brick)?.as_ref().ok()?)))
         };
+        if is_replaced {
+            let stale = self
+                .set
+                .up()
+                .iter()
+                .filter(|brick| copies().any(|it| it.blames(*brick, TransactionType::Data)));
+            let flush = |_| Request::Fsync(Fsync { gfid: file.gfid, fd: ANONYMOUS_FD, ..Fsync::default() });
+            self.set.call(stale.collect(), &self.set.healer_caller(), &[], flush).await;
+        }
         let has_missed_link =
             copies().any(|it| it.attributes.nlink > 1) && good().all(|(_, it)| it.attributes.nlink == 1);
         // The only good copy is unreachable, and its brick may return in time for the removal.
@@ -191,7 +215,7 @@ impl NameHeal<'_> {
                 false => Box::pin(self.heal_missed_link(brick, file.gfid)).await?,
             }
         }
-        Ok(tombstones::survivors(&lookups))
+        Ok(())
     }
 
     /// Removes the parked name of a file that has a proper one again, or that an administrator has given up. Parked
@@ -202,13 +226,13 @@ impl NameHeal<'_> {
         }
     }
 
-    /// Unparks a file that has just lost one of several names on `sink`, if all bricks agree on another. The parked
+    /// Unparks a file that has just lost one of several names on `sink`, if the connected bricks agree on another. The parked
     /// name would otherwise keep the file after its removal.
     pub(super) async fn unpark_if_named(self, job: &HealJob<'_>, sink: usize, file: &BrickCopy) {
         if let Some((parent, name)) = self.locate(sink, file.attributes.gfid).await
             && !self.is_anonymous_dir(parent)
-            && !job.is_partial()
-            && holders(&self.healer.lookup_copies(Loc::Name(parent, &name)).await, file) == job.members
+            && holders(&self.healer.lookup_copies(Loc::Name(parent, &name)).await, file.attributes.gfid)
+                == job.members
         {
             self.unpark(sink, file).await;
         }
@@ -251,42 +275,72 @@ impl NameHeal<'_> {
 
     /// Removes inodes that are no longer needed from a brick's anonymous inode directory
     /// (`afr_shd_anon_inode_cleaner`). Unless the brick `is_idle`, pending heals may need any of them, except a
-    /// file that no other brick has.
+    /// file that no other brick has. Returns the number of nameless ones.
     ///
     /// # Errors
     /// ENOTCONN if the brick disconnects.
-    pub async fn clean_anonymous_dir(self, member: usize, is_idle: bool) -> Result<(), Errno> {
+    pub async fn clean_anonymous_dir(self, member: usize, is_idle: bool) -> Result<u64, Errno> {
+        let Some(anonymous_dir) = &self.set.self_heal.anonymous_dir else { return Ok(0) };
+        let mut nameless = 0;
+        for (name, gfid) in self.parked_inodes(member).await? {
+            match self.parked_state(member, gfid, (anonymous_dir.gfid, &name)).await {
+                Parked::Nameless => {
+                    let (brick, directory) = (&self.set.self_heal.children[member], &anonymous_dir.name);
+                    let gfid = Uuid::from_bytes(gfid);
+                    tracing::warn!(
+                        brick,
+                        "{directory}/{gfid} lost all its names in an interrupted rename; copy it back into the volume, or remove it"
+                    );
+                    nameless += 1;
+                }
+                Parked::Spare { is_directory, is_last_copy } if is_idle || is_last_copy && !is_directory => {
+                    self.set
+                        .brick(member)
+                        .remove_internal_entry(anonymous_dir.gfid, &name, is_directory)
+                        .await;
+                }
+                Parked::Spare { .. } | Parked::Needed => {}
+            }
+        }
+        Ok(nameless)
+    }
+
+    /// Reports the inodes that a brick keeps without a name, with their paths below its root.
+    pub(super) async fn report_nameless(
+        self,
+        member: usize,
+        mut report: impl FnMut(HealEntry),
+    ) -> Result<(), Errno> {
         let Some(anonymous_dir) = &self.set.self_heal.anonymous_dir else { return Ok(()) };
         for (name, gfid) in self.parked_inodes(member).await? {
-            let lookups = self.healer.lookup_copies(Loc::Inode(gfid)).await;
-            let is_unsure = |seen: &Result<BrickCopy, Errno>| {
-                seen.as_ref().is_err_and(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE))
-            };
-            let (Ok(own), false) = (&lookups[member], lookups.iter().any(is_unsure)) else { continue };
-            let is_directory = kind(own.attributes.mode) == DIRECTORY;
-            if !is_idle && (is_directory || lookups.iter().flatten().count() > 1) {
-                continue;
-            }
-            let named = self.healer.lookup_copies(Loc::Name(anonymous_dir.gfid, &name)).await;
-            // An inode can go if every brick that has it has parked it, or if it has another name on this
-            // brick. An interrupted unlink leaves a file with only its gfid handle.
-            let is_nowhere_else = lookups.iter().zip(&named).all(|(inode, name)| {
-                name.is_ok() || !inode.as_ref().is_ok_and(|it| is_directory || it.attributes.nlink > 0)
-            });
-            let is_named = !is_directory && own.attributes.nlink > 1;
-            // Several bricks parked it, each in favour of another's name, so it may never have been
-            // deleted by an application.
-            if is_nowhere_else && named.iter().flatten().count() > 1 && !is_named {
-                let (brick, directory) = (&self.set.self_heal.children[member], &anonymous_dir.name);
-                let gfid = Uuid::from_bytes(gfid);
-                tracing::warn!(
-                    brick,
-                    "{directory}/{gfid} lost all its names in an interrupted rename; copy it back into the volume, or remove it"
-                );
-            } else if is_nowhere_else || is_named {
-                self.set.brick(member).remove_internal_entry(anonymous_dir.gfid, &name, is_directory).await;
+            if self.parked_state(member, gfid, (anonymous_dir.gfid, &name)).await == Parked::Nameless {
+                let path = [b"/", anonymous_dir.name.as_bytes(), b"/", &name].concat();
+                report(HealEntry { gfid, path, status: HealStatus::Nameless });
             }
         }
         Ok(())
+    }
+
+    async fn parked_state(self, member: usize, gfid: Gfid, (directory, name): (Gfid, &[u8])) -> Parked {
+        let copies = self.healer.lookup_copies(Loc::Inode(gfid)).await;
+        let is_unsure = |seen: &Result<BrickCopy, Errno>| {
+            seen.as_ref().is_err_and(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE))
+        };
+        let (Ok(own), false) = (&copies[member], copies.iter().any(is_unsure)) else { return Parked::Needed };
+        let (is_directory, is_last_copy) = (own.kind() == DIRECTORY, copies.iter().flatten().count() == 1);
+        let links = |copy: &BrickCopy| if is_directory { 1 } else { copy.attributes.nlink };
+        if links(own) > 1 {
+            return Parked::Spare { is_directory, is_last_copy };
+        }
+        // An interrupted unlink leaves a file with only its gfid handle.
+        let parked = self.healer.lookup_copies(Loc::Name(directory, name)).await;
+        let is_named = |(copy, parked): (&Result<BrickCopy, Errno>, &Result<BrickCopy, Errno>)| {
+            copy.as_ref().is_ok_and(|copy| links(copy) > u32::from(parked.is_ok()))
+        };
+        match parked.iter().flatten().count() {
+            _ if copies.iter().zip(&parked).any(is_named) => Parked::Needed,
+            0 | 1 => Parked::Spare { is_directory, is_last_copy },
+            _ => Parked::Nameless,
+        }
     }
 }

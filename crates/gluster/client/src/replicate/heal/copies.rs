@@ -150,7 +150,7 @@ impl Healer<'_> {
                 .xdata
                 .pairs
                 .iter()
-                .filter(|(name, _)| name.starts_with(tombstones::PREFIX.as_bytes()))
+                .filter(|(name, _)| name.starts_with(tombstones::XATTR_PREFIX.as_bytes()))
                 .map(|(name, _)| name.to_vec())
                 .collect(),
             attributes: reply.body.pre,

@@ -1,15 +1,22 @@
 //! Entry heal: repairs all names of a directory or, with `granular-entry-heal`, only those in the bricks'
 //! indices.
 
+use std::collections::BTreeSet;
+use std::hash::BuildHasher;
+
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{ANONYMOUS_FD, Fsync, Lookup, Request};
+use rustc_hash::FxBuildHasher;
 use uuid::Uuid;
 
 use super::direction::Direction;
-use super::{BrickCopy, ENTRY_CHANGES_INDEX, HealJob, HealOutcome, NameHeal, blamed};
+use super::{
+    ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, ENTRY_CHANGES_INDEX, HealJob, HealOutcome, NameHeal, blamed,
+};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::optional;
 use crate::inode::DIRECTORY;
 use crate::replicate::{Loc, Lock, TransactionType};
 
@@ -100,6 +107,32 @@ impl NameHeal<'_> {
         Ok(HealOutcome::DONE)
     }
 
+    /// Heals all names of a directory if its copies list different ones. An interrupted operation leaves no mark if
+    /// all bricks were connected. Does nothing while one is not.
+    pub async fn heal_unmarked_names(self, directory: Gfid) -> Result<(), Errno> {
+        let Some(job) = self.healer.start_job(directory).ok().filter(|job| !job.is_partial()) else {
+            return Ok(());
+        };
+        let mut sums = BTreeSet::new();
+        for member in job.members.iter() {
+            let Some(mut list) = optional(self.set.brick(member).open_directory(directory).await)? else {
+                return Ok(());
+            };
+            let mut sum: u64 = 0;
+            while let Some(names) = list.next_names().await? {
+                let own =
+                    names.iter().filter(|name| !name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes()));
+                sum = own.fold(sum, |sum, name| sum.wrapping_add(FxBuildHasher.hash_one(name)));
+            }
+            sums.insert(sum);
+        }
+        match sums.len() > 1 {
+            // A name that cannot be healed is reported by its migration.
+            true => self.heal_names(&job, job.members, true).await.or_else(|_| job.check_connections()),
+            false => Ok(()),
+        }
+    }
+
     /// Heals every name that any brick lists, or has in its granular index. A failure on one name does not
     /// stop the others.
     async fn heal_names(self, job: &HealJob<'_>, sources: BrickSet, is_full: bool) -> Result<(), Errno> {
@@ -127,6 +160,10 @@ impl NameHeal<'_> {
         index: Option<Gfid>,
         name: Vec<u8>,
     ) -> Result<(), Errno> {
+        // A tombstone is needed until the whole directory is healed.
+        if index.is_some() && self.is_tombstone(job.gfid, &name).await {
+            return Ok(());
+        }
         let heal = async {
             self.heal_name_locked(job, &name, None).await.map_err(|why| why.errno())?;
             // Remove the index entry under the lock, so that a later change of the name stays recorded.
@@ -139,7 +176,7 @@ impl NameHeal<'_> {
     }
 
     /// The gfid of a brick's granular index for `directory`, if the brick has one.
-    async fn granular_index(self, member: usize, directory: Gfid) -> Result<Option<Gfid>, Errno> {
+    pub(super) async fn granular_index(self, member: usize, directory: Gfid) -> Result<Option<Gfid>, Errno> {
         let parent = self.set.brick(member).index_gfid(ENTRY_CHANGES_INDEX).await?;
         let name = Uuid::from_bytes(directory).to_string();
         let request =

@@ -25,6 +25,8 @@ pub enum HealStatus {
     SplitBrain,
     /// A healer holds the inode's self-heal lock.
     PossiblyHealing,
+    /// The inode has lost all its names, and is kept for an administrator.
+    Nameless,
 }
 
 /// One line of `heal info`: an inode that needs healing.
@@ -56,7 +58,7 @@ impl Crawler<'_> {
                 }
             }
         }
-        Ok(())
+        self.set.names().report_nameless(member, report).await
     }
 
     async fn heal_entry(

@@ -9,6 +9,7 @@ use super::direction::{Direction, PendingMatrix};
 use super::{BrickCopy, DataHeal, Healer, MetadataHeal, SET_TIMES, changelog_value};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::healer_client::Dentry;
 use crate::inode::{DIRECTORY, FILE};
 use crate::keys::DIRTY;
 use crate::replicate::{Loc, Lock, Replicate, Replies, TransactionType};
@@ -24,6 +25,8 @@ pub(super) struct HealJob<'s> {
     /// Each brick's connection number when the heal started. A brick that reconnects has dropped the heal's
     /// locks, and may have lost the data written to it.
     connections: Vec<Option<u32>>,
+    /// The names that the caller has locked, apart from the one that is being healed.
+    locked_names: Vec<Dentry>,
 }
 
 impl HealJob<'_> {
@@ -33,6 +36,14 @@ impl HealJob<'_> {
 
     pub const fn metadata(&self) -> MetadataHeal<'_> {
         MetadataHeal { job: self }
+    }
+
+    pub fn with_locked_names(self, locked_names: Vec<Dentry>) -> Self {
+        Self { locked_names, ..self }
+    }
+
+    pub fn locked_names(&self) -> &[Dentry] {
+        &self.locked_names
     }
 
     pub const fn is_partial(&self) -> bool {
@@ -64,8 +75,14 @@ impl<'s> Healer<'s> {
     pub(super) fn start_job(self, gfid: Gfid) -> Result<HealJob<'s>, Errno> {
         let connections = self.set.snapshot_connections().connections;
         let members = self.set.all().iter().filter(|replica| connections[*replica].is_some()).collect();
-        let job =
-            HealJob { set: self.set, gfid, members, absent: self.set.all().difference(members), connections };
+        let job = HealJob {
+            set: self.set,
+            gfid,
+            members,
+            absent: self.set.all().difference(members),
+            connections,
+            locked_names: Vec::new(),
+        };
         if is_enough(self.set, members) { Ok(job) } else { Err(Errno::NOTCONN) }
     }
 

@@ -1,16 +1,19 @@
 //! Heals inodes that some bricks have under another name, or lack, because a rename or create was
 //! interrupted.
 
-use gluster_format::fop::{Lookup, Request};
 use gluster_format::{Gfid, ROOT};
 
-use super::names::{holders, with_gfid};
-use super::{BrickCopy, HealJob, NameHeal};
+use super::anonymous_dir::parked_name;
+use super::vote::{holders, with_gfid};
+use super::{Absence, BrickCopy, HealJob, NameHeal};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
 use crate::inode::DIRECTORY;
 use crate::replicate::{Loc, Lock, TransactionType};
+
+/// The most names of one file that are healed before one of them is removed.
+const LINKS_MAX: usize = 64;
 
 impl NameHeal<'_> {
     /// Finds a name of the inode on one brick. Prefers a name outside the anonymous inode directory.
@@ -58,66 +61,6 @@ impl NameHeal<'_> {
         Ok(())
     }
 
-    /// The parent and name under which enough of the bricks in `others` to intersect every quorum have the
-    /// directory `gfid`. No acknowledged rename can have moved it away from there.
-    pub(super) async fn entry_by_quorum(self, others: BrickSet, gfid: Gfid) -> Option<Dentry> {
-        if !self.set.intersects_every_quorum(others) {
-            return None;
-        }
-        let mut places = Vec::new();
-        for member in others.iter() {
-            places.extend(self.locate(member, gfid).await.map(|place| (member, place)));
-        }
-        let holders = |place: &Dentry| {
-            places.iter().filter(|(_, other)| other == place).map(|(member, _)| *member).collect()
-        };
-        let mut named = places.iter().map(|(_, place)| place).filter(|place| !self.is_anonymous_dir(place.0));
-        named.find(|place| self.set.intersects_every_quorum(holders(place))).cloned()
-    }
-
-    /// Repeats on `sink` a source's rename of the inode `gfid` from `name`, and returns whether
-    /// it has. If the sink only lost `name`, it could outvote the source for the new name, with an absent brick.
-    pub(super) async fn complete_rename(
-        self,
-        job: &HealJob<'_>,
-        sink: usize,
-        name: &[u8],
-        gfid: Gfid,
-    ) -> Result<bool, Errno> {
-        let Some(holder) = job.members.iter().find(|brick| *brick != sink) else { return Ok(false) };
-        let Some(new) = self.locate(holder, gfid).await.filter(|it| !self.is_anonymous_dir(it.0)) else {
-            return Ok(false);
-        };
-        // The caller holds the lock of `name`, so waiting for this one could deadlock.
-        let lock = Lock::Entry { domain: &self.set.name, directory: new.0, name: &new.1 };
-        let Ok(held) = self.set.locker().try_lock(BrickSet::one(sink), lock).await else { return Ok(false) };
-        let rename = async {
-            let lookups = self.healer.lookup_copies(Loc::Name(new.0, &new.1)).await;
-            let has_inode = |brick: usize| lookups[brick].as_ref().is_ok_and(|it| it.attributes.gfid == gfid);
-            if has_inode(holder) && matches!(lookups[sink], Err(Errno::NOENT)) {
-                return match self.rename_on(job, sink, (job.gfid, name), (new.0, &new.1)).await {
-                    Err(Errno::NOTCONN) => Err(Errno::NOTCONN),
-                    // The sink may lack the new directory, or still have it below the renamed one.
-                    renamed => Ok(renamed.is_ok()),
-                };
-            }
-            let Some(replaced) = with_gfid(&lookups[sink]).filter(|_| has_inode(holder) && !has_inode(sink))
-            else {
-                return Ok(false);
-            };
-            if self.is_stale_entry(sink, &new, replaced.attributes.gfid).await != Ok(true) {
-                return Ok(false);
-            }
-            let there = self.healer.start_job(new.0)?;
-            job.check_connections()?;
-            self.replace_entry(&there, sink, &new.1, Some(replaced), None).await?;
-            self.rename_on(job, sink, (job.gfid, name), (new.0, &new.1)).await.map(|()| true)
-        };
-        let renamed = rename.await;
-        self.set.locker().unlock(held);
-        renamed
-    }
-
     /// Renames a directory on one sink from its current name to `name`, which the caller has locked. Fails
     /// with EAGAIN if that is not possible now.
     pub(super) async fn move_directory_here(
@@ -128,7 +71,44 @@ impl NameHeal<'_> {
         name: &[u8],
     ) -> Result<(), Errno> {
         let old = self.locate(sink, gfid).await.ok_or(Errno::AGAIN)?;
-        self.move_name(job, sink, gfid, (old.0, &old.1), (job.gfid, name), &old).await
+        // Waiting for this lock could deadlock.
+        let lock = Lock::Entry { domain: &self.set.name, directory: old.0, name: &old.1 };
+        let held = match job.locked_names().contains(&old) {
+            true => None,
+            false => Some(self.set.locker().try_lock(BrickSet::one(sink), lock).await?),
+        };
+        let moved = self.move_directory(job, sink, gfid, &old, name).await;
+        held.into_iter().for_each(|held| self.set.locker().unlock(held));
+        moved.map_err(|errno| if errno == Errno::NOTCONN { errno } else { Errno::AGAIN })
+    }
+
+    /// If this undoes a rename over an empty directory, the sink gets that one back. It would otherwise be proof of
+    /// its removal.
+    async fn move_directory(
+        self,
+        job: &HealJob<'_>,
+        sink: usize,
+        gfid: Gfid,
+        old: &Dentry,
+        name: &[u8],
+    ) -> Result<(), Errno> {
+        if self.set.brick(sink).lookup(old.0, &old.1).await?.gfid != gfid {
+            return Err(Errno::AGAIN);
+        }
+        let (from, to) = ((old.0, &old.1[..]), (job.gfid, name));
+        let Some((holder, replaced)) = self.replaced_directory(sink, gfid, old).await else {
+            return self.rename_on(job, sink, from, to).await;
+        };
+        let Some(anonymous_dir) = &self.set.self_heal.anonymous_dir else {
+            self.rename_on(job, sink, from, to).await?;
+            return Box::pin(self.create_entry(job, sink, holder, from, &replaced)).await;
+        };
+        // The copy comes first. After an interruption it shows that the directory is alive.
+        let staged = (anonymous_dir.gfid, &parked_name(&replaced)[..]);
+        self.create_anonymous_dir(sink, anonymous_dir).await?;
+        Box::pin(self.create_entry(job, sink, holder, staged, &replaced)).await?;
+        self.rename_on(job, sink, from, to).await?;
+        self.rename_on(job, sink, staged, from).await
     }
 
     /// Gives a name to the directory `gfid` if all its copies are parked or below a parked directory, and returns
@@ -149,94 +129,47 @@ impl NameHeal<'_> {
         job.with_lock(job.name_lock(name), unpark).await
     }
 
-    /// After a rename to `name` is undone on the brick `on`, creates the empty directory that it had replaced, if the
-    /// remaining bricks have it or have missed its creation. Otherwise `on` could vouch for its absence.
-    async fn restore_replaced_directory(self, on: usize, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
-        if self.set.replica_count() <= 2 || self.is_anonymous_dir(parent) {
-            return Ok(());
+    /// The directory that the brick `on` has replaced by renaming `moved` to `entry`, and a brick that has it. Each
+    /// remaining brick has it too, or has missed its creation.
+    async fn replaced_directory(self, on: usize, moved: Gfid, entry: &Dentry) -> Option<(usize, BrickCopy)> {
+        if self.set.replica_count() <= 2 || self.is_anonymous_dir(entry.0) {
+            return None;
         }
-        let lookups = self.healer.lookup_copies(Loc::Name(parent, name)).await;
-        for holder in self.set.all().iter().filter(|brick| *brick != on) {
+        let lookups = self.healer.lookup_copies(Loc::Name(entry.0, &entry.1)).await;
+        for holder in self.set.all().difference(holders(&lookups, moved)).iter() {
             let Some(copy) = with_gfid(&lookups[holder]).filter(|it| it.kind() == DIRECTORY) else {
                 continue;
             };
             let copies = self.healer.lookup_copies(Loc::Inode(copy.attributes.gfid)).await;
-            let was_replaced = self.set.all().iter().filter(|brick| *brick != holder).all(|brick| {
-                holders(&lookups, copy).contains(brick)
-                    || matches!(copies[brick], Err(Errno::NOENT | Errno::STALE))
-                        && if brick == on {
-                            !copy.blames(on, TransactionType::Entry)
-                        } else {
-                            matches!(copy.pending(brick), [_, metadata, 1] if metadata > 0)
-                        }
-            });
-            if was_replaced {
-                // The caller may hold a link lock of the same stripe. A directory has one name, and needs none.
-                return self
-                    .create_entry(&self.healer.start_job(parent)?, on, holder, (parent, name), copy)
-                    .await;
+            let is_explained = |brick: usize| {
+                matches!(copies[brick], Err(Errno::NOENT | Errno::STALE))
+                    && match brick == on {
+                        true => !copy.blames(on, TransactionType::Entry),
+                        false => matches!(copy.pending(brick), [_, metadata, 1] if metadata > 0),
+                    }
+            };
+            if self.set.all().difference(holders(&lookups, copy.attributes.gfid)).iter().all(is_explained) {
+                return Some((holder, copy.clone()));
             }
         }
-        Ok(())
+        None
     }
 
-    /// Gives a file another name on one brick. Fails with EAGAIN if that name is locked or taken.
-    pub(super) async fn add_name(
-        self,
-        job: &HealJob<'_>,
-        on: usize,
-        file: &BrickCopy,
-        (parent, name): &Dentry,
-    ) -> Result<(), Errno> {
-        let lock = Lock::Entry { domain: &self.set.name, directory: *parent, name };
-        let held = self.set.locker().try_lock(BrickSet::one(on), lock).await?;
-        let linked = self.create_entry(job, on, on, (*parent, name), file).await;
-        self.set.locker().unlock(held);
-        linked.map_err(|errno| if errno == Errno::NOTCONN { errno } else { Errno::AGAIN })
-    }
-
-    /// Like [`Self::try_move_name`], but fails with EAGAIN if the brick refuses.
-    pub(super) async fn move_name(
-        self,
-        job: &HealJob<'_>,
-        on: usize,
-        gfid: Gfid,
-        old: (Gfid, &[u8]),
-        new: (Gfid, &[u8]),
-        other: &Dentry,
-    ) -> Result<(), Errno> {
-        self.try_move_name(job, on, gfid, old, new, other).await?.then_some(()).ok_or(Errno::AGAIN)
-    }
-
-    /// Renames an inode on one brick, and returns whether the brick has. The caller has locked one of the two names, and
-    /// passes the remaining one as `other`. Fails with EAGAIN if that one is locked, because waiting could deadlock.
-    pub(super) async fn try_move_name(
-        self,
-        job: &HealJob<'_>,
-        on: usize,
-        gfid: Gfid,
-        (old_parent, old_name): (Gfid, &[u8]),
-        new: (Gfid, &[u8]),
-        other: &Dentry,
-    ) -> Result<bool, Errno> {
-        let lock = Lock::Entry { domain: &self.set.name, directory: other.0, name: &other.1 };
-        let held = self.set.locker().try_lock(BrickSet::one(on), lock).await?;
-        let moved = async {
-            let request = Lookup { parent: old_parent, name: old_name.into(), ..Lookup::default() };
-            if self
-                .healer
-                .decode_copy(&self.set.brick(on).call(Request::Lookup(request)).await?)?
-                .attributes
-                .gfid
-                != gfid
-            {
-                return Err(Errno::AGAIN);
-            }
-            self.rename_on(job, on, (old_parent, old_name), new).await?;
-            Box::pin(self.restore_replaced_directory(on, old_parent, old_name)).await
-        };
-        let moved = moved.await;
-        self.set.locker().unlock(held);
-        if moved == Err(Errno::NOTCONN) { Err(Errno::NOTCONN) } else { Ok(moved.is_ok()) }
+    /// Heals the names that other bricks have for a file, until `brick` has a second one or none of them has. Fails with
+    /// ENOTCONN if that cannot be achieved now.
+    pub(super) async fn heal_missed_link(self, brick: usize, gfid: Gfid) -> Result<(), Errno> {
+        let own = self.locate(brick, gfid).await;
+        for _ in 0..LINKS_MAX {
+            let copies = self.healer.lookup_copies(Loc::Inode(gfid)).await;
+            let is_linked = |at: &usize| copies[*at].as_ref().is_ok_and(|it| it.attributes.nlink > 1);
+            let Some(holder) = self.set.all().iter().find(is_linked).filter(|_| !is_linked(&brick)) else {
+                return Ok(());
+            };
+            let other = self.set.brick(holder).locate(gfid, |entry| Some(entry) == own.as_ref()).await;
+            let (parent, name) = other.filter(|other| Some(other) != own.as_ref()).ok_or(Errno::NOTCONN)?;
+            self.fill_path(parent, Absence::Unexplained).await;
+            self.heal_name(parent, &name).await.map_err(|_| Errno::NOTCONN)?;
+        }
+        Err(Errno::NOTCONN)
     }
 }

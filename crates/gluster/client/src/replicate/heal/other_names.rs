@@ -1,153 +1,130 @@
-//! Finds out under which names other bricks have an inode, and whether those names will survive their heals.
+//! Collects the evidence on a disputed name: under which other names the bricks have its inodes, and the votes on those.
 
 use futures_util::future::join;
 use gluster_format::Gfid;
 
-use super::{Absence, BrickCopy, NameHeal};
+use super::evidence::{Evidence, InodeEvidence};
+use super::vote::{Vote, Voters, holders};
+use super::{BrickCopy, HealJob, NameHeal};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
-use crate::inode::FILE;
-use crate::replicate::{Loc, TransactionType};
-
-/// The most names of one file that are healed before one of them is removed.
-const LINKS_MAX: usize = 64;
+use crate::inode::DIRECTORY;
+use crate::name_decision::{NAMES_MAX, Standing};
+use crate::replicate::Loc;
 
 impl NameHeal<'_> {
-    /// Heals the names that other bricks have for a file, until `brick` has a second one or none of them has. Fails with
-    /// ENOTCONN if that cannot be achieved now.
-    pub(super) async fn heal_missed_link(self, brick: usize, gfid: Gfid) -> Result<(), Errno> {
-        let own = self.locate(brick, gfid).await;
-        for _ in 0..LINKS_MAX {
-            let copies = self.healer.lookup_copies(Loc::Inode(gfid)).await;
-            let is_linked = |at: &usize| copies[*at].as_ref().is_ok_and(|it| it.attributes.nlink > 1);
-            let Some(holder) = self.set.all().iter().find(is_linked).filter(|_| !is_linked(&brick)) else {
-                return Ok(());
-            };
-            let other = self.set.brick(holder).locate(gfid, |entry| Some(entry) == own.as_ref()).await;
-            let (parent, name) = other.filter(|other| Some(other) != own.as_ref()).ok_or(Errno::NOTCONN)?;
-            self.fill_path(parent, Absence::Unexplained).await;
-            self.heal_name(parent, &name).await.map_err(|_| Errno::NOTCONN)?;
-        }
-        Err(Errno::NOTCONN)
-    }
-
-    /// Whether a brick is down, and a connected one other than `sink` has the inode `gfid` under a name that may not last.
-    /// Its name on `sink` may then be the last, which only the absent brick can tell.
-    pub(in crate::replicate) async fn may_be_last_name(self, sink: usize, gfid: Gfid) -> bool {
-        let up = self.set.up();
-        if up == self.set.all() || !self.set.intersects_every_quorum(self.set.all().difference(up).with(sink))
-        {
-            return false;
-        }
-        for holder in up.iter().filter(|brick| *brick != sink) {
-            let Some(entry) = self.locate(holder, gfid).await else { continue };
-            if self.is_anonymous_dir(entry.0) {
-                return true;
-            }
-            let lookups = self.healer.lookup_copies(Loc::Name(entry.0, &entry.1)).await;
-            if !lookups[sink].as_ref().is_ok_and(|it| it.attributes.gfid == gfid)
-                && matches!(self.is_stale_entry(holder, &entry, gfid).await, Ok(true) | Err(Errno::NOTCONN))
-            {
-                return true;
-            }
-        }
-        false
-    }
-
-    /// Whether a data brick has a good copy of `file`, and none has a name for it that is neither parked nor stale.
-    pub(super) async fn has_nameless_data(self, file: &BrickCopy) -> bool {
-        let gfid = file.attributes.gfid;
-        let copies = self.healer.lookup_copies(Loc::Inode(gfid)).await;
-        let is_named = |brick: &usize| copies[*brick].as_ref().is_ok_and(|it| it.attributes.nlink > 0);
-        let named: BrickSet = self.set.data_bricks().iter().filter(is_named).collect();
-        for brick in named.iter() {
-            let Some(entry) = self.locate(brick, gfid).await else { return false };
-            if !self.is_anonymous_dir(entry.0) && self.is_stale_entry(brick, &entry, gfid).await != Ok(true) {
-                return false;
-            }
-        }
-        file.kind() == FILE && named.iter().any(|brick| !file.blames(brick, TransactionType::Data))
-    }
-
-    /// Whether only `brick` lacks the inode `target`, and has missed no change of it.
-    pub(super) async fn has_replaced(self, brick: usize, target: Gfid) -> bool {
-        let copies = self.healer.lookup_copies(Loc::Inode(target)).await;
-        self.set.replica_count() > 2
-            && copies.iter().enumerate().all(|(at, copy)| match copy {
-                Ok(copy) => at != brick && copy.pending(brick) == [0; 3],
-                Err(errno) => at == brick && matches!(*errno, Errno::NOENT | Errno::STALE),
-            })
-    }
-
-    /// Whether each of the other bricks has the inode under a parked or stale name, and no removal is recorded.
-    pub(super) async fn is_stale_on_all_but(self, holder: usize, gfid: Gfid) -> bool {
-        let copies = self.healer.lookup_copies(Loc::Inode(gfid)).await;
-        if copies.iter().flatten().any(|it| !it.tombstones.is_empty()) {
-            return false;
-        }
-        for brick in self.set.all().iter().filter(|brick| *brick != holder) {
-            let Some(entry) = self.locate(brick, gfid).await else { return false };
-            if !self.is_anonymous_dir(entry.0)
-                && !self.claimants(&entry).await.is_ok_and(|(_, inodes)| !inodes.contains(&gfid))
-            {
-                return false;
-            }
-        }
-        true
-    }
-
-    pub(super) async fn is_parked_on_all_but(self, holder: usize, gfid: Gfid) -> bool {
-        for brick in self.set.all().iter().filter(|brick| *brick != holder) {
-            if !self.locate(brick, gfid).await.is_some_and(|(parent, _)| self.is_anonymous_dir(parent)) {
-                return false;
-            }
-        }
-        true
-    }
-
-    /// A current name of the inode `gfid` on a data brick that is free on `brick`.
-    pub(super) async fn entry_missing_on(self, brick: usize, gfid: Gfid) -> Option<Dentry> {
-        for holder in self.set.data_bricks().iter() {
-            if let Some(entry) = self.locate(holder, gfid).await
-                && !self.is_anonymous_dir(entry.0)
-                && matches!(
-                    self.healer.lookup_copies(Loc::Name(entry.0, &entry.1)).await[brick],
-                    Err(Errno::NOENT)
-                )
-                && self.is_stale_entry(holder, &entry, gfid).await == Ok(false)
-            {
-                return Some(entry);
-            }
-        }
-        None
-    }
-
-    /// Whether `holder` is a sink for the directory of an entry, and the inode `gfid` has no claim to the name. Fails with
-    /// ENOTCONN if the connected bricks cannot tell.
-    pub(super) async fn is_stale_entry(
-        self,
-        holder: usize,
-        entry: &Dentry,
-        gfid: Gfid,
-    ) -> Result<bool, Errno> {
-        let (sources, claimants) = self.claimants(entry).await?;
-        Ok(!sources.contains(holder) && !claimants.contains(&gfid))
-    }
-
-    /// The sources for the directory of an entry, and the inodes that have a claim to its name. A removed directory has
-    /// neither.
-    pub(super) async fn claimants(self, (directory, name): &Dentry) -> Result<(BrickSet, Vec<Gfid>), Errno> {
-        let job = self.healer.start_job(*directory)?;
+    /// Reads a name and its directory on all bricks.
+    async fn read_vote(self, job: &HealJob<'_>, name: &[u8]) -> (Vote, Result<(), Errno>) {
         let (parent, lookups) =
-            join(job.inspect(), self.healer.lookup_copies(Loc::Name(*directory, name))).await;
-        let without_directory: BrickSet =
-            self.set.all().iter().filter(|brick| matches!(lookups[*brick], Err(Errno::STALE))).collect();
-        if self.set.has_quorum(without_directory) && 2 * without_directory.len() > self.set.replica_count() {
-            return Ok((BrickSet::NONE, Vec::new()));
+            join(job.inspect(), self.healer.lookup_copies(Loc::Name(job.gfid, name))).await;
+        let error =
+            |brick: usize| lookups[brick].as_ref().err().copied().filter(|errno| *errno != Errno::NOENT);
+        let sources = parent.as_ref().map_err(|errno| *errno).and_then(|parent| {
+            job.members.iter().find_map(error).map_or_else(|| self.entry_sources(job, parent), Err)
+        });
+        let (all, data_bricks) = (self.set.all(), self.set.data_bricks());
+        let vote = Vote {
+            voters: Voters { all, data_bricks, absent: job.absent, quorum: self.set.quorum },
+            entry: (job.gfid, name.to_vec()),
+            parent: parent.unwrap_or_else(|_| vec![BrickCopy::default(); all.len()]),
+            sources: sources.unwrap_or_default(),
+            lookups,
+            tombstones: BrickSet::NONE,
+        };
+        (vote, sources.map(drop))
+    }
+
+    /// The vote on a name. Fails unless the sources of its directory are known, and each connected brick has answered.
+    pub(super) async fn vote(self, job: &HealJob<'_>, name: &[u8]) -> Result<Vote, Errno> {
+        let (vote, outcome) = self.read_vote(job, name).await;
+        outcome.map(|()| vote)
+    }
+
+    /// Examines the inodes that may lose the name of a `vote`.
+    pub(super) async fn collect(self, job: &HealJob<'_>, mut vote: Vote) -> Result<Evidence, Errno> {
+        let winner = vote.claims()?.first().map(|(_, copy)| copy.attributes.gfid);
+        let mut inodes: Vec<InodeEvidence> = Vec::new();
+        for (brick, copy) in vote.entries() {
+            let holders = vote.holders(copy);
+            let may_lose = Some(copy.attributes.gfid) != winner
+                || copy.kind() == DIRECTORY
+                    && vote.voters.intersects_every_quorum(job.members.difference(holders));
+            if may_lose && holders.iter().next() == Some(brick) {
+                inodes.push(Box::pin(self.examine(&vote, copy)).await?);
+            }
         }
-        let parent = parent?;
-        let claims = self.claims(&job, &parent, &lookups, false)?;
-        Ok((self.entry_sources(&job, &parent)?, claims.iter().map(|(_, it)| it.attributes.gfid).collect()))
+        let is_held =
+            |it: &InodeEvidence| it.names.iter().any(|name| it.own_standing(name) == Standing::Held);
+        for inode in
+            inodes.iter_mut().filter(|it| !(it.names.is_empty() && it.parked.is_empty() || is_held(it)))
+        {
+            for name in inode.names.iter_mut().chain([&mut vote]) {
+                name.tombstones = Box::pin(self.tombstones(&name.entry)).await;
+            }
+        }
+        job.check_connections()?;
+        Ok(Evidence { vote, inodes })
+    }
+
+    /// Reads the copies of an inode and, if bricks have it that lack the `disputed` name, its other names. Stops at
+    /// the first name that it holds.
+    async fn examine(self, disputed: &Vote, copy: &BrickCopy) -> Result<InodeEvidence, Errno> {
+        let (gfid, kind) = (copy.attributes.gfid, copy.kind());
+        let copies = self.healer.lookup_copies(Loc::Inode(gfid)).await;
+        let is_unknown =
+            |brick: usize| copies[brick].as_ref().is_err_and(|it| ![Errno::NOENT, Errno::STALE].contains(it));
+        let is_untraced = disputed.voters.all.difference(disputed.voters.absent).iter().any(is_unknown);
+        let mut inode =
+            InodeEvidence { gfid, kind, copies, parked: BrickSet::NONE, names: Vec::new(), is_untraced };
+        let others = inode.linked().difference(disputed.holders(copy));
+        for brick in others.iter().chain(disputed.holders(copy).iter()).filter(|_| !others.is_empty()) {
+            while let Some(entry) = self.next_name(&mut inode, disputed, brick).await {
+                let (vote, _) = self.read_vote(&self.healer.start_job(entry.0)?, &entry.1).await;
+                let standing = inode.own_standing(&vote);
+                inode.names.push(vote);
+                // A directory's best name is the one that most bricks have.
+                if standing == Standing::Held && kind != DIRECTORY {
+                    return Ok(inode);
+                }
+            }
+        }
+        Ok(inode)
+    }
+
+    /// A name of the inode on `brick` that has not been examined. Notes a parked or untraced one in `inode`.
+    async fn next_name(self, inode: &mut InodeEvidence, disputed: &Vote, brick: usize) -> Option<Dentry> {
+        let gfid = inode.gfid;
+        let votes = || inode.names.iter().chain([disputed]);
+        let known = votes().filter(|vote| holders(&vote.lookups, gfid).contains(brick)).count();
+        let copy = inode.copies[brick].as_ref().ok()?;
+        let links = if inode.kind == DIRECTORY { 1 } else { copy.attributes.nlink as usize };
+        if known + usize::from(inode.parked.contains(brick)) >= links {
+            return None;
+        }
+        let is_known = |entry: &Dentry| {
+            votes().any(|vote| vote.entry == *entry)
+                || self.is_anonymous_dir(entry.0) && inode.parked.contains(brick)
+        };
+        let found = self.set.brick(brick).locate(gfid, is_known).await;
+        match found.filter(|entry| !is_known(entry) && inode.names.len() < NAMES_MAX) {
+            Some((parent, _)) if self.is_anonymous_dir(parent) => {
+                inode.parked = inode.parked.with(brick);
+                Box::pin(self.next_name(inode, disputed, brick)).await
+            }
+            found => {
+                inode.is_untraced |= found.is_none();
+                found
+            }
+        }
+    }
+
+    /// Whether only an absent brick can tell if a name that no source has must be kept.
+    pub(in crate::replicate) async fn is_undecided(self, directory: Gfid, name: &[u8]) -> bool {
+        let Some(job) = self.healer.start_job(directory).ok().filter(HealJob::is_partial) else {
+            return false;
+        };
+        let Ok(vote) = self.vote(&job, name).await else { return true };
+        self.collect(&job, vote).await.and_then(|evidence| evidence.dispute(None).decide(true)).is_err()
     }
 }

@@ -4,6 +4,7 @@
 use gluster_format::Gfid;
 
 use super::NameHeal;
+use super::sink_entries::Loser;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
@@ -20,7 +21,14 @@ impl NameHeal<'_> {
         // Without overlapping quorums, one brick is no evidence against another.
         if self.set.has_quorum(lacking) && self.set.intersects_every_quorum(lacking) {
             for (brick, old) in lookups.iter().enumerate() {
-                self.replace_entry(&job, brick, name, old.as_ref().ok(), None).await?;
+                self.replace_entry(
+                    &job,
+                    brick,
+                    name,
+                    old.as_ref().ok().map(|copy| Loser { copy, is_discarded: false }),
+                    None,
+                )
+                .await?;
             }
         }
         Ok(())

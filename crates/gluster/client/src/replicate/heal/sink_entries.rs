@@ -9,7 +9,7 @@ use gluster_format::fop::{
 };
 
 use super::anonymous_dir::parked_name;
-use super::names::holders;
+use super::vote::{Claim, holders};
 use super::{BrickCopy, HealJob, NameHeal, changelog_value};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -30,6 +30,14 @@ impl LinkLocks {
     }
 }
 
+/// An inode that loses a name on a sink.
+#[derive(Clone, Copy)]
+pub(super) struct Loser<'a> {
+    pub copy: &'a BrickCopy,
+    /// It is not parked if it is a file. A directory is, because entries may have been moved out of it.
+    pub is_discarded: bool,
+}
+
 impl NameHeal<'_> {
     /// Changes which inode `name` refers to on a sink. `old` is the inode that loses the name, if any. `new`
     /// is the inode that gets it, if any, with the source brick that has it.
@@ -38,17 +46,17 @@ impl NameHeal<'_> {
         job: &HealJob<'_>,
         sink: usize,
         name: &[u8],
-        old: Option<&BrickCopy>,
-        new: Option<(usize, &BrickCopy)>,
+        old: Option<Loser<'_>>,
+        new: Option<Claim<'_>>,
     ) -> Result<(), Errno> {
         // Replace atomically if possible: an unblamed sink without the name would suggest that the name was
         // removed.
-        if let (Some(anonymous_dir), Some(old), Some((source, new))) =
+        if let (Some(anonymous_dir), Some(Loser { copy: old, is_discarded }), Some((source, new))) =
             (&self.set.self_heal.anonymous_dir, old, new)
             && old.kind() != DIRECTORY
             && new.kind() != DIRECTORY
         {
-            let has_other_name = self.park(job, sink, old).await?;
+            let has_other_name = !is_discarded && self.park(job, sink, old).await?;
             self.create_anonymous_dir(sink, anonymous_dir).await?;
             let (_guard, staged) = (self.set.self_heal.link_locks.lock(new).await, parked_name(new));
             match self.create_entry(job, sink, source, (anonymous_dir.gfid, &staged), new).await {
@@ -62,7 +70,7 @@ impl NameHeal<'_> {
             return Ok(());
         }
         if let Some(old) = old {
-            let _guard = self.set.self_heal.link_locks.lock(old).await;
+            let _guard = self.set.self_heal.link_locks.lock(old.copy).await;
             self.remove_entry(job, sink, name, old).await?;
         }
         let Some((source, new)) = new else { return Ok(()) };
@@ -89,10 +97,10 @@ impl NameHeal<'_> {
         job: &HealJob<'_>,
         sink: usize,
         name: &[u8],
-        found: &BrickCopy,
+        Loser { copy: found, is_discarded }: Loser<'_>,
     ) -> Result<(), Errno> {
         let (parent, gfid, is_directory) = (job.gfid, found.attributes.gfid, found.kind() == DIRECTORY);
-        let has_other_name = !is_directory && self.park(job, sink, found).await?;
+        let has_other_name = !is_directory && !is_discarded && self.park(job, sink, found).await?;
         if is_directory
             && let Some(anonymous_dir) =
                 self.set.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
@@ -139,7 +147,7 @@ impl NameHeal<'_> {
         copies: &[Result<BrickCopy, Errno>],
         xdata: &mut Dict<'static>,
     ) -> Result<(), Errno> {
-        let (have, gfid) = (holders(copies, inode), inode.attributes.gfid);
+        let (have, gfid) = (holders(copies, inode.attributes.gfid), inode.attributes.gfid);
         job.check_connections()?;
         if have.is_empty()
             || self

@@ -182,6 +182,10 @@ impl Crawl<'_> {
             let is_committed = layout.ranges[at].is_some_and(|part| part.commit == plan.commit_hash);
             let has_work = is_own && (!is_committed || volume.options.is_decommissioned[at]);
             let failures = self.tally.failures;
+            if has_work && self.pass != Pass::Layouts {
+                // A file that the listing misses would be left where no lookup searches once the layout is committed.
+                Box::pin(volume.subvolumes[at].healer().heal_unmarked_names(directory.gfid)).await?;
+            }
             let mut cursor = Cursor::on(at);
             let listed = async {
                 while let Some(batch) = volume.lister().fetch(&dht_caller(), directory, &mut cursor).await? {
