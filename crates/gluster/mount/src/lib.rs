@@ -5,7 +5,7 @@
 //! exits once the volume is mounted. The daemon is a supervisor and a replaceable `worker`, which stores its
 //! state with the supervisor (`handover`, `nodes`). The worker fetches the volfile from `glusterd`
 //! (`management`, `volfile`), connects to every brick (`connections`), and answers FUSE requests (`handler`)
-//! by calling [`gluster_client::Volume`].
+//! by calling [`gluster_client::FileSystem`].
 //!
 //! *Invariant:* requests run as tasks on one thread (`reactor`), and must not block it.
 
