@@ -156,10 +156,31 @@ impl Locker<'_> {
         Ok(held)
     }
 
-    /// Takes a lock on all of `members`, or fails with EAGAIN if another client holds it on most of them
-    /// (`afr_selfheal_tie_breaker_inodelk`). That client then does the work.
+    /// Takes a lock on all of `members` without waiting, or fails with EAGAIN.
     pub async fn try_lock<'a>(self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>, Errno> {
-        let (owner, connected) = (self.owner_for(Some(&lock)), self.set.snapshot_connections());
+        self.try_all(members, &lock).await.map_err(|(errno, _)| errno)
+    }
+
+    /// Takes a lock on all of `members`, or fails with EAGAIN if another client holds it on most of them
+    /// (`afr_selfheal_tie_breaker_inodelk`). That client then does the work. This waits otherwise.
+    pub async fn contend<'a>(self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>, Errno> {
+        // If two healers hold half each, the one with the first brick wins.
+        let is_mine = |granted: BrickSet| {
+            2 * granted.len() + usize::from(granted.iter().next() == members.iter().next()) > members.len()
+        };
+        match self.try_all(members, &lock).await {
+            Err((Errno::AGAIN, granted)) if is_mine(granted) => self.lock_on(members, lock).await,
+            tried => tried.map_err(|(errno, _)| errno),
+        }
+    }
+
+    /// The error comes with the bricks that had granted the lock.
+    async fn try_all<'a>(
+        self,
+        members: BrickSet,
+        lock: &Lock<'a>,
+    ) -> Result<HeldLocks<'a>, (Errno, BrickSet)> {
+        let (owner, connected) = (self.owner_for(Some(lock)), self.set.snapshot_connections());
         let tried = self
             .set
             .call(members, &owner, &[], |member| lock.request(LockStep::Try(lock.kind()), member))
@@ -169,16 +190,9 @@ impl Locker<'_> {
         if granted == members {
             return Ok(held);
         }
+        self.unlock_one(&held.owner, granted, lock).await;
         let is_taken = tried.errors().any(|errno| errno == Errno::AGAIN);
-        // If two healers hold half each, the one with the first brick wins.
-        let has_first = granted.iter().next() == members.iter().next();
-        let is_mine = 2 * granted.len() + usize::from(has_first) > members.len();
-        self.unlock_one(&held.owner, granted, &lock).await;
-        match (is_taken, is_mine) {
-            (true, true) => self.lock_on(members, lock).await,
-            (true, false) => Err(Errno::AGAIN),
-            (false, _) => Err(tried.error()),
-        }
+        Err((if is_taken { Errno::AGAIN } else { tried.error() }, granted))
     }
 
     /// Takes a lock, and fails with ENOTCONN unless exactly the bricks in `members` granted it.

@@ -146,3 +146,12 @@ fn a_listing_has_the_name_of_a_renamed_link() {
          mend; c0 List",
     );
 }
+
+#[test]
+fn a_heal_does_not_wait_for_the_lock_of_a_second_name() {
+    check(
+        &volume(1, Arbiter),
+        "c1 Mkdir d; c0 Write d/a t0; cut b1; c0 Rename d/a b; c0 Rename b d/b; on Rename: kill c0
+         c0 Rename d/b d/a; mend; c0 Stat d/b",
+    );
+}

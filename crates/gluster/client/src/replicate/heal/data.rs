@@ -62,7 +62,7 @@ impl CopyResult {
 impl DataHeal<'_> {
     /// Heals a file's data. Clears `needs_metadata` if it healed the metadata under the same lock.
     pub(super) async fn heal(self, needs_metadata: &mut bool) -> Result<HealOutcome, Errno> {
-        let heal_lock = self.set.locker().try_lock(self.job.members, self.job.healers_lock()).await?;
+        let heal_lock = self.set.locker().contend(self.job.members, self.job.healers_lock()).await?;
         let (mut large, with_metadata) = (None, *needs_metadata);
         let begin = async {
             let Some(mut plan) = self.plan().await? else { return Ok(HealOutcome::InUse) };

@@ -26,7 +26,7 @@ const PURGE_INDEX_KEY: &str = "glusterfs.xattrop-purge-index";
 impl NameHeal<'_> {
     pub(super) async fn heal_entries(self, job: &HealJob<'_>) -> Result<HealOutcome, Errno> {
         let lock = Lock::Entry { domain: &self.set.self_heal.domain, directory: job.gfid, name: b"" };
-        let heal_lock = self.set.locker().try_lock(job.members, lock).await?;
+        let heal_lock = self.set.locker().contend(job.members, lock).await?;
         let healed = self.heal_entries_locked(job).await;
         self.set.locker().unlock(heal_lock);
         healed
