@@ -1,32 +1,53 @@
 //! Rejects requests that volume options forbid regardless of file permissions: `read-only`, `worm`,
 //! `worm-file-level`, `storage.reserve` and `trash`.
 
+use std::sync::Arc;
+
 use gluster_format::deferral;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{
-    ActiveLock, Attributes, Checksum, Created, Entry, EntryPlus, LeaseOf, Linked, Listing, LockRange,
-    OpenedFd, PrePost, Renamed, Request, SeekOffset, StatFs, Target, Values,
-};
-use gluster_format::xdr::Xdr;
+use gluster_format::fop::Request;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
-use crate::dispatch::{Response, read_response};
-use crate::outcome::encode_reply;
-use crate::{Brick, Call, thin_arbiter};
+use crate::client::Call;
+use crate::policy::CurrentPolicy;
+use crate::request::{INTERNAL_FOP, has_open_flags};
+use crate::retention::Retention;
+use crate::space::Space;
+use crate::thin_arbiter;
+use crate::trash::Trash;
 
-/// The xdata key that marks an operation that GlusterFS issues internally.
-pub const INTERNAL_FOP: &str = "glusterfs-internal-fop";
+#[derive(Debug)]
+pub struct Admission {
+    policy: Arc<CurrentPolicy>,
+    space: Arc<Space>,
+    trash: Arc<Trash>,
+    retention: Arc<Retention>,
+}
 
-impl Brick {
+impl Admission {
+    pub fn new(
+        policy: &Arc<CurrentPolicy>,
+        space: &Arc<Space>,
+        trash: &Arc<Trash>,
+        retention: &Arc<Retention>,
+    ) -> Self {
+        Self {
+            policy: Arc::clone(policy),
+            space: Arc::clone(space),
+            trash: Arc::clone(trash),
+            retention: Arc::clone(retention),
+        }
+    }
+
     /// Returns the errno with which the brick must reject a request because of a volume option, if any.
     /// Internal clients (negative pid) are exempt from `read-only`, WORM and `storage.reserve`.
-    pub(crate) fn rejection(&self, call: &Call<'_>, request: &Request<'_>) -> Option<Errno> {
-        let policy = self.policy();
+    pub fn rejection(&self, call: &Call<'_>, request: &Request<'_>) -> Option<Errno> {
+        let policy = self.policy.get();
         if policy.is_thin_arbiter && !thin_arbiter::serves(request) {
             return Some(Errno::INVAL);
         }
-        if policy.trash.as_ref().is_some_and(|trash| self.displaces_trash(trash, request)) {
+        if policy.trash.as_ref().is_some_and(|trash| self.trash.displaces_trash(trash, request)) {
             return Some(Errno::PERM);
         }
         if call.caller.pid < 0 {
@@ -35,18 +56,20 @@ impl Brick {
         if policy.is_read_only && violates_read_only(request) || policy.is_worm && violates_worm(request) {
             return Some(Errno::ROFS);
         }
-        if let Some(Err(errno)) = policy.retention.map(|it| self.check_retention(&it, call, request)) {
+        if let Some(Err(errno)) =
+            policy.retention.map(|it| self.retention.check_retention(&it, call, request))
+        {
             return Some(errno);
         }
         if matches!(request, Request::Fallocate(_)) {
-            self.check_reserve();
+            self.space.check_reserve();
         }
-        if !self.reserve.is_reached() || !self.allocates_space(call, request) {
+        if !self.space.is_reserve_reached() || !self.allocates_space(call, request) {
             return None;
         }
         // The cached flag may be stale: the file system can have grown, or files been deleted.
-        self.check_reserve();
-        self.reserve.is_reached().then_some(Errno::NOSPC)
+        self.space.check_reserve();
+        self.space.is_reserve_reached().then_some(Errno::NOSPC)
     }
 
     /// Whether the request may allocate disk space. Internal operations are exempt, and so are those that
@@ -133,58 +156,7 @@ fn violates_worm(request: &Request<'_>) -> bool {
     }
 }
 
-pub fn has_open_flags(flags: u32, forbidden: OFlags) -> bool {
-    OFlags::from_bits_retain(flags).intersects(forbidden)
-}
-
 fn is_zero(values: &Dict<'_>) -> bool {
     let bytes = values.pairs.iter().filter_map(|(_, value)| Value::as_bytes(value));
     bytes.flatten().all(|&byte| byte == 0)
-}
-
-/// Encodes a failure in the reply type that belongs to the request.
-pub fn error_response(request: &Request<'_>, errno: Errno) -> Response {
-    fn failed<'a, B: Xdr<'a> + Default>(errno: Errno) -> Vec<u8> {
-        encode_reply::<B>(Err(errno.into()))
-    }
-    let encode_failure = match request {
-        Request::Read(_) => return read_response(Err(errno)),
-        Request::Stat(_) | Request::FStat(_) | Request::ICreate(_) => failed::<Attributes>,
-        Request::MkNod(_)
-        | Request::MkDir(_)
-        | Request::SymLink(_)
-        | Request::Link(_)
-        | Request::Put(_)
-        | Request::CopyFileRange(_) => failed::<Linked>,
-        Request::Create(_) => failed::<Created>,
-        Request::Rename(_) => failed::<Renamed>,
-        Request::ReadLink(_) => failed::<Target<'_>>,
-        Request::Open(_) | Request::OpenDir(_) => failed::<OpenedFd>,
-        Request::StatFs(_) => failed::<StatFs>,
-        Request::Lk(_) => failed::<LockRange<'_>>,
-        Request::Lease(_) => failed::<LeaseOf>,
-        Request::GetActiveLk(_) => failed::<Listing<ActiveLock<'_>>>,
-        Request::GetXattr(_) | Request::FGetXattr(_) | Request::XattrOp(_) | Request::FXattrOp(_) => {
-            failed::<Values<'_>>
-        }
-        Request::RChecksum(_) => failed::<Checksum<'_>>,
-        Request::Seek(_) => failed::<SeekOffset>,
-        Request::ReadDir(_) => failed::<Listing<Entry<'_>>>,
-        Request::ReadDirP(_) => failed::<Listing<EntryPlus<'_>>>,
-        Request::Lookup(_)
-        | Request::Unlink(_)
-        | Request::RmDir(_)
-        | Request::Truncate(_)
-        | Request::FTruncate(_)
-        | Request::Write(_)
-        | Request::Fsync(_)
-        | Request::SetAttr(_)
-        | Request::FSetAttr(_)
-        | Request::Fallocate(_)
-        | Request::Discard(_)
-        | Request::ZeroFill(_)
-        | Request::NameLink(_) => failed::<PrePost>,
-        _ => failed::<()>,
-    };
-    encode_failure(errno).into()
 }

@@ -16,13 +16,15 @@ const WITH_GFID: u64 = 0x1100;
 /// The unit of `st_blocks`.
 pub const BLOCK_BYTES: u64 = 512;
 
+/// The special `tv_nsec` values `UTIME_OMIT` and `UTIME_NOW` of utimensat(2).
+pub const OMIT: i64 = 0x3fff_fffe;
+pub const NOW: i64 = 0x3fff_ffff;
+
 /// Selects which time flags in the RPC header apply: those for the inode itself, or those for its parent
 /// directory.
 #[derive(Clone, Copy, Debug)]
 pub enum TimeScope {
-    /// Use the RPC header's time flags for the inode that the operation works on.
     Inode,
-    /// Use the RPC header's time flags for the parent directory of the inode that the operation works on.
     Parent,
 }
 
@@ -95,7 +97,7 @@ pub fn touch(
     let now = (call.s as i64, call.nsec);
     let _guard = inode_locks.lock(&gfid);
     let old = times(object)?;
-    let mut new = old.clone().unwrap_or_else(|| times_at_creation(now));
+    let mut new = old.clone().unwrap_or_else(|| times_at_creation(call));
     let later = |s: &mut i64, nsec: &mut u32| {
         if now > (*s, *nsec) {
             (*s, *nsec) = now;
@@ -121,6 +123,7 @@ pub fn touch(
 }
 
 /// The times of a new inode: atime, mtime and ctime are all the given instant.
-pub fn times_at_creation((s, nsec): (i64, u32)) -> Times {
+pub fn times_at_creation(time: CallTime) -> Times {
+    let (s, nsec) = (time.s as i64, time.nsec);
     Times { atime: s, mtime: s, ctime: s, atime_nsec: nsec, mtime_nsec: nsec, ctime_nsec: nsec }
 }

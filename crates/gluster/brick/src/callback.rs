@@ -3,13 +3,12 @@
 use gluster_format::program::Callback;
 use gluster_format::xdr::Xdr;
 
-use crate::ClientId;
+use crate::client::ClientId;
 
 /// A one-way RPC from the brick to a client: a cache invalidation, a lock contention notice or a lease
 /// recall.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Upcall {
-    /// The client to which the upcall is sent.
     pub client: ClientId,
     pub procedure: Callback,
     /// The XDR-encoded arguments of the upcall's RPC.

@@ -5,10 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use gluster_format::rpc::Caller;
 
-use crate::ClientId;
 use crate::fd_table::{FdTable, OpenFile, OpenInodes, Opener};
-use crate::leases::PreludeSequencer;
+use crate::prelude::PreludeSequencer;
 use crate::subdirectory::MountRoot;
+
+/// Identifies one client connection. Numbers are never reused.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct ClientId(pub u64);
 
 /// The brick's state for one client connection. Its open files, locks and leases last until
 /// [`crate::Brick::release_client`].

@@ -60,11 +60,9 @@ struct OpenInodesState {
 /// Counts open files, excluding directories.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenFileCount {
-    /// The number of files that are open now.
     pub current: u64,
     /// The highest number of open files since the statistics were last cleared.
     pub peak: u64,
-    /// When the number of open files was at its highest.
     pub peak_at: SystemTime,
 }
 
@@ -123,7 +121,6 @@ impl OpenInodes {
         self.state().files
     }
 
-    /// Resets the high-water mark of open files.
     pub fn reset_peak(&self) {
         let mut all = self.state();
         all.files = OpenFileCount { current: all.files.current, ..OpenFileCount::default() };

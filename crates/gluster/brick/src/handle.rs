@@ -25,6 +25,9 @@ const CACHED_DIRECTORIES_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("the
 /// The maximum directory depth. A path of `PATH_MAX` bytes cannot have more components.
 pub const DEPTH_MAX: usize = 2048;
 
+/// The `st_nlink` of a file with one name. The second link is its gfid handle.
+pub const LINKS_OF_ONE_NAME: u64 = 2;
+
 /// An open directory whose gfid xattr has been verified.
 #[derive(Debug)]
 pub struct Directory {
@@ -37,6 +40,13 @@ impl Directory {
     pub fn object(&self) -> Object {
         Object::Open(Arc::clone(&self.fd))
     }
+}
+
+/// A name in a directory.
+#[derive(Debug)]
+pub struct Location {
+    pub parent: Gfid,
+    pub name: Vec<u8>,
 }
 
 /// Resolves gfids to inodes, maintains the handles in `.glusterfs`, and caches open directories.
@@ -79,7 +89,7 @@ impl HandleTree {
         // Walk up to the nearest cached ancestor, then open each directory on the way down.
         let mut missing = vec![(*gfid, self.location(gfid)?)];
         let mut directory = loop {
-            let parent = missing[missing.len() - 1].1.0;
+            let parent = missing[missing.len() - 1].1.parent;
             if parent == ROOT {
                 break Arc::clone(&self.root);
             }
@@ -91,18 +101,18 @@ impl HandleTree {
             }
             missing.push((parent, self.location(&parent)?));
         };
-        for (gfid, (_, name)) in missing.into_iter().rev() {
+        for (gfid, Location { name, .. }) in missing.into_iter().rev() {
             directory = self.child(&directory, &name, &gfid)?;
         }
         Ok(directory)
     }
 
     /// Reads a directory's parent gfid and name from its handle.
-    pub fn location(&self, gfid: &Gfid) -> Result<(Gfid, Vec<u8>)> {
+    pub fn location(&self, gfid: &Gfid) -> Result<Location> {
         self.read_handle(&brick::handle(gfid))
     }
 
-    fn read_handle(&self, handle: &str) -> Result<(Gfid, Vec<u8>)> {
+    fn read_handle(&self, handle: &str) -> Result<Location> {
         let target = match self.root.fd.read_link(handle.as_bytes()) {
             Ok(target) => target,
             Err(Errno::INVAL) => return Err(Errno::NOTDIR),
@@ -111,9 +121,9 @@ impl HandleTree {
         // The target is "../../PP/QQ/", the 36 characters of the parent's gfid, a slash and the name.
         let parent = target.get(12..48).and_then(|text| Uuid::try_parse_ascii(text).ok());
         let name = target.get(49..).filter(|name| is_valid_name(name));
-        let location = parent.map(Uuid::into_bytes).zip(name.map(<[u8]>::to_vec)).ok_or(Errno::NOTDIR)?;
-        let is_ours = brick::directory_target(&location.0, &location.1) == target;
-        if is_ours { Ok(location) } else { Err(Errno::NOTDIR) }
+        let (parent, name) = parent.map(Uuid::into_bytes).zip(name).ok_or(Errno::NOTDIR)?;
+        let is_ours = brick::directory_target(&parent, name) == target;
+        if is_ours { Ok(Location { parent, name: name.to_vec() }) } else { Err(Errno::NOTDIR) }
     }
 
     /// Opens and caches a subdirectory. Fails with ESTALE if it does not have the expected gfid.
@@ -194,7 +204,7 @@ impl HandleTree {
 
     /// Whether the directory's handle points to this parent and name.
     pub fn points_to(&self, gfid: &Gfid, parent: &Gfid, name: &[u8]) -> bool {
-        self.location(gfid).is_ok_and(|location| location.0 == *parent && location.1 == name)
+        self.location(gfid).is_ok_and(|location| location.parent == *parent && location.name == name)
     }
 
     /// Builds a directory's path in the volume, with a leading and a trailing slash.
@@ -205,7 +215,7 @@ impl HandleTree {
             if names.len() == DEPTH_MAX {
                 return Err(Errno::LOOP);
             }
-            let (parent, name) = self.location(&gfid)?;
+            let Location { parent, name } = self.location(&gfid)?;
             names.push(name);
             gfid = parent;
         }
@@ -246,7 +256,8 @@ impl HandleTree {
     pub fn move_directory(
         &self,
         gfid: &Gfid,
-        (parent, name): (&Gfid, &[u8]),
+        parent: &Gfid,
+        name: &[u8],
         rename: impl FnOnce() -> Result<()>,
     ) -> Result<()> {
         let (root, prepared) = (&self.root.fd, prepared_handle(gfid));
@@ -269,7 +280,7 @@ impl HandleTree {
         let mut waiting: Vec<Gfid> =
             names.iter().filter_map(|name| Some(Uuid::try_parse_ascii(name).ok()?.into_bytes())).collect();
         let open = |gfid: &Gfid| {
-            let (parent, name) = self.read_handle(&prepared_handle(gfid))?;
+            let Location { parent, name } = self.read_handle(&prepared_handle(gfid))?;
             self.child(&*self.directory(&parent)?, &name, gfid)
         };
         // Repeat, because one moved directory may lie inside another.
@@ -291,7 +302,6 @@ impl HandleTree {
         }
     }
 
-    /// Unlinks the handle of a gfid.
     pub fn remove(&self, gfid: &Gfid) -> Result<()> {
         self.root.fd.unlink(brick::handle(gfid).as_bytes(), AtFlags::empty())
     }

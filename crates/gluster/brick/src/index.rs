@@ -18,7 +18,6 @@ use uuid::Uuid;
 use crate::disk::Fd;
 use crate::handle::{HandleTree, is_valid_name};
 
-/// The directory below a brick's `.glusterfs` that holds the heal index.
 const INDEX_DIRECTORY: &str = "indices";
 
 /// The dirty mark of dispersed volumes (`xattrop64-watchlist`).

@@ -3,10 +3,8 @@
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 
-use crate::admission::error_response;
-use crate::leases::{Incoming, ParkedCall};
-use crate::quota::VolumeUsage;
-use crate::{Brick, PendingReply, Response};
+use crate::incoming::{Incoming, ParkedCall};
+use crate::response::{Response, error_response};
 
 /// The maximum total size, including payloads, of the requests that wait for a lock to go.
 const WAITING_BYTES_MAX: usize = 64 << 20;
@@ -17,7 +15,7 @@ struct Waiting {
     bytes: usize,
 }
 
-/// The requests that [`Brick::retry_locked_io`] will execute again.
+/// The requests that [`crate::Brick::retry_locked_io`] will execute again.
 #[derive(Debug, Default)]
 pub struct LockedIo(Mutex<Waiting>);
 
@@ -30,6 +28,13 @@ impl LockedIo {
         self.waiting().bytes > WAITING_BYTES_MAX
     }
 
+    /// Takes the requests of the clients that are still connected.
+    pub fn take(&self) -> Vec<ParkedCall> {
+        let Waiting { mut calls, .. } = std::mem::take(&mut *self.waiting());
+        calls.retain(|call| !call.client.is_disconnected());
+        calls
+    }
+
     /// Suspends a request, or fails it with EAGAIN if too many wait.
     pub fn park(&self, incoming: &Incoming<'_>) -> Response {
         if self.is_full() {
@@ -39,18 +44,5 @@ impl LockedIo {
         waiting.bytes += size_of::<ParkedCall>() + parked.call.call.len();
         waiting.calls.push(parked);
         Response::default()
-    }
-}
-
-impl Brick {
-    /// Retries the I/O that waits for locks, and returns the replies. The server must call this at every
-    /// [`TICK`](crate::TICK).
-    pub fn retry_locked_io(&self) -> Vec<PendingReply> {
-        self.age_held_files();
-        let Waiting { mut calls, .. } = std::mem::take(&mut *self.locked_io.waiting());
-        calls.retain(|call| !call.client.is_disconnected());
-        self.resume_with(calls, |incoming| {
-            self.serve_within_limits(&self.policy(), incoming, &VolumeUsage::new())
-        })
     }
 }

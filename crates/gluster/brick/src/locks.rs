@@ -24,17 +24,19 @@ use gluster_format::{Gfid, lock_domain};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 
-pub use file_access::FileAccess;
-pub use owner::{ClientId, Owner, PendingReply};
-pub use posix::PosixLock;
-
+use crate::callback::Upcall;
+use crate::client::ClientId;
+use crate::response::PendingReply;
 use entry::EntryLock;
 use expired::ExpiredLocks;
 use posix::PosixLocks;
 use queue::Queue;
 use range::{InodeLock, Range};
 
-use crate::callback::Upcall;
+pub(crate) use clear::{Cleared, Selection};
+pub use file_access::FileAccess;
+pub use owner::Owner;
+pub use posix::PosixLock;
 
 /// The maximum number of granted and blocked locks per client. A client that floods the table harms only
 /// itself.
@@ -43,7 +45,6 @@ const LOCKS_MAX: usize = 64 << 10;
 /// The xdata key whose lowest bit makes a POSIX lock mandatory (`GF_LK_MANDATORY`).
 const LOCK_MODE: &str = "glusterfs.lk.lkmode";
 
-/// The result of a lock or unlock request.
 #[derive(Debug, Eq, PartialEq)]
 pub enum LockResult {
     /// The lock was granted or released. Holds the replies to any blocked lock requests that were granted as
@@ -159,7 +160,8 @@ impl Locks {
             owner: claim.owner.clone(),
             range,
             is_write: kind == LockKind::Write,
-            pids: (requested.pid, claim.pid),
+            pid: requested.pid,
+            caller_pid: claim.pid,
         };
         let (gfid, client, is_acquiring) = (claim.gfid, claim.owner.client, kind != LockKind::Unlock);
         let mut domain = claim.domain.to_vec();

@@ -4,35 +4,51 @@
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
 use gluster_format::fop::{ANONYMOUS_FD, Lk, LockKind, Request};
 use gluster_format::{Gfid, brick};
 use parking_lot::RwLock;
 use rustix::fs::OFlags;
 use rustix::io::{Errno, Result};
 
-use crate::admission::{error_response, has_open_flags};
-use crate::leases::Incoming;
-use crate::locks::FileAccess;
-use crate::{Brick, Call, Response};
-
-/// The options of mandatory locking.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct MandatoryPolicy {
-    /// Every lock is mandatory (`forced`), and not only those that ask for it (`optimal`).
-    pub is_forced: bool,
-    /// `enforce-mandatory-lock`: clients may switch the fencing of a file.
-    pub allows_fencing: bool,
-}
+use crate::client::Call;
+use crate::incoming::Incoming;
+use crate::locked_io::LockedIo;
+use crate::locks::{FileAccess, Locks};
+use crate::policy::CurrentPolicy;
+use crate::request::has_open_flags;
+use crate::response::{Response, error_response};
+use crate::store::Store;
 
 /// Orders I/O and the granting of mandatory locks.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct MandatoryLocking {
+    store: Arc<Store>,
+    policy: Arc<CurrentPolicy>,
+    locks: Arc<Locks>,
+    locked_io: Arc<LockedIo>,
     /// Shared from the check of a read or write to its end, and exclusive for LK. So once a lock is granted, no
     /// I/O that it forbids is still running.
     io: RwLock<()>,
 }
 
-impl Brick {
+impl MandatoryLocking {
+    pub fn new(
+        store: &Arc<Store>,
+        policy: &Arc<CurrentPolicy>,
+        locks: &Arc<Locks>,
+        locked_io: &Arc<LockedIo>,
+    ) -> Self {
+        Self {
+            store: Arc::clone(store),
+            policy: Arc::clone(policy),
+            locks: Arc::clone(locks),
+            locked_io: Arc::clone(locked_io),
+            io: RwLock::default(),
+        }
+    }
+
     /// The parts of files that a request reads or changes.
     fn accesses(&self, request: &Request<'_>) -> Vec<FileAccess> {
         let read = |gfid, fd, offset, size| FileAccess { gfid, fd, offset, size, is_write: false };
@@ -48,6 +64,7 @@ impl Brick {
             Request::Truncate(r) => vec![truncation(r.gfid, r.offset)],
             Request::Open(r) if has_open_flags(r.flags, OFlags::TRUNC) => vec![truncation(r.gfid, 0)],
             Request::Create(r) if has_open_flags(r.flags, OFlags::TRUNC) => self
+                .store
                 .resolve(&r.parent, &r.name)
                 .into_iter()
                 .flatten()
@@ -62,18 +79,22 @@ impl Brick {
     }
 
     /// Executes a request unless a lock forbids it. Self-heal and rebalance are exempt.
-    pub(crate) fn execute_under_locks(&self, policy: MandatoryPolicy, incoming: &Incoming<'_>) -> Response {
-        let &Incoming { call, xid, request, payload, .. } = incoming;
-        let execute = || self.execute(call, xid, request, payload);
+    pub fn execute_under_locks(
+        &self,
+        incoming: &Incoming<'_>,
+        execute: impl FnOnce() -> Response,
+    ) -> Response {
+        let Some(policy) = self.policy.get().mandatory_locking else { return execute() };
+        let &Incoming { call, request, .. } = incoming;
         if matches!(request, Request::Lk(_)) {
-            let _exclusive = self.mandatory.io.write();
+            let _exclusive = self.io.write();
             return execute();
         }
         let accesses = self.accesses(request);
         if accesses.is_empty() || call.caller.pid < 0 {
             return execute();
         }
-        let _shared = self.mandatory.io.read();
+        let _shared = self.io.read();
         for access in accesses.iter().filter(|access| access.size != 0) {
             match self.is_fenced(call, access.fd, &access.gfid) {
                 Err(errno) => return error_response(request, errno),
@@ -96,24 +117,15 @@ impl Brick {
     }
 
     fn is_fenced(&self, call: &Call<'_>, fd: i64, gfid: &Gfid) -> Result<bool> {
-        Ok(self.inode_of_fd(call, fd, gfid)?.xattr(brick::FENCED)?.is_some())
+        Ok(self.store.inode_of_fd(call, fd, gfid)?.xattr(brick::FENCED)?.is_some())
     }
 
     /// Whether an LK takes its range from the current holders. A client that restores its locks after a disconnect
     /// sends pid 0, and must not take back what it has lost.
-    pub(crate) fn preempts(&self, call: &Call<'_>, request: &Lk<'_>) -> bool {
-        self.policy().mandatory_locking.is_some()
+    pub fn preempts(&self, call: &Call<'_>, request: &Lk<'_>) -> bool {
+        self.policy.get().mandatory_locking.is_some()
             && call.caller.pid > 0
             && request.range.kind != LockKind::Unlock as u32
             && self.is_fenced(call, request.fd, &request.gfid) == Ok(true)
-    }
-
-    /// Fails with EINVAL if an application would switch the fencing of a file although the options forbid it.
-    pub(crate) fn protect_fencing_xattr(&self, call: &Call<'_>, name: &[u8]) -> Result<()> {
-        let is_allowed = || self.policy().mandatory_locking.is_some_and(|policy| policy.allows_fencing);
-        if name == brick::FENCED.as_bytes() && call.caller.pid >= 0 && !is_allowed() {
-            return Err(Errno::INVAL);
-        }
-        Ok(())
     }
 }

@@ -122,7 +122,6 @@ impl Pinned {
         Ok(self.0.stat(EMPTY_PATH)?.st_ino)
     }
 
-    /// Creates a hard link to the inode.
     pub fn link(&self, directory: &Fd, name: &[u8]) -> Result<()> {
         self.0.link(EMPTY_PATH, &**directory, name)
     }

@@ -5,7 +5,6 @@ use gluster_format::fop::Reply;
 use gluster_format::xdr::Xdr;
 use rustix::io::Errno;
 
-/// The fields of a successful reply.
 #[derive(Debug)]
 pub struct Success<B> {
     /// `op_ret`: 0, or a count of bytes or entries.

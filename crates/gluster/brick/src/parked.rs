@@ -12,11 +12,7 @@ use rustix::fs::AtFlags;
 use rustix::io::{Errno, Result};
 use uuid::Uuid;
 
-use crate::Brick;
 use crate::disk::Fd;
-use crate::entry_ops::LINKS_OF_ONE_NAME;
-use crate::handle::Directory;
-use crate::migration::is_link_file;
 use crate::object::Object;
 
 /// The directory, relative to the brick's root, whose hard links are those of open but unlinked files.
@@ -34,6 +30,12 @@ pub struct ParkedLink {
 }
 
 impl ParkedLink {
+    pub fn create(root: &Fd, gfid: &Gfid, file: &Object, is_link_file: bool) -> Result<Self> {
+        let path = format!("{UNLINK_DIRECTORY}/{}", Uuid::from_bytes(*gfid));
+        file.pin()?.link(root, path.as_bytes())?;
+        Ok(Self { root: Arc::clone(root), path, is_link_file })
+    }
+
     pub const fn is_link_file(&self) -> bool {
         self.is_link_file
     }
@@ -62,41 +64,4 @@ fn empty(directory: &Fd, levels: usize) -> Result<()> {
         }
     }
     Ok(())
-}
-
-impl Brick {
-    /// If the inode is open and about to lose its gfid handle, gives it a
-    /// link in `.glusterfs/unlink`. `name_key` is the gfid2path xattr of its last name.
-    pub(crate) fn park(&self, gfid: &Gfid, name_key: &str) -> Result<()> {
-        let Some(object) = self.open_inodes.object(gfid) else { return Ok(()) };
-        let is_link_file = is_link_file(&object)?;
-        let (root, path) =
-            (Arc::clone(&self.tree.root.fd), format!("{UNLINK_DIRECTORY}/{}", Uuid::from_bytes(*gfid)));
-        object.pin()?.link(&root, path.as_bytes())?;
-        self.open_inodes.park(*gfid, ParkedLink { root, path, is_link_file });
-        if is_link_file { object.remove_xattr(name_key) } else { Ok(()) }
-    }
-
-    /// Fails with ENOENT, like link(2), for a deleted file, which its parked link would otherwise bring back.
-    pub(crate) fn refuse_deleted(&self, object: &Object, gfid: &Gfid) -> Result<()> {
-        // Self-heal may have created another inode with the gfid.
-        let is_deleted = self.open_inodes.is_deleted(gfid) && object.stat()?.st_nlink < LINKS_OF_ONE_NAME;
-        if is_deleted { Err(Errno::NOENT) } else { Ok(()) }
-    }
-
-    /// Creates a hard link to an inode. An unlinked inode that was kept alive in `.glusterfs/unlink` also
-    /// gets its gfid handle back.
-    pub(crate) fn relink(
-        &self,
-        object: &Object,
-        gfid: &Gfid,
-        directory: &Directory,
-        name: &[u8],
-    ) -> Result<()> {
-        self.refuse_deleted(object, gfid)?;
-        let file = object.pin()?;
-        file.link(&directory.fd, name)?;
-        self.open_inodes.unpark(gfid);
-        self.tree.add_file(gfid, &file)
-    }
 }

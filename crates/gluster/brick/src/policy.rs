@@ -1,18 +1,15 @@
 //! The volume options that affect a brick. They can change while the brick is serving.
 
+mod debugging;
+mod features;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
 
-use crate::Brick;
-use crate::debugging::DebugPolicy;
-use crate::mandatory::MandatoryPolicy;
-use crate::quota::QuotaPolicy;
-use crate::retention::RetentionPolicy;
-use crate::setup::SetupError;
-use crate::space::Reserve;
-use crate::trash::TrashPolicy;
+pub use debugging::{DebugPolicy, DelayPolicy, ErrorPolicy, Fault, Operations, TracePolicy};
+pub use features::{MandatoryPolicy, QuotaPolicy, Reserve, RetentionPolicy, TrashPolicy};
 
 /// The parsed options of upstream's brick-side translators, with upstream's defaults.
 #[derive(Clone, Debug, PartialEq)]
@@ -149,49 +146,22 @@ impl Policy {
         self.quota.is_accounted || self.counts_parents
     }
 
-    /// Selects the mode restrictions for a directory or for any other file type.
     pub(crate) const fn modes(&self, is_directory: bool) -> Modes {
         if is_directory { self.directory_modes } else { self.file_modes }
     }
 }
 
-/// The volume options that a brick currently applies. Only [`Brick::set_policy`] replaces them, always as a
-/// whole, so a reader never sees a mix of two volfiles.
+/// The volume options that a brick currently applies. They are replaced as a whole, so
+/// a reader never sees a mix of two volfiles.
 #[derive(Debug, Default)]
 pub struct CurrentPolicy(RwLock<Arc<Policy>>);
 
-impl Brick {
-    /// Returns the volume options that the brick currently applies. The result is not affected by later
-    /// changes.
-    pub fn policy(&self) -> Arc<Policy> {
-        Arc::clone(&self.policy.0.read())
+impl CurrentPolicy {
+    pub fn get(&self) -> Arc<Policy> {
+        Arc::clone(&self.0.read())
     }
 
-    /// Replaces the options, sets the root's owner, prepares the trash, recalls leases that the options forbid and
-    /// rechecks the free space.
-    ///
-    /// # Errors
-    /// If the owner of the root directory cannot be changed, or the trash directory cannot be created or renamed.
-    pub fn set_policy(&self, policy: Policy) -> Result<(), SetupError> {
-        let (uid, gid) = policy.owner;
-        if (uid, gid) != (None, None) {
-            self.tree.root.fd.chown(uid, gid).map_err(|errno| {
-                let path = self.config.directory.clone();
-                SetupError::System("cannot change the owner of the brick directory", path, errno)
-            })?;
-        }
-        if let Some(trash) = &policy.trash {
-            self.prepare_trash(trash).map_err(|errno| {
-                let path = self.config.directory.join(&trash.directory);
-                SetupError::System("cannot create or rename the trash directory", path, errno)
-            })?;
-        }
-        let recalls = !policy.allows_leases() || self.policy().allows_deferral() && !policy.allows_deferral();
-        *self.policy.0.write() = Arc::new(policy);
-        if recalls {
-            self.leases.recall_all();
-        }
-        self.check_reserve();
-        Ok(())
+    pub fn replace(&self, policy: Policy) {
+        *self.0.write() = Arc::new(policy);
     }
 }

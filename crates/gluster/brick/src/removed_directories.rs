@@ -5,33 +5,34 @@
 //! names are never reused, and one flush covers all removals in a parent.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use gluster_format::Gfid;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustix::io::{Errno, Result};
 
-use crate::Brick;
 use crate::disk::SyncScope;
+use crate::store::Store;
 
 const PARENTS_MAX: usize = 64;
 const NAMES_PER_PARENT_MAX: usize = 1024;
 
 type Names = BTreeSet<Vec<u8>>;
 
-/// The names of removed directories, by the parent that has not been flushed since.
-#[derive(Debug, Default)]
-pub(crate) struct RemovedDirectories(Mutex<BTreeMap<Gfid, Names>>);
-
-impl RemovedDirectories {
-    fn parents(&self) -> MutexGuard<'_, BTreeMap<Gfid, Names>> {
-        self.0.lock()
-    }
+#[derive(Debug)]
+pub struct RemovedDirectories {
+    store: Arc<Store>,
+    /// The names of removed directories, by the parent that has not been flushed since.
+    parents: Mutex<BTreeMap<Gfid, Names>>,
 }
 
-impl Brick {
-    /// Records that `directory` has been removed from `parent`.
-    pub(crate) fn note_removed_directory(&self, parent: Gfid, name: &[u8], directory: &Gfid) -> Result<()> {
-        let mut parents = self.removed_directories.parents();
+impl RemovedDirectories {
+    pub fn new(store: &Arc<Store>) -> Self {
+        Self { store: Arc::clone(store), parents: Mutex::default() }
+    }
+
+    pub fn note_removed_directory(&self, parent: Gfid, name: &[u8], directory: &Gfid) -> Result<()> {
+        let mut parents = self.parents.lock();
         parents.remove(directory);
         let names = parents.entry(parent).or_default();
         names.insert(name.to_vec());
@@ -45,16 +46,16 @@ impl Brick {
     }
 
     /// Flushes `parent` if the directory `name` has been removed from it, or without a name, any directory.
-    pub(crate) fn flush_removals(&self, parent: &Gfid, name: Option<&[u8]>) -> Result<()> {
+    pub fn flush_removals(&self, parent: &Gfid, name: Option<&[u8]>) -> Result<()> {
         let is_due = |names: &&Names| name.is_none_or(|name| names.contains(name));
-        let Some(flushed) = self.removed_directories.parents().get(parent).filter(is_due).cloned() else {
+        let Some(flushed) = self.parents.lock().get(parent).filter(is_due).cloned() else {
             return Ok(());
         };
-        match self.directory(parent) {
+        match self.store.directory(parent) {
             Err(Errno::NOENT | Errno::STALE) => {}
             found => found?.fd.sync(SyncScope::Inode)?,
         }
-        let mut parents = self.removed_directories.parents();
+        let mut parents = self.parents.lock();
         parents.entry(*parent).or_default().retain(|name| !flushed.contains(name));
         parents.retain(|_, names| !names.is_empty());
         Ok(())

@@ -7,6 +7,8 @@
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
 use gluster_format::fop::{ANONYMOUS_FD, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, brick};
@@ -14,11 +16,13 @@ use jiff::Timestamp;
 use rustix::fs::{OFlags, Timespec, Timestamps, XattrFlags};
 use rustix::io::{Errno, Result};
 
-use crate::admission::has_open_flags;
+use crate::attributes::OMIT;
+use crate::client::Call;
 use crate::fd_table::OpenFile;
 use crate::object::Object;
-use crate::setattr::{ATIME, MODE, MTIME, OMIT};
-use crate::{Brick, Call};
+use crate::policy::{CurrentPolicy, RetentionPolicy};
+use crate::request::{ATIME, MODE, MTIME, has_open_flags};
+use crate::store::Store;
 
 /// The time of creation, in seconds.
 const CREATED: &str = "trusted.start_time";
@@ -32,25 +36,6 @@ const STATE: &str = "trusted.reten_state";
 const COMMITTED: u32 = 1;
 const RETAINED: u32 = 2;
 const ENTERPRISE: u32 = 8;
-
-/// The options of file-level WORM.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct RetentionPolicy {
-    /// `default-retention-period`
-    pub period_s: i64,
-    /// `auto-commit-period`
-    pub commit_period_s: i64,
-    /// `retention-mode` is not `relax`: a retention can only be extended.
-    pub is_enterprise: bool,
-    /// `worm-files-deletable`: a file can be deleted after its retention.
-    pub is_deletable: bool,
-}
-
-impl Default for RetentionPolicy {
-    fn default() -> Self {
-        Self { period_s: 120, commit_period_s: 180, is_enterprise: false, is_deletable: true }
-    }
-}
 
 #[derive(Clone, Copy, Debug)]
 struct State {
@@ -95,14 +80,24 @@ fn now_s() -> i64 {
     Timestamp::now().as_second()
 }
 
-impl Brick {
+#[derive(Debug)]
+pub struct Retention {
+    store: Arc<Store>,
+    policy: Arc<CurrentPolicy>,
+}
+
+impl Retention {
+    pub fn new(store: &Arc<Store>, policy: &Arc<CurrentPolicy>) -> Self {
+        Self { store: Arc::clone(store), policy: Arc::clone(policy) }
+    }
+
     /// The policy for this caller. Self-heal and rebalance are exempt, and copy the xattrs like any others.
     fn retention_for(&self, call: &Call<'_>) -> Option<RetentionPolicy> {
-        self.policy().retention.filter(|_| call.caller.pid >= 0)
+        self.policy.get().retention.filter(|_| call.caller.pid >= 0)
     }
 
     /// Records the creation of a file.
-    pub(crate) fn start_commit_period(&self, call: &Call<'_>, file: &Object) -> Result<()> {
+    pub fn start_commit_period(&self, call: &Call<'_>, file: &Object) -> Result<()> {
         if self.retention_for(call).is_none() {
             return Ok(());
         }
@@ -111,7 +106,7 @@ impl Brick {
     }
 
     /// Makes a file eligible if an application has closed it after creating or writing it.
-    pub(crate) fn close_for_retention(&self, policy: &RetentionPolicy, file: &OpenFile) {
+    pub fn close_for_retention(&self, policy: &RetentionPolicy, file: &OpenFile) {
         let (opener, object) = (file.opener(), file.object());
         if opener.pid < 0 || !has_open_flags(opener.flags, OFlags::CREATE | OFlags::WRONLY | OFlags::RDWR) {
             return;
@@ -130,7 +125,7 @@ impl Brick {
     }
 
     /// Fails with EROFS if the request would change, rename, link or delete a file that is protected against it.
-    pub(crate) fn check_retention(
+    pub fn check_retention(
         &self,
         policy: &RetentionPolicy,
         call: &Call<'_>,
@@ -138,14 +133,14 @@ impl Brick {
     ) -> Result<()> {
         let check = |fd: i64, gfid: &Gfid| {
             // The handler reports a missing file.
-            let Ok(file) = self.inode_of_fd(call, fd, gfid) else { return Ok(()) };
+            let Ok(file) = self.store.inode_of_fd(call, fd, gfid) else { return Ok(()) };
             let may_delete = policy.is_deletable && matches!(request, Request::Unlink(_));
             match self.advance_state(policy, &file, *gfid)? {
                 Some(state) if state.is_retained() || !may_delete => Err(Errno::ROFS),
                 _ => Ok(()),
             }
         };
-        let check_name = |parent: &Gfid, name: &[u8]| match self.resolve(parent, name) {
+        let check_name = |parent: &Gfid, name: &[u8]| match self.store.resolve(parent, name) {
             Ok(Some(gfid)) => check(ANONYMOUS_FD, &gfid),
             _ => Ok(()),
         };
@@ -175,8 +170,8 @@ impl Brick {
         if file.xattr(ELIGIBLE)?.is_none() {
             return Ok(None);
         }
-        let _guard = self.inode_locks.lock(&gfid);
-        let (now, Iatt { atime, mtime, .. }) = (now_s(), self.attributes(file, gfid)?);
+        let _guard = self.store.lock_inode(&gfid);
+        let (now, Iatt { atime, mtime, .. }) = (now_s(), self.store.attributes(file, gfid)?);
         match State::read(file)? {
             None => {
                 let created: Option<i64> = text(file, CREATED)?.and_then(|text| text.parse().ok());
@@ -207,18 +202,20 @@ impl Brick {
             last_access: Timespec { tv_sec: atime, tv_nsec: 0 },
             last_modification: Timespec { tv_sec: 0, tv_nsec: OMIT },
         })?;
-        let Some(mut times) = self.times(file)? else { return Ok(()) };
+        let Some(mut times) = self.store.times(file)? else { return Ok(()) };
         (times.atime, times.atime_nsec) = (atime, 0);
         file.set_xattr(brick::MDATA, &brick::encode_mdata(&times), XattrFlags::empty())
     }
 
     /// Runs a SETATTR by passing its `valid` mask to `apply`. A new atime moves the end of a retention, and a mode
     /// without write permissions commits the file.
-    pub(crate) fn setattr_with_retention(
+    pub fn setattr_with_retention(
         &self,
         call: &Call<'_>,
-        (file, pre): (&Object, &Iatt),
-        (new, valid): (&Iatt, i32),
+        file: &Object,
+        pre: &Iatt,
+        new: &Iatt,
+        valid: i32,
         apply: impl FnOnce(i32) -> Result<()>,
     ) -> Result<()> {
         let policy = match self.retention_for(call) {
@@ -237,7 +234,7 @@ impl Brick {
         apply(valid)?;
         // Another commit must not shorten a retention.
         if valid & MODE != 0 && new.mode & 0o222 == 0 && (retained.is_none() || pre.atime <= now_s()) {
-            let _guard = self.inode_locks.lock(&pre.gfid);
+            let _guard = self.store.lock_inode(&pre.gfid);
             self.commit(&policy, file)?;
         }
         Ok(())

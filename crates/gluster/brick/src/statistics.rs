@@ -13,8 +13,7 @@ use gluster_format::statistics::{FopStats, OPERATIONS, Period, SIZES};
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::Brick;
-use crate::dispatch::Response;
+use crate::response::Response;
 
 /// The number of files in each top list. The least recently used file is evicted first.
 const FILES_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("the constant is nonzero");
@@ -84,7 +83,6 @@ struct Latency {
     max: Duration,
 }
 
-/// The counters of one profiling period.
 #[derive(Clone, Debug)]
 struct PeriodCounters {
     since: Instant,
@@ -178,7 +176,7 @@ impl Statistics {
         self.0.lock()
     }
 
-    fn record(&self, request: &Request<'_>, response: &Response, latency: Duration) {
+    pub fn record(&self, request: &Request<'_>, response: &Response, latency: Duration) {
         let procedure = request.procedure();
         let bytes = match request {
             Request::Write(write) => u64::from(write.size),
@@ -211,7 +209,7 @@ impl Statistics {
         *counters.interval.upcalls.entry(name).or_default() += count;
     }
 
-    fn profile(&self, starts_interval: bool) -> [Period; 2] {
+    pub fn profile(&self, starts_interval: bool) -> [Period; 2] {
         let mut counters = self.counters();
         let both = [counters.cumulative.period(None), counters.interval.period(Some(counters.intervals))];
         if starts_interval {
@@ -221,53 +219,24 @@ impl Statistics {
         both
     }
 
+    pub fn clear_profile(&self) {
+        let mut counters = self.counters();
+        counters.cumulative = PeriodCounters::new();
+        counters.interval = counters.cumulative.clone();
+        counters.intervals = 0;
+    }
+
+    pub fn clear_top(&self) {
+        self.counters().top.iter_mut().for_each(LruCache::clear);
+    }
+
     /// The files of one top list, highest score first.
-    fn ranked(&self, ranking: TopOp) -> Vec<(TopScore, Gfid)> {
+    pub fn ranked(&self, ranking: TopOp) -> Vec<(TopScore, Gfid)> {
         let counters = self.counters();
         let known = counters.top[ranking as usize - 1].iter();
         let mut files: Vec<(TopScore, Gfid)> = known.map(|(gfid, score)| (*score, *gfid)).collect();
         drop(counters);
         files.sort_unstable_by_key(|(score, gfid)| std::cmp::Reverse((score.value, *gfid)));
         files
-    }
-}
-
-impl Brick {
-    /// Adds a served request to the profile and the top lists.
-    pub fn record_call(&self, request: &Request<'_>, response: &Response, latency: Duration) {
-        self.statistics.record(request, response, latency);
-    }
-
-    /// Returns the brick's statistics for `gluster volume profile`: the cumulative ones, and those of the
-    /// current interval. With `starts_interval`, also starts a new interval.
-    pub fn profile(&self, starts_interval: bool) -> [Period; 2] {
-        self.statistics.profile(starts_interval)
-    }
-
-    /// Resets both profile periods and the high-water mark of open files.
-    pub fn clear_profile(&self) {
-        let mut counters = self.statistics.counters();
-        counters.cumulative = PeriodCounters::new();
-        counters.interval = counters.cumulative.clone();
-        counters.intervals = 0;
-        self.open_inodes.reset_peak();
-    }
-
-    /// Returns up to `files_max` files of one top list with their paths, highest score first. Omits deleted
-    /// files.
-    pub fn top_files(&self, ranking: TopOp, files_max: usize) -> Vec<(TopScore, Vec<u8>)> {
-        let files = self.statistics.ranked(ranking);
-        let existing = files.into_iter().filter_map(|(score, gfid)| Some((score, self.path(&gfid).ok()?)));
-        existing.take(files_max).collect()
-    }
-
-    /// Empties all top lists.
-    pub fn clear_top(&self) {
-        self.statistics.counters().top.iter_mut().for_each(LruCache::clear);
-    }
-
-    /// The current and highest number of open files.
-    pub fn open_files(&self) -> crate::OpenFileCount {
-        self.open_inodes.file_count()
     }
 }

@@ -19,7 +19,6 @@ impl Default for StripedLocks {
 }
 
 impl StripedLocks {
-    /// Locks the mutex that `key` hashes to. Unrelated keys can share a mutex.
     pub fn lock(&self, key: &impl Hash) -> MutexGuard<'_, ()> {
         self.lock_stripe(self.stripe(key))
     }

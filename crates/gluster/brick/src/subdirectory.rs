@@ -11,28 +11,17 @@ use gluster_format::{Gfid, ROOT};
 use rustix::io::{Errno, Result};
 
 use crate::outcome::Outcome;
-use crate::{Brick, Client};
 
 /// The gfid of the directory that a client mounted. It is set at most once, and stays unset for a mount of the
 /// whole volume.
 #[derive(Clone, Debug, Default)]
 pub struct MountRoot(OnceLock<Gfid>);
 
-impl Brick {
-    /// Makes the directory at `path` the client's root. The client must not send compound calls afterwards,
-    /// because leases use real gfids.
-    ///
-    /// # Errors
-    /// If the directory does not exist, or the client already has a root.
-    pub fn confine(&self, client: &Client, path: &[u8]) -> Result<()> {
-        let mut names = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
-        let gfid = names.try_fold(ROOT, |parent, name| self.resolve(&parent, name)?.ok_or(Errno::NOENT))?;
-        self.directory(&gfid)?;
-        client.root.0.set(gfid).map_err(|_| Errno::ALREADY)
-    }
-}
-
 impl MountRoot {
+    pub(crate) fn set(&self, directory: Gfid) -> Result<()> {
+        self.0.set(directory).map_err(|_| Errno::ALREADY)
+    }
+
     /// Replaces the root gfid in a request with that of the mounted subdirectory. Returns `None` if the
     /// client mounted the whole volume.
     pub(crate) fn translate_root<'a>(&self, request: &Request<'a>) -> Option<Request<'a>> {

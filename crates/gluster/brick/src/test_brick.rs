@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::ops::Deref;
 use std::path::PathBuf;
 
+use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Create, Created, FTruncate, Release, Reply, Request, Write};
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
@@ -13,8 +14,11 @@ use rustix::io::{Errno, Result};
 use tempfile::TempDir;
 use uuid::Uuid;
 
-use crate::tests::{gfid_xdata, is_root, options};
-use crate::{Brick, Call, Client, ClientId, Policy, Response};
+use crate::brick::Brick;
+use crate::client::{Call, Client, ClientId};
+use crate::policy::Policy;
+use crate::response::Response;
+use crate::store::BrickConfig;
 
 /// A file that the test's client has open.
 #[derive(Clone, Copy, Debug)]
@@ -97,4 +101,38 @@ impl TestBrick {
     pub fn content(&self, name: &str) -> Vec<u8> {
         std::fs::read(self.path_of(name)).unwrap()
     }
+}
+
+/// Whether the test runs as root, which creating files on a brick requires. Prints a skip message otherwise.
+pub fn is_root(test: &str) -> bool {
+    let is_root = rustix::process::geteuid().is_root();
+    if !is_root {
+        eprintln!("skip {test}: not root");
+    }
+    is_root
+}
+
+pub fn options(brick_dir: &TempDir) -> BrickConfig {
+    BrickConfig {
+        directory: brick_dir.path().to_owned(),
+        volume_id: Uuid::new_v4(),
+        volume: "v".into(),
+        host: "here".into(),
+        server: None,
+    }
+}
+
+pub fn gfid_xdata(gfid: &Gfid) -> Dict<'static> {
+    Dict::from_iter([(&b"gfid-req"[..], Value::Binary(gfid.to_vec().into()))])
+}
+
+/// Serves a request that does not block, and decodes the body of its reply.
+pub fn reply_to<B: for<'a> Xdr<'a>>(
+    brick: &Brick,
+    call: &Call<'_>,
+    request: Request<'_>,
+    payload: &[u8],
+) -> Result<B> {
+    let reply = brick.serve(call, 1, &request, payload).reply.expect("the call does not block");
+    status(&reply).map(|_| Reply::read(&mut Reader::new(&reply)).unwrap().body)
 }

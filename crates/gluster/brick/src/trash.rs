@@ -17,14 +17,15 @@ use rustix::io::{Errno, Result};
 use sha2::{Digest, Sha256};
 use uuid::Builder;
 
-use crate::admission::has_open_flags;
+use crate::client::Call;
 use crate::credentials::CredentialsGuard;
 use crate::disk::{EMPTY_PATH, Fd};
-use crate::entry_ops::LINKS_OF_ONE_NAME;
-use crate::handle::{Directory, is_valid_name};
+use crate::handle::{Directory, LINKS_OF_ONE_NAME, Location, is_valid_name};
 use crate::migration::is_link_file;
 use crate::object::Object;
-use crate::{Brick, Call};
+use crate::policy::{CurrentPolicy, TrashPolicy};
+use crate::request::has_open_flags;
+use crate::store::Store;
 
 const TRASH_GFID: Gfid = 5_u128.to_be_bytes();
 
@@ -40,30 +41,6 @@ const COPY_BYTES: usize = 1 << 20;
 
 /// How many versions of one file are kept from the same second.
 const VERSIONS_MAX: usize = 1000;
-
-/// The options of `features/trash`, with upstream's defaults.
-#[derive(Clone, Debug, PartialEq)]
-pub struct TrashPolicy {
-    /// `trash-dir`: a name in the brick's root.
-    pub directory: String,
-    /// `trash-max-filesize`: larger files are not kept.
-    pub file_bytes_max: u64,
-    /// `trash-eliminate-path`: directories of the volume whose files are not kept.
-    pub excluded: Vec<String>,
-    /// `trash-internal-op`: what internal clients remove is kept too.
-    pub keeps_internal: bool,
-}
-
-impl Default for TrashPolicy {
-    fn default() -> Self {
-        Self {
-            directory: ".trashcan".into(),
-            file_bytes_max: 5 << 20,
-            excluded: Vec::new(),
-            keeps_internal: false,
-        }
-    }
-}
 
 impl TrashPolicy {
     /// Whether `name` can be the trash directory.
@@ -101,44 +78,55 @@ impl TrashLink {
     }
 }
 
-impl Brick {
+#[derive(Debug)]
+pub struct Trash {
+    store: Arc<Store>,
+    policy: Arc<CurrentPolicy>,
+}
+
+impl Trash {
+    pub fn new(store: &Arc<Store>, policy: &Arc<CurrentPolicy>) -> Self {
+        Self { store: Arc::clone(store), policy: Arc::clone(policy) }
+    }
+
     /// Creates the trash directories, or renames the existing one to its configured name.
-    pub(crate) fn prepare_trash(&self, policy: &TrashPolicy) -> Result<()> {
-        let (root, name) = (&self.tree.root, policy.directory.as_bytes());
-        match self.tree.directory(&TRASH_GFID).and_then(|_| self.tree.location(&TRASH_GFID)) {
-            Ok((ROOT, old)) if old == name => {}
+    pub fn prepare_trash(&self, policy: &TrashPolicy) -> Result<()> {
+        let (root, name) = (&self.store.tree().root, policy.directory.as_bytes());
+        match self.store.tree().directory(&TRASH_GFID).and_then(|_| self.store.tree().location(&TRASH_GFID)) {
+            Ok(Location { parent: ROOT, name: old }) if old == name => {}
             // A rename would replace an empty directory, whose handle would then be left behind.
             Ok(_) if root.fd.stat(name).is_ok() => return Err(Errno::EXIST),
-            Ok((parent, old)) => {
-                let parent = self.directory(&parent)?;
-                let _guard = self.inode_locks.lock(&TRASH_GFID);
-                self.tree
-                    .move_directory(&TRASH_GFID, (&ROOT, name), || parent.fd.rename(&old, &*root.fd, name))?;
+            Ok(Location { parent, name: old }) => {
+                let parent = self.store.directory(&parent)?;
+                let _guard = self.store.lock_inode(&TRASH_GFID);
+                self.store
+                    .tree()
+                    .move_directory(&TRASH_GFID, &ROOT, name, || parent.fd.rename(&old, &*root.fd, name))?;
             }
             Err(_) => self.make_fixed_directory(root, name, &TRASH_GFID)?,
         }
-        if policy.keeps_internal && self.tree.directory(&INTERNAL_TRASH_GFID).is_err() {
+        if policy.keeps_internal && self.store.tree().directory(&INTERNAL_TRASH_GFID).is_err() {
             // The name may belong to a directory that a user made earlier, with a gfid of its own.
-            let gfid = self.resolve(&ROOT, name)?.ok_or(Errno::NOENT)?;
-            self.make_fixed_directory(&*self.directory(&gfid)?, INTERNAL_NAME, &INTERNAL_TRASH_GFID)?;
+            let gfid = self.store.resolve(&ROOT, name)?.ok_or(Errno::NOENT)?;
+            self.make_fixed_directory(&*self.store.directory(&gfid)?, INTERNAL_NAME, &INTERNAL_TRASH_GFID)?;
         }
         Ok(())
     }
 
     fn make_fixed_directory(&self, parent: &Directory, name: &[u8], gfid: &Gfid) -> Result<()> {
-        let _creation_guard = self.tree.lock_name(parent, name);
+        let _creation_guard = self.store.tree().lock_name(parent, name);
         let (directory, _) = ensure_directory(&parent.fd, name, Mode::from_raw_mode(0o755))?;
         let directory = Object::Open(directory);
         if directory.xattr(brick::GFID)?.is_some_and(|own| own != gfid) {
             return Ok(());
         }
-        self.tree.add_directory(gfid, &parent.gfid, name)?;
+        self.store.tree().add_directory(gfid, &parent.gfid, name)?;
         directory.set_xattr(brick::GFID, gfid, XattrFlags::empty())
     }
 
     /// Whether a request would remove, rename or replace one of the trash's own directories.
-    pub(crate) fn displaces_trash(&self, policy: &TrashPolicy, request: &Request<'_>) -> bool {
-        let is_fixed = |(parent, name): (Gfid, &[u8])| match self.resolve(&parent, name) {
+    pub fn displaces_trash(&self, policy: &TrashPolicy, request: &Request<'_>) -> bool {
+        let is_fixed = |(parent, name): (Gfid, &[u8])| match self.store.resolve(&parent, name) {
             Ok(Some(gfid)) => gfid == TRASH_GFID || gfid == INTERNAL_TRASH_GFID && policy.keeps_internal,
             _ => false,
         };
@@ -147,42 +135,42 @@ impl Brick {
     }
 
     /// Links a file into the trash before its name is unlinked. The caller may lack the right to rename it there.
-    pub(crate) fn link_into_trash(
+    pub fn link_into_trash(
         &self,
         call: &Call<'_>,
         parent: &Directory,
         name: &[u8],
         stat: &Stat,
     ) -> Option<TrashLink> {
-        let policy = self.policy();
+        let policy = self.policy.get();
         let trash: &TrashPolicy = policy.trash.as_ref().filter(|trash| trash.applies_to(call, stat))?;
         {
             let _credentials = CredentialsGuard::assume(call.caller);
             parent.fd.access(Access::WRITE_OK | Access::EXEC_OK).ok()?;
         }
-        let (file, gfid) = self.tree.entry(parent, name).ok()?;
+        let (file, gfid) = self.store.tree().entry(parent, name).ok()?;
         // The gfid of a link file lives on in another subvolume. One that has data is the source of a migration.
         if is_link_file(&file).ok()? {
-            self.keep_copy(trash, call, (gfid.filter(|_| stat.st_size > 0)?, &file, stat));
+            self.keep_copy(trash, call, gfid.filter(|_| stat.st_size > 0)?, &file, stat);
             return None;
         }
         let link = |directory: &Fd, kept: &[u8]| parent.fd.link(name, &**directory, kept);
-        self.keep(trash, call, (&parent.gfid, name), link)
+        self.keep(trash, call, &parent.gfid, name, link)
     }
 
     /// Copies a file into the trash if the request is going to cut it.
-    pub(crate) fn copy_into_trash(&self, trash: &TrashPolicy, call: &Call<'_>, request: &Request<'_>) {
+    pub fn copy_into_trash(&self, trash: &TrashPolicy, call: &Call<'_>, request: &Request<'_>) {
         if let Some((gfid, file, stat)) = self.file_to_cut(call, request) {
-            self.keep_copy(trash, call, (gfid, &file, &stat));
+            self.keep_copy(trash, call, gfid, &file, &stat);
         }
     }
 
-    fn keep_copy(&self, trash: &TrashPolicy, call: &Call<'_>, (gfid, file, stat): (Gfid, &Object, &Stat)) {
+    fn keep_copy(&self, trash: &TrashPolicy, call: &Call<'_>, gfid: Gfid, file: &Object, stat: &Stat) {
         if PARTIAL_FILE_MARKS.iter().any(|mark| matches!(file.xattr(mark), Ok(Some(_)))) {
             return;
         }
-        let names = self.names(file, stat).ok().filter(|_| trash.applies_to(call, stat));
-        let Some((parent, name)) = names.and_then(|mut names| names.pop()) else { return };
+        let names = self.store.names(file, stat).ok().filter(|_| trash.applies_to(call, stat));
+        let Some(Location { parent, name }) = names.and_then(|mut names| names.pop()) else { return };
         let copy = |directory: &Fd, kept: &[u8]| {
             let copy = directory.open(b".", OFlags::TMPFILE | OFlags::WRONLY, Mode::RUSR)?;
             copy_data(&file.pin()?.open(OFlags::RDONLY)?, &copy, stat.st_size as u64)?;
@@ -193,10 +181,10 @@ impl Brick {
                 Builder::from_random_bytes(std::array::from_fn(|at| digest[at])).into_uuid().into_bytes();
             copy.set_xattr(EMPTY_PATH, brick::GFID, &gfid, XattrFlags::CREATE)?;
             let copy = Object::Open(copy).pin()?;
-            self.tree.add_file(&gfid, &copy)?;
-            copy.link(directory, kept).or_else(|errno| self.tree.remove(&gfid).and(Err(errno)))
+            self.store.tree().add_file(&gfid, &copy)?;
+            copy.link(directory, kept).or_else(|errno| self.store.tree().remove(&gfid).and(Err(errno)))
         };
-        self.keep(trash, call, (&parent, &name), copy);
+        self.keep(trash, call, &parent, &name, copy);
     }
 
     /// The regular file that a request makes shorter, if the caller may do so.
@@ -207,7 +195,7 @@ impl Brick {
             Request::Open(r) if has_open_flags(r.flags, OFlags::TRUNC) => (None, r.gfid, 0),
             _ => return None,
         };
-        let file = self.inode_of_fd(call, fd.unwrap_or(ANONYMOUS_FD), &gfid).ok()?;
+        let file = self.store.inode_of_fd(call, fd.unwrap_or(ANONYMOUS_FD), &gfid).ok()?;
         if fd.is_none() {
             let inode = file.pin().ok()?;
             let _credentials = CredentialsGuard::assume(call.caller);
@@ -224,10 +212,11 @@ impl Brick {
         &self,
         trash: &TrashPolicy,
         call: &Call<'_>,
-        (parent, name): (&Gfid, &[u8]),
+        parent: &Gfid,
+        name: &[u8],
         make: impl Fn(&Fd, &[u8]) -> Result<()>,
     ) -> Option<TrashLink> {
-        let path = self.tree.path(parent).ok().filter(|path| trash.covers(path))?;
+        let path = self.store.tree().path(parent).ok().filter(|path| trash.covers(path))?;
         let sent = call.caller.time.map(|time| time.s as i64).filter(|&second| second > 0);
         let time = sent.and_then(|second| Timestamp::from_second(second).ok()).unwrap_or_else(Timestamp::now);
         let stamp = time.strftime("_%F_%H%M%S_+0000").to_string();
@@ -243,7 +232,7 @@ impl Brick {
         });
         if let Err(errno) = &kept {
             let file = [&path, name].concat();
-            let root = self.root_path().display();
+            let root = self.store.config().directory.display();
             tracing::warn!("cannot keep {root}{} in the trash: {errno}", file.escape_ascii());
         }
         kept.ok()
@@ -252,7 +241,7 @@ impl Brick {
     /// Opens the directory of the trash that stands for the one at `path`. Creates missing directories with the
     /// permissions of their originals, so that the trash shows a file only to users who could see it before.
     fn mirror_directories(&self, trash: &TrashPolicy, call: &Call<'_>, path: &[u8]) -> Result<Fd> {
-        let mut original = Arc::clone(&self.tree.root.fd);
+        let mut original = Arc::clone(&self.store.tree().root.fd);
         let mut mirror = original.open_directory(trash.directory.as_bytes())?;
         if call.caller.pid < 0 {
             mirror = mirror.open_directory(INTERNAL_NAME)?;

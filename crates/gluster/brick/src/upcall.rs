@@ -2,6 +2,7 @@
 //! notifies them of changes by other clients, so they can cache metadata for minutes.
 
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gluster_format::Gfid;
@@ -10,10 +11,16 @@ use gluster_format::iatt::{Iatt, OldIatt};
 use gluster_format::program::Callback;
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
+use rustix::io::Result;
 use uuid::Uuid;
 
+use crate::attributes::TimeScope;
 use crate::callback::Upcall;
-use crate::{Brick, ClientId};
+use crate::client::{Call, ClientId};
+use crate::object::Object;
+use crate::policy::CurrentPolicy;
+use crate::statistics::Statistics;
+use crate::store::Store;
 
 /// The `UP_*` flags for a data change: size and times.
 pub const UP_WRITE_FLAGS: u32 = 0x18;
@@ -60,7 +67,7 @@ struct RegistryState {
 
 /// Tracks which clients may cache which inodes, and queues the invalidations for them.
 #[derive(Debug)]
-pub struct UpcallRegistry(Mutex<RegistryState>);
+struct UpcallRegistry(Mutex<RegistryState>);
 
 impl Default for UpcallRegistry {
     fn default() -> Self {
@@ -71,11 +78,6 @@ impl Default for UpcallRegistry {
 impl UpcallRegistry {
     fn state(&self) -> MutexGuard<'_, RegistryState> {
         self.0.lock()
-    }
-
-    /// Takes the queued invalidations, for the caller to send.
-    pub fn take_upcalls(&self) -> Vec<Upcall> {
-        std::mem::take(&mut self.state().upcalls)
     }
 
     /// Returns the number of clients that are told to forget an evicted inode.
@@ -139,17 +141,55 @@ fn invalidation(
     Upcall::new(client, Callback::CacheInvalidation, &change)
 }
 
-impl Brick {
+/// Gives out attributes, and invalidates the copies that other clients have cached.
+#[derive(Debug)]
+pub struct ClientCaches {
+    store: Arc<Store>,
+    policy: Arc<CurrentPolicy>,
+    statistics: Arc<Statistics>,
+    registry: UpcallRegistry,
+}
+
+impl ClientCaches {
+    pub fn new(store: &Arc<Store>, policy: &Arc<CurrentPolicy>, statistics: &Arc<Statistics>) -> Self {
+        Self {
+            store: Arc::clone(store),
+            policy: Arc::clone(policy),
+            statistics: Arc::clone(statistics),
+            registry: UpcallRegistry::default(),
+        }
+    }
+
+    /// Advances the inode's times as the call requests, registers the client for cache invalidation, and
+    /// returns the new attributes.
+    pub fn touch(&self, call: &Call<'_>, object: &Object, gfid: Gfid, scope: TimeScope) -> Result<Iatt> {
+        self.record_access(call.client.id, gfid);
+        self.store.touch_at(call.caller.time, object, gfid, scope)
+    }
+
+    /// Updates the atime on open if the client asks for it (`ctime.noatime off`).
+    pub fn touch_on_open(&self, call: &Call<'_>, object: &Object, gfid: Gfid) -> Result<()> {
+        if call.caller.time.is_some_and(|time| time.changes != 0) {
+            self.touch(call, object, gfid, TimeScope::Inode)?;
+        }
+        Ok(())
+    }
+
+    /// Takes the queued invalidations, for the caller to send.
+    pub fn take_upcalls(&self) -> Vec<Upcall> {
+        std::mem::take(&mut self.registry.state().upcalls)
+    }
+
     /// Records that a client may now cache the inode's attributes.
-    pub(crate) fn record_access(&self, client: ClientId, gfid: Gfid) {
-        if let Some(timeout) = self.policy().invalidation_timeout {
-            self.count_invalidations(UP_FORGET, self.upcall_registry.record_access(gfid, client, timeout));
+    pub fn record_access(&self, client: ClientId, gfid: Gfid) {
+        if let Some(timeout) = self.policy.get().invalidation_timeout {
+            self.count_invalidations(UP_FORGET, self.registry.record_access(gfid, client, timeout));
         }
     }
 
     /// Queues an invalidation for every other client that has accessed the inode recently. `parents` holds
     /// the parent directory's attributes, then the old parent's for a rename.
-    pub(crate) fn invalidate_others(
+    pub fn invalidate_others(
         &self,
         client: ClientId,
         gfid: Gfid,
@@ -157,9 +197,9 @@ impl Brick {
         attributes: &Iatt,
         parents: &[&Iatt],
     ) {
-        let Some(timeout) = self.policy().invalidation_timeout else { return };
+        let Some(timeout) = self.policy.get().invalidation_timeout else { return };
         let upcall = |other| invalidation(other, gfid, flags, timeout, attributes, parents);
-        self.count_invalidations(flags, self.upcall_registry.notify_others(gfid, client, timeout, upcall));
+        self.count_invalidations(flags, self.registry.notify_others(gfid, client, timeout, upcall));
     }
 
     fn count_invalidations(&self, flags: u32, count: usize) {

@@ -8,13 +8,16 @@ use std::time::Duration;
 
 use gluster_format::Gfid;
 use gluster_format::fop::Effect;
-use gluster_format::lease::{Deferred, Grant, KERNEL_CACHE_MAX, Survey};
+use gluster_format::lease::{Grant, KERNEL_CACHE_MAX};
 
 use super::TICK;
-use crate::{Client, ClientId, Upcall};
+use crate::callback::Upcall;
+use crate::client::ClientId;
+use crate::incoming::ParkedCall;
 use recalls::{Contact, Recall};
-pub use writers::RECOVERY;
 use writers::Writer;
+
+pub use writers::RECOVERY;
 
 /// The maximum number of leases per client.
 const LEASES_MAX: usize = 512 << 10;
@@ -52,17 +55,6 @@ struct Contention {
     last_client: ClientId,
     shared_at: Duration,
     changed_at: Duration,
-}
-
-/// A call that waits for leases on an inode to be returned, or for `quotad`.
-#[derive(Debug)]
-pub struct ParkedCall {
-    pub client: Client,
-    pub xid: u32,
-    pub call: Deferred<'static>,
-    pub is_compound: bool,
-    /// The survey that the call waits for, and how often it has waited.
-    pub survey: Option<(Survey, u32)>,
 }
 
 #[derive(Debug, Default)]
@@ -104,7 +96,6 @@ pub struct LeaseTable {
 }
 
 impl LeaseTable {
-    /// Takes the queued upcalls, for the caller to send.
     pub fn take_upcalls(&mut self) -> Vec<Upcall> {
         std::mem::take(&mut self.upcalls)
     }
@@ -141,7 +132,6 @@ impl LeaseTable {
         is_held
     }
 
-    /// Recalls every lease.
     pub fn recall_all(&mut self) {
         let leased: Vec<Gfid> = self.holders.keys().copied().collect();
         leased.into_iter().for_each(|gfid| self.recall_from_all(gfid));

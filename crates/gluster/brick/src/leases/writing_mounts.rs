@@ -6,42 +6,33 @@ use std::collections::BTreeSet;
 
 use gluster_format::brick::INTERNAL_DIR;
 use gluster_format::write_delegation::WRITING_MOUNTS;
-use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::XattrFlags;
 
-use crate::Brick;
+use super::Leases;
 use crate::object::Object;
 
-/// The mount IDs that were last written.
-#[derive(Debug, Default)]
-pub(super) struct WritingMounts(Mutex<BTreeSet<u64>>);
-
-impl Brick {
-    fn recorded_mounts(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.leases.writing_mounts.0.lock()
-    }
-
+impl Leases {
     fn internal_directory(&self) -> Object {
-        Object::within(&self.tree.root.fd, INTERNAL_DIR.as_bytes())
+        Object::within(&self.store.tree().root.fd, INTERNAL_DIR.as_bytes())
     }
 
     /// Suspends all requests until the mounts that the previous process has recorded are connected again.
-    pub(crate) fn await_writing_mounts(&self) {
+    pub fn await_writing_mounts(&self) {
         let stored = self.internal_directory().xattr(WRITING_MOUNTS).ok().flatten().unwrap_or_default();
         let mounts: BTreeSet<u64> = stored.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();
-        self.recorded_mounts().clone_from(&mounts);
-        self.leases.table().await_mounts(mounts);
+        self.recorded_mounts.lock().clone_from(&mounts);
+        self.table().await_mounts(mounts);
     }
 
     pub(super) fn record_writing_mount(&self, mount: u64) {
-        if !self.recorded_mounts().contains(&mount) {
+        if !self.recorded_mounts.lock().contains(&mount) {
             self.record_writing_mounts();
         }
     }
 
     pub(super) fn record_writing_mounts(&self) {
-        let recorded: &mut BTreeSet<u64> = &mut self.recorded_mounts();
-        let current: BTreeSet<u64> = self.leases.table().writing_mounts();
+        let recorded: &mut BTreeSet<u64> = &mut self.recorded_mounts.lock();
+        let current: BTreeSet<u64> = self.table().writing_mounts();
         if current == *recorded {
             return;
         }

@@ -4,14 +4,16 @@ use gluster_format::Gfid;
 use gluster_format::fop::LockRange;
 use rustix::io::Errno;
 
+use super::owner::Owner;
 use super::queue::{Lock, Queue};
-use super::{InodeLocks, Locks, Owner, PendingReply, Range};
-use crate::Brick;
+use super::range::Range;
+use super::{InodeLocks, Locks};
 use crate::outcome::encode_reply;
+use crate::response::PendingReply;
 
 /// The locks to remove from one inode.
 #[derive(Debug, Eq, PartialEq)]
-struct Selection<'a> {
+pub struct Selection<'a> {
     /// `inode`, `entry` or `posix`.
     lock_type: &'a str,
     has_blocked: bool,
@@ -24,7 +26,7 @@ struct Selection<'a> {
 
 impl<'a> Selection<'a> {
     /// Parses `tTYPE.kKIND[.ARGUMENT]`, which is how GlusterFS's request continues after `glusterfs.clrlk.`.
-    fn parse(text: &'a str) -> Option<Self> {
+    pub fn parse(text: &'a str) -> Option<Self> {
         let mut parts = text.splitn(3, '.');
         let (lock_type, kind) = (parts.next()?.strip_prefix('t')?, parts.next()?.strip_prefix('k')?);
         let (has_blocked, has_granted) = match kind {
@@ -41,6 +43,15 @@ impl<'a> Selection<'a> {
         };
         Some(Self { lock_type, has_blocked, has_granted, range, name })
     }
+
+    pub const fn lock_type(&self) -> &str {
+        self.lock_type
+    }
+
+    /// A write delegation stands for the locks that its holder has granted itself.
+    pub fn includes_write_delegation(&self) -> bool {
+        self.has_granted && self.lock_type != "posix"
+    }
 }
 
 /// Parses `0,START-LENGTH`. Locks are always relative to the start of the file.
@@ -53,13 +64,12 @@ fn parse_range(text: &str) -> Option<Range> {
     })
 }
 
-/// The outcome of clearing the locks of one inode.
 #[derive(Debug, Default)]
-struct Cleared {
-    blocked: usize,
-    granted: usize,
+pub struct Cleared {
+    pub blocked: usize,
+    pub granted: usize,
     /// The replies to the requests that were cancelled, and to those that could then be granted.
-    replies: Vec<PendingReply>,
+    pub replies: Vec<PendingReply>,
 }
 
 impl Cleared {
@@ -122,7 +132,7 @@ impl InodeLocks {
 }
 
 impl Locks {
-    fn clear(&self, gfid: &Gfid, selection: &Selection<'_>) -> Cleared {
+    pub(crate) fn clear(&self, gfid: &Gfid, selection: &Selection<'_>) -> Cleared {
         let mut table = self.table();
         let Some(mut inode) = table.inodes.remove(gfid) else { return Cleared::default() };
         for owner in inode.owners() {
@@ -136,36 +146,6 @@ impl Locks {
             table.inodes.insert(*gfid, inode);
         }
         cleared
-    }
-}
-
-impl Brick {
-    /// Removes the locks of an inode that `selection` describes as `tTYPE.kKIND[.RANGE or NAME]`. Returns
-    /// GlusterFS's summary, which names the brick as `name`, and the replies that the server must send.
-    ///
-    /// # Errors
-    /// EINVAL if `selection` is malformed.
-    pub fn clear_locks(
-        &self,
-        gfid: &Gfid,
-        selection: &str,
-        name: &str,
-    ) -> Result<(String, Vec<PendingReply>), Errno> {
-        let selection = Selection::parse(selection).ok_or(Errno::INVAL)?;
-        let Cleared { blocked, mut granted, mut replies } = self.locks.clear(gfid, &selection);
-        // A write delegation stands for the locks that its holder has granted itself.
-        if selection.has_granted
-            && selection.lock_type != "posix"
-            && let Some(unblocked) = self.evict_stalled_writer(gfid)
-        {
-            granted += 1;
-            replies.extend(unblocked);
-        }
-        let summary = match blocked + granted {
-            0 => "No locks cleared.".to_owned(),
-            _ => format!("{name}: {} blocked locks={blocked} granted locks={granted}", selection.lock_type),
-        };
-        Ok((summary, replies))
     }
 }
 

@@ -3,8 +3,10 @@
 use gluster_format::Gfid;
 use gluster_format::fop::LockKind;
 
-use super::{ClientId, Locks, PosixLock, Range};
-use crate::Call;
+use super::Locks;
+use super::posix::PosixLock;
+use super::range::Range;
+use crate::client::{Call, ClientId};
 
 /// A part of a file that a request reads or changes.
 #[derive(Clone, Copy, Debug)]

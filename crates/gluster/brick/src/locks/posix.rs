@@ -6,8 +6,11 @@ use std::collections::VecDeque;
 use gluster_format::fop::LockKind;
 use rustix::io::Errno;
 
+use super::LockResult;
+use super::owner::Owner;
 use super::range::Range;
-use super::{ClientId, LockResult, Owner, PendingReply};
+use crate::client::ClientId;
+use crate::response::PendingReply;
 
 /// A granted or requested POSIX lock.
 #[derive(Clone, Debug, Eq, PartialEq)]

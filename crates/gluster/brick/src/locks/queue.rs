@@ -7,10 +7,10 @@ use std::time::Instant;
 use gluster_format::Gfid;
 use rustix::io::Errno;
 
-use super::{LockRequest, LockResult, PendingReply};
+use super::{LockRequest, LockResult};
 use crate::callback::Upcall;
+use crate::response::PendingReply;
 
-/// A lock type that a [`Queue`] can hold.
 pub trait Lock {
     /// Whether the two locks cannot be granted at the same time.
     fn conflicts(&self, other: &Self) -> bool;
@@ -57,7 +57,6 @@ impl<L: Lock> Queue<L> {
         self.held.iter().map(|held| (&held.lock, true)).chain(waiting)
     }
 
-    /// Counts the granted locks and blocked lock requests for which `is_selected` returns true.
     pub fn count(&self, is_selected: impl Fn(&L) -> bool) -> usize {
         self.all().filter(|(lock, _)| is_selected(lock)).count()
     }

@@ -5,7 +5,7 @@ use gluster_format::fop::{LockKind, LockRange};
 use gluster_format::handshake::RangeContention;
 use gluster_format::program::Callback;
 
-use super::Owner;
+use super::owner::Owner;
 use super::queue::Lock;
 use crate::callback::Upcall;
 
@@ -50,9 +50,10 @@ pub struct InodeLock {
     pub range: Range,
     /// Exclusive rather than shared.
     pub is_write: bool,
-    /// The pid in the lock request and the pid in the RPC header. They differ when GlusterFS locks on behalf
-    /// of an application.
-    pub pids: (u32, u32),
+    /// The pid in the lock request.
+    pub pid: u32,
+    /// The pid in the RPC header. It differs when GlusterFS locks on behalf of an application.
+    pub caller_pid: u32,
 }
 
 impl Lock for InodeLock {
@@ -63,7 +64,7 @@ impl Lock for InodeLock {
         self.owner == other.owner
     }
     fn contention_upcall(&self, gfid: Gfid, domain: &[u8]) -> Option<Upcall> {
-        let Self { owner, range, is_write, pids } = self;
+        let Self { owner, range, is_write, pid, caller_pid } = self;
         let kind = if *is_write { LockKind::Write } else { LockKind::Read };
         let contention = RangeContention {
             gfid,
@@ -72,10 +73,10 @@ impl Lock for InodeLock {
                 whence: 0,
                 start: range.first,
                 length: range.length(),
-                pid: pids.0,
+                pid: *pid,
                 owner: owner.name.as_slice().into(),
             },
-            pid: pids.1,
+            pid: *caller_pid,
             domain: domain.into(),
             ..RangeContention::default()
         };

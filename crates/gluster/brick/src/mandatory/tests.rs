@@ -2,8 +2,10 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{InodeLk, LockCommand, LockRange, Read, RemoveXattr, SetXattr, Truncate, Write};
 
 use super::*;
+use crate::MandatoryPolicy;
+use crate::policy::Policy;
+use crate::response::PendingReply;
 use crate::test_brick::{File, TestBrick, status};
-use crate::{PendingReply, Policy};
 
 fn with(test: &str, is_forced: bool, allows_fencing: bool) -> Option<TestBrick> {
     let mandatory_locking = Some(MandatoryPolicy { is_forced, allows_fencing });

@@ -1,4 +1,4 @@
-//! Keeps usage and `trusted.pgfid` xattrs in step with the requests that change files and names. A failure here
+//! Keeps usage and `trusted.pgfid` xattrs in step with the requests that change files and names. A failure
 //! never fails the request: it is logged, and the next lookup catches up.
 
 use std::sync::Arc;
@@ -8,14 +8,16 @@ use gluster_format::{Gfid, brick, shard};
 use rustix::fs::{OFlags, XattrFlags};
 use rustix::io::{Errno, Result};
 
-use super::ledger::{self, Ledger, is_directory};
-use crate::admission::{INTERNAL_FOP, has_open_flags};
+use super::ledger::{self, Ledger, LedgerGuard, is_directory};
+use super::warnings::Warnings;
 use crate::disk::Fd;
-use crate::entry_ops::LINKS_OF_ONE_NAME;
-use crate::handle::Directory;
+use crate::handle::{Directory, LINKS_OF_ONE_NAME};
 use crate::migration::is_link_file;
 use crate::object::{Object, Pinned};
-use crate::{Brick, Policy, Response, parents};
+use crate::policy::{CurrentPolicy, Policy};
+use crate::request::{INTERNAL_FOP, has_open_flags};
+use crate::response::Response;
+use crate::store::Store;
 
 /// An inode whose name a request may remove.
 struct Detached {
@@ -25,14 +27,33 @@ struct Detached {
     _inode: Pinned,
 }
 
-impl Brick {
+/// Upstream's `features/marker`.
+#[derive(Debug)]
+pub struct Accounting {
+    store: Arc<Store>,
+    policy: Arc<CurrentPolicy>,
+    ledger: Arc<Ledger>,
+    warnings: Arc<Warnings>,
+}
+
+impl Accounting {
+    pub fn new(
+        store: &Arc<Store>,
+        policy: &Arc<CurrentPolicy>,
+        ledger: &Arc<Ledger>,
+        warnings: &Arc<Warnings>,
+    ) -> Self {
+        Self {
+            store: Arc::clone(store),
+            policy: Arc::clone(policy),
+            ledger: Arc::clone(ledger),
+            warnings: Arc::clone(warnings),
+        }
+    }
+
     /// Executes a request by calling `execute`, and accounts for what it changed.
-    pub(crate) fn with_accounting(
-        &self,
-        request: &Request<'_>,
-        execute: impl FnOnce() -> Response,
-    ) -> Response {
-        let policy = self.policy();
+    pub fn with_accounting(&self, request: &Request<'_>, execute: impl FnOnce() -> Response) -> Response {
+        let policy = self.policy.get();
         if !policy.is_accounting() {
             return execute();
         }
@@ -68,18 +89,18 @@ impl Brick {
         let mut names: Vec<(Gfid, &[u8])> =
             request.footprint().iter().flat_map(|reach| reach.names()).collect();
         names.dedup();
-        let ledger = self.ledger(policy.quota.version);
+        let ledger = self.ledger.lock(policy.quota.version);
         let detach = |&(parent, name): &(Gfid, &[u8])| {
             self.logged(
                 &parent,
-                self.parent(&parent, name).and_then(|at| self.detach(&ledger, policy, &at, name)),
+                self.store.parent(&parent, name).and_then(|at| self.detach(&ledger, policy, &at, name)),
             )
         };
         let detached: Vec<Detached> = names.iter().filter_map(detach).collect();
         let response = execute();
         for (parent, name) in &names {
             let attached =
-                self.parent(parent, name).and_then(|at| self.attach(&ledger, policy, &at, name, true));
+                self.store.parent(parent, name).and_then(|at| self.attach(&ledger, policy, &at, name, true));
             self.logged(parent, attached);
         }
         if policy.quota.is_accounted {
@@ -96,18 +117,18 @@ impl Brick {
 
     fn detach(
         &self,
-        ledger: &Ledger<'_>,
+        ledger: &LedgerGuard<'_>,
         policy: &Policy,
         parent: &Directory,
         name: &[u8],
     ) -> Result<Detached> {
-        let (object, gfid) = self.tree.entry(parent, name)?;
+        let (object, gfid) = self.store.tree().entry(parent, name)?;
         let (stat, inode) = (object.stat()?, object.pin()?);
         if policy.quota.is_accounted {
             ledger.withdraw(&object, parent)?;
         }
         if policy.counts_parents && !is_directory(&stat) {
-            parents::count_name(&object, &parent.gfid, -1)?;
+            ledger.count_name(&object, &parent.gfid, -1)?;
         }
         let linked = gfid.filter(|_| !is_directory(&stat) && stat.st_nlink > LINKS_OF_ONE_NAME);
         Ok(Detached { linked, _inode: inode })
@@ -117,16 +138,16 @@ impl Brick {
     /// does not include this name yet.
     fn attach(
         &self,
-        ledger: &Ledger<'_>,
+        ledger: &LedgerGuard<'_>,
         policy: &Policy,
         parent: &Directory,
         name: &[u8],
         is_new: bool,
     ) -> Result<()> {
-        let (object, Some(gfid)) = self.tree.entry(parent, name)? else { return Ok(()) };
+        let (object, Some(gfid)) = self.store.tree().entry(parent, name)? else { return Ok(()) };
         let is_file = !is_directory(&object.stat()?);
-        if is_file && policy.counts_parents && (is_new || parents::name_count(&object, &parent.gfid)? == 0) {
-            parents::count_name(&object, &parent.gfid, 1)?;
+        if is_file && policy.counts_parents && (is_new || ledger::name_count(&object, &parent.gfid)? == 0) {
+            ledger.count_name(&object, &parent.gfid, 1)?;
             // A file in the trash has no gfid2path xattr, because its directory may have had no gfid.
             let (key, value) = brick::gfid2path(&parent.gfid, name);
             if object.xattr(&key)?.is_none() {
@@ -144,8 +165,8 @@ impl Brick {
 
     /// Accounts for the inode behind a name that was created, looked up or listed. This is how a crawl of a mount
     /// builds the figures after quota was enabled.
-    pub(crate) fn account_name(&self, parent: &Gfid, name: &[u8]) {
-        let policy = self.policy();
+    pub fn account_name(&self, parent: &Gfid, name: &[u8]) {
+        let policy = self.policy.get();
         let (is_accounted, version) = (policy.quota.is_accounted, policy.quota.version);
         if !policy.is_accounting() {
             return;
@@ -154,49 +175,53 @@ impl Brick {
             let object = Object::within(&directory.fd, name);
             let stat = object.stat()?;
             let lacks_parent =
-                policy.counts_parents && !is_directory(&stat) && parents::name_count(&object, parent)? == 0;
+                policy.counts_parents && !is_directory(&stat) && ledger::name_count(&object, parent)? == 0;
             if !lacks_parent && (!is_accounted || ledger::is_settled(&object, &stat, &[*parent], version)?) {
                 return Ok(());
             }
-            let ledger = self.ledger(version);
+            let ledger = self.ledger.lock(version);
             self.attach(&ledger, &policy, &directory, name, false)?;
             if is_accounted { ledger.propagate(*parent) } else { Ok(()) }
         };
-        self.logged(parent, self.parent(parent, name).and_then(account));
+        self.logged(parent, self.store.parent(parent, name).and_then(account));
     }
 
     /// Accounts for an entry of a listing. As in upstream, only a lookup records the parent of a link file.
-    pub(crate) fn account_listed(&self, parent: &Gfid, directory: &Fd, name: &[u8]) {
-        if self.policy().is_accounting() && is_link_file(&Object::within(directory, name)) == Ok(false) {
+    pub fn account_listed(&self, parent: &Gfid, directory: &Fd, name: &[u8]) {
+        if self.policy.get().is_accounting() && is_link_file(&Object::within(directory, name)) == Ok(false) {
             self.account_name(parent, name);
         }
     }
 
     /// Accounts for an inode that was changed or looked up by its gfid.
-    pub(crate) fn account_inode(&self, gfid: &Gfid) {
-        let policy = self.policy();
+    pub fn account_inode(&self, gfid: &Gfid) {
+        let policy = self.policy.get();
         if !policy.quota.is_accounted {
             return;
         }
         let account = |object: Object| -> Result<()> {
             let stat = object.stat()?;
-            if ledger::is_settled(&object, &stat, &self.parents(&object, gfid, &stat)?, policy.quota.version)?
-            {
+            if ledger::is_settled(
+                &object,
+                &stat,
+                &self.store.parents(&object, gfid, &stat)?,
+                policy.quota.version,
+            )? {
                 return Ok(());
             }
-            self.settle_inode(&self.ledger(policy.quota.version), gfid)
+            self.settle_inode(&self.ledger.lock(policy.quota.version), gfid)
         };
-        self.logged(gfid, self.tree.object(gfid).and_then(account));
+        self.logged(gfid, self.store.tree().object(gfid).and_then(account));
     }
 
-    fn settle_inode(&self, ledger: &Ledger<'_>, gfid: &Gfid) -> Result<()> {
-        let object = self.tree.object(gfid)?;
+    fn settle_inode(&self, ledger: &LedgerGuard<'_>, gfid: &Gfid) -> Result<()> {
+        let object = self.store.tree().object(gfid)?;
         let stat = object.stat()?;
         if is_directory(&stat) {
             return ledger.propagate(*gfid);
         }
-        for parent in self.parents(&object, gfid, &stat)? {
-            ledger.settle_file(&object, &*self.directory(&parent)?)?;
+        for parent in self.store.parents(&object, gfid, &stat)? {
+            ledger.settle_file(&object, &*self.store.directory(&parent)?)?;
             ledger.propagate(parent)?;
         }
         Ok(())
@@ -208,7 +233,7 @@ impl Brick {
             Err(
                 Errno::NOENT | Errno::STALE | Errno::NOTDIR | Errno::INVAL | Errno::PERM | Errno::NAMETOOLONG,
             ) => {}
-            Err(errno) => self.warn_of_quota(gfid, format_args!("cannot update the usage: {errno}")),
+            Err(errno) => self.warnings.warn(gfid, format_args!("cannot update the usage: {errno}")),
             Ok(_) => {}
         }
         result.ok()

@@ -7,40 +7,64 @@
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use gluster_format::quota::{self, Usage};
 use gluster_format::{Gfid, ROOT, brick, shard};
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{FileType, Stat, XattrFlags};
 use rustix::io::{Errno, Result};
 
-use crate::entry_ops::LINKS_OF_ONE_NAME;
-use crate::handle::{DEPTH_MAX, Directory, is_valid_name};
+use super::warnings::Warnings;
+use crate::attributes;
+use crate::handle::{DEPTH_MAX, Directory, LINKS_OF_ONE_NAME, is_valid_name};
 use crate::migration::is_link_file;
 use crate::object::Object;
-use crate::{Brick, attributes};
+use crate::store::Store;
 
 /// The xattr that marks a fragment of a dispersed file, and has the numbers of bricks and of redundant ones.
 pub const FRAGMENT_CONFIG: &str = "trusted.ec.config";
 
 const EMPTY_DIRECTORY: Usage = Usage { bytes: 0, files: 0, directories: 1 };
 
-/// The right to change usage and `trusted.pgfid` xattrs, and the names that they depend on. There is one per brick,
-/// because nearly every change reaches the root.
-pub struct Ledger<'a> {
-    brick: &'a Brick,
+/// Guards the usage and `trusted.pgfid` xattrs, and the names that they depend on. There is one per brick, because
+/// nearly every change reaches the root.
+#[derive(Debug)]
+pub struct Ledger {
+    store: Arc<Store>,
+    warnings: Arc<Warnings>,
+    mutex: Mutex<()>,
+}
+
+impl Ledger {
+    pub fn new(store: &Arc<Store>, warnings: &Arc<Warnings>) -> Self {
+        Self { store: Arc::clone(store), warnings: Arc::clone(warnings), mutex: Mutex::default() }
+    }
+
+    pub fn lock(&self, version: u32) -> LedgerGuard<'_> {
+        LedgerGuard { store: &self.store, warnings: &self.warnings, version, _guard: self.mutex.lock() }
+    }
+}
+
+/// The right to change what the [`Ledger`] guards.
+pub struct LedgerGuard<'a> {
+    store: &'a Store,
+    warnings: &'a Warnings,
     version: u32,
     _guard: MutexGuard<'a, ()>,
 }
 
-impl Brick {
-    pub(super) fn ledger(&self, version: u32) -> Ledger<'_> {
-        let guard = self.quota.ledger.lock();
-        Ledger { brick: self, version, _guard: guard }
+impl LedgerGuard<'_> {
+    /// Adds `change` to [`name_count`].
+    pub fn count_name(&self, file: &Object, parent: &Gfid, change: i32) -> Result<()> {
+        let (key, old) = (quota::parent_count(parent), name_count(file, parent)?);
+        match old.saturating_add_signed(change) {
+            new if new == old => Ok(()),
+            0 => file.remove_xattr(&key),
+            new => file.set_xattr(&key, &new.to_be_bytes(), XattrFlags::empty()),
+        }
     }
-}
 
-impl Ledger<'_> {
     /// Makes a file's contribution to `parent` equal to its usage.
     pub fn settle_file(&self, file: &Object, parent: &Directory) -> Result<()> {
         let usage = file_usage(file, &file.stat()?)?.filter(|_| !shard::is_internal_directory(parent.gfid));
@@ -61,12 +85,12 @@ impl Ledger<'_> {
     /// Carries a change of a directory's size up to the root.
     pub fn propagate(&self, mut gfid: Gfid) -> Result<()> {
         for _ in 0..DEPTH_MAX {
-            let directory = self.brick.directory(&gfid)?;
+            let directory = self.store.directory(&gfid)?;
             if gfid == ROOT {
                 return self.size(&directory).map(drop);
             }
-            gfid = self.brick.tree.location(&gfid)?.0;
-            if !self.settle_directory(&directory, &*self.brick.directory(&gfid)?)? {
+            gfid = self.store.tree().location(&gfid)?.parent;
+            if !self.settle_directory(&directory, &*self.store.directory(&gfid)?)? {
                 return Ok(());
             }
         }
@@ -91,7 +115,7 @@ impl Ledger<'_> {
             let size = match (decode(old), decode(new)) {
                 (Ok(old), Ok(new)) => size - old + new,
                 (Err(error), _) | (_, Err(error)) => {
-                    self.brick.warn_of_quota(&parent.gfid, format_args!("counting again: {error}"));
+                    self.warnings.warn(&parent.gfid, format_args!("counting again: {error}"));
                     self.count(parent)?
                 }
             };
@@ -109,7 +133,7 @@ impl Ledger<'_> {
         }
         let stored = object.xattr(&quota::versioned(quota::SIZE, self.version))?;
         if let Some(Err(error)) = stored.as_deref().map(Usage::decode) {
-            self.brick.warn_of_quota(&directory.gfid, format_args!("counting again: {error}"));
+            self.warnings.warn(&directory.gfid, format_args!("counting again: {error}"));
         }
         let is_dirty = is_dirty(&object)?;
         let size = if is_dirty || stored.is_some() { self.count(directory)? } else { EMPTY_DIRECTORY };
@@ -225,4 +249,10 @@ fn is_dirty(directory: &Object) -> Result<bool> {
 
 fn mark_dirty(directory: &Directory, is_dirty: bool) -> Result<()> {
     directory.object().set_xattr(quota::DIRTY, if is_dirty { b"1\0" } else { b"0\0" }, XattrFlags::empty())
+}
+
+/// The number of names that a file has in `parent`, according to its `trusted.pgfid` xattr.
+pub fn name_count(file: &Object, parent: &Gfid) -> Result<u32> {
+    let value = file.xattr(&quota::parent_count(parent))?;
+    Ok(value.and_then(|value| value.try_into().ok()).map_or(0, u32::from_be_bytes))
 }

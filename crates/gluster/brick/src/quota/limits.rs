@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::time::Instant;
 
 use gluster_format::dict::{Dict, Value};
@@ -15,13 +16,14 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{OFlags, SeekFrom};
 use rustix::io::{Errno, Result};
 
-use super::QuotaPolicy;
 use super::ledger::{FRAGMENT_CONFIG, data_bricks, file_usage, is_directory};
-use crate::admission::INTERNAL_FOP;
-use crate::entry_ops::gfid_request;
+use super::warnings::Warnings;
+use crate::client::Call;
 use crate::handle::DEPTH_MAX;
 use crate::outcome::Success;
-use crate::{Brick, Call};
+use crate::policy::{CurrentPolicy, QuotaPolicy};
+use crate::request::{INTERNAL_FOP, gfid_request};
+use crate::store::Store;
 
 /// The number of inodes whose report is cached.
 const CACHED_MAX: NonZeroUsize = NonZeroUsize::new(16 << 10).expect("the constant is nonzero");
@@ -64,7 +66,7 @@ struct Cached {
 
 /// What `quotad` last reported for each inode.
 #[derive(Debug)]
-pub struct UsageCache(Mutex<LruCache<Gfid, Cached>>);
+struct UsageCache(Mutex<LruCache<Gfid, Cached>>);
 
 impl Default for UsageCache {
     fn default() -> Self {
@@ -77,7 +79,7 @@ impl UsageCache {
         self.0.lock()
     }
 
-    pub fn record(&self, gfid: Gfid, report: QuotaReport) {
+    fn record(&self, gfid: Gfid, report: QuotaReport) {
         let mut all = self.all();
         let alerted_at = all.get(&gfid).and_then(|cached| cached.alerted_at);
         all.put(gfid, Cached { report, reported_at: Instant::now(), alerted_at });
@@ -121,9 +123,42 @@ impl Demand {
     }
 }
 
-impl Brick {
+/// Upstream's `features/quota`.
+#[derive(Debug)]
+pub struct Limits {
+    store: Arc<Store>,
+    policy: Arc<CurrentPolicy>,
+    warnings: Arc<Warnings>,
+    cache: UsageCache,
+}
+
+impl Limits {
+    pub fn new(store: &Arc<Store>, policy: &Arc<CurrentPolicy>, warnings: &Arc<Warnings>) -> Self {
+        Self {
+            store: Arc::clone(store),
+            policy: Arc::clone(policy),
+            warnings: Arc::clone(warnings),
+            cache: UsageCache::default(),
+        }
+    }
+
+    /// Gets a report on each inode from `ask`, and caches it.
+    pub fn refresh(
+        &self,
+        inodes: Vec<Gfid>,
+        mut ask: impl FnMut(&Gfid) -> Result<QuotaReport>,
+    ) -> VolumeUsage {
+        let mut fresh = VolumeUsage::new();
+        for gfid in inodes {
+            fresh
+                .entry(gfid)
+                .or_insert_with(|| ask(&gfid).inspect(|report| self.cache.record(gfid, report.clone())));
+        }
+        fresh
+    }
+
     /// Judges a request by the `fresh` usage, and by the cached usage while that has not timed out.
-    pub(super) fn judge(
+    pub fn judge(
         &self,
         policy: &QuotaPolicy,
         call: &Call<'_>,
@@ -218,14 +253,14 @@ impl Brick {
         if let Some(report) = fresh.get(base) {
             return Ok((report.clone()?.parents, true));
         }
-        let mut all = self.quota.cache.all();
+        let mut all = self.cache.all();
         let known = |it: &Cached| (it.report.parents.clone(), it.reported_at.elapsed() < policy.hard_timeout);
         Ok(all.get(base).map(known).unwrap_or_default())
     }
 
     fn cached_usage(&self, policy: &QuotaPolicy, limited: &Limited, demand: &Demand) -> Option<Usage> {
         let (usage, reported_at) =
-            self.quota.cache.all().get(&limited.gfid).map(|it| (it.report.usage, it.reported_at))?;
+            self.cache.all().get(&limited.gfid).map(|it| (it.report.usage, it.reported_at))?;
         let is_close = demand.exceeds_soft_limit(limited, usage);
         let timeout = if is_close { policy.hard_timeout } else { policy.soft_timeout };
         (reported_at.elapsed() < timeout).then_some(usage)
@@ -240,7 +275,7 @@ impl Brick {
         }
         let crosses = used < soft;
         {
-            let mut all = self.quota.cache.all();
+            let mut all = self.cache.all();
             let Some(cached) = all.get_mut(gfid) else { return };
             let is_due = |at: Instant| match crosses {
                 true => at < cached.reported_at,
@@ -251,7 +286,7 @@ impl Brick {
             }
             cached.alerted_at = Some(Instant::now());
         }
-        let path = self.tree.path(gfid).unwrap_or_default();
+        let path = self.store.tree().path(gfid).unwrap_or_default();
         let (size, path) = (human_size(total), String::from_utf8_lossy(&path));
         if crosses {
             tracing::warn!("Usage crossed soft limit: {size} used by {}", path.escape_debug());
@@ -292,7 +327,7 @@ impl Brick {
                 self.demand_of_move(r.gfid, left, r.new_parent)
             }
             Request::Rename(r) if r.old_parent != r.new_parent => {
-                let Ok(Some(gfid)) = self.resolve(&r.old_parent, &r.old_name) else {
+                let Ok(Some(gfid)) = self.store.resolve(&r.old_parent, &r.old_name) else {
                     return Err(Errno::NOENT);
                 };
                 self.demand_of_move(gfid, vec![r.old_parent], r.new_parent)
@@ -307,7 +342,7 @@ impl Brick {
         if write.size > FRAGMENT_CHUNK_BYTES {
             return Ok(false);
         }
-        let object = self.tree.object(&write.gfid)?;
+        let object = self.store.tree().object(&write.gfid)?;
         if object.xattr(FRAGMENT_CONFIG)?.is_none() {
             return Ok(false);
         }
@@ -316,12 +351,12 @@ impl Brick {
     }
 
     fn demand_of_data(&self, gfid: &Gfid, bytes: u64) -> Result<Demand> {
-        let object = self.tree.object(gfid)?;
+        let object = self.store.tree().object(gfid)?;
         let stat = object.stat()?;
-        let parents = self.parents(&object, gfid, &stat)?;
+        let parents = self.store.parents(&object, gfid, &stat)?;
         let base = match parents[..] {
             [shard::DIRECTORY] => {
-                self.names(&object, &stat)?.first().and_then(|(_, name)| shard::base_of(name))
+                self.store.names(&object, &stat)?.first().and_then(|it| shard::base_of(&it.name))
             }
             _ => None,
         };
@@ -339,7 +374,7 @@ impl Brick {
         let unchanged = self.ancestry(left)?;
         let mut directories = self.ancestry(vec![parent])?;
         directories.retain(|directory| !unchanged.contains(directory));
-        let object = self.inode(&gfid)?;
+        let object = self.store.inode(&gfid)?;
         let stat = object.stat()?;
         // A limit applies to whole files, not to this brick's fragments.
         let bytes = file_usage(&object, &stat)?
@@ -351,8 +386,8 @@ impl Brick {
     }
 
     fn parents_of(&self, gfid: &Gfid) -> Result<Vec<Gfid>> {
-        let object = self.tree.object(gfid)?;
-        self.parents(&object, gfid, &object.stat()?)
+        let object = self.store.tree().object(gfid)?;
+        self.store.parents(&object, gfid, &object.stat()?)
     }
 
     /// These directories and their ancestors, each once. A directory comes before its own ancestors.
@@ -368,7 +403,7 @@ impl Brick {
                 if all.len() - known > DEPTH_MAX {
                     return Err(Errno::LOOP);
                 }
-                gfid = self.tree.location(&gfid)?.0;
+                gfid = self.store.tree().location(&gfid)?.parent;
             }
         }
         Ok(all)
@@ -376,16 +411,14 @@ impl Brick {
 
     /// Reads a directory's limits. Fails with EIO if one is damaged.
     fn limits(&self, policy: &QuotaPolicy, gfid: &Gfid) -> Result<Limited> {
-        let directory = self.directory(gfid)?.object();
+        let directory = self.store.directory(gfid)?.object();
         let read = |name: &str| -> Result<Option<Bounds>> {
             let Some(value) = directory.xattr(&quota::versioned(name, policy.version))? else {
                 return Ok(None);
             };
             let Limit { hard, soft_percent } = Limit::decode(&value).map_err(|error| {
-                self.warn_of_quota(
-                    gfid,
-                    format_args!("refusing new data, because {name} is damaged: {error}"),
-                );
+                self.warnings
+                    .warn(gfid, format_args!("refusing new data, because {name} is damaged: {error}"));
                 Errno::IO
             })?;
             let percent = if soft_percent < 0 { policy.default_soft_percent } else { soft_percent };
@@ -401,7 +434,7 @@ impl Brick {
         if !policy.is_enforced || !policy.deems_statfs || is_ignored {
             return None;
         }
-        let start = match self.directory(&request.gfid) {
+        let start = match self.store.directory(&request.gfid) {
             Ok(_) => vec![request.gfid],
             Err(_) => self.parents_of(&request.gfid).ok()?,
         };
@@ -410,9 +443,11 @@ impl Brick {
     }
 
     /// Replaces the disk's size and free space by those of the nearest limit (`deem-statfs`).
-    pub(crate) fn deem_statfs(&self, request: &StatFsOf<'_>, mut disk: StatFs) -> Success<StatFs> {
-        let Some((gfid, hard)) = self.deemed_limit(&self.policy().quota, request) else { return disk.into() };
-        let used = self.quota.cache.all().get(&gfid).map_or(0, |cached| cached.report.usage.bytes.max(0));
+    pub fn deem_statfs(&self, request: &StatFsOf<'_>, mut disk: StatFs) -> Success<StatFs> {
+        let Some((gfid, hard)) = self.deemed_limit(&self.policy.get().quota, request) else {
+            return disk.into();
+        };
+        let used = self.cache.all().get(&gfid).map_or(0, |cached| cached.report.usage.bytes.max(0));
         disk.blocks = hard as u64 / disk.bsize.max(1);
         disk.bfree = disk.blocks.saturating_sub(used as u64 / disk.bsize.max(1));
         disk.bavail = disk.bfree;

@@ -15,9 +15,13 @@ use rustix::io::{Errno, Result};
 use tempfile::TempDir;
 use uuid::Uuid;
 
+use super::limits::QuotaReport;
+use crate::brick::Brick;
+use crate::client::{Call, Client, ClientId};
 use crate::object::Object;
-use crate::tests::{gfid_xdata, is_root, options};
-use crate::{Brick, Call, Client, ClientId, Policy, QuotaPolicy, QuotaReport, Response};
+use crate::policy::{Policy, QuotaPolicy};
+use crate::response::Response;
+use crate::test_brick::{gfid_xdata, is_root, options};
 
 const VERSION: u32 = 3;
 
@@ -78,7 +82,7 @@ impl Site {
             let object = self.object(gfid);
             Ok(QuotaReport {
                 usage: self.size(gfid),
-                parents: self.brick.parents(&object, gfid, &object.stat()?)?,
+                parents: self.brick.store().parents(&object, gfid, &object.stat()?)?,
             })
         };
         // A shard's base file leads to further questions.
@@ -140,7 +144,7 @@ impl Site {
     }
 
     fn object(&self, gfid: &Gfid) -> Object {
-        self.brick.inode(gfid).expect("an inode")
+        self.brick.store().inode(gfid).expect("an inode")
     }
 
     fn size(&self, gfid: &Gfid) -> Usage {

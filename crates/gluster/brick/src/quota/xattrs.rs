@@ -2,38 +2,51 @@
 //! which differs between replicas and must not be healed or migrated.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::quota::{self, Limit};
 use rustix::io::{Errno, Result};
 
+use super::ledger::Ledger;
+use crate::client::Call;
 use crate::object::Object;
-use crate::{Brick, Call};
+use crate::policy::CurrentPolicy;
 
 /// Whether a stored xattr belongs to quota, and so is never listed under this name.
 pub fn is_bookkeeping(name: &str) -> bool {
     name.starts_with(quota::PREFIX) || name.starts_with(quota::PARENT_PREFIX)
 }
 
-impl Brick {
+#[derive(Debug)]
+pub struct QuotaXattrs {
+    policy: Arc<CurrentPolicy>,
+    ledger: Arc<Ledger>,
+}
+
+impl QuotaXattrs {
+    pub fn new(policy: &Arc<CurrentPolicy>, ledger: &Arc<Ledger>) -> Self {
+        Self { policy: Arc::clone(policy), ledger: Arc::clone(ledger) }
+    }
+
     /// The name under which the brick stores the xattr that a client calls `name`.
-    pub(crate) fn stored_name<'n>(&self, name: &'n str) -> Cow<'n, str> {
+    pub fn stored_name<'n>(&self, name: &'n str) -> Cow<'n, str> {
         match quota::PUBLIC.contains(&name) {
-            true => quota::versioned(name, self.policy().quota.version).into(),
+            true => quota::versioned(name, self.policy.get().quota.version).into(),
             false => name.into(),
         }
     }
 
     /// Reads an xattr by the name that clients use.
-    pub(crate) fn client_xattr(&self, object: &Object, name: &str) -> Result<Option<Vec<u8>>> {
+    pub fn client_xattr(&self, object: &Object, name: &str) -> Result<Option<Vec<u8>>> {
         // While a name changes, its inode is missing from the parent's size.
-        let _ledger = (name == quota::SIZE).then(|| self.ledger(self.policy().quota.version));
+        let _ledger = (name == quota::SIZE).then(|| self.ledger.lock(self.policy.get().quota.version));
         object.xattr(&self.stored_name(name))
     }
 
     /// Adds a directory's size and limits to a reply. DHT expects them unasked, and copies the limits to new bricks.
-    pub(crate) fn add_quota_xattrs(&self, directory: &Object, reply: &mut Dict<'static>) {
-        if !self.policy().quota.is_accounted {
+    pub fn add_quota_xattrs(&self, directory: &Object, reply: &mut Dict<'static>) {
+        if !self.policy.get().quota.is_accounted {
             return;
         }
         for name in quota::PUBLIC {
@@ -44,15 +57,15 @@ impl Brick {
     }
 
     /// Fails with EPERM if an application tries to change a quota xattr while limits are enforced.
-    pub(crate) fn protect_quota_xattr(&self, call: &Call<'_>, name: &[u8]) -> Result<()> {
+    pub fn protect_quota_xattr(&self, call: &Call<'_>, name: &[u8]) -> Result<()> {
         let is_protected = call.caller.pid >= 0
             && std::str::from_utf8(name).is_ok_and(is_bookkeeping)
-            && self.policy().quota.is_enforced;
+            && self.policy.get().quota.is_enforced;
         if is_protected { Err(Errno::PERM) } else { Ok(()) }
     }
 
     /// Sets a size or a limit. A malformed limit is refused, because it would stop all writes below it.
-    pub(crate) fn set_quota_xattr(
+    pub fn set_quota_xattr(
         &self,
         object: &Object,
         name: &str,
@@ -66,12 +79,12 @@ impl Brick {
     }
 
     /// Removes an inode's quota xattrs after quota was disabled. Keeps those that are in use, because quota may have
-    /// been enabled again before the crawl got here.
-    pub(crate) fn clean_quota_xattrs(&self, call: &Call<'_>, object: &Object) -> Result<()> {
+    /// been enabled again before the crawl reached the inode.
+    pub fn clean_quota_xattrs(&self, call: &Call<'_>, object: &Object) -> Result<()> {
         if (call.caller.uid, call.caller.gid) != (0, 0) {
             return Err(Errno::PERM);
         }
-        let policy = self.policy();
+        let policy = self.policy.get();
         let is_in_use = |name: &str| {
             if name.starts_with(quota::PARENT_PREFIX) {
                 return policy.counts_parents;

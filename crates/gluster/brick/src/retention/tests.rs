@@ -4,7 +4,7 @@ use gluster_format::ROOT;
 use gluster_format::fop::{Discard, Link, Open, Rename, RmDir, SetAttr, Truncate, Unlink, Write};
 
 use super::*;
-use crate::Policy;
+use crate::policy::Policy;
 use crate::test_brick::TestBrick;
 
 const HOUR: RetentionPolicy =
@@ -37,7 +37,7 @@ fn write(gfid: Gfid) -> Request<'static> {
 }
 
 fn state(brick: &TestBrick, gfid: Gfid) -> Option<String> {
-    text(&brick.inode(&gfid).unwrap(), STATE).unwrap()
+    text(&brick.store().inode(&gfid).unwrap(), STATE).unwrap()
 }
 
 #[test]
@@ -114,6 +114,6 @@ fn only_a_relaxed_retention_can_be_shortened() {
 fn a_damaged_state_protects_the_file() {
     let Some(brick) = with("a_damaged_state_protects_the_file", HOUR) else { return };
     let gfid = written(&brick, "file");
-    set_text(&brick.inode(&gfid).unwrap(), STATE, "3/x").unwrap();
+    set_text(&brick.store().inode(&gfid).unwrap(), STATE, "3/x").unwrap();
     assert_eq!(brick.call(&unlink("file")), Err(Errno::ROFS));
 }

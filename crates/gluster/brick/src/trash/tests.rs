@@ -3,14 +3,16 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use gluster_format::ROOT;
-use gluster_format::fop::{Lookup, Unlink};
+use gluster_format::fop::{Lookup, PrePost, Request, Unlink};
 use gluster_format::rpc::Caller;
 use rustix::io::{Errno, Result};
 use tempfile::TempDir;
 use uuid::Uuid;
 
-use crate::tests::{gfid_xdata, is_root, options};
-use crate::{Brick, Call, Client, ClientId, Policy, TrashPolicy};
+use crate::brick::Brick;
+use crate::client::{Call, Client, ClientId};
+use crate::policy::{Policy, TrashPolicy};
+use crate::test_brick::{gfid_xdata, is_root, options, reply_to};
 
 fn open(directory: &TempDir) -> Brick {
     let policy = Policy { trash: Some(TrashPolicy::default()), ..Policy::default() };
@@ -25,12 +27,15 @@ fn create_and_remove(brick: &Brick, content: &str, uid: u32) -> Result<()> {
     let lookup = |parent, name: &'static str| {
         let xdata = gfid_xdata(&Uuid::new_v4().into_bytes());
         let request = Lookup { parent, name: name.as_bytes().into(), xdata, ..Lookup::default() };
-        brick.lookup(&Call { caller: &root, client: &client }, &request).expect("an entry").body.pre.gfid
+        reply_to::<PrePost>(brick, &Call { caller: &root, client: &client }, Request::Lookup(request), &[])
+            .expect("an entry")
+            .pre
+            .gfid
     };
     let parent = lookup(ROOT, "d");
     lookup(parent, "f");
     let request = Unlink { parent, name: b"f"[..].into(), ..Unlink::default() };
-    brick.unlink(&Call { caller: &user, client: &client }, &request).map(drop).map_err(|failed| failed.errno)
+    reply_to(brick, &Call { caller: &user, client: &client }, Request::Unlink(request), &[])
 }
 
 fn contents(directory: &Path) -> Vec<String> {

@@ -17,8 +17,10 @@ use gluster_format::lease::RECALL_TIMEOUT;
 use gluster_format::program::Callback;
 use gluster_format::{Gfid, ping_timeout};
 
-use super::{LeaseTable, ParkedCall};
-use crate::{ClientId, Upcall};
+use super::LeaseTable;
+use crate::callback::Upcall;
+use crate::client::ClientId;
+use crate::incoming::ParkedCall;
 
 /// A delegate that has changed an inode this shortly before its last call probably has a transaction open on it.
 const ACTIVE_FOR: Duration = Duration::from_secs(4);
@@ -52,7 +54,6 @@ impl Contact {
     }
 }
 
-/// An outstanding recall.
 #[derive(Debug)]
 pub(super) struct Recall {
     since: Duration,

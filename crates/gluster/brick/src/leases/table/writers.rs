@@ -11,8 +11,10 @@ use gluster_format::lease::RECALL_TIMEOUT;
 use gluster_format::write_delegation::{DELEGATIONS_MAX, GRACE_MIN, RESTART_GRACE};
 use uuid::Uuid;
 
-use super::{Holder, LEASES_MAX, LeaseTable, ParkedCall, Recall};
-use crate::ClientId;
+use super::recalls::Recall;
+use super::{Holder, LEASES_MAX, LeaseTable};
+use crate::client::ClientId;
+use crate::incoming::ParkedCall;
 
 /// How long readers wait for a responsive writer beyond its ping timeout. It may be waiting for another brick to time
 /// out, and then to return.

@@ -13,18 +13,47 @@ use gluster_format::{Gfid, brick};
 use rustix::fs::{AtFlags, Mode, OFlags, Timespec, Timestamps, XattrFlags};
 use rustix::io::{Errno, Result};
 
-use crate::admission::error_response;
-use crate::create::{OPEN_FILE_FLAGS, OpenedFile, set_name_xattrs, unnamed_file};
+use super::create::{CreateOps, OPEN_FILE_FLAGS, OpenedFile, set_name_xattrs, unnamed_file};
+use crate::client::Call;
 use crate::disk::{EMPTY_PATH, Fd};
-use crate::entry_ops::gfid_request;
 use crate::handle::Directory;
+use crate::leases::Leases;
 use crate::object::{Object, Pinned};
 use crate::outcome::{Outcome, encode_reply};
-use crate::{Brick, Call, Response};
+use crate::policy::CurrentPolicy;
+use crate::request::gfid_request;
+use crate::response::{Response, error_response};
+use crate::space::Space;
+use crate::store::Store;
 
-impl Brick {
+#[derive(Debug)]
+pub struct DeferredOps {
+    store: Arc<Store>,
+    policy: Arc<CurrentPolicy>,
+    space: Arc<Space>,
+    leases: Arc<Leases>,
+    create: Arc<CreateOps>,
+}
+
+impl DeferredOps {
+    pub fn new(
+        store: &Arc<Store>,
+        policy: &Arc<CurrentPolicy>,
+        space: &Arc<Space>,
+        leases: &Arc<Leases>,
+        create: &Arc<CreateOps>,
+    ) -> Self {
+        Self {
+            store: Arc::clone(store),
+            policy: Arc::clone(policy),
+            space: Arc::clone(space),
+            leases: Arc::clone(leases),
+            create: Arc::clone(create),
+        }
+    }
+
     /// Returns `None` for a request that is to be executed as usual.
-    pub(crate) fn serve_deferred(&self, call: &Call<'_>, request: &Request<'_>) -> Option<Response> {
+    pub fn serve_deferred(&self, call: &Call<'_>, request: &Request<'_>) -> Option<Response> {
         let (parent, name, xdata) = match request {
             Request::Create(it) => (&it.parent, &it.name, &it.xdata),
             Request::MkDir(it) => (&it.parent, &it.name, &it.xdata),
@@ -33,16 +62,16 @@ impl Brick {
             _ => return None,
         };
         let &Value::Gfid(gfid) = xdata.get(KEY)? else { return Some(error_response(request, Errno::INVAL)) };
-        if !self.is_writer(call.client.id, parent) {
+        if !self.leases.is_writer(call.client.id, parent) {
             return Some(error_response(request, Errno::NOTCONN));
         }
         if matches!(request, Request::Create(_) | Request::MkDir(_)) {
-            self.recall_writers_unless_ample();
+            self.leases.recall_writers_unless_ample();
         }
         let reply: Vec<u8> = match request {
             Request::Create(it) => encode_reply(self.create_filled(call, it)),
             Request::MkDir(it) => encode_reply(self.ensure_directory(call, it, gfid)),
-            _ => encode_reply(match self.resolve(parent, name) {
+            _ => encode_reply(match self.store.resolve(parent, name) {
                 Ok(Some(found)) if found == gfid => return None,
                 Ok(Some(_)) => Err(Errno::STALE.into()),
                 Ok(None) => Ok(PrePost::default().into()),
@@ -54,7 +83,7 @@ impl Brick {
 
     /// Creates a file that gets its name only when it is complete, and therefore needs no dirty mark.
     fn create_filled(&self, call: &Call<'_>, request: &Create<'_>) -> Outcome<Created> {
-        let directory = self.parent(&request.parent, &request.name)?;
+        let directory = self.store.parent(&request.parent, &request.name)?;
         let gfid = gfid_request(&request.xdata).ok_or(Errno::PERM)?;
         let flags = OFlags::from_bits_retain(request.flags) & OPEN_FILE_FLAGS;
         let mut fd = unnamed_file(call, &directory, flags, Mode::from_raw_mode(request.mode & 0o777))?;
@@ -63,7 +92,7 @@ impl Brick {
         object.set_xattr(brick::GFID, &gfid, XattrFlags::empty())?;
         self.fill(&fd, &request.xdata)?;
         set_name_xattrs(&object, &directory, &request.name, &Dict::ABSENT)?;
-        match self.publish(&object, &gfid, &directory, &request.name) {
+        match self.store.publish(&object, &gfid, &directory, &request.name) {
             Ok(true) => {}
             Ok(false) => return Err(Errno::EXIST.into()),
             Err(Errno::EXIST) => {
@@ -71,7 +100,7 @@ impl Brick {
             }
             Err(errno) => return Err(errno.into()),
         }
-        self.register_opened(call, request, &directory, Iatt::default(), OpenedFile { fd, gfid })
+        self.create.register_opened(call, request, &directory, Iatt::default(), OpenedFile { fd, gfid })
     }
 
     /// A crash may have left the handle without the name, and a power cut or a heal the name without the data.
@@ -81,8 +110,8 @@ impl Brick {
         request: &Create<'_>,
         gfid: Gfid,
     ) -> Result<Pinned> {
-        let file = self.inode(&gfid)?.pin()?;
-        let named = self.resolve(&directory.gfid, &request.name)?;
+        let file = self.store.inode(&gfid)?.pin()?;
+        let named = self.store.resolve(&directory.gfid, &request.name)?;
         if named.is_some_and(|other| other != gfid) {
             return Err(Errno::EXIST);
         }
@@ -96,11 +125,11 @@ impl Brick {
     fn fill(&self, fd: &Fd, xdata: &Dict<'_>) -> Result<()> {
         let Some(Value::Iatt(wanted)) = xdata.get(ATTRIBUTES_KEY) else { return Err(Errno::INVAL) };
         let contents = xdata.get(CONTENTS_KEY).and_then(Value::as_bytes).unwrap_or_default();
-        let mut written: usize = if self.policy().is_arbiter { contents.len() } else { 0 };
+        let mut written: usize = if self.policy.get().is_arbiter { contents.len() } else { 0 };
         while written < contents.len() {
             match fd
                 .write(written as u64, &contents[written..])
-                .inspect_err(|errno| self.notice_full_disk(*errno))?
+                .inspect_err(|errno| self.space.notice_full_disk(*errno))?
             {
                 0 => return Err(Errno::IO),
                 length => written += length,
@@ -126,15 +155,15 @@ impl Brick {
     }
 
     fn ensure_directory(&self, call: &Call<'_>, request: &MkDir<'_>, gfid: Gfid) -> Outcome<Linked> {
-        let directory = self.parent(&request.parent, &request.name)?;
-        match self.tree.entry(&directory, &request.name) {
+        let directory = self.store.parent(&request.parent, &request.name)?;
+        match self.store.tree().entry(&directory, &request.name) {
             Ok((object, Some(found))) if found == gfid => {
                 set_name_xattrs(&object, &directory, &request.name, &request.xdata)?;
-                return self.create_reply(call, &directory, Iatt::default(), gfid);
+                return self.create.create_reply(call, &directory, Iatt::default(), gfid);
             }
             Ok((_, None)) => directory.fd.unlink(&request.name, AtFlags::REMOVEDIR)?,
             _ => {}
         }
-        self.mkdir(call, request)
+        self.create.mkdir(call, request)
     }
 }

@@ -2,8 +2,8 @@
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    ANONYMOUS_FD, Link, Lookup, MkDir, MkNod, Read, Rename, Request, SetXattr, SymLink, Unlink, Write,
-    XattrOp,
+    ANONYMOUS_FD, Link, Lookup, MkDir, MkNod, PrePost, Read, Rename, Request, SetXattr, SymLink, Unlink,
+    Write, XattrOp,
 };
 use gluster_format::iatt::{BASIC, LACKS_STORED_TIMES};
 use gluster_format::program::Callback;
@@ -11,36 +11,17 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT, brick};
 use rustix::fs::FileType;
 use rustix::io::Errno;
-use tempfile::TempDir;
 use uuid::Uuid;
 
-use crate::leases::Incoming;
+use super::Brick;
+use crate::callback::Upcall;
+use crate::client::{Call, Client, ClientId};
+use crate::incoming::Incoming;
 use crate::migration::AVOID_OVERWRITE;
-use crate::test_brick::TestBrick;
-use crate::{Brick, BrickConfig, Call, Client, ClientId, Policy, RetentionPolicy, Upcall};
-
-/// Whether the test runs as root, which creating files on a brick requires. Prints a skip message otherwise.
-pub fn is_root(test: &str) -> bool {
-    let is_root = rustix::process::geteuid().is_root();
-    if !is_root {
-        eprintln!("skip {test}: not root");
-    }
-    is_root
-}
-
-pub fn options(brick_dir: &TempDir) -> BrickConfig {
-    BrickConfig {
-        directory: brick_dir.path().to_owned(),
-        volume_id: Uuid::new_v4(),
-        volume: "v".into(),
-        host: "here".into(),
-        server: None,
-    }
-}
-
-pub fn gfid_xdata(gfid: &Gfid) -> Dict<'static> {
-    Dict::from_iter([(&b"gfid-req"[..], Value::Binary(gfid.to_vec().into()))])
-}
+use crate::policy::{Policy, RetentionPolicy};
+use crate::request::INTERNAL_FOP;
+use crate::store::BrickConfig;
+use crate::test_brick::{TestBrick, gfid_xdata, is_root, options, reply_to};
 
 #[test]
 fn a_lookup_racing_with_mkdir_does_not_assign_its_own_gfid() {
@@ -62,12 +43,12 @@ fn a_lookup_racing_with_mkdir_does_not_assign_its_own_gfid() {
                 let request =
                     Lookup { parent: ROOT, name: name.as_bytes().into(), xdata, ..Lookup::default() };
                 let found = loop {
-                    match served.lookup(&call, &request) {
-                        Err(failed) if failed.errno == Errno::NOENT => {}
+                    match reply_to::<PrePost>(served, &call, Request::Lookup(request.clone()), &[]) {
+                        Err(Errno::NOENT) => {}
                         found => break found,
                     }
                 };
-                let found = found.map(|found| found.body.pre.gfid).map_err(|failed| failed.errno);
+                let found = found.map(|found| found.pre.gfid);
                 assert_eq!(found, Ok(*gfid), "{name}");
             }
         });
@@ -77,7 +58,7 @@ fn a_lookup_racing_with_mkdir_does_not_assign_its_own_gfid() {
             let name = name.as_bytes().into();
             let request =
                 MkDir { parent: ROOT, mode: 0o755, name, xdata: gfid_xdata(gfid), ..MkDir::default() };
-            let made = served.mkdir(&call, &request).map(drop).map_err(|failed| failed.errno);
+            let made = reply_to::<()>(served, &call, Request::MkDir(request), &[]);
             assert_eq!(made, Ok(()));
         }
     });
@@ -98,19 +79,19 @@ fn a_name_without_its_handle_gets_one_when_it_is_looked_up() {
     let (parent, mode) = (ROOT, 0o755);
     let request =
         MkDir { parent, mode, name: b"old"[..].into(), xdata: gfid_xdata(directory), ..MkDir::default() };
-    assert!(served.mkdir(&call, &request).is_ok());
+    assert!(reply_to::<()>(&served, &call, Request::MkDir(request), &[]).is_ok());
     let mode = FileType::RegularFile.as_raw_mode() | 0o644;
     let request =
         MkNod { parent, mode, name: b"file"[..].into(), xdata: gfid_xdata(file), ..MkNod::default() };
-    assert!(served.mknod(&call, &request).is_ok());
+    assert!(reply_to::<()>(&served, &call, Request::MkNod(request), &[]).is_ok());
     let (name, target) = (b"link"[..].into(), b"nowhere"[..].into());
     let request = SymLink { parent, name, target, xdata: gfid_xdata(link), ..SymLink::default() };
-    assert!(served.symlink(&call, &request).is_ok());
+    assert!(reply_to::<()>(&served, &call, Request::SymLink(request), &[]).is_ok());
     let handle = |gfid: &Gfid| brick_dir.path().join(&*brick::handle(gfid));
     let old_target = std::fs::read_link(handle(directory)).expect("a directory's handle");
     let (old_name, new_name) = (b"old"[..].into(), b"directory"[..].into());
     let request = Rename { old_parent: ROOT, old_name, new_parent: ROOT, new_name, ..Rename::default() };
-    assert!(served.rename(&call, &request).is_ok());
+    assert!(reply_to::<()>(&served, &call, Request::Rename(request), &[]).is_ok());
     drop(served);
 
     // Leave the directory with a stale handle and the other inodes with none.
@@ -119,9 +100,15 @@ fn a_name_without_its_handle_gets_one_when_it_is_looked_up() {
     let served = Brick::open(options, Policy::default()).expect("a brick");
     for (name, gfid) in ["directory", "file", "link"].into_iter().zip(&gfids) {
         let request = Lookup { parent: ROOT, name: name.as_bytes().into(), ..Lookup::default() };
-        assert!(served.lookup(&call, &request).is_ok(), "{name} is not found by name");
+        assert!(
+            reply_to::<PrePost>(&served, &call, Request::Lookup(request), &[]).is_ok(),
+            "{name} is not found by name"
+        );
         let request = Lookup { gfid: *gfid, ..Lookup::default() };
-        assert!(served.lookup(&call, &request).is_ok(), "{name} is not found by gfid");
+        assert!(
+            reply_to::<PrePost>(&served, &call, Request::Lookup(request), &[]).is_ok(),
+            "{name} is not found by gfid"
+        );
     }
 }
 
@@ -138,12 +125,16 @@ fn migration_does_not_overwrite_client_writes() {
     let mode = FileType::RegularFile.as_raw_mode() | 0o644;
     let (parent, xdata) = (ROOT, gfid_xdata(&gfid));
     let request = MkNod { parent, mode, name: b"file"[..].into(), xdata, ..MkNod::default() };
-    assert!(served.mknod(&call, &request).is_ok());
+    assert!(reply_to::<()>(&served, &call, Request::MkNod(request), &[]).is_ok());
     let xdata_with = |key: &'static str| Dict::from_iter([(key.as_bytes(), Value::text("1"))]);
     let write = |key, bytes: &[u8]| {
         let (fd, size, xdata) = (ANONYMOUS_FD, bytes.len() as u32, xdata_with(key));
-        let written = served.write(&call, &Write { gfid, fd, size, xdata, ..Write::default() }, bytes);
-        written.map(drop).map_err(|failed| failed.errno)
+        reply_to::<()>(
+            &served,
+            &call,
+            Request::Write(Write { gfid, fd, size, xdata, ..Write::default() }),
+            bytes,
+        )
     };
     assert_eq!(write(AVOID_OVERWRITE, b"old"), Ok(()));
     assert_eq!(write(brick::PROTECT_WRITES, b"new"), Ok(()));
@@ -151,7 +142,7 @@ fn migration_does_not_overwrite_client_writes() {
     assert_eq!(std::fs::read(brick_dir.path().join("file")).expect("the file"), b"new");
     // The rebalance process restarts the copy.
     let request = Lookup { gfid, xdata: xdata_with("glusterfs.clean.writexattr"), ..Lookup::default() };
-    assert!(served.lookup(&call, &request).is_ok());
+    assert!(reply_to::<PrePost>(&served, &call, Request::Lookup(request), &[]).is_ok());
     assert_eq!(write(AVOID_OVERWRITE, b"now"), Ok(()));
 }
 
@@ -167,8 +158,11 @@ fn a_number_is_stored_as_decimal_text() {
     let name = "trusted.glusterfs.dht.commithash";
     let values = Dict::from_iter([(name.as_bytes(), Value::Uint(42))]);
     let request = SetXattr { gfid: ROOT, values, ..SetXattr::default() };
-    assert!(served.setxattr(&Call { caller: &caller, client: &client }, &request).is_ok());
-    assert_eq!(served.tree.root.object().xattr(name), Ok(Some(b"42\0".to_vec())));
+    assert!(
+        reply_to::<()>(&served, &Call { caller: &caller, client: &client }, Request::SetXattr(request), &[])
+            .is_ok()
+    );
+    assert_eq!(served.store.tree().root.object().xattr(name), Ok(Some(b"42\0".to_vec())));
 }
 
 #[test]
@@ -187,15 +181,12 @@ fn a_thin_arbiter_never_blames_both_bricks() {
             (b"trusted.afr.w-client-1", counter(second)),
         ]);
         let request = XattrOp { gfid: ROOT, values, ..XattrOp::default() };
-        served
-            .xattrop(&Call { caller: &caller, client: &client }, &request)
-            .map(drop)
-            .map_err(|failed| failed.errno)
+        reply_to::<()>(&served, &Call { caller: &caller, client: &client }, Request::XattrOp(request), &[])
     };
     let refused = Err(Errno::INVAL);
     assert_eq!([add(1, 1), add(1, 0), add(0, 1), add(0, 0)], [refused, Ok(()), refused, Ok(())]);
     assert_eq!([add(-1, 0), add(0, 1)], [Ok(()), Ok(())]);
-    assert_eq!(served.tree.root.object().xattr(brick::VOLUME_ID), Ok(None));
+    assert_eq!(served.store.tree().root.object().xattr(brick::VOLUME_ID), Ok(None));
 }
 
 #[test]
@@ -220,7 +211,8 @@ fn a_changed_xattr_is_invalidated_and_counted() {
     let policy = Policy { invalidation_timeout, ..Policy::default() };
     let Some(served) = TestBrick::new("a_changed_xattr_is_invalidated_and_counted", policy) else { return };
     let gfid = served.create("file").gfid;
-    served.record_access(ClientId(2), gfid);
+    let other = Call { caller: &Caller::default(), client: &Client::new(ClientId(2)) };
+    reply_to::<()>(&served, &other, Request::Lookup(Lookup { gfid, ..Lookup::default() }), &[]).unwrap();
     let values = Dict::from_iter([(&b"trusted.a"[..], Value::text("1"))]);
     let response = served.send(&Request::SetXattr(SetXattr { gfid, values, ..SetXattr::default() }), &[]);
     assert_eq!(response.upcalls.iter().map(|upcall| upcall.client).collect::<Vec<_>>(), [ClientId(2)]);
@@ -254,7 +246,7 @@ fn a_deleted_file_is_listed_while_it_is_open_and_cannot_get_a_name() {
     assert_eq!((served.write(file, b"data"), listed()), (Ok(4), 1));
     let link = Link { gfid: file.gfid, new_parent: ROOT, new_name: name.into(), ..Link::default() };
     let mut xdata = gfid_xdata(&file.gfid);
-    xdata.push(crate::admission::INTERNAL_FOP.as_bytes(), Value::text("yes"));
+    xdata.push(INTERNAL_FOP.as_bytes(), Value::text("yes"));
     let mknod = MkNod { parent: ROOT, name: name.into(), xdata, ..MkNod::default() };
     assert_eq!(
         [Request::Link(link), Request::MkNod(mknod)].map(|it| served.call(&it)),
@@ -271,7 +263,7 @@ fn options_that_forbid_leases_recall_them() {
     let request = Request::Lookup(Lookup { gfid: ROOT, ..Lookup::default() });
     let call = &Call { caller: &Caller::default(), client: &served.client };
     let incoming = Incoming { call, xid: 1, request: &request, payload: &[], is_compound: true };
-    let is_leased = || served.serve_with_leases(&incoming).1.grants.0[0].is_leased;
+    let is_leased = || served.pipeline.serve(&incoming).1.grants.0[0].is_leased;
     assert!(is_leased());
     served.set_policy(Policy { retention: Some(RetentionPolicy::default()), ..Policy::default() }).unwrap();
     assert_eq!(served.tick().0, [Upcall::new(served.client.id, Callback::RecallLease, &ROOT)]);
@@ -285,7 +277,8 @@ fn only_a_mount_learns_that_times_are_not_stored() {
     served.create("file");
     let request = Lookup { parent: ROOT, name: b"file"[..].into(), ..Lookup::default() };
     let call = &Call { caller: &Caller::default(), client: &served.client };
-    let flags = || served.lookup(call, &request).unwrap().body.pre.flags;
+    let flags =
+        || reply_to::<PrePost>(&served, call, Request::Lookup(request.clone()), &[]).unwrap().pre.flags;
     assert_eq!(flags(), BASIC);
     served.identify(&served.client, 1);
     assert_eq!(flags(), BASIC | LACKS_STORED_TIMES);
@@ -303,7 +296,7 @@ fn another_name_for_a_link_file_keeps_its_xattrs() {
             MkNod { parent: ROOT, name: name.as_bytes().into(), mode: 0o101_000, xdata, ..MkNod::default() };
         assert_eq!(served.call(&Request::MkNod(request)), Ok(0));
     }
-    let stored = |key| served.inode(&[7; 16]).unwrap().xattr(key).unwrap().unwrap();
+    let stored = |key| served.store.inode(&[7; 16]).unwrap().xattr(key).unwrap().unwrap();
     assert_eq!([stored("trusted.ec.size"), stored(brick::LINK_TO)], [&b"first"[..], b"second"]);
 }
 
@@ -316,10 +309,8 @@ fn large_reads_are_spliced_only_under_a_lease() {
     for (is_compound, offset) in [(false, 0), (true, 0), (true, 77), (true, 299_999), (true, 300_000)] {
         let request =
             &Request::Read(Read { gfid: file.gfid, fd: file.fd, offset, size: 1 << 18, ..Read::default() });
-        let payload = served
-            .serve_with_leases(&Incoming { call, xid: 1, request, payload: &[], is_compound })
-            .0
-            .payload;
+        let payload =
+            served.pipeline.serve(&Incoming { call, xid: 1, request, payload: &[], is_compound }).0.payload;
         assert_eq!(matches!(payload, crate::Payload::Pages(..)), is_compound);
         assert!(
             payload.append_to(Vec::new()).unwrap().iter().eq(data[offset as usize..].iter().take(1 << 18))

@@ -1,22 +1,27 @@
 //! Operations on xattrs, both stored and virtual.
 
+use std::sync::Arc;
+
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{FGetXattr, FRemoveXattr, FSetXattr, GetXattr, RemoveXattr, SetXattr, Values};
 use gluster_format::iatt::{Iatt, Times};
 use gluster_format::{Gfid, brick, quota};
 use rustix::fs::{OFlags, XattrFlags};
 use rustix::io::{Errno, Result};
-use uuid::Uuid;
 
-use crate::admission::INTERNAL_FOP;
+use super::xattr_fill::XdataFiller;
 use crate::attributes::TimeScope;
+use crate::client::Call;
 use crate::credentials::CredentialsGuard;
 use crate::disk::EMPTY_PATH;
+use crate::index::Index;
 use crate::object::Object;
 use crate::outcome::{Outcome, Success};
-use crate::quota::is_bookkeeping;
-use crate::upcall::{UP_ATTR_FLAGS, UP_XATTR, UP_XATTR_RM};
-use crate::{Brick, Call};
+use crate::policy::CurrentPolicy;
+use crate::quota::{QuotaXattrs, is_bookkeeping};
+use crate::request::INTERNAL_FOP;
+use crate::store::Store;
+use crate::upcall::{ClientCaches, UP_ATTR_FLAGS, UP_XATTR, UP_XATTR_RM};
 
 /// The xdata key that requests the pre-op and post-op attributes.
 const IATT_KEY: &str = "dht-get-iatt-in-xattr";
@@ -39,14 +44,42 @@ const PATH: [&[u8]; 2] = [b"glusterfs.gfid2path", b"glusterfs.gfidtopath"];
 const SELINUX_LABEL: &str = "security.selinux";
 const STORED_SELINUX_LABEL: &str = "trusted.glusterfs.selinux";
 
-impl Brick {
-    pub(crate) fn setxattr(&self, call: &Call<'_>, request: &SetXattr<'_>) -> Outcome<()> {
-        let object = self.inode(&request.gfid)?;
+#[derive(Debug)]
+pub struct XattrOps {
+    store: Arc<Store>,
+    policy: Arc<CurrentPolicy>,
+    index: Arc<Index>,
+    caches: Arc<ClientCaches>,
+    quota_xattrs: Arc<QuotaXattrs>,
+    filler: Arc<XdataFiller>,
+}
+
+impl XattrOps {
+    pub fn new(
+        store: &Arc<Store>,
+        policy: &Arc<CurrentPolicy>,
+        index: &Arc<Index>,
+        caches: &Arc<ClientCaches>,
+        quota_xattrs: &Arc<QuotaXattrs>,
+        filler: &Arc<XdataFiller>,
+    ) -> Self {
+        Self {
+            store: Arc::clone(store),
+            policy: Arc::clone(policy),
+            index: Arc::clone(index),
+            caches: Arc::clone(caches),
+            quota_xattrs: Arc::clone(quota_xattrs),
+            filler: Arc::clone(filler),
+        }
+    }
+
+    pub fn setxattr(&self, call: &Call<'_>, request: &SetXattr<'_>) -> Outcome<()> {
+        let object = self.store.inode(&request.gfid)?;
         self.set_xattrs_on(call, &object, request.gfid, &request.values, request.flags, &request.xdata)
     }
 
-    pub(crate) fn fsetxattr(&self, call: &Call<'_>, request: &FSetXattr<'_>) -> Outcome<()> {
-        let object = self.inode_of_fd(call, request.fd, &request.gfid)?;
+    pub fn fsetxattr(&self, call: &Call<'_>, request: &FSetXattr<'_>) -> Outcome<()> {
+        let object = self.store.inode_of_fd(call, request.fd, &request.gfid)?;
         self.set_xattrs_on(call, &object, request.gfid, &request.values, request.flags, &request.xdata)
     }
 
@@ -64,22 +97,22 @@ impl Brick {
             return Ok(().into());
         }
         if values.contains(quota::CLEANUP) {
-            return Ok(self.clean_quota_xattrs(call, object)?.into());
+            return Ok(self.quota_xattrs.clean_quota_xattrs(call, object)?.into());
         }
         // DHT copies limits to new bricks with the pid of the application whose lookup noticed them.
         if !request_xdata.contains(INTERNAL_FOP) {
-            values.pairs.iter().try_for_each(|(key, _)| self.protect_quota_xattr(call, key))?;
+            values.pairs.iter().try_for_each(|(key, _)| self.quota_xattrs.protect_quota_xattr(call, key))?;
         }
         values.pairs.iter().try_for_each(|(key, _)| self.protect_fencing_xattr(call, key))?;
-        let pre = self.attributes(object, gfid)?;
+        let pre = self.store.attributes(object, gfid)?;
         for (key, value) in &values.pairs {
             let key = std::str::from_utf8(key).map_err(|_| Errno::INVAL)?;
             let value = value.as_xattr().ok_or(Errno::INVAL)?;
             self.set_xattr_on(call, object, gfid, key, &value, XattrFlags::from_bits_retain(flags))?;
         }
-        let post = self.touch(call, object, gfid, TimeScope::Inode)?;
+        let post = self.caches.touch(call, object, gfid, TimeScope::Inode)?;
         // Setting an ACL can change the mode.
-        self.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS | UP_XATTR, &post, &[]);
+        self.caches.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS | UP_XATTR, &post, &[]);
         Ok(Success::with_xdata((), iatt_xdata(pre, post)))
     }
 
@@ -102,12 +135,14 @@ impl Brick {
             // Clients repeat this on the destination of a migration, which would lose the mode that marks it
             // as incomplete.
             "system.posix_acl_access" if crate::migration::is_link_file(object)? => Ok(()),
-            SELINUX_LABEL if self.policy().stores_selinux_labels => {
+            SELINUX_LABEL if self.policy.get().stores_selinux_labels => {
                 object.set_xattr(STORED_SELINUX_LABEL, value, flags)
             }
             key if PATHINFO.contains(&key.as_bytes()) => Err(Errno::ACCESS),
             key if key.starts_with(brick::GFID2PATH) => Err(Errno::OPNOTSUPP),
-            key if quota::PUBLIC.contains(&key) => self.set_quota_xattr(object, key, value, flags),
+            key if quota::PUBLIC.contains(&key) => {
+                self.quota_xattrs.set_quota_xattr(object, key, value, flags)
+            }
             key if key.starts_with("trusted.") => object.set_xattr(key, value, flags),
             key => {
                 let inode = object.pin()?;
@@ -117,24 +152,33 @@ impl Brick {
         }
     }
 
+    /// Fails with EINVAL if an application would switch the fencing of a file although the options forbid it.
+    fn protect_fencing_xattr(&self, call: &Call<'_>, name: &[u8]) -> Result<()> {
+        let is_allowed = || self.policy.get().mandatory_locking.is_some_and(|policy| policy.allows_fencing);
+        if name == brick::FENCED.as_bytes() && call.caller.pid >= 0 && !is_allowed() {
+            return Err(Errno::INVAL);
+        }
+        Ok(())
+    }
+
     /// Merges times from a client or from self-heal into `trusted.glusterfs.mdata`. The later value of each
     /// wins.
     fn merge_times(&self, object: &Object, gfid: Gfid, new: &Times) -> Result<()> {
-        let _guard = self.inode_locks.lock(&gfid);
-        let mut times = self.times(object)?.unwrap_or_else(|| new.clone());
+        let _guard = self.store.lock_inode(&gfid);
+        let mut times = self.store.times(object)?.unwrap_or_else(|| new.clone());
         (times.atime, times.atime_nsec) = (times.atime, times.atime_nsec).max((new.atime, new.atime_nsec));
         (times.mtime, times.mtime_nsec) = (times.mtime, times.mtime_nsec).max((new.mtime, new.mtime_nsec));
         (times.ctime, times.ctime_nsec) = (times.ctime, times.ctime_nsec).max((new.ctime, new.ctime_nsec));
         object.set_xattr(brick::MDATA, &brick::encode_mdata(&times), XattrFlags::empty())
     }
 
-    pub(crate) fn removexattr(&self, call: &Call<'_>, request: &RemoveXattr<'_>) -> Outcome<()> {
-        let object = self.inode(&request.gfid)?;
+    pub fn removexattr(&self, call: &Call<'_>, request: &RemoveXattr<'_>) -> Outcome<()> {
+        let object = self.store.inode(&request.gfid)?;
         self.remove_xattrs_on(call, &object, request.gfid, &request.name, &request.xdata)
     }
 
-    pub(crate) fn fremovexattr(&self, call: &Call<'_>, request: &FRemoveXattr<'_>) -> Outcome<()> {
-        let object = self.inode_of_fd(call, request.fd, &request.gfid)?;
+    pub fn fremovexattr(&self, call: &Call<'_>, request: &FRemoveXattr<'_>) -> Outcome<()> {
+        let object = self.store.inode_of_fd(call, request.fd, &request.gfid)?;
         self.remove_xattrs_on(call, &object, request.gfid, &request.name, &request.xdata)
     }
 
@@ -146,7 +190,7 @@ impl Brick {
         name: &[u8],
         request_xdata: &Dict<'_>,
     ) -> Outcome<()> {
-        self.protect_quota_xattr(call, name)?;
+        self.quota_xattrs.protect_quota_xattr(call, name)?;
         self.protect_fencing_xattr(call, name)?;
         // Metadata self-heal removes in bulk: the name is empty and xdata lists the xattrs.
         let is_bulk = name.is_empty() && !request_xdata.is_absent;
@@ -157,10 +201,10 @@ impl Brick {
         if names.iter().any(|name| brick::is_identity(name)) {
             return Err(Errno::PERM.into());
         }
-        let pre = self.attributes(object, gfid)?;
+        let pre = self.store.attributes(object, gfid)?;
         for name in names {
             let removed = if name.starts_with("trusted.") {
-                object.remove_xattr(&self.stored_name(name))
+                object.remove_xattr(&self.quota_xattrs.stored_name(name))
             } else {
                 let inode = object.pin()?;
                 let _credentials = CredentialsGuard::assume(call.caller);
@@ -171,23 +215,23 @@ impl Brick {
                 removed?;
             }
         }
-        let post = self.touch(call, object, gfid, TimeScope::Inode)?;
+        let post = self.caches.touch(call, object, gfid, TimeScope::Inode)?;
         // Removing an ACL can change the mode.
-        self.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS | UP_XATTR_RM, &post, &[]);
+        self.caches.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS | UP_XATTR_RM, &post, &[]);
         Ok(Success::with_xdata((), iatt_xdata(pre, post)))
     }
 
-    pub(crate) fn getxattr(&self, call: &Call<'_>, request: &GetXattr<'_>) -> Outcome<Values<'static>> {
+    pub fn getxattr(&self, call: &Call<'_>, request: &GetXattr<'_>) -> Outcome<Values<'static>> {
         if let Some((value, result)) = self.index.virtual_xattr(&request.name) {
             let values = Dict::from_iter([(request.name.to_vec(), value)]);
             return Ok(Success::from(Values { values, ..Values::default() }).with_op_ret(result));
         }
-        let object = self.inode(&request.gfid)?;
+        let object = self.store.inode(&request.gfid)?;
         self.get_xattrs_on(call, &object, request.gfid, &request.name, &request.xdata)
     }
 
-    pub(crate) fn fgetxattr(&self, call: &Call<'_>, request: &FGetXattr<'_>) -> Outcome<Values<'static>> {
-        let object = self.inode_of_fd(call, request.fd, &request.gfid)?;
+    pub fn fgetxattr(&self, call: &Call<'_>, request: &FGetXattr<'_>) -> Outcome<Values<'static>> {
+        let object = self.store.inode_of_fd(call, request.fd, &request.gfid)?;
         self.get_xattrs_on(call, &object, request.gfid, &request.name, &request.xdata)
     }
 
@@ -207,7 +251,7 @@ impl Brick {
                     values.push(name.into_bytes(), Value::Binary(value.into()));
                 }
             }
-            self.add_quota_xattrs(object, &mut values);
+            self.quota_xattrs.add_quota_xattrs(object, &mut values);
             size = values.pairs.iter().map(|(name, _)| name.len() + 1).sum();
         } else {
             let value = self.xattr_value(call, object, gfid, name)?;
@@ -218,7 +262,7 @@ impl Brick {
         }
         let xdata = match request_xdata.is_absent {
             true => Dict::ABSENT,
-            false => self.xattr_fill(object, gfid, &object.stat()?, request_xdata),
+            false => self.filler.xattr_fill(object, gfid, &object.stat()?, request_xdata),
         };
         Ok(Success::with_xdata(Values { values, ..Values::default() }, xdata).with_op_ret(size))
     }
@@ -231,82 +275,44 @@ impl Brick {
         name: &[u8],
     ) -> Result<Value<'static>> {
         if PATHINFO.contains(&name) {
-            let base = self.config.directory.display();
-            let path = String::from_utf8_lossy(&self.paths(object, gfid)?).into_owned();
-            let id = self.config.server.filter(|_| self.policy().names_server_by_uuid);
-            let server = id.map_or_else(|| self.config.host.clone(), |id| id.to_string());
+            let base = self.store.config().directory.display();
+            let path = String::from_utf8_lossy(&self.store.paths(object, gfid)?).into_owned();
+            let id = self.store.config().server.filter(|_| self.policy.get().names_server_by_uuid);
+            let server = id.map_or_else(|| self.store.config().host.clone(), |id| id.to_string());
             return Ok(Value::text(format!("<POSIX({base}):{server}:{base}{path}>")));
         }
         if PATH.contains(&name) {
-            return Ok(Value::text(self.paths(object, gfid)?));
+            return Ok(Value::text(self.store.paths(object, gfid)?));
         }
         if name == quota::ANCESTRY_PATH.as_bytes() {
-            return self.ancestry_path(object, gfid).map(Value::text);
+            return self.store.ancestry_path(object, gfid).map(Value::text);
         }
         if let Some(sought) = name.strip_prefix(REAL_NAME) {
             return self.real_name(call, gfid, sought);
         }
         if name == NODE_UUID {
-            return self.config.server.map(|id| Value::text(id.to_string())).ok_or(Errno::NODATA);
+            return self.store.config().server.map(|id| Value::text(id.to_string())).ok_or(Errno::NODATA);
         }
         let name = std::str::from_utf8(name).map_err(|_| Errno::NODATA)?;
-        let name = if name == SELINUX_LABEL && self.policy().stores_selinux_labels {
+        let name = if name == SELINUX_LABEL && self.policy.get().stores_selinux_labels {
             STORED_SELINUX_LABEL
         } else {
             name
         };
-        let value = if is_private(call, name) { None } else { self.client_xattr(object, name)? };
+        let value =
+            if is_private(call, name) { None } else { self.quota_xattrs.client_xattr(object, name)? };
         value.map(|value| Value::Binary(value.into())).ok_or(Errno::NODATA)
     }
 
     /// Finds the actual spelling of a name in a directory, ignoring ASCII case.
     fn real_name(&self, call: &Call<'_>, gfid: Gfid, sought: &[u8]) -> Result<Value<'static>> {
-        let directory = self.tree.directory(&gfid)?.object().pin()?;
+        let directory = self.store.tree().directory(&gfid)?.object().pin()?;
         let directory = {
             let _credentials = CredentialsGuard::assume(call.caller);
             directory.open(OFlags::RDONLY | OFlags::DIRECTORY)?
         };
         let mut found = directory.names(|name| name.eq_ignore_ascii_case(sought), 1)?;
         found.pop().map(Value::text).ok_or(Errno::NODATA)
-    }
-
-    /// Returns an inode's path in the volume. For a file with hard links, returns one of them.
-    pub(crate) fn path(&self, gfid: &Gfid) -> Result<Vec<u8>> {
-        let mut path = self.paths(&self.inode(gfid)?, *gfid)?;
-        path.truncate(path.iter().position(|&byte| byte == b':').unwrap_or(path.len()));
-        if path.len() > 1 && path.ends_with(b"/") {
-            path.pop();
-        }
-        Ok(path)
-    }
-
-    /// Answers `glusterfs.ancestry.path`. As in upstream, a file has it only if the brick counts parents.
-    pub(crate) fn ancestry_path(&self, object: &Object, gfid: Gfid) -> Result<Vec<u8>> {
-        let mut paths = self.paths(object, gfid)?;
-        if !paths.ends_with(b"/") && !self.policy().counts_parents {
-            return Err(Errno::NODATA);
-        }
-        if paths.len() > 1 && paths.ends_with(b"/") {
-            paths.pop();
-        }
-        Ok(paths)
-    }
-
-    /// Returns all of an inode's paths in the volume, separated by colons.
-    fn paths(&self, object: &Object, gfid: Gfid) -> Result<Vec<u8>> {
-        let mut paths = Vec::new();
-        for name in object.xattr_names()?.iter().filter(|name| name.starts_with(brick::GFID2PATH)) {
-            let value = object.xattr(name)?.unwrap_or_default();
-            let (Some(parent), Some(name)) = (value.get(..36), value.get(37..)) else { continue };
-            let Ok(parent) = Uuid::try_parse_ascii(parent) else { continue };
-            let directory = self.tree.path(parent.as_bytes())?;
-            paths.push([&directory[..], name].concat());
-        }
-        if !paths.is_empty() {
-            return Ok(paths.join(&b':'));
-        }
-        // A file without gfid2path xattrs gives ENODATA.
-        self.tree.path(&gfid).map_err(|error| if error == Errno::NOTDIR { Errno::NODATA } else { error })
     }
 }
 

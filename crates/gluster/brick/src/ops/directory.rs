@@ -1,20 +1,26 @@
-//! Directory listings: READDIR and READDIRP.
+//! Directory listings: OPENDIR, READDIR and READDIRP.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use gluster_format::dict::Dict;
-use gluster_format::fop::{Entry, EntryPlus, Listing, ReadDir};
+use gluster_format::fop::{Entry, EntryPlus, Listing, OpenDir, OpenedFd, ReadDir};
 use gluster_format::{ROOT, brick};
-use rustix::fs::FileType;
+use rustix::fs::{FileType, OFlags};
 use rustix::io::Errno;
 
+use super::xattr_fill::XdataFiller;
 use crate::attributes;
+use crate::client::Call;
+use crate::credentials::CredentialsGuard;
 use crate::fd_table::{OpenFile, Opener};
 use crate::index::Index;
+use crate::leases::Leases;
 use crate::object::Object;
 use crate::outcome::{Outcome, Success};
-use crate::{Brick, Call};
+use crate::quota::Accounting;
+use crate::store::Store;
+use crate::upcall::ClientCaches;
 
 /// The size that upstream charges per entry, besides its name, against the client's buffer (`gf_dirent_t`).
 pub const ENTRY_BYTES: usize = 256;
@@ -34,12 +40,59 @@ impl Batch {
     }
 }
 
-impl Brick {
-    pub(crate) fn read_dir(
-        &self,
-        call: &Call<'_>,
-        request: &ReadDir<'_>,
-    ) -> Outcome<Listing<Entry<'static>>> {
+#[derive(Debug)]
+pub struct DirectoryOps {
+    store: Arc<Store>,
+    index: Arc<Index>,
+    caches: Arc<ClientCaches>,
+    accounting: Arc<Accounting>,
+    leases: Arc<Leases>,
+    filler: Arc<XdataFiller>,
+}
+
+impl DirectoryOps {
+    pub fn new(
+        store: &Arc<Store>,
+        index: &Arc<Index>,
+        caches: &Arc<ClientCaches>,
+        accounting: &Arc<Accounting>,
+        leases: &Arc<Leases>,
+        filler: &Arc<XdataFiller>,
+    ) -> Self {
+        Self {
+            store: Arc::clone(store),
+            index: Arc::clone(index),
+            caches: Arc::clone(caches),
+            accounting: Arc::clone(accounting),
+            leases: Arc::clone(leases),
+            filler: Arc::clone(filler),
+        }
+    }
+
+    /// Handles OPENDIR. Each open gets its own descriptor, and so its own position in the listing.
+    pub fn open_directory(&self, call: &Call<'_>, request: &OpenDir<'_>) -> Outcome<OpenedFd> {
+        let fd = match self.index.open_virtual_directory(&request.gfid)? {
+            Some(fd) => fd,
+            None => {
+                let object = self.store.directory(&request.gfid)?.object();
+                let directory = object.pin()?;
+                let fd = {
+                    let _credentials = CredentialsGuard::assume(call.caller);
+                    directory.open(OFlags::RDONLY | OFlags::DIRECTORY)?
+                };
+                self.caches.touch_on_open(call, &object, request.gfid)?;
+                fd
+            }
+        };
+        let opener = Opener { pid: call.caller.pid, flags: 0 };
+        let fd = call
+            .client
+            .fd_table
+            .add(OpenFile::new(request.gfid, fd, true, opener), self.store.open_inodes())?;
+        Ok(OpenedFd { fd: fd as i64 }.into())
+    }
+
+    pub fn read_dir(&self, call: &Call<'_>, request: &ReadDir<'_>) -> Outcome<Listing<Entry<'static>>> {
         let file = self.listed_directory(call, request)?;
         let is_hidden = |name: &[u8]| self.index.is_dirty_index(&file.gfid) && self.is_dirty_by_writer(name);
         let mut batch = entries(&file, request.offset, request.size as usize, is_hidden)?;
@@ -55,7 +108,7 @@ impl Brick {
     }
 
     /// Handles READDIRP: lists entries with their attributes and the xattrs requested in xdata.
-    pub(crate) fn read_dir_plus(
+    pub fn read_dir_plus(
         &self,
         call: &Call<'_>,
         request: &ReadDir<'_>,
@@ -67,7 +120,7 @@ impl Brick {
             .entries
             .into_iter()
             .map(|entry| self.with_attributes(&file, entry, &request.xdata))
-            .inspect(|entry| self.record_access(call.client.id, entry.attributes.gfid))
+            .inspect(|entry| self.caches.record_access(call.client.id, entry.attributes.gfid))
             .collect();
         let count = entries.len();
         Ok(Success { errno, ..Success::from(Listing(entries)).with_op_ret(count) })
@@ -79,10 +132,10 @@ impl Brick {
         if request.fd != gluster_format::fop::ANONYMOUS_FD {
             return call.client.fd_table.get(request.fd);
         }
-        let object = self.directory(&request.gfid)?.object();
+        let object = self.store.directory(&request.gfid)?.object();
         let directory = object.pin()?;
-        let _credentials = crate::credentials::CredentialsGuard::assume(call.caller);
-        let fd = directory.open(rustix::fs::OFlags::RDONLY | rustix::fs::OFlags::DIRECTORY)?;
+        let _credentials = CredentialsGuard::assume(call.caller);
+        let fd = directory.open(OFlags::RDONLY | OFlags::DIRECTORY)?;
         Ok(Arc::new(OpenFile::new(request.gfid, fd, true, Opener::default())))
     }
 
@@ -90,16 +143,18 @@ impl Brick {
     /// write delegation, and find nothing to do.
     fn is_dirty_by_writer(&self, name: &[u8]) -> bool {
         const ONE_DATA_TRANSACTION: [u8; 12] = [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
-        let written =
-            uuid::Uuid::try_parse_ascii(name).ok().filter(|gfid| self.has_connected_writer(gfid.as_bytes()));
+        let written = uuid::Uuid::try_parse_ascii(name)
+            .ok()
+            .filter(|gfid| self.leases.has_connected_writer(gfid.as_bytes()));
         written
-            .and_then(|gfid| self.inode(gfid.as_bytes()).ok()?.xattr("trusted.afr.dirty").ok()?)
+            .and_then(|gfid| self.store.inode(gfid.as_bytes()).ok()?.xattr("trusted.afr.dirty").ok()?)
             .is_some_and(|mark| mark == ONE_DATA_TRANSACTION)
     }
 
     fn kind_of_gfid(&self, name: &[u8]) -> u32 {
         let gfid = uuid::Uuid::try_parse_ascii(name).ok();
-        let stat = gfid.and_then(|gfid| self.inode(gfid.as_bytes()).and_then(|object| object.stat()).ok());
+        let stat =
+            gfid.and_then(|gfid| self.store.inode(gfid.as_bytes()).and_then(|object| object.stat()).ok());
         stat.map_or(0, |stat| FileType::from_raw_mode(stat.st_mode).as_raw_mode() >> 12)
     }
 
@@ -116,13 +171,13 @@ impl Brick {
         if matches!(&*bare.name, b"." | b"..") {
             return bare;
         }
-        self.account_listed(&file.gfid, &file.fd, &bare.name);
+        self.accounting.account_listed(&file.gfid, &file.fd, &bare.name);
         let details = (|| {
             let object = Object::within(&file.fd, &bare.name);
             let gfid = object.xattr(brick::GFID)?.and_then(|bytes| bytes.try_into().ok());
             let stat = object.stat()?;
-            let attributes = attributes::iatt(gfid, &stat, self.times(&object)?.as_ref());
-            let values = self.xattr_fill(&object, gfid.unwrap_or_default(), &stat, request_xdata);
+            let attributes = attributes::iatt(gfid, &stat, self.store.times(&object)?.as_ref());
+            let values = self.filler.xattr_fill(&object, gfid.unwrap_or_default(), &stat, request_xdata);
             rustix::io::Result::Ok((attributes, values))
         })();
         match details {

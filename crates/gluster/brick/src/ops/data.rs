@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    Access, Attributes, Checksum, CopyFileRange, Discard, FStat, FTruncate, Fallocate, Fsync, Linked, Open,
-    OpenDir, OpenedFd, PrePost, RChecksum, Read, ReadLink, ReadReply, Seek, SeekOffset, Stat, Target,
-    Truncate, Write, ZeroFill,
+    Access, Checksum, CopyFileRange, Discard, FTruncate, Fallocate, Fsync, Linked, Open, OpenedFd, PrePost,
+    RChecksum, Read, ReadLink, ReadReply, Seek, SeekOffset, Target, Truncate, Write, ZeroFill,
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{ATIME, CTIME, CallTime, MTIME};
@@ -14,15 +13,21 @@ use gluster_format::{Gfid, fop};
 use rustix::fs::{FallocateFlags, OFlags, SeekFrom};
 use rustix::io::Errno;
 
-use crate::attributes::{self, TimeScope};
+use super::write_locks::WriteLocks;
+use crate::attributes::TimeScope;
+use crate::client::Call;
 use crate::credentials::CredentialsGuard;
 use crate::disk::{Fd, SyncScope};
 use crate::fd_table::{OpenFile, Opener};
+use crate::leases::Leases;
 use crate::migration;
 use crate::object::Object;
 use crate::outcome::{Outcome, Success};
-use crate::upcall::UP_WRITE_FLAGS;
-use crate::{Brick, Call, Payload};
+use crate::payload::Payload;
+use crate::policy::CurrentPolicy;
+use crate::space::Space;
+use crate::store::Store;
+use crate::upcall::{ClientCaches, UP_WRITE_FLAGS};
 
 /// The largest READ that is served. Upstream's clients ask for 128 KiB by default.
 const READ_BYTES_MAX: u32 = 4 << 20;
@@ -33,84 +38,67 @@ const SPLICED_BYTES_MIN: usize = 128 << 10;
 /// The `op_errno` of a successful READ that reached the end of the file.
 const EOF_ERRNO: i32 = Errno::NOENT.raw_os_error();
 
-impl Brick {
-    pub(crate) fn stat(&self, request: &Stat<'_>) -> Outcome<Attributes> {
-        self.stat_reply(&self.inode(&request.gfid)?, request.gfid, &request.xdata)
+#[derive(Debug)]
+pub struct DataOps {
+    store: Arc<Store>,
+    policy: Arc<CurrentPolicy>,
+    caches: Arc<ClientCaches>,
+    space: Arc<Space>,
+    leases: Arc<Leases>,
+    write_locks: WriteLocks,
+}
+
+impl DataOps {
+    pub fn new(
+        store: &Arc<Store>,
+        policy: &Arc<CurrentPolicy>,
+        caches: &Arc<ClientCaches>,
+        space: &Arc<Space>,
+        leases: &Arc<Leases>,
+    ) -> Self {
+        Self {
+            store: Arc::clone(store),
+            policy: Arc::clone(policy),
+            caches: Arc::clone(caches),
+            space: Arc::clone(space),
+            leases: Arc::clone(leases),
+            write_locks: WriteLocks::default(),
+        }
     }
 
-    pub(crate) fn fstat(&self, call: &Call<'_>, request: &FStat<'_>) -> Outcome<Attributes> {
-        self.stat_reply(&self.inode_of_fd(call, request.fd, &request.gfid)?, request.gfid, &request.xdata)
-    }
-
-    fn stat_reply(&self, object: &Object, gfid: Gfid, request_xdata: &Dict<'_>) -> Outcome<Attributes> {
-        let stat = object.stat()?;
-        let attributes = attributes::iatt(Some(gfid), &stat, self.times(object)?.as_ref());
-        Ok(Success::with_xdata(
-            Attributes { attributes },
-            self.xattr_fill(object, gfid, &stat, request_xdata),
-        ))
-    }
-
-    pub(crate) fn read_link(&self, call: &Call<'_>, request: &ReadLink<'_>) -> Outcome<Target<'static>> {
-        let object = self.inode(&request.gfid)?;
+    pub fn read_link(&self, call: &Call<'_>, request: &ReadLink<'_>) -> Outcome<Target<'static>> {
+        let object = self.store.inode(&request.gfid)?;
         let Object::At(directory, path) = &object else { return Err(Errno::INVAL.into()) };
         let mut target = directory.read_link(path)?;
         target.truncate(request.size as usize);
-        let attributes = self.touch(call, &object, request.gfid, TimeScope::Inode)?;
+        let attributes = self.caches.touch(call, &object, request.gfid, TimeScope::Inode)?;
         let length = target.len();
         Ok(Success::from(Target { attributes, path: target.into() }).with_op_ret(length))
     }
 
     /// Handles ACCESS by running access(2) with the caller's credentials.
-    pub(crate) fn access(&self, call: &Call<'_>, request: &Access<'_>) -> Outcome<()> {
-        let inode = self.inode(&request.gfid)?.pin()?;
+    pub fn access(&self, call: &Call<'_>, request: &Access<'_>) -> Outcome<()> {
+        let inode = self.store.inode(&request.gfid)?.pin()?;
         let access = rustix::fs::Access::from_bits_truncate(request.mask);
         let _credentials = CredentialsGuard::assume(call.caller);
         inode.fd().access(access)?;
         Ok(().into())
     }
 
-    pub(crate) fn open_file(&self, call: &Call<'_>, request: &Open<'_>) -> Outcome<OpenedFd> {
+    pub fn open_file(&self, call: &Call<'_>, request: &Open<'_>) -> Outcome<OpenedFd> {
         let flags = OFlags::from_bits_retain(request.flags) - (OFlags::CREATE | OFlags::EXCL);
-        let object = self.inode(&request.gfid)?;
+        let object = self.store.inode(&request.gfid)?;
         let inode = object.pin()?;
         let fd = {
             let _credentials = CredentialsGuard::assume(call.caller);
             inode.open(flags)?
         };
-        self.touch_on_open(call, &object, request.gfid)?;
+        self.caches.touch_on_open(call, &object, request.gfid)?;
         let opener = Opener { pid: call.caller.pid, flags: request.flags };
-        let fd =
-            call.client.fd_table.add(OpenFile::new(request.gfid, fd, false, opener), &self.open_inodes)?;
-        Ok(OpenedFd { fd: fd as i64 }.into())
-    }
-
-    /// Updates the atime on open if the client asks for it (`ctime.noatime off`).
-    fn touch_on_open(&self, call: &Call<'_>, object: &Object, gfid: Gfid) -> rustix::io::Result<()> {
-        if call.caller.time.is_some_and(|time| time.changes != 0) {
-            self.touch(call, object, gfid, TimeScope::Inode)?;
-        }
-        Ok(())
-    }
-
-    /// Handles OPENDIR. Each open gets its own descriptor, and so its own position in the listing.
-    pub(crate) fn open_directory(&self, call: &Call<'_>, request: &OpenDir<'_>) -> Outcome<OpenedFd> {
-        let fd = match self.index.open_virtual_directory(&request.gfid)? {
-            Some(fd) => fd,
-            None => {
-                let object = self.directory(&request.gfid)?.object();
-                let directory = object.pin()?;
-                let fd = {
-                    let _credentials = CredentialsGuard::assume(call.caller);
-                    directory.open(OFlags::RDONLY | OFlags::DIRECTORY)?
-                };
-                self.touch_on_open(call, &object, request.gfid)?;
-                fd
-            }
-        };
-        let opener = Opener { pid: call.caller.pid, flags: 0 };
-        let fd =
-            call.client.fd_table.add(OpenFile::new(request.gfid, fd, true, opener), &self.open_inodes)?;
+        let fd = call
+            .client
+            .fd_table
+            .add(OpenFile::new(request.gfid, fd, false, opener), self.store.open_inodes())?;
         Ok(OpenedFd { fd: fd as i64 }.into())
     }
 
@@ -118,13 +106,13 @@ impl Brick {
     /// call only.
     fn descriptor(&self, call: &Call<'_>, fd: i64, gfid: &Gfid, flags: OFlags) -> rustix::io::Result<Fd> {
         if fd == fop::ANONYMOUS_FD {
-            return self.inode(gfid)?.pin()?.open(flags);
+            return self.store.inode(gfid)?.pin()?.open(flags);
         }
         call.client.fd_table.get(fd).map(|file| Arc::clone(&file.fd))
     }
 
     /// Handles READ. Returns the reply and the data that follows it on the wire.
-    pub(crate) fn read(
+    pub fn read(
         &self,
         call: &Call<'_>,
         request: &Read<'_>,
@@ -138,7 +126,7 @@ impl Brick {
             None => Payload::Bytes(fd.read(request.offset, size)?),
         };
         let length = payload.len();
-        let attributes = self.touch(call, &Object::Open(fd), request.gfid, TimeScope::Inode)?;
+        let attributes = self.caches.touch(call, &Object::Open(fd), request.gfid, TimeScope::Inode)?;
         let is_end = request.offset + length as u64 >= attributes.size;
         let reply = ReadReply {
             result: length as i32,
@@ -150,16 +138,16 @@ impl Brick {
         Ok((reply, payload))
     }
 
-    pub(crate) fn write(&self, call: &Call<'_>, request: &Write<'_>, bytes: &[u8]) -> Outcome<PrePost> {
+    pub fn write(&self, call: &Call<'_>, request: &Write<'_>, bytes: &[u8]) -> Outcome<PrePost> {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::WRONLY)?;
         let object = Object::Open(Arc::clone(&fd));
         let _write_guard = self.write_locks.lock_if_needed(&request.gfid, &request.xdata);
         migration::check_write_protection(&object, &request.xdata)?;
-        let pre = self.attributes(&object, request.gfid)?;
+        let pre = self.store.attributes(&object, request.gfid)?;
         let mut written = 0;
         while written < bytes.len() {
             let (rest, offset) = (&bytes[written..], request.offset + written as u64);
-            written += match fd.write(offset, rest).inspect_err(|errno| self.notice_full_disk(*errno)) {
+            written += match fd.write(offset, rest).inspect_err(|errno| self.space.notice_full_disk(*errno)) {
                 Ok(0) => return Err(Errno::IO.into()),
                 Err(error) if written == 0 => return Err(error.into()),
                 Err(_) => break,
@@ -173,14 +161,17 @@ impl Brick {
                     xdata.push(key.to_vec(), Value::Uint(u64::from(pre.size == request.offset)));
                 }
                 b"glusterfs.open-active-fd-count" | b"glusterfs.open-fd-count" => {
-                    xdata.push(key.to_vec(), Value::Uint(self.open_inodes.count(&request.gfid) as u64));
+                    xdata.push(
+                        key.to_vec(),
+                        Value::Uint(self.store.open_inodes().count(&request.gfid) as u64),
+                    );
                 }
                 _ => {}
             }
         }
-        let post = self.touch(call, &object, request.gfid, TimeScope::Inode)?;
+        let post = self.caches.touch(call, &object, request.gfid, TimeScope::Inode)?;
         fd.note_append(pre.size.max(request.offset)..post.size);
-        self.invalidate_others(call.client.id, request.gfid, UP_WRITE_FLAGS, &post, &[]);
+        self.caches.invalidate_others(call.client.id, request.gfid, UP_WRITE_FLAGS, &post, &[]);
         Ok(Success::with_xdata(PrePost { pre, post }, xdata).with_op_ret(written))
     }
 
@@ -193,15 +184,15 @@ impl Brick {
         gfid: Gfid,
         change: impl FnOnce() -> rustix::io::Result<()>,
     ) -> Outcome<PrePost> {
-        let pre = self.attributes(object, gfid)?;
+        let pre = self.store.attributes(object, gfid)?;
         change()?;
-        let post = self.touch(call, object, gfid, TimeScope::Inode)?;
-        self.invalidate_others(call.client.id, gfid, UP_WRITE_FLAGS, &post, &[]);
+        let post = self.caches.touch(call, object, gfid, TimeScope::Inode)?;
+        self.caches.invalidate_others(call.client.id, gfid, UP_WRITE_FLAGS, &post, &[]);
         Ok(PrePost { pre, post }.into())
     }
 
-    pub(crate) fn truncate(&self, call: &Call<'_>, request: &Truncate<'_>) -> Outcome<PrePost> {
-        let object = self.inode(&request.gfid)?;
+    pub fn truncate(&self, call: &Call<'_>, request: &Truncate<'_>) -> Outcome<PrePost> {
+        let object = self.store.inode(&request.gfid)?;
         let inode = object.pin()?;
         self.with_pre_post(call, &object, request.gfid, || {
             let _credentials = CredentialsGuard::assume(call.caller);
@@ -209,13 +200,13 @@ impl Brick {
         })
     }
 
-    pub(crate) fn ftruncate(&self, call: &Call<'_>, request: &FTruncate<'_>) -> Outcome<PrePost> {
+    pub fn ftruncate(&self, call: &Call<'_>, request: &FTruncate<'_>) -> Outcome<PrePost> {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::WRONLY)?;
         self.with_pre_post(call, &Object::Open(Arc::clone(&fd)), request.gfid, || fd.truncate(request.offset))
     }
 
     /// Handles both FSYNC and FSYNCDIR.
-    pub(crate) fn fsync(&self, call: &Call<'_>, request: &fop::Fsync<'_>) -> Outcome<PrePost> {
+    pub fn fsync(&self, call: &Call<'_>, request: &fop::Fsync<'_>) -> Outcome<PrePost> {
         let Fsync { gfid, fd, data_only, .. } = request;
         let fd = self.descriptor(call, *fd, gfid, OFlags::RDONLY)?;
         self.with_pre_post(call, &Object::Open(Arc::clone(&fd)), *gfid, || match data_only {
@@ -224,18 +215,18 @@ impl Brick {
         })
     }
 
-    pub(crate) fn fallocate(&self, call: &Call<'_>, request: &Fallocate<'_>) -> Outcome<PrePost> {
+    pub fn fallocate(&self, call: &Call<'_>, request: &Fallocate<'_>) -> Outcome<PrePost> {
         let flags = FallocateFlags::from_bits_retain(request.flags);
         self.allocate(call, request.fd, request.gfid, flags, request.offset, request.size, &request.xdata)
     }
 
     /// Handles DISCARD by punching a hole. The file size stays the same.
-    pub(crate) fn discard(&self, call: &Call<'_>, request: &Discard<'_>) -> Outcome<PrePost> {
+    pub fn discard(&self, call: &Call<'_>, request: &Discard<'_>) -> Outcome<PrePost> {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         self.allocate(call, request.fd, request.gfid, flags, request.offset, request.size, &request.xdata)
     }
 
-    pub(crate) fn zero_fill(&self, call: &Call<'_>, request: &ZeroFill<'_>) -> Outcome<PrePost> {
+    pub fn zero_fill(&self, call: &Call<'_>, request: &ZeroFill<'_>) -> Outcome<PrePost> {
         let flags = FallocateFlags::ZERO_RANGE;
         self.allocate(call, request.fd, request.gfid, flags, request.offset, request.size, &request.xdata)
     }
@@ -255,9 +246,9 @@ impl Brick {
         let object = Object::Open(Arc::clone(&fd));
         let _write_guard = self.write_locks.lock_if_needed(&gfid, request_xdata);
         // GlusterFS 11 returns no pre-op attributes here, and its client needs equal replies from a disperse set.
-        let omits_pre = self.policy().is_release_11 && object.xattr("trusted.ec.config")?.is_some();
+        let omits_pre = self.policy.get().is_release_11 && object.xattr("trusted.ec.config")?.is_some();
         let mut done = self.with_pre_post(call, &object, gfid, || {
-            fd.allocate(flags, offset, size).inspect_err(|errno| self.notice_full_disk(*errno))
+            fd.allocate(flags, offset, size).inspect_err(|errno| self.space.notice_full_disk(*errno))
         })?;
         if omits_pre {
             done.body.pre = Iatt::default();
@@ -267,28 +258,34 @@ impl Brick {
 
     /// Handles COPY_FILE_RANGE. The reply holds the source's attributes, then the target's pre-op and post-op
     /// attributes.
-    pub(crate) fn copy_file_range(&self, call: &Call<'_>, request: &CopyFileRange<'_>) -> Outcome<Linked> {
+    pub fn copy_file_range(&self, call: &Call<'_>, request: &CopyFileRange<'_>) -> Outcome<Linked> {
         let from = call.client.fd_table.get(request.fd)?;
         let to = self.descriptor(call, request.to_fd, &request.to_gfid, OFlags::WRONLY)?;
         let object = Object::Open(Arc::clone(&to));
-        let pre = self.attributes(&object, request.to_gfid)?;
+        let pre = self.store.attributes(&object, request.to_gfid)?;
         let length = from.fd.copy(request.offset, &*to, request.to_offset, request.size as usize)?;
         // The source gets only a new atime, and the target only a new mtime and ctime.
         let touched = |object: &Object, gfid, changes: u32| {
             let time = call.caller.time.map(|time| CallTime { changes: time.changes & changes, ..time });
-            self.touch_at(time, object, gfid, TimeScope::Inode)
+            self.store.touch_at(time, object, gfid, TimeScope::Inode)
         };
         let body = Linked {
             attributes: touched(&from.object(), request.gfid, ATIME)?,
             parent_pre: pre,
             parent_post: touched(&object, request.to_gfid, CTIME | MTIME)?,
         };
-        self.invalidate_others(call.client.id, request.to_gfid, UP_WRITE_FLAGS, &body.parent_post, &[]);
+        self.caches.invalidate_others(
+            call.client.id,
+            request.to_gfid,
+            UP_WRITE_FLAGS,
+            &body.parent_post,
+            &[],
+        );
         Ok(Success::from(body).with_op_ret(length))
     }
 
     /// Handles SEEK: finds the next data or the next hole at or after an offset.
-    pub(crate) fn seek(&self, call: &Call<'_>, request: &Seek<'_>) -> Outcome<SeekOffset> {
+    pub fn seek(&self, call: &Call<'_>, request: &Seek<'_>) -> Outcome<SeekOffset> {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::RDONLY)?;
         let whence = match request.what {
             0 => SeekFrom::Data(request.offset),
@@ -299,7 +296,7 @@ impl Brick {
     }
 
     /// Handles RCHECKSUM, which data self-heal uses to skip ranges that are equal on two bricks.
-    pub(crate) fn rchecksum(&self, call: &Call<'_>, request: &RChecksum<'_>) -> Outcome<Checksum<'static>> {
+    pub fn rchecksum(&self, call: &Call<'_>, request: &RChecksum<'_>) -> Outcome<Checksum<'static>> {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::RDONLY)?;
         let bytes = fd.read(request.offset, request.size.min(READ_BYTES_MAX) as usize)?;
         let mut xdata = Dict::default();

@@ -1,9 +1,9 @@
 //! The xdata of a reply to CREATE. Upstream returns the request's, as its translators have left it. The client of a
-//! disperse set takes a brick for bad if its reply differs from the others', so a mixed set needs the same here.
+//! disperse set takes a brick for bad if its reply differs from the others', so a mixed set needs the same from this brick.
 
 use gluster_format::dict::{Dict, Value};
 
-use crate::create::PREOP_KEY;
+use super::create::PREOP_KEY;
 use crate::object::Object;
 
 const ACCESS_ACL: &str = "system.posix_acl_access";

@@ -1,43 +1,60 @@
 //! SETATTR and FSETATTR: mode, owner and times.
 
-use gluster_format::Gfid;
-use gluster_format::brick;
+use std::sync::Arc;
+
 use gluster_format::fop::{FSetAttr, PrePost, SetAttr};
 use gluster_format::iatt::Iatt;
+use gluster_format::{Gfid, brick};
 use rustix::fs::{FileType, Mode, Timespec, Timestamps, XattrFlags};
 use rustix::io::Result;
 
-use crate::attributes::TimeScope;
+use super::xattr_fill::XdataFiller;
+use crate::attributes::{NOW, OMIT, TimeScope};
+use crate::client::Call;
 use crate::credentials::CredentialsGuard;
 use crate::object::Object;
 use crate::outcome::{Outcome, Success};
-use crate::upcall::UP_ATTR_FLAGS;
-use crate::{Brick, Call};
+use crate::policy::CurrentPolicy;
+use crate::request::{ATIME, ATIME_NOW, CTIME, GID, MODE, MTIME, MTIME_NOW, UID};
+use crate::retention::Retention;
+use crate::store::Store;
+use crate::upcall::{ClientCaches, UP_ATTR_FLAGS};
 
-/// Bits of the request's `valid` mask: `GF_SET_ATTR_*` and `GF_ATTR_*_NOW`.
-pub const MODE: i32 = 0x1;
-const UID: i32 = 0x2;
-const GID: i32 = 0x4;
-pub const ATIME: i32 = 0x10;
-pub const MTIME: i32 = 0x20;
-const CTIME: i32 = 0x40;
-const ATIME_NOW: i32 = 0x80;
-const MTIME_NOW: i32 = 0x100;
+#[derive(Debug)]
+pub struct SetAttrOps {
+    store: Arc<Store>,
+    policy: Arc<CurrentPolicy>,
+    caches: Arc<ClientCaches>,
+    retention: Arc<Retention>,
+    filler: Arc<XdataFiller>,
+}
 
-/// The special `tv_nsec` values `UTIME_OMIT` and `UTIME_NOW` of utimensat(2).
-pub const OMIT: i64 = 0x3fff_fffe;
-const NOW: i64 = 0x3fff_ffff;
+impl SetAttrOps {
+    pub fn new(
+        store: &Arc<Store>,
+        policy: &Arc<CurrentPolicy>,
+        caches: &Arc<ClientCaches>,
+        retention: &Arc<Retention>,
+        filler: &Arc<XdataFiller>,
+    ) -> Self {
+        Self {
+            store: Arc::clone(store),
+            policy: Arc::clone(policy),
+            caches: Arc::clone(caches),
+            retention: Arc::clone(retention),
+            filler: Arc::clone(filler),
+        }
+    }
 
-impl Brick {
-    pub(crate) fn setattr(&self, call: &Call<'_>, request: &SetAttr<'_>) -> Outcome<PrePost> {
-        let object = self.inode(&request.gfid)?;
+    pub fn setattr(&self, call: &Call<'_>, request: &SetAttr<'_>) -> Outcome<PrePost> {
+        let object = self.store.inode(&request.gfid)?;
         let body = self.apply_setattr(call, &object, request.gfid, &request.attributes, request.valid)?;
-        let xdata = self.xattr_fill(&object, request.gfid, &object.stat()?, &request.xdata);
+        let xdata = self.filler.xattr_fill(&object, request.gfid, &object.stat()?, &request.xdata);
         Ok(Success::with_xdata(body, xdata))
     }
 
-    pub(crate) fn fsetattr(&self, call: &Call<'_>, request: &FSetAttr<'_>) -> Outcome<PrePost> {
-        let object = self.inode_of_fd(call, request.fd, &request.gfid)?;
+    pub fn fsetattr(&self, call: &Call<'_>, request: &FSetAttr<'_>) -> Outcome<PrePost> {
+        let object = self.store.inode_of_fd(call, request.fd, &request.gfid)?;
         Ok(self.apply_setattr(call, &object, request.gfid, &request.attributes, request.valid)?.into())
     }
 
@@ -49,17 +66,17 @@ impl Brick {
         new: &Iatt,
         valid: i32,
     ) -> Result<PrePost> {
-        let pre = self.attributes(object, gfid)?;
+        let pre = self.store.attributes(object, gfid)?;
         // An application's chmod would turn the link file left by a migration into a second data file. ESTALE
         // makes the client repeat its lookup.
         if valid & MODE != 0 && call.caller.pid >= 0 && crate::migration::is_link_file(object)? {
             return Err(rustix::io::Errno::STALE);
         }
-        self.setattr_with_retention(call, (object, &pre), (new, valid), |valid| {
+        self.retention.setattr_with_retention(call, object, &pre, new, valid, |valid| {
             self.set_attributes(call, object, &pre, new, valid)
         })?;
-        let post = self.touch(call, object, gfid, TimeScope::Inode)?;
-        self.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS, &post, &[]);
+        let post = self.caches.touch(call, object, gfid, TimeScope::Inode)?;
+        self.caches.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS, &post, &[]);
         Ok(PrePost { pre, post })
     }
 
@@ -74,7 +91,7 @@ impl Brick {
         // A symbolic link has an owner and times, but its mode cannot be set.
         let inode = object.pin()?;
         let is_directory = FileType::from_raw_mode(pre.mode).is_dir();
-        let modes = self.policy().modes(is_directory);
+        let modes = self.policy.get().modes(is_directory);
         {
             let _credentials = CredentialsGuard::assume(call.caller);
             if valid & (UID | GID) != 0 {
@@ -111,11 +128,11 @@ impl Brick {
         new: &Iatt,
         valid: i32,
     ) -> Result<()> {
-        if valid & (ATIME | MTIME | CTIME) == 0 || !self.policy().stores_times {
+        if valid & (ATIME | MTIME | CTIME) == 0 || !self.policy.get().stores_times {
             return Ok(());
         }
-        let _guard = self.inode_locks.lock(&gfid);
-        let Some(old) = self.times(object)? else { return Ok(()) };
+        let _guard = self.store.lock_inode(&gfid);
+        let Some(old) = self.store.times(object)? else { return Ok(()) };
         let mut times = old.clone();
         if valid & ATIME != 0 {
             (times.atime, times.atime_nsec) = (new.atime, new.atime_nsec);

@@ -1,5 +1,7 @@
 //! XATTROP: atomic addition to arrays of counters in xattrs. AFR's changelogs and dispersal's versions are such counters.
 
+use std::sync::Arc;
+
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{FXattrOp, Values, XattrOp};
 use gluster_format::iatt::Iatt;
@@ -7,10 +9,14 @@ use gluster_format::{Gfid, brick};
 use rustix::fs::{FileType, XattrFlags};
 use rustix::io::{Errno, Result};
 
+use crate::client::Call;
+use crate::index::Index;
 use crate::object::Object;
 use crate::outcome::{Outcome, Success};
-use crate::upcall::UP_INVAL_ATTR;
-use crate::{Brick, Call, thin_arbiter};
+use crate::policy::CurrentPolicy;
+use crate::store::Store;
+use crate::thin_arbiter;
+use crate::upcall::{ClientCaches, UP_INVAL_ATTR};
 
 /// Values of `gf_xattrop_flags_t`.
 const ADD_ARRAY: u32 = 0;
@@ -24,14 +30,36 @@ const WITH_MODE: &str = "dht-get-mode-in-xattr";
 /// `GF_GET_SIZE`: requests a file's length. The client of a disperse set finds a short fragment by comparing the replies.
 const WITH_SIZE: &str = "get-size";
 
-impl Brick {
-    pub(crate) fn xattrop(&self, call: &Call<'_>, request: &XattrOp<'_>) -> Outcome<Values<'static>> {
-        let object = self.inode(&request.gfid)?;
+#[derive(Debug)]
+pub struct CounterOps {
+    store: Arc<Store>,
+    policy: Arc<CurrentPolicy>,
+    index: Arc<Index>,
+    caches: Arc<ClientCaches>,
+}
+
+impl CounterOps {
+    pub fn new(
+        store: &Arc<Store>,
+        policy: &Arc<CurrentPolicy>,
+        index: &Arc<Index>,
+        caches: &Arc<ClientCaches>,
+    ) -> Self {
+        Self {
+            store: Arc::clone(store),
+            policy: Arc::clone(policy),
+            index: Arc::clone(index),
+            caches: Arc::clone(caches),
+        }
+    }
+
+    pub fn xattrop(&self, call: &Call<'_>, request: &XattrOp<'_>) -> Outcome<Values<'static>> {
+        let object = self.store.inode(&request.gfid)?;
         self.apply_xattrop(call, &object, request.gfid, request.flags, &request.values, &request.xdata)
     }
 
-    pub(crate) fn fxattrop(&self, call: &Call<'_>, request: &FXattrOp<'_>) -> Outcome<Values<'static>> {
-        let object = self.inode_of_fd(call, request.fd, &request.gfid)?;
+    pub fn fxattrop(&self, call: &Call<'_>, request: &FXattrOp<'_>) -> Outcome<Values<'static>> {
+        let object = self.store.inode_of_fd(call, request.fd, &request.gfid)?;
         self.apply_xattrop(call, &object, request.gfid, request.flags, &request.values, &request.xdata)
     }
 
@@ -44,8 +72,8 @@ impl Brick {
         changes: &Dict<'_>,
         request_xdata: &Dict<'_>,
     ) -> Outcome<Values<'static>> {
-        let guard = self.inode_locks.lock(&gfid);
-        let is_thin_arbiter = self.policy().is_thin_arbiter;
+        let guard = self.store.lock_inode(&gfid);
+        let is_thin_arbiter = self.policy.get().is_thin_arbiter;
         if is_thin_arbiter {
             thin_arbiter::check_blame(object, changes)?;
         }
@@ -72,14 +100,14 @@ impl Brick {
             if self.index.is_first_blame(changes, &values) {
                 // Only this brick has data that clients will be told is safe. If it lost the changelog in a
                 // power failure, the other brick's stale copy would look just as good.
-                self.tree.sync_inode(object)?;
-                self.invalidate_others(call.client.id, gfid, UP_INVAL_ATTR, &Iatt::default(), &[]);
+                self.store.tree().sync_inode(object)?;
+                self.caches.invalidate_others(call.client.id, gfid, UP_INVAL_ATTR, &Iatt::default(), &[]);
             } else if is_thin_arbiter {
                 // Nothing else records which replica is stale. The file may be new, so its name must last too.
-                self.tree.sync_inode(object)?;
-                self.tree.sync_inode(&self.tree.root.object())?;
+                self.store.tree().sync_inode(object)?;
+                self.store.tree().sync_inode(&self.store.tree().root.object())?;
             } else if request_xdata.contains(brick::SYNC_XATTROP) {
-                self.tree.sync_inode(object)?;
+                self.store.tree().sync_inode(object)?;
             }
         }
         let mut xdata = if request_xdata.is_absent { Dict::ABSENT } else { Dict::default() };

@@ -1,19 +1,34 @@
 //! `features/arbiter`. An arbiter brick stores names and metadata but no file data, so a small disk can break
 //! ties between two data replicas.
 
+use std::sync::Arc;
+
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{ANONYMOUS_FD, PrePost, Request};
 use rustix::io::Errno;
 
-use crate::admission::error_response;
-use crate::dispatch::Response;
+use super::locking::LockOps;
+use crate::client::Call;
+use crate::leases::Leases;
 use crate::outcome::{Outcome, Success, encode_reply};
-use crate::{Brick, Call};
+use crate::response::{Response, error_response};
+use crate::store::Store;
 
-impl Brick {
+#[derive(Debug)]
+pub struct Arbiter {
+    store: Arc<Store>,
+    leases: Arc<Leases>,
+    locking: Arc<LockOps>,
+}
+
+impl Arbiter {
+    pub fn new(store: &Arc<Store>, leases: &Arc<Leases>, locking: &Arc<LockOps>) -> Self {
+        Self { store: Arc::clone(store), leases: Arc::clone(leases), locking: Arc::clone(locking) }
+    }
+
     /// Answers a data operation without touching file data: writes succeed, reads fail with ENOSYS. Returns
     /// `None` for all other requests, which an arbiter serves like any brick.
-    pub(crate) fn serve_as_arbiter(&self, call: &Call<'_>, request: &Request<'_>) -> Option<Response> {
+    pub fn serve_as_arbiter(&self, call: &Call<'_>, request: &Request<'_>) -> Option<Response> {
         let (fd, gfid, request_xdata, size) = match request {
             Request::Read(_) | Request::Seek(_) => return Some(error_response(request, Errno::NOSYS)),
             Request::Write(r) => (r.fd, r.gfid, &r.xdata, r.size as usize),
@@ -25,22 +40,22 @@ impl Brick {
             _ => return None,
         };
         let fake_write = || -> Outcome<PrePost> {
-            let attributes = self.attributes(&self.inode_of_fd(call, fd, &gfid)?, gfid)?;
+            let attributes = self.store.attributes(&self.store.inode_of_fd(call, fd, &gfid)?, gfid)?;
             let mut xdata = Dict::default();
             if request_xdata.contains("glusterfs.write-is-append") {
                 xdata.push(&b"glusterfs.write-is-append"[..], Value::Uint(1));
             }
             if request_xdata.contains("glusterfs.open-fd-count") {
-                let count = self.open_inodes.count(&gfid) as u64;
+                let count = self.store.open_inodes().count(&gfid) as u64;
                 xdata.push(&b"glusterfs.open-fd-count"[..], Value::Uint(count));
             }
             Ok(Success::with_xdata(PrePost { pre: attributes.clone(), post: attributes }, xdata)
                 .with_op_ret(size))
         };
         let outcome = match request {
-            Request::Write(write) => self.with_write_delegation(fake_write(), call, write),
+            Request::Write(write) => self.leases.with_write_delegation(fake_write(), call, write),
             _ => fake_write(),
         };
-        Some(encode_reply(self.with_lock_counts(outcome, request_xdata, &gfid, None)).into())
+        Some(encode_reply(self.locking.with_lock_counts(outcome, request_xdata, &gfid, None)).into())
     }
 }

@@ -1,31 +1,20 @@
 //! Opens a directory as a brick and creates the `.glusterfs` structure in it.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use gluster_format::{Gfid, ROOT, brick};
 use rustix::fs::{Mode, XattrFlags};
 use rustix::io::Errno;
 use uuid::Uuid;
 
-use crate::Brick;
-use crate::debugging::Debugging;
-use crate::disk::{EMPTY_PATH, Fd, Local, SyncScope};
+use super::Store;
+use crate::disk::{EMPTY_PATH, Fd, SyncScope};
 use crate::fd_table::OpenInodes;
 use crate::handle::HandleTree;
-use crate::index::Index;
-use crate::locked_io::LockedIo;
-use crate::locks::Locks;
-use crate::mandatory::MandatoryLocking;
-use crate::migration::HeldFiles;
 use crate::object::Object;
-use crate::policy::{CurrentPolicy, Policy};
-use crate::quota::Quota;
-use crate::removed_directories::RemovedDirectories;
-use crate::space::ReserveState;
-use crate::statistics::Statistics;
+use crate::policy::CurrentPolicy;
 use crate::striped_locks::StripedLocks;
-use crate::upcall::UpcallRegistry;
-use crate::write_locks::WriteLocks;
 
 /// The directories that GlusterFS keeps in a brick's root, with their modes.
 const PRIVATE_DIRECTORIES: [(&str, u32); 6] = [
@@ -67,24 +56,9 @@ pub enum SetupError {
     OtherVolume(PathBuf, Uuid),
 }
 
-impl Brick {
-    /// Opens a brick on the local file system. Creates `.glusterfs` if needed and recovers from an earlier
-    /// crash.
-    ///
-    /// # Errors
-    /// If the directory is missing, does not support xattrs, or belongs to another volume.
-    pub fn open(config: BrickConfig, policy: Policy) -> Result<Self, SetupError> {
-        let root = Local::root(&config.directory).map_err(|error| {
-            SetupError::System("cannot open the brick directory", config.directory.clone(), error)
-        })?;
-        Self::open_on(root, config, policy)
-    }
-
-    /// Opens a brick on an already open root directory, which may be on a simulated file system.
-    ///
-    /// # Errors
-    /// As for [`Brick::open`].
-    pub fn open_on(root: Fd, config: BrickConfig, policy: Policy) -> Result<Self, SetupError> {
+impl Store {
+    /// Creates `.glusterfs` if needed, and recovers from an earlier crash.
+    pub fn open(root: Fd, config: BrickConfig, policy: &Arc<CurrentPolicy>) -> Result<Self, SetupError> {
         let path = config.directory.clone();
         let system = |step| {
             let path = path.clone();
@@ -112,30 +86,13 @@ impl Brick {
         if let Err(errno) = Self::commit_journal(&tree) {
             tracing::warn!("{}: cannot flush what an earlier process has changed: {errno}", path.display());
         }
-        let index = Index::open(&tree, &config.volume).map_err(system("cannot open the heal index"))?;
-        let brick = Self {
+        Ok(Self {
             config,
-            policy: CurrentPolicy::default(),
+            policy: Arc::clone(policy),
             tree,
             inode_locks: StripedLocks::default(),
-            write_locks: WriteLocks::default(),
             open_inodes: OpenInodes::default(),
-            index,
-            locks: Locks::default(),
-            leases: crate::leases::Leases::default(),
-            removed_directories: RemovedDirectories::default(),
-            upcall_registry: UpcallRegistry::default(),
-            statistics: Statistics::default(),
-            reserve: ReserveState::default(),
-            quota: Quota::default(),
-            mandatory: MandatoryLocking::default(),
-            locked_io: LockedIo::default(),
-            held_files: HeldFiles::default(),
-            debugging: Debugging::default(),
-        };
-        brick.set_policy(policy)?;
-        brick.await_writing_mounts();
-        Ok(brick)
+        })
     }
 
     /// Flushes the directory removals that an earlier process had postponed. Flushing a new change commits the file

@@ -9,17 +9,21 @@ use gluster_format::{Gfid, brick};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags};
 use rustix::io::{Errno, Result};
 
+use super::create_echo::echo;
 use crate::attributes::{self, TimeScope};
-use crate::create_echo::echo;
+use crate::client::Call;
 use crate::credentials::CredentialsGuard;
 use crate::disk::Fd;
-use crate::entry_ops::gfid_request;
 use crate::fd_table::{OpenFile, Opener};
 use crate::handle::Directory;
+use crate::index::Index;
 use crate::object::Object;
 use crate::outcome::{Failure, Outcome, Success};
-use crate::upcall::UP_TIMES;
-use crate::{Brick, Call};
+use crate::policy::CurrentPolicy;
+use crate::request::gfid_request;
+use crate::retention::Retention;
+use crate::store::{Store, is_new_link};
+use crate::upcall::{ClientCaches, UP_TIMES};
 
 /// This xdata key names an xattr of the parent directory. If the xattr differs from the value that the client
 /// sends, the client's DHT layout is stale.
@@ -33,17 +37,41 @@ pub const OPEN_FILE_FLAGS: OFlags = OFlags::APPEND
     .union(OFlags::NOATIME)
     .union(OFlags::NONBLOCK);
 
-/// A file that CREATE has opened, with its gfid.
 pub struct OpenedFile {
     pub fd: Fd,
     pub gfid: Gfid,
 }
 
-impl Brick {
+#[derive(Debug)]
+pub struct CreateOps {
+    store: Arc<Store>,
+    policy: Arc<CurrentPolicy>,
+    index: Arc<Index>,
+    caches: Arc<ClientCaches>,
+    retention: Arc<Retention>,
+}
+
+impl CreateOps {
+    pub fn new(
+        store: &Arc<Store>,
+        policy: &Arc<CurrentPolicy>,
+        index: &Arc<Index>,
+        caches: &Arc<ClientCaches>,
+        retention: &Arc<Retention>,
+    ) -> Self {
+        Self {
+            store: Arc::clone(store),
+            policy: Arc::clone(policy),
+            index: Arc::clone(index),
+            caches: Arc::clone(caches),
+            retention: Arc::clone(retention),
+        }
+    }
+
     /// Handles CREATE: creates and opens a file, or opens the existing file of that name.
-    pub(crate) fn create(&self, call: &Call<'_>, request: &Create<'_>) -> Outcome<Created> {
-        let directory = self.parent(&request.parent, &request.name)?;
-        let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
+    pub fn create(&self, call: &Call<'_>, request: &Create<'_>) -> Outcome<Created> {
+        let directory = self.store.parent(&request.parent, &request.name)?;
+        let parent_pre = self.store.attributes(&directory.object(), directory.gfid)?;
         let flags = OFlags::from_bits_retain(request.flags);
         let exists = directory.fd.stat(&request.name).is_ok();
         let opened = if exists {
@@ -63,7 +91,7 @@ impl Brick {
             )?;
             match fd {
                 Some(fd) => {
-                    self.start_commit_period(call, &Object::Open(Arc::clone(&fd)))?;
+                    self.retention.start_commit_period(call, &Object::Open(Arc::clone(&fd)))?;
                     OpenedFile { fd, gfid }
                 }
                 // Another client created the name first.
@@ -74,7 +102,7 @@ impl Brick {
     }
 
     /// Updates the times after a CREATE, and gives the client its descriptor.
-    pub(crate) fn register_opened(
+    pub fn register_opened(
         &self,
         call: &Call<'_>,
         request: &Create<'_>,
@@ -82,12 +110,13 @@ impl Brick {
         parent_pre: gluster_format::iatt::Iatt,
         OpenedFile { fd, gfid }: OpenedFile,
     ) -> Outcome<Created> {
-        let attributes = self.touch(call, &Object::Open(Arc::clone(&fd)), gfid, TimeScope::Inode)?;
-        let parent_post = self.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;
-        self.invalidate_others(call.client.id, directory.gfid, UP_TIMES, &parent_post, &[]);
+        let attributes = self.caches.touch(call, &Object::Open(Arc::clone(&fd)), gfid, TimeScope::Inode)?;
+        let parent_post = self.caches.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;
+        self.caches.invalidate_others(call.client.id, directory.gfid, UP_TIMES, &parent_post, &[]);
         let xdata = echo(&request.xdata, &Object::Open(Arc::clone(&fd)));
         let opener = Opener { pid: call.caller.pid, flags: request.flags };
-        let fd = call.client.fd_table.add(OpenFile::new(gfid, fd, false, opener), &self.open_inodes)?;
+        let fd =
+            call.client.fd_table.add(OpenFile::new(gfid, fd, false, opener), self.store.open_inodes())?;
         Ok(Success::with_xdata(Created { attributes, fd, parent_pre, parent_post }, xdata))
     }
 
@@ -101,7 +130,7 @@ impl Brick {
         if flags.contains(OFlags::EXCL) {
             return Err(Errno::EXIST);
         }
-        let (object, gfid) = self.tree.entry(directory, &request.name)?;
+        let (object, gfid) = self.store.tree().entry(directory, &request.name)?;
         let gfid = gfid.ok_or(Errno::NODATA)?;
         let pinned = object.pin()?;
         let _credentials = CredentialsGuard::assume(call.caller);
@@ -124,25 +153,7 @@ impl Brick {
         let fd = unnamed_file(call, directory, flags, mode)?;
         let object = Object::Open(Arc::clone(&fd));
         self.init_xattrs(call, &object, directory, name, gfid, xdata)?;
-        Ok(self.publish(&object, &gfid, directory, name)?.then_some(fd))
-    }
-
-    /// Gives an unnamed file its handle and its name. Returns false if the name exists, and fails with EEXIST if the
-    /// handle does.
-    pub(crate) fn publish(
-        &self,
-        object: &Object,
-        gfid: &Gfid,
-        directory: &Directory,
-        name: &[u8],
-    ) -> Result<bool> {
-        let file = object.pin()?;
-        self.tree.add_file(gfid, &file)?;
-        let linked = file.link(&directory.fd, name);
-        if linked.is_err() {
-            self.tree.remove(gfid)?;
-        }
-        is_new_link(linked)
+        Ok(self.store.publish(&object, &gfid, directory, name)?.then_some(fd))
     }
 
     /// Sets a new inode's xattrs: times, gfid2path, those that the client sent, and the gfid.
@@ -155,9 +166,9 @@ impl Brick {
         gfid: Gfid,
         xdata: &Dict<'_>,
     ) -> Result<()> {
-        let stores_times = self.policy().stores_times;
+        let stores_times = self.policy.get().stores_times;
         if let Some(time) = call.caller.time.filter(|time| time.changes != 0 && stores_times) {
-            let times = attributes::times_at_creation((time.s as i64, time.nsec));
+            let times = attributes::times_at_creation(time);
             object.set_xattr(brick::MDATA, &brick::encode_mdata(&times), XattrFlags::empty())?;
         }
         // Self-heal sends AFR changelogs with the create.
@@ -178,19 +189,19 @@ impl Brick {
     ) -> Result<Mode> {
         let is_masked = mode & umask != 0 && directory.object().xattr("system.posix_acl_default")?.is_none();
         let mode = if is_masked { mode & !umask } else { mode };
-        Ok(Mode::from_raw_mode(self.policy().modes(is_directory).apply(mode) & 0o7777))
+        Ok(Mode::from_raw_mode(self.policy.get().modes(is_directory).apply(mode) & 0o7777))
     }
 
     /// Handles MKNOD for regular files, FIFOs, sockets and devices.
-    pub(crate) fn mknod(&self, call: &Call<'_>, request: &MkNod<'_>) -> Outcome<Linked> {
-        let directory = self.parent(&request.parent, &request.name)?;
-        let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
+    pub fn mknod(&self, call: &Call<'_>, request: &MkNod<'_>) -> Outcome<Linked> {
+        let directory = self.store.parent(&request.parent, &request.name)?;
+        let parent_pre = self.store.attributes(&directory.object(), directory.gfid)?;
         let gfid = gfid_request(&request.xdata).ok_or(Errno::PERM)?;
         // A link file for a gfid that already exists on this brick becomes a hard link to that inode. The
         // closure runs again for the second attempt, because the replaced name may have been the inode's
         // last.
         let existing = || match request.xdata.contains("glusterfs-internal-fop") {
-            true => self.inode(&gfid).ok().or_else(|| self.open_inodes.any_object(&gfid)),
+            true => self.store.inode(&gfid).ok().or_else(|| self.store.open_inodes().any_object(&gfid)),
             false => None,
         };
         let mode = self.creation_mode(&directory, request.mode, request.umask, false)?;
@@ -201,7 +212,7 @@ impl Brick {
         };
         let make = || -> Result<bool> {
             if let Some(object) = &existing() {
-                let is_linked = is_new_link(self.relink(object, &gfid, &directory, &request.name))?;
+                let is_linked = is_new_link(self.store.relink(object, &gfid, &directory, &request.name))?;
                 if is_linked {
                     set_name_xattrs(
                         object,
@@ -218,7 +229,7 @@ impl Brick {
                     self.new_file(call, &directory, mode, flags, gfid, &request.xdata, &request.name)?;
                 return Ok(made.is_some());
             }
-            let _creation_guard = self.tree.lock_name(&directory, &request.name);
+            let _creation_guard = self.store.tree().lock_name(&directory, &request.name);
             {
                 let _credentials = CredentialsGuard::assume(call.caller);
                 directory.fd.mknod(&request.name, kind, mode, request.dev)?;
@@ -226,17 +237,17 @@ impl Brick {
             self.finish_create(call, &directory, &request.name, gfid, &request.xdata)?;
             Ok(true)
         };
-        if !(make()? || self.replace_link_file(&directory, &request.name, &request.xdata)? && make()?) {
+        if !(make()? || self.store.replace_link_file(&directory, &request.name, &request.xdata)? && make()?) {
             return Err(Errno::EXIST.into());
         }
         self.create_reply(call, &directory, parent_pre, gfid)
     }
 
-    pub(crate) fn symlink(&self, call: &Call<'_>, request: &SymLink<'_>) -> Outcome<Linked> {
-        let directory = self.parent(&request.parent, &request.name)?;
-        let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
+    pub fn symlink(&self, call: &Call<'_>, request: &SymLink<'_>) -> Outcome<Linked> {
+        let directory = self.store.parent(&request.parent, &request.name)?;
+        let parent_pre = self.store.attributes(&directory.object(), directory.gfid)?;
         let gfid = gfid_request(&request.xdata).ok_or(Errno::PERM)?;
-        let _creation_guard = self.tree.lock_name(&directory, &request.name);
+        let _creation_guard = self.store.tree().lock_name(&directory, &request.name);
         {
             let _credentials = CredentialsGuard::assume(call.caller);
             directory.fd.symlink(&request.name, &request.target)?;
@@ -245,13 +256,13 @@ impl Brick {
         self.create_reply(call, &directory, parent_pre, gfid)
     }
 
-    pub(crate) fn mkdir(&self, call: &Call<'_>, request: &MkDir<'_>) -> Outcome<Linked> {
-        let directory = self.parent(&request.parent, &request.name)?;
-        let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
+    pub fn mkdir(&self, call: &Call<'_>, request: &MkDir<'_>) -> Outcome<Linked> {
+        let directory = self.store.parent(&request.parent, &request.name)?;
+        let parent_pre = self.store.attributes(&directory.object(), directory.gfid)?;
         let gfid = gfid_request(&request.xdata).ok_or(Errno::PERM)?;
         check_layout(&directory, &request.xdata)?;
         let mode = self.creation_mode(&directory, request.mode, request.umask, true)?;
-        let _creation_guard = self.tree.lock_name(&directory, &request.name);
+        let _creation_guard = self.store.tree().lock_name(&directory, &request.name);
         {
             let _credentials = CredentialsGuard::assume(call.caller);
             directory.fd.mkdir(&request.name, mode)?;
@@ -276,33 +287,33 @@ impl Brick {
         let finished = if is_directory {
             // The handle comes first: self-heal would create a second copy of a directory that has a gfid but
             // no handle.
-            self.tree.evict(&gfid);
-            self.tree.add_directory(&gfid, &directory.gfid, name).and_then(|()| init_xattrs())
+            self.store.tree().evict(&gfid);
+            self.store.tree().add_directory(&gfid, &directory.gfid, name).and_then(|()| init_xattrs())
         } else {
-            init_xattrs().and_then(|()| self.tree.add_file(&gfid, &object.pin()?))
+            init_xattrs().and_then(|()| self.store.tree().add_file(&gfid, &object.pin()?))
         };
         finished.inspect_err(|_| {
             let flags = if is_directory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
             // Cleanup errors are ignored in favour of the original error.
             let _ = directory.fd.unlink(name, flags);
-            if self.tree.points_to(&gfid, &directory.gfid, name) {
-                let _ = self.tree.remove(&gfid);
+            if self.store.tree().points_to(&gfid, &directory.gfid, name) {
+                let _ = self.store.tree().remove(&gfid);
             }
         })
     }
 
-    pub(crate) fn create_reply(
+    pub fn create_reply(
         &self,
         call: &Call<'_>,
         directory: &Directory,
         parent_pre: gluster_format::iatt::Iatt,
         gfid: Gfid,
     ) -> Outcome<Linked> {
-        let object = self.inode(&gfid)?;
-        let attributes = self.attributes(&object, gfid)?;
-        let parent_post = self.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;
-        self.record_access(call.client.id, gfid);
-        self.invalidate_others(call.client.id, directory.gfid, UP_TIMES, &parent_post, &[]);
+        let object = self.store.inode(&gfid)?;
+        let attributes = self.store.attributes(&object, gfid)?;
+        let parent_post = self.caches.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;
+        self.caches.record_access(call.client.id, gfid);
+        self.caches.invalidate_others(call.client.id, directory.gfid, UP_TIMES, &parent_post, &[]);
         Ok(Linked { attributes, parent_pre, parent_post }.into())
     }
 }
@@ -339,14 +350,6 @@ fn xdata_for_existing<'a>(object: &Object, xdata: &Dict<'a>) -> Dict<'a> {
         kept.pairs.retain(|(key, _)| !std::str::from_utf8(key).is_ok_and(is_stored));
     }
     kept
-}
-
-fn is_new_link(outcome: Result<()>) -> Result<bool> {
-    match outcome {
-        Ok(()) => Ok(true),
-        Err(Errno::EXIST) => Ok(false),
-        Err(error) => Err(error),
-    }
 }
 
 /// Fails with EIO if the client chose this brick by a stale DHT layout.

@@ -1,13 +1,15 @@
 //! Answers the keys in a request's xdata, like upstream's `posix_xattr_fill`.
 
+use std::sync::Arc;
+
 use gluster_format::dict::{Dict, Value};
 use gluster_format::{Gfid, brick, quota};
 use rustix::fs::{FileType, Mode, OFlags, Stat};
 
-use crate::Brick;
 use crate::migration;
 use crate::object::Object;
-use crate::quota::is_bookkeeping;
+use crate::quota::{QuotaXattrs, is_bookkeeping};
+use crate::store::Store;
 
 /// The xdata key with which a client asks for a file's content in the reply. The key's value is the largest
 /// file size for which the content is sent.
@@ -35,10 +37,20 @@ const HANDLED_ELSEWHERE: [&[u8]; 9] = [
 /// The xattrs that `list-xattr` omits.
 const UNLISTED: [&str; 3] = [brick::GFID, brick::VOLUME_ID, "security.selinux"];
 
-impl Brick {
+#[derive(Debug)]
+pub struct XdataFiller {
+    store: Arc<Store>,
+    quota_xattrs: Arc<QuotaXattrs>,
+}
+
+impl XdataFiller {
+    pub fn new(store: &Arc<Store>, quota_xattrs: &Arc<QuotaXattrs>) -> Self {
+        Self { store: Arc::clone(store), quota_xattrs: Arc::clone(quota_xattrs) }
+    }
+
     /// Answers every xdata key that needs only the inode: xattrs by name or pattern, file content and
     /// descriptor counts.
-    pub(crate) fn xattr_fill(
+    pub fn xattr_fill(
         &self,
         object: &Object,
         gfid: Gfid,
@@ -48,7 +60,7 @@ impl Brick {
         let mut reply_xdata = Dict::default();
         let kind = FileType::from_raw_mode(stat.st_mode);
         if kind.is_dir() {
-            self.add_quota_xattrs(object, &mut reply_xdata);
+            self.quota_xattrs.add_quota_xattrs(object, &mut reply_xdata);
         }
         if request_xdata.pairs.is_empty() {
             return reply_xdata;
@@ -67,17 +79,17 @@ impl Brick {
                     }
                 }
                 OPEN_FDS | ACTIVE_FDS => {
-                    reply_xdata.push(key.to_vec(), Value::Uint(self.open_inodes.count(&gfid) as u64));
+                    reply_xdata.push(key.to_vec(), Value::Uint(self.store.open_inodes().count(&gfid) as u64));
                 }
                 key if key == quota::ANCESTRY_PATH.as_bytes() => {
-                    if let Ok(path) = self.ancestry_path(object, gfid) {
+                    if let Ok(path) = self.store.ancestry_path(object, gfid) {
                         reply_xdata.push(key.to_vec(), Value::text(path));
                     }
                 }
                 key if key == quota::PARENTS.as_bytes() => {
                     if kind.is_file()
                         && migration::is_link_file(object) == Ok(false)
-                        && let Ok(mut parents) = self.parents(object, &gfid, stat)
+                        && let Ok(mut parents) = self.store.parents(object, &gfid, stat)
                     {
                         parents.truncate(quota::PARENTS_MAX);
                         reply_xdata.push(key.to_vec(), Value::Binary(parents.into_flattened().into()));

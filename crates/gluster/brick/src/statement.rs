@@ -1,6 +1,8 @@
 //! Builds the statement that accompanies a reply to a lease holder. Its contents are read from disk after the
 //! request, so the client never has to infer state.
 
+use std::sync::Arc;
+
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Effect, Footprint, Listing, OpenDir, ReadDir, Request};
 use gluster_format::lease::{Binding, Facts, Grant, Page, Statement, Survey, is_in_facts};
@@ -8,22 +10,50 @@ use gluster_format::{Gfid, brick, deferral};
 use rustix::fs::FileType;
 use rustix::io::{Errno, Result};
 
-use super::{Incoming, ParkedCall};
+use crate::client::Call;
+use crate::incoming::{Incoming, Prefetch};
+use crate::leases::Leases;
 use crate::object::Object;
-use crate::quota::is_bookkeeping;
-use crate::readdir::{ENTRY_BYTES, EOF_ERRNO};
-use crate::{Brick, Call};
+use crate::ops::{DirectoryOps, ENTRY_BYTES, EOF_ERRNO};
+use crate::quota::{Accounting, is_bookkeeping};
+use crate::removed_directories::RemovedDirectories;
+use crate::store::Store;
 
 /// The maximum number of names in one page of a directory listing.
 const NAMES_MAX: u32 = 2048;
 
-/// A survey waits for the directory, for its entries, and for those that were returned out of order.
-const SURVEY_WAITS_MAX: u32 = 3;
+/// A prefetch waits for the directory, for its entries, and for those that were returned out of order.
+const PREFETCH_WAITS_MAX: u32 = 3;
 
-impl Brick {
+#[derive(Debug)]
+pub struct Statements {
+    store: Arc<Store>,
+    leases: Arc<Leases>,
+    accounting: Arc<Accounting>,
+    removed_directories: Arc<RemovedDirectories>,
+    directories: Arc<DirectoryOps>,
+}
+
+impl Statements {
+    pub fn new(
+        store: &Arc<Store>,
+        leases: &Arc<Leases>,
+        accounting: &Arc<Accounting>,
+        removed_directories: &Arc<RemovedDirectories>,
+        directories: &Arc<DirectoryOps>,
+    ) -> Self {
+        Self {
+            store: Arc::clone(store),
+            leases: Arc::clone(leases),
+            accounting: Arc::clone(accounting),
+            removed_directories: Arc::clone(removed_directories),
+            directories: Arc::clone(directories),
+        }
+    }
+
     /// Builds the cacheable metadata that is sent with the reply to an executed request: the granted leases
     /// with their inodes' attributes, and what the request's names now resolve to.
-    pub(super) fn build_statement(
+    pub fn build_statement(
         &self,
         incoming: &Incoming<'_>,
         reach: &Footprint<'_>,
@@ -35,7 +65,7 @@ impl Brick {
         }
         // The client discards the facts of changes that overlap, as those of a batch do.
         let is_overlapped = match incoming.request {
-            Request::Write(it) => self.leases.table().is_busy(&it.gfid),
+            Request::Write(it) => self.leases.is_busy(&it.gfid),
             Request::Unlink(it) => it.xdata.contains(deferral::KEY),
             _ => false,
         };
@@ -44,22 +74,25 @@ impl Brick {
             Some(Binding {
                 directory,
                 name: name.to_vec().into(),
-                gfid: self.resolve(&directory, name).ok()?,
+                gfid: self.store.resolve(&directory, name).ok()?,
             })
         }));
         if let (Request::MkDir(_), [Binding { gfid: Some(created), .. }]) =
             (incoming.request, &statement.names.0[..])
         {
-            let survey = Survey { directory: *created, offset: 0, names_max: 0 };
-            statement.page = self.page(incoming.call, &survey, &mut statement.grants.0).ok();
+            let wanted = Survey { directory: *created, offset: 0, names_max: 0 };
+            statement.page = self.page(incoming.call, &wanted, &mut statement.grants.0).ok();
         }
         statement
     }
 
     fn add_facts(&self, grant: &mut Grant<'static>) {
         if grant.is_leased {
-            let object =
-                self.open_inodes.object(&grant.gfid).map_or_else(|| self.tree.object(&grant.gfid), Ok);
+            let object = self
+                .store
+                .open_inodes()
+                .object(&grant.gfid)
+                .map_or_else(|| self.store.tree().object(&grant.gfid), Ok);
             grant.facts = object.and_then(|object| self.facts(&object, grant.gfid)).unwrap_or_default();
         }
     }
@@ -68,7 +101,7 @@ impl Brick {
     /// Returns `None` for an inode without a name or gfid handle, or with a pending heal, because
     /// administrators repair those directly on the brick.
     fn facts(&self, object: &Object, gfid: Gfid) -> Result<Option<Facts<'static>>> {
-        let attributes = self.attributes(object, gfid)?;
+        let attributes = self.store.attributes(object, gfid)?;
         if attributes.nlink == 0 {
             return Ok(None);
         }
@@ -99,67 +132,56 @@ impl Brick {
     ///
     /// Returns false if the call has been suspended, to recall at once all inodes that another client has just changed.
     /// Otherwise each would be recalled at its first use.
-    pub(super) fn survey(
+    pub fn prefetch(
         &self,
         incoming: &Incoming<'_>,
-        survey: &Survey,
-        waits: u32,
+        prefetch: &Prefetch,
         statement: &mut Statement<'static>,
     ) -> bool {
         let call = incoming.call;
-        let mut grant = self.grant(call.client.id, survey.directory);
+        let mut grant = self.leases.grant(call.client.id, prefetch.page.directory);
         self.add_facts(&mut grant);
         let is_known = grant.facts.is_some();
         statement.grants.0.push(grant);
         if is_known {
-            statement.page = self.page(call, survey, &mut statement.grants.0).ok();
+            statement.page = self.page(call, &prefetch.page, &mut statement.grants.0).ok();
         }
-        if waits == SURVEY_WAITS_MAX || !matches!(incoming.request, Request::Stat(_) | Request::Lookup(_)) {
-            return true;
-        }
-        let is_listing = matches!(incoming.request, Request::Stat(_));
-        let table = &mut self.leases.table();
-        let mut refused: Vec<Gfid> =
-            statement.grants.0.iter().filter(|it| !it.is_leased).map(|it| it.gfid).collect();
-        refused.retain(|gfid| {
-            (is_listing || table.writer(gfid).is_none())
-                && table.recall(call.client.id, *gfid, Effect::Inspects)
-        });
-        !refused.last().is_some_and(|gfid| {
-            table.park(*gfid, ParkedCall { survey: Some((survey.clone(), waits + 1)), ..incoming.parked() })
-        })
+        let may_wait = prefetch.waits < PREFETCH_WAITS_MAX
+            && matches!(incoming.request, Request::Stat(_) | Request::Lookup(_));
+        !(may_wait && self.leases.recall_refused(incoming, prefetch, &statement.grants.0))
     }
 
     fn page(
         &self,
         call: &Call<'_>,
-        survey: &Survey,
+        wanted: &Survey,
         grants: &mut Vec<Grant<'static>>,
     ) -> Result<Page<'static>> {
-        let &Survey { directory: gfid, offset, names_max } = survey;
+        let &Survey { directory: gfid, offset, names_max } = wanted;
         // The client will take any name that the listing lacks for free.
-        self.flush_removals(&gfid, None)?;
-        let directory = self.directory(&gfid)?;
+        self.removed_directories.flush_removals(&gfid, None)?;
+        let directory = self.store.directory(&gfid)?;
         let fd = self
+            .directories
             .open_directory(call, &OpenDir { gfid, ..OpenDir::default() })
             .map_err(|failure| failure.errno)?
             .body
             .fd;
         // Leaves space for `.`, `..` and one name of maximum length.
         let size = (names_max.min(NAMES_MAX) + 4) * ENTRY_BYTES as u32;
-        let read = self.read_dir(call, &ReadDir { gfid, fd, offset, size, ..ReadDir::default() });
-        call.client.fd_table.remove(fd, &self.open_inodes)?;
+        let read = self.directories.read_dir(call, &ReadDir { gfid, fd, offset, size, ..ReadDir::default() });
+        call.client.fd_table.remove(fd, self.store.open_inodes())?;
         let read = read.map_err(|failure| failure.errno)?;
         let next = read.body.0.last().map(|entry| entry.offset).filter(|_| read.errno != EOF_ERRNO);
         let mut page = Page { directory: gfid, offset, names: Listing::default(), next };
         for entry in read.body.0.into_iter().filter(|entry| !matches!(&*entry.name, b"." | b"..")) {
-            let (object, found) = self.tree.entry(&directory, &entry.name)?;
+            let (object, found) = self.store.tree().entry(&directory, &entry.name)?;
             let found = found.ok_or(Errno::NODATA)?;
-            self.account_listed(&gfid, &directory.fd, &entry.name);
-            let mut grant = self.grant(call.client.id, found);
+            self.accounting.account_listed(&gfid, &directory.fd, &entry.name);
+            let mut grant = self.leases.grant(call.client.id, found);
             // A directory that lost its handle in a power failure is left to LOOKUP, which repairs it.
             let is_directory = FileType::from_raw_mode(entry.kind << 12).is_dir();
-            if grant.is_leased && (!is_directory || self.tree.directory(&found).is_ok()) {
+            if grant.is_leased && (!is_directory || self.store.tree().directory(&found).is_ok()) {
                 grant.facts = self.facts(&object, found).unwrap_or_default();
             }
             grants.push(grant);

@@ -1,0 +1,134 @@
+//! The brick's directory tree: resolves gfids, descriptors and names to inodes, and reads their attributes.
+//!
+//! A path that a client sends is a single name below a directory identified by gfid. No operation follows a
+//! symbolic link, so a client cannot reach anything outside the brick.
+
+mod names;
+mod paths;
+mod setup;
+
+use std::sync::Arc;
+
+use gluster_format::fop::Footprint;
+use gluster_format::iatt::{Iatt, Times};
+use gluster_format::rpc::CallTime;
+use gluster_format::{Gfid, brick};
+use parking_lot::MutexGuard;
+use rustix::io::{Errno, Result};
+
+use crate::attributes::{self, TimeScope};
+use crate::client::Call;
+use crate::fd_table::OpenInodes;
+use crate::handle::{self, Directory, HandleTree};
+use crate::object::Object;
+use crate::policy::CurrentPolicy;
+use crate::striped_locks::StripedLocks;
+
+pub use names::is_new_link;
+pub use setup::{BrickConfig, SetupError};
+
+/// The inodes on the disk, and those that exist only because a client has them open.
+#[derive(Debug)]
+pub struct Store {
+    config: BrickConfig,
+    policy: Arc<CurrentPolicy>,
+    tree: HandleTree,
+    inode_locks: StripedLocks,
+    open_inodes: OpenInodes,
+}
+
+impl Store {
+    pub const fn config(&self) -> &BrickConfig {
+        &self.config
+    }
+
+    pub const fn tree(&self) -> &HandleTree {
+        &self.tree
+    }
+
+    pub const fn open_inodes(&self) -> &OpenInodes {
+        &self.open_inodes
+    }
+
+    /// Serializes read-modify-write sequences on an inode's xattrs.
+    pub fn lock_inode(&self, gfid: &Gfid) -> MutexGuard<'_, ()> {
+        self.inode_locks.lock(gfid)
+    }
+
+    /// Resolves a gfid, including an unlinked inode that is still open. Fails with ESTALE if the inode no
+    /// longer exists, which makes the client repeat its lookup.
+    pub fn inode(&self, gfid: &Gfid) -> Result<Object> {
+        match self.tree.object(gfid) {
+            Err(Errno::NOENT) => self.open_inodes.object(gfid).ok_or(Errno::STALE),
+            other => other,
+        }
+    }
+
+    /// Resolves a client's file descriptor, or the gfid if the descriptor is anonymous.
+    pub fn inode_of_fd(&self, call: &Call<'_>, fd: i64, gfid: &Gfid) -> Result<Object> {
+        if fd == gluster_format::fop::ANONYMOUS_FD {
+            return self.inode(gfid);
+        }
+        call.client.fd_table.get(fd).map(|file| file.object())
+    }
+
+    /// Resolves the parent directory for an entry operation. Rejects invalid names (EINVAL) and `.glusterfs`
+    /// in the root (EPERM).
+    pub fn parent(&self, gfid: &Gfid, name: &[u8]) -> Result<Arc<Directory>> {
+        if !handle::is_valid_name(name) {
+            return Err(Errno::INVAL);
+        }
+        if *gfid == gluster_format::ROOT && name == brick::INTERNAL_DIR.as_bytes() {
+            return Err(Errno::PERM);
+        }
+        self.directory(gfid)
+    }
+
+    /// Resolves a directory's gfid. Fails with ESTALE if the directory no longer exists, which makes the
+    /// client repeat its lookup.
+    pub fn directory(&self, gfid: &Gfid) -> Result<Arc<Directory>> {
+        match self.tree.directory(gfid) {
+            Err(Errno::NOENT) => Err(Errno::STALE),
+            other => other,
+        }
+    }
+
+    /// Resolves a name to its gfid. Returns `None` if the directory exists but the name does not.
+    pub fn resolve(&self, directory: &Gfid, name: &[u8]) -> Result<Option<Gfid>> {
+        match self.tree.entry(&*self.parent(directory, name)?, name) {
+            Err(Errno::NOENT) => Ok(None),
+            found => found?.1.map(Some).ok_or(Errno::NODATA),
+        }
+    }
+
+    /// Looks up the directory entries that a request refers to, and returns the gfids of those that currently
+    /// exist on the brick.
+    pub fn resolve_names(&self, reach: &Footprint<'_>) -> impl Iterator<Item = Gfid> {
+        reach.names().filter_map(|(directory, name)| self.resolve(&directory, name).ok()?)
+    }
+
+    /// The inode's times from `trusted.glusterfs.mdata`, or `None` if the xattr is missing or
+    /// `features.ctime` is off.
+    pub fn times(&self, object: &Object) -> Result<Option<Times>> {
+        if self.policy.get().stores_times { attributes::times(object) } else { Ok(None) }
+    }
+
+    /// Builds the inode's `iatt` as clients see it.
+    pub fn attributes(&self, object: &Object, gfid: Gfid) -> Result<Iatt> {
+        Ok(attributes::iatt(Some(gfid), &object.stat()?, self.times(object)?.as_ref()))
+    }
+
+    /// Advances the times that `time` selects, and returns the new attributes.
+    pub fn touch_at(
+        &self,
+        time: Option<CallTime>,
+        object: &Object,
+        gfid: Gfid,
+        scope: TimeScope,
+    ) -> Result<Iatt> {
+        if !self.policy.get().stores_times {
+            return self.attributes(object, gfid);
+        }
+        attributes::touch(object, gfid, time, scope, &self.inode_locks)
+    }
+}
