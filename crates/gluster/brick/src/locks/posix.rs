@@ -149,19 +149,26 @@ impl PosixLocks {
         selected.into_iter().map(|(_, pending_reply)| pending_reply).collect()
     }
 
+    /// Repeats its pass over the queue, because a granted downgrade can unblock the requests ahead of it.
     fn grant_blocked(&mut self) -> Vec<PendingReply> {
         let mut unblocked = Vec::new();
-        let mut at = 0;
-        while let Some((requested, _)) = self.waiting.get(at) {
-            if self.conflicting(requested).is_none() {
-                let (requested, pending_reply) = self.waiting.remove(at).expect("the index was just checked");
-                self.replace(requested);
-                unblocked.push(pending_reply);
-            } else {
-                at += 1;
+        loop {
+            let (mut at, mut may_have_downgraded) = (0, false);
+            while let Some((requested, _)) = self.waiting.get(at) {
+                if self.conflicting(requested).is_none() {
+                    let (requested, pending_reply) =
+                        self.waiting.remove(at).expect("the index was just checked");
+                    may_have_downgraded |= at > 0 && requested.kind == LockKind::Read;
+                    self.replace(requested);
+                    unblocked.push(pending_reply);
+                } else {
+                    at += 1;
+                }
+            }
+            if !may_have_downgraded {
+                return unblocked;
             }
         }
-        unblocked
     }
 }
 

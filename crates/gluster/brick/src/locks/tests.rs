@@ -133,3 +133,32 @@ fn an_expired_lock_can_be_retaken_only_if_no_other_owner_has_had_it() {
         assert_eq!([false, true].map(|is_retake| set(&locks, 3, LockKind::Write, is_retake)), [Ok(()); 2]);
     }
 }
+
+/// Sends a blocking LK, and returns the clients that it unblocks.
+fn set_posix(
+    locks: &Locks,
+    client: u64,
+    kind: LockKind,
+    start: u64,
+    length: u64,
+    preempts: bool,
+) -> Vec<u64> {
+    let LockRequest { gfid, owner, pending_reply, .. } = claim(client);
+    let range = LockRange { kind: kind as u32, start, length, ..LockRange::default() };
+    let request = Lk { gfid, command: LockCommand::SetWait as u32, range, ..Lk::default() };
+    match locks.posix_lock(&request, owner, preempts, pending_reply) {
+        Ok((LockResult::Done(unblocked), _)) => unblocked.iter().map(|it| it.client.0).collect(),
+        Ok(_) => Vec::new(),
+        Err(errno) => panic!("client {client} cannot lock: {errno}"),
+    }
+}
+
+#[test]
+fn a_blocked_downgrade_unblocks_the_readers_ahead_of_it() {
+    let locks = Locks::default();
+    set_posix(&locks, 1, LockKind::Write, 0, 10, false);
+    set_posix(&locks, 2, LockKind::Write, 10, 10, false);
+    set_posix(&locks, 3, LockKind::Read, 0, 10, false);
+    set_posix(&locks, 1, LockKind::Read, 0, 20, false);
+    assert_eq!(set_posix(&locks, 2, LockKind::Unlock, 0, 0, false), [1, 3]);
+}
