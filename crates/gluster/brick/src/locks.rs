@@ -5,6 +5,7 @@
 //! by the operation that unblocks it.
 
 mod clear;
+mod counts;
 mod dump;
 mod entry;
 mod expired;
@@ -27,6 +28,7 @@ use rustix::io::Errno;
 use crate::callback::Upcall;
 use crate::client::ClientId;
 use crate::response::PendingReply;
+use counts::LockCounts;
 use entry::EntryLock;
 use expired::ExpiredLocks;
 use posix::PosixLocks;
@@ -82,9 +84,14 @@ struct InodeLocks {
 impl InodeLocks {
     /// The number of granted and blocked locks of all kinds.
     fn len(&self) -> usize {
+        self.internal_len() + self.posix.all().count()
+    }
+
+    /// The number of granted and blocked INODELKs and ENTRYLKs.
+    fn internal_len(&self) -> usize {
         let ranges: usize = self.inodelks.values().map(Queue::len).sum();
         let entries: usize = self.entrylks.values().map(Queue::len).sum();
-        ranges + entries + self.posix.all().count()
+        ranges + entries
     }
 }
 
@@ -100,8 +107,7 @@ fn queue_of<'a, L>(queues: &'a mut HashMap<Vec<u8>, Queue<L>>, domain: &[u8]) ->
 #[derive(Debug, Default)]
 struct LockTable {
     inodes: HashMap<Gfid, InodeLocks>,
-    /// The number of granted and blocked locks per client.
-    counts: HashMap<ClientId, usize>,
+    counts: LockCounts,
     mounts: HashMap<ClientId, u64>,
     expired: ExpiredLocks,
 }
@@ -115,31 +121,30 @@ impl Locks {
         self.0.lock()
     }
 
-    /// Calls `run` on one inode's locks and updates the client's lock count. Fails with ENOLCK if
+    /// Calls `run` on one inode's locks, and counts the INODELKs and ENTRYLKs that it adds or removes as the
+    /// client's. Fails with ENOLCK if
     /// `is_acquiring` is set and the client already has the maximum number of locks.
     fn with_inode<T>(
         &self,
         gfid: Gfid,
         client: ClientId,
         is_acquiring: bool,
-        run: impl FnOnce(&mut InodeLocks) -> Result<T, Errno>,
+        run: impl FnOnce(&mut InodeLocks, &mut LockCounts) -> Result<T, Errno>,
     ) -> Result<T, Errno> {
         let mut table = self.table();
         let LockTable { inodes, counts, .. } = &mut *table;
-        let count = counts.entry(client).or_default();
-        if is_acquiring && *count >= LOCKS_MAX {
+        if is_acquiring && counts.of(client) >= LOCKS_MAX {
             return Err(Errno::NOLCK);
         }
         let inode = inodes.entry(gfid).or_default();
-        let before = inode.len();
-        let outcome = run(inode);
+        let before = inode.internal_len();
+        let outcome = run(inode, counts);
         inode.inodelks.retain(|_, queue| !queue.is_empty());
         inode.entrylks.retain(|_, queue| !queue.is_empty());
-        let after = inode.len();
-        if after == 0 {
+        counts.adjust(client, before, inode.internal_len());
+        if inode.len() == 0 {
             inodes.remove(&gfid);
         }
-        *count = (*count + after).saturating_sub(before);
         outcome
     }
 
@@ -169,7 +174,7 @@ impl Locks {
             domain.extend_from_slice(METADATA);
         }
         let claim = LockRequest { domain: &domain, ..claim };
-        self.with_inode(gfid, client, is_acquiring, |inode| {
+        self.with_inode(gfid, client, is_acquiring, |inode, _| {
             let queue = queue_of(&mut inode.inodelks, &domain);
             if is_acquiring {
                 queue.acquire(lock, command == LockCommand::SetWait, claim)
@@ -186,7 +191,7 @@ impl Locks {
         let lock = EntryLock { owner: claim.owner.clone(), name };
         let (gfid, client, is_acquiring) =
             (claim.gfid, claim.owner.client, command != EntryLockCommand::Unlock);
-        self.with_inode(gfid, client, is_acquiring, |inode| {
+        self.with_inode(gfid, client, is_acquiring, |inode, _| {
             let queue = queue_of(&mut inode.entrylks, claim.domain);
             if is_acquiring {
                 queue.acquire(lock, command == EntryLockCommand::Lock, claim)
@@ -216,16 +221,20 @@ impl Locks {
         if request.xdata.contains(RETAKE_LOCK) && self.table().expired.is_broken(&gfid, &requested) {
             return Err(Errno::AGAIN);
         }
-        let outcome = self.with_inode(gfid, client, is_acquiring, |inode| match command {
+        let outcome = self.with_inode(gfid, client, is_acquiring, |inode, counts| match command {
             LockCommand::Get => {
                 Ok((LockResult::Done(Vec::new()), inode.posix.conflicting(&requested).cloned()))
             }
             command => {
                 if preempts {
-                    inode.posix.preempt(&requested);
+                    inode.posix.preempt(&requested, counts);
                 }
-                let verdict =
-                    inode.posix.set(requested.clone(), command == LockCommand::SetWait, pending_reply)?;
+                let verdict = inode.posix.set(
+                    requested.clone(),
+                    command == LockCommand::SetWait,
+                    pending_reply,
+                    counts,
+                )?;
                 Ok((verdict, None))
             }
         })?;
@@ -240,21 +249,26 @@ impl Locks {
     pub fn interrupt(&self, gfid: Gfid, owner: &Owner, range: &LockRange<'_>) -> Vec<PendingReply> {
         let Some(range) = Range::from_wire(range) else { return Vec::new() };
         let is_selected = |lock: &PosixLock| lock.owner == *owner && lock.range == range;
-        self.with_inode(gfid, owner.client, false, |inode| Ok(inode.posix.interrupt(is_selected)))
-            .unwrap_or_default()
+        self.with_inode(gfid, owner.client, false, |inode, counts| {
+            Ok(inode.posix.interrupt(counts, is_selected))
+        })
+        .unwrap_or_default()
     }
 
     /// Handles FLUSH: closing a file releases all of the owner's POSIX locks on it (fcntl(2)).
     pub fn flush(&self, gfid: &Gfid, owner: &Owner) -> Vec<PendingReply> {
         let is_selected = |lock: &PosixLock| lock.owner == *owner;
-        self.with_inode(*gfid, owner.client, false, |inode| Ok(inode.posix.release(is_selected)))
-            .unwrap_or_default()
+        self.with_inode(*gfid, owner.client, false, |inode, counts| {
+            Ok(inode.posix.release(counts, is_selected))
+        })
+        .unwrap_or_default()
     }
 
     /// Handles RELEASE: drops the POSIX locks that were requested through this descriptor (flock(2)).
     pub fn release(&self, gfid: &Gfid, client: ClientId, fd: i64) -> Vec<PendingReply> {
         let is_selected = |lock: &PosixLock| lock.owner.client == client && lock.fd == fd;
-        self.with_inode(*gfid, client, false, |inode| Ok(inode.posix.remove(is_selected))).unwrap_or_default()
+        self.with_inode(*gfid, client, false, |inode, counts| Ok(inode.posix.remove(counts, is_selected)))
+            .unwrap_or_default()
     }
 
     /// Records that the connection `client` belongs to the client mount with the id `mount`. POSIX locks can
@@ -273,7 +287,10 @@ impl Locks {
     pub(crate) fn transfer_posix_locks(&self, from: ClientId, to: ClientId) -> Option<usize> {
         let mut table = self.table();
         table.mounts.get(&from)?;
-        Some(table.inodes.values_mut().map(|inode| inode.posix.transfer(from, to)).sum())
+        let moved = table.inodes.values_mut().map(|inode| inode.posix.transfer(from, to)).sum();
+        table.counts.adjust(from, moved, 0);
+        table.counts.adjust(to, 0, moved);
+        Some(moved)
     }
 
     /// Drops all granted and blocked locks of a disconnected client. Returns the replies to the requests that
@@ -282,9 +299,8 @@ impl Locks {
         let mut unblocked = Vec::new();
         let is_gone = |owner: &Owner| owner.client == client;
         let mut table = self.table();
-        table.counts.remove(&client);
         table.mounts.remove(&client);
-        let LockTable { inodes, expired, .. } = &mut *table;
+        let LockTable { inodes, counts, expired, .. } = &mut *table;
         for (gfid, inode) in inodes {
             for (lock, _) in
                 inode.posix.all().filter(|(it, is_held)| *is_held && it.mount.is_some() && is_gone(&it.owner))
@@ -292,16 +308,19 @@ impl Locks {
                 let is_awaited = inode.posix.all().any(|(other, _)| other.conflicts(lock));
                 expired.add(*gfid, lock.clone(), is_awaited);
             }
+            let before = inode.internal_len();
             for queue in inode.inodelks.values_mut() {
                 unblocked.extend(queue.remove(|lock| is_gone(&lock.owner)));
             }
             for queue in inode.entrylks.values_mut() {
                 unblocked.extend(queue.remove(|lock| is_gone(&lock.owner)));
             }
-            unblocked.extend(inode.posix.remove(|lock| is_gone(&lock.owner)));
+            counts.adjust(client, before, inode.internal_len());
+            unblocked.extend(inode.posix.remove(counts, |lock| is_gone(&lock.owner)));
             inode.inodelks.retain(|_, queue| !queue.is_empty());
             inode.entrylks.retain(|_, queue| !queue.is_empty());
         }
+        counts.forget(client);
         table.inodes.retain(|_, inode| inode.len() > 0);
         unblocked.retain(|pending_reply| pending_reply.client != client);
         unblocked

@@ -4,6 +4,7 @@ use gluster_format::Gfid;
 use gluster_format::fop::LockRange;
 use rustix::io::Errno;
 
+use super::counts::LockCounts;
 use super::owner::Owner;
 use super::queue::{Lock, Queue};
 use super::range::Range;
@@ -94,13 +95,14 @@ impl Cleared {
 }
 
 impl InodeLocks {
-    fn owners(&self) -> impl Iterator<Item = &Owner> {
+    /// The owner of each INODELK and ENTRYLK.
+    fn internal_owners(&self) -> impl Iterator<Item = &Owner> {
         let ranges = self.inodelks.values().flat_map(Queue::all).map(|(lock, _)| &lock.owner);
         let entries = self.entrylks.values().flat_map(Queue::all).map(|(lock, _)| &lock.owner);
-        ranges.chain(entries).chain(self.posix.all().map(|(lock, _)| &lock.owner))
+        ranges.chain(entries)
     }
 
-    fn clear(&mut self, selection: &Selection<'_>) -> Cleared {
+    fn clear(&mut self, selection: &Selection<'_>, counts: &mut LockCounts) -> Cleared {
         let mut cleared = Cleared::default();
         let has_range = |range: Range| selection.range.is_none_or(|wanted| wanted == range);
         match selection.lock_type {
@@ -117,12 +119,13 @@ impl InodeLocks {
                 }
             }
             _ => {
-                let cancelled = self.posix.interrupt(|lock| selection.has_blocked && has_range(lock.range));
+                let cancelled =
+                    self.posix.interrupt(counts, |lock| selection.has_blocked && has_range(lock.range));
                 cleared.cancel(cancelled, &encode_reply::<LockRange<'_>>(Err(Errno::INTR.into())));
                 let is_selected = |lock: &super::PosixLock| selection.has_granted && has_range(lock.range);
                 cleared.granted =
                     self.posix.all().filter(|(lock, is_held)| *is_held && is_selected(lock)).count();
-                cleared.replies.extend(self.posix.release(is_selected));
+                cleared.replies.extend(self.posix.release(counts, is_selected));
             }
         }
         self.inodelks.retain(|_, queue| !queue.is_empty());
@@ -135,12 +138,12 @@ impl Locks {
     pub(crate) fn clear(&self, gfid: &Gfid, selection: &Selection<'_>) -> Cleared {
         let mut table = self.table();
         let Some(mut inode) = table.inodes.remove(gfid) else { return Cleared::default() };
-        for owner in inode.owners() {
-            table.counts.entry(owner.client).and_modify(|count| *count = count.saturating_sub(1));
+        for owner in inode.internal_owners() {
+            table.counts.remove(owner.client);
         }
-        let cleared = inode.clear(selection);
-        for owner in inode.owners() {
-            *table.counts.entry(owner.client).or_default() += 1;
+        let cleared = inode.clear(selection, &mut table.counts);
+        for owner in inode.internal_owners() {
+            table.counts.add(owner.client);
         }
         if inode.len() > 0 {
             table.inodes.insert(*gfid, inode);
@@ -179,7 +182,9 @@ mod tests {
         assert_eq!(clear(&locks, "tentry.kall.a.txt"), (2, 1, vec![2, 3]));
         assert_eq!(clear(&locks, "tinode.kall"), (0, 1, vec![]));
         let table = locks.table();
-        assert!(table.inodes.is_empty() && table.counts.values().all(|count| *count == 0));
+        assert!(
+            table.inodes.is_empty() && (1..=3).all(|client| table.counts.of(claim(client).owner.client) == 0)
+        );
     }
 
     #[test]

@@ -7,6 +7,7 @@ use gluster_format::fop::LockKind;
 use rustix::io::Errno;
 
 use super::LockResult;
+use super::counts::LockCounts;
 use super::owner::Owner;
 use super::range::Range;
 use crate::client::ClientId;
@@ -47,7 +48,8 @@ impl PosixLock {
     }
 }
 
-/// The granted and blocked POSIX locks of one inode.
+/// The granted and blocked POSIX locks of one inode. Each change updates `counts`, because one client's request can
+/// merge, split or drop the locks of others.
 #[derive(Debug, Default)]
 pub struct PosixLocks {
     held: Vec<PosixLock>,
@@ -73,61 +75,77 @@ impl PosixLocks {
         requested: PosixLock,
         waits: bool,
         pending_reply: PendingReply,
+        counts: &mut LockCounts,
     ) -> Result<LockResult, Errno> {
         if self.conflicting(&requested).is_some() {
             if !waits {
                 return Err(Errno::AGAIN);
             }
+            counts.add(requested.owner.client);
             self.waiting.push_back((requested, pending_reply));
             return Ok(LockResult::Blocked(Vec::new()));
         }
-        self.replace(requested);
-        Ok(LockResult::Done(self.grant_blocked()))
+        self.replace(requested, counts);
+        Ok(LockResult::Done(self.grant_blocked(counts)))
     }
 
     /// Drops the granted locks that conflict with `new`, which the caller must set next.
-    pub fn preempt(&mut self, new: &PosixLock) {
-        self.held.retain(|held| !new.conflicts(held));
+    pub fn preempt(&mut self, new: &PosixLock, counts: &mut LockCounts) {
+        self.held
+            .extract_if(.., |held| new.conflicts(held))
+            .for_each(|held| counts.remove(held.owner.client));
     }
 
     /// Applies `new` to its owner's overlapping locks: merges those of the same type and trims the others.
-    fn replace(&mut self, mut new: PosixLock) {
+    fn replace(&mut self, mut new: PosixLock, counts: &mut LockCounts) {
         let mut kept = Vec::with_capacity(self.held.len() + 2);
         for old in std::mem::take(&mut self.held) {
             if !old.is_replaced_by(&new) {
                 kept.push(old);
                 continue;
             }
+            counts.remove(old.owner.client);
             if (old.kind, old.is_mandatory) == (new.kind, new.is_mandatory) {
                 new.range = new.range.joined(old.range);
                 continue;
             }
             if old.range.first < new.range.first {
                 let range = Range { first: old.range.first, last: new.range.first - 1 };
+                counts.add(old.owner.client);
                 kept.push(PosixLock { range, ..old.clone() });
             }
             if old.range.last > new.range.last {
                 let range = Range { first: new.range.last + 1, last: old.range.last };
+                counts.add(old.owner.client);
                 kept.push(PosixLock { range, ..old });
             }
         }
         if new.kind != LockKind::Unlock {
+            counts.add(new.owner.client);
             kept.push(new);
         }
         self.held = kept;
     }
 
     /// Drops the selected locks, granted or blocked, and returns the replies that this unblocks.
-    pub fn remove(&mut self, is_selected: impl Fn(&PosixLock) -> bool) -> Vec<PendingReply> {
-        self.waiting.retain(|(lock, _)| !is_selected(lock));
-        self.release(is_selected)
+    pub fn remove(
+        &mut self,
+        counts: &mut LockCounts,
+        is_selected: impl Fn(&PosixLock) -> bool,
+    ) -> Vec<PendingReply> {
+        self.interrupt(counts, &is_selected);
+        self.release(counts, is_selected)
     }
 
     /// Drops the selected granted locks, leaving blocked requests queued. Returns the replies that this
     /// unblocks.
-    pub fn release(&mut self, is_selected: impl Fn(&PosixLock) -> bool) -> Vec<PendingReply> {
-        self.held.retain(|lock| !is_selected(lock));
-        self.grant_blocked()
+    pub fn release(
+        &mut self,
+        counts: &mut LockCounts,
+        is_selected: impl Fn(&PosixLock) -> bool,
+    ) -> Vec<PendingReply> {
+        self.held.extract_if(.., |lock| is_selected(lock)).for_each(|lock| counts.remove(lock.owner.client));
+        self.grant_blocked(counts)
     }
 
     /// Transfers a client's granted locks to another client and returns their number.
@@ -141,16 +159,20 @@ impl PosixLocks {
     }
 
     /// Removes the selected blocked requests and returns their pending replies.
-    pub fn interrupt(&mut self, is_selected: impl Fn(&PosixLock) -> bool) -> Vec<PendingReply> {
+    pub fn interrupt(
+        &mut self,
+        counts: &mut LockCounts,
+        is_selected: impl Fn(&PosixLock) -> bool,
+    ) -> Vec<PendingReply> {
         let (selected, waiting): (VecDeque<_>, _) =
             std::mem::take(&mut self.waiting).into_iter().partition(|(lock, _)| is_selected(lock));
         self.waiting = waiting;
-
+        selected.iter().for_each(|(lock, _)| counts.remove(lock.owner.client));
         selected.into_iter().map(|(_, pending_reply)| pending_reply).collect()
     }
 
     /// Repeats its pass over the queue, because a granted downgrade can unblock the requests ahead of it.
-    fn grant_blocked(&mut self) -> Vec<PendingReply> {
+    fn grant_blocked(&mut self, counts: &mut LockCounts) -> Vec<PendingReply> {
         let mut unblocked = Vec::new();
         loop {
             let (mut at, mut may_have_downgraded) = (0, false);
@@ -159,7 +181,8 @@ impl PosixLocks {
                     let (requested, pending_reply) =
                         self.waiting.remove(at).expect("the index was just checked");
                     may_have_downgraded |= at > 0 && requested.kind == LockKind::Read;
-                    self.replace(requested);
+                    counts.remove(requested.owner.client);
+                    self.replace(requested, counts);
                     unblocked.push(pending_reply);
                 } else {
                     at += 1;
@@ -189,7 +212,7 @@ mod tests {
 
     #[test]
     fn an_owners_locks_of_one_kind_join_where_they_overlap() {
-        let mut locks = PosixLocks::default();
+        let (mut locks, mut counts) = (PosixLocks::default(), LockCounts::default());
         let pending_reply = || PendingReply { client: ClientId(1), xid: 1, reply: Vec::new() };
         for (kind, first, last) in [
             (LockKind::Write, 0, 99),
@@ -199,10 +222,11 @@ mod tests {
             (LockKind::Read, 150, 159),
         ] {
             assert_eq!(
-                locks.set(lock(kind, first, last, 3), false, pending_reply()),
+                locks.set(lock(kind, first, last, 3), false, pending_reply(), &mut counts),
                 Ok(LockResult::Done(Vec::new()))
             );
         }
         assert_eq!(held(&locks), [(0, 119), (130, 149), (150, 159), (160, 299)]);
+        assert_eq!(counts.of(ClientId(1)), 4);
     }
 }

@@ -162,3 +162,38 @@ fn a_blocked_downgrade_unblocks_the_readers_ahead_of_it() {
     set_posix(&locks, 1, LockKind::Read, 0, 20, false);
     assert_eq!(set_posix(&locks, 2, LockKind::Unlock, 0, 0, false), [1, 3]);
 }
+
+fn charged(locks: &Locks) -> [usize; 2] {
+    [1, 2].map(|client| locks.table().counts.of(ClientId(client)))
+}
+
+#[test]
+fn a_blocked_upgrade_does_not_use_up_the_lock_limit() {
+    let locks = Locks::default();
+    set_posix(&locks, 1, LockKind::Read, 0, 0, false);
+    set_posix(&locks, 2, LockKind::Read, 0, 0, false);
+    set_posix(&locks, 1, LockKind::Write, 0, 0, false);
+    assert_eq!(charged(&locks), [2, 1]);
+    assert_eq!(set_posix(&locks, 2, LockKind::Unlock, 0, 0, false), [1]);
+    assert_eq!(charged(&locks), [1, 0]);
+}
+
+#[test]
+fn a_preempted_lock_does_not_use_up_the_lock_limit() {
+    let locks = Locks::default();
+    set_posix(&locks, 1, LockKind::Write, 0, 0, false);
+    set_posix(&locks, 2, LockKind::Write, 0, 0, true);
+    assert_eq!(charged(&locks), [0, 1]);
+}
+
+#[test]
+fn a_reclaimed_lock_is_charged_to_the_new_connection() {
+    let locks = Locks::default();
+    [3, 1].into_iter().for_each(|connection| locks.identify(ClientId(connection), 7));
+    set_posix(&locks, 3, LockKind::Write, 0, 0, false);
+    assert_eq!(locks.transfer_posix_locks(ClientId(3), ClientId(2)), Some(1));
+    locks.remove_client(ClientId(3));
+    assert_eq!(charged(&locks), [0, 1]);
+    set_posix(&locks, 1, LockKind::Write, 0, 0, false);
+    assert_eq!(charged(&locks), [1, 0]);
+}
