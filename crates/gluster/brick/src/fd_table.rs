@@ -1,4 +1,8 @@
 //! Open files: a descriptor table per client, and a brick-wide index by gfid.
+//!
+//! Invariants, checked under debug assertions:
+//! - A file is in the index exactly once while it is in a client's table.
+//! - An inode has an entry, or a link in `.glusterfs/unlink`, only while it is open.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,6 +11,7 @@ use std::time::SystemTime;
 use gluster_format::Gfid;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::{Errno, Result};
+use uuid::Uuid;
 
 use crate::disk::Fd;
 use crate::object::Object;
@@ -57,6 +62,21 @@ struct OpenInodesState {
     files: OpenFileCount,
 }
 
+impl OpenInodesState {
+    /// Checks the entry of a file that has just been opened or closed.
+    fn check(&self, file: &Arc<OpenFile>, is_open: bool) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        let (inode, files) = (Uuid::from_bytes(file.gfid), self.by_gfid.get(&file.gfid));
+        let copies = files.into_iter().flatten().filter(|other| Arc::ptr_eq(other, file)).count();
+        assert_eq!(copies, usize::from(is_open), "the index and a descriptor table disagree on {inode}");
+        assert!(files.is_none_or(|files| !files.is_empty()), "{inode} is listed, but not open");
+        assert!(files.is_some() || !self.parked.contains_key(&file.gfid), "{inode} is parked, but not open");
+        assert!(!self.by_gfid.is_empty() || self.files.current == 0, "closed files are counted as open");
+    }
+}
+
 /// Counts open files, excluding directories.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenFileCount {
@@ -86,10 +106,12 @@ impl OpenInodes {
                 (all.files.peak, all.files.peak_at) = (all.files.current, SystemTime::now());
             }
         }
+        all.check(file, true);
     }
 
     fn remove(&self, file: &Arc<OpenFile>) {
         let mut all = self.state();
+        all.check(file, true);
         all.files.current -= u64::from(!file.is_directory);
         if let Some(files) = all.by_gfid.get_mut(&file.gfid) {
             files.retain(|other| !Arc::ptr_eq(other, file));
@@ -98,6 +120,7 @@ impl OpenInodes {
                 all.parked.remove(&file.gfid);
             }
         }
+        all.check(file, false);
     }
 
     /// The number of open descriptors on an inode, across all clients.

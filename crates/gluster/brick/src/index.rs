@@ -67,6 +67,10 @@ impl IndexKind {
     }
 }
 
+/// The indices, in the order of `INDEX_KINDS`, in which an xattrop has left its inode.
+#[derive(Clone, Copy, Debug, Default)]
+struct Listed([bool; 3]);
+
 /// A brick's heal index. An entry is added before the changelog becomes nonzero and removed after it returns
 /// to zero, so a crash can leave a stale entry but cannot lose one.
 #[derive(Debug)]
@@ -209,14 +213,17 @@ impl Index {
     /// Runs before an xattrop. Adds the inode to each index whose changelog changes, and records the name for
     /// granular entry heal.
     pub fn before_xattrop(&self, gfid: &Gfid, changes: &Dict<'_>, request_xdata: &Dict<'_>) -> Result<()> {
+        let mut listed = Listed::default();
         for (index_kind, is_zero) in self.zeroes(changes) {
             if is_zero == Some(false) {
                 self.add_entry(
                     index_kind,
                     &format!("{}/{}", index_kind.directory_name(), Uuid::from_bytes(*gfid)),
                 )?;
+                listed.0[index_kind as usize] = true;
             }
         }
+        self.check_listed(listed, changes);
         let Some(name) = request_xdata.text("glusterfs.xattrop-entry-create") else { return Ok(()) };
         let path = entry_path(gfid, name)?;
         let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
@@ -237,6 +244,9 @@ impl Index {
     ) -> Result<()> {
         let name = Uuid::from_bytes(*gfid);
         let mut is_healed = false;
+        let mut listed = Listed::default();
+        // The xattrop that raised a dirty mark has added its entry.
+        listed.0[IndexKind::Dirty as usize] = true;
         for (index_kind, is_zero) in self.zeroes(values) {
             if is_zero == Some(true) {
                 let path = format!("{}/{name}", index_kind.directory_name());
@@ -245,11 +255,14 @@ impl Index {
                 if index_kind != IndexKind::Pending || self.root.stat(path.as_bytes()).is_ok() {
                     self.remove(&path, AtFlags::empty())?;
                 }
+                listed.0[index_kind as usize] = false;
                 is_healed |= index_kind == IndexKind::Pending;
             } else if is_zero == Some(false) && index_kind == IndexKind::Pending {
                 self.add_entry(index_kind, &format!("{}/{name}", index_kind.directory_name()))?;
+                listed.0[index_kind as usize] = true;
             }
         }
+        self.check_listed(listed, values);
         if let Some(entry) = request_xdata.text("glusterfs.xattrop-entry-delete") {
             self.remove(&entry_path(gfid, entry)?, AtFlags::empty())?;
         }
@@ -258,6 +271,19 @@ impl Index {
             self.remove_directory(&format!("{}/{name}", IndexKind::Entries.directory_name()))?;
         }
         Ok(())
+    }
+
+    /// Checks that the inode is in the index of each nonzero changelog. The directories are not read, because a
+    /// self-heal daemon may unlink an entry at any time.
+    fn check_listed(&self, listed: Listed, changelogs: &Dict<'_>) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        for (key, value) in &changelogs.pairs {
+            let is_set = value.as_bytes().is_some_and(|bytes| bytes.iter().any(|&byte| byte != 0));
+            let is_missing = is_set && self.kind_of_xattr(key).is_some_and(|kind| !listed.0[kind as usize]);
+            assert!(!is_missing, "{} is not zero, but its inode has no index entry", key.escape_ascii());
+        }
     }
 
     /// Whether this xattrop raised a counter that blames another brick from zero.

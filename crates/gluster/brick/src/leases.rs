@@ -237,6 +237,7 @@ impl Leases {
             }
             table.mark_lagging(client, &inodes);
         }
+        table.check_operation(client, &inodes, reach.effect);
         table.begin_operation(client, &inodes);
         drop(table);
         let grants = is_compound.then(|| inodes.iter().map(|gfid| self.grant(client, *gfid)).collect());

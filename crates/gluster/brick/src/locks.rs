@@ -3,6 +3,11 @@
 //!
 //! This module never blocks and does no I/O. A blocked request leaves a [`PendingReply`], which is returned
 //! by the operation that unblocks it.
+//!
+//! Invariants, checked under debug assertions:
+//! - Granted locks do not conflict.
+//! - A request is blocked only while a lock conflicts with it.
+//! - Each client's count is the number of its granted and blocked locks.
 
 mod clear;
 mod counts;
@@ -43,6 +48,9 @@ pub use posix::PosixLock;
 /// The maximum number of granted and blocked locks per client. A client that floods the table harms only
 /// itself.
 const LOCKS_MAX: usize = 64 << 10;
+
+/// How many of a queue's oldest blocked requests are checked after each step.
+const CHECKED_WAITERS_MAX: usize = 16;
 
 /// The xdata key whose lowest bit makes a POSIX lock mandatory (`GF_LK_MANDATORY`).
 const LOCK_MODE: &str = "glusterfs.lk.lkmode";
@@ -93,6 +101,14 @@ impl InodeLocks {
         let entries: usize = self.entrylks.values().map(Queue::len).sum();
         ranges + entries
     }
+
+    fn check_waiters(&self) {
+        if cfg!(debug_assertions) {
+            self.inodelks.values().for_each(Queue::check_waiters);
+            self.entrylks.values().for_each(Queue::check_waiters);
+            self.posix.check_waiters();
+        }
+    }
 }
 
 /// The name under which `queues` has the locks of `domain`.
@@ -137,11 +153,18 @@ impl Locks {
             return Err(Errno::NOLCK);
         }
         let inode = inodes.entry(gfid).or_default();
+        let on_other_inodes = cfg!(debug_assertions).then(|| counts.total() - inode.len());
         let before = inode.internal_len();
         let outcome = run(inode, counts);
         inode.inodelks.retain(|_, queue| !queue.is_empty());
         inode.entrylks.retain(|_, queue| !queue.is_empty());
         counts.adjust(client, before, inode.internal_len());
+        debug_assert_eq!(
+            on_other_inodes,
+            counts.total().checked_sub(inode.len()),
+            "the lock counts have drifted"
+        );
+        inode.check_waiters();
         if inode.len() == 0 {
             inodes.remove(&gfid);
         }
@@ -319,6 +342,7 @@ impl Locks {
             unblocked.extend(inode.posix.remove(counts, |lock| is_gone(&lock.owner)));
             inode.inodelks.retain(|_, queue| !queue.is_empty());
             inode.entrylks.retain(|_, queue| !queue.is_empty());
+            inode.check_waiters();
         }
         counts.forget(client);
         table.inodes.retain(|_, inode| inode.len() > 0);

@@ -2,6 +2,7 @@
 //! which enforces limits on what all bricks store together.
 
 mod accounting;
+mod audit;
 mod ledger;
 mod limits;
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The lease table: holders, outstanding recalls and parked calls. Does no I/O and reads no clock.
 
+mod invariants;
 mod recalls;
 mod writers;
 
@@ -128,6 +129,7 @@ impl LeaseTable {
         }
         if is_held {
             self.contend(client, gfid, is_new.into());
+            self.check_inode(&gfid);
         }
         is_held
     }
@@ -143,6 +145,7 @@ impl LeaseTable {
             self.recalls.insert((holder.client, gfid), Recall::new(self.now));
             self.upcalls.push(Recall::upcall(holder.client, &gfid));
         }
+        self.check_inode(&gfid);
     }
 
     fn contend(&mut self, last_client: ClientId, gfid: Gfid, new_recalls: u32) {
@@ -191,6 +194,7 @@ impl LeaseTable {
         for gfid in inodes {
             if self.holders.get(gfid).is_some_and(|all| all.iter().any(|holder| holder.client == client)) {
                 self.lagging.insert(*gfid, (client, self.now));
+                self.check_inode(gfid);
             }
         }
     }
@@ -248,7 +252,9 @@ impl LeaseTable {
             holders.len() - 1
         });
         holders[own].is_delegate |= may_delegate;
-        Grant { gfid, is_leased: true, is_delegated: holders[own].is_delegate, facts: None }
+        let is_delegated = holders[own].is_delegate;
+        self.check_inode(&gfid);
+        Grant { gfid, is_leased: true, is_delegated, facts: None }
     }
 
     /// Suspends a call until a lease on the inode ends. Returns false if the client's suspended calls would
@@ -260,6 +266,7 @@ impl LeaseTable {
         }
         *bytes += parked.call.call.len();
         self.parked.entry(gfid).or_default().push(parked);
+        self.check_inode(&gfid);
         true
     }
 
@@ -290,6 +297,7 @@ impl LeaseTable {
         for ParkedCall { client, call, .. } in &parked {
             self.usage.entry(client.id).and_modify(|usage| usage.parked_bytes -= call.call.len());
         }
+        self.check_inode(gfid);
         parked
     }
 
@@ -299,9 +307,8 @@ impl LeaseTable {
         self.mounts.remove(&client);
         self.begin_grace(client);
         self.revoked.retain(|(holder, _), _| *holder != client);
-        if self.usage.remove(&client).is_none() {
-            return Vec::new();
-        }
+        let Some(usage) = self.usage.remove(&client) else { return Vec::new() };
+        self.check_usage(client, &usage);
         self.parked.retain(|_, calls| {
             calls.retain(|parked| parked.client.id != client);
             !calls.is_empty()

@@ -145,6 +145,7 @@ impl Locks {
         for owner in inode.internal_owners() {
             table.counts.add(owner.client);
         }
+        inode.check_waiters();
         if inode.len() > 0 {
             table.inodes.insert(*gfid, inode);
         }

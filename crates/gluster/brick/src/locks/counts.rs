@@ -13,6 +13,10 @@ impl LockCounts {
         self.0.get(&client).copied().unwrap_or(0)
     }
 
+    pub fn total(&self) -> usize {
+        self.0.values().sum()
+    }
+
     pub fn add(&mut self, client: ClientId) {
         *self.0.entry(client).or_default() += 1;
     }
@@ -21,16 +25,18 @@ impl LockCounts {
         self.adjust(client, 1, 0);
     }
 
-    /// Records that `before` of the client's locks have become `after` locks.
+    /// Records that a number of locks has gone from `before` to `after`, and that the difference is the client's.
     pub fn adjust(&mut self, client: ClientId, before: usize, after: usize) {
         if before != after {
             let count = self.0.entry(client).or_default();
+            debug_assert!(*count + after >= before, "{client:?} has lost a lock that was not counted");
             *count = (*count + after).saturating_sub(before);
         }
     }
 
     /// Drops the entry of a client that has no locks left.
     pub fn forget(&mut self, client: ClientId) {
+        debug_assert_eq!(self.of(client), 0, "{client:?} is charged for locks that it does not have");
         self.0.remove(&client);
     }
 }

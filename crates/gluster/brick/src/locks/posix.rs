@@ -6,10 +6,10 @@ use std::collections::VecDeque;
 use gluster_format::fop::LockKind;
 use rustix::io::Errno;
 
-use super::LockResult;
 use super::counts::LockCounts;
 use super::owner::Owner;
 use super::range::Range;
+use super::{CHECKED_WAITERS_MAX, LockResult};
 use crate::client::ClientId;
 use crate::response::PendingReply;
 
@@ -68,6 +68,13 @@ impl PosixLocks {
         self.held.iter().find(|held| requested.kind != LockKind::Unlock && requested.conflicts(held))
     }
 
+    /// Panics if a request is blocked by no granted lock.
+    pub fn check_waiters(&self) {
+        for (requested, _) in self.waiting.iter().take(CHECKED_WAITERS_MAX) {
+            assert!(self.conflicting(requested).is_some(), "{requested:?} waits for a free range");
+        }
+    }
+
     /// Acquires, converts or releases a lock. On a conflict, queues the request if `waits` is set and fails
     /// with EAGAIN otherwise.
     pub fn set(
@@ -120,7 +127,15 @@ impl PosixLocks {
                 kept.push(PosixLock { range, ..old });
             }
         }
+        debug_assert!(
+            !kept.iter().any(|old| old.is_replaced_by(&new)),
+            "{new:?} overlaps a lock of its owner"
+        );
         if new.kind != LockKind::Unlock {
+            debug_assert!(
+                !kept.iter().any(|old| old.conflicts(&new)),
+                "{new:?} conflicts with a granted lock"
+            );
             counts.add(new.owner.client);
             kept.push(new);
         }

@@ -7,7 +7,7 @@ use std::time::Instant;
 use gluster_format::Gfid;
 use rustix::io::Errno;
 
-use super::{LockRequest, LockResult};
+use super::{CHECKED_WAITERS_MAX, LockRequest, LockResult};
 use crate::callback::Upcall;
 use crate::response::PendingReply;
 
@@ -69,10 +69,23 @@ impl<L: Lock> Queue<L> {
             && (is_holder || self.waiting.iter().take(earlier).all(|(other, _)| !lock.conflicts(other)))
     }
 
+    fn grant(&mut self, lock: L) {
+        debug_assert!(self.held.iter().all(|held| !held.lock.conflicts(&lock)), "two granted locks conflict");
+        self.held.push(Granted { lock, notified_at: None });
+    }
+
+    /// Panics if a request is blocked by neither a granted lock nor an earlier request.
+    pub fn check_waiters(&self) {
+        for (at, (lock, reply)) in self.waiting.iter().enumerate().take(CHECKED_WAITERS_MAX) {
+            let is_blocked = self.all().take(self.held.len() + at).any(|(other, _)| other.conflicts(lock));
+            assert!(is_blocked, "{:?} waits for a free lock", reply.client);
+        }
+    }
+
     /// Grants the lock if possible. Otherwise queues the request if `waits` is set, or reports it as busy.
     pub fn acquire(&mut self, lock: L, waits: bool, request: LockRequest<'_>) -> Result<LockResult, Errno> {
         if self.can_grant(&lock, self.waiting.len()) {
-            self.held.push(Granted { lock, notified_at: None });
+            self.grant(lock);
             return Ok(LockResult::Done(Vec::new()));
         }
         let upcalls = self.contention_upcalls(&lock, &request);
@@ -135,7 +148,7 @@ impl<L: Lock> Queue<L> {
         while let Some((lock, _)) = self.waiting.get(at) {
             if self.can_grant(lock, at) {
                 let (lock, reply) = self.waiting.remove(at).expect("the index was just checked");
-                self.held.push(Granted { lock, notified_at: None });
+                self.grant(lock);
                 unblocked.push(reply);
             } else {
                 at += 1;

@@ -15,6 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{FileType, Stat, XattrFlags};
 use rustix::io::{Errno, Result};
 
+use super::audit::Audit;
 use super::warnings::Warnings;
 use crate::attributes;
 use crate::handle::{DEPTH_MAX, Directory, LINKS_OF_ONE_NAME, is_valid_name};
@@ -42,7 +43,13 @@ impl Ledger {
     }
 
     pub fn lock(&self, version: u32) -> LedgerGuard<'_> {
-        LedgerGuard { store: &self.store, warnings: &self.warnings, version, _guard: self.mutex.lock() }
+        LedgerGuard {
+            store: &self.store,
+            warnings: &self.warnings,
+            version,
+            audit: Audit::default(),
+            _guard: self.mutex.lock(),
+        }
     }
 }
 
@@ -51,6 +58,7 @@ pub struct LedgerGuard<'a> {
     store: &'a Store,
     warnings: &'a Warnings,
     version: u32,
+    audit: Audit,
     _guard: MutexGuard<'a, ()>,
 }
 
@@ -106,11 +114,13 @@ impl LedgerGuard<'_> {
         }
         let size = self.size(parent)?;
         mark_dirty(parent, true)?;
+        self.audit.note_dirty(parent.gfid, size);
         let stored = match &new {
             Some(value) => object.set_xattr(&key, value, XattrFlags::empty()),
             None => object.remove_xattr(&key),
         };
         if stored.is_ok() {
+            self.audit.note_contribution(parent.gfid, old.as_deref(), new.as_deref());
             let decode = |value: Option<Vec<u8>>| value.map_or(Ok(Usage::default()), |v| Usage::decode(&v));
             let size = match (decode(old), decode(new)) {
                 (Ok(old), Ok(new)) => size - old + new,
@@ -121,7 +131,7 @@ impl LedgerGuard<'_> {
             };
             self.store_size(parent, size)?;
         }
-        mark_dirty(parent, false)?;
+        self.mark_clean(parent)?;
         stored.map(|()| true)
     }
 
@@ -139,12 +149,18 @@ impl LedgerGuard<'_> {
         let size = if is_dirty || stored.is_some() { self.count(directory)? } else { EMPTY_DIRECTORY };
         self.store_size(directory, size)?;
         if is_dirty {
-            mark_dirty(directory, false)?;
+            self.mark_clean(directory)?;
         }
         Ok(size)
     }
 
+    fn mark_clean(&self, directory: &Directory) -> Result<()> {
+        self.audit.check_clean(directory.gfid);
+        mark_dirty(directory, false)
+    }
+
     fn store_size(&self, directory: &Directory, size: Usage) -> Result<()> {
+        self.audit.note_size(directory.gfid, size);
         let key = quota::versioned(quota::SIZE, self.version);
         directory.object().set_xattr(&key, &size.encode(true), XattrFlags::empty())
     }
@@ -169,7 +185,7 @@ impl LedgerGuard<'_> {
             }
             if sum.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        sum
+        sum.inspect(|sum| self.audit.note_count(directory.gfid, *sum))
     }
 }
 

@@ -83,6 +83,7 @@ impl LeaseTable {
             && self.now >= self.writers_refused_until
             && self.writers.len() < WRITERS_MAX;
         self.writers.extend(is_granted.then(|| (gfid, Writer::new(client, *mount))));
+        self.check_inode(&gfid);
         is_granted.then_some(*mount)
     }
 
@@ -113,6 +114,7 @@ impl LeaseTable {
         let usage = self.usage.entry(client).or_default();
         usage.leases += 1;
         usage.contact.note_call(self.now);
+        self.check_inode(&gfid);
     }
 
     pub fn await_mounts(&mut self, mounts: BTreeSet<u64>) {
@@ -133,6 +135,7 @@ impl LeaseTable {
             self.writers.remove(gfid);
             // A writer that has just resumed still needs time to return the lease.
             self.recalls.entry((client, *gfid)).and_modify(|recall| *recall = Recall::new(self.now));
+            self.check_inode(gfid);
         }
     }
 
@@ -169,6 +172,12 @@ impl LeaseTable {
             self.recalls.remove(&(client, *gfid));
             self.holders
                 .insert(*gfid, vec![Holder { is_delegate: true, is_recalled: true, ..Holder::new(client) }]);
+        }
+        if cfg!(debug_assertions) {
+            self.writers
+                .iter()
+                .filter(|(_, it)| it.client == client)
+                .for_each(|(gfid, _)| self.check_inode(gfid));
         }
     }
 
