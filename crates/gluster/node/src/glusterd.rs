@@ -1,17 +1,20 @@
 //! `glusterd`, the management daemon of a pool's server.
 //!
 //! The configuration is a log replicated with Raft (`consensus`). CLI requests (`commands`) are checked, on
-//! other servers too if necessary (`peers`), and then proposed as changes. Each server's `reconciler` makes
+//! other servers too if necessary (`servers`), and then proposed as changes. Each server's `reconciler` makes
 //! its files and processes follow the committed configuration. Bricks and other child processes outlive the
 //! daemon.
+//!
+//! Each job is a type that holds only the jobs that it calls. `jobs` builds them all, from the lowest up.
 
-mod address_book;
 mod adoption;
+mod brick_access;
+mod brick_changes;
+mod brick_directories;
 mod brick_ops;
 mod brick_path;
-mod clear_locks;
+mod brick_supervisor;
 mod commands;
-mod compatibility;
 mod configuration;
 mod consensus;
 mod daemon;
@@ -23,45 +26,45 @@ mod history;
 mod holding;
 mod hooks;
 mod identity;
+mod jobs;
+mod local_server;
 mod local_user;
+mod maintenance;
 mod management_tls;
 mod membership;
-mod mount_pause;
 mod multiplexing;
 mod new_bricks;
 mod option_changes;
+mod peer_admin;
+mod peer_client;
 mod peer_monitor;
 mod peer_requests;
 mod peers;
 mod pool_secret;
 mod processes;
-mod quota;
-mod quota_crawls;
-mod quota_daemon;
+mod proposer;
+mod queries;
+mod quota_admin;
+mod quota_processes;
+mod raft_transport;
 mod rebalance_processes;
 mod rebalancing;
 mod reconciler;
-mod rejoining;
-mod replacing;
 mod replicas;
 mod report;
 mod resolve;
 mod roles;
 mod self_heal_daemon;
-mod server;
 mod server_quorum;
+mod servers;
 mod service;
 mod settings;
-mod signals;
 mod state_file;
-mod statistics;
 mod store_files;
 mod store_writer;
 mod takeover;
-mod trash;
 mod volfiles;
-mod volume_lifecycle;
-mod volume_status;
+mod volume_admin;
 mod watchers;
 
 use std::ffi::OsString;

@@ -9,6 +9,10 @@ use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 
 use super::consensus::Committed;
 
+/// How long a `gluster` command waits for bricks to start or stop, or for this server's files and processes
+/// to match a new configuration.
+pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// How many configurations Raft has delivered since startup, and how many of them this server's files and
 /// processes have been updated to match.
 #[derive(Debug, Default)]
@@ -62,11 +66,11 @@ impl Configuration {
     }
 
     /// Waits until this server's files and processes have been updated for every configuration published so
-    /// far, or until `timeout`.
-    pub fn wait_until_reconciled(&self, timeout: Duration) {
+    /// far, or until [`SETTLE_TIMEOUT`].
+    pub fn wait_until_reconciled(&self) {
         let mut progress = self.progress();
         let published = progress.published;
-        self.progressed.wait_while_for(&mut progress, |now| now.reconciled < published, timeout);
+        self.progressed.wait_while_for(&mut progress, |now| now.reconciled < published, SETTLE_TIMEOUT);
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {

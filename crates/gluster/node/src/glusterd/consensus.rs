@@ -120,23 +120,20 @@ pub struct Consensus {
     is_member: Arc<AtomicBool>,
 }
 
-impl Consensus {
-    /// Applies the committed part of the stored log, reports the result to `host`, and starts the Raft
-    /// thread.
-    ///
-    /// # Errors
-    /// If Raft rejects the stored state.
-    pub fn start(storage: RaftStorage, host: impl RaftHost) -> Result<Self, raft::Error> {
-        let (sender, inbox) = channel();
-        let has_leader = Arc::new(AtomicBool::new(false));
-        let is_member = Arc::new(AtomicBool::new(storage.is_member()));
-        let mut driver = RaftDriver {
-            node: new_raw_node(storage)?,
-            pending: HashMap::new(),
-            host: Box::new(host),
-            has_leader: Arc::clone(&has_leader),
-            is_member: Arc::clone(&is_member),
-        };
+/// The Raft thread before it starts. Its host may need the [`Consensus`] handle, which therefore comes first.
+pub struct RaftThread {
+    node: RawNode<RaftStorage>,
+    inbox: Receiver<Event>,
+    has_leader: Arc<AtomicBool>,
+    is_member: Arc<AtomicBool>,
+}
+
+impl RaftThread {
+    /// Applies the committed part of the stored log, reports the result to `host`, and starts the thread.
+    pub fn start(self, host: impl RaftHost) {
+        let Self { node, inbox, has_leader, is_member } = self;
+        let mut driver =
+            RaftDriver { node, pending: HashMap::new(), host: Box::new(host), has_leader, is_member };
         // Apply all committed entries before serving anything, so that no component acts on an outdated
         // configuration.
         driver.process_ready();
@@ -145,7 +142,17 @@ impl Consensus {
             .name("consensus".into())
             .spawn(move || driver.run(&inbox))
             .expect("cannot start the Raft thread");
-        Ok(Self { events: sender, has_leader, is_member })
+    }
+}
+
+impl Consensus {
+    /// Fails if Raft rejects the stored state.
+    pub fn new(storage: RaftStorage) -> Result<(Self, RaftThread), raft::Error> {
+        let (events, inbox) = channel();
+        let has_leader = Arc::new(AtomicBool::new(false));
+        let is_member = Arc::new(AtomicBool::new(storage.is_member()));
+        let handle = Self { events, has_leader: Arc::clone(&has_leader), is_member: Arc::clone(&is_member) };
+        Ok((handle, RaftThread { node: new_raw_node(storage)?, inbox, has_leader, is_member }))
     }
 
     /// Proposes a change and blocks until this server has applied it.

@@ -2,27 +2,23 @@
 
 use std::net::TcpListener;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::sync::mpsc::channel;
 
 use anyhow::{Context, bail};
+use gluster_rpc::{Listener, Server};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use uuid::Uuid;
 
+use super::configuration::Configuration;
 use super::consensus::{Consensus, RaftStorage};
 use super::hooks::Hooks;
+use super::jobs::Jobs;
+use super::local_server::LocalServer;
 use super::peers::Secret;
-use super::processes::Processes;
-use super::server::{DaemonHost, Glusterd};
-use super::service::ManagementService;
 use super::settings::Settings;
-use super::{
-    Arguments, peer_monitor, quota_daemon, raft_log_path, rebalance_processes, reconciler, rejoining, roles,
-    secret_path, self_heal_daemon, server_quorum, takeover,
-};
-use gluster_rpc::{Listener, Server};
+use super::{Arguments, raft_log_path, roles, secret_path, takeover};
 
 /// The number of threads on which `glusterd` answers clients and peers. Requests are rare, but some wait for
 /// disks.
@@ -59,28 +55,29 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     let (storage, secret) = load_pool(&settings, id, arguments.force_new_pool)?;
 
     let (committed, committed_receiver) = channel();
-    let processes = Processes::new(settings.clone())?;
     let hooks =
         Hooks::start(&settings.directory).context("cannot create the directories of the hook scripts")?;
-    let glusterd = Arc::new(Glusterd::new(settings, id, secret, processes, committed));
-    glusterd.set_consensus(Consensus::start(storage, DaemonHost(Arc::clone(&glusterd)))?);
-    spawn("reconciler", &glusterd, move |glusterd| reconciler::run(glusterd, &committed_receiver, &hooks))?;
-    spawn("rebalance", &glusterd, rebalance_processes::supervise)?;
-    spawn("quota", &glusterd, quota_daemon::supervise)?;
-    spawn("self-heal", &glusterd, self_heal_daemon::supervise)?;
-    let observed = Arc::clone(&glusterd);
-    let _registration = observe::serve(observe::Program::Glusterd, "", move || observed.report());
-    spawn("peer-monitor", &glusterd, peer_monitor::run)?;
-    spawn("server-quorum", &glusterd, server_quorum::run)?;
+    let (consensus, raft_thread) = Consensus::new(storage)?;
+    let consensus = Arc::new(consensus);
+    let this_server = LocalServer { id, settings, configuration: Configuration::new(committed) };
+    let jobs = Jobs::new(this_server, Arc::clone(&consensus), secret)?;
+    raft_thread.start(jobs.raft_host);
+    spawn("reconciler", move || jobs.reconciler.run(&committed_receiver, &hooks))?;
+    spawn("rebalance", move || jobs.rebalance.supervise())?;
+    spawn("quota", move || jobs.quota.supervise())?;
+    spawn("self-heal", move || jobs.self_heal.supervise())?;
+    let _registration = observe::serve(observe::Program::Glusterd, "", move || jobs.reporter.report());
+    spawn("peer-monitor", move || jobs.peer_monitor.run())?;
+    spawn("server-quorum", move || jobs.bricks.enforce_server_quorum())?;
     let listeners = vec![Listener::Tcp(port), Listener::Unix(local)];
-    let server = Arc::new(Server::new(ManagementService(Arc::clone(&glusterd)), listeners)?);
+    let server = Arc::new(Server::new(jobs.service, listeners)?);
     if let Some(path) = &arguments.pid_file {
         std::fs::write(path, format!("{}\n", std::process::id()))
             .with_context(|| path.display().to_string())?;
     }
     tracing::info!("server {id} listens at {address}");
 
-    spawn("rejoining", &glusterd, rejoining::run)?;
+    spawn("rejoining", move || jobs.membership.rejoin_if_lost())?;
 
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     let (stopper, stopped) = (control.stopper(), Arc::clone(&server));
@@ -91,11 +88,11 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     });
     std::thread::scope(|scope| {
         scope.spawn(|| server.run(THREADS));
-        control.serve_with_roles(roles::required, |peer, request| glusterd.handle_command(peer.pid, request))
+        control.serve_with_roles(roles::required, |peer, request| jobs.commands.handle(peer.pid, request))
     })?;
-    glusterd.consensus().end();
-    if glusterd.wants_new_identity.load(Ordering::Acquire) {
-        if let Err(error) = glusterd.store_new_identity() {
+    consensus.end();
+    if jobs.identity.is_requested() {
+        if let Err(error) = jobs.identity.store() {
             tracing::error!("cannot reset the UUID: {error:#}");
         }
         return Ok(Ending::Restart);
@@ -149,11 +146,6 @@ fn load_pool(settings: &Settings, id: Uuid, force_new_pool: bool) -> anyhow::Res
 }
 
 /// Runs `task` on a named thread that is never joined.
-fn spawn(
-    name: &str,
-    glusterd: &Arc<Glusterd>,
-    task: impl FnOnce(&Glusterd) + Send + 'static,
-) -> std::io::Result<()> {
-    let glusterd = Arc::clone(glusterd);
-    std::thread::Builder::new().name(name.into()).spawn(move || task(&glusterd)).map(drop)
+fn spawn(name: &str, task: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+    std::thread::Builder::new().name(name.into()).spawn(task).map(drop)
 }

@@ -1,5 +1,4 @@
-//! Enforces what a stored unsupported setting prevents: adoption, changes to a held volume, and serving
-//! volfiles.
+//! Enforces what a stored unsupported setting prevents: changes to a held volume, and serving volfiles.
 
 use gluster_api::quota::QuotaCommand;
 use gluster_api::rebalance::RemovalStep;
@@ -9,51 +8,30 @@ use gluster_conf::store::Companion;
 use gluster_engine::pool::Pool;
 use support::Risk;
 
-use super::server::Glusterd;
+use super::local_server::LocalServer;
 use super::store_files;
 
-impl Glusterd {
-    /// Lists the settings that Lockstep does not support in this server's glusterd.vol and in the additional
-    /// files in `glusterd`'s working directory. Those files are read on each call, so removing one takes
-    /// effect at once.
-    pub(super) fn server_findings(&self) -> Vec<Finding> {
-        let directory = &self.settings.directory;
-        let mut found = self.settings.findings.clone();
-        for kind in Companion::unsupported() {
-            let paths = conf::include::matches(&conf::FileSystem, &directory.join("options"), kind.pattern)
-                .unwrap_or_default();
-            found.extend(paths.iter().filter_map(|path| {
-                let name = path.strip_prefix(directory).unwrap_or(path).to_string_lossy();
-                kind.check(&name, &store_files::text(path).unwrap_or_default())
-            }));
-        }
-        found
+/// Lists the settings that Lockstep does not support in this server's glusterd.vol and in the additional
+/// files in `glusterd`'s working directory. Those files are read on each call, so removing one takes
+/// effect at once.
+pub fn server_findings(local: &LocalServer) -> Vec<Finding> {
+    let directory = &local.settings.directory;
+    let mut found = local.settings.findings.clone();
+    for kind in Companion::unsupported() {
+        let paths = conf::include::matches(&conf::FileSystem, &directory.join("options"), kind.pattern)
+            .unwrap_or_default();
+        found.extend(paths.iter().filter_map(|path| {
+            let name = path.strip_prefix(directory).unwrap_or(path).to_string_lossy();
+            kind.check(&name, &store_files::text(path).unwrap_or_default())
+        }));
     }
+    found
+}
 
-    /// Whether volfiles must be withheld from other hosts, because GlusterFS would restrict access to them in
-    /// a way that Lockstep cannot.
-    pub(super) fn withholds_volfiles(&self) -> bool {
-        self.server_findings().iter().any(|finding| finding.setting.risk == Risk::Unsafe)
-    }
-
-    /// Refuses to take over a GlusterFS pool that uses any unsupported setting. The other servers check their
-    /// own local files when they are invited.
-    pub(super) fn check_adoptable(&self, pool: &Pool) -> Result<(), Refusal> {
-        let own = pool.findings().into_iter().chain(self.server_findings());
-        let mut lines: Vec<String> = own.map(|finding| finding.setting.to_string()).collect();
-        lines.extend(super::takeover::peer_problems(&self.settings));
-        for volume in &pool.volumes {
-            let named = |finding: Finding| format!("volume {}: {}", volume.name, finding.setting);
-            lines.extend(volume.findings().into_iter().map(named));
-        }
-        if lines.is_empty() {
-            return Ok(());
-        }
-        Refusal::new(format!(
-            "nothing is taken over, because Lockstep would not serve all of the pool:\n{}",
-            lines.join("\n")
-        ))
-    }
+/// Whether volfiles must be withheld from other hosts, because GlusterFS would restrict access to them in
+/// a way that Lockstep cannot.
+pub fn withholds_volfiles(local: &LocalServer) -> bool {
+    server_findings(local).iter().any(|finding| finding.setting.risk == Risk::Unsafe)
 }
 
 /// Refuses a request that would change a volume, or make Lockstep serve it, while the volume has an unsafe

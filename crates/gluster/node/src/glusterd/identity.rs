@@ -2,7 +2,8 @@
 //!
 //! Every thread of `glusterd` relies on the UUID, so the daemon stops, changes its files and executes itself again.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use gluster_api::Refusal;
 use gluster_engine::pool::{Peer, Pool};
@@ -10,9 +11,10 @@ use gluster_engine::store;
 use rustix::process::Signal;
 use uuid::Uuid;
 
-use super::consensus::RaftStorage;
-use super::server::Glusterd;
-use super::{raft_log_path, store_files};
+use super::consensus::{Consensus, RaftStorage};
+use super::local_server::LocalServer;
+use super::peers::Secret;
+use super::{raft_log_path, secret_path, store_files};
 
 /// Refuses if anything refers to this server's UUID.
 fn check_unused(pool: &Pool) -> Result<(), Refusal> {
@@ -27,31 +29,46 @@ fn check_unused(pool: &Pool) -> Result<(), Refusal> {
     Ok(())
 }
 
-impl Glusterd {
+/// A reset is requested while the daemon runs, and stored once it has stopped.
+pub struct IdentityReset {
+    local: Arc<LocalServer>,
+    consensus: Arc<Consensus>,
+    is_requested: AtomicBool,
+}
+
+impl IdentityReset {
+    pub fn new(local: Arc<LocalServer>, consensus: Arc<Consensus>) -> Self {
+        Self { local, consensus, is_requested: AtomicBool::default() }
+    }
+
+    pub fn is_requested(&self) -> bool {
+        self.is_requested.load(Ordering::Acquire)
+    }
+
     /// Makes the daemon stop and then reset its UUID.
-    pub(super) fn request_new_identity(&self, pool: &Pool) -> Result<(), Refusal> {
+    pub fn request(&self, pool: &Pool) -> Result<(), Refusal> {
         check_unused(pool)?;
-        if !self.consensus().is_member() {
+        if !self.consensus.is_member() {
             return Refusal::new("The store belongs to GlusterFS's glusterd: run 'gluster adopt' first");
         }
-        self.wants_new_identity.store(true, Ordering::Release);
+        self.is_requested.store(true, Ordering::Release);
         rustix::process::kill_process(rustix::process::getpid(), Signal::TERM)
             .map_err(|error| Refusal(error.to_string()))
     }
 
     /// Stores a new UUID, and a log that keeps the pool-wide options. The daemon must have stopped taking requests.
-    pub(super) fn store_new_identity(&self) -> anyhow::Result<()> {
-        let pool = self.pool();
+    pub fn store(&self) -> anyhow::Result<()> {
+        let pool = self.local.pool();
         check_unused(&pool)?;
         let id = Uuid::new_v4();
         let renamed = Pool { peers: vec![Peer { id, names: Vec::new() }], ..Pool::clone(&pool) };
         let mut file = store::identity(id);
         file.0.retain(|(key, _)| key == "UUID");
         file.push("operating-version", pool.op_version());
-        store_files::replace(&self.settings.directory.join("glusterd.info"), &file)?;
-        RaftStorage::founded(&raft_log_path(&self.settings), id, renamed).write()?;
+        store_files::replace(&self.local.settings.directory.join("glusterd.info"), &file)?;
+        RaftStorage::founded(&raft_log_path(&self.local.settings), id, renamed).write()?;
         // A clone has its original's secret too.
-        super::peers::Secret::new().write(&super::secret_path(&self.settings))?;
+        Secret::new().write(&secret_path(&self.local.settings))?;
         tracing::info!("this server's UUID is now {id}");
         Ok(())
     }

@@ -1,16 +1,11 @@
-//! TLS on `glusterd`'s port and between the servers of a pool, which the file `secure-access` turns on, and a
-//! check of the bricks' TLS files.
+//! TLS on `glusterd`'s port and between the servers of a pool, which the file `secure-access` turns on.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::ensure;
-use gluster_api::{Brick, Volume};
-use gluster_format::volfile;
 use gluster_rpc::{SECURE_ACCESS, TlsConfig, secure_access};
 use observe::{Subject, condition};
-
-use super::server::Glusterd;
 
 /// Whether this `glusterd` uses TLS, which is decided when it starts.
 #[derive(Clone, Debug, Default)]
@@ -63,17 +58,5 @@ impl ManagementTls {
             _ => return,
         };
         subject.raise(&condition::TLS_NOT_APPLIED, reason);
-    }
-}
-
-impl Glusterd {
-    /// Checks that Lockstep's brick could use the TLS files, if the volume has `server.ssl`. OpenSSL accepts more
-    /// kinds of key.
-    pub(super) fn check_tls_files(&self, volume: &Volume, brick: &Brick) -> Result<(), tls::Error> {
-        let text = self.served_brick_volfile(volume, brick).unwrap_or_default();
-        let translators = volfile::parse(&text).unwrap_or_default();
-        let mut configs =
-            translators.iter().filter_map(|translator| TlsConfig::if_enabled(&translator.options));
-        configs.try_for_each(|config| config.context().map(drop))
     }
 }

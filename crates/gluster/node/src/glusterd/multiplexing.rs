@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gluster_api::{Brick, Implementation, Refusal, Volume, VolumeState};
@@ -15,8 +16,9 @@ use gluster_engine::pool::Pool;
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
-use super::processes::BrickProcess;
-use super::server::Glusterd;
+use super::consensus::Consensus;
+use super::local_server::LocalServer;
+use super::processes::{BrickProcess, Processes};
 
 /// The argument that marks a shared process.
 pub const FLAG: &str = "--brick-mux";
@@ -84,7 +86,18 @@ pub struct Attached<'a> {
     pub process: BrickProcess,
 }
 
-impl Glusterd {
+/// Decides which bricks share a process.
+pub struct Multiplexer {
+    local: Arc<LocalServer>,
+    consensus: Arc<Consensus>,
+    processes: Arc<Processes>,
+}
+
+impl Multiplexer {
+    pub fn new(local: Arc<LocalServer>, consensus: Arc<Consensus>, processes: Arc<Processes>) -> Self {
+        Self { local, consensus, processes }
+    }
+
     fn attached<'a>(&self, pool: &'a Pool) -> Vec<Attached<'a>> {
         let find =
             |volume: &'a Volume, brick: &'a Brick| {
@@ -93,23 +106,23 @@ impl Glusterd {
                     .then_some(Attached { volume, brick, process })
             };
         let of_volume =
-            |volume: &'a Volume| self.local_bricks(volume).filter_map(move |brick| find(volume, brick));
+            |volume: &'a Volume| self.local.bricks(volume).filter_map(move |brick| find(volume, brick));
         pool.volumes.iter().flat_map(of_volume).collect()
     }
 
     /// Gives a starting server a moment to learn the options that changed while it was down. They decide which bricks
     /// share a process, and a running brick is not moved later.
-    pub(super) fn await_options_for_multiplexing(&self, pool: &Pool) {
+    pub fn await_options(&self, pool: &Pool) {
         let is_down = |volume: &Volume| {
             volume.state == VolumeState::Started
-                && self.local_bricks(volume).any(|brick| self.processes.brick(&volume.name, brick).is_none())
+                && self.local.bricks(volume).any(|brick| self.processes.brick(&volume.name, brick).is_none())
         };
         if !is_on(pool) || pool.peers.len() < 2 || !pool.volumes.iter().any(is_down) {
             return;
         }
         let until = Instant::now() + LEADER_TIMEOUT;
         while Instant::now() < until {
-            if self.consensus().has_leader() {
+            if self.consensus.has_leader() {
                 return std::thread::sleep(CATCH_UP_TIME);
             }
             std::thread::sleep(POLL);
@@ -121,7 +134,7 @@ impl Glusterd {
     ///
     /// # Errors
     /// If a process does not reply. It may still attach the brick, so no other process must be tried.
-    pub(super) fn attach_brick(
+    pub fn attach_brick(
         &self,
         pool: &Pool,
         volume: &Volume,
@@ -160,7 +173,7 @@ impl Glusterd {
 
     /// Stops the bricks whose TLS options change while they share a port with another volume. Returns them, as they
     /// are in `before`, to be started again.
-    pub(super) fn detach_for_tls<'a>(&self, before: &'a Pool, pool: &Pool) -> Vec<Attached<'a>> {
+    pub fn detach_for_tls<'a>(&self, before: &'a Pool, pool: &Pool) -> Vec<Attached<'a>> {
         let has_changed = |old: &Volume| {
             pool.volumes.iter().any(|new| new.id == old.id && tls_options(new) != tls_options(old))
         };
@@ -182,13 +195,13 @@ impl Glusterd {
 
     /// Refuses unless this server's bricks run as GlusterFS would run them under `cluster.brick-multiplex`.
     /// Otherwise it would start a second process on a brick, or kill a shared one to stop a single brick.
-    pub(super) fn check_multiplexing_for_hand_back(&self) -> Result<(), Refusal> {
-        let pool = self.pool();
+    pub fn check_for_hand_back(&self) -> Result<(), Refusal> {
+        let pool = self.local.pool();
         let is_on = is_on(&pool);
         let mut bricks = pool
             .volumes
             .iter()
-            .flat_map(|volume| self.local_bricks(volume).map(move |brick| (volume, brick)));
+            .flat_map(|volume| self.local.bricks(volume).map(move |brick| (volume, brick)));
         let odd = bricks.find(|(volume, brick)| {
             let Some(running) = self.processes.brick(&volume.name, brick) else { return false };
             if is_on {
@@ -196,7 +209,7 @@ impl Glusterd {
             }
             running.is_shared
                 || self.processes.brick_socket(&volume.name, brick)
-                    != self.settings.brick_socket(&volume.name, brick)
+                    != self.local.settings.brick_socket(&volume.name, brick)
         });
         match odd {
             None => Ok(()),

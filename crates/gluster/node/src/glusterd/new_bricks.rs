@@ -2,11 +2,10 @@
 //! it for everything (`glusterd_handle_replicate_brick_ops`). Otherwise its empty root would look as valid as
 //! theirs.
 
-mod starter;
-
 use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use gluster_api::{Brick, Volume};
@@ -14,9 +13,9 @@ use gluster_engine::pool::Change;
 use gluster_engine::volgen;
 use rustix::fs::XattrFlags;
 
-use super::replicas::{Replica, blames, changelog_key, is_blank};
-use super::server::Glusterd;
-pub use starter::BrickStarter;
+use super::local_server::LocalServer;
+use super::processes::Processes;
+use super::replicas::{Inspector, Replica, blames, changelog_key, is_blank};
 
 /// A `trusted.afr.dirty` value with the entry counter set.
 const DIRTY: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
@@ -51,19 +50,30 @@ fn new_replicas<'a>(
     found.into_iter()
 }
 
-impl Glusterd {
+/// Marks this server's empty bricks as heal sinks.
+pub struct HealMarker {
+    local: Arc<LocalServer>,
+    processes: Arc<Processes>,
+    inspector: Arc<Inspector>,
+}
+
+impl HealMarker {
+    pub fn new(local: Arc<LocalServer>, processes: Arc<Processes>, inspector: Arc<Inspector>) -> Self {
+        Self { local, processes, inspector }
+    }
+
     /// Marks this server's new replicas for healing, before they are started.
     ///
     /// # Errors
     /// If the other replicas have not recorded the pending heal. The brick must not be served then.
-    pub(super) fn mark_new_replicas(
+    pub fn mark_new_replicas(
         &self,
         before: &Volume,
         volume: &Volume,
         changes: &[Change],
     ) -> anyhow::Result<()> {
         for brick in new_replicas(before, volume, changes) {
-            if brick.server == self.id && self.processes.brick(&volume.name, brick).is_none() {
+            if brick.server == self.local.id && self.processes.brick(&volume.name, brick).is_none() {
                 let is_unfilled = is_blank(Path::new(&brick.path))
                     && !self.siblings(volume, brick).iter().all(Replica::is_empty);
                 self.mark_for_heal(volume, brick, is_unfilled).with_context(|| format!("brick {brick}"))?;
@@ -75,14 +85,16 @@ impl Glusterd {
     /// Reads the heal state of the other bricks in a brick's replica set.
     fn siblings<'a>(&self, volume: &'a Volume, brick: &Brick) -> Vec<Replica<'a>> {
         let sets = volume.sets().filter(|set| set.contains(brick));
-        sets.flat_map(|set| self.inspect(volume, set)).filter(|other| other.brick != brick).collect()
+        sets.flat_map(|set| self.inspector.inspect(volume, set))
+            .filter(|other| other.brick != brick)
+            .collect()
     }
 
     /// Marks a brick for healing if it has become empty without a command, as on a reinstalled server.
     ///
     /// # Errors
     /// If the brick is empty and the other replicas have not recorded that. It must not be served then.
-    pub(super) fn mark_if_empty(&self, volume: &Volume, brick: &Brick) -> anyhow::Result<()> {
+    pub fn mark_if_empty(&self, volume: &Volume, brick: &Brick) -> anyhow::Result<()> {
         let root = Path::new(&brick.path);
         if !volume.is_redundant() || !root.is_dir() || !is_blank(root) || blames(root, &brick.id) == Ok(true)
         {

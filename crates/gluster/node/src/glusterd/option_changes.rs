@@ -1,7 +1,10 @@
 //! `volume set` and `volume reset`. An unsupported setting cannot be added, and a stored one can always be
 //! removed.
 
+mod trash;
+
 use std::path::Path;
+use std::sync::Arc;
 
 use gluster_api::quota::{DEEM_STATFS, INODE_QUOTA, QUOTA};
 use gluster_api::{Refusal, Response};
@@ -11,9 +14,11 @@ use gluster_engine::pool::{Change, Pool, check_disperse_option};
 use gluster_engine::store;
 use support::Support;
 
-use super::commands::SETTLE_TIMEOUT;
-use super::consensus::RaftStorage;
-use super::server::Glusterd;
+use super::consensus::{Consensus, RaftStorage};
+use super::local_server::LocalServer;
+use super::proposer::Proposer;
+use super::servers::Servers;
+use super::store_writer::StoreWriter;
 use super::{holding, raft_log_path, store_files};
 
 /// The options that GlusterFS rejects in `volume set`, because it changes them with dedicated commands.
@@ -39,14 +44,28 @@ fn findings_of(pool: &Pool, name: &str) -> Vec<Finding> {
     pool.volume(name).map_or_else(|_| pool.findings(), |volume| volume.findings())
 }
 
-impl Glusterd {
+/// Checks and commits changes to the options of a volume or of the pool.
+pub struct OptionChanges {
+    local: Arc<LocalServer>,
+    consensus: Arc<Consensus>,
+    store: Arc<StoreWriter>,
+    servers: Arc<Servers>,
+    proposer: Arc<Proposer>,
+}
+
+impl OptionChanges {
+    pub fn new(
+        local: Arc<LocalServer>,
+        consensus: Arc<Consensus>,
+        store: Arc<StoreWriter>,
+        servers: Arc<Servers>,
+        proposer: Arc<Proposer>,
+    ) -> Self {
+        Self { local, consensus, store, servers, proposer }
+    }
+
     /// `volume set`: applies all of the options or none.
-    pub(super) fn set_options(
-        &self,
-        pool: &Pool,
-        name: String,
-        typed: Vec<(String, String)>,
-    ) -> Result<Response, Refusal> {
+    pub fn set(&self, pool: &Pool, name: String, typed: Vec<(String, String)>) -> Result<Response, Refusal> {
         let volume = if name == "all" { None } else { Some(pool.volume(&name)?) };
         for (key, value) in &typed {
             let key = options::key_in(key, pool.release())?;
@@ -65,7 +84,7 @@ impl Glusterd {
         {
             let invalid = || Refusal(format!("invalid number format \"{value}\" in option \"{OP_VERSION}\""));
             let change = Change::RaiseOpVersion(value.parse().map_err(|_| invalid())?);
-            return self.propose(pool, change).map(|()| Response::Done { remark: None });
+            return self.proposer.propose(pool, change).map(|()| Response::Done { remark: None });
         }
         if let (Some(volume), [(key, value)]) = (volume, &typed[..])
             && let Ok(key) = options::key(key)
@@ -74,7 +93,7 @@ impl Glusterd {
             && (volume.quota.is_none() || ![QUOTA, INODE_QUOTA].contains(&key))
             && options::boolean(value) == Some(false)
         {
-            return self.reset_option(pool, name, Some(key.to_owned()));
+            return self.reset(pool, name, Some(key.to_owned()));
         }
         // A held brick does not reload its volfile, so any other option would be accepted without effect.
         if let Some(volume) = volume.filter(|_| !typed.iter().all(|(key, _)| is_unsupported(key))) {
@@ -85,12 +104,7 @@ impl Glusterd {
     }
 
     /// `volume reset`: resets one option, or all if `key` is `None`.
-    pub(super) fn reset_option(
-        &self,
-        pool: &Pool,
-        name: String,
-        key: Option<String>,
-    ) -> Result<Response, Refusal> {
+    pub fn reset(&self, pool: &Pool, name: String, key: Option<String>) -> Result<Response, Refusal> {
         if let (Ok(volume), Some(Ok(key @ (QUOTA | INODE_QUOTA)))) =
             (pool.volume(&name), key.as_deref().map(options::key))
             && (volume.quota.is_some() || !options::is_on(&volume.options, key))
@@ -116,23 +130,23 @@ impl Glusterd {
     ) -> Result<Response, Refusal> {
         let mut changed = pool.clone();
         changed.apply(&change)?;
-        if !self.consensus().is_member() {
+        if !self.consensus.is_member() {
             if findings_of(&changed, name).len() < findings_of(pool, name).len() {
                 return self.repair_before_adoption(changed, name);
             }
         } else if let Some(key) =
             keys.iter().find(|key| op_version_of(key).is_none_or(|of| of > OP_VERSION_10))
         {
-            self.require_current_release(pool, &format!("{key} can be changed"))?;
+            self.proposer.require_current_release(pool, &format!("{key} can be changed"))?;
         }
         // As in GlusterFS, setting an option raises the op-version to the one that introduced it.
         let needed = keys.iter().filter_map(|key| op_version_of(key)).max();
         if let (Change::Set { .. }, Some(needed)) =
             (&change, needed.filter(|needed| *needed > pool.op_version()))
         {
-            self.propose(pool, Change::RaiseOpVersion(needed))?;
+            self.proposer.propose(pool, Change::RaiseOpVersion(needed))?;
         }
-        self.propose(pool, change).map(|()| Response::Done { remark: None })
+        self.proposer.propose(pool, change).map(|()| Response::Done { remark: None })
     }
 
     /// Removes an unsupported setting from this server's store files before the pool is taken over from
@@ -146,20 +160,21 @@ impl Glusterd {
                     findings::lines(&volume.findings())
                 ));
             }
-            Ok(volume) => self.write_files(volume, changed.release()),
-            Err(_) => {
-                store_files::replace(&self.settings.directory.join("options"), &store::options(&changed))
-            }
+            Ok(volume) => self.store.write_files(volume, changed.release()),
+            Err(_) => store_files::replace(
+                &self.local.settings.directory.join("options"),
+                &store::options(&changed),
+            ),
         };
-        written.map_err(|error| Refusal(format!("{}: {error}", self.settings.directory.display())))?;
+        written.map_err(|error| Refusal(format!("{}: {error}", self.local.settings.directory.display())))?;
         let remark: Option<String> = (changed.peers.len() > 1)
             .then(|| "The pool is not adopted yet, so only this server changed. Run the same command on each of the others.".into());
-        self.consensus().replace_log(RaftStorage::non_voter(
-            &raft_log_path(&self.settings),
-            self.id,
+        self.consensus.replace_log(RaftStorage::non_voter(
+            &raft_log_path(&self.local.settings),
+            self.local.id,
             changed,
         ));
-        self.configuration.wait_until_reconciled(SETTLE_TIMEOUT);
+        self.local.configuration.wait_until_reconciled();
         Ok(Response::Done { remark })
     }
 }

@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 
 use gluster_api::{Volume, VolumeState};
 use gluster_engine::pool::Pool;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::consensus::raft_id;
-use super::peers::{PeerConnector, PeerReply, PeerRequest};
-use super::server::Glusterd;
+use super::consensus::{Consensus, raft_id};
+use super::local_server::LocalServer;
+use super::peer_client::PeerClient;
+use super::peers::{PeerReply, PeerRequest};
+use super::processes::Processes;
 
 /// The interval at which glusterd asks each peer whether it is up and which of its bricks are down.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -25,8 +27,13 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const START_GRACE: Duration = Duration::from_secs(30);
 
 /// The latest poll results for all peers.
-#[derive(Default)]
-pub struct PeerMonitor(Mutex<MonitorState>);
+pub struct PeerMonitor {
+    local: Arc<LocalServer>,
+    consensus: Arc<Consensus>,
+    processes: Arc<Processes>,
+    client: Arc<PeerClient>,
+    state: Mutex<MonitorState>,
+}
 
 #[derive(Default)]
 struct MonitorState {
@@ -49,104 +56,109 @@ struct PeerPoll {
 }
 
 impl PeerMonitor {
-    fn lock(&self) -> MutexGuard<'_, MonitorState> {
-        self.0.lock()
+    pub fn new(
+        local: Arc<LocalServer>,
+        consensus: Arc<Consensus>,
+        processes: Arc<Processes>,
+        client: Arc<PeerClient>,
+    ) -> Self {
+        Self { local, consensus, processes, client, state: Mutex::default() }
     }
 
     /// Records that the pool's configuration has changed. For a while after that, processes that have yet to
     /// start are not reported as down.
     pub fn pool_changed(&self) {
-        self.lock().changed = Some(Instant::now());
+        self.state.lock().changed = Some(Instant::now());
     }
 
     /// Records that this server has finished starting the bricks and self-heal daemons that the configuration
     /// `pool` requires. From now on, any of them that is not running counts as down.
     pub fn record_reconciled(&self, pool: &Arc<Pool>) {
-        self.lock().reconciled = Arc::clone(pool);
+        self.state.lock().reconciled = Arc::clone(pool);
     }
 
     /// Whether a brick or self-heal daemon of `volume` should be running by now, and so counts as down if it
     /// is not. `needs` tells whether a given configuration of the volume requires that process.
     pub fn is_due(&self, volume: &Volume, needs: impl Fn(&Volume) -> bool) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         let is_late = state.changed.is_none_or(|at| at.elapsed() > START_GRACE);
         needs(volume) && (is_late || state.reconciled.volume(&volume.name).is_ok_and(needs))
     }
 
     /// Why TLS with a peer failed at the last poll, if it did.
     pub fn tls_error(&self, server: Uuid) -> Option<tls::Error> {
-        self.lock().peers.get(&server)?.tls_error.clone()
+        self.state.lock().peers.get(&server)?.tls_error.clone()
     }
 
     /// Whether the last poll of a peer used TLS. `None` if it got no reply.
     pub fn is_encrypted(&self, server: Uuid) -> Option<bool> {
-        self.lock().peers.get(&server)?.is_encrypted
+        self.state.lock().peers.get(&server)?.is_encrypted
     }
 
     /// The bricks that a peer last reported as down, or `None` if the peer does not reply.
     pub fn down_bricks(&self, server: Uuid) -> Option<Vec<String>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let peer = state.peers.entry(server).or_default();
         let is_down = peer.has_failed || peer.sent_at.is_some_and(|at| at.elapsed() > REPLY_TIMEOUT);
         (!is_down).then(|| peer.down_bricks.clone())
     }
-}
 
-/// Polls the peers and never returns. Each poll has its own thread, so a hung peer delays no other.
-pub fn run(glusterd: &Glusterd) {
-    std::thread::scope(|scope| {
-        loop {
-            let (pool, is_member) = (glusterd.pool(), glusterd.consensus().is_member());
-            let mut state = glusterd.peer_monitor.lock();
-            state.peers.retain(|id, _| pool.peer(*id).is_some());
-            for id in pool.peers.iter().map(|peer| peer.id).filter(|id| is_member && *id != glusterd.id) {
-                state.peers.entry(id).or_default().sent_at.get_or_insert_with(|| {
-                    scope.spawn(move || poll(glusterd, id));
-                    Instant::now()
-                });
+    /// Polls the peers and never returns. Each poll has its own thread, so a hung peer delays no other.
+    pub fn run(&self) {
+        std::thread::scope(|scope| {
+            loop {
+                let (pool, is_member) = (self.local.pool(), self.consensus.is_member());
+                let mut state = self.state.lock();
+                state.peers.retain(|id, _| pool.peer(*id).is_some());
+                for id in pool.peers.iter().map(|peer| peer.id).filter(|id| is_member && *id != self.local.id)
+                {
+                    state.peers.entry(id).or_default().sent_at.get_or_insert_with(|| {
+                        scope.spawn(move || self.poll(id));
+                        Instant::now()
+                    });
+                }
+                drop(state);
+                observe::refresh();
+                std::thread::sleep(INTERVAL);
             }
-            drop(state);
+        });
+    }
+
+    fn poll(&self, server: Uuid) {
+        let reply = self
+            .client
+            .connect(raft_id(server))
+            .and_then(|mut link| Ok((link.request(&PeerRequest::DownBricks)?, link.is_encrypted())));
+        let peer = match reply {
+            Ok((PeerReply::Bricks(down_bricks), is_encrypted)) => {
+                PeerPoll { down_bricks, is_encrypted: Some(is_encrypted), ..PeerPoll::default() }
+            }
+            failed => {
+                let tls_error = failed.err().and_then(|why| tls::Error::within(&why).cloned());
+                PeerPoll { has_failed: true, tls_error, ..PeerPoll::default() }
+            }
+        };
+        let known = self.tls_error(server).map(|why| why.to_string());
+        if let Some(why) = peer.tls_error.as_ref().filter(|why| Some(why.to_string()) != known)
+            && let Some(other) = self.local.pool().peer(server)
+        {
+            tracing::warn!("no TLS connection with glusterd on {}: {why}", other.name());
+        }
+        let before = self.down_bricks(server);
+        self.state.lock().peers.insert(server, peer);
+        if self.down_bricks(server) != before {
             observe::refresh();
-            std::thread::sleep(INTERVAL);
         }
-    });
-}
-
-fn poll(glusterd: &Glusterd, server: Uuid) {
-    let reply = glusterd
-        .open(raft_id(server))
-        .and_then(|mut link| Ok((link.request(&PeerRequest::DownBricks)?, link.is_encrypted())));
-    let peer = match reply {
-        Ok((PeerReply::Bricks(down_bricks), is_encrypted)) => {
-            PeerPoll { down_bricks, is_encrypted: Some(is_encrypted), ..PeerPoll::default() }
-        }
-        failed => {
-            let tls_error = failed.err().and_then(|why| tls::Error::within(&why).cloned());
-            PeerPoll { has_failed: true, tls_error, ..PeerPoll::default() }
-        }
-    };
-    let known = glusterd.peer_monitor.tls_error(server).map(|why| why.to_string());
-    if let Some(why) = peer.tls_error.as_ref().filter(|why| Some(why.to_string()) != known)
-        && let Some(other) = glusterd.pool().peer(server)
-    {
-        tracing::warn!("no TLS connection with glusterd on {}: {why}", other.name());
     }
-    let before = glusterd.peer_monitor.down_bricks(server);
-    glusterd.peer_monitor.lock().peers.insert(server, peer);
-    if glusterd.peer_monitor.down_bricks(server) != before {
-        observe::refresh();
-    }
-}
 
-impl Glusterd {
     /// This server's bricks that should be running and are not.
-    pub(super) fn down_bricks(&self, pool: &Pool) -> Vec<String> {
+    pub fn local_down_bricks(&self, pool: &Pool) -> Vec<String> {
         let own = pool
             .volumes
             .iter()
-            .flat_map(|volume| self.local_bricks(volume).map(move |brick| (volume, brick)));
+            .flat_map(|volume| self.local.bricks(volume).map(move |brick| (volume, brick)));
         let down = own.filter(|(volume, brick)| {
-            self.peer_monitor.is_due(volume, |volume| {
+            self.is_due(volume, |volume| {
                 volume.state == VolumeState::Started && volume.bricks.contains(brick)
             }) && self.processes.brick(&volume.name, brick).is_none()
         });

@@ -1,97 +1,70 @@
 //! Handles the requests that servers of the pool, including this one, send to this server.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use gluster_api::{ProcessRole, ProcessStatus, Refusal};
+use gluster_api::Refusal;
 
+use super::brick_access::BrickAccess;
+use super::brick_path;
+use super::brick_supervisor::BrickSupervisor;
+use super::consensus::Consensus;
+use super::local_server::LocalServer;
+use super::membership::Membership;
+use super::multiplexing::Multiplexer;
+use super::peer_monitor::PeerMonitor;
 use super::peers::{PeerReply, PeerRequest};
-use super::server::Glusterd;
-use super::{brick_ops, brick_path, disks};
+use super::processes::Processes;
+use super::rebalance_processes::RebalanceProcesses;
+use super::replicas::{self, Inspector};
+use super::self_heal_daemon::SelfHealDaemon;
+use super::store_writer::StoreWriter;
+use super::watchers::Watchers;
 
 /// How long to wait for this server to apply a change that the requesting server has already applied.
 const LAG_MAX: Duration = Duration::from_secs(3);
 
 const LAG_POLL: Duration = Duration::from_millis(20);
 
-/// Counts the entries in a brick's heal index, without the base files. `None` if the index cannot be read.
-fn pending_heals(brick: &str) -> Option<usize> {
-    let index = std::fs::read_dir(Path::new(brick).join(".glusterfs/indices/xattrop")).ok()?;
-    let names = index.filter_map(|entry| Some(entry.ok()?.file_name()));
-    Some(names.filter(|name| !name.as_encoded_bytes().starts_with(b"xattrop-")).count())
+/// Passes each request to the job that executes it.
+pub struct PeerRequests {
+    pub(super) local: Arc<LocalServer>,
+    pub(super) consensus: Arc<Consensus>,
+    pub(super) processes: Arc<Processes>,
+    pub(super) watchers: Arc<Watchers>,
+    pub(super) peer_monitor: Arc<PeerMonitor>,
+    pub(super) membership: Arc<Membership>,
+    pub(super) rebalance: Arc<RebalanceProcesses>,
+    pub(super) self_heal: Arc<SelfHealDaemon>,
+    pub(super) store: Arc<StoreWriter>,
+    pub(super) multiplexer: Arc<Multiplexer>,
+    pub(super) inspector: Arc<Inspector>,
+    pub(super) bricks: Arc<BrickSupervisor>,
+    pub(super) brick_access: BrickAccess,
 }
 
-impl Glusterd {
+impl PeerRequests {
     /// Waits briefly until this server knows the volume. A change needs only a majority to commit, so a
     /// request for `volume start` can arrive before this server has applied `volume create`.
     fn await_volume(&self, name: &str) {
         let deadline = Instant::now() + LAG_MAX;
-        while self.pool().volume(name).is_err() && Instant::now() < deadline {
+        while self.local.pool().volume(name).is_err() && Instant::now() < deadline {
             std::thread::sleep(LAG_POLL);
         }
     }
 
-    /// The status of this server's processes for a volume.
-    fn local_status(&self, name: &str, in_depth: bool) -> Result<Vec<ProcessStatus>, Refusal> {
-        let pool = self.pool();
-        let volume = pool.volume(name)?;
-        let host = pool.peer(self.id).map_or("", |peer| peer.name()).to_owned();
-        let own = volume.bricks.iter().filter(|brick| brick.server == self.id);
-        let mut processes: Vec<ProcessStatus> = own
-            .map(|brick| {
-                let running = self.processes.brick(name, brick);
-                let clients = if in_depth && running.is_some() {
-                    let socket = self.processes.brick_socket(name, brick);
-                    brick_ops::clients(&socket, &brick.path).unwrap_or_else(|error| {
-                        tracing::warn!(
-                            "cannot query brick {brick} for its client list at {}: {error}",
-                            socket.display()
-                        );
-                        Vec::new()
-                    })
-                } else {
-                    Vec::new()
-                };
-                ProcessStatus {
-                    role: ProcessRole::Brick(brick.into()),
-                    server: self.id,
-                    host: host.clone(),
-                    pid: running.map(|running| running.pid),
-                    port: running.map_or(0, |running| running.port),
-                    disk: disks::status(Path::new(&brick.path)),
-                    clients,
-                    pending_heals: if in_depth { pending_heals(&brick.path) } else { None },
-                }
-            })
-            .collect();
-        let daemon = |role: ProcessRole, pid: Option<u32>| ProcessStatus {
-            role,
-            server: self.id,
-            host: host.clone(),
-            pid,
-            port: 0,
-            disk: None,
-            clients: Vec::new(),
-            pending_heals: None,
-        };
-        if volume.wants_self_heal() && !processes.is_empty() {
-            processes.push(daemon(ProcessRole::SelfHeal, self.self_heal_pid(volume)));
-        }
-        if volume.wants_quota_daemon() {
-            processes.push(daemon(ProcessRole::Quota, self.quota_daemon_pid()));
-        }
-        Ok(processes)
-    }
-
     /// Executes a request from a peer, or from this server itself.
-    pub fn handle_peer_request(&self, request: PeerRequest) -> PeerReply {
+    pub fn handle(&self, request: PeerRequest) -> PeerReply {
         let done =
             |outcome: Result<(), Refusal>| outcome.map_or_else(PeerReply::Refused, |()| PeerReply::Done);
         match request {
             PeerRequest::Ping | PeerRequest::KnowsAllKeys => PeerReply::Done,
-            PeerRequest::DownBricks => PeerReply::Bricks(self.down_bricks(&self.pool())),
+            PeerRequest::DownBricks => {
+                PeerReply::Bricks(self.peer_monitor.local_down_bricks(&self.local.pool()))
+            }
             PeerRequest::PrepareBrick { path, host, volume_id, force } => {
-                let directory = self.settings.directory.to_string_lossy();
+                let directory = self.local.settings.directory.to_string_lossy();
                 if Path::new(&path).starts_with(&*directory) {
                     return PeerReply::Refused(Refusal(
                         "Brick isn't allowed to be created inside glusterd's working directory.".into(),
@@ -105,77 +78,85 @@ impl Glusterd {
             }
             PeerRequest::CheckBricks { volume } => {
                 self.await_volume(&volume);
-                done(self.pool().volume(&volume).and_then(|volume| {
-                    brick_path::check_marks(volume, self.id)?;
-                    self.local_bricks(volume).try_for_each(brick_path::check_internal_directories)
+                done(self.local.pool().volume(&volume).and_then(|volume| {
+                    brick_path::check_marks(volume, self.local.id)?;
+                    self.local.bricks(volume).try_for_each(brick_path::check_internal_directories)
                 }))
             }
             PeerRequest::CheckTrashName { volume, name } => done(
-                self.pool().volume(&volume).and_then(|volume| self.check_local_trash_name(volume, &name)),
+                self.local
+                    .pool()
+                    .volume(&volume)
+                    .and_then(|volume| self.brick_access.check_trash_name(volume, &name)),
             ),
             PeerRequest::Status { volume, in_depth } => {
-                self.local_status(&volume, in_depth).map_or_else(PeerReply::Refused, PeerReply::Status)
+                self.brick_access.status(&volume, in_depth).map_or_else(PeerReply::Refused, PeerReply::Status)
             }
-            PeerRequest::Statistics { volume, query } => {
-                self.local_statistics(&volume, &query).map_or_else(PeerReply::Refused, PeerReply::Statistics)
-            }
+            PeerRequest::Statistics { volume, query } => self
+                .brick_access
+                .statistics(&volume, &query)
+                .map_or_else(PeerReply::Refused, PeerReply::Statistics),
             PeerRequest::BrickTable { volume, path, table } => self
-                .local_brick_table(&volume, &path, table)
+                .brick_access
+                .table(&volume, &path, table)
                 .map_or_else(PeerReply::Refused, PeerReply::BrickTable),
             PeerRequest::Signal { volume, path, signal } => {
-                done(self.signal_local(&volume, path.as_deref(), signal))
+                done(self.brick_access.signal(&volume, path.as_deref(), signal))
             }
-            PeerRequest::Heal { volume, sets, is_full } => done(self.heal_local(&volume, &sets, is_full)),
+            PeerRequest::Heal { volume, sets, is_full } => done(self.self_heal.heal(&volume, &sets, is_full)),
             PeerRequest::Crawls { volume } => {
-                self.local_crawls(&volume).map_or_else(PeerReply::Refused, PeerReply::Crawls)
+                self.self_heal.crawls(&volume).map_or_else(PeerReply::Refused, PeerReply::Crawls)
             }
             PeerRequest::NodeState { volume } => {
-                self.pool().volume(&volume).map_or_else(PeerReply::Refused, |volume| {
+                self.local.pool().volume(&volume).map_or_else(PeerReply::Refused, |volume| {
                     PeerReply::NodeState(self.rebalance.node_state(volume))
                 })
             }
-            PeerRequest::CheckDrained { volume, path } => done(self.check_drained(&volume, &path)),
+            PeerRequest::CheckDrained { volume, path } => {
+                done(self.brick_access.check_drained(&volume, &path))
+            }
             PeerRequest::InspectBrick { volume, volume_id, brick, set } => {
-                self.inspect_local(&volume, volume_id, &brick, &set)
+                self.inspector.inspect_local(&volume, volume_id, &brick, &set)
             }
             PeerRequest::DirtyInodes { volume, path, after } => {
-                self.local_dirty_inodes(&volume, &path, after)
+                replicas::local_dirty_inodes(&self.local, &volume, &path, after)
             }
-            PeerRequest::Fragments { volume, path, gfids } => self.local_fragments(&volume, &path, &gfids),
+            PeerRequest::Fragments { volume, path, gfids } => {
+                replicas::local_fragments(&self.local, &volume, &path, &gfids)
+            }
             PeerRequest::ClearLocks { volume, brick, path, locks } => self
-                .clear_local_locks(&volume, &brick, &path, &locks)
+                .brick_access
+                .clear_locks(&volume, &brick, &path, &locks)
                 .map_or_else(PeerReply::Refused, PeerReply::Cleared),
-            PeerRequest::CheckHandBack => done(self.check_multiplexing_for_hand_back()),
-            PeerRequest::FenceBrick { volume, path } => done(self.set_fence(&volume, &path, true)),
-            PeerRequest::ResumeBrick { volume, path } => done(self.set_fence(&volume, &path, false)),
+            PeerRequest::CheckHandBack => done(self.multiplexer.check_for_hand_back()),
+            PeerRequest::FenceBrick { volume, path } => done(self.bricks.set_fence(&volume, &path, true)),
+            PeerRequest::ResumeBrick { volume, path } => done(self.bricks.set_fence(&volume, &path, false)),
             PeerRequest::PauseMounts { volume } => {
-                self.pause_local_mounts(&volume);
+                self.watchers.pause_mounts(&volume);
                 PeerReply::Done
             }
             PeerRequest::ResumeMounts { volume, version } => {
-                self.resume_local_mounts(&volume, version);
+                self.watchers.resume_mounts(&self.local, &volume, version);
                 PeerReply::Done
             }
-            PeerRequest::Log => self.consensus().copy_log().map_or_else(
+            PeerRequest::Log => self.consensus.copy_log().map_or_else(
                 || PeerReply::Refused(Refusal("this server has no Raft log".into())),
                 PeerReply::Log,
             ),
             PeerRequest::StopBrick { volume, path } => {
-                let pool = self.pool();
-                let known = pool.volume(&volume).ok().and_then(|volume| {
-                    volume.bricks.iter().find(|brick| brick.server == self.id && brick.path == path)
-                });
-                if let Some(brick) = known {
+                let pool = self.local.pool();
+                if let Ok(brick) = pool.volume(&volume).and_then(|volume| self.local.brick(volume, &path)) {
                     self.processes.stop_brick(&volume, brick);
                 }
                 PeerReply::Done
             }
             PeerRequest::SwitchBrick { volume, path, implementation, force } => self
-                .switch_local_brick(&volume, &path, implementation, force)
+                .bricks
+                .switch(&volume, &path, implementation, force)
                 .map_or_else(PeerReply::Refused, |()| PeerReply::Done),
             PeerRequest::HandBack => {
-                let pool = self.pool();
-                match self.write_store(&pool, &pool) {
+                let pool = self.local.pool();
+                match self.store.write(&pool, &pool) {
                     Ok(()) if pool.is_handed_back => PeerReply::Done,
                     Ok(()) => {
                         PeerReply::Refused(Refusal("this server has not applied the hand-back yet".into()))
@@ -184,7 +165,7 @@ impl Glusterd {
                 }
             }
             PeerRequest::Leave => {
-                self.leave();
+                self.membership.leave();
                 PeerReply::Done
             }
         }

@@ -10,7 +10,6 @@
 mod auth;
 mod channel;
 mod client;
-mod raft_transport;
 #[cfg(test)]
 mod tests;
 
@@ -21,9 +20,9 @@ use gluster_format::crawl::CrawlEvent;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::brick_access::BrickSignal;
 use super::consensus::LogCopy;
 use super::replicas::{Fragment, Inspection};
-use super::signals::BrickSignal;
 
 pub use auth::{Secret, SessionAuth, random};
 pub use channel::{Route, is_superseded};
@@ -31,7 +30,6 @@ pub use client::{
     PRIVILEGED_PORTS, PeerConnection, read_parts, send_invitation, send_rejoin_request, send_request,
     write_parts,
 };
-pub use raft_transport::{PeerConnector, RaftTransport};
 
 /// The RPC program number ("LKST" in ASCII) and version of Lockstep's own protocol between the servers of a
 /// pool.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use gluster_api::{Brick, Implementation};
+use gluster_api::{Brick, Implementation, Volume};
 use rustix::process::{Pid, Signal};
 use uuid::Uuid;
 
@@ -292,6 +292,17 @@ impl Processes {
     pub fn subcommand(&self, name: &str) -> Command {
         let mut command = Command::new(&self.program);
         command.arg0("lockstep").arg(name);
+        command
+    }
+
+    /// A `gluster-quota` command for the volume, without its subcommand.
+    pub fn quota_command(&self, volume: &Volume) -> Command {
+        let name = &volume.name;
+        let mut command = self.subcommand("gluster-quota");
+        command
+            .arg("--volfile")
+            .arg(self.settings.volume_directory(name).join(format!("trusted-{name}.tcp-fuse.vol")));
+        command.arg("--log-file").arg(self.settings.logs.join(format!("quota-{name}.log"))).current_dir("/");
         command
     }
 }

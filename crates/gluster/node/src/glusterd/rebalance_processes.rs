@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_api::rebalance::{NodeState, Task, TaskStatus};
@@ -15,32 +16,14 @@ use gluster_conf::options;
 use gluster_conf::store::FileKind;
 use gluster_engine::volgen;
 use parking_lot::Mutex;
-use uuid::Uuid;
 
-use super::configuration::Configuration;
 use super::detached::{find_process, reap, spawn_detached, terminate};
+use super::local_server::LocalServer;
 use super::processes::Processes;
-use super::server::Glusterd;
-use super::settings::Settings;
 use super::store_files::{self, write_if_changed};
 
 /// The interval at which dead rebalance processes are restarted.
 const SUPERVISION_PERIOD: Duration = Duration::from_secs(2);
-
-/// Restarts dead rebalance processes. Never returns.
-pub fn supervise(glusterd: &Glusterd) {
-    loop {
-        std::thread::sleep(SUPERVISION_PERIOD);
-        let pool = glusterd.pool();
-        for volume in
-            pool.volumes.iter().filter(|volume| volume.task.as_ref().is_some_and(|task| !task.is_stopped))
-        {
-            if let Err(error) = glusterd.reconcile_rebalance(&volume.name) {
-                tracing::error!("volume {}: cannot start the rebalance process: {error}", volume.name);
-            }
-        }
-    }
-}
 
 /// The number of files to migrate concurrently (`cluster.rebal-throttle`).
 fn parallelism(volume: &Volume) -> usize {
@@ -51,38 +34,27 @@ fn parallelism(volume: &Volume) -> usize {
     }
 }
 
-impl Glusterd {
-    /// Starts or stops this server's rebalance process for the volume `name`, according to whether the volume
-    /// has a rebalance or `remove-brick` in progress.
-    pub(super) fn reconcile_rebalance(&self, name: &str) -> io::Result<()> {
-        self.rebalance.reconcile(name, &self.configuration, &self.processes)
-    }
-}
-
 /// Starts and stops this server's rebalance processes. At most one runs for each volume.
-#[derive(Debug)]
 pub struct RebalanceProcesses {
-    settings: Settings,
-    /// The UUID that identifies this server in the trusted pool.
-    id: Uuid,
+    local: Arc<LocalServer>,
+    processes: Arc<Processes>,
     /// Held from reading the configuration until the pid file is written, because several threads can start
     /// or stop rebalance processes.
     lock: Mutex<()>,
 }
 
 impl RebalanceProcesses {
-    /// Creates the manager of the rebalance processes of the server with this UUID.
-    pub fn new(settings: Settings, id: Uuid) -> Self {
-        Self { settings, id, lock: Mutex::default() }
+    pub fn new(local: Arc<LocalServer>, processes: Arc<Processes>) -> Self {
+        Self { local, processes, lock: Mutex::default() }
     }
 
     fn node_state_path(&self, volume: &Volume) -> PathBuf {
-        self.settings.volume_directory(&volume.name).join("node_state.info")
+        self.local.settings.volume_directory(&volume.name).join("node_state.info")
     }
 
     /// The pid file of the rebalance process, at upstream's path.
     fn pid_path(&self, volume: &Volume) -> PathBuf {
-        self.settings.volume_directory(&volume.name).join(format!("rebalance/{}.pid", self.id))
+        self.local.settings.volume_directory(&volume.name).join(format!("rebalance/{}.pid", self.local.id))
     }
 
     fn stored_node_state(&self, volume: &Volume) -> NodeState {
@@ -90,15 +62,15 @@ impl RebalanceProcesses {
     }
 
     /// Returns this server's progress in the volume's current rebalance or `remove-brick` task.
-    pub(super) fn node_state(&self, volume: &Volume) -> NodeState {
-        NodeState::current(volume, self.id, self.stored_node_state(volume))
+    pub fn node_state(&self, volume: &Volume) -> NodeState {
+        NodeState::current(volume, self.local.id, self.stored_node_state(volume))
     }
 
     /// Starts or stops the rebalance process, and updates `node_state.info`, to match the volume's current
     /// task.
-    fn reconcile(&self, name: &str, configuration: &Configuration, processes: &Processes) -> io::Result<()> {
+    pub fn reconcile(&self, name: &str) -> io::Result<()> {
         let _guard = self.lock.lock();
-        let pool = configuration.current();
+        let pool = self.local.pool();
         let Ok(volume) = pool.volume(name) else { return Ok(()) };
         let active = volume
             .task
@@ -116,30 +88,45 @@ impl RebalanceProcesses {
         store_files::merge(&self.node_state_path(volume), FileKind::NodeState, &state.store())?;
         match active {
             Some(task) if state.status == TaskStatus::InProgress && !volume.is_held(Component::Clients) => {
-                self.spawn(volume, task, processes)
+                self.spawn(volume, task)
             }
             _ => Ok(()),
         }
     }
 
-    fn spawn(&self, volume: &Volume, task: &Task, processes: &Processes) -> io::Result<()> {
-        let (name, directory) = (&volume.name, self.settings.volume_directory(&volume.name));
+    fn spawn(&self, volume: &Volume, task: &Task) -> io::Result<()> {
+        let (name, directory) = (&volume.name, self.local.settings.volume_directory(&volume.name));
         let volfile = directory.join(format!("{name}-rebalance.vol"));
         write_if_changed(&volfile, &volgen::rebalance(volume))?;
         fs::create_dir_all(directory.join("rebalance"))?;
-        let log_path = self.settings.logs.join(format!("{name}-rebalance.log"));
-        fs::create_dir_all(&self.settings.logs)?;
+        let log_path = self.local.settings.logs.join(format!("{name}-rebalance.log"));
+        fs::create_dir_all(&self.local.settings.logs)?;
         let log = File::options().create(true).append(true).mode(0o600).open(&log_path)?;
-        let mut command = processes.subcommand("gluster-rebalance");
+        let mut command = self.processes.subcommand("gluster-rebalance");
         command.arg("--volfile").arg(volfile);
         command.arg("--state-file").arg(self.node_state_path(volume)).arg("--log-file").arg(log_path);
         command.arg(format!("--commit-hash={}", task.commit_hash()));
         command.arg(format!("--parallelism={}", parallelism(volume)));
-        command.args(task.subvolumes_of(self.id).iter().map(usize::to_string));
+        command.args(task.subvolumes_of(self.local.id).iter().map(usize::to_string));
         let child =
             spawn_detached(command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(log))?;
         let pid = child.id();
         reap(child, format!("rebalance of {name}"));
         fs::write(self.pid_path(volume), format!("{pid}\n")).inspect_err(|_| terminate(pid))
+    }
+
+    /// Restarts dead rebalance processes. Never returns.
+    pub fn supervise(&self) {
+        loop {
+            std::thread::sleep(SUPERVISION_PERIOD);
+            let pool = self.local.pool();
+            for volume in
+                pool.volumes.iter().filter(|volume| volume.task.as_ref().is_some_and(|task| !task.is_stopped))
+            {
+                if let Err(error) = self.reconcile(&volume.name) {
+                    tracing::error!("volume {}: cannot start the rebalance process: {error}", volume.name);
+                }
+            }
+        }
     }
 }

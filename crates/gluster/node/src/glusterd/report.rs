@@ -1,6 +1,7 @@
 //! Describes the pool and its volumes for `lockstep status`.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use gluster_api::rebalance::TaskStatus;
 use gluster_api::{Volume, VolumeState};
@@ -14,47 +15,71 @@ use support::{Risk, Unsupported};
 use tls::{Mode, NodeTls};
 use uuid::Uuid;
 
-use super::server::Glusterd;
+use super::consensus::Consensus;
+use super::holding;
+use super::local_server::LocalServer;
+use super::peer_monitor::PeerMonitor;
+use super::rebalance_processes::RebalanceProcesses;
+use super::self_heal_daemon::SelfHealDaemon;
 
 /// Maps the UUID of each reachable server in the trusted pool to those of its bricks that are down.
-type Servers = HashMap<Uuid, Vec<String>>;
+type DownBricks = HashMap<Uuid, Vec<String>>;
 
-impl Glusterd {
+/// Builds the report from this server's files and the peer monitor's last results.
+pub struct Reporter {
+    local: Arc<LocalServer>,
+    consensus: Arc<Consensus>,
+    peer_monitor: Arc<PeerMonitor>,
+    rebalance: Arc<RebalanceProcesses>,
+    self_heal: Arc<SelfHealDaemon>,
+}
+
+impl Reporter {
+    pub fn new(
+        local: Arc<LocalServer>,
+        consensus: Arc<Consensus>,
+        peer_monitor: Arc<PeerMonitor>,
+        rebalance: Arc<RebalanceProcesses>,
+        self_heal: Arc<SelfHealDaemon>,
+    ) -> Self {
+        Self { local, consensus, peer_monitor, rebalance, self_heal }
+    }
+
     /// Describes each volume and the pool. Uses cached results, so it never waits for another server.
     pub fn report(&self) -> Vec<Subject> {
-        let pool = self.pool();
-        let mut servers: Servers = pool
+        let pool = self.local.pool();
+        let mut servers: DownBricks = pool
             .peers
             .iter()
             .filter_map(|peer| Some((peer.id, self.peer_monitor.down_bricks(peer.id)?)))
             .collect();
-        servers.insert(self.id, self.down_bricks(&pool));
+        servers.insert(self.local.id, self.peer_monitor.local_down_bricks(&pool));
         let volumes = pool.volumes.iter().map(|volume| self.describe_volume(volume, &servers));
         volumes.chain([self.describe_pool(&pool, &servers)]).collect()
     }
 
-    fn describe_pool(&self, pool: &Pool, servers: &Servers) -> Subject {
+    fn describe_pool(&self, pool: &Pool, servers: &DownBricks) -> Subject {
         let mut subject = Subject::new(Kind::Pool, "gluster", "not adopted");
-        let findings = pool.findings().into_iter().chain(self.server_findings());
+        let findings = pool.findings().into_iter().chain(holding::server_findings(&self.local));
         raise_unsupported_settings(&mut subject, findings, pool.unknown_keys());
-        self.settings.tls.raise(&mut subject);
+        self.local.settings.tls.raise(&mut subject);
         let links = pool.peers.iter().filter(|peer| servers.contains_key(&peer.id)).filter_map(|peer| {
             self.peer_monitor.is_encrypted(peer.id).map(|is_encrypted| (peer.name().to_owned(), is_encrypted))
         });
         NodeTls::system().report(&mut subject, links);
-        if !self.consensus().is_member() {
+        if !self.consensus.is_member() {
             subject.raise(&condition::POOL_NOT_ADOPTED, "bricks on other servers are assumed to be up");
             return subject;
         }
         let (up, all) = (servers.len(), pool.peers.len().max(servers.len()));
         subject.state = format!("{up} of {} connected", count(all as u64, "server"));
         // While a majority is reachable, a missing leader means only that an election is in progress.
-        let is_quorate = self.consensus().has_leader() || 2 * up > all;
+        let is_quorate = self.consensus.has_leader() || 2 * up > all;
         if !is_quorate {
             subject.raise(&condition::POOL_NO_QUORUM, "without a majority, volumes cannot be changed");
         }
         subject.measure(&metric::POOL_QUORATE, is_quorate);
-        for peer in pool.peers.iter().filter(|peer| peer.id != self.id) {
+        for peer in pool.peers.iter().filter(|peer| peer.id != self.local.id) {
             let (name, is_up) = (peer.name(), servers.contains_key(&peer.id));
             subject.measure_with(&metric::POOL_PEER_UP, &[("peer", name)], is_up);
             if !is_up {
@@ -69,7 +94,7 @@ impl Glusterd {
         let mut reason = format!("glusterd on {name} does not answer");
         if let Some(why) = self.peer_monitor.tls_error(peer.id) {
             // The advice of `tls-failed` is about node certificates, which `secure-access` does not use.
-            if self.settings.tls.config().is_none() && NodeTls::system().mode() != Mode::Off {
+            if self.local.settings.tls.config().is_none() && NodeTls::system().mode() != Mode::Off {
                 subject.raise_for(
                     &condition::TLS_FAILED,
                     name,
@@ -82,7 +107,7 @@ impl Glusterd {
         subject.raise_for(&condition::POOL_PEER_DOWN, name, reason);
     }
 
-    fn describe_volume(&self, volume: &Volume, servers: &Servers) -> Subject {
+    fn describe_volume(&self, volume: &Volume, servers: &DownBricks) -> Subject {
         let mut subject =
             Subject::new(Kind::Volume, &volume.name, format!("{}, {}", volume.state, volume.type_name()));
         subject.set("status", volume.state);
@@ -99,9 +124,9 @@ impl Glusterd {
         let needs_healer = |volume: &Volume| {
             volume.wants_self_heal()
                 && !volume.is_held(Component::Clients)
-                && self.local_bricks(volume).next().is_some()
+                && self.local.bricks(volume).next().is_some()
         };
-        if self.peer_monitor.is_due(volume, needs_healer) && self.self_heal_pid(volume).is_none() {
+        if self.peer_monitor.is_due(volume, needs_healer) && self.self_heal.pid(volume).is_none() {
             subject.raise(&condition::VOLUME_SELF_HEAL_DOWN, "glustershd is not running on this server");
         }
         if volume.task.is_some() {
@@ -160,7 +185,7 @@ fn check_data_path(subject: &mut Subject, volume: &Volume) {
     }
 }
 
-fn check_bricks(subject: &mut Subject, volume: &Volume, servers: &Servers) {
+fn check_bricks(subject: &mut Subject, volume: &Volume, servers: &DownBricks) {
     let mut up = Vec::new();
     for brick in &volume.bricks {
         let name = brick.to_string();

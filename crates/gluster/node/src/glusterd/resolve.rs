@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 
-use gluster_api::Refusal;
-use gluster_engine::pool::Pool;
+use gluster_api::{BrickSpec, Refusal};
+use gluster_engine::pool::{NewBrick, Pool};
 use uuid::Uuid;
 
 /// Resolves a host name. Returns no addresses on failure.
@@ -44,4 +44,13 @@ pub fn peer_id(pool: &Pool, own: Uuid, host: &str) -> Result<Uuid, Refusal> {
     peer.map(|peer| peer.id)
         .or_else(is_here)
         .ok_or_else(|| Refusal(format!("Host {host} is not in 'Peer in Cluster' state")))
+}
+
+/// Finds the peer of each brick. `own` is this server's UUID.
+pub fn bricks(pool: &Pool, own: Uuid, specs: &[BrickSpec]) -> Result<Vec<NewBrick>, Refusal> {
+    let resolve_one = |spec: &BrickSpec| {
+        let server = peer_id(pool, own, &spec.host)?;
+        Ok(NewBrick { server, host: spec.host.clone(), path: spec.path.clone() })
+    };
+    specs.iter().map(resolve_one).collect()
 }

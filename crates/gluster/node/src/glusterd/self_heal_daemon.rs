@@ -4,22 +4,24 @@
 //! keeps it until the volume's healing is switched off or the daemon exits.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
-use gluster_api::{Volume, VolumeState};
+use gluster_api::{Refusal, Volume, VolumeState};
 use gluster_conf::findings::Component;
 use gluster_engine::pool::Pool;
-use parking_lot::{Mutex, MutexGuard};
+use gluster_format::crawl::{CrawlEvent, HealOp};
+use gluster_format::dict::Dict;
+use parking_lot::Mutex;
 
 use super::brick_ops;
 use super::detached::{find_process, reap, spawn_detached, terminate};
-use super::server::Glusterd;
+use super::local_server::LocalServer;
+use super::processes::Processes;
 
 /// The argument that marks the shared daemon.
 const FLAG: &str = "--all-volumes";
@@ -32,10 +34,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 const POLL: Duration = Duration::from_millis(10);
 
-/// Serializes the threads that start the daemon and assign its volumes.
-#[derive(Debug, Default)]
-pub struct SelfHealLock(Mutex<Assignment>);
-
 #[derive(Debug, Default)]
 struct Assignment {
     /// The configuration that the reconciler has finished last.
@@ -44,48 +42,54 @@ struct Assignment {
     accepted: Option<(u32, BTreeMap<String, bool>)>,
 }
 
-impl SelfHealLock {
-    fn lock(&self) -> MutexGuard<'_, Assignment> {
-        self.0.lock()
-    }
+/// Starts the self-heal daemon, assigns its volumes and passes requests to it.
+pub struct SelfHealDaemon {
+    local: Arc<LocalServer>,
+    processes: Arc<Processes>,
+    /// Locked by the threads that start the daemon and assign its volumes.
+    assignment: Mutex<Assignment>,
 }
 
-/// Restarts a dead daemon. Never returns.
-pub fn supervise(glusterd: &Glusterd) {
-    loop {
-        std::thread::sleep(SUPERVISION_PERIOD);
-        glusterd.apply_assignment(&mut glusterd.self_heal_lock.lock());
+impl SelfHealDaemon {
+    pub fn new(local: Arc<LocalServer>, processes: Arc<Processes>) -> Self {
+        Self { local, processes, assignment: Mutex::default() }
     }
-}
 
-impl Glusterd {
+    /// Restarts a dead daemon. Never returns.
+    pub fn supervise(&self) {
+        loop {
+            std::thread::sleep(SUPERVISION_PERIOD);
+            self.apply_assignment(&mut self.assignment.lock());
+        }
+    }
+
     /// Makes the self-heal daemons follow `pool`.
-    pub(super) fn reconcile_self_heal(&self, pool: &Arc<Pool>) {
-        let mut assignment = self.self_heal_lock.lock();
+    pub fn reconcile(&self, pool: &Arc<Pool>) {
+        let mut assignment = self.assignment.lock();
         assignment.pool = Some(Arc::clone(pool));
         self.apply_assignment(&mut assignment);
     }
 
     /// The pid of the daemon that serves the volume, if it is running.
-    pub(super) fn self_heal_pid(&self, volume: &Volume) -> Option<u32> {
+    pub fn pid(&self, volume: &Volume) -> Option<u32> {
         self.separate_daemon(volume).or_else(|| self.shared_daemon_of(volume))
     }
 
     /// The socket of the daemon that serves the volume.
-    pub(super) fn self_heal_socket(&self, volume: &Volume) -> PathBuf {
+    fn socket(&self, volume: &Volume) -> PathBuf {
         match self.separate_daemon(volume) {
-            Some(_) => self.settings.self_heal_paths(volume).1,
+            Some(_) => self.local.settings.self_heal_paths(volume).1,
             None => self.shared_daemon_paths().1,
         }
     }
 
     /// Stops the daemon that GlusterFS or an earlier release has started for the volume, if there is one.
-    pub(super) fn stop_separate_daemon(&self, volume: &Volume) {
+    pub fn stop_separate_daemon(&self, volume: &Volume) {
         self.separate_daemon(volume).into_iter().for_each(terminate);
     }
 
     /// Stops the volume's daemon if it is GlusterFS's.
-    pub(super) fn stop_original_daemon(&self, volume: &Volume) {
+    pub fn stop_original_daemon(&self, volume: &Volume) {
         let is_original = |pid: &u32| {
             fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|program| program.ends_with("glusterfsd"))
         };
@@ -94,24 +98,24 @@ impl Glusterd {
 
     fn separate_daemon(&self, volume: &Volume) -> Option<u32> {
         let (pid, arguments) =
-            find_process(&self.settings.self_heal_paths(volume).0, &format!("shd/{}", volume.name))?;
+            find_process(&self.local.settings.self_heal_paths(volume).0, &format!("shd/{}", volume.name))?;
         arguments.iter().all(|word| word != FLAG).then_some(pid)
     }
 
     fn shared_daemon_of(&self, volume: &Volume) -> Option<u32> {
-        find_process(&self.settings.self_heal_paths(volume).0, FLAG).map(|(pid, _)| pid)
+        find_process(&self.local.settings.self_heal_paths(volume).0, FLAG).map(|(pid, _)| pid)
     }
 
     /// The shared daemon's own pid file, and its socket.
     fn shared_daemon_paths(&self) -> (PathBuf, PathBuf) {
-        (self.settings.run.join("shd/all.pid"), self.settings.run.join("shd/all.socket"))
+        (self.local.settings.run.join("shd/all.pid"), self.local.settings.run.join("shd/all.socket"))
     }
 
     /// Whether the shared daemon should connect to the volume. As in GlusterFS, it does so even while healing is off.
     fn needs_shared_daemon(&self, volume: &Volume) -> bool {
         volume.state == VolumeState::Started
             && volume.is_redundant()
-            && self.local_bricks(volume).next().is_some()
+            && self.local.bricks(volume).next().is_some()
             && self.separate_daemon(volume).is_none()
             && (!volume.is_held(Component::Clients) || self.shared_daemon_of(volume).is_some())
     }
@@ -119,14 +123,14 @@ impl Glusterd {
     fn apply_assignment(&self, assignment: &mut Assignment) {
         let Some(pool) = assignment.pool.clone() else { return };
         for volume in pool.volumes.iter().filter(|volume| !volume.is_held(Component::Clients)) {
-            if !volume.wants_self_heal() || self.local_bricks(volume).next().is_none() {
+            if !volume.wants_self_heal() || self.local.bricks(volume).next().is_none() {
                 self.stop_separate_daemon(volume);
             }
         }
         let (served, others): (Vec<&Volume>, Vec<&Volume>) =
             pool.volumes.iter().partition(|volume| self.needs_shared_daemon(volume));
         for volume in others.into_iter().filter(|volume| self.shared_daemon_of(volume).is_some()) {
-            let _ = fs::remove_file(self.settings.self_heal_paths(volume).0);
+            let _ = fs::remove_file(self.local.settings.self_heal_paths(volume).0);
         }
         let running = || find_process(&self.shared_daemon_paths().0, FLAG).map(|(pid, _)| pid);
         let outcome = match served[..] {
@@ -157,7 +161,7 @@ impl Glusterd {
         }
         brick_ops::assign_volumes(&self.shared_daemon_paths().1, &wanted.1)?;
         for volume in served.iter().filter(|volume| self.shared_daemon_of(volume) != Some(pid)) {
-            write_pid_file(&self.settings.self_heal_paths(volume).0, pid)?;
+            write_pid_file(&self.local.settings.self_heal_paths(volume).0, pid)?;
         }
         assignment.accepted = Some(wanted);
         Ok(())
@@ -166,15 +170,15 @@ impl Glusterd {
     /// Returns the daemon's pid once it has opened its socket.
     fn start_shared_daemon(&self) -> io::Result<u32> {
         let (pid_file, socket) = self.shared_daemon_paths();
-        let log = self.settings.logs.join("glustershd.log");
-        fs::create_dir_all(self.settings.run.join("shd"))?;
+        let log = self.local.settings.logs.join("glustershd.log");
+        fs::create_dir_all(self.local.settings.run.join("shd"))?;
         let mut command = self.processes.subcommand("glustershd");
-        command.args([FLAG, "--server-id", &self.id.to_string(), "--process-name", "glustershd"]);
+        command.args([FLAG, "--server-id", &self.local.id.to_string(), "--process-name", "glustershd"]);
         command.args([
             "-s",
-            &self.settings.own_host(),
+            &self.local.settings.own_host(),
             "--volfile-server-port",
-            &self.settings.port.to_string(),
+            &self.local.settings.port.to_string(),
         ]);
         command.arg("-l").arg(&log).arg("-S").arg(&socket);
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -192,6 +196,30 @@ impl Glusterd {
         }
         reap(child, "self-heal daemon".into());
         Ok(pid)
+    }
+
+    pub fn heal(&self, name: &str, sets: &[u32], is_full: bool) -> Result<(), Refusal> {
+        let op = if is_full { HealOp::Full } else { HealOp::Index };
+        self.call(self.local.pool().volume(name)?, sets, op).map(drop)
+    }
+
+    pub fn crawls(&self, name: &str) -> Result<Vec<Vec<CrawlEvent>>, Refusal> {
+        let pool = self.local.pool();
+        let volume = pool.volume(name)?;
+        volume.require_self_heal()?;
+        let replicas = volume.geometry.set_size();
+        let sets: Vec<u32> = (0..).take(volume.bricks.len() / replicas).collect();
+        let output = self.call(volume, &sets, HealOp::Statistics)?;
+        let output = Dict::deserialize(&output).unwrap_or_default();
+        Ok((0..volume.bricks.len())
+            .map(|at| CrawlEvent::read_all(&output, (at / replicas, at % replicas)))
+            .collect())
+    }
+
+    fn call(&self, volume: &Volume, sets: &[u32], op: HealOp) -> Result<Vec<u8>, Refusal> {
+        let socket = self.socket(volume);
+        brick_ops::heal(&socket, volume, sets, op)
+            .map_err(|error| Refusal(format!("{}: {error}", socket.display())))
     }
 }
 

@@ -5,19 +5,27 @@ mod peer_calls;
 
 use std::sync::{Arc, OnceLock};
 
-use gluster_format::Malformed;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{Done, GetSpec, GetSpecReply, PAUSE_KEY, PortByBrick, PortByBrickReply};
-use gluster_format::program;
 use gluster_format::rpc::Call;
 use gluster_format::xdr::{Reader, Xdr};
+use gluster_format::{Malformed, program};
+use gluster_rpc::{Connection, LogLimit, Outcome, ProgramTable, Service, TlsConfig};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use super::consensus::Consensus;
+use super::local_server::LocalServer;
+use super::membership::Membership;
+use super::peer_admin::PeerAdmin;
+use super::peer_client::PeerClient;
+use super::peer_requests::PeerRequests;
 use super::peers::{self, SessionAuth};
-use super::server::Glusterd;
-use super::{local_user, resolve};
-use gluster_rpc::{Connection, LogLimit, Outcome, ProgramTable, Service, TlsConfig};
+use super::pool_secret::PoolSecret;
+use super::processes::Processes;
+use super::volfiles::{self, Volfiles};
+use super::watchers::Watchers;
+use super::{holding, local_user, resolve};
 
 /// The RPC programs that DUMP lists. The first three have upstream's names, and the fourth is the peer
 /// protocol.
@@ -42,7 +50,18 @@ pub struct Session {
 }
 
 /// Serves the RPC programs of `glusterd`.
-pub struct ManagementService(pub Arc<Glusterd>);
+pub struct ManagementService {
+    pub(super) local: Arc<LocalServer>,
+    pub(super) consensus: Arc<Consensus>,
+    pub(super) secret: Arc<PoolSecret>,
+    pub(super) processes: Arc<Processes>,
+    pub(super) watchers: Arc<Watchers>,
+    pub(super) client: Arc<PeerClient>,
+    pub(super) membership: Arc<Membership>,
+    pub(super) volfiles: Arc<Volfiles>,
+    pub(super) peer_requests: Arc<PeerRequests>,
+    pub(super) peer_admin: Arc<PeerAdmin>,
+}
 
 fn reply_with<'a>(value: &impl Xdr<'a>) -> Outcome {
     let mut bytes = Vec::new();
@@ -66,21 +85,20 @@ impl ManagementService {
     fn get_spec(&self, connection: &Arc<Connection<Session>>, request: &GetSpec<'_>) -> Outcome {
         static UNKNOWN: LogLimit = LogLimit::new();
         let key = String::from_utf8_lossy(&request.key).into_owned();
-        if !is_local(connection) && self.0.withholds_volfiles() {
+        if !is_local(connection) && holding::withholds_volfiles(&self.local) {
             return reply_with(&GetSpecReply { result: -1, errno: EACCES, ..GetSpecReply::default() });
         }
-        let (pool, is_local) = (self.0.pool(), is_local_root(connection));
-        let brick = self.0.brick_of_volfile(&pool, &key).filter(|_| is_local);
+        let (pool, is_local) = (self.local.pool(), is_local_root(connection));
+        let brick = volfiles::brick_of_volfile(&pool, &key).filter(|_| is_local);
         let mut xdata = Dict::ABSENT;
         let text = match brick {
-            Some((volume, brick)) => self.0.served_brick_volfile(volume, brick),
+            Some((volume, brick)) => self.volfiles.served_brick_volfile(volume, brick),
             None => {
-                let text = self.0.client_volfile(&pool, &key, is_local);
+                let text = self.volfiles.client_volfile(&pool, &key, is_local);
                 let state = Dict::deserialize(&request.xdata).ok().and_then(|it| it.number(PAUSE_KEY));
-                if self.0.watchers.add(connection, (&key, is_local), text.as_deref(), state.map(|it| it != 0))
-                {
+                if self.watchers.add(connection, &key, is_local, text.as_deref(), state.map(|it| it != 0)) {
                     xdata.push(PAUSE_KEY.as_bytes(), Value::Int(1));
-                } else if !Arc::ptr_eq(&pool, &self.0.pool()) {
+                } else if !Arc::ptr_eq(&pool, &self.local.pool()) {
                     // A pause may have ended since `pool` was read, and the mount must not continue with the old bricks.
                     return self.get_spec(connection, request);
                 }
@@ -97,15 +115,15 @@ impl ManagementService {
             }
             return reply_with(&GetSpecReply { result: -1, errno: ENOENT, ..GetSpecReply::default() });
         };
-        let others = pool.peers.iter().filter(|peer| peer.id != self.0.id && !peer.names.is_empty());
+        let others = pool.peers.iter().filter(|peer| peer.id != self.local.id && !peer.names.is_empty());
         let servers: String =
-            others.map(|peer| format!("{}:{} ", peer.name(), self.0.settings.port)).collect();
+            others.map(|peer| format!("{}:{} ", peer.name(), self.local.settings.port)).collect();
         if !servers.is_empty() {
             xdata.push(b"cluster.brick-vol-servers", Value::text(servers));
         }
         // GlusterFS's self-heal daemon writes a pid file for each volume, and crashes without this key.
         if let Some(volume) = key.strip_prefix("shd/").and_then(|name| pool.volume(name).ok()) {
-            let (pid_file, _) = self.0.settings.self_heal_paths(volume);
+            let (pid_file, _) = self.local.settings.self_heal_paths(volume);
             xdata.push(b"pidfile", Value::text(pid_file.to_string_lossy().as_bytes()));
         }
         reply_with(&GetSpecReply {
@@ -119,11 +137,11 @@ impl ManagementService {
     /// Handles PORTBYBRICK: returns the port of a running brick of this server.
     fn port_by_brick(&self, mut from: Reader<'_>) -> Result<Outcome, Malformed> {
         let path = String::from_utf8_lossy(&PortByBrick::read(&mut from)?.brick).into_owned();
-        let pool = self.0.pool();
+        let pool = self.local.pool();
         let all =
             pool.volumes.iter().flat_map(|volume| volume.bricks.iter().map(move |brick| (volume, brick)));
-        let mut own = all.filter(|(_, brick)| brick.server == self.0.id && brick.path == path);
-        let running = own.find_map(|(volume, brick)| self.0.processes.brick(&volume.name, brick));
+        let mut own = all.filter(|(_, brick)| brick.server == self.local.id && brick.path == path);
+        let running = own.find_map(|(volume, brick)| self.processes.brick(&volume.name, brick));
         Ok(reply_with(&match running {
             Some(running) => PortByBrickReply { port: running.port.into(), ..PortByBrickReply::default() },
             None => PortByBrickReply { result: -1, errno: ENOENT, ..PortByBrickReply::default() },
@@ -135,7 +153,7 @@ impl Service for ManagementService {
     type Session = Session;
 
     fn tls(&self) -> Option<Arc<TlsConfig>> {
-        self.0.settings.tls.config()
+        self.local.settings.tls.config()
     }
 
     fn connected(&self, _connection: &Connection<Session>) -> Session {
@@ -163,6 +181,6 @@ impl Service for ManagementService {
     }
 
     fn disconnected(&self, connection: &Connection<Session>) {
-        self.0.watchers.remove(connection.id);
+        self.watchers.remove(connection.id);
     }
 }

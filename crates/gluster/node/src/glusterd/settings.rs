@@ -174,6 +174,10 @@ impl Settings {
         let name = format!("{}-shd", volume.name);
         (directory.join(format!("{name}.pid")), directory.join(format!("{name}.socket")))
     }
+
+    pub fn quota_daemon_volfile(&self) -> PathBuf {
+        self.directory.join("quotad/quotad.vol")
+    }
 }
 
 /// The id under which a brick process requests its volfile.

@@ -2,23 +2,50 @@
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use gluster_api::{Refusal, Volume, VolumeState};
 use gluster_engine::pool::Pool;
 use jiff::Zoned;
 
 use super::disks;
-use super::server::Glusterd;
+use super::local_server::LocalServer;
+use super::processes::Processes;
+use super::quota_processes::QuotaProcesses;
+use super::rebalance_processes::RebalanceProcesses;
+use super::self_heal_daemon::SelfHealDaemon;
+use super::servers::Servers;
 
-impl Glusterd {
+/// Collects what `get-state` shows.
+pub struct StateFile {
+    local: Arc<LocalServer>,
+    processes: Arc<Processes>,
+    rebalance: Arc<RebalanceProcesses>,
+    self_heal: Arc<SelfHealDaemon>,
+    quota: Arc<QuotaProcesses>,
+    servers: Arc<Servers>,
+}
+
+impl StateFile {
+    pub fn new(
+        local: Arc<LocalServer>,
+        processes: Arc<Processes>,
+        rebalance: Arc<RebalanceProcesses>,
+        self_heal: Arc<SelfHealDaemon>,
+        quota: Arc<QuotaProcesses>,
+        servers: Arc<Servers>,
+    ) -> Self {
+        Self { local, processes, rebalance, self_heal, quota, servers }
+    }
+
     /// Writes the pool's state to a file for `gluster get-state`, and returns the file's path.
-    pub(super) fn write_state(
+    pub fn write(
         &self,
         pool: &Pool,
         directory: Option<&Path>,
         file: Option<&str>,
     ) -> Result<PathBuf, Refusal> {
-        let directory = directory.unwrap_or(&self.settings.run);
+        let directory = directory.unwrap_or(&self.local.settings.run);
         let name = file.map_or_else(
             || format!("glusterd_state_{}", Zoned::now().strftime("%Y%m%d_%H%M%S")),
             str::to_owned,
@@ -33,13 +60,18 @@ impl Glusterd {
     }
 
     fn state(&self, pool: &Pool) -> String {
-        let mut to =
-            format!("[Global]\nMYUUID: {}\nop-version: {}\n\n[Global options]\n", self.id, pool.op_version());
+        let mut to = format!(
+            "[Global]\nMYUUID: {}\nop-version: {}\n\n[Global options]\n",
+            self.local.id,
+            pool.op_version()
+        );
         for (key, value) in &pool.options {
             let _ = writeln!(to, "{key}: {value}");
         }
         to += "\n[Peers]\n";
-        for (number, peer) in (1..).zip(self.peers().iter().filter(|peer| peer.id != self.id)) {
+        for (number, peer) in
+            (1..).zip(self.servers.peer_status().iter().filter(|peer| peer.id != self.local.id))
+        {
             let connected = if peer.is_connected { "Connected" } else { "Disconnected" };
             let [name, others @ ..] = &peer.names[..] else { continue };
             let others: String = others.iter().map(|name| format!("{name},")).collect();
@@ -59,11 +91,11 @@ impl Glusterd {
         }
         to += "\n[Services]\n";
         for (number, service) in (1..).zip(["bitd", "scrub", "quotad"]) {
-            let is_online = service == "quotad" && self.quota_daemon_pid().is_some();
+            let is_online = service == "quotad" && self.quota.daemon_pid().is_some();
             let status = if is_online { "Online" } else { "Offline" };
             let _ = write!(to, "svc{number}.name: {service}\nsvc{number}.online_status: {status}\n\n");
         }
-        let _ = write!(to, "\n[Misc]\nBase port: {}\n", self.settings.brick_ports.0);
+        let _ = write!(to, "\n[Misc]\nBase port: {}\n", self.local.settings.brick_ports.0);
         to
     }
 
@@ -81,7 +113,7 @@ impl Glusterd {
             let mut add = |key: &str, value: &dyn ToString| add(&format!("Brick{}.{key}", index + 1), value);
             add("path", brick);
             add("hostname", &brick.host);
-            if brick.server != self.id {
+            if brick.server != self.local.id {
                 continue;
             }
             let running = self.processes.brick(&volume.name, brick);
@@ -120,7 +152,7 @@ impl Glusterd {
         add("rebalance.data", &format!("{}Bytes", task.bytes));
         add("time_left", &task.time_left_s.unwrap_or(0));
         if volume.is_redundant() {
-            let is_online = volume.state == VolumeState::Started && self.self_heal_pid(volume).is_some();
+            let is_online = volume.state == VolumeState::Started && self.self_heal.pid(volume).is_some();
             add("shd_svc.online_status", &if is_online { "Online" } else { "Offline" });
             add("shd_svc.inited", &"True");
         }

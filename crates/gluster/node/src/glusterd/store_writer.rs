@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use gluster_api::{Brick, Volume};
 use gluster_conf::findings::Component;
@@ -9,44 +10,68 @@ use gluster_conf::options::Release;
 use gluster_conf::store::FileKind;
 use gluster_engine::pool::Pool;
 use gluster_engine::store::{self, LocalBrickInfo};
-use gluster_engine::volgen::{self, BrickContext, Trust};
+use gluster_engine::volgen::{self, Trust};
 use gluster_format::store::StoreFile;
 
+use super::generated_files::GeneratedFiles;
+use super::local_server::LocalServer;
 use super::processes::Processes;
-use super::server::Glusterd;
+use super::quota_processes::QuotaProcesses;
+use super::rebalance_processes::RebalanceProcesses;
+use super::volfiles::Volfiles;
 use super::{disks, store_files};
 
-impl Glusterd {
+/// Writes the files in `glusterd`'s working directory, and tells the processes that read them.
+pub struct StoreWriter {
+    local: Arc<LocalServer>,
+    processes: Arc<Processes>,
+    rebalance: Arc<RebalanceProcesses>,
+    quota: Arc<QuotaProcesses>,
+    volfiles: Arc<Volfiles>,
+    generated: GeneratedFiles,
+}
+
+impl StoreWriter {
+    pub fn new(
+        local: Arc<LocalServer>,
+        processes: Arc<Processes>,
+        rebalance: Arc<RebalanceProcesses>,
+        quota: Arc<QuotaProcesses>,
+        volfiles: Arc<Volfiles>,
+    ) -> Self {
+        Self { local, processes, rebalance, quota, volfiles, generated: GeneratedFiles::default() }
+    }
+
     /// Writes the whole configuration in the format of GlusterFS's store, so that the pool can be handed
     /// back.
-    pub(super) fn write_store(&self, before: &Pool, pool: &Pool) -> io::Result<()> {
-        let peers = self.settings.directory.join("peers");
+    pub fn write(&self, before: &Pool, pool: &Pool) -> io::Result<()> {
+        let peers = self.local.settings.directory.join("peers");
         std::fs::create_dir_all(&peers)?;
         for peer in before.peers.iter().filter(|peer| pool.peer(peer.id).is_none()) {
             let _ = std::fs::remove_file(peers.join(peer.id.to_string()));
         }
-        for peer in pool.peers.iter().filter(|peer| peer.id != self.id) {
+        for peer in pool.peers.iter().filter(|peer| peer.id != self.local.id) {
             store_files::merge(&peers.join(peer.id.to_string()), FileKind::Peer, &store::peer(peer))?;
         }
         if let Some(version) = pool.op_version {
             let mut identity = StoreFile::default();
-            identity.push("UUID", self.id);
+            identity.push("UUID", self.local.id);
             identity.push("operating-version", version);
             store_files::merge(
-                &self.settings.directory.join("glusterd.info"),
+                &self.local.settings.directory.join("glusterd.info"),
                 FileKind::Identity,
                 &identity,
             )?;
         }
-        store_files::replace(&self.settings.directory.join("options"), &store::options(pool))?;
-        self.volfiles.forget_removed();
+        store_files::replace(&self.local.settings.directory.join("options"), &store::options(pool))?;
+        self.generated.forget_removed();
         pool.volumes.iter().try_for_each(|volume| self.write_volume(volume, pool.release()))
     }
 
     fn write_volume(&self, volume: &Volume, release: Release) -> io::Result<()> {
         // The files of a held volume stay untouched until the pool commits a change to it, such as a repair.
         let is_stored = || {
-            let info = store_files::read(&self.settings.volume_directory(&volume.name).join("info"))
+            let info = store_files::read(&self.local.settings.volume_directory(&volume.name).join("info"))
                 .unwrap_or_default();
             info.get("version") == Some(&volume.version.to_string())
                 && info.get("volume-id") == Some(&volume.id.to_string())
@@ -54,33 +79,34 @@ impl Glusterd {
         if !volume.is_held(Component::Clients) || !is_stored() {
             self.write_files(volume, release)?;
         }
-        self.reconcile_rebalance(&volume.name)
+        self.rebalance.reconcile(&volume.name)
     }
 
     /// Writes a volume's volfiles and store files, and makes running bricks reload changed volfiles. `info`
     /// comes last, so that its version implies that the other files are current.
-    pub(super) fn write_files(&self, volume: &Volume, release: Release) -> io::Result<()> {
-        let directory = self.settings.volume_directory(&volume.name);
+    pub fn write_files(&self, volume: &Volume, release: Release) -> io::Result<()> {
+        let directory = self.local.settings.volume_directory(&volume.name);
         std::fs::create_dir_all(directory.join("bricks"))?;
-        self.schedule_quota_crawls(volume)?;
+        self.quota.schedule_crawls(volume)?;
         write_limits(&directory, volume)?;
         let name = &volume.name;
         let client = |trust| volgen::client(volume, trust, release);
-        self.volfiles.write(&directory.join(format!("{name}.tcp-fuse.vol")), client(Trust::Untrusted))?;
-        self.volfiles
+        self.generated.write(&directory.join(format!("{name}.tcp-fuse.vol")), client(Trust::Untrusted))?;
+        self.generated
             .write(&directory.join(format!("trusted-{name}.tcp-fuse.vol")), client(Trust::Trusted))?;
         if volume.subvolume_count() > 1 {
-            self.volfiles
+            self.generated
                 .write(&directory.join(format!("{name}-rebalance.vol")), volgen::rebalance(volume))?;
         }
         if volume.is_redundant() {
-            self.volfiles.write(&directory.join(format!("{name}-shd.vol")), volgen::self_heal(volume))?;
+            self.generated.write(&directory.join(format!("{name}-shd.vol")), volgen::self_heal(volume))?;
         }
         for brick in &volume.bricks {
             let running = self.processes.brick(name, brick);
             self.write_brick(volume, brick, running.map_or(0, |running| running.port))?;
-            let path = self.settings.brick_volfile(name, brick);
-            let has_changed = self.volfiles.write(&path, self.brick_volfile(volume, brick, release))?;
+            let path = self.local.settings.brick_volfile(name, brick);
+            let has_changed =
+                self.generated.write(&path, self.volfiles.brick_volfile(volume, brick, release))?;
             if let Some(running) = running.filter(|_| has_changed) {
                 Processes::reload(running);
             }
@@ -92,48 +118,24 @@ impl Glusterd {
     }
 
     /// Writes a brick's store file. `port` is 0 for a brick that is not running.
-    pub(super) fn write_brick(&self, volume: &Volume, brick: &Brick, port: u16) -> io::Result<()> {
+    pub fn write_brick(&self, volume: &Volume, brick: &Brick, port: u16) -> io::Result<()> {
         let mut local = LocalBrickInfo {
             port,
             real_path: brick.path.clone(),
             mount_directory: "/".into(),
             file_system: 0,
         };
-        if brick.server == self.id {
+        if brick.server == self.local.id {
             (local.real_path, local.mount_directory, local.file_system) =
                 disks::locate(Path::new(&brick.path));
         }
-        let path = self.settings.brick_store(&volume.name, brick);
+        let path = self.local.settings.brick_store(&volume.name, brick);
         let mut file = store::brick(volume, brick, &local);
-        if brick.server != self.id && path.exists() {
+        if brick.server != self.local.id && path.exists() {
             // Only the brick's own server knows these values.
             file.0.retain(|(key, _)| !["real_path", "listen-port", "brick-fsid"].contains(&key.as_str()));
         }
         store_files::merge(&path, FileKind::Brick, &file)
-    }
-
-    /// Generates a brick's volfile with this server's local details.
-    pub(super) fn brick_volfile(&self, volume: &Volume, brick: &Brick, release: Release) -> String {
-        let own = disks::locate(Path::new(&brick.path)).2;
-        let shares = |other: &&Brick| disks::locate(Path::new(&other.path)).2 == own;
-        let shared_bricks =
-            if brick.server == self.id { self.local_bricks(volume).filter(shares).count() } else { 0 };
-        let bind = self.settings.bind.map(|address| address.to_string());
-        let directory = self.settings.directory.to_string_lossy();
-        let stored = store_files::text(&self.settings.brick_volfile(&volume.name, brick));
-        // GlusterFS 11 has the translator at any op-version, and its running brick must keep its graph.
-        let has_simple_quota =
-            release == Release::V11 || stored.is_ok_and(|text| text.contains("type features/simple-quota"));
-        volgen::brick(
-            volume,
-            brick,
-            &BrickContext {
-                directory: &directory,
-                shared_bricks,
-                bind_address: bind.as_deref(),
-                has_simple_quota,
-            },
-        )
     }
 }
 

@@ -10,6 +10,7 @@ use gluster_conf::options::OP_VERSION_11;
 use gluster_engine::pool::{Peer, Pool};
 use gluster_engine::store;
 use gluster_format::store::StoreFile;
+use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::settings::Settings;
@@ -138,6 +139,22 @@ pub fn op_version(settings: &Settings) -> anyhow::Result<Option<u32>> {
         })
     };
     read(&path)?.get("operating-version").map(parse).transpose()
+}
+
+/// A digest of all volumes' configuration. It proves that two servers have the same store, and outsiders
+/// cannot compute it because it covers the volumes' passwords.
+pub fn volumes_digest(pool: &Pool) -> [u8; 32] {
+    let mut volumes: Vec<_> = pool.volumes.iter().collect();
+    volumes.sort_by_key(|volume| &volume.name);
+    let mut digest = Sha256::new();
+    for volume in volumes {
+        let text = store::comparable_volume(volume).to_string();
+        // The order of options differs between servers.
+        let mut lines: Vec<&str> = text.lines().collect();
+        lines.sort_unstable();
+        digest.update(format!("{}\n{}\n", volume.name, lines.join("\n")));
+    }
+    digest.finalize().into()
 }
 
 #[cfg(test)]

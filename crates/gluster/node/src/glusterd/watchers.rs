@@ -2,15 +2,39 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use gluster_format::program::Callback;
+use gluster_rpc::Connection;
 use parking_lot::{Mutex, MutexGuard};
 use xxhash_rust::xxh64::xxh64;
 
+use super::local_server::LocalServer;
 use super::service::Session;
 use super::volfiles::mounted_volume;
-use gluster_rpc::Connection;
+
+/// How long a command waits for the mounts to pause. It then proceeds without those that are frozen or cut off.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The longest pause, for the case that the command's server is lost.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// How long a server keeps its mounts paused until it has applied the change.
+const LAG_MAX: Duration = Duration::from_secs(10);
+
+const POLL: Duration = Duration::from_millis(10);
+
+/// Waits until `is_done`, and returns false if `timeout` passes first.
+fn wait_until(timeout: Duration, is_done: impl Fn() -> bool) -> bool {
+    let deadline = Instant::now() + timeout;
+    while !is_done() {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        std::thread::sleep(POLL);
+    }
+    true
+}
 
 /// A connection and the volfile that it last fetched.
 struct Watcher {
@@ -51,7 +75,8 @@ impl Watchers {
     pub fn add(
         &self,
         connection: &Arc<Connection<Session>>,
-        (key, is_local): (&str, bool),
+        key: &str,
+        is_local: bool,
         text: Option<&str>,
         is_paused: Option<bool>,
     ) -> bool {
@@ -68,7 +93,7 @@ impl Watchers {
     }
 
     /// Asks a volume's mounts, also those that connect meanwhile, to pause until `end`, or to continue if that is `None`.
-    pub fn set_pause(&self, volume: &str, end: Option<Instant>) {
+    fn set_pause(&self, volume: &str, end: Option<Instant>) {
         match end {
             Some(end) => self.pauses().insert(volume.to_owned(), end),
             None => self.pauses().remove(volume),
@@ -81,7 +106,7 @@ impl Watchers {
     }
 
     /// The number of a volume's mounts that can pause, and have not confirmed it.
-    pub fn running_mounts(&self, volume: &str) -> usize {
+    fn running_mounts(&self, volume: &str) -> usize {
         let is_running = |it: &&Watcher| it.is_paused == Some(false) && mounted_volume(&it.key) == volume;
         self.all().values().filter(is_running).count()
     }
@@ -102,5 +127,20 @@ impl Watchers {
             watcher.digest = current;
             watcher.connection.notify(Callback::FetchSpec, &[]);
         }
+    }
+
+    /// Pauses the volume's mounts, and waits until they confirm that.
+    pub fn pause_mounts(&self, name: &str) {
+        self.set_pause(name, Some(Instant::now() + PAUSE_MAX));
+        if !wait_until(CONFIRMATION_TIMEOUT, || self.running_mounts(name) == 0) {
+            let count = self.running_mounts(name);
+            tracing::warn!("{count} mounts of {name} have not paused; changing its bricks anyway");
+        }
+    }
+
+    /// Lets the volume's mounts continue, once this server has that `version` of it.
+    pub fn resume_mounts(&self, local: &LocalServer, name: &str, version: u32) {
+        wait_until(LAG_MAX, || local.pool().volume(name).ok().is_none_or(|volume| volume.version >= version));
+        self.set_pause(name, None);
     }
 }

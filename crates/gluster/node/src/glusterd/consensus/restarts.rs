@@ -48,10 +48,10 @@ fn name(peer: Uuid, name: &str) -> Change {
 fn restart_alone(path: &Path, id: Uuid) -> Arc<Pool> {
     let storage = RaftStorage::read(path, id).expect("a log").expect("a file");
     let (published, receiver) = channel();
-    let consensus =
-        Consensus::start(storage, DirectHost { own: raft_id(id), servers: Servers::default(), published });
+    let (consensus, thread) = Consensus::new(storage).expect("a log");
+    thread.start(DirectHost { own: raft_id(id), servers: Servers::default(), published });
     let pool = receiver.recv_timeout(TIMEOUT).expect("its configuration");
-    consensus.expect("a thread").end();
+    consensus.end();
     pool
 }
 
@@ -63,11 +63,9 @@ fn a_server_that_restarts_alone_knows_committed_changes() {
     let servers = Servers::default();
     let begin = |id: Uuid, storage: RaftStorage| {
         let (published, receiver) = channel();
-        let consensus = Consensus::start(
-            storage,
-            DirectHost { own: raft_id(id), servers: Arc::clone(&servers), published },
-        );
-        let consensus = Arc::new(consensus.expect("a thread"));
+        let (consensus, thread) = Consensus::new(storage).expect("a log");
+        thread.start(DirectHost { own: raft_id(id), servers: Arc::clone(&servers), published });
+        let consensus = Arc::new(consensus);
         servers.lock().insert(raft_id(id), Arc::clone(&consensus));
         (consensus, receiver)
     };

@@ -15,9 +15,10 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::inspection::{EXAMPLES_MAX, disk_path, heal_index, shown_path, unlinked_files, unlinked_path};
-use super::safety::{Hazard, Replica};
+use super::safety::Hazard;
+use super::{Replica, ReplicaSafety};
+use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
-use crate::glusterd::server::Glusterd;
 
 /// The most inodes in one request or reply, which bounds memory and the size of a message.
 const PAGE_MAX: usize = 4096;
@@ -96,39 +97,7 @@ fn unreadable_brick(brick: &Brick) -> Hazard {
     Hazard { reason: format!("the heal state of {brick} cannot be read"), may_heal: false }
 }
 
-impl Glusterd {
-    /// Calls `read` with the root of this server's brick `path` of the volume `name`.
-    fn read_local(
-        &self,
-        name: &str,
-        path: &str,
-        read: impl FnOnce(&Path) -> io::Result<PeerReply>,
-    ) -> PeerReply {
-        let pool = self.pool();
-        let is_own = |volume: &Volume| self.local_bricks(volume).any(|brick| brick.path == path);
-        if !pool.volume(name).is_ok_and(is_own) {
-            return PeerReply::Refused(Refusal(format!("{path} is not a brick of volume {name}")));
-        }
-        read(Path::new(path)).unwrap_or_else(|error| PeerReply::Refused(Refusal(format!("{path}: {error}"))))
-    }
-
-    pub(in crate::glusterd) fn local_dirty_inodes(&self, name: &str, path: &str, after: Uuid) -> PeerReply {
-        self.read_local(name, path, |root| dirty_page(root, after).map(PeerReply::Inodes))
-    }
-
-    pub(in crate::glusterd) fn local_fragments(&self, name: &str, path: &str, gfids: &[Uuid]) -> PeerReply {
-        self.read_local(name, path, |root| {
-            Ok(PeerReply::Fragments {
-                fragments: gfids.iter().take(PAGE_MAX).map(|gfid| Fragment::read(root, *gfid)).collect(),
-                paths: gfids
-                    .iter()
-                    .take(EXAMPLES_MAX)
-                    .map(|gfid| shown_path(root, gfid.as_bytes()))
-                    .collect(),
-            })
-        })
-    }
-
+impl ReplicaSafety {
     /// Checks that without the bricks `leaving`, every inode has `needed` fragments of one version on bricks
     /// that are in service.
     pub(super) fn check_fragments(
@@ -158,7 +127,10 @@ impl Glusterd {
             let mut next: BTreeSet<Uuid> = BTreeSet::new();
             for brick in set.iter().filter(|one| one.inspection().is_some()).map(|one| one.brick) {
                 let (volume, path) = (volume.name.clone(), brick.path.clone());
-                match self.request(brick.server, PeerRequest::DirtyInodes { volume, path, after: last }) {
+                match self
+                    .servers
+                    .request(brick.server, PeerRequest::DirtyInodes { volume, path, after: last })
+                {
                     Ok(PeerReply::Inodes(gfids)) => {
                         next.extend(gfids.into_iter().filter(|gfid| *gfid > last))
                     }
@@ -187,7 +159,8 @@ impl Glusterd {
             for brick in staying {
                 let (volume, path) = (volume.name.clone(), brick.path.clone());
                 let request = PeerRequest::Fragments { volume, path, gfids: gfids.clone() };
-                let Ok(PeerReply::Fragments { fragments, paths }) = self.request(brick.server, request)
+                let Ok(PeerReply::Fragments { fragments, paths }) =
+                    self.servers.request(brick.server, request)
                 else {
                     return Err(unreadable_brick(brick));
                 };
@@ -207,6 +180,34 @@ impl Glusterd {
             format!("the other bricks have fewer than {needed} current fragments of {}", examples.join(", "));
         Err(Hazard { reason, may_heal: true })
     }
+}
+
+/// Calls `read` with the root of this server's brick `path` of the volume `name`.
+fn read_local(
+    local: &LocalServer,
+    name: &str,
+    path: &str,
+    read: impl FnOnce(&Path) -> io::Result<PeerReply>,
+) -> PeerReply {
+    let pool = local.pool();
+    let is_own = |volume: &Volume| local.bricks(volume).any(|brick| brick.path == path);
+    if !pool.volume(name).is_ok_and(is_own) {
+        return PeerReply::Refused(Refusal(format!("{path} is not a brick of volume {name}")));
+    }
+    read(Path::new(path)).unwrap_or_else(|error| PeerReply::Refused(Refusal(format!("{path}: {error}"))))
+}
+
+pub fn local_dirty_inodes(local: &LocalServer, name: &str, path: &str, after: Uuid) -> PeerReply {
+    read_local(local, name, path, |root| dirty_page(root, after).map(PeerReply::Inodes))
+}
+
+pub fn local_fragments(local: &LocalServer, name: &str, path: &str, gfids: &[Uuid]) -> PeerReply {
+    read_local(local, name, path, |root| {
+        Ok(PeerReply::Fragments {
+            fragments: gfids.iter().take(PAGE_MAX).map(|gfid| Fragment::read(root, *gfid)).collect(),
+            paths: gfids.iter().take(EXAMPLES_MAX).map(|gfid| shown_path(root, gfid.as_bytes())).collect(),
+        })
+    })
 }
 
 #[cfg(test)]

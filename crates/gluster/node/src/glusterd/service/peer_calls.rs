@@ -5,13 +5,12 @@ use std::sync::Arc;
 use gluster_format::Malformed;
 use gluster_format::rpc::AcceptError;
 use gluster_format::xdr::Reader;
+use gluster_rpc::{Connection, Outcome};
 use tls::{ChannelBinding, Mode, NodeTls};
 use uuid::Uuid;
 
 use super::{ManagementService, Session, is_local, is_local_root};
-use crate::glusterd::consensus::raft_id;
 use crate::glusterd::peers::{self, SessionAuth, random, read_parts, write_parts};
-use gluster_rpc::{Connection, Outcome};
 
 /// Why glusterd closes a connection on which it received a call of its server-to-server protocol. The message
 /// is worded to follow the remote address in a log line.
@@ -72,7 +71,7 @@ impl ManagementService {
             _ if connection.is_in_clear() && mode == Mode::Required => Ok(Outcome::NeedsTls),
             (peers::HELLO, [caller, nonce]) => {
                 let own = random();
-                let auth = SessionAuth::new(&self.0.secret(), nonce, &own, binding(connection)?);
+                let auth = SessionAuth::new(&self.secret.current(), nonce, &own, binding(connection)?);
                 let proof = auth.proof();
                 *peer = Some((auth, Uuid::from_slice(caller).ok()));
                 reply(&[&own, &proof])
@@ -91,12 +90,12 @@ impl ManagementService {
             (peers::JOIN, [invitation]) => {
                 let invitation = serde_json::from_slice(invitation)?;
                 let invitation_reply =
-                    self.0.handle_invitation(&invitation, connection.peer.map(|peer| peer.ip()));
+                    self.membership.handle_invitation(&invitation, connection.peer.map(|peer| peer.ip()));
                 reply(&[&serde_json::to_vec(&invitation_reply)?])
             }
             (peers::REJOIN, [rejoin_request]) => {
                 let rejoin_request = serde_json::from_slice(rejoin_request)?;
-                let rejoin_reply = self.0.handle_rejoin_request(
+                let rejoin_reply = self.peer_admin.handle_rejoin_request(
                     rejoin_request,
                     connection.peer.ok_or(PeerCallError::RejoinOverUnixSocket)?,
                 );
@@ -110,14 +109,14 @@ impl ManagementService {
                 }
                 connection.identify();
                 if let (Some(id), Some(address)) = (caller.take(), connection.peer) {
-                    self.0.address_book.record(raft_id(id), address.ip().to_canonical());
+                    self.client.record_address(id, address.ip().to_canonical());
                 }
                 let answer = if procedure == peers::RAFT {
-                    self.0.consensus().receive(body)?;
+                    self.consensus.receive(body)?;
                     Vec::new()
                 } else {
                     let request = serde_json::from_slice(body)?;
-                    serde_json::to_vec(&self.0.handle_peer_request(request))?
+                    serde_json::to_vec(&self.peer_requests.handle(request))?
                 };
                 reply(&[&auth.sign_reply(&answer), &answer])
             }

@@ -1,25 +1,40 @@
-//! Keeps from a server of Lockstep's first release the changes and pools that it would misread.
+//! Commits changes, and keeps from a server of Lockstep's first release those that it would misread.
 //!
 //! A pool for which [`Pool::excludes_first_release`] holds has no such server: a change that makes it so needs
 //! every server's confirmation, and so does a server that joins afterwards.
+
+use std::sync::Arc;
 
 use gluster_api::Refusal;
 use gluster_engine::pool::{Change, Peer, Pool};
 use uuid::Uuid;
 
+use super::consensus::Consensus;
+use super::local_server::LocalServer;
 use super::peers::{PeerReply, PeerRequest};
-use super::server::Glusterd;
+use super::servers::Servers;
 
-impl Glusterd {
+/// Commits the changes that commands make to the pool's configuration.
+pub struct Proposer {
+    local: Arc<LocalServer>,
+    consensus: Arc<Consensus>,
+    servers: Arc<Servers>,
+}
+
+impl Proposer {
+    pub fn new(local: Arc<LocalServer>, consensus: Arc<Consensus>, servers: Arc<Servers>) -> Self {
+        Self { local, consensus, servers }
+    }
+
     /// Returns one of `servers` that is down or runs the first release.
     fn find_outdated(&self, servers: impl Iterator<Item = Uuid>) -> Option<Uuid> {
-        let mut replies = self.request_all(servers, |_| PeerRequest::KnowsAllKeys).into_iter();
+        let mut replies = self.servers.request_all(servers, |_| PeerRequest::KnowsAllKeys).into_iter();
         replies.find(|(_, reply)| !matches!(reply, Ok(PeerReply::Done))).map(|(id, _)| id)
     }
 
     /// Refuses unless every server is known to run this release. `action` continues to "only while…" in the
     /// message.
-    pub(super) fn require_current_release(&self, pool: &Pool, action: &str) -> Result<(), Refusal> {
+    pub fn require_current_release(&self, pool: &Pool, action: &str) -> Result<(), Refusal> {
         if pool.excludes_first_release() {
             return Ok(());
         }
@@ -33,13 +48,13 @@ impl Glusterd {
     }
 
     /// Tries a change on a copy of `pool`, and checks that every server can apply it.
-    pub(super) fn check_readable_by_all(&self, pool: &Pool, change: &Change) -> Result<(), Refusal> {
+    pub fn check_readable_by_all(&self, pool: &Pool, change: &Change) -> Result<(), Refusal> {
         let mut after = pool.clone();
         after.apply(change)?;
         pool.check_proposal(change)?;
         match change {
             // The commit explains what a pool that is not adopted yet needs.
-            _ if !self.consensus().is_member() => Ok(()),
+            _ if !self.consensus.is_member() => Ok(()),
             Change::RaiseOpVersion(_) => self.require_current_release(pool, "the op-version can be raised"),
             Change::Create(new) if new.geometry.data_bricks().is_some() => {
                 self.require_current_release(pool, "the first dispersed volume can be created")
@@ -56,14 +71,40 @@ impl Glusterd {
     }
 
     /// Makes a server that has accepted an invitation a member, unless it could not read the pool.
-    pub(super) fn admit(&self, peer: Peer) -> Result<(), Refusal> {
-        if self.pool().excludes_first_release() && self.find_outdated([peer.id].into_iter()).is_some() {
+    pub fn admit(&self, peer: Peer) -> Result<(), Refusal> {
+        if self.local.pool().excludes_first_release() && self.find_outdated([peer.id].into_iter()).is_some() {
             return Refusal::new(format!(
                 "{} runs a release of Lockstep without dispersed volumes, quota, thin arbiters and op-version 110000, or has stopped \
                  answering: upgrade it first",
                 peer.name()
             ));
         }
-        self.consensus().propose(Change::AddPeer(peer))
+        self.consensus.propose(Change::AddPeer(peer))
+    }
+
+    /// Commits a change through Raft. The change is first tried on a copy of `pool`, so that an invalid
+    /// change is rejected even without quorum.
+    pub fn propose(&self, pool: &Pool, change: Change) -> Result<(), Refusal> {
+        self.check_readable_by_all(pool, &change)?;
+        self.commit(change)
+    }
+
+    /// Commits a change to the pool's configuration through Raft. Then waits, up to a timeout, until this
+    /// server has updated its files and processes to match and has notified its clients.
+    pub fn commit(&self, change: Change) -> Result<(), Refusal> {
+        self.consensus.propose(change)?;
+        self.local.configuration.wait_until_reconciled();
+        Ok(())
+    }
+
+    /// Checks that the pool has Raft quorum by committing a change that has no effect. A command can then
+    /// fail early, instead of stopping bricks for a change that cannot be committed.
+    pub fn check_majority(&self, pool: &Pool) -> Result<(), Refusal> {
+        // Giving a peer a name that it already has changes nothing. If no peer has a name, this server is
+        // alone.
+        let named = pool.peers.iter().find(|peer| !peer.names.is_empty());
+        named.map_or(Ok(()), |peer| {
+            self.consensus.propose(Change::NamePeer { peer: peer.id, name: peer.name().to_owned() })
+        })
     }
 }

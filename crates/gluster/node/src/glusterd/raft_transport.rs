@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::{PeerConnection, RAFT};
+use super::consensus::Consensus;
+use super::peer_client::PeerClient;
+use super::peers::{PeerConnection, RAFT};
 
 /// The queue length per peer. Further messages are dropped, and Raft retransmits them.
 const QUEUE_LENGTH: usize = 64;
@@ -16,53 +18,41 @@ const QUEUE_LENGTH: usize = 64;
 /// heartbeats.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
-/// The interface through which the threads that send Raft messages to other servers connect to them and
-/// report the outcome to `glusterd`.
-pub trait PeerConnector: Send + Sync + 'static {
-    /// Connects to the server with this Raft id.
-    fn open(&self, number: u64) -> std::io::Result<PeerConnection>;
-
-    /// Reports that a Raft message to the server with this id was lost, or whether a snapshot has arrived
-    /// there.
-    fn sent(&self, number: u64, has_arrived: bool, was_snapshot: bool);
-}
-
 type Queue = SyncSender<(bool, Vec<u8>)>;
 
 /// The outgoing Raft message queues of all peers.
-#[derive(Default)]
 pub struct RaftTransport {
+    consensus: Arc<Consensus>,
+    client: Arc<PeerClient>,
     queues: Mutex<HashMap<u64, Queue>>,
 }
 
 impl RaftTransport {
+    pub fn new(consensus: Arc<Consensus>, client: Arc<PeerClient>) -> Self {
+        Self { consensus, client, queues: Mutex::default() }
+    }
+
     /// Queues a message for the server with this Raft id. Never blocks: a full queue drops the message.
-    pub fn send(
-        &self,
-        connector: &Arc<impl PeerConnector>,
-        raft_id: u64,
-        is_snapshot: bool,
-        message: Vec<u8>,
-    ) {
+    pub fn send(&self, peer_raft_id: u64, is_snapshot: bool, message: Vec<u8>) {
         let mut queues = self.queues.lock();
-        let queue = queues.entry(raft_id).or_insert_with(|| {
+        let queue = queues.entry(peer_raft_id).or_insert_with(|| {
             let (sender, receiver) = sync_channel(QUEUE_LENGTH);
-            let connector = Arc::clone(connector);
-            std::thread::spawn(move || deliver(&*connector, raft_id, &receiver));
+            let (consensus, client) = (Arc::clone(&self.consensus), Arc::clone(&self.client));
+            std::thread::spawn(move || deliver(&consensus, &client, peer_raft_id, &receiver));
             sender
         });
         if let Err(TrySendError::Full((was_snapshot, _))) = queue.try_send((is_snapshot, message)) {
-            connector.sent(raft_id, false, was_snapshot);
+            self.consensus.sent(peer_raft_id, false, was_snapshot);
         }
     }
 
     /// Drops the queues of servers that have left the pool, which ends their threads.
     pub fn retain(&self, is_member: impl Fn(u64) -> bool) {
-        self.queues.lock().retain(|raft_id, _| is_member(*raft_id));
+        self.queues.lock().retain(|peer_raft_id, _| is_member(*peer_raft_id));
     }
 }
 
-fn deliver(connector: &impl PeerConnector, raft_id: u64, queue: &Receiver<(bool, Vec<u8>)>) {
+fn deliver(consensus: &Consensus, client: &PeerClient, peer_raft_id: u64, queue: &Receiver<(bool, Vec<u8>)>) {
     let mut link = None;
     let mut until: Option<Instant> = None;
     while let Ok((is_snapshot, message)) = queue.recv() {
@@ -71,18 +61,18 @@ fn deliver(connector: &impl PeerConnector, raft_id: u64, queue: &Receiver<(bool,
         } else {
             let sent = match link.take() {
                 Some(link) => Ok(link),
-                None => connector.open(raft_id),
+                None => client.connect(peer_raft_id),
             };
             let sent = sent.and_then(|mut open: PeerConnection| open.call(RAFT, &message).map(|_| open));
             until = sent.is_err().then(|| Instant::now() + RECONNECT_DELAY);
             if let Err(error) = &sent {
-                tracing::debug!("server {raft_id:x}: {error}");
+                tracing::debug!("server {peer_raft_id:x}: {error}");
             }
             link = sent.ok();
             link.is_some()
         };
         if !has_arrived || is_snapshot {
-            connector.sent(raft_id, has_arrived, is_snapshot);
+            consensus.sent(peer_raft_id, has_arrived, is_snapshot);
         }
     }
 }

@@ -1,20 +1,19 @@
 //! The checks of `volume set` for the trash directory.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use gluster_api::{Refusal, Volume, VolumeState};
+use gluster_api::{Refusal, Volume};
 use gluster_conf::options;
 use gluster_engine::pool::Pool;
 use uuid::Uuid;
 
-use super::commands::Phase;
-use super::peers::PeerRequest;
-use super::server::Glusterd;
+use super::OptionChanges;
+use crate::glusterd::peers::PeerRequest;
+use crate::glusterd::servers::Phase;
 
 const TRASH: &str = "features.trash";
 
-impl Glusterd {
+impl OptionChanges {
     /// Checks one option of `volume set`. Each brick renames its trash directory when it learns the new name, so
     /// all of them must be running and have that name free.
     pub(super) fn check_trash_option(
@@ -24,8 +23,8 @@ impl Glusterd {
         key: &str,
         value: &str,
     ) -> Result<(), Refusal> {
-        if key == TRASH && options::boolean(value) == Some(true) && self.consensus().is_member() {
-            return self.require_current_release(pool, "trash can be enabled");
+        if key == TRASH && options::boolean(value) == Some(true) && self.consensus.is_member() {
+            return self.proposer.require_current_release(pool, "trash can be enabled");
         }
         if key != "features.trash-dir" {
             return Ok(());
@@ -40,21 +39,11 @@ impl Glusterd {
             return Refusal::new("Path is not allowed as option");
         }
         let check = || PeerRequest::CheckTrashName { volume: volume.name.clone(), name: value.to_owned() };
-        self.require(self.id, "localhost", check(), Phase::Staging)?;
+        self.servers.require(self.local.id, "localhost", check(), Phase::Staging)?;
         let servers: BTreeMap<Uuid, &str> =
             volume.bricks.iter().map(|brick| (brick.server, &*brick.host)).collect();
-        servers.into_iter().try_for_each(|(server, host)| self.require(server, host, check(), Phase::Staging))
-    }
-
-    pub(super) fn check_local_trash_name(&self, volume: &Volume, name: &str) -> Result<(), Refusal> {
-        for brick in self.local_bricks(volume) {
-            if Path::new(&brick.path).join(name).symlink_metadata().is_ok() {
-                return Refusal::new(format!("Path {name} exists"));
-            }
-            if volume.state == VolumeState::Started && self.processes.brick(&volume.name, brick).is_none() {
-                return Refusal::new("One or more bricks are down");
-            }
-        }
-        Ok(())
+        servers
+            .into_iter()
+            .try_for_each(|(server, host)| self.servers.require(server, host, check(), Phase::Staging))
     }
 }

@@ -3,6 +3,7 @@
 
 use std::io::{self, Write};
 use std::process::{Output, Stdio};
+use std::sync::Arc;
 
 use gluster_api::quota::{LimitKind, QuotaCommand, QuotaFigures, QuotaListing, QuotaQuery, QuotaRow};
 use gluster_api::{Refusal, Response, Volume};
@@ -12,7 +13,8 @@ use rustix::io::Errno;
 use uuid::Uuid;
 
 use super::brick_path::reason;
-use super::server::Glusterd;
+use super::processes::Processes;
+use super::proposer::Proposer;
 
 /// The soft percentage that selects `default-soft-limit`.
 const DEFAULT_SOFT_LIMIT: i64 = -1;
@@ -27,10 +29,20 @@ fn describe(errno: i32) -> String {
     reason(&io::Error::from_raw_os_error(errno))
 }
 
-impl Glusterd {
-    pub(super) fn quota(&self, pool: &Pool, name: &str, command: QuotaCommand) -> Result<Response, Refusal> {
+/// Switches a volume's quota, and sets and lists its limits.
+pub struct QuotaAdmin {
+    processes: Arc<Processes>,
+    proposer: Arc<Proposer>,
+}
+
+impl QuotaAdmin {
+    pub fn new(processes: Arc<Processes>, proposer: Arc<Proposer>) -> Self {
+        Self { processes, proposer }
+    }
+
+    pub fn execute(&self, pool: &Pool, name: &str, command: QuotaCommand) -> Result<Response, Refusal> {
         let volume = pool.volume(name)?;
-        let propose = |change| self.propose(pool, Change::Quota { volume: name.to_owned(), change });
+        let propose = |change| self.proposer.propose(pool, Change::Quota { volume: name.to_owned(), change });
         match command {
             QuotaCommand::Enable => propose(QuotaChange::Enable)?,
             QuotaCommand::EnableObjects => propose(QuotaChange::EnableObjects)?,
@@ -106,7 +118,7 @@ impl Glusterd {
     /// Runs `gluster-quota query`. The inner error is the bricks' errno.
     fn query(&self, volume: &Volume, query: &QuotaQuery) -> Result<Result<Vec<QuotaRow>, i32>, Refusal> {
         let run = || -> io::Result<Result<Vec<QuotaRow>, i32>> {
-            let mut command = self.quota_command(volume);
+            let mut command = self.processes.quota_command(volume);
             command.arg("query").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
             let mut child = command.spawn()?;
             let input = serde_json::to_vec(query)?;
@@ -122,16 +134,5 @@ impl Glusterd {
             sent.and(serde_json::from_slice(&stdout).map_err(io::Error::from))
         };
         run().map_err(|error| Refusal(format!("gluster-quota failed: {error}")))
-    }
-
-    /// A `gluster-quota` command for the volume, without its subcommand.
-    pub(super) fn quota_command(&self, volume: &Volume) -> std::process::Command {
-        let name = &volume.name;
-        let mut command = self.processes.subcommand("gluster-quota");
-        command
-            .arg("--volfile")
-            .arg(self.settings.volume_directory(name).join(format!("trusted-{name}.tcp-fuse.vol")));
-        command.arg("--log-file").arg(self.settings.logs.join(format!("quota-{name}.log"))).current_dir("/");
-        command
     }
 }

@@ -14,9 +14,9 @@ use gluster_api::{Brick, Volume, VolumeState};
 use gluster_conf::findings::Component;
 use gluster_conf::options;
 
-use super::detached::{find_process, reap, spawn_detached, terminate};
-use super::server::Glusterd;
-use super::store_files::{self, write_atomically};
+use super::QuotaProcesses;
+use crate::glusterd::detached::{find_process, reap, spawn_detached, terminate};
+use crate::glusterd::store_files::{self, write_atomically};
 
 /// The subcommand of `gluster-quota` that makes a brick count its files.
 const COUNT: &str = "count";
@@ -29,17 +29,17 @@ fn stop(task_file: &Path) {
     }
 }
 
-impl Glusterd {
+impl QuotaProcesses {
     fn task_file(&self, volume: &Volume, brick: &Brick, crawl: &str) -> PathBuf {
-        self.settings.volume_directory(&volume.name).join(format!("run/quota/{}.{crawl}", brick.id))
+        self.local.settings.volume_directory(&volume.name).join(format!("run/quota/{}.{crawl}", brick.id))
     }
 
     /// Records the crawls that follow from the difference between the store and `volume`, which is about to be
     /// stored.
-    pub(super) fn schedule_quota_crawls(&self, volume: &Volume) -> io::Result<()> {
+    pub fn schedule_crawls(&self, volume: &Volume) -> io::Result<()> {
         let Some(record) = &volume.quota else { return Ok(()) };
-        let _guard = self.quota_lock.lock();
-        let directory = self.settings.volume_directory(&volume.name);
+        let _guard = self.stored.lock();
+        let directory = self.local.settings.volume_directory(&volume.name);
         let stored = store_files::read(&directory.join("info")).unwrap_or_default();
         let was_on = options::is_on(&stored.0, QUOTA);
         let is_same_version = stored.get("quota-version") == Some(&record.xattr_version.to_string());
@@ -47,8 +47,8 @@ impl Glusterd {
             was_on && is_same_version && options::is_on(&stored.0, INODE_QUOTA) == volume.has_inode_quota();
         let needs_cleaning = was_on && !(volume.has_quota() && is_same_version);
         fs::create_dir_all(directory.join("run/quota"))?;
-        for brick in self.local_bricks(volume) {
-            let is_new = !self.settings.brick_store(&volume.name, brick).exists();
+        for brick in self.local.bricks(volume) {
+            let is_new = !self.local.settings.brick_store(&volume.name, brick).exists();
             let needs_counting = volume.has_quota() && (!is_counted || is_new);
             for (crawl, is_needed) in [(COUNT, needs_counting), (CLEAN, needs_cleaning)] {
                 let task_file = self.task_file(volume, brick, crawl);
@@ -61,10 +61,10 @@ impl Glusterd {
         Ok(())
     }
 
-    /// Starts the volume's pending crawls, and stops those that cannot run now. The caller holds the quota lock.
-    pub(super) fn reconcile_quota_crawls(&self, volume: &Volume) -> io::Result<()> {
+    /// Starts the volume's pending crawls, and stops those that cannot run now. The caller holds the lock of `stored`.
+    pub(super) fn reconcile_crawls(&self, volume: &Volume) -> io::Result<()> {
         let is_served = volume.state == VolumeState::Started && !volume.is_held(Component::Clients);
-        for brick in self.local_bricks(volume) {
+        for brick in self.local.bricks(volume) {
             for (crawl, is_wanted) in [(COUNT, volume.has_quota()), (CLEAN, true)] {
                 let task_file = self.task_file(volume, brick, crawl);
                 if !is_wanted || !is_served || self.processes.brick(&volume.name, brick).is_none() {
@@ -78,7 +78,7 @@ impl Glusterd {
     }
 
     /// Stops the crawls of a brick that has left the volume or is being stopped.
-    pub(super) fn stop_quota_crawls(&self, volume: &Volume, brick: &Brick) {
+    pub fn stop_crawls(&self, volume: &Volume, brick: &Brick) {
         [COUNT, CLEAN].into_iter().for_each(|crawl| stop(&self.task_file(volume, brick, crawl)));
     }
 
@@ -88,7 +88,7 @@ impl Glusterd {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             opened => opened?,
         };
-        let mut command = self.quota_command(volume);
+        let mut command = self.processes.quota_command(volume);
         command.args([crawl, &brick.id]).arg("--task-file").arg(task_file);
         let child = spawn_detached(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()))?;
         let pid = child.id();

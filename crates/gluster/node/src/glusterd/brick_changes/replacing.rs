@@ -1,12 +1,13 @@
 //! `volume replace-brick` and `volume reset-brick`.
 
 use gluster_api::{Brick, BrickSpec, ProcessRole, Refusal, VolumeState};
-use gluster_engine::pool::{Change, NewBrick, Pool};
+use gluster_engine::pool::{Change, Pool};
 
-use super::commands::Phase;
-use super::peers::PeerRequest;
-use super::replicas::DataLoss;
-use super::server::Glusterd;
+use super::BrickChanges;
+use crate::glusterd::peers::PeerRequest;
+use crate::glusterd::replicas::DataLoss;
+use crate::glusterd::servers::Phase;
+use crate::glusterd::{brick_directories, resolve};
 
 /// Finds a brick in a volume, which must be started.
 fn brick<'a>(pool: &'a Pool, name: &str, spec: &BrickSpec) -> Result<&'a Brick, Refusal> {
@@ -18,8 +19,8 @@ fn brick<'a>(pool: &'a Pool, name: &str, spec: &BrickSpec) -> Result<&'a Brick, 
     found.ok_or_else(|| Refusal(format!("brick: {spec} does not exist in volume: {name}")))
 }
 
-impl Glusterd {
-    pub(super) fn replace_brick(
+impl BrickChanges {
+    pub fn replace(
         &self,
         pool: &Pool,
         name: String,
@@ -47,45 +48,51 @@ impl Glusterd {
     ) -> Result<(), Refusal> {
         let (volume, leaving) = (pool.volume(&name)?, [brick(pool, &name, old)?]);
         let is_reset = *old == new;
-        let bricks = self.resolve(pool, &[new])?;
+        let bricks = resolve::bricks(pool, self.local.id, &[new])?;
         let change =
             Change::ReplaceBrick { volume: name.clone(), old: old.to_string(), new: bricks[0].clone() };
         pool.clone().apply(&change)?;
         if !is_reset {
-            self.check_unused(volume, &bricks, loss)?;
+            self.safety.check_unused(volume, &bricks, loss)?;
         }
         // A reset brick becomes a heal sink, so it also loses any data that only it has.
-        self.check_copies(volume, &leaving, loss)?;
-        self.check_majority(pool)?;
-        self.with_brick_paths(&bricks, volume.id, force, Phase::PreValidation, || {
-            self.with_stopped_bricks(
-                volume,
-                &leaving,
-                || self.recheck_copies(volume, &leaving, loss),
-                || self.commit(change).inspect(|()| self.wait_for_new(&name, &bricks)),
-            )
-        })
+        self.safety.check_copies(volume, &leaving, loss)?;
+        self.proposer.check_majority(pool)?;
+        brick_directories::with_prepared(
+            &self.servers,
+            &bricks,
+            volume.id,
+            force,
+            Phase::PreValidation,
+            || {
+                self.with_stopped_bricks(
+                    volume,
+                    &leaving,
+                    || self.safety.recheck_copies(volume, &leaving, loss),
+                    || self.proposer.commit(change).inspect(|()| self.queries.wait_for_new(&name, &bricks)),
+                )
+            },
+        )
     }
 
     /// Puts a brick without replicas back into service. Nothing can be healed onto it, so the configuration stays.
     fn resume_only_copy(&self, pool: &Pool, name: &str, spec: BrickSpec, force: bool) -> Result<(), Refusal> {
         let request = PeerRequest::ResumeBrick { volume: name.to_owned(), path: spec.path.clone() };
-        let bricks = self.resolve(pool, &[spec])?;
-        self.check_majority(pool)?;
-        self.with_brick_paths(&bricks, pool.volume(name)?.id, force, Phase::PreValidation, || Ok(()))?;
-        self.require(bricks[0].server, &bricks[0].host, request, Phase::PreValidation)
-    }
-
-    /// If the volume is started, waits until these new bricks are listening.
-    pub(super) fn wait_for_new(&self, name: &str, bricks: &[NewBrick]) {
-        if self.pool().volume(name).is_ok_and(|volume| volume.state == VolumeState::Started) {
-            let is_new = |role: &ProcessRole| matches!(role, ProcessRole::Brick(spec) if bricks.iter().any(|new| new.to_string() == spec.to_string()));
-            self.wait_for(name, |process| process.pid.is_some() || !is_new(&process.role));
-        }
+        let bricks = resolve::bricks(pool, self.local.id, &[spec])?;
+        self.proposer.check_majority(pool)?;
+        brick_directories::with_prepared(
+            &self.servers,
+            &bricks,
+            pool.volume(name)?.id,
+            force,
+            Phase::PreValidation,
+            || Ok(()),
+        )?;
+        self.servers.require(bricks[0].server, &bricks[0].host, request, Phase::PreValidation)
     }
 
     /// `reset-brick … start`: stops the brick's process so that its disk can be replaced.
-    pub(super) fn reset_brick(
+    pub fn start_reset(
         &self,
         pool: &Pool,
         name: &str,
@@ -94,18 +101,23 @@ impl Glusterd {
     ) -> Result<(), Refusal> {
         let (volume, leaving) = (pool.volume(name)?, [brick(pool, name, spec)?]);
         let request = PeerRequest::StopBrick { volume: name.to_owned(), path: spec.path.clone() };
-        let stop = || self.require(leaving[0].server, &spec.host, request, Phase::PreValidation);
+        let stop = || self.servers.require(leaving[0].server, &spec.host, request, Phase::PreValidation);
         // Without replicas the brick does not become a heal sink, so it keeps its files.
         if !volume.is_redundant() {
             return stop();
         }
-        self.check_copies(volume, &leaving, loss)?;
-        self.with_stopped_bricks(volume, &leaving, || self.recheck_copies(volume, &leaving, loss), stop)
+        self.safety.check_copies(volume, &leaving, loss)?;
+        self.with_stopped_bricks(
+            volume,
+            &leaving,
+            || self.safety.recheck_copies(volume, &leaving, loss),
+            stop,
+        )
     }
 
     /// `reset-brick … commit`: puts the directory back into service. Without `force`, refuses one that still
     /// has the volume id, because its files may be stale.
-    pub(super) fn commit_brick(
+    pub fn commit_reset(
         &self,
         pool: &Pool,
         name: String,
@@ -122,6 +134,7 @@ impl Glusterd {
             );
         }
         let is_running = self
+            .queries
             .status(pool, &name, false)?
             .iter()
             .any(|status| status.pid.is_some() && status.role == ProcessRole::Brick(old.clone()));

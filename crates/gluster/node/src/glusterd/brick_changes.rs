@@ -1,0 +1,206 @@
+//! `volume add-brick` and `remove-brick`, and the steps that all changes of bricks share.
+
+mod mount_pause;
+mod replacing;
+mod switching;
+
+use std::sync::Arc;
+
+use gluster_api::rebalance::{RemovalStep, TaskStatus, aggregate};
+use gluster_api::{Brick, BrickSpec, Refusal, Response, Volume};
+use gluster_engine::pool::{Change, Pool};
+use uuid::Uuid;
+
+use super::local_server::LocalServer;
+use super::peer_monitor::PeerMonitor;
+use super::peers::{PeerReply, PeerRequest};
+use super::proposer::Proposer;
+use super::queries::Queries;
+use super::replicas::{DataLoss, ReplicaSafety};
+use super::servers::{Phase, Servers};
+use super::{brick_directories, resolve};
+
+/// The arguments of `volume add-brick`.
+pub struct Expansion {
+    pub bricks: Vec<BrickSpec>,
+    pub replicas: Option<u32>,
+    pub has_arbiter: bool,
+    pub force: bool,
+}
+
+/// Changes which bricks a volume has, or restarts one, without losing the only current copy of a file.
+pub struct BrickChanges {
+    local: Arc<LocalServer>,
+    peer_monitor: Arc<PeerMonitor>,
+    servers: Arc<Servers>,
+    proposer: Arc<Proposer>,
+    queries: Arc<Queries>,
+    safety: ReplicaSafety,
+}
+
+impl BrickChanges {
+    pub fn new(
+        local: Arc<LocalServer>,
+        peer_monitor: Arc<PeerMonitor>,
+        servers: Arc<Servers>,
+        proposer: Arc<Proposer>,
+        queries: Arc<Queries>,
+        safety: ReplicaSafety,
+    ) -> Self {
+        Self { local, peer_monitor, servers, proposer, queries, safety }
+    }
+
+    /// `volume add-brick`.
+    pub fn add(
+        &self,
+        pool: &Pool,
+        volume: String,
+        expansion: Expansion,
+        loss: DataLoss,
+    ) -> Result<(), Refusal> {
+        let Expansion { bricks, replicas, has_arbiter, force } = expansion;
+        let before = pool.volume(&volume)?;
+        let bricks = resolve::bricks(pool, self.local.id, &bricks)?;
+        let name = volume.clone();
+        let change = Change::AddBricks { volume, replicas, has_arbiter, bricks: bricks.clone(), force };
+        if replicas.is_some_and(|replicas| replicas > before.geometry.replicas()) {
+            pool.clone().apply(&change)?;
+            self.safety.check_unused(before, &bricks, loss)?;
+            self.safety.check_sources(before, loss)?;
+        }
+        self.proposer.check_readable_by_all(pool, &change)?;
+        let is_first_replica = !before.is_redundant() && replicas.is_some_and(|replicas| replicas > 1);
+        brick_directories::with_prepared(
+            &self.servers,
+            &bricks,
+            before.id,
+            force,
+            Phase::PreValidation,
+            || {
+                self.with_paused_mounts(&name, || {
+                    self.proposer.commit(change).inspect(|()| self.queries.wait_for_new(&name, &bricks))
+                })
+            },
+        )?;
+        if is_first_replica {
+            // As in upstream, which considers these threads harmful on a replicated volume.
+            let options = vec![("performance.client-io-threads".to_owned(), "off".to_owned())];
+            self.proposer.commit(Change::Set { volume: name, options })?;
+        }
+        Ok(())
+    }
+
+    pub fn remove(
+        &self,
+        pool: &Pool,
+        name: &str,
+        bricks: &[BrickSpec],
+        replicas: Option<u32>,
+        step: RemovalStep,
+        loss: DataLoss,
+    ) -> Result<Response, Refusal> {
+        let (volume, id) = (pool.volume(name)?, Uuid::new_v4());
+        // A server can have several names, and the volume lists its brick under one of them.
+        let canonical = |spec: &BrickSpec| {
+            let server = resolve::peer_id(pool, self.local.id, &spec.host).ok();
+            let brick =
+                volume.bricks.iter().find(|brick| Some(brick.server) == server && brick.path == spec.path);
+            brick.map_or_else(|| spec.to_string(), ToString::to_string)
+        };
+        let bricks: Vec<String> = bricks.iter().map(canonical).collect();
+        let leaving: Vec<&Brick> =
+            volume.bricks.iter().filter(|brick| bricks.contains(&brick.to_string())).collect();
+        let change = Change::RemoveBricks { volume: name.to_owned(), bricks, replicas, step, id };
+        pool.clone().apply(&change)?;
+        let mut nodes = self.queries.task_report(name)?;
+        let is_running = aggregate(&nodes).status == TaskStatus::InProgress;
+        let ended = Response::Done { remark: volume.task.as_ref().map(|task| task.id.to_string()) };
+        let answer = match step {
+            RemovalStep::Status => return Ok(Response::Task(nodes)),
+            RemovalStep::Stop => {
+                nodes.iter_mut().for_each(|node| node.state.stop());
+                Response::Task(nodes)
+            }
+            RemovalStep::Start if is_running => {
+                return Refusal::new("Rebalance is in progress. Please retry after completion");
+            }
+            RemovalStep::Start => {
+                self.queries.check_online(volume, "Use force option to remove the offline brick")?;
+                Response::Done { remark: Some(id.to_string()) }
+            }
+            RemovalStep::Commit if is_running => {
+                return Refusal::new("use 'force' option as migration is in progress");
+            }
+            RemovalStep::Commit => {
+                let check = || self.check_all_drained(volume);
+                check().and_then(|()| self.proposer.check_majority(pool))?;
+                return self
+                    .with_stopped_bricks(volume, &leaving, check, || self.proposer.commit(change))
+                    .map(|()| ended);
+            }
+            // `force` is the only way to lower the replica count, so here it does not accept data loss.
+            RemovalStep::Force if replicas.is_some_and(|replicas| replicas < volume.geometry.replicas()) => {
+                self.safety
+                    .check_copies(volume, &leaving, loss)
+                    .and_then(|()| self.proposer.check_majority(pool))?;
+                let recheck = || self.safety.recheck_copies(volume, &leaving, loss);
+                return self
+                    .with_stopped_bricks(volume, &leaving, recheck, || self.proposer.commit(change))
+                    .map(|()| ended);
+            }
+            // For whole subvolumes, `force` replaces `start` and means that their files are abandoned.
+            RemovalStep::Force => {
+                return self.with_paused_mounts(name, || self.proposer.propose(pool, change)).map(|()| ended);
+            }
+        };
+        self.proposer.propose(pool, change).map(|()| answer)
+    }
+
+    /// Checks on disk that the decommissioned bricks are empty, without trusting the rebalance counters.
+    fn check_all_drained(&self, volume: &Volume) -> Result<(), Refusal> {
+        volume.bricks.iter().filter(|brick| volume.is_decommissioned(brick)).try_for_each(|brick| {
+            let request = PeerRequest::CheckDrained { volume: volume.name.clone(), path: brick.path.clone() };
+            self.servers.require(brick.server, &brick.host, request, Phase::Staging)
+        })
+    }
+
+    /// Stops the `leaving` bricks, which a command is removing from the volume, and then calls `recheck` and
+    /// `commit`. No write can thus reach those bricks between the safety check and the configuration change.
+    /// Restarts the bricks if either call fails. The volume's mounts are paused throughout.
+    fn with_stopped_bricks(
+        &self,
+        volume: &Volume,
+        leaving: &[&Brick],
+        recheck: impl FnOnce() -> Result<(), Refusal>,
+        commit: impl FnOnce() -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        self.with_paused_mounts(&volume.name, || self.stop_and_commit(volume, leaving, recheck, commit))
+    }
+
+    fn stop_and_commit(
+        &self,
+        volume: &Volume,
+        leaving: &[&Brick],
+        recheck: impl FnOnce() -> Result<(), Refusal>,
+        commit: impl FnOnce() -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let mut stopped: Vec<&Brick> = Vec::new();
+        for brick in leaving {
+            let request = PeerRequest::FenceBrick { volume: volume.name.clone(), path: brick.path.clone() };
+            if matches!(self.servers.request(brick.server, request), Ok(PeerReply::Done)) {
+                stopped.push(brick);
+            }
+        }
+        let checked = if stopped.is_empty() { Ok(()) } else { recheck() };
+        checked.and_then(|()| commit()).map_err(|Refusal(mut reason)| {
+            for brick in stopped {
+                let request =
+                    PeerRequest::ResumeBrick { volume: volume.name.clone(), path: brick.path.clone() };
+                if !matches!(self.servers.request(brick.server, request), Ok(PeerReply::Done)) {
+                    reason += &format!(". {brick} was stopped for the check, and has not started again");
+                }
+            }
+            Refusal(reason)
+        })
+    }
+}

@@ -1,0 +1,176 @@
+//! Starts, fences and restarts this server's bricks, and stops them while server quorum is lost.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gluster_api::{Brick, Implementation, Refusal, Volume, VolumeState};
+use gluster_conf::findings::{self, Component};
+
+use super::brick_access::pending_heals;
+use super::local_server::LocalServer;
+use super::multiplexing::{self, Multiplexer};
+use super::new_bricks::HealMarker;
+use super::processes::Processes;
+use super::server_quorum::{self, WithheldBricks};
+use super::store_writer::StoreWriter;
+use super::volfiles::Volfiles;
+
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How many checks in a row must fail before bricks stop, so that restarting another `glusterd` stops none.
+const MISSES_MAX: u32 = 3;
+
+/// Whether server quorum decides if the volume's bricks run.
+fn is_subject(volume: &Volume) -> bool {
+    volume.state == VolumeState::Started && volume.wants_server_quorum() && !volume.is_held(Component::Bricks)
+}
+
+/// Every brick start passes through this type, which applies holds, server quorum and multiplexing.
+pub struct BrickSupervisor {
+    local: Arc<LocalServer>,
+    processes: Arc<Processes>,
+    volfiles: Arc<Volfiles>,
+    store: Arc<StoreWriter>,
+    multiplexer: Arc<Multiplexer>,
+    marker: Arc<HealMarker>,
+    withheld: WithheldBricks,
+}
+
+impl BrickSupervisor {
+    pub fn new(
+        local: Arc<LocalServer>,
+        processes: Arc<Processes>,
+        volfiles: Arc<Volfiles>,
+        store: Arc<StoreWriter>,
+        multiplexer: Arc<Multiplexer>,
+        marker: Arc<HealMarker>,
+    ) -> Self {
+        Self { local, processes, volfiles, store, multiplexer, marker, withheld: WithheldBricks::default() }
+    }
+
+    pub fn start(
+        &self,
+        volume: &Volume,
+        brick: &Brick,
+        implementation: Implementation,
+        port: Option<u16>,
+    ) -> io::Result<()> {
+        let holds = volume.blocking_findings(Component::Bricks);
+        if implementation == Implementation::Lockstep && !holds.is_empty() {
+            return Err(io::Error::other(findings::lines(&holds)));
+        }
+        let _permit = self
+            .withheld
+            .permit_start(volume, brick, || server_quorum::is_met(&self.local, &self.local.pool()))?;
+        if self.processes.brick(&volume.name, brick).is_some() {
+            return Ok(());
+        }
+        let pool = self.local.pool();
+        let is_shared = implementation == Implementation::Lockstep && multiplexing::is_on(&pool);
+        let running =
+            match if is_shared { self.multiplexer.attach_brick(&pool, volume, brick)? } else { None } {
+                Some(running) => running,
+                None => self.processes.start_brick(&volume.name, brick, implementation, port, is_shared)?,
+            };
+        tracing::info!("brick {brick}: process {}, port {}", running.pid, running.port);
+        self.store.write_brick(volume, brick, running.port)
+    }
+
+    /// Stops the local brick `path` of the started volume `name` if `is_fenced` is set, and restarts it
+    /// otherwise. This keeps writes away from a brick that is about to be removed.
+    pub fn set_fence(&self, name: &str, path: &str, is_fenced: bool) -> Result<(), Refusal> {
+        let pool = self.local.pool();
+        let volume = pool.volume(name)?;
+        let brick = self
+            .local
+            .bricks(volume)
+            .find(|brick| brick.path == path && volume.state == VolumeState::Started);
+        let brick =
+            brick.ok_or_else(|| Refusal(format!("{path} is not a brick of the started volume {name}")))?;
+        match (is_fenced, self.processes.brick(name, brick)) {
+            (true, Some(_)) => {
+                self.processes.stop_brick(name, brick);
+                Ok(())
+            }
+            (true, None) => Refusal::new(format!("{brick} is not running")),
+            (false, Some(_)) => Ok(()),
+            (false, None) => self
+                .start(volume, brick, Implementation::Lockstep, None)
+                .map_err(|error| Refusal(format!("{brick}: {error}"))),
+        }
+    }
+
+    /// Restarts a brick of this server with the given implementation.
+    pub fn switch(
+        &self,
+        name: &str,
+        path: &str,
+        implementation: Implementation,
+        force: bool,
+    ) -> Result<(), Refusal> {
+        let pool = self.local.pool();
+        let volume = pool.volume(name)?;
+        let brick = self.local.brick(volume, path)?;
+        let missed = pending_heals(path).unwrap_or_default();
+        // The index of a disperse brick also lists the files that are being written.
+        if missed > 0 && !force && !volume.is_dispersed() {
+            return Refusal::new(format!(
+                "{missed} files wait to be healed from {brick}: wait until 'gluster volume heal {name} info' has none, or use 'force'"
+            ));
+        }
+        if implementation == Implementation::Lockstep && !force {
+            self.volfiles
+                .check_tls_files(volume, brick)
+                .map_err(|error| Refusal(format!("{brick}: {error}")))?;
+        }
+        self.marker.mark_if_empty(volume, brick).map_err(|error| Refusal(format!("{brick}: {error:#}")))?;
+        // A shared process keeps its port for its other bricks.
+        let port = self
+            .processes
+            .brick(name, brick)
+            .filter(|running| !running.is_shared)
+            .map(|running| running.port);
+        self.processes.stop_brick(name, brick);
+        if self.processes.brick(name, brick).is_some() {
+            return Refusal::new(format!("{brick} does not stop: see the log of glusterd"));
+        }
+        let started = self.start(volume, brick, implementation, port);
+        started.or_else(|error| {
+            tracing::error!("brick {brick} cannot be started: {error}");
+            // Any running brick is better than none.
+            let _ = self.start(volume, brick, Implementation::Lockstep, port);
+            Refusal::new(format!("{brick}: {error}"))
+        })
+    }
+
+    /// Stops and restarts bricks as server quorum is lost and regained. Never returns.
+    pub fn enforce_server_quorum(&self) {
+        let mut misses: u32 = 0;
+        loop {
+            std::thread::sleep(QUORUM_CHECK_INTERVAL);
+            let pool = self.local.pool();
+            let is_lost = pool.volumes.iter().any(is_subject) && !server_quorum::is_met(&self.local, &pool);
+            misses = if is_lost { misses.saturating_add(1) } else { 0 };
+            // The check takes time, and a volume may have been stopped meanwhile.
+            for volume in &self.local.pool().volumes {
+                if misses >= MISSES_MAX && is_subject(volume) {
+                    self.withheld.withhold(volume, self.local.bricks(volume), &self.processes);
+                } else if !is_lost || !is_subject(volume) {
+                    self.start_withheld(volume);
+                }
+            }
+        }
+    }
+
+    fn start_withheld(&self, volume: &Volume) {
+        for brick in self.local.bricks(volume) {
+            if self.withheld.release(volume, brick)
+                && volume.state == VolumeState::Started
+                && let Err(error) = self.start(volume, brick, Implementation::Lockstep, None)
+            {
+                tracing::error!("brick {brick} cannot be started: {error}");
+            }
+        }
+    }
+}

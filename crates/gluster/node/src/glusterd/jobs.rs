@@ -1,0 +1,342 @@
+//! Connects the jobs of `glusterd`. Each is built from those before it, so none can call a later one.
+
+use std::io;
+use std::sync::Arc;
+
+use super::adoption::Adoption;
+use super::brick_access::BrickAccess;
+use super::brick_changes::BrickChanges;
+use super::brick_supervisor::BrickSupervisor;
+use super::commands::Commands;
+use super::consensus::{Committed, Consensus, RaftHost};
+use super::healing::Healing;
+use super::identity::IdentityReset;
+use super::local_server::LocalServer;
+use super::maintenance::Maintenance;
+use super::membership::Membership;
+use super::multiplexing::Multiplexer;
+use super::new_bricks::HealMarker;
+use super::option_changes::OptionChanges;
+use super::peer_admin::PeerAdmin;
+use super::peer_client::PeerClient;
+use super::peer_monitor::PeerMonitor;
+use super::peer_requests::PeerRequests;
+use super::peers::Secret;
+use super::pool_secret::PoolSecret;
+use super::processes::Processes;
+use super::proposer::Proposer;
+use super::queries::Queries;
+use super::quota_admin::QuotaAdmin;
+use super::quota_processes::QuotaProcesses;
+use super::raft_transport::RaftTransport;
+use super::rebalance_processes::RebalanceProcesses;
+use super::rebalancing::Rebalancing;
+use super::reconciler::{BrickStarter, Reconciler};
+use super::replicas::{Inspector, ReplicaSafety};
+use super::report::Reporter;
+use super::secret_path;
+use super::self_heal_daemon::SelfHealDaemon;
+use super::servers::Servers;
+use super::service::ManagementService;
+use super::state_file::StateFile;
+use super::store_writer::StoreWriter;
+use super::volfiles::Volfiles;
+use super::volume_admin::VolumeAdmin;
+use super::watchers::Watchers;
+
+/// The jobs that the daemon's threads enter.
+pub struct Jobs {
+    pub raft_host: DaemonHost,
+    pub reconciler: Reconciler,
+    pub commands: Commands,
+    pub service: ManagementService,
+    pub reporter: Reporter,
+    pub peer_monitor: Arc<PeerMonitor>,
+    pub membership: Arc<Membership>,
+    pub rebalance: Arc<RebalanceProcesses>,
+    pub self_heal: Arc<SelfHealDaemon>,
+    pub quota: Arc<QuotaProcesses>,
+    pub bricks: Arc<BrickSupervisor>,
+    pub identity: Arc<IdentityReset>,
+}
+
+impl Jobs {
+    pub fn new(local: LocalServer, consensus: Arc<Consensus>, secret: Secret) -> io::Result<Self> {
+        let own = LocalJobs::new(local, consensus, secret)?;
+        let peer_requests = own.peer_requests();
+        let servers = Arc::new(Servers::new(own.local.clone(), own.client.clone(), peer_requests.clone()));
+        let proposer = Arc::new(Proposer::new(own.local.clone(), own.consensus.clone(), servers.clone()));
+        let peer_admin = Arc::new(PeerAdmin::new(
+            own.local.clone(),
+            own.consensus.clone(),
+            own.secret.clone(),
+            own.client.clone(),
+            own.membership.clone(),
+            servers.clone(),
+            proposer.clone(),
+        ));
+        let identity = Arc::new(IdentityReset::new(own.local.clone(), own.consensus.clone()));
+        let commands = own.commands(servers, proposer, peer_admin.clone(), identity.clone());
+        let reconciler = own.reconciler();
+        let reporter = Reporter::new(
+            own.local.clone(),
+            own.consensus.clone(),
+            own.peer_monitor.clone(),
+            own.rebalance.clone(),
+            own.self_heal.clone(),
+        );
+        let service = ManagementService {
+            local: own.local.clone(),
+            consensus: own.consensus.clone(),
+            secret: own.secret.clone(),
+            processes: own.processes.clone(),
+            watchers: own.watchers.clone(),
+            client: own.client.clone(),
+            membership: own.membership.clone(),
+            volfiles: own.volfiles.clone(),
+            peer_requests,
+            peer_admin,
+        };
+        let LocalJobs {
+            local,
+            raft_transport,
+            peer_monitor,
+            membership,
+            rebalance,
+            self_heal,
+            quota,
+            bricks,
+            ..
+        } = own;
+        let raft_host = DaemonHost { local, raft_transport, peer_monitor: peer_monitor.clone() };
+        Ok(Self {
+            raft_host,
+            reconciler,
+            commands,
+            service,
+            reporter,
+            peer_monitor,
+            membership,
+            rebalance,
+            self_heal,
+            quota,
+            bricks,
+            identity,
+        })
+    }
+}
+
+/// The jobs that manage this server's connections, files and processes. Commands build on them.
+struct LocalJobs {
+    local: Arc<LocalServer>,
+    consensus: Arc<Consensus>,
+    secret: Arc<PoolSecret>,
+    processes: Arc<Processes>,
+    watchers: Arc<Watchers>,
+    client: Arc<PeerClient>,
+    raft_transport: Arc<RaftTransport>,
+    peer_monitor: Arc<PeerMonitor>,
+    membership: Arc<Membership>,
+    rebalance: Arc<RebalanceProcesses>,
+    self_heal: Arc<SelfHealDaemon>,
+    quota: Arc<QuotaProcesses>,
+    volfiles: Arc<Volfiles>,
+    store: Arc<StoreWriter>,
+    multiplexer: Arc<Multiplexer>,
+    inspector: Arc<Inspector>,
+    marker: Arc<HealMarker>,
+    bricks: Arc<BrickSupervisor>,
+}
+
+impl LocalJobs {
+    fn new(local: LocalServer, consensus: Arc<Consensus>, secret: Secret) -> io::Result<Self> {
+        let local = Arc::new(local);
+        let secret = Arc::new(PoolSecret::new(secret_path(&local.settings), secret));
+        let processes = Arc::new(Processes::new(local.settings.clone())?);
+        let watchers = Arc::new(Watchers::default());
+        let client = Arc::new(PeerClient::new(local.clone(), secret.clone()));
+        let raft_transport = Arc::new(RaftTransport::new(consensus.clone(), client.clone()));
+        let peer_monitor =
+            Arc::new(PeerMonitor::new(local.clone(), consensus.clone(), processes.clone(), client.clone()));
+        let membership =
+            Arc::new(Membership::new(local.clone(), consensus.clone(), secret.clone(), client.clone()));
+        let rebalance = Arc::new(RebalanceProcesses::new(local.clone(), processes.clone()));
+        let self_heal = Arc::new(SelfHealDaemon::new(local.clone(), processes.clone()));
+        let quota = Arc::new(QuotaProcesses::new(local.clone(), consensus.clone(), processes.clone()));
+        let volfiles = Arc::new(Volfiles::new(local.clone(), consensus.clone()));
+        let store = Arc::new(StoreWriter::new(
+            local.clone(),
+            processes.clone(),
+            rebalance.clone(),
+            quota.clone(),
+            volfiles.clone(),
+        ));
+        let multiplexer = Arc::new(Multiplexer::new(local.clone(), consensus.clone(), processes.clone()));
+        let inspector = Arc::new(Inspector::new(local.clone(), processes.clone(), client.clone()));
+        let marker = Arc::new(HealMarker::new(local.clone(), processes.clone(), inspector.clone()));
+        let bricks = Arc::new(BrickSupervisor::new(
+            local.clone(),
+            processes.clone(),
+            volfiles.clone(),
+            store.clone(),
+            multiplexer.clone(),
+            marker.clone(),
+        ));
+        Ok(Self {
+            local,
+            consensus,
+            secret,
+            processes,
+            watchers,
+            client,
+            raft_transport,
+            peer_monitor,
+            membership,
+            rebalance,
+            self_heal,
+            quota,
+            volfiles,
+            store,
+            multiplexer,
+            inspector,
+            marker,
+            bricks,
+        })
+    }
+
+    fn peer_requests(&self) -> Arc<PeerRequests> {
+        let local = &self.local;
+        let brick_access = BrickAccess::new(
+            local.clone(),
+            self.processes.clone(),
+            self.self_heal.clone(),
+            self.quota.clone(),
+        );
+        Arc::new(PeerRequests {
+            local: local.clone(),
+            consensus: self.consensus.clone(),
+            processes: self.processes.clone(),
+            watchers: self.watchers.clone(),
+            peer_monitor: self.peer_monitor.clone(),
+            membership: self.membership.clone(),
+            rebalance: self.rebalance.clone(),
+            self_heal: self.self_heal.clone(),
+            store: self.store.clone(),
+            multiplexer: self.multiplexer.clone(),
+            inspector: self.inspector.clone(),
+            bricks: self.bricks.clone(),
+            brick_access,
+        })
+    }
+
+    fn reconciler(&self) -> Reconciler {
+        let local = &self.local;
+        let starter = BrickStarter::new(
+            local.clone(),
+            self.processes.clone(),
+            self.marker.clone(),
+            self.bricks.clone(),
+        );
+        Reconciler {
+            local: local.clone(),
+            processes: self.processes.clone(),
+            watchers: self.watchers.clone(),
+            raft_transport: self.raft_transport.clone(),
+            peer_monitor: self.peer_monitor.clone(),
+            self_heal: self.self_heal.clone(),
+            quota: self.quota.clone(),
+            volfiles: self.volfiles.clone(),
+            store: self.store.clone(),
+            multiplexer: self.multiplexer.clone(),
+            marker: self.marker.clone(),
+            bricks: self.bricks.clone(),
+            starter,
+        }
+    }
+
+    fn commands(
+        &self,
+        servers: Arc<Servers>,
+        proposer: Arc<Proposer>,
+        peer_admin: Arc<PeerAdmin>,
+        identity: Arc<IdentityReset>,
+    ) -> Commands {
+        let local = &self.local;
+        let queries = Arc::new(Queries::new(local.clone(), servers.clone()));
+        let healing = Arc::new(Healing::new(servers.clone(), queries.clone()));
+        let safety =
+            ReplicaSafety::new(local.clone(), self.inspector.clone(), servers.clone(), healing.clone());
+        let maintenance = Maintenance::new(servers.clone());
+        let volumes = VolumeAdmin::new(local.clone(), servers.clone(), proposer.clone(), queries.clone());
+        let options = OptionChanges::new(
+            local.clone(),
+            self.consensus.clone(),
+            self.store.clone(),
+            servers.clone(),
+            proposer.clone(),
+        );
+        let brick_changes = BrickChanges::new(
+            local.clone(),
+            self.peer_monitor.clone(),
+            servers.clone(),
+            proposer.clone(),
+            queries.clone(),
+            safety,
+        );
+        let rebalancing = Rebalancing::new(proposer.clone(), queries.clone());
+        let quota_admin = QuotaAdmin::new(self.processes.clone(), proposer.clone());
+        let adoption = Adoption::new(
+            local.clone(),
+            self.consensus.clone(),
+            self.secret.clone(),
+            self.client.clone(),
+            self.membership.clone(),
+            servers.clone(),
+            proposer.clone(),
+        );
+        let state_file = StateFile::new(
+            local.clone(),
+            self.processes.clone(),
+            self.rebalance.clone(),
+            self.self_heal.clone(),
+            self.quota.clone(),
+            servers.clone(),
+        );
+        Commands {
+            local: local.clone(),
+            volfiles: self.volfiles.clone(),
+            servers,
+            proposer,
+            queries,
+            healing,
+            maintenance,
+            volumes,
+            options,
+            brick_changes,
+            rebalancing,
+            quota_admin,
+            peer_admin,
+            adoption,
+            identity,
+            state_file,
+        }
+    }
+}
+
+/// Passes the Raft thread's messages to the other servers, and its configurations to the reconciler.
+pub struct DaemonHost {
+    local: Arc<LocalServer>,
+    raft_transport: Arc<RaftTransport>,
+    peer_monitor: Arc<PeerMonitor>,
+}
+
+impl RaftHost for DaemonHost {
+    fn send(&self, to: u64, is_snapshot: bool, message: Vec<u8>) {
+        self.raft_transport.send(to, is_snapshot, message);
+    }
+
+    fn changed(&self, committed: Committed) {
+        self.peer_monitor.pool_changed();
+        self.local.configuration.publish(committed);
+    }
+}

@@ -1,0 +1,37 @@
+//! What every job of `glusterd` knows about the server on which it runs.
+
+use std::sync::Arc;
+
+use gluster_api::{Brick, Refusal, Volume};
+use gluster_engine::pool::Pool;
+use uuid::Uuid;
+
+use super::configuration::Configuration;
+use super::settings::Settings;
+
+/// This server's identity and settings, and the pool's configuration as it has applied it.
+pub struct LocalServer {
+    /// `MYUUID`.
+    pub id: Uuid,
+    pub settings: Settings,
+    pub configuration: Configuration,
+}
+
+impl LocalServer {
+    /// A snapshot of the latest configuration that this server has applied.
+    pub fn pool(&self) -> Arc<Pool> {
+        self.configuration.current()
+    }
+
+    /// The bricks of `volume` that are on this server.
+    pub fn bricks<'a>(&self, volume: &'a Volume) -> impl Iterator<Item = &'a Brick> + use<'a> {
+        let own = self.id;
+        volume.bricks.iter().filter(move |brick| brick.server == own)
+    }
+
+    /// Finds this server's brick with the directory `path`.
+    pub fn brick<'a>(&self, volume: &'a Volume, path: &str) -> Result<&'a Brick, Refusal> {
+        let found = self.bricks(volume).find(|brick| brick.path == path);
+        found.ok_or_else(|| Refusal(format!("{path} is not a brick of volume {}", volume.name)))
+    }
+}

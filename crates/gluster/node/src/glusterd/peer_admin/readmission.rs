@@ -1,0 +1,131 @@
+//! Lets a reinstalled server, or one whose working directory was emptied, rejoin its pool.
+//!
+//! Such a server has only its UUID. The pool sends it the secret as in a probe, and only to an address of its
+//! registered name. That happens when an administrator probes it, or when it asks from such an address and a
+//! privileged port.
+
+use std::net::{IpAddr, SocketAddr};
+
+use gluster_api::Refusal;
+use gluster_engine::pool::Peer;
+
+use super::PeerAdmin;
+use crate::glusterd::peers::{
+    self, Invitation, InvitationReply, PeerReply, PeerRequest, RejoinReply, RejoinRequest, Roster, Secret,
+};
+use crate::glusterd::resolve;
+
+impl PeerAdmin {
+    /// Handles a request from a server that has lost its state and wants to rejoin the trusted pool. The
+    /// request is not authenticated, so only the caller's address and port can be trusted.
+    pub fn handle_rejoin_request(&self, request: RejoinRequest, caller: SocketAddr) -> RejoinReply {
+        let (pool, address) = (self.local.pool(), caller.ip().to_canonical());
+        let is_open = self.consensus.is_member() && !pool.is_handed_back;
+        let Some(peer) = pool.peer(request.id).filter(|peer| is_open && peer.id != self.local.id) else {
+            return RejoinReply::NotMissed;
+        };
+        let name = peer.name();
+        let is_named = peer.names.iter().any(|name| resolve::addresses(name).contains(&address));
+        let is_known = |id| pool.volumes.iter().any(|volume| volume.id == id);
+        let outcome = if !is_named || !peers::PRIVILEGED_PORTS.contains(&caller.port()) {
+            Refusal::new(format!(
+                "this server has the UUID of {name}, but does not call from a privileged port at an address of {name}. If it is \
+                 {name}, correct the name, or run 'gluster peer probe {name}' on a server of the pool"
+            ))
+        } else if self.is_reachable(peer) {
+            return RejoinReply::NotMissed;
+        } else if let Some((volume, _)) = request.volumes.iter().find(|(_, id)| !is_known(*id)) {
+            Refusal::new(format!(
+                "this server has the volume {volume}, which the pool does not have. Stop glusterd, move vols/{volume} out of its \
+                 working directory, and try again"
+            ))
+        } else {
+            self.invite_back(peer, address, Some(request.token))
+        };
+        outcome.map_or_else(RejoinReply::Refused, |()| RejoinReply::Granted)
+    }
+
+    fn is_reachable(&self, peer: &Peer) -> bool {
+        matches!(self.servers.request(peer.id, PeerRequest::Ping), Ok(PeerReply::Done))
+    }
+
+    /// Lists the UUIDs of the trusted pool's members and Raft voters, to be sent to a server that is invited
+    /// to join.
+    pub(super) fn roster(&self, token: Option<Vec<u8>>) -> Roster {
+        let voters = self.consensus.copy_log().map(|copy| copy.voters().iter().map(|peer| peer.id).collect());
+        Roster {
+            members: self.local.pool().peers.iter().map(|peer| peer.id).collect(),
+            voters: voters.unwrap_or_default(),
+            token,
+        }
+    }
+
+    fn invite_back(&self, peer: &Peer, address: IpAddr, token: Option<Vec<u8>>) -> Result<(), Refusal> {
+        let name = peer.name();
+        tracing::info!("readmitting {name} at {address}");
+        let invitation = Invitation {
+            roster: Some(self.roster(token)),
+            ..Invitation::new(self.local.id, self.secret.current())
+        };
+        match peers::send_invitation(self.client.route(address), &invitation) {
+            Ok(InvitationReply::Member { id }) if id == peer.id => Ok(()),
+            Ok(InvitationReply::Joined { id, .. }) if id == peer.id => self.proposer.admit(peer.clone()),
+            Ok(InvitationReply::Refused(refusal)) => Err(refusal),
+            Ok(_) => Refusal::new(format!(
+                "{name} is either already part of another cluster or having volumes configured"
+            )),
+            Err(error) => Refusal::new(format!("{name} cannot be reached at {address}: {error}")),
+        }
+    }
+
+    /// `peer probe` of a known peer. Returns true if the peer had lost its state and has now rejoined.
+    pub(super) fn readmit(&self, peer: &Peer) -> Result<bool, Refusal> {
+        if !self.consensus.is_member() || self.local.pool().is_handed_back {
+            return Ok(false);
+        }
+        let (has_secret, roster) = (self.is_reachable(peer), self.roster(None));
+        if has_secret && roster.voters.contains(&peer.id) {
+            return Ok(false);
+        }
+        // Use a throwaway secret until the other server's identity is known.
+        let dry_run = Invitation {
+            is_dry_run: true,
+            roster: Some(roster),
+            ..Invitation::new(self.local.id, Secret::new())
+        };
+        let mut addresses = peer.names.iter().flat_map(|name| resolve::addresses(name));
+        match addresses.find_map(|address| {
+            Some((address, peers::send_invitation(self.client.route(address), &dry_run).ok()?))
+        }) {
+            Some((_, InvitationReply::Joined { id, .. })) if id != peer.id => Refusal::new(format!(
+                "{name} has the UUID {id}, and the pool knows it as {known}. If it was reinstalled, stop glusterd there, write \
+                 UUID={known} into its glusterd.info, start glusterd, and probe again",
+                name = peer.name(),
+                known = peer.id,
+            )),
+            Some((address, reply)) if has_secret || matches!(reply, InvitationReply::Joined { .. }) => {
+                self.invite_back(peer, address, None).map(|()| true)
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// Handles `volume sync`. Raft keeps members of the pool up to date, so on a member this only rewrites
+    /// the store files.
+    pub fn sync(&self, host: &str, volume: Option<&str>) -> Result<(), Refusal> {
+        if resolve::peer_id(&self.local.pool(), self.local.id, host) == Ok(self.local.id) {
+            return Refusal::new("sync from localhost not allowed");
+        }
+        self.membership.request_rejoin(host)?;
+        let pool = self.local.pool();
+        let peer = resolve::peer_id(&pool, self.local.id, host).ok().and_then(|id| pool.peer(id));
+        let peer = peer.ok_or_else(|| Refusal(format!("{host}, is not a friend")))?;
+        if !self.consensus.is_member() || !self.is_reachable(peer) {
+            return Refusal::new(format!("{host}, is not connected at the moment"));
+        }
+        // Committing any change brings this server up to date and makes it write all its files.
+        self.proposer.check_majority(&pool)?;
+        self.local.configuration.wait_until_reconciled();
+        volume.map_or(Ok(()), |name| self.local.pool().volume(name).map(drop))
+    }
+}

@@ -1,0 +1,107 @@
+//! Collects the heal state of a set's bricks from their servers.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use gluster_api::{Brick, ProcessRole, Refusal, Volume};
+use uuid::Uuid;
+
+use super::inspection::PendingHeals;
+use super::safety::Presence;
+use super::{Inspection, Replica};
+use crate::glusterd::brick_path;
+use crate::glusterd::local_server::LocalServer;
+use crate::glusterd::peer_client::PeerClient;
+use crate::glusterd::peers::{PeerReply, PeerRequest};
+use crate::glusterd::processes::Processes;
+
+/// Reads a local brick's disk directly, and asks the other servers for theirs.
+pub struct Inspector {
+    local: Arc<LocalServer>,
+    processes: Arc<Processes>,
+    client: Arc<PeerClient>,
+}
+
+impl Inspector {
+    pub fn new(local: Arc<LocalServer>, processes: Arc<Processes>, client: Arc<PeerClient>) -> Self {
+        Self { local, processes, client }
+    }
+
+    /// Reads the heal state of all bricks of a replica set from their servers, in parallel.
+    pub fn inspect<'a>(&self, volume: &Volume, set: &'a [Brick]) -> Vec<Replica<'a>> {
+        std::thread::scope(|scope| {
+            let threads: Vec<_> =
+                set.iter().map(|brick| scope.spawn(move || self.presence(volume, brick, set))).collect();
+            let replicas = set.iter().zip(threads).enumerate().map(|(index, (brick, thread))| Replica {
+                brick,
+                is_arbiter: volume.is_arbiter(index),
+                presence: thread.join().unwrap_or(Presence::Unmanaged),
+            });
+            replicas.collect()
+        })
+    }
+
+    /// Reads the heal state of a brick of this server, or of a directory that is to become one.
+    pub fn inspect_local(&self, volume: &str, volume_id: Uuid, brick: &Brick, set: &[String]) -> PeerReply {
+        match Inspection::read(Path::new(&brick.path), &brick.id, set) {
+            Ok(found) => PeerReply::Inspection(Inspection {
+                is_running: self.processes.brick(volume, brick).is_some(),
+                is_marked: brick_path::is_marked(&brick.path, volume_id),
+                ..found
+            }),
+            Err(error) => PeerReply::Refused(Refusal(format!("{brick}: {error}"))),
+        }
+    }
+
+    pub fn request_inspection(&self, volume: &Volume, brick: &Brick, set: &[Brick]) -> io::Result<PeerReply> {
+        // Only replicas blame each other.
+        let set: Vec<_> =
+            set.iter().filter(|_| !volume.is_dispersed()).map(|brick| brick.id.clone()).collect();
+        if brick.server == self.local.id {
+            return Ok(self.inspect_local(&volume.name, volume.id, brick, &set));
+        }
+        let request = PeerRequest::InspectBrick {
+            volume: volume.name.clone(),
+            volume_id: volume.id,
+            brick: brick.clone(),
+            set,
+        };
+        self.client.request(brick.server, &request)
+    }
+
+    /// Estimates a brick's heal state when its server runs an earlier release, which reports only the size of
+    /// the heal index. The brick is assumed to blame every other brick of its replica set for that many
+    /// files.
+    fn estimate(&self, volume: &Volume, brick: &Brick, set: &[Brick]) -> Option<Inspection> {
+        let request = PeerRequest::Status { volume: volume.name.clone(), in_depth: true };
+        let Ok(PeerReply::Status(processes)) = self.client.request(brick.server, &request) else {
+            return None;
+        };
+        let process =
+            processes.into_iter().find(|process| process.role == ProcessRole::Brick(brick.into()))?;
+        let pending =
+            PendingHeals { count: process.pending_heals.unwrap_or_default() as u64, examples: Vec::new() };
+        let blamed = set.iter().filter(|other| *other != brick && pending.count > 0);
+        Some(Inspection {
+            is_running: process.pid.is_some(),
+            is_marked: process.pending_heals.is_some(),
+            has_entries: process.pending_heals.is_some(),
+            is_unfilled: false,
+            pending: blamed.map(|other| (other.id.clone(), pending.clone())).collect(),
+        })
+    }
+
+    fn presence(&self, volume: &Volume, brick: &Brick, set: &[Brick]) -> Presence {
+        use io::ErrorKind::{ConnectionRefused, ConnectionReset, InvalidData, UnexpectedEof, WouldBlock};
+        match self.request_inspection(volume, brick, set).map_err(|error| error.kind()) {
+            Ok(PeerReply::Inspection(found)) => Presence::Inspected(found),
+            // An earlier release closes the connection on an unknown request.
+            Err(UnexpectedEof | ConnectionReset) => {
+                self.estimate(volume, brick, set).map_or(Presence::Unmanaged, Presence::Inspected)
+            }
+            Err(ConnectionRefused | InvalidData | WouldBlock) => Presence::Unmanaged,
+            _ => Presence::Lost,
+        }
+    }
+}

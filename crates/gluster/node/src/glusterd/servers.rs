@@ -1,0 +1,115 @@
+//! Sends the requests of a command to the pool's servers.
+
+use std::collections::HashSet;
+use std::io;
+use std::sync::Arc;
+
+use gluster_api::{PeerStatus, Refusal};
+use uuid::Uuid;
+
+use super::local_server::LocalServer;
+use super::peer_client::PeerClient;
+use super::peer_requests::PeerRequests;
+use super::peers::{PeerReply, PeerRequest};
+
+/// Selects the wording of an error from another server. Upstream has two generations of its transaction
+/// protocol, each with its own.
+#[derive(Clone, Copy, Debug)]
+pub enum Phase {
+    /// Errors are worded "Staging failed", as in upstream's `gd_stage_op_phase`.
+    Staging,
+    /// Errors are worded "Pre Validation failed", as in upstream's `glusterd_mgmt_v3_pre_validate`.
+    PreValidation,
+}
+
+/// Reaches every server of the pool in the same way, including this one.
+pub struct Servers {
+    local: Arc<LocalServer>,
+    client: Arc<PeerClient>,
+    peer_requests: Arc<PeerRequests>,
+}
+
+impl Servers {
+    pub fn new(local: Arc<LocalServer>, client: Arc<PeerClient>, peer_requests: Arc<PeerRequests>) -> Self {
+        Self { local, client, peer_requests }
+    }
+
+    /// A request to this server is handled directly.
+    pub fn request(&self, server: Uuid, request: PeerRequest) -> io::Result<PeerReply> {
+        if server == self.local.id {
+            return Ok(self.peer_requests.handle(request));
+        }
+        self.client.request(server, &request)
+    }
+
+    /// Sends a request to several servers in parallel and collects the results.
+    pub fn request_all(
+        &self,
+        servers: impl Iterator<Item = Uuid>,
+        request: impl Fn(Uuid) -> PeerRequest,
+    ) -> Vec<(Uuid, std::io::Result<PeerReply>)> {
+        std::thread::scope(|scope| {
+            let threads: Vec<_> = servers
+                .map(|id| {
+                    let request = request(id);
+                    (id, scope.spawn(move || self.request(id, request)))
+                })
+                .collect();
+            threads
+                .into_iter()
+                .map(|(id, thread)| {
+                    let reply = thread
+                        .join()
+                        .unwrap_or_else(|_| Err(std::io::Error::other("the request thread panicked")));
+                    (id, reply)
+                })
+                .collect()
+        })
+    }
+
+    /// Sends a request to a server and converts a refusal or a connection failure into upstream's error
+    /// message.
+    pub fn require(
+        &self,
+        server: Uuid,
+        host: &str,
+        request: PeerRequest,
+        step: Phase,
+    ) -> Result<(), Refusal> {
+        match self.request(server, request) {
+            Ok(PeerReply::Refused(refusal)) if server != self.local.id => Refusal::new(match step {
+                Phase::Staging => format!("Staging failed on {host}. Error: {refusal}"),
+                Phase::PreValidation => format!("Pre Validation failed on {host}. {refusal}"),
+            }),
+            Ok(PeerReply::Refused(refusal)) => Err(refusal),
+            Ok(_) => Ok(()),
+            Err(error) => {
+                tracing::info!("cannot send a request to server {host}: {error}");
+                Refusal::new(format!("Host {host} not connected"))
+            }
+        }
+    }
+
+    /// Pings all peers and returns their status, with this server last.
+    pub fn peer_status(&self) -> Vec<PeerStatus> {
+        let pool = self.local.pool();
+        let others = pool.peers.iter().filter(|peer| peer.id != self.local.id).map(|peer| peer.id);
+        let connected: HashSet<Uuid> = self
+            .request_all(others, |_| PeerRequest::Ping)
+            .into_iter()
+            .filter_map(|(id, reply)| reply.is_ok_and(|reply| matches!(reply, PeerReply::Done)).then_some(id))
+            .collect();
+        let mut peers: Vec<PeerStatus> = pool
+            .peers
+            .iter()
+            .map(|peer| PeerStatus {
+                id: peer.id,
+                names: peer.names.clone(),
+                is_connected: peer.id == self.local.id || connected.contains(&peer.id),
+                unjoined_state: None,
+            })
+            .collect();
+        peers.sort_by_key(|peer| peer.id == self.local.id);
+        peers
+    }
+}

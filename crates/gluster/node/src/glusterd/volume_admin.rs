@@ -1,0 +1,113 @@
+//! `volume create`, `start`, `stop` and `delete`.
+
+use std::sync::Arc;
+
+use gluster_api::{BrickSpec, Geometry, ProcessRole, Refusal};
+use gluster_engine::pool::{Change, NewVolume, Pool};
+use uuid::Uuid;
+
+use super::local_server::LocalServer;
+use super::peers::PeerRequest;
+use super::proposer::Proposer;
+use super::queries::Queries;
+use super::servers::{Phase, Servers};
+use super::{brick_directories, resolve};
+
+/// Executes the commands that change a volume's state.
+pub struct VolumeAdmin {
+    local: Arc<LocalServer>,
+    servers: Arc<Servers>,
+    proposer: Arc<Proposer>,
+    queries: Arc<Queries>,
+}
+
+impl VolumeAdmin {
+    pub fn new(
+        local: Arc<LocalServer>,
+        servers: Arc<Servers>,
+        proposer: Arc<Proposer>,
+        queries: Arc<Queries>,
+    ) -> Self {
+        Self { local, servers, proposer, queries }
+    }
+
+    /// `volume create`: marks the bricks' directories and commits the new volume.
+    pub fn create(
+        &self,
+        pool: &Pool,
+        name: String,
+        geometry: Geometry,
+        bricks: &[BrickSpec],
+        thin_arbiter: Option<BrickSpec>,
+        force: bool,
+    ) -> Result<(), Refusal> {
+        if pool.volume(&name).is_ok() {
+            return Refusal::new(format!("Volume {name} already exists"));
+        }
+        let bricks = resolve::bricks(pool, self.local.id, bricks)?;
+        let id = Uuid::new_v4();
+        let new = NewVolume {
+            name: name.clone(),
+            id,
+            geometry,
+            bricks: bricks.clone(),
+            user: Uuid::new_v4().to_string(),
+            password: Uuid::new_v4().to_string(),
+            force,
+            thin_arbiter,
+        };
+        let change = Change::Create(Box::new(new));
+        self.proposer.check_readable_by_all(pool, &change)?;
+        brick_directories::with_prepared(&self.servers, &bricks, id, force, Phase::Staging, || {
+            self.proposer.commit(change)
+        })?;
+        if !self.local.settings.prefers_ipv6 {
+            return Ok(());
+        }
+        // GlusterFS's clients resolve the bricks' names only in the family that the volfile has.
+        let options = vec![("transport.address-family".to_owned(), "inet6".to_owned())];
+        self.proposer.commit(Change::Set { volume: name, options })
+    }
+
+    /// `volume start`: succeeds once the bricks of all reachable servers are listening.
+    pub fn start(&self, pool: &Pool, name: String, force: bool) -> Result<(), Refusal> {
+        let change = Change::Start { volume: name.clone(), force };
+        pool.clone().apply(&change)?;
+        if !force {
+            let volume = pool.volume(&name)?;
+            for (server, host) in volume.bricks.iter().map(|brick| (brick.server, &brick.host)) {
+                let request = PeerRequest::CheckBricks { volume: name.clone() };
+                self.servers.require(server, host, request, Phase::PreValidation)?;
+            }
+        }
+        self.proposer.commit(change)?;
+        self.queries.wait_for(&name, |process| process.pid.is_some());
+        let processes = self.queries.processes_of(self.local.pool().volume(&name)?, false);
+        let down = processes.iter().filter_map(|process| match &process.role {
+            ProcessRole::Brick(brick) if process.pid.is_none() => Some(brick.to_string()),
+            _ => None,
+        });
+        match down.collect::<Vec<String>>().join(", ") {
+            down if down.is_empty() => Ok(()),
+            down => Refusal::new(format!(
+                "The volume is started, but these bricks are not running: {down}. See the glusterd log on their servers"
+            )),
+        }
+    }
+
+    /// `volume stop`: returns once the bricks of all reachable servers have exited.
+    pub fn stop(&self, pool: &Pool, name: String, force: bool) -> Result<(), Refusal> {
+        self.proposer.propose(pool, Change::Stop { volume: name.clone(), force })?;
+        self.queries.wait_for(&name, |process| process.pid.is_none());
+        Ok(())
+    }
+
+    pub fn delete(&self, pool: &Pool, volume: String) -> Result<(), Refusal> {
+        pool.volume(&volume)?;
+        // An unreachable server would keep serving its bricks, with no command left to stop them.
+        if self.servers.peer_status().iter().any(|peer| !peer.is_connected) {
+            return Refusal::new("Some of the peers are down");
+        }
+        self.proposer.propose(pool, Change::Delete { volume })
+    }
+}
