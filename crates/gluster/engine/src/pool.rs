@@ -3,6 +3,7 @@
 mod bricks;
 mod change;
 mod create;
+mod invariants;
 mod proposal;
 mod quota;
 mod set;

@@ -6,7 +6,7 @@ use gluster_conf::options::{OP_VERSION_11, Release};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{NewBrick, NewVolume, Peer, Pool, QuotaChange, tasks};
+use super::{NewBrick, NewVolume, Peer, Pool, QuotaChange, invariants, tasks};
 
 /// A change to the pool's configuration. It already contains all random values and resolved names, so
 /// applying it is deterministic.
@@ -107,6 +107,15 @@ impl Pool {
     /// # Errors
     /// If the change is refused. The pool is then unchanged.
     pub fn apply(&mut self, change: &Change) -> Result<(), Refusal> {
+        let before = cfg!(debug_assertions).then(|| self.clone());
+        let outcome = self.step(change);
+        if let Some(before) = before {
+            invariants::check_step(&before, change, outcome.is_err(), self);
+        }
+        outcome
+    }
+
+    fn step(&mut self, change: &Change) -> Result<(), Refusal> {
         if self.is_handed_back && *change != Change::Adopt {
             return Refusal::new(
                 "The pool has been handed back to GlusterFS's glusterd: start it on each server instead of this one, or take \

@@ -7,7 +7,7 @@ use gluster_engine::pool::Change;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType};
 
-use super::storage::encoded;
+use super::storage::{Position, StepCheck, encoded};
 use super::{Proposal, RaftDriver};
 
 /// The results of applied proposals, each with the channel of the command that waits for it.
@@ -18,6 +18,7 @@ impl RaftDriver {
     pub(super) fn process_ready(&mut self) {
         while self.node.has_ready() {
             let mut ready = self.node.ready();
+            let check = StepCheck::begin(self.node.store(), &ready);
             self.send(ready.take_messages());
             let (mut changes, mut outcomes) = (Vec::new(), Outcomes::new());
             let has_snapshot = !ready.snapshot().get_metadata().get_conf_state().voters.is_empty();
@@ -46,6 +47,9 @@ impl RaftDriver {
             self.send(light.take_messages());
             self.apply(light.take_committed_entries(), &mut changes, &mut outcomes);
             self.node.advance_apply();
+            if let Some(check) = check {
+                check.finish(self.node.store());
+            }
             if has_snapshot || !changes.is_empty() {
                 // Persist the commit index too, so that after a restart this server knows every change that
                 // it has reported, even without a leader.
@@ -87,7 +91,6 @@ impl RaftDriver {
 
     fn apply(&mut self, entries: Vec<Entry>, changes: &mut Vec<Change>, outcomes: &mut Outcomes) {
         for entry in entries {
-            let (index, term) = (entry.index, entry.term);
             if let Some(proposal) = Proposal::decode(&entry) {
                 let outcome = self.node.mut_store().apply_change(&proposal.change);
                 if outcome.is_ok() {
@@ -98,7 +101,7 @@ impl RaftDriver {
                     outcomes.push((waiting.reply, outcome));
                 }
             }
-            self.node.mut_store().applied_to(index, term);
+            self.node.mut_store().applied_to(Position::from(&entry));
         }
     }
 }

@@ -65,7 +65,7 @@ impl RaftStorage {
         }
         let answered: Vec<u64> = logs.keys().copied().collect();
         let term = logs.values().map(|log| log.current_term()).max().unwrap_or_default();
-        let latest = logs.into_values().max_by_key(Self::last_term_and_index).filter(Self::is_member);
+        let latest = logs.into_values().max_by_key(Self::last_position).filter(Self::is_member);
         let mut storage =
             latest.ok_or_else(|| Refusal("the pool's membership is changing: try again".into()))?;
         let voters = storage.voters().len();

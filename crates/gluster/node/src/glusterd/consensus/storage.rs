@@ -3,6 +3,8 @@
 //! The file starts with a magic number and a version. Raft's hard state, the snapshot and the entries after
 //! it follow, each as a length-prefixed protobuf message. A CRC-32C of all preceding bytes ends the file.
 
+mod invariants;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,6 +18,7 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use uuid::Uuid;
 
 use super::{Proposal, raft_id};
+pub(super) use invariants::StepCheck;
 
 const MAGIC: &[u8; 8] = b"LKSTpool";
 
@@ -25,6 +28,19 @@ const VERSION: u32 = 1;
 
 /// The log is compacted into a new snapshot when it has more entries than this.
 const ENTRIES_MAX: usize = 64;
+
+/// Identifies an entry. Raft compares logs by the position of their last entries: by term, then by index.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Position {
+    term: u64,
+    index: u64,
+}
+
+impl From<&Entry> for Position {
+    fn from(entry: &Entry) -> Self {
+        Self { term: entry.term, index: entry.index }
+    }
+}
 
 /// Raft's persistent state, together with the configuration that results from the applied entries.
 ///
@@ -43,8 +59,8 @@ pub struct RaftStorage {
     /// The GlusterFS pool's configuration that results from all Raft log entries applied so far.
     pool: Arc<Pool>,
     members: ConfState,
-    /// The index and term of the last Raft log entry that was applied to the pool's configuration.
-    applied: (u64, u64),
+    /// The last entry that was applied to `pool`.
+    applied: Position,
 }
 
 fn corrupt(reason: impl ToString) -> io::Error {
@@ -56,8 +72,7 @@ pub(super) fn encoded(message: &impl Message) -> Vec<u8> {
     message.write_to_bytes().expect("Raft messages have no required fields")
 }
 
-/// Builds a snapshot of the configuration at the given index and term.
-fn snapshot(pool: &Pool, members: &ConfState, (index, term): (u64, u64)) -> Snapshot {
+fn snapshot(pool: &Pool, members: &ConfState, Position { term, index }: Position) -> Snapshot {
     let mut metadata = SnapshotMetadata { index, term, ..SnapshotMetadata::default() };
     metadata.set_conf_state(members.clone());
     let mut snapshot = Snapshot::default();
@@ -105,19 +120,20 @@ impl RaftStorage {
             entries: Vec::new(),
             pool: Arc::default(),
             members: ConfState::default(),
-            applied: (0, 0),
+            applied: Position::default(),
         }
     }
 
     fn from_pool(path: &Path, number: u64, pool: Pool) -> Self {
         let members = ConfState { voters: vec![number], ..ConfState::default() };
         // The log starts at index 1, so every server that joins later receives a snapshot.
+        let applied = Position { term: 1, index: 1 };
         Self {
             hard_state: HardState { term: 1, commit: 1, ..HardState::default() },
-            snapshot: snapshot(&pool, &members, (1, 1)),
+            snapshot: snapshot(&pool, &members, applied),
             pool: Arc::new(pool),
             members,
-            applied: (1, 1),
+            applied,
             ..Self::empty(path, number)
         }
     }
@@ -187,11 +203,8 @@ impl RaftStorage {
         bytes
     }
 
-    /// The term and index of the last entry, by which Raft compares logs.
-    pub(super) fn last_term_and_index(&self) -> (u64, u64) {
-        let (index, term) =
-            self.entries.last().map_or(self.snapshot_position(), |entry| (entry.index, entry.term));
-        (term, index)
+    pub(super) fn last_position(&self) -> Position {
+        self.entries.last().map_or(self.snapshot_position(), Position::from)
     }
 
     /// Restores the configuration, the voters and the applied index from a snapshot.
@@ -201,7 +214,7 @@ impl RaftStorage {
             self.pool = Arc::new(serde_json::from_slice(&snapshot.data)?);
         }
         self.members = metadata.get_conf_state().clone();
-        self.applied = (metadata.index, metadata.term);
+        self.applied = Position { term: metadata.term, index: metadata.index };
         self.snapshot = snapshot;
         Ok(())
     }
@@ -211,8 +224,8 @@ impl RaftStorage {
     pub(super) fn install_snapshot(&mut self, snapshot: Snapshot) -> Result<(), serde_json::Error> {
         self.restore(snapshot)?;
         self.entries.clear();
-        self.hard_state.commit = self.hard_state.commit.max(self.applied.0);
-        self.hard_state.term = self.hard_state.term.max(self.applied.1);
+        self.hard_state.commit = self.hard_state.commit.max(self.applied.index);
+        self.hard_state.term = self.hard_state.term.max(self.applied.term);
         Ok(())
     }
 
@@ -250,14 +263,14 @@ impl RaftStorage {
         self.members = members;
     }
 
-    /// Records the index and term of the last applied Raft entry, and compacts the log if it is long. Also
+    /// Records the last applied entry, and compacts the log if it is long. Also
     /// compacts it once the pool has been handed back to GlusterFS's `glusterd`, so that a reader of the log
     /// file sees this without replaying entries.
-    pub(super) fn applied_to(&mut self, index: u64, term: u64) {
-        self.applied = (index, term);
+    pub(super) fn applied_to(&mut self, applied: Position) {
+        self.applied = applied;
         if self.entries.len() > ENTRIES_MAX || self.pool.is_handed_back {
             self.snapshot = self.current_snapshot();
-            self.entries.retain(|entry| entry.index > index);
+            self.entries.retain(|entry| entry.index > applied.index);
         }
     }
 
@@ -281,7 +294,7 @@ impl RaftStorage {
     }
 
     pub(super) const fn applied(&self) -> u64 {
-        self.applied.0
+        self.applied.index
     }
 
     /// The Raft ids of the voting servers.
@@ -304,9 +317,9 @@ impl RaftStorage {
         self.pool.is_handed_back
     }
 
-    fn snapshot_position(&self) -> (u64, u64) {
+    fn snapshot_position(&self) -> Position {
         let metadata = self.snapshot.get_metadata();
-        (metadata.index, metadata.term)
+        Position { term: metadata.term, index: metadata.index }
     }
 }
 
@@ -335,7 +348,7 @@ impl Storage for RaftStorage {
         max_size: impl Into<Option<u64>>,
         _context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        if low <= self.snapshot_position().0 {
+        if low <= self.snapshot_position().index {
             return Err(StorageError::Compacted.into());
         }
         let in_range = self.entries.iter().filter(|entry| (low..high).contains(&entry.index));
@@ -345,7 +358,7 @@ impl Storage for RaftStorage {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        let (base, term) = self.snapshot_position();
+        let Position { term, index: base } = self.snapshot_position();
         if index == base {
             return Ok(term);
         }
@@ -357,15 +370,15 @@ impl Storage for RaftStorage {
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.snapshot_position().0 + 1)
+        Ok(self.snapshot_position().index + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {
-        Ok(self.entries.last().map_or(self.snapshot_position().0, |entry| entry.index))
+        Ok(self.last_position().index)
     }
 
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
-        if self.applied.0 < request_index {
+        if self.applied.index < request_index {
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         }
         Ok(self.current_snapshot())
