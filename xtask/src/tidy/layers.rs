@@ -28,7 +28,7 @@ enum Layer {
 
 /// Assigns each crate of the workspace to an architectural layer, which limits what it may depend on.
 const LAYERS: &[(Layer, &[&str])] = &[
-    (Layer::Base, &["support", "units", "xml-escape"]),
+    (Layer::Base, &["fxhash", "protobuf", "support", "units", "xml-escape"]),
     (
         Layer::Format,
         &[
@@ -39,6 +39,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
             "gluster-conf",
             "gluster-erasure",
             "gluster-format",
+            "raft-proto",
         ],
     ),
     (Layer::Api, &["cluster-api", "cluster-manager-api", "drbd-api", "gluster-api"]),

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use gluster_api::Refusal;
 use gluster_engine::pool::{Change, Pool};
-use protobuf::Message as _;
+use prost::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, Message, MessageType};
 use raft::{Config, RawNode, SnapshotStatus, StateRole};
 use serde::{Deserialize, Serialize};
@@ -169,8 +169,8 @@ impl Consensus {
     ///
     /// # Errors
     /// If the message cannot be decoded.
-    pub fn receive(&self, message: &[u8]) -> Result<(), protobuf::ProtobufError> {
-        let message = Message::parse_from_bytes(message)?;
+    pub fn receive(&self, message: &[u8]) -> Result<(), prost::DecodeError> {
+        let message = Message::decode(message)?;
         let _ = self.events.send(Event::Message(Box::new(message)));
         Ok(())
     }
@@ -340,10 +340,9 @@ impl RaftDriver {
         waiting.submitted_at = now;
         let proposal = Proposal { id, change: waiting.change.clone() };
         let bytes = serde_json::to_vec(&proposal).expect("a proposal always serializes");
-        let members = |kind, peer| {
-            let mut single = ConfChangeSingle { node_id: raft_id(peer), ..ConfChangeSingle::default() };
-            single.set_change_type(kind);
-            ConfChangeV2 { changes: vec![single].into(), ..ConfChangeV2::default() }
+        let members = |kind: ConfChangeType, peer| {
+            let single = ConfChangeSingle { change_type: kind.into(), node_id: raft_id(peer) };
+            ConfChangeV2 { changes: vec![single], ..ConfChangeV2::default() }
         };
         let outcome = match &waiting.change {
             Change::AddPeer(peer) => {

@@ -13,7 +13,7 @@ use std::time::Instant;
 use fastrand::Rng;
 use gluster_api::Refusal;
 use gluster_engine::pool::{Change, Peer, Pool};
-use protobuf::Message as _;
+use prost::Message as _;
 use raft::eraftpb::Message;
 use uuid::Uuid;
 
@@ -153,7 +153,7 @@ impl World {
     }
 
     fn deliver(&mut self, (to, is_snapshot, bytes): Envelope, loss: f64) {
-        let message = Message::parse_from_bytes(&bytes).expect("Raft wrote it");
+        let message = Message::decode(&bytes[..]).expect("Raft wrote it");
         let index_of = |wanted: u64| (0..SERVERS).position(|server| raft_id(id(server)) == wanted);
         let (Some(from), Some(to)) = (index_of(message.from), index_of(to)) else { return };
         let is_lost = self.is_partitioned[from]
@@ -298,10 +298,9 @@ fn a_heartbeat_for_a_lost_log_is_dropped() {
     assert_eq!(world.members[2].as_ref().expect("the server is running").node.raft.raft_log.committed, 0);
 }
 
-/// RUSTSEC-2024-0437: some versions of protobuf recurse into unknown groups until the stack overflows. `deny.toml`
-/// relies on ours not being one of them.
+/// A decoder that recursed into unknown groups without a limit would overflow the stack.
 #[test]
 fn nested_groups_are_refused() {
     const START_OF_GROUP_100: [u8; 2] = [0xa3, 0x06];
-    assert!(Message::parse_from_bytes(&START_OF_GROUP_100.repeat(1 << 20)).is_err());
+    assert!(Message::decode(&START_OF_GROUP_100.repeat(1 << 20)[..]).is_err());
 }

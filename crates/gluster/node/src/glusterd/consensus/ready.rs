@@ -4,10 +4,10 @@ use std::sync::mpsc::SyncSender;
 
 use gluster_api::Refusal;
 use gluster_engine::pool::Change;
-use protobuf::Message as _;
+use prost::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType};
 
-use super::storage::{Position, StepCheck, encoded};
+use super::storage::{Position, StepCheck};
 use super::{Proposal, RaftDriver};
 
 /// The results of applied proposals, each with the channel of the command that waits for it.
@@ -74,7 +74,7 @@ impl RaftDriver {
     fn send(&self, messages: Vec<Message>) {
         for message in messages {
             let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
-            self.host.send(message.to, is_snapshot, encoded(&message));
+            self.host.send(message.to, is_snapshot, message.encode_to_vec());
         }
     }
 
@@ -82,7 +82,7 @@ impl RaftDriver {
         if entry.get_entry_type() != EntryType::EntryConfChangeV2 {
             return;
         }
-        let members = ConfChangeV2::parse_from_bytes(&entry.data).expect("Raft wrote it");
+        let members = ConfChangeV2::decode(&entry.data[..]).expect("Raft wrote it");
         match self.node.apply_conf_change(&members) {
             Ok(members) => self.node.mut_store().apply_members(members),
             Err(error) => tracing::error!("cannot change the pool's Raft voters: {error}"),

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use gluster_api::Refusal;
 use gluster_engine::pool::{Change, Peer, Pool};
 use os::atomic_file::{self, Durability};
-use protobuf::Message;
+use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use uuid::Uuid;
@@ -67,18 +67,11 @@ fn corrupt(reason: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.to_string())
 }
 
-/// Encodes a Raft protobuf message.
-pub(super) fn encoded(message: &impl Message) -> Vec<u8> {
-    message.write_to_bytes().expect("Raft messages have no required fields")
-}
-
 fn snapshot(pool: &Pool, members: &ConfState, Position { term, index }: Position) -> Snapshot {
-    let mut metadata = SnapshotMetadata { index, term, ..SnapshotMetadata::default() };
-    metadata.set_conf_state(members.clone());
-    let mut snapshot = Snapshot::default();
-    snapshot.set_data(serde_json::to_vec(pool).expect("a pool always serializes").into());
-    snapshot.set_metadata(metadata);
-    snapshot
+    Snapshot {
+        data: serde_json::to_vec(pool).expect("a pool always serializes"),
+        metadata: Some(SnapshotMetadata { conf_state: Some(members.clone()), index, term }),
+    }
 }
 
 impl RaftStorage {
@@ -167,11 +160,11 @@ impl RaftStorage {
             )));
         }
         let mut parts = Records(body);
-        let hard_state = HardState::parse_from_bytes(parts.next()?).map_err(corrupt)?;
-        let snapshot = Snapshot::parse_from_bytes(parts.next()?).map_err(corrupt)?;
+        let hard_state = HardState::decode(parts.next()?).map_err(corrupt)?;
+        let snapshot = Snapshot::decode(parts.next()?).map_err(corrupt)?;
         let mut entries = Vec::new();
         while !parts.0.is_empty() {
-            entries.push(Entry::parse_from_bytes(parts.next()?).map_err(corrupt)?);
+            entries.push(Entry::decode(parts.next()?).map_err(corrupt)?);
         }
         let mut storage = Self { hard_state, entries, ..Self::empty(path, raft_id(id)) };
         storage.restore(snapshot).map_err(corrupt)?;
@@ -195,7 +188,8 @@ impl RaftStorage {
         let mut bytes = MAGIC.to_vec();
         bytes.extend(VERSION.to_le_bytes());
         let entries = self.entries.iter().filter(|entry| entry.index > snapshot.get_metadata().index);
-        for part in [encoded(&self.hard_state), encoded(snapshot)].into_iter().chain(entries.map(encoded)) {
+        let head = [self.hard_state.encode_to_vec(), snapshot.encode_to_vec()];
+        for part in head.into_iter().chain(entries.map(Entry::encode_to_vec)) {
             bytes.extend((part.len() as u32).to_le_bytes());
             bytes.extend(part);
         }

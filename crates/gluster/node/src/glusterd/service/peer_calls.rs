@@ -21,7 +21,7 @@ pub(super) enum PeerCallError {
     #[error(transparent)]
     Json(#[from] serde_json::Error),
     #[error(transparent)]
-    RaftMessage(#[from] protobuf::ProtobufError),
+    RaftMessage(#[from] prost::DecodeError),
     #[error("is an unprivileged local user, and sent a pool invitation")]
     UnprivilegedInvitation,
     #[error("sent a request to rejoin over the Unix socket")]
