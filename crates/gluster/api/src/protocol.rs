@@ -35,7 +35,9 @@ pub enum Implementation {
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
     /// `peer probe`: adds a server to the pool.
-    Probe { host: String },
+    Probe {
+        host: String,
+    },
     /// `peer detach`: removes a server from the pool.
     Detach {
         host: String,
@@ -72,7 +74,12 @@ pub enum Request {
     },
     /// `volume create … replica 2 thin-arbiter 1`. It is a request of its own, so that an earlier release rejects it
     /// instead of creating a plain replica.
-    CreateWithThinArbiter { volume: String, bricks: Vec<BrickSpec>, thin_arbiter: BrickSpec, force: bool },
+    CreateWithThinArbiter {
+        volume: String,
+        bricks: Vec<BrickSpec>,
+        thin_arbiter: BrickSpec,
+        force: bool,
+    },
     /// Starts the volume's bricks (`volume start`).
     Start {
         volume: String,
@@ -86,7 +93,9 @@ pub enum Request {
         force: bool,
     },
     /// Removes the volume from the pool's configuration (`volume delete`).
-    Delete { volume: String },
+    Delete {
+        volume: String,
+    },
     /// Sets options of a volume, or pool-wide options (`volume set`).
     Set {
         /// A volume name, or `all` for the pool-wide options.
@@ -122,7 +131,10 @@ pub enum Request {
     },
     /// Starts rewriting the volume's directory layouts and, depending on `mode`, migrating its files (`volume
     /// rebalance … start`).
-    StartRebalance { volume: String, mode: RebalanceMode },
+    StartRebalance {
+        volume: String,
+        mode: RebalanceMode,
+    },
     /// Reports each server's progress in the volume's rebalance, optionally after stopping it (`volume
     /// rebalance … status` and `stop`).
     RebalanceStatus {
@@ -131,11 +143,20 @@ pub enum Request {
         stops: bool,
     },
     /// Reports the volume's rebalance or `remove-brick`, if it has one (`volume status … tasks`).
-    Task { volume: String },
+    Task {
+        volume: String,
+    },
     /// Puts the brick `new` in the place of the brick `old` (`volume replace-brick … commit force`).
-    ReplaceBrick { volume: String, old: BrickSpec, new: BrickSpec },
+    ReplaceBrick {
+        volume: String,
+        old: BrickSpec,
+        new: BrickSpec,
+    },
     /// `volume reset-brick … start`: stops the brick's process so that its disk can be replaced.
-    ResetBrick { volume: String, brick: BrickSpec },
+    ResetBrick {
+        volume: String,
+        brick: BrickSpec,
+    },
     /// `volume reset-brick … commit`: puts the same directory back into service.
     CommitBrick {
         volume: String,
@@ -155,7 +176,11 @@ pub enum Request {
     /// `--accept-data-loss`: runs the inner request even if it removes the only up-to-date copy of a file.
     AcceptingLoss(Box<Self>),
     /// Turns a self-heal feature on or off (`volume heal … enable` and `disable`).
-    SetHealing { volume: String, what: HealFeature, is_on: bool },
+    SetHealing {
+        volume: String,
+        what: HealFeature,
+        is_on: bool,
+    },
     /// `volume heal`: triggers a crawl of the self-heal daemons.
     Heal {
         volume: String,
@@ -163,9 +188,14 @@ pub enum Request {
         is_full: bool,
     },
     /// Lists the recent crawls of the volume's self-heal daemons (`volume heal … statistics`).
-    Crawls { volume: String },
+    Crawls {
+        volume: String,
+    },
     /// Turns profiling of the volume on or off (`volume profile … start` and `stop`).
-    Profile { volume: String, is_on: bool },
+    Profile {
+        volume: String,
+        is_on: bool,
+    },
     /// Collects statistics from the volume's bricks (`volume profile … info` and `volume top`).
     Statistics {
         volume: String,
@@ -181,7 +211,9 @@ pub enum Request {
         brick: Option<BrickSpec>,
     },
     /// Makes each running brick of the volume write a statedump (`volume statedump`).
-    Statedump { volume: String },
+    Statedump {
+        volume: String,
+    },
     /// Removes locks of one file from all bricks (`volume clear-locks`).
     ClearLocks {
         volume: String,
@@ -191,9 +223,16 @@ pub enum Request {
         locks: String,
     },
     /// `volume quota` and `volume inode-quota`.
-    Quota { volume: String, command: QuotaCommand },
+    Quota {
+        volume: String,
+        command: QuotaCommand,
+    },
     /// Reads a table of one running brick (`volume status … mem`, `inode`, `fd` and `callpool`).
-    BrickTable { volume: String, brick: BrickSpec, table: BrickTable },
+    BrickTable {
+        volume: String,
+        brick: BrickSpec,
+        table: BrickTable,
+    },
     /// `get-state`: writes glusterd's state to a file.
     GetState {
         /// The directory in which `gluster get-state` writes its file. The default is the runtime directory.
@@ -206,12 +245,13 @@ pub enum Request {
     /// `system:: uuid reset`: makes `glusterd` restart with a new UUID.
     ResetIdentity,
     /// `system:: getspec`: returns a volume's client volfile.
-    Volfile { volume: String },
+    Volfile {
+        volume: String,
+    },
     /// Returns all volumes, for `volume info`, `volume list` and `volume get`.
     Volumes,
     /// Returns the pool-wide options.
     Options,
-    /// Returns the pool's op-version.
     OpVersion,
     /// Lists the volume's brick and self-heal processes (`volume status`).
     Status {
@@ -258,13 +298,11 @@ pub enum Response {
     Volumes(Vec<Volume>),
     /// The pool-wide options as key and value pairs.
     Options(Vec<(String, String)>),
-    /// The pool's op-version.
     OpVersion(u32),
     /// The progress of a rebalance or `remove-brick` on each server.
     Task(Vec<NodeReport>),
     /// The brick and self-heal processes of a volume.
     Status(Vec<ProcessStatus>),
-    /// The statistics of each running brick.
     Statistics(Vec<BrickStatistics>),
     /// The recent self-heal crawls of each brick, in volume order.
     Crawls(Vec<(BrickSpec, Vec<CrawlEvent>)>),

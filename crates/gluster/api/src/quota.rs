@@ -115,7 +115,6 @@ impl Volume {
         options::is_on(&self.options, INODE_QUOTA)
     }
 
-    /// Whether the bricks need a quota daemon.
     pub fn wants_quota_daemon(&self) -> bool {
         self.has_quota() && self.state == VolumeState::Started
     }

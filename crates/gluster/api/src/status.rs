@@ -49,9 +49,7 @@ impl PeerStatus {
 pub enum ProcessRole {
     /// The `glusterfsd` of this brick.
     Brick(BrickSpec),
-    /// The self-heal daemon.
     SelfHeal,
-    /// The quota daemon.
     Quota,
 }
 

@@ -107,10 +107,6 @@ impl Pool {
         }
     }
 
-    /// Finds a volume by name.
-    ///
-    /// # Errors
-    /// If the volume does not exist.
     pub fn volume(&self, name: &str) -> Result<&Volume, Refusal> {
         let found = self.volumes.iter().find(|volume| volume.name == name);
         found.ok_or_else(|| Refusal(format!("Volume {name} does not exist")))

@@ -99,17 +99,23 @@ pub fn thin_arbiter_brick(volume: &Volume) -> Option<Brick> {
 /// it must not change.
 pub fn comparable_volume(volume: &Volume) -> StoreFile {
     let is_counted = |key: &&str| options::all().any(|option| option.key == *key && Release::V10.has(option));
-    let versions =
+    let (servers, clients) =
         options::op_versions(volume.options.iter().map(|(key, _)| key.as_str()).filter(is_counted));
-    with_options_and_bricks(standard_fields(volume, versions), volume, Release::V10)
+    with_options_and_bricks(standard_fields(volume, OpVersions { servers, clients }), volume, Release::V10)
 }
 
 /// The `op-version` and `client-op-version` of a volume.
-fn op_versions(volume: &Volume) -> (u32, u32) {
+#[derive(Clone, Copy)]
+struct OpVersions {
+    servers: u32,
+    clients: u32,
+}
+
+fn op_versions(volume: &Volume) -> OpVersions {
     let counted = volume.options.iter().filter(|(key, value)| options::raises_op_versions(key, value));
     let (servers, clients) = options::op_versions(counted.map(|(key, _)| key.as_str()));
     let least: u32 = if volume.is_dispersed() { DISPERSE_OP_VERSION } else { 0 };
-    (servers.max(least), clients.max(least))
+    OpVersions { servers: servers.max(least), clients: clients.max(least) }
 }
 
 fn with_options_and_bricks(mut file: StoreFile, volume: &Volume, release: Release) -> StoreFile {
@@ -159,7 +165,7 @@ fn preserved_fields(file: &StoreFile) -> Vec<(String, String)> {
 
 /// The fields that precede the options in `vols/VOLUME/info`, for a volume that Lockstep created rather than
 /// took over from GlusterFS.
-fn standard_fields(volume: &Volume, (op_version, client_op_version): (u32, u32)) -> StoreFile {
+fn standard_fields(volume: &Volume, versions: OpVersions) -> StoreFile {
     let mut file = StoreFile::default();
     let sub_count = if volume.is_redundant() { volume.geometry.set_size() } else { 0 };
     let (disperse_count, redundancy_count) = volume.geometry.disperse_counts();
@@ -178,8 +184,8 @@ fn standard_fields(volume: &Volume, (op_version, client_op_version): (u32, u32))
     file.push("volume-id", volume.id);
     file.push("username", &volume.user);
     file.push("password", &volume.password);
-    file.push("op-version", op_version);
-    file.push("client-op-version", client_op_version);
+    file.push("op-version", versions.servers);
+    file.push("client-op-version", versions.clients);
     file.push("quota-version", 0);
     file.push("tier-enabled", 0);
     file.push("parent_volname", "N/A");

@@ -183,12 +183,10 @@ fn daemonize(args: &[OsString], settings: &Settings) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The file that holds the Raft log.
 fn raft_log_path(settings: &Settings) -> PathBuf {
     settings.directory.join("lockstep/pool")
 }
 
-/// The file that holds the pool's shared secret.
 fn secret_path(settings: &Settings) -> PathBuf {
     settings.directory.join("lockstep/secret")
 }

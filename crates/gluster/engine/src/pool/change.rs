@@ -72,12 +72,7 @@ pub enum Change {
         new: NewBrick,
     },
     /// Records a new rebalance task for the volume (`volume rebalance … start`).
-    StartRebalance {
-        volume: String,
-        /// The task id of the new rebalance.
-        id: Uuid,
-        mode: RebalanceMode,
-    },
+    StartRebalance { volume: String, id: Uuid, mode: RebalanceMode },
     /// Stops the volume's rebalance on all servers (`volume rebalance … stop`).
     StopRebalance { volume: String },
     /// Applies one subcommand of `volume remove-brick`, such as `start` or `commit`.

@@ -39,8 +39,8 @@ impl Pool {
                 self.change_volume(name, |volume| set(volume, option, value))
             }
             // As in GlusterFS, limits have a version of their own, and leave the volume's unchanged.
-            QuotaChange::AddLimit(gfid, kind) => list_limit(self.volume_mut(name)?, (*gfid, *kind), true),
-            QuotaChange::RemoveLimit(gfid, kind) => list_limit(self.volume_mut(name)?, (*gfid, *kind), false),
+            QuotaChange::AddLimit(gfid, kind) => list_limit(self.volume_mut(name)?, *gfid, *kind, true),
+            QuotaChange::RemoveLimit(gfid, kind) => list_limit(self.volume_mut(name)?, *gfid, *kind, false),
         }
     }
 }
@@ -87,11 +87,12 @@ fn set(volume: &mut Volume, name: &str, value: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn list_limit(volume: &mut Volume, limit: (Uuid, LimitKind), is_listed: bool) -> Result<(), Refusal> {
-    volume.require_quota(limit.1)?;
+fn list_limit(volume: &mut Volume, gfid: Uuid, kind: LimitKind, is_listed: bool) -> Result<(), Refusal> {
+    volume.require_quota(kind)?;
     let Some(record) = &mut volume.quota else {
         return Refusal::new("The volume's usage has not been counted: disable quota and enable it again");
     };
+    let limit = (gfid, kind);
     if record.limits.contains(&limit) != is_listed {
         record.limits.retain(|other| *other != limit);
         record.limits.extend(is_listed.then_some(limit));

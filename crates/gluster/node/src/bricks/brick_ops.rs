@@ -19,7 +19,6 @@ use rustix::io::Errno;
 use super::{BrickService, encode, status, throughput};
 use gluster_rpc::Outcome;
 
-/// Why a brick op failed.
 #[derive(Debug, thiserror::Error)]
 enum BrickOpError {
     #[error("this process does not serve that brick")]

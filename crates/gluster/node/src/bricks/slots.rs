@@ -74,9 +74,6 @@ impl BrickSlot {
     }
 
     /// Writes this process's id to the brick's pid file, and locks it.
-    ///
-    /// # Errors
-    /// If the file cannot be written.
     pub fn claim(&self, path: &Path) -> anyhow::Result<()> {
         // The file is new and private, so that no other user can hold its lock.
         let _ = fs::remove_file(path);

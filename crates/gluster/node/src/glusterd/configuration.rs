@@ -59,7 +59,6 @@ impl Configuration {
         let _ = self.reconciler.lock().send(committed);
     }
 
-    /// Records that the reconciler has finished another configuration.
     pub fn record_reconciled(&self) {
         self.progress().reconciled += 1;
         self.progressed.notify_all();

@@ -81,11 +81,13 @@ impl Proposal {
 enum Event {
     Propose(Change, SyncSender<Result<(), Refusal>>),
     Message(Box<Message>),
-    /// The delivery result of a message: its recipient, whether it arrived, and whether it was a snapshot.
-    Sent(u64, bool, bool),
+    Sent {
+        to: u64,
+        has_arrived: bool,
+        was_snapshot: bool,
+    },
     /// Replaces this server's log, when it joins or leaves a pool.
     ReplaceLog(Box<RaftStorage>, SyncSender<()>),
-    /// Requests a copy of the Raft log, which is sent on this channel.
     Copy(SyncSender<LogCopy>),
     End,
 }
@@ -93,7 +95,6 @@ enum Event {
 /// A new version of the pool's configuration, with the changes that led to it.
 #[derive(Debug)]
 pub struct Committed {
-    /// The complete configuration of the GlusterFS trusted pool after the committed changes.
     pub pool: Arc<Pool>,
     /// The changes committed since the previous version of the pool's configuration. Empty at startup and
     /// after a Raft snapshot was installed.
@@ -103,10 +104,18 @@ pub struct Committed {
     pub is_replicated: bool,
 }
 
+/// An encoded Raft message for another server.
+pub struct Envelope {
+    pub to: u64,
+    /// Raft waits to learn whether a snapshot has arrived.
+    pub is_snapshot: bool,
+    pub bytes: Vec<u8>,
+}
+
 /// The outputs of the Raft thread. The methods run on that thread and must not block.
 pub trait RaftHost: Send + 'static {
-    /// Sends an encoded Raft message to a server. The message may be lost.
-    fn send(&self, to: u64, is_snapshot: bool, message: Vec<u8>);
+    /// The message may be lost.
+    fn send(&self, envelope: Envelope);
 
     /// Reports a new version of the pool's configuration.
     fn changed(&self, committed: Committed);
@@ -166,9 +175,6 @@ impl Consensus {
     }
 
     /// Passes a Raft message from another server to the thread.
-    ///
-    /// # Errors
-    /// If the message cannot be decoded.
     pub fn receive(&self, message: &[u8]) -> Result<(), prost::DecodeError> {
         let message = Message::decode(message)?;
         let _ = self.events.send(Event::Message(Box::new(message)));
@@ -176,8 +182,12 @@ impl Consensus {
     }
 
     /// Reports to Raft whether a message reached its recipient.
-    pub fn sent(&self, to: u64, has_arrived: bool, was_snapshot: bool) {
-        let _ = self.events.send(Event::Sent(to, has_arrived, was_snapshot));
+    pub fn sent(&self, envelope: &Envelope, has_arrived: bool) {
+        let _ = self.events.send(Event::Sent {
+            to: envelope.to,
+            has_arrived,
+            was_snapshot: envelope.is_snapshot,
+        });
     }
 
     /// Replaces this server's log, and waits until the new one is in use.
@@ -194,7 +204,6 @@ impl Consensus {
         copy.recv().ok()
     }
 
-    /// Whether this server currently knows a leader.
     pub fn has_leader(&self) -> bool {
         self.has_leader.load(Ordering::Acquire)
     }
@@ -204,7 +213,6 @@ impl Consensus {
         self.is_member.load(Ordering::Acquire)
     }
 
-    /// Tells the Raft thread to exit.
     pub fn end(&self) {
         let _ = self.events.send(Event::End);
     }
@@ -299,7 +307,7 @@ impl RaftDriver {
                     tracing::debug!("Raft rejected a message from {from:x}: {error}");
                 }
             }
-            Event::Sent(to, has_arrived, was_snapshot) => {
+            Event::Sent { to, has_arrived, was_snapshot } => {
                 if !has_arrived {
                     self.node.report_unreachable(to);
                 }

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use block::mountinfo::{self, Mount};
 use gluster_api::DiskStatus;
+use gluster_engine::store::LocalBrickInfo;
 
 /// Finds the mount that contains a path: the deepest mount point above it, and the last one mounted there.
 fn mount(path: &Path) -> Option<Mount> {
@@ -84,15 +85,24 @@ pub fn status(path: &Path) -> Option<DiskStatus> {
     })
 }
 
-/// Returns a brick's canonical path, its path below the mount point, and the file system id.
-pub fn locate(path: &Path) -> (String, String, u64) {
+/// Describes a local brick for its store file.
+pub fn locate(path: &Path, port: u16) -> LocalBrickInfo {
     let real = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let below = mount(&real).and_then(|mount| {
         let below = real.strip_prefix(&mount.point).ok()?;
         Some(format!("/{}", below.display()))
     });
-    let number = rustix::fs::statvfs(path).map_or(0, |sizes| sizes.f_fsid);
-    (real.display().to_string(), below.unwrap_or_else(|| "/".into()), number)
+    LocalBrickInfo {
+        port,
+        real_path: real.display().to_string(),
+        mount_directory: below.unwrap_or_else(|| "/".into()),
+        file_system: file_system_id(path),
+    }
+}
+
+/// Returns 0 if the path cannot be read.
+pub fn file_system_id(path: &Path) -> u64 {
+    rustix::fs::statvfs(path).map_or(0, |sizes| sizes.f_fsid)
 }
 
 #[cfg(test)]

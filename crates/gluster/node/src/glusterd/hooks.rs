@@ -53,7 +53,6 @@ pub struct Event {
     arguments: Vec<String>,
 }
 
-/// Runs hook scripts.
 pub struct Hooks {
     /// `glusterd`'s working directory.
     directory: PathBuf,

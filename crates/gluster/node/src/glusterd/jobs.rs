@@ -8,7 +8,7 @@ use super::brick_access::BrickAccess;
 use super::brick_changes::BrickChanges;
 use super::brick_supervisor::BrickSupervisor;
 use super::commands::Commands;
-use super::consensus::{Committed, Consensus, RaftHost};
+use super::consensus::{Committed, Consensus, Envelope, RaftHost};
 use super::healing::Healing;
 use super::identity::IdentityReset;
 use super::local_server::LocalServer;
@@ -331,8 +331,8 @@ pub struct DaemonHost {
 }
 
 impl RaftHost for DaemonHost {
-    fn send(&self, to: u64, is_snapshot: bool, message: Vec<u8>) {
-        self.raft_transport.send(to, is_snapshot, message);
+    fn send(&self, envelope: Envelope) {
+        self.raft_transport.send(envelope);
     }
 
     fn changed(&self, committed: Committed) {

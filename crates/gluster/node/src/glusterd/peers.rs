@@ -56,7 +56,6 @@ pub const STARTTLS: u32 = 6;
 pub struct Invitation {
     /// The inviting server's UUID.
     pub from: Uuid,
-    /// The pool's shared secret.
     pub secret: Secret,
     /// Set by `gluster adopt`: a digest of the volume configuration that the inviting server took over from
     /// GlusterFS. It proves to the invited server that both have the same configuration.
@@ -85,7 +84,6 @@ impl Invitation {
 pub struct Roster {
     /// The UUIDs of all peers.
     pub members: Vec<Uuid>,
-    /// The UUIDs of the Raft voters.
     pub voters: Vec<Uuid>,
     /// The token of the [`RejoinRequest`] that this invitation answers, if any.
     pub token: Option<Vec<u8>>,
@@ -112,7 +110,6 @@ pub enum RejoinReply {
     Granted,
     /// The sender is not a member of the pool, or the pool can still reach it, so it is not invited again.
     NotMissed,
-    /// The server that asked to rejoin the pool cannot do so, for this reason.
     Refused(Refusal),
 }
 
@@ -121,16 +118,12 @@ pub enum RejoinReply {
 pub enum InvitationReply {
     /// The server has accepted the invitation, and waits for the pool's Raft leader to contact it.
     Joined {
-        /// The UUID of the server that was invited to the pool.
         id: Uuid,
         /// The inviter's host name, as the invited server resolves it.
         caller: String,
     },
     /// The invited server is already a member of the inviting server's pool.
-    Member {
-        /// The invited server's UUID.
-        id: Uuid,
-    },
+    Member { id: Uuid },
     /// The invited server cannot join, because it belongs to another pool or has volumes of its own.
     Taken,
     /// The invitation to the pool has reached the server that sent it, so the probed host name is one of its
@@ -251,7 +244,6 @@ pub enum PeerRequest {
 pub enum PeerReply {
     /// The other server has carried out the request, which has no result.
     Done,
-    /// The other server could not carry out the request, for this reason.
     Refused(Refusal),
     /// The replying server's bricks that should be running and are not, each as `HOST:PATH`.
     Bricks(Vec<String>),
@@ -268,7 +260,6 @@ pub enum PeerReply {
     },
     /// A copy of the pool's Raft log, for a server that has lost its own.
     Log(LogCopy),
-    /// The status of the processes that the replying server runs for the requested volume.
     Status(Vec<ProcessStatus>),
     /// The replying server's progress in the volume's rebalance or `remove-brick`.
     NodeState(gluster_api::rebalance::NodeState),

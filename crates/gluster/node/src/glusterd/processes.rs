@@ -35,7 +35,6 @@ const UPSTREAM_GLUSTERFSD: &str = "/usr/sbin/glusterfsd";
 /// How many random ports are tried before a brick's start fails.
 const PORTS_TRIED: usize = 16;
 
-/// A running brick process.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct BrickProcess {
     pub pid: u32,
@@ -61,10 +60,6 @@ fn port(arguments: &[String]) -> Option<u16> {
 }
 
 impl Processes {
-    /// Creates the manager of this server's brick processes.
-    ///
-    /// # Errors
-    /// If the path of this executable cannot be determined.
     pub fn new(settings: Settings) -> io::Result<Self> {
         Ok(Self { settings, program: std::env::current_exe()? })
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::consensus::Consensus;
+use super::consensus::{Consensus, Envelope};
 use super::peer_client::PeerClient;
 use super::peers::{PeerConnection, RAFT};
 
@@ -18,13 +18,11 @@ const QUEUE_LENGTH: usize = 64;
 /// heartbeats.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
-type Queue = SyncSender<(bool, Vec<u8>)>;
-
 /// The outgoing Raft message queues of all peers.
 pub struct RaftTransport {
     consensus: Arc<Consensus>,
     client: Arc<PeerClient>,
-    queues: Mutex<HashMap<u64, Queue>>,
+    queues: Mutex<HashMap<u64, SyncSender<Envelope>>>,
 }
 
 impl RaftTransport {
@@ -32,17 +30,17 @@ impl RaftTransport {
         Self { consensus, client, queues: Mutex::default() }
     }
 
-    /// Queues a message for the server with this Raft id. Never blocks: a full queue drops the message.
-    pub fn send(&self, peer_raft_id: u64, is_snapshot: bool, message: Vec<u8>) {
+    /// Never blocks: a full queue drops the message.
+    pub fn send(&self, envelope: Envelope) {
         let mut queues = self.queues.lock();
-        let queue = queues.entry(peer_raft_id).or_insert_with(|| {
+        let queue = queues.entry(envelope.to).or_insert_with(|| {
             let (sender, receiver) = sync_channel(QUEUE_LENGTH);
             let (consensus, client) = (Arc::clone(&self.consensus), Arc::clone(&self.client));
-            std::thread::spawn(move || deliver(&consensus, &client, peer_raft_id, &receiver));
+            std::thread::spawn(move || deliver(&consensus, &client, &receiver));
             sender
         });
-        if let Err(TrySendError::Full((was_snapshot, _))) = queue.try_send((is_snapshot, message)) {
-            self.consensus.sent(peer_raft_id, false, was_snapshot);
+        if let Err(TrySendError::Full(dropped)) = queue.try_send(envelope) {
+            self.consensus.sent(&dropped, false);
         }
     }
 
@@ -52,27 +50,28 @@ impl RaftTransport {
     }
 }
 
-fn deliver(consensus: &Consensus, client: &PeerClient, peer_raft_id: u64, queue: &Receiver<(bool, Vec<u8>)>) {
+fn deliver(consensus: &Consensus, client: &PeerClient, queue: &Receiver<Envelope>) {
     let mut link = None;
     let mut until: Option<Instant> = None;
-    while let Ok((is_snapshot, message)) = queue.recv() {
+    while let Ok(envelope) = queue.recv() {
         let has_arrived = if until.is_some_and(|until| Instant::now() < until) {
             false
         } else {
             let sent = match link.take() {
                 Some(link) => Ok(link),
-                None => client.connect(peer_raft_id),
+                None => client.connect(envelope.to),
             };
-            let sent = sent.and_then(|mut open: PeerConnection| open.call(RAFT, &message).map(|_| open));
+            let sent =
+                sent.and_then(|mut open: PeerConnection| open.call(RAFT, &envelope.bytes).map(|_| open));
             until = sent.is_err().then(|| Instant::now() + RECONNECT_DELAY);
             if let Err(error) = &sent {
-                tracing::debug!("server {peer_raft_id:x}: {error}");
+                tracing::debug!("server {:x}: {error}", envelope.to);
             }
             link = sent.ok();
             link.is_some()
         };
-        if !has_arrived || is_snapshot {
-            consensus.sent(peer_raft_id, has_arrived, is_snapshot);
+        if !has_arrived || envelope.is_snapshot {
+            consensus.sent(&envelope, has_arrived);
         }
     }
 }

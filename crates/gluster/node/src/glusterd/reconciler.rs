@@ -144,7 +144,7 @@ impl Reconciler {
         }
         if new.is_none() {
             let _ = std::fs::remove_dir_all(self.local.settings.volume_directory(&old.name));
-            let _ = std::fs::remove_file(self.local.settings.self_heal_paths(old).0);
+            let _ = std::fs::remove_file(self.local.settings.self_heal_pid_file(old));
         }
     }
 }

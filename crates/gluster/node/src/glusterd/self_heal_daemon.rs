@@ -78,8 +78,8 @@ impl SelfHealDaemon {
     /// The socket of the daemon that serves the volume.
     fn socket(&self, volume: &Volume) -> PathBuf {
         match self.separate_daemon(volume) {
-            Some(_) => self.local.settings.self_heal_paths(volume).1,
-            None => self.shared_daemon_paths().1,
+            Some(_) => self.local.settings.self_heal_socket(volume),
+            None => self.shared_socket(),
         }
     }
 
@@ -98,17 +98,20 @@ impl SelfHealDaemon {
 
     fn separate_daemon(&self, volume: &Volume) -> Option<u32> {
         let (pid, arguments) =
-            find_process(&self.local.settings.self_heal_paths(volume).0, &format!("shd/{}", volume.name))?;
+            find_process(&self.local.settings.self_heal_pid_file(volume), &format!("shd/{}", volume.name))?;
         arguments.iter().all(|word| word != FLAG).then_some(pid)
     }
 
     fn shared_daemon_of(&self, volume: &Volume) -> Option<u32> {
-        find_process(&self.local.settings.self_heal_paths(volume).0, FLAG).map(|(pid, _)| pid)
+        find_process(&self.local.settings.self_heal_pid_file(volume), FLAG).map(|(pid, _)| pid)
     }
 
-    /// The shared daemon's own pid file, and its socket.
-    fn shared_daemon_paths(&self) -> (PathBuf, PathBuf) {
-        (self.local.settings.run.join("shd/all.pid"), self.local.settings.run.join("shd/all.socket"))
+    fn shared_pid_file(&self) -> PathBuf {
+        self.local.settings.run.join("shd/all.pid")
+    }
+
+    fn shared_socket(&self) -> PathBuf {
+        self.local.settings.run.join("shd/all.socket")
     }
 
     /// Whether the shared daemon should connect to the volume. As in GlusterFS, it does so even while healing is off.
@@ -130,9 +133,9 @@ impl SelfHealDaemon {
         let (served, others): (Vec<&Volume>, Vec<&Volume>) =
             pool.volumes.iter().partition(|volume| self.needs_shared_daemon(volume));
         for volume in others.into_iter().filter(|volume| self.shared_daemon_of(volume).is_some()) {
-            let _ = fs::remove_file(self.local.settings.self_heal_paths(volume).0);
+            let _ = fs::remove_file(self.local.settings.self_heal_pid_file(volume));
         }
-        let running = || find_process(&self.shared_daemon_paths().0, FLAG).map(|(pid, _)| pid);
+        let running = || find_process(&self.shared_pid_file(), FLAG).map(|(pid, _)| pid);
         let outcome = match served[..] {
             [] => Ok(()),
             _ => self.assign_volumes(running(), &served, assignment),
@@ -159,9 +162,9 @@ impl SelfHealDaemon {
         if running.is_some() && assignment.accepted.as_ref() == Some(&wanted) {
             return Ok(());
         }
-        brick_ops::assign_volumes(&self.shared_daemon_paths().1, &wanted.1)?;
+        brick_ops::assign_volumes(&self.shared_socket(), &wanted.1)?;
         for volume in served.iter().filter(|volume| self.shared_daemon_of(volume) != Some(pid)) {
-            write_pid_file(&self.local.settings.self_heal_paths(volume).0, pid)?;
+            write_pid_file(&self.local.settings.self_heal_pid_file(volume), pid)?;
         }
         assignment.accepted = Some(wanted);
         Ok(())
@@ -169,7 +172,7 @@ impl SelfHealDaemon {
 
     /// Returns the daemon's pid once it has opened its socket.
     fn start_shared_daemon(&self) -> io::Result<u32> {
-        let (pid_file, socket) = self.shared_daemon_paths();
+        let (pid_file, socket) = (self.shared_pid_file(), self.shared_socket());
         let log = self.local.settings.logs.join("glustershd.log");
         fs::create_dir_all(self.local.settings.run.join("shd"))?;
         let mut command = self.processes.subcommand("glustershd");

@@ -123,7 +123,7 @@ impl ManagementService {
         }
         // GlusterFS's self-heal daemon writes a pid file for each volume, and crashes without this key.
         if let Some(volume) = key.strip_prefix("shd/").and_then(|name| pool.volume(name).ok()) {
-            let (pid_file, _) = self.local.settings.self_heal_paths(volume);
+            let pid_file = self.local.settings.self_heal_pid_file(volume);
             xdata.push(b"pidfile", Value::text(pid_file.to_string_lossy().as_bytes()));
         }
         reply_with(&GetSpecReply {

@@ -136,18 +136,15 @@ impl Settings {
         self.directory.join("vols").join(name)
     }
 
-    /// The path of a brick's volfile.
     pub fn brick_volfile(&self, volume: &str, brick: &Brick) -> PathBuf {
         self.volume_directory(volume).join(format!("{}.vol", brick_volfile_id(volume, brick)))
     }
 
-    /// The path of a brick's store file.
     pub fn brick_store(&self, volume: &str, brick: &Brick) -> PathBuf {
         let name = format!("{}:{}", brick.host, gluster_conf::store::path_in_name(&brick.path));
         self.volume_directory(volume).join("bricks").join(name)
     }
 
-    /// The path of a brick's pid file.
     pub fn brick_pid(&self, volume: &str, brick: &Brick) -> PathBuf {
         self.run.join("vols").join(volume).join(format!("{}-{}.pid", brick.host, flatten_path(&brick.path)))
     }
@@ -163,16 +160,17 @@ impl Settings {
         self.run.join(format!("{:016x}.socket", xxh64(upstream_path.as_os_str().as_encoded_bytes(), 0)))
     }
 
-    /// The path of a brick's log file.
     pub fn brick_log(&self, brick: &Brick) -> PathBuf {
         self.logs.join("bricks").join(format!("{}.log", flatten_path(&brick.path)))
     }
 
-    /// The paths of the pid file and the socket of a volume's self-heal daemon.
-    pub fn self_heal_paths(&self, volume: &Volume) -> (PathBuf, PathBuf) {
-        let directory = self.run.join("shd").join(&volume.name);
-        let name = format!("{}-shd", volume.name);
-        (directory.join(format!("{name}.pid")), directory.join(format!("{name}.socket")))
+    pub fn self_heal_pid_file(&self, volume: &Volume) -> PathBuf {
+        self.run.join("shd").join(&volume.name).join(format!("{}-shd.pid", volume.name))
+    }
+
+    /// The socket of a daemon that serves only this volume.
+    pub fn self_heal_socket(&self, volume: &Volume) -> PathBuf {
+        self.self_heal_pid_file(volume).with_extension("socket")
     }
 
     pub fn quota_daemon_volfile(&self) -> PathBuf {

@@ -16,7 +16,6 @@ use super::rebalance_processes::RebalanceProcesses;
 use super::self_heal_daemon::SelfHealDaemon;
 use super::servers::Servers;
 
-/// Collects what `get-state` shows.
 pub struct StateFile {
     local: Arc<LocalServer>,
     processes: Arc<Processes>,

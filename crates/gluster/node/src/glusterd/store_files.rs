@@ -15,7 +15,6 @@ pub fn text(path: &Path) -> io::Result<String> {
     std::fs::read(path).map(|bytes| conf::decode(&bytes))
 }
 
-/// Reads and parses a store file.
 pub fn read(path: &Path) -> anyhow::Result<StoreFile> {
     let text = text(path).with_context(|| path.display().to_string())?;
     StoreFile::parse(&text).with_context(|| path.display().to_string())

@@ -119,16 +119,16 @@ impl StoreWriter {
 
     /// Writes a brick's store file. `port` is 0 for a brick that is not running.
     pub fn write_brick(&self, volume: &Volume, brick: &Brick, port: u16) -> io::Result<()> {
-        let mut local = LocalBrickInfo {
-            port,
-            real_path: brick.path.clone(),
-            mount_directory: "/".into(),
-            file_system: 0,
+        let local = if brick.server == self.local.id {
+            disks::locate(Path::new(&brick.path), port)
+        } else {
+            LocalBrickInfo {
+                port,
+                real_path: brick.path.clone(),
+                mount_directory: "/".into(),
+                file_system: 0,
+            }
         };
-        if brick.server == self.local.id {
-            (local.real_path, local.mount_directory, local.file_system) =
-                disks::locate(Path::new(&brick.path));
-        }
         let path = self.local.settings.brick_store(&volume.name, brick);
         let mut file = store::brick(volume, brick, &local);
         if brick.server != self.local.id && path.exists() {

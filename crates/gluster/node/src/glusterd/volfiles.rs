@@ -24,7 +24,6 @@ pub(super) fn mounted_volume(key: &str) -> &str {
     key.strip_suffix(".tcp-fuse").unwrap_or(key)
 }
 
-/// Finds the brick that has this volfile id.
 pub fn brick_of_volfile<'a>(pool: &'a Pool, id: &str) -> Option<(&'a Volume, &'a Brick)> {
     let all = pool.volumes.iter().flat_map(|volume| volume.bricks.iter().map(move |brick| (volume, brick)));
     all.into_iter().find(|(volume, brick)| settings::brick_volfile_id(&volume.name, brick) == id)
@@ -77,8 +76,8 @@ impl Volfiles {
 
     /// Generates a brick's volfile with this server's local details.
     pub fn brick_volfile(&self, volume: &Volume, brick: &Brick, release: Release) -> String {
-        let own = disks::locate(Path::new(&brick.path)).2;
-        let shares = |other: &&Brick| disks::locate(Path::new(&other.path)).2 == own;
+        let own = disks::file_system_id(Path::new(&brick.path));
+        let shares = |other: &&Brick| disks::file_system_id(Path::new(&other.path)) == own;
         let shared_bricks =
             if brick.server == self.local.id { self.local.bricks(volume).filter(shares).count() } else { 0 };
         let bind = self.local.settings.bind.map(|address| address.to_string());

@@ -17,25 +17,20 @@ use prost::Message as _;
 use raft::eraftpb::Message;
 use uuid::Uuid;
 
-use super::{Committed, Event, RaftDriver, RaftHost, RaftStorage, TICK, new_raw_node, raft_id};
+use super::{Committed, Envelope, Event, RaftDriver, RaftHost, RaftStorage, TICK, new_raw_node, raft_id};
 
 const SERVERS: usize = 5;
 
-/// The number of random actions in one run of the Raft simulation.
 const STEPS: usize = 1500;
 
 /// The number of Raft ticks within which all simulated servers must agree after fault injection ends.
 const CONVERGENCE_TICKS: usize = 500;
 
-/// A Raft message in the simulated network: the recipient's id, whether it is a snapshot, and its encoded
-/// bytes.
-type Envelope = (u64, bool, Vec<u8>);
-
 struct Outbox(Sender<Envelope>);
 
 impl RaftHost for Outbox {
-    fn send(&self, to: u64, is_snapshot: bool, message: Vec<u8>) {
-        let _ = self.0.send((to, is_snapshot, message));
+    fn send(&self, envelope: Envelope) {
+        let _ = self.0.send(envelope);
     }
 
     fn changed(&self, _committed: Committed) {}
@@ -152,7 +147,7 @@ impl World {
         self.confirmed.extend(self.proposed.iter().filter_map(is_there));
     }
 
-    fn deliver(&mut self, (to, is_snapshot, bytes): Envelope, loss: f64) {
+    fn deliver(&mut self, Envelope { to, is_snapshot, bytes }: Envelope, loss: f64) {
         let message = Message::decode(&bytes[..]).expect("Raft wrote it");
         let index_of = |wanted: u64| (0..SERVERS).position(|server| raft_id(id(server)) == wanted);
         let (Some(from), Some(to)) = (index_of(message.from), index_of(to)) else { return };
@@ -160,7 +155,10 @@ impl World {
             || self.is_partitioned[to]
             || self.members[to].is_none()
             || self.rng.f64() < loss;
-        self.inject(from, Event::Sent(raft_id(id(to)), !is_lost, is_snapshot));
+        self.inject(
+            from,
+            Event::Sent { to: raft_id(id(to)), has_arrived: !is_lost, was_snapshot: is_snapshot },
+        );
         if !is_lost {
             self.inject(to, Event::Message(Box::new(message)));
         }

@@ -8,7 +8,7 @@ use prost::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType};
 
 use super::storage::{Position, StepCheck};
-use super::{Proposal, RaftDriver};
+use super::{Envelope, Proposal, RaftDriver};
 
 /// The results of applied proposals, each with the channel of the command that waits for it.
 type Outcomes = Vec<(SyncSender<Result<(), Refusal>>, Result<(), Refusal>)>;
@@ -74,7 +74,7 @@ impl RaftDriver {
     fn send(&self, messages: Vec<Message>) {
         for message in messages {
             let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
-            self.host.send(message.to, is_snapshot, message.encode_to_vec());
+            self.host.send(Envelope { to: message.to, is_snapshot, bytes: message.encode_to_vec() });
         }
     }
 

@@ -21,7 +21,6 @@ pub struct LogCopy {
     server: u64,
     /// The Raft id of the leader that the sender knows, or 0.
     leader: u64,
-    /// The voting servers.
     voters: Vec<Peer>,
     /// The sender's Raft log, encoded as in its file on disk.
     log: Vec<u8>,

@@ -10,7 +10,7 @@ use gluster_engine::pool::{Change, Peer, Pool};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::{Committed, Consensus, RaftHost, RaftStorage, raft_id};
+use super::{Committed, Consensus, Envelope, RaftHost, RaftStorage, raft_id};
 
 /// How long the test waits for a server to publish a configuration. It is far longer than a Raft election
 /// takes.
@@ -26,11 +26,12 @@ struct DirectHost {
 }
 
 impl RaftHost for DirectHost {
-    fn send(&self, to: u64, is_snapshot: bool, message: Vec<u8>) {
+    fn send(&self, envelope: Envelope) {
         let servers = self.servers.lock();
-        let has_arrived = servers.get(&to).is_some_and(|other| other.receive(&message).is_ok());
+        let has_arrived =
+            servers.get(&envelope.to).is_some_and(|other| other.receive(&envelope.bytes).is_ok());
         if let Some(own) = servers.get(&self.own) {
-            own.sent(to, has_arrived, is_snapshot);
+            own.sent(&envelope, has_arrived);
         }
     }
 

@@ -49,14 +49,12 @@ impl From<&Entry> for Position {
 #[derive(Debug)]
 pub struct RaftStorage {
     path: PathBuf,
-    /// This server's Raft id.
     raft_id: u64,
     hard_state: HardState,
     /// The latest Raft snapshot. Its data is the pool's configuration as of the snapshot's log index, as
     /// JSON.
     snapshot: Snapshot,
     entries: Vec<Entry>,
-    /// The GlusterFS pool's configuration that results from all Raft log entries applied so far.
     pool: Arc<Pool>,
     members: ConfState,
     /// The last entry that was applied to `pool`.
@@ -172,9 +170,6 @@ impl RaftStorage {
     }
 
     /// Replaces the log file atomically and durably.
-    ///
-    /// # Errors
-    /// If the file cannot be written.
     pub fn write(&self) -> io::Result<()> {
         atomic_file::replace(&self.path, &self.encode(&self.snapshot), 0o600, Durability::Synced)
     }
@@ -236,7 +231,6 @@ impl RaftStorage {
         self.hard_state = hard_state;
     }
 
-    /// Records that all entries up to `index` are committed.
     pub(super) const fn commit_to(&mut self, index: u64) {
         self.hard_state.commit = index;
     }
@@ -272,17 +266,14 @@ impl RaftStorage {
         snapshot(&self.pool, &self.members, self.applied)
     }
 
-    /// This server's Raft id.
     pub(super) const fn raft_id(&self) -> u64 {
         self.raft_id
     }
 
-    /// The latest term that this server has seen.
     pub(super) const fn current_term(&self) -> u64 {
         self.hard_state.term
     }
 
-    /// The GlusterFS pool's configuration that results from all Raft log entries applied so far.
     pub(super) const fn pool(&self) -> &Arc<Pool> {
         &self.pool
     }

@@ -59,9 +59,6 @@ impl Secret {
     }
 
     /// Stores the secret durably, readable only by its owner.
-    ///
-    /// # Errors
-    /// If the file cannot be written.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         write_atomically(path, &self.0, 0o600)
     }

@@ -28,7 +28,6 @@ fn is_first_start(old: Option<&Volume>, volume: &Volume, brick: &Brick) -> bool 
     })
 }
 
-/// Starts the bricks that a configuration needs.
 pub struct BrickStarter {
     local: Arc<LocalServer>,
     processes: Arc<Processes>,
