@@ -4,31 +4,16 @@
 //! A seed determines everything: sizes, options, latencies, administrative commands and faults. The same seed
 //! always gives the same run.
 
-mod administrator;
-mod check;
 mod clock;
 pub mod cluster;
 pub mod daemon;
-mod disk;
+pub mod drbd;
 pub mod gfs2;
 pub mod gluster;
 mod hosts;
-mod image;
-mod lifecycle;
-mod model;
-mod network;
-mod node;
-mod plan;
-mod ports;
 mod queue;
 mod rng;
-mod scenario;
-mod settle;
 mod shared;
-mod stamp;
-mod steps;
-mod traffic;
-mod workload;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -53,17 +38,4 @@ fn catch_panic(run: impl FnOnce()) -> Option<String> {
     let text = cause.downcast_ref::<String>().cloned();
     let text = text.or_else(|| cause.downcast_ref::<&str>().map(|&s| s.to_owned()));
     Some(format!("panic: {}", text.unwrap_or_default()))
-}
-
-/// Runs one seed of the two-node DRBD simulation. With `tracing`, prints every step.
-pub fn drbd(seed: u64, tracing: bool) -> Outcome {
-    let mut world = world::World::new(seed, tracing);
-    let panicked = catch_panic(|| scenario::run(&mut world));
-    let fault = panicked.or_else(|| world.fault.take().map(|(check, why)| format!("{check}: {why}")));
-    Outcome {
-        fault,
-        trace_hash: world.trace_hash(),
-        events: world.events,
-        requests: world.work.acked + world.work.reads,
-    }
 }

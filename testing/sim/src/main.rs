@@ -66,7 +66,7 @@ impl Engine {
 
     fn run(self, seed: u64, tracing: bool) -> sim::Outcome {
         match self {
-            Self::Drbd => sim::drbd(seed, tracing),
+            Self::Drbd => sim::drbd::run(seed, tracing),
             Self::Cluster => sim::cluster::run(seed, tracing),
             Self::ClusterDaemon => sim::daemon::run(seed, tracing),
             Self::Gfs2 => sim::gfs2::run(seed, tracing),

@@ -4,12 +4,12 @@
 #[test]
 fn a_seed_replays() {
     for seed in [0, 3, 6, 17] {
-        let (first, again) = (sim::drbd(seed, false), sim::drbd(seed, false));
+        let (first, again) = (sim::drbd::run(seed, false), sim::drbd::run(seed, false));
         assert_eq!(first.trace_hash, again.trace_hash, "seed {seed}");
         assert_eq!(first.events, again.events, "seed {seed}");
         assert!(first.requests > 0, "seed {seed} does something");
     }
-    assert_ne!(sim::drbd(0, false).trace_hash, sim::drbd(1, false).trace_hash);
+    assert_ne!(sim::drbd::run(0, false).trace_hash, sim::drbd::run(1, false).trace_hash);
 }
 
 /// Seeds that once failed, each with the defect that it exposed.
@@ -138,7 +138,7 @@ const REGRESSION_SEEDS: &[u64] = &[
 #[test]
 fn regression_seeds_pass() {
     for &seed in REGRESSION_SEEDS {
-        let outcome = sim::drbd(seed, false);
+        let outcome = sim::drbd::run(seed, false);
         assert_eq!(outcome.fault, None, "seed {seed}");
     }
 }

@@ -5,8 +5,9 @@ use drbd_api::code;
 use drbd_engine::event::AdminCommand;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 
-use crate::node::Node;
-use crate::world::{MS, S, VOLUME, World};
+use crate::drbd::node::Node;
+use crate::drbd::world::{VOLUME, World};
+use crate::world::{MS, S};
 
 impl World {
     pub(crate) fn random_time(&mut self) -> u64 {

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use drbd_engine::event::AdminCommand;
 use drbd_format::names::ConnectionState as C;
 
-use crate::image::Sector;
-use crate::node::Node;
-use crate::scenario::Step;
-use crate::stamp::{self, SECTOR};
-use crate::world::{MS, S, VOLUME, World};
+use crate::drbd::image::Sector;
+use crate::drbd::node::Node;
+use crate::drbd::scenario::Step;
+use crate::drbd::stamp::{self, SECTOR};
+use crate::drbd::world::{VOLUME, World};
+use crate::world::{MS, S};
 
 /// The number of sectors in a bitmap block.
 const BLOCK: u64 = 8;

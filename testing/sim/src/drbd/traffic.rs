@@ -5,8 +5,9 @@ use drbd_engine::event::{Event as EngineEvent, SocketId};
 use drbd_format::wire::{Command, Header};
 use drbd_node::driver::Chunk;
 
-use crate::network::{End, Item, Segment};
-use crate::world::{Event, MS, S, World};
+use crate::drbd::network::{End, Item, Segment};
+use crate::drbd::world::{Event, World};
+use crate::world::{MS, S};
 
 /// How long a simulated connection attempt to an unreachable host takes to fail, in nanoseconds.
 const DIAL_TIMEOUT: u64 = 3 * S;

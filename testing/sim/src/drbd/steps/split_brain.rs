@@ -2,9 +2,10 @@
 
 use drbd_format::names::ConnectionState as C;
 
-use crate::node::Node;
-use crate::scenario::Step;
-use crate::world::{S, World};
+use crate::drbd::node::Node;
+use crate::drbd::scenario::Step;
+use crate::drbd::world::World;
+use crate::world::S;
 
 /// Partitions the network and lets both nodes write as Primary, one after the other.
 pub const SPLIT_BRAIN: Step = Step { name: "split_brain", run: World::split_brain };

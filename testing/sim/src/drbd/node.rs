@@ -12,8 +12,8 @@ use drbd_format::meta::MetaFlags;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_node::driver::Driver;
 
-use crate::disk::Disk;
-use crate::ports::SimPorts;
+use crate::drbd::disk::Disk;
+use crate::drbd::ports::SimPorts;
 
 /// A simulated server: its disk, its daemon, and what the simulation has observed of it.
 #[derive(Debug)]

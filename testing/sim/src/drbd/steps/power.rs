@@ -2,9 +2,10 @@
 
 use drbd_format::names::ConnectionState as C;
 
-use crate::check;
-use crate::scenario::Step;
-use crate::world::{MS, World};
+use crate::drbd::check;
+use crate::drbd::scenario::Step;
+use crate::drbd::world::World;
+use crate::world::MS;
 
 /// Cuts the Primary's power. The other node may take over.
 pub const CUT_PRIMARY: Step = Step { name: "cut_primary", run: World::cut_primary };

@@ -3,10 +3,10 @@
 use drbd_engine::State;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 
-use crate::image::Sector;
-use crate::model::Model;
-use crate::node::Node;
-use crate::stamp;
+use crate::drbd::image::Sector;
+use crate::drbd::model::Model;
+use crate::drbd::node::Node;
+use crate::drbd::stamp;
 
 /// A failed check: its name and the details.
 pub type Fault = (&'static str, String);

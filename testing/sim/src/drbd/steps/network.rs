@@ -1,7 +1,8 @@
 //! Steps that inject network faults.
 
-use crate::scenario::Step;
-use crate::world::{MS, S, World};
+use crate::drbd::scenario::Step;
+use crate::drbd::world::World;
+use crate::world::{MS, S};
 
 /// A simulated network fault that blocks all traffic between the two DRBD nodes for a while.
 pub const PARTITION: Step = Step { name: "partition", run: World::partition };

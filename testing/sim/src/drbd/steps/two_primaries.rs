@@ -3,8 +3,8 @@
 use drbd_engine::event::AdminCommand;
 use drbd_format::names::ConnectionState as C;
 
-use crate::scenario::Step;
-use crate::world::{VOLUME, World};
+use crate::drbd::scenario::Step;
+use crate::drbd::world::{VOLUME, World};
 
 /// A step of the DRBD simulation that runs application I/O on two connected Primaries, sometimes with a
 /// fault.

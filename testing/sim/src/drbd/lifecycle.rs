@@ -9,8 +9,9 @@ use drbd_format::meta::{DiskSizes, Layout, Placement, SuperBlock};
 use drbd_format::names::DiskState as D;
 use drbd_node::attach;
 
-use crate::model::Model;
-use crate::world::{S, VOLUME, World};
+use crate::drbd::model::Model;
+use crate::drbd::world::{VOLUME, World};
+use crate::world::S;
 
 /// The longest time that an administrative command may take.
 const COMMAND_TIMEOUT: u64 = 120 * S;

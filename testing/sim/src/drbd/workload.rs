@@ -9,11 +9,12 @@ use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_node::driver::Chunk;
 use units::SectorRange;
 
-use crate::check;
-use crate::model::{BOTH, Model, bit};
+use crate::drbd::check;
+use crate::drbd::model::{BOTH, Model, bit};
+use crate::drbd::stamp;
+use crate::drbd::world::{Event, VOLUME, World};
 use crate::rng::Rng;
-use crate::stamp;
-use crate::world::{Event, MS, VOLUME, World};
+use crate::world::MS;
 
 /// The number of requests that a simulated application submits at full speed after it starts. Later ones are
 /// sparse, so that long waits stay cheap to simulate.

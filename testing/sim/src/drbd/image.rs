@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use crate::stamp::{self, SECTOR};
+use crate::drbd::stamp::{self, SECTOR};
 
 /// The content of one sector of a simulated disk.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -11,9 +11,9 @@ use block::Buffer;
 use drbd_engine::event::IoFault;
 use drbd_node::driver::{Area, Chunk, DiskOp};
 
-use crate::image::{Content, Image, Sector};
+use crate::drbd::image::{Content, Image, Sector};
+use crate::drbd::stamp::SECTOR;
 use crate::rng::Rng;
-use crate::stamp::SECTOR;
 
 #[derive(Debug)]
 struct Change {

@@ -1,5 +1,5 @@
 //! The faults and administrative actions of the DRBD simulation, by subject. To add one, write a method of
-//! `World` and list it in [`crate::scenario::STEPS`].
+//! `World` and list it in [`crate::drbd::scenario::STEPS`].
 
 pub mod commands;
 pub mod disks;

@@ -1,8 +1,8 @@
 //! Steps that inject disk errors.
 
-use crate::disk::Kind;
-use crate::scenario::Step;
-use crate::world::World;
+use crate::drbd::disk::Kind;
+use crate::drbd::scenario::Step;
+use crate::drbd::world::World;
 
 /// Fails the next one to three operations of one kind on one disk.
 pub const IO_ERROR: Step = Step { name: "io_error", run: World::io_error };

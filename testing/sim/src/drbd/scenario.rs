@@ -3,8 +3,8 @@
 use drbd_engine::event::AdminCommand;
 use drbd_format::names::ConnectionState as C;
 
-use crate::steps::{commands, disks, network, power, split_brain, two_primaries, verify};
-use crate::world::{VOLUME, World};
+use crate::drbd::steps::{commands, disks, network, power, split_brain, two_primaries, verify};
+use crate::drbd::world::{VOLUME, World};
 
 /// A fault or an administrative action that the DRBD simulation can apply to its pair of nodes.
 #[derive(Clone, Copy)]

@@ -1,9 +1,10 @@
 //! The end of a run: removes all faults, waits for the pair to resync, and runs the final checks.
 
-use crate::check;
-use crate::disk::Failures;
-use crate::node::Node;
-use crate::world::{S, World};
+use crate::drbd::check;
+use crate::drbd::disk::Failures;
+use crate::drbd::node::Node;
+use crate::drbd::world::World;
+use crate::world::S;
 
 /// The current UUID of freshly created metadata.
 const JUST_CREATED: u64 = 4;

@@ -9,8 +9,9 @@ use drbd_format::names::ConnectionState as C;
 use drbd_format::wire::PROTOCOL_MAX;
 use drbd_node::restart::{self, Policy, RECOVERY_MAX};
 
-use crate::node::Node;
-use crate::world::{MS, S, VOLUME, World};
+use crate::drbd::node::Node;
+use crate::drbd::world::{VOLUME, World};
+use crate::world::{MS, S};
 
 /// How far the replacement of one node's worker has come.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -3,8 +3,9 @@
 use drbd_engine::event::AdminCommand;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 
-use crate::scenario::Step;
-use crate::world::{S, VOLUME, World};
+use crate::drbd::scenario::Step;
+use crate::drbd::world::{VOLUME, World};
+use crate::world::S;
 
 /// Demotes the Primary and promotes the other node.
 pub const SWAP: Step = Step { name: "swap", run: World::swap };
