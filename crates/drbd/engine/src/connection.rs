@@ -18,7 +18,7 @@ pub mod send_queues;
 pub mod sockets;
 pub mod state;
 mod teardown;
-mod timeouts;
+pub mod timeouts;
 pub mod transfer_log;
 
 pub use state::Connection;

@@ -1,6 +1,8 @@
 //! The context that all code shares while the engine handles one event.
 
-use crate::event::{Action, Actions, Level, Tag};
+use drbd_api::admin::Refusal;
+
+use crate::event::{Action, Actions, CommandId, IoRequestId, Level, Payload, RequestError, Tag};
 use crate::time::Instant;
 
 /// A source of random bytes. The daemon passes the system's generator, the simulation a seeded one.
@@ -16,13 +18,13 @@ pub struct Context {
     pub out: Actions,
     next_tag: u64,
     entropy: Entropy,
-    prefix: String,
+    name: String,
 }
 
 impl Context {
     /// Creates a context whose log messages start with the resource name `name`.
     pub fn new(name: &str, entropy: Entropy) -> Self {
-        Self { now: Instant(0), out: Vec::new(), next_tag: 1, entropy, prefix: name.to_owned() }
+        Self { now: Instant(0), out: Vec::new(), next_tag: 1, entropy, name: name.to_owned() }
     }
 
     /// Allocates an id with which to match a disk operation to its completion. It is unique within the DRBD
@@ -47,13 +49,35 @@ impl Context {
 
     /// Emits a log message, prefixed with the resource name.
     pub fn log(&mut self, level: Level, text: impl std::fmt::Display) {
-        let text = format!("{}: {text}", self.prefix);
+        let text = format!("{}: {text}", self.name);
         self.out.push(Action::Log { level, text });
     }
 
     /// Emits a log message at level `Info`.
     pub fn info(&mut self, text: impl std::fmt::Display) {
         self.log(Level::Info, text);
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn reply(&mut self, ticket: CommandId, outcome: Result<Vec<String>, Refusal>) {
+        self.out.push(Action::Reply { ticket, outcome });
+    }
+
+    /// Completes an application request with an error, and releases its data.
+    pub fn fail_request(
+        &mut self,
+        volume: u16,
+        request: IoRequestId,
+        payload: Option<Payload>,
+        fault: RequestError,
+    ) {
+        self.out.push(Action::Complete { volume, request, outcome: Err(fault) });
+        if let Some(payload) = payload {
+            self.out.push(Action::Release { payload });
+        }
     }
 }
 

@@ -17,14 +17,13 @@ use crate::request::peer_requests::{PeerReads, PeerWrites};
 use crate::request::range_locks::{LockOwner, RangeLocks};
 use crate::request::read_balancing::ReadBalancer;
 use crate::resync::catch_up::CatchUp;
-use crate::resync::ending::ResyncEnding;
 use crate::resync::load::ApplicationLoad;
-use crate::resync::session::Resync;
+use crate::resync::session::ResyncState;
 use crate::resync::setup::ResyncSetup;
 use crate::state::State;
 use crate::state::transition::TransitionPermit;
 use crate::time::Instant;
-use crate::verify::session::{Verify, VerifyRange};
+use crate::verify::session::VerifyState;
 
 /// The smallest possible logical block size.
 const SECTOR_BYTES: u32 = 512;
@@ -62,11 +61,9 @@ pub struct Device {
     pub gate: RangeLocks<Tag>,
 
     pub resync_setup: ResyncSetup,
-    pub resync: Option<Resync>,
-    pub resync_ending: ResyncEnding,
+    pub resync: ResyncState,
     pub catch_up: CatchUp,
-    pub verify: Option<Verify>,
-    pub verify_range: VerifyRange,
+    pub verify: VerifyState,
     pub load: ApplicationLoad,
 }
 
@@ -92,11 +89,9 @@ impl Device {
             locks: RangeLocks::new(),
             gate: RangeLocks::new(),
             resync_setup: ResyncSetup::default(),
-            resync: None,
-            resync_ending: ResyncEnding::default(),
+            resync: ResyncState::default(),
             catch_up: CatchUp::default(),
-            verify: None,
-            verify_range: VerifyRange::WHOLE_DEVICE,
+            verify: VerifyState::IDLE,
             load: ApplicationLoad::default(),
         }
     }
@@ -116,7 +111,7 @@ impl Device {
         self.state
     }
 
-    /// Records the outcome of a state change. Only `Resource::transition` can call this, because it performs
+    /// Records the outcome of a state change. Only `Transitions::apply` can call this, because it performs
     /// the side effects that every change requires.
     pub fn enter_state(&mut self, state: State, _permit: TransitionPermit) {
         self.state = state;
@@ -172,9 +167,9 @@ impl Device {
             (self.disk_ops.count() != 0, "a disk operation"),
             (self.peer_writes.count() != 0, "a write of the peer"),
             (self.peer_reads.count() != 0, "a read of the peer"),
-            (self.resync.is_some(), "a resync"),
+            (self.resync.running().is_some(), "a resync"),
             (self.resize.is_active(), "a resize"),
-            (self.verify.is_some(), "a verify"),
+            (self.verify.running().is_some(), "a verify"),
         ];
         kinds
             .into_iter()

@@ -13,9 +13,11 @@
 //! Each has two kinds of module:
 //!
 //! - A *part* defines a piece of state, such as `Sockets`, `AppRequests` or `SuperblockSync`. Its fields are
-//!   private, its documentation states its invariants, and it does not know [`Resource`] or `Device`.
-//! - The other modules add methods to [`Resource`] and `Device`. They handle events by combining parts, and
-//!   may call each other across subjects, because a released lock or a state change can continue any work.
+//!   private, its documentation states its invariants, and it does not know the jobs.
+//! - A *job*, such as `Writer`, `Resyncer` or `Transitions`, handles events by combining the parts that it borrows.
+//!   The module `jobs` declares which state each job sees and which other jobs it may call.
+//!
+//! [`Resource`] owns the parts, and hands each event to a job.
 
 #![forbid(unsafe_code)]
 
@@ -23,8 +25,10 @@ mod admin;
 mod connection;
 mod context;
 mod device;
+mod devices;
 pub mod event;
 pub mod handlers;
+mod jobs;
 mod metadata;
 mod request;
 mod resource;
@@ -33,6 +37,7 @@ pub mod resync_after;
 mod state;
 mod time;
 mod verify;
+mod volume_jobs;
 
 pub use context::Entropy;
 pub use resource::Resource;

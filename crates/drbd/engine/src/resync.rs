@@ -8,7 +8,7 @@ mod csums;
 pub mod ending;
 pub mod load;
 pub mod progress;
-mod run;
+pub mod run;
 pub mod savings;
 pub mod session;
 pub mod setup;

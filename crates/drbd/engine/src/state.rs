@@ -8,8 +8,8 @@ pub mod pending_change;
 mod requests;
 pub mod split_brain;
 pub mod suspended;
-mod suspension;
-mod sync_handshake;
+pub mod suspension;
+pub mod sync_handshake;
 pub(crate) mod transition;
 
 use drbd_api::code;

@@ -11,11 +11,12 @@ use crate::admin::fencing::DONT_CARE;
 use crate::admin::refusal::refused;
 use crate::device::Device;
 use crate::event::{CommandId, FoundDisk, MetaBlock, MetaStep};
+use crate::jobs::Attacher;
 use crate::metadata::activity_log::ActivityLog;
 use crate::metadata::disk::{Backing, Disk};
 use crate::metadata::sizes::new_size;
+use crate::metadata::waiters::OnDurable;
 use crate::request::disk_ops::DiskOpKind;
-use crate::resource::{OnDurable, Resource};
 use crate::state::State;
 
 /// `DRBD_AL_EXTENTS_MAX`. The limit exists because slot numbers have 16 bits.
@@ -52,18 +53,18 @@ fn attach_size(found: &FoundDisk, options: &DiskOptions, device: &Device) -> Res
     Ok(size)
 }
 
-impl Resource {
+impl Attacher<'_> {
     /// Attaches a disk whose metadata the driver has read.
-    pub(crate) fn attach(&mut self, ticket: CommandId, volume: u16, found: FoundDisk, options: DiskOptions) {
+    pub(super) fn attach(&mut self, ticket: CommandId, volume: u16, found: FoundDisk, options: DiskOptions) {
         let connected = self.connection.state() >= C::Connected;
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         if device.disk.is_some() || device.resize.is_active() {
-            return self.reply(ticket, Err(refused(code::DISK_CONFIGURED)));
+            return self.ctx.reply(ticket, Err(refused(code::DISK_CONFIGURED)));
         }
         let flags = found.superblock.flags;
         let size = match attach_size(&found, &options, device) {
             Ok(size) => size,
-            Err(refusal) => return self.reply(ticket, Err(refusal)),
+            Err(refusal) => return self.ctx.reply(ticket, Err(refusal)),
         };
         // The device may have grown while this disk was detached. Then the new space needs a resync.
         let grew = found.superblock.la_size_sectors != 0 && size > found.superblock.la_size_sectors;
@@ -75,13 +76,13 @@ impl Resource {
             && device.state().pdsk != D::UpToDate
             && !device.exposed.is_covered_by(own_generation)
         {
-            return self.reply(ticket, Err(refused(code::DATA_NOT_CURRENT)));
+            return self.ctx.reply(ticket, Err(refused(code::DATA_NOT_CURRENT)));
         }
         // If the disk belonged to a Primary that did not shut down cleanly, its active extents may differ
         // from the peer's.
         let was_primary = flags.has(MetaFlags::PRIMARY_IND) || flags.has(MetaFlags::CRASHED_PRIMARY);
         // This Primary did not crash: its I/O was suspended until the disk came back.
-        let was_suspended = device.state().role == Role::Primary && self.suspended.no_data;
+        let was_suspended = device.state().role == Role::Primary && self.suspension.reasons().no_data;
         let mut bitmap = found.bitmap.resized(size);
         if flags.has(MetaFlags::FULL_SYNC) || (was_primary && flags.has(MetaFlags::AL_DISABLED)) {
             bitmap.set_all();
@@ -135,7 +136,7 @@ impl Resource {
         }
         let minor = device.minor();
         let state = device.state();
-        self.transition(volume, State { disk: D::Attaching, ..state });
+        self.transitions().apply(volume, State { disk: D::Attaching, ..state });
         if marked_kib != 0 {
             self.ctx.info(format_args!(
                 "drbd{minor}: Marked additional {marked_kib} KB as out-of-sync based on AL."
@@ -143,7 +144,7 @@ impl Resource {
         }
         // The bits taken from the activity log must be durable before the log is reinitialized.
         let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
+        let Some(device) = devices.get_mut(volume) else { return };
         device.write_bitmap(ctx, DiskOpKind::BitmapPages);
         let blocks = fresh.into_iter().map(MetaBlock::ActivityLog).collect();
         device.meta_job(
@@ -151,9 +152,9 @@ impl Resource {
             DiskOpKind::FreshActivityLog,
             vec![MetaStep::Flush, MetaStep::Write(blocks), MetaStep::Flush],
         );
-        self.set_size(volume, size);
-        let Some(state) = self.devices.get(&volume).map(|d| d.state()) else { return };
-        if let Some(device) = self.devices.get_mut(&volume) {
+        self.resizer().set_size(volume, size);
+        let Some(state) = self.devices.state(volume) else { return };
+        if let Some(device) = self.devices.get_mut(volume) {
             device.uuid_exchange.disk_attached();
         }
         let next = if connected {
@@ -161,20 +162,8 @@ impl Resource {
         } else {
             State { disk: decided, pdsk, ..state }
         };
-        self.transition(volume, next);
-        self.new_uuid_if_disconnected(volume);
-        self.when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
-    }
-
-    /// Generates a new current UUID on a disconnected Primary that gets its disk back. While this node was
-    /// diskless, its peer performed its I/O and may have generated a UUID that this node never learned of.
-    fn new_uuid_if_disconnected(&mut self, volume: u16) {
-        let Some(device) = self.devices.get(&volume) else { return };
-        let state = device.state();
-        let needs_another = device.disk.as_ref().is_some_and(|d| d.uuids.needs_new_generation());
-        let alone = state.conn < C::Connected && state.disk == D::UpToDate;
-        if state.role == Role::Primary && alone && needs_another {
-            self.new_current_generation(volume);
-        }
+        self.transitions().apply(volume, next);
+        self.uuid_rotator().new_uuid_if_disconnected(volume);
+        self.metadata_writer().when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }
 }

@@ -11,8 +11,9 @@ use drbd_format::wire::{Packet, StateWord};
 
 use crate::admin::refusal::refused;
 use crate::event::CommandId;
+use crate::jobs::Detacher;
+use crate::metadata::waiters::OnDurable;
 use crate::request::disk_ops::DiskOpKind;
-use crate::resource::{OnDurable, Resource};
 use crate::state::State;
 use crate::state::pending_change::PendingStateChange;
 
@@ -22,42 +23,32 @@ const DISK_SHIFT: u32 = 9;
 /// The mask of a disk state, before shifting.
 const DISK_MASK: u32 = 15;
 
-impl Resource {
-    pub(crate) fn detach(&mut self, ticket: CommandId, volume: u16) {
-        let Some(device) = self.devices.get(&volume) else { return };
+impl Detacher<'_> {
+    pub(super) fn detach(&mut self, ticket: CommandId, volume: u16) {
+        let Some(device) = self.devices.get(volume) else { return };
         if device.disk.is_none() {
-            return self.reply(ticket, Ok(Vec::new()));
+            return self.ctx.reply(ticket, Ok(Vec::new()));
         }
         let is_connected = self.connection.is_open() && device.state().conn >= C::Connected;
         if let Err(error_code) = self.check_detach(volume) {
-            return self.reply(ticket, Err(refused(error_code)));
+            return self.ctx.reply(ticket, Err(refused(error_code)));
         }
         if !is_connected {
             return self.sync_and_detach(ticket, volume);
         }
         if self.connection.pending_change.is_some() {
-            return self.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
+            return self.ctx.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
         }
         self.connection.pending_change = Some(PendingStateChange::Detach { ticket, volume });
         let mask = StateWord(DISK_MASK << DISK_SHIFT);
         let val = StateWord(u32::from(D::Failed.0) << DISK_SHIFT);
-        self.connection.send(&mut self.ctx, volume, Packet::StateChgReq { mask, val }, None);
-    }
-
-    /// Whether a detach is in progress. Application I/O waits meanwhile (`drbd_suspend_io`): a peer that has
-    /// agreed no longer replicates to this disk, so a local read could be stale.
-    pub(crate) fn is_detaching(&self, volume: u16) -> bool {
-        matches!(self.connection.pending_change, Some(PendingStateChange::Detach { volume: asked, .. }) if asked == volume)
-            || self
-                .durable_waiters
-                .iter()
-                .any(|w| w.volume == volume && matches!(w.then, OnDurable::Detach { .. }))
+        self.connection.send(self.ctx, volume, Packet::StateChgReq { mask, val }, None);
     }
 
     fn check_detach(&self, volume: u16) -> Result<(), i32> {
-        let Some(os) = self.devices.get(&volume).map(|d| d.state()) else { return Ok(()) };
+        let Some(os) = self.devices.state(volume) else { return Ok(()) };
         let next = State::sanitized(State { disk: D::Diskless, ..os });
-        os.check(next, self.primaries(), self.connection.is_exchanging_state())
+        os.check(next, self.devices.primaries(self.connection), self.connection.is_exchanging_state())
     }
 
     /// Continues a detach after the peer's reply. A lost connection counts as consent.
@@ -67,37 +58,37 @@ impl Resource {
         if reply >= code::SUCCESS && self.connection.is_open() {
             // The peer already considers the disk failed. Send it the real state.
             let Self { devices, ctx, connection, .. } = self;
-            if let Some(device) = devices.get(&volume) {
+            if let Some(device) = devices.get(volume) {
                 device.send_state(ctx, connection);
             }
         }
-        self.reply(ticket, Err(refused(error_code)));
+        self.ctx.reply(ticket, Err(refused(error_code)));
     }
 
     /// Writes the bitmap and the superblock before the disk is detached, so that the next attach reads
     /// current metadata.
     fn sync_and_detach(&mut self, ticket: CommandId, volume: u16) {
         let Self { devices, ctx, .. } = self;
-        if let Some(device) = devices.get_mut(&volume) {
+        if let Some(device) = devices.get_mut(volume) {
             device.write_bitmap(ctx, DiskOpKind::BitmapPages);
             if let Some(disk) = &mut device.disk {
                 disk.mark_dirty();
             }
         }
-        self.when_durable(volume, OnDurable::Detach { ticket });
+        self.metadata_writer().when_durable(volume, OnDurable::Detach { ticket });
     }
 
     /// Detaches the disk, once its final metadata is durable.
     pub(crate) fn finish_detach(&mut self, ticket: CommandId, volume: u16) {
-        self.drop_disk(volume);
-        self.reply(ticket, Ok(Vec::new()));
+        self.disk_failures().drop_disk(volume);
+        self.ctx.reply(ticket, Ok(Vec::new()));
     }
 
     /// `detach --force`: detaches at once, even the last UpToDate disk, and fails the operations that are
     /// pending on it.
-    pub(crate) fn force_detach(&mut self, ticket: CommandId, volume: u16) {
-        self.drop_disk(volume);
-        self.abort_disk_io(volume);
-        self.reply(ticket, Ok(Vec::new()));
+    pub(super) fn force_detach(&mut self, ticket: CommandId, volume: u16) {
+        self.disk_failures().drop_disk(volume);
+        self.disk_failures().abort_disk_io(volume);
+        self.ctx.reply(ticket, Ok(Vec::new()));
     }
 }

@@ -10,11 +10,15 @@ use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use crate::admin::refusal::refused;
 use crate::admin::role_change::{FenceReason, FenceResult, Promotion};
 use crate::admin::running_handlers::Continuation;
+use crate::connection::Connection;
 use crate::device::Device;
+use crate::devices::Devices;
 use crate::event::{CommandId, Level};
 use crate::handlers::Handler;
-use crate::resource::{OnDurable, Resource};
+use crate::jobs::Fencer;
+use crate::metadata::waiters::OnDurable;
 use crate::state::State;
+use crate::time::Instant;
 
 /// The policy `fencing dont-care` (`FP_DONT_CARE`).
 pub const DONT_CARE: u32 = 0;
@@ -43,40 +47,51 @@ impl Device {
     }
 }
 
-impl Resource {
-    /// Whether any volume has `fencing resource-and-stonith`, and so suspends I/O while a lost peer could
-    /// still write.
-    pub fn waits_for_fencing(&self) -> bool {
-        self.devices.values().any(|device| device.fencing() == STONITH)
+/// What the fencing of the peer waits for.
+#[derive(Debug, Default)]
+pub(crate) struct Fencing {
+    /// Until when another Primary that has closed the connection may return without being fenced.
+    pub(super) restart_grace_until: Option<Instant>,
+    is_for_promotion: bool,
+}
+
+impl Fencing {
+    /// Whether a promotion waits for the `fence-peer` handler to exit.
+    pub fn is_for_promotion(&self) -> bool {
+        self.is_for_promotion
     }
 
+    /// The end of the grace period. A state exchange postpones it, because the UUIDs must not change after the peer
+    /// has received them.
+    pub fn restart_grace_deadline(&self, devices: &Devices, connection: &Connection) -> Option<Instant> {
+        self.restart_grace_until.filter(|_| !devices.is_exchanging_state(connection))
+    }
+}
+
+impl Fencer<'_> {
     /// Returns the strictest `fencing` policy among the volumes whose disk is Consistent or better, or `None`
     /// if there is no such volume.
     fn highest_fencing(&self) -> Option<u32> {
-        let consistent =
-            self.devices.values().filter(|d| d.disk.is_some() && d.state().disk >= D::Consistent);
+        let consistent = self.devices.iter().filter(|d| d.disk.is_some() && d.state().disk >= D::Consistent);
         consistent.map(Device::fencing).max()
     }
 
     fn is_peer_outdated(&self) -> bool {
-        self.devices.values().all(|d| d.state().pdsk <= D::Outdated)
+        self.devices.iter().all(|d| d.state().pdsk <= D::Outdated)
     }
 
     /// Runs `fence-peer` if this node is Primary and the lost peer's disk state is unknown
     /// (`conn_disconnect`).
     pub(crate) fn fence_lost_peer(&mut self) {
-        let unknown = self.devices.values().any(|d| d.state().pdsk >= D::DUnknown);
-        if self.role() != Role::Primary || !unknown || self.restart_grace_until.is_some() {
+        let unknown = self.devices.iter().any(|d| d.state().pdsk >= D::DUnknown);
+        if self.devices.role() != Role::Primary || !unknown || self.fencing.restart_grace_until.is_some() {
             return;
         }
         match self.highest_fencing() {
             None => {
-                if self.suspended.fencing {
+                if self.suspension.reasons().fencing {
                     self.ctx.log(Level::Warning, "Not fencing peer, I'm not even Consistent myself.");
-                    self.suspended.fencing = false;
-                    if !self.suspended.any() {
-                        self.abandon_frozen();
-                    }
+                    self.suspender().cancel_fencing();
                 }
             }
             Some(DONT_CARE) => {}
@@ -85,14 +100,14 @@ impl Resource {
                     connect_count: self.connection.connect_count(),
                     reason: FenceReason::ConnectionLoss,
                 };
-                self.call_handler_then(Handler::FencePeer, None, after);
+                self.handler_runner().call_then(Handler::FencePeer, None, after);
             }
         }
     }
 
     /// Runs `fence-peer` for a promotion. Returns true if the promotion now waits for the handler.
-    pub(crate) fn fence_for_promotion(&mut self, promotion: Promotion) -> bool {
-        if self.promoting {
+    pub(super) fn fence_for_promotion(&mut self, promotion: Promotion) -> bool {
+        if self.fencing.is_for_promotion {
             return false;
         }
         match self.highest_fencing() {
@@ -104,8 +119,9 @@ impl Resource {
             Some(_) => {
                 let reason = FenceReason::Promotion(promotion);
                 let after = Continuation::Fence { connect_count: self.connection.connect_count(), reason };
-                self.promoting = self.call_handler_then(Handler::FencePeer, None, after).is_some();
-                self.promoting
+                self.fencing.is_for_promotion =
+                    self.handler_runner().call_then(Handler::FencePeer, None, after).is_some();
+                self.fencing.is_for_promotion
             }
         }
     }
@@ -114,8 +130,8 @@ impl Resource {
     pub(crate) fn fence_handler_exited(&mut self, status: u8, connect_count: u64, reason: FenceReason) {
         let is_fenced = self.apply_fence_status(status, connect_count);
         if let FenceReason::Promotion(promotion) = reason {
-            self.promoting = false;
-            self.promote_after_fencing(
+            self.fencing.is_for_promotion = false;
+            self.roles().promote_after_fencing(
                 promotion,
                 if is_fenced { FenceResult::Outdated } else { FenceResult::Failed },
             );
@@ -126,7 +142,7 @@ impl Resource {
     /// peer is now outdated.
     fn apply_fence_status(&mut self, status: u8, connect_count: u64) -> bool {
         let is_stonith = self.highest_fencing() == Some(STONITH);
-        let is_current = self.devices.values().any(|d| d.state().disk == D::UpToDate);
+        let is_current = self.devices.iter().any(|d| d.state().disk == D::UpToDate);
         let outdate = |state: State| State { pdsk: D::Outdated, ..state };
         type Change = fn(State) -> State;
         let (text, change): (_, Change) = match status {
@@ -170,46 +186,49 @@ impl Resource {
 
     /// Applies `change` to all volumes, or to none if it is invalid for any of them.
     fn change_all_volumes(&mut self, change: fn(State) -> State) {
-        let primaries = self.primaries();
-        let wanted: Vec<_> =
-            self.devices.iter().map(|(&v, d)| (v, d.state(), State::sanitized(change(d.state())))).collect();
+        let primaries = self.devices.primaries(self.connection);
+        let wanted: Vec<_> = self
+            .devices
+            .iter()
+            .map(|d| (d.volume(), d.state(), State::sanitized(change(d.state()))))
+            .collect();
         let refusal = wanted.iter().find_map(|&(_, os, ns)| os.check(ns, primaries, false).err());
         if let Some(error_code) = refusal {
             let text = format!("State change failed: ({error_code})");
             return self.ctx.log(Level::Error, text);
         }
         for (volume, _, ns) in wanted {
-            self.transition(volume, ns);
+            self.transitions().apply(volume, ns);
         }
     }
 
     /// Runs `unfence-peer` on the sync source after a resync, once all volumes are UpToDate on both nodes.
     pub(crate) fn unfence_if_in_sync(&mut self, volume: u16) {
-        let fenced = self.devices.get(&volume).is_some_and(|d| d.fencing() != DONT_CARE);
+        let fenced = self.devices.get(volume).is_some_and(|d| d.fencing() != DONT_CARE);
         let equal =
-            self.devices.values().all(|d| d.state().disk == D::UpToDate && d.state().pdsk == D::UpToDate);
+            self.devices.iter().all(|d| d.state().disk == D::UpToDate && d.state().pdsk == D::UpToDate);
         if fenced && equal {
-            self.call_handler_then(Handler::UnfencePeer, None, Continuation::Nothing);
+            self.handler_runner().call_then(Handler::UnfencePeer, None, Continuation::Nothing);
         }
     }
 
     /// Handles the `outdate` command. It has no effect while Connected, because the data is as current as the
     /// peer's.
-    pub(crate) fn outdate(&mut self, ticket: CommandId, volume: u16) {
-        let Some(os) = self.devices.get(&volume).map(|d| d.state()) else { return };
+    pub(super) fn outdate(&mut self, ticket: CommandId, volume: u16) {
+        let Some(os) = self.devices.state(volume) else { return };
         if os.disk == D::Inconsistent {
             // Upstream refuses this only while disconnected. While connected, the Inconsistent disk would
             // become UpToDate.
-            return self.reply(ticket, Err(refused(code::LOWER_THAN_OUTDATED)));
+            return self.ctx.reply(ticket, Err(refused(code::LOWER_THAN_OUTDATED)));
         }
         let ns = State::sanitized(State { disk: D::Outdated, ..os });
         if ns != os {
-            let primaries = self.primaries();
+            let primaries = self.devices.primaries(self.connection);
             if let Err(error_code) = os.check(ns, primaries, self.connection.is_exchanging_state()) {
-                return self.reply(ticket, Err(refused(error_code)));
+                return self.ctx.reply(ticket, Err(refused(error_code)));
             }
-            self.transition(volume, ns);
+            self.transitions().apply(volume, ns);
         }
-        self.when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
+        self.metadata_writer().when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }
 }

@@ -1,32 +1,42 @@
-//! Starts the programs of the `handlers` section, and continues the work that depends on their exit status.
+//! Starts the programs of the `handlers` section.
 //!
 //! A handler may run for minutes, so the engine never blocks on one.
 
-use crate::admin::running_handlers::{Continuation, RUNS_MAX, Running};
+use crate::admin::running_handlers::{Continuation, Handlers, RUNS_MAX, Running};
+use crate::connection::Connection;
+use crate::context::Context;
+use crate::devices::Devices;
 use crate::event::{Action, Level};
 use crate::handlers::{Handler, HandlerCall, HandlerRun, Subject};
-use crate::resource::Resource;
 
 /// The kernel's default `usermode_helper`. Used only to reproduce its log messages.
 const HELPER: &str = "/sbin/drbdadm";
 
-impl Resource {
+/// Starts handlers and records their exit.
+pub(crate) struct HandlerRunner<'a> {
+    pub ctx: &'a mut Context,
+    pub devices: &'a Devices,
+    pub connection: &'a Connection,
+    pub handlers: &'a mut Handlers,
+}
+
+impl HandlerRunner<'_> {
     /// Starts a handler for a volume and ignores its result.
-    pub(crate) fn call_handler(&mut self, handler: Handler, volume: u16) {
-        self.call_handler_then(handler, Some(volume), Continuation::Nothing);
+    pub(crate) fn call(&mut self, handler: Handler, volume: u16) {
+        self.call_then(handler, Some(volume), Continuation::Nothing);
     }
 
     /// Starts a handler for a volume, or for the resource if `volume` is `None`, and runs `after` when it
     /// exits. Returns `None` if too many handlers are running.
-    pub(crate) fn call_handler_then(
+    pub(crate) fn call_then(
         &mut self,
         handler: Handler,
         volume: Option<u16>,
         after: Continuation,
     ) -> Option<HandlerRun> {
         let subject = match volume {
-            Some(volume) => Subject::Minor(self.devices.get(&volume)?.minor()),
-            None => Subject::Resource(self.name.clone()),
+            Some(volume) => Subject::Minor(self.devices.get(volume)?.minor()),
+            None => Subject::Resource(self.ctx.name().to_owned()),
         };
         let Some(run) = self.handlers.start(Running { handler, subject: subject.clone(), after }) else {
             let name = handler.name();
@@ -43,23 +53,15 @@ impl Resource {
         Some(run)
     }
 
-    /// Logs a handler's exit and continues the work that waited for it.
-    pub(crate) fn handler_exited(&mut self, run: HandlerRun, status: u8) {
-        let Some(Running { handler, subject, after }) = self.handlers.finish(run) else { return };
+    /// Logs a handler's exit, and returns the handler with the work that waited for it.
+    pub(crate) fn record_exit(&mut self, run: HandlerRun, status: u8) -> Option<(Handler, Continuation)> {
+        let Running { handler, subject, after } = self.handlers.finish(run)?;
         let level = if status == 0 { Level::Info } else { Level::Warning };
         let (name, raw) = (handler.name(), u32::from(status) << 8);
         self.ctx.log(
             level,
             format_args!("helper command: {HELPER} {name} {subject} exit code {status} ({raw:#x})"),
         );
-        match after {
-            Continuation::Nothing => {}
-            Continuation::Fence { connect_count, reason } => {
-                self.fence_handler_exited(status, connect_count, reason)
-            }
-            Continuation::Resync { volume } => {
-                self.before_resync_handler_exited(volume, run, handler, status)
-            }
-        }
+        Some((handler, after))
     }
 }

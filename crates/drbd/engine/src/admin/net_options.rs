@@ -13,7 +13,7 @@ use crate::admin::refusal::refused;
 use crate::connection::congestion::BLOCK;
 use crate::connection::negotiate::protocol_packet;
 use crate::event::{CommandId, Level};
-use crate::resource::Resource;
+use crate::jobs::NetSettings;
 
 /// The first protocol version with `P_PROTOCOL_UPDATE`.
 const PROTOCOL_UPDATE: u32 = 100;
@@ -42,27 +42,28 @@ pub(crate) fn validation_error(options: &NetOptions) -> Option<i32> {
     (!hmac.is_empty() && CramHmac::by_name(hmac).is_none()).then_some(code::AUTH_ALG)
 }
 
-impl Resource {
+impl NetSettings<'_> {
     /// Handles the `net-options` command, which replaces all options of a configured connection.
-    pub(crate) fn change_net_options(&mut self, ticket: CommandId, options: NetOptions) {
+    pub(super) fn change_net_options(&mut self, ticket: CommandId, options: NetOptions) {
         let Some(old) = self.connection.configuration().map(|c| c.options.clone()) else {
-            return self.reply(ticket, Err(refused(code::NO_NET_CONFIG)));
+            return self.ctx.reply(ticket, Err(refused(code::NO_NET_CONFIG)));
         };
         if old.tls != options.tls {
             let detail = "`tls` needs a new connection: make one node Secondary, then disconnect and connect";
             return self
+                .ctx
                 .reply(ticket, Err(Refusal { code: code::NET_CONFIGURED, detail: detail.to_owned() }));
         }
         if let Some(error_code) =
             self.net_options_change_error(&old, &options).or_else(|| validation_error(&options))
         {
-            return self.reply(ticket, Err(refused(error_code)));
+            return self.ctx.reply(ticket, Err(refused(error_code)));
         }
         self.connection.change_options(|current| *current = options);
         if self.connection.is_open() {
             self.send_net_options(&old);
         }
-        self.reply(ticket, Ok(Vec::new()));
+        self.ctx.reply(ticket, Ok(Vec::new()));
     }
 
     /// Returns the error code if `new` cannot replace `old` in the current state.
@@ -73,7 +74,7 @@ impl Resource {
         if agreed_upon && self.connection.is_open() && self.connection.agreed().protocol < PROTOCOL_UPDATE {
             return Some(code::NEED_APV_100);
         }
-        let runs = |states: &[C]| self.devices.values().any(|d| states.contains(&d.state().conn));
+        let runs = |states: &[C]| self.devices.iter().any(|d| states.contains(&d.state().conn));
         let syncs = [C::SyncSource, C::SyncTarget, C::PausedSyncS, C::PausedSyncT];
         if old.csums_alg != new.csums_alg && runs(&syncs) {
             return Some(code::CSUMS_RESYNC_RUNNING);
@@ -91,13 +92,13 @@ impl Resource {
         let options = configuration.options.clone();
         if self.connection.agreed().protocol >= PROTOCOL_UPDATE {
             let packet = protocol_packet(&options, configuration.params);
-            self.connection.send(&mut self.ctx, 0, Packet::ProtocolUpdate(packet), None);
+            self.connection.send(self.ctx, 0, Packet::ProtocolUpdate(packet), None);
             if options.data_integrity_alg != old.data_integrity_alg {
                 self.change_sent_integrity();
             }
         }
         let Self { devices, ctx, connection, .. } = self;
-        for device in devices.values() {
+        for device in devices.iter() {
             device.send_sync_param(ctx, connection);
         }
     }
@@ -105,7 +106,7 @@ impl Resource {
     /// Handles `P_SYNC_PARAM`. During the handshake the peer's `verify-alg` and `csums-alg` must match. Later
     /// changes are adopted.
     pub(crate) fn sync_param_received(&mut self, volume: u16, theirs: &SyncParam) {
-        let Some(conn) = self.devices.get(&volume).map(|d| d.state().conn) else { return };
+        let Some(conn) = self.devices.get(volume).map(|d| d.state().conn) else { return };
         let protocol = self.connection.agreed().protocol;
         let ours = self.connection.options().clone();
         let settings = [
@@ -119,14 +120,14 @@ impl Resource {
             if conn == C::WFReportParams {
                 let text = format!("Different {what} settings. me=\"{ours}\" peer=\"{theirs}\"");
                 self.ctx.log(Level::Error, text);
-                return self.go_standalone();
+                return self.teardown().go_standalone();
             }
             if theirs.is_empty() {
                 continue;
             }
             if Digest::by_name(theirs).is_none() {
                 self.ctx.log(Level::Error, format_args!("Can not allocate \"{theirs}\" as {what}"));
-                return self.go_standalone();
+                return self.teardown().go_standalone();
             }
             self.connection.change_options(|options| {
                 let own = if what == "verify-alg" { &mut options.verify_alg } else { &mut options.csums_alg };
@@ -134,5 +135,12 @@ impl Resource {
             });
             self.ctx.info(format_args!("using {what}: \"{theirs}\""));
         }
+    }
+
+    /// Switches outgoing packets to the newly configured digest. The caller has just announced it to the
+    /// peer.
+    fn change_sent_integrity(&mut self) {
+        let sent = Digest::by_name(&self.connection.options().data_integrity_alg);
+        self.connection.codec.change_sent_digest(self.ctx, sent);
     }
 }

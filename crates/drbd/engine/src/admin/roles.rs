@@ -7,56 +7,54 @@ use drbd_format::wire::{Packet, StateWord};
 use crate::admin::refusal::refused;
 use crate::admin::role_change::{Demotion, FenceResult, Promotion};
 use crate::event::{CommandId, Level};
-use crate::resource::{OnDurable, Resource};
+use crate::jobs::Roles;
+use crate::metadata::waiters::OnDurable;
+use crate::state::State;
 use crate::state::pending_change::PendingStateChange;
-use crate::state::{Primaries, State};
-use crate::time::tenths;
+use crate::time::{Instant, tenths};
 
-/// Returns the highest of `least` and `roles`, in the order Unknown, Secondary, Primary.
-fn highest(least: Role, roles: impl Iterator<Item = Role>) -> Role {
-    let rank = |role: &Role| [Role::Unknown, Role::Secondary, Role::Primary].iter().position(|r| r == role);
-    roles.chain([least]).max_by_key(rank).unwrap_or(least)
+/// The role changes that wait for something other than the peer or `fence-peer`.
+#[derive(Debug, Default)]
+pub(crate) struct RoleChanges {
+    demotion: Option<Demotion>,
+    /// A promotion that was refused because the peer is Primary, and the time of its retry.
+    promotion_retry: Option<(Instant, Promotion)>,
 }
 
-impl Resource {
-    /// Returns Primary if any local volume is Primary, and otherwise Secondary (`conn_highest_role`).
-    pub fn role(&self) -> Role {
-        highest(Role::Secondary, self.devices.values().map(|device| device.state().role))
+impl RoleChanges {
+    pub fn is_demoting(&self, volume: u16) -> bool {
+        self.demotion.as_ref().is_some_and(|demotion| demotion.volume == volume)
     }
 
-    /// Returns the highest role among the peer's volumes (`conn_highest_peer`).
-    pub(crate) fn peer_role(&self) -> Role {
-        highest(Role::Unknown, self.devices.values().map(|device| device.state().peer))
+    pub fn has_demotion(&self) -> bool {
+        self.demotion.is_some()
     }
 
-    /// Returns the resource-wide facts that a state check needs to detect two Primaries.
-    pub(crate) fn primaries(&self) -> Primaries {
-        Primaries { two_allowed: self.connection.two_primaries(), peer_role: self.peer_role() }
+    pub fn retry_deadline(&self) -> Option<Instant> {
+        self.promotion_retry.map(|(at, _)| at)
     }
+}
 
-    /// Whether a demotion of `volume` is in progress.
-    pub(crate) fn is_demoting(&self, volume: u16) -> bool {
-        self.demoting.as_ref().is_some_and(|demotion| demotion.volume == volume)
-    }
-
-    pub(crate) fn promote(&mut self, promotion: Promotion) {
-        let Some(role) = self.devices.get(&promotion.volume).map(|d| d.state().role) else { return };
+impl Roles<'_> {
+    pub(super) fn promote(&mut self, promotion: Promotion) {
+        let Some(role) = self.devices.get(promotion.volume).map(|d| d.state().role) else { return };
         if role == Role::Primary {
-            return self.reply(promotion.ticket, Ok(Vec::new()));
+            return self.ctx.reply(promotion.ticket, Ok(Vec::new()));
         }
-        let promotes = self.promoting || self.promotion_retry.is_some();
-        if self.connection.pending_change.is_some() || self.demoting.is_some() || promotes {
-            return self.reply(promotion.ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
+        let promotes = self.fencing.is_for_promotion() || self.role_changes.promotion_retry.is_some();
+        if self.connection.pending_change.is_some() || self.role_changes.demotion.is_some() || promotes {
+            return self.ctx.reply(promotion.ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
         }
         if self.connection.is_open() {
-            self.ping();
+            self.connection.ping(self.ctx);
         }
         self.promote_after_fencing(promotion, FenceResult::NotRun);
     }
 
     /// Retries a promotion that was refused because the peer was Primary, once its delay has passed.
     pub(crate) fn retry_promotion_if_due(&mut self) {
-        if let Some((_, promotion)) = self.promotion_retry.take_if(|(at, _)| *at <= self.ctx.now) {
+        if let Some((_, promotion)) = self.role_changes.promotion_retry.take_if(|(at, _)| *at <= self.ctx.now)
+        {
             self.promote_after_fencing(promotion, FenceResult::NotRun);
         }
     }
@@ -65,21 +63,24 @@ impl Resource {
     /// obstacle is that the peer is not outdated, and asks a connected peer for consent.
     pub(crate) fn promote_after_fencing(&mut self, promotion: Promotion, fenced: FenceResult) {
         let Promotion { ticket, volume, .. } = promotion;
-        let Some(os) = self.devices.get(&volume).map(|d| d.state()) else { return };
+        let Some(os) = self.devices.state(volume) else { return };
         let is_forced = match self.as_primary(os, promotion.force, fenced) {
             Ok((_, is_forced)) => is_forced,
             Err(code::TWO_PRIMARIES) if !promotion.is_retry => {
                 let delay = tenths(self.connection.options().ping_timeout_ds + 1);
                 let second = Promotion { is_retry: true, ..promotion };
-                self.promotion_retry = Some((self.ctx.now + delay, second));
+                self.role_changes.promotion_retry = Some((self.ctx.now + delay, second));
                 return;
             }
             Err(error_code) => {
                 let is_consistent = os.disk == D::Consistent;
                 let needs_fencing = error_code == code::PRIMARY_NOP
                     || (error_code == code::NO_UP_TO_DATE_DISK && is_consistent);
-                if !(needs_fencing && fenced == FenceResult::NotRun && self.fence_for_promotion(promotion)) {
-                    self.reply(ticket, Err(refused(error_code)));
+                if !(needs_fencing
+                    && fenced == FenceResult::NotRun
+                    && self.fencer().fence_for_promotion(promotion))
+                {
+                    self.ctx.reply(ticket, Err(refused(error_code)));
                 }
                 return;
             }
@@ -93,18 +94,18 @@ impl Resource {
             mask.0 |= 15 << 9;
             val.0 |= u32::from(D::UpToDate.0) << 9;
         }
-        self.connection.send(&mut self.ctx, volume, Packet::StateChgReq { mask, val }, None);
+        self.connection.send(self.ctx, volume, Packet::StateChgReq { mask, val }, None);
         self.connection.pending_change = Some(PendingStateChange::Primary(promotion));
     }
 
     /// Handles the peer's reply to a promotion request.
     pub(crate) fn promotion_reply_received(&mut self, promotion: Promotion, reply: i32) {
         if reply < code::SUCCESS {
-            return self.reply(promotion.ticket, Err(refused(reply)));
+            return self.ctx.reply(promotion.ticket, Err(refused(reply)));
         }
         self.promote_now(promotion, FenceResult::NotRun);
         let Self { devices, ctx, connection, .. } = self;
-        if let Some(device) = devices.get(&promotion.volume).filter(|d| d.state().role != Role::Primary) {
+        if let Some(device) = devices.get(promotion.volume).filter(|d| d.state().role != Role::Primary) {
             // The promotion failed locally after all, and the peer already considers this node Primary.
             device.send_state(ctx, connection);
         }
@@ -112,43 +113,44 @@ impl Resource {
 
     /// Promotes the volume, once the peer has agreed or is not connected.
     fn promote_now(&mut self, Promotion { ticket, volume, force, .. }: Promotion, fenced: FenceResult) {
-        let Some(os) = self.devices.get(&volume).map(|d| d.state()) else { return };
+        let Some(os) = self.devices.state(volume) else { return };
         let (ns, is_forced) = match self.as_primary(os, force, fenced) {
             Ok(found) => found,
-            Err(error_code) => return self.reply(ticket, Err(refused(error_code))),
+            Err(error_code) => return self.ctx.reply(ticket, Err(refused(error_code))),
         };
         if os.pdsk > ns.pdsk && ns.fences {
             self.ctx.log(Level::Warning, "Forced into split brain situation!");
         }
-        self.transition(volume, ns);
+        self.transitions().apply(volume, ns);
         if is_forced {
             self.ctx.log(Level::Warning, "Forced to consider local data as UpToDate!");
         }
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let alone = device.state().conn < C::Connected || device.state().pdsk <= D::Failed;
         let needs_new_generation = device.disk.as_ref().is_some_and(|d| d.uuids.needs_new_generation());
         if is_forced || (alone && needs_new_generation) {
-            self.new_current_generation(volume);
+            self.uuid_rotator().new_current_generation(volume);
         } else if let Some(disk) = &mut device.disk {
             let current = disk.uuids.current();
             disk.uuids.set_current(current, Role::Primary);
             disk.mark_dirty();
         }
         let Self { devices, ctx, connection, .. } = self;
-        if let Some(device) = devices.get_mut(&volume).filter(|_| connection.is_open()) {
+        if let Some(device) = devices.get_mut(volume).filter(|_| connection.is_open()) {
             if is_forced {
                 device.send_uuids(ctx, connection);
             }
             device.send_state(ctx, connection);
         }
         self.connection.keep_my_data();
-        self.when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
+        self.metadata_writer().when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }
 
     /// Returns the volume's state after a promotion, and whether that forces its data to UpToDate. A forced
     /// promotion may also declare the peer Outdated.
     fn as_primary(&self, os: State, force: bool, fenced: FenceResult) -> Result<(State, bool), i32> {
-        let (primaries, is_exchanging_state) = (self.primaries(), self.is_exchanging_state());
+        let (primaries, is_exchanging_state) =
+            (self.devices.primaries(self.connection), self.devices.is_exchanging_state(self.connection));
         let check = |wanted: State| os.check(State::sanitized(wanted), primaries, is_exchanging_state);
         let mut wanted = State { role: Role::Primary, ..os };
         if fenced == FenceResult::Outdated && os.disk == D::Consistent {
@@ -168,45 +170,45 @@ impl Resource {
         outcome.map(|()| (State::sanitized(wanted), is_forced))
     }
 
-    pub(crate) fn demote(&mut self, ticket: CommandId, volume: u16) {
-        let Some(role) = self.devices.get(&volume).map(|d| d.state().role) else { return };
+    pub(super) fn demote(&mut self, ticket: CommandId, volume: u16) {
+        let Some(role) = self.devices.get(volume).map(|d| d.state().role) else { return };
         if role != Role::Primary {
-            return self.reply(ticket, Ok(Vec::new()));
+            return self.ctx.reply(ticket, Ok(Vec::new()));
         }
-        if self.demoting.is_some() {
-            return self.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
+        if self.role_changes.demotion.is_some() {
+            return self.ctx.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
         }
-        self.demoting = Some(Demotion { ticket, volume, flushing: false });
+        self.role_changes.demotion = Some(Demotion { ticket, volume, flushing: false });
     }
 
     /// Completes the demotion once no request is in flight and both disks are flushed. Only then may the
     /// superblock drop the Primary flag.
     pub(crate) fn finish_demotion(&mut self) {
-        let Some(demotion) = &mut self.demoting else { return };
+        let Some(demotion) = &mut self.role_changes.demotion else { return };
         let volume = demotion.volume;
-        if self.devices.get(&volume).is_some_and(|d| d.requests.is_busy()) {
+        if self.devices.get(volume).is_some_and(|d| d.requests.is_busy()) {
             return;
         }
         if !demotion.flushing {
             demotion.flushing = true;
-            self.begin_flush(volume, None);
+            self.flusher().begin_flush(volume, None);
         }
-        if self.devices.get(&volume).is_some_and(|d| !d.requests.pending_flushes().is_empty()) {
+        if self.devices.get(volume).is_some_and(|d| !d.requests.pending_flushes().is_empty()) {
             return;
         }
-        let Some(Demotion { ticket, .. }) = self.demoting.take() else { return };
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(Demotion { ticket, .. }) = self.role_changes.demotion.take() else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         if let Some(disk) = &mut device.disk {
             let current = disk.uuids.current();
             disk.uuids.set_current(current, Role::Secondary);
             disk.mark_dirty();
         }
         let state = device.state();
-        self.transition(volume, State { role: Role::Secondary, ..state });
+        self.transitions().apply(volume, State { role: Role::Secondary, ..state });
         let Self { devices, ctx, connection, .. } = self;
-        if let Some(device) = devices.get(&volume).filter(|_| connection.is_open()) {
+        if let Some(device) = devices.get(volume).filter(|_| connection.is_open()) {
             device.send_state(ctx, connection);
         }
-        self.when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
+        self.metadata_writer().when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }
 }

@@ -8,9 +8,9 @@ use drbd_format::names::ConnectionState;
 
 use crate::connection::Connection;
 use crate::device::Device;
-use crate::resource::{Resource, WriteLease};
+use crate::resource::Resource;
 use crate::resync::session::Resync;
-use crate::state::suspended::Suspended;
+use crate::state::suspended::{Suspended, WriteLease};
 use crate::time::Instant;
 
 impl Device {
@@ -24,9 +24,9 @@ impl Device {
         let left = self.dirty_blocks();
         let mut counters = self.counters;
         counters.local_count = self.disk_ops.count() as u64;
-        let of_resync: usize = self.resync.as_ref().map_or(0, Resync::pending_requests);
+        let of_resync: usize = self.resync.running().map_or(0, Resync::pending_requests);
         let of_verify: usize =
-            self.verify.as_ref().map_or(0, |verify| verify.pending_requests() + verify.pending_results());
+            self.verify.running().map_or(0, |verify| verify.pending_requests() + verify.pending_results());
         counters.pending = (self.requests.unacked_fragments() + of_resync + of_verify) as u64;
         counters.unacked = (self.peer_writes.count() + self.peer_reads.count()) as u64;
         counters.application_pending = self.requests.in_flight() as u64;
@@ -63,7 +63,7 @@ impl Device {
             was_degraded: false,
             is_recovering: false,
             sync: self.verify_progress(now).or_else(|| {
-                self.resync.as_ref().map(|resync| {
+                self.resync.running().map(|resync| {
                     let is_target = self.state().conn == ConnectionState::SyncTarget;
                     resync.progress().status(
                         now,
@@ -76,7 +76,7 @@ impl Device {
     }
 
     fn verify_progress(&self, now: Instant) -> Option<SyncProgress> {
-        let verify = self.verify.as_ref()?;
+        let verify = self.verify.running()?;
         let wanted =
             (self.state().conn == ConnectionState::VerifyS).then(|| verify.controller().wanted_kib_per_s());
         Some(verify.progress().status(now, verify.blocks_left(), wanted))
@@ -93,17 +93,22 @@ impl Resource {
     pub fn status(&self) -> ResourceStatus {
         let write_ordering = self.write_ordering();
         ResourceStatus {
-            name: self.name.clone(),
-            role: self.role(),
-            peer_role: self.peer_role(),
+            name: self.ctx.name().to_owned(),
+            role: self.devices.role(),
+            peer_role: self.devices.peer_role(),
             connection: self.connection.state(),
             protocol: self.connection.configuration().map(|c| c.options.protocol),
             addresses: self.connection.configuration().map(|c| (c.local, c.peer)),
             devices: self
                 .devices
-                .values()
+                .iter()
                 .map(|d| {
-                    let mut status = d.status(&self.connection, self.ctx.now, self.lease, self.suspended);
+                    let mut status = d.status(
+                        &self.connection,
+                        self.ctx.now,
+                        self.suspension.lease(),
+                        self.suspension.reasons(),
+                    );
                     status.counters.write_ordering = write_ordering;
                     status
                 })
@@ -115,7 +120,7 @@ impl Resource {
     /// (`drbd_bump_write_ordering`).
     fn write_ordering(&self) -> WriteOrdering {
         let all = |has: fn(&DiskOptions) -> bool| {
-            self.devices.values().filter_map(|d| d.disk.as_ref()).all(|disk| has(&disk.options))
+            self.devices.iter().filter_map(|d| d.disk.as_ref()).all(|disk| has(&disk.options))
         };
         match (all(|options| options.disk_flushes), all(|options| options.disk_drain)) {
             (true, _) => WriteOrdering::Flush,
@@ -128,10 +133,10 @@ impl Resource {
     /// are excluded, so a different hash means a state change.
     pub fn state_digest(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
-        let suspended = self.suspended;
+        let suspended = self.suspension.reasons();
         (self.connection.state(), self.connection.configuration().is_some()).hash(&mut hasher);
         (suspended.user, suspended.no_data, suspended.fencing).hash(&mut hasher);
-        for device in self.devices.values() {
+        for device in self.devices.iter() {
             let state = device.state();
             (device.volume(), device.minor(), state.role, state.peer, state.conn).hash(&mut hasher);
             (state.disk, state.pdsk, state.user_isp, state.peer_isp).hash(&mut hasher);

@@ -9,13 +9,11 @@
 
 use drbd_api::admin::NetOptions;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
-use drbd_format::wire::{BlockAck, Packet};
-use units::SectorRange;
 
 use crate::connection::Connection;
 use crate::device::Device;
 use crate::event::Level;
-use crate::resource::Resource;
+use crate::jobs::Congestion;
 use crate::resync::catch_up::CatchUpStep;
 use crate::state::State;
 use crate::verify::run::is_verifying;
@@ -41,12 +39,12 @@ impl Device {
     }
 }
 
-impl Resource {
+impl Congestion<'_> {
     /// Pulls ahead or disconnects if the connection is congested. Called before each application write.
-    pub(crate) fn check_congestion(&mut self, volume: u16) {
+    pub(crate) fn check(&mut self, volume: u16) {
         let options = self.connection.configuration().map(|c| &c.options);
         let Some(options) = options.filter(|options| options.on_congestion != BLOCK) else { return };
-        let Some(device) = self.devices.get(&volume) else { return };
+        let Some(device) = self.devices.get(volume) else { return };
         let state = device.state();
         let is_established = matches!(state.conn, C::Connected | C::SyncSource | C::PausedSyncS);
         let is_mirrored = (is_established || is_verifying(state.conn))
@@ -56,21 +54,21 @@ impl Resource {
         if !is_mirrored || state.disk != D::UpToDate {
             return;
         }
-        let Some(threshold) = device.congestion(&self.connection, options) else { return };
+        let Some(threshold) = device.congestion(self.connection, options) else { return };
         let pulls_ahead = options.on_congestion == PULL_AHEAD;
         self.ctx.info(format_args!("Congestion-{threshold} threshold reached"));
         if !pulls_ahead {
-            return self.go_standalone();
+            return self.teardown().go_standalone();
         }
-        self.connection.flush_epoch(&mut self.ctx);
-        self.transition(volume, State { conn: C::Ahead, ..state });
+        self.connection.flush_epoch(self.ctx);
+        self.transitions().apply(volume, State { conn: C::Ahead, ..state });
         // Flushes do not wait for a peer that is Behind.
-        self.finish_settled_flushes();
+        self.flusher().finish_settled_flushes();
     }
 
     /// In state Ahead, starts the resync once no write to the peer is in flight.
     pub(crate) fn catch_up_if_due(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let is_drained =
             self.connection.transfer_log.sectors_of(volume) == 0 && !device.resync_setup.awaits_handler();
         match device.catch_up.poll(
@@ -81,36 +79,7 @@ impl Resource {
         ) {
             CatchUpStep::Wait => {}
             CatchUpStep::Postponed => self.ctx.log(Level::Warning, "postponing start_resync ..."),
-            CatchUpStep::StartResync => self.begin_resync(volume, C::SyncSource),
-        }
-    }
-
-    /// Handles a resync acknowledgement in state Ahead; returns false in any other state.
-    ///
-    /// The peer now considers the range in sync, but it may have been written here since. So the local bits
-    /// stay set, and the peer is told again that the range is out of sync.
-    pub(crate) fn resend_out_of_sync_if_ahead(&mut self, volume: u16, ack: BlockAck) -> bool {
-        let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get(&volume).filter(|d| d.state().conn == C::Ahead) else { return false };
-        let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
-        if device.disk.as_ref().is_some_and(|disk| disk.bitmap.any_set(range)) {
-            connection.send(
-                ctx,
-                volume,
-                Packet::OutOfSync { sector: ack.sector, blksize: ack.blksize },
-                None,
-            );
-        }
-        true
-    }
-
-    /// Completes the protocol A writes that waited for the data socket's send queue to drain.
-    pub(crate) fn send_queue_drained(&mut self) {
-        for volume in self.volumes() {
-            let Some(device) = self.devices.get_mut(&volume) else { continue };
-            for tag in device.requests.send_queue_drained() {
-                self.finish_fragment_if_done(volume, tag);
-            }
+            CatchUpStep::StartResync => self.resync_starter().begin_resync(volume, C::SyncSource),
         }
     }
 }

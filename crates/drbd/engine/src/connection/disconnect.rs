@@ -9,7 +9,7 @@ use drbd_format::wire::{Packet, StateWord};
 use crate::admin::refusal::refused;
 use crate::connection::protocol_version::PROTOCOL_VOLUMES;
 use crate::event::CommandId;
-use crate::resource::Resource;
+use crate::jobs::Disconnector;
 use crate::state::pending_change::{Outdates, PendingStateChange};
 use crate::state::{State, mirrored};
 
@@ -21,38 +21,38 @@ const PEER_DISK_SHIFT: u32 = 13;
 /// The mask of a disk state, before shifting.
 const DISK_MASK: u32 = 15;
 
-impl Resource {
+impl Disconnector<'_> {
     /// Handles the `Disconnect` command. Unless forced, asks the peer first, so that it does not treat the
     /// disconnect as a failure.
     pub(crate) fn disconnect(&mut self, ticket: CommandId, force: bool) {
         if self.connection.configuration().is_none() {
-            return self.reply(ticket, Ok(Vec::new()));
+            return self.ctx.reply(ticket, Ok(Vec::new()));
         }
         if !force && self.connection.pending_change.is_some() {
-            return self.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
+            return self.ctx.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
         }
         if force || !self.connection.is_open() || self.connection.state() < C::Connected {
-            self.go_standalone();
-            return self.reply(ticket, Ok(Vec::new()));
+            self.teardown().go_standalone();
+            return self.ctx.reply(ticket, Ok(Vec::new()));
         }
         self.try_disconnect(ticket);
     }
 
     /// Asks the peer for consent to disconnect. A Primary with a fencing policy also asks it to outdate its
     /// disk.
-    pub(crate) fn try_disconnect(&mut self, ticket: CommandId) {
+    fn try_disconnect(&mut self, ticket: CommandId) {
         match self.disconnect_error(|state| State { conn: C::Disconnecting, ..state }) {
             None => self.request_disconnect(ticket, Outdates::Neither),
             Some(code::PRIMARY_NOP) => self.request_disconnect(ticket, Outdates::Peer),
-            Some(error_code) => self.reply(ticket, Err(refused(error_code))),
+            Some(error_code) => self.ctx.reply(ticket, Err(refused(error_code))),
         }
     }
 
     /// Returns the error code if the disconnect is invalid for any volume, for example because a Primary
     /// would lose its last UpToDate disk (`conn_is_valid_transition`).
     fn disconnect_error(&self, after: impl Fn(State) -> State) -> Option<i32> {
-        let primaries = self.primaries();
-        let states = self.devices.values().map(|d| d.state());
+        let primaries = self.devices.primaries(self.connection);
+        let states = self.devices.iter().map(|d| d.state());
         states.map(|os| os.check(State::sanitized(after(os)), primaries, false)).find_map(Result::err)
     }
 
@@ -89,9 +89,9 @@ impl Resource {
         self.send_disconnect_reply(reply);
         if reply == code::SUCCESS {
             self.connection.enter_state(C::TearDown);
-            for volume in self.volumes() {
-                if let Some(state) = self.devices.get(&volume).map(|d| d.state()) {
-                    self.transition(volume, after(state));
+            for volume in self.devices.volumes() {
+                if let Some(state) = self.devices.state(volume) {
+                    self.transitions().apply(volume, after(state));
                 }
             }
         }
@@ -108,8 +108,8 @@ impl Resource {
         }
         if outdates != Outdates::Neither {
             self.connection.enter_state(C::Disconnecting);
-            for volume in self.volumes() {
-                let Some(state) = self.devices.get(&volume).map(|d| d.state()) else { continue };
+            for volume in self.devices.volumes() {
+                let Some(state) = self.devices.state(volume) else { continue };
                 let next = match outdates {
                     Outdates::Local => State { disk: state.disk.min(D::Outdated), ..state },
                     // This includes a diskless peer: after the disconnect its disk would be DUnknown and need
@@ -117,11 +117,11 @@ impl Resource {
                     _ if state.pdsk != D::Inconsistent => State { pdsk: D::Outdated, ..state },
                     _ => state,
                 };
-                self.transition(volume, State { conn: C::Disconnecting, ..next });
+                self.transitions().apply(volume, State { conn: C::Disconnecting, ..next });
             }
         }
-        self.go_standalone();
-        self.reply(ticket, Ok(Vec::new()));
+        self.teardown().go_standalone();
+        self.ctx.reply(ticket, Ok(Vec::new()));
     }
 
     /// Handles the peer's refusal of a disconnect request. If neither disk was to be outdated, retries with
@@ -129,40 +129,34 @@ impl Resource {
     /// local disk is worse than Outdated. Otherwise fails the command.
     fn disconnect_refused(&mut self, ticket: CommandId, outdates: Outdates) {
         if outdates != Outdates::Neither {
-            return self.reply(ticket, Err(refused(code::CW_FAILED_BY_PEER)));
+            return self.ctx.reply(ticket, Err(refused(code::CW_FAILED_BY_PEER)));
         }
-        if self.devices.values().all(|d| d.state().disk >= D::Outdated) {
+        if self.devices.iter().all(|d| d.state().disk >= D::Outdated) {
             return self.request_disconnect(ticket, Outdates::Local);
         }
-        self.go_standalone();
-        self.reply(ticket, Ok(Vec::new()));
+        self.teardown().go_standalone();
+        self.ctx.reply(ticket, Ok(Vec::new()));
     }
 
     /// Sends a disconnect request in the packet type that the negotiated version uses
     /// (`conn_send_state_req`).
-    pub(crate) fn send_disconnect_request(&mut self, mask: StateWord, val: StateWord) {
+    fn send_disconnect_request(&mut self, mask: StateWord, val: StateWord) {
         let packet = if self.connection.agreed().protocol >= PROTOCOL_VOLUMES {
             Packet::ConnStChgReq { mask, val }
         } else {
             Packet::StateChgReq { mask, val }
         };
-        self.connection.send(&mut self.ctx, 0, packet, None);
-    }
-
-    /// Whether a `P_STATE_CHG_REQ` is really a disconnect request, for which older versions have no packet of
-    /// their own.
-    pub(crate) fn is_legacy_disconnect_request(&self, val: StateWord) -> bool {
-        self.connection.agreed().protocol < PROTOCOL_VOLUMES && val.conn() == C::Disconnecting
+        self.connection.send(self.ctx, 0, packet, None);
     }
 
     /// Replies to a disconnect request in the packet type that the negotiated version uses
     /// (`conn_send_sr_reply`).
-    pub(crate) fn send_disconnect_reply(&mut self, reply: i32) {
+    fn send_disconnect_reply(&mut self, reply: i32) {
         let packet = if self.connection.agreed().protocol >= PROTOCOL_VOLUMES {
             Packet::ConnStChgReply(reply)
         } else {
             Packet::StateChgReply(reply)
         };
-        self.connection.send_meta(&mut self.ctx, 0, packet);
+        self.connection.send_meta(self.ctx, 0, packet);
     }
 }

@@ -7,11 +7,12 @@ use crate::connection::handshake::HandshakeStage;
 use crate::connection::sockets::SocketRole;
 use crate::connection::state::{DeferredPacket, sequenced_ack_mut};
 use crate::event::{Action, Payload, SocketId};
+use crate::jobs::Receiver;
 use crate::request::fragment::IoState;
 use crate::request::peer_requests::ReadKind;
-use crate::resource::Resource;
+use crate::verify::run::verify_alg;
 
-impl Resource {
+impl Receiver<'_> {
     pub(crate) fn packet_received(
         &mut self,
         socket: SocketId,
@@ -30,9 +31,11 @@ impl Resource {
         let payload = payload.filter(|_| taken);
         if self.connection.sockets.is_unidentified(socket) {
             return match packet {
-                Packet::InitialData => self.socket_identified(socket, SocketRole::Data),
-                Packet::InitialMeta => self.socket_identified(socket, SocketRole::Meta),
-                _ => self.malformed_packet(socket, "the first packet is neither InitialData nor InitialMeta"),
+                Packet::InitialData => self.connector().socket_identified(socket, SocketRole::Data),
+                Packet::InitialMeta => self.connector().socket_identified(socket, SocketRole::Meta),
+                _ => self
+                    .teardown()
+                    .malformed_packet(socket, "the first packet is neither InitialData nor InitialMeta"),
             };
         }
         if !self.connection.sockets.has_role(socket) {
@@ -46,22 +49,29 @@ impl Resource {
                     HandshakeStage::Challenge | HandshakeStage::Response
                 );
             return match packet {
-                Packet::ConnectionFeatures(features) if on_data => self.features_received(features),
-                Packet::AuthChallenge(bytes) if authenticates => self.challenge_received(&bytes),
-                Packet::AuthResponse(bytes) if authenticates => self.response_received(&bytes),
+                Packet::ConnectionFeatures(features) if on_data => {
+                    self.connector().negotiate(|negotiator| negotiator.features_received(features))
+                }
+                Packet::AuthChallenge(bytes) if authenticates => {
+                    self.connector().negotiate(|negotiator| negotiator.challenge_received(&bytes))
+                }
+                Packet::AuthResponse(bytes) if authenticates => {
+                    self.connector().negotiate(|negotiator| negotiator.response_received(&bytes))
+                }
                 Packet::Ping => self.ping_received(),
                 other if authenticates => {
-                    self.unexpected_packet_during_auth(other.command());
+                    self.connector()
+                        .negotiate(|negotiator| negotiator.unexpected_packet_during_auth(other.command()));
                 }
                 other => {
                     let text = format!("{} during the handshake", other.command());
-                    self.protocol_error(&text);
+                    self.teardown().protocol_error(&text);
                 }
             };
         }
         if self.connection.handshake.has_failed() {
             match packet {
-                Packet::Ping => self.connection.send_meta(&mut self.ctx, 0, Packet::PingAck),
+                Packet::Ping => self.connection.send_meta(self.ctx, 0, Packet::PingAck),
                 Packet::PingAck => self.connection.keepalive.end_ping(),
                 _ => {}
             }
@@ -70,7 +80,7 @@ impl Resource {
             }
             return;
         }
-        if on_data && self.is_deferring_packets() {
+        if on_data && self.devices.is_deferring_packets(self.connection) {
             self.connection.defer(DeferredPacket { volume, packet, payload });
         } else if on_data {
             self.on_data_socket(volume, packet, payload)
@@ -79,7 +89,7 @@ impl Resource {
         }
     }
 
-    pub(crate) fn on_data_socket(&mut self, volume: u16, packet: Packet, payload: Option<(Payload, u32)>) {
+    fn on_data_socket(&mut self, volume: u16, packet: Packet, payload: Option<(Payload, u32)>) {
         if self.connection.state() == C::TearDown
             && matches!(
                 packet,
@@ -93,45 +103,84 @@ impl Resource {
             }
             return;
         }
-        if let Some((payload, _)) = payload.filter(|_| !self.devices.contains_key(&volume)) {
+        if let Some((payload, _)) = payload.filter(|_| !self.devices.contains(volume)) {
             self.ctx.out.push(Action::Release { payload });
-            return self.protocol_error("packet for a volume that is not configured on this node");
+            return self.teardown().protocol_error("packet for a volume that is not configured on this node");
         }
         match packet {
-            Packet::Data(data) => self.peer_write_received(volume, data, None, payload),
+            Packet::Data(data) => self.peer_writer().peer_write_received(volume, data, None, payload),
             Packet::Trim { data, size } | Packet::Zeroes { data, size } => {
-                self.peer_write_received(volume, data, Some(size), None);
+                self.peer_writer().peer_write_received(volume, data, Some(size), None);
             }
-            Packet::DataReply(data) => self.data_reply_received(volume, data, payload),
-            Packet::RsDataReply(data) => self.resync_data_received(volume, data, payload),
-            Packet::Barrier { barrier } => self.barrier_received(barrier),
-            Packet::Bitmap(_) | Packet::CompressedBitmap { .. } => self.bitmap_received(volume, &packet),
-            Packet::DataRequest(request) => self.peer_read_received(volume, request, ReadKind::Application),
-            Packet::RsDataRequest(request) => self.peer_read_received(volume, request, ReadKind::Resync),
-            Packet::RsThinReq(request) => self.peer_read_received(volume, request, ReadKind::Thin),
-            Packet::CsumRsRequest(request) => match payload {
-                Some((digest, _)) => self.peer_read_received(volume, request, ReadKind::Checksum(digest)),
-                None => self.protocol_error("CsumRSRequest without a checksum"),
+            Packet::DataReply(data) => {
+                if let Err(why) = self.reader().data_reply_received(volume, data, payload) {
+                    self.teardown().protocol_error(why);
+                }
+            }
+            Packet::RsDataReply(data) => match payload {
+                Some((payload, len)) => {
+                    self.volume_jobs().resync(volume, |resync| resync.data_received(data, payload, len))
+                }
+                None => self.teardown().protocol_error("RSDataReply without data"),
             },
-            Packet::RsDeallocated { sector, blksize } => self.deallocated_received(volume, sector, blksize),
-            Packet::OvRequest(request) => self.verify_request_received(volume, request),
-            Packet::OvReply(reply) => self.digest_received(volume, reply, payload),
-            Packet::SyncParam(theirs) => self.sync_param_received(volume, &theirs),
+            Packet::Barrier { barrier } => self.peer_writer().barrier_received(barrier),
+            Packet::Bitmap(_) | Packet::CompressedBitmap { .. } => {
+                self.resync_starter().bitmap_received(volume, &packet)
+            }
+            Packet::DataRequest(request) => {
+                self.peer_reader().peer_read_received(volume, request, ReadKind::Application)
+            }
+            Packet::RsDataRequest(request) => {
+                self.peer_reader().peer_read_received(volume, request, ReadKind::Resync)
+            }
+            Packet::RsThinReq(request) => {
+                self.peer_reader().peer_read_received(volume, request, ReadKind::Thin)
+            }
+            Packet::CsumRsRequest(request) => match payload {
+                Some((digest, _)) => {
+                    self.peer_reader().peer_read_received(volume, request, ReadKind::Checksum(digest))
+                }
+                None => self.teardown().protocol_error("CsumRSRequest without a checksum"),
+            },
+            Packet::RsDeallocated { sector, blksize } => {
+                self.volume_jobs().resync(volume, |resync| resync.deallocated_received(sector, blksize))
+            }
+            Packet::OvRequest(_) if verify_alg(self.connection).is_none() => {
+                self.teardown().protocol_error("OVRequest, and no verify-alg is configured");
+            }
+            Packet::OvRequest(request) => {
+                self.volume_jobs().verify(volume, |verify| verify.request_received(request))
+            }
+            Packet::OvReply(reply) => match payload {
+                Some((digest, _)) => {
+                    self.volume_jobs().verify(volume, |verify| verify.digest_received(reply, digest))
+                }
+                None => self.teardown().protocol_error("OVReply without a digest"),
+            },
+            Packet::SyncParam(theirs) => self.net_settings().sync_param_received(volume, &theirs),
             Packet::UnplugRemote => self.connection.peer_epochs.urge(),
             Packet::DelayProbe { .. } => {}
-            Packet::AuthChallenge(_) => self.unexpected_challenge(),
-            Packet::Protocol(theirs) => self.protocol_received(&theirs),
-            Packet::ProtocolUpdate(theirs) => self.protocol_update_received(&theirs),
-            Packet::Uuids(uuids) => self.uuids_received(volume, uuids),
-            Packet::Sizes(sizes) => self.sizes_received(volume, sizes),
-            Packet::State(word) => self.state_received(volume, word),
-            Packet::SyncUuid(uuid) => self.sync_uuid_received(volume, uuid),
-            Packet::StateChgReq { mask, val } => self.state_change_request_received(volume, mask, val),
-            Packet::ConnStChgReq { mask, val } => self.disconnect_request_received(mask, val),
+            Packet::AuthChallenge(_) => {
+                self.connector().negotiate(|negotiator| negotiator.unexpected_challenge())
+            }
+            Packet::Protocol(theirs) => {
+                self.connector().negotiate(|negotiator| negotiator.protocol_received(&theirs))
+            }
+            Packet::ProtocolUpdate(theirs) => {
+                self.connector().negotiate(|negotiator| negotiator.protocol_update_received(&theirs))
+            }
+            Packet::Uuids(uuids) => self.state_exchange().uuids_received(volume, uuids),
+            Packet::Sizes(sizes) => self.resizer().sizes_received(volume, sizes),
+            Packet::State(word) => self.state_exchange().state_received(volume, word),
+            Packet::SyncUuid(uuid) => self.resync_starter().sync_uuid_received(volume, uuid),
+            Packet::StateChgReq { mask, val } => {
+                self.state_requests().state_change_request_received(volume, mask, val)
+            }
+            Packet::ConnStChgReq { mask, val } => self.disconnector().disconnect_request_received(mask, val),
             Packet::OutOfSync { sector, blksize } => self.out_of_sync_received(volume, sector, blksize),
             other => {
                 let text = format!("{} on the data socket is not supported", other.command());
-                self.protocol_error(&text);
+                self.teardown().protocol_error(&text);
             }
         }
     }
@@ -140,7 +189,7 @@ impl Resource {
         let sequence = sequenced_ack_mut(&mut packet).map(|ack| ack.seq_num);
         self.dispatch_meta_packet(volume, packet);
         if let Some(sequence) = sequence {
-            self.ack_sequence_received(volume, sequence);
+            self.peer_writer().ack_sequence_received(volume, sequence);
         }
     }
 
@@ -148,34 +197,40 @@ impl Resource {
         match packet {
             Packet::Ping => self.ping_received(),
             Packet::PingAck => self.connection.keepalive.end_ping(),
-            Packet::WriteAck(ack) | Packet::RecvAck(ack) => self.fragment_acked(volume, ack, IoState::Done),
-            Packet::Superseded(ack) => self.fragment_rejected(volume, ack, true),
-            Packet::RetryWrite(ack) => self.fragment_rejected(volume, ack, false),
+            Packet::WriteAck(ack) | Packet::RecvAck(ack) => {
+                self.writer().fragment_acked(volume, ack, IoState::Done)
+            }
+            Packet::Superseded(ack) => self.writer().fragment_rejected(volume, ack, true),
+            Packet::RetryWrite(ack) => self.writer().fragment_rejected(volume, ack, false),
             Packet::RsWriteAck(ack) => {
-                self.count_resync_ack(volume, ack);
-                if !self.resend_out_of_sync_if_ahead(volume, ack) {
-                    self.block_in_sync(volume, ack);
-                }
+                self.volume_jobs().resync(volume, |resync| resync.write_ack_received(ack));
                 // `P_RS_WRITE_ACK` also acknowledges an application write during a resync.
-                self.fragment_acked(volume, ack, IoState::Done);
+                self.writer().fragment_acked(volume, ack, IoState::Done);
             }
             Packet::NegAck(ack) => {
-                self.count_resync_ack(volume, ack);
-                self.fragment_acked(volume, ack, IoState::Failed);
+                self.volume_jobs().resync(volume, |resync| resync.count_ack(ack));
+                self.writer().fragment_acked(volume, ack, IoState::Failed);
             }
-            Packet::NegDreply(ack) => self.neg_data_reply_received(volume, ack),
-            Packet::OvResult(ack) => self.verify_result_received(volume, ack),
-            Packet::NegRsDreply(ack) | Packet::RsCancel(ack) if self.digest_refused(volume, ack.sector) => {}
-            Packet::NegRsDreply(ack) => self.resync_refused(volume, ack, true),
-            Packet::RsCancel(ack) => self.resync_refused(volume, ack, false),
-            Packet::RsIsInSync(ack) => self.is_in_sync_received(volume, ack),
+            Packet::NegDreply(ack) => self.reader().neg_data_reply_received(volume, ack),
+            Packet::OvResult(ack) => self.volume_jobs().verify(volume, |verify| verify.result_received(ack)),
+            Packet::NegRsDreply(ack) | Packet::RsCancel(ack)
+                if self.volume_jobs().verify(volume, |verify| verify.digest_refused(ack.sector)) => {}
+            Packet::NegRsDreply(ack) => {
+                self.volume_jobs().resync(volume, |resync| resync.refusal_received(ack, true))
+            }
+            Packet::RsCancel(ack) => {
+                self.volume_jobs().resync(volume, |resync| resync.refusal_received(ack, false))
+            }
+            Packet::RsIsInSync(ack) => {
+                self.volume_jobs().resync(volume, |resync| resync.is_in_sync_received(ack))
+            }
             Packet::BarrierAck { barrier, set_size } => self.barrier_acked(barrier, set_size),
-            Packet::StateChgReply(code) => self.state_change_reply_received(volume, code),
-            Packet::ConnStChgReply(code) => self.disconnect_reply_received(code),
+            Packet::StateChgReply(code) => self.state_requests().state_change_reply_received(volume, code),
+            Packet::ConnStChgReply(code) => self.disconnector().disconnect_reply_received(code),
             Packet::DelayProbe { .. } => {}
             other => {
                 let text = format!("{} on the meta socket is not supported", other.command());
-                self.protocol_error(&text);
+                self.teardown().protocol_error(&text);
             }
         }
     }
@@ -184,22 +239,45 @@ impl Resource {
     fn barrier_acked(&mut self, barrier: u32, set_size: u32) {
         match self.connection.transfer_log.confirm(barrier, set_size) {
             Ok(writes) => {
-                self.release_sent_extents(&writes);
-                self.finish_settled_flushes();
+                self.devices.release_extents(&writes, self.ctx.now);
+                self.flusher().finish_settled_flushes();
             }
             Err(wrong) => {
                 let text = format!("BarrierAck #{barrier} ({set_size} writes) received, expected {wrong:?}");
-                self.protocol_error(&text);
+                self.teardown().protocol_error(&text);
             }
         }
     }
 
     fn out_of_sync_received(&mut self, volume: u16, sector: u64, blksize: u32) {
         let range = units::SectorRange::new(sector, u64::from(blksize) / 512);
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         if sector.checked_add(range.count).is_none_or(|end| end > device.size_sectors()) {
-            return self.protocol_error("OutOfSync beyond the device");
+            return self.teardown().protocol_error("OutOfSync beyond the device");
         }
         device.set_out_of_sync(range);
+    }
+
+    /// Answers the peer's ping. Drops the connection if the peer keeps pinging without reading the answers.
+    fn ping_received(&mut self) {
+        if self.connection.handshake.stage() == HandshakeStage::Sockets {
+            // The peer believes that it is connected, but one of its sockets is unknown here. The missing
+            // answer makes it reconnect.
+            return;
+        }
+        if !self.connection.send_queues.account_ping_ack(&self.connection.sockets) {
+            return self.teardown().protocol_error("more pings than it reads answers");
+        }
+        self.connection.send_meta(self.ctx, 0, Packet::PingAck);
+    }
+
+    /// Processes the packets that were queued during a resize.
+    pub(crate) fn process_deferred_packets(&mut self) {
+        while !self.devices.iter().any(|d| d.resize.is_caused_by_peer()) {
+            let Some(DeferredPacket { volume, packet, payload }) = self.connection.next_deferred() else {
+                return;
+            };
+            self.on_data_socket(volume, packet, payload);
+        }
     }
 }

@@ -8,9 +8,10 @@ use drbd_format::names::ConnectionState as C;
 use drbd_format::wire::Packet;
 
 use crate::connection::handshake::HandshakeStage;
+use crate::connection::negotiate::{HandshakeOutcome, Negotiator};
 use crate::connection::sockets::{Identified, SocketRole};
 use crate::event::{Action, Level, SocketId, SocketOptions};
-use crate::resource::Resource;
+use crate::jobs::Connector;
 use crate::state::State;
 
 fn socket_options(options: &NetOptions) -> SocketOptions {
@@ -21,13 +22,13 @@ fn socket_options(options: &NetOptions) -> SocketOptions {
     }
 }
 
-impl Resource {
+impl Connector<'_> {
     /// Sets the connection state of the resource and of each of its devices.
-    pub(crate) fn set_connection_state(&mut self, conn: C) {
+    pub(super) fn set_connection_state(&mut self, conn: C) {
         self.connection.enter_state(conn);
-        for volume in self.volumes() {
-            if let Some(state) = self.devices.get(&volume).map(|d| d.state()) {
-                self.transition(volume, State { conn, ..state });
+        for volume in self.devices.volumes() {
+            if let Some(state) = self.devices.state(volume) {
+                self.transitions().apply(volume, State { conn, ..state });
             }
         }
     }
@@ -44,10 +45,10 @@ impl Resource {
         if at_once {
             return self.dial();
         }
-        self.connection.dialer.retry_soon(&mut self.ctx);
+        self.connection.dialer.retry_soon(self.ctx);
     }
 
-    pub(crate) fn dial(&mut self) {
+    pub(super) fn dial(&mut self) {
         let Some(configuration) = self.connection.configuration() else { return };
         let (local, peer) = (configuration.local, configuration.peer);
         let sockets = socket_options(&configuration.options);
@@ -60,9 +61,9 @@ impl Resource {
 
     /// Schedules the next connection attempt after `connect-int`, with jitter so that the nodes do not
     /// connect in step.
-    pub(crate) fn dial_later(&mut self) {
+    pub(super) fn dial_later(&mut self) {
         let connect_int_s = self.connection.options().connect_int_s;
-        self.connection.dialer.retry_later(&mut self.ctx, connect_int_s);
+        self.connection.dialer.retry_later(self.ctx, connect_int_s);
     }
 
     pub(crate) fn dial_failed(&mut self) {
@@ -72,7 +73,7 @@ impl Resource {
         }
     }
 
-    pub(crate) fn close_socket(&mut self, socket: SocketId, drain: bool) {
+    pub(super) fn close_socket(&mut self, socket: SocketId, drain: bool) {
         self.ctx.out.push(Action::Close { socket, drain });
     }
 
@@ -87,7 +88,7 @@ impl Resource {
         {
             // A peer that connects while the connection seems open has probably lost it. A ping finds out.
             if !outgoing && self.connection.is_open() {
-                self.ping();
+                self.connection.ping(self.ctx);
             }
             return self.close_socket(socket, false);
         }
@@ -99,18 +100,18 @@ impl Resource {
         }
         match self.connection.sockets.adopt_outgoing(socket) {
             Some(SocketRole::Data) => {
-                self.connection.send(&mut self.ctx, 0, Packet::InitialData, None);
+                self.connection.send(self.ctx, 0, Packet::InitialData, None);
                 // The peer should open the meta socket. If it does not, the next attempt from here does.
                 self.dial_later();
             }
-            Some(SocketRole::Meta) => self.connection.send_meta(&mut self.ctx, 0, Packet::InitialMeta),
+            Some(SocketRole::Meta) => self.connection.send_meta(self.ctx, 0, Packet::InitialMeta),
             None => self.close_socket(socket, false),
         }
-        self.start_handshake_if_ready();
+        self.negotiate(|negotiator| negotiator.start_handshake_if_ready());
     }
 
     /// Assigns an accepted socket as the data or meta socket, according to its initial packet.
-    pub(crate) fn socket_identified(&mut self, socket: SocketId, role: SocketRole) {
+    pub(super) fn socket_identified(&mut self, socket: SocketId, role: SocketRole) {
         let is_data = role == SocketRole::Data;
         self.connection.sockets.remove_unidentified(socket);
         // A socket that arrives during or after the handshake is closed. The exception is a data socket
@@ -135,13 +136,31 @@ impl Resource {
                 }
                 self.close_socket(old, false);
                 if is_handshaking {
-                    self.send_features();
+                    self.negotiate(|negotiator| negotiator.send_features());
                 }
             }
         }
-        self.start_handshake_if_ready();
+        self.negotiate(|negotiator| negotiator.start_handshake_if_ready());
         if self.connection.handshake.stage() == HandshakeStage::Sockets && is_data {
             self.dial();
+        }
+    }
+
+    /// Runs one step of the handshake, and applies its outcome to the connection.
+    pub(crate) fn negotiate(&mut self, step: impl FnOnce(&mut Negotiator<'_>)) {
+        let mut negotiator = Negotiator {
+            ctx: self.ctx,
+            devices: self.devices,
+            connection: self.connection,
+            outcome: HandshakeOutcome::Continue,
+        };
+        step(&mut negotiator);
+        match negotiator.outcome {
+            HandshakeOutcome::Continue => {}
+            HandshakeOutcome::Opened => self.set_connection_state(C::WFReportParams),
+            HandshakeOutcome::StandAlone => self.teardown().go_standalone(),
+            HandshakeOutcome::Reconnect => self.teardown().drop_and_reconnect(C::ProtocolError, true),
+            HandshakeOutcome::ProtocolError(why) => self.teardown().protocol_error(why),
         }
     }
 }

@@ -4,13 +4,14 @@
 
 use drbd_api::admin::{ConnectParams, NetOptions, ReplicationProtocol};
 use drbd_format::auth::CramHmac;
-use drbd_format::names::ConnectionState as C;
 use drbd_format::wire::{Agreed, Command, Features, PROTOCOL_MIN, Packet, Protocol};
 
+use crate::connection::Connection;
 use crate::connection::handshake::HandshakeStage;
 use crate::connection::protocol_version::{PROTOCOL_TENTATIVE, PROTOCOL_VOLUMES};
+use crate::context::Context;
+use crate::devices::Devices;
 use crate::event::{Action, Level};
-use crate::resource::Resource;
 use crate::state::split_brain::convert_peer_policy;
 use crate::time::tenths;
 
@@ -39,12 +40,33 @@ pub(crate) fn protocol_packet(options: &NetOptions, params: ConnectParams) -> Pr
     }
 }
 
-impl Resource {
+/// What a step of the handshake means for the connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum HandshakeOutcome {
+    Continue,
+    /// The peer is authenticated, and the state exchange begins.
+    Opened,
+    /// The nodes cannot connect until the administrator intervenes.
+    StandAlone,
+    /// The connection must be retried, after the peer has read what was sent.
+    Reconnect,
+    ProtocolError(&'static str),
+}
+
+/// Runs the handshake on a complete pair of sockets. It calls no other job.
+pub(crate) struct Negotiator<'a> {
+    pub ctx: &'a mut Context,
+    pub devices: &'a mut Devices,
+    pub connection: &'a mut Connection,
+    pub outcome: HandshakeOutcome,
+}
+
+impl Negotiator<'_> {
     /// Starts the handshake once both sockets have been open for `socket-check-timeout`, and the writes of the
     /// previous connection are durable.
     pub(crate) fn start_handshake_if_ready(&mut self) {
         let check_timeout = tenths(self.connection.options().socket_check_timeout_ds);
-        let must_wait = self.awaits_final_flush();
+        let must_wait = self.devices.awaits_final_flush();
         let Self { connection, ctx, .. } = self;
         if !connection.sockets.is_complete() || connection.handshake.stage() != HandshakeStage::Sockets {
             return connection.handshake.cancel_socket_check();
@@ -67,9 +89,9 @@ impl Resource {
         }
     }
 
-    pub(crate) fn send_features(&mut self) {
+    pub(super) fn send_features(&mut self) {
         let offer = self.connection.codec.offer();
-        self.connection.send(&mut self.ctx, 0, Packet::ConnectionFeatures(offer), None);
+        self.connection.send(self.ctx, 0, Packet::ConnectionFeatures(offer), None);
     }
 
     fn advance_handshake(&mut self, stage: HandshakeStage) {
@@ -78,14 +100,17 @@ impl Resource {
     }
 
     /// Negotiates the protocol version and features, then starts authentication if it is configured.
-    pub(crate) fn features_received(&mut self, theirs: Features) {
+    pub(super) fn features_received(&mut self, theirs: Features) {
         if self.connection.handshake.stage() == HandshakeStage::Sockets {
             // The meta socket is not identified yet: there is no ordering between the two sockets.
             self.connection.handshake.postpone_features(theirs);
             return;
         }
         if self.connection.handshake.stage() != HandshakeStage::Features {
-            return self.protocol_error("unexpected ConnectionFeatures packet after feature negotiation");
+            self.outcome = HandshakeOutcome::ProtocolError(
+                "unexpected ConnectionFeatures packet after feature negotiation",
+            );
+            return;
         }
         let offer = self.connection.codec.offer();
         let own_max = offer.protocol_max;
@@ -95,27 +120,29 @@ impl Resource {
                 "incompatible DRBD dialects: I support {PROTOCOL_MIN}-{own_max}, peer supports {low}-{high}"
             );
             self.ctx.log(Level::Error, text);
-            return self.go_standalone();
+            self.outcome = HandshakeOutcome::StandAlone;
+            return;
         };
-        self.connection.codec.agree(&mut self.ctx, agreed);
+        self.connection.codec.agree(self.ctx, agreed);
         let protocol = agreed.protocol;
         self.ctx.info(format_args!(
             "Handshake successful: Agreed network protocol version {protocol}, feature flags {:#x}",
             agreed.features
         ));
         if !self.volumes_fit_protocol() {
-            return self.go_standalone();
+            self.outcome = HandshakeOutcome::StandAlone;
+            return;
         }
         if self.connection.options().cram_hmac_alg.is_empty() {
             return self.open_connection();
         }
-        let challenge = self.connection.handshake.new_challenge(&mut self.ctx);
+        let challenge = self.connection.handshake.new_challenge(self.ctx);
         self.advance_handshake(HandshakeStage::Challenge);
-        self.connection.send(&mut self.ctx, 0, Packet::AuthChallenge(challenge), None);
+        self.connection.send(self.ctx, 0, Packet::AuthChallenge(challenge), None);
     }
 
     /// Answers the peer's authentication challenge.
-    pub(crate) fn challenge_received(&mut self, theirs: &[u8]) {
+    pub(super) fn challenge_received(&mut self, theirs: &[u8]) {
         let options = self.connection.options();
         let length_ok = (64..=CHALLENGE_BYTES_MAX).contains(&theirs.len());
         if self.connection.handshake.stage() != HandshakeStage::Challenge || !length_ok {
@@ -129,11 +156,11 @@ impl Resource {
         };
         let response = hmac.response(options.shared_secret.as_bytes(), theirs);
         self.advance_handshake(HandshakeStage::Response);
-        self.connection.send(&mut self.ctx, 0, Packet::AuthResponse(response), None);
+        self.connection.send(self.ctx, 0, Packet::AuthResponse(response), None);
     }
 
     /// Checks the peer's authentication response.
-    pub(crate) fn response_received(&mut self, theirs: &[u8]) {
+    pub(super) fn response_received(&mut self, theirs: &[u8]) {
         let options = self.connection.options();
         let accepted = CramHmac::by_name(&options.cram_hmac_alg).is_some_and(|hmac| {
             self.connection.handshake.accepts(hmac, options.shared_secret.as_bytes(), theirs)
@@ -148,7 +175,7 @@ impl Resource {
 
     /// Fails authentication because another packet arrived instead. The peer probably has no `cram-hmac-alg`
     /// configured.
-    pub(crate) fn unexpected_packet_during_auth(&mut self, command: Command) {
+    pub(super) fn unexpected_packet_during_auth(&mut self, command: Command) {
         let due = if self.connection.handshake.stage() == HandshakeStage::Challenge {
             "AuthChallenge"
         } else {
@@ -161,14 +188,14 @@ impl Resource {
 
     /// Drops the connection because the peer requires authentication and this node has none configured. The
     /// send queue is drained first, so that the peer can diagnose the mismatch.
-    pub(crate) fn unexpected_challenge(&mut self) {
+    pub(super) fn unexpected_challenge(&mut self) {
         self.ctx.log(Level::Error, "Unexpected data packet P_AUTH_CHALLENGE (0x0010)");
-        self.drop_and_reconnect(C::ProtocolError, true);
+        self.outcome = HandshakeOutcome::Reconnect;
     }
 
     fn authentication_failed(&mut self, why: &str) {
         self.ctx.log(Level::Error, format_args!("Authentication of peer failed: {why}"));
-        self.go_standalone();
+        self.outcome = HandshakeOutcome::StandAlone;
     }
 
     /// Opens the authenticated connection: sends the protocol settings, and each device's sync parameters,
@@ -179,14 +206,14 @@ impl Resource {
         let Some(configuration) = self.connection.configuration() else { return };
         if configuration.params.tentative && self.connection.agreed().protocol < PROTOCOL_TENTATIVE {
             self.ctx.log(Level::Error, "--tentative is not supported by peer");
-            return self.go_standalone();
+            self.outcome = HandshakeOutcome::StandAlone;
+            return;
         }
-
         let packet = protocol_packet(&configuration.options, configuration.params);
-        self.connection.send(&mut self.ctx, 0, Packet::Protocol(packet), None);
+        self.connection.send(self.ctx, 0, Packet::Protocol(packet), None);
         self.begin_integrity();
         let Self { devices, connection, ctx, .. } = self;
-        for device in devices.values_mut() {
+        for device in devices.iter_mut() {
             device.uuid_exchange.connection_opened();
             device.peer_writes.reset_sequence();
             device.catch_up.forget_replies();
@@ -195,11 +222,11 @@ impl Resource {
             device.send_uuids(ctx, connection);
             device.send_state(ctx, connection);
         }
-        self.set_connection_state(C::WFReportParams);
+        self.outcome = HandshakeOutcome::Opened;
     }
 
     /// Handles `P_PROTOCOL`. Disconnects unless the peer's settings are compatible with the local ones.
-    pub(crate) fn protocol_received(&mut self, theirs: &Protocol) {
+    pub(super) fn protocol_received(&mut self, theirs: &Protocol) {
         let Some(configuration) = self.connection.configuration() else { return };
         let ours = protocol_packet(&configuration.options, configuration.params);
         let differs = [
@@ -213,7 +240,7 @@ impl Resource {
         ];
         if let Some((what, _)) = differs.iter().find(|(_, differs)| *differs) {
             self.ctx.log(Level::Error, format_args!("incompatible {what} settings"));
-            return self.disconnect_after_delay();
+            return self.connection.fail_handshake(self.ctx.now);
         }
         self.connection.handshake.protocol_received(theirs);
         self.set_peer_integrity(theirs);
@@ -221,7 +248,7 @@ impl Resource {
 
     /// Handles `P_PROTOCOL_UPDATE` by adopting the peer's new settings. The digest of outgoing packets
     /// remains a local choice.
-    pub(crate) fn protocol_update_received(&mut self, theirs: &Protocol) {
+    pub(super) fn protocol_update_received(&mut self, theirs: &Protocol) {
         self.connection.change_options(|options| {
             options.protocol = match theirs.protocol {
                 1 => ReplicationProtocol::A,
@@ -236,15 +263,10 @@ impl Resource {
         self.set_peer_integrity(theirs);
     }
 
-    /// Limits the protocol version offered in future handshakes. The value is clamped to the supported range.
-    pub fn limit_protocol(&mut self, protocol_max: u32) {
-        self.connection.codec.limit_protocol(protocol_max);
-    }
-
     /// Whether the negotiated version can address all configured volumes. Logs an error if not.
-    pub(crate) fn volumes_fit_protocol(&mut self) -> bool {
+    fn volumes_fit_protocol(&mut self) -> bool {
         let protocol = self.connection.agreed().protocol;
-        let fit = protocol >= PROTOCOL_VOLUMES || self.devices.keys().all(|&volume| volume == 0);
+        let fit = protocol >= PROTOCOL_VOLUMES || self.devices.iter().all(|device| device.volume() == 0);
         if !fit {
             let text = format!("protocol version {protocol} knows no volumes but 0, and there are more here");
             self.ctx.log(Level::Error, text);

@@ -326,6 +326,23 @@ impl Connection {
     pub fn next_deferred(&mut self) -> Option<DeferredPacket> {
         self.deferred.pop_front()
     }
+
+    /// Sends a ping, unless one is already unanswered.
+    pub fn ping(&mut self, ctx: &mut Context) {
+        if self.keepalive.start_ping(ctx.now) {
+            self.send_meta(ctx, 0, Packet::Ping);
+        }
+    }
+
+    /// Schedules going StandAlone after a handshake that found the nodes incompatible.
+    ///
+    /// The delay lets the peer read enough to reach the same conclusion. A peer that saw the sockets close
+    /// first would assume a network failure and keep reconnecting. (Upstream is delayed by its handlers at
+    /// this point.)
+    pub fn fail_handshake(&mut self, now: Instant) {
+        let delay = tenths(self.options().ping_timeout_ds);
+        self.handshake.fail(now + delay);
+    }
 }
 
 /// Returns the body of an acknowledgement that carries a sequence number (those for which upstream calls

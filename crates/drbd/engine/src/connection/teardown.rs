@@ -2,16 +2,16 @@
 
 use drbd_api::code;
 use drbd_format::names::ConnectionState as C;
+use drbd_format::wire::Packet;
 
 use crate::admin::refusal::refused;
 use crate::admin::role_change::FenceResult;
 use crate::connection::handshake::HandshakeStage;
-use crate::event::{Level, SocketId};
-use crate::resource::Resource;
+use crate::event::{Action, Level, SocketId};
+use crate::jobs::Teardown;
 use crate::state::pending_change::PendingStateChange;
-use crate::time::tenths;
 
-impl Resource {
+impl Teardown<'_> {
     /// Handles a socket that the peer closed or that failed.
     pub(crate) fn socket_closed(&mut self, socket: SocketId) {
         if self.connection.sockets.remove_unidentified(socket) {
@@ -26,7 +26,7 @@ impl Resource {
                     self.connection.handshake.data_socket_closed();
                 }
                 self.connection.sockets.vacate(socket);
-                self.dial_later();
+                self.connector().dial_later();
             }
             _ if self.connection.handshake.has_failed() => self.go_standalone(),
             // The peer announced the disconnect.
@@ -47,7 +47,7 @@ impl Resource {
             self.ctx.log(Level::Error, format_args!("malformed packet: {why}"));
         }
         if is_unidentified {
-            return self.close_socket(socket, false);
+            return self.connector().close_socket(socket, false);
         }
         if self.connection.sockets.has_role(socket) {
             self.lose_connection(C::ProtocolError);
@@ -59,7 +59,7 @@ impl Resource {
         self.drop_and_reconnect(why, false);
     }
 
-    pub(crate) fn drop_and_reconnect(&mut self, why: C, drain: bool) {
+    pub(super) fn drop_and_reconnect(&mut self, why: C, drain: bool) {
         if self.connection.handshake.has_failed() {
             return self.go_standalone();
         }
@@ -68,74 +68,64 @@ impl Resource {
             return;
         }
         self.ctx.info("Connection closed");
-        self.start_connecting(was_open);
-    }
-
-    /// Schedules going StandAlone after a handshake that found the nodes incompatible.
-    ///
-    /// The delay lets the peer read enough to reach the same conclusion. A peer that saw the sockets close
-    /// first would assume a network failure and keep reconnecting. (Upstream is delayed by its handlers at
-    /// this point.)
-    pub(crate) fn disconnect_after_delay(&mut self) {
-        let delay = tenths(self.connection.options().ping_timeout_ds);
-        self.connection.handshake.fail(self.ctx.now + delay);
+        self.connector().start_connecting(was_open);
     }
 
     /// Drops the connection and the network configuration. The resource stays StandAlone until the next
     /// `Connect`.
     pub(crate) fn go_standalone(&mut self) {
         self.drop_connection(C::Disconnecting, true);
-        self.connection.unconfigure(&mut self.ctx);
-        self.set_connection_state(C::StandAlone);
+        self.connection.unconfigure(self.ctx);
+        self.connector().set_connection_state(C::StandAlone);
     }
 
     /// Closes all sockets and cleans up the requests in flight. Returns true if there was a connection, or an
     /// attempt, to restart.
     fn drop_connection(&mut self, why: C, drain: bool) -> bool {
-        self.begin_restart_grace(why);
-        self.schedule_final_flush();
-        let had_sockets = self.connection.reset(&mut self.ctx, drain);
+        self.fencer().begin_restart_grace(why);
+        self.epoch_flusher().schedule_final_flush();
+        let had_sockets = self.connection.reset(self.ctx, drain);
         let was_open = self.connection.state() >= C::WFReportParams || self.connection.state() == C::TearDown;
         // Every write that the peer has not confirmed as durable is now out of sync.
         if was_open {
-            self.suspend_before_loss(why);
+            self.suspender().suspend_before_loss(why);
         }
         let lost = self.connection.transfer_log.take_all();
-        self.handle_unconfirmed_writes(lost);
+        self.suspender().handle_unconfirmed_writes(lost);
         self.drop_deferred_packets();
         if was_open {
-            self.set_connection_state(why);
+            self.connector().set_connection_state(why);
         }
-        for volume in self.volumes() {
-            self.abort_resync(volume);
-            self.clean_up_verify(volume);
-            self.drop_throttled_reads(volume);
-            self.drop_unwritten_peer_writes(volume);
-            self.fail_remote_writes(volume);
-            self.retry_remote_reads(volume);
+        for volume in self.devices.volumes() {
+            self.volume_jobs().resync(volume, |resync| resync.abort());
+            self.volume_jobs().verify(volume, |verify| verify.clean_up());
+            self.peer_reader().drop_throttled_reads(volume);
+            self.peer_writer().drop_unwritten_peer_writes(volume);
+            self.writer().fail_remote_writes(volume);
+            self.reader().retry_remote_reads(volume);
         }
-        self.finish_settled_flushes();
+        self.flusher().finish_settled_flushes();
         if was_open {
-            self.fence_lost_peer();
+            self.fencer().fence_lost_peer();
         }
         match self.connection.pending_change.take() {
             Some(PendingStateChange::Primary(promotion)) => {
-                self.promote_after_fencing(promotion, FenceResult::NotRun)
+                self.roles().promote_after_fencing(promotion, FenceResult::NotRun)
             }
             Some(PendingStateChange::Detach { ticket, volume }) => {
-                self.detach_reply_received(ticket, volume, code::SUCCESS)
+                self.detacher().detach_reply_received(ticket, volume, code::SUCCESS)
             }
             Some(PendingStateChange::Resync { ticket, .. }) => {
-                self.reply(ticket, Err(refused(code::NEED_CONNECTION)))
+                self.ctx.reply(ticket, Err(refused(code::NEED_CONNECTION)))
             }
             Some(PendingStateChange::Disconnect { ticket, .. }) if why != C::Disconnecting => {
                 // The connection failed during the disconnect request, which has the same result.
-                self.connection.unconfigure(&mut self.ctx);
-                self.set_connection_state(C::StandAlone);
-                self.reply(ticket, Ok(Vec::new()));
+                self.connection.unconfigure(self.ctx);
+                self.connector().set_connection_state(C::StandAlone);
+                self.ctx.reply(ticket, Ok(Vec::new()));
                 return false;
             }
-            Some(PendingStateChange::Disconnect { ticket, .. }) => self.reply(ticket, Ok(Vec::new())),
+            Some(PendingStateChange::Disconnect { ticket, .. }) => self.ctx.reply(ticket, Ok(Vec::new())),
             None => {}
         }
         had_sockets || was_open
@@ -150,6 +140,35 @@ impl Resource {
                 "the peer was fenced: refusing its connections until the next connect command",
             );
             self.lose_connection(C::NetworkFailure);
+        }
+    }
+
+    /// Drops the connection after a digest mismatch. The peer marks its unacknowledged writes out of sync and
+    /// resends them in the next resync.
+    pub(crate) fn digest_mismatch(&mut self, socket: SocketId, volume: u16, packet: &Packet, bytes: u32) {
+        if !self.connection.sockets.is_data(socket) {
+            return;
+        }
+        let minor = self.devices.get(volume).map_or(0, |d| d.minor());
+        match packet {
+            Packet::Data(data) | Packet::RsDataReply(data) => self.ctx.log(
+                Level::Error,
+                format_args!("drbd{minor}: Digest integrity check FAILED: {} +{bytes}", data.sector),
+            ),
+            _ => self
+                .ctx
+                .log(Level::Error, format_args!("drbd{minor}: Digest integrity check FAILED. Broken NICs?")),
+        }
+        self.lose_connection(C::ProtocolError);
+    }
+
+    /// Discards the queued packets and pending resize notifications of a lost connection.
+    fn drop_deferred_packets(&mut self) {
+        while let Some(deferred) = self.connection.next_deferred() {
+            self.ctx.out.extend(deferred.payload.map(|(payload, _)| Action::Release { payload }));
+        }
+        for device in self.devices.iter_mut() {
+            device.resize.take_resync_after_peer_size();
         }
     }
 }

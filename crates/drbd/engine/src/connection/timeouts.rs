@@ -8,113 +8,106 @@ use std::time::Duration;
 
 use drbd_api::admin::NetOptions;
 use drbd_format::names::ConnectionState as C;
-use drbd_format::wire::Packet;
 
-use crate::connection::handshake::HandshakeStage;
+use crate::connection::Connection;
 use crate::connection::keepalive::Liveness;
 use crate::device::Device;
+use crate::devices::Devices;
 use crate::event::{Level, SocketId};
-use crate::resource::Resource;
+use crate::jobs::Timeouts;
 use crate::time::{Instant, tenths};
 
-impl Resource {
-    /// Answers the peer's ping. Drops the connection if the peer keeps pinging without reading the answers.
-    pub(crate) fn ping_received(&mut self) {
-        if self.connection.handshake.stage() == HandshakeStage::Sockets {
-            // The peer believes that it is connected, but one of its sockets is unknown here. The missing
-            // answer makes it reconnect.
-            return;
-        }
-        if !self.connection.send_queues.account_ping_ack(&self.connection.sockets) {
-            return self.protocol_error("more pings than it reads answers");
-        }
-        self.connection.send_meta(&mut self.ctx, 0, Packet::PingAck);
-    }
+/// Returns when the oldest unacknowledged write was sent or, if there is none, an unconfirmed barrier. The
+/// text names the missing answer for the log.
+fn oldest_unanswered(connection: &Connection, devices: &Devices) -> Option<(Instant, &'static str)> {
+    let write = devices.iter().filter_map(|d| d.requests.oldest_unacked()).min();
+    let barrier = || connection.barriers.awaits_ack_since(&connection.transfer_log);
+    write.map(|at| (at, "finish a request")).or_else(|| Some((barrier()?, "answer a P_BARRIER")))
+}
 
-    /// Whether the driver should merge consecutive sends into full segments (`tcp-cork`).
-    pub fn corks(&self) -> bool {
-        self.connection.configuration().is_none_or(|c| c.options.tcp_cork)
+/// Returns when the next of the connection's timers expires.
+pub(crate) fn connection_deadline(connection: &Connection, devices: &Devices) -> Option<Instant> {
+    let options = connection.options();
+    let always = [
+        connection.dialer.deadline(),
+        connection.handshake.deadline(tenths(options.socket_check_timeout_ds)),
+        connection.sockets.unidentified_since().map(|since| since + connection.handshake_timeout()),
+    ];
+    if connection.configuration().is_none() || !connection.is_open() {
+        return always.into_iter().flatten().min();
     }
+    let missing_ack = devices.iter().filter_map(|d| d.peer_writes.awaits_sequence_since()).min();
+    let while_open = [
+        connection.peer_epochs.flush_due(),
+        Some(connection.keepalive.deadline(options)),
+        missing_ack.map(|since| since + tenths(options.ping_timeout_ds)),
+        connection
+            .request_timeout()
+            .and_then(|limit| Some(oldest_unanswered(connection, devices)?.0 + limit)),
+        connection.send_queues.deadline(tenths(options.timeout_ds)),
+    ];
+    always.into_iter().chain(while_open).flatten().min()
+}
 
-    /// Whether the driver must encrypt the sockets (`tls`).
-    pub fn wants_tls(&self) -> bool {
-        self.connection.configuration().is_some_and(|c| c.options.tls)
-    }
-
-    /// Sends a ping, unless one is already unanswered.
-    pub(crate) fn ping(&mut self) {
-        if self.connection.keepalive.start_ping(self.ctx.now) {
-            self.connection.send_meta(&mut self.ctx, 0, Packet::Ping);
-        }
-    }
-
+impl Timeouts<'_> {
     /// Records that a socket's send queue is blocked, which restarts its timeout, or that the queue is empty.
     pub(crate) fn send_blocked(&mut self, socket: SocketId, waits: bool) {
         self.connection.send_queues.update(&self.connection.sockets, socket, waits, self.ctx.now);
         if !waits && self.connection.sockets.is_data(socket) {
-            self.send_queue_drained();
+            self.writer().send_queue_drained();
         }
     }
 
     /// Runs the connection's timers: connection attempts, handshake, pings, and request timeouts.
-    pub(crate) fn handle_timers(&mut self) {
+    pub(crate) fn run_due(&mut self) {
         let now = self.ctx.now;
-        self.retry_promotion_if_due();
         if self.connection.dialer.take_due(now) {
-            self.dial();
+            self.connector().dial();
         }
         if self.connection.handshake.is_standalone_due(now) {
-            return self.go_standalone();
+            return self.teardown().go_standalone();
         }
         self.close_unidentified_sockets();
         if self.connection.handshake.is_checking_sockets() {
-            self.start_handshake_if_ready();
+            self.connector().negotiate(|negotiator| negotiator.start_handshake_if_ready());
         }
         if self.connection.handshake.is_timed_out(now) {
             self.ctx.log(Level::Error, "handshake timed out: the peer did not answer; reconnecting");
-            return self.lose_connection(C::NetworkFailure);
+            return self.teardown().lose_connection(C::NetworkFailure);
         }
         if !self.connection.is_open() {
             return;
         }
         match self.connection.keepalive.check(now, self.connection.options()) {
             Liveness::Alive => {}
-            Liveness::PingDue => self.ping(),
+            Liveness::PingDue => self.connection.ping(self.ctx),
             Liveness::Dead => {
                 self.ctx.log(Level::Error, "PingAck did not arrive in time.");
-                return self.lose_connection(C::NetworkFailure);
+                return self.teardown().lose_connection(C::NetworkFailure);
             }
         }
         let ping_timeout = tenths(self.connection.options().ping_timeout_ds);
         let missed = |d: &Device| {
             d.peer_writes.awaits_sequence_since().is_some_and(|since| now.since(since) >= ping_timeout)
         };
-        if self.devices.values().any(missed) {
+        if self.devices.iter().any(missed) {
             self.ctx.log(Level::Error, "Timed out waiting for missing ack packets; disconnecting");
-            return self.lose_connection(C::ProtocolError);
+            return self.teardown().lose_connection(C::ProtocolError);
         }
         if self.is_request_overdue() || self.is_socket_stuck() {
-            self.lose_connection(C::Timeout);
+            self.teardown().lose_connection(C::Timeout);
         }
     }
 
     /// Whether the oldest unacknowledged write has timed out or, if there is none, the last barrier.
     fn is_request_overdue(&mut self) -> bool {
         let Some(limit) = self.connection.request_timeout() else { return false };
-        let Some((since, what)) = self.oldest_unanswered() else { return false };
+        let Some((since, what)) = oldest_unanswered(self.connection, self.devices) else { return false };
         let waited = self.ctx.now.since(since);
         if waited >= limit {
             self.log_overdue(what, waited);
         }
         waited >= limit
-    }
-
-    /// Returns when the oldest unacknowledged write was sent or, if there is none, an unconfirmed barrier. The
-    /// text names the missing answer for the log.
-    fn oldest_unanswered(&self) -> Option<(Instant, &'static str)> {
-        let write = self.devices.values().filter_map(|d| d.requests.oldest_unacked()).min();
-        let barrier = || self.connection.barriers.awaits_ack_since(&self.connection.transfer_log);
-        write.map(|at| (at, "finish a request")).or_else(|| Some((barrier()?, "answer a P_BARRIER")))
     }
 
     fn log_overdue(&mut self, what: &str, waited: Duration) {
@@ -142,7 +135,7 @@ impl Resource {
             return true;
         }
         self.ctx.log(Level::Error, format_args!("sock_sendmsg time expired, ko = {left}"));
-        self.ping();
+        self.connection.ping(self.ctx);
         false
     }
 
@@ -150,31 +143,7 @@ impl Resource {
     fn close_unidentified_sockets(&mut self) {
         let timeout = self.connection.handshake_timeout();
         while let Some(socket) = self.connection.sockets.take_silent(self.ctx.now, timeout) {
-            self.close_socket(socket, false);
+            self.connector().close_socket(socket, false);
         }
-    }
-
-    /// Returns when the next of the connection's timers expires.
-    pub(crate) fn connection_deadline(&self) -> Option<Instant> {
-        let connection = &self.connection;
-        let options = connection.options();
-        let always = [
-            connection.dialer.deadline(),
-            connection.handshake.deadline(tenths(options.socket_check_timeout_ds)),
-            connection.sockets.unidentified_since().map(|since| since + connection.handshake_timeout()),
-            self.promotion_retry.map(|(at, _)| at),
-        ];
-        if connection.configuration().is_none() || !connection.is_open() {
-            return always.into_iter().flatten().min();
-        }
-        let missing_ack = self.devices.values().filter_map(|d| d.peer_writes.awaits_sequence_since()).min();
-        let while_open = [
-            connection.peer_epochs.flush_due(),
-            Some(connection.keepalive.deadline(options)),
-            missing_ack.map(|since| since + tenths(options.ping_timeout_ds)),
-            connection.request_timeout().and_then(|limit| Some(self.oldest_unanswered()?.0 + limit)),
-            connection.send_queues.deadline(tenths(options.timeout_ds)),
-        ];
-        always.into_iter().chain(while_open).flatten().min()
     }
 }

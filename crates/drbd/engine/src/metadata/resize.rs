@@ -11,14 +11,13 @@ use drbd_format::meta::{AlSize, Layout, MetaFlags};
 use drbd_format::names::{ConnectionState as C, Role};
 
 use crate::admin::refusal::refused;
-use crate::connection::state::DeferredPacket;
 use crate::device::Device;
-use crate::event::{Action, CommandId, IoFault, Level, MetaBlock, MetaStep, Tag};
+use crate::event::{CommandId, IoFault, Level, MetaBlock, MetaStep, Tag};
+use crate::jobs::Resizer;
 use crate::metadata::md_sync::take_dirty_pages;
 use crate::metadata::resize_state::{ResizeCause, ResizePlan, Resizing, flags};
 use crate::metadata::sizes::new_size;
 use crate::request::disk_ops::DiskOpKind;
-use crate::resource::Resource;
 
 /// The first protocol version that supports `--assume-clean`.
 const PROTOCOL_ASSUME_CLEAN: u32 = 93;
@@ -98,16 +97,16 @@ impl Device {
     }
 }
 
-impl Resource {
+impl Resizer<'_> {
     /// Validates and starts a `resize` command, or queues it behind the resize in progress.
     pub(crate) fn resize(&mut self, ticket: CommandId, volume: u16, params: ResizeParams) {
         let protocol = self.connection.agreed().protocol;
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         if device.resize.is_active() {
             return device.resize.queue_command(ticket, params);
         }
         if let Err(error_code) = device.check_resize(&params, protocol) {
-            return self.reply(ticket, Err(refused(error_code)));
+            return self.ctx.reply(ticket, Err(refused(error_code)));
         }
         let Some(disk) = &mut device.disk else { return };
         disk.known_bytes = disk.sizes.data_bytes;
@@ -119,24 +118,24 @@ impl Resource {
             Ok(Some(plan)) => self.begin_resize(volume, plan, ResizeCause::Command { ticket, flags }),
             Ok(None) => self.finish_resize_command(volume, ticket, flags, false),
             Err(error_code) => {
-                if let Some(disk) = self.devices.get_mut(&volume).and_then(|d| d.disk.as_mut()) {
+                if let Some(disk) = self.devices.get_mut(volume).and_then(|d| d.disk.as_mut()) {
                     disk.options.size_sectors = previous_size;
                 }
-                self.reply(ticket, Err(refused(error_code)));
+                self.ctx.reply(ticket, Err(refused(error_code)));
             }
         }
     }
 
     /// Computes the size and layout that both disks and the configured size allow. Returns `None` if nothing
     /// changes.
-    pub(crate) fn determine_size(
+    pub(super) fn determine_size(
         &mut self,
         volume: u16,
         flags: u16,
         al: Option<AlSize>,
     ) -> Result<Option<ResizePlan>, i32> {
         let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return Ok(None) };
+        let Some(device) = devices.get_mut(volume) else { return Ok(None) };
         let (state, known) = (device.state(), device.size_sectors());
         let Some(disk) = &device.disk else { return Ok(None) };
         let layout = match al {
@@ -167,8 +166,8 @@ impl Resource {
         Ok((size != 0 && device.needs_resize(size, &layout)).then_some(plan))
     }
 
-    pub(crate) fn begin_resize(&mut self, volume: u16, plan: ResizePlan, cause: ResizeCause) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+    pub(super) fn begin_resize(&mut self, volume: u16, plan: ResizePlan, cause: ResizeCause) {
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let before = device.size_sectors();
         device.resize.begin(Resizing { plan, cause, before });
         self.resize_if_drained(volume);
@@ -179,7 +178,7 @@ impl Resource {
     /// is deferred behind the resize.
     pub(crate) fn resize_if_drained(&mut self, volume: u16) {
         let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
+        let Some(device) = devices.get_mut(volume) else { return };
         let Some(plan) = device.resize.unwritten_plan() else { return };
         let is_drained = !device.requests.is_using_disk()
             && device.peer_writes.count() == 0
@@ -196,15 +195,15 @@ impl Resource {
     /// Handles the completion of a resize's metadata job.
     pub(crate) fn resize_written(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         if outcome.is_err() {
-            self.disk_failed(volume);
+            self.disk_failures().disk_failed(volume);
         }
-        if self.devices.get(&volume).is_some_and(|d| d.resize.awaits_job(tag)) {
+        if self.devices.get(volume).is_some_and(|d| d.resize.awaits_job(tag)) {
             self.finish_resize(volume, outcome.is_ok());
         }
     }
 
     fn finish_resize(&mut self, volume: u16, is_written: bool) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let Some(Resizing { plan, cause, before }) = device.resize.finish() else { return };
         let is_written = is_written && device.disk.is_some();
         if is_written && before != plan.size {
@@ -215,10 +214,10 @@ impl Resource {
             ResizeCause::Command { ticket, flags } if is_written => {
                 self.finish_resize_command(volume, ticket, flags, grew)
             }
-            ResizeCause::Command { ticket, .. } => self.reply(ticket, Err(refused(code::IO_MD_DISK))),
+            ResizeCause::Command { ticket, .. } => self.ctx.reply(ticket, Err(refused(code::IO_MD_DISK))),
             ResizeCause::Peer(peer_sizes) => self.peer_size_applied(volume, peer_sizes, grew),
         }
-        let next = self.devices.get_mut(&volume).and_then(|d| d.resize.next_command());
+        let next = self.devices.get_mut(volume).and_then(|d| d.resize.next_command());
         if let Some((ticket, params)) = next {
             self.resize(ticket, volume, params);
         }
@@ -227,7 +226,7 @@ impl Resource {
     /// Finishes a `resize` command and sends the new size to the peer, which replies with its own.
     fn finish_resize_command(&mut self, volume: u16, ticket: CommandId, flags: u16, grew: bool) {
         let Self { devices, ctx, connection, .. } = self;
-        if let Some(device) = devices.get_mut(&volume).filter(|d| d.state().conn == C::Connected) {
+        if let Some(device) = devices.get_mut(volume).filter(|d| d.state().conn == C::Connected) {
             if grew {
                 device.resize.resync_after_peer_size();
             }
@@ -237,32 +236,6 @@ impl Resource {
             sizes.c_size = 0;
             connection.send(ctx, volume, drbd_format::wire::Packet::Sizes(sizes), None);
         }
-        self.reply(ticket, Ok(Vec::new()));
-    }
-
-    /// Whether packets from the data socket must be queued, behind a resize that the peer caused or behind
-    /// other queued packets.
-    pub(crate) fn is_deferring_packets(&self) -> bool {
-        self.connection.has_deferred() || self.devices.values().any(|d| d.resize.is_caused_by_peer())
-    }
-
-    /// Processes the packets that were queued during a resize.
-    pub(crate) fn process_deferred_packets(&mut self) {
-        while !self.devices.values().any(|d| d.resize.is_caused_by_peer()) {
-            let Some(DeferredPacket { volume, packet, payload }) = self.connection.next_deferred() else {
-                return;
-            };
-            self.on_data_socket(volume, packet, payload);
-        }
-    }
-
-    /// Discards the queued packets and pending resize notifications of a lost connection.
-    pub(crate) fn drop_deferred_packets(&mut self) {
-        while let Some(deferred) = self.connection.next_deferred() {
-            self.ctx.out.extend(deferred.payload.map(|(payload, _)| Action::Release { payload }));
-        }
-        for device in self.devices.values_mut() {
-            device.resize.take_resync_after_peer_size();
-        }
+        self.ctx.reply(ticket, Ok(Vec::new()));
     }
 }

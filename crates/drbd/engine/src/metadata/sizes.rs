@@ -9,8 +9,8 @@ use drbd_format::wire::Sizes;
 use crate::context::Context;
 use crate::device::Device;
 use crate::event::{Action, Level};
+use crate::jobs::Resizer;
 use crate::metadata::resize_state::{PeerSizes, ResizeCause, flags};
-use crate::resource::Resource;
 use crate::state::State;
 
 /// Returns the smaller value, treating 0 as unset.
@@ -46,11 +46,11 @@ impl Device {
     }
 }
 
-impl Resource {
+impl Resizer<'_> {
     /// Records the measured disk sizes. External metadata never moves, so the new capacity then applies at
     /// once.
     pub(crate) fn disk_measured(&mut self, volume: u16, sizes: DiskSizes) {
-        let Some(disk) = self.devices.get_mut(&volume).and_then(|d| d.disk.as_mut()) else { return };
+        let Some(disk) = self.devices.get_mut(volume).and_then(|d| d.disk.as_mut()) else { return };
         disk.sizes = sizes;
         if disk.placement != drbd_format::meta::Placement::Internal {
             disk.layout.usable_sectors = disk.present_layout().usable_sectors;
@@ -59,8 +59,8 @@ impl Resource {
 
     /// Handles the peer's `P_SIZES`.
     pub(crate) fn sizes_received(&mut self, volume: u16, sizes: Sizes) {
-        let Some(device) = self.devices.get_mut(&volume) else {
-            return self.protocol_error("packet for a volume that is not configured on this node");
+        let Some(device) = self.devices.get_mut(volume) else {
+            return self.teardown().protocol_error("packet for a volume that is not configured on this node");
         };
         device.peer_disk.update(&sizes);
         if device.disk.is_some() {
@@ -72,7 +72,7 @@ impl Resource {
 
     fn sizes_received_with_disk(&mut self, volume: u16, sizes: Sizes) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
+        let Some(device) = devices.get_mut(volume) else { return };
         let (state, known) = (device.state(), device.size_sectors());
         let Some(disk) = &mut device.disk else { return };
         let (own, configured) = (disk.capacity_sectors(), disk.options.size_sectors);
@@ -89,7 +89,7 @@ impl Resource {
                 Level::Error,
                 format_args!("The peer's disk size is too small! ({new} < {known} sectors)"),
             );
-            return self.go_standalone();
+            return self.teardown().go_standalone();
         }
         if u_size != configured {
             disk.options.size_sectors = u_size;
@@ -109,14 +109,14 @@ impl Resource {
         match self.determine_size(volume, peer_sizes.flags, None) {
             Ok(Some(plan)) => self.begin_resize(volume, plan, ResizeCause::Peer(peer_sizes)),
             Ok(None) => self.peer_size_applied(volume, peer_sizes, false),
-            Err(_) => self.protocol_error("a size that leaves no room for the meta-data"),
+            Err(_) => self.teardown().protocol_error("a size that leaves no room for the meta-data"),
         }
     }
 
     /// A diskless node adopts the peer's device size, not its disk's capacity: the detached local disk may be
     /// the smaller one.
     fn sizes_received_diskless(&mut self, volume: u16, sizes: Sizes) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let (role, known) = (device.state().role, device.size_sectors());
         let new = [sizes.c_size, sizes.u_size, sizes.d_size].into_iter().find(|&s| s != 0).unwrap_or(0);
         if new != 0 && new != known {
@@ -132,7 +132,7 @@ impl Resource {
                         "The peer's device size is too small! ({new} < {known} sectors); demote me first!"
                     ),
                 );
-                return self.go_standalone();
+                return self.teardown().go_standalone();
             } else {
                 self.set_size(volume, new);
             }
@@ -147,9 +147,9 @@ impl Resource {
 
     /// Finishes handling the peer's `P_SIZES`: replies with the local size if it differs, and resyncs any
     /// added space.
-    pub(crate) fn peer_size_applied(&mut self, volume: u16, peer_sizes: PeerSizes, grew: bool) {
+    pub(super) fn peer_size_applied(&mut self, volume: u16, peer_sizes: PeerSizes, grew: bool) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
+        let Some(device) = devices.get_mut(volume) else { return };
         let disk_changed = device.disk.as_mut().is_some_and(|disk| {
             std::mem::replace(&mut disk.known_bytes, disk.sizes.data_bytes) != disk.sizes.data_bytes
         });
@@ -175,8 +175,8 @@ impl Resource {
     }
 
     /// Starts the resync of the added space after both nodes have grown. The Primary is the source.
-    pub(crate) fn resync_after_growth(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+    fn resync_after_growth(&mut self, volume: u16) {
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let state = device.state();
         self.ctx.info("Resync of new storage after online grow");
         let is_source = if state.role == state.peer {
@@ -185,16 +185,16 @@ impl Resource {
             state.role == Role::Primary
         };
         if is_source {
-            self.begin_resync(volume, C::SyncSource);
+            self.resync_starter().begin_resync(volume, C::SyncSource);
         } else {
             device.resync_setup.await_growth_resync(state.disk);
-            self.transition(volume, State { conn: C::WFSyncUUID, ..state });
+            self.transitions().apply(volume, State { conn: C::WFSyncUUID, ..state });
         }
     }
 
     /// Starts the resync of space that was added while a disk was detached, once both disks are attached.
     pub(crate) fn resync_after_negotiation(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         if device.resize.take_resync_after_negotiation(device.state()) && device.state().conn == C::Connected
         {
             self.resync_after_growth(volume);
@@ -203,13 +203,13 @@ impl Resource {
 
     /// Sets the device size and reports it to the driver.
     pub(crate) fn set_size(&mut self, volume: u16, sectors: u64) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         device.set_size(sectors);
         self.report_size(volume);
     }
 
-    pub(crate) fn report_size(&mut self, volume: u16) {
-        let Some(device) = self.devices.get(&volume) else { return };
+    pub(super) fn report_size(&mut self, volume: u16) {
+        let Some(device) = self.devices.get(volume) else { return };
         let (minor, sectors) = (device.minor(), device.size_sectors());
         self.ctx.info(format_args!("drbd{minor}: size = {} KB", sectors / 2));
         self.ctx.out.push(Action::Resized { volume, sectors });

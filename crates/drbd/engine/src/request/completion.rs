@@ -1,10 +1,13 @@
-//! Dispatches the completions of disk operations and inspections.
+//! Dispatches the completions of disk operations, inspections and handlers.
 
+use crate::admin::running_handlers::Continuation;
 use crate::event::{Action, InspectionResult, IoFault, Payload, Tag};
+use crate::handlers::HandlerRun;
+use crate::jobs::Completions;
+use crate::metadata::waiters::{DurableWaiter, OnDurable};
 use crate::request::disk_ops::DiskOpKind;
-use crate::resource::Resource;
 
-impl Resource {
+impl Completions<'_> {
     pub(crate) fn io_done(&mut self, tag: Tag, outcome: Result<(), IoFault>) {
         let Some((volume, kind)) = self.finish_disk_op(tag) else {
             // The operation hung in a disk that was detached by force. No request waits for its data any
@@ -12,39 +15,68 @@ impl Resource {
             return self.ctx.out.push(Action::Release { payload: Payload(tag.0) });
         };
         match kind {
-            DiskOpKind::Fragment => self.fragment_written(volume, tag, outcome),
-            DiskOpKind::Read => self.local_read_done(volume, tag, outcome),
+            DiskOpKind::Fragment => self.writer().fragment_written(volume, tag, outcome),
+            DiskOpKind::Read => {
+                if let Some(read) = self.reader().local_read_done(volume, tag, outcome) {
+                    self.disk_failures().data_io_failed(volume, read.range);
+                    // The peer may still have the data.
+                    self.reader().begin_read(volume, read.request, read.range);
+                }
+            }
             DiskOpKind::Flush => self.local_flush_done(volume, tag, outcome),
-            DiskOpKind::PeerWrite { write } => self.peer_write_done(volume, write, outcome),
-            DiskOpKind::PeerRead => self.peer_read_done(volume, tag, outcome),
-            DiskOpKind::VerifyRead { range } => self.verify_read_done(volume, tag, range, outcome),
+            DiskOpKind::PeerWrite { write } => self.peer_writer().peer_write_done(volume, write, outcome),
+            DiskOpKind::PeerRead => self.peer_reader().peer_read_done(volume, tag, outcome),
+            DiskOpKind::VerifyRead { range } => {
+                self.locks().unlock(volume, range);
+                self.volume_jobs().verify(volume, |verify| verify.read_done(tag, range, outcome));
+            }
             // These are inspections, which complete with `Event::Inspected` instead.
             DiskOpKind::PeerReadInspection
             | DiskOpKind::VerifyCompare { .. }
             | DiskOpKind::Checksum { .. } => {}
-            DiskOpKind::ChecksumRead { range } => self.checksum_read_done(volume, tag, range, outcome),
-            DiskOpKind::ResyncWrite { sector } => self.resync_written(volume, sector, tag, outcome),
+            DiskOpKind::ChecksumRead { range } => {
+                self.volume_jobs().resync(volume, |resync| resync.checksum_read_done(tag, range, outcome))
+            }
+            DiskOpKind::ResyncWrite { sector } => {
+                self.volume_jobs().resync(volume, |resync| resync.write_done(sector, tag, outcome))
+            }
             DiskOpKind::OrphanedResyncWrite { range, payload } => {
                 if let Some(payload) = payload {
                     self.ctx.out.push(Action::Release { payload });
                 }
-                self.unlock(volume, range);
-                self.release_gate(volume, range);
+                self.locks().unlock(volume, range);
+                self.locks().release_gate(volume, range);
             }
-            DiskOpKind::EpochFlush { incarnation } => self.epoch_flush_done(volume, incarnation, outcome),
-            DiskOpKind::FinalFlush => self.final_flush_done(volume, tag, outcome),
-            DiskOpKind::ActivityLog => self.activity_log_written(volume, outcome),
+            // The epochs stay unconfirmed. Dropping the disk also drops the connection, so the peer marks
+            // their writes out of sync.
+            DiskOpKind::EpochFlush { .. } if outcome.is_err() => self.disk_failures().disk_failed(volume),
+            DiskOpKind::EpochFlush { incarnation } => self.epoch_flusher().epoch_flush_done(incarnation),
+            DiskOpKind::FinalFlush => {
+                if self.epoch_flusher().final_flush_done(volume, tag) && outcome.is_err() {
+                    self.disk_failures().disk_failed(volume);
+                }
+            }
+            DiskOpKind::ActivityLog => self.activity_log_writer().transaction_written(volume, outcome),
             DiskOpKind::SuperBlock(version) => self.superblock_written(volume, version, outcome),
             DiskOpKind::BitmapPages | DiskOpKind::FreshActivityLog => {
                 if outcome.is_err() {
-                    self.disk_failed(volume);
+                    self.disk_failures().disk_failed(volume);
                 }
             }
-            DiskOpKind::BitmapBeforeExchange => self.bitmap_written_before_exchange(volume, tag, outcome),
-            DiskOpKind::BitmapBeforeFullSync => self.bitmap_written_before_full_resync(volume, tag, outcome),
-            DiskOpKind::BitmapBeforeResync => self.bitmap_written_before_resync(volume, tag, outcome),
-            DiskOpKind::Resize => self.resize_written(volume, tag, outcome),
-            DiskOpKind::ResyncEnd => self.resync_end_durable(volume, tag, outcome),
+            DiskOpKind::BitmapBeforeExchange => {
+                self.resync_starter().bitmap_written_before_exchange(volume, tag, outcome)
+            }
+            DiskOpKind::BitmapBeforeFullSync => {
+                self.resync_starter().bitmap_written_before_full_resync(volume, tag, outcome)
+            }
+            DiskOpKind::BitmapBeforeResync => {
+                self.resync_starter().bitmap_written_before_resync(volume, tag, outcome)
+            }
+            DiskOpKind::Resize => self.resizer().resize_written(volume, tag, outcome),
+            DiskOpKind::ResyncEnd => {
+                let is_detaching = self.waiters.is_detaching(self.connection, volume);
+                self.volume_jobs().resync(volume, |resync| resync.end_durable(tag, outcome, is_detaching));
+            }
         }
     }
 
@@ -53,12 +85,13 @@ impl Resource {
     pub(crate) fn inspected(&mut self, tag: Tag, finding: InspectionResult) {
         let Some((volume, kind)) = self.finish_disk_op(tag) else { return };
         match kind {
-            DiskOpKind::PeerReadInspection => self.peer_read_inspected(volume, tag, finding),
-            DiskOpKind::Checksum { range, block } => {
-                self.checksum_computed(volume, tag, range, block, finding)
-            }
+            DiskOpKind::PeerReadInspection => self.peer_reader().peer_read_inspected(volume, tag, finding),
+            DiskOpKind::Checksum { range, block } => self
+                .volume_jobs()
+                .resync(volume, |resync| resync.checksum_computed(tag, range, block, finding)),
             DiskOpKind::VerifyCompare { range, block, digest } => {
-                self.verify_block_inspected(volume, tag, range, [block, digest], finding);
+                self.volume_jobs()
+                    .verify(volume, |verify| verify.block_inspected(tag, range, [block, digest], finding));
             }
             _ => {}
         }
@@ -66,6 +99,66 @@ impl Resource {
 
     /// Removes a pending disk operation, and returns its volume and purpose.
     fn finish_disk_op(&mut self, tag: Tag) -> Option<(u16, DiskOpKind)> {
-        self.devices.iter_mut().find_map(|(&volume, device)| Some((volume, device.disk_ops.finish(tag)?)))
+        self.devices.iter_mut().find_map(|device| Some((device.volume(), device.disk_ops.finish(tag)?)))
+    }
+
+    /// Handles the completion of a superblock write.
+    fn superblock_written(&mut self, volume: u16, version: u64, outcome: Result<(), IoFault>) {
+        if let Some(disk) = self.devices.get_mut(volume).and_then(|d| d.disk.as_mut()) {
+            disk.sync.write_done(version, outcome);
+        }
+        if outcome.is_err() {
+            self.disk_failures().disk_failed(volume);
+        }
+    }
+
+    /// Runs the deferred work whose superblock version is now durable.
+    pub(crate) fn run_durable_waiters(&mut self) {
+        for DurableWaiter { volume, then, .. } in self.waiters.take_ready(self.devices) {
+            match then {
+                OnDurable::Reply { ticket, warnings } => self.ctx.reply(ticket, Ok(warnings)),
+                OnDurable::Complete { request } => {
+                    self.writer().fail_write_if_lost(volume, request);
+                    self.writer().complete_write(volume, request);
+                }
+                OnDurable::PeerWrite { tag } => {
+                    self.peer_writer().log_peer_write(volume, tag);
+                    // The activity log was already checked for this event, and the next event may be far off.
+                    self.activity_log_writer().write_if_due(volume);
+                }
+                OnDurable::BeginResync { attempt } => {
+                    self.resync_starter().sync_uuid_durable(volume, attempt)
+                }
+                OnDurable::Detach { ticket } => self.detacher().finish_detach(ticket, volume),
+                OnDurable::AgreeToPromotion { incarnation } => {
+                    self.state_requests().agree_to_promotion(volume, incarnation)
+                }
+            }
+        }
+    }
+
+    /// Handles the local disk's completion of an application flush.
+    fn local_flush_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+        if let Some(device) = self.devices.get_mut(volume) {
+            device.requests.local_flush_done(tag, outcome);
+        }
+        if outcome.is_err() {
+            self.disk_failures().disk_failed(volume);
+        }
+        self.flusher().finish_flush_if_done(volume, tag);
+    }
+
+    /// Continues the work that waited for a handler.
+    pub(crate) fn handler_exited(&mut self, run: HandlerRun, status: u8) {
+        let Some((handler, after)) = self.handler_runner().record_exit(run, status) else { return };
+        match after {
+            Continuation::Nothing => {}
+            Continuation::Fence { connect_count, reason } => {
+                self.fencer().fence_handler_exited(status, connect_count, reason)
+            }
+            Continuation::Resync { volume } => {
+                self.resync_starter().before_resync_handler_exited(volume, run, handler, status)
+            }
+        }
     }
 }

@@ -19,17 +19,17 @@ use drbd_format::wire::BlockAck;
 use units::SectorRange;
 
 use crate::event::{Action, Tag};
+use crate::jobs::{PeerWriter, Writer};
 use crate::request::peer_requests::OrphanedWrites;
 use crate::request::range_locks::LockOwner;
-use crate::resource::Resource;
 
-impl Resource {
+impl PeerWriter<'_> {
     /// Admits a peer write. The resolver first waits for all acknowledgements that the peer sent before the
     /// write, because it must know whether the peer's write or its own came first.
-    pub(crate) fn sequence_peer_write(&mut self, volume: u16, tag: Tag) {
+    pub(super) fn sequence_peer_write(&mut self, volume: u16, tag: Tag) {
         let must_sequence = self.connection.sockets.resolves_conflicts() && self.connection.two_primaries();
         let now = self.ctx.now;
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let Some(sequence) = device.peer_writes.get(tag).map(|write| write.sequence) else { return };
         if must_sequence {
             device.peer_writes.await_sequence(tag, now);
@@ -42,14 +42,14 @@ impl Resource {
     /// Records the sequence number of a processed acknowledgement, and admits the peer writes that waited for
     /// it.
     pub(crate) fn ack_sequence_received(&mut self, volume: u16, sequence: u32) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         device.peer_writes.update_peer_seq(sequence);
         self.admit_early_writes(volume);
     }
 
     fn admit_early_writes(&mut self, volume: u16) {
         while let Some(tag) =
-            self.devices.get_mut(&volume).and_then(|d| d.peer_writes.next_in_sequence(self.ctx.now))
+            self.devices.get_mut(volume).and_then(|d| d.peer_writes.next_in_sequence(self.ctx.now))
         {
             self.admit_peer_write(volume, tag);
         }
@@ -61,7 +61,7 @@ impl Resource {
     /// application writes. Writes from a diskless peer, and writes that were acknowledged on receipt
     /// (protocol B), still proceed.
     pub(crate) fn drop_unwritten_peer_writes(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let OrphanedWrites { dropped, early, conflicting } = device.peer_writes.connection_lost();
         let (waiting, mut admitted) = device
             .locks
@@ -82,7 +82,7 @@ impl Resource {
             self.start_peer_write(volume, tag);
         }
         for owner in admitted {
-            self.lock_acquired(volume, owner);
+            self.locks().lock_acquired(volume, owner);
         }
         for tag in early {
             self.admit_peer_write(volume, tag);
@@ -91,9 +91,9 @@ impl Resource {
 
     /// Continues a peer write that has acquired its range lock. If this node is not the resolver, the write
     /// first waits until all overlapping local writes are acknowledged.
-    pub(crate) fn peer_write_locked(&mut self, volume: u16, tag: Tag) {
+    pub(super) fn peer_write_locked(&mut self, volume: u16, tag: Tag) {
         let resolves = self.connection.sockets.resolves_conflicts();
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         if !resolves && device.peer_writes.conflicts(tag, &device.requests.unacked_ranges()) {
             device.peer_writes.await_conflict(tag);
             return;
@@ -103,12 +103,14 @@ impl Resource {
 
     /// Starts the peer writes that no longer overlap an unacknowledged local write.
     pub(crate) fn resume_conflicting_writes(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         for tag in device.peer_writes.take_resolved(|| device.requests.unacked_ranges()) {
             self.start_peer_write(volume, tag);
         }
     }
+}
 
+impl Writer<'_> {
     /// Handles `P_SUPERSEDED` (`may_be_covered`) or `P_RETRY_WRITE`: the peer rejected a write that overlaps
     /// one of its own.
     ///
@@ -118,14 +120,18 @@ impl Resource {
     pub(crate) fn fragment_rejected(&mut self, volume: u16, ack: BlockAck, may_be_covered: bool) {
         let tag = Tag(ack.block_id);
         let Self { devices, connection, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
+        let Some(device) = devices.get_mut(volume) else { return };
         let Some(fragment) = device.requests.fragment_mut(tag).filter(|f| f.awaits_ack_since().is_some())
         else {
-            return self.protocol_error("Superseded or RetryWrite for a write that is not pending");
+            return self
+                .teardown()
+                .protocol_error("Superseded or RetryWrite for a write that is not pending");
         };
         let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
         if !fragment.record_ack(range, false) {
-            return self.protocol_error("an acknowledgement does not match the range of its write");
+            return self
+                .teardown()
+                .protocol_error("an acknowledgement does not match the range of its write");
         }
         if !(may_be_covered && device.peer_writes.covers(range)) {
             fragment.schedule_restart();

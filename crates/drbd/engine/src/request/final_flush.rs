@@ -4,9 +4,9 @@
 //! it acknowledged, and drops them from its transfer log. A later power failure must not take them back.
 //! Upstream: `conn_disconnect` waits for the peer's writes and syncs the metadata.
 
-use crate::event::{Action, IoFault, Tag};
+use crate::event::{Action, Tag};
 use crate::request::disk_ops::DiskOpKind;
-use crate::resource::Resource;
+use crate::request::epoch_flush::EpochFlusher;
 
 /// A disk's progress with the unconfirmed writes of a lost connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -17,12 +17,12 @@ pub enum FinalFlush {
     Issued(Tag),
 }
 
-impl Resource {
+impl EpochFlusher<'_> {
     /// Schedules a flush of all disks if the connection that is being dropped has unconfirmed writes of the
     /// peer.
     pub(crate) fn schedule_final_flush(&mut self) {
         if self.connection.peer_epochs.has_unconfirmed_writes() {
-            for disk in self.devices.values_mut().filter_map(|device| device.disk.as_mut()) {
+            for disk in self.devices.iter_mut().filter_map(|device| device.disk.as_mut()) {
                 disk.final_flush = FinalFlush::Due;
             }
         }
@@ -30,7 +30,7 @@ impl Resource {
 
     /// Issues a volume's scheduled flush once no write of the peer is in flight.
     pub(crate) fn issue_final_flush(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let Some(disk) = device.disk.as_mut().filter(|disk| disk.final_flush == FinalFlush::Due) else {
             return;
         };
@@ -47,22 +47,13 @@ impl Resource {
         self.ctx.out.push(Action::Flush { tag, volume });
     }
 
-    pub(crate) fn final_flush_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
-        let Some(disk) = self.devices.get_mut(&volume).and_then(|device| device.disk.as_mut()) else {
-            return;
+    /// Records the completion of the flush `tag`. Returns false if the attached disk did not wait for it.
+    pub(super) fn final_flush_done(&mut self, volume: u16, tag: Tag) -> bool {
+        let disk = self.devices.get_mut(volume).and_then(|device| device.disk.as_mut());
+        let Some(disk) = disk.filter(|disk| disk.final_flush == FinalFlush::Issued(tag)) else {
+            return false;
         };
-        if disk.final_flush != FinalFlush::Issued(tag) {
-            return;
-        }
         disk.final_flush = FinalFlush::Done;
-        if outcome.is_err() {
-            self.disk_failed(volume);
-        }
-    }
-
-    /// Whether the next handshake must wait, because a disk may still lose writes of the previous connection.
-    pub(crate) fn awaits_final_flush(&self) -> bool {
-        let mut disks = self.devices.values().filter_map(|device| device.disk.as_ref());
-        disks.any(|disk| disk.final_flush != FinalFlush::Done)
+        true
     }
 }

@@ -2,18 +2,29 @@
 
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 
-use crate::event::{Action, IoFault, IoRequest, IoRequestId, RequestError, Tag};
+use crate::connection::Connection;
+use crate::context::Context;
+use crate::devices::Devices;
+use crate::event::{Action, IoRequest, IoRequestId, RequestError, Tag};
 use crate::request::app_requests::AppFlush;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::fragment::IoState;
-use crate::resource::Resource;
+use crate::state::suspension::Suspension;
 
-impl Resource {
+/// Runs application flushes on both nodes.
+pub(crate) struct Flusher<'a> {
+    pub ctx: &'a mut Context,
+    pub devices: &'a mut Devices,
+    pub connection: &'a mut Connection,
+    pub suspension: &'a Suspension,
+}
+
+impl Flusher<'_> {
     /// Makes all completed writes durable on both nodes. `request` is `None` for the engine's own flush
     /// before a demotion.
     pub(crate) fn begin_flush(&mut self, volume: u16, request: Option<IoRequestId>) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
+        let Some(device) = devices.get_mut(volume) else { return };
         let tag = ctx.tag();
         let local = if device.has_usable_disk() {
             device.disk_ops.start(tag, DiskOpKind::Flush);
@@ -30,29 +41,18 @@ impl Resource {
         self.finish_flush_if_done(volume, tag);
     }
 
-    /// Handles the local disk's completion of an application flush.
-    pub(crate) fn local_flush_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
-        if let Some(device) = self.devices.get_mut(&volume) {
-            device.requests.local_flush_done(tag, outcome);
-        }
-        if outcome.is_err() {
-            self.disk_failed(volume);
-        }
-        self.finish_flush_if_done(volume, tag);
-    }
-
-    fn finish_flush_if_done(&mut self, volume: u16, tag: Tag) {
-        if self.suspended.fencing {
+    pub(super) fn finish_flush_if_done(&mut self, volume: u16, tag: Tag) {
+        if self.suspension.reasons().fencing {
             return;
         }
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let conn = device.state().conn;
         let is_settled = |epoch: u32| conn == C::Ahead || self.connection.transfer_log.is_settled(epoch);
         let Some(flush) = device.requests.finish_flush(tag, is_settled) else { return };
         let Some(request) = flush.request else { return };
         // Without an UpToDate disk, completed writes may have been lost with the last one.
         let has_data = device.state().has_current_data();
-        if !has_data && self.suspended.no_data {
+        if !has_data && self.suspension.reasons().no_data {
             return device.requests.requeue(request, IoRequest::Flush);
         }
         // A failed local flush is harmless only if the peer is UpToDate.
@@ -63,8 +63,8 @@ impl Resource {
 
     /// Completes the flushes whose epochs the peer has confirmed, or that were lost with the connection.
     pub(crate) fn finish_settled_flushes(&mut self) {
-        for volume in self.volumes() {
-            let tags = self.devices.get(&volume).map(|d| d.requests.pending_flushes()).unwrap_or_default();
+        for volume in self.devices.volumes() {
+            let tags = self.devices.get(volume).map(|d| d.requests.pending_flushes()).unwrap_or_default();
             for tag in tags {
                 self.finish_flush_if_done(volume, tag);
             }
@@ -74,7 +74,7 @@ impl Resource {
     /// Closes the open epoch if it has had no write for a while.
     pub(crate) fn close_idle_epoch(&mut self) {
         if self.connection.idle_epoch_deadline().is_some_and(|at| at <= self.ctx.now) {
-            self.connection.flush_epoch(&mut self.ctx);
+            self.connection.flush_epoch(self.ctx);
         }
     }
 }

@@ -3,13 +3,13 @@
 //! An error on user data may be passed on without detaching. An error on metadata always detaches the disk.
 //! Upstream: `__drbd_chk_io_error_` (drbd_int.h).
 
-use drbd_format::names::DiskState as D;
+use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use units::SectorRange;
 
 use crate::device::Device;
-use crate::event::{IoFault, Level};
+use crate::event::{Action, IoFault, Level};
 use crate::handlers::Handler;
-use crate::resource::Resource;
+use crate::jobs::DiskFailures;
 use crate::state::State;
 use crate::time::{Instant, tenths};
 
@@ -33,10 +33,10 @@ impl Device {
     }
 }
 
-impl Resource {
+impl DiskFailures<'_> {
     /// Detaches a volume's disk after an I/O error, and notifies the peer.
     pub(crate) fn disk_failed(&mut self, volume: u16) {
-        let Some(device) = self.devices.get(&volume) else { return };
+        let Some(device) = self.devices.get(volume) else { return };
         if device.disk.is_none() || device.state().disk <= D::Failed {
             return;
         }
@@ -46,14 +46,14 @@ impl Resource {
         if calls {
             // Start the handler before the peer is notified: if it resets the machine, that should look like
             // a crash.
-            self.call_handler(Handler::LocalIoError, volume);
+            self.handler_runner().call(Handler::LocalIoError, volume);
         }
         self.drop_disk(volume);
     }
 
     /// Detaches the disk if a request has exceeded `disk-timeout`.
     pub(crate) fn check_disk_timeout(&mut self, volume: u16) {
-        let deadline = self.devices.get(&volume).and_then(Device::disk_deadline);
+        let deadline = self.devices.get(volume).and_then(Device::disk_deadline);
         if deadline.is_some_and(|at| at <= self.ctx.now) {
             self.ctx.log(Level::Warning, "Local backing device failed to meet the disk-timeout");
             self.disk_failed(volume);
@@ -64,23 +64,15 @@ impl Resource {
     /// Fails all operations pending on a disk that was detached by force, whatever their real outcome will be
     /// (`tl_abort_disk_io`). The driver keeps their buffers, and keeps the device open, until they complete.
     pub(crate) fn abort_disk_io(&mut self, volume: u16) {
-        let hanging = self.devices.get(&volume).map(|d| d.disk_ops.at_disk()).unwrap_or_default();
+        let hanging = self.devices.get(volume).map(|d| d.disk_ops.at_disk()).unwrap_or_default();
         for tag in hanging {
-            self.io_done(tag, Err(IoFault));
-        }
-    }
-
-    /// Counts blocks that could not be resynced. The resync skips them, and the target stays Inconsistent
-    /// (`drbd_rs_failed_io`).
-    pub(crate) fn resync_block_failed(&mut self, volume: u16, range: SectorRange) {
-        if let Some(resync) = self.devices.get_mut(&volume).and_then(|d| d.resync.as_mut()) {
-            resync.record_failure(range);
+            self.completions().io_done(tag, Err(IoFault));
         }
     }
 
     /// Applies `on-io-error` after a read or write of user data has failed.
     pub(crate) fn data_io_failed(&mut self, volume: u16, range: SectorRange) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let passes_on = device.disk.as_ref().is_some_and(|disk| disk.options.on_io_error == PASS_ON);
         if !passes_on || device.state().disk <= D::Negotiating {
             return self.disk_failed(volume);
@@ -89,7 +81,52 @@ impl Resource {
         let (minor, state) = (device.minor(), device.state());
         self.ctx.log(Level::Error, format_args!("drbd{minor}: Local IO failed."));
         if state.disk > D::Inconsistent {
-            self.transition(volume, State { disk: D::Inconsistent, ..state });
+            self.transitions().apply(volume, State { disk: D::Inconsistent, ..state });
+        }
+    }
+
+    /// Detaches a volume's disk, through the states Failed and Diskless, and continues the writes that waited
+    /// for its activity log.
+    pub(crate) fn drop_disk(&mut self, volume: u16) {
+        let attached = self.devices.get(volume).filter(|d| d.disk.is_some());
+        let Some(state) = attached.map(|d| d.state()) else { return };
+        self.transitions().apply(volume, State { disk: D::Failed, ..state });
+        self.volume_jobs().resync(volume, |resync| resync.abort());
+        self.connection.transfer_log.clear_extents(volume);
+        self.suspension.clear_extents(volume);
+        let Some(device) = self.devices.get_mut(volume) else { return };
+        device.requests.clear_extents();
+        device.peer_writes.clear_extents();
+        if let Some(disk) = &device.disk
+            && let Some(fallback) = disk.sync.fallback_uuid()
+        {
+            device.exposed.roll_back(disk.uuids.current(), fallback);
+        }
+        if device.state().role == Role::Primary
+            && device.state().conn >= C::Connected
+            && device.state().pdsk == D::UpToDate
+            && let Some(peer) = &device.uuid_exchange.peer()
+        {
+            device.exposed.switch_to_peer(peer.current);
+            if device.state().peer == Role::Primary {
+                device.exposed.mark_overtaken();
+            }
+        }
+        let waiting = device.disk.as_mut().map(|disk| disk.activity_log.withdraw()).unwrap_or_default();
+        let admitted = device.disk.as_mut().map(|disk| disk.activity_log.committed()).unwrap_or_default();
+        device.disk = None;
+        device.set_fences(false);
+        let state = device.state();
+        self.transitions().apply(volume, State { disk: D::Diskless, ..state });
+        self.ctx.out.push(Action::DropDisk { volume });
+        for tag in waiting.into_iter().chain(admitted) {
+            self.locks().extents_acquired(volume, tag);
+        }
+        self.writer().resume_parked_writes(volume);
+        if self.connection.peer_epochs.has_unconfirmed_writes() {
+            // The peer's writes can no longer be flushed. Its barriers must not be confirmed, but its flushes
+            // must not wait forever. Losing the connection makes it mark those writes out of sync.
+            self.teardown().lose_connection(C::NetworkFailure);
         }
     }
 }

@@ -5,31 +5,31 @@
 //! state, but an older write may leave the resync gate at any time. (Upstream drains all requests before an attach.)
 
 use crate::event::Tag;
-use crate::resource::Resource;
+use crate::jobs::Writer;
 
-impl Resource {
+impl Writer<'_> {
     /// Parks a write fragment that has its range lock but lacks the extents that it needs, and returns whether it
     /// did. The fragment gives up the range lock and keeps the resync gate.
-    pub(crate) fn park_if_unlogged(&mut self, volume: u16, tag: Tag) -> bool {
-        let Some(device) = self.devices.get_mut(&volume).filter(|d| d.disk.is_some()) else {
+    pub(super) fn park_if_unlogged(&mut self, volume: u16, tag: Tag) -> bool {
+        let Some(device) = self.devices.get_mut(volume).filter(|d| d.disk.is_some()) else {
             return false;
         };
         let Some(fragment) = device.requests.fragment(tag).filter(|f| !f.has_extents()) else { return false };
         let range = fragment.range();
         device.requests.park(tag);
-        self.unlock(volume, range);
+        self.locks().unlock(volume, range);
         self.resume_parked_writes(volume);
         true
     }
 
     /// Continues the parked write fragments once the disk is usable or gone.
     pub(crate) fn resume_parked_writes(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         if device.disk.is_some() && !device.has_usable_disk() {
             return;
         }
         for tag in device.requests.take_parked() {
-            self.gate_acquired(volume, tag);
+            self.log_fragment(volume, tag);
         }
     }
 }

@@ -1,5 +1,4 @@
-//! The receiving side of replication: applies the peer's writes and confirms its barriers. Upstream:
-//! `receive_Data`, `receive_Barrier`.
+//! The receiving side of replication: applies the peer's writes. Upstream: `receive_Data`, `receive_Barrier`.
 
 use drbd_api::admin::ReplicationProtocol;
 use drbd_format::names::{DiskState as D, Role};
@@ -8,18 +7,19 @@ use units::SectorRange;
 
 use crate::connection::protocol_version::{PROTOCOL_VOLUMES, REQUEST_BYTES_MAX};
 use crate::device::Device;
-use crate::event::{Action, IoFault, Payload, Slice, SocketId, Tag};
+use crate::event::{Action, IoFault, Payload, Slice, Tag};
+use crate::jobs::PeerWriter;
+use crate::metadata::waiters::OnDurable;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::fragment::{WriteKind, extents_of, subtract_ranges};
 use crate::request::peer_requests::{NextStep, PeerWrite, PeerWriteProgress};
 use crate::request::range_locks::LockOwner;
-use crate::resource::{OnDurable, Resource};
 
 /// The largest discard accepted from the peer (`DRBD_MAX_BATCH_BIO_SIZE`).
 pub(crate) const DISCARD_BYTES_MAX: u64 = 128 << 20;
 
 /// The data socket is not read while this many of the peer's requests are in flight.
-const PEER_REQUESTS_MAX: usize = 4096;
+pub(crate) const PEER_REQUESTS_MAX: usize = 4096;
 
 /// Validates the position and length from a packet. Returns `None` if the range is empty, unaligned, too long
 /// or beyond the device.
@@ -36,32 +36,12 @@ pub(crate) fn checked_range(
 
 impl Device {
     /// Returns the buffer memory held by the peer's writes and by its reads that have started (`pp_in_use`).
-    fn peer_buffer_bytes(&self) -> u64 {
+    pub(crate) fn peer_buffer_bytes(&self) -> u64 {
         self.peer_writes.buffer_bytes() + self.peer_reads.buffer_bytes()
     }
 }
 
-impl Resource {
-    /// Whether the daemon should read more packets from DRBD's data socket. Leaving it unread is the back
-    /// pressure that limits the peer's requests in flight.
-    pub fn wants_data(&self) -> bool {
-        let of_verify = |d: &Device| d.verify.as_ref().map_or(0, |verify| verify.pending_results());
-        let in_flight = |d: &Device| d.peer_writes.count() + d.peer_reads.count() + of_verify(d);
-        let requests = self.devices.values().map(in_flight).sum::<usize>();
-        let buffers_bytes = self.connection.buffers_bytes();
-        let fits = requests as u64 * REQUEST_BYTES_MAX <= buffers_bytes
-            || self.devices.values().map(Device::peer_buffer_bytes).sum::<u64>() < buffers_bytes;
-        requests < PEER_REQUESTS_MAX
-            && fits
-            && self.connection.send_queues.peer_reads_replies(&self.connection.sockets, buffers_bytes)
-            && !self.is_deferring_packets()
-    }
-
-    /// Whether `socket` is the meta socket, which carries acknowledgements and must always be read.
-    pub fn is_meta_socket(&self, socket: SocketId) -> bool {
-        self.connection.sockets.is_meta(socket)
-    }
-
+impl PeerWriter<'_> {
     /// Handles a write, discard or zeroing request from the peer.
     pub(crate) fn peer_write_received(
         &mut self,
@@ -75,13 +55,14 @@ impl Resource {
         let limit = if size.is_some() { DISCARD_BYTES_MAX } else { REQUEST_BYTES_MAX };
         let range = self
             .devices
-            .get(&volume)
+            .get(volume)
             .and_then(|device| checked_range(data.sector, bytes, device.size_sectors(), limit));
         let Some(range) = range else {
             if let Some(payload) = release {
                 self.ctx.out.push(Action::Release { payload });
             }
             return self
+                .teardown()
                 .protocol_error("write request beyond the end of the device or with an invalid length");
         };
         let kind = match size {
@@ -93,14 +74,16 @@ impl Resource {
         };
         let (receive_ack, write_ack) = self.acks_wanted(data.flags);
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
+        let Some(device) = devices.get_mut(volume) else { return };
         let is_peer_diskless = device.state().pdsk < D::Inconsistent;
         let slots = device.disk.as_ref().map_or(usize::MAX, |disk| disk.superblock.al_extents as usize);
         if is_peer_diskless && extents_of(range).len() > slots {
             if let Some(payload) = release {
                 ctx.out.push(Action::Release { payload });
             }
-            return self.protocol_error("a discard of more extents than the activity log has slots");
+            return self
+                .teardown()
+                .protocol_error("a discard of more extents than the activity log has slots");
         }
         device.counters.received_kib += range.bytes() / 1024;
         let epoch = connection.peer_epochs.write_received();
@@ -134,19 +117,19 @@ impl Resource {
     /// A write from a diskless peer must be marked out of sync even after a crash. So it waits until the
     /// on-disk superblock says that the activity log must be applied after a crash, and then until the log
     /// contains the write's extents.
-    pub(crate) fn admit_peer_write(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get(&volume) else { return };
+    pub(super) fn admit_peer_write(&mut self, volume: u16, tag: Tag) {
+        let Some(device) = self.devices.get(volume) else { return };
         if device.has_usable_disk() && device.peer_writes.get(tag).is_some_and(|write| write.is_peer_diskless)
         {
-            self.when_durable(volume, OnDurable::PeerWrite { tag });
+            self.metadata_writer().when_durable(volume, OnDurable::PeerWrite { tag });
         } else {
             self.lock_peer_write(volume, tag);
         }
     }
 
     /// Takes the range lock for a peer write, which keeps local writes out of the range.
-    pub(crate) fn lock_peer_write(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+    pub(super) fn lock_peer_write(&mut self, volume: u16, tag: Tag) {
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let Some(range) = device.peer_writes.get(tag).map(|write| write.range) else { return };
         if device.locks.lock(range, LockOwner::PeerWrite(tag)).is_some() {
             self.peer_write_locked(volume, tag);
@@ -156,8 +139,8 @@ impl Resource {
     /// Activates the activity log extents for a write received from a diskless peer, and continues the write
     /// once they are active. Called when the on-disk superblock says that the log must be applied after a
     /// crash.
-    pub(crate) fn log_peer_write(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+    pub(super) fn log_peer_write(&mut self, volume: u16, tag: Tag) {
+        let Some(device) = self.devices.get_mut(volume) else { return };
         if device.has_usable_disk()
             && let Some(disk) = &mut device.disk
             && let Some(extents) = device.peer_writes.claim_extents(tag)
@@ -179,9 +162,9 @@ impl Resource {
     }
 
     /// Submits a peer write to the disk, or first the flush that must precede it.
-    pub(crate) fn start_peer_write(&mut self, volume: u16, tag: Tag) {
+    pub(super) fn start_peer_write(&mut self, volume: u16, tag: Tag) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
+        let Some(device) = devices.get_mut(volume) else { return };
         let Some(write) = device.peer_writes.get(tag) else { return };
         if !device.has_usable_disk() {
             device.peer_writes.fail(tag);
@@ -230,8 +213,8 @@ impl Resource {
     }
 
     /// Handles the completion of one of a peer write's disk operations.
-    pub(crate) fn peer_write_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+    pub(super) fn peer_write_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+        let Some(device) = self.devices.get_mut(volume) else { return };
         match device.peer_writes.step_done(tag, outcome) {
             NextStep::Wait => {}
             NextStep::Write => self.start_peer_write(volume, tag),
@@ -241,7 +224,7 @@ impl Resource {
 
     /// Finishes a peer write: acknowledges it and releases its extents, payload and range lock.
     fn finish_peer_write(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let Some(PeerWriteProgress { write, extents, failed, .. }) = device.peer_writes.remove(tag) else {
             return;
         };
@@ -259,65 +242,17 @@ impl Resource {
                 Err(IoFault) => connection.send_meta(ctx, volume, Packet::NegAck(ack)),
             }
         }
-        self.unlock(volume, write.range);
+        self.locks().unlock(volume, write.range);
         if outcome.is_err() {
-            self.data_io_failed(volume, write.range);
+            self.disk_failures().data_io_failed(volume, write.range);
         }
     }
 
     /// Handles `P_BARRIER`: closes the peer's open epoch.
     pub(crate) fn barrier_received(&mut self, barrier: u32) {
         if self.connection.peer_epochs.count() > PEER_REQUESTS_MAX {
-            return self.protocol_error("too many unconfirmed barriers");
+            return self.teardown().protocol_error("too many unconfirmed barriers");
         }
         self.connection.peer_epochs.barrier_received(barrier);
-    }
-
-    /// Flushes the local disks once for all epochs (groups of writes between two `P_BARRIER`s) whose writes
-    /// from the peer have completed. The epochs are acknowledged to the peer when the flush completes.
-    pub(crate) fn acknowledge_epochs(&mut self) {
-        let Self { devices, ctx, connection, .. } = self;
-        let epoch_writes_max = connection.epoch_writes_max();
-        if !connection.peer_epochs.begin_flush(ctx.now, epoch_writes_max) {
-            return self.confirm_flushed_epochs();
-        }
-        for device in devices.values_mut().filter(|d| d.has_usable_disk()) {
-            if device.disk.as_ref().is_some_and(|disk| disk.options.disk_flushes) {
-                let tag = ctx.tag();
-                device.disk_ops.start(tag, DiskOpKind::EpochFlush { incarnation: connection.incarnation() });
-                connection.peer_epochs.volume_flush_issued();
-                ctx.out.push(Action::Flush { tag, volume: device.volume() });
-            }
-        }
-        self.confirm_flushed_epochs();
-    }
-
-    /// Handles the completion of one volume's disk flush that was issued to acknowledge the peer's
-    /// `P_BARRIER`s. A failed flush counts as a disk failure; a successful one is ignored if the connection
-    /// has been replaced since.
-    pub(crate) fn epoch_flush_done(&mut self, volume: u16, incarnation: u64, outcome: Result<(), IoFault>) {
-        if outcome.is_err() {
-            // The epochs stay unconfirmed. Dropping the disk also drops the connection, so the peer marks
-            // their writes out of sync.
-            return self.disk_failed(volume);
-        }
-        if incarnation != self.connection.incarnation() {
-            return;
-        }
-        self.connection.peer_epochs.volume_flush_done();
-        self.confirm_flushed_epochs();
-    }
-
-    /// Confirms the epochs that are flushed. A sync source first records the end of its resync, because the
-    /// target concludes that from the confirmation.
-    fn confirm_flushed_epochs(&mut self) {
-        if !self.connection.peer_epochs.is_flushed()
-            || self.devices.values().any(Device::is_resync_end_unrecorded)
-        {
-            return;
-        }
-        for ack in self.connection.peer_epochs.take_confirmations() {
-            self.connection.send_meta(&mut self.ctx, 0, ack);
-        }
     }
 }

@@ -5,13 +5,16 @@ use drbd_format::names::DiskState as D;
 use drbd_format::wire::{BlockAck, BlockRequest, Data, Packet};
 use units::SectorRange;
 
+use crate::connection::Connection;
+use crate::context::Context;
 use crate::device::Device;
+use crate::devices::Devices;
 use crate::event::{Action, IoFault, IoRequest, IoRequestId, Payload, RequestError, Slice, Tag};
 use crate::request::app_requests::AppRead;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::remote_read::{PieceState, RemoteRead};
 use crate::request::write_packets::pieces;
-use crate::resource::Resource;
+use crate::state::suspension::Suspension;
 
 impl Device {
     /// Whether the `read-balancing` policy sends an application read of `range` to the peer instead of the
@@ -24,10 +27,18 @@ impl Device {
     }
 }
 
-impl Resource {
-    pub(crate) fn begin_read(&mut self, volume: u16, request: IoRequestId, range: SectorRange) {
+/// Serves application reads from the local disk or from the peer.
+pub(crate) struct Reader<'a> {
+    pub ctx: &'a mut Context,
+    pub devices: &'a mut Devices,
+    pub connection: &'a Connection,
+    pub suspension: &'a Suspension,
+}
+
+impl Reader<'_> {
+    pub(super) fn begin_read(&mut self, volume: u16, request: IoRequestId, range: SectorRange) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
+        let Some(device) = devices.get_mut(volume) else { return };
         let state = device.state();
         let can_read_locally = match &device.disk {
             Some(_) if state.disk == D::UpToDate => true,
@@ -36,13 +47,13 @@ impl Resource {
         };
         let can_read_remotely =
             connection.is_open() && state.conn.is_connected() && state.pdsk == D::UpToDate;
-        if !can_read_locally && !can_read_remotely && self.suspended.any() {
+        if !can_read_locally && !can_read_remotely && self.suspension.reasons().any() {
             // The read was in flight when the last UpToDate disk was lost. Retry it when I/O resumes.
             device.requests.requeue(request, IoRequest::Read(range));
             return;
         }
         if !can_read_locally && !can_read_remotely {
-            self.fail_request(volume, request, None, RequestError::Io);
+            self.ctx.fail_request(volume, request, None, RequestError::Io);
             return;
         }
         let tag = ctx.tag();
@@ -55,9 +66,9 @@ impl Resource {
     }
 
     /// Submits an application read to the local disk.
-    pub(crate) fn read_locally(&mut self, volume: u16, tag: Tag, request: IoRequestId, range: SectorRange) {
+    fn read_locally(&mut self, volume: u16, tag: Tag, request: IoRequestId, range: SectorRange) {
         let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
+        let Some(device) = devices.get_mut(volume) else { return };
         device.requests.begin_read(tag, AppRead { request, range, remote: None, started_at: ctx.now });
         device.disk_ops.start(tag, DiskOpKind::Read);
         device.counters.disk_read_kib += range.bytes() / 1024;
@@ -67,31 +78,33 @@ impl Resource {
         ctx.out.push(Action::Read { tag, volume, range, into: (!may_time_out).then_some(request) });
     }
 
-    /// Handles the local disk's completion of an application read.
-    pub(crate) fn local_read_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
-        let Some(read) = self.devices.get_mut(&volume).and_then(|d| d.requests.finish_read(tag)) else {
-            return;
-        };
+    /// Handles the local disk's completion of an application read. Returns the read if it has failed and must be
+    /// restarted.
+    pub(super) fn local_read_done(
+        &mut self,
+        volume: u16,
+        tag: Tag,
+        outcome: Result<(), IoFault>,
+    ) -> Option<AppRead> {
+        let read = self.devices.get_mut(volume)?.requests.finish_read(tag)?;
         if outcome.is_err() {
             self.ctx.out.push(Action::Release { payload: Payload(tag.0) });
-            self.data_io_failed(volume, read.range);
-            // Retry: the peer may still have the data.
-            self.begin_read(volume, read.request, read.range);
-            return;
+            return Some(read);
         }
         self.complete_read(volume, &read, Payload(tag.0));
+        None
     }
 
-    pub(crate) fn complete_read(&mut self, volume: u16, read: &AppRead, payload: Payload) {
+    fn complete_read(&mut self, volume: u16, read: &AppRead, payload: Payload) {
         let data = Slice { payload, offset: 0, len: read.range.bytes() as u32 };
         self.ctx.out.push(Action::Complete { volume, request: read.request, outcome: Ok(Some(data)) });
         self.ctx.out.push(Action::Release { payload });
     }
 
     /// Sends an application read to the peer.
-    pub(crate) fn read_remotely(&mut self, volume: u16, tag: Tag, request: IoRequestId, range: SectorRange) {
+    fn read_remotely(&mut self, volume: u16, tag: Tag, request: IoRequestId, range: SectorRange) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
+        let Some(device) = devices.get_mut(volume) else { return };
         let sectors_max = u64::from(connection.agreed().bio_bytes_max()) / 512;
         let pieces: Vec<SectorRange> = pieces(range, sectors_max).collect();
         for piece in &pieces {
@@ -104,31 +117,37 @@ impl Resource {
         );
     }
 
-    /// Handles `P_DATA_REPLY`.
-    pub(crate) fn data_reply_received(&mut self, volume: u16, reply: Data, payload: Option<(Payload, u32)>) {
-        let Some((payload, len)) = payload else { return self.protocol_error("DataReply without data") };
+    /// Handles `P_DATA_REPLY`. An error describes the peer's violation of the protocol.
+    pub(crate) fn data_reply_received(
+        &mut self,
+        volume: u16,
+        reply: Data,
+        payload: Option<(Payload, u32)>,
+    ) -> Result<(), &'static str> {
+        let (payload, len) = payload.ok_or("DataReply without data")?;
         let tag = Tag(reply.block_id);
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return Ok(()) };
         device.counters.received_kib += u64::from(len) / 1024;
         if device.requests.record_read_reply(tag, reply.sector, u64::from(len), PieceState::Received(payload))
         {
-            return self.finish_remote_read(volume, tag);
+            self.finish_remote_read(volume, tag);
+            return Ok(());
         }
         self.ctx.out.push(Action::Release { payload });
-        self.protocol_error("DataReply to a request that was not made");
+        Err("DataReply to a request that was not made")
     }
 
     /// Handles `P_NEG_DREPLY`: the peer could not read the data.
     pub(crate) fn neg_data_reply_received(&mut self, volume: u16, ack: BlockAck) {
         let tag = Tag(ack.block_id);
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         if device.requests.record_read_reply(tag, ack.sector, u64::from(ack.blksize), PieceState::Refused) {
             self.finish_remote_read(volume, tag);
         }
     }
 
     fn finish_remote_read(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let Some(read) = device.requests.finish_remote_read(tag) else { return };
         let Some(answers) = &read.remote else { return };
         let slices: Vec<Slice> = answers.slices().collect();
@@ -141,7 +160,7 @@ impl Resource {
             }
             _ if answers.is_refused() => {
                 self.release(&slices);
-                self.fail_request(volume, read.request, None, RequestError::Io);
+                self.ctx.fail_request(volume, read.request, None, RequestError::Io);
             }
             [only] => self.complete_read(volume, &read, only.payload),
             _ => {
@@ -161,7 +180,7 @@ impl Resource {
 
     /// Restarts the reads that were pending on the peer when the connection was lost.
     pub(crate) fn retry_remote_reads(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         for read in device.requests.take_remote_reads() {
             let received: Vec<Slice> = read.remote.iter().flat_map(RemoteRead::slices).collect();
             self.release(&received);

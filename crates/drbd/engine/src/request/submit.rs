@@ -4,15 +4,14 @@ use drbd_format::activity_log::EXTENT_SECTORS;
 use drbd_format::names::Role;
 use units::{SECTOR_BYTES, SectorRange};
 
-use crate::event::{Action, IoRequest, IoRequestId, Payload, RequestError};
+use crate::event::{IoRequest, IoRequestId, Payload, RequestError};
+use crate::jobs::Submitter;
 use crate::request::app_requests::QueuedRequest;
 use crate::request::fragment::WriteKind;
 use crate::request::peer_write::DISCARD_BYTES_MAX;
 use crate::request::write::split_at_extents;
-use crate::resource::Resource;
-use crate::state::suspended::SuspendedIoPolicy;
 
-impl Resource {
+impl Submitter<'_> {
     pub(crate) fn submit(
         &mut self,
         volume: u16,
@@ -20,21 +19,21 @@ impl Resource {
         op: IoRequest,
         payload: Option<Payload>,
     ) {
-        if self.io_policy == SuspendedIoPolicy::Failed {
-            return self.fail_request(volume, request, payload, RequestError::Io);
+        if self.suspension.has_failed_io() {
+            return self.ctx.fail_request(volume, request, payload, RequestError::Io);
         }
-        match self.devices.get_mut(&volume).filter(|device| device.state().role == Role::Primary) {
+        match self.devices.get_mut(volume).filter(|device| device.state().role == Role::Primary) {
             Some(device) => device.requests.enqueue(QueuedRequest { request, op, payload }),
-            None => self.fail_request(volume, request, payload, RequestError::NotPrimary),
+            None => self.ctx.fail_request(volume, request, payload, RequestError::NotPrimary),
         }
     }
 
     /// Starts the queued requests, unless the state is transient, I/O is suspended or the write lease has
     /// expired.
     pub(crate) fn start_queued_requests(&mut self, volume: u16) {
-        let permitted = self.lease.allows(self.ctx.now);
-        let waits = self.suspended.any() || self.is_detaching(volume);
-        while let Some(device) = self.devices.get_mut(&volume) {
+        let permitted = self.suspension.lease().allows(self.ctx.now);
+        let waits = self.suspension.reasons().any() || self.waiters.is_detaching(self.connection, volume);
+        while let Some(device) = self.devices.get_mut(volume) {
             if !device.is_stable() || waits {
                 return;
             }
@@ -52,16 +51,22 @@ impl Resource {
             | IoRequest::WriteZeroes { range, .. } => Some(range),
         };
         // The request may have been submitted before the device shrank.
-        let size = self.devices.get(&volume).map_or(0, |d| d.size_sectors());
+        let size = self.devices.get(volume).map_or(0, |d| d.size_sectors());
         if range.is_some_and(|range| range.end() > size) {
-            return self.fail_request(volume, request, payload, RequestError::Io);
+            return self.ctx.fail_request(volume, request, payload, RequestError::Io);
         }
         match op {
-            IoRequest::Read(range) => self.begin_read(volume, request, range),
+            IoRequest::Read(range) => self.reader().begin_read(volume, request, range),
             IoRequest::Write { range, fua } => {
-                self.begin_write(volume, request, payload, WriteKind::Write { fua }, [range].into_iter());
+                self.writer().begin_write(
+                    volume,
+                    request,
+                    payload,
+                    WriteKind::Write { fua },
+                    [range].into_iter(),
+                );
             }
-            IoRequest::Flush => self.begin_flush(volume, Some(request)),
+            IoRequest::Flush => self.flusher().begin_flush(volume, Some(request)),
             IoRequest::Discard(range) => self.begin_zeroing(volume, request, WriteKind::Discard, range),
             IoRequest::WriteZeroes { range, may_unmap } => {
                 self.begin_zeroing(volume, request, WriteKind::Zeroes { may_unmap }, range);
@@ -73,22 +78,9 @@ impl Resource {
     /// logs them, and the size of its log is unknown.
     fn begin_zeroing(&mut self, volume: u16, request: IoRequestId, kind: WriteKind, range: SectorRange) {
         let slots: Option<u32> =
-            self.devices.get(&volume).and_then(|device| Some(device.disk.as_ref()?.superblock.al_extents));
+            self.devices.get(volume).and_then(|device| Some(device.disk.as_ref()?.superblock.al_extents));
         let extents =
             u64::from(slots.unwrap_or(0) / 2).clamp(1, DISCARD_BYTES_MAX / SECTOR_BYTES / EXTENT_SECTORS);
-        self.begin_write(volume, request, None, kind, split_at_extents(range, extents));
-    }
-
-    pub(crate) fn fail_request(
-        &mut self,
-        volume: u16,
-        request: IoRequestId,
-        payload: Option<Payload>,
-        fault: RequestError,
-    ) {
-        self.ctx.out.push(Action::Complete { volume, request, outcome: Err(fault) });
-        if let Some(payload) = payload {
-            self.ctx.out.push(Action::Release { payload });
-        }
+        self.writer().begin_write(volume, request, None, kind, split_at_extents(range, extents));
     }
 }

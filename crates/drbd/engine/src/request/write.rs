@@ -11,11 +11,12 @@ use units::SectorRange;
 use crate::connection::protocol_version::ID_SYNCER;
 use crate::connection::transfer_log::SentWrite;
 use crate::event::{Action, IoFault, IoRequestId, Payload, RequestError, Slice, Tag};
+use crate::jobs::Writer;
+use crate::metadata::waiters::{DurableWaiter, OnDurable};
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::fragment::{IoState, WriteFragment, WriteKind};
 use crate::request::range_locks::LockOwner;
 use crate::request::write_packets::{WritePackets, discard_sectors_max, pieces};
-use crate::resource::{DurableWaiter, OnDurable, Resource};
 
 /// Splits a range at the multiples of `extents` extents.
 pub(crate) fn split_at_extents(range: SectorRange, extents: u64) -> impl Iterator<Item = SectorRange> {
@@ -30,8 +31,8 @@ pub(crate) fn split_at_extents(range: SectorRange, extents: u64) -> impl Iterato
     })
 }
 
-impl Resource {
-    pub(crate) fn begin_write(
+impl Writer<'_> {
+    pub(super) fn begin_write(
         &mut self,
         volume: u16,
         request: IoRequestId,
@@ -39,10 +40,10 @@ impl Resource {
         kind: WriteKind,
         ranges: impl Iterator<Item = SectorRange>,
     ) {
-        self.check_congestion(volume);
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        self.congestion().check(volume);
+        let Some(device) = self.devices.get_mut(volume) else { return };
         if !device.state().has_current_data() {
-            self.fail_request(volume, request, payload, RequestError::Io);
+            self.ctx.fail_request(volume, request, payload, RequestError::Io);
             return;
         }
         let mut begun: Vec<(Tag, SectorRange)> = Vec::new();
@@ -54,8 +55,8 @@ impl Resource {
             begun.iter().map(|&(tag, range)| (tag, WriteFragment::new(request, range, kind, self.ctx.now)));
         device.requests.begin_write(request, payload, fragments);
         for (tag, range) in begun {
-            if self.devices.get_mut(&volume).is_some_and(|d| d.gate.lock(range, tag).is_some()) {
-                self.gate_acquired(volume, tag);
+            if self.devices.get_mut(volume).is_some_and(|d| d.gate.lock(range, tag).is_some()) {
+                self.log_fragment(volume, tag);
             }
         }
     }
@@ -65,12 +66,10 @@ impl Resource {
     ///
     /// The write takes its activity log extents first, and only then the range lock that it shares with the
     /// peer's writes. That way a peer write never waits for the local activity log.
-    pub(crate) fn gate_acquired(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+    pub(super) fn log_fragment(&mut self, volume: u16, tag: Tag) {
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let usable = device.has_usable_disk();
-        let Some(fragment) = device.requests.fragment_mut(tag) else {
-            return self.verify_gate_acquired(volume, tag);
-        };
+        let Some(fragment) = device.requests.fragment_mut(tag) else { return };
         if usable
             && let Some(disk) = &mut device.disk
             && disk.activity_log.acquire(fragment.claim_extents(), tag).is_none()
@@ -80,31 +79,22 @@ impl Resource {
         self.lock_fragment(volume, tag);
     }
 
-    fn lock_fragment(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+    pub(super) fn lock_fragment(&mut self, volume: u16, tag: Tag) {
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let Some(range) = device.requests.fragment(tag).map(WriteFragment::range) else { return };
         if device.locks.lock(range, LockOwner::Fragment(tag)).is_some() {
-            self.lock_acquired(volume, LockOwner::Fragment(tag));
-        }
-    }
-
-    /// Continues a write whose extents are now in the activity log, or whose disk is gone and needs no log.
-    pub(crate) fn extents_acquired(&mut self, volume: u16, tag: Tag) {
-        if self.devices.get(&volume).is_some_and(|d| d.requests.fragment(tag).is_some()) {
-            self.lock_fragment(volume, tag);
-        } else {
-            self.lock_peer_write(volume, tag);
+            self.start_fragment(volume, tag);
         }
     }
 
     /// Submits a write fragment to the local disk and sends it to the peer.
-    pub(crate) fn start_fragment(&mut self, volume: u16, tag: Tag) {
+    pub(super) fn start_fragment(&mut self, volume: u16, tag: Tag) {
         if self.park_if_unlogged(volume, tag) {
             return;
         }
-        let is_fencing = self.waits_for_peer();
-        let Self { devices, ctx, connection, frozen, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
+        let is_fencing = self.suspension.reasons().fencing;
+        let Self { devices, ctx, connection, suspension, .. } = self;
+        let Some(device) = devices.get_mut(volume) else { return };
         // The device may have shrunk while the fragment waited. It then reaches neither disk, and fails.
         let fits = device.requests.fragment(tag).is_some_and(|f| f.range().end() <= device.size_sectors());
         let replicates = fits && device.state().replicates() && connection.is_open();
@@ -146,26 +136,26 @@ impl Resource {
         } else if freezes {
             // Treat the write as if it had been in flight when the peer was lost.
             fragment.fail_remote(true);
-            frozen.push(SentWrite { volume, range, extents: Vec::new() });
+            suspension.freeze(SentWrite { volume, range, extents: Vec::new() });
         }
         if !is_local {
             // The range lock covers only the local disk. Holding it for the peer's answer could deadlock with a
             // write of the peer to the same range.
-            self.unlock(volume, range);
+            self.locks().unlock(volume, range);
         }
         self.finish_fragment_if_done(volume, tag);
     }
 
     /// Handles the local disk's completion of a write fragment.
-    pub(crate) fn fragment_written(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+    pub(super) fn fragment_written(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let Some(fragment) = device.requests.fragment_mut(tag) else { return };
         fragment.local_done(outcome);
         let range = fragment.range();
         if outcome.is_err() {
-            self.data_io_failed(volume, range);
+            self.disk_failures().data_io_failed(volume, range);
         }
-        self.unlock(volume, range);
+        self.locks().unlock(volume, range);
         self.finish_fragment_if_done(volume, tag);
     }
 
@@ -173,7 +163,7 @@ impl Resource {
     /// failed.
     pub(crate) fn fragment_acked(&mut self, volume: u16, ack: BlockAck, outcome: IoState) {
         let tag = Tag(ack.block_id);
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let Some(fragment) = device.requests.fragment_mut(tag) else {
             // With protocols A and B the write may have completed before it failed on the peer's disk.
             let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
@@ -181,14 +171,16 @@ impl Resource {
             if outcome == IoState::Failed && inside {
                 device.set_out_of_sync(range);
                 if ack.block_id == ID_SYNCER {
-                    self.resync_block_failed(volume, range);
+                    self.volume_jobs().resync(volume, |resync| resync.block_failed(range));
                 }
             }
             return;
         };
         let acked = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
         if !fragment.record_ack(acked, outcome == IoState::Failed) {
-            return self.protocol_error("an acknowledgement does not match the range of its write");
+            return self
+                .teardown()
+                .protocol_error("an acknowledgement does not match the range of its write");
         }
         if outcome == IoState::Failed {
             device.set_out_of_sync(acked);
@@ -198,8 +190,8 @@ impl Resource {
 
     /// Marks the replication of every application write in flight as failed, after the connection was lost.
     pub(crate) fn fail_remote_writes(&mut self, volume: u16) {
-        let freezes = self.waits_for_peer();
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let freezes = self.suspension.reasons().fencing;
+        let Some(device) = self.devices.get_mut(volume) else { return };
         for tag in device.requests.fail_remote_writes(freezes) {
             self.finish_fragment_if_done(volume, tag);
         }
@@ -207,10 +199,10 @@ impl Resource {
 
     /// Finishes a write fragment if neither the local disk nor the peer is still working on it.
     pub(crate) fn finish_fragment_if_done(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let state = device.state();
         let Some(fragment) = device.requests.fragment_mut(tag).filter(|f| f.is_finished()) else { return };
-        if self.suspended.no_data || self.suspended.fencing {
+        if self.suspension.reasons().no_data || self.suspension.reasons().fencing {
             fragment.freeze_if_lost(state);
         }
         if fragment.is_frozen() {
@@ -218,7 +210,7 @@ impl Resource {
         }
         if fragment.restart_if_scheduled() {
             // The fragment still holds the resync gate.
-            return self.gate_acquired(volume, tag);
+            return self.log_fragment(volume, tag);
         }
         let Some((fragment, is_last)) = device.requests.finish_fragment(tag, state) else { return };
         if fragment.epoch().is_some() {
@@ -230,7 +222,7 @@ impl Resource {
             device.exposed.mark_overtaken();
         }
         device.release_extents(fragment.owned_extents(), self.ctx.now);
-        self.release_gate(volume, fragment.range());
+        self.locks().release_gate(volume, fragment.range());
         if is_last {
             self.complete_or_hold_write(volume, fragment.request());
         }
@@ -241,14 +233,10 @@ impl Resource {
     ///
     /// A write that only this node has must not complete before the metadata records the new data generation.
     pub(crate) fn complete_write(&mut self, volume: u16, request: IoRequestId) {
-        let is_held = self.is_completion_blocked();
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let is_held = self.suspension.blocks_completion(self.ctx.now);
+        let Some(device) = self.devices.get_mut(volume) else { return };
         if let Some(version) = device.disk.as_ref().and_then(|disk| disk.sync.blocking_version()) {
-            self.durable_waiters.push(DurableWaiter {
-                volume,
-                version,
-                then: OnDurable::Complete { request },
-            });
+            self.waiters.push(DurableWaiter { volume, version, then: OnDurable::Complete { request } });
             return;
         }
         if is_held {
@@ -271,12 +259,32 @@ impl Resource {
 
     /// Completes the writes that were withheld, once I/O is no longer suspended and the write lease is valid.
     pub(crate) fn complete_withheld(&mut self, volume: u16) {
-        if self.is_completion_blocked() {
+        if self.suspension.blocks_completion(self.ctx.now) {
             return;
         }
-        let withheld = self.devices.get_mut(&volume).map(|d| d.requests.take_withheld()).unwrap_or_default();
+        let withheld = self.devices.get_mut(volume).map(|d| d.requests.take_withheld()).unwrap_or_default();
         for request in withheld {
             self.complete_write(volume, request);
+        }
+    }
+
+    /// Completes the protocol A writes that waited for the data socket's send queue to drain.
+    pub(crate) fn send_queue_drained(&mut self) {
+        for volume in self.devices.volumes() {
+            let Some(device) = self.devices.get_mut(volume) else { continue };
+            for tag in device.requests.send_queue_drained() {
+                self.finish_fragment_if_done(volume, tag);
+            }
+        }
+    }
+
+    /// Fails a write that waited for a new UUID on a disk that has failed, if no UpToDate disk is left.
+    /// Without that UUID, a peer that lacks the write would look current. The write is kept while I/O is
+    /// suspended for lack of data, because the disk may return.
+    pub(super) fn fail_write_if_lost(&mut self, volume: u16, request: IoRequestId) {
+        let Some(device) = self.devices.get_mut(volume) else { return };
+        if device.disk.is_none() && !device.state().has_current_data() && !self.suspension.reasons().no_data {
+            device.requests.fail_write(request);
         }
     }
 }

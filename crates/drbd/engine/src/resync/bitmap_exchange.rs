@@ -5,17 +5,17 @@ use drbd_format::wire::Packet;
 
 use crate::device::Device;
 use crate::event::{Action, IoFault, Tag};
+use crate::jobs::ResyncStarter;
 use crate::request::disk_ops::DiskOpKind;
-use crate::resource::Resource;
 use crate::state::State;
 use crate::state::pending_change::PendingStateChange;
 
-impl Resource {
+impl ResyncStarter<'_> {
     /// Merges one packet of the peer's bitmap into the local bitmap, and advances the state after the last
     /// packet.
     pub(crate) fn bitmap_received(&mut self, volume: u16, packet: &Packet) {
         let agreed = self.connection.agreed();
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let conn = device.state().conn;
         let Some(disk) = &mut device.disk else { return };
         if !matches!(conn, C::WFBitMapS | C::WFBitMapT) {
@@ -27,30 +27,30 @@ impl Resource {
         match device.resync_setup.receive_bitmap(&mut disk.bitmap, packet, &agreed) {
             Err(malformed) => {
                 let text = malformed.to_string();
-                self.protocol_error(&text);
+                self.teardown().protocol_error(&text);
             }
             Ok(false) => {}
             Ok(true) if conn == C::WFBitMapT => {
                 self.send_bitmap(volume);
-                let Some(state) = self.devices.get(&volume).map(|d| d.state()) else { return };
-                self.transition(volume, State { conn: C::WFSyncUUID, ..state });
+                let Some(state) = self.devices.state(volume) else { return };
+                self.transitions().apply(volume, State { conn: C::WFSyncUUID, ..state });
             }
             Ok(true) => self.begin_resync(volume, C::SyncSource),
         }
     }
 
     /// Sends the whole local bitmap to the peer.
-    pub(crate) fn send_bitmap(&mut self, volume: u16) {
+    fn send_bitmap(&mut self, volume: u16) {
         let use_rle = self.connection.options().use_rle;
         let Self { devices, ctx, connection, .. } = self;
-        let Some(disk) = devices.get(&volume).and_then(|d| d.disk.as_ref()) else { return };
+        let Some(disk) = devices.get(volume).and_then(|d| d.disk.as_ref()) else { return };
         if let Some(socket) = connection.sockets.data() {
             ctx.out.push(Action::SendBitmap { socket, volume, bitmap: disk.bitmap.clone(), use_rle });
         }
     }
 
     pub(crate) fn sync_uuid_received(&mut self, volume: u16, uuid: u64) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         // If the disk is still Negotiating, it was attached after the peer started this resync to a previous
         // disk.
         if device.state().conn < C::WFReportParams || device.state().disk <= D::Negotiating {
@@ -70,7 +70,7 @@ impl Resource {
         }
         // A node in state Behind was told which blocks it missed, so it needs no bitmap exchange.
         if !matches!(device.state().conn, C::WFSyncUUID | C::Behind) {
-            return self.protocol_error("unexpected SyncUUID packet in this connection state");
+            return self.teardown().protocol_error("unexpected SyncUUID packet in this connection state");
         }
         let role = device.state().role;
         if let Some(disk) = &mut device.disk {
@@ -89,10 +89,10 @@ impl Resource {
         outcome: Result<(), IoFault>,
     ) {
         if outcome.is_err() {
-            return self.disk_failed(volume);
+            return self.disk_failures().disk_failed(volume);
         }
         let awaited = |d: &Device| d.state().conn == C::WFBitMapS && d.resync_setup.awaits_bitmap_write(tag);
-        if self.devices.get(&volume).is_some_and(awaited) {
+        if self.devices.get(volume).is_some_and(awaited) {
             self.send_bitmap(volume);
         }
     }
@@ -102,7 +102,7 @@ impl Resource {
     /// starts (upstream: `drbd_queue_bitmap_io`).
     pub(crate) fn exchange_bitmap_if_due(&mut self, volume: u16) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
+        let Some(device) = devices.get_mut(volume) else { return };
         let conn = device.state().conn;
         if device.resync_setup.awaits_writes(conn) && !device.requests.has_fragments() {
             connection.flush_epoch(ctx);

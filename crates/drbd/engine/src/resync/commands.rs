@@ -11,17 +11,18 @@ use units::SectorRange;
 
 use crate::admin::refusal::refused;
 use crate::connection::protocol_version::PROTOCOL_SKIP_INITIAL_SYNC;
-use crate::event::{CommandId, IoFault, Tag};
+use crate::event::CommandId;
+use crate::jobs::ResyncCommands;
 use crate::metadata::generations::{Generations, JUST_CREATED};
+use crate::metadata::waiters::OnDurable;
 use crate::request::disk_ops::DiskOpKind;
-use crate::resource::{OnDurable, Resource};
 use crate::state::State;
 use crate::state::pending_change::PendingStateChange;
 
-impl Resource {
+impl ResyncCommands<'_> {
     /// Handles the `pause-sync` and `resume-sync` commands.
     pub(crate) fn pause_sync(&mut self, ticket: CommandId, volume: u16, paused: bool) {
-        let Some(state) = self.devices.get(&volume).map(|d| d.state()) else { return };
+        let Some(state) = self.devices.state(volume) else { return };
         if state.user_isp == paused {
             let error_code = match (paused, state.conn) {
                 (true, _) => code::PAUSE_IS_SET,
@@ -29,32 +30,32 @@ impl Resource {
                 (false, C::PausedSyncS | C::PausedSyncT) if state.peer_isp => code::PIC_PEER_DEP,
                 (false, _) => code::PAUSE_IS_CLEAR,
             };
-            return self.reply(ticket, Err(refused(error_code)));
+            return self.ctx.reply(ticket, Err(refused(error_code)));
         }
         let next = State { user_isp: paused, ..state };
-        let primaries = self.primaries();
+        let primaries = self.devices.primaries(self.connection);
         if let Err(error_code) =
             state.check(State::sanitized(next), primaries, self.connection.is_exchanging_state())
         {
-            return self.reply(ticket, Err(refused(error_code)));
+            return self.ctx.reply(ticket, Err(refused(error_code)));
         }
-        self.transition(volume, next);
-        self.reply(ticket, Ok(Vec::new()));
+        self.transitions().apply(volume, next);
+        self.ctx.reply(ticket, Ok(Vec::new()));
     }
 
     /// Pauses or resumes the resync because of a `resync-after` dependency (`aftr_isp`).
     pub(crate) fn set_resync_dependency_pause(&mut self, volume: u16, waits: bool) {
-        if let Some(state) = self.devices.get(&volume).map(|d| d.state()) {
-            self.transition(volume, State { aftr_isp: waits, ..state });
+        if let Some(state) = self.devices.state(volume) {
+            self.transitions().apply(volume, State { aftr_isp: waits, ..state });
         }
     }
 
     /// Handles `invalidate` (`side` is `StartingSyncT`) and `invalidate-remote` (`StartingSyncS`). A
     /// connected node asks the peer. A StandAlone node marks everything out of sync for the next connection.
     pub(crate) fn invalidate(&mut self, ticket: CommandId, volume: u16, side: C) {
-        let Some(device) = self.devices.get(&volume) else { return };
+        let Some(device) = self.devices.get(volume) else { return };
         if device.disk.is_none() {
-            return self.reply(ticket, Err(refused(code::NO_DISK)));
+            return self.ctx.reply(ticket, Err(refused(code::NO_DISK)));
         }
         let os = device.state();
         let alone = os.conn == C::StandAlone;
@@ -64,41 +65,41 @@ impl Resource {
             _ => State { conn: side, ..os },
         };
         if !alone && os.conn < C::Connected {
-            return self.reply(ticket, Err(refused(code::NEED_CONNECTION)));
+            return self.ctx.reply(ticket, Err(refused(code::NEED_CONNECTION)));
         }
-        let primaries = self.primaries();
+        let primaries = self.devices.primaries(self.connection);
         if let Err(error_code) =
             os.check(State::sanitized(ns), primaries, self.connection.is_exchanging_state())
         {
-            return self.reply(ticket, Err(refused(error_code)));
+            return self.ctx.reply(ticket, Err(refused(error_code)));
         }
         if ns.conn == side {
             return self.request_full_resync(ticket, volume, side);
         }
         // Write the bits before the state: a crash in between then only leaves extra bits set.
         let Self { devices, ctx, .. } = self;
-        if let Some(device) = devices.get_mut(&volume) {
+        if let Some(device) = devices.get_mut(volume) {
             device.set_all_out_of_sync();
             device.write_bitmap(ctx, DiskOpKind::BitmapPages);
         }
-        self.transition(volume, ns);
-        self.when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
+        self.transitions().apply(volume, ns);
+        self.metadata_writer().when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }
 
     fn request_full_resync(&mut self, ticket: CommandId, volume: u16, side: C) {
-        if self.connection.pending_change.is_some() || self.is_demoting(volume) {
-            return self.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
+        if self.connection.pending_change.is_some() || self.role_changes.is_demoting(volume) {
+            return self.ctx.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
         }
         self.connection.pending_change = Some(PendingStateChange::Resync { ticket, volume, side });
         let mask = StateWord(31 << 4);
         let val = StateWord(u32::from(side.0) << 4);
-        self.connection.send(&mut self.ctx, volume, Packet::StateChgReq { mask, val }, None);
+        self.connection.send(self.ctx, volume, Packet::StateChgReq { mask, val }, None);
     }
 
     /// Handles the peer's reply to a request for a full resync.
     pub(crate) fn resync_reply_received(&mut self, ticket: CommandId, volume: u16, side: C, reply: i32) {
-        let Some(os) = self.devices.get(&volume).map(|d| d.state()) else { return };
-        let primaries = self.primaries();
+        let Some(os) = self.devices.state(volume) else { return };
+        let primaries = self.devices.primaries(self.connection);
         let ns = State::sanitized(State { conn: side, ..os });
         // If a handshake started a resync in the same direction meanwhile, the full resync replaces it: the
         // peer will send no bitmap.
@@ -112,72 +113,34 @@ impl Resource {
             _ => os.check(ns, primaries, false).err(),
         };
         if let Some(error_code) = refusal {
-            return self.reply(ticket, Err(refused(error_code)));
+            return self.ctx.reply(ticket, Err(refused(error_code)));
         }
-        self.transition(volume, ns);
-        self.reply(ticket, Ok(Vec::new()));
-    }
-
-    /// Sets all bits and writes the bitmap, which must be durable before an agreed full resync starts.
-    pub(crate) fn prepare_full_resync(&mut self, volume: u16) {
-        let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
-        device.set_all_out_of_sync();
-        let job = device.write_bitmap(ctx, DiskOpKind::BitmapBeforeFullSync);
-        device.resync_setup.await_bitmap_write(job);
-    }
-
-    /// Continues a full resync once its bitmap is durable. The source starts it, and the target waits for the
-    /// sync UUID.
-    pub(crate) fn bitmap_written_before_full_resync(
-        &mut self,
-        volume: u16,
-        tag: Tag,
-        outcome: Result<(), IoFault>,
-    ) {
-        if outcome.is_err() {
-            return self.disk_failed(volume);
-        }
-        let Some(device) = self.devices.get_mut(&volume).filter(|d| d.resync_setup.awaits_bitmap_write(tag))
-        else {
-            return;
-        };
-        match device.state().conn {
-            C::StartingSyncS => self.begin_resync(volume, C::SyncSource),
-            C::StartingSyncT => {
-                let early = device.resync_setup.take_postponed_sync_uuid();
-                let next = State { conn: C::WFSyncUUID, ..device.state() };
-                self.transition(volume, next);
-                if let Some(uuid) = early {
-                    self.sync_uuid_received(volume, uuid);
-                }
-            }
-            _ => {}
-        }
+        self.transitions().apply(volume, ns);
+        self.ctx.reply(ticket, Ok(Vec::new()));
     }
 
     /// Handles `new-current-uuid`. `clear_bitmap` also declares both disks identical. While connected, the
     /// command is allowed only to skip the initial resync.
     pub(crate) fn new_current_uuid(&mut self, ticket: CommandId, volume: u16, clear_bitmap: bool) {
-        let Some(device) = self.devices.get(&volume) else { return };
-        let Some(disk) = &device.disk else { return self.reply(ticket, Err(refused(code::NO_DISK))) };
+        let Some(device) = self.devices.get(volume) else { return };
+        let Some(disk) = &device.disk else { return self.ctx.reply(ticket, Err(refused(code::NO_DISK))) };
         let is_new = disk.uuids.current() & !1 == JUST_CREATED;
         let skips = clear_bitmap
             && is_new
             && device.state().conn == C::Connected
             && self.connection.agreed().protocol >= PROTOCOL_SKIP_INITIAL_SYNC;
         if !skips && device.state().conn != C::StandAlone {
-            return self.reply(ticket, Err(refused(code::CONNECTED)));
+            return self.ctx.reply(ticket, Err(refused(code::CONNECTED)));
         }
         if skips {
             self.ctx.info("Preparing to skip initial sync");
         }
-        if let Some(disk) = self.devices.get_mut(&volume).and_then(|d| d.disk.as_mut()) {
+        if let Some(disk) = self.devices.get_mut(volume).and_then(|d| d.disk.as_mut()) {
             disk.uuids.retire_bitmap_uuid();
         }
-        self.new_current_generation(volume);
+        self.uuid_rotator().new_current_generation(volume);
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
+        let Some(device) = devices.get_mut(volume) else { return };
         let state = device.state();
         if clear_bitmap {
             let all = SectorRange::new(0, device.size_sectors());
@@ -196,8 +159,8 @@ impl Resource {
                 disk.mark_dirty();
                 device.uuid_exchange.assume_peer_has(Generations([disk.uuids.current(), 0, 0, 0]));
             }
-            self.transition(volume, State { disk: D::UpToDate, pdsk: D::UpToDate, ..state });
+            self.transitions().apply(volume, State { disk: D::UpToDate, pdsk: D::UpToDate, ..state });
         }
-        self.when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
+        self.metadata_writer().when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }
 }

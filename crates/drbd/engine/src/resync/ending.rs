@@ -10,7 +10,7 @@ use drbd_format::names::ConnectionState as C;
 
 use crate::device::Device;
 use crate::event::IoRequestId;
-use crate::resource::Resource;
+use crate::jobs::Writer;
 
 /// What a sync target waits for after it has reported the end of a resync, and the writes that it holds back.
 ///
@@ -40,26 +40,26 @@ impl ResyncEnding {
 impl Device {
     /// Whether the target has finished a resync from this node, and the local superblock does not record that yet.
     pub(crate) fn is_resync_end_unrecorded(&self) -> bool {
-        self.resync.as_ref().is_some_and(|resync| resync.has_target_finished())
+        self.resync.running.as_ref().is_some_and(|resync| resync.has_target_finished())
             || self.disk.as_ref().is_some_and(|disk| disk.sync.is_resync_end_pending())
     }
 
     /// Whether a crash could make this node the target of a resync that it has finished or is finishing.
     fn may_repeat_resync(&self) -> bool {
-        self.resync.as_ref().is_some_and(|resync| resync.is_draining())
-            || self.resync_ending.proof.is_some()
+        self.resync.running.as_ref().is_some_and(|resync| resync.is_draining())
+            || self.resync.ending.proof.is_some()
             || self.disk.as_ref().is_some_and(|disk| disk.sync.is_own_resync_pending())
     }
 }
 
-impl Resource {
+impl Writer<'_> {
     /// Completes a finished write, or holds it until the peer confirms it if a repeated resync could undo it.
     pub(crate) fn complete_or_hold_write(&mut self, volume: u16, request: IoRequestId) {
         let Self { devices, ctx, connection, .. } = self;
-        if let Some(device) = devices.get_mut(&volume).filter(|device| device.may_repeat_resync()) {
+        if let Some(device) = devices.get_mut(volume).filter(|device| device.may_repeat_resync()) {
             connection.flush_epoch(ctx);
             if let Some(epoch) = connection.transfer_log.newest_closed() {
-                return device.resync_ending.held.push((request, epoch));
+                return device.resync.ending.held.push((request, epoch));
             }
         }
         self.complete_write(volume, request);
@@ -69,10 +69,10 @@ impl Resource {
     /// Like a flush, they do not wait for a peer that is Behind.
     pub(crate) fn complete_held_writes(&mut self, volume: u16) {
         let Self { devices, connection, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
+        let Some(device) = devices.get_mut(volume) else { return };
         let is_ahead = device.state().conn == C::Ahead;
         let is_settled = |epoch: u32| is_ahead || connection.transfer_log.is_settled(epoch);
-        for request in device.resync_ending.take_settled(is_settled) {
+        for request in device.resync.ending.take_settled(is_settled) {
             self.complete_write(volume, request);
         }
     }

@@ -124,7 +124,11 @@ mod tests {
             let mut head = lines.next().unwrap().split(' ');
             let connection = ConnectionState::from_name(head.next().unwrap()).unwrap();
             let mut progress = Progress::new(at(head.next().unwrap()), head.next().unwrap().parse().unwrap());
-            let steps = lines.next().unwrap().split_whitespace().map(|step| step.split_once(':').unwrap());
+            let steps = lines
+                .next()
+                .unwrap()
+                .split_whitespace()
+                .map(|negotiator| negotiator.split_once(':').unwrap());
             let mut steps: Vec<_> = steps.map(|(time, left)| (at(time), left.parse().unwrap())).collect();
             let (now, left) = steps.pop().unwrap();
             steps.into_iter().for_each(|(time, left)| progress.mark(time, left));

@@ -13,6 +13,7 @@ use crate::metadata::disk::{BLOCK_SECTORS, Disk};
 use crate::metadata::superblock_sync::SuperblockSync;
 use crate::request::range_locks::RangeLocks;
 use crate::resync::controller::{ResyncController, longest_blocks};
+use crate::resync::ending::ResyncEnding;
 use crate::resync::progress::Progress;
 use crate::resync::savings::Savings;
 use crate::time::Instant;
@@ -69,6 +70,26 @@ enum Drain {
     NotBegun,
     /// The newest epoch that was unconfirmed when the last block had been copied, if any.
     Until(Option<u32>),
+}
+
+/// The resync of one device. Code outside `resync` can neither start, advance nor end it.
+#[derive(Debug, Default)]
+pub struct ResyncState {
+    pub(super) running: Option<Resync>,
+    pub(super) ending: ResyncEnding,
+}
+
+impl ResyncState {
+    pub fn running(&self) -> Option<&Resync> {
+        self.running.as_ref()
+    }
+
+    /// Starts or ends a pause according to the new connection state.
+    pub fn connection_changed(&mut self, now: Instant, conn: C) {
+        if let Some(resync) = &mut self.running {
+            resync.progress.paused(now, matches!(conn, C::PausedSyncS | C::PausedSyncT));
+        }
+    }
 }
 
 /// A running resync, on the source or the target. Only the target has requests.
@@ -138,11 +159,6 @@ impl Resync {
     /// Samples the progress, with `left` blocks still out of sync.
     pub fn record_progress(&mut self, now: Instant, left: u64) {
         self.progress.mark(now, left);
-    }
-
-    /// Starts or ends a pause according to the new connection state.
-    pub fn connection_changed(&mut self, now: Instant, conn: C) {
-        self.progress.paused(now, matches!(conn, C::PausedSyncS | C::PausedSyncT));
     }
 
     /// Counts `range` as in sync because of equal checksums.

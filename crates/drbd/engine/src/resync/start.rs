@@ -5,14 +5,15 @@ use drbd_format::names::{ConnectionState as C, DiskState as D};
 use crate::admin::running_handlers::Continuation;
 use crate::event::{IoFault, Tag};
 use crate::handlers::{Handler, HandlerRun};
+use crate::jobs::ResyncStarter;
 use crate::metadata::disk::Disk;
+use crate::metadata::waiters::OnDurable;
 use crate::request::disk_ops::DiskOpKind;
-use crate::resource::{OnDurable, Resource};
 use crate::resync::savings::Savings;
 use crate::resync::session::Resync;
 use crate::state::State;
 
-impl Resource {
+impl ResyncStarter<'_> {
     /// Runs the `before-resync-source` or `before-resync-target` handler. The resync starts if the handler
     /// allows it.
     pub(crate) fn begin_resync(&mut self, volume: u16, side: C) {
@@ -20,10 +21,10 @@ impl Resource {
             C::SyncTarget => Handler::BeforeResyncTarget,
             _ => Handler::BeforeResyncSource,
         };
-        let request = self.call_handler_then(handler, Some(volume), Continuation::Resync { volume });
-        match (self.devices.get_mut(&volume), request) {
+        let request = self.handler_runner().call_then(handler, Some(volume), Continuation::Resync { volume });
+        match (self.devices.get_mut(volume), request) {
             (Some(device), Some(run)) => device.resync_setup.await_handler(run),
-            _ => self.lose_connection(C::ProtocolError),
+            _ => self.teardown().lose_connection(C::ProtocolError),
         }
     }
 
@@ -36,7 +37,7 @@ impl Resource {
         handler: Handler,
         status: u8,
     ) {
-        if !self.devices.get_mut(&volume).is_some_and(|d| d.resync_setup.handler_exited(run)) {
+        if !self.devices.get_mut(volume).is_some_and(|d| d.resync_setup.handler_exited(run)) {
             return;
         }
         let name = handler.name();
@@ -49,7 +50,7 @@ impl Resource {
             _ => {
                 let text = format!("{name} handler returned {status}, dropping connection.");
                 self.ctx.info(text);
-                return self.go_standalone();
+                return self.teardown().go_standalone();
             }
         }
         if handler == Handler::BeforeResyncTarget {
@@ -65,47 +66,47 @@ impl Resource {
     fn generate_sync_uuid(&mut self, volume: u16) {
         let random = self.ctx.random_u64();
         let attempt = self.ctx.tag();
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let Some(disk) = &mut device.disk else { return };
         disk.uuids.begin_sync(random, device.uuid_exchange.begin_sync());
         disk.mark_dirty();
         device.resync_setup.await_sync_uuid(attempt);
-        self.when_durable(volume, OnDurable::BeginResync { attempt });
+        self.metadata_writer().when_durable(volume, OnDurable::BeginResync { attempt });
     }
 
     /// Starts the resync now that its sync UUID is durable, unless the connection state has changed since.
     pub(crate) fn sync_uuid_durable(&mut self, volume: u16, attempt: Tag) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         if device.resync_setup.sync_uuid_durable(attempt) && device.disk.is_some() {
             self.enter_resync(volume, C::SyncSource);
-            self.write_superblock(volume);
+            self.metadata_writer().write_superblock(volume);
         }
     }
 
     fn enter_resync(&mut self, volume: u16, side: C) {
         // An earlier resync may be left over from before the source pulled ahead.
-        self.abort_resync(volume);
+        self.volume_jobs().resync(volume, |resync| resync.abort());
         let now = self.ctx.now;
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let left = device.dirty_blocks();
         let target_disk: Option<&Disk> = device.disk.as_ref().filter(|_| side == C::SyncTarget);
         let savings =
             target_disk.map(|disk| Savings::of(disk, self.connection.options(), self.connection.agreed()));
-        device.resync = Some(Resync::new(now, left, savings.unwrap_or_default()));
+        device.resync.running = Some(Resync::new(now, left, savings.unwrap_or_default()));
         let mut next = State { conn: side, ..device.state() };
         match side {
             C::SyncTarget => next.disk = D::Inconsistent,
             _ => next.pdsk = D::Inconsistent,
         }
-        self.transition(volume, next);
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        self.transitions().apply(volume, next);
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let conn = device.state().conn;
         let kib = left * 4;
         self.ctx.info(format_args!("Began resync as {conn} (will sync {kib} KB [{left} bits set])."));
         if matches!(conn, C::SyncTarget | C::PausedSyncT) {
-            let Some(device) = self.devices.get_mut(&volume) else { return };
-            let job = device.write_bitmap(&mut self.ctx, DiskOpKind::BitmapBeforeResync);
-            if let Some(resync) = &mut device.resync {
+            let Some(device) = self.devices.get_mut(volume) else { return };
+            let job = device.write_bitmap(self.ctx, DiskOpKind::BitmapBeforeResync);
+            if let Some(resync) = &mut device.resync.running {
                 resync.await_initial_bitmap(job);
             }
         }
@@ -120,14 +121,52 @@ impl Resource {
         outcome: Result<(), IoFault>,
     ) {
         if outcome.is_err() {
-            return self.disk_failed(volume);
+            return self.disk_failures().disk_failed(volume);
         }
         // This superblock version includes the change to Inconsistent.
-        self.write_superblock(volume);
-        let Some(device) = self.devices.get_mut(&volume) else { return };
+        self.metadata_writer().write_superblock(volume);
+        let Some(device) = self.devices.get_mut(volume) else { return };
         let version = device.disk.as_ref().map_or(0, |disk| disk.sync.version());
-        if let Some(resync) = &mut device.resync {
+        if let Some(resync) = &mut device.resync.running {
             resync.initial_bitmap_written(tag, version);
+        }
+    }
+
+    /// Sets all bits and writes the bitmap, which must be durable before an agreed full resync starts.
+    pub(crate) fn prepare_full_resync(&mut self, volume: u16) {
+        let Self { devices, ctx, .. } = self;
+        let Some(device) = devices.get_mut(volume) else { return };
+        device.set_all_out_of_sync();
+        let job = device.write_bitmap(ctx, DiskOpKind::BitmapBeforeFullSync);
+        device.resync_setup.await_bitmap_write(job);
+    }
+
+    /// Continues a full resync once its bitmap is durable. The source starts it, and the target waits for the
+    /// sync UUID.
+    pub(crate) fn bitmap_written_before_full_resync(
+        &mut self,
+        volume: u16,
+        tag: Tag,
+        outcome: Result<(), IoFault>,
+    ) {
+        if outcome.is_err() {
+            return self.disk_failures().disk_failed(volume);
+        }
+        let Some(device) = self.devices.get_mut(volume).filter(|d| d.resync_setup.awaits_bitmap_write(tag))
+        else {
+            return;
+        };
+        match device.state().conn {
+            C::StartingSyncS => self.begin_resync(volume, C::SyncSource),
+            C::StartingSyncT => {
+                let early = device.resync_setup.take_postponed_sync_uuid();
+                let next = State { conn: C::WFSyncUUID, ..device.state() };
+                self.transitions().apply(volume, next);
+                if let Some(uuid) = early {
+                    self.sync_uuid_received(volume, uuid);
+                }
+            }
+            _ => {}
         }
     }
 }

@@ -4,11 +4,10 @@ use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{StateWord, UuidFlags, Uuids};
 
 use crate::connection::protocol_version::PROTOCOL_SKIP_INITIAL_SYNC;
-use crate::connection::transfer_log::SentWrite;
 use crate::event::Level;
+use crate::jobs::StateExchange;
 use crate::metadata::generations::JUST_CREATED;
 use crate::request::disk_ops::DiskOpKind;
-use crate::resource::Resource;
 use crate::state::State;
 
 /// Whether `word` describes a node that is about to be a sync target and still has its stale data.
@@ -18,17 +17,17 @@ fn is_stale_target(word: StateWord) -> bool {
     is_target && matches!(word.disk(), D::Outdated | D::Consistent)
 }
 
-impl Resource {
+impl StateExchange<'_> {
     /// Disconnects a diskless Primary from a peer whose data is not the generation that applications have
     /// seen.
     fn refuse_wrong_generation(&mut self, exposed: u64) {
         self.ctx.log(Level::Error, format_args!("Can only connect to data with current UUID={exposed:016X}"));
-        self.go_standalone();
+        self.teardown().go_standalone();
     }
 
     pub(crate) fn uuids_received(&mut self, volume: u16, uuids: Uuids) {
-        let Some(device) = self.devices.get_mut(&volume) else {
-            return self.protocol_error("packet for a volume that is not configured on this node");
+        let Some(device) = self.devices.get_mut(volume) else {
+            return self.teardown().protocol_error("packet for a volume that is not configured on this node");
         };
         let diskless_primary = device.state().disk < D::Inconsistent && device.state().role == Role::Primary;
         // A peer that is disconnecting may still generate a new UUID for the writes that it received from
@@ -44,7 +43,7 @@ impl Resource {
         let is_newer = |compared: Uuids| compared.current & !1 != uuids.current & !1;
         if device.state().conn == C::WFBitMapS && device.uuid_exchange.peer().is_some_and(is_newer) {
             self.ctx.info("the peer's current UUID has changed since the handshake; reconnecting");
-            return self.lose_connection(C::NetworkFailure);
+            return self.teardown().lose_connection(C::NetworkFailure);
         }
         let skip = uuids.flags.0 & UuidFlags::SKIP_INITIAL_SYNC != 0
             && device.state().conn == C::Connected
@@ -65,12 +64,12 @@ impl Resource {
                 disk.uuids.0[1] = 0;
                 disk.mark_dirty();
             }
-            device.write_bitmap(&mut self.ctx, DiskOpKind::BitmapPages);
+            device.write_bitmap(self.ctx, DiskOpKind::BitmapPages);
             self.ctx.info("Accepted new current UUID, preparing to skip initial sync");
-            self.transition(volume, State { disk: D::UpToDate, pdsk: D::UpToDate, ..state });
+            self.transitions().apply(volume, State { disk: D::UpToDate, pdsk: D::UpToDate, ..state });
             // The last state that the peer received may predate this change.
             let Self { devices, ctx, connection, .. } = self;
-            if let Some(device) = devices.get(&volume) {
+            if let Some(device) = devices.get(volume) {
                 device.send_state(ctx, connection);
             }
         }
@@ -78,8 +77,8 @@ impl Resource {
 
     /// Handles the peer's `P_STATE`, and compares the UUIDs if that is due (`receive_state`).
     pub(crate) fn state_received(&mut self, volume: u16, word: StateWord) {
-        let Some(device) = self.devices.get_mut(&volume) else {
-            return self.protocol_error("packet for a volume that is not configured on this node");
+        let Some(device) = self.devices.get_mut(volume) else {
+            return self.teardown().protocol_error("packet for a volume that is not configured on this node");
         };
         let os = device.state();
         if os.conn <= C::TearDown {
@@ -112,10 +111,8 @@ impl Resource {
                 peer_disk = D::Inconsistent;
             } else if os.conn >= C::SyncSource && word.conn() == C::Connected {
                 // The target reports that the resync has finished.
-                if let Some(resync) = &mut device.resync {
-                    resync.target_reported_end();
-                }
-                return self.finish_resync_if_done(volume);
+                let is_detaching = self.waiters.is_detaching(self.connection, volume);
+                return self.volume_jobs().resync(volume, |resync| resync.end_reported(is_detaching));
             }
         }
         if os.conn == C::VerifyT
@@ -124,7 +121,7 @@ impl Resource {
             && peer_disk == D::UpToDate
         {
             // The source has stopped the verify before the end of the device.
-            return self.verify_finished(volume);
+            return self.volume_jobs().verify(volume, |verify| verify.finish());
         }
         if os.pdsk == D::UpToDate
             && peer_disk == D::Inconsistent
@@ -184,33 +181,32 @@ impl Resource {
             && device.uuid_exchange.peer().is_some()
             && word.disk() >= D::Negotiating
             && os.disk >= D::Negotiating;
-
         if comparable && compare_now {
-            match self.sync_handshake(volume, word.role(), peer_disk) {
+            match self.sync_handshake().run(volume, word.role(), peer_disk) {
                 Some(conn) => ns.conn = conn,
-                None if os.disk == D::Negotiating => return self.disk_failed(volume),
+                None if os.disk == D::Negotiating => return self.disk_failures().disk_failed(volume),
                 None if word.disk() == D::Negotiating => {
                     self.ctx.log(Level::Error, "Disk attach process on the peer node was aborted.");
                     peer_disk = D::Diskless;
                     // The peer reaches the same result and detaches once it has these packets. (An upstream
                     // peer waits for them forever.)
                     let Self { devices, ctx, connection, .. } = self;
-                    if let Some(device) = devices.get_mut(&volume) {
+                    if let Some(device) = devices.get_mut(volume) {
                         device.send_uuids(ctx, connection);
                         device.send_state(ctx, connection);
                     }
                 }
                 // After a dry run, the peer will connect again for real.
                 None if self.connection.handshake.is_peer_tentative() => {
-                    return self.lose_connection(C::ProtocolError);
+                    return self.teardown().lose_connection(C::ProtocolError);
                 }
-                None => return self.disconnect_after_delay(),
+                None => return self.connection.fail_handshake(self.ctx.now),
             }
         }
         ns.peer = word.role();
         ns.pdsk = peer_disk;
         ns.peer_isp = word.0 & (StateWord::AFTR_ISP | StateWord::USER_ISP) != 0;
-        let Some(device) = self.devices.get(&volume) else { return };
+        let Some(device) = self.devices.get(volume) else { return };
         if matches!(ns.conn, C::Connected | C::WFBitMapS)
             && ns.disk == D::Negotiating
             && !premature
@@ -223,7 +219,7 @@ impl Resource {
                 ns.disk = D::Failed;
             }
         }
-        let is_due = self.devices.get(&volume).is_some_and(|d| d.exposed.is_new_uuid_postponed());
+        let is_due = self.devices.get(volume).is_some_and(|d| d.exposed.is_new_uuid_postponed());
         let may_have_crashed = matches!(peer_disk, D::Consistent | D::Outdated);
         let counts_as_equal = ns.conn == C::Connected && os.conn < C::Connected;
         if may_have_crashed && is_due && counts_as_equal {
@@ -231,54 +227,50 @@ impl Resource {
             // may have lost power. (Or a late handler only outdated it. Upstream assumes that, and loses the
             // writes if it is wrong.)
             self.ctx.log(Level::Error, "Aborting Connect, can not thaw IO with an only Consistent peer");
-            self.suspended.user = false;
-            let lost = std::mem::take(&mut self.frozen);
-            self.mark_writes_out_of_sync(lost);
-            self.generate_due_uuids();
-            return self.lose_connection(C::ProtocolError);
+            self.suspender().clear_user_suspension();
+            self.suspender().give_up_peer();
+            return self.teardown().lose_connection(C::ProtocolError);
         }
         if os.conn < C::Connected && ns.conn == C::WFBitMapS {
             // A crashed Primary may have lost what it acknowledged, and its activity log covers only its own writes.
-            let lost: Vec<SentWrite> = self.frozen.extract_if(.., |sent| sent.volume == volume).collect();
-            self.mark_writes_out_of_sync(lost);
+            self.suspender().mark_frozen_out_of_sync(volume);
             if may_have_crashed && is_due {
                 // The suspended writes are about to complete on this disk alone. With equal UUIDs, the crashed node
                 // would be the source (rule 40) if this one were demoted and disconnected before the resync starts.
                 self.ctx.info("the peer has crashed; reconnecting with a new current UUID");
-                let lost = std::mem::take(&mut self.frozen);
-                self.mark_writes_out_of_sync(lost);
-                self.generate_due_uuids();
-                return self.lose_connection(C::NetworkFailure);
+                self.suspender().give_up_peer();
+                return self.teardown().lose_connection(C::NetworkFailure);
             }
         }
-        let Some(device) = self.devices.get(&volume) else { return };
+        let Some(device) = self.devices.get(volume) else { return };
         let differs = device.disk.as_ref().is_some_and(|disk| disk.bitmap.count() != 0);
-        let waited_for_disk = self.suspended.no_data && os.role == Role::Primary && os.disk >= D::Consistent;
+        let waited_for_disk =
+            self.suspension.reasons().no_data && os.role == Role::Primary && os.disk >= D::Consistent;
         if may_have_crashed && counts_as_equal && waited_for_disk && differs {
             // The local disk failed before the peer did, and is back. It has writes that the peer
             // acknowledged and then lost with its power. (Upstream considers the disks in sync because it
             // resends the pending writes, but it misses the completed ones.)
             self.ctx.log(Level::Error, "Aborting Connect, the peer may lack what it acknowledged");
-            self.new_current_generation(volume);
-            return self.lose_connection(C::ProtocolError);
+            self.uuid_rotator().new_current_generation(volume);
+            return self.teardown().lose_connection(C::ProtocolError);
         }
         let ns = State::sanitized(device.resync_setup.resolve_aborted_growth(ns));
         if os.conn < C::Connected && ns.conn >= C::Connected {
-            let primaries = self.primaries();
+            let primaries = self.devices.primaries(self.connection);
             if let Err(error_code) = os.check(ns, primaries, true) {
                 let text = format!("State change failed: ({error_code})");
                 self.ctx.log(Level::Error, text);
-                return self.go_standalone();
+                return self.teardown().go_standalone();
             }
             self.connection.established();
         }
-        self.transition(volume, ns);
+        self.transitions().apply(volume, ns);
         if ns.disk == D::Failed {
-            self.drop_disk(volume);
+            self.disk_failures().drop_disk(volume);
         }
         // The peer's state can overtake its consent to a detach. A reply would present the disk as usable again,
         // and the peer would start a second handshake.
-        let is_detach_agreed = word.pdsk() == D::Failed && self.is_detaching(volume);
+        let is_detach_agreed = word.pdsk() == D::Failed && self.waiters.is_detaching(self.connection, volume);
         // A target whose source finished first has only the sync UUID, which is about to become obsolete, so
         // it sends nothing. (Upstream sends that UUID, and the source adopts it if it later becomes a
         // target.)
@@ -290,7 +282,7 @@ impl Resource {
             && !is_detach_agreed;
         if must_notify_peer {
             let Self { devices, ctx, connection, .. } = self;
-            if let Some(device) = devices.get_mut(&volume) {
+            if let Some(device) = devices.get_mut(volume) {
                 connection.account_reply(0);
                 device.send_uuids(ctx, connection);
                 device.send_state(ctx, connection);

@@ -1,4 +1,19 @@
-//! The reasons why application I/O is suspended, and the policy for suspended requests.
+//! The write lease, the reasons why application I/O is suspended, and the policy for suspended requests.
+
+use crate::time::Instant;
+
+/// The cluster's write lease. Application writes start and complete only while it is valid.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct WriteLease {
+    /// The time at which the write lease expires, or `None` if it never does.
+    pub until: Option<Instant>,
+}
+
+impl WriteLease {
+    pub(crate) fn allows(self, now: Instant) -> bool {
+        self.until.is_none_or(|until| now <= until)
+    }
+}
 
 /// The reasons why application I/O is suspended. Several may apply at once.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]

@@ -4,11 +4,13 @@ use drbd_api::admin::NetOptions;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::UuidFlags;
 
+use crate::admin::running_handlers::Handlers;
+use crate::connection::Connection;
 use crate::context::Context;
+use crate::devices::Devices;
 use crate::event::Level;
 use crate::handlers::Handler;
 use crate::metadata::generations::{Generations, UuidCompareInput, Verdict};
-use crate::resource::Resource;
 use crate::state::split_brain::{SplitBrainInput, is_primary_victim, policy, recover};
 
 /// Returns `options` with all `after-sb` policies set to `disconnect`.
@@ -49,14 +51,22 @@ fn resolve_split_brain(
     })
 }
 
-impl Resource {
+/// Compares the data of two disks, and resolves a split brain.
+pub(crate) struct SyncHandshake<'a> {
+    pub ctx: &'a mut Context,
+    pub devices: &'a mut Devices,
+    pub connection: &'a Connection,
+    pub handlers: &'a mut Handlers,
+}
+
+impl SyncHandshake<'_> {
     /// Compares the UUIDs and runs the handlers that the result calls for. Returns the next connection state,
     /// or `None` if the nodes must not connect.
-    pub(crate) fn sync_handshake(&mut self, volume: u16, peer_role: Role, peer_disk: D) -> Option<C> {
+    pub(super) fn run(&mut self, volume: u16, peer_role: Role, peer_disk: D) -> Option<C> {
         let mut calls = Vec::new();
         let conn = self.compare_data(volume, peer_role, peer_disk, &mut calls);
         for handler in calls {
-            self.call_handler(handler, volume);
+            self.handler_runner().call(handler, volume);
         }
         conn
     }
@@ -71,10 +81,9 @@ impl Resource {
         calls: &mut Vec<Handler>,
     ) -> Option<C> {
         let Self { devices, ctx, connection, .. } = self;
-        let device = devices.get_mut(&volume)?;
+        let device = devices.get_mut(volume)?;
         let state = device.state();
         let disk = device.disk.as_mut()?;
-
         let own_disk = if state.disk == D::Negotiating { disk.negotiated() } else { state.disk };
         let discard = connection.connect_params().discard_my_data;
         let input = UuidCompareInput {

@@ -18,10 +18,10 @@ use crate::event::{Action, Level, Tag};
 use crate::handlers::Handler;
 use crate::metadata::disk::BLOCK_SECTORS;
 use crate::request::range_locks::LockOwner;
-use crate::resource::Resource;
 use crate::state::State;
 use crate::time::Instant;
 use crate::verify::session::{Verify, VerifyRemains};
+use crate::volume_jobs::FollowUp;
 
 /// The block ID in `P_OV_RESULT` for equal digests.
 pub(crate) const ID_IN_SYNC: u64 = 4711;
@@ -38,6 +38,10 @@ pub(crate) fn supports_stop_sector(connection: &Connection) -> bool {
     connection.agreed().protocol >= 97 && connection.agreed().protocol != 100
 }
 
+pub(crate) fn verify_alg(connection: &Connection) -> Option<Digest> {
+    connection.configuration().and_then(|c| Digest::by_name(&c.options.verify_alg))
+}
+
 /// Whether `conn` is `VerifyS` or `VerifyT`.
 pub(crate) fn is_verifying(conn: C) -> bool {
     matches!(conn, C::VerifyS | C::VerifyT)
@@ -51,7 +55,8 @@ impl Device {
 
     /// Returns when a verify source should next try to send requests.
     pub(crate) fn verify_deadline(&self, now: Instant) -> Option<Instant> {
-        let verify = self.verify.as_ref().filter(|v| self.state().conn == C::VerifyS && v.awaits_timer())?;
+        let verify =
+            self.verify.running.as_ref().filter(|v| self.state().conn == C::VerifyS && v.awaits_timer())?;
         let is_fixed = self.disk.as_ref().is_none_or(|disk| disk.options.c_plan_ahead_ds == 0);
         Some(verify.controller().deadline(now, is_fixed))
     }
@@ -63,12 +68,12 @@ impl Device {
             self.set_out_of_sync(range);
         }
         let run: Option<SectorRange> =
-            self.verify.as_mut().and_then(|verify| verify.record_result(range, is_equal));
+            self.verify.running.as_mut().and_then(|verify| verify.record_result(range, is_equal));
         self.log_differing_run(ctx, run);
     }
 
     fn report_differences(&mut self, ctx: &mut Context) {
-        let run: Option<SectorRange> = self.verify.as_mut().and_then(Verify::take_differing_run);
+        let run: Option<SectorRange> = self.verify.running.as_mut().and_then(Verify::take_differing_run);
         self.log_differing_run(ctx, run);
     }
 
@@ -84,100 +89,99 @@ impl Device {
 
     /// Counts one block as compared, and updates the progress.
     pub(crate) fn count_compared(&mut self, now: Instant) {
-        if let Some(verify) = &mut self.verify {
+        if let Some(verify) = &mut self.verify.running {
             verify.count_compared(now);
         }
     }
 }
 
-impl Resource {
-    pub(crate) fn verify_alg(&self) -> Option<Digest> {
-        self.connection.configuration().and_then(|c| Digest::by_name(&c.options.verify_alg))
-    }
+/// Runs one volume's online verify, on the source or the target. It calls no other job.
+pub(crate) struct Verifier<'a> {
+    pub ctx: &'a mut Context,
+    pub connection: &'a mut Connection,
+    pub device: &'a mut Device,
+    pub volume: u16,
+    /// What other jobs must do once the current step has returned.
+    pub then: &'a mut Vec<FollowUp>,
+}
 
+impl Verifier<'_> {
     /// Initializes the verify when the device enters `VerifyS` or `VerifyT` (`set_ov_position`).
-    pub(crate) fn begin_verify(&mut self, volume: u16, conn: C) {
+    pub(crate) fn begin(&mut self, conn: C) {
         let anywhere = self.connection.agreed().protocol >= PROTOCOL_VERIFY_START;
         let now = self.ctx.now;
-        let Some(device) = self.devices.get_mut(&volume) else { return };
-        let blocks = device.blocks();
+        let blocks = self.device.blocks();
         if blocks == 0 {
             return;
         }
         let is_source = conn == C::VerifyS;
-        let requested_start = if anywhere && is_source { device.verify_range.start() } else { 0 };
+        let requested_start = if anywhere && is_source { self.device.verify.range.start() } else { 0 };
         let from = requested_start.min((blocks - 1) * BLOCK_SECTORS);
-        device.verify = Some(Verify::new(now, from, blocks));
-        let minor = device.minor();
+        self.device.verify.running = Some(Verify::new(now, from, blocks));
+        let minor = self.device.minor();
         if is_source {
             self.ctx.info(format_args!("drbd{minor}: Starting Online Verify from sector {from}"));
         }
     }
 
-    /// Continues the online verify request `tag`, on the source or the target, once its range has been locked
-    /// against application writes.
-    pub(crate) fn verify_gate_acquired(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(&volume) else { return };
-        if let Some(range) = device.verify.as_mut().and_then(|verify| verify.gate_acquired(tag)) {
-            return self.send_verify_request(volume, range);
-        }
-        self.lock_peer_read(volume, tag);
+    /// Source: sends the request `tag`, whose range has been locked against application writes. Returns false if
+    /// no such request waited.
+    pub(crate) fn gate_acquired(&mut self, tag: Tag) -> bool {
+        let Some(range) = self.device.verify.running.as_mut().and_then(|verify| verify.gate_acquired(tag))
+        else {
+            return false;
+        };
+        self.send_request(range);
+        true
     }
 
     /// Finishes the verify: logs the result, returns to Connected, and runs the `out-of-sync` handler if
     /// blocks differ (`drbd_resync_finished`).
-    pub(crate) fn verify_finished(&mut self, volume: u16) {
-        let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
-        device.report_differences(ctx);
-        let Some(verify) = &device.verify else { return };
+    pub(crate) fn finish(&mut self) {
+        self.device.report_differences(self.ctx);
+        let Some(verify) = &self.device.verify.running else { return };
         let compared = verify.progress().total.saturating_sub(verify.blocks_left());
-        let (seconds, paused, speed) = verify.progress().summary(ctx.now, compared);
-        let minor = device.minor();
-        ctx.info(format_args!(
+        let (seconds, paused, speed) = verify.progress().summary(self.ctx.now, compared);
+        let minor = self.device.minor();
+        self.ctx.info(format_args!(
             "drbd{minor}: Online verify done (total {seconds} sec; paused {paused} sec; {speed} K/sec)"
         ));
-        let differing = device.dirty_blocks();
+        let differing = self.device.dirty_blocks();
         if differing != 0 {
-            ctx.log(
+            self.ctx.log(
                 Level::Error,
                 format_args!("drbd{minor}: Online verify found {differing} 4k block out of sync!"),
             );
         }
-        let next = State { conn: C::Connected, disk: D::UpToDate, pdsk: D::UpToDate, ..device.state() };
-        self.transition(volume, next);
+        let next = State { conn: C::Connected, disk: D::UpToDate, pdsk: D::UpToDate, ..self.device.state() };
+        self.then.push(FollowUp::Transition(next));
         if differing != 0 {
-            self.call_handler(Handler::OutOfSync, volume);
+            self.then.push(FollowUp::CallHandler(Handler::OutOfSync));
         }
     }
 
     /// Cleans up after a finished or aborted verify: releases its locks and payloads, and records where to
     /// continue.
-    pub(crate) fn clean_up_verify(&mut self, volume: u16) {
-        let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(&volume) else { return };
-        device.report_differences(ctx);
-        let blocks = device.blocks();
-        let Some(verify) = device.verify.take() else { return };
-        if let Some(reached) = device.verify_range.continue_after(&verify, blocks) {
-            let minor = device.minor();
-            ctx.info(format_args!("drbd{minor}: Online Verify reached sector {reached}"));
+    pub(crate) fn clean_up(&mut self) {
+        self.device.report_differences(self.ctx);
+        let blocks = self.device.blocks();
+        let Some(verify) = self.device.verify.running.take() else { return };
+        if let Some(reached) = self.device.verify.range.continue_after(&verify, blocks) {
+            let minor = self.device.minor();
+            self.ctx.info(format_args!("drbd{minor}: Online Verify reached sector {reached}"));
         }
         let VerifyRemains { gates, waiter, requested, digests } = verify.into_remains();
-        let reads = device.peer_reads.drop_waiting_at_gate();
-        let (_, mut admitted) = device.gate.withdraw(|tag| reads.contains(tag) || waiter == Some(*tag));
-        let (_, owners) = device
+        let reads = self.device.peer_reads.drop_waiting_at_gate();
+        let (_, mut admitted) = self.device.gate.withdraw(|tag| reads.contains(tag) || waiter == Some(*tag));
+        let (_, owners) = self
+            .device
             .locks
             .withdraw(|owner| matches!(owner, LockOwner::Verify(sector) if requested.contains(sector)));
-        ctx.out.extend(digests.into_iter().map(|payload| Action::Release { payload }));
+        self.ctx.out.extend(digests.into_iter().map(|payload| Action::Release { payload }));
         for range in gates {
-            admitted.extend(device.gate.unlock(range));
+            admitted.extend(self.device.gate.unlock(range));
         }
-        for tag in admitted {
-            self.gate_acquired(volume, tag);
-        }
-        for owner in owners {
-            self.lock_acquired(volume, owner);
-        }
+        self.then.extend(admitted.into_iter().map(FollowUp::GateAcquired));
+        self.then.extend(owners.into_iter().map(FollowUp::LockAcquired));
     }
 }

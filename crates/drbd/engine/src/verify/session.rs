@@ -16,6 +16,21 @@ use crate::time::Instant;
 /// The maximum number of sectors that an online verify has under comparison at a time, which is 8 MiB.
 const IN_FLIGHT_SECTORS_MAX: u64 = 16 << 10;
 
+/// The online verify of one device. Code outside `verify` can neither start, advance nor end it.
+#[derive(Debug)]
+pub struct VerifyState {
+    pub(super) running: Option<Verify>,
+    pub(super) range: VerifyRange,
+}
+
+impl VerifyState {
+    pub const IDLE: Self = Self { running: None, range: VerifyRange::WHOLE_DEVICE };
+
+    pub fn running(&self) -> Option<&Verify> {
+        self.running.as_ref()
+    }
+}
+
 /// The part of the device that a verify started on this node covers. It outlives the verify, so that an
 /// interrupted one can be continued.
 #[derive(Debug)]
