@@ -28,7 +28,6 @@ pub struct HostIdentity {
 #[derive(Clone, Debug, Default)]
 pub struct ClusterNode {
     pub name: String,
-    /// The addresses of its cluster links.
     pub links: Vec<IpAddr>,
     /// Its permanent attributes.
     pub attributes: BTreeMap<String, String>,

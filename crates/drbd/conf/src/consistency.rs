@@ -12,7 +12,6 @@ pub fn findings(config: &Config, node: &str) -> Vec<Diagnostic> {
     config.resources.iter().filter(|resource| resource.host(node).is_some()).flat_map(of_resource).collect()
 }
 
-/// The inconsistencies in one resource.
 pub fn of_resource(resource: &Resource) -> impl Iterator<Item = Diagnostic> {
     two_primaries(resource).into_iter().chain(unknown_hosts(resource))
 }

@@ -16,7 +16,7 @@ use super::value::{Scale, number};
 /// A DRBD configuration that was parsed leniently for analysis, with the errors and unsupported statements
 /// found in it.
 #[derive(Debug)]
-pub struct Survey {
+pub struct LenientConfig {
     /// The part of the configuration that could be parsed.
     pub config: Config,
     /// The first syntax error of each file; the rest of that file is missing from `config`.
@@ -47,11 +47,11 @@ pub(super) struct Tolerance {
     unsupported: Vec<Unsupported>,
 }
 
-/// Surveys /etc/drbd.conf in `files`, or /etc/drbd.d if that file is missing.
+/// Loads /etc/drbd.conf in `files`, or /etc/drbd.d if that file is missing.
 ///
 /// # Errors
 /// If /etc/drbd.conf exists and cannot be read.
-pub fn survey(files: &dyn Files) -> Result<Survey, ReadError> {
+pub fn load_leniently(files: &dyn Files) -> Result<LenientConfig, ReadError> {
     let path = Path::new("/etc/drbd.conf");
     let mut sources = Sources::new();
     let file = if files.exists(path) {
@@ -69,7 +69,7 @@ pub fn survey(files: &dyn Files) -> Result<Survey, ReadError> {
     let Tolerance { syntax_errors, unsupported } = tolerance.unwrap_or_default();
     let (warnings, errors) = findings.into_iter().partition(Diagnostic::is_warning);
     let config = Config { sources, global, common, resources, version_9, warnings };
-    Ok(Survey { config, syntax_errors, errors, unsupported, included })
+    Ok(LenientConfig { config, syntax_errors, errors, unsupported, included })
 }
 
 /// Whether DRBD 8.3 or DRBD 9 accepts this value for the option, although DRBD 8.4 does not.
@@ -100,7 +100,7 @@ impl Parser<'_> {
         true
     }
 
-    /// Consumes the first token of the next statement. When parsing leniently for analysis (a survey), it
+    /// Consumes the first token of the next statement. When parsing leniently, it
     /// first skips any unsupported statements.
     pub(super) fn keyword(&mut self) -> Result<Token, Diagnostic> {
         loop {

@@ -91,7 +91,6 @@ pub struct Volume {
     pub number: u16,
     /// The volume was defined by `device`, `disk` or `meta-disk` statements outside a `volume` section.
     pub is_implicit: bool,
-    /// The path of the DRBD device.
     pub device: Option<Word>,
     /// The minor number, and where it was specified.
     pub minor: Option<(u32, Span)>,
@@ -206,7 +205,6 @@ pub struct Host {
     pub selector: HostSelector,
     /// The host names. A floating section has its address here; a stacked one has the lower resource's hosts.
     pub names: Vec<Word>,
-    /// The host's replication address.
     pub address: Option<Address>,
     /// The address in the host's own section, which a `connection` section may override.
     pub stated_address: Option<Address>,
@@ -250,7 +248,6 @@ impl Host {
     }
 }
 
-/// One `resource` section.
 #[derive(Clone, Debug)]
 pub struct Resource {
     pub name: Word,

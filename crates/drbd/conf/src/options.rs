@@ -70,7 +70,6 @@ pub enum Kind {
     Obsolete,
 }
 
-/// The definition of one option.
 #[derive(Debug)]
 pub struct OptionDef {
     /// The option's name in DRBD 8.4.
@@ -136,12 +135,10 @@ pub fn find_anywhere(word: &str) -> Option<&'static OptionDef> {
     OPTIONS.iter().find(|option| option.is_named(word))
 }
 
-/// The options that belong to `section`.
 pub fn of_section(section: Section) -> impl Iterator<Item = &'static OptionDef> {
     OPTIONS.iter().chain(COMMAND_OPTIONS).filter(move |option| option.section == section)
 }
 
-/// The names of the options that belong to `section`.
 pub fn names(section: Section) -> impl Iterator<Item = &'static str> {
     of_section(section).map(|option| option.name)
 }

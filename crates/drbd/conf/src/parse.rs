@@ -9,9 +9,9 @@ use std::path::PathBuf;
 
 use conf::{Diagnostic, FileId, Files, Lexer, Sources, Span, TokenKind};
 
+use super::lenient::Tolerance;
 use super::model::{Global, Resource, Sections, Word};
 use super::options::Section;
-use super::survey::Tolerance;
 use super::unique::Unique;
 pub(crate) use loading::default_includes;
 pub use loading::{Invalid, load, load_also, load_default, load_from};
@@ -301,7 +301,6 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// The diagnostic for a `proxy` section.
 pub(super) fn proxy(span: Span) -> Diagnostic {
     Diagnostic::error("`proxy` is not supported", span, "")
         .help("DRBD Proxy is a separate product that Lockstep does not include: remove the section")

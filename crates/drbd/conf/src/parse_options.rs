@@ -2,10 +2,10 @@
 
 use conf::{Diagnostic, Span, Token, TokenKind, nearest};
 
+use super::lenient::is_valid_elsewhere;
 use super::model::{Resource, Setting, Word};
 use super::options::{self, Kind, ONLY_IN_9, OptionDef, Section};
 use super::parse::{Parser, known_text};
-use super::survey::is_valid_elsewhere;
 use super::{v9, value};
 
 impl Parser<'_> {

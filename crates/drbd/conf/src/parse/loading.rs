@@ -33,9 +33,6 @@ pub fn load(path: &Path) -> Result<Config, Invalid> {
 }
 
 /// Loads the configuration at `path` (stdin for `-`), and then `also` as if it were included.
-///
-/// # Errors
-/// As for [`load`].
 pub fn load_also(path: &Path, also: Option<&Path>) -> Result<Config, Invalid> {
     if path == Path::new("-") {
         let mut bytes = Vec::new();
@@ -57,17 +54,11 @@ pub fn load_also(path: &Path, also: Option<&Path>) -> Result<Config, Invalid> {
 }
 
 /// Loads the configuration at `path` from `files` instead of the local file system.
-///
-/// # Errors
-/// As for [`load`].
 pub fn load_from(files: &dyn Files, path: &Path) -> Result<Config, Invalid> {
     load_with(files, None, |sources| sources.read(files, path))
 }
 
 /// Loads `/etc/drbd.conf`. If it is missing, loads `/etc/drbd.d` as Debian's drbd.conf would.
-///
-/// # Errors
-/// As for [`load`].
 pub fn load_default(also: Option<&Path>) -> Result<Config, Invalid> {
     let file = Path::new("/etc/drbd.conf");
     if file.exists() || !Path::new("/etc/drbd.d").is_dir() {

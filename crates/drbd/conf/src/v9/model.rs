@@ -14,7 +14,6 @@ pub struct Extensions {
     pub template: Option<Template>,
 }
 
-/// A `connection` section.
 #[derive(Clone, Debug)]
 pub struct Connection {
     pub paths: Vec<ConnectionPath>,
@@ -33,7 +32,6 @@ pub struct ConnectionPath {
     pub span: Span,
 }
 
-/// One end of a connection.
 #[derive(Clone, Debug)]
 pub enum Endpoint {
     /// `host NAME;`, at the address in that host's section.

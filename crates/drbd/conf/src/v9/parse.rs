@@ -77,7 +77,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Parses an endpoint after its keyword `token`. Returns `None` if a survey has skipped it.
+    /// Parses an endpoint after its keyword `token`. Returns `None` if lenient parsing has skipped it.
     fn endpoint(&mut self, token: Token) -> Result<Option<Endpoint>, Diagnostic> {
         let endpoint: Endpoint = if self.sources.slice(token.span) == "address" {
             Endpoint::Address(self.address()?)

@@ -7,7 +7,7 @@ use std::path::Path;
 use conf::{Diagnostic, Files, Span};
 use drbd_conf::model::{self, HostSelector};
 use drbd_conf::options::{self, Section};
-use drbd_conf::{Survey, consistency, effective};
+use drbd_conf::{LenientConfig, consistency, effective};
 
 use super::{Value, is_within_limit};
 use crate::input::{Location, Root};
@@ -82,28 +82,28 @@ impl Resource {
 /// inherit.
 pub fn read(root: &Root, report: &mut Report) -> Vec<Resource> {
     let main = root.location(Path::new("/etc/drbd.conf"));
-    let mut survey = match drbd_conf::survey(root) {
-        Ok(survey) => survey,
+    let mut parsed = match drbd_conf::load_leniently(root) {
+        Ok(parsed) => parsed,
         Err(fault) => {
             report.add(Code::Unreadable, &main, fault.to_string());
             return Vec::new();
         }
     };
-    let version_9 = survey.config.version_9;
-    effective::expand(&mut survey.config);
-    let reader = Reader { root, survey: &survey, version_9 };
-    survey.syntax_errors.iter().for_each(|error| reader.report(Code::Syntax, error, report));
-    let resources = &survey.config.resources;
+    let version_9 = parsed.config.version_9;
+    effective::expand(&mut parsed.config);
+    let reader = Reader { root, parsed: &parsed, version_9 };
+    parsed.syntax_errors.iter().for_each(|error| reader.report(Code::Syntax, error, report));
+    let resources = &parsed.config.resources;
     let most = resources.iter().map(|resource| resource.hosts.len()).fold(resources.len(), usize::max);
-    if !survey.syntax_errors.is_empty()
+    if !parsed.syntax_errors.is_empty()
         || root.has_failed("/etc/drbd")
         || !is_within_limit(most, "resources or hosts", &main, report)
     {
         return Vec::new();
     }
     let contradictions: Vec<_> = resources.iter().flat_map(consistency::of_resource).collect();
-    survey.errors.iter().chain(&contradictions).for_each(|error| reader.report(Code::Invalid, error, report));
-    for document in survey.included.iter().filter_map(|path| root.optional(path)) {
+    parsed.errors.iter().chain(&contradictions).for_each(|error| reader.report(Code::Invalid, error, report));
+    for document in parsed.included.iter().filter_map(|path| root.optional(path)) {
         document.refuse_byte_order_mark("drbdadm", report);
     }
     reader.report_unsupported(report);
@@ -113,25 +113,25 @@ pub fn read(root: &Root, report: &mut Report) -> Vec<Resource> {
 
 struct Reader<'a> {
     root: &'a Root,
-    survey: &'a Survey,
+    parsed: &'a LenientConfig,
     version_9: Option<Span>,
 }
 
 impl Reader<'_> {
     fn at(&self, span: Span) -> Location {
-        let path = self.survey.config.sources.path(span.file);
+        let path = self.parsed.config.sources.path(span.file);
         self.root.optional(path).map_or_else(|| self.root.location(path), |document| document.at(span.start))
     }
 
     fn words(&self, span: Span) -> impl Iterator<Item = &str> {
         let is_separator = |c: char| c.is_whitespace() || "{};\"".contains(c);
-        self.survey.config.sources.slice(span).split(is_separator).filter(|word| !word.is_empty())
+        self.parsed.config.sources.slice(span).split(is_separator).filter(|word| !word.is_empty())
     }
 
     fn report(&self, code: Code, error: &Diagnostic, report: &mut Report) {
         let span = error.span().unwrap_or_default();
         // The parser quotes what it stumbles over, which can be part of a badly quoted secret.
-        let text = self.survey.config.sources.text(span.file);
+        let text = self.parsed.config.sources.text(span.file);
         let near =
             text.floor_char_boundary(span.start.saturating_sub(1024))..text.floor_char_boundary(span.end);
         let is_secret = regex!(r"secret[ \t\n;]*[^\n]*$").is_match(&text[near]);
@@ -142,14 +142,14 @@ impl Reader<'_> {
             finding.mend(advice);
         }
         // Our limits and rules are those of 8.4.
-        if code == Code::Invalid && self.survey.unsupported.iter().any(|other| other.span.file == span.file) {
+        if code == Code::Invalid && self.parsed.unsupported.iter().any(|other| other.span.file == span.file) {
             finding.reason = format!("DRBD 8.4 refuses this, though other versions may not: {message}");
             finding.note_if(true);
         }
     }
 
     fn report_unsupported(&self, report: &mut Report) {
-        for statements in self.survey.unsupported.chunk_by(|a, b| a.span.file == b.span.file) {
+        for statements in self.parsed.unsupported.chunk_by(|a, b| a.span.file == b.span.file) {
             let mut keywords: Vec<_> = statements.iter().filter_map(|s| self.words(s.span).next()).collect();
             keywords.sort_unstable();
             keywords.dedup();
@@ -164,7 +164,7 @@ impl Reader<'_> {
     /// Reports files in drbd.d that drbd.conf does not include. Suffixes such as .bak or .disabled show that
     /// this is deliberate.
     fn report_stray_files(&self, report: &mut Report) {
-        let included = self.survey.included.iter().filter_map(|path| self.root.optional(path));
+        let included = self.parsed.included.iter().filter_map(|path| self.root.optional(path));
         let included: BTreeSet<_> = included.map(|document| document.file.clone()).collect();
         for path in self.root.glob("/etc/drbd.d/*") {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -218,7 +218,7 @@ impl Reader<'_> {
             set("become-primary-on", &node.text, node.span);
         }
         let mut is_complete = true;
-        for statement in self.survey.unsupported.iter().filter(|s| s.resource.iter().all(|own| *own == name))
+        for statement in self.parsed.unsupported.iter().filter(|s| s.resource.iter().all(|own| *own == name))
         {
             let words: Vec<_> = self.words(statement.span).collect();
             is_complete &= !words.iter().any(|word| ["net", "disk"].contains(word));
