@@ -35,7 +35,6 @@ impl Context {
         tag
     }
 
-    /// Returns `N` random bytes.
     pub fn random<const N: usize>(&mut self) -> [u8; N] {
         let mut bytes = [0; N];
         (self.entropy)(&mut bytes);

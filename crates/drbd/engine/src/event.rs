@@ -54,7 +54,6 @@ pub struct IoFault;
 pub enum RequestError {
     /// Neither the local disk nor the peer could perform the request.
     Io,
-    /// The device is not Primary.
     NotPrimary,
 }
 
@@ -103,19 +102,37 @@ pub struct FoundDisk {
 #[derive(Clone, Debug)]
 pub enum AdminCommand {
     /// Attaches a disk that the driver has opened and whose metadata it has read.
-    Attach { volume: u16, disk: Box<FoundDisk>, options: DiskOptions },
+    Attach {
+        volume: u16,
+        disk: Box<FoundDisk>,
+        options: DiskOptions,
+    },
     /// Detaches the disk, with the peer's consent if connected.
-    Detach { volume: u16 },
+    Detach {
+        volume: u16,
+    },
     /// Grows the device to fit enlarged backing devices, or sets an explicit size.
-    Resize { volume: u16, resize_params: ResizeParams },
+    Resize {
+        volume: u16,
+        resize_params: ResizeParams,
+    },
     /// Detaches the disk at once without asking the peer, even if it holds the only UpToDate data.
-    ForceDetach { volume: u16 },
+    ForceDetach {
+        volume: u16,
+    },
     /// Replaces the disk options of an attached volume.
-    DiskOptions { volume: u16, options: DiskOptions },
-    /// Replaces the options of the resource.
+    DiskOptions {
+        volume: u16,
+        options: DiskOptions,
+    },
     ResourceOptions(ResourceOptions),
     /// Configures the network and starts connecting to the peer.
-    Connect { local: SocketAddr, peer: SocketAddr, options: NetOptions, connect_params: ConnectParams },
+    Connect {
+        local: SocketAddr,
+        peer: SocketAddr,
+        options: NetOptions,
+        connect_params: ConnectParams,
+    },
     /// Replaces the net options of the configured connection.
     NetOptions(NetOptions),
     /// Closes the connection and goes StandAlone.
@@ -130,11 +147,18 @@ pub enum AdminCommand {
         force: bool,
     },
     /// Pauses or resumes the resync.
-    PauseSync { volume: u16, paused: bool },
+    PauseSync {
+        volume: u16,
+        paused: bool,
+    },
     /// Discards the local data: starts a full resync from the peer.
-    Invalidate { volume: u16 },
+    Invalidate {
+        volume: u16,
+    },
     /// Discards the peer's data: starts a full resync to the peer.
-    InvalidateRemote { volume: u16 },
+    InvalidateRemote {
+        volume: u16,
+    },
     /// Starts an online verify, which compares both disks block by block.
     Verify {
         volume: u16,
@@ -160,9 +184,13 @@ pub enum AdminCommand {
     /// close the device.
     FailSuspendedIo,
     /// Marks the local data as Outdated.
-    Outdate { volume: u16 },
+    Outdate {
+        volume: u16,
+    },
     /// Demotes a volume to Secondary. The driver has ensured that the device is not open.
-    Secondary { volume: u16 },
+    Secondary {
+        volume: u16,
+    },
 }
 
 impl AdminCommand {
@@ -208,8 +236,8 @@ pub enum Event {
         /// The volume number from the packet header.
         volume: u16,
         packet: Packet,
-        /// The data that follows the packet's body, and its length in bytes.
-        payload: Option<(Payload, u32)>,
+
+        payload: Option<PacketData>,
     },
     /// A packet has arrived whose data does not match its `data-integrity-alg` digest
     /// ([`Integrity::received`]).
@@ -260,7 +288,6 @@ pub enum Event {
         /// the queue is empty.
         waits: bool,
     },
-    /// A handler program has exited.
     HandlerExited {
         run: HandlerRun,
         /// The handler's exit status.
@@ -309,6 +336,13 @@ pub struct SocketOptions {
     pub receive_buffer_bytes: u32,
     /// The timeout of a connection attempt in seconds (`connect-int`).
     pub connect_timeout_s: u32,
+}
+
+/// The data that follows the body of a received packet.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct PacketData {
+    pub payload: Payload,
+    pub len: u32,
 }
 
 /// A byte range within a payload.

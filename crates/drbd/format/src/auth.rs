@@ -58,7 +58,6 @@ impl Digest {
         }
     }
 
-    /// Computes the digest of `data`.
     pub fn of(self, data: &[u8]) -> Vec<u8> {
         match self {
             Self::Crc32c => crc32c::crc32c(data).to_le_bytes().to_vec(),

@@ -13,7 +13,6 @@ use thiserror::Error;
 /// MiB.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 
-/// The number of bitmap pages in one read.
 const PAGES_PER_READ: u64 = 256;
 
 /// A function that fills a buffer from the meta-data disk, starting at a byte offset.

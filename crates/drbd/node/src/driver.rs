@@ -12,7 +12,8 @@ use std::rc::Rc;
 use block::Buffer;
 use drbd_engine::Resource;
 use drbd_engine::event::{
-    Action, Event, Inspection, InspectionResult, Integrity, IoFault, Payload, Slice, SocketId, Tag,
+    Action, Event, Inspection, InspectionResult, Integrity, IoFault, PacketData, Payload, Slice, SocketId,
+    Tag,
 };
 use drbd_format::meta::Layout;
 use drbd_format::wire::{Agreed, Packet};
@@ -164,7 +165,7 @@ impl<P: Ports> Driver<P> {
         }
         let payload = payload.map(|buffer| {
             let len = buffer.len() as u32;
-            (self.store_payload(buffer), len)
+            PacketData { payload: self.store_payload(buffer), len }
         });
         match &packet {
             Packet::Sizes(_) => self.refresh_disk_sizes(volume),

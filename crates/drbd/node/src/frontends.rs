@@ -206,7 +206,7 @@ impl Frontends {
             ),
         };
         let listener =
-            nbd.map_or_else(|| listen(&nbd_path(context.run, context.minor)), |(_, listener)| Ok(listener));
+            nbd.map_or_else(|| listen(&nbd_path(context.run, context.minor)), |listener| Ok(listener.fd));
         context.serve_nbd(listener, Geometry { size_bytes, block_bytes, discards }, service);
         Ok(Self { device })
     }

@@ -149,14 +149,17 @@ impl ResourceRecord {
     }
 }
 
+/// A descriptor that the previous worker stored, with its hand-over record.
+#[derive(Debug)]
+pub struct InheritedFd {
+    pub record: Vec<u8>,
+    pub fd: OwnedFd,
+}
+
 /// A minor's block device, as the previous worker left it.
 #[derive(Debug)]
 pub enum InheritedDevice {
-    /// The hand-over records and descriptors of the FUSE session and of the loop device.
-    Loop {
-        fuse: (Vec<u8>, OwnedFd),
-        device: (Vec<u8>, OwnedFd),
-    },
+    Loop { fuse: InheritedFd, device: InheritedFd },
     Ublk(ublk::Device),
 }
 
@@ -164,8 +167,8 @@ pub enum InheritedDevice {
 #[derive(Debug)]
 pub struct InheritedFrontends {
     pub device: InheritedDevice,
-    /// The hand-over record and the descriptor of the minor's listening NBD socket, if it has one.
-    pub nbd: Option<(Vec<u8>, OwnedFd)>,
+    /// The minor's listening NBD socket, if it has one.
+    pub nbd: Option<InheritedFd>,
 }
 
 impl InheritedFrontends {
@@ -250,7 +253,7 @@ impl HandoverStore {
             Ok(())
         });
         let mut inherited = InheritedState::default();
-        let mut parts: BTreeMap<u32, BTreeMap<String, (Vec<u8>, OwnedFd)>> = BTreeMap::new();
+        let mut parts: BTreeMap<u32, BTreeMap<String, InheritedFd>> = BTreeMap::new();
         for HandoverRecord { name, data, mut fds } in all {
             match name.split_once('/') {
                 Some(("resource", _)) => match ResourceRecord::decode(&data) {
@@ -275,7 +278,10 @@ impl HandoverStore {
                 }
                 Some((kind, minor)) => {
                     if let (Ok(minor), Some(fd)) = (minor.parse(), fds.pop()) {
-                        parts.entry(minor).or_default().insert(kind.to_owned(), (data, fd));
+                        parts
+                            .entry(minor)
+                            .or_default()
+                            .insert(kind.to_owned(), InheritedFd { record: data, fd });
                     }
                 }
                 None if name == "control" => inherited.control = fds.pop(),

@@ -14,7 +14,6 @@ const STAGING_BYTES: usize = 64 << 10;
 /// The rest of a payload is read directly into its buffer if at least this many bytes are missing.
 const DIRECT_BYTES_MIN: usize = 16 << 10;
 
-/// A completely received packet.
 #[derive(Debug)]
 pub struct ReceivedPacket {
     /// The volume number from the packet header.

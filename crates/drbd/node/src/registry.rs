@@ -284,7 +284,7 @@ fn device_status(thread: &ThreadHandle, minor: u32) -> Option<DeviceStatus> {
         .find(|device| device.minor == minor)
 }
 
-fn execute(thread: &ThreadHandle, command: AdminCommand, disk: Option<(u16, OpenDisk)>) -> Outcome {
+fn execute(thread: &ThreadHandle, command: AdminCommand, disk: Option<OpenDisk>) -> Outcome {
     thread
         .request(|reply| resource_thread::ThreadCommand::Admin { command, disk, reply })
         .unwrap_or_else(|| Err(refused(code::INTERRUPTED, "the resource's thread has exited")))

@@ -90,7 +90,6 @@ pub trait ZeroableDisk {
     fn offload(&self, range: &Range<u64>, may_unmap: bool) -> io::Result<()>;
     /// Reads exactly `into.len()` bytes at `offset`.
     fn read(&self, into: &mut [u8], offset: u64) -> io::Result<()>;
-    /// Writes all of `from` at `offset`.
     fn write(&self, from: &[u8], offset: u64) -> io::Result<()>;
     /// Makes earlier writes durable.
     fn flush(&self) -> io::Result<()>;

@@ -30,7 +30,6 @@ pub use drbdsetup::{command_line as drbdsetup_command_line, drbdsetup};
 pub use ocf::{META_DATA as OCF_METADATA, ocf};
 pub use proc_drbd::{command_line as proc_command_line, proc_drbd};
 
-/// The output of `drbdadm --version`.
 fn drbdadm_version() -> String {
     format!("LOCKSTEP_VERSION={}\n{}", env!("CARGO_PKG_VERSION"), drbdadm::cli::VERSION)
 }

@@ -149,7 +149,6 @@ pub fn resync_suspended(device: &DeviceStatus) -> Option<String> {
     (!set.is_empty()).then(|| set.join(","))
 }
 
-/// The percentage of the device that is in sync.
 pub fn percent_in_sync(device: &DeviceStatus) -> f64 {
     let size_kib = device.size_sectors / 2;
     if size_kib == 0 {

@@ -22,7 +22,6 @@ use crate::state::State;
 /// `DRBD_AL_EXTENTS_MAX`. The limit exists because slot numbers have 16 bits.
 const AL_EXTENTS_MAX: u64 = 65534;
 
-/// The size of an activity log extent.
 const EXTENT_SECTORS: u64 = drbd_format::activity_log::EXTENT_SECTORS;
 
 /// Limits `al-extents` to what the contexts of all on-disk transactions but one can describe

@@ -7,7 +7,6 @@ use crate::event::CommandId;
 pub struct Promotion {
     /// The `primary` command to reply to when the promotion has succeeded or failed.
     pub ticket: CommandId,
-    /// The volume to promote.
     pub volume: u16,
     /// Declare the local data UpToDate if necessary (`--force`).
     pub force: bool,

@@ -30,7 +30,6 @@ pub struct Running {
     pub after: Continuation,
 }
 
-/// The running handlers of a resource.
 #[derive(Debug, Default)]
 pub(crate) struct Handlers {
     last_run: u64,

@@ -6,7 +6,7 @@ use drbd_format::wire::Packet;
 use crate::connection::handshake::HandshakeStage;
 use crate::connection::sockets::SocketRole;
 use crate::connection::state::{DeferredPacket, sequenced_ack_mut};
-use crate::event::{Action, Payload, SocketId};
+use crate::event::{Action, PacketData, SocketId};
 use crate::jobs::Receiver;
 use crate::request::fragment::IoState;
 use crate::request::peer_requests::ReadKind;
@@ -18,13 +18,13 @@ impl Receiver<'_> {
         socket: SocketId,
         volume: u16,
         packet: Packet,
-        payload: Option<(Payload, u32)>,
+        payload: Option<PacketData>,
     ) {
         let on_data = self.connection.sockets.is_data(socket);
         let has_payload =
             packet.is_protected() || matches!(packet, Packet::OvReply(_) | Packet::CsumRsRequest(_));
         let taken = on_data && self.connection.is_open() && has_payload;
-        if let Some((payload, _)) = payload.filter(|_| !taken) {
+        if let Some(PacketData { payload, .. }) = payload.filter(|_| !taken) {
             // No handler takes this payload, so it would leak.
             self.ctx.out.push(Action::Release { payload });
         }
@@ -75,7 +75,7 @@ impl Receiver<'_> {
                 Packet::PingAck => self.connection.keepalive.end_ping(),
                 _ => {}
             }
-            if let Some((payload, _)) = payload {
+            if let Some(PacketData { payload, .. }) = payload {
                 self.ctx.out.push(Action::Release { payload });
             }
             return;
@@ -89,7 +89,7 @@ impl Receiver<'_> {
         }
     }
 
-    fn on_data_socket(&mut self, volume: u16, packet: Packet, payload: Option<(Payload, u32)>) {
+    fn on_data_socket(&mut self, volume: u16, packet: Packet, payload: Option<PacketData>) {
         if self.connection.state() == C::TearDown
             && matches!(
                 packet,
@@ -98,12 +98,12 @@ impl Receiver<'_> {
         {
             // The peer has disconnected and marks unacknowledged writes out of sync. This node would not mark
             // them, so it must not apply them.
-            if let Some((payload, _)) = payload.filter(|_| matches!(packet, Packet::Data(_))) {
+            if let Some(PacketData { payload, .. }) = payload.filter(|_| matches!(packet, Packet::Data(_))) {
                 self.ctx.out.push(Action::Release { payload });
             }
             return;
         }
-        if let Some((payload, _)) = payload.filter(|_| !self.devices.contains(volume)) {
+        if let Some(PacketData { payload, .. }) = payload.filter(|_| !self.devices.contains(volume)) {
             self.ctx.out.push(Action::Release { payload });
             return self.teardown().protocol_error("packet for a volume that is not configured on this node");
         }
@@ -118,7 +118,7 @@ impl Receiver<'_> {
                 }
             }
             Packet::RsDataReply(data) => match payload {
-                Some((payload, len)) => {
+                Some(PacketData { payload, len }) => {
                     self.volume_jobs().resync(volume, |resync| resync.data_received(data, payload, len))
                 }
                 None => self.teardown().protocol_error("RSDataReply without data"),
@@ -137,7 +137,7 @@ impl Receiver<'_> {
                 self.peer_reader().peer_read_received(volume, request, ReadKind::Thin)
             }
             Packet::CsumRsRequest(request) => match payload {
-                Some((digest, _)) => {
+                Some(PacketData { payload: digest, .. }) => {
                     self.peer_reader().peer_read_received(volume, request, ReadKind::Checksum(digest))
                 }
                 None => self.teardown().protocol_error("CsumRSRequest without a checksum"),
@@ -152,7 +152,7 @@ impl Receiver<'_> {
                 self.volume_jobs().verify(volume, |verify| verify.request_received(request))
             }
             Packet::OvReply(reply) => match payload {
-                Some((digest, _)) => {
+                Some(PacketData { payload: digest, .. }) => {
                     self.volume_jobs().verify(volume, |verify| verify.digest_received(reply, digest))
                 }
                 None => self.teardown().protocol_error("OVReply without a digest"),

@@ -18,7 +18,7 @@ use crate::connection::send_queues::SendQueues;
 use crate::connection::sockets::Sockets;
 use crate::connection::transfer_log::TransferLog;
 use crate::context::Context;
-use crate::event::{Action, Payload, Slice};
+use crate::event::{Action, PacketData, Slice};
 use crate::state::pending_change::PendingStateChange;
 use crate::time::{Instant, tenths};
 
@@ -38,8 +38,8 @@ pub struct DeferredPacket {
     /// The volume number from the packet header.
     pub volume: u16,
     pub packet: Packet,
-    /// The packet's data and its length. The payload must be released eventually.
-    pub payload: Option<(Payload, u32)>,
+    /// Must be released eventually.
+    pub payload: Option<PacketData>,
 }
 
 /// The size of one of the buffers that `max-buffers` counts.
@@ -186,7 +186,6 @@ impl Connection {
         u64::from(self.options().max_buffers) * PAGE_BYTES
     }
 
-    /// Returns `max-epoch-size`.
     pub fn epoch_writes_max(&self) -> usize {
         self.options().max_epoch_size as usize
     }

@@ -165,7 +165,7 @@ impl Teardown<'_> {
     /// Discards the queued packets and pending resize notifications of a lost connection.
     fn drop_deferred_packets(&mut self) {
         while let Some(deferred) = self.connection.next_deferred() {
-            self.ctx.out.extend(deferred.payload.map(|(payload, _)| Action::Release { payload }));
+            self.ctx.out.extend(deferred.payload.map(|data| Action::Release { payload: data.payload }));
         }
         for device in self.devices.iter_mut() {
             device.resize.take_resync_after_peer_size();

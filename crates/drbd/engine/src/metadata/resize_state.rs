@@ -43,7 +43,6 @@ pub(crate) enum ResizeCause {
     Peer(PeerSizes),
 }
 
-/// A resize in progress.
 #[derive(Clone, Copy, Debug)]
 pub struct Resizing {
     pub plan: ResizePlan,

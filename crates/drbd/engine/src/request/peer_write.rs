@@ -7,7 +7,7 @@ use units::SectorRange;
 
 use crate::connection::protocol_version::{PROTOCOL_VOLUMES, REQUEST_BYTES_MAX};
 use crate::device::Device;
-use crate::event::{Action, IoFault, Payload, Slice, Tag};
+use crate::event::{Action, IoFault, PacketData, Slice, Tag};
 use crate::jobs::PeerWriter;
 use crate::metadata::waiters::OnDurable;
 use crate::request::disk_ops::DiskOpKind;
@@ -48,10 +48,10 @@ impl PeerWriter<'_> {
         volume: u16,
         data: Data,
         size: Option<u32>,
-        payload: Option<(Payload, u32)>,
+        payload: Option<PacketData>,
     ) {
-        let bytes = size.map_or_else(|| payload.map_or(0, |(_, len)| u64::from(len)), u64::from);
-        let release = payload.map(|(payload, _)| payload);
+        let bytes = size.map_or_else(|| payload.map_or(0, |data| u64::from(data.len)), u64::from);
+        let release = payload.map(|data| data.payload);
         let limit = if size.is_some() { DISCARD_BYTES_MAX } else { REQUEST_BYTES_MAX };
         let range = self
             .devices

@@ -99,7 +99,6 @@ impl<T> RangeLocks<T> {
 pub enum LockOwner {
     /// A fragment of an application write.
     Fragment(Tag),
-    /// A write received from the peer.
     PeerWrite(Tag),
     /// A resync or verify read for the peer.
     PeerRead(Tag),

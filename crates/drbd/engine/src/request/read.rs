@@ -9,7 +9,7 @@ use crate::connection::Connection;
 use crate::context::Context;
 use crate::device::Device;
 use crate::devices::Devices;
-use crate::event::{Action, IoFault, IoRequest, IoRequestId, Payload, RequestError, Slice, Tag};
+use crate::event::{Action, IoFault, IoRequest, IoRequestId, PacketData, Payload, RequestError, Slice, Tag};
 use crate::request::app_requests::AppRead;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::remote_read::{PieceState, RemoteRead};
@@ -122,9 +122,9 @@ impl Reader<'_> {
         &mut self,
         volume: u16,
         reply: Data,
-        payload: Option<(Payload, u32)>,
+        payload: Option<PacketData>,
     ) -> Result<(), &'static str> {
-        let (payload, len) = payload.ok_or("DataReply without data")?;
+        let PacketData { payload, len } = payload.ok_or("DataReply without data")?;
         let tag = Tag(reply.block_id);
         let Some(device) = self.devices.get_mut(volume) else { return Ok(()) };
         device.counters.received_kib += u64::from(len) / 1024;

@@ -18,7 +18,6 @@ pub enum Outdates {
 /// A state change that waits for the peer's consent (`P_STATE_CHG_REQ`, `P_CONN_ST_CHG_REQ`).
 #[derive(Clone, Debug)]
 pub enum PendingStateChange {
-    /// A promotion to Primary.
     Primary(Promotion),
     /// The start of a full resync or of an online verify.
     Resync {
@@ -29,9 +28,14 @@ pub enum PendingStateChange {
         side: ConnectionState,
     },
     /// A detach of the local disk.
-    Detach { ticket: CommandId, volume: u16 },
-    /// A clean disconnect.
-    Disconnect { ticket: CommandId, outdates: Outdates },
+    Detach {
+        ticket: CommandId,
+        volume: u16,
+    },
+    Disconnect {
+        ticket: CommandId,
+        outdates: Outdates,
+    },
 }
 
 impl PendingStateChange {

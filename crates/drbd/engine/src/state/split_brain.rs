@@ -25,7 +25,6 @@ pub mod policy {
     pub const DISCARD_REMOTE: u32 = 6;
     /// Follow `after-sb-0pri` if it discards the Secondary's changes, and otherwise disconnect.
     pub const CONSENSUS: u32 = 7;
-    /// Discard the Secondary's changes.
     pub const DISCARD_SECONDARY: u32 = 8;
     /// Follow `after-sb-0pri`. If that chooses a Primary, run its `pri-lost-after-sb` handler.
     pub const CALL_HELPER: u32 = 9;

@@ -18,7 +18,7 @@ fn without_policies(options: &NetOptions) -> NetOptions {
     NetOptions { after_sb_0pri: 0, after_sb_1pri: 0, after_sb_2pri: 0, ..options.clone() }
 }
 
-/// Resolves a split brain by policy, or by `--discard-my-data` (`discards` is local, peer). Returns `None` if
+/// Resolves a split brain by policy, or by `--discard-my-data`  on either node. Returns `None` if
 /// it stays unresolved. If the bitmaps track different generations they are incomplete, so the resync is a
 /// full one.
 fn resolve_split_brain(
@@ -26,12 +26,13 @@ fn resolve_split_brain(
     options: &NetOptions,
     verdict: Verdict,
     sides: SplitBrainInput,
-    discards: (bool, bool),
+    discards_own: bool,
+    peer_discards: bool,
 ) -> Option<Verdict> {
     let is_distant = verdict == Verdict::SplitBrainDistant;
     let policies_apply = !is_distant || options.always_asbp;
     let automatic = if policies_apply { recover(options, sides) } else { Verdict::SplitBrain };
-    let (by, solved) = match (automatic, discards) {
+    let (by, solved) = match (automatic, (discards_own, peer_discards)) {
         (Verdict::Source | Verdict::Target, _) => ("automatically", automatic),
         (_, (true, false)) => ("manually", Verdict::Target),
         (_, (false, true)) => ("manually", Verdict::Source),
@@ -155,7 +156,7 @@ impl SyncHandshake<'_> {
             if (!is_distant || options.always_asbp) && is_primary_victim(options, sides) {
                 calls.push(Handler::PriLostAfterSb);
             }
-            let Some(solution) = resolve_split_brain(ctx, options, verdict, sides, (discard, peer_discards))
+            let Some(solution) = resolve_split_brain(ctx, options, verdict, sides, discard, peer_discards)
             else {
                 calls.push(Handler::SplitBrain);
                 return None;

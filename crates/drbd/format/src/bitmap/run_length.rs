@@ -56,7 +56,6 @@ pub struct RunLengthCode {
     /// The encoding type in bits 0 to 3, the number of padding bits in bits 4 to 6, and the value of the
     /// first run in bit 7.
     pub encoding: u8,
-    /// The encoded run lengths.
     pub code: Vec<u8>,
     /// The first bitmap bit after the encoded runs, where the next packet continues.
     pub next_bit: u64,

@@ -61,7 +61,6 @@ impl Chunk {
         }
     }
 
-    /// A chunk that covers all of `buffer`.
     pub fn whole(buffer: Buffer) -> Self {
         let len = buffer.len();
         Self { buffer: Rc::new(buffer), offset: 0, len }
@@ -127,7 +126,6 @@ pub trait Ports {
     }
     /// Closes a socket. With `drain`, its queued data is sent first.
     fn close(&mut self, socket: SocketId, drain: bool);
-    /// Completes an application request.
     fn complete(&mut self, volume: u16, request: IoRequestId, outcome: Result<Option<Chunk>, RequestError>);
     /// Reports the new size of a volume's DRBD device.
     fn resized(&mut self, volume: u16, sectors: u64);

@@ -1,7 +1,6 @@
 //! A minor's block device as a loop device on a FUSE file.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,6 +8,7 @@ use front::{Access, FuseFile, LoopDevice, LoopResizer};
 
 use super::{FrontendContext, Geometry, device_number, mount_point};
 use crate::device_names::DeviceNames;
+use crate::handover::InheritedFd;
 use crate::resource_thread::ServiceMode;
 
 fn serve_file(context: &FrontendContext<'_>, file: FuseFile, service: ServiceMode) -> io::Result<()> {
@@ -47,15 +47,15 @@ pub(super) fn open(
 /// ended, because its last close would wait for that session.
 pub(super) fn resume(
     context: &FrontendContext<'_>,
-    fuse: (Vec<u8>, OwnedFd),
-    device: &(Vec<u8>, OwnedFd),
+    fuse: InheritedFd,
+    device: &InheritedFd,
     service: ServiceMode,
 ) -> io::Result<(LoopDevice, u64)> {
-    let file = FuseFile::resume(fuse.1, &fuse.0)?;
+    let file = FuseFile::resume(fuse.fd, &fuse.record)?;
     let (path, size_bytes) = (file.path(), file.size_bytes());
     // Serve the file first: even querying the loop device may send it a request.
     serve_file(context, file, service)?;
-    let mut device = LoopDevice::resume(device.1.try_clone()?, &device.0).map_err(io::Error::other)?;
+    let mut device = LoopDevice::resume(device.fd.try_clone()?, &device.record).map_err(io::Error::other)?;
     if service == ServiceMode::Failing {
         device.ignore_flush_errors();
     }

@@ -52,7 +52,7 @@ impl Registry {
         let (flags, discards) = (found.superblock.flags, found.discard_granularity_bytes != 0);
         let attach = AdminCommand::Attach { volume, disk: Box::new(found), options: options.clone() };
         self.resync_groups.set_dependency(minor, options.resync_after)?;
-        let mut warnings = execute(&entry.thread, attach, Some((volume, open)))
+        let mut warnings = execute(&entry.thread, attach, Some(open))
             .inspect_err(|_| drop(self.resync_groups.set_dependency(minor, None)))?;
         if restart::was_degraded(flags) {
             config.degraded.insert(minor);

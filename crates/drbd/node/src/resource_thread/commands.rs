@@ -44,14 +44,21 @@ pub fn apply_size(resizer: &Resizer) {
 #[allow(clippy::large_enum_variant, reason = "administrative commands are rare and moved only once")]
 pub enum ThreadCommand {
     /// Adds a volume. Replies false if the volume or the minor already exists.
-    AddVolume { volume: u16, minor: u32, reply: Sender<bool> },
+    AddVolume {
+        volume: u16,
+        minor: u32,
+        reply: Sender<bool>,
+    },
     /// Removes a volume. Replies false if it is still in use.
-    RemoveVolume { volume: u16, reply: Sender<bool> },
+    RemoveVolume {
+        volume: u16,
+        reply: Sender<bool>,
+    },
     /// Passes an administrative command to the engine.
     Admin {
         command: AdminCommand,
-        /// For an attach, the volume number and its open devices.
-        disk: Option<(u16, OpenDisk)>,
+        /// The open devices of the volume that the command attaches.
+        disk: Option<OpenDisk>,
         reply: Sender<Outcome>,
     },
     /// Starts taking block I/O requests for a volume from a new source (a frontend).
@@ -65,19 +72,32 @@ pub enum ThreadCommand {
         reply: Sender<()>,
     },
     /// Makes a failing frontend pass its requests to the engine. Replies only if the frontend exists.
-    StartService { number: u32, reply: Sender<()> },
+    StartService {
+        number: u32,
+        reply: Sender<()>,
+    },
     /// Registers the object that updates a volume's block device whenever the volume is resized.
-    SetResizer { volume: u16, resizer: Resizer },
+    SetResizer {
+        volume: u16,
+        resizer: Resizer,
+    },
     /// Stops serving a frontend. Replies with the frontend once its requests in flight have completed.
-    RemoveFrontend { number: u32, reply: Sender<Option<Box<dyn Frontend + Send>>> },
-    /// A handler has exited with the code `status`.
-    HandlerExited { run: HandlerRun, status: u8 },
+    RemoveFrontend {
+        number: u32,
+        reply: Sender<Option<Box<dyn Frontend + Send>>>,
+    },
+    HandlerExited {
+        run: HandlerRun,
+        status: u8,
+    },
     /// Pauses or resumes a volume's resync because of `resync-after`.
-    ResyncWaits { volume: u16, waits: bool },
+    ResyncWaits {
+        volume: u16,
+        waits: bool,
+    },
     /// Sets the expiry of the cluster's write lease, in nanoseconds of `CLOCK_BOOTTIME`. `None` means that no
     /// lease is required.
     WriteLease(Option<u64>),
-    /// Requests the resource's status.
     Status(Sender<ResourceStatus>),
     /// Requests the entries that `lockstep status` shows for this DRBD resource.
     Report(Sender<Vec<observe::Subject>>),
@@ -146,7 +166,7 @@ impl ResourceThread {
                 let _ = reply.send(self.driver.engine.remove_volume(volume));
             }
             ThreadCommand::Admin { command, disk, reply } => {
-                if let Some((volume, disk)) = disk {
+                if let (&AdminCommand::Attach { volume, .. }, Some(disk)) = (&command, disk) {
                     if self.driver.ports.disks.contains_key(&volume) {
                         let code = drbd_api::code::DISK_CONFIGURED;
                         let _ = reply.send(Err(Refusal { code, detail: String::new() }));

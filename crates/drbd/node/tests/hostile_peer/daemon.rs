@@ -250,7 +250,7 @@ fn attach(handle: &ThreadHandle, file: File) {
     let (block, layout) = attach::read_superblock(&mut read, place, DISK_BYTES, DISK_BYTES).unwrap();
     let found = attach::read_disk_state(&mut read, block, place, sizes, &layout, 512, 4096).unwrap();
     let command = AdminCommand::Attach { volume: 0, disk: Box::new(found), options: DiskOptions::default() };
-    let disk = Some((0, OpenDisk { data: file.into(), meta: None, layout }));
+    let disk = Some(OpenDisk { data: file.into(), meta: None, layout });
     let answer = handle.request(|reply| ThreadCommand::Admin { command, disk, reply });
     assert!(matches!(answer, Some(Ok(_))), "{answer:?}");
 }

@@ -52,7 +52,6 @@ impl<'c> Plan<'c> {
             .collect()
     }
 
-    /// All of this node's volumes of a resource.
     pub fn all_volumes(&self, resource: &'c Resource) -> Vec<VolumeRef<'c>> {
         self.volumes(Selected { resource, volume: None })
     }

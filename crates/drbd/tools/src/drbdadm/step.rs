@@ -23,12 +23,10 @@ pub struct VolumeRef<'c> {
 }
 
 impl<'c> VolumeRef<'c> {
-    /// The minor number of the DRBD device.
     pub fn minor(self) -> u32 {
         self.volume.minor.map_or(0, |(minor, _)| minor)
     }
 
-    /// The path of the DRBD device.
     pub fn device(self) -> String {
         self.volume.device.as_ref().map_or_else(|| format!("/dev/drbd{}", self.minor()), |d| d.text.clone())
     }
@@ -97,7 +95,6 @@ impl<'c> VolumeRef<'c> {
 #[derive(Clone, Copy, Debug)]
 pub struct Endpoints<'c> {
     pub resource: &'c Resource,
-    /// This host's section.
     pub local: &'c Host,
     /// The peer's host section.
     pub peer: &'c Host,

@@ -159,7 +159,6 @@ fn random_uuid() -> Result<u64, Failed> {
     })
 }
 
-/// Writes an empty activity log.
 pub fn write_activity_log(disk: &MetaDisk, layout: &Layout) -> Result<(), Failed> {
     let block = Transaction::initialized().encode();
     let blocks = layout.al_bytes / block.len() as u64;

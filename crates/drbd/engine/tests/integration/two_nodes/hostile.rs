@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use drbd_engine::event::{Action, AdminCommand, Event, Payload, SocketId};
+use drbd_engine::event::{Action, AdminCommand, Event, PacketData, Payload, SocketId};
 use drbd_format::wire::{BlockRequest, Command, Data, DataFlags, Header, Packet};
 
 use crate::two_nodes::pair::Pair;
 
 impl Pair {
     /// Generates a replayed, corrupted or random packet, with a payload if its type has one.
-    fn invalid_packet(&mut self) -> Option<(Packet, Option<(Payload, u32)>)> {
+    fn invalid_packet(&mut self) -> Option<(Packet, Option<PacketData>)> {
         let known = if self.sent.is_empty() || self.rng.below(8) == 0 {
             None
         } else {
@@ -43,7 +43,7 @@ impl Pair {
             packet.is_protected() || matches!(packet, Packet::OvReply(_) | Packet::CsumRsRequest(_));
         let number = Payload(Payload::FROM_DRIVER | self.number());
         let len = [0, 512, 4096, 4097, 512 << 10, 2 << 20][self.rng.below(6)];
-        Some((packet, carries.then_some((number, len))))
+        Some((packet, carries.then_some(PacketData { payload: number, len })))
     }
 }
 
@@ -55,9 +55,9 @@ fn run(seed: u64) -> (usize, usize, String) {
     let verifies = seed % 20 == 7;
     let mut pair = if verifies { Pair::in_sync(seed) } else { Pair::new(seed) };
     if verifies {
-        let order = AdminCommand::Verify { volume: 0, start_sector: None, stop_sector: None };
+        let command = AdminCommand::Verify { volume: 0, start_sector: None, stop_sector: None };
         let source = pair.rng.below(2);
-        pair.command(source, order);
+        pair.command(source, command);
     }
     let honest = pair.rng.below(if verifies { 60 } else { 600 });
     for step in 0..honest {
@@ -152,8 +152,12 @@ fn payloads_of_misplaced_packets_are_released() {
                 pair.handle(0, Event::Opened { socket, outgoing: false });
             }
             let payload = Payload(Payload::FROM_DRIVER | 1 << 40);
-            let received =
-                Event::Received { socket, volume, packet: packet.clone(), payload: Some((payload, 4096)) };
+            let received = Event::Received {
+                socket,
+                volume,
+                packet: packet.clone(),
+                payload: Some(PacketData { payload, len: 4096 }),
+            };
             let (now, mut actions) = (pair.now(), Vec::new());
             pair.nodes[0].engine.handle(now, received, &mut actions);
             if !actions.iter().any(|action| matches!(action, Action::Release { payload: p } if *p == payload))

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use drbd_api::admin::{ConnectParams, DiskOptions, NetOptions, Refusal};
 use drbd_engine::event::{
     Action, AdminCommand, CommandId, Event, FoundDisk, Inspection, InspectionResult, IoFault, IoRequest,
-    IoRequestId, MetaStep, Payload, SocketId, Tag,
+    IoRequestId, MetaStep, PacketData, Payload, SocketId, Tag,
 };
 use drbd_engine::handlers::HandlerRun;
 use drbd_engine::{Instant, Resource};
@@ -46,7 +46,7 @@ pub enum PendingEvent {
     Inspection(Tag, Inspection),
     Handler(HandlerRun),
     Dialled(SocketId),
-    Packet(SocketId, u16, Packet, Option<(Payload, u32)>),
+    Packet(SocketId, u16, Packet, Option<PacketData>),
 }
 
 pub struct Node {
@@ -71,7 +71,6 @@ pub struct Pair {
     pub is_reliable: bool,
     /// Every device size that the test's two engines have reported, with the index of the node.
     pub resized: Vec<(usize, u64)>,
-    /// The replies to administrative commands.
     pub replies: BTreeMap<CommandId, Result<Vec<String>, Refusal>>,
     /// Every metadata job that the test's two engines have issued, with the index of the node.
     pub written: Vec<(usize, Vec<MetaStep>)>,
@@ -271,7 +270,10 @@ impl Pair {
                 Action::Agree { agreed } => self.agreed = agreed,
                 Action::Close { socket, .. } => self.close_socket(n, socket),
                 Action::Send { socket, volume, packet, data } => {
-                    let payload = data.map(|d| (Payload(Payload::FROM_DRIVER | self.numbers), d.len));
+                    let payload = data.map(|d| PacketData {
+                        payload: Payload(Payload::FROM_DRIVER | self.numbers),
+                        len: d.len,
+                    });
                     self.numbers += 1;
                     self.sent.push((n, packet.clone()));
                     self.nodes[1 - n].due.push_back(PendingEvent::Packet(socket, volume, packet, payload));

@@ -17,7 +17,6 @@ pub enum Token {
     Word(String),
     /// Text in a meta-data dump that is not a valid token. The string is the error message.
     Bad(String),
-    /// The end of the input.
     End,
 }
 
@@ -129,7 +128,6 @@ impl<'t> Lexer<'t> {
         SyntaxError { line: self.line, expected: expected.to_owned(), found }
     }
 
-    /// Consumes the given keyword.
     pub fn word(&mut self, keyword: &str) -> Result<(), SyntaxError> {
         match self.next() {
             Token::Word(word) if word == keyword => Ok(()),
