@@ -5,8 +5,9 @@ use drbd_format::meta::MetaFlags;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use units::SectorRange;
 
+use crate::admin::fencing::DONT_CARE;
 use crate::event::Tag;
-use crate::metadata::disk::Disk;
+use crate::metadata::disk::{BLOCK_SECTORS, Disk};
 use crate::metadata::exposed::ExposedData;
 use crate::metadata::peer_disk::PeerDisk;
 use crate::metadata::resize_state::ResizeState;
@@ -22,7 +23,9 @@ use crate::resync::session::ResyncState;
 use crate::resync::setup::ResyncSetup;
 use crate::state::State;
 use crate::state::transition::TransitionPermit;
+use crate::step::Step;
 use crate::time::Instant;
+use crate::verify::run::is_verifying;
 use crate::verify::session::VerifyState;
 
 /// The smallest possible logical block size.
@@ -237,5 +240,42 @@ impl Device {
         set(MetaFlags::WAS_UP_TO_DATE, s.disk > D::Outdated);
         set(MetaFlags::PEER_OUT_DATED, s.pdsk <= D::Outdated && s.pdsk >= D::Inconsistent);
         flags
+    }
+
+    pub fn check_invariants(&self, step: Step) {
+        let state = self.state;
+        assert_eq!(State::sanitized(state), state, "the state is not sanitized");
+        assert_eq!(self.disk.is_none(), state.disk == D::Diskless, "the disk does not match {state:?}");
+        assert!(
+            !matches!(state.disk, D::Attaching | D::Failed),
+            "a transient disk state has outlived its event"
+        );
+        assert_eq!(
+            state.fences,
+            self.fencing() != DONT_CARE,
+            "the state has missed a change of the fencing policy"
+        );
+        assert!(
+            self.resync.running().is_some() || !state.resync_activity().syncs,
+            "no resync runs in {state:?}"
+        );
+        assert!(self.verify.running().is_none() || is_verifying(state.conn), "a verify runs in {state:?}");
+        if let Some(disk) = &self.disk {
+            assert_eq!(
+                disk.bitmap.bits(),
+                self.size_sectors.div_ceil(BLOCK_SECTORS),
+                "the bitmap does not match the size"
+            );
+            disk.check_invariants(step);
+        }
+        if let Some(resync) = self.resync.running() {
+            assert!(self.disk.is_some(), "a resync has outlived its disk");
+            resync.check_invariants(step);
+        }
+        self.requests.check_invariants(step);
+        self.peer_writes.check_invariants(step);
+        self.peer_reads.check_invariants(step);
+        self.locks.check_invariants(step);
+        self.gate.check_invariants(step);
     }
 }

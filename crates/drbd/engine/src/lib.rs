@@ -17,7 +17,8 @@
 //! - A *job*, such as `Writer`, `Resyncer` or `Transitions`, handles events by combining the parts that it borrows.
 //!   The module `jobs` declares which state each job sees and which other jobs it may call.
 //!
-//! [`Resource`] owns the parts, and hands each event to a job.
+//! [`Resource`] owns the parts, and hands each event to a job. With debug assertions it then has each part
+//! check its invariants.
 
 #![forbid(unsafe_code)]
 
@@ -35,6 +36,7 @@ mod resource;
 mod resync;
 pub mod resync_after;
 mod state;
+mod step;
 mod time;
 mod verify;
 mod volume_jobs;

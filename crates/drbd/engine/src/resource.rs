@@ -1,5 +1,6 @@
 //! [`Resource`], the engine's entry point, and its event loop.
 
+mod invariants;
 mod queries;
 
 use std::collections::VecDeque;
@@ -18,6 +19,7 @@ use crate::event::{Actions, AdminCommand, CommandId, Event};
 use crate::metadata::waiters::DurableWaiters;
 use crate::state::suspended::WriteLease;
 use crate::state::suspension::Suspension;
+use crate::step::Step;
 use crate::time::Instant;
 
 /// The replication state machine of one DRBD resource: a connection and its volumes.
@@ -44,6 +46,7 @@ pub struct Resource {
     pub(crate) fencing: Fencing,
     /// Commands that wait for the initial state exchange with the peer.
     delayed: VecDeque<(CommandId, AdminCommand)>,
+    step: Step,
 }
 
 impl Resource {
@@ -59,6 +62,7 @@ impl Resource {
             role_changes: RoleChanges::default(),
             fencing: Fencing::default(),
             delayed: VecDeque::new(),
+            step: Step::default(),
         }
     }
 
@@ -127,6 +131,9 @@ impl Resource {
             Event::Timeout => {}
         }
         self.run_pending_work();
+        if cfg!(debug_assertions) {
+            self.check_invariants();
+        }
         *out = std::mem::take(&mut self.ctx.out);
     }
 

@@ -314,6 +314,25 @@ impl Bitmap {
         }
         Ok(next)
     }
+
+    /// Checks the count of set bits against the pages' counts, and that of `page` against its bits.
+    ///
+    /// # Panics
+    /// If an invariant of the bitmap is broken.
+    pub fn check_invariants(&self, page: u64) {
+        assert_eq!(
+            self.set,
+            self.pages.iter().map(Page::count).sum::<u64>(),
+            "the bitmap miscounts its set bits"
+        );
+        assert!(!self.dirty[..self.dirty_from].contains(&true), "a dirty bitmap page would never be written");
+        if let Some(last) = (self.words() as usize).checked_sub(1) {
+            assert_eq!(self.word(last) & !self.valid(last), 0, "a bit beyond the device is set");
+        }
+        if let Some(page) = self.pages.get(page as usize) {
+            page.check_invariants();
+        }
+    }
 }
 
 /// Reads a little-endian word from up to 8 bytes.

@@ -258,6 +258,9 @@ impl World {
         let entropy = Box::new(move |bytes: &mut [u8]| entropy.fill(bytes));
         let mut engine = Resource::new("r0", entropy);
         engine.add_volume(VOLUME, 0);
+        if self.tracing {
+            engine.check_exhaustively();
+        }
         let disk_bytes = Rc::clone(&self.nodes[node].disk.size_bytes);
         engine.limit_protocol(self.plan.protocol_max[node]);
         let clock = self.clock(node);

@@ -155,4 +155,9 @@ impl Handshake {
         let socket_check = self.complete_since.map(|since| since + check_timeout);
         [self.stage_deadline, self.standalone_at, socket_check].into_iter().flatten().min()
     }
+
+    pub fn check_invariants(&self) {
+        let is_running = !matches!(self.stage, HandshakeStage::Sockets | HandshakeStage::Open);
+        assert_eq!(self.stage_deadline.is_some(), is_running, "exactly a running handshake has a deadline");
+    }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use drbd_format::wire::Packet;
 
+use crate::step::Step;
 use crate::time::Instant;
 
 /// How long the flush for a full epoch may wait for further epochs. Up to this much of the latest writes is
@@ -170,5 +171,27 @@ impl PeerEpochs {
             .drain(..flushed)
             .filter_map(|epoch| Some(Packet::BarrierAck { barrier: epoch.barrier?, set_size: epoch.count }))
             .collect()
+    }
+
+    pub fn check_invariants(&self, step: Step) {
+        if !step.affords(self.epochs.len()) {
+            return;
+        }
+        for (number, epoch) in (self.first..).zip(&self.epochs) {
+            assert_eq!(
+                epoch.barrier.is_none(),
+                number == self.open(),
+                "exactly the peer's last epoch must be open"
+            );
+            assert!(
+                epoch.active <= epoch.count,
+                "an epoch of the peer has more active writes than it received"
+            );
+            let is_complete = epoch.barrier.is_some() && epoch.active == 0;
+            assert!(
+                is_complete || self.flushing.is_none_or(|below| number >= below),
+                "a flush covers an epoch whose writes have not completed"
+            );
+        }
     }
 }

@@ -20,6 +20,7 @@ use crate::connection::transfer_log::TransferLog;
 use crate::context::Context;
 use crate::event::{Action, PacketData, Slice};
 use crate::state::pending_change::PendingStateChange;
+use crate::step::Step;
 use crate::time::{Instant, tenths};
 
 /// The addresses and options with which a resource connects to its peer, as given to `drbdsetup connect`.
@@ -341,6 +342,22 @@ impl Connection {
     pub fn fail_handshake(&mut self, now: Instant) {
         let delay = tenths(self.options().ping_timeout_ds);
         self.handshake.fail(now + delay);
+    }
+
+    pub fn check_invariants(&self, step: Step) {
+        assert!(self.state <= C::Connected, "the connection has a state that belongs to a volume");
+        assert_eq!(
+            self.configuration.is_none(),
+            self.state == C::StandAlone,
+            "exactly a StandAlone resource has no peer"
+        );
+        assert!(
+            self.is_open() || self.transfer_log.is_empty(),
+            "the transfer log has outlived its connection"
+        );
+        self.handshake.check_invariants();
+        self.transfer_log.check_invariants(step);
+        self.peer_epochs.check_invariants(step);
     }
 }
 

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use units::SectorRange;
 
+use crate::step::Step;
+
 /// A write that was sent to the peer and is not confirmed as durable.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SentWrite {
@@ -45,18 +47,21 @@ pub struct WrongBarrier {
 }
 
 /// The epochs that the peer has not confirmed: the closed ones, oldest first, and the open one.
+///
+/// Invariants: the epochs have consecutive numbers, no closed one is empty, and the totals match their writes.
 #[derive(Debug)]
 pub struct TransferLog {
     closed: VecDeque<Epoch>,
     open: Epoch,
     /// The total length of the unconfirmed writes, per volume.
     sectors: BTreeMap<u16, u64>,
+    entries: usize,
 }
 
 impl TransferLog {
     /// Creates an empty transfer log whose first epoch has barrier number 1.
     pub fn new() -> Self {
-        Self { closed: VecDeque::new(), open: Epoch::new(1), sectors: BTreeMap::new() }
+        Self { closed: VecDeque::new(), open: Epoch::new(1), sectors: BTreeMap::new(), entries: 0 }
     }
 
     /// Returns the barrier number that will close the open epoch.
@@ -83,6 +88,7 @@ impl TransferLog {
     pub fn push(&mut self, write: SentWrite) -> u32 {
         *self.sectors.entry(write.volume).or_default() += write.range.count;
         self.open.writes.push(write);
+        self.entries += 1;
         self.open.number
     }
 
@@ -148,6 +154,7 @@ impl TransferLog {
                 for write in &writes {
                     *self.sectors.entry(write.volume).or_default() -= write.range.count;
                 }
+                self.entries -= writes.len();
                 Ok(writes)
             }
             _ => Err(WrongBarrier { expected: self.closed.front().map(|e| (e.number, e.writes.len())) }),
@@ -176,7 +183,36 @@ impl TransferLog {
         let next = Epoch::new(self.open.number.wrapping_add(1));
         let open = std::mem::replace(&mut self.open, next);
         self.sectors.clear();
+        self.entries = 0;
         self.closed.drain(..).chain([open]).flat_map(|epoch| epoch.writes).collect()
+    }
+
+    pub fn writes(&self) -> impl Iterator<Item = &SentWrite> {
+        self.closed.iter().chain([&self.open]).flat_map(|epoch| &epoch.writes)
+    }
+
+    /// Returns the number of unconfirmed writes.
+    pub fn entries(&self) -> usize {
+        self.entries
+    }
+
+    pub fn check_invariants(&self, step: Step) {
+        if !step.affords(self.entries()) {
+            return;
+        }
+        assert_eq!(self.entries, self.writes().count(), "the transfer log miscounts its writes");
+        let mut number = self.open.number;
+        for epoch in self.closed.iter().rev() {
+            number = number.wrapping_sub(1);
+            assert_eq!(epoch.number, number, "the epochs are not numbered consecutively");
+            assert!(!epoch.writes.is_empty(), "an empty epoch was closed");
+            assert!(epoch.rejected <= epoch.writes.len(), "an epoch has more rejections than writes");
+        }
+        for (&volume, &sectors) in &self.sectors {
+            let logged =
+                self.writes().filter(|sent| sent.volume == volume).map(|sent| sent.range.count).sum::<u64>();
+            assert_eq!(sectors, logged, "the transfer log miscounts the sectors in flight");
+        }
     }
 }
 

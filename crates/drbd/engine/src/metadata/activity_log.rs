@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use drbd_format::activity_log::{CONTEXT_MAX, EXTENT_FREE, Kind, Transaction, UPDATES_MAX};
 
+use crate::step::Step;
 use crate::time::Instant;
 
 #[derive(Clone, Copy, Debug)]
@@ -294,6 +295,39 @@ impl<T> ActivityLog<T> {
     /// in flight admits.
     pub fn withdraw(&mut self) -> Vec<T> {
         std::mem::take(&mut self.waiting).into_iter().map(|(_, waiter)| waiter).collect()
+    }
+
+    /// Returns the number of active extents and waiting writes.
+    pub fn entries(&self) -> usize {
+        self.by_extent.len() + self.waiting.len()
+    }
+
+    /// Returns each extent once for every reference that a write holds or waits for.
+    pub fn claims(&self) -> impl Iterator<Item = u32> {
+        let slots = self.by_extent.values().map(|&index| &self.slots[usize::from(index)]);
+        let held = slots.flat_map(|slot| std::iter::repeat_n(slot.extent, slot.references as usize));
+        held.chain(self.waiting.iter().flat_map(|(extents, _)| extents).copied())
+    }
+
+    pub fn check_invariants(&self, step: Step) {
+        assert_eq!(
+            self.by_extent.len() + self.free.len(),
+            self.slots.len(),
+            "a slot is neither free nor active"
+        );
+        if !step.affords(self.by_extent.len()) {
+            return;
+        }
+        let mut idle = 0;
+        for (&extent, &index) in &self.by_extent {
+            let slot = &self.slots[usize::from(index)];
+            assert_eq!(slot.extent, extent, "an active extent has lost its slot");
+            idle += usize::from(slot.references == 0);
+        }
+        assert_eq!(idle, self.idle.len(), "an unreferenced slot cannot be evicted");
+        for &(index, _) in self.idle.values() {
+            assert_eq!(self.slots[usize::from(index)].references, 0, "a referenced slot can be evicted");
+        }
     }
 }
 

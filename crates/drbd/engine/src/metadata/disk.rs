@@ -10,9 +10,13 @@ use crate::metadata::activity_log::ActivityLog;
 use crate::metadata::generations::Generations;
 use crate::metadata::superblock_sync::SuperblockSync;
 use crate::request::final_flush::FinalFlush;
+use crate::step::Step;
 
 /// The number of sectors that one bitmap bit covers.
 pub const BLOCK_SECTORS: u64 = 8;
+
+/// The cost of recounting one bitmap page, in the entries that [`Step`] counts.
+const PAGE_CHECK_ENTRIES: usize = 64;
 
 /// The geometry and limits of a backing device, as measured for an attach.
 #[derive(Clone, Copy, Debug)]
@@ -146,5 +150,13 @@ impl Disk {
     /// too small for one.
     pub(crate) fn present_layout(&self) -> Layout {
         Layout::of(self.placement, self.sizes, self.layout.al_size()).unwrap_or(self.layout)
+    }
+
+    pub fn check_invariants(&self, step: Step) {
+        self.sync.check_invariants();
+        self.activity_log.check_invariants(step);
+        if step.affords(self.bitmap.pages() as usize + PAGE_CHECK_ENTRIES) {
+            self.bitmap.check_invariants(step.pick(self.bitmap.pages()));
+        }
     }
 }

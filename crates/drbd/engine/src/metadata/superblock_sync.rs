@@ -130,4 +130,15 @@ impl SuperblockSync {
     pub fn fallback_uuid(&self) -> Option<u64> {
         self.blocking_version().map(|_| self.fallback_uuid)
     }
+
+    pub fn check_invariants(&self) {
+        let newest = self
+            .durable
+            .max(self.uuid_version)
+            .max(self.resync_end_version)
+            .max(self.own_resync_version)
+            .max(self.primary_version);
+        assert!(newest <= self.version, "a superblock version lies in the future: {self:?}");
+        assert!(!(self.is_writing && self.is_clean()), "a clean superblock is being written");
+    }
 }

@@ -62,4 +62,12 @@ impl DurableWaiters {
         matches!(connection.pending_change, Some(PendingStateChange::Detach { volume: asked, .. }) if asked == volume)
             || self.waiters.iter().any(|w| w.volume == volume && matches!(w.then, OnDurable::Detach { .. }))
     }
+
+    /// Returns the number of a volume's finished writes that wait for a new UUID.
+    pub fn held_writes(&self, volume: u16) -> usize {
+        self.waiters
+            .iter()
+            .filter(|w| w.volume == volume && matches!(w.then, OnDurable::Complete { .. }))
+            .count()
+    }
 }

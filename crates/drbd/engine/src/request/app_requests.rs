@@ -8,6 +8,7 @@ use crate::event::{IoFault, IoRequest, IoRequestId, Payload, Tag};
 use crate::request::fragment::{IoState, WriteFragment};
 use crate::request::remote_read::{PieceState, RemoteRead};
 use crate::state::State;
+use crate::step::Step;
 use crate::time::Instant;
 
 /// An application request that has not started, because the state is transient or I/O is suspended.
@@ -303,5 +304,25 @@ impl AppRequests {
             (!self.queued.is_empty() || !self.withheld.is_empty(), "a queued request"),
         ];
         kinds.into_iter().find_map(|(is_left, what)| is_left.then_some(what))
+    }
+
+    pub fn fragments(&self) -> impl ExactSizeIterator<Item = &WriteFragment> {
+        self.fragments.values()
+    }
+
+    /// Returns the number of writes whose fragments are all finished, and whose completion another owner delays.
+    pub fn writes_held_elsewhere(&self) -> usize {
+        self.writes.values().filter(|write| write.fragments_left == 0).count() - self.withheld.len()
+    }
+
+    pub fn check_invariants(&self, step: Step) {
+        if !step.affords(self.fragments.len() + self.writes.len()) {
+            return;
+        }
+        let expected = self.writes.values().map(|write| write.fragments_left as usize).sum::<usize>();
+        assert_eq!(expected, self.fragments.len(), "the writes miscount their fragments");
+        let is_finished = |request| self.writes.get(request).is_some_and(|write| write.fragments_left == 0);
+        assert!(self.withheld.iter().all(is_finished), "a withheld write is not finished");
+        assert!(self.parked.iter().all(|tag| self.fragments.contains_key(tag)), "a parked fragment is gone");
     }
 }

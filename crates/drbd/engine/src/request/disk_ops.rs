@@ -125,6 +125,10 @@ impl DiskOps {
     pub fn at_disk(&self) -> Vec<Tag> {
         self.operations.iter().filter(|(_, kind)| !kind.is_inspection()).map(|(&tag, _)| tag).collect()
     }
+
+    pub fn kinds(&self) -> impl Iterator<Item = &DiskOpKind> {
+        self.operations.values()
+    }
 }
 
 impl DiskOpKind {

@@ -350,6 +350,12 @@ impl WriteFragment {
         }
         restarts
     }
+
+    /// Returns the extents that the fragment itself references or waits for. One that is scheduled for a restart has
+    /// released them.
+    pub fn claimed_extents(&self) -> &[u32] {
+        if self.needs_restart { &[] } else { self.owned_extents() }
+    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use units::SectorRange;
 
 use crate::event::{IoFault, Payload, Tag};
 use crate::request::fragment::{WriteKind, extents_of};
+use crate::step::Step;
 use crate::time::Instant;
 
 /// Whether sequence number `a` is later than `b`, allowing for wrap-around (`seq_greater`).
@@ -251,6 +252,28 @@ impl PeerWrites {
             conflicting: std::mem::take(&mut self.conflicting),
         }
     }
+
+    pub fn claimed_extents(&self) -> impl Iterator<Item = &u32> {
+        self.writes.values().flat_map(|progress| &progress.extents)
+    }
+
+    /// Returns the number of disk operations that the writes wait for.
+    pub fn steps_left(&self) -> usize {
+        self.writes.values().map(|progress| progress.steps_left as usize).sum()
+    }
+
+    pub fn check_invariants(&self, step: Step) {
+        if !step.affords(self.early.len() + self.conflicting.len()) {
+            return;
+        }
+        assert!(self.early.iter().is_sorted(), "the peer's writes are not queued in the order of arrival");
+        for tag in self.early.iter().chain(&self.conflicting) {
+            assert!(
+                self.writes.get(tag).is_some_and(|write| !write.written && write.steps_left == 0),
+                "a queued write of the peer has started"
+            );
+        }
+    }
 }
 
 /// The purpose of a read request from the peer. Resync and verify reads hold a range lock until the reply is
@@ -362,6 +385,26 @@ impl PeerReads {
         let waiting = std::mem::take(&mut self.at_gate);
         self.reads.retain(|tag, _| !waiting.contains(tag));
         waiting
+    }
+
+    /// Returns the number of reads that hold or wait for the resync gate.
+    pub fn gate_entries(&self) -> usize {
+        let is_verify = |read: &&PeerRead| read.kind == ReadKind::Verify;
+        let queued = self.throttled.iter().filter_map(|tag| self.reads.get(tag)).filter(is_verify).count();
+        self.reads.values().filter(is_verify).count() - queued
+    }
+
+    pub fn check_invariants(&self, step: Step) {
+        if !step.affords(self.throttled.len() + self.at_gate.len()) {
+            return;
+        }
+        assert!(self.throttled.iter().is_sorted(), "the peer's reads are not queued in the order of arrival");
+        for &tag in self.throttled.iter().chain(&self.at_gate) {
+            assert!(
+                self.get(tag).is_some_and(|read| read.kind != ReadKind::Application),
+                "a waiting read of the peer is gone, or is an application's"
+            );
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use units::SectorRange;
 
 use crate::event::Tag;
+use crate::step::Step;
 
 /// A table of exclusive range locks with waiters of type `T`. Held ranges are disjoint, and a waiter never
 /// overtakes an earlier one that it overlaps.
@@ -91,6 +92,25 @@ impl<T> RangeLocks<T> {
     /// Whether no sector range is locked and no operation waits for one.
     pub fn is_idle(&self) -> bool {
         self.held.is_empty() && self.waiting.is_empty()
+    }
+
+    /// Returns the number of holders and waiters.
+    pub fn entries(&self) -> usize {
+        self.held.len() + self.waiting.len()
+    }
+
+    pub fn check_invariants(&self, step: Step) {
+        if let Some((range, _)) = self.waiting.front() {
+            assert!(self.is_held(*range), "the oldest waiter for {range:?} waits for nothing");
+        }
+        if !step.affords(self.held.len()) {
+            return;
+        }
+        let mut free_from = 0;
+        for (&start, &end) in &self.held {
+            assert!(free_from <= start, "sector {start} is locked twice");
+            free_from = end;
+        }
     }
 }
 

@@ -161,6 +161,11 @@ impl ResyncController {
         }
         allowed.saturating_sub(self.fixed_requested)
     }
+
+    /// Returns the number of sectors that were requested and not answered.
+    pub fn unanswered_sectors(&self) -> i64 {
+        self.in_flight - self.arrived
+    }
 }
 
 #[cfg(test)]

@@ -35,6 +35,10 @@ impl ResyncEnding {
         self.proof.take_if(|epoch| is_settled(*epoch));
         self.held.extract_if(.., |(_, epoch)| is_settled(*epoch)).map(|(request, _)| request).collect()
     }
+
+    pub fn held_writes(&self) -> usize {
+        self.held.len()
+    }
 }
 
 impl Device {

@@ -16,6 +16,7 @@ use crate::resync::controller::{ResyncController, longest_blocks};
 use crate::resync::ending::ResyncEnding;
 use crate::resync::progress::Progress;
 use crate::resync::savings::Savings;
+use crate::step::Step;
 use crate::time::Instant;
 
 /// The maximum length of a resync request, 512 KiB.
@@ -89,6 +90,11 @@ impl ResyncState {
         if let Some(resync) = &mut self.running {
             resync.progress.paused(now, matches!(conn, C::PausedSyncS | C::PausedSyncT));
         }
+    }
+
+    /// Returns the number of finished writes that wait until a repeated resync cannot undo them.
+    pub fn held_writes(&self) -> usize {
+        self.ending.held_writes()
     }
 }
 
@@ -409,5 +415,37 @@ impl Resync {
     /// Ends the resync early, and returns its unfinished requests in sector order.
     pub fn abort(self) -> impl Iterator<Item = ResyncRequest> {
         self.in_flight.into_values()
+    }
+
+    /// Returns the number of ranges that the resync has locked in the resync gate.
+    pub fn gate_entries(&self) -> usize {
+        self.in_flight.len()
+    }
+
+    pub fn check_invariants(&self, step: Step) {
+        assert!(
+            self.in_flight.is_empty() || self.is_prepared(),
+            "a block was requested before the bitmap was durable"
+        );
+        if !step.affords(self.in_flight.len()) {
+            return;
+        }
+        let (mut free_from, mut total, mut unanswered) = (0, 0, 0);
+        for request in self.in_flight.values() {
+            assert!(free_from <= request.range.start, "two resync requests overlap");
+            assert!(
+                request.writing.is_none() || request.has_reply(),
+                "a resync block is written before it has arrived"
+            );
+            free_from = request.range.end();
+            total += request.range.count;
+            unanswered += if request.has_reply() { 0 } else { request.range.count as i64 };
+        }
+        assert_eq!(self.in_flight_sectors, total, "the resync miscounts its sectors in flight");
+        assert_eq!(
+            self.controller.unanswered_sectors(),
+            unanswered,
+            "the controller has missed a request or a reply"
+        );
     }
 }

@@ -97,6 +97,10 @@ impl Suspension {
             sent.extents.clear();
         }
     }
+
+    pub fn check_invariants(&self) {
+        assert!(self.frozen.is_empty() || self.reasons.any(), "writes stay frozen although I/O has resumed");
+    }
 }
 
 impl Suspender<'_> {

@@ -368,4 +368,9 @@ impl Verify {
             digests: self.requests.values().filter_map(|request| request.digest).collect(),
         }
     }
+
+    /// Returns the number of blocks for which the verify holds or waits for the resync gate.
+    pub fn gate_entries(&self) -> usize {
+        self.requests.len() + self.answered.len() + usize::from(self.waiting.is_some())
+    }
 }

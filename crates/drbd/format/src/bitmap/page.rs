@@ -9,6 +9,10 @@ type Words = [u64; WORDS_PER_PAGE];
 static CLEAR: LazyLock<Page> = LazyLock::new(|| Page { words: Arc::new([0; _]), set: 0 });
 static FULL: LazyLock<Page> = LazyLock::new(|| Page { words: Arc::new([!0; _]), set: Page::BITS });
 
+fn count_ones(words: &Words) -> u64 {
+    words.iter().map(|word| u64::from(word.count_ones())).sum()
+}
+
 /// A page that is copied on write, so a clone is a snapshot without memory of its own.
 ///
 /// Invariants: `set` is the number of set bits; all clear pages share their words, and so do all full ones.
@@ -31,7 +35,7 @@ impl Page {
         if is_uniform {
             return Self::uniform(words[0] != 0);
         }
-        Self { words: Arc::new(*words), set: words.iter().map(|word| u64::from(word.count_ones())).sum() }
+        Self { words: Arc::new(*words), set: count_ones(words) }
     }
 
     pub(super) fn words(&self) -> &Words {
@@ -58,6 +62,18 @@ impl Page {
             *out = word.to_le_bytes();
         }
         bytes
+    }
+
+    pub(super) fn check_invariants(&self) {
+        if Arc::ptr_eq(&self.words, &CLEAR.words) || Arc::ptr_eq(&self.words, &FULL.words) {
+            return assert_eq!(
+                self.set,
+                u64::from(self.words[0] != 0) * Self::BITS,
+                "a uniform page miscounts its bits"
+            );
+        }
+        assert!(!matches!(self.set, 0 | Self::BITS), "a uniform page has memory of its own");
+        assert_eq!(self.set, count_ones(&self.words), "a bitmap page miscounts its set bits");
     }
 }
 
