@@ -2,6 +2,8 @@
 
 /// The number of entries that one check may visit per event, on average.
 const ENTRIES_PER_STEP: usize = 4;
+/// The fewest events between two walks. Without optimization, even the walks of empty tables cost half an event.
+const WALK_INTERVAL_MIN: usize = 8;
 
 /// Counts the events that a resource has handled.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,10 +22,10 @@ impl Step {
         self.is_exhaustive = true;
     }
 
-    /// Whether a check that visits `entries` entries runs after this event. A short one runs after every event, and
-    /// a longer one proportionally less often, so that neither a large device nor a deep queue slows a debug build.
+    /// Whether a check that walks `entries` entries runs after this event. A long one runs proportionally less
+    /// often, so that neither a large device nor a deep queue slows a debug build.
     pub fn affords(self, entries: usize) -> bool {
-        self.is_exhaustive || self.count.is_multiple_of(entries / ENTRIES_PER_STEP + 1)
+        self.is_exhaustive || self.count.is_multiple_of(entries / ENTRIES_PER_STEP + WALK_INTERVAL_MIN)
     }
 
     /// Returns an index below `count` that is spread evenly over the events, or 0 if `count` is 0.
