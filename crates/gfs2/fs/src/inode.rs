@@ -3,7 +3,7 @@
 
 mod acl;
 pub(crate) mod attributes;
-mod bmap;
+pub(crate) mod bmap;
 pub(crate) mod directory;
 pub(crate) mod extent;
 pub(crate) mod file;

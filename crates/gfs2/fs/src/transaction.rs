@@ -22,6 +22,7 @@ use crate::error::{Abort, Attempt};
 use crate::glock::name::{LockMode, LockName};
 use crate::inode::file::ReadSegment;
 use crate::redo::WriteMarker;
+use crate::rgrp::rindex::ensure_rindex;
 use crate::transaction::cache::{Buffer, BufferState};
 use crate::transaction::data_write::{DataWrite, WriteSource};
 use crate::transaction::dirty_data::BufferedWrites;
@@ -92,7 +93,7 @@ impl Transaction<'_> {
             undo: Vec::new(),
             inode: 0,
         };
-        let result = tx.ensure_rindex().and_then(|()| operation(&mut tx)).and_then(|value| {
+        let result = ensure_rindex(&mut tx).and_then(|()| operation(&mut tx)).and_then(|value| {
             let new_blocks = std::mem::take(&mut tx.buffered_blocks);
             let buffered = tx.core.dirty_data.take_from(&mut tx.writes, new_blocks, payload);
             let is_logged = !tx.undo.is_empty() || !buffered.parts.is_empty();

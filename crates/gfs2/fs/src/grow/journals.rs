@@ -10,6 +10,8 @@ use zerocopy::IntoBytes;
 use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::inode::attributes::NewInode;
+use crate::inode::directory::Directory;
+use crate::inode::namespace::DirectoryTree;
 use crate::inode::namespace::RenameMode;
 
 /// The size of each write that initializes a new system file.
@@ -31,8 +33,12 @@ impl FileSystem {
     /// EROFS, ENOSPC, or if the file system has withdrawn.
     pub fn add_journal(&self, mib: u32, quota_change_mib: u32, sequence: u64) -> Result<u32, Error> {
         let master = self.core()?.system_inodes.master;
-        let (index, per_node) =
-            self.run(|tx| Ok((tx.system_file(master, "jindex")?, tx.system_file(master, "per_node")?)))?;
+        let (index, per_node) = self.run(|tx| {
+            Ok((
+                Directory::new(tx, master).system_file("jindex")?,
+                Directory::new(tx, master).system_file("per_node")?,
+            ))
+        })?;
         // Serialize with other callers, which would pick the same journal ID.
         let _guard = self.lock_inode_for_write(index)?;
         let names = self.list(index, 0, usize::MAX)?;
@@ -45,7 +51,7 @@ impl FileSystem {
                 for name in PER_NODE_FILES {
                     let dir = if name == "journal" { index } else { per_node };
                     let to = format!("{name}{jid}");
-                    tx.rename(
+                    DirectoryTree::new(tx).rename(
                         (master, temporary_name(name).as_bytes()),
                         (dir, to.as_bytes()),
                         RenameMode::NoReplace,

@@ -10,6 +10,8 @@ use zerocopy::IntoBytes;
 
 use crate::error::{Attempt, Error};
 use crate::file_system::FileSystem;
+use crate::inode::attributes::Inode;
+use crate::inode::file::FileData;
 use crate::transaction::Transaction;
 
 /// The resource groups that growing the file system to the end of its device adds.
@@ -76,14 +78,14 @@ impl FileSystem {
         let (first, more) = entries.split_at(1);
         for chunk in std::iter::once(first).chain(more.chunks(ENTRIES_MAX)) {
             self.update_rindex(file, |tx| {
-                let end = tx.attributes(file)?.size;
-                tx.plan_write(file, end, chunk.as_bytes())
+                let end = Inode::new(tx, file).attributes()?.size;
+                FileData::new(tx, file).plan_write(end, chunk.as_bytes())
             })?;
         }
         // Preallocate space for the first entry of the next growth.
         self.update_rindex(file, |tx| {
-            let end = tx.attributes(file)?.size;
-            tx.preallocate(file, end..end + size_of::<RindexEntry>() as u64, true).map(drop)
+            let end = Inode::new(tx, file).attributes()?.size;
+            FileData::new(tx, file).preallocate(end..end + size_of::<RindexEntry>() as u64, true).map(drop)
         })?;
         self.sync_statfs()?;
         self.sync()?;

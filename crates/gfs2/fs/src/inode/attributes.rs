@@ -6,6 +6,11 @@ use rustix::io::Errno;
 use zerocopy::big_endian::U32;
 
 use crate::error::{Abort, AtBlock, Attempt};
+use crate::inode::bmap::BlockMap;
+use crate::inode::directory::Directory;
+use crate::inode::xattr::Xattrs;
+use crate::quota::charge::QuotaRecords;
+use crate::rgrp::allocate::Allocator;
 use crate::transaction::Transaction;
 
 /// The attributes of an inode, as reported by stat(2).
@@ -107,36 +112,43 @@ pub struct AttributeChanges {
 /// With `relatime`, an access time at least this old is updated, as in the kernel.
 const RELATIME_SECONDS: i64 = 86_400;
 
-impl Transaction<'_> {
-    pub(super) fn copy_of_dinode(&mut self, ino: u64) -> Attempt<Dinode> {
-        let block = self.dinode(ino)?;
-        Dinode::from_block(&block).at(ino).copied()
+/// The dinode of one inode, within an attempt.
+pub(crate) struct Inode<'t, 'c> {
+    tx: &'t mut Transaction<'c>,
+    ino: u64,
+}
+
+impl<'t, 'c> Inode<'t, 'c> {
+    pub fn new(tx: &'t mut Transaction<'c>, ino: u64) -> Self {
+        Self { tx, ino }
     }
 
-    /// Returns the attributes of `ino`, which must be an allocated inode.
-    pub fn attributes(&mut self, ino: u64) -> Attempt<Attributes> {
-        Ok(Attributes::of(&self.copy_of_dinode(ino)?))
+    /// Returns the attributes. The inode must be allocated.
+    pub fn attributes(&mut self) -> Attempt<Attributes> {
+        Ok(Attributes::of(&self.tx.copy_of_dinode(self.ino)?))
     }
 
     /// Resolves the inode number of a file handle, requiring the inode's iopen glock. Fails with ESTALE unless a
     /// user's inode with a name is at that address.
-    pub fn lookup_by_number(&mut self, ino: u64) -> Attempt<Attributes> {
+    pub fn lookup_by_number(&mut self) -> Attempt<Attributes> {
         // The bitmap comes first, because the block may hold anything.
-        if self.core.rgrps.containing(ino).is_none() || self.block_state(ino)? != BlockState::Dinode {
+        if self.tx.core.rgrps.containing(self.ino).is_none()
+            || Allocator::new(self.tx).block_state(self.ino)? != BlockState::Dinode
+        {
             return Err(Abort::Refused(Errno::STALE));
         }
-        let attributes = self.attributes(ino)?;
+        let attributes = self.attributes()?;
         if attributes.flags.contains(Flags::SYSTEM) {
             return Err(Abort::Refused(Errno::STALE));
         }
-        self.require_iopen(ino)?;
+        self.tx.require_iopen(self.ino)?;
         Ok(attributes)
     }
 
     /// Returns the target of a symbolic link, or fails with EINVAL for another file type.
-    pub fn read_link(&mut self, ino: u64) -> Attempt<Vec<u8>> {
-        let block = self.dinode(ino)?;
-        let dinode = Dinode::from_block(&block).at(ino)?;
+    pub fn read_link(&mut self) -> Attempt<Vec<u8>> {
+        let block = self.tx.dinode(self.ino)?;
+        let dinode = Dinode::from_block(&block).at(self.ino)?;
         if dinode.file_type() != Some(FileType::Symlink) {
             return Err(Abort::Refused(Errno::INVAL));
         }
@@ -145,8 +157,8 @@ impl Transaction<'_> {
 
     /// Applies `changes`, transferring quota usage on a change of owner and updating the ACL on a change of
     /// mode.
-    pub fn set_attributes(&mut self, ino: u64, changes: &AttributeChanges) -> Attempt<Attributes> {
-        let before = self.copy_of_dinode(ino)?;
+    pub fn set_attributes(&mut self, changes: &AttributeChanges) -> Attempt<Attributes> {
+        let before = self.tx.copy_of_dinode(self.ino)?;
         let flags = before.flags().without(changes.ignored_flags);
         if flags.contains(Flags::IMMUTABLE) || flags.contains(Flags::APPEND_ONLY) {
             return Err(Abort::Refused(Errno::PERM));
@@ -154,11 +166,11 @@ impl Transaction<'_> {
         let (uid, gid) = (changes.uid.unwrap_or(before.uid.get()), changes.gid.unwrap_or(before.gid.get()));
         if (uid, gid) != (before.uid.get(), before.gid.get()) {
             let blocks = before.blocks.get() as i64;
-            self.charge(before.uid.get(), before.gid.get(), -blocks)?;
-            self.charge(uid, gid, blocks)?;
+            QuotaRecords::new(self.tx).charge(before.uid.get(), before.gid.get(), -blocks)?;
+            QuotaRecords::new(self.tx).charge(uid, gid, blocks)?;
         }
-        let now = self.now();
-        let (dinode, _) = self.modify_dinode(ino)?;
+        let now = self.tx.now();
+        let (dinode, _) = self.tx.modify_dinode(self.ino)?;
         if let Some(mode) = changes.mode {
             dinode.mode = U32::new(dinode.mode.get() & !0o7777 | mode & 0o7777);
         }
@@ -171,25 +183,25 @@ impl Transaction<'_> {
         }
         dinode.set_ctime(changes.ctime.unwrap_or(now));
         if let Some(mode) = changes.mode {
-            self.chmod_acl(ino, mode)?;
+            Xattrs::new(self.tx, self.ino).chmod_acl(mode)?;
         }
-        self.attributes(ino)
+        self.attributes()
     }
 
     /// Updates the access time by the `relatime` rules, or always if `is_strict` is set. Returns whether it
     /// was updated.
-    pub fn update_atime(&mut self, ino: u64, is_strict: bool) -> Attempt<bool> {
-        let now = self.now();
-        if !self.attributes(ino)?.is_atime_due(now, is_strict) || !self.core.is_writable() {
+    pub fn update_atime(&mut self, is_strict: bool) -> Attempt<bool> {
+        let now = self.tx.now();
+        if !self.attributes()?.is_atime_due(now, is_strict) || !self.tx.core.is_writable() {
             return Ok(false);
         }
-        self.modify_dinode(ino)?.0.set_atime(now);
+        self.tx.modify_dinode(self.ino)?.0.set_atime(now);
         Ok(true)
     }
 
     /// Sets the dinode flags selected by `mask` to their values in `wanted`.
-    pub fn set_flags(&mut self, ino: u64, wanted: Flags, mask: Flags) -> Attempt<()> {
-        let before = self.copy_of_dinode(ino)?;
+    pub fn set_flags(&mut self, wanted: Flags, mask: Flags) -> Attempt<()> {
+        let before = self.tx.copy_of_dinode(self.ino)?;
         let flags = Flags(before.flags().0 & !mask.0 | wanted.0 & mask.0);
         if flags == before.flags() {
             return Ok(());
@@ -198,10 +210,41 @@ impl Transaction<'_> {
         if changes_journaling && before.file_type() != Some(FileType::Regular) {
             return Err(Abort::Refused(Errno::OPNOTSUPP));
         }
-        let now = self.now();
-        let (dinode, _) = self.modify_dinode(ino)?;
+        let now = self.tx.now();
+        let (dinode, _) = self.tx.modify_dinode(self.ino)?;
         dinode.flags = U32::new(flags.0);
         dinode.set_ctime(now);
         Ok(())
+    }
+
+    /// Returns whether the bitmap marks the inode as unlinked.
+    pub fn is_unlinked(&mut self) -> Attempt<bool> {
+        Ok(Allocator::new(self.tx).block_state(self.ino)? == BlockState::Unlinked)
+    }
+
+    /// Frees a bounded part of an unlinked inode that no node has open. Returns true when nothing is left to
+    /// free.
+    pub fn free_inode(&mut self, steps: u32) -> Attempt<bool> {
+        if !self.is_unlinked()? {
+            return Ok(true);
+        }
+        let dinode = self.tx.copy_of_dinode(self.ino)?;
+        if dinode.nlink != 0 {
+            return Ok(true);
+        }
+        if dinode.is_directory() && !Directory::new(self.tx, self.ino).free_leaves(steps)? {
+            return Ok(false);
+        }
+        if !Xattrs::new(self.tx, self.ino).free_xattrs(steps)?
+            || BlockMap::new(self.tx, self.ino).free_range(0..u64::MAX, steps)? > 0
+        {
+            return Ok(false);
+        }
+        if !dinode.flags().contains(Flags::SYSTEM) {
+            QuotaRecords::new(self.tx).charge(dinode.uid.get(), dinode.gid.get(), -1)?;
+        }
+        Allocator::new(self.tx).free_dinode(self.ino)?;
+        self.tx.core.rgrps.reservations.remove(self.ino);
+        Ok(true)
     }
 }

@@ -6,7 +6,7 @@ pub(crate) mod listing;
 
 use gfs2_format::dinode::{DINODE_BYTES, Dinode, Flags};
 use gfs2_format::directory::{DEPTH_MAX, LEAF_BYTES, Leaf, NewEntry};
-use gfs2_format::{BlockKind, Inum, directory, disk_hash};
+use gfs2_format::{BlockKind, Inum, Malformed, directory, disk_hash};
 use rustix::io::Errno;
 use zerocopy::big_endian::U32;
 
@@ -30,30 +30,39 @@ fn entries_offset(kind: BlockKind) -> usize {
     if kind == BlockKind::Dinode { DINODE_BYTES } else { LEAF_BYTES }
 }
 
-impl Transaction<'_> {
-    /// Returns a copy of the dinode of `dir`, or fails with ENOTDIR.
-    pub fn directory(&mut self, dir: u64) -> Attempt<Dinode> {
-        let block = self.dinode(dir)?;
-        let dinode = *Dinode::from_block(&block).at(dir)?;
+/// The entries of one directory, within an attempt. Link counts are left to the caller.
+pub(crate) struct Directory<'t, 'c> {
+    tx: &'t mut Transaction<'c>,
+    ino: u64,
+}
+
+impl<'t, 'c> Directory<'t, 'c> {
+    pub fn new(tx: &'t mut Transaction<'c>, ino: u64) -> Self {
+        Self { tx, ino }
+    }
+
+    /// Returns a copy of the dinode, or fails with ENOTDIR.
+    pub fn dinode(&mut self) -> Attempt<Dinode> {
+        let block = self.tx.dinode(self.ino)?;
+        let dinode = *Dinode::from_block(&block).at(self.ino)?;
         if dinode.is_directory() { Ok(dinode) } else { Err(Abort::Refused(Errno::NOTDIR)) }
     }
 
     /// The address and kind of the first block that can contain entries with this hash.
-    fn first_block_for_hash(&mut self, dir: u64, dinode: &Dinode, hash: u32) -> Attempt<(u64, BlockKind)> {
+    fn first_block_for_hash(&mut self, dinode: &Dinode, hash: u32) -> Attempt<(u64, BlockKind)> {
         if !dinode.flags().contains(Flags::EXHASH) {
-            return Ok((dir, BlockKind::Dinode));
+            return Ok((self.ino, BlockKind::Dinode));
         }
         let index = hash_index(hash, dinode.depth.get());
-        Ok((self.table_entry(dir, dinode, index)?, BlockKind::Leaf))
+        Ok((self.table_entry(dinode, index)?, BlockKind::Leaf))
     }
 
-    /// Looks up `name` in the directory `dir`.
-    pub fn find_entry(&mut self, dir: u64, name: &[u8]) -> Attempt<Option<DirentLocation>> {
-        let dinode = self.directory(dir)?;
+    pub fn find_entry(&mut self, name: &[u8]) -> Attempt<Option<DirentLocation>> {
+        let dinode = self.dinode()?;
         let hash = disk_hash(name);
-        let (mut addr, kind) = self.first_block_for_hash(dir, &dinode, hash)?;
+        let (mut addr, kind) = self.first_block_for_hash(&dinode, hash)?;
         for _ in 0..CHAIN_MAX {
-            let block = self.block(addr, kind)?;
+            let block = self.tx.block(addr, kind)?;
             if let Some((entry, previous)) =
                 directory::find(&block[entries_offset(kind)..], name, hash).at(addr)?
             {
@@ -68,16 +77,16 @@ impl Transaction<'_> {
                 return Ok(None);
             }
         }
-        Err(leaf_cycle(dir))
+        Err(leaf_cycle(self.ino))
     }
 
     /// Finds space for `new` without growing the directory. Returns the block's address and kind, and the
     /// offset to insert at.
-    fn find_space(&mut self, dir: u64, new: &NewEntry<'_>) -> Attempt<Option<(u64, BlockKind, usize)>> {
-        let dinode = self.directory(dir)?;
-        let (mut addr, kind) = self.first_block_for_hash(dir, &dinode, new.hash)?;
+    fn find_space(&mut self, new: &NewEntry<'_>) -> Attempt<Option<(u64, BlockKind, usize)>> {
+        let dinode = self.dinode()?;
+        let (mut addr, kind) = self.first_block_for_hash(&dinode, new.hash)?;
         for _ in 0..CHAIN_MAX {
-            let block = self.block(addr, kind)?;
+            let block = self.tx.block(addr, kind)?;
             if let Some(at) =
                 directory::find_space(&block[entries_offset(kind)..], new.name.len()).at(addr)?
             {
@@ -91,48 +100,48 @@ impl Transaction<'_> {
                 return Ok(None);
             }
         }
-        Err(leaf_cycle(dir))
+        Err(leaf_cycle(self.ino))
     }
 
     /// Adds an entry, growing the directory as needed. The name must not exist yet.
     ///
     /// # Errors
     /// ENOSPC.
-    pub fn add_entry(&mut self, dir: u64, new: &NewEntry<'_>) -> Attempt<()> {
-        let now = self.now();
+    pub fn add_entry(&mut self, new: &NewEntry<'_>) -> Attempt<()> {
+        let now = self.tx.now();
         loop {
-            if let Some((addr, kind, at)) = self.find_space(dir, new)? {
-                directory::insert(&mut self.modify(addr, kind)?[entries_offset(kind)..], at, new);
+            if let Some((addr, kind, at)) = self.find_space(new)? {
+                directory::insert(&mut self.tx.modify(addr, kind)?[entries_offset(kind)..], at, new);
                 self.adjust_leaf_count(addr, kind, 1)?;
-                let (dinode, _) = self.modify_dinode(dir)?;
+                let (dinode, _) = self.tx.modify_dinode(self.ino)?;
                 dinode.entries = U32::new(dinode.entries.get() + 1);
                 dinode.set_mtime(now);
                 dinode.set_ctime(now);
                 return Ok(());
             }
-            let dinode = self.directory(dir)?;
+            let dinode = self.dinode()?;
             if !dinode.flags().contains(Flags::EXHASH) {
-                self.convert_to_exhash(dir)?;
-            } else if self.split_leaf(dir, new.hash)? {
+                self.convert_to_exhash()?;
+            } else if self.split_leaf(new.hash)? {
             } else if dinode.depth.get() < DEPTH_MAX {
-                self.double_table(dir)?;
+                self.double_table()?;
             } else {
-                self.add_leaf(dir, new.hash)?;
+                self.add_leaf(new.hash)?;
             }
         }
     }
 
     /// Removes an entry returned by `find_entry`, and updates the directory's count and times.
-    pub fn remove_entry(&mut self, dir: u64, found: &DirentLocation) -> Attempt<()> {
-        let kind = if found.addr == dir { BlockKind::Dinode } else { BlockKind::Leaf };
+    pub fn remove_entry(&mut self, found: &DirentLocation) -> Attempt<()> {
+        let kind = if found.addr == self.ino { BlockKind::Dinode } else { BlockKind::Leaf };
         directory::remove(
-            &mut self.modify(found.addr, kind)?[entries_offset(kind)..],
+            &mut self.tx.modify(found.addr, kind)?[entries_offset(kind)..],
             found.at,
             found.previous,
         );
         self.adjust_leaf_count(found.addr, kind, -1)?;
-        let now = self.now();
-        let (dinode, _) = self.modify_dinode(dir)?;
+        let now = self.tx.now();
+        let (dinode, _) = self.tx.modify_dinode(self.ino)?;
         dinode.entries = U32::new(dinode.entries.get().saturating_sub(1));
         dinode.set_mtime(now);
         dinode.set_ctime(now);
@@ -140,24 +149,25 @@ impl Transaction<'_> {
     }
 
     /// Points an entry returned by `find_entry` at another inode.
-    pub fn replace_entry(
-        &mut self,
-        dir: u64,
-        found: &DirentLocation,
-        inum: Inum,
-        file_kind: u16,
-    ) -> Attempt<()> {
-        let kind = if found.addr == dir { BlockKind::Dinode } else { BlockKind::Leaf };
+    pub fn replace_entry(&mut self, found: &DirentLocation, inum: Inum, file_kind: u16) -> Attempt<()> {
+        let kind = if found.addr == self.ino { BlockKind::Dinode } else { BlockKind::Leaf };
         directory::replace(
-            &mut self.modify(found.addr, kind)?[entries_offset(kind)..],
+            &mut self.tx.modify(found.addr, kind)?[entries_offset(kind)..],
             found.at,
             inum,
             file_kind,
         );
-        let now = self.now();
-        let (dinode, _) = self.modify_dinode(dir)?;
+        let now = self.tx.now();
+        let (dinode, _) = self.tx.modify_dinode(self.ino)?;
         dinode.set_mtime(now);
         dinode.set_ctime(now);
         Ok(())
+    }
+
+    /// Returns the inode number of the system file `name`. A missing file is corruption.
+    pub fn system_file(&mut self, name: &str) -> Attempt<u64> {
+        let dir = self.ino;
+        let missing = || Abort::corrupt(dir, Malformed::new("system directory", "name", "missing", name));
+        Ok(self.find_entry(name.as_bytes())?.ok_or_else(missing)?.inum.addr.get())
     }
 }

@@ -2,7 +2,6 @@
 
 use gfs2_format::dinode::{DINODE_BYTES, Dinode, FileType, Flags};
 use gfs2_format::directory::{NAME_BYTES_MAX, NewEntry, PAYLOAD_FORMAT};
-use gfs2_format::resource_group::BlockState;
 use gfs2_format::{BlockKind, Inum, directory};
 use rustix::io::Errno;
 use zerocopy::big_endian::{U32, U64};
@@ -11,6 +10,11 @@ use super::acl::InheritedAcls;
 use super::attributes::{Attributes, NewInode};
 use crate::error::{Abort, Attempt};
 use crate::glock::name::{LockMode, LockName};
+use crate::inode::attributes::Inode;
+use crate::inode::directory::Directory;
+use crate::inode::xattr::Xattrs;
+use crate::quota::charge::QuotaRecords;
+use crate::rgrp::allocate::Allocator;
 use crate::transaction::Transaction;
 
 /// The behavior of `rename` when the destination name exists.
@@ -44,21 +48,30 @@ fn check_mutable(dinode: &Dinode) -> Attempt<()> {
     }
 }
 
-impl Transaction<'_> {
+/// The operations on names within an attempt. They keep directory entries and link counts in step.
+pub(crate) struct DirectoryTree<'t, 'c> {
+    tx: &'t mut Transaction<'c>,
+}
+
+impl<'t, 'c> DirectoryTree<'t, 'c> {
+    pub fn new(tx: &'t mut Transaction<'c>) -> Self {
+        Self { tx }
+    }
+
     /// Resolves `name` in `dir`, requiring the iopen glock of the inode found.
     pub fn lookup(&mut self, dir: u64, name: &[u8]) -> Attempt<Attributes> {
         if name.len() > NAME_BYTES_MAX {
             return Err(Abort::Refused(Errno::NAMETOOLONG));
         }
-        let found = self.find_entry(dir, name)?.ok_or(Abort::Refused(Errno::NOENT))?;
-        self.require_iopen(found.inum.addr.get())?;
-        self.attributes(found.inum.addr.get())
+        let found = Directory::new(self.tx, dir).find_entry(name)?.ok_or(Abort::Refused(Errno::NOENT))?;
+        self.tx.require_iopen(found.inum.addr.get())?;
+        Inode::new(self.tx, found.inum.addr.get()).attributes()
     }
 
     /// Returns the dinode of `dir` if it allows a change of entries: an addition if `adds` is set, otherwise
     /// a removal.
     fn mutable_directory(&mut self, dir: u64, adds: bool) -> Attempt<Dinode> {
-        let dinode = self.directory(dir)?;
+        let dinode = Directory::new(self.tx, dir).dinode()?;
         let flags = dinode.flags();
         if flags.contains(Flags::IMMUTABLE) || !adds && flags.contains(Flags::APPEND_ONLY) {
             return Err(Abort::Refused(Errno::PERM));
@@ -74,10 +87,10 @@ impl Transaction<'_> {
         check_name(name)?;
         let kind = FileType::from_mode(new.mode).ok_or(Abort::Refused(Errno::INVAL))?;
         let parent = self.mutable_directory(dir, true)?;
-        if self.find_entry(dir, name)?.is_some() {
+        if Directory::new(self.tx, dir).find_entry(name)?.is_some() {
             return Err(Abort::Refused(Errno::EXIST));
         }
-        if new.target.len() >= self.core.geometry.stuffed_bytes_max {
+        if new.target.len() >= self.tx.core.geometry.stuffed_bytes_max {
             return Err(Abort::Refused(Errno::NAMETOOLONG));
         }
         let inherits_group = parent.mode.get() & SETGID != 0;
@@ -85,17 +98,17 @@ impl Transaction<'_> {
         let acls = if kind == FileType::Symlink {
             InheritedAcls::none(new.mode)
         } else {
-            self.inherited_acls(dir, new)?
+            Xattrs::new(self.tx, dir).inherited_acls(new)?
         };
         let mode = acls.mode | if inherits_group && kind == FileType::Directory { SETGID } else { 0 };
 
-        let is_spread =
-            kind == FileType::Directory && (parent.flags().contains(Flags::TOP_DIR) || dir == self.core.root);
-        let near = if is_spread { self.core.rgrps.next_spread_goal() } else { parent.goal_meta.get() + 1 };
-        let (ino, generation) = self.allocate_dinode(near)?;
-        self.require_glocks(&LockName::of_new_inode(ino))?;
+        let is_spread = kind == FileType::Directory
+            && (parent.flags().contains(Flags::TOP_DIR) || dir == self.tx.core.root);
+        let near = if is_spread { self.tx.core.rgrps.next_spread_goal() } else { parent.goal_meta.get() + 1 };
+        let (ino, generation) = Allocator::new(self.tx).allocate_dinode(near)?;
+        self.tx.require_glocks(&LockName::of_new_inode(ino))?;
         if !parent.flags().contains(Flags::SYSTEM) {
-            self.charge(new.uid, gid, 1)?;
+            QuotaRecords::new(self.tx).charge(new.uid, gid, 1)?;
         }
         let inum = Inum::new(generation, ino);
         self.write_dinode(inum, kind, &parent, &NewInode { mode, gid, ..*new })?;
@@ -103,9 +116,9 @@ impl Transaction<'_> {
             self.write_dot_entries(inum, parent.num)?;
             self.add_links(dir, 1)?;
         }
-        self.set_inherited_acls(ino, &acls)?;
-        self.add_entry(dir, &NewEntry::new(name, inum, kind.dirent_kind()))?;
-        self.attributes(ino)
+        Xattrs::new(self.tx, ino).set_inherited_acls(&acls)?;
+        Directory::new(self.tx, dir).add_entry(&NewEntry::new(name, inum, kind.dirent_kind()))?;
+        Inode::new(self.tx, ino).attributes()
     }
 
     fn write_dinode(
@@ -115,15 +128,15 @@ impl Transaction<'_> {
         parent: &Dinode,
         new: &NewInode<'_>,
     ) -> Attempt<()> {
-        let (now, is_directory) = (self.now(), kind == FileType::Directory);
-        let stuffed = self.core.geometry.stuffed_bytes_max as u64;
+        let (now, is_directory) = (self.tx.now(), kind == FileType::Directory);
+        let stuffed = self.tx.core.geometry.stuffed_bytes_max as u64;
         let inherited =
             parent.flags().0 & (Flags::SYSTEM.0 | if is_directory { Flags::INHERIT_JDATA.0 } else { 0 });
         let is_journaled =
             is_directory || kind == FileType::Regular && parent.flags().contains(Flags::INHERIT_JDATA);
         let addr = inum.addr.get();
-        self.create(addr, BlockKind::Dinode)?;
-        let block = self.modify(addr, BlockKind::Dinode)?;
+        self.tx.create(addr, BlockKind::Dinode)?;
+        let block = self.tx.modify(addr, BlockKind::Dinode)?;
         block[DINODE_BYTES..][..new.target.len()].copy_from_slice(new.target);
         let (dinode, _) =
             <Dinode as zerocopy::FromBytes>::mut_from_prefix(block).expect("a block can hold a dinode");
@@ -145,7 +158,7 @@ impl Transaction<'_> {
     }
 
     fn write_dot_entries(&mut self, own: Inum, parent: Inum) -> Attempt<()> {
-        let (dinode, names) = self.modify_dinode(own.addr.get())?;
+        let (dinode, names) = self.tx.modify_dinode(own.addr.get())?;
         directory::clear(names);
         let kind = FileType::Directory.dirent_kind();
         for (at, name, inum) in [(0, &b"."[..], own), (0, b"..", parent)] {
@@ -157,8 +170,8 @@ impl Transaction<'_> {
 
     /// Adjusts an inode's link count, updates its ctime, and returns the new count.
     fn add_links(&mut self, ino: u64, change: i32) -> Attempt<u32> {
-        let now = self.now();
-        let (dinode, _) = self.modify_dinode(ino)?;
+        let now = self.tx.now();
+        let (dinode, _) = self.tx.modify_dinode(ino)?;
         let links = dinode.nlink.get().checked_add_signed(change).ok_or(Abort::Refused(Errno::MLINK))?;
         dinode.nlink = U32::new(links);
         dinode.set_ctime(now);
@@ -169,7 +182,7 @@ impl Transaction<'_> {
     pub fn link(&mut self, ino: u64, dir: u64, name: &[u8]) -> Attempt<Attributes> {
         check_name(name)?;
         self.mutable_directory(dir, true)?;
-        let dinode = self.copy_of_dinode(ino)?;
+        let dinode = self.tx.copy_of_dinode(ino)?;
         check_mutable(&dinode)?;
         let kind = dinode.file_type().ok_or(Abort::Refused(Errno::INVAL))?;
         if kind == FileType::Directory {
@@ -178,13 +191,13 @@ impl Transaction<'_> {
         if dinode.nlink == 0 {
             return Err(Abort::Refused(Errno::NOENT));
         }
-        if self.find_entry(dir, name)?.is_some() {
+        if Directory::new(self.tx, dir).find_entry(name)?.is_some() {
             return Err(Abort::Refused(Errno::EXIST));
         }
-        self.require_iopen(ino)?;
+        self.tx.require_iopen(ino)?;
         self.add_links(ino, 1)?;
-        self.add_entry(dir, &NewEntry::new(name, dinode.num, kind.dirent_kind()))?;
-        self.attributes(ino)
+        Directory::new(self.tx, dir).add_entry(&NewEntry::new(name, dinode.num, kind.dirent_kind()))?;
+        Inode::new(self.tx, ino).attributes()
     }
 
     /// Removes `name` from `dir`, as rmdir if `is_directory` is set and as unlink otherwise. Returns the
@@ -192,16 +205,16 @@ impl Transaction<'_> {
     pub fn unlink(&mut self, dir: u64, name: &[u8], is_directory: bool) -> Attempt<(u64, bool)> {
         check_name(name)?;
         self.mutable_directory(dir, false)?;
-        let found = self.find_entry(dir, name)?.ok_or(Abort::Refused(Errno::NOENT))?;
+        let found = Directory::new(self.tx, dir).find_entry(name)?.ok_or(Abort::Refused(Errno::NOENT))?;
         let ino = found.inum.addr.get();
-        let dinode = self.copy_of_dinode(ino)?;
+        let dinode = self.tx.copy_of_dinode(ino)?;
         match (dinode.is_directory(), is_directory) {
             (true, false) => return Err(Abort::Refused(Errno::ISDIR)),
             (false, true) => return Err(Abort::Refused(Errno::NOTDIR)),
             _ => {}
         }
         check_mutable(&dinode)?;
-        self.remove_entry(dir, &found)?;
+        Directory::new(self.tx, dir).remove_entry(&found)?;
         Ok((ino, self.drop_link(dir, &dinode)?))
     }
 
@@ -218,21 +231,22 @@ impl Transaction<'_> {
         } else if self.add_links(ino, -1)? > 0 {
             return Ok(false);
         }
-        self.mark_unlinked(ino)?;
+        Allocator::new(self.tx).mark_unlinked(ino)?;
         Ok(true)
     }
 
     /// Returns whether `dir` is the directory `above` or lies in its subtree.
     fn is_descendant(&mut self, dir: u64, above: u64) -> Attempt<bool> {
         // A kernel node locks one ancestor at a time, and relies on this glock to keep them in place.
-        self.require_glocks(&[(LockName::RENAME, LockMode::Exclusive)])?;
+        self.tx.require_glocks(&[(LockName::RENAME, LockMode::Exclusive)])?;
         let mut at = dir;
         // Bound the walk, in case corruption has created a cycle.
         for _ in 0..1 << 20 {
             if at == above {
                 return Ok(true);
             }
-            let parent = self.find_entry(at, b"..")?.map_or(at, |found| found.inum.addr.get());
+            let parent =
+                Directory::new(self.tx, at).find_entry(b"..")?.map_or(at, |found| found.inum.addr.get());
             if parent == at {
                 return Ok(false);
             }
@@ -247,10 +261,10 @@ impl Transaction<'_> {
         check_name(from.1)?;
         check_name(to.1)?;
         self.mutable_directory(from.0, false)?;
-        let existing = self.find_entry(to.0, to.1)?;
+        let existing = Directory::new(self.tx, to.0).find_entry(to.1)?;
         let target = self.mutable_directory(to.0, existing.is_none())?;
-        let old = self.find_entry(from.0, from.1)?.ok_or(Abort::Refused(Errno::NOENT))?;
-        let moved = self.copy_of_dinode(old.inum.addr.get())?;
+        let old = Directory::new(self.tx, from.0).find_entry(from.1)?.ok_or(Abort::Refused(Errno::NOENT))?;
+        let moved = self.tx.copy_of_dinode(old.inum.addr.get())?;
         check_mutable(&moved)?;
         let ino = moved.num.addr.get();
         if from.0 != to.0 && moved.is_directory() && self.is_descendant(to.0, ino)? {
@@ -261,34 +275,34 @@ impl Transaction<'_> {
             (None, RenameMode::Exchange) => Err(Abort::Refused(Errno::NOENT)),
             (Some(other), _) if other.inum.addr == old.inum.addr => Ok(None),
             (Some(other), RenameMode::Exchange) => {
-                let back = self.copy_of_dinode(other.inum.addr.get())?;
+                let back = self.tx.copy_of_dinode(other.inum.addr.get())?;
                 check_mutable(&back)?;
                 if from.0 != to.0 && back.is_directory() && self.is_descendant(from.0, back.num.addr.get())? {
                     return Err(Abort::Refused(Errno::INVAL));
                 }
-                self.replace_entry(to.0, &other, moved.num, old.kind)?;
-                self.replace_entry(from.0, &old, back.num, other.kind)?;
+                Directory::new(self.tx, to.0).replace_entry(&other, moved.num, old.kind)?;
+                Directory::new(self.tx, from.0).replace_entry(&old, back.num, other.kind)?;
                 self.update_after_move(&moved, from.0, to.0)?;
                 self.update_after_move(&back, to.0, from.0)?;
                 Ok(None)
             }
             (Some(other), _) => {
-                let replaced = self.copy_of_dinode(other.inum.addr.get())?;
+                let replaced = self.tx.copy_of_dinode(other.inum.addr.get())?;
                 check_mutable(&replaced)?;
                 match (moved.is_directory(), replaced.is_directory()) {
                     (true, false) => return Err(Abort::Refused(Errno::NOTDIR)),
                     (false, true) => return Err(Abort::Refused(Errno::ISDIR)),
                     _ => {}
                 }
-                self.replace_entry(to.0, &other, moved.num, old.kind)?;
+                Directory::new(self.tx, to.0).replace_entry(&other, moved.num, old.kind)?;
                 let is_unlinked = self.drop_link(to.0, &replaced)?;
-                self.remove_entry(from.0, &old)?;
+                Directory::new(self.tx, from.0).remove_entry(&old)?;
                 self.update_after_move(&moved, from.0, to.0)?;
                 Ok(is_unlinked.then_some(replaced.num.addr.get()))
             }
             (None, _) => {
-                self.remove_entry(from.0, &old)?;
-                self.add_entry(to.0, &NewEntry::new(to.1, moved.num, old.kind))?;
+                Directory::new(self.tx, from.0).remove_entry(&old)?;
+                Directory::new(self.tx, to.0).add_entry(&NewEntry::new(to.1, moved.num, old.kind))?;
                 self.update_after_move(&moved, from.0, target.num.addr.get())?;
                 Ok(None)
             }
@@ -300,41 +314,12 @@ impl Transaction<'_> {
     fn update_after_move(&mut self, dinode: &Dinode, from: u64, to: u64) -> Attempt<()> {
         let ino = dinode.num.addr.get();
         if dinode.is_directory() && from != to {
-            let parent = self.directory(to)?.num;
-            let found = self.find_entry(ino, b"..")?.ok_or(Abort::Refused(Errno::IO))?;
-            self.replace_entry(ino, &found, parent, FileType::Directory.dirent_kind())?;
+            let parent = Directory::new(self.tx, to).dinode()?.num;
+            let found = Directory::new(self.tx, ino).find_entry(b"..")?.ok_or(Abort::Refused(Errno::IO))?;
+            Directory::new(self.tx, ino).replace_entry(&found, parent, FileType::Directory.dirent_kind())?;
             self.add_links(from, -1)?;
             self.add_links(to, 1)?;
         }
         self.add_links(ino, 0).map(drop)
-    }
-
-    /// Returns whether the bitmap marks the block `ino` as an unlinked inode.
-    pub fn is_unlinked(&mut self, ino: u64) -> Attempt<bool> {
-        Ok(self.block_state(ino)? == BlockState::Unlinked)
-    }
-
-    /// Frees a bounded part of an unlinked inode that no node has open. Returns true when nothing is left to
-    /// free.
-    pub fn free_inode(&mut self, ino: u64, steps: u32) -> Attempt<bool> {
-        if !self.is_unlinked(ino)? {
-            return Ok(true);
-        }
-        let dinode = self.copy_of_dinode(ino)?;
-        if dinode.nlink != 0 {
-            return Ok(true);
-        }
-        if dinode.is_directory() && !self.free_leaves(ino, steps)? {
-            return Ok(false);
-        }
-        if !self.free_xattrs(ino, steps)? || self.free_range(ino, 0..u64::MAX, steps)? > 0 {
-            return Ok(false);
-        }
-        if !dinode.flags().contains(Flags::SYSTEM) {
-            self.charge(dinode.uid.get(), dinode.gid.get(), -1)?;
-        }
-        self.free_dinode(ino)?;
-        self.core.rgrps.reservations.remove(ino);
-        Ok(true)
     }
 }

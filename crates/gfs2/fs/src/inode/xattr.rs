@@ -12,6 +12,7 @@ use super::acl::{ACCESS, Acl, DEFAULT, InheritedAcls};
 use super::attributes::NewInode;
 use super::bmap::pointers_mut;
 use crate::error::{Abort, AtBlock, Attempt};
+use crate::inode::bmap::BlockMap;
 use crate::transaction::Transaction;
 
 /// Whether `setxattr` requires the attribute to exist already.
@@ -35,11 +36,21 @@ struct XattrLocation {
     value_blocks: Vec<u64>,
 }
 
-impl Transaction<'_> {
+/// The extended attributes of one inode, within an attempt.
+pub(crate) struct Xattrs<'t, 'c> {
+    tx: &'t mut Transaction<'c>,
+    ino: u64,
+}
+
+impl<'t, 'c> Xattrs<'t, 'c> {
+    pub fn new(tx: &'t mut Transaction<'c>, ino: u64) -> Self {
+        Self { tx, ino }
+    }
+
     /// Returns the addresses of the inode's blocks of attribute records.
-    fn attribute_blocks(&mut self, ino: u64) -> Attempt<Vec<u64>> {
-        let block = self.dinode(ino)?;
-        let dinode = Dinode::from_block(&block).at(ino)?;
+    fn attribute_blocks(&mut self) -> Attempt<Vec<u64>> {
+        let block = self.tx.dinode(self.ino)?;
+        let dinode = Dinode::from_block(&block).at(self.ino)?;
         let first = dinode.eattr.get();
         if first == 0 {
             return Ok(Vec::new());
@@ -47,16 +58,18 @@ impl Transaction<'_> {
         if !dinode.flags().contains(Flags::EA_INDIRECT) {
             return Ok(vec![first]);
         }
-        let block = self.block(first, BlockKind::Indirect)?;
-        let pointers =
-            <[U64]>::ref_from_prefix_with_elems(&block[HEADER_BYTES..], self.core.geometry.indirect_pointers);
+        let block = self.tx.block(first, BlockKind::Indirect)?;
+        let pointers = <[U64]>::ref_from_prefix_with_elems(
+            &block[HEADER_BYTES..],
+            self.tx.core.geometry.indirect_pointers,
+        );
         let pointers = pointers.map_or(&[][..], |(pointers, _)| pointers);
         Ok(pointers.iter().map(|pointer| pointer.get()).take_while(|pointer| *pointer != 0).collect())
     }
 
-    fn find_xattr(&mut self, ino: u64, space: Namespace, name: &[u8]) -> Attempt<Option<XattrLocation>> {
-        for addr in self.attribute_blocks(ino)? {
-            let block = self.block(addr, BlockKind::Attributes)?;
+    fn find_xattr(&mut self, space: Namespace, name: &[u8]) -> Attempt<Option<XattrLocation>> {
+        for addr in self.attribute_blocks()? {
+            let block = self.tx.block(addr, BlockKind::Attributes)?;
             for found in attributes(&block[HEADER_BYTES..]) {
                 let found = found.at(addr)?;
                 if found.namespace == Some(space) && found.name == name {
@@ -83,17 +96,17 @@ impl Transaction<'_> {
         };
         let mut bytes = Vec::with_capacity(length);
         for addr in blocks {
-            let block = self.block(addr.get(), BlockKind::AttributeData)?;
-            let rest = (length - bytes.len()).min(self.core.geometry.payload_bytes);
+            let block = self.tx.block(addr.get(), BlockKind::AttributeData)?;
+            let rest = (length - bytes.len()).min(self.tx.core.geometry.payload_bytes);
             bytes.extend_from_slice(&block[HEADER_BYTES..][..rest]);
         }
         Ok(bytes)
     }
 
     /// Returns an attribute's value, or `None` if the attribute does not exist.
-    pub fn xattr(&mut self, ino: u64, space: Namespace, name: &[u8]) -> Attempt<Option<Vec<u8>>> {
-        let Some(location) = self.find_xattr(ino, space, name)? else { return Ok(None) };
-        let block = self.block(location.block, BlockKind::Attributes)?;
+    pub fn xattr(&mut self, space: Namespace, name: &[u8]) -> Attempt<Option<Vec<u8>>> {
+        let Some(location) = self.find_xattr(space, name)? else { return Ok(None) };
+        let block = self.tx.block(location.block, BlockKind::Attributes)?;
         let found = attributes(&block[HEADER_BYTES..])
             .filter_map(Result::ok)
             .find(|found| found.offset == location.at);
@@ -101,10 +114,10 @@ impl Transaction<'_> {
     }
 
     /// Lists the names of the inode's attributes, including their namespace prefixes.
-    pub fn xattr_names(&mut self, ino: u64) -> Attempt<Vec<Vec<u8>>> {
+    pub fn xattr_names(&mut self) -> Attempt<Vec<Vec<u8>>> {
         let mut names = Vec::new();
-        for addr in self.attribute_blocks(ino)? {
-            let block = self.block(addr, BlockKind::Attributes)?;
+        for addr in self.attribute_blocks()? {
+            let block = self.tx.block(addr, BlockKind::Attributes)?;
             for found in attributes(&block[HEADER_BYTES..]) {
                 let found = found.at(addr)?;
                 if let Some(space) = found.namespace {
@@ -115,9 +128,9 @@ impl Transaction<'_> {
         Ok(names)
     }
 
-    fn touch_ctime(&mut self, ino: u64) -> Attempt<()> {
-        let now = self.now();
-        let (dinode, _) = self.modify_dinode(ino)?;
+    fn touch_ctime(&mut self) -> Attempt<()> {
+        let now = self.tx.now();
+        let (dinode, _) = self.tx.modify_dinode(self.ino)?;
         if dinode.flags().contains(Flags::IMMUTABLE) || dinode.flags().contains(Flags::APPEND_ONLY) {
             return Err(Abort::Refused(Errno::PERM));
         }
@@ -129,15 +142,8 @@ impl Transaction<'_> {
     ///
     /// # Errors
     /// EEXIST, ENODATA, ERANGE, ENOSPC.
-    fn put_xattr(
-        &mut self,
-        ino: u64,
-        space: Namespace,
-        name: &[u8],
-        value: &[u8],
-        how: SetXattrMode,
-    ) -> Attempt<()> {
-        let payload = self.core.geometry.payload_bytes;
+    fn put_xattr(&mut self, space: Namespace, name: &[u8], value: &[u8], how: SetXattrMode) -> Attempt<()> {
+        let payload = self.tx.core.geometry.payload_bytes;
         let is_stuffed = record_size(name.len(), value.len(), 0) <= payload;
         let blocks = if is_stuffed { 0 } else { value.len().div_ceil(payload) };
         let needed = record_size(name.len(), if is_stuffed { value.len() } else { 0 }, blocks);
@@ -148,57 +154,63 @@ impl Transaction<'_> {
         {
             return Err(Abort::Refused(Errno::RANGE));
         }
-        match (self.find_xattr(ino, space, name)?, how) {
+        match (self.find_xattr(space, name)?, how) {
             (Some(_), SetXattrMode::Create) => return Err(Abort::Refused(Errno::EXIST)),
             (None, SetXattrMode::Replace) => return Err(Abort::Refused(Errno::NODATA)),
-            (Some(location), _) => self.drop_xattr(ino, &location)?,
+            (Some(location), _) => self.drop_xattr(&location)?,
             (None, _) => {}
         }
         let mut pointers = Vec::new();
         for chunk in value.chunks(payload).take(blocks) {
-            let addr = self.allocate_metadata(ino, BlockKind::AttributeData)?;
-            self.modify(addr, BlockKind::AttributeData)?[HEADER_BYTES..][..chunk.len()]
+            let addr = BlockMap::new(self.tx, self.ino).allocate_metadata(BlockKind::AttributeData)?;
+            self.tx.modify(addr, BlockKind::AttributeData)?[HEADER_BYTES..][..chunk.len()]
                 .copy_from_slice(chunk);
             pointers.push(U64::new(addr));
         }
-        let (addr, at) = self.make_space_for_xattr(ino, needed)?;
+        let (addr, at) = self.make_space_for_xattr(needed)?;
         let value = if is_stuffed { Value::Stuffed(value) } else { Value::Blocks(&pointers, value.len()) };
-        xattr::insert(&mut self.modify(addr, BlockKind::Attributes)?[HEADER_BYTES..], at, space, name, value);
+        xattr::insert(
+            &mut self.tx.modify(addr, BlockKind::Attributes)?[HEADER_BYTES..],
+            at,
+            space,
+            name,
+            value,
+        );
         Ok(())
     }
 
-    fn make_space_for_xattr(&mut self, ino: u64, needed: usize) -> Attempt<(u64, usize)> {
-        let blocks = self.attribute_blocks(ino)?;
+    fn make_space_for_xattr(&mut self, needed: usize) -> Attempt<(u64, usize)> {
+        let blocks = self.attribute_blocks()?;
         for addr in &blocks {
-            let block = self.block(*addr, BlockKind::Attributes)?;
+            let block = self.tx.block(*addr, BlockKind::Attributes)?;
             if let Some(at) = xattr::find_space(&block[HEADER_BYTES..], needed).at(*addr)? {
                 return Ok((*addr, at));
             }
         }
-        let new = self.allocate_metadata(ino, BlockKind::Attributes)?;
-        xattr::clear(&mut self.modify(new, BlockKind::Attributes)?[HEADER_BYTES..]);
-        let block = self.dinode(ino)?;
-        let dinode = Dinode::from_block(&block).at(ino)?;
+        let new = BlockMap::new(self.tx, self.ino).allocate_metadata(BlockKind::Attributes)?;
+        xattr::clear(&mut self.tx.modify(new, BlockKind::Attributes)?[HEADER_BYTES..]);
+        let block = self.tx.dinode(self.ino)?;
+        let dinode = Dinode::from_block(&block).at(self.ino)?;
         let first = dinode.eattr.get();
         if first == 0 {
-            self.modify_dinode(ino)?.0.eattr = U64::new(new);
+            self.tx.modify_dinode(self.ino)?.0.eattr = U64::new(new);
         } else if dinode.flags().contains(Flags::EA_INDIRECT) {
-            let pointers = pointers_mut(&mut self.modify(first, BlockKind::Indirect)?[HEADER_BYTES..]);
+            let pointers = pointers_mut(&mut self.tx.modify(first, BlockKind::Indirect)?[HEADER_BYTES..]);
             *pointers.get_mut(blocks.len()).ok_or(Abort::Refused(Errno::NOSPC))? = U64::new(new);
         } else {
-            let above = self.allocate_metadata(ino, BlockKind::Indirect)?;
-            let pointers = pointers_mut(&mut self.modify(above, BlockKind::Indirect)?[HEADER_BYTES..]);
+            let above = BlockMap::new(self.tx, self.ino).allocate_metadata(BlockKind::Indirect)?;
+            let pointers = pointers_mut(&mut self.tx.modify(above, BlockKind::Indirect)?[HEADER_BYTES..]);
             (pointers[0], pointers[1]) = (U64::new(first), U64::new(new));
-            let (dinode, _) = self.modify_dinode(ino)?;
+            let (dinode, _) = self.tx.modify_dinode(self.ino)?;
             dinode.eattr = U64::new(above);
             dinode.flags = U32::new((dinode.flags() | Flags::EA_INDIRECT).0);
         }
         Ok((new, 0))
     }
 
-    fn drop_xattr(&mut self, ino: u64, location: &XattrLocation) -> Attempt<()> {
-        self.free_blocks(ino, &location.value_blocks, true)?;
-        let block = &mut self.modify(location.block, BlockKind::Attributes)?[HEADER_BYTES..];
+    fn drop_xattr(&mut self, location: &XattrLocation) -> Attempt<()> {
+        BlockMap::new(self.tx, self.ino).free_blocks(&location.value_blocks, true)?;
+        let block = &mut self.tx.modify(location.block, BlockKind::Attributes)?[HEADER_BYTES..];
         xattr::remove(block, location.at, location.previous);
         Ok(())
     }
@@ -210,21 +222,20 @@ impl Transaction<'_> {
     /// EEXIST, ENODATA, ERANGE, ENOSPC, EPERM; EINVAL for a malformed ACL.
     pub fn set_xattr(
         &mut self,
-        ino: u64,
         space: Namespace,
         name: &[u8],
         value: &[u8],
         how: SetXattrMode,
     ) -> Attempt<()> {
-        self.touch_ctime(ino)?;
+        self.touch_ctime()?;
         if space != Namespace::System {
-            return self.put_xattr(ino, space, name, value, how);
+            return self.put_xattr(space, name, value, how);
         }
         let mut acl = Acl::read(value)?;
         if name == DEFAULT {
-            let is_directory = Dinode::from_block(&self.dinode(ino)?).at(ino)?.is_directory();
+            let is_directory = Dinode::from_block(&self.tx.dinode(self.ino)?).at(self.ino)?.is_directory();
             return if is_directory {
-                self.put_xattr(ino, space, name, value, how)
+                self.put_xattr(space, name, value, how)
             } else {
                 Err(Abort::Refused(Errno::ACCESS))
             };
@@ -233,13 +244,13 @@ impl Transaction<'_> {
             return Err(Abort::Refused(Errno::OPNOTSUPP));
         }
         let permissions = acl.mode();
-        let (dinode, _) = self.modify_dinode(ino)?;
+        let (dinode, _) = self.tx.modify_dinode(self.ino)?;
         dinode.mode = U32::new(dinode.mode.get() & !0o777 | permissions);
         if !acl.is_equivalent_to_mode() {
-            return self.put_xattr(ino, space, name, value, how);
+            return self.put_xattr(space, name, value, how);
         }
-        match self.find_xattr(ino, space, name)? {
-            Some(location) => self.drop_xattr(ino, &location),
+        match self.find_xattr(space, name)? {
+            Some(location) => self.drop_xattr(&location),
             None => Ok(()),
         }
     }
@@ -248,16 +259,16 @@ impl Transaction<'_> {
     ///
     /// # Errors
     /// ENODATA, EPERM.
-    pub fn remove_xattr(&mut self, ino: u64, space: Namespace, name: &[u8]) -> Attempt<()> {
-        self.touch_ctime(ino)?;
-        let location = self.find_xattr(ino, space, name)?.ok_or(Abort::Refused(Errno::NODATA))?;
-        self.drop_xattr(ino, &location)
+    pub fn remove_xattr(&mut self, space: Namespace, name: &[u8]) -> Attempt<()> {
+        self.touch_ctime()?;
+        let location = self.find_xattr(space, name)?.ok_or(Abort::Refused(Errno::NODATA))?;
+        self.drop_xattr(&location)
     }
 
-    /// Computes the mode and ACLs of a new inode from the default ACL of `dir`, or from the umask if there is
+    /// Computes the mode and ACLs of a new inode from the default ACL of this directory, or from the umask if there is
     /// none.
-    pub fn inherited_acls(&mut self, dir: u64, new: &NewInode<'_>) -> Attempt<InheritedAcls> {
-        let Some(bytes) = self.xattr(dir, Namespace::System, DEFAULT)? else {
+    pub fn inherited_acls(&mut self, new: &NewInode<'_>) -> Attempt<InheritedAcls> {
+        let Some(bytes) = self.xattr(Namespace::System, DEFAULT)? else {
             return Ok(InheritedAcls::none(new.mode & !new.umask));
         };
         let (access, mode) = Acl::read(&bytes)?.inherit(new.mode);
@@ -270,47 +281,52 @@ impl Transaction<'_> {
     }
 
     /// Stores the inherited access and default ACLs on a new inode.
-    pub fn set_inherited_acls(&mut self, ino: u64, acls: &InheritedAcls) -> Attempt<()> {
+    pub fn set_inherited_acls(&mut self, acls: &InheritedAcls) -> Attempt<()> {
         let access = acls.access.as_ref().map(Acl::to_bytes);
         for (name, value) in [(DEFAULT, &acls.default), (ACCESS, &access)] {
             if let Some(value) = value {
-                self.put_xattr(ino, Namespace::System, name, value, SetXattrMode::Any)?;
+                self.put_xattr(Namespace::System, name, value, SetXattrMode::Any)?;
             }
         }
         Ok(())
     }
 
     /// Updates the inode's access ACL, if it has one, to match a new mode.
-    pub fn chmod_acl(&mut self, ino: u64, mode: u32) -> Attempt<()> {
-        let Some(bytes) = self.xattr(ino, Namespace::System, ACCESS)? else { return Ok(()) };
+    pub fn chmod_acl(&mut self, mode: u32) -> Attempt<()> {
+        let Some(bytes) = self.xattr(Namespace::System, ACCESS)? else { return Ok(()) };
         let mut acl = Acl::read(&bytes)?;
         acl.set_mode(mode);
-        self.put_xattr(ino, Namespace::System, ACCESS, &acl.to_bytes(), SetXattrMode::Any)
+        self.put_xattr(Namespace::System, ACCESS, &acl.to_bytes(), SetXattrMode::Any)
     }
 
     /// Frees up to `steps` attribute blocks of a deleted inode, from the end. Returns true when none are
     /// left.
-    pub fn free_xattrs(&mut self, ino: u64, steps: u32) -> Attempt<bool> {
-        let blocks = self.attribute_blocks(ino)?;
+    pub fn free_xattrs(&mut self, steps: u32) -> Attempt<bool> {
+        let blocks = self.attribute_blocks()?;
         let kept = blocks.len().saturating_sub(steps as usize);
         for addr in &blocks[kept..] {
-            let block = self.block(*addr, BlockKind::Attributes)?;
+            let block = self.tx.block(*addr, BlockKind::Attributes)?;
             let mut freed = vec![*addr];
             for found in attributes(&block[HEADER_BYTES..]) {
                 if let Value::Blocks(values, _) = found.at(*addr)?.value {
                     freed.extend(values.iter().map(|value| value.get()).filter(|value| *value != 0));
                 }
             }
-            self.free_blocks(ino, &freed, true)?;
+            BlockMap::new(self.tx, self.ino).free_blocks(&freed, true)?;
         }
-        let (dinode, _) = self.modify_dinode(ino)?;
+        let (dinode, _) = self.tx.modify_dinode(self.ino)?;
         let (first, is_indirect) = (dinode.eattr.get(), dinode.flags().contains(Flags::EA_INDIRECT));
         if kept == 0 {
             dinode.eattr = U64::ZERO;
             dinode.flags = U32::new(dinode.flags().without(Flags::EA_INDIRECT).0);
-            return if is_indirect { self.free_blocks(ino, &[first], true).map(|()| true) } else { Ok(true) };
+            return if is_indirect {
+                BlockMap::new(self.tx, self.ino).free_blocks(&[first], true).map(|()| true)
+            } else {
+                Ok(true)
+            };
         }
-        pointers_mut(&mut self.modify(first, BlockKind::Indirect)?[HEADER_BYTES..])[kept..].fill(U64::ZERO);
+        pointers_mut(&mut self.tx.modify(first, BlockKind::Indirect)?[HEADER_BYTES..])[kept..]
+            .fill(U64::ZERO);
         Ok(false)
     }
 }

@@ -1,21 +1,18 @@
 //! Locates and reads the system files below the master directory.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs2_format::Malformed;
-use gfs2_format::dinode::DINODE_BYTES;
 use gfs2_format::quota::StatfsChange;
-use zerocopy::FromBytes;
 
 use super::error::OpenError;
-use crate::error::{Abort, AtBlock, Attempt, Error};
+use crate::error::Error;
 use crate::file_system::FileSystem;
+use crate::inode::bmap::BlockMap;
+use crate::inode::directory::Directory;
 use crate::inode::extent::Extent;
 use crate::journal::disk::Journal;
 use crate::statfs::counters::Statfs;
-use crate::transaction::Transaction;
 use crate::transaction::state::SystemInodes;
 
 /// How often to read the journal index, which another node may be changing, before giving up.
@@ -54,40 +51,6 @@ impl SystemFiles {
     }
 }
 
-impl Transaction<'_> {
-    /// Returns the inode number of the system file `name` in `dir`. A missing file is corruption.
-    pub fn system_file(&mut self, dir: u64, name: &str) -> Attempt<u64> {
-        let missing = || Abort::corrupt(dir, Malformed::new("system directory", "name", "missing", name));
-        Ok(self.find_entry(dir, name.as_bytes())?.ok_or_else(missing)?.inum.addr.get())
-    }
-
-    /// Returns the extents and holes in a range of a file's blocks. Fetches the indirect blocks in one batch.
-    fn map_range(&mut self, ino: u64, blocks: Range<u64>) -> Attempt<Vec<Extent>> {
-        let mut missing: Vec<u64> = Vec::new();
-        for logical in blocks.clone().step_by(self.core.geometry.indirect_pointers) {
-            match self.map(ino, logical, 1) {
-                Err(Abort::MissingBlocks(more)) => missing.extend(more),
-                mapped => drop(mapped?),
-            }
-        }
-        self.require_blocks(&missing)?;
-        let (mut at, mut extents) = (blocks.start, Vec::new());
-        while at < blocks.end {
-            let extent = self.map(ino, at, blocks.end - at)?;
-            at += extent.blocks;
-            extents.push(extent);
-        }
-        Ok(extents)
-    }
-
-    /// Reads the record at the start of a stuffed system file.
-    pub fn read_stuffed<T: FromBytes>(&mut self, ino: u64) -> Attempt<T> {
-        let block = self.dinode(ino)?;
-        let short = |_| Malformed::new("system file", "length", block.len(), DINODE_BYTES + size_of::<T>());
-        T::read_from_prefix(&block[DINODE_BYTES..]).map(|(value, _)| value).map_err(short).at(ino)
-    }
-}
-
 impl FileSystem {
     /// Returns the size of a system file in bytes, and the extents and holes of all its whole blocks.
     pub(crate) fn extents(&self, ino: u64) -> Result<(u64, Vec<Extent>), Error> {
@@ -96,7 +59,7 @@ impl FileSystem {
         let step = MAP_BATCH_BLOCKS * self.geometry.indirect_pointers as u64;
         let (mut at, mut extents): (u64, Vec<Extent>) = (0, Vec::new());
         while at < blocks.min(SYSTEM_FILE_BYTES_MAX >> self.geometry.block.shift()) {
-            extents.extend(self.run(|tx| tx.map_range(ino, at..blocks.min(at + step)))?);
+            extents.extend(self.run(|tx| BlockMap::new(tx, ino).map_range(at..blocks.min(at + step)))?);
             at += step;
         }
         Ok((size, extents))
@@ -119,8 +82,12 @@ impl FileSystem {
     }
 
     fn find_system_files(&self, master: u64) -> Result<SystemFiles, OpenError> {
-        let (index, per_node) =
-            self.run(|tx| Ok((tx.system_file(master, "jindex")?, tx.system_file(master, "per_node")?)))?;
+        let (index, per_node) = self.run(|tx| {
+            Ok((
+                Directory::new(tx, master).system_file("jindex")?,
+                Directory::new(tx, master).system_file("per_node")?,
+            ))
+        })?;
         let names = self.list(index, 0, usize::MAX)?;
         let mut nodes = Vec::new();
         for jid in 0_u32.. {
@@ -129,7 +96,8 @@ impl FileSystem {
             let (bytes, extents) = self.extents(entry.ino)?;
             let journal = Journal::new(jid, entry.ino, bytes, self.geometry.block, &extents)?;
             let files = self.run(|tx| {
-                let mut find = |name: &str| tx.find_entry(per_node, format!("{name}{jid}").as_bytes());
+                let mut find =
+                    |name: &str| Directory::new(tx, per_node).find_entry(format!("{name}{jid}").as_bytes());
                 Ok(find("statfs_change")?.zip(find("quota_change")?))
             })?;
             // `gfs2_jadd` was interrupted, so this journal has never been used.
@@ -137,7 +105,7 @@ impl FileSystem {
             let (statfs_change, quota_change) = (files.0.inum.addr.get(), files.1.inum.addr.get());
             nodes.push(NodeFiles { journal, statfs_change, quota_change });
         }
-        let find = |name: &str| self.run(|tx| tx.system_file(master, name));
+        let find = |name: &str| self.run(|tx| Directory::new(tx, master).system_file(name));
         Ok(SystemFiles {
             master,
             rindex: find("rindex")?,

@@ -12,8 +12,12 @@ use crate::glock::iopen::IopenBusy;
 use crate::glock::name::LockMode;
 use crate::handover::{HandoverKey, HandoverStore};
 use crate::inode::attributes::Attributes;
+use crate::inode::attributes::Inode;
+use crate::inode::bmap::BlockMap;
+use crate::inode::file::FileData;
 use crate::inode::file::{ReadSegment, SIZE_MAX, Seek};
 use crate::inode::io_lock::WHOLE_FILE;
+use crate::quota::charge::QuotaRecords;
 use crate::transaction::data_write::WriteMode;
 
 /// Maximum number of pointer blocks that one transaction processes when freeing a file. Halved until it fits
@@ -52,9 +56,9 @@ impl FileSystem {
         }
         self.run(|tx| {
             if leaves_journal {
-                tx.evict_journaled_data(ino)?;
+                BlockMap::new(tx, ino).evict_journaled_data()?;
             }
-            tx.set_flags(ino, wanted, mask)
+            Inode::new(tx, ino).set_flags(wanted, mask)
         })
     }
 
@@ -90,7 +94,7 @@ impl FileSystem {
     ) -> Result<ReadExtent, Error> {
         let mut rest = into;
         let (mut done, mut holes) = (0, Vec::new());
-        for segment in self.run(|tx| tx.plan_read(ino, offset, rest.len()))? {
+        for segment in self.run(|tx| FileData::new(tx, ino).plan_read(offset, rest.len()))? {
             let len = match &segment {
                 ReadSegment::Bytes(bytes) => bytes.len(),
                 ReadSegment::Disk { len, .. } | ReadSegment::Zeroes(len) => *len,
@@ -136,7 +140,7 @@ impl FileSystem {
 
     fn write_locked(&self, ino: u64, offset: u64, payload: &[u8], mode: WriteMode) -> Result<(), Error> {
         self.prepare_extension(ino, offset)?;
-        self.run_with(payload, mode, |tx| tx.plan_write(ino, offset, payload))
+        self.run_with(payload, mode, |tx| FileData::new(tx, ino).plan_write(offset, payload))
     }
 
     /// Atomically appends all of `payload` to the file, and returns the offset at which it was written.
@@ -198,7 +202,7 @@ impl FileSystem {
     /// # Errors
     /// The same.
     pub fn room_for_owner(&self, uid: u32, gid: u32) -> Result<u64, Error> {
-        let allowed = self.run(|tx| tx.blocks_within_quota(uid, gid))?;
+        let allowed = self.run(|tx| QuotaRecords::new(tx).blocks_within_quota(uid, gid))?;
         Ok(self.statfs()?.free.min(allowed) << self.geometry.block.shift())
     }
 
@@ -216,7 +220,7 @@ impl FileSystem {
     pub fn resize(&self, ino: u64, size: u64) -> Result<Attributes, Error> {
         let _guard = self.lock_inode_for_write(ino)?;
         self.prepare_extension(ino, size)?;
-        self.run(|tx| tx.resize(ino, size))?;
+        self.run(|tx| FileData::new(tx, ino).resize(size))?;
         self.finish_truncate(ino)?;
         self.attributes(ino)
     }
@@ -229,7 +233,7 @@ impl FileSystem {
         let mut start = self.geometry.blocks(size).saturating_mul(self.geometry.block.bytes() as u64);
         // The caller refuses an offset beyond the limit.
         while start < until && until <= SIZE_MAX {
-            start = self.run(|tx| tx.zero_preallocated(ino, start..until))?;
+            start = self.run(|tx| FileData::new(tx, ino).zero_preallocated(start..until))?;
         }
         Ok(())
     }
@@ -240,7 +244,7 @@ impl FileSystem {
         let attributes = self.attributes(ino)?;
         if attributes.flags.contains(Flags::TRUNCATING) {
             self.free_range(ino, self.geometry.blocks(attributes.size)..u64::MAX)?;
-            self.run(|tx| tx.end_truncate(ino))?;
+            self.run(|tx| FileData::new(tx, ino).end_truncate())?;
         }
         Ok(attributes.size)
     }
@@ -248,7 +252,9 @@ impl FileSystem {
     fn free_range(&self, ino: u64, range: Range<u64>) -> Result<(), Error> {
         let mut end = range.end;
         while end > range.start {
-            end = self.in_steps(|steps| self.run(|tx| tx.free_range(ino, range.start..end, steps)))?;
+            end = self.in_steps(|steps| {
+                self.run(|tx| BlockMap::new(tx, ino).free_range(range.start..end, steps))
+            })?;
         }
         Ok(())
     }
@@ -275,7 +281,7 @@ impl FileSystem {
         self.prepare_extension(ino, if keeps_size { 0 } else { range.end })?;
         let mut start = range.start;
         while start < range.end {
-            start = self.run(|tx| tx.preallocate(ino, start..range.end, keeps_size))?;
+            start = self.run(|tx| FileData::new(tx, ino).preallocate(start..range.end, keeps_size))?;
         }
         Ok(())
     }
@@ -286,7 +292,7 @@ impl FileSystem {
     /// EPERM.
     pub fn punch_hole(&self, ino: u64, range: Range<u64>) -> Result<(), Error> {
         let _guard = self.lock_inode_for_write(ino)?;
-        let blocks = self.run(|tx| tx.begin_punch_hole(ino, range.clone()))?;
+        let blocks = self.run(|tx| FileData::new(tx, ino).begin_punch_hole(range.clone()))?;
         self.free_range(ino, blocks)
     }
 
@@ -296,7 +302,7 @@ impl FileSystem {
     /// ENXIO if `offset` is at or beyond the end of the file, or no data follows.
     pub fn seek(&self, ino: u64, offset: u64, wanted: Seek) -> Result<u64, Error> {
         let _guard = self.lock_inode(ino, WHOLE_FILE, LockMode::Shared)?;
-        self.run(|tx| tx.seek(ino, offset, wanted))
+        self.run(|tx| FileData::new(tx, ino).seek(offset, wanted))
     }
 
     /// Returns the address of a file's block on the device. Holes and journaled data have none.
@@ -305,7 +311,7 @@ impl FileSystem {
     /// If the inode is not a regular file.
     pub fn block_address(&self, ino: u64, block: u64) -> Result<Option<u64>, Error> {
         let _guard = self.lock_inode(ino, WHOLE_FILE, LockMode::Shared)?;
-        self.run(|tx| tx.block_address(ino, block))
+        self.run(|tx| FileData::new(tx, ino).block_address(block))
     }
 
     /// Frees an unlinked inode that is not open on this node; any other inode is left unchanged. Returns false if
@@ -318,7 +324,8 @@ impl FileSystem {
     }
 
     pub(crate) fn attempt_deletion(&self, ino: u64) -> Result<Result<(), IopenBusy>, Error> {
-        let is_gone = || Ok::<bool, Error>(self.is_shared() && !self.run(|tx| tx.is_unlinked(ino))?);
+        let is_gone =
+            || Ok::<bool, Error>(self.is_shared() && !self.run(|tx| Inode::new(tx, ino).is_unlinked())?);
         // Another node may have deleted the inode and reused its address. Do not disturb the new inode's users.
         if is_gone()? {
             return Ok(Ok(()));
@@ -331,7 +338,7 @@ impl FileSystem {
             return Ok(Err(busy));
         }
         let freed = loop {
-            match self.in_steps(|steps| self.run(|tx| tx.free_inode(ino, steps))) {
+            match self.in_steps(|steps| self.run(|tx| Inode::new(tx, ino).free_inode(steps))) {
                 Ok(false) => {}
                 freed => break freed,
             }

@@ -6,10 +6,15 @@ use rustix::io::Errno;
 use crate::error::{Abort, Error};
 use crate::file_system::FileSystem;
 use crate::glock::name::{LockMode, LockName};
+use crate::inode::attributes::Inode;
 use crate::inode::attributes::{AttributeChanges, Attributes, NewInode};
+use crate::inode::directory::Directory;
 use crate::inode::directory::listing::DirectoryEntry;
+use crate::inode::namespace::DirectoryTree;
 use crate::inode::namespace::RenameMode;
 use crate::inode::xattr::SetXattrMode;
+use crate::inode::xattr::Xattrs;
+use crate::rgrp::allocate::Allocator;
 use crate::transaction::Transaction;
 
 impl FileSystem {
@@ -26,7 +31,7 @@ impl FileSystem {
     /// # Errors
     /// If the file system has withdrawn, which makes every other operation fail too.
     pub fn attributes(&self, ino: u64) -> Result<Attributes, Error> {
-        self.run(|tx| tx.attributes(ino))
+        self.run(|tx| Inode::new(tx, ino).attributes())
     }
 
     /// Like `attributes`, for a caller that is about to change the inode. It takes the glock in exclusive mode at once,
@@ -37,7 +42,7 @@ impl FileSystem {
     pub fn attributes_for_change(&self, ino: u64) -> Result<Attributes, Error> {
         self.run(|tx| {
             tx.require_glocks(&[(LockName::inode(ino), LockMode::Exclusive)])?;
-            tx.attributes(ino)
+            Inode::new(tx, ino).attributes()
         })
     }
 
@@ -47,7 +52,7 @@ impl FileSystem {
     /// ESTALE if there is no such inode, or it has lost its last link.
     pub fn lookup_by_number(&self, ino: u64) -> Result<Attributes, Error> {
         self.announce_lookup(ino);
-        self.run(|tx| tx.lookup_by_number(ino))
+        self.run(|tx| Inode::new(tx, ino).lookup_by_number())
     }
 
     /// Resolves `..` in the directory `dir`, which was reached through a file handle.
@@ -55,10 +60,10 @@ impl FileSystem {
     /// # Errors
     /// ESTALE if the directory has been removed; ENOTDIR.
     pub fn lookup_parent(&self, dir: u64) -> Result<Attributes, Error> {
-        let parent = |tx: &mut Transaction<'_>| match tx.attributes(dir)?.nlink {
+        let parent = |tx: &mut Transaction<'_>| match Inode::new(tx, dir).attributes()?.nlink {
             // The entry of a removed directory may name a block that has been reused.
             0 => Err(Abort::Refused(Errno::STALE)),
-            _ => tx.lookup(dir, b".."),
+            _ => DirectoryTree::new(tx).lookup(dir, b".."),
         };
         self.lookup_by_number(self.run(parent)?.ino)
     }
@@ -68,7 +73,7 @@ impl FileSystem {
     /// # Errors
     /// ENOENT, ENOTDIR, ENAMETOOLONG.
     pub fn lookup(&self, dir: u64, name: &[u8]) -> Result<Attributes, Error> {
-        self.run(|tx| tx.lookup(dir, name))
+        self.run(|tx| DirectoryTree::new(tx).lookup(dir, name))
     }
 
     /// Lists a directory from the cookie `from`, including `.` and `..`. Returns at least `max` entries
@@ -78,7 +83,7 @@ impl FileSystem {
     /// # Errors
     /// ENOTDIR.
     pub fn list(&self, dir: u64, from: u64, max: usize) -> Result<Vec<DirectoryEntry>, Error> {
-        self.run(|tx| tx.list(dir, from, max))
+        self.run(|tx| Directory::new(tx, dir).list(from, max))
     }
 
     /// Lists a directory like `list`, with the attributes of every entry but `.` and `..`. The dinodes are
@@ -97,7 +102,7 @@ impl FileSystem {
     ) -> Result<Vec<(DirectoryEntry, Option<Attributes>)>, Error> {
         let waits_for_glocks = !self.cluster.has_kernel_peers();
         self.run(|tx| {
-            let entries = tx.list(dir, from, max)?;
+            let entries = Directory::new(tx, dir).list(from, max)?;
             let described = |entry: &DirectoryEntry| {
                 let is_dot = matches!(&entry.name[..], b"." | b"..");
                 (!is_dot && (waits_for_glocks || tx.has_inode_glocks(entry.ino))).then_some(entry.ino)
@@ -105,7 +110,7 @@ impl FileSystem {
             let inodes: Vec<Option<u64>> = entries.iter().map(described).collect();
             tx.prefetch_inodes(&inodes.iter().flatten().copied().collect::<Vec<u64>>())?;
             let with_attributes = entries.into_iter().zip(inodes).map(|(entry, ino)| {
-                let inode = ino.map(|ino| tx.attributes(ino)).transpose()?;
+                let inode = ino.map(|ino| Inode::new(tx, ino).attributes()).transpose()?;
                 Ok((entry, inode))
             });
             with_attributes.collect()
@@ -117,7 +122,8 @@ impl FileSystem {
     /// # Errors
     /// EEXIST, ENOSPC, EDQUOT, EMLINK, ENAMETOOLONG; ENOENT if `dir` has been removed.
     pub fn create(&self, dir: u64, name: &[u8], new: &NewInode<'_>) -> Result<Attributes, Error> {
-        self.run(|tx| tx.create_inode(dir, name, new)).inspect(|inode| self.prepare_next_creates(inode.ino))
+        self.run(|tx| DirectoryTree::new(tx).create_inode(dir, name, new))
+            .inspect(|inode| self.prepare_next_creates(inode.ino))
     }
 
     /// Creates the hard link `name` in `dir` to the inode `ino`.
@@ -125,7 +131,7 @@ impl FileSystem {
     /// # Errors
     /// EEXIST, ENOSPC; EPERM if `ino` is a directory.
     pub fn link(&self, ino: u64, dir: u64, name: &[u8]) -> Result<Attributes, Error> {
-        self.run(|tx| tx.link(ino, dir, name))
+        self.run(|tx| DirectoryTree::new(tx).link(ino, dir, name))
     }
 
     /// Removes a directory entry. Returns the inode number and whether that was its last link; if so, call
@@ -134,7 +140,7 @@ impl FileSystem {
     /// # Errors
     /// ENOENT, EISDIR, ENOTDIR, ENOTEMPTY, EPERM.
     pub fn unlink(&self, dir: u64, name: &[u8], is_directory: bool) -> Result<(u64, bool), Error> {
-        self.run(|tx| tx.unlink(dir, name, is_directory))
+        self.run(|tx| DirectoryTree::new(tx).unlink(dir, name, is_directory))
     }
 
     /// Moves an entry; `from` and `to` are pairs of directory and name. Returns the replaced inode if it lost
@@ -152,7 +158,7 @@ impl FileSystem {
         let is_serialized = from.0 != to.0 && self.cluster.has_kernel_peers();
         self.run(|tx| {
             tx.require_glocks(is_serialized.then_some((LockName::RENAME, LockMode::Exclusive)).as_slice())?;
-            tx.rename(from, to, how)
+            DirectoryTree::new(tx).rename(from, to, how)
         })
     }
 
@@ -161,7 +167,7 @@ impl FileSystem {
     /// # Errors
     /// EINVAL if `ino` is not a symbolic link.
     pub fn read_link(&self, ino: u64) -> Result<Vec<u8>, Error> {
-        self.run(|tx| tx.read_link(ino))
+        self.run(|tx| Inode::new(tx, ino).read_link())
     }
 
     /// Changes an inode's mode, owner or times, and returns the new attributes. Use `resize` to change the
@@ -170,7 +176,7 @@ impl FileSystem {
     /// # Errors
     /// EPERM, EDQUOT.
     pub fn set_attributes(&self, ino: u64, changes: &AttributeChanges) -> Result<Attributes, Error> {
-        self.run(|tx| tx.set_attributes(ino, changes))
+        self.run(|tx| Inode::new(tx, ino).set_attributes(changes))
     }
 
     /// Updates the access time after a read: once after each change and once a day (`relatime`), or always if
@@ -179,7 +185,7 @@ impl FileSystem {
     /// # Errors
     /// If the file system has withdrawn.
     pub fn update_atime(&self, ino: u64, is_strict: bool) -> Result<bool, Error> {
-        self.run(|tx| tx.update_atime(ino, is_strict))
+        self.run(|tx| Inode::new(tx, ino).update_atime(is_strict))
     }
 
     /// Returns the value of an extended attribute. `name` excludes the namespace prefix.
@@ -187,7 +193,7 @@ impl FileSystem {
     /// # Errors
     /// ENODATA if the attribute does not exist.
     pub fn xattr(&self, ino: u64, space: Namespace, name: &[u8]) -> Result<Vec<u8>, Error> {
-        self.run(|tx| tx.xattr(ino, space, name))?.ok_or(Error::Refused(Errno::NODATA))
+        self.run(|tx| Xattrs::new(tx, ino).xattr(space, name))?.ok_or(Error::Refused(Errno::NODATA))
     }
 
     /// Lists the names of an inode's extended attributes, including their namespace prefixes.
@@ -195,7 +201,7 @@ impl FileSystem {
     /// # Errors
     /// If the file system has withdrawn.
     pub fn xattr_names(&self, ino: u64) -> Result<Vec<Vec<u8>>, Error> {
-        self.run(|tx| tx.xattr_names(ino))
+        self.run(|tx| Xattrs::new(tx, ino).xattr_names())
     }
 
     /// Creates or replaces an extended attribute. Setting the access ACL also updates the mode.
@@ -210,7 +216,7 @@ impl FileSystem {
         value: &[u8],
         how: SetXattrMode,
     ) -> Result<(), Error> {
-        self.run(|tx| tx.set_xattr(ino, space, name, value, how))
+        self.run(|tx| Xattrs::new(tx, ino).set_xattr(space, name, value, how))
     }
 
     /// Removes an extended attribute and frees the blocks of its value.
@@ -218,7 +224,7 @@ impl FileSystem {
     /// # Errors
     /// ENODATA, EPERM.
     pub fn remove_xattr(&self, ino: u64, space: Namespace, name: &[u8]) -> Result<(), Error> {
-        self.run(|tx| tx.remove_xattr(ino, space, name))
+        self.run(|tx| Xattrs::new(tx, ino).remove_xattr(space, name))
     }
 
     /// Returns the unlinked inodes of the next resource group not yet scanned, or `None` once all are
@@ -228,6 +234,6 @@ impl FileSystem {
     /// If the file system has withdrawn.
     pub fn scan_next_rgrp_for_unlinked(&self) -> Result<Option<Vec<u64>>, Error> {
         let Some(group) = self.core()?.rgrps.next_unscanned() else { return Ok(None) };
-        self.run(|tx| tx.unlinked_inodes(group)).map(Some)
+        self.run(|tx| Allocator::new(tx).unlinked_inodes(group)).map(Some)
     }
 }

@@ -11,6 +11,7 @@ use crate::error::{Attempt, Error};
 use crate::file_system::FileSystem;
 use crate::glock::name::{LockMode, LockName};
 use crate::inode::file::Seek;
+use crate::quota::charge::QuotaRecords;
 
 /// The usage and limits of a user or group, in file system blocks.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -87,14 +88,14 @@ impl FileSystem {
                     return Ok(());
                 }
                 for id in batch {
-                    let change = tx.quota_change(*id)?;
+                    let change = QuotaRecords::new(tx).quota_change(*id)?;
                     if change == 0 {
                         continue;
                     }
-                    let mut quota = tx.read_shared_quota(*id)?;
+                    let mut quota = QuotaRecords::new(tx).read_shared_quota(*id)?;
                     quota.value = I64::new(quota.value.get().saturating_add(change).max(0));
-                    tx.write_shared_quota(*id, &quota)?;
-                    tx.change_quota(*id, change.saturating_neg())?;
+                    QuotaRecords::new(tx).write_shared_quota(*id, &quota)?;
+                    QuotaRecords::new(tx).change_quota(*id, change.saturating_neg())?;
                 }
                 Ok(())
             })?;
@@ -107,7 +108,7 @@ impl FileSystem {
     pub(crate) fn load_quota(&self, id: QuotaId) -> Result<(), Error> {
         self.run(|tx| {
             tx.require_glocks(&[(LockName::quota(id), LockMode::Shared)])?;
-            let quota = tx.read_shared_quota(id)?;
+            let quota = QuotaRecords::new(tx).read_shared_quota(id)?;
             tx.core.quotas.cache(id, quota);
             Ok(())
         })
@@ -119,8 +120,8 @@ impl FileSystem {
     /// If the file system has withdrawn.
     pub fn quota(&self, id: QuotaId) -> Result<QuotaUsage, Error> {
         self.run(|tx| {
-            let change = tx.quota_change(id)?;
-            let quota = tx.read_shared_quota(id)?;
+            let change = QuotaRecords::new(tx).quota_change(id)?;
+            let quota = QuotaRecords::new(tx).read_shared_quota(id)?;
             let used = quota.value.get().saturating_add(change).max(0) as u64;
             Ok(QuotaUsage { used, limit: quota.limit.get(), warn: quota.warn.get() })
         })
@@ -132,9 +133,9 @@ impl FileSystem {
     /// ENOSPC, EROFS.
     pub fn set_quota_limits(&self, id: QuotaId, limit: u64, warn: u64) -> Result<(), Error> {
         self.run(|tx| {
-            let mut quota = tx.read_shared_quota(id)?;
+            let mut quota = QuotaRecords::new(tx).read_shared_quota(id)?;
             (quota.limit, quota.warn) = (U64::new(limit), U64::new(warn));
-            tx.write_shared_quota(id, &quota)
+            QuotaRecords::new(tx).write_shared_quota(id, &quota)
         })
     }
 
@@ -144,10 +145,10 @@ impl FileSystem {
     /// ENOSPC, EROFS.
     pub fn set_quota_usage(&self, id: QuotaId, used: u64) -> Result<(), Error> {
         self.run(|tx| {
-            let change = tx.quota_change(id)?;
-            let mut quota = tx.read_shared_quota(id)?;
+            let change = QuotaRecords::new(tx).quota_change(id)?;
+            let mut quota = QuotaRecords::new(tx).read_shared_quota(id)?;
             quota.value = I64::new(used as i64 - change);
-            tx.write_shared_quota(id, &quota)
+            QuotaRecords::new(tx).write_shared_quota(id, &quota)
         })
     }
 

@@ -11,25 +11,36 @@ use super::search::AllocRequest;
 use crate::error::{Abort, AtBlock, Attempt};
 use crate::transaction::Transaction;
 
-impl Transaction<'_> {
+/// The bitmaps and resource group headers, within an attempt.
+///
+/// Invariant: a freed block is not allocated again until the commit that frees it is durable.
+pub(crate) struct Allocator<'t, 'c> {
+    pub(super) tx: &'t mut Transaction<'c>,
+}
+
+impl<'t, 'c> Allocator<'t, 'c> {
+    pub fn new(tx: &'t mut Transaction<'c>) -> Self {
+        Self { tx }
+    }
+
     fn group_of(&self, block: u64) -> Attempt<usize> {
         let nowhere = || Malformed::new("block pointer", "address", block, "a block of a resource group");
-        self.core.rgrps.containing(block).ok_or_else(|| Abort::corrupt(block, nowhere()))
+        self.tx.core.rgrps.containing(block).ok_or_else(|| Abort::corrupt(block, nowhere()))
     }
 
     pub(super) fn group_header(&mut self, group: usize) -> Attempt<RgrpHeader> {
-        let index = *self.core.rgrps.index(group);
+        let index = *self.tx.core.rgrps.index(group);
         let addr = index.addr.get();
-        let block = self.block(addr, BlockKind::ResourceGroup)?;
+        let block = self.tx.block(addr, BlockKind::ResourceGroup)?;
         RgrpHeader::check(&block, &index).at(addr).copied()
     }
 
     /// Locates the bitmap bits of `block`: the bitmap block's address and kind, the byte range of its bitmap,
     /// and the pair index.
     pub(super) fn locate_bits(&self, group: usize, block: u64) -> (u64, BlockKind, Range<usize>, u32) {
-        let index = self.core.rgrps.index(group);
-        let (part, pair) = index.position(block, &self.core.geometry);
-        let (_, bytes) = index.bitmap_part(part, &self.core.geometry);
+        let index = self.tx.core.rgrps.index(group);
+        let (part, pair) = index.position(block, &self.tx.core.geometry);
+        let (_, bytes) = index.bitmap_part(part, &self.tx.core.geometry);
         (index.addr.get() + u64::from(part), part_kind(part), bytes, pair)
     }
 
@@ -37,7 +48,7 @@ impl Transaction<'_> {
     pub fn block_state(&mut self, block: u64) -> Attempt<BlockState> {
         let group = self.group_of(block)?;
         let (addr, kind, bytes, pair) = self.locate_bits(group, block);
-        Ok(resource_group::state(&self.block(addr, kind)?[bytes], pair))
+        Ok(resource_group::state(&self.tx.block(addr, kind)?[bytes], pair))
     }
 
     /// Changes the bitmap state of a run of blocks in one resource group. Reports corruption if a block is
@@ -47,7 +58,7 @@ impl Transaction<'_> {
         while block < run.end {
             let (addr, kind, bytes, first) = self.locate_bits(group, block);
             let pairs = (bytes.len() as u32 * BLOCKS_PER_BYTE - first).min((run.end - block) as u32);
-            let bitmap = &mut self.modify(addr, kind)?[bytes];
+            let bitmap = &mut self.tx.modify(addr, kind)?[bytes];
             for pair in first..first + pairs {
                 let is = resource_group::state(bitmap, pair);
                 if is != from {
@@ -69,10 +80,10 @@ impl Transaction<'_> {
 
     /// Applies `change` to a resource group's header and updates its checksum.
     fn change_group(&mut self, group: usize, change: impl FnOnce(&mut RgrpHeader)) -> Attempt<()> {
-        let groups = &self.core.rgrps;
+        let groups = &self.tx.core.rgrps;
         let (addr, next) = (groups.index(group).addr.get(), (group + 1) % groups.len());
         let next = groups.index(next).addr.get();
-        let block = self.modify(addr, BlockKind::ResourceGroup)?;
+        let block = self.tx.modify(addr, BlockKind::ResourceGroup)?;
         let (header, _) = RgrpHeader::mut_from_prefix(block).expect("the block is validated");
         change(header);
         if next > addr {
@@ -91,7 +102,7 @@ impl Transaction<'_> {
         let range = run.start..run.end();
         self.set_states(group, range.clone(), BlockState::Free, BlockState::Used)?;
         self.change_group(group, |header| header.free = U32::new(header.free.get() - run.blocks))?;
-        self.core.statfs.adjust(-i64::from(run.blocks), 0);
+        self.tx.core.statfs.adjust(-i64::from(run.blocks), 0);
         Ok(range)
     }
 
@@ -111,7 +122,7 @@ impl Transaction<'_> {
             header.free = U32::new(header.free.get() - 1);
             header.dinodes = U32::new(header.dinodes.get() + 1);
         })?;
-        self.core.statfs.adjust(-1, 1);
+        self.tx.core.statfs.adjust(-1, 1);
         Ok((addr, generation))
     }
 
@@ -120,15 +131,15 @@ impl Transaction<'_> {
         let mut start = run.start;
         while start < run.end {
             let group = self.group_of(start)?;
-            let end = run.end.min(self.core.rgrps.index(group).end());
+            let end = run.end.min(self.tx.core.rgrps.index(group).end());
             self.set_states(group, start..end, BlockState::Used, BlockState::Free)?;
             let blocks = (end - start) as u32;
             self.change_group(group, |header| {
                 header.free = U32::new(header.free.get() + blocks);
                 header.flags = U32::new(header.flags.get() & !TRIMMED);
             })?;
-            self.core.rgrps.note_freed(group);
-            self.core.statfs.adjust(i64::from(blocks), 0);
+            self.tx.core.rgrps.note_freed(group);
+            self.tx.core.statfs.adjust(i64::from(blocks), 0);
             start = end;
         }
         Ok(())
@@ -149,19 +160,19 @@ impl Transaction<'_> {
             header.free = U32::new(header.free.get() + 1);
             header.dinodes = U32::new(header.dinodes.get().saturating_sub(1));
         })?;
-        self.core.rgrps.note_freed(group);
-        self.core.statfs.adjust(1, -1);
-        self.revoke(dinode)
+        self.tx.core.rgrps.note_freed(group);
+        self.tx.core.statfs.adjust(1, -1);
+        self.tx.revoke(dinode)
     }
 
     /// Scans a resource group's bitmap for unlinked inodes, which are still open or were left by a failed
     /// node.
     pub fn unlinked_inodes(&mut self, group: usize) -> Attempt<Vec<u64>> {
-        let index = *self.core.rgrps.index(group);
+        let index = *self.tx.core.rgrps.index(group);
         let mut found = Vec::new();
         for part in 0..index.length.get() {
-            let block = self.block(index.addr.get() + u64::from(part), part_kind(part))?;
-            let (first, bytes) = index.bitmap_part(part, &self.core.geometry);
+            let block = self.tx.block(index.addr.get() + u64::from(part), part_kind(part))?;
+            let (first, bytes) = index.bitmap_part(part, &self.tx.core.geometry);
             let bitmap = &block[bytes];
             let mut from = 0;
             while let Some(pair) = resource_group::find(bitmap, bitmap, from, BlockState::Unlinked) {

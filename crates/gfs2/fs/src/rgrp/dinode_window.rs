@@ -12,7 +12,7 @@ use super::search::AllocRequest;
 use crate::error::Attempt;
 use crate::file_system::FileSystem;
 use crate::glock::name::{LockMode, LockName};
-use crate::transaction::Transaction;
+use crate::rgrp::allocate::Allocator;
 
 const WINDOW_BLOCKS_MIN: u32 = 2;
 const WINDOW_BLOCKS_MAX: u32 = 256;
@@ -40,29 +40,32 @@ impl CreateCounts {
     }
 }
 
-impl Transaction<'_> {
+impl Allocator<'_, '_> {
     /// The first free block in the window of resource group number `group`.
     pub(super) fn free_in_dinode_window(&mut self, group: usize) -> Attempt<Option<Range<u64>>> {
-        let window = self.core.rgrps.reservations.window(self.core.rgrps.index(group).addr.get());
+        let window = self.tx.core.rgrps.reservations.window(self.tx.core.rgrps.index(group).addr.get());
         window.map_or(Ok(None), |window| self.free_run(group, window, 1))
     }
 
     /// Moves the window behind the dinode `ino`, and returns its free blocks.
     fn move_dinode_window(&mut self, ino: u64, blocks: u32) -> Attempt<Vec<u64>> {
-        let owner = self.core.rgrps.group_of_bitmap(ino);
+        let owner = self.tx.core.rgrps.group_of_bitmap(ino);
         let is_held = self
+            .tx
             .core
             .glocks
             .as_ref()
             .is_some_and(|glocks| glocks.is_usable(LockName::rgrp(owner), LockMode::Exclusive));
-        let Some(group) = self.core.rgrps.containing(ino).filter(|_| is_held) else { return Ok(Vec::new()) };
+        let Some(group) = self.tx.core.rgrps.containing(ino).filter(|_| is_held) else {
+            return Ok(Vec::new());
+        };
         let Some(first) = self.find_run(group, ino, &AllocRequest { owner, goal: ino, blocks: 1 }, false)?
         else {
             return Ok(Vec::new());
         };
-        let blocks = u64::from(blocks).min(self.core.rgrps.index(group).end() - first.start) as u32;
-        self.core.rgrps.reservations.set(owner, BlockRun::new(first.start, blocks));
-        let mut rest = self.core.rgrps.reservations.window(owner).unwrap_or_default();
+        let blocks = u64::from(blocks).min(self.tx.core.rgrps.index(group).end() - first.start) as u32;
+        self.tx.core.rgrps.reservations.set(owner, BlockRun::new(first.start, blocks));
+        let mut rest = self.tx.core.rgrps.reservations.window(owner).unwrap_or_default();
         let mut free: Vec<u64> = Vec::new();
         while let Some(run) = self.free_run(group, rest.clone(), blocks)? {
             rest.start = run.end;
@@ -86,7 +89,7 @@ impl FileSystem {
         let Some(blocks) = core.rgrps.creates.add(rgrp, has_window) else { return };
         drop(core);
         fs.queue_work(move |fs| {
-            let free = fs.run(|tx| tx.move_dinode_window(ino, blocks));
+            let free = fs.run(|tx| Allocator::new(tx).move_dinode_window(ino, blocks));
             // A create that needs these blocks reports a failed read itself.
             fs.acquire_new_inode_glocks(&free.unwrap_or_default())?;
             fs.core()?.rgrps.creates.is_preparing = false;

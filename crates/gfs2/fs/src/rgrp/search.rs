@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use super::reservation::BlockRun;
 use crate::error::{Abort, Attempt};
 use crate::glock::name::{LockMode, LockName};
-use crate::transaction::Transaction;
+use crate::rgrp::allocate::Allocator;
 
 /// The parameters of a block allocation (`gfs2_alloc_parms`).
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +22,7 @@ pub(crate) struct AllocRequest {
     pub blocks: u32,
 }
 
-impl Transaction<'_> {
+impl Allocator<'_, '_> {
     /// Searches resource group `group` for a free run, starting at `from` and wrapping around. Returns the
     /// first run that satisfies `request`, or else the longest one. If `all` is set, blocks reserved for
     /// other inodes count as free.
@@ -33,14 +33,14 @@ impl Transaction<'_> {
         request: &AllocRequest,
         all: bool,
     ) -> Attempt<Option<BlockRun>> {
-        let index = *self.core.rgrps.index(group);
+        let index = *self.tx.core.rgrps.index(group);
         let begin = if index.contains(from) { from } else { index.data0.get() };
         let mut best = BlockRun::default();
         for range in [begin..index.end(), index.data0.get()..begin] {
             let mut at = range.start;
             while at < range.end {
                 let Some(free) = self.next_free(group, at..range.end, request.blocks)? else { break };
-                let run = if all { free } else { self.core.rgrps.reservations.clip(free, request.owner) };
+                let run = if all { free } else { self.tx.core.rgrps.reservations.clip(free, request.owner) };
                 if run.blocks > best.blocks {
                     best = run;
                 }
@@ -50,12 +50,12 @@ impl Transaction<'_> {
                 at = if run.blocks > 0 {
                     run.end()
                 } else {
-                    self.core.rgrps.reservations.skip(free.end(), request.owner)
+                    self.tx.core.rgrps.reservations.skip(free.end(), request.owner)
                 };
             }
         }
         if all {
-            self.core.rgrps.note_searched(group, best.blocks);
+            self.tx.core.rgrps.note_searched(group, best.blocks);
         }
         Ok((best.blocks > 0).then_some(best))
     }
@@ -67,8 +67,8 @@ impl Transaction<'_> {
         let mut at = range.start;
         while at < range.end {
             let (addr, kind, bytes, first) = self.locate_bits(group, at);
-            let data = self.block(addr, kind)?;
-            let committed = self.committed_bitmap(addr).unwrap_or_else(|| data.clone());
+            let data = self.tx.block(addr, kind)?;
+            let committed = self.tx.committed_bitmap(addr).unwrap_or_else(|| data.clone());
             let (bitmap, committed) = (&data[bytes.clone()], &committed[bytes]);
             let pairs = (bitmap.len() as u32 * BLOCKS_PER_BYTE).min(first + (range.end - at) as u32);
             let is_free = |pair| {
@@ -107,7 +107,7 @@ impl Transaction<'_> {
         range: Range<u64>,
         blocks_max: u32,
     ) -> Attempt<Option<Range<u64>>> {
-        let index = *self.core.rgrps.index(group);
+        let index = *self.tx.core.rgrps.index(group);
         let range = range.start.max(index.data0.get())..range.end.min(index.end());
         Ok(self.next_free(group, range, blocks_max)?.map(|run| run.start..run.end()))
     }
@@ -115,19 +115,20 @@ impl Transaction<'_> {
     /// Returns whether this node holds or prefers the resource group, so that using it is unlikely to disturb
     /// another node (`fast_to_acquire`).
     fn is_fast_to_acquire(&self, group: usize) -> bool {
-        let Some(glocks) = &self.core.glocks else { return true };
-        let addr = self.core.rgrps.index(group).addr.get();
-        glocks.is_usable(LockName::rgrp(addr), LockMode::Exclusive) || self.core.rgrps.is_preferred(group)
+        let Some(glocks) = &self.tx.core.glocks else { return true };
+        let addr = self.tx.core.rgrps.index(group).addr.get();
+        glocks.is_usable(LockName::rgrp(addr), LockMode::Exclusive) || self.tx.core.rgrps.is_preferred(group)
     }
 
     /// Chooses a resource group and a free run, starting at the goal. Prefers this node's resource groups and
     /// runs of full length, and uses other inodes' reservations only as a last resort.
     pub(super) fn find_free_run(&mut self, request: &AllocRequest) -> Attempt<(usize, BlockRun)> {
-        let groups = self.core.rgrps.len();
-        let home = self.core.rgrps.containing(request.goal).unwrap_or(0);
-        if self.core.rgrps.has_node_share() {
+        let groups = self.tx.core.rgrps.len();
+        let home = self.tx.core.rgrps.containing(request.goal).unwrap_or(0);
+        if self.tx.core.rgrps.has_node_share() {
             for group in (0..groups).map(|step| (home + step) % groups) {
-                if !self.is_fast_to_acquire(group) || self.core.rgrps.longest_free_run(group) < request.blocks
+                if !self.is_fast_to_acquire(group)
+                    || self.tx.core.rgrps.longest_free_run(group) < request.blocks
                 {
                     continue;
                 }
@@ -145,7 +146,7 @@ impl Transaction<'_> {
             let mut best: Option<(usize, BlockRun)> = None;
             for group in (0..groups).map(|step| (home + step) % groups) {
                 let longest = best.map_or(0, |(_, run)| run.blocks);
-                if self.core.rgrps.longest_free_run(group) <= longest {
+                if self.tx.core.rgrps.longest_free_run(group) <= longest {
                     continue;
                 }
                 let header = self.group_header(group)?;

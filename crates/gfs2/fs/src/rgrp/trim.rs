@@ -7,6 +7,7 @@ use rustix::io::Errno;
 use crate::error::{Abort, Error};
 use crate::file_system::FileSystem;
 use crate::journal::log::Batch;
+use crate::rgrp::allocate::Allocator;
 
 /// The size of one discard request of `trim`, which blocks all other operations while it runs.
 const TRIM_BYTES_MAX: u64 = 128 << 20;
@@ -49,7 +50,9 @@ impl FileSystem {
             let mut from = range.start.div_ceil(1 << shift);
             loop {
                 let discarded = self.run(|tx| {
-                    let Some(free) = tx.free_run(group, from..range.end >> shift, blocks_max)? else {
+                    let Some(free) =
+                        Allocator::new(tx).free_run(group, from..range.end >> shift, blocks_max)?
+                    else {
                         return Ok(None);
                     };
                     let (start, len) = (free.start << shift, (free.end - free.start) << shift);

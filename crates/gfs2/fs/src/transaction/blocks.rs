@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gfs2_format::dinode::Dinode;
+use gfs2_format::dinode::{DINODE_BYTES, Dinode};
 use gfs2_format::{BlockKind, HEADER_BYTES, Malformed, MetaHeader};
 use rustix::io::Errno;
 use zerocopy::big_endian::{U32, U64};
@@ -221,5 +221,17 @@ impl Transaction<'_> {
             }
         }
         Ok(())
+    }
+
+    pub fn copy_of_dinode(&mut self, ino: u64) -> Attempt<Dinode> {
+        let block = self.dinode(ino)?;
+        Dinode::from_block(&block).at(ino).copied()
+    }
+
+    /// Reads the record at the start of a stuffed system file.
+    pub fn read_stuffed<T: FromBytes>(&mut self, ino: u64) -> Attempt<T> {
+        let block = self.dinode(ino)?;
+        let short = |_| Malformed::new("system file", "length", block.len(), DINODE_BYTES + size_of::<T>());
+        T::read_from_prefix(&block[DINODE_BYTES..]).map(|(value, _)| value).map_err(short).at(ino)
     }
 }

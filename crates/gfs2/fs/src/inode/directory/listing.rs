@@ -6,7 +6,7 @@ use gfs2_format::{BlockKind, Malformed, directory, disk_hash};
 
 use super::exhash::{CHAIN_MAX, hash_index, leaf_cycle};
 use crate::error::{AtBlock, Attempt};
-use crate::transaction::Transaction;
+use crate::inode::directory::Directory;
 
 /// One entry of a directory listing.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -30,22 +30,22 @@ fn hash_of_cookie(cookie: u64) -> u32 {
     (cookie.saturating_sub(2) >> 24).min(u64::from(u32::MAX)) as u32
 }
 
-impl Transaction<'_> {
+impl Directory<'_, '_> {
     /// Lists entries in cookie order, starting at cookie `from`. Stops at the first leaf boundary after `max`
     /// entries, so it may return more.
-    pub fn list(&mut self, dir: u64, from: u64, max: usize) -> Attempt<Vec<DirectoryEntry>> {
-        let dinode = self.directory(dir)?;
+    pub fn list(&mut self, from: u64, max: usize) -> Attempt<Vec<DirectoryEntry>> {
+        let dinode = self.dinode()?;
         let mut all = Vec::new();
         if !dinode.flags().contains(Flags::EXHASH) {
-            let block = self.dinode(dir)?;
-            collect(&block[DINODE_BYTES..], from, &mut all).at(dir)?;
+            let block = self.tx.dinode(self.ino)?;
+            collect(&block[DINODE_BYTES..], from, &mut all).at(self.ino)?;
             sort(&mut all);
             return Ok(all);
         }
         let depth = dinode.depth.get();
         let mut index = hash_index(hash_of_cookie(from), depth);
         while index < 1 << depth && all.len() < max {
-            let first = self.table_entry(dir, &dinode, index)?;
+            let first = self.table_entry(&dinode, index)?;
             let mut chain = Vec::new();
             let leaf_depth = self.collect_chain(first, from, &mut chain)?;
             sort(&mut chain);
@@ -59,7 +59,7 @@ impl Transaction<'_> {
     fn collect_chain(&mut self, first: u64, from: u64, into: &mut Vec<DirectoryEntry>) -> Attempt<u16> {
         let (mut addr, mut depth) = (first, None);
         for _ in 0..CHAIN_MAX {
-            let block = self.block(addr, BlockKind::Leaf)?;
+            let block = self.tx.block(addr, BlockKind::Leaf)?;
             let leaf = Leaf::check(&block).at(addr)?;
             collect(&block[LEAF_BYTES..], from, into).at(addr)?;
             let depth = *depth.get_or_insert(leaf.depth.get());
