@@ -146,14 +146,14 @@ impl FileSystem {
                 | Request::Upgrade
                 | Request::Grow { is_dry_run: true, .. }
         );
-        if is_change && self.core()?.gate.is_frozen() {
+        if is_change && self.is_frozen() {
             return Ok(Reply::Refused("the file system is frozen; thaw it first".to_owned()));
         }
-        let block_bytes = self.geometry.block.bytes() as u64;
+        let block_bytes = u64::from(self.statfs()?.block_bytes);
         let blocks = |bytes: u64| bytes.div_ceil(block_bytes);
         match request {
             Request::Quotas => {
-                let mode = self.core()?.quotas.mode();
+                let mode = self.quotas().mode()?;
                 let quota = |(id, QuotaUsage { used, limit, warn }): (QuotaId, QuotaUsage)| {
                     let [used_bytes, limit_bytes, warn_bytes] =
                         [used, limit, warn].map(|blocks| blocks.saturating_mul(block_bytes));
@@ -162,27 +162,27 @@ impl FileSystem {
                 return Ok(Reply::Quotas {
                     are_counted: mode != QuotaMode::Off,
                     are_enforced: mode.is_enforced(),
-                    quotas: self.quotas()?.into_iter().map(quota).collect(),
+                    quotas: self.quotas().list()?.into_iter().map(quota).collect(),
                 });
             }
             Request::Limit(account, bytes) => {
-                let warn = self.quota(account.into())?.warn;
-                self.set_quota_limits(account.into(), blocks(bytes), warn)?;
+                let warn = self.quotas().usage(account.into())?.warn;
+                self.quotas().set_limits(account.into(), blocks(bytes), warn)?;
             }
             Request::Warn(account, bytes) => {
-                let limit = self.quota(account.into())?.limit;
-                self.set_quota_limits(account.into(), limit, blocks(bytes))?;
+                let limit = self.quotas().usage(account.into())?.limit;
+                self.quotas().set_limits(account.into(), limit, blocks(bytes))?;
             }
-            Request::Used(account, bytes) => self.set_quota_usage(account.into(), blocks(bytes))?,
-            Request::Freeze => match self.freeze() {
+            Request::Used(account, bytes) => self.quotas().set_usage(account.into(), blocks(bytes))?,
+            Request::Freeze => match self.quiescer().freeze() {
                 Err(Error::Refused(rustix::io::Errno::BUSY)) => {
                     return Ok(Reply::Refused("the file system is frozen already".to_owned()));
                 }
                 done => done?,
             },
-            Request::Thaw => match self.thaw() {
+            Request::Thaw => match self.quiescer().thaw() {
                 Err(Error::Refused(rustix::io::Errno::INVAL)) => {
-                    let is_frozen = self.core()?.gate.is_frozen();
+                    let is_frozen = self.is_frozen();
                     let why = if is_frozen {
                         "another node has frozen the file system; thaw it there"
                     } else {
@@ -194,15 +194,16 @@ impl FileSystem {
             },
             Request::Grow { stripe_width, stripe_unit, is_dry_run } => {
                 let stripe = Stripe { width: stripe_width, unit: stripe_unit };
-                let growth = if is_dry_run { self.plan_growth(stripe) } else { self.grow(stripe) }?;
+                let growth =
+                    if is_dry_run { self.growth().plan_growth(stripe) } else { self.growth().grow(stripe) }?;
                 let (begin, device, groups) = (growth.begin, growth.device, growth.groups());
                 return Ok(Reply::Growth { begin, device, groups });
             }
             Request::AddJournal { mib, quota_change_mib, sequence } => {
-                return Ok(Reply::Journals(self.add_journal(mib, quota_change_mib, sequence)?));
+                return Ok(Reply::Journals(self.growth().add_journal(mib, quota_change_mib, sequence)?));
             }
             // Commit now, so that the next process has few redo records to apply.
-            Request::Upgrade => self.sync()?,
+            Request::Upgrade => self.journal().sync()?,
         }
         Ok(Reply::Done)
     }

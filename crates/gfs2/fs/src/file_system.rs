@@ -1,143 +1,178 @@
-//! The mounted file system: its parts, the mutex around its in-core state, and withdrawing.
+//! The mounted file system: its parts, and the jobs that use them. The submodules mount it.
 
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+mod open;
+pub(crate) mod resume;
+mod shared;
 
-use block::Device;
-use gfs2_format::Geometry;
-use rustix::io::Errno;
-use threads::{Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Weak};
 
-use crate::background::Pools;
+use crate::background::Background;
+use crate::context::RequestContext;
 use crate::error::Error;
-use crate::glock::cluster::Cluster;
+use crate::glock::demote::Demoter;
+use crate::glock::manager::GlockManager;
+use crate::grow::Growth;
 use crate::inode::io_lock::InodeIoLocks;
-use crate::journal::shared_recovery::ReplayedJournals;
+use crate::journal::shared_recovery::Recovery;
 use crate::journal::writer::JournalWriter;
-use crate::lock_dlm::LockDlm;
-use crate::mount::withdraw::Departure;
-use crate::rgrp::discard::OnlineDiscard;
-use crate::transaction::gate::WriteGate;
-use crate::transaction::state::Core;
+use crate::mount::quiesce::Quiescer;
+use crate::operations::FileRequest;
+use crate::quota::sync::QuotaManager;
+use crate::state::MountState;
+use crate::statfs::counters::Statistics;
+use crate::statfs::sync::sync_statfs;
+use crate::transaction::run::Runner;
 use crate::unlinked::UnlinkedInodes;
+use crate::unlinked::deleter::Deleter;
 
-/// How often blocked threads check whether the file system has withdrawn.
-pub(crate) const WITHDRAW_POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A mounted GFS2 file system, shared by all threads of the mount daemon.
+/// A mounted GFS2 file system, shared by all threads of the mount daemon. It owns the parts of the mount, and gives each
+/// job those that it needs.
 ///
-/// Its methods correspond to system calls; the caller checks permissions. The caller also supplies the
-/// background threads: `run_log_writer`, periodic calls of `tick`, and `run_delete_worker`.
+/// The caller supplies the background threads: `JournalWriter::run_log_writer`, periodic calls of
+/// `JournalWriter::flush_if_due`, and `Deleter::run`.
 ///
-/// Invariants: each attempt at an operation runs under one mutex, and either completes or changes nothing.
-/// After corruption or a failed write, the file system withdraws: it never writes again, and every operation
-/// fails.
+/// After corruption or a failed write, the file system withdraws: it never writes again, and every operation fails.
 pub struct FileSystem {
-    pub(crate) device: Arc<dyn Device>,
-    pub(crate) geometry: Geometry,
-    pub(crate) journal_writer: JournalWriter,
-    pub(crate) cluster: Cluster,
-    pub(crate) io_locks: InodeIoLocks,
-    pub(crate) online_discard: OnlineDiscard,
-    pub(crate) replayed: ReplayedJournals,
-    pub(crate) unlinked: UnlinkedInodes,
-    pub(crate) departure: Departure,
-    pub(crate) pools: Pools,
-    core: Mutex<Core>,
-    /// Used with the `core` mutex.
-    gate_changed: Condvar,
-    /// The reason why the file system first withdrew. Once it is set, locking the in-core state with `core`
-    /// fails.
-    withdrawn: OnceLock<String>,
+    state: Arc<MountState>,
+    journal: Arc<JournalWriter>,
+    glocks: Arc<GlockManager>,
+    unlinked: Arc<UnlinkedInodes>,
+    background: Arc<Background>,
+    recovery: Recovery,
+    io_locks: InodeIoLocks,
 }
 
 impl FileSystem {
-    /// Creates a file system that can only read: it has no journal, no glocks and an empty cache.
-    pub(crate) fn new(device: Arc<dyn Device>, geometry: Geometry, memory_bytes: u64) -> Self {
-        let blocks_max = (memory_bytes >> geometry.block.shift()).max(1024) as usize;
-        Self {
-            device,
-            core: Mutex::new(Core::new(geometry.clone(), blocks_max)),
-            geometry,
-            journal_writer: JournalWriter::default(),
-            cluster: Cluster::default(),
-            io_locks: InodeIoLocks::default(),
-            online_discard: OnlineDiscard::default(),
-            replayed: ReplayedJournals::default(),
-            unlinked: UnlinkedInodes::default(),
-            departure: Departure::default(),
-            pools: Pools::default(),
-            gate_changed: Condvar::new(),
-            withdrawn: OnceLock::new(),
-        }
+    /// `own` is for background jobs, which only a shared mount has.
+    fn new(state: Arc<MountState>, own: Weak<Self>, is_spectator: bool) -> Self {
+        let journal = Arc::new(JournalWriter::new(Arc::clone(&state)));
+        let glocks = Arc::new(GlockManager::new(Arc::clone(&state)));
+        let unlinked = Arc::new(UnlinkedInodes::new(Arc::clone(&state), Arc::clone(&glocks)));
+        let background = Arc::new(Background::new(Arc::clone(&state), own));
+        let recovery = Recovery::new(
+            Arc::clone(&state),
+            Arc::clone(&journal),
+            Arc::clone(&glocks),
+            Arc::clone(&unlinked),
+            Arc::clone(&background),
+            is_spectator,
+        );
+        Self { state, journal, glocks, unlinked, background, recovery, io_locks: InodeIoLocks::default() }
     }
 
-    /// Locks the in-core state. Fails after a withdraw.
-    pub(crate) fn core(&self) -> Result<MutexGuard<'_, Core>, Error> {
-        self.check_not_withdrawn()?;
-        Ok(self.core.lock())
+    /// Begins a request with the default context.
+    pub fn request(&self) -> FileRequest<'_> {
+        self.request_with(RequestContext::default())
     }
 
-    /// Locks the in-core state even after a withdraw, for bookkeeping that must not fail.
-    pub(crate) fn core_unchecked(&self) -> MutexGuard<'_, Core> {
-        self.core.lock()
+    pub fn request_with<'a>(&'a self, context: RequestContext<'a>) -> FileRequest<'a> {
+        self.request_on(Runner::new(&self.state, &self.journal, &self.glocks, Some(&self.unlinked), context))
     }
 
-    /// Blocks until `is_ready` holds for the write gate.
-    pub(crate) fn wait_for_gate(&self, is_ready: impl Fn(&WriteGate) -> bool) -> Result<(), Error> {
-        let mut core = self.core()?;
-        while !is_ready(&core.gate) {
-            core = self.gate_changed.wait_timeout(core, WITHDRAW_POLL_INTERVAL).0;
-            self.check_not_withdrawn()?;
-        }
-        Ok(())
+    fn request_on<'a>(&'a self, runner: Runner<'a>) -> FileRequest<'a> {
+        FileRequest::new(
+            &self.state,
+            &self.journal,
+            &self.glocks,
+            &self.io_locks,
+            &self.unlinked,
+            &self.background,
+            runner,
+        )
     }
 
-    /// Wakes the threads in `wait_for_gate`.
-    pub(crate) fn notify_gate_changed(&self) {
-        self.gate_changed.notify_all();
+    /// A runner for the file system's own work.
+    pub(crate) fn runner(&self) -> Runner<'_> {
+        Runner::new(&self.state, &self.journal, &self.glocks, Some(&self.unlinked), RequestContext::default())
     }
 
-    /// Returns whether this is a cluster mount, which other nodes may use at the same time.
-    pub fn is_shared(&self) -> bool {
-        self.cluster.dlm().is_some()
+    pub fn journal(&self) -> &JournalWriter {
+        &self.journal
+    }
+
+    pub fn glocks(&self) -> &GlockManager {
+        &self.glocks
+    }
+
+    pub fn unlinked(&self) -> &UnlinkedInodes {
+        &self.unlinked
+    }
+
+    pub(crate) fn recovery(&self) -> &Recovery {
+        &self.recovery
+    }
+
+    pub fn quotas(&self) -> QuotaManager<'_> {
+        QuotaManager::new(&self.state, self.runner())
+    }
+
+    pub fn deleter(&self) -> Deleter<'_> {
+        let runner = Runner::new(&self.state, &self.journal, &self.glocks, None, RequestContext::default());
+        Deleter::new(&self.state, &self.glocks, &self.unlinked, self.request_on(runner))
+    }
+
+    pub fn growth(&self) -> Growth<'_> {
+        Growth::new(&self.state, &self.journal, &self.glocks, &self.unlinked, self.request())
+    }
+
+    pub fn quiescer(&self) -> Quiescer<'_> {
+        Quiescer::new(
+            &self.state,
+            &self.journal,
+            &self.glocks,
+            &self.recovery,
+            &self.unlinked,
+            &self.background,
+            self.runner(),
+        )
+    }
+
+    fn demoter(&self) -> Demoter<'_> {
+        Demoter::new(&self.state, &self.glocks, &self.journal, &self.unlinked, &self.background)
+    }
+
+    /// Returns the inode number of the root directory.
+    pub fn root(&self) -> Result<u64, Error> {
+        Ok(self.state.core()?.root)
+    }
+
+    /// Returns whether the file system is frozen, by this node or by another.
+    pub fn is_frozen(&self) -> bool {
+        self.state.is_frozen()
     }
 
     /// The reason for the withdraw, if corruption or an I/O or lock failure has stopped the file system.
     pub fn withdrawn(&self) -> Option<&str> {
-        self.withdrawn.get().map(String::as_str)
+        self.state.withdrawn()
     }
 
-    pub(crate) fn check_not_withdrawn(&self) -> Result<(), Error> {
-        self.withdrawn.get().map_or(Ok(()), |why| Err(Error::Withdrawn(why.clone())))
+    /// Returns the usage counters, including this node's changes. Other nodes' changes appear only after a
+    /// statfs sync.
+    pub fn statfs(&self) -> Result<Statistics, Error> {
+        let statfs = self.state.core()?.statfs;
+        Ok(statfs.statistics(self.state.geometry.block))
     }
 
-    /// Stops the file system permanently and returns the error to report. The disk stays as of the last
-    /// commit, and the next mount replays the journal.
-    #[cold]
-    pub(crate) fn withdraw(&self, why: String) -> Error {
-        if self.cluster.dlm().is_some_and(LockDlm::has_left) {
-            // An unmount has cut off a background thread.
-            return Error::Withdrawn(self.withdrawn.get().cloned().unwrap_or(why));
+    /// Publishes this node's statfs changes and reads those of other nodes (`gfs2_statfs_sync`). Call it
+    /// periodically. Does nothing unless the mount is shared and writable.
+    pub fn exchange_statfs(&self) -> Result<(), Error> {
+        if self.state.is_shared() { sync_statfs(&self.runner(), &self.glocks) } else { Ok(()) }
+    }
+
+    /// Unmounts cleanly: syncs quotas and statfs, marks the journal clean and leaves the lockspace.
+    pub fn close(&self) -> Result<(), Error> {
+        let closed = self.quiescer().stop_writing();
+        match self.state.dlm() {
+            Some(dlm) if closed.is_ok() => dlm.leave(true),
+            Some(dlm) => self.recovery.leave_for_recovery(dlm),
+            None => {}
         }
-        if self.withdrawn.set(why.clone()).is_ok() {
-            tracing::error!(why, "GFS2 withdraws; unmount it and run fsck.gfs2");
-        }
-        Error::Withdrawn(self.withdrawn.get().cloned().unwrap_or(why))
-    }
-
-    /// Withdraws the file system because the lock manager failed, which invalidates all glocks.
-    pub(crate) fn lock_module_failed(&self, errno: Errno) -> Error {
-        self.withdraw(if errno == Errno::SHUTDOWN {
-            "this node was evicted from the cluster and has lost its locks".to_owned()
-        } else {
-            format!("the cluster's lock manager failed: {errno}")
-        })
+        closed
     }
 }
 
 impl std::fmt::Debug for FileSystem {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("FileSystem").field("withdrawn", &self.withdrawn).finish_non_exhaustive()
+        f.debug_struct("FileSystem").field("withdrawn", &self.withdrawn()).finish_non_exhaustive()
     }
 }

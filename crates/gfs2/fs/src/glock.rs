@@ -9,20 +9,21 @@
 //! glock. The next node to get the glock finds all changes in place on disk, and nothing in this node's
 //! journal that a replay could write over them.
 //!
-//! *Invariant:* whatever the kernel has cached about an inode (`ReplyGuard`) is invalidated before another
+//! *Invariant:* whatever the kernel has cached about an inode is invalidated before another
 //! node can change the inode.
 //!
 //! `table` is the state machine, which neither blocks nor calls the lock manager. The other modules drive it.
 
 mod ahead;
-pub(crate) mod cluster;
-mod demote;
+pub(crate) mod demote;
 mod freeze;
+pub(crate) mod held;
 pub(crate) mod holder;
-pub(crate) mod invalidate;
+mod invalidate;
 pub(crate) mod iopen;
 mod lvb;
+pub(crate) mod manager;
 pub(crate) mod name;
-mod page_cache;
+pub(crate) mod page_cache;
+pub(crate) mod request;
 pub(crate) mod table;
-mod thread;

@@ -1,9 +1,8 @@
 //! The journal: its blocks on disk (`disk`), this node's running transaction (`log`), commits and checkpoints
-//! (`commit`, `writer`), and the recovery of failed nodes (`recovery`, `shared_recovery`).
+//! (`writer`), and the recovery of failed nodes (`recovery`, `shared_recovery`).
 
-mod commit;
 pub(crate) mod disk;
 pub(crate) mod log;
-mod recovery;
+pub(crate) mod recovery;
 pub(crate) mod shared_recovery;
 pub(crate) mod writer;

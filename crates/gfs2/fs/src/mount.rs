@@ -1,11 +1,7 @@
-//! The life cycle of a mount: opening the file system, freezing it or making it read-only, and closing it.
+//! What mounting needs (options, superblock and system files), and stopping a mount's changes.
 
 pub(crate) mod error;
-mod open;
 pub(crate) mod options;
 pub(crate) mod quiesce;
-pub(crate) mod resume;
-mod shared;
 pub(crate) mod superblock;
 pub(crate) mod system_files;
-pub(crate) mod withdraw;

@@ -9,7 +9,7 @@
 //! commit it.
 //!
 //! *Invariant:* a request that completed without a reply is recognized after any number of restarts. Records
-//! are dropped on commit, so each thread also stores the ID of its last request, and each new daemon
+//! are dropped on commit, so each request in progress also has a slot for its ID, and each new daemon
 //! preserves the IDs of its predecessors.
 
 pub(crate) mod request;
@@ -28,7 +28,7 @@ use rustc_hash::FxHashSet;
 use rustix::fs::MemfdFlags;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout};
 
-use crate::redo::request::{THREAD_SLOTS, current_request};
+use crate::redo::request::{REQUEST_SLOTS, RedoTag};
 use crate::transaction::cache::BufferState;
 use crate::transaction::data_write::{DataWrite, WriteSource};
 use crate::transaction::dirty_data::BufferedWrites;
@@ -39,14 +39,14 @@ use crate::transaction::overwrites::WriteFailures;
 const AREA_BYTES: u64 = 16 << 20;
 
 /// The page size of the redo log's file. A write within one page is atomic even if the process is killed. The
-/// file has one page for the `FileHeader` and the `WriteFailures`, one for the threads' request IDs and one for inherited request
+/// file has one page for the `FileHeader` and the `WriteFailures`, one for the slots of request IDs and one for inherited request
 /// IDs, followed by two areas for records.
 const PAGE_BYTES: u64 = 4096;
 const WRITE_FAILURES_OFFSET: u64 = size_of::<FileHeader>() as u64;
-const THREAD_SLOTS_OFFSET: u64 = PAGE_BYTES;
+const REQUEST_SLOTS_OFFSET: u64 = PAGE_BYTES;
 const INHERITED_IDS_OFFSET: u64 = 2 * PAGE_BYTES;
 const AREAS_OFFSET: u64 = 3 * PAGE_BYTES;
-const _: () = assert!(THREAD_SLOTS * size_of::<u64>() == PAGE_BYTES as usize);
+const _: () = assert!(REQUEST_SLOTS * size_of::<u64>() == PAGE_BYTES as usize);
 const _: () = assert!(WRITE_FAILURES_OFFSET as usize + size_of::<WriteFailures>() <= PAGE_BYTES as usize);
 
 /// Changed byte ranges of a block that are separated by fewer unchanged bytes than this are merged in a redo
@@ -90,9 +90,8 @@ struct RecordHeader {
     checksum: u32,
     sequence: u64,
     request: u64,
-    /// Identifies the thread that ran the operation. The redo log has a table with the ID of each thread's
-    /// last request, and this is the index into it.
-    thread_slot: u64,
+    /// The index of the request's ID in the table of slots.
+    slot: u64,
     statfs: StatfsChange,
     steps_bytes: u64,
 }
@@ -141,7 +140,7 @@ pub(crate) struct Record {
     /// The sequence number of the log header that commits the operation's transaction.
     pub sequence: u64,
     request: u64,
-    thread_slot: usize,
+    slot: usize,
     pub statfs: StatfsChange,
     pub steps: Vec<RedoOp>,
 }
@@ -255,6 +254,7 @@ impl RedoLog {
     pub(crate) fn end(
         &mut self,
         sequence: u64,
+        tag: Option<&RedoTag<'_>>,
         statfs: StatfsChange,
         writes: &[DataWrite],
     ) -> Option<Option<u64>> {
@@ -275,9 +275,8 @@ impl RedoLog {
             self.area = Area { sequence, bytes: 0 };
         }
         let steps_bytes = (self.record.len() - size_of::<RecordHeader>()) as u64;
-        let (request, thread_slot) = current_request();
-        let head =
-            RecordHeader { is_written: 0, checksum: 0, sequence, request, thread_slot, statfs, steps_bytes };
+        let (request, slot) = tag.map_or((0, 0), |tag| (tag.id(), tag.slot()));
+        let head = RecordHeader { is_written: 0, checksum: 0, sequence, request, slot, statfs, steps_bytes };
         self.record[..size_of::<RecordHeader>()].copy_from_slice(head.as_bytes());
         let sum = crc32fast::hash(&self.record[UNSUMMED_BYTES..]);
         self.record[4..UNSUMMED_BYTES].copy_from_slice(&sum.to_ne_bytes());
@@ -287,22 +286,22 @@ impl RedoLog {
         }
         self.memory.write_all_at(&self.record, at).ok()?;
         if request != 0 {
-            let offset = THREAD_SLOTS_OFFSET + thread_slot * size_of::<u64>() as u64;
+            let offset = REQUEST_SLOTS_OFFSET + slot * size_of::<u64>() as u64;
             self.memory.write_all_at(&request.to_ne_bytes(), offset).ok()?;
         }
         self.area.bytes += (self.record.len() as u64).next_multiple_of(8);
         Some(has_writes.then_some(at))
     }
 
-    /// Returns the ID of the last request of each thread of previous daemons; some of them may be unanswered.
+    /// Returns the IDs in the slots of previous daemons; some of them may be unanswered.
     /// Also stores the IDs, so that they outlive `records`.
     pub(crate) fn take_over(&mut self, records: &[Record]) -> io::Result<FxHashSet<u64>> {
-        let [mut slots, mut inherited] = [[0_u64; THREAD_SLOTS]; 2];
-        self.memory.read_exact_at(slots.as_mut_bytes(), THREAD_SLOTS_OFFSET)?;
+        let [mut slots, mut inherited] = [[0_u64; REQUEST_SLOTS]; 2];
+        self.memory.read_exact_at(slots.as_mut_bytes(), REQUEST_SLOTS_OFFSET)?;
         self.memory.read_exact_at(inherited.as_mut_bytes(), INHERITED_IDS_OFFSET)?;
         // A daemon may have died after writing a record and before storing its request ID.
         for record in records.iter().filter(|record| record.request != 0) {
-            slots[record.thread_slot] = record.request;
+            slots[record.slot] = record.request;
         }
         let known: BTreeSet<u64> =
             slots.into_iter().chain(inherited).filter(|request| *request != 0).collect();
@@ -349,10 +348,10 @@ impl RedoLog {
             return Ok(None);
         }
         let steps = parse_steps(&steps, known.is_written != 0).ok_or(io::ErrorKind::InvalidData)?;
-        let RecordHeader { request, thread_slot, statfs, steps_bytes, .. } = known;
-        let thread_slot = thread_slot as usize % THREAD_SLOTS;
+        let RecordHeader { request, slot, statfs, steps_bytes, .. } = known;
+        let slot = slot as usize % REQUEST_SLOTS;
         let bytes = (head.len() as u64 + steps_bytes).next_multiple_of(8);
-        Ok(Some((Record { sequence, request, thread_slot, statfs, steps }, bytes)))
+        Ok(Some((Record { sequence, request, slot, statfs, steps }, bytes)))
     }
 
     /// Discards all records in the redo log. The log's tables of recent FUSE request IDs are kept.

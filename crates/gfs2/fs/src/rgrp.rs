@@ -7,4 +7,3 @@ pub(crate) mod index;
 pub(crate) mod reservation;
 pub(crate) mod rindex;
 pub(crate) mod search;
-mod trim;

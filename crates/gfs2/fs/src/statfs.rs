@@ -2,4 +2,4 @@
 //! from time to time.
 
 pub(crate) mod counters;
-mod sync;
+pub(crate) mod sync;

@@ -10,7 +10,7 @@ pub(crate) mod data_write;
 pub(crate) mod dirty_data;
 pub(crate) mod gate;
 pub(crate) mod overwrites;
-mod run;
+pub(crate) mod run;
 pub(crate) mod state;
 
 use std::cell::OnceCell;
@@ -19,9 +19,11 @@ use std::ops::Range;
 use gfs2_format::dinode::Timestamp;
 
 use crate::error::{Abort, Attempt};
+use crate::glock::held::HeldGlocks;
 use crate::glock::name::{LockMode, LockName};
 use crate::inode::file::ReadSegment;
 use crate::redo::WriteMarker;
+use crate::redo::request::RedoTag;
 use crate::rgrp::rindex::ensure_rindex;
 use crate::transaction::cache::{Buffer, BufferState};
 use crate::transaction::data_write::{DataWrite, WriteSource};
@@ -49,12 +51,21 @@ enum Undo {
     Revoked(u64),
 }
 
+/// What an attempt needs to know of its request.
+#[derive(Clone, Copy)]
+struct Requester<'a> {
+    glocks: &'a HeldGlocks,
+    redo_tag: Option<&'a RedoTag<'a>>,
+    is_quota_limited: bool,
+}
+
 /// One attempt at an operation, with exclusive access to the in-core state.
 ///
 /// Every block access checks the glock, and every change is entered in an undo log. A successful attempt
 /// becomes part of the journal's running transaction, which commits many attempts at once.
 pub(crate) struct Transaction<'a> {
     pub core: &'a mut Core,
+    requester: Requester<'a>,
     now: OnceCell<Timestamp>,
     writes: Vec<DataWrite>,
     /// The new data blocks that stay in memory until the commit.
@@ -78,6 +89,7 @@ impl Transaction<'_> {
     /// back.
     fn attempt<T>(
         core: &mut Core,
+        requester: Requester<'_>,
         payload: &[u8],
         operation: impl FnOnce(&mut Transaction<'_>) -> Attempt<T>,
     ) -> Attempt<Completed<T>> {
@@ -85,6 +97,7 @@ impl Transaction<'_> {
         let statfs = core.statfs;
         let mut tx = Transaction {
             core: &mut *core,
+            requester,
             now: OnceCell::new(),
             writes: Vec::new(),
             buffered_blocks: Vec::new(),
@@ -140,7 +153,9 @@ impl Transaction<'_> {
             }
         }
         redo.buffer(buffered);
-        let record = redo.end(log.next_sequence(), statfs.local(), &self.writes).ok_or(Abort::LogFull)?;
+        let tag = self.requester.redo_tag;
+        let record =
+            redo.end(log.next_sequence(), tag, statfs.local(), &self.writes).ok_or(Abort::LogFull)?;
         Ok(record.map(|record| (record, redo.write_marker())))
     }
 
@@ -195,7 +210,7 @@ impl Transaction<'_> {
             let glock = now.or(before.as_ref().and_then(|buffer| buffer.glock));
             // A block that is freed without having been used has none. Its inode is modified too.
             let Some(glock) = glock else { continue };
-            if glocks.is_usable(glock, LockMode::Exclusive) {
+            if glocks.is_usable(glock, LockMode::Exclusive, self.requester.glocks) {
                 glocks.note_change(glock, log.generation());
             } else {
                 missing.push((glock, LockMode::Exclusive));
@@ -207,16 +222,25 @@ impl Transaction<'_> {
     /// Aborts the current file system operation unless this node holds these glocks, and records that the
     /// operation uses them.
     pub fn require_glocks(&mut self, needs: &[(LockName, LockMode)]) -> Attempt<()> {
-        self.core.glocks.as_mut().map_or(Ok(()), |glocks| glocks.require(needs)).map_err(Abort::NeedsGlocks)
+        let Some(glocks) = &mut self.core.glocks else { return Ok(()) };
+        glocks.require(needs, self.requester.glocks).map_err(Abort::NeedsGlocks)
     }
 
     /// Returns whether the inode can be reported to the kernel without waiting for a glock.
     pub fn has_inode_glocks(&self, ino: u64) -> bool {
-        self.core.glocks.as_ref().is_none_or(|glocks| {
-            [LockName::inode(ino), LockName::iopen(ino)]
-                .into_iter()
-                .all(|name| glocks.is_usable(name, LockMode::Shared))
-        })
+        [LockName::inode(ino), LockName::iopen(ino)]
+            .into_iter()
+            .all(|name| self.has_glock(name, LockMode::Shared))
+    }
+
+    /// Returns whether the attempt could use a glock without waiting, as it always can on a single-node mount.
+    pub fn has_glock(&self, name: LockName, mode: LockMode) -> bool {
+        self.core.glocks.as_ref().is_none_or(|glocks| glocks.is_usable(name, mode, self.requester.glocks))
+    }
+
+    /// Returns whether quota limits apply to the request. Its usage is accounted in any case.
+    pub fn is_quota_limited(&self) -> bool {
+        self.requester.is_quota_limited
     }
 
     /// Requires the shared iopen glock of an inode that will be reported to the kernel.

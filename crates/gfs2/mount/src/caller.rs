@@ -6,8 +6,8 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::time::Duration;
 
-use fuse::{Errno, Request};
-use gfs2_fs::ignoring_quota_limits;
+use fuse::Request;
+use gfs2_fs::Credentials;
 use rustix::process::Pid;
 use rustix::thread::{CapabilitySet, capabilities};
 use rustix::time::{ClockId, clock_gettime};
@@ -106,16 +106,12 @@ impl Caller {
         }
         None
     }
+}
 
-    /// Runs a request, and again without quota limits if those refused it and the thread has `CAP_SYS_RESOURCE`.
+impl Credentials for Caller {
     /// Writeback is always limited.
-    pub fn with_quota_privilege<T>(&self, request: impl Fn() -> Result<T, Errno>) -> Result<T, Errno> {
-        match request() {
-            Err(Errno::DQUOT) if self.examine(CapabilitySet::SYS_RESOURCE) == Some(true) => {
-                ignoring_quota_limits(request)
-            }
-            outcome => outcome,
-        }
+    fn may_exceed_quota(&self) -> bool {
+        self.examine(CapabilitySet::SYS_RESOURCE) == Some(true)
     }
 }
 

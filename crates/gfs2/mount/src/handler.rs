@@ -21,8 +21,8 @@ use std::time::Duration;
 use fuse::abi::{AttrOut, EntryOut, FITRIM, IoctlIn, ROOT_ID, StatfsOut};
 use fuse::{Answer, Call, Device, Errno, MountFlags, Notifier, Operation, Request};
 use gfs2_fs::{
-    Attributes, Delivery, Error, FileSystem, FileType, HandoverKey, HandoverStore, LockDlm, Resends,
-    Timestamp, for_request,
+    Attributes, Delivery, Error, FileRequest, FileSystem, FileType, HandoverKey, HandoverStore, LockDlm,
+    NewInode, RequestContext, Resends, Timestamp,
 };
 use rustc_hash::FxHashSet;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -42,6 +42,7 @@ use crate::options::MountRequest;
 use crate::sync_window;
 use crate::write_errors::WriteErrors;
 use durability::UNIQUE_HANDLE_MIN;
+use namespace::new_inode;
 
 type Outcome = Result<Answer, Errno>;
 
@@ -189,22 +190,21 @@ impl Handler {
         if node == ROOT_ID { self.root } else { node }
     }
 
-    fn entry(&self, inode: &Attributes) -> EntryOut {
-        let entry = attributes::entry(inode, self.root, self.block_bytes, self.cache_timeout());
+    fn entry(&self, files: &FileRequest<'_>, inode: &Attributes) -> EntryOut {
+        let entry = attributes::entry(inode, self.root, self.block_bytes, self.cache_timeout(files));
         let entry = if self.mappings.report(inode) { EntryOut { attr_valid: 0, ..entry } } else { entry };
         if self.caches_dentries { entry } else { entry.looked_up_each_time() }
     }
 
     /// Builds an entry reply and counts it as one kernel lookup of the inode.
-    fn counted_entry(&self, inode: &Attributes) -> EntryOut {
-        self.fs.inc_lookup_count(inode.ino);
-        self.entry(inode)
+    fn counted_entry(&self, files: &FileRequest<'_>, inode: &Attributes) -> EntryOut {
+        files.inc_lookup_count(inode.ino);
+        self.entry(files, inode)
     }
 
-    /// How long the kernel may cache the FUSE reply that this thread is building: zero if another node is
-    /// waiting for a glock that the request used.
-    fn cache_timeout(&self) -> Duration {
-        if self.fs.is_reply_cacheable() { CACHE_TIMEOUT } else { Duration::ZERO }
+    /// How long the kernel may cache the reply: zero if another node is waiting for a glock that the request used.
+    fn cache_timeout(&self, files: &FileRequest<'_>) -> Duration {
+        if files.is_reply_cacheable() { CACHE_TIMEOUT } else { Duration::ZERO }
     }
 
     /// Executes a request and sends its reply, or hands it to another thread if it must wait for writeback.
@@ -235,17 +235,23 @@ impl Handler {
             return dlm.interrupt(request.number());
         }
         let is_synchronous = is_non_idempotent(&request.operation).then(|| self.is_synchronous(&request));
-        let _reply_guard = self.fs.begin_reply();
-        let outcome = Caller::of(&request).with_quota_privilege(|| self.answer_once(&request));
+        let caller = Caller::of(&request);
+        // On a shared mount, no other node may write between two executions of any request.
+        let id = (self.is_shared || is_non_idempotent(&request.operation)).then(|| request.unique.number());
+        let files = self.fs.request_with(RequestContext { id, caller: Some(&caller), protects_reply: true });
+        let outcome = if is_non_idempotent(&request.operation) && self.delivery(&request) == Delivery::Begun {
+            self.replay_reply(&files, &request)
+        } else {
+            self.answer(&files, &request)
+        };
         if let (Some(shared), Ok(answer)) = (&self.shared, &outcome) {
             shared.names.observe(&request, answer);
         }
-        if outcome.is_ok()
-            && let Some(Err(why)) = is_synchronous.map(|is_synchronous| self.sync_if(is_synchronous))
-        {
-            return call.answer(Err(why.errno()));
-        }
-        call.answer(outcome);
+        call.answer(outcome.and_then(|answer| {
+            is_synchronous.map_or(Ok(()), |is_synchronous| self.sync_if(is_synchronous)).map_err(errno_of)?;
+            Ok(answer)
+        }));
+        files.finish();
     }
 
     /// Answers the GETATTR requests deferred by `LowSpace`, each after writing back the file's dirty pages.
@@ -255,19 +261,10 @@ impl Handler {
             let node = call.request().node;
             let ino = self.ino(node);
             let answer = low_space.write_back(node, ino).and_then(|()| {
-                let inode = self.fs.attributes(ino).map_err(errno_of)?;
+                let inode = self.fs.request().attributes(ino).map_err(errno_of)?;
                 Ok(Answer::Attr(AttrOut::new(attr(&inode, self.block_bytes), Duration::ZERO)))
             });
             call.answer(answer);
-        }
-    }
-
-    fn answer_once(&self, request: &Request<'_>) -> Outcome {
-        match is_non_idempotent(&request.operation) {
-            true if self.delivery(request) == Delivery::Begun => self.replay_reply(request),
-            false if !self.is_shared => self.answer(request),
-            // On a shared mount, no other node may write between two executions of any request.
-            _ => for_request(request.unique.number(), || self.answer(request)),
         }
     }
 
@@ -280,25 +277,25 @@ impl Handler {
     }
 
     /// Rebuilds the reply to a resent request that a previous worker has already executed.
-    fn replay_reply(&self, request: &Request<'_>) -> Outcome {
+    fn replay_reply(&self, files: &FileRequest<'_>, request: &Request<'_>) -> Outcome {
         let dir = self.ino(request.node);
         match request.operation {
             Operation::Mknod(_, name)
             | Operation::Mkdir(_, name)
             | Operation::Symlink { name, .. }
-            | Operation::Link { name, .. } => self.lookup(dir, name),
+            | Operation::Link { name, .. } => self.lookup(files, dir, name),
             Operation::Create(args, name) => {
-                let inode = self.fs.lookup(dir, name.as_bytes()).map_err(errno_of)?;
-                self.open_created(&inode, args.flags, Caller::of(request))
+                let inode = files.lookup(dir, name.as_bytes()).map_err(errno_of)?;
+                self.open_created(files, &inode, args.flags, Caller::of(request))
             }
             _ => Ok(Answer::Done),
         }
     }
 
-    fn answer(&self, request: &Request<'_>) -> Outcome {
+    fn answer(&self, files: &FileRequest<'_>, request: &Request<'_>) -> Outcome {
         let ino = self.ino(request.node);
         match request.operation {
-            Operation::Lookup(name) => self.lookup(ino, name),
+            Operation::Lookup(name) => self.lookup(files, ino, name),
             Operation::Forget(times) => {
                 self.forget(ino, times);
                 Ok(Answer::Done)
@@ -307,45 +304,47 @@ impl Handler {
                 all.iter().for_each(|one| self.forget(self.ino(one.nodeid), one.nlookup));
                 Ok(Answer::Done)
             }
-            Operation::Getattr(_) => self.attributes(&self.fs.attributes(ino).map_err(errno_of)?),
+            Operation::Getattr(_) => self.attributes(files, &files.attributes(ino).map_err(errno_of)?),
             Operation::Setattr(args) => {
-                self.attributes(&self.set_attributes(ino, args, Caller::of(request)).map_err(errno_of)?)
+                let inode = self.set_attributes(files, ino, args, Caller::of(request)).map_err(errno_of)?;
+                self.attributes(files, &inode)
             }
             Operation::Readlink => {
-                self.update_atime(ino, false, 0);
-                self.fs.read_link(ino).map(Answer::Bytes).map_err(errno_of)
+                self.update_atime(files, ino, false, 0);
+                files.read_link(ino).map(Answer::Bytes).map_err(errno_of)
             }
             Operation::Mknod(args, name) => {
-                self.create(request, name, args.mode, args.umask, decode_device(args.rdev), b"")
+                let new = NewInode {
+                    device: decode_device(args.rdev),
+                    ..new_inode(request, args.mode, args.umask)
+                };
+                self.create(files, ino, name, &new)
             }
-            Operation::Mkdir(args, name) => self.create(
-                request,
-                name,
-                args.mode & 0o7777 | FileType::Directory as u32,
-                args.umask,
-                (0, 0),
-                b"",
-            ),
+            Operation::Mkdir(args, name) => {
+                let mode = args.mode & 0o7777 | FileType::Directory as u32;
+                self.create(files, ino, name, &new_inode(request, mode, args.umask))
+            }
             Operation::Symlink { name, target } => {
-                self.create(request, name, FileType::Symlink as u32 | 0o777, 0, (0, 0), target.as_bytes())
+                let link = new_inode(request, FileType::Symlink as u32 | 0o777, 0);
+                self.create(files, ino, name, &NewInode { target: target.as_bytes(), ..link })
             }
-            Operation::Create(args, name) => self.create_and_open(request, args, name),
+            Operation::Create(args, name) => self.create_and_open(files, request, args, name),
             Operation::Link { old_node, name } => {
-                let inode = self.fs.link(self.ino(old_node), ino, name.as_bytes()).map_err(errno_of)?;
-                Ok(Answer::Entry(self.counted_entry(&inode)))
+                let inode = files.link(self.ino(old_node), ino, name.as_bytes()).map_err(errno_of)?;
+                Ok(Answer::Entry(self.counted_entry(files, &inode)))
             }
-            Operation::Unlink(name) => self.unlink(ino, name, false),
-            Operation::Rmdir(name) => self.unlink(ino, name, true),
+            Operation::Unlink(name) => self.unlink(files, ino, name, false),
+            Operation::Rmdir(name) => self.unlink(files, ino, name, true),
             Operation::Rename { new_dir, flags, name, new_name } => {
-                self.rename((ino, name.as_bytes()), (self.ino(new_dir), new_name.as_bytes()), flags)
+                self.rename(files, (ino, name.as_bytes()), (self.ino(new_dir), new_name.as_bytes()), flags)
             }
-            Operation::Open(args) => self.open(ino, args.flags, Caller::of(request)),
-            Operation::Opendir(args) => self.open_directory(ino, args.flags),
-            Operation::Release(release) => self.release(ino, release, request),
+            Operation::Open(args) => self.open(files, ino, args.flags, Caller::of(request)),
+            Operation::Opendir(args) => self.open_directory(files, ino, args.flags),
+            Operation::Release(release) => self.release(files, ino, release, request),
             Operation::Releasedir(_) => Ok(Answer::Done),
-            Operation::Readdir(read) => self.list(ino, read, false),
-            Operation::Readdirplus(read) => self.list(ino, read, true),
-            Operation::Write(write, bytes) => self.write(request, write, bytes),
+            Operation::Readdir(read) => self.list(files, ino, read, false),
+            Operation::Readdirplus(read) => self.list(files, ino, read, true),
+            Operation::Write(write, bytes) => self.write(files, request, write, bytes),
             Operation::Setlk(args) => self.lock(ino, args, false, request),
             Operation::Setlkw(args) => self.lock(ino, args, true, request),
             Operation::Getlk(args) => self.test_lock(ino, args, request),
@@ -354,34 +353,36 @@ impl Handler {
                 dlm.release_plocks_of_owner(ino, flush.lock_owner).map(|()| Answer::Done)
             }
             Operation::Fallocate(args) => {
-                self.allocate(ino, args, Caller::of(request)).map(|()| Answer::Done).map_err(errno_of)
+                self.allocate(files, ino, args, Caller::of(request)).map(|()| Answer::Done).map_err(errno_of)
             }
-            Operation::Lseek(args) => self.seek(ino, args),
-            Operation::Bmap(args) => self.map_block(ino, args),
+            Operation::Lseek(args) => self.seek(files, ino, args),
+            Operation::Bmap(args) => self.map_block(files, ino, args),
             Operation::Fsync(args) => self.sync_file(ino, args).map(|()| Answer::Done).map_err(errno_of),
-            Operation::Fsyncdir(_) => self.fs.sync().map(|()| Answer::Done).map_err(errno_of),
+            Operation::Fsyncdir(_) => self.fs.journal().sync().map(|()| Answer::Done).map_err(errno_of),
             Operation::Syncfs => self.sync_all(Caller::of(request)).map(|()| Answer::Done).map_err(errno_of),
             Operation::Destroy => {
                 // The kernel releases the device only after this reply, so end any freeze first.
-                let _ = self.fs.thaw();
-                self.fs.stop_delete_worker();
+                let _ = self.fs.quiescer().thaw();
+                self.fs.unlinked().stop_delete_worker();
                 self.fs.close().map(|()| Answer::Done).map_err(errno_of)
             }
             Operation::Statfs => self.statfs(),
-            Operation::Getxattr(args, name) => self.xattr(ino, name, args.size),
-            Operation::Listxattr(args) => self.xattr_names(ino, args.size),
+            Operation::Getxattr(args, name) => self.xattr(files, ino, name, args.size),
+            Operation::Listxattr(args) => self.xattr_names(files, ino, args.size),
             Operation::Setxattr { name, value, flags, setxattr_flags } => {
-                self.set_xattr(ino, name, value, flags, setxattr_flags)
+                self.set_xattr(files, ino, name, value, flags, setxattr_flags)
             }
-            Operation::Removexattr(name) => self.remove_xattr(ino, name),
-            Operation::Ioctl(IoctlIn { cmd: FITRIM, .. }, bytes) => self.trim(Caller::of(request), bytes),
-            Operation::Ioctl(args, bytes) => self.ioctl(ino, args, bytes),
+            Operation::Removexattr(name) => self.remove_xattr(files, ino, name),
+            Operation::Ioctl(IoctlIn { cmd: FITRIM, .. }, bytes) => {
+                self.trim(files, Caller::of(request), bytes)
+            }
+            Operation::Ioctl(args, bytes) => self.ioctl(files, ino, args, bytes),
             _ => Err(Errno::NOSYS),
         }
     }
 
-    fn attributes(&self, inode: &Attributes) -> Outcome {
-        let valid = if self.mappings.report(inode) { Duration::ZERO } else { self.cache_timeout() };
+    fn attributes(&self, files: &FileRequest<'_>, inode: &Attributes) -> Outcome {
+        let valid = if self.mappings.report(inode) { Duration::ZERO } else { self.cache_timeout(files) };
         Ok(Answer::Attr(AttrOut::new(attr(inode, self.block_bytes), valid)))
     }
 
@@ -393,11 +394,11 @@ impl Handler {
 
     fn forget(&self, ino: u64, times: u64) {
         self.mappings.forgotten(ino);
-        self.fs.forget(ino, times);
+        self.fs.unlinked().forget(ino, times);
     }
 
     fn statfs(&self) -> Outcome {
-        self.fs.wait_for_deletions();
+        self.fs.unlinked().wait_for_deletions();
         let statistics = self.fs.statfs().map_err(errno_of)?;
         Ok(Answer::Statfs(StatfsOut {
             blocks: statistics.blocks,

@@ -114,9 +114,9 @@ impl LowSpace {
             self.refused().insert(ino, error.errno());
             // The kernel assumes that the file has this size.
             let end = write.offset + u64::from(write.size);
-            if fs.attributes(ino).is_ok_and(|inode| inode.size < end) {
+            if fs.request().attributes(ino).is_ok_and(|inode| inode.size < end) {
                 // If even that fails, the file stays shorter.
-                let _ = fs.resize(ino, end);
+                let _ = fs.request().resize(ino, end);
             }
         }
         // Invalidating only attributes takes no kernel lock that this request's caller may hold.

@@ -2,7 +2,7 @@
 //! `HANDLE_KILLPRIV_V2`, the kernel leaves that to the server.
 
 use fuse::Errno;
-use gfs2_fs::{AttributeChanges, Attributes, Error, FileSystem, FileType, Flags, Namespace};
+use gfs2_fs::{AttributeChanges, Attributes, Error, FileRequest, FileType, Flags, Namespace};
 use rustix::thread::CapabilitySet;
 
 use crate::caller::Caller;
@@ -19,15 +19,15 @@ fn without_set_id(mode: u32, gid: u32, caller: Caller) -> u32 {
     mode & !SETUID & !if keeps_setgid { 0 } else { SETGID }
 }
 
-fn drop_capabilities(fs: &FileSystem, inode: &Attributes) -> Result<(), Error> {
+fn drop_capabilities(files: &FileRequest<'_>, inode: &Attributes) -> Result<(), Error> {
     if !inode.has_xattrs {
         return Ok(());
     }
     let (ino, name) = (inode.ino, b"capability");
     // Reading first keeps an append-only file without capabilities from refusing the removal.
-    match fs
+    match files
         .xattr(ino, Namespace::Security, name)
-        .and_then(|_| fs.remove_xattr(ino, Namespace::Security, name))
+        .and_then(|_| files.remove_xattr(ino, Namespace::Security, name))
     {
         Err(Error::Refused(Errno::NODATA)) => Ok(()),
         done => done,
@@ -47,12 +47,12 @@ fn mode_change(mode: u32) -> AttributeChanges {
 /// Removes a file's capabilities before its content changes, and its set-ID bits unless `keeps_set_id` finds that the
 /// caller has `CAP_FSETID`. Returns whether the mode has changed, which the kernel must then be told.
 pub fn drop_before_change(
-    fs: &FileSystem,
+    files: &FileRequest<'_>,
     inode: &Attributes,
     caller: Caller,
     keeps_set_id: impl FnOnce() -> bool,
 ) -> Result<bool, Error> {
-    drop_capabilities(fs, inode)?;
+    drop_capabilities(files, inode)?;
     if inode.mode & (SETUID | SETGID) == 0 || keeps_set_id() {
         return Ok(false);
     }
@@ -60,21 +60,21 @@ pub fn drop_before_change(
     if mode == inode.mode {
         return Ok(false);
     }
-    fs.set_attributes(inode.ino, &mode_change(mode)).map(|_| true)
+    files.set_attributes(inode.ino, &mode_change(mode)).map(|_| true)
 }
 
 /// Clears the setgid bit after an unprivileged caller outside the file's group has changed its ACL.
-pub fn drop_setgid(fs: &FileSystem, ino: u64) -> Result<(), Error> {
-    let mode = fs.attributes(ino)?.mode;
+pub fn drop_setgid(files: &FileRequest<'_>, ino: u64) -> Result<(), Error> {
+    let mode = files.attributes(ino)?.mode;
     if mode & SETGID == 0 {
         return Ok(());
     }
-    fs.set_attributes(ino, &mode_change(mode & !SETGID)).map(drop)
+    files.set_attributes(ino, &mode_change(mode & !SETGID)).map(drop)
 }
 
 /// Removes capabilities, and adds the clearing of setuid and setgid to `changes`, if they name an owner or a group.
 pub fn apply_to_chown(
-    fs: &FileSystem,
+    files: &FileRequest<'_>,
     ino: u64,
     caller: Caller,
     changes: AttributeChanges,
@@ -82,11 +82,11 @@ pub fn apply_to_chown(
     if changes.uid.is_none() && changes.gid.is_none() {
         return Ok(changes);
     }
-    let inode = fs.attributes(ino)?;
+    let inode = files.attributes(ino)?;
     if inode.file_type() == Some(FileType::Directory) {
         return Ok(changes);
     }
-    drop_capabilities(fs, &inode)?;
+    drop_capabilities(files, &inode)?;
     let before = changes.mode.unwrap_or(inode.mode);
     let mode = without_set_id(before, inode.gid, caller);
     Ok(if mode == before { changes } else { AttributeChanges { mode: Some(mode), ..changes } })

@@ -124,11 +124,11 @@ impl Controller<'_> {
         let is_read_only = wanted.options.read_only;
         if is_read_only {
             // The kernel has verified that no unlinked inode is open.
-            handler.fs.delete_all_unlinked();
+            handler.fs.deleter().delete_all();
         }
-        handler.fs.set_read_only(is_read_only)?;
-        handler.fs.set_quota_mode(wanted.options.quota)?;
-        handler.fs.set_discards(wanted.options.discard);
+        handler.fs.quiescer().set_read_only(is_read_only)?;
+        handler.fs.quotas().set_mode(wanted.options.quota)?;
+        handler.fs.journal().set_discards(wanted.options.discard);
         if let Some(low_space) = &handler.low_space {
             low_space.set_enforces_quotas(wanted.options.quota.is_enforced());
         }

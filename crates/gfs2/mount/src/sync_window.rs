@@ -39,7 +39,7 @@ pub fn commit_often(fs: &FileSystem, is_ended: &Receiver<()>) {
     {
         begun = Instant::now();
         // A failure is a withdraw, which is logged where it occurs.
-        let _ = fs.tick(true);
+        let _ = fs.journal().flush_if_due(true);
     }
 }
 

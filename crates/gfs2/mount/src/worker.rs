@@ -229,7 +229,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
         None => {
             let server = mount(&request, caller, mounted.fs.statfs()?.block_bytes, shared.is_some())?;
             if let Some(state) = &mounted.shared {
-                mounted.fs.set_invalidator(KernelCache::new(
+                mounted.fs.glocks().set_invalidator(KernelCache::new(
                     server.notifier(),
                     mounted.fs.root()?,
                     Arc::clone(&state.names),
@@ -280,7 +280,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
         scope.spawn(move || {
             // If the kernel does not answer, assume that the inode is open, and delete it on unmount.
             let is_known = |ino| notifier.is_known(handler.node_id(ino)).unwrap_or(true);
-            handler.fs.run_delete_worker(is_known);
+            handler.fs.deleter().run(is_known);
         });
         if let Some((low_space, calls)) = handler.low_space.as_ref().zip(deferred_getattrs) {
             scope.spawn(move || handler.answer_deferred_getattrs(low_space, &calls));
@@ -289,7 +289,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
             scope.spawn(move || handler.finish_resends(&device, inherited));
         }
         // The log writer ends when the file system closes. Its errors are logged where they occur.
-        scope.spawn(move || drop(handler.fs.run_log_writer()));
+        scope.spawn(move || drop(handler.fs.journal().run_log_writer()));
         let request = &request;
         scope.spawn(move || run_periodic_tasks(handler, request, &is_ended));
         let (commits_ended, are_commits_ended) = channel();
@@ -308,7 +308,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
             admin.stopper().stop();
         }
         handler.low_space.iter().for_each(LowSpace::shut_down);
-        handler.fs.stop_delete_worker();
+        handler.fs.unlinked().stop_delete_worker();
         // Closing also ends the background threads, so do it even if serving failed.
         let closed = handler.fs.close();
         served.and(closed.map_err(WorkerError::from))

@@ -135,7 +135,7 @@ fn templates() -> &'static [Template; 2] {
         Image::new(&wanted).expect("the file system fits the image").write(&disk, |_| {}).expect("memory");
         let fs = FileSystem::open(Box::new(disk.clone()), &options()).expect("a new one");
         fill(&fs).expect("there is room");
-        fs.sync().expect("memory");
+        fs.journal().sync().expect("memory");
         let left = template(&disk);
         fs.close().expect("memory");
         [template(&disk), left]
@@ -150,22 +150,22 @@ fn new(kind: FileType, target: &[u8]) -> NewInode<'_> {
 /// a symbolic link and an unlinked inode.
 fn fill(fs: &FileSystem) -> Result<(), Error> {
     let root = fs.root()?;
-    let large = fs.create(root, b"large", &new(FileType::Directory, b""))?.ino;
+    let large = fs.request().create(root, b"large", &new(FileType::Directory, b""))?.ino;
     for number in 0..150 {
         let name = format!("a name that takes some room {number}");
-        fs.create(large, name.as_bytes(), &new(FileType::Regular, b""))?;
+        fs.request().create(large, name.as_bytes(), &new(FileType::Regular, b""))?;
     }
-    let deep = fs.create(root, b"deep", &new(FileType::Regular, b""))?.ino;
+    let deep = fs.request().create(root, b"deep", &new(FileType::Regular, b""))?.ino;
     for offset in [0, 200 << 10, 90 << 20] {
-        fs.write(deep, offset, &[1; 5000])?;
+        fs.request().write(deep, offset, &[1; 5000])?;
     }
-    let file = fs.create(root, b"file", &new(FileType::Regular, b""))?.ino;
-    fs.write(file, 0, b"stuffed")?;
+    let file = fs.request().create(root, b"file", &new(FileType::Regular, b""))?.ino;
+    fs.request().write(file, 0, b"stuffed")?;
     for (name, bytes) in [("small", 10), ("large", 3000)] {
-        fs.set_xattr(file, Namespace::User, name.as_bytes(), &vec![3; bytes], SetXattrMode::Any)?;
+        fs.request().set_xattr(file, Namespace::User, name.as_bytes(), &vec![3; bytes], SetXattrMode::Any)?;
     }
-    fs.create(root, b"link", &new(FileType::Symlink, b"file"))?;
-    fs.unlink(large, b"a name that takes some room 7", false)?;
+    fs.request().create(root, b"link", &new(FileType::Symlink, b"file"))?;
+    fs.request().unlink(large, b"a name that takes some room 7", false)?;
     Ok(())
 }
 
@@ -216,23 +216,23 @@ fn fix_checksum(disk: &Disk, block: u64) {
 }
 
 fn walk(fs: &FileSystem, dir: u64, visits_left: &mut u32) -> Result<(), Error> {
-    for entry in fs.list(dir, 0, usize::MAX)? {
+    for entry in fs.request().list(dir, 0, usize::MAX)? {
         if *visits_left == 0 {
             return Ok(());
         }
         *visits_left -= 1;
-        let Ok(inode) = fs.attributes(entry.ino) else { continue };
-        for name in fs.xattr_names(entry.ino).unwrap_or_default() {
+        let Ok(inode) = fs.request().attributes(entry.ino) else { continue };
+        for name in fs.request().xattr_names(entry.ino).unwrap_or_default() {
             if let Some((space, name)) = Namespace::split(&name) {
-                let _ = fs.xattr(entry.ino, space, name);
+                let _ = fs.request().xattr(entry.ino, space, name);
             }
         }
         match inode.file_type() {
             Some(FileType::Directory) if !matches!(&entry.name[..], b"." | b"..") => {
                 let _ = walk(fs, entry.ino, visits_left);
             }
-            Some(FileType::Symlink) => drop(fs.read_link(entry.ino)),
-            _ => drop(fs.read(entry.ino, inode.size.saturating_sub(5000), &mut [0; 6000])),
+            Some(FileType::Symlink) => drop(fs.request().read_link(entry.ino)),
+            _ => drop(fs.request().read(entry.ino, inode.size.saturating_sub(5000), &mut [0; 6000])),
         }
     }
     Ok(())
@@ -240,17 +240,18 @@ fn walk(fs: &FileSystem, dir: u64, visits_left: &mut u32) -> Result<(), Error> {
 
 fn change(fs: &FileSystem) -> Result<(), Error> {
     let root = fs.root()?;
-    let made = fs.create(root, b"new", &new(FileType::Regular, b""))?;
-    fs.write(made.ino, 70_000, &[5; 9000])?;
-    fs.set_xattr(made.ino, Namespace::User, b"x", &[1; 2000], SetXattrMode::Any)?;
-    let large = fs.lookup(root, b"large")?.ino;
-    let _ = fs.rename((root, b"new"), (large, b"a name that takes some room 9"), RenameMode::Replace);
+    let made = fs.request().create(root, b"new", &new(FileType::Regular, b""))?;
+    fs.request().write(made.ino, 70_000, &[5; 9000])?;
+    fs.request().set_xattr(made.ino, Namespace::User, b"x", &[1; 2000], SetXattrMode::Any)?;
+    let large = fs.request().lookup(root, b"large")?.ino;
+    let _ =
+        fs.request().rename((root, b"new"), (large, b"a name that takes some room 9"), RenameMode::Replace);
     for name in [&b"deep"[..], b"file"] {
-        if let Ok((ino, true)) = fs.unlink(root, name, false) {
-            let _ = fs.delete_unlinked(ino);
+        if let Ok((ino, true)) = fs.request().unlink(root, name, false) {
+            let _ = fs.request().delete_unlinked(ino);
         }
     }
-    let left = fs.scan_next_rgrp_for_unlinked().ok().flatten();
-    left.into_iter().flatten().for_each(|ino| drop(fs.delete_unlinked(ino)));
-    fs.sync_quotas()
+    let left = fs.deleter().scan_next_rgrp().ok().flatten();
+    left.into_iter().flatten().for_each(|ino| drop(fs.request().delete_unlinked(ino)));
+    fs.quotas().sync()
 }

@@ -89,8 +89,8 @@ fn set_quotas(device: ImageDevice) -> Result<(), gfs2_fs::OpenError> {
     let options = Options { is_nolock: true, quota: QuotaMode::Account, ..Options::default() };
     let fs = FileSystem::open(Box::new(device), &options)?;
     for id in USERS.into_iter().flat_map(|user| [QuotaId::User(user), QuotaId::Group(user)]) {
-        fs.set_quota_usage(id, QUOTA_BASE)?;
+        fs.quotas().set_usage(id, QUOTA_BASE)?;
     }
-    fs.set_quota_limits(QuotaId::User(USERS[0]), QUOTA_BASE + QUOTA_ALLOWANCE, 0)?;
+    fs.quotas().set_limits(QuotaId::User(USERS[0]), QUOTA_BASE + QUOTA_ALLOWANCE, 0)?;
     Ok(fs.close()?)
 }

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use gfs2_format::log::FLUSH_FREEZE;
 use rustix::io::Errno;
 use threads::Instant;
 
@@ -11,42 +10,17 @@ use super::name::{LockMode, LockName};
 use super::table::GlockTable;
 use super::table::acquire::Exclusive;
 use crate::error::Error;
-use crate::file_system::FileSystem;
+use crate::glock::manager::GlockManager;
 use crate::lock_dlm::LockDlm;
-use crate::transaction::gate::Closure;
 use crate::transaction::state::Core;
 
-impl FileSystem {
+impl GlockManager {
     /// Takes the freeze glock shared for a mount, which waits while the file system is frozen. No freeze can
     /// begin until `release_freeze_glock`.
     pub(crate) fn hold_freeze_glock(&self, dlm: &LockDlm) -> Result<(), Error> {
-        self.with_glocks(GlockTable::begin_freeze)?;
+        self.with_table(GlockTable::begin_freeze)?;
         self.relock_freeze_glock(dlm, LockMode::Shared)?;
         self.finish_freeze_glock(LockMode::Shared)
-    }
-
-    /// Freezes this node and then all others, until `release_freeze_glock`.
-    ///
-    /// # Errors
-    /// EBUSY if the file system is frozen already; EROFS if it is read-only.
-    pub(crate) fn freeze_cluster(&self, dlm: &LockDlm) -> Result<(), Error> {
-        let Exclusive::Request(before) = self.with_glocks(GlockTable::begin_freeze)? else {
-            return Err(Error::Refused(Errno::BUSY));
-        };
-        let epoch = dlm.recovered_epoch();
-        if let Err(why) = self.merge_replayed_journals().and_then(|()| self.quiesce(Closure::Freeze)) {
-            self.with_glocks(|glocks| glocks.finish_change(LockName::FREEZE, before))?;
-            self.cluster.notify();
-            return Err(why);
-        }
-        if before != Some(LockMode::Exclusive) {
-            self.relock_freeze_glock(dlm, LockMode::Exclusive)?;
-        }
-        if dlm.has_kernel_peers() || epoch.is_none() || dlm.recovered_epoch() != epoch {
-            // A node may have failed or withdrawn before it was frozen.
-            self.wait_for_clean_journals(dlm)?;
-        }
-        self.finish_freeze_glock(LockMode::Exclusive)
     }
 
     /// Allows the freeze glock to be demoted, so that other nodes can thaw, or freeze this one.
@@ -57,44 +31,36 @@ impl FileSystem {
         if core.glocks.as_mut().is_some_and(|glocks| !glocks.release_freeze()) {
             return Err(Error::Refused(Errno::INVAL));
         }
-        self.cluster.notify();
-        Ok(())
-    }
-
-    /// Freezes this node at another node's request, and blocks until that node thaws the file system.
-    pub(crate) fn follow_remote_freeze(&self) -> Result<(), Error> {
-        let Some(dlm) = self.cluster.dlm() else { return Ok(()) };
-        self.merge_replayed_journals()?;
-        match self.quiesce(Closure::Freeze) {
-            Err(Error::Refused(_)) => {
-                // A read-only mount must not become writable during the freeze either.
-                self.core()?.gate.close(Closure::Freeze);
-                self.close_journal(FLUSH_FREEZE)?;
-            }
-            quiesced => quiesced?,
-        }
-        self.relock_freeze_glock(dlm, LockMode::Shared)?;
-        let mut core = self.core()?;
-        core.gate.lift(Closure::Freeze);
-        self.resume_mappings(&mut core);
-        core.glocks
-            .iter_mut()
-            .for_each(|glocks| glocks.finish_change(LockName::FREEZE, Some(LockMode::Shared)));
-        drop(core);
-        self.notify_gate_changed();
-        self.cluster.notify();
+        self.notify();
         Ok(())
     }
 
     /// Releases the glock first: two nodes that both convert from shared to exclusive would deadlock.
-    fn relock_freeze_glock(&self, dlm: &LockDlm, mode: LockMode) -> Result<(), Error> {
+    pub(crate) fn relock_freeze_glock(&self, dlm: &LockDlm, mode: LockMode) -> Result<(), Error> {
         let relocked = dlm.unlock(LockName::FREEZE).and_then(|()| dlm.lock(LockName::FREEZE, mode));
-        relocked.map_err(|errno| self.lock_module_failed(errno))
+        relocked.map_err(|errno| self.state.lock_module_failed(errno))
     }
 
-    fn finish_freeze_glock(&self, mode: LockMode) -> Result<(), Error> {
-        self.with_glocks(|glocks| {
+    pub(crate) fn finish_freeze_glock(&self, mode: LockMode) -> Result<(), Error> {
+        self.with_table(|glocks| {
             glocks.finish_promote(LockName::FREEZE, mode, Some(mode), Instant::now(), Duration::ZERO)
         })
+    }
+
+    /// Marks the freeze glock as changing for a freeze by this node, and returns its mode.
+    ///
+    /// # Errors
+    /// EBUSY if the file system is frozen already.
+    pub(crate) fn begin_freeze(&self) -> Result<Option<LockMode>, Error> {
+        match self.with_table(GlockTable::begin_freeze)? {
+            Exclusive::Request(before) => Ok(before),
+            Exclusive::Held | Exclusive::Busy => Err(Error::Refused(Errno::BUSY)),
+        }
+    }
+
+    /// Ends a change of the freeze glock that leaves it in `mode`, without a holder.
+    pub(crate) fn settle_freeze_glock(&self, core: &mut Core, mode: Option<LockMode>) {
+        core.glocks.iter_mut().for_each(|glocks| glocks.finish_change(LockName::FREEZE, mode));
+        self.notify();
     }
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use rustix::io::Errno;
 use threads::{Instant, MutexGuard};
 
+use super::held::HeldGlocks;
+use super::manager::{GlockManager, glock_table};
 use super::name::{LockKind, LockMode, LockName, RequiredGlocks};
-use super::table::GlockTable;
 use super::table::acquire::{Acquire, Exclusive};
-use super::thread::{add_thread_holder, is_held_by_thread, remove_thread_holder};
 use crate::error::Error;
-use crate::file_system::{FileSystem, WITHDRAW_POLL_INTERVAL};
 use crate::lock_dlm::LockDlm;
+use crate::state::WITHDRAW_POLL_INTERVAL;
 use crate::transaction::state::Core;
 
 /// Beside kernel nodes, how long an operation at first waits for a glock while it holds others.
@@ -27,10 +27,10 @@ const IOPEN_RETRY_DELAY: Duration = Duration::from_millis(1);
 
 const EXPIRY_WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// Keeps a set of glocks from being demoted until dropped (`struct gfs2_holder`). Must be dropped on the
-/// thread that acquired it.
+/// Keeps a set of glocks from being demoted until dropped (`struct gfs2_holder`).
 pub(crate) struct GlockHolders<'a> {
-    fs: &'a FileSystem,
+    manager: &'a GlockManager,
+    held: &'a HeldGlocks,
     names: Vec<LockName>,
 }
 
@@ -39,27 +39,27 @@ impl Drop for GlockHolders<'_> {
         if self.names.is_empty() {
             return;
         }
-        let mut core = self.fs.core_unchecked();
+        let mut core = self.manager.state.core_unchecked();
         let mut has_waiters = false;
         for name in self.names.drain(..) {
-            remove_thread_holder(name);
+            self.held.remove(name);
             has_waiters |= core.glocks.as_mut().is_some_and(|glocks| glocks.release_holders(name, 1));
         }
         drop(core);
         if has_waiters {
-            self.fs.cluster.notify();
+            self.manager.notify();
         }
     }
 }
 
 impl<'a> GlockHolders<'a> {
-    fn empty(fs: &'a FileSystem) -> Self {
-        Self { fs, names: Vec::new() }
+    fn empty(manager: &'a GlockManager, held: &'a HeldGlocks) -> Self {
+        Self { manager, held, names: Vec::new() }
     }
 
     /// Takes ownership of a holder that the caller has already counted in the glock.
     fn add(&mut self, name: LockName) {
-        add_thread_holder(name);
+        self.held.add(name);
         self.names.push(name);
     }
 }
@@ -84,10 +84,10 @@ struct Acquisition<'a> {
 }
 
 impl<'a> Acquisition<'a> {
-    fn new(fs: &'a FileSystem, dlm: &LockDlm) -> Self {
+    fn new(holders: GlockHolders<'a>, dlm: &LockDlm) -> Self {
         let timeout = dlm.has_kernel_peers().then_some(FIRST_HOLD_AND_WAIT);
         Self {
-            holders: GlockHolders::empty(fs),
+            holders,
             timeout,
             back_offs: 0,
             since: Instant::now(),
@@ -105,7 +105,7 @@ impl<'a> Acquisition<'a> {
 
     fn back_off(&mut self) {
         if self.time_left().is_some() {
-            self.holders = GlockHolders::empty(self.holders.fs);
+            self.holders = GlockHolders::empty(self.holders.manager, self.holders.held);
             if !self.is_out_of_order {
                 self.back_offs += 1;
                 let limit =
@@ -118,27 +118,22 @@ impl<'a> Acquisition<'a> {
 
 /// Reserves an exclusive glock for the recovery thread, excluding all other local threads until dropped.
 pub(crate) struct RecoveryHolder<'a> {
-    fs: &'a FileSystem,
+    manager: &'a GlockManager,
     name: LockName,
 }
 
 impl Drop for RecoveryHolder<'_> {
     fn drop(&mut self) {
-        let mut core = self.fs.core_unchecked();
+        let mut core = self.manager.state.core_unchecked();
         if let Some(glocks) = core.glocks.as_mut() {
             glocks.end_reservation(self.name);
         }
         drop(core);
-        self.fs.cluster.notify();
+        self.manager.notify();
     }
 }
 
-impl FileSystem {
-    /// Applies a transition to the glock table of a shared mount.
-    pub(super) fn with_glocks<T>(&self, transition: impl FnOnce(&mut GlockTable) -> T) -> Result<T, Error> {
-        Ok(transition(glock_table(&mut *self.core()?)))
-    }
-
+impl GlockManager {
     /// Acquires a glock exclusively and excludes all other local threads from it, even though it is cached.
     /// Only for journal recovery, during which other threads must not read the blocks that it protects.
     ///
@@ -149,14 +144,14 @@ impl FileSystem {
         dlm: &LockDlm,
         name: LockName,
     ) -> Result<RecoveryHolder<'_>, Error> {
-        let failed = |errno: Errno| self.lock_module_failed(errno);
+        let failed = |errno: Errno| self.state.lock_module_failed(errno);
         loop {
             if dlm.has_kernel_peers() {
                 dlm.wait_for_recovery().map_err(failed)?;
             }
-            let mut core = self.core()?;
+            let mut core = self.state.core()?;
             let before = match glock_table(&mut core).try_reserve(name) {
-                Exclusive::Held => return Ok(RecoveryHolder { fs: self, name }),
+                Exclusive::Held => return Ok(RecoveryHolder { manager: self, name }),
                 Exclusive::Busy => {
                     self.wait_for_glock_change(core, None);
                     continue;
@@ -164,26 +159,32 @@ impl FileSystem {
                 Exclusive::Request(before) => before,
             };
             drop(core);
+            let held = HeldGlocks::default();
+            let holders = GlockHolders::empty(self, &held);
             let mut acquisition =
-                Acquisition { ignores_block: !dlm.has_kernel_peers(), ..Acquisition::new(self, dlm) };
+                Acquisition { ignores_block: !dlm.has_kernel_peers(), ..Acquisition::new(holders, dlm) };
             let granted =
                 self.promote(dlm, name, LockMode::Exclusive, before, &mut acquisition).map_err(failed)?;
-            if self.with_glocks(|glocks| glocks.finish_reserve(name, granted))? {
-                return Ok(RecoveryHolder { fs: self, name });
+            if self.with_table(|glocks| glocks.finish_reserve(name, granted))? {
+                return Ok(RecoveryHolder { manager: self, name });
             }
-            self.cluster.notify();
+            self.notify();
         }
     }
 
     /// Acquires the required glocks in lock order and holds them until the result is dropped. Does nothing
     /// unless the mount is shared.
-    pub(crate) fn acquire_glocks(&self, required: &RequiredGlocks) -> Result<GlockHolders<'_>, Error> {
-        let Some(dlm) = self.cluster.dlm() else { return Ok(GlockHolders::empty(self)) };
-        self.release_reply_glocks();
+    pub(super) fn acquire_in_order<'a>(
+        &'a self,
+        required: &RequiredGlocks,
+        held: &'a HeldGlocks,
+    ) -> Result<GlockHolders<'a>, Error> {
+        let holders = GlockHolders::empty(self, held);
+        let Some(dlm) = self.state.dlm() else { return Ok(holders) };
         if required.keys().any(|name| name.kind == LockKind::Iopen) {
             self.yield_to_expiry()?;
         }
-        let mut acquisition = Acquisition::new(self, dlm);
+        let mut acquisition = Acquisition::new(holders, dlm);
         // The glock that was granted after the latest back-off. It is kept while the others are acquired again.
         let mut kept: Option<LockName> = None;
         'again: loop {
@@ -191,11 +192,11 @@ impl FileSystem {
                 if kept == Some(*name) {
                     continue;
                 }
-                let held = acquisition.holders.names.len();
+                let count = acquisition.holders.names.len();
                 acquisition.since = Instant::now();
                 acquisition.is_out_of_order = kept > Some(*name);
                 let is_held = self.acquire(dlm, *name, *mode, &mut acquisition)?;
-                let has_backed_off = acquisition.holders.names.len() < held;
+                let has_backed_off = acquisition.holders.names.len() < count;
                 if is_held {
                     acquisition.holders.add(*name);
                 }
@@ -211,25 +212,14 @@ impl FileSystem {
     /// Waits for one round of releases if idle glocks accumulate. The wait is limited, because the demote worker may
     /// itself be waiting for the kernel, and the kernel for this request.
     fn yield_to_expiry(&self) -> Result<(), Error> {
-        let mut core = self.core()?;
+        let mut core = self.state.core()?;
         let Some(backlog) = glock_table(&mut core).expiry_backlog() else { return Ok(()) };
-        self.cluster.notify();
+        self.notify();
         let since = Instant::now();
         while glock_table(&mut core).expiry_backlog() == Some(backlog) && since.elapsed() < EXPIRY_WAIT_MAX {
-            core = self.cluster.wait(core, EXPIRY_WAIT_MAX.saturating_sub(since.elapsed()));
+            core = self.wait(core, EXPIRY_WAIT_MAX.saturating_sub(since.elapsed()));
         }
         Ok(())
-    }
-
-    /// Acquires the glock of inode `ino` and holds it until the result is dropped.
-    pub(crate) fn acquire_inode_glock(&self, ino: u64, mode: LockMode) -> Result<GlockHolders<'_>, Error> {
-        self.acquire_glocks(&RequiredGlocks::from([(LockName::inode(ino), mode)]))
-    }
-
-    /// Acquires the glock of one of this node's own system files exclusively, and keeps it until unmount.
-    pub(crate) fn pin_inode_glock(&self, ino: u64) -> Result<(), Error> {
-        let _holders = self.acquire_inode_glock(ino, LockMode::Exclusive)?;
-        self.with_glocks(|glocks| glocks.pin(LockName::inode(ino)))
     }
 
     /// Acquires one glock and adds a holder to it. Returns false for the iopen glock of an inode that another
@@ -241,13 +231,13 @@ impl FileSystem {
         mode: LockMode,
         acquisition: &mut Acquisition<'_>,
     ) -> Result<bool, Error> {
-        let failed = |errno: Errno| self.lock_module_failed(errno);
-        let is_own = is_held_by_thread(name);
+        let failed = |errno: Errno| self.state.lock_module_failed(errno);
+        let is_own = acquisition.holders.held.contains(name);
         loop {
             if acquisition.time_left() == Some(Duration::ZERO) {
                 acquisition.back_off();
             }
-            let mut core = self.core()?;
+            let mut core = self.state.core()?;
             match glock_table(&mut core).try_hold(name, mode, is_own) {
                 Acquire::Held => return Ok(true),
                 Acquire::Wait if !dlm.has_left() => {
@@ -272,13 +262,13 @@ impl FileSystem {
                 self.promote(dlm, name, mode, before, acquisition)
             }
             .map_err(failed)?;
-            core = self.core()?;
+            core = self.state.core()?;
             let glocks = glock_table(&mut core);
             // Only kernel nodes keep a glock for long.
             let waited = if dlm.has_kernel_peers() { acquisition.since.elapsed() } else { Duration::ZERO };
             glocks.finish_promote(name, mode, granted, Instant::now(), waited);
             if glocks.has_waiters() {
-                self.cluster.notify();
+                self.notify();
             }
             if granted >= Some(mode) {
                 return Ok(true);
@@ -297,7 +287,7 @@ impl FileSystem {
     /// Registers the thread as a waiter and blocks until a glock may have changed, or for `timeout`.
     fn wait_for_glock_change(&self, mut core: MutexGuard<'_, Core>, timeout: Option<Duration>) {
         glock_table(&mut core).add_waiter();
-        core = self.cluster.wait(core, timeout.unwrap_or(Duration::MAX).min(WITHDRAW_POLL_INTERVAL));
+        core = self.wait(core, timeout.unwrap_or(Duration::MAX).min(WITHDRAW_POLL_INTERVAL));
         glock_table(&mut core).remove_waiter();
     }
 
@@ -340,10 +330,6 @@ impl FileSystem {
     /// thread that serves a request must not invalidate pages, because the kernel may be waiting for that
     /// request.
     fn defer_to_demote_worker(&self, name: LockName, mode: LockMode) -> bool {
-        glock_table(&mut self.core_unchecked()).request_demote_if_paged(name, mode)
+        glock_table(&mut self.state.core_unchecked()).request_demote_if_paged(name, mode)
     }
-}
-
-fn glock_table(core: &mut Core) -> &mut GlockTable {
-    core.glocks.as_mut().expect("the mount is shared")
 }

@@ -16,8 +16,8 @@ use rustc_hash::FxHashMap;
 use threads::Instant;
 
 use self::tenure::Tenure;
+use super::held::HeldGlocks;
 use super::name::{LockMode, LockName};
-use super::thread::is_held_by_thread;
 
 /// Maximum number of inodes whose glocks stay cached after the kernel has forgotten them.
 const IDLE_INODES_MAX: usize = 10_000;
@@ -121,22 +121,26 @@ impl GlockTable {
         self.used.clear();
     }
 
-    /// Returns whether the current thread may use the glock in `mode` without waiting, and marks it as
+    /// Returns whether a request that has `held` may use the glock in `mode` without waiting, and marks it as
     /// recently used.
-    pub fn is_usable(&self, name: LockName, mode: LockMode) -> bool {
+    pub fn is_usable(&self, name: LockName, mode: LockMode, held: &HeldGlocks) -> bool {
         self.glocks.get(&name).is_some_and(|glock| {
             glock.tenure.mark_used();
             !glock.is_changing
                 && glock.mode >= Some(mode)
-                && (!glock.is_demote_pending || is_held_by_thread(name))
+                && (!glock.is_demote_pending || held.contains(name))
         })
     }
 
     /// Records that the running file system operation uses these glocks in these modes. If any cannot be used
     /// without waiting, records nothing and returns those.
-    pub fn require(&mut self, needs: &[(LockName, LockMode)]) -> Result<(), Vec<(LockName, LockMode)>> {
+    pub fn require(
+        &mut self,
+        needs: &[(LockName, LockMode)],
+        held: &HeldGlocks,
+    ) -> Result<(), Vec<(LockName, LockMode)>> {
         let missing: Vec<(LockName, LockMode)> =
-            needs.iter().filter(|(name, mode)| !self.is_usable(*name, *mode)).copied().collect();
+            needs.iter().filter(|(name, mode)| !self.is_usable(*name, *mode, held)).copied().collect();
         if !missing.is_empty() {
             return Err(missing);
         }

@@ -7,12 +7,12 @@ use gfs2_format::{BlockKind, HEADER_BYTES};
 use rustix::io::Errno;
 use zerocopy::IntoBytes;
 
+use super::Growth;
 use crate::error::Error;
-use crate::file_system::FileSystem;
 use crate::inode::attributes::NewInode;
 use crate::inode::directory::Directory;
-use crate::inode::namespace::DirectoryTree;
-use crate::inode::namespace::RenameMode;
+use crate::inode::namespace::{DirectoryTree, RenameMode};
+use crate::mount::system_files::system_file_extents;
 
 /// The size of each write that initializes a new system file.
 const WRITE_CHUNK_BYTES: usize = 1 << 20;
@@ -25,29 +25,29 @@ fn temporary_name(name: &str) -> String {
     format!("new_{name}")
 }
 
-impl FileSystem {
+impl Growth<'_> {
     /// Adds a journal of `mib` MiB and its per-node files, and returns the new number of journals. `sequence`
     /// numbers the first log header and must be less than the journal's length in blocks.
     ///
     /// # Errors
-    /// EROFS, ENOSPC, or if the file system has withdrawn.
+    /// EROFS, ENOSPC.
     pub fn add_journal(&self, mib: u32, quota_change_mib: u32, sequence: u64) -> Result<u32, Error> {
-        let master = self.core()?.system_inodes.master;
-        let (index, per_node) = self.run(|tx| {
+        let master = self.state.core()?.system_inodes.master;
+        let (index, per_node) = self.files.runner().run(|tx| {
             Ok((
                 Directory::new(tx, master).system_file("jindex")?,
                 Directory::new(tx, master).system_file("per_node")?,
             ))
         })?;
         // Serialize with other callers, which would pick the same journal ID.
-        let _guard = self.lock_inode_for_write(index)?;
-        let names = self.list(index, 0, usize::MAX)?;
+        let _guard = self.files.lock_inode_for_write(index)?;
+        let names = self.files.list(index, 0, usize::MAX)?;
         let jid = names.iter().filter(|entry| entry.name.starts_with(b"journal")).count() as u32;
         let result = self.create_per_node_files([mib, quota_change_mib], sequence).and_then(|()| {
             // The files must be complete on disk before their final names appear.
-            self.flush_and_checkpoint()?;
+            self.journal.flush_and_checkpoint()?;
             // Rename in one transaction: fsck.gfs2 misses a journal that has only some of its files.
-            self.run(|tx| {
+            self.files.runner().run(|tx| {
                 for name in PER_NODE_FILES {
                     let dir = if name == "journal" { index } else { per_node };
                     let to = format!("{name}{jid}");
@@ -65,14 +65,14 @@ impl FileSystem {
             let _ = self.remove_temporary_files();
         }
         result?;
-        self.flush_and_checkpoint()?;
+        self.journal.flush_and_checkpoint()?;
         Ok(jid + 1)
     }
 
     fn create_per_node_files(&self, [mib, quota_change_mib]: [u32; 2], sequence: u64) -> Result<(), Error> {
         // An earlier attempt may have been interrupted.
         self.remove_temporary_files()?;
-        let block = self.geometry.block;
+        let block = self.state.geometry.block;
         let blocks = (u64::from(mib) << 20) >> block.shift();
         for name in PER_NODE_FILES {
             let file = self.create_system_file(&temporary_name(name))?;
@@ -93,8 +93,8 @@ impl FileSystem {
 
     /// Turns on data journaling for `file` and writes `record` at its start.
     fn write_record(&self, file: u64, record: &[u8]) -> Result<(), Error> {
-        self.set_flags(file, Flags::JDATA, Flags::JDATA)?;
-        self.write(file, 0, record)
+        self.files.set_flags(file, Flags::JDATA, Flags::JDATA)?;
+        self.files.write(file, 0, record)
     }
 
     /// Creates an empty regular file in the master directory and returns its inode number.
@@ -107,17 +107,17 @@ impl FileSystem {
             device: (0, 0),
             target: b"",
         };
-        let master = self.core()?.system_inodes.master;
-        Ok(self.create(master, name.as_bytes(), &new)?.ino)
+        let master = self.state.core()?.system_inodes.master;
+        Ok(self.files.create(master, name.as_bytes(), &new)?.ino)
     }
 
     fn remove_temporary_files(&self) -> Result<(), Error> {
-        let master = self.core()?.system_inodes.master;
+        let master = self.state.core()?.system_inodes.master;
         for name in PER_NODE_FILES {
-            match self.unlink(master, temporary_name(name).as_bytes(), false) {
+            match self.files.unlink(master, temporary_name(name).as_bytes(), false) {
                 Ok((left, _)) => {
-                    if !self.delete_unlinked(left)? {
-                        self.add_unlinked(left);
+                    if !self.files.delete_unlinked(left)? {
+                        self.unlinked.add(left);
                     }
                 }
                 Err(Error::Refused(Errno::NOENT)) => {}
@@ -130,9 +130,9 @@ impl FileSystem {
     /// Allocates and writes `mib` MiB of `file`. `content` initializes each zeroed block, given its logical
     /// number and disk address.
     fn fill(&self, file: u64, mib: u32, content: impl Fn(&mut [u8], u64, u64)) -> Result<(), Error> {
-        let (block, bytes) = (self.geometry.block, u64::from(mib) << 20);
-        self.allocate(file, 0..bytes, false)?;
-        let (_, extents) = self.extents(file)?;
+        let (block, bytes) = (self.state.geometry.block, u64::from(mib) << 20);
+        self.files.allocate(file, 0..bytes, false)?;
+        let (_, extents) = system_file_extents(self.files.runner(), file)?;
         let missing = Error::Refused(Errno::IO);
         let addresses =
             extents.iter().flat_map(|extent| extent.physical.map(|addr| addr..addr + extent.blocks));
@@ -146,7 +146,7 @@ impl FileSystem {
             for ((into, addr), at) in payload.chunks_mut(block.bytes()).zip(chunk).zip(first..) {
                 content(into, at, *addr);
             }
-            self.write(file, first << block.shift(), &payload)?;
+            self.files.write(file, first << block.shift(), &payload)?;
         }
         Ok(())
     }

@@ -8,10 +8,11 @@ use gfs2_format::rgrp_plan::{GROUP_MIB_MAX, GROUP_MIB_MIN, PlanError, RgrpRun, S
 use rustix::io::Errno;
 use zerocopy::IntoBytes;
 
+use super::Growth;
 use crate::error::{Attempt, Error};
-use crate::file_system::FileSystem;
 use crate::inode::attributes::Inode;
 use crate::inode::file::FileData;
+use crate::statfs::sync::sync_statfs;
 use crate::transaction::Transaction;
 
 /// The resource groups that growing the file system to the end of its device adds.
@@ -39,16 +40,16 @@ const ENTRIES_MAX: usize = 4096;
 /// Commits wait while this many new resource groups are written.
 const GROUPS_PER_FLUSH: usize = 32;
 
-impl FileSystem {
+impl Growth<'_> {
     /// Measures the device and plans the new resource groups, without changing anything.
     ///
     /// # Errors
-    /// If the device cannot be measured, or the file system has withdrawn.
+    /// If the device cannot be measured.
     pub fn plan_growth(&self, stripe: Stripe) -> Result<GrowthPlan, Error> {
-        let block = self.geometry.block;
-        let device = self.device.measure()? >> block.shift();
+        let block = self.state.geometry.block;
+        let device = self.state.device.measure()? >> block.shift();
         // Upstream leaves a gap of one block.
-        let begin = stripe.align(self.run(|tx| Ok(tx.core.rgrps.end()))? + 1);
+        let begin = stripe.align(self.files.runner().run(|tx| Ok(tx.core.rgrps.end()))? + 1);
         let min_blocks = (u64::from(GROUP_MIB_MIN) << 20) >> block.shift();
         let runs = device
             .checked_sub(begin)
@@ -63,12 +64,12 @@ impl FileSystem {
     /// Extends the file system to the end of its device.
     ///
     /// # Errors
-    /// EROFS; ENOSPC if no new resource group fits; or if the file system has withdrawn.
+    /// EROFS; ENOSPC if no new resource group fits.
     pub fn grow(&self, stripe: Stripe) -> Result<GrowthPlan, Error> {
-        let file = self.core()?.system_inodes.rindex;
-        let _guard = self.lock_inode_for_write(file)?;
+        let file = self.state.core()?.system_inodes.rindex;
+        let _guard = self.files.lock_inode_for_write(file)?;
         let growth = self.plan_growth(stripe)?;
-        if !self.core()?.is_writable() {
+        if !self.state.core()?.is_writable() {
             return Err(Error::Refused(Errno::ROFS));
         }
         let runs = growth.runs.ok_or(Error::Refused(Errno::NOSPC))?;
@@ -87,8 +88,8 @@ impl FileSystem {
             let end = Inode::new(tx, file).attributes()?.size;
             FileData::new(tx, file).preallocate(end..end + size_of::<RindexEntry>() as u64, true).map(drop)
         })?;
-        self.sync_statfs()?;
-        self.sync()?;
+        sync_statfs(self.files.runner(), self.glocks)?;
+        self.journal.sync()?;
         Ok(growth)
     }
 
@@ -100,23 +101,24 @@ impl FileSystem {
         file: u64,
         change: impl Fn(&mut Transaction<'_>) -> Attempt<()>,
     ) -> Result<(), Error> {
-        let after = self.run(|tx| {
+        let after = self.files.runner().run(|tx| {
             let before = tx.dinode(file)?;
             change(tx)?;
             let after = tx.dinode(file)?;
             tx.modify(file, BlockKind::Dinode)?.copy_from_slice(&before);
             Ok(after)
         })?;
-        self.write_in_place(file, &after)?;
-        self.core()?.rgrps.invalidate();
+        self.journal.write_in_place(file, &after)?;
+        self.state.core()?.rgrps.invalidate();
         Ok(())
     }
 
     /// Writes the headers and bitmaps of empty resource groups that `rindex` does not list yet.
     fn write_groups(&self, growth: &GrowthPlan, entries: &[RindexEntry]) -> Result<(), Error> {
-        let block = self.geometry.block;
+        let block = self.state.geometry.block;
         // The discard is only an optimization, so ignore a failure.
         let _ = self
+            .state
             .device
             .discard(growth.begin << block.shift(), (growth.device - growth.begin) << block.shift());
         let write_group = |(at, entry): (usize, &RindexEntry)| {
@@ -128,11 +130,12 @@ impl FileSystem {
                 bytes.extend_from_slice(BlockKind::ResourceBitmap.header(0).as_bytes());
             }
             bytes.resize(bytes.len().next_multiple_of(block.bytes()), 0);
-            self.device.write_at(&bytes, addr << block.shift())
+            self.state.device.write_at(&bytes, addr << block.shift())
         };
         let mut groups = entries.iter().enumerate().peekable();
         while groups.peek().is_some() {
-            self.write_unused_blocks(|| groups.by_ref().take(GROUPS_PER_FLUSH).try_for_each(write_group))?;
+            self.journal
+                .write_unused_blocks(|| groups.by_ref().take(GROUPS_PER_FLUSH).try_for_each(write_group))?;
         }
         Ok(())
     }

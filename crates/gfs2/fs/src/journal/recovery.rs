@@ -2,6 +2,8 @@
 
 use std::io;
 
+use block::Device;
+use gfs2_format::BlockSize;
 use gfs2_format::dinode::DINODE_BYTES;
 use gfs2_format::log::{LogHeader, UNMOUNT};
 use gfs2_format::quota::StatfsChange;
@@ -9,9 +11,9 @@ use zerocopy::big_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::error::Error;
-use crate::file_system::FileSystem;
 use crate::mount::error::OpenError;
 use crate::mount::system_files::NodeFiles;
+use crate::state::MountState;
 use crate::statfs::counters::add_counters;
 
 /// The content of the shared `statfs` file, followed by Lockstep's private markers beyond the end of the file.
@@ -45,10 +47,20 @@ impl MergeMarker {
     }
 }
 
-impl FileSystem {
+/// Recovers journals directly on the device. It takes no locks, and bypasses the cache.
+pub(crate) struct JournalReplay<'a> {
+    device: &'a dyn Device,
+    block: BlockSize,
+}
+
+impl<'a> JournalReplay<'a> {
+    pub fn new(state: &'a MountState) -> Self {
+        Self { device: &*state.device, block: state.geometry.block }
+    }
+
     /// Replays a journal unless it is clean, and returns its newest log header.
-    pub(crate) fn replay(&self, node: &NodeFiles, is_spectator: bool) -> Result<LogHeader, OpenError> {
-        let last = node.journal.find_head(&*self.device)?;
+    pub fn replay(&self, node: &NodeFiles, is_spectator: bool) -> Result<LogHeader, OpenError> {
+        let last = node.journal.find_head(self.device)?;
         if last.flags.get() & UNMOUNT != 0 {
             return Ok(last);
         }
@@ -56,7 +68,7 @@ impl FileSystem {
         if is_spectator {
             return Err(OpenError::Dirty(jid));
         }
-        let done = node.journal.replay(&*self.device, &last)?;
+        let done = node.journal.replay(self.device, &last)?;
         tracing::info!(
             jid,
             replayed = done.replayed,
@@ -70,14 +82,14 @@ impl FileSystem {
     /// Merges a journal's statfs changes into the `statfs` file, marks the journal clean, and returns its new
     /// header. The caller must hold the `statfs` glock exclusively and have replayed all journals, since any
     /// of them may contain that file.
-    pub(crate) fn finish_recovery(
+    pub fn finish_recovery(
         &self,
         node: &NodeFiles,
         statfs: u64,
         last: &LogHeader,
     ) -> Result<LogHeader, OpenError> {
         self.recover_statfs(node, statfs, last).map_err(Error::from)?;
-        Ok(node.journal.mark_clean(&*self.device, last)?)
+        Ok(node.journal.mark_clean(self.device, last)?)
     }
 
     fn recover_statfs(&self, node: &NodeFiles, statfs: u64, last: &LogHeader) -> io::Result<()> {
@@ -100,11 +112,7 @@ impl FileSystem {
     /// Orders dirty journals for recovery. The `statfs` file has a marker that names the journal whose statfs
     /// changes were merged last. That journal comes first, so that it is marked clean before the marker is
     /// overwritten.
-    pub(crate) fn sort_for_recovery(
-        &self,
-        dirty: &mut [(NodeFiles, LogHeader)],
-        statfs: u64,
-    ) -> Result<(), Error> {
+    pub fn sort_for_recovery(&self, dirty: &mut [(NodeFiles, LogHeader)], statfs: u64) -> Result<(), Error> {
         let latest = self.read_master_statfs(statfs)?.last_merged;
         dirty.sort_by_key(|(node, last)| MergeMarker::new(node, last) != latest);
         Ok(())
@@ -118,6 +126,6 @@ impl FileSystem {
 
     /// The device offset in bytes of a stuffed file's content.
     fn content_offset(&self, ino: u64) -> u64 {
-        (ino << self.geometry.block.shift()) + DINODE_BYTES as u64
+        (ino << self.block.shift()) + DINODE_BYTES as u64
     }
 }

@@ -7,53 +7,82 @@
 //!   node does not release a glock that it was granted during recovery.
 //! - Otherwise each node tries all journals itself, under the mount lock, as nodes of the first release do.
 
+mod withdraw;
+
 use std::sync::Arc;
 
 use gfs2_format::log::{LogHeader, UNMOUNT};
 use rustix::io::Errno;
-use threads::{Mutex, MutexGuard};
+use threads::Mutex;
 
+use crate::background::Background;
 use crate::error::Error;
-use crate::file_system::FileSystem;
+use crate::glock::manager::GlockManager;
 use crate::glock::name::{LockKind, LockMode, LockName};
+use crate::journal::recovery::JournalReplay;
+use crate::journal::writer::JournalWriter;
 use crate::lock_dlm::LockDlm;
 use crate::lock_dlm::control::CONTROL_POLL_INTERVAL;
 use crate::lock_dlm::recovery::PendingRecovery;
 use crate::mount::error::OpenError;
-use crate::mount::system_files::{NodeFiles, SystemFiles};
+use crate::mount::system_files::{NodeFiles, SystemFiles, read_system_files};
+use crate::state::MountState;
+use crate::unlinked::UnlinkedInodes;
 
-/// The journals that this node has replayed but not yet merged, with their newest log headers.
-///
-/// Invariant: this node holds their journal locks. The mutex also serializes all use of other nodes' journal
-/// locks, which belong to the node and not to a thread.
-#[derive(Default)]
-pub(crate) struct ReplayedJournals(Mutex<Vec<(NodeFiles, LogHeader)>>);
-
-impl ReplayedJournals {
-    fn lock(&self) -> MutexGuard<'_, Vec<(NodeFiles, LogHeader)>> {
-        self.0.lock()
-    }
+/// Recovers other nodes' journals, and has this node's own recovered after a withdraw.
+pub(crate) struct Recovery {
+    state: Arc<MountState>,
+    journal: Arc<JournalWriter>,
+    glocks: Arc<GlockManager>,
+    unlinked: Arc<UnlinkedInodes>,
+    background: Arc<Background>,
+    /// This node must not write, not even to replay a journal.
+    is_spectator: bool,
+    /// The journals that this node has replayed but not yet merged, with their newest log headers.
+    ///
+    /// Invariant: this node holds their journal locks. The mutex also serializes all use of other nodes' journal
+    /// locks, which belong to the node and not to a thread.
+    replayed: Mutex<Vec<(NodeFiles, LogHeader)>>,
+    /// Held by the thread that leaves the lockspace, so that no other thread leaves earlier.
+    departure: Mutex<()>,
 }
 
-impl FileSystem {
-    /// Starts the thread that recovers journals after each change of members, and then unblocks glocks.
-    pub(crate) fn start_recovery_thread(self: &Arc<Self>, dlm: &Arc<LockDlm>) {
-        let dlm = Arc::clone(dlm);
-        self.spawn("gfs2-control", move |fs| {
-            while let Ok(recovery) = dlm.next_recovery() {
-                let recovered = if dlm.has_kernel_peers() {
-                    fs.recover_through_control_lock(&dlm, &recovery)
-                } else {
-                    fs.recover_under_mount_lock(&dlm, &recovery, false).map(|()| fs.rescan_for_unlinked())
-                };
-                recovered.map_err(|why| fs.recovery_failed(why))?;
-            }
-            Ok(())
-        });
+impl Recovery {
+    pub fn new(
+        state: Arc<MountState>,
+        journal: Arc<JournalWriter>,
+        glocks: Arc<GlockManager>,
+        unlinked: Arc<UnlinkedInodes>,
+        background: Arc<Background>,
+        is_spectator: bool,
+    ) -> Self {
+        Self {
+            state,
+            journal,
+            glocks,
+            unlinked,
+            background,
+            is_spectator,
+            replayed: Mutex::default(),
+            departure: Mutex::default(),
+        }
+    }
+
+    /// Recovers journals after each change of members, and then unblocks glocks. Ends with the connection to the lock manager.
+    pub fn run(&self, dlm: &LockDlm) -> Result<(), Error> {
+        while let Ok(recovery) = dlm.next_recovery() {
+            let recovered = if dlm.has_kernel_peers() {
+                self.recover_through_control_lock(dlm, &recovery)
+            } else {
+                self.recover_under_mount_lock(dlm, &recovery, false).map(|()| self.unlinked.rescan())
+            };
+            recovered.map_err(|why| self.recovery_failed(why))?;
+        }
+        Ok(())
     }
 
     /// Recovers every unused journal, and unblocks glocks. With `takes_own`, also locks and recovers this node's.
-    pub(crate) fn recover_under_mount_lock(
+    pub fn recover_under_mount_lock(
         &self,
         dlm: &LockDlm,
         recovery: &PendingRecovery,
@@ -64,7 +93,7 @@ impl FileSystem {
         let files = self.current_system_files()?;
         // Lock `statfs` before examining the journals. If a failed node held it, that node's journal is
         // replayed below, and no later failure can affect the file.
-        let statfs = self.acquire_for_recovery(dlm, LockName::inode(files.statfs))?;
+        let statfs = self.glocks.acquire_for_recovery(dlm, LockName::inode(files.statfs))?;
         if takes_own {
             self.take_own_journal(dlm, &files)?;
         }
@@ -79,7 +108,7 @@ impl FileSystem {
     /// Replays the journals that the control lock lists, and unblocks glocks once it lists none
     /// (`gfs2_control_func`). Returns early if the members change again.
     fn recover_through_control_lock(
-        self: &Arc<Self>,
+        &self,
         dlm: &LockDlm,
         recovery: &PendingRecovery,
     ) -> Result<(), OpenError> {
@@ -99,41 +128,41 @@ impl FileSystem {
             threads::sleep(CONTROL_POLL_INTERVAL);
         }
         if has_departures {
-            self.queue_work(Self::recover_in_background);
+            self.background.queue_work(|fs| fs.recovery().recover_in_background());
         }
         Ok(())
     }
 
     /// Completes all recoveries that no other node is working on, including those that a failed node had begun,
     /// and looks for the unlinked inodes that failed nodes left.
-    pub(crate) fn recover_in_background(self: &Arc<Self>) -> Result<(), Error> {
-        let Some(dlm) = self.cluster.dlm().filter(|_| !self.cluster.is_spectator()) else { return Ok(()) };
+    pub fn recover_in_background(&self) -> Result<(), Error> {
+        let Some(dlm) = self.state.dlm().filter(|_| !self.is_spectator) else { return Ok(()) };
         self.merge_replayed_journals()?;
         self.current_system_files()
             .and_then(|files| self.replay_unused_journals(dlm, &files))
             .map_err(|why| self.recovery_failed(why))?;
         self.merge_replayed_journals()?;
-        self.rescan_for_unlinked();
+        self.unlinked.rescan();
         Ok(())
     }
 
     /// Replays the journal of a node that has withdrawn.
-    pub(crate) fn recover_withdrawn_node(self: &Arc<Self>) -> Result<(), Error> {
+    pub fn recover_withdrawn_node(&self) -> Result<(), Error> {
         // A node that is still waiting to mount would keep the journal locked, and never report it as recovered.
-        let recovered = self.cluster.dlm().map_or(Ok(()), LockDlm::wait_for_recovery);
-        recovered.map_err(|errno| self.lock_module_failed(errno))?;
+        let recovered = self.state.dlm().map_or(Ok(()), LockDlm::wait_for_recovery);
+        recovered.map_err(|errno| self.state.lock_module_failed(errno))?;
         self.recover_in_background()
     }
 
     /// Locks this node's journal until unmount, and replays it if its previous user failed.
-    pub(crate) fn take_own_journal(&self, dlm: &LockDlm, files: &SystemFiles) -> Result<(), OpenError> {
+    pub fn take_own_journal(&self, dlm: &LockDlm, files: &SystemFiles) -> Result<(), OpenError> {
         let own = files.node(dlm.journal_id())?;
         dlm.lock(LockName::journal(own.journal.jid), LockMode::Exclusive)?;
         self.replay_locked_journal(own, &mut self.replayed.lock()).map(drop)
     }
 
     /// Replays every other journal that no node has locked.
-    pub(crate) fn replay_unused_journals(&self, dlm: &LockDlm, files: &SystemFiles) -> Result<(), OpenError> {
+    pub fn replay_unused_journals(&self, dlm: &LockDlm, files: &SystemFiles) -> Result<(), OpenError> {
         files.nodes.iter().try_for_each(|node| self.try_replay(dlm, node).map(drop))
     }
 
@@ -146,8 +175,8 @@ impl FileSystem {
         let mut recovered: Vec<u32> = Vec::new();
         for jid in listed {
             // A node whose slot has no journal cannot have mounted.
-            let recover = |node: &NodeFiles| match self.cluster.is_spectator() {
-                true => Ok(node.journal.find_head(&*self.device)?.flags.get() & UNMOUNT != 0),
+            let recover = |node: &NodeFiles| match self.is_spectator {
+                true => Ok(node.journal.find_head(&*self.state.device)?.flags.get() & UNMOUNT != 0),
                 false => self.try_replay(dlm, node),
             };
             if files.nodes.get(*jid as usize).map_or(Ok(true), recover)? {
@@ -161,7 +190,7 @@ impl FileSystem {
     fn try_replay(&self, dlm: &LockDlm, node: &NodeFiles) -> Result<bool, OpenError> {
         let jid = node.journal.jid;
         let mut replayed = self.replayed.lock();
-        self.check_not_withdrawn()?;
+        self.state.check_not_withdrawn()?;
         if jid == dlm.journal_id() || replayed.iter().any(|(node, _)| node.journal.jid == jid) {
             return Ok(true);
         }
@@ -180,26 +209,26 @@ impl FileSystem {
         node: &NodeFiles,
         replayed: &mut Vec<(NodeFiles, LogHeader)>,
     ) -> Result<bool, OpenError> {
-        let last = self.replay(node, self.cluster.is_spectator())?;
+        let last = JournalReplay::new(&self.state).replay(node, self.is_spectator)?;
         let is_dirty = last.flags.get() & UNMOUNT == 0;
         if is_dirty {
-            replayed.push((node.clone(), node.journal.mark_replayed(&*self.device, &last)?));
+            replayed.push((node.clone(), node.journal.mark_replayed(&*self.state.device, &last)?));
         }
         Ok(is_dirty)
     }
 
     /// Beside kernel nodes, merges the statfs changes of the journals that this node has replayed, and marks them
     /// clean. Waits until glocks are unblocked.
-    pub(crate) fn merge_replayed_journals(&self) -> Result<(), Error> {
-        let Some(dlm) = self.cluster.dlm().filter(|dlm| dlm.has_kernel_peers()) else { return Ok(()) };
+    pub fn merge_replayed_journals(&self) -> Result<(), Error> {
+        let Some(dlm) = self.state.dlm().filter(|dlm| dlm.has_kernel_peers()) else { return Ok(()) };
         if self.replayed.lock().is_empty() {
             return Ok(());
         }
-        let statfs = self.core()?.system_inodes.statfs;
-        let holder = self.acquire_for_recovery(dlm, LockName::inode(statfs))?;
+        let statfs = self.state.core()?.system_inodes.statfs;
+        let holder = self.glocks.acquire_for_recovery(dlm, LockName::inode(statfs))?;
         self.merge_under_statfs_glock(dlm, statfs).map_err(|why| self.recovery_failed(why))?;
         drop(holder);
-        self.release_statfs_glock();
+        self.glocks.release_statfs_glock();
         Ok(())
     }
 
@@ -209,11 +238,12 @@ impl FileSystem {
             return Ok(());
         }
         // The merge bypasses the cache and the journal, which may have this node's changes of the file.
-        self.flush_and_checkpoint()?;
-        self.core()?.evict(statfs);
-        self.sort_for_recovery(&mut replayed, statfs)?;
+        self.journal.flush_and_checkpoint()?;
+        self.state.core()?.evict(statfs);
+        let steps = JournalReplay::new(&self.state);
+        steps.sort_for_recovery(&mut replayed, statfs)?;
         for (node, last) in replayed.drain(..) {
-            self.finish_recovery(&node, statfs, &last)?;
+            steps.finish_recovery(&node, statfs, &last)?;
             if node.journal.jid != dlm.journal_id() {
                 dlm.unlock(LockName::journal(node.journal.jid))?;
             }
@@ -222,26 +252,26 @@ impl FileSystem {
     }
 
     /// Lets other nodes recover this node's journal, and those that it was recovering. It must have stopped writing.
-    pub(crate) fn release_journal_locks(&self, dlm: &LockDlm) -> Result<(), Errno> {
+    fn release_journal_locks(&self, dlm: &LockDlm) -> Result<(), Errno> {
         let mut replayed = self.replayed.lock();
         replayed.clear();
         dlm.unlock_all(LockKind::Journal)
     }
 
     /// Blocks until every journal is clean. All running nodes must be frozen.
-    pub(crate) fn wait_for_clean_journals(&self, dlm: &LockDlm) -> Result<(), Error> {
-        dlm.wait_for_recovery().map_err(|errno| self.lock_module_failed(errno))?;
+    pub fn wait_for_clean_journals(&self, dlm: &LockDlm) -> Result<(), Error> {
+        dlm.wait_for_recovery().map_err(|errno| self.state.lock_module_failed(errno))?;
         for node in self.current_system_files().map_err(|why| self.recovery_failed(why))?.nodes {
             while node
                 .journal
-                .find_head(&*self.device)
+                .find_head(&*self.state.device)
                 .map_err(|why| self.recovery_failed(why.into()))?
                 .flags
                 .get()
                 & UNMOUNT
                 == 0
             {
-                self.check_not_withdrawn()?;
+                self.state.check_not_withdrawn()?;
                 threads::sleep(CONTROL_POLL_INTERVAL);
             }
         }
@@ -250,14 +280,14 @@ impl FileSystem {
 
     /// A failed node may have used a journal that was added after this node mounted.
     fn current_system_files(&self) -> Result<SystemFiles, OpenError> {
-        let master = self.core()?.system_inodes.master;
-        self.read_system_files(master)
+        let master = self.state.core()?.system_inodes.master;
+        read_system_files(&self.state, master)
     }
 
     fn recovery_failed(&self, why: OpenError) -> Error {
         match why {
-            OpenError::LockModule(errno) => self.lock_module_failed(errno),
-            why => self.withdraw(why.to_string()),
+            OpenError::LockModule(errno) => self.state.lock_module_failed(errno),
+            why => self.state.withdraw(why.to_string()),
         }
     }
 }

@@ -26,7 +26,7 @@ pub fn check_sector_size(device: &dyn Device, sector_bytes: u64) -> Result<(), O
     if block_bytes < sector_bytes { Err(OpenError::BlockSize { block_bytes, sector_bytes }) } else { Ok(()) }
 }
 
-pub(super) fn read_superblock(device: &dyn Device) -> Result<Superblock, OpenError> {
+pub(crate) fn read_superblock(device: &dyn Device) -> Result<Superblock, OpenError> {
     let mut bytes = vec![0; 4096];
     if device.size_bytes() < SUPERBLOCK_OFFSET + bytes.len() as u64 {
         return Err(OpenError::NotGfs2(Malformed::new("superblock", "place", "beyond the end", "64 KiB")));

@@ -6,16 +6,14 @@ use std::os::fd::BorrowedFd;
 use gfs2_format::dinode::Flags;
 use rustix::io::Errno;
 
+use super::FileRequest;
 use crate::error::Error;
-use crate::file_system::FileSystem;
 use crate::glock::iopen::IopenBusy;
 use crate::glock::name::LockMode;
 use crate::handover::{HandoverKey, HandoverStore};
-use crate::inode::attributes::Attributes;
-use crate::inode::attributes::Inode;
+use crate::inode::attributes::{Attributes, Inode};
 use crate::inode::bmap::BlockMap;
-use crate::inode::file::FileData;
-use crate::inode::file::{ReadSegment, SIZE_MAX, Seek};
+use crate::inode::file::{FileData, ReadSegment, SIZE_MAX, Seek};
 use crate::inode::io_lock::WHOLE_FILE;
 use crate::quota::charge::QuotaRecords;
 use crate::transaction::data_write::WriteMode;
@@ -37,7 +35,7 @@ pub struct ReadExtent {
     pub holes: Vec<Range<u64>>,
 }
 
-impl FileSystem {
+impl FileRequest<'_> {
     /// Sets the chattr(1) flags selected by `mask` to their values in `wanted`.
     ///
     /// # Errors
@@ -49,12 +47,12 @@ impl FileSystem {
             && self.attributes(ino)?.flags.contains(Flags::JDATA);
         if leaves_journal {
             // Data now bypasses the journal, so no older copy may remain there for a replay to restore.
-            self.flush_and_checkpoint()?;
+            self.journal.flush_and_checkpoint()?;
         } else if mask.contains(Flags::JDATA) && wanted.contains(Flags::JDATA) {
             // Journaled data is read from the disk, so none of the file's blocks may be dirty.
-            self.commit()?;
+            self.journal.sync()?;
         }
-        self.run(|tx| {
+        self.runner.run(|tx| {
             if leaves_journal {
                 BlockMap::new(tx, ino).evict_journaled_data()?;
             }
@@ -85,7 +83,7 @@ impl FileSystem {
         self.read_locked(ino, offset, into, bypass)
     }
 
-    pub(crate) fn read_locked(
+    pub(super) fn read_locked(
         &self,
         ino: u64,
         offset: u64,
@@ -94,7 +92,7 @@ impl FileSystem {
     ) -> Result<ReadExtent, Error> {
         let mut rest = into;
         let (mut done, mut holes) = (0, Vec::new());
-        for segment in self.run(|tx| FileData::new(tx, ino).plan_read(offset, rest.len()))? {
+        for segment in self.runner.run(|tx| FileData::new(tx, ino).plan_read(offset, rest.len()))? {
             let len = match &segment {
                 ReadSegment::Bytes(bytes) => bytes.len(),
                 ReadSegment::Disk { len, .. } | ReadSegment::Zeroes(len) => *len,
@@ -103,9 +101,9 @@ impl FileSystem {
             match segment {
                 ReadSegment::Bytes(bytes) => here.copy_from_slice(&bytes),
                 ReadSegment::Disk { offset, .. } => {
-                    let disk = self.device.descriptor_for(offset, len);
+                    let disk = self.state.device.descriptor_for(offset, len);
                     if !disk.is_some_and(|disk| bypass(disk, offset, done..done + len)) {
-                        self.device.read_at(here, offset)?;
+                        self.state.device.read_at(here, offset)?;
                     }
                 }
                 ReadSegment::Zeroes(_) => {
@@ -127,9 +125,6 @@ impl FileSystem {
     }
 
     /// Like `write`. With `WriteMode::Direct`, data that replaces committed data is on the disk when this returns.
-    ///
-    /// # Errors
-    /// The same.
     pub fn write_in_mode(&self, ino: u64, offset: u64, payload: &[u8], mode: WriteMode) -> Result<(), Error> {
         if payload.is_empty() {
             return Ok(());
@@ -140,7 +135,7 @@ impl FileSystem {
 
     fn write_locked(&self, ino: u64, offset: u64, payload: &[u8], mode: WriteMode) -> Result<(), Error> {
         self.prepare_extension(ino, offset)?;
-        self.run_with(payload, mode, |tx| FileData::new(tx, ino).plan_write(offset, payload))
+        self.runner.run_with(payload, mode, |tx| FileData::new(tx, ino).plan_write(offset, payload))
     }
 
     /// Atomically appends all of `payload` to the file, and returns the offset at which it was written.
@@ -151,20 +146,21 @@ impl FileSystem {
         self.append_reporting(ino, payload, |_| {})
     }
 
-    /// Executes the WRITE with the ID `request`, or completes it if a previous daemon began it. Appends if `offset`
-    /// is `None`, and returns the offset. Remove `HandoverKey::Written` after the reply, and hold a `ReplyGuard`
-    /// so that no other node changes the file before the outcome is recorded.
+    /// Executes a WRITE, or completes it if a previous daemon began it. Appends if `offset`
+    /// is `None`, and returns the offset. Remove `HandoverKey::Written` after the reply. The request must have an ID,
+    /// and protect its reply, so that no other node changes the file before the outcome is recorded.
     ///
     /// # Errors
     /// ENOSPC, EDQUOT, EFBIG or EPERM, in which case nothing was written.
     pub fn write_once(
         &self,
-        (request, handover): (u64, &dyn HandoverStore),
+        handover: &dyn HandoverStore,
         ino: u64,
         offset: Option<u64>,
         payload: &[u8],
         mode: WriteMode,
     ) -> Result<u64, Error> {
+        let request = self.runner.request_id().expect("the request has an ID");
         if let Some(offset) = handover.get(HandoverKey::Written(request)) {
             return Ok(offset);
         }
@@ -189,26 +185,21 @@ impl FileSystem {
     }
 
     /// The number of bytes that the owner of an inode can still allocate, within the free space and the quotas.
-    ///
-    /// # Errors
-    /// If the file system has withdrawn.
     pub fn room_for(&self, ino: u64) -> Result<u64, Error> {
         let inode = self.attributes(ino)?;
         self.room_for_owner(inode.uid, inode.gid)
     }
 
     /// Like `room_for`, but takes no inode's glock.
-    ///
-    /// # Errors
-    /// The same.
     pub fn room_for_owner(&self, uid: u32, gid: u32) -> Result<u64, Error> {
-        let allowed = self.run(|tx| QuotaRecords::new(tx).blocks_within_quota(uid, gid))?;
-        Ok(self.statfs()?.free.min(allowed) << self.geometry.block.shift())
+        let allowed = self.runner.run(|tx| QuotaRecords::new(tx).blocks_within_quota(uid, gid))?;
+        let block = self.state.geometry.block;
+        Ok(self.state.core()?.statfs.statistics(block).free.min(allowed) << block.shift())
     }
 
     /// Drops the inode's block reservation. Call it when the file is closed.
     pub fn release_reservation(&self, ino: u64) {
-        if let Ok(mut core) = self.core() {
+        if let Ok(mut core) = self.state.core() {
             core.rgrps.reservations.remove(ino);
         }
     }
@@ -220,7 +211,7 @@ impl FileSystem {
     pub fn resize(&self, ino: u64, size: u64) -> Result<Attributes, Error> {
         let _guard = self.lock_inode_for_write(ino)?;
         self.prepare_extension(ino, size)?;
-        self.run(|tx| FileData::new(tx, ino).resize(size))?;
+        self.runner.run(|tx| FileData::new(tx, ino).resize(size))?;
         self.finish_truncate(ino)?;
         self.attributes(ino)
     }
@@ -230,10 +221,11 @@ impl FileSystem {
     /// unwritten.
     fn prepare_extension(&self, ino: u64, until: u64) -> Result<(), Error> {
         let size = self.finish_truncate(ino)?;
-        let mut start = self.geometry.blocks(size).saturating_mul(self.geometry.block.bytes() as u64);
+        let mut start =
+            self.state.geometry.blocks(size).saturating_mul(self.state.geometry.block.bytes() as u64);
         // The caller refuses an offset beyond the limit.
         while start < until && until <= SIZE_MAX {
-            start = self.run(|tx| FileData::new(tx, ino).zero_preallocated(start..until))?;
+            start = self.runner.run(|tx| FileData::new(tx, ino).zero_preallocated(start..until))?;
         }
         Ok(())
     }
@@ -243,8 +235,8 @@ impl FileSystem {
     fn finish_truncate(&self, ino: u64) -> Result<u64, Error> {
         let attributes = self.attributes(ino)?;
         if attributes.flags.contains(Flags::TRUNCATING) {
-            self.free_range(ino, self.geometry.blocks(attributes.size)..u64::MAX)?;
-            self.run(|tx| FileData::new(tx, ino).end_truncate())?;
+            self.free_range(ino, self.state.geometry.blocks(attributes.size)..u64::MAX)?;
+            self.runner.run(|tx| FileData::new(tx, ino).end_truncate())?;
         }
         Ok(attributes.size)
     }
@@ -253,7 +245,7 @@ impl FileSystem {
         let mut end = range.end;
         while end > range.start {
             end = self.in_steps(|steps| {
-                self.run(|tx| BlockMap::new(tx, ino).free_range(range.start..end, steps))
+                self.runner.run(|tx| BlockMap::new(tx, ino).free_range(range.start..end, steps))
             })?;
         }
         Ok(())
@@ -281,7 +273,7 @@ impl FileSystem {
         self.prepare_extension(ino, if keeps_size { 0 } else { range.end })?;
         let mut start = range.start;
         while start < range.end {
-            start = self.run(|tx| FileData::new(tx, ino).preallocate(start..range.end, keeps_size))?;
+            start = self.runner.run(|tx| FileData::new(tx, ino).preallocate(start..range.end, keeps_size))?;
         }
         Ok(())
     }
@@ -292,7 +284,7 @@ impl FileSystem {
     /// EPERM.
     pub fn punch_hole(&self, ino: u64, range: Range<u64>) -> Result<(), Error> {
         let _guard = self.lock_inode_for_write(ino)?;
-        let blocks = self.run(|tx| FileData::new(tx, ino).begin_punch_hole(range.clone()))?;
+        let blocks = self.runner.run(|tx| FileData::new(tx, ino).begin_punch_hole(range.clone()))?;
         self.free_range(ino, blocks)
     }
 
@@ -302,7 +294,7 @@ impl FileSystem {
     /// ENXIO if `offset` is at or beyond the end of the file, or no data follows.
     pub fn seek(&self, ino: u64, offset: u64, wanted: Seek) -> Result<u64, Error> {
         let _guard = self.lock_inode(ino, WHOLE_FILE, LockMode::Shared)?;
-        self.run(|tx| FileData::new(tx, ino).seek(offset, wanted))
+        self.runner.run(|tx| FileData::new(tx, ino).seek(offset, wanted))
     }
 
     /// Returns the address of a file's block on the device. Holes and journaled data have none.
@@ -311,21 +303,21 @@ impl FileSystem {
     /// If the inode is not a regular file.
     pub fn block_address(&self, ino: u64, block: u64) -> Result<Option<u64>, Error> {
         let _guard = self.lock_inode(ino, WHOLE_FILE, LockMode::Shared)?;
-        self.run(|tx| FileData::new(tx, ino).block_address(block))
+        self.runner.run(|tx| FileData::new(tx, ino).block_address(block))
     }
 
     /// Frees an unlinked inode that is not open on this node; any other inode is left unchanged. Returns false if
     /// a node still references it. Another node that does so takes over the deletion.
-    ///
-    /// # Errors
-    /// If the file system has withdrawn.
     pub fn delete_unlinked(&self, ino: u64) -> Result<bool, Error> {
         Ok(self.attempt_deletion(ino)?.is_ok())
     }
 
     pub(crate) fn attempt_deletion(&self, ino: u64) -> Result<Result<(), IopenBusy>, Error> {
-        let is_gone =
-            || Ok::<bool, Error>(self.is_shared() && !self.run(|tx| Inode::new(tx, ino).is_unlinked())?);
+        let is_gone = || {
+            Ok::<bool, Error>(
+                self.state.is_shared() && !self.runner.run(|tx| Inode::new(tx, ino).is_unlinked())?,
+            )
+        };
         // Another node may have deleted the inode and reused its address. Do not disturb the new inode's users.
         if is_gone()? {
             return Ok(Ok(()));
@@ -334,18 +326,18 @@ impl FileSystem {
         if is_gone()? {
             return Ok(Ok(()));
         }
-        if let Err(busy) = self.try_lock_iopen_exclusive(ino)? {
+        if let Err(busy) = self.glocks.try_lock_iopen_exclusive(ino)? {
             return Ok(Err(busy));
         }
         let freed = loop {
-            match self.in_steps(|steps| self.run(|tx| Inode::new(tx, ino).free_inode(steps))) {
+            match self.in_steps(|steps| self.runner.run(|tx| Inode::new(tx, ino).free_inode(steps))) {
                 Ok(false) => {}
                 freed => break freed,
             }
         };
-        let forgotten = self.core()?.forget_write_failure(ino);
+        let forgotten = self.state.core()?.forget_write_failure(ino);
         drop(guard);
-        self.release_iopen(ino)?;
+        self.glocks.release_iopen(ino)?;
         forgotten?;
         freed.map(|_| Ok(()))
     }

@@ -6,29 +6,42 @@ use std::ops::Range;
 
 use gfs2_format::dinode::Flags;
 
+use super::FileRequest;
 use crate::error::Error;
-use crate::file_system::FileSystem;
 use crate::glock::holder::GlockHolders;
 use crate::glock::name::LockMode;
 use crate::inode::io_lock::{IoGuard, WHOLE_FILE};
-use crate::mount::quiesce::Writer;
 use crate::transaction::gate::WriteGate;
 
 type WriteGuards<'a> = (IoGuard<'a>, Writer<'a>, GlockHolders<'a>);
 
-impl FileSystem {
+/// Delays a freeze of a shared mount until dropped (`sb_start_write`).
+pub(crate) struct Writer<'a>(Option<&'a FileRequest<'a>>);
+
+impl Drop for Writer<'_> {
+    fn drop(&mut self) {
+        let Some(request) = self.0 else { return };
+        request.is_writer.set(false);
+        if request.state.core_unchecked().gate.remove_writer() {
+            request.state.notify_gate_changed();
+        }
+    }
+}
+
+impl FileRequest<'_> {
     /// The logical blocks that `len` bytes at `offset` touch.
-    pub(crate) fn blocks_of(&self, offset: u64, len: usize) -> Range<u64> {
-        offset >> self.geometry.block.shift()..self.geometry.blocks(offset.saturating_add(len as u64))
+    pub(super) fn blocks_of(&self, offset: u64, len: usize) -> Range<u64> {
+        offset >> self.state.geometry.block.shift()
+            ..self.state.geometry.blocks(offset.saturating_add(len as u64))
     }
 
-    pub(crate) fn lock_inode(
+    pub(super) fn lock_inode(
         &self,
         ino: u64,
         blocks: Range<u64>,
         mode: LockMode,
     ) -> Result<(IoGuard<'_>, GlockHolders<'_>), Error> {
-        let holders = self.acquire_inode_glock(ino, mode)?;
+        let holders = self.runner.glocks().acquire_inode(ino, mode)?;
         Ok((self.io_locks.lock(ino, blocks, mode), holders))
     }
 
@@ -59,9 +72,11 @@ impl FileSystem {
     /// A write beyond the end of the file also unstuffs or zeroes the blocks from that end on, and any write
     /// completes an interrupted truncation.
     fn blocks_changed_by_write(&self, ino: u64, blocks: &Range<u64>) -> Result<Range<u64>, Error> {
-        let dinode = self.core()?.cached_dinode(ino);
+        let dinode = self.state.core()?.cached_dinode(ino);
         Ok(match dinode.filter(|dinode| !dinode.flags().contains(Flags::TRUNCATING)) {
-            Some(dinode) => blocks.start.min(dinode.size.get() >> self.geometry.block.shift())..blocks.end,
+            Some(dinode) => {
+                blocks.start.min(dinode.size.get() >> self.state.geometry.block.shift())..blocks.end
+            }
             None => WHOLE_FILE,
         })
     }
@@ -71,12 +86,22 @@ impl FileSystem {
     fn begin_inode_write(&self, ino: u64) -> Result<(Writer<'_>, GlockHolders<'_>), Error> {
         loop {
             // Count the writer only afterwards: a frozen node cannot release the glock of a file with dirty pages.
-            let holders = self.acquire_inode_glock(ino, LockMode::Exclusive)?;
+            let holders = self.runner.glocks().acquire_inode(ino, LockMode::Exclusive)?;
             if let Some(writer) = self.try_begin_write()? {
                 return Ok((writer, holders));
             }
             drop(holders);
-            self.wait_for_gate(WriteGate::admits_writers)?;
+            self.state.wait_for_gate(WriteGate::admits_writers)?;
         }
+    }
+
+    /// Begins an operation of several transactions. Returns `None` if a shared mount is frozen or freezing.
+    fn try_begin_write(&self) -> Result<Option<Writer<'_>>, Error> {
+        if !self.state.is_shared() || self.is_writer.get() {
+            return Ok(Some(Writer(None)));
+        }
+        let is_admitted = self.state.core()?.gate.try_add_writer();
+        self.is_writer.set(is_admitted);
+        Ok(is_admitted.then(|| Writer(Some(self))))
     }
 }

@@ -3,44 +3,27 @@
 use gfs2_format::xattr::Namespace;
 use rustix::io::Errno;
 
+use super::FileRequest;
 use crate::error::{Abort, Error};
-use crate::file_system::FileSystem;
 use crate::glock::name::{LockMode, LockName};
-use crate::inode::attributes::Inode;
-use crate::inode::attributes::{AttributeChanges, Attributes, NewInode};
+use crate::inode::attributes::{AttributeChanges, Attributes, Inode, NewInode};
 use crate::inode::directory::Directory;
 use crate::inode::directory::listing::DirectoryEntry;
-use crate::inode::namespace::DirectoryTree;
-use crate::inode::namespace::RenameMode;
-use crate::inode::xattr::SetXattrMode;
-use crate::inode::xattr::Xattrs;
+use crate::inode::namespace::{DirectoryTree, RenameMode};
+use crate::inode::xattr::{SetXattrMode, Xattrs};
 use crate::rgrp::allocate::Allocator;
 use crate::transaction::Transaction;
 
-impl FileSystem {
-    /// Returns the inode number of the root directory.
-    ///
-    /// # Errors
-    /// If the file system has withdrawn.
-    pub fn root(&self) -> Result<u64, Error> {
-        Ok(self.core()?.root)
-    }
-
+impl FileRequest<'_> {
     /// Returns the attributes of `ino`, which must be an allocated inode.
-    ///
-    /// # Errors
-    /// If the file system has withdrawn, which makes every other operation fail too.
     pub fn attributes(&self, ino: u64) -> Result<Attributes, Error> {
-        self.run(|tx| Inode::new(tx, ino).attributes())
+        self.runner.run(|tx| Inode::new(tx, ino).attributes())
     }
 
     /// Like `attributes`, for a caller that is about to change the inode. It takes the glock in exclusive mode at once,
     /// which saves a conversion.
-    ///
-    /// # Errors
-    /// If the file system has withdrawn.
     pub fn attributes_for_change(&self, ino: u64) -> Result<Attributes, Error> {
-        self.run(|tx| {
+        self.runner.run(|tx| {
             tx.require_glocks(&[(LockName::inode(ino), LockMode::Exclusive)])?;
             Inode::new(tx, ino).attributes()
         })
@@ -51,8 +34,8 @@ impl FileSystem {
     /// # Errors
     /// ESTALE if there is no such inode, or it has lost its last link.
     pub fn lookup_by_number(&self, ino: u64) -> Result<Attributes, Error> {
-        self.announce_lookup(ino);
-        self.run(|tx| Inode::new(tx, ino).lookup_by_number())
+        self.unlinked.announce_lookup(ino);
+        self.runner.run(|tx| Inode::new(tx, ino).lookup_by_number())
     }
 
     /// Resolves `..` in the directory `dir`, which was reached through a file handle.
@@ -65,7 +48,7 @@ impl FileSystem {
             0 => Err(Abort::Refused(Errno::STALE)),
             _ => DirectoryTree::new(tx).lookup(dir, b".."),
         };
-        self.lookup_by_number(self.run(parent)?.ino)
+        self.lookup_by_number(self.runner.run(parent)?.ino)
     }
 
     /// Resolves `name` in the directory `dir` and returns the inode's attributes.
@@ -73,7 +56,7 @@ impl FileSystem {
     /// # Errors
     /// ENOENT, ENOTDIR, ENAMETOOLONG.
     pub fn lookup(&self, dir: u64, name: &[u8]) -> Result<Attributes, Error> {
-        self.run(|tx| DirectoryTree::new(tx).lookup(dir, name))
+        self.runner.run(|tx| DirectoryTree::new(tx).lookup(dir, name))
     }
 
     /// Lists a directory from the cookie `from`, including `.` and `..`. Returns at least `max` entries
@@ -83,7 +66,7 @@ impl FileSystem {
     /// # Errors
     /// ENOTDIR.
     pub fn list(&self, dir: u64, from: u64, max: usize) -> Result<Vec<DirectoryEntry>, Error> {
-        self.run(|tx| Directory::new(tx, dir).list(from, max))
+        self.runner.run(|tx| Directory::new(tx, dir).list(from, max))
     }
 
     /// Lists a directory like `list`, with the attributes of every entry but `.` and `..`. The dinodes are
@@ -100,8 +83,8 @@ impl FileSystem {
         from: u64,
         max: usize,
     ) -> Result<Vec<(DirectoryEntry, Option<Attributes>)>, Error> {
-        let waits_for_glocks = !self.cluster.has_kernel_peers();
-        self.run(|tx| {
+        let waits_for_glocks = !self.state.has_kernel_peers();
+        self.runner.run(|tx| {
             let entries = Directory::new(tx, dir).list(from, max)?;
             let described = |entry: &DirectoryEntry| {
                 let is_dot = matches!(&entry.name[..], b"." | b"..");
@@ -122,7 +105,8 @@ impl FileSystem {
     /// # Errors
     /// EEXIST, ENOSPC, EDQUOT, EMLINK, ENAMETOOLONG; ENOENT if `dir` has been removed.
     pub fn create(&self, dir: u64, name: &[u8], new: &NewInode<'_>) -> Result<Attributes, Error> {
-        self.run(|tx| DirectoryTree::new(tx).create_inode(dir, name, new))
+        self.runner
+            .run(|tx| DirectoryTree::new(tx).create_inode(dir, name, new))
             .inspect(|inode| self.prepare_next_creates(inode.ino))
     }
 
@@ -131,16 +115,16 @@ impl FileSystem {
     /// # Errors
     /// EEXIST, ENOSPC; EPERM if `ino` is a directory.
     pub fn link(&self, ino: u64, dir: u64, name: &[u8]) -> Result<Attributes, Error> {
-        self.run(|tx| DirectoryTree::new(tx).link(ino, dir, name))
+        self.runner.run(|tx| DirectoryTree::new(tx).link(ino, dir, name))
     }
 
     /// Removes a directory entry. Returns the inode number and whether that was its last link; if so, call
-    /// `add_unlinked`, or `delete_unlinked` once the inode is no longer open.
+    /// `UnlinkedInodes::add`, or `delete_unlinked` once the inode is no longer open.
     ///
     /// # Errors
     /// ENOENT, EISDIR, ENOTDIR, ENOTEMPTY, EPERM.
     pub fn unlink(&self, dir: u64, name: &[u8], is_directory: bool) -> Result<(u64, bool), Error> {
-        self.run(|tx| DirectoryTree::new(tx).unlink(dir, name, is_directory))
+        self.runner.run(|tx| DirectoryTree::new(tx).unlink(dir, name, is_directory))
     }
 
     /// Moves an entry; `from` and `to` are pairs of directory and name. Returns the replaced inode if it lost
@@ -155,8 +139,8 @@ impl FileSystem {
         how: RenameMode,
     ) -> Result<Option<u64>, Error> {
         // The kernel takes this glock for files too, and fails with ESTALE if it races for the directories.
-        let is_serialized = from.0 != to.0 && self.cluster.has_kernel_peers();
-        self.run(|tx| {
+        let is_serialized = from.0 != to.0 && self.state.has_kernel_peers();
+        self.runner.run(|tx| {
             tx.require_glocks(is_serialized.then_some((LockName::RENAME, LockMode::Exclusive)).as_slice())?;
             DirectoryTree::new(tx).rename(from, to, how)
         })
@@ -167,7 +151,7 @@ impl FileSystem {
     /// # Errors
     /// EINVAL if `ino` is not a symbolic link.
     pub fn read_link(&self, ino: u64) -> Result<Vec<u8>, Error> {
-        self.run(|tx| Inode::new(tx, ino).read_link())
+        self.runner.run(|tx| Inode::new(tx, ino).read_link())
     }
 
     /// Changes an inode's mode, owner or times, and returns the new attributes. Use `resize` to change the
@@ -176,16 +160,13 @@ impl FileSystem {
     /// # Errors
     /// EPERM, EDQUOT.
     pub fn set_attributes(&self, ino: u64, changes: &AttributeChanges) -> Result<Attributes, Error> {
-        self.run(|tx| Inode::new(tx, ino).set_attributes(changes))
+        self.runner.run(|tx| Inode::new(tx, ino).set_attributes(changes))
     }
 
     /// Updates the access time after a read: once after each change and once a day (`relatime`), or always if
     /// `is_strict` is set. Returns whether it was updated, which it is not while read-only or frozen.
-    ///
-    /// # Errors
-    /// If the file system has withdrawn.
     pub fn update_atime(&self, ino: u64, is_strict: bool) -> Result<bool, Error> {
-        self.run(|tx| Inode::new(tx, ino).update_atime(is_strict))
+        self.runner.run(|tx| Inode::new(tx, ino).update_atime(is_strict))
     }
 
     /// Returns the value of an extended attribute. `name` excludes the namespace prefix.
@@ -193,15 +174,12 @@ impl FileSystem {
     /// # Errors
     /// ENODATA if the attribute does not exist.
     pub fn xattr(&self, ino: u64, space: Namespace, name: &[u8]) -> Result<Vec<u8>, Error> {
-        self.run(|tx| Xattrs::new(tx, ino).xattr(space, name))?.ok_or(Error::Refused(Errno::NODATA))
+        self.runner.run(|tx| Xattrs::new(tx, ino).xattr(space, name))?.ok_or(Error::Refused(Errno::NODATA))
     }
 
     /// Lists the names of an inode's extended attributes, including their namespace prefixes.
-    ///
-    /// # Errors
-    /// If the file system has withdrawn.
     pub fn xattr_names(&self, ino: u64) -> Result<Vec<Vec<u8>>, Error> {
-        self.run(|tx| Xattrs::new(tx, ino).xattr_names())
+        self.runner.run(|tx| Xattrs::new(tx, ino).xattr_names())
     }
 
     /// Creates or replaces an extended attribute. Setting the access ACL also updates the mode.
@@ -216,7 +194,7 @@ impl FileSystem {
         value: &[u8],
         how: SetXattrMode,
     ) -> Result<(), Error> {
-        self.run(|tx| Xattrs::new(tx, ino).set_xattr(space, name, value, how))
+        self.runner.run(|tx| Xattrs::new(tx, ino).set_xattr(space, name, value, how))
     }
 
     /// Removes an extended attribute and frees the blocks of its value.
@@ -224,16 +202,41 @@ impl FileSystem {
     /// # Errors
     /// ENODATA, EPERM.
     pub fn remove_xattr(&self, ino: u64, space: Namespace, name: &[u8]) -> Result<(), Error> {
-        self.run(|tx| Xattrs::new(tx, ino).remove_xattr(space, name))
+        self.runner.run(|tx| Xattrs::new(tx, ino).remove_xattr(space, name))
     }
 
-    /// Returns the unlinked inodes of the next resource group not yet scanned, or `None` once all are
-    /// scanned. Such inodes are still open, or were left by a failed node.
-    ///
-    /// # Errors
-    /// If the file system has withdrawn.
-    pub fn scan_next_rgrp_for_unlinked(&self) -> Result<Option<Vec<u64>>, Error> {
-        let Some(group) = self.core()?.rgrps.next_unscanned() else { return Ok(None) };
-        self.run(|tx| Allocator::new(tx).unlinked_inodes(group)).map(Some)
+    /// Counts a kernel lookup of an inode that the last operation returned. No node deletes the
+    /// inode until `UnlinkedInodes::forget` has balanced all lookups.
+    pub fn inc_lookup_count(&self, ino: u64) {
+        if !self.state.is_shared() {
+            return;
+        }
+        if let Some(glocks) = self.state.core_unchecked().glocks.as_mut() {
+            glocks.add_lookup(ino);
+        }
+    }
+
+    /// Prepares another window in the background if the new inode `ino` has left no room in the current one.
+    fn prepare_next_creates(&self, ino: u64) {
+        if !self.state.is_shared() {
+            return;
+        }
+        let mut core = self.state.core_unchecked();
+        let rgrp = core.rgrps.group_of_bitmap(ino);
+        let has_window = core
+            .rgrps
+            .reservations
+            .window(rgrp)
+            .is_some_and(|window| (window.start..window.end - 1).contains(&ino));
+        let Some(blocks) = core.rgrps.creates.add(rgrp, has_window) else { return };
+        drop(core);
+        self.background.queue_work(move |fs| {
+            let runner = fs.runner();
+            let free = runner.run(|tx| Allocator::new(tx).move_dinode_window(ino, blocks));
+            // A create that needs these blocks reports a failed read itself.
+            fs.glocks().acquire_new_inode_glocks(&free.unwrap_or_default())?;
+            runner.state().core()?.rgrps.creates.end_preparation();
+            Ok(())
+        });
     }
 }

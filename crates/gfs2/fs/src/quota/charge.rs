@@ -1,32 +1,15 @@
 //! Charges allocations to users and groups, and accesses the quota files within an attempt.
 
-use std::cell::Cell;
-
 use gfs2_format::BlockKind;
 use gfs2_format::quota::{Quota, QuotaChange, QuotaId};
 use rustix::io::Errno;
-use threads::thread_local;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::state::QuotaMode;
 use crate::error::{Abort, Attempt};
 use crate::glock::name::{LockMode, LockName};
-use crate::inode::file::FileData;
-use crate::inode::file::ReadSegment;
+use crate::inode::file::{FileData, ReadSegment};
 use crate::transaction::Transaction;
-
-thread_local! {
-    static IS_LIMITED: Cell<bool> = const { Cell::new(true) };
-}
-
-/// Runs `operations` without enforcing quota limits on this thread (`CAP_SYS_RESOURCE`). Usage is still
-/// accounted.
-pub fn ignoring_quota_limits<T>(operations: impl FnOnce() -> T) -> T {
-    let before = IS_LIMITED.replace(false);
-    let done = operations();
-    IS_LIMITED.set(before);
-    done
-}
 
 /// The records of the `quota` file and of this node's `quota_change` file, within an attempt.
 pub(crate) struct QuotaRecords<'t, 'c> {
@@ -55,7 +38,7 @@ impl<'t, 'c> QuotaRecords<'t, 'c> {
                     self.tx.core.quotas.check_need_sync(id, &shared, change);
                 }
                 let exceeds = |limit: u64, used: u64| limit > 0 && used > limit;
-                if exceeds(shared.limit.get(), used) && IS_LIMITED.get() {
+                if exceeds(shared.limit.get(), used) && self.tx.is_quota_limited() {
                     return Err(Abort::Refused(Errno::DQUOT));
                 }
                 let warn = shared.warn.get();

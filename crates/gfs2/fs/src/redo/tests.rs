@@ -5,24 +5,33 @@ use std::sync::Arc;
 
 use gfs2_format::quota::StatfsChange;
 
-use super::request::for_request;
+use super::request::RequestSlots;
 use super::{RedoLog, RedoOp};
 use crate::transaction::cache::BufferState;
 use crate::transaction::data_write::{DataWrite, WriteSource};
 
-fn append(redo: &mut RedoLog, sequence: u64, byte: u8, writes: &[DataWrite]) -> Option<u64> {
+fn begin(redo: &mut RedoLog, byte: u8) {
     let (before, mut after) = ([0; 512], [0; 512]);
     after[40] = byte;
     redo.begin();
     redo.change(7, BufferState::Metadata, Some(&before), &after);
-    redo.end(sequence, StatfsChange::default(), writes).unwrap()
+}
+
+fn append(redo: &mut RedoLog, sequence: u64, byte: u8, writes: &[DataWrite]) -> Option<u64> {
+    begin(redo, byte);
+    redo.end(sequence, None, StatfsChange::default(), writes).unwrap()
+}
+
+fn append_for(request: u64, redo: &mut RedoLog, sequence: u64, byte: u8) {
+    begin(redo, byte);
+    redo.end(sequence, Some(&RequestSlots::default().tag(request)), StatfsChange::default(), &[]).unwrap();
 }
 
 #[test]
 fn the_next_process_reads_uncommitted_records() {
     let mut redo = RedoLog::new().unwrap();
     for sequence in 5..8 {
-        for_request(sequence * 10, || append(&mut redo, sequence, sequence as u8, &[]));
+        append_for(sequence * 10, &mut redo, sequence, sequence as u8);
         append(&mut redo, sequence, 1, &[]);
     }
     let left = RedoLog::inherit(redo.memory.try_clone().unwrap().into()).unwrap();
@@ -45,7 +54,7 @@ fn completed_requests_survive_many_restarts() {
     let memory = Arc::clone(&redo.memory);
     let run_process = |request| {
         let mut next = RedoLog::inherit(memory.try_clone().unwrap().into()).unwrap();
-        for_request(request, || append(&mut next, request, 1, &[]));
+        append_for(request, &mut next, request, 1);
     };
     let known = |redo: &mut RedoLog, after| {
         let records = redo.records(after).unwrap();
@@ -55,7 +64,7 @@ fn completed_requests_survive_many_restarts() {
     };
     run_process(1);
     // Simulate a crash before the request ID was stored.
-    redo.memory.write_all_at(&[0; super::PAGE_BYTES as usize], super::THREAD_SLOTS_OFFSET).unwrap();
+    redo.memory.write_all_at(&[0; super::PAGE_BYTES as usize], super::REQUEST_SLOTS_OFFSET).unwrap();
     assert_eq!(known(&mut redo, 0), [1]);
     redo.clear().unwrap();
     for request in 2..2000 {
@@ -100,4 +109,17 @@ fn a_torn_record_is_ignored() {
     assert_eq!(redo.records(0).unwrap().len(), 1);
     redo.clear().unwrap();
     assert!(redo.records(0).unwrap().is_empty());
+}
+
+#[test]
+fn a_request_keeps_its_slot_until_it_ends() {
+    let (mut redo, slots) = (RedoLog::new().unwrap(), RequestSlots::default());
+    let unanswered = slots.tag(1);
+    let mut record = |tag: &super::RedoTag<'_>| {
+        begin(&mut redo, 1);
+        redo.end(1, Some(tag), StatfsChange::default(), &[]).unwrap();
+    };
+    record(&unanswered);
+    (2..2000).for_each(|request| record(&slots.tag(request)));
+    assert_eq!(redo.take_over(&[]).unwrap(), [1, 1999].into_iter().collect());
 }

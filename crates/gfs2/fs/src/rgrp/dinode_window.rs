@@ -10,7 +10,6 @@ use rustc_hash::FxHashMap;
 use super::reservation::BlockRun;
 use super::search::AllocRequest;
 use crate::error::Attempt;
-use crate::file_system::FileSystem;
 use crate::glock::name::{LockMode, LockName};
 use crate::rgrp::allocate::Allocator;
 
@@ -31,12 +30,17 @@ impl CreateCounts {
     }
 
     /// Counts a new inode. Returns the size of the next window if the caller is to prepare one.
-    fn add(&mut self, rgrp: u64, has_window: bool) -> Option<u32> {
+    pub fn add(&mut self, rgrp: u64, has_window: bool) -> Option<u32> {
         let count = self.counts.entry(rgrp).or_default();
         *count = (*count + 1).min(WINDOW_BLOCKS_MAX);
         let is_due = !has_window && *count >= WINDOW_BLOCKS_MIN && !self.is_preparing;
         self.is_preparing |= is_due;
         is_due.then_some(*count)
+    }
+
+    /// Records that the window that `add` asked for is ready.
+    pub fn end_preparation(&mut self) {
+        self.is_preparing = false;
     }
 }
 
@@ -48,14 +52,9 @@ impl Allocator<'_, '_> {
     }
 
     /// Moves the window behind the dinode `ino`, and returns its free blocks.
-    fn move_dinode_window(&mut self, ino: u64, blocks: u32) -> Attempt<Vec<u64>> {
+    pub fn move_dinode_window(&mut self, ino: u64, blocks: u32) -> Attempt<Vec<u64>> {
         let owner = self.tx.core.rgrps.group_of_bitmap(ino);
-        let is_held = self
-            .tx
-            .core
-            .glocks
-            .as_ref()
-            .is_some_and(|glocks| glocks.is_usable(LockName::rgrp(owner), LockMode::Exclusive));
+        let is_held = self.tx.has_glock(LockName::rgrp(owner), LockMode::Exclusive);
         let Some(group) = self.tx.core.rgrps.containing(ino).filter(|_| is_held) else {
             return Ok(Vec::new());
         };
@@ -72,28 +71,5 @@ impl Allocator<'_, '_> {
             free.extend(run);
         }
         Ok(free)
-    }
-}
-
-impl FileSystem {
-    /// Prepares another window in the background if the new inode `ino` has left no room in the current one.
-    pub(crate) fn prepare_next_creates(&self, ino: u64) {
-        let Some(fs) = self.cluster.file_system() else { return };
-        let mut core = self.core_unchecked();
-        let rgrp = core.rgrps.group_of_bitmap(ino);
-        let has_window = core
-            .rgrps
-            .reservations
-            .window(rgrp)
-            .is_some_and(|window| (window.start..window.end - 1).contains(&ino));
-        let Some(blocks) = core.rgrps.creates.add(rgrp, has_window) else { return };
-        drop(core);
-        fs.queue_work(move |fs| {
-            let free = fs.run(|tx| Allocator::new(tx).move_dinode_window(ino, blocks));
-            // A create that needs these blocks reports a failed read itself.
-            fs.acquire_new_inode_glocks(&free.unwrap_or_default())?;
-            fs.core()?.rgrps.creates.is_preparing = false;
-            Ok(())
-        });
     }
 }

@@ -20,8 +20,7 @@ pub(crate) fn ensure_rindex(tx: &mut Transaction<'_>) -> Attempt<()> {
     if file == 0 {
         return Ok(());
     }
-    let glocks = tx.core.glocks.as_ref();
-    if glocks.is_some_and(|glocks| !glocks.is_usable(LockName::inode(file), LockMode::Shared)) {
+    if !tx.has_glock(LockName::inode(file), LockMode::Shared) {
         return Err(Abort::NeedsRindex);
     }
     if tx.core.rgrps.is_loaded() {

@@ -115,9 +115,8 @@ impl Allocator<'_, '_> {
     /// Returns whether this node holds or prefers the resource group, so that using it is unlikely to disturb
     /// another node (`fast_to_acquire`).
     fn is_fast_to_acquire(&self, group: usize) -> bool {
-        let Some(glocks) = &self.tx.core.glocks else { return true };
         let addr = self.tx.core.rgrps.index(group).addr.get();
-        glocks.is_usable(LockName::rgrp(addr), LockMode::Exclusive) || self.tx.core.rgrps.is_preferred(group)
+        self.tx.has_glock(LockName::rgrp(addr), LockMode::Exclusive) || self.tx.core.rgrps.is_preferred(group)
     }
 
     /// Chooses a resource group and a free run, starting at the goal. Prefers this node's resource groups and

@@ -44,19 +44,23 @@ fn mount(device: impl Device + 'static) -> FileSystem {
 fn create(fs: &FileSystem, name: &[u8], content: &[u8]) -> u64 {
     let mode = FileType::Regular as u32 | 0o644;
     let new = NewInode { mode, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
-    let ino = fs.create(fs.root().unwrap(), name, &new).unwrap().ino;
-    fs.write(ino, 0, content).unwrap();
+    let ino = fs.request().create(fs.root().unwrap(), name, &new).unwrap().ino;
+    fs.request().write(ino, 0, content).unwrap();
     ino
 }
 
 fn remove(fs: &FileSystem, name: &[u8]) {
-    assert!(fs.delete_unlinked(fs.unlink(fs.root().unwrap(), name, false).unwrap().0).unwrap());
+    assert!(
+        fs.request()
+            .delete_unlinked(fs.request().unlink(fs.root().unwrap(), name, false).unwrap().0)
+            .unwrap()
+    );
 }
 
 #[track_caller]
 fn assert_survives_a_power_failure(disk: &Disk, name: &[u8], content: &[u8]) {
     let (fs, mut bytes) = (mount(disk.fork()), vec![0; content.len()]);
-    fs.read(fs.lookup(fs.root().unwrap(), name).unwrap().ino, 0, &mut bytes).unwrap();
+    fs.request().read(fs.request().lookup(fs.root().unwrap(), name).unwrap().ino, 0, &mut bytes).unwrap();
     assert!(bytes == content, "the file starts with {:?}", &bytes[..4]);
 }
 
@@ -65,13 +69,13 @@ fn a_revoke_does_not_cancel_the_next_use_of_its_block() {
     let disk = Disk::image("nolock-fresh");
     let fs = mount(disk.clone());
     let block = create(&fs, b"first", b"");
-    fs.sync().unwrap();
+    fs.journal().sync().unwrap();
     remove(&fs, b"first");
-    fs.sync().unwrap();
+    fs.journal().sync().unwrap();
     assert_eq!(create(&fs, b"second", b""), block);
     remove(&fs, b"second");
     assert_eq!(create(&fs, b"third", b"kept"), block);
-    fs.sync().unwrap();
+    fs.journal().sync().unwrap();
     assert_survives_a_power_failure(&disk, b"third", b"kept");
 }
 
@@ -85,9 +89,9 @@ fn a_block_that_a_commit_in_progress_allocates_is_not_reused() {
         remove(&concurrent, b"first");
         create(&concurrent, b"second", &[2; 10_000]);
     }));
-    fs.sync().unwrap();
+    fs.journal().sync().unwrap();
     assert_survives_a_power_failure(&disk, b"first", &[1; 10_000]);
-    fs.sync().unwrap();
+    fs.journal().sync().unwrap();
     assert_survives_a_power_failure(&disk, b"second", &[2; 10_000]);
 }
 
@@ -96,8 +100,8 @@ fn an_allocation_waits_for_the_commit_that_frees_its_blocks() {
     let hook = Hook::default();
     let fs = mount(HookedDisk(Disk::image("nolock-fresh"), hook.clone()));
     let (old, new) = (create(&fs, b"old", b""), create(&fs, b"new", b""));
-    fs.allocate(old, 0..(fs.statfs().unwrap().free - 100) * 4096, false).unwrap();
-    fs.sync().unwrap();
+    fs.request().allocate(old, 0..(fs.statfs().unwrap().free - 100) * 4096, false).unwrap();
+    fs.journal().sync().unwrap();
     remove(&fs, b"old");
     let (begun, has_begun) = std::sync::mpsc::channel();
     *hook.lock() = Some(Box::new(move || {
@@ -105,8 +109,8 @@ fn an_allocation_waits_for_the_commit_that_frees_its_blocks() {
         std::thread::sleep(std::time::Duration::from_millis(200));
     }));
     std::thread::scope(|scope| {
-        scope.spawn(|| fs.sync().unwrap());
+        scope.spawn(|| fs.journal().sync().unwrap());
         has_begun.recv().unwrap();
-        fs.write(new, 0, &vec![1; 1 << 20]).unwrap();
+        fs.request().write(new, 0, &vec![1; 1 << 20]).unwrap();
     });
 }

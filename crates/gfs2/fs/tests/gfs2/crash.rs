@@ -24,28 +24,34 @@ fn new_file(kind: FileType) -> NewInode<'static> {
 /// Runs the operation `what` on a file system with the files `a` (10,000 bytes) and `b` (100 bytes).
 fn perform(fs: &FileSystem, what: &str, step: usize) -> Result<(), Error> {
     let root = fs.root()?;
-    let a = fs.lookup(root, b"a")?.ino;
+    let a = fs.request().lookup(root, b"a")?.ino;
     let new = format!("new{step}");
     match what {
         "create" => fs
+            .request()
             .create(root, new.as_bytes(), &new_file(FileType::Regular))
-            .and_then(|file| fs.write(file.ino, 0, &[7; 5000])),
-        "append" => fs.write(a, fs.attributes(a)?.size, &[step as u8; 7000]),
-        "overwrite" => fs.write(a, 3000, &[step as u8 + 50; 3000]),
-        "rename" => fs.rename((root, b"b"), (root, new.as_bytes()), RenameMode::NoReplace).map(drop),
-        "replace" => {
-            let file = fs.create(root, new.as_bytes(), &new_file(FileType::Regular))?;
-            fs.write(file.ino, 0, &[9; 9000])?;
-            let gone = fs.rename((root, new.as_bytes()), (root, b"a"), RenameMode::Replace)?;
-            gone.map_or(Ok(()), |gone| fs.delete_unlinked(gone).map(drop))
+            .and_then(|file| fs.request().write(file.ino, 0, &[7; 5000])),
+        "append" => fs.request().write(a, fs.request().attributes(a)?.size, &[step as u8; 7000]),
+        "overwrite" => fs.request().write(a, 3000, &[step as u8 + 50; 3000]),
+        "rename" => {
+            fs.request().rename((root, b"b"), (root, new.as_bytes()), RenameMode::NoReplace).map(drop)
         }
-        "unlink" => fs.unlink(root, b"b", false).and_then(|(gone, _)| fs.delete_unlinked(gone).map(drop)),
-        "truncate" => fs.resize(a, 4321).map(drop),
-        "xattr" => fs.set_xattr(a, Namespace::User, b"x", &[step as u8; 6000], SetXattrMode::Any),
-        "allocate" => fs.allocate(a, 20_000..300_000, false),
-        "grow" => fs.grow(Stripe::default()).map(drop),
-        "journal" => fs.add_journal(8, 1, 5).map(drop),
-        "mkdir" => fs.create(root, new.as_bytes(), &new_file(FileType::Directory)).map(drop),
+        "replace" => {
+            let file = fs.request().create(root, new.as_bytes(), &new_file(FileType::Regular))?;
+            fs.request().write(file.ino, 0, &[9; 9000])?;
+            let gone = fs.request().rename((root, new.as_bytes()), (root, b"a"), RenameMode::Replace)?;
+            gone.map_or(Ok(()), |gone| fs.request().delete_unlinked(gone).map(drop))
+        }
+        "unlink" => fs
+            .request()
+            .unlink(root, b"b", false)
+            .and_then(|(gone, _)| fs.request().delete_unlinked(gone).map(drop)),
+        "truncate" => fs.request().resize(a, 4321).map(drop),
+        "xattr" => fs.request().set_xattr(a, Namespace::User, b"x", &[step as u8; 6000], SetXattrMode::Any),
+        "allocate" => fs.request().allocate(a, 20_000..300_000, false),
+        "grow" => fs.growth().grow(Stripe::default()).map(drop),
+        "journal" => fs.growth().add_journal(8, 1, 5).map(drop),
+        "mkdir" => fs.request().create(root, new.as_bytes(), &new_file(FileType::Directory)).map(drop),
         other => unreachable!("{other}"),
     }
 }
@@ -55,17 +61,17 @@ type Content = BTreeMap<Vec<u8>, (u64, Vec<u8>, Vec<u8>)>;
 
 fn content(fs: &FileSystem) -> Content {
     let root = fs.root().unwrap();
-    let entries = fs.list(root, 0, usize::MAX).unwrap();
+    let entries = fs.request().list(root, 0, usize::MAX).unwrap();
     entries
         .into_iter()
         .map(|entry| {
-            let inode = fs.attributes(entry.ino).unwrap();
+            let inode = fs.request().attributes(entry.ino).unwrap();
             let mut bytes = Vec::new();
             if inode.file_type() == Some(FileType::Regular) {
                 bytes.resize(inode.size as usize, 0);
-                fs.read(entry.ino, 0, &mut bytes).unwrap();
+                fs.request().read(entry.ino, 0, &mut bytes).unwrap();
             }
-            let xattr = fs.xattr(entry.ino, Namespace::User, b"x").unwrap_or_default();
+            let xattr = fs.request().xattr(entry.ino, Namespace::User, b"x").unwrap_or_default();
             (entry.name, (u64::from(inode.nlink), bytes, xattr))
         })
         .collect()
@@ -80,8 +86,8 @@ fn prepared() -> Disk {
     let fs = mount(&disk);
     let root = fs.root().unwrap();
     for (name, size) in [(&b"a"[..], 10_000), (b"b", 100)] {
-        let file = fs.create(root, name, &new_file(FileType::Regular)).unwrap();
-        fs.write(file.ino, 0, &vec![name[0]; size]).unwrap();
+        let file = fs.request().create(root, name, &new_file(FileType::Regular)).unwrap();
+        fs.request().write(file.ino, 0, &vec![name[0]; size]).unwrap();
     }
     fs.close().unwrap();
     disk.take_events();
@@ -106,7 +112,7 @@ fn run(prepared: &Disk, operations: &[&str], rng: &mut Rng, has_fsck: bool) {
             Ok(()) | Err(Error::Refused(_)) => {}
             Err(why) => panic!("{operations:?}: {why}"),
         }
-        fs.sync().unwrap();
+        fs.journal().sync().unwrap();
         events.extend(disk.take_events());
         states.push((events.len(), content(&fs)));
     }
@@ -162,7 +168,7 @@ fn check(crashed: &Disk, states: &[(usize, Content)], point: usize, operations: 
             "{operations:?}, point {point}: {name:?} has changed"
         );
     }
-    fs.set_attributes(fs.root().unwrap(), &AttributeChanges::default()).unwrap();
+    fs.request().set_attributes(fs.root().unwrap(), &AttributeChanges::default()).unwrap();
     fs.close().unwrap();
     if has_fsck {
         let file = tempfile::NamedTempFile::new().unwrap();

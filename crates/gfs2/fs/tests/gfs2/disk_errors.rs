@@ -54,10 +54,10 @@ fn two_files(fs: &FileSystem) -> [u64; 2] {
     let new =
         NewInode { mode: FileType::Regular as u32, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
     [b"a", b"b"].map(|name| {
-        let ino = fs.create(fs.root().unwrap(), name, &new).unwrap().ino;
-        fs.write(ino, 0, &[1; BLOCK]).unwrap();
-        fs.write(ino, 2 * BLOCK as u64, &[1; BLOCK / 2]).unwrap();
-        fs.sync().unwrap();
+        let ino = fs.request().create(fs.root().unwrap(), name, &new).unwrap().ino;
+        fs.request().write(ino, 0, &[1; BLOCK]).unwrap();
+        fs.request().write(ino, 2 * BLOCK as u64, &[1; BLOCK / 2]).unwrap();
+        fs.journal().sync().unwrap();
         ino
     })
 }
@@ -76,18 +76,25 @@ const NO_OVERWRITES: [u64; 2] = [BLOCK as u64, 5 * BLOCK as u64 / 2 - 50];
 #[test]
 fn a_lost_overwrite_is_charged_to_its_file() {
     let (fs, [a, b], is_broken) = broken(Failing::Flushes);
-    fs.write(a, 10, &[2; 100]).unwrap();
-    fs.sync_data().unwrap();
+    fs.request().write(a, 10, &[2; 100]).unwrap();
+    fs.journal().sync_data().unwrap();
     is_broken.store(false, Relaxed);
-    fs.sync().unwrap();
-    assert_eq!([Some(a), Some(b), None].map(|ino| fs.last_write_failure(ino)), [Some(1), None, Some(1)]);
+    fs.journal().sync().unwrap();
+    assert_eq!(
+        [Some(a), Some(b), None].map(|ino| fs.journal().last_write_failure(ino)),
+        [Some(1), None, Some(1)]
+    );
     fs.close().unwrap();
 
     let (fs, [a, b], is_broken) = broken(Failing::Writes);
     assert!(
-        fs.write(a, 10, &[2; 100]).is_err() && fs.write_in_mode(b, 10, &[2; 100], WriteMode::Direct).is_err()
+        fs.request().write(a, 10, &[2; 100]).is_err()
+            && fs.request().write_in_mode(b, 10, &[2; 100], WriteMode::Direct).is_err()
     );
-    assert_eq!([Some(a), Some(b), None].map(|ino| fs.last_write_failure(ino)), [Some(1), None, Some(1)]);
+    assert_eq!(
+        [Some(a), Some(b), None].map(|ino| fs.journal().last_write_failure(ino)),
+        [Some(1), None, Some(1)]
+    );
     is_broken.store(false, Relaxed);
     fs.close().unwrap();
 }
@@ -104,13 +111,16 @@ fn the_next_daemon_knows_of_a_lost_overwrite() {
     };
     let fs = start();
     let [a, b] = two_files(&fs);
-    fs.write(a, 10, &[2; 100]).unwrap();
+    fs.request().write(a, 10, &[2; 100]).unwrap();
     is_broken.store(true, Relaxed);
-    fs.sync_data().unwrap();
+    fs.journal().sync_data().unwrap();
     is_broken.store(false, Relaxed);
     drop(fs);
     let fs = start();
-    assert_eq!([Some(a), Some(b), None].map(|ino| fs.last_write_failure(ino)), [Some(1), None, Some(1)]);
+    assert_eq!(
+        [Some(a), Some(b), None].map(|ino| fs.journal().last_write_failure(ino)),
+        [Some(1), None, Some(1)]
+    );
 }
 
 #[test]
@@ -118,8 +128,10 @@ fn any_other_lost_write_withdraws() {
     for failing in [Failing::Flushes, Failing::Writes] {
         for offset in NO_OVERWRITES {
             let (fs, [a, b], _) = broken(failing);
-            let _ = fs.write(a, 10, &[2; 100]);
-            assert!(fs.write(b, offset, &[2; 100]).and_then(|()| fs.sync_data()).is_err());
+            let _ = fs.request().write(a, 10, &[2; 100]);
+            assert!(
+                fs.request().write(b, offset, &[2; 100]).and_then(|()| fs.journal().sync_data()).is_err()
+            );
             assert!(fs.withdrawn().is_some());
         }
     }
@@ -132,13 +144,13 @@ fn synced_data_survives_a_power_cut_and_an_overwrite_needs_no_commit() {
         let fs = open(disk.clone());
         let [a, _] = two_files(&fs);
         disk.take_events();
-        fs.write(a, offset, &[2; 100]).unwrap();
-        fs.sync_data().unwrap();
+        fs.request().write(a, offset, &[2; 100]).unwrap();
+        fs.journal().sync_data().unwrap();
         let events = disk.take_events();
         assert!(matches!(events.last(), Some(Event::Flush)));
         assert_eq!(events.len() == 2, offset == 10);
         let mut read = [0; 100];
-        assert_eq!(open(disk.fork()).read(a, offset, &mut read).unwrap(), 100);
+        assert_eq!(open(disk.fork()).request().read(a, offset, &mut read).unwrap(), 100);
         assert_eq!(read, [2; 100]);
     }
 }

@@ -27,9 +27,9 @@ fn check(disk: &Disk) {
 
 /// Writes a new file until ENOSPC, and returns its size in MiB.
 fn fill(fs: &FileSystem, name: &[u8]) -> u64 {
-    let file = fs.create(fs.root().unwrap(), name, &NEW).unwrap().ino;
+    let file = fs.request().create(fs.root().unwrap(), name, &NEW).unwrap().ino;
     for mib in 0.. {
-        match fs.write(file, mib << 20, &vec![mib as u8; 1 << 20]) {
+        match fs.request().write(file, mib << 20, &vec![mib as u8; 1 << 20]) {
             Ok(()) => {}
             Err(Error::Refused(Errno::NOSPC)) => return mib,
             Err(why) => panic!("{why}"),
@@ -43,16 +43,17 @@ fn a_full_file_system_grows() {
     let disk = Disk::image("nolock-fresh").enlarged(100 << 20);
     let fs = mount(&disk, &Options::default());
     let before = fs.statfs().unwrap();
-    let growth = fs.plan_growth(Stripe::default()).unwrap();
+    let growth = fs.growth().plan_growth(Stripe::default()).unwrap();
     assert_eq!(growth.groups(), 1);
     fill(&fs, b"before");
-    while fs.create(fs.root().unwrap(), format!("{}", fastrand::u64(..)).as_bytes(), &NEW).is_ok() {}
-    fs.grow(Stripe::default()).unwrap();
+    while fs.request().create(fs.root().unwrap(), format!("{}", fastrand::u64(..)).as_bytes(), &NEW).is_ok() {
+    }
+    fs.growth().grow(Stripe::default()).unwrap();
     let after = fs.statfs().unwrap();
     assert!((99 << 8..=100 << 8).contains(&(after.blocks - before.blocks)), "{before:?} {after:?}");
     assert!((97..100).contains(&fill(&fs, b"after")));
     assert!(
-        matches!(fs.grow(Stripe::default()), Err(Error::Refused(Errno::NOSPC))),
+        matches!(fs.growth().grow(Stripe::default()), Err(Error::Refused(Errno::NOSPC))),
         "the device is fully used"
     );
     fs.close().unwrap();
@@ -64,14 +65,14 @@ fn a_full_file_system_grows() {
 fn journals_are_added_and_used() {
     let disk = Disk::image("nolock-fresh").enlarged(100 << 20);
     let fs = mount(&disk, &Options::default());
-    fs.grow(Stripe::default()).unwrap();
-    assert_eq!(fs.add_journal(8, 1, 7).unwrap(), 2);
-    assert_eq!(fs.add_journal(32, 2, 0).unwrap(), 3);
+    fs.growth().grow(Stripe::default()).unwrap();
+    assert_eq!(fs.growth().add_journal(8, 1, 7).unwrap(), 2);
+    assert_eq!(fs.growth().add_journal(32, 2, 0).unwrap(), 3);
     fs.close().unwrap();
     check(&disk);
     for jid in [1, 2] {
         let fs = mount(&disk, &Options { jid, ..Options::default() });
-        fs.create(fs.root().unwrap(), format!("{jid}").as_bytes(), &NEW).unwrap();
+        fs.request().create(fs.root().unwrap(), format!("{jid}").as_bytes(), &NEW).unwrap();
         fs.close().unwrap();
     }
     check(&disk);
@@ -82,7 +83,7 @@ fn a_journal_that_does_not_fit_is_cleaned_up() {
     let disk = Disk::image("nolock-fresh");
     let fs = mount(&disk, &Options::default());
     let before = fs.statfs().unwrap();
-    assert!(matches!(fs.add_journal(1024, 1, 0), Err(Error::Refused(Errno::NOSPC))));
+    assert!(matches!(fs.growth().add_journal(1024, 1, 0), Err(Error::Refused(Errno::NOSPC))));
     // The two small per-node files may have been created before the failure.
     let left = before.free - fs.statfs().unwrap().free;
     assert!(left < 300, "{left} blocks leaked");
@@ -98,11 +99,11 @@ fn growth_survives_a_daemon_restart() {
     let memory = rustix::io::dup(&redo).unwrap();
     let open = |redo| FileSystem::open_with_redo(Box::new(disk.clone()), &Options::default(), Some(redo));
     let (fs, _) = open(redo).unwrap();
-    fs.grow(Stripe::default()).unwrap();
+    fs.growth().grow(Stripe::default()).unwrap();
     let full = fill(&fs, b"full");
     drop(fs);
     let (fs, _) = open(RedoLog::inherit(memory).unwrap()).unwrap();
-    let file = fs.lookup(fs.root().unwrap(), b"full").unwrap();
+    let file = fs.request().lookup(fs.root().unwrap(), b"full").unwrap();
     assert_eq!(file.size, full << 20);
     fs.close().unwrap();
     check(&disk);

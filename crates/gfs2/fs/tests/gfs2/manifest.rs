@@ -35,7 +35,7 @@ fn content(fs: &FileSystem, file: &Attributes) -> String {
         let mut at = from;
         while at < to {
             let len = ((to - at) as usize).min(buffer.len());
-            let read = fs.read(file.ino, at, &mut buffer[..len]).expect("read");
+            let read = fs.request().read(file.ino, at, &mut buffer[..len]).expect("read");
             assert!(read > 0, "inode {} ends at {at}", file.ino);
             hash.update(&buffer[..read]);
             at += read as u64;
@@ -46,8 +46,8 @@ fn content(fs: &FileSystem, file: &Attributes) -> String {
         return hex(&hash.finalize());
     }
     let mut at = 0;
-    while let Ok(data) = fs.seek(file.ino, at, Seek::Data) {
-        let hole = fs.seek(file.ino, data, Seek::Hole).expect("a file ends with a hole");
+    while let Ok(data) = fs.request().seek(file.ino, at, Seek::Data) {
+        let hole = fs.request().seek(file.ino, data, Seek::Hole).expect("a file ends with a hole");
         hash.update(format!("{data}-{hole}:"));
         add(data, hole, &mut hash);
         at = hole;
@@ -56,11 +56,11 @@ fn content(fs: &FileSystem, file: &Attributes) -> String {
 }
 
 fn xattrs(fs: &FileSystem, ino: u64) -> String {
-    let mut names = fs.xattr_names(ino).expect("listxattr");
+    let mut names = fs.request().xattr_names(ino).expect("listxattr");
     names.sort();
     let one = |name: &Vec<u8>| {
         let (space, rest) = Namespace::split(name).expect("a known namespace");
-        let value = fs.xattr(ino, space, rest).expect("getxattr");
+        let value = fs.request().xattr(ino, space, rest).expect("getxattr");
         let name = escape(name);
         if value.len() <= 64 {
             return format!("{name}={}", hex(&value));
@@ -74,7 +74,7 @@ fn line(fs: &FileSystem, path: &[u8], inode: &Attributes) -> String {
     let (kind, value) = match inode.file_type().expect("a type") {
         FileType::Directory => ("d", "-".into()),
         FileType::Regular => ("f", content(fs, inode)),
-        FileType::Symlink => ("l", escape(&fs.read_link(inode.ino).expect("readlink"))),
+        FileType::Symlink => ("l", escape(&fs.request().read_link(inode.ino).expect("readlink"))),
         FileType::Fifo => ("p", "-".into()),
         FileType::Socket => ("s", "-".into()),
         FileType::BlockDevice => ("b", format!("{}:{}", inode.device.0, inode.device.1)),
@@ -94,18 +94,18 @@ fn line(fs: &FileSystem, path: &[u8], inode: &Attributes) -> String {
 /// trees. Directories are read in small batches, as the kernel reads them.
 pub fn manifest(fs: &FileSystem) -> Vec<String> {
     let root = fs.root().expect("root");
-    let mut lines = vec![line(fs, b".", &fs.attributes(root).expect("root"))];
+    let mut lines = vec![line(fs, b".", &fs.request().attributes(root).expect("root"))];
     let mut open = vec![(root, Vec::new())];
     while let Some((dir, path)) = open.pop() {
         let mut from = 0;
         loop {
-            let entries = fs.list(dir, from, 40).expect("readdir");
+            let entries = fs.request().list(dir, from, 40).expect("readdir");
             let Some(last) = entries.last() else { break };
             from = last.next;
             let names = entries.iter().filter(|entry| !matches!(&entry.name[..], b"." | b".."));
             for entry in names {
                 let path = [&path[..], if path.is_empty() { b"" } else { b"/" }, &entry.name].concat();
-                let inode = fs.lookup(dir, &entry.name).expect("lookup");
+                let inode = fs.request().lookup(dir, &entry.name).expect("lookup");
                 assert_eq!((inode.ino, inode.mode >> 12), (entry.ino, u32::from(entry.kind)), "{path:?}");
                 lines.push(line(fs, &path, &inode));
                 if inode.file_type() == Some(FileType::Directory) {

@@ -15,9 +15,9 @@ fn a_small_limit_commits_before_a_quarter_of_the_journal_is_full() {
         let fs = FileSystem::open(Box::new(disk.clone()), &options).unwrap();
         let (root, mode) = (fs.root().unwrap(), FileType::Regular as u32 | 0o644);
         let new = NewInode { mode, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
-        (0..400).for_each(|name| _ = fs.create(root, name.to_string().as_bytes(), &new).unwrap());
+        (0..400).for_each(|name| _ = fs.request().create(root, name.to_string().as_bytes(), &new).unwrap());
         let after_power_cut = FileSystem::open(Box::new(disk.fork()), &options).unwrap();
-        after_power_cut.list(root, 0, usize::MAX).unwrap().len() - 2
+        after_power_cut.request().list(root, 0, usize::MAX).unwrap().len() - 2
     };
     assert_eq!(committed(256 << 20), 0);
     assert!(committed(4 << 20) >= 400 - 128);
@@ -41,14 +41,18 @@ fn a_large_redo_log_survives_a_crash_during_its_replay() {
     let new =
         NewInode { mode: FileType::Regular as u32, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
     let root = fs.root().unwrap();
-    (0..200).for_each(|name| _ = fs.create(root, name.to_string().as_bytes(), &new).unwrap());
+    (0..200).for_each(|name| _ = fs.request().create(root, name.to_string().as_bytes(), &new).unwrap());
     let replayed = disk.fork();
     open(&replayed, 4 << 20, copy_of_redo());
     for event in replayed.take_events() {
         disk.apply(&event);
         if matches!(event, Event::Flush) {
             assert_eq!(
-                open(&disk.fork(), 4 << 20, copy_of_redo()).list(root, 0, usize::MAX).unwrap().len(),
+                open(&disk.fork(), 4 << 20, copy_of_redo())
+                    .request()
+                    .list(root, 0, usize::MAX)
+                    .unwrap()
+                    .len(),
                 202
             );
         }

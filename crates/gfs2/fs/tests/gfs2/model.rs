@@ -69,7 +69,7 @@ impl Model {
         };
         let mode = kind as u32 | 0o640;
         let new = NewInode { mode, umask: 0o22, uid: 7, gid: 8, device: (0, 0), target: &target };
-        let result = fs.create(dir, &name, &new);
+        let result = fs.request().create(dir, &name, &new);
         let exists = self.names(dir).contains_key(&name);
         if let Ok(made) = &result {
             assert!(!exists);
@@ -95,7 +95,7 @@ impl Model {
         assert_eq!(node.links == 0, was_last, "inode {ino}");
         if was_last {
             self.nodes.remove(&ino);
-            fs.delete_unlinked(ino).unwrap();
+            fs.request().delete_unlinked(ino).unwrap();
         }
     }
 
@@ -103,7 +103,7 @@ impl Model {
         let Some((dir, name, ino)) = self.any_name(rng) else { return ("remove", Ok(())) };
         let is_directory = self.nodes[&ino].names.is_some();
         let is_full = self.nodes[&ino].names.as_ref().is_some_and(|names| !names.is_empty());
-        let result = fs.unlink(dir, &name, is_directory);
+        let result = fs.request().unlink(dir, &name, is_directory);
         if let Ok((gone, was_last)) = &result {
             assert_eq!((*gone, is_full), (ino, false));
             self.names(dir).remove(&name);
@@ -130,7 +130,7 @@ impl Model {
             1 => RenameMode::Exchange,
             _ => RenameMode::Replace,
         };
-        let result = fs.rename((from, &name), (to, &new), how);
+        let result = fs.request().rename((from, &name), (to, &new), how);
         let existing = self.names(to).get(&new).copied();
         if let Ok(gone) = &result {
             let is_directory = self.nodes[&ino].names.is_some();
@@ -162,7 +162,7 @@ impl Model {
     fn link(&mut self, fs: &FileSystem, rng: &mut Rng) -> Step {
         let Some(ino) = self.any_file(rng) else { return ("link", Ok(())) };
         let (dir, name) = (*rng.choice(self.directories().iter()).expect("the root"), Self::new_name(rng));
-        let result = fs.link(ino, dir, &name);
+        let result = fs.request().link(ino, dir, &name);
         if result.is_ok() {
             self.names(dir).insert(name, ino);
             self.nodes.get_mut(&ino).unwrap().links += 1;
@@ -178,7 +178,7 @@ impl Model {
             return ("write", Ok(()));
         }
         let bytes: Vec<u8> = (0..length).map(|i| (i as u8).wrapping_mul(31) ^ rng.u8(..)).collect();
-        let result = fs.write(ino, offset as u64, &bytes);
+        let result = fs.request().write(ino, offset as u64, &bytes);
         if result.is_ok() {
             let content = &mut self.nodes.get_mut(&ino).unwrap().content;
             content.resize(content.len().max(offset + length), 0);
@@ -190,7 +190,7 @@ impl Model {
     fn resize(&mut self, fs: &FileSystem, rng: &mut Rng) -> Step {
         let Some(ino) = self.any_file(rng) else { return ("resize", Ok(())) };
         let size = if rng.u8(..) < 60 { rng.usize(..5000) } else { rng.usize(..self.size_max) };
-        let result = fs.resize(ino, size as u64);
+        let result = fs.request().resize(ino, size as u64);
         if result.is_ok() {
             self.nodes.get_mut(&ino).unwrap().content.resize(size, 0);
         }
@@ -204,7 +204,7 @@ impl Model {
         let content = &mut self.nodes.get_mut(&ino).unwrap().content;
         let range = start as u64..end as u64;
         if rng.bool() {
-            let result = fs.punch_hole(ino, range);
+            let result = fs.request().punch_hole(ino, range);
             if result.is_ok() && start < content.len() {
                 let end = end.min(content.len());
                 content[start..end].fill(0);
@@ -212,7 +212,7 @@ impl Model {
             return ("punch", result);
         }
         let keeps_size = rng.bool() || end > self.size_max;
-        let result = fs.allocate(ino, range, keeps_size);
+        let result = fs.request().allocate(ino, range, keeps_size);
         if result.is_ok() && !keeps_size {
             content.resize(content.len().max(end), 0);
         }
@@ -225,7 +225,7 @@ impl Model {
         let xattrs = &mut self.nodes.get_mut(&ino).unwrap().xattrs;
         if rng.u8(..) < 80 && !xattrs.is_empty() {
             let name = rng.choice(xattrs.keys()).expect("one").clone();
-            let result = fs.remove_xattr(ino, Namespace::User, &name);
+            let result = fs.request().remove_xattr(ino, Namespace::User, &name);
             if result.is_ok() {
                 xattrs.remove(&name);
             }
@@ -233,7 +233,7 @@ impl Model {
         }
         let length = if rng.u8(..) < 30 { rng.usize(..20_000) } else { rng.usize(..300) };
         let value = vec![rng.u8(..); length];
-        let result = fs.set_xattr(ino, Namespace::User, &name, &value, SetXattrMode::Any);
+        let result = fs.request().set_xattr(ino, Namespace::User, &name, &value, SetXattrMode::Any);
         if result.is_ok() {
             xattrs.insert(name, value);
         }
@@ -243,8 +243,9 @@ impl Model {
     fn chmod(&mut self, fs: &FileSystem, rng: &mut Rng) -> Step {
         let ino = *rng.choice(self.nodes.keys()).expect("the root");
         let mode = rng.u32(..0o1000);
-        let result =
-            fs.set_attributes(ino, &AttributeChanges { mode: Some(mode), ..AttributeChanges::default() });
+        let result = fs
+            .request()
+            .set_attributes(ino, &AttributeChanges { mode: Some(mode), ..AttributeChanges::default() });
         if result.is_ok() {
             self.nodes.get_mut(&ino).unwrap().mode = mode;
         }
@@ -265,28 +266,31 @@ impl Model {
             87..96 => self.xattr(fs, rng),
             96..98 => self.chmod(fs, rng),
             98 => self.journal_data(fs, rng),
-            _ => ("sync", fs.sync()),
+            _ => ("sync", fs.journal().sync()),
         }
     }
 
     fn journal_data(&self, fs: &FileSystem, rng: &mut Rng) -> Step {
         let Some(ino) = self.any_file(rng) else { return ("jdata", Ok(())) };
-        let wanted =
-            if fs.attributes(ino).unwrap().flags.contains(Flags::JDATA) { Flags(0) } else { Flags::JDATA };
-        ("jdata", fs.set_flags(ino, wanted, Flags::JDATA))
+        let wanted = if fs.request().attributes(ino).unwrap().flags.contains(Flags::JDATA) {
+            Flags(0)
+        } else {
+            Flags::JDATA
+        };
+        ("jdata", fs.request().set_flags(ino, wanted, Flags::JDATA))
     }
 
     /// Asserts that the file system matches the model.
     pub fn check(&self, fs: &FileSystem) {
         for (ino, node) in &self.nodes {
-            let found = fs.attributes(*ino).unwrap();
+            let found = fs.request().attributes(*ino).unwrap();
             assert_eq!((found.nlink, found.mode & 0o777), (node.links, node.mode), "inode {ino}");
             for (name, value) in &node.xattrs {
-                assert_eq!(&fs.xattr(*ino, Namespace::User, name).unwrap(), value, "inode {ino}");
+                assert_eq!(&fs.request().xattr(*ino, Namespace::User, name).unwrap(), value, "inode {ino}");
             }
-            assert_eq!(fs.xattr_names(*ino).unwrap().len(), node.xattrs.len());
+            assert_eq!(fs.request().xattr_names(*ino).unwrap().len(), node.xattrs.len());
             if let Some(names) = &node.names {
-                let listed = fs.list(*ino, 0, usize::MAX).unwrap();
+                let listed = fs.request().list(*ino, 0, usize::MAX).unwrap();
                 let found: BTreeMap<_, _> = listed.into_iter().map(|entry| (entry.name, entry.ino)).collect();
                 let mut expected = names.clone();
                 expected.insert(b".".to_vec(), *ino);
@@ -295,7 +299,7 @@ impl Model {
             } else if node.target.is_empty() {
                 self.check_content(fs, *ino, &node.content);
             } else {
-                assert_eq!(fs.read_link(*ino).unwrap(), node.target);
+                assert_eq!(fs.request().read_link(*ino).unwrap(), node.target);
             }
         }
     }
@@ -307,15 +311,15 @@ impl Model {
     }
 
     fn check_content(&self, fs: &FileSystem, ino: u64, content: &[u8]) {
-        assert_eq!(fs.attributes(ino).unwrap().size, content.len() as u64, "inode {ino}");
+        assert_eq!(fs.request().attributes(ino).unwrap().size, content.len() as u64, "inode {ino}");
         let mut bytes = vec![1; content.len() + 10];
-        assert_eq!(fs.read(ino, 0, &mut bytes).unwrap(), content.len());
+        assert_eq!(fs.request().read(ino, 0, &mut bytes).unwrap(), content.len());
         let differs = bytes.iter().zip(content).position(|(found, expected)| found != expected);
         assert_eq!(differs, None, "inode {ino} of {} bytes", content.len());
         // Every reported hole must contain only zeroes.
         let mut at = 0;
-        while let Ok(hole) = fs.seek(ino, at, Seek::Hole) {
-            let data = fs.seek(ino, hole, Seek::Data).unwrap_or(content.len() as u64);
+        while let Ok(hole) = fs.request().seek(ino, at, Seek::Hole) {
+            let data = fs.request().seek(ino, hole, Seek::Data).unwrap_or(content.len() as u64);
             assert!(content[hole as usize..data as usize].iter().all(|byte| *byte == 0));
             at = data.max(hole + 1);
         }

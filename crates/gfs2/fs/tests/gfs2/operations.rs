@@ -7,8 +7,8 @@ use block::FileDevice;
 use fastrand::Rng;
 use gfs2_format::BlockSize;
 use gfs2_fs::{
-    AttributeChanges, Error, FileSystem, Flags, NewInode, Options, QuotaId, QuotaMode, RedoLog, Stripe,
-    Timestamp, for_request, ignoring_quota_limits,
+    AttributeChanges, Credentials, Error, FileSystem, Flags, NewInode, Options, QuotaId, QuotaMode, RedoLog,
+    RequestContext, Stripe, Timestamp,
 };
 use gfs2_tools::make::{Image, NewFileSystem};
 use rustix::io::Errno;
@@ -67,23 +67,23 @@ fn a_large_directory_is_listed_while_it_changes() {
     let fs = FileSystem::open(Box::new(FileDevice::open(file.path(), true).unwrap()), &Options::default());
     let fs = fs.unwrap();
     let root = fs.root().unwrap();
-    let dir = fs.create(root, b"large", &NewInode { mode: 0o040_700, ..NEW }).unwrap().ino;
+    let dir = fs.request().create(root, b"large", &NewInode { mode: 0o040_700, ..NEW }).unwrap().ino;
     let name = |number: u32| format!("file {number}").into_bytes();
     // Only the entries matter, so they are all links to one file.
-    let file_ino = fs.create(root, b"file", &NEW).unwrap().ino;
+    let file_ino = fs.request().create(root, b"file", &NEW).unwrap().ino;
     for number in 0..FILES {
-        fs.link(file_ino, dir, &name(number)).unwrap();
+        fs.request().link(file_ino, dir, &name(number)).unwrap();
     }
     let (mut seen, mut from, mut step) = (Vec::new(), 0, 0);
     loop {
-        let entries = fs.list(dir, from, 1000).unwrap();
+        let entries = fs.request().list(dir, from, 1000).unwrap();
         let Some(last) = entries.last() else { break };
         from = last.next;
         seen.extend(entries.into_iter().map(|entry| entry.name));
         // Remove every tenth entry and add new ones during the listing.
         for number in (step * 1000..(step + 1) * 1000).step_by(10).filter(|number| *number < FILES) {
-            fs.unlink(dir, &name(number), false).unwrap();
-            fs.link(file_ino, dir, format!("new {number}").as_bytes()).unwrap();
+            fs.request().unlink(dir, &name(number), false).unwrap();
+            fs.request().link(file_ino, dir, format!("new {number}").as_bytes()).unwrap();
         }
         step += 1;
     }
@@ -132,14 +132,18 @@ fn run_on(image: &Path, seed: u64, steps: usize) {
 fn cached_writes_reach_a_file_made_immutable() {
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
     let new = NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
-    let ino = fs.create(fs.root().unwrap(), b"file", &new).unwrap().ino;
-    fs.set_flags(ino, Flags::IMMUTABLE, Flags::IMMUTABLE).unwrap();
-    fs.write(ino, 0, b"before").unwrap();
+    let ino = fs.request().create(fs.root().unwrap(), b"file", &new).unwrap().ino;
+    fs.request().set_flags(ino, Flags::IMMUTABLE, Flags::IMMUTABLE).unwrap();
+    fs.request().write(ino, 0, b"before").unwrap();
     let mtime = Some(Timestamp { s: 7, ns: 0 });
     let now = AttributeChanges { mtime, ..AttributeChanges::default() };
-    assert!(matches!(fs.set_attributes(ino, &now), Err(Error::Refused(rustix::io::Errno::PERM))));
+    assert!(matches!(fs.request().set_attributes(ino, &now), Err(Error::Refused(rustix::io::Errno::PERM))));
     assert_eq!(
-        fs.set_attributes(ino, &AttributeChanges { ignored_flags: Flags::IMMUTABLE, ..now }).unwrap().mtime.s,
+        fs.request()
+            .set_attributes(ino, &AttributeChanges { ignored_flags: Flags::IMMUTABLE, ..now })
+            .unwrap()
+            .mtime
+            .s,
         7
     );
 }
@@ -148,10 +152,10 @@ fn cached_writes_reach_a_file_made_immutable() {
 fn a_read_reports_its_holes() {
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
     let new = NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
-    let ino = fs.create(fs.root().unwrap(), b"file", &new).unwrap().ino;
-    fs.write(ino, 8192, b"data").unwrap();
-    fs.resize(ino, 20_000).unwrap();
-    let read = fs.read_for_page_cache(ino, 4096, &mut [0; 1 << 16]).unwrap();
+    let ino = fs.request().create(fs.root().unwrap(), b"file", &new).unwrap().ino;
+    fs.request().write(ino, 8192, b"data").unwrap();
+    fs.request().resize(ino, 20_000).unwrap();
+    let read = fs.request().read_for_page_cache(ino, 4096, &mut [0; 1 << 16]).unwrap();
     assert_eq!((read.len, read.holes), (20_000 - 4096, vec![4096..8192, 12_288..20_000]));
 }
 
@@ -161,23 +165,24 @@ fn only_the_number_of_a_linked_inode_resolves() {
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
     let root = fs.root().unwrap();
     let new = NewInode { mode: 0o040_700, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
-    let [kept, removed] = [&b"kept"[..], b"removed"].map(|name| fs.create(root, name, &new).unwrap().ino);
-    fs.unlink(root, b"removed", true).unwrap();
-    let resolves = |ino: &u64| match fs.lookup_by_number(*ino) {
+    let [kept, removed] =
+        [&b"kept"[..], b"removed"].map(|name| fs.request().create(root, name, &new).unwrap().ino);
+    fs.request().unlink(root, b"removed", true).unwrap();
+    let resolves = |ino: &u64| match fs.request().lookup_by_number(*ino) {
         Err(Error::Refused(Errno::STALE)) => false,
         found => found.unwrap().ino == *ino,
     };
     let found = (0..kept.max(removed) + 10).chain([u64::MAX]).filter(resolves).collect::<Vec<_>>();
     assert_eq!(found, [root.min(kept), root.max(kept)]);
-    assert_eq!([kept, root].map(|dir| fs.lookup_parent(dir).unwrap().ino), [root; 2]);
-    assert!(matches!(fs.lookup_parent(removed), Err(Error::Refused(Errno::STALE))));
+    assert_eq!([kept, root].map(|dir| fs.request().lookup_parent(dir).unwrap().ino), [root; 2]);
+    assert!(matches!(fs.request().lookup_parent(removed), Err(Error::Refused(Errno::STALE))));
 }
 
 #[test]
 fn trimming_refuses_impossible_ranges() {
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
     for (range, min_bytes) in [(0..0, 0), (0..100, 0), (1 << 40..u64::MAX, 0), (0..u64::MAX, 1 << 40)] {
-        assert!(matches!(fs.trim(range, min_bytes), Err(Error::Refused(Errno::INVAL))));
+        assert!(matches!(fs.request().trim(range, min_bytes), Err(Error::Refused(Errno::INVAL))));
     }
 }
 
@@ -186,18 +191,28 @@ fn trimming_refuses_impossible_ranges() {
 fn access_times_follow_relatime() {
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
     let new = NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
-    let ino = fs.create(fs.root().unwrap(), b"file", &new).unwrap().ino;
-    assert!(fs.update_atime(ino, false).unwrap(), "the first read after creation updates atime");
-    assert!(!fs.update_atime(ino, false).unwrap());
-    assert!(fs.update_atime(ino, true).unwrap());
-    fs.write(ino, 0, b"new").unwrap();
-    assert!(fs.update_atime(ino, false).unwrap());
-    let inode = fs.attributes(ino).unwrap();
+    let ino = fs.request().create(fs.root().unwrap(), b"file", &new).unwrap().ino;
+    assert!(fs.request().update_atime(ino, false).unwrap(), "the first read after creation updates atime");
+    assert!(!fs.request().update_atime(ino, false).unwrap());
+    assert!(fs.request().update_atime(ino, true).unwrap());
+    fs.request().write(ino, 0, b"new").unwrap();
+    assert!(fs.request().update_atime(ino, false).unwrap());
+    let inode = fs.request().attributes(ino).unwrap();
     assert!(inode.atime > inode.mtime);
-    fs.set_flags(ino, Flags::NO_ATIME, Flags::NO_ATIME).unwrap();
-    assert!(!fs.update_atime(ino, true).unwrap());
-    fs.freeze().unwrap();
-    assert!(!fs.update_atime(ino, true).unwrap(), "a read does not block while frozen");
+    fs.request().set_flags(ino, Flags::NO_ATIME, Flags::NO_ATIME).unwrap();
+    assert!(!fs.request().update_atime(ino, true).unwrap());
+    fs.quiescer().freeze().unwrap();
+    assert!(!fs.request().update_atime(ino, true).unwrap(), "a read does not block while frozen");
+}
+
+struct Caller {
+    is_privileged: bool,
+}
+
+impl Credentials for Caller {
+    fn may_exceed_quota(&self) -> bool {
+        self.is_privileged
+    }
 }
 
 /// As in the kernel, a caller with `CAP_SYS_RESOURCE` may exceed a quota, and the usage is still counted.
@@ -207,16 +222,21 @@ fn a_quota_limit_spares_privileged_callers() {
     let options = Options { quota: QuotaMode::On, ..Options::default() };
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &options).unwrap();
     let new = NewInode { mode: 0o100_600, umask: 0, uid: OWNER, gid: 0, device: (0, 0), target: b"" };
-    let ino = fs.create(fs.root().unwrap(), b"file", &new).unwrap().ino;
-    fs.set_quota_limits(QuotaId::User(OWNER), 10, 0).unwrap();
-    assert_eq!(fs.room_for(ino).unwrap(), 9 * 4096);
+    let ino = fs.request().create(fs.root().unwrap(), b"file", &new).unwrap().ino;
+    fs.quotas().set_limits(QuotaId::User(OWNER), 10, 0).unwrap();
+    assert_eq!(fs.request().room_for(ino).unwrap(), 9 * 4096);
     let more = vec![1; 20 * 4096];
-    let refused = fs.write(ino, 0, &more);
+    let refused = fs.request().write(ino, 0, &more);
     assert!(matches!(refused, Err(Error::Refused(Errno::DQUOT))), "{refused:?}");
-    ignoring_quota_limits(|| fs.write(ino, 0, &more)).unwrap();
+    let write_as = |caller: &Caller| {
+        fs.request_with(RequestContext { caller: Some(caller), ..RequestContext::default() })
+            .write(ino, 0, &more)
+    };
+    assert!(matches!(write_as(&Caller { is_privileged: false }), Err(Error::Refused(Errno::DQUOT))));
+    write_as(&Caller { is_privileged: true }).unwrap();
     // Twenty data blocks and the dinode.
-    assert_eq!(fs.quota(QuotaId::User(OWNER)).unwrap().used, 21);
-    assert!(fs.write(ino, 20 * 4096, &more).is_err());
+    assert_eq!(fs.quotas().usage(QuotaId::User(OWNER)).unwrap().used, 21);
+    assert!(fs.request().write(ino, 20 * 4096, &more).is_err());
 }
 
 /// While the mount is read-only, the journal is clean, all earlier changes are on disk, and nothing is
@@ -229,31 +249,35 @@ fn switching_to_read_only_leaves_a_clean_journal() {
     let fs = FileSystem::open(Box::new(disk.clone()), &options).unwrap();
     let root = fs.root().unwrap();
     for name in ["one", "two"] {
-        let ino = fs.create(root, name.as_bytes(), &new).unwrap().ino;
-        fs.write(ino, 0, &[1; 10_000]).unwrap();
-        fs.set_read_only(true).unwrap();
+        let ino = fs.request().create(root, name.as_bytes(), &new).unwrap().ino;
+        fs.request().write(ino, 0, &[1; 10_000]).unwrap();
+        fs.quiescer().set_read_only(true).unwrap();
         disk.take_events();
         let spectator = Options { spectator: true, ..Options::default() };
         let seen = FileSystem::open(Box::new(disk.fork()), &spectator).unwrap();
-        assert_eq!(seen.lookup(root, name.as_bytes()).unwrap().size, 10_000);
+        assert_eq!(seen.request().lookup(root, name.as_bytes()).unwrap().size, 10_000);
 
-        let refused = [fs.write(ino, 0, b"more"), fs.create(root, b"three", &new).map(drop), fs.freeze()];
+        let refused = [
+            fs.request().write(ino, 0, b"more"),
+            fs.request().create(root, b"three", &new).map(drop),
+            fs.quiescer().freeze(),
+        ];
         assert!(refused.iter().all(|done| matches!(done, Err(Error::Refused(Errno::ROFS)))), "{refused:?}");
-        assert!(!fs.update_atime(ino, true).unwrap());
-        fs.tick(true).and_then(|()| fs.sync_quotas()).unwrap();
+        assert!(!fs.request().update_atime(ino, true).unwrap());
+        fs.journal().flush_if_due(true).and_then(|()| fs.quotas().sync()).unwrap();
         assert!(disk.take_events().iter().all(|event| matches!(event, Event::Flush)));
-        fs.set_read_only(false).unwrap();
+        fs.quiescer().set_read_only(false).unwrap();
     }
-    fs.set_read_only(true).unwrap();
+    fs.quiescer().set_read_only(true).unwrap();
     disk.take_events();
     fs.close().unwrap();
     drop(fs);
 
     let fs = FileSystem::open(Box::new(disk.clone()), &Options { read_only: true, ..options }).unwrap();
-    assert!(fs.create(root, b"three", &new).is_err());
+    assert!(fs.request().create(root, b"three", &new).is_err());
     assert!(disk.take_events().iter().all(|event| matches!(event, Event::Flush)));
-    fs.set_read_only(false).unwrap();
-    fs.create(root, b"three", &new).unwrap();
+    fs.quiescer().set_read_only(false).unwrap();
+    fs.request().create(root, b"three", &new).unwrap();
     fs.close().unwrap();
     let image = tempfile::NamedTempFile::new().unwrap();
     disk.save(image.path()).unwrap();
@@ -289,13 +313,14 @@ fn restart_daemons(options: &Options, lives: u64) {
             let (what, result) = model.step(&fs, &mut rng);
             assert!(!matches!(result, Err(Error::Withdrawn(_) | Error::Disk(_))), "{what}: {result:?}");
             if rng.u8(..) < 3 {
-                fs.sync().unwrap();
+                fs.journal().sync().unwrap();
             }
         }
         let name = format!("life {life}").into_bytes();
         let new = NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
         let root = fs.root().unwrap();
-        let made = for_request(life, || fs.create(root, &name, &new)).unwrap();
+        let context = RequestContext { id: Some(life), ..RequestContext::default() };
+        let made = fs.request_with(context).create(root, &name, &new).unwrap();
         drop(fs);
         // Some daemons die before they answer any request.
         for _ in 0..rng.u8(0..3) {
@@ -304,17 +329,17 @@ fn restart_daemons(options: &Options, lives: u64) {
         let done;
         (fs, done) = restart();
         assert!(done.contains(&life));
-        assert_eq!(fs.lookup(root, &name).unwrap(), made);
-        fs.unlink(root, &name, false).unwrap();
-        fs.delete_unlinked(made.ino).unwrap();
+        assert_eq!(fs.request().lookup(root, &name).unwrap(), made);
+        fs.request().unlink(root, &name, false).unwrap();
+        fs.request().delete_unlinked(made.ino).unwrap();
         model.check(&fs);
     }
-    fs.freeze().unwrap();
+    fs.quiescer().freeze().unwrap();
     drop(fs);
     let (fs, _) = restart();
     fsck(file.path());
-    assert!(matches!(fs.freeze(), Err(Error::Refused(rustix::io::Errno::BUSY))));
-    fs.thaw().unwrap();
+    assert!(matches!(fs.quiescer().freeze(), Err(Error::Refused(rustix::io::Errno::BUSY))));
+    fs.quiescer().thaw().unwrap();
     fs.close().unwrap();
     fsck(file.path());
 }

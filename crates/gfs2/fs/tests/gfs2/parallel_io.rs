@@ -43,18 +43,18 @@ fn a_slow_write_delays_only_its_own_blocks() {
     let fs = FileSystem::open(Box::new(disk), &Options { is_nolock: true, ..Options::default() }).unwrap();
     let new =
         NewInode { mode: FileType::Regular as u32, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
-    let ino = fs.create(fs.root().unwrap(), b"file", &new).unwrap().ino;
-    fs.write(ino, 0, &[1; 4096]).unwrap();
+    let ino = fs.request().create(fs.root().unwrap(), b"file", &new).unwrap().ino;
+    fs.request().write(ino, 0, &[1; 4096]).unwrap();
     let byte_at = |offset| {
         let mut byte = [0];
-        fs.read(ino, offset, &mut byte).map(|_| byte[0]).unwrap()
+        fs.request().read(ino, offset, &mut byte).map(|_| byte[0]).unwrap()
     };
     std::thread::scope(|scope| {
-        scope.spawn(|| fs.write(ino, 4096, &SLOW).unwrap());
+        scope.spawn(|| fs.request().write(ino, 4096, &SLOW).unwrap());
         barrier.wait();
         let overlapping = scope.spawn(|| byte_at(5000));
-        fs.write(ino, 0, &[2]).unwrap();
-        fs.write(ino, 8192, &[3]).unwrap();
+        fs.request().write(ino, 0, &[2]).unwrap();
+        fs.request().write(ino, 8192, &[3]).unwrap();
         let others = [0, 8192].map(byte_at);
         std::thread::sleep(Duration::from_millis(20));
         barrier.wait();

@@ -58,7 +58,7 @@ with_both_protocols!(
 
 /// Deletes an unlinked inode, retrying until no other node references it.
 fn free(fs: &FileSystem, ino: u64) -> Result<(), Error> {
-    while !fs.delete_unlinked(ino)? {
+    while !fs.request().delete_unlinked(ino)? {
         std::thread::sleep(Duration::from_micros(100));
     }
     Ok(())
@@ -89,11 +89,11 @@ impl Node {
 
     fn make_for(&self, uid: u32, dir: u64, name: &str, kind: FileType) -> Result<Attributes, Error> {
         let new = NewInode { mode: kind as u32 | 0o755, umask: 0, uid, gid: 0, device: (0, 0), target: b"" };
-        self.fs.create(dir, name.as_bytes(), &new)
+        self.fs.request().create(dir, name.as_bytes(), &new)
     }
 
     fn names(&self, dir: u64) -> Vec<String> {
-        let names = self.fs.list(dir, 0, usize::MAX).unwrap().into_iter();
+        let names = self.fs.request().list(dir, 0, usize::MAX).unwrap().into_iter();
         let names = names.map(|entry| String::from_utf8(entry.name).unwrap());
         let mut names: Vec<String> = names.filter(|name| !name.starts_with('.')).collect();
         names.sort();
@@ -101,8 +101,8 @@ impl Node {
     }
 
     fn content(&self, ino: u64) -> Vec<u8> {
-        let mut bytes = vec![0; self.fs.attributes(ino).unwrap().size as usize];
-        let len = self.fs.read(ino, 0, &mut bytes).unwrap();
+        let mut bytes = vec![0; self.fs.request().attributes(ino).unwrap().size as usize];
+        let len = self.fs.request().read(ino, 0, &mut bytes).unwrap();
         bytes.truncate(len);
         bytes
     }
@@ -120,20 +120,20 @@ fn changes_are_visible_on_the_other_node(has_kernel_peers: bool) {
     let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
     let [first, second] = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let file = first.make(first.root, "file", FileType::Regular).unwrap();
-    assert_eq!(second.fs.lookup(second.root, b"file").unwrap(), file);
+    assert_eq!(second.fs.request().lookup(second.root, b"file").unwrap(), file);
     for turn in 0..20_u8 {
         let (writer, reader) = if turn % 2 == 0 { (&first, &second) } else { (&second, &first) };
         let bytes = vec![turn; 3000 * usize::from(turn + 1)];
-        writer.fs.write(file.ino, 0, &bytes).unwrap();
+        writer.fs.request().write(file.ino, 0, &bytes).unwrap();
         assert!(reader.content(file.ino) == bytes, "turn {turn}");
         writer.make(writer.root, &format!("dir-{turn:02}"), FileType::Directory).unwrap();
         assert_eq!(reader.names(reader.root).len(), usize::from(turn) + 2);
     }
-    first.fs.rename((first.root, b"file"), (first.root, b"name"), RenameMode::Replace).unwrap();
-    assert!(second.fs.lookup(second.root, b"file").is_err());
-    let (ino, _) = second.fs.unlink(second.root, b"name", false).unwrap();
+    first.fs.request().rename((first.root, b"file"), (first.root, b"name"), RenameMode::Replace).unwrap();
+    assert!(second.fs.request().lookup(second.root, b"file").is_err());
+    let (ino, _) = second.fs.request().unlink(second.root, b"name", false).unwrap();
     free(&second.fs, ino).unwrap();
-    assert!(first.fs.lookup(first.root, b"name").is_err());
+    assert!(first.fs.request().lookup(first.root, b"name").is_err());
     close_and_fsck(&disk, [first, second]);
 }
 
@@ -148,19 +148,20 @@ fn nodes_work_side_by_side(has_kernel_peers: bool) {
             scope.spawn(move || {
                 let own = node.make(node.root, &format!("own-{thread}"), FileType::Directory).unwrap().ino;
                 for line in 0..LINES {
-                    node.fs.append(log, format!("{thread} {line:04}\n").as_bytes()).unwrap();
+                    node.fs.request().append(log, format!("{thread} {line:04}\n").as_bytes()).unwrap();
                     let name = format!("{thread}-{line}");
                     let file = node
                         .make(if line % 2 == 0 { own } else { node.root }, &name, FileType::Regular)
                         .unwrap();
-                    node.fs.write(file.ino, 0, name.repeat(line).as_bytes()).unwrap();
+                    node.fs.request().write(file.ino, 0, name.repeat(line).as_bytes()).unwrap();
                     if line % 2 == 0 {
                         node.fs
+                            .request()
                             .rename((own, name.as_bytes()), (node.root, name.as_bytes()), RenameMode::Replace)
                             .unwrap();
                     }
                     if line % 3 == 0 {
-                        let (ino, _) = node.fs.unlink(node.root, name.as_bytes(), false).unwrap();
+                        let (ino, _) = node.fs.request().unlink(node.root, name.as_bytes(), false).unwrap();
                         free(&node.fs, ino).unwrap();
                     }
                 }
@@ -178,7 +179,7 @@ fn nodes_work_side_by_side(has_kernel_peers: bool) {
         assert_eq!(node.names(node.root).len(), 1 + 4 + 4 * kept);
         for line in (0..LINES).filter(|line| line % 3 != 0) {
             let name = format!("1-{line}");
-            let file = node.fs.lookup(node.root, name.as_bytes()).unwrap();
+            let file = node.fs.request().lookup(node.root, name.as_bytes()).unwrap();
             assert!(node.content(file.ino) == name.repeat(line).as_bytes(), "{name}");
         }
     }
@@ -211,13 +212,13 @@ fn a_failed_node_is_recovered(has_kernel_peers: bool) {
                 for turn in 0..TURNS {
                     let done = || -> Result<(), Error> {
                         let file = second.make(second.root, &format!("second-{turn}"), FileType::Regular)?;
-                        second.fs.write(file.ino, 0, &[turn as u8; 9000])?;
+                        second.fs.request().write(file.ino, 0, &[turn as u8; 9000])?;
                         if turn % 3 == 2 {
                             let old = format!("second-{}", turn - 1);
-                            let (gone, _) = second.fs.unlink(second.root, old.as_bytes(), false)?;
+                            let (gone, _) = second.fs.request().unlink(second.root, old.as_bytes(), false)?;
                             free(&second.fs, gone)?;
                         }
-                        second.fs.sync()
+                        second.fs.journal().sync()
                     };
                     if done().is_err() {
                         return synced;
@@ -228,7 +229,7 @@ fn a_failed_node_is_recovered(has_kernel_peers: bool) {
             });
             for turn in 0..TURNS {
                 let file = first.make(first.root, &format!("first-{turn}"), FileType::Regular).unwrap();
-                first.fs.write(file.ino, 0, &[turn as u8; 5000]).unwrap();
+                first.fs.request().write(file.ino, 0, &[turn as u8; 5000]).unwrap();
                 first.fs.exchange_statfs().unwrap();
             }
             let synced = dying.join().unwrap();
@@ -245,13 +246,13 @@ fn a_failed_node_is_recovered(has_kernel_peers: bool) {
         }
         for turn in (0..synced.0).filter(|turn| turn % 3 != 1) {
             let name = format!("second-{turn}");
-            let file = first.fs.lookup(first.root, name.as_bytes()).unwrap();
+            let file = first.fs.request().lookup(first.root, name.as_bytes()).unwrap();
             assert!(first.content(file.ino) == vec![turn as u8; 9000], "{name} after {writes} writes");
         }
         // A new glock is granted only after the recovery. Then delete the unlinked inodes that the failed node
         // left, as after any crash.
         first.make(first.root, "last", FileType::Regular).unwrap();
-        while let Some(left) = first.fs.scan_next_rgrp_for_unlinked().unwrap() {
+        while let Some(left) = first.fs.deleter().scan_next_rgrp().unwrap() {
             left.into_iter().for_each(|ino| free(&first.fs, ino).unwrap());
         }
         close_and_fsck(&disk, [first]);
@@ -270,7 +271,7 @@ fn recovery_takes_over_a_glock_that_a_local_thread_waits_for() {
     let (manager, disk) = (LockManager::new(false), Disk::image("dlm-fresh"));
     let [first, second] = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     second.make(second.root, "file", FileType::Regular).unwrap();
-    second.fs.exchange_statfs().and_then(|()| second.fs.sync()).unwrap();
+    second.fs.exchange_statfs().and_then(|()| second.fs.journal().sync()).unwrap();
     // Node 2 gets no more blocking callbacks, and keeps the `statfs` glock.
     manager.state().deaf.insert(2);
     std::thread::scope(|scope| {
@@ -287,15 +288,15 @@ fn recovery_takes_over_a_glock_that_a_local_thread_waits_for() {
 fn another_node_fails_during_recovery(has_kernel_peers: bool) {
     let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
     let first = Node::mount(&manager, &disk, 1);
-    while first.fs.add_journal(8, 1, 0).unwrap() < 3 {}
+    while first.fs.growth().add_journal(8, 1, 0).unwrap() < 3 {}
     let dying = [2, 3].map(|node| Node::mount(&manager, &disk, node));
     for (number, node) in dying.iter().enumerate() {
         for turn in 0..=number {
             node.make(node.root, &format!("{number}-{turn}"), FileType::Directory).unwrap();
         }
-        node.fs.sync().unwrap();
+        node.fs.journal().sync().unwrap();
     }
-    dying[1].fs.exchange_statfs().and_then(|()| dying[1].fs.sync()).unwrap();
+    dying[1].fs.exchange_statfs().and_then(|()| dying[1].fs.journal().sync()).unwrap();
     manager.state().fails_during_recovery = Some(3);
     manager.fail_nodes(&[2]);
     assert_eq!(first.names(first.root), ["0-0", "1-0", "1-1"]);
@@ -309,7 +310,7 @@ fn an_interrupted_recovery_is_completed_by_another_node(has_kernel_peers: bool) 
     let ready = {
         let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
         let node = Node::mount(&manager, &disk, 1);
-        while node.fs.add_journal(8, 1, 0).unwrap() < 4 {}
+        while node.fs.growth().add_journal(8, 1, 0).unwrap() < 4 {}
         node.fs.close().unwrap();
         disk
     };
@@ -322,14 +323,14 @@ fn an_interrupted_recovery_is_completed_by_another_node(has_kernel_peers: bool) 
             for turn in 0..=number {
                 node.make(node.root, &format!("{number}-{turn}"), FileType::Directory).unwrap();
             }
-            node.fs.sync().unwrap();
+            node.fs.journal().sync().unwrap();
         }
-        third.fs.exchange_statfs().and_then(|()| third.fs.sync()).unwrap();
+        third.fs.exchange_statfs().and_then(|()| third.fs.journal().sync()).unwrap();
         manager.pause(4);
         path.writes_left.store(writes, Relaxed);
         manager.fail_nodes(&[2, 3]);
         // These need the failed nodes' glocks, and merge what node 1 has replayed.
-        let is_done = first.fs.attributes(first.root).and_then(|_| first.fs.close()).is_ok();
+        let is_done = first.fs.request().attributes(first.root).and_then(|_| first.fs.close()).is_ok();
         path.writes_left.store(-1, Relaxed);
         manager.fail_nodes(&[1]);
         manager.resume(4);
@@ -355,9 +356,9 @@ fn all_nodes_use_the_space_after_growth(has_kernel_peers: bool) {
                 for turn in 0..100_u8 {
                     let name = format!("{number}-{turn}");
                     let file = node.make(node.root, &name, FileType::Regular).unwrap().ino;
-                    node.fs.write(file, 0, &vec![turn; 70_000]).unwrap();
+                    node.fs.request().write(file, 0, &vec![turn; 70_000]).unwrap();
                     if turn == 50 && number == 0 {
-                        node.fs.grow(Stripe::default()).unwrap();
+                        node.fs.growth().grow(Stripe::default()).unwrap();
                     }
                 }
             });
@@ -367,10 +368,10 @@ fn all_nodes_use_the_space_after_growth(has_kernel_peers: bool) {
     let large = nodes[1].make(nodes[1].root, "large", FileType::Regular).unwrap().ino;
     let size = (before.free * u64::from(before.block_bytes)) as usize + (MIB << 20);
     for at in (0..size).step_by(1 << 20) {
-        nodes[1].fs.write(large, at as u64, &vec![(at >> 20) as u8; 1 << 20]).unwrap();
+        nodes[1].fs.request().write(large, at as u64, &vec![(at >> 20) as u8; 1 << 20]).unwrap();
     }
     let mut last = vec![0; 1];
-    nodes[0].fs.read(large, size as u64 - 1, &mut last).unwrap();
+    nodes[0].fs.request().read(large, size as u64 - 1, &mut last).unwrap();
     assert_eq!(last, [((size - 1) >> 20) as u8]);
     for node in nodes.iter().chain(&nodes) {
         node.fs.exchange_statfs().unwrap();
@@ -393,15 +394,18 @@ fn a_further_node_gets_a_new_journal(has_kernel_peers: bool) {
         }
     };
     assert_eq!(nodes.len(), journals);
-    assert_eq!(nodes[0].fs.add_journal(8, 1, 0).unwrap() as usize, journals + 1);
+    assert_eq!(nodes[0].fs.growth().add_journal(8, 1, 0).unwrap() as usize, journals + 1);
     let path = Arc::new(DiskPath { disk: disk.clone(), writes_left: AtomicI64::new(i64::MAX) });
     let further = Node::try_mount(&manager, Box::new(FailingDevice(Arc::clone(&path))), 100).unwrap();
     let file = further.make(further.root, "file", FileType::Regular).unwrap().ino;
-    further.fs.write(file, 0, b"synced").unwrap();
-    further.fs.sync().unwrap();
+    further.fs.request().write(file, 0, b"synced").unwrap();
+    further.fs.journal().sync().unwrap();
     path.writes_left.store(-1, Relaxed);
     manager.fail_nodes(&[100]);
-    assert_eq!(nodes[1].content(nodes[1].fs.lookup(nodes[1].root, b"file").unwrap().ino), b"synced");
+    assert_eq!(
+        nodes[1].content(nodes[1].fs.request().lookup(nodes[1].root, b"file").unwrap().ino),
+        b"synced"
+    );
     close_and_fsck(&disk, nodes);
 }
 
@@ -412,11 +416,11 @@ fn a_limit_holds_on_all_nodes(has_kernel_peers: bool) {
     let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
     let nodes = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let id = QuotaId::User(USER);
-    nodes[0].fs.set_quota_limits(id, LIMIT, 0).unwrap();
+    nodes[0].fs.quotas().set_limits(id, LIMIT, 0).unwrap();
     let spend = |node: &Node, name: &str| {
         for number in 0.. {
             let made = node.make_for(USER, node.root, &format!("{name}-{number}"), FileType::Regular);
-            match made.and_then(|file| node.fs.write(file.ino, 0, &[7; 5000])) {
+            match made.and_then(|file| node.fs.request().write(file.ino, 0, &[7; 5000])) {
                 Ok(()) => {}
                 Err(Error::Refused(Errno::DQUOT)) => return,
                 Err(why) => panic!("{why}"),
@@ -428,18 +432,18 @@ fn a_limit_holds_on_all_nodes(has_kernel_peers: bool) {
             scope.spawn(move || spend(node, &number.to_string()));
         }
     });
-    let used = |node: &Node| node.fs.quota(id).unwrap().used;
-    nodes.iter().for_each(|node| node.fs.sync_quotas().unwrap());
+    let used = |node: &Node| node.fs.quotas().usage(id).unwrap().used;
+    nodes.iter().for_each(|node| node.fs.quotas().sync().unwrap());
     // As in the kernel's GFS2, with two nodes the unsynced usage is at most half the limit.
     assert!((LIMIT - 10..=LIMIT * 3 / 2).contains(&used(&nodes[0])), "{}", used(&nodes[0]));
     assert_eq!(used(&nodes[0]), used(&nodes[1]));
 
     // Space freed on one node is available on the other after a quota sync.
     for name in nodes[0].names(nodes[0].root) {
-        let (ino, _) = nodes[0].fs.unlink(nodes[0].root, name.as_bytes(), false).unwrap();
+        let (ino, _) = nodes[0].fs.request().unlink(nodes[0].root, name.as_bytes(), false).unwrap();
         free(&nodes[0].fs, ino).unwrap();
     }
-    nodes[0].fs.sync_quotas().unwrap();
+    nodes[0].fs.quotas().sync().unwrap();
     spend(&nodes[1], "again");
     assert!(nodes[1].names(nodes[1].root).len() as u64 >= LIMIT / 3);
     close_and_fsck(&disk, nodes);
@@ -460,29 +464,32 @@ fn a_freeze_applies_to_all_nodes(has_kernel_peers: bool) {
                     if is_over.load(Relaxed) {
                         return;
                     }
-                    node.fs.append(log, b"once more").unwrap();
+                    node.fs.request().append(log, b"once more").unwrap();
                     let name = |turn: usize| format!("{number}-{}", turn % 2).into_bytes();
                     let (from, to) = (name(turn), name(turn + 1));
-                    node.fs.rename((node.root, &from), (node.root, &to), RenameMode::Replace).unwrap();
+                    node.fs
+                        .request()
+                        .rename((node.root, &from), (node.root, &to), RenameMode::Replace)
+                        .unwrap();
                 }
             });
         }
         for turn in 0..5 {
             let [first, second] = if turn % 2 == 0 { [0, 1] } else { [1, 0] }.map(|node| &nodes[node]);
             std::thread::sleep(Duration::from_millis(50));
-            first.fs.freeze().unwrap();
+            first.fs.quiescer().freeze().unwrap();
             disk.take_events();
             let copy = disk.fork();
             assert!(!second.names(second.root).is_empty());
             assert!(
-                matches!(second.fs.thaw(), Err(Error::Refused(Errno::INVAL))),
+                matches!(second.fs.quiescer().thaw(), Err(Error::Refused(Errno::INVAL))),
                 "only the freezing node can thaw"
             );
-            assert!(matches!(second.fs.freeze(), Err(Error::Refused(Errno::BUSY))));
+            assert!(matches!(second.fs.quiescer().freeze(), Err(Error::Refused(Errno::BUSY))));
             std::thread::sleep(Duration::from_millis(50));
             let writes = disk.take_events();
             assert!(writes.iter().all(|event| matches!(event, Event::Flush)), "{} events", writes.len());
-            first.fs.thaw().unwrap();
+            first.fs.quiescer().thaw().unwrap();
             close_and_fsck(&copy, []);
         }
         is_over.store(true, Relaxed);

@@ -18,14 +18,19 @@ pub(super) const UNIQUE_HANDLE_MIN: u64 = 2;
 
 impl Handler {
     pub(super) fn sync_file(&self, ino: u64, args: &FsyncIn) -> Result<(), Error> {
-        if args.fsync_flags & FSYNC_FDATASYNC == 0 { self.fs.sync() } else { self.fs.sync_data() }?;
+        if args.fsync_flags & FSYNC_FDATASYNC == 0 {
+            self.fs.journal().sync()
+        } else {
+            self.fs.journal().sync_data()
+        }?;
         self.check_file(ino, args.fh)
     }
 
     pub(super) fn sync_all(&self, caller: Caller) -> Result<(), Error> {
-        self.fs.sync()?;
+        self.fs.journal().sync()?;
         // sync(2) and a remount would discard the error.
-        let Some(failure) = self.fs.last_write_failure(None).filter(|_| caller.may_be_in_syncfs()) else {
+        let Some(failure) = self.fs.journal().last_write_failure(None).filter(|_| caller.may_be_in_syncfs())
+        else {
             return Ok(());
         };
         let (id, since) = caller.process().unzip();
@@ -35,7 +40,7 @@ impl Handler {
 
     /// Fails if the disk has lost an overwrite of the file, and this open file has yet to learn that.
     fn check_file(&self, ino: u64, handle: u64) -> Result<(), Error> {
-        let Some(failure) = self.fs.last_write_failure(Some(ino)) else { return Ok(()) };
+        let Some(failure) = self.fs.journal().last_write_failure(Some(ino)) else { return Ok(()) };
         let (since, now) = (handle & !OPENED_APPEND_ONLY, self.next_file_handle.load(Relaxed));
         self.report(
             Some(ino),
@@ -62,7 +67,7 @@ impl Handler {
     ) -> Result<T, Error> {
         let is_synchronous = write.flags & libc::O_DSYNC as u32 != 0 || inode.flags.contains(Flags::SYNC);
         let finished = match (&written, is_synchronous && !is_writeback(write)) {
-            (Ok(_), true) => self.fs.sync().and_then(|()| self.check_file(inode.ino, write.fh)),
+            (Ok(_), true) => self.fs.journal().sync().and_then(|()| self.check_file(inode.ino, write.fh)),
             (Ok(_), false) => self.sync_if(false),
             // This is the report, so the next write must not fail for it.
             (Err(Error::Disk(_)), true) => self.check_file(inode.ino, write.fh),
@@ -76,11 +81,11 @@ impl Handler {
         self.sync_if(inode.flags.contains(Flags::SYNC) || self.flags().contains(MountFlags::SYNCHRONOUS))
     }
 
-    /// Whether a change of names or extended attributes is synchronous. Call it without a reply guard, whose glocks it
-    /// would replace.
+    /// Whether a change of names or extended attributes is synchronous. Call it before the request that protects the reply
+    /// begins.
     pub(super) fn is_synchronous(&self, request: &Request<'_>) -> bool {
         let has_flag = || {
-            let inode = self.fs.attributes_for_change(self.ino(request.node));
+            let inode = self.fs.request().attributes_for_change(self.ino(request.node));
             inode.is_ok_and(|inode| inode.flags.contains(Flags::SYNC))
         };
         self.flags().intersects(MountFlags::SYNCHRONOUS | MountFlags::DIRSYNC)
@@ -91,8 +96,8 @@ impl Handler {
     /// A checkpoint can keep the next commit waiting for many seconds. Where syncfs(2) relies on frequent commits, a
     /// change must therefore not be acknowledged during one.
     pub(super) fn sync_if(&self, is_synchronous: bool) -> Result<(), Error> {
-        if is_synchronous || self.lacks_syncfs && self.fs.is_checkpointing() {
-            self.fs.sync()
+        if is_synchronous || self.lacks_syncfs && self.fs.journal().is_checkpointing() {
+            self.fs.journal().sync()
         } else {
             Ok(())
         }

@@ -7,7 +7,7 @@ use fuse::abi::{
     FOPEN_PARALLEL_DIRECT_WRITES, LseekIn, OpenOut, READ_LOCKOWNER, RELEASE_FLOCK_UNLOCK, ReadIn, ReleaseIn,
 };
 use fuse::{Answer, Call, Errno, Request};
-use gfs2_fs::{Attributes, Flags, HandoverKey, HandoverStore, Seek};
+use gfs2_fs::{Attributes, FileRequest, Flags, HandoverKey, HandoverStore, RequestContext, Seek};
 
 use super::mapped::OPENED_APPEND_ONLY;
 use super::write::is_protected;
@@ -27,8 +27,8 @@ fn access_mode(flags: u32) -> i32 {
 
 impl Handler {
     /// Handles OPEN. Enforces the immutable and append-only flags, which the kernel does not know about.
-    pub(super) fn open(&self, ino: u64, flags: u32, caller: Caller) -> Outcome {
-        let inode = self.fs.attributes(ino).map_err(errno_of)?;
+    pub(super) fn open(&self, files: &FileRequest<'_>, ino: u64, flags: u32, caller: Caller) -> Outcome {
+        let inode = files.attributes(ino).map_err(errno_of)?;
         let writes = access_mode(flags) != libc::O_RDONLY;
         let only_appends = flags as i32 & (libc::O_APPEND | libc::O_TRUNC) == libc::O_APPEND;
         if writes && (inode.flags.contains(Flags::IMMUTABLE) || is_protected(&inode) && !only_appends) {
@@ -38,10 +38,10 @@ impl Handler {
             // The earlier mappings may be gone by now.
             self.prepare_append_only(ino)?;
         }
-        let drops_cache = access_mode(flags) != libc::O_WRONLY && self.expect_read(&inode, flags)
+        let drops_cache = access_mode(flags) != libc::O_WRONLY && self.expect_read(files, &inode, flags)
             // Stores to a mapping cannot be prevented, but a new reader is not to see them.
             || is_protected(&inode) && self.mappings.is_mappable(ino);
-        let mut opened = self.open_reply(&inode, flags, caller)?;
+        let mut opened = self.open_reply(files, &inode, flags, caller)?;
         if drops_cache {
             opened.open_flags &= !FOPEN_KEEP_CACHE;
         }
@@ -55,6 +55,7 @@ impl Handler {
     /// Chooses the file handle and caching mode for an open file. `flags` are those of open(2).
     pub(super) fn open_reply(
         &self,
+        files: &FileRequest<'_>,
         inode: &Attributes,
         flags: u32,
         caller: Caller,
@@ -67,7 +68,7 @@ impl Handler {
             (_, Some(low_space)) => return Ok(low_space.open(&self.fs, access != libc::O_RDONLY)),
             (Some(shared), None) => {
                 if access == libc::O_RDWR {
-                    self.fs.add_mapping(ino).map_err(errno_of)?;
+                    files.add_mapping(ino).map_err(errno_of)?;
                     shared.handover.set(HandoverKey::Mapping { ino, open_file }, 0);
                 }
                 // Writes bypass the page cache, because the kernel's idea of the size and contents may be stale.
@@ -89,11 +90,11 @@ impl Handler {
         Ok(opened)
     }
 
-    pub(super) fn open_directory(&self, ino: u64, flags: u32) -> Outcome {
+    pub(super) fn open_directory(&self, files: &FileRequest<'_>, ino: u64, flags: u32) -> Outcome {
         let open_flags = if self.is_shared {
             0
         } else if self.keeps_atime(true, flags)
-            && self.expect_read(&self.fs.attributes(ino).map_err(errno_of)?, flags)
+            && self.expect_read(files, &files.attributes(ino).map_err(errno_of)?, flags)
         {
             FOPEN_CACHE_DIR
         } else {
@@ -102,7 +103,13 @@ impl Handler {
         Ok(Answer::Opened(OpenOut { open_flags, ..OpenOut::default() }))
     }
 
-    pub(super) fn release(&self, ino: u64, release: &ReleaseIn, request: &Request<'_>) -> Outcome {
+    pub(super) fn release(
+        &self,
+        files: &FileRequest<'_>,
+        ino: u64,
+        release: &ReleaseIn,
+        request: &Request<'_>,
+    ) -> Outcome {
         match &self.low_space {
             Some(low_space) => low_space.closed(ino, release.fh),
             None if access_mode(release.flags) == libc::O_RDWR => self.mappings.released(ino),
@@ -116,10 +123,10 @@ impl Handler {
         }
         let mapping = HandoverKey::Mapping { ino, open_file: release.fh };
         if self.shared.as_ref().is_some_and(|shared| shared.handover.remove(mapping).is_some()) {
-            self.fs.remove_mapping(ino);
+            self.fs.glocks().remove_mapping(ino);
         }
-        self.fs.release_reservation(ino);
-        self.fs.expect_forget(ino);
+        files.release_reservation(ino);
+        self.fs.unlinked().expect_forget(ino);
         Ok(Answer::Done)
     }
 
@@ -130,43 +137,45 @@ impl Handler {
         // Direct reads carry a lock owner; reads that fill the page cache do not.
         let fills_cache = read.read_flags & READ_LOCKOWNER == 0;
         let fills_shared_cache = fills_cache && self.is_shared;
+        let context = RequestContext { id: None, caller: Some(&caller), protects_reply: fills_shared_cache };
+        let files = self.fs.request_with(context);
         if !fills_shared_cache {
-            self.update_atime(ino, false, read.flags);
+            self.update_atime(&files, ino, false, read.flags);
         }
-        let _reply_guard = fills_shared_cache.then(|| self.fs.begin_reply());
         call.answer_read_into_pages(read.size, |into, mut pages| {
             let extent = match fills_shared_cache {
-                true => self.fs.read_for_page_cache(ino, read.offset, into),
-                false => self.fs.read_bypassing(ino, read.offset, into, &mut |disk, at, part| {
+                true => files.read_for_page_cache(ino, read.offset, into),
+                false => files.read_bypassing(ino, read.offset, into, &mut |disk, at, part| {
                     pages.as_mut().is_some_and(|pages| pages.read(disk, at, part).is_ok())
                 }),
             };
             let extent = extent.map_err(errno_of)?;
             if fills_shared_cache {
-                self.announce_size(ino)?;
+                self.announce_size(&files, ino)?;
             }
             if fills_cache {
-                self.admit_pages(ino, read.offset, &extent, caller)?;
+                self.admit_pages(&files, ino, read.offset, &extent, caller)?;
             }
             Ok(extent.len)
         });
+        files.finish();
     }
 
     /// Handles BMAP, for FIBMAP and swapon(2). The latter starts at the first block, and from then on uses the device
     /// directly, so none of the file's data may reach the device later.
-    pub(super) fn map_block(&self, ino: u64, args: &BmapIn) -> Outcome {
+    pub(super) fn map_block(&self, files: &FileRequest<'_>, ino: u64, args: &BmapIn) -> Outcome {
         if args.blocksize != self.block_bytes {
             return Err(Errno::INVAL);
         }
-        let address = self.fs.block_address(ino, args.block).map_err(errno_of)?;
+        let address = files.block_address(ino, args.block).map_err(errno_of)?;
         if args.block == 0 && address.is_some() {
-            self.fs.sync().map_err(errno_of)?;
+            self.fs.journal().sync().map_err(errno_of)?;
         }
         Ok(Answer::Block(address.unwrap_or(0)))
     }
 
     /// Handles LSEEK. Calling a hole data is allowed, but not the reverse: cp(1) would skip it.
-    pub(super) fn seek(&self, ino: u64, args: &LseekIn) -> Outcome {
+    pub(super) fn seek(&self, files: &FileRequest<'_>, ino: u64, args: &LseekIn) -> Outcome {
         let wanted = match args.whence {
             SEEK_DATA => Seek::Data,
             SEEK_HOLE => Seek::Hole,
@@ -177,9 +186,9 @@ impl Handler {
             return Err(Errno::NOSYS);
         }
         if self.write_back_holes(ino) {
-            return self.fs.seek(ino, args.offset, wanted).map(Answer::Offset).map_err(errno_of);
+            return files.seek(ino, args.offset, wanted).map(Answer::Offset).map_err(errno_of);
         }
-        match self.fs.attributes(ino).map_err(errno_of)?.size {
+        match files.attributes(ino).map_err(errno_of)?.size {
             size if args.offset >= size => Err(Errno::NXIO),
             size => Ok(Answer::Offset(if wanted == Seek::Data { args.offset } else { size })),
         }

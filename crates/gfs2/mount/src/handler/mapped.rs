@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fuse::abi::{FATTR_MTIME, FATTR_SIZE, GETATTR_FH, WRITE_CACHE, WriteIn};
 use fuse::{Errno, Operation, Request};
-use gfs2_fs::{Attributes, Flags, ReadExtent, Seek};
+use gfs2_fs::{Attributes, FileRequest, Flags, ReadExtent, Seek};
 
 use super::{Handler, errno_of, is_non_idempotent};
 use crate::caller::{Caller, inodes_mapped_for_writing, is_mapped_by_any_process};
@@ -51,6 +51,7 @@ impl Handler {
     /// Writes back the mapped pages that a request must not overlook. Call it without holding glocks.
     pub(super) fn write_back_for(&self, request: &Request<'_>) {
         let ino = self.ino(request.node);
+        let files = self.fs.request();
         match request.operation {
             // A later writeback would replace the time. During a truncation the kernel writes nothing back.
             Operation::Setattr(args) if args.valid & (FATTR_MTIME | FATTR_SIZE) == FATTR_MTIME => {
@@ -61,8 +62,7 @@ impl Handler {
             // for an open file's size.
             Operation::Getattr(args) if args.getattr_flags & GETATTR_FH == 0 => {
                 if let Some(holes) = self.mappings.possible_holes(ino)
-                    && self
-                        .fs
+                    && files
                         .attributes(ino)
                         .is_ok_and(|inode| self.mappings.has_reported(&inode, self.is_shared))
                 {
@@ -73,10 +73,10 @@ impl Handler {
             Operation::Statfs => _ = self.write_back(self.mappings.all_listed_holes(ino, &(0..0))),
             Operation::Write(write, _) if write.write_flags & WRITE_CACHE == 0 => {
                 let bytes = write.offset..write.offset.saturating_add(write.size.into());
-                self.make_room(ino, write.size.into(), &pages_of(&bytes));
+                self.make_room(&files, ino, write.size.into(), &pages_of(&bytes));
             }
-            Operation::Fallocate(args) => self.make_room(ino, args.length, &(0..0)),
-            ref other if is_non_idempotent(other) => self.make_room(ino, 0, &(0..0)),
+            Operation::Fallocate(args) => self.make_room(&files, ino, args.length, &(0..0)),
+            ref other if is_non_idempotent(other) => self.make_room(&files, ino, 0, &(0..0)),
             _ => {}
         }
     }
@@ -112,11 +112,11 @@ impl Handler {
 
     /// Tells the kernel, before it caches a page, that another node has grown a mappable file. It would otherwise
     /// drop stores beyond the size that it knows.
-    pub(super) fn announce_size(&self, ino: u64) -> Result<(), Errno> {
+    pub(super) fn announce_size(&self, files: &FileRequest<'_>, ino: u64) -> Result<(), Errno> {
         if !self.mappings.is_mappable(ino) {
             return Ok(());
         }
-        let size = self.fs.attributes(ino).map_err(errno_of)?.size;
+        let size = files.attributes(ino).map_err(errno_of)?.size;
         if self.mappings.raise_size(ino, size) {
             let (notifier, node) = (self.notifier.clone(), self.node_id(ino));
             notify_within(EXTEND_TIMEOUT, move || notifier.extend(node, size));
@@ -143,8 +143,9 @@ impl Handler {
         if self.mappings.hole_bytes() == 0 || self.fs.is_frozen() {
             return;
         }
-        let is_short =
-            |(uid, gid)| self.fs.room_for_owner(uid, gid).is_ok_and(|room| room < self.room_needed(0));
+        let is_short = |(uid, gid)| {
+            self.fs.request().room_for_owner(uid, gid).is_ok_and(|room| room < self.room_needed(0))
+        };
         let files = self.mappings.listed_holes_by_owner().into_iter();
         self.write_back(
             files.filter_map(|(owner, holes)| owner.is_none_or(is_short).then_some(holes)).collect(),
@@ -157,6 +158,7 @@ impl Handler {
     /// the page's read. If space is short, a process that could store to the page therefore gets its blocks now.
     pub(super) fn admit_pages(
         &self,
+        files: &FileRequest<'_>,
         ino: u64,
         offset: u64,
         read: &ReadExtent,
@@ -170,20 +172,19 @@ impl Handler {
             return Ok(());
         }
         let pages = pages_of(&(offset..end));
-        let is_short = || self.is_short_of_room(ino, pages.end - pages.start);
+        let is_short = || self.is_short_of_room(files, ino, pages.end - pages.start);
         if !read.holes.is_empty()
             && self.mappings.is_mappable(ino)
             && is_short()
             && notify_within(WRITE_BACK_TIMEOUT, move || caller.maps_for_writing(ino)) == Some(true)
         {
-            if pages.end - pages.start > page_bytes() && !self.may_allocate_ahead(ino, &pages) {
+            if pages.end - pages.start > page_bytes() && !self.may_allocate_ahead(files, ino, &pages) {
                 // After a failed read-ahead, the kernel reads only the page that it needs.
                 return Err(Errno::NOSPC);
             }
             self.write_back(self.mappings.all_listed_holes(ino, &pages));
             if is_short() {
-                return caller
-                    .with_quota_privilege(|| self.fs.allocate(ino, offset..end, true).map_err(errno_of));
+                return files.allocate(ino, offset..end, true).map_err(errno_of);
             }
         }
         self.mappings.add_holes(ino, holes);
@@ -200,14 +201,14 @@ impl Handler {
 
     /// Lets stores to mapped pages have their blocks before an allocation of `bytes` could take the last ones. The
     /// request has the pages `busy` locked.
-    fn make_room(&self, ino: u64, bytes: u64, busy: &Range<u64>) {
-        if self.is_short_of_room(ino, bytes) {
+    fn make_room(&self, files: &FileRequest<'_>, ino: u64, bytes: u64, busy: &Range<u64>) {
+        if self.is_short_of_room(files, ino, bytes) {
             self.write_back(self.mappings.all_listed_holes(ino, busy));
         }
     }
 
-    fn is_short_of_room(&self, ino: u64, bytes: u64) -> bool {
-        !self.fs.is_frozen() && self.fs.room_for(ino).is_ok_and(|room| room < self.room_needed(bytes))
+    fn is_short_of_room(&self, files: &FileRequest<'_>, ino: u64, bytes: u64) -> bool {
+        !self.fs.is_frozen() && files.room_for(ino).is_ok_and(|room| room < self.room_needed(bytes))
     }
 
     fn room_needed(&self, bytes: u64) -> u64 {
@@ -218,11 +219,11 @@ impl Handler {
 
     /// Whether read-ahead may allocate these pages too. They must continue as much data, or else a sparse file would
     /// lose its holes, and the whole file must take less than half of the room.
-    fn may_allocate_ahead(&self, ino: u64, pages: &Range<u64>) -> bool {
+    fn may_allocate_ahead(&self, files: &FileRequest<'_>, ino: u64, pages: &Range<u64>) -> bool {
         let Some(before) = pages.start.checked_sub(pages.end - pages.start) else { return false };
-        let size = self.fs.attributes(ino).map_or(u64::MAX, |inode| inode.size);
-        self.fs.seek(ino, before, Seek::Hole).is_ok_and(|hole| hole >= pages.start)
-            && self.fs.room_for(ino).is_ok_and(|room| size.saturating_add(INDIRECT_BYTES) < room / 2)
+        let size = files.attributes(ino).map_or(u64::MAX, |inode| inode.size);
+        files.seek(ino, before, Seek::Hole).is_ok_and(|hole| hole >= pages.start)
+            && files.room_for(ino).is_ok_and(|room| size.saturating_add(INDIRECT_BYTES) < room / 2)
     }
 
     fn write_back_file(&self, ino: u64, timeout: Duration) -> bool {

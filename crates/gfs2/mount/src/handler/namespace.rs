@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use fuse::abi::{CreateIn, CreateOut, EntryOut, ReadIn};
 use fuse::{Answer, Directory, Entry, Errno, Request};
-use gfs2_fs::{Attributes, Error, FileType, NewInode, RenameMode};
+use gfs2_fs::{Attributes, Error, FileRequest, FileType, NewInode, RenameMode};
 
 use super::{Handler, Outcome, errno_of};
 use crate::caller::Caller;
@@ -18,52 +18,50 @@ const READDIR_BATCH: usize = 64;
 const RENAME_NOREPLACE: u32 = 1;
 const RENAME_EXCHANGE: u32 = 2;
 
+/// An inode for the request's caller, without a device number or a link target.
+pub(super) fn new_inode(request: &Request<'_>, mode: u32, umask: u32) -> NewInode<'static> {
+    NewInode { mode, umask, uid: request.uid, gid: request.gid, device: (0, 0), target: b"" }
+}
+
 impl Handler {
-    pub(super) fn lookup(&self, dir: u64, name: &OsStr) -> Outcome {
+    pub(super) fn lookup(&self, files: &FileRequest<'_>, dir: u64, name: &OsStr) -> Outcome {
         // The kernel looks these two names up only to resolve a file handle. For `.`, `dir` may be any number.
         let found = match name.as_bytes() {
-            b"." => self.fs.lookup_by_number(dir),
-            b".." => self.fs.lookup_parent(dir),
-            name => self.fs.lookup(dir, name),
+            b"." => files.lookup_by_number(dir),
+            b".." => files.lookup_parent(dir),
+            name => files.lookup(dir, name),
         };
         match found {
-            Ok(inode) => Ok(Answer::Entry(self.counted_entry(&inode))),
+            Ok(inode) => Ok(Answer::Entry(self.counted_entry(files, &inode))),
             // The kernel may cache the negative entry.
             Err(Error::Refused(Errno::NOENT)) if self.caches_dentries => {
-                Ok(Answer::Entry(EntryOut::absent(self.cache_timeout())))
+                Ok(Answer::Entry(EntryOut::absent(self.cache_timeout(files))))
             }
             Err(error) => Err(errno_of(error)),
         }
     }
 
-    fn new_inode(
-        &self,
-        request: &Request<'_>,
-        name: &OsStr,
-        mode: u32,
-        umask: u32,
-        device: (u32, u32),
-        target: &[u8],
-    ) -> Result<Attributes, Errno> {
-        let new = NewInode { mode, umask, uid: request.uid, gid: request.gid, device, target };
-        self.fs.create(self.ino(request.node), name.as_bytes(), &new).map_err(errno_of)
-    }
-
     pub(super) fn create(
         &self,
-        request: &Request<'_>,
+        files: &FileRequest<'_>,
+        dir: u64,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        device: (u32, u32),
-        target: &[u8],
+        new: &NewInode<'_>,
     ) -> Outcome {
-        Ok(Answer::Entry(self.counted_entry(&self.new_inode(request, name, mode, umask, device, target)?)))
+        let inode = files.create(dir, name.as_bytes(), new).map_err(errno_of)?;
+        Ok(Answer::Entry(self.counted_entry(files, &inode)))
     }
 
-    pub(super) fn create_and_open(&self, request: &Request<'_>, args: &CreateIn, name: &OsStr) -> Outcome {
+    pub(super) fn create_and_open(
+        &self,
+        files: &FileRequest<'_>,
+        request: &Request<'_>,
+        args: &CreateIn,
+        name: &OsStr,
+    ) -> Outcome {
         let mode = args.mode & 0o7777 | FileType::Regular as u32;
-        let inode = match self.new_inode(request, name, mode, args.umask, (0, 0), b"") {
+        let new = new_inode(request, mode, args.umask);
+        let inode = match files.create(self.ino(request.node), name.as_bytes(), &new).map_err(errno_of) {
             // Another node created the name first. ESTALE makes the kernel repeat the lookup and open the
             // existing file.
             Err(Errno::EXIST) if self.is_shared && args.flags & libc::O_EXCL as u32 == 0 => {
@@ -72,49 +70,73 @@ impl Handler {
             made => made?,
         };
         self.mappings.created(inode.ino);
-        self.open_created(&inode, args.flags, Caller::of(request))
+        self.open_created(files, &inode, args.flags, Caller::of(request))
     }
 
-    pub(super) fn open_created(&self, inode: &Attributes, flags: u32, caller: Caller) -> Outcome {
-        self.fs.inc_lookup_count(inode.ino);
+    pub(super) fn open_created(
+        &self,
+        files: &FileRequest<'_>,
+        inode: &Attributes,
+        flags: u32,
+        caller: Caller,
+    ) -> Outcome {
+        files.inc_lookup_count(inode.ino);
         // Opening may wait for other nodes, which makes the attributes uncacheable, so build the entry
         // afterwards.
-        let open = self.open_reply(inode, flags, caller)?;
-        Ok(Answer::Created(CreateOut { entry: self.entry(inode), open }))
+        let open = self.open_reply(files, inode, flags, caller)?;
+        Ok(Answer::Created(CreateOut { entry: self.entry(files, inode), open }))
     }
 
-    pub(super) fn unlink(&self, dir: u64, name: &OsStr, is_directory: bool) -> Outcome {
-        let (ino, was_last) = self.fs.unlink(dir, name.as_bytes(), is_directory).map_err(errno_of)?;
+    pub(super) fn unlink(
+        &self,
+        files: &FileRequest<'_>,
+        dir: u64,
+        name: &OsStr,
+        is_directory: bool,
+    ) -> Outcome {
+        let (ino, was_last) = files.unlink(dir, name.as_bytes(), is_directory).map_err(errno_of)?;
         if was_last {
-            self.fs.add_unlinked(ino);
+            self.fs.unlinked().add(ino);
         }
         Ok(Answer::Done)
     }
 
-    pub(super) fn rename(&self, from: (u64, &[u8]), to: (u64, &[u8]), flags: u32) -> Outcome {
+    pub(super) fn rename(
+        &self,
+        files: &FileRequest<'_>,
+        from: (u64, &[u8]),
+        to: (u64, &[u8]),
+        flags: u32,
+    ) -> Outcome {
         let how = match flags {
             0 => RenameMode::Replace,
             RENAME_NOREPLACE => RenameMode::NoReplace,
             RENAME_EXCHANGE => RenameMode::Exchange,
             _ => return Err(Errno::INVAL),
         };
-        if let Some(replaced) = self.fs.rename(from, to, how).map_err(errno_of)? {
-            self.fs.add_unlinked(replaced);
+        if let Some(replaced) = files.rename(from, to, how).map_err(errno_of)? {
+            self.fs.unlinked().add(replaced);
         }
         Ok(Answer::Done)
     }
 
-    pub(super) fn list(&self, dir: u64, read: &ReadIn, with_attributes: bool) -> Outcome {
+    pub(super) fn list(
+        &self,
+        files: &FileRequest<'_>,
+        dir: u64,
+        read: &ReadIn,
+        with_attributes: bool,
+    ) -> Outcome {
         if read.offset == 0 {
-            self.update_atime(dir, true, read.flags);
+            self.update_atime(files, dir, true, read.flags);
         }
         let mut out = Directory::new(read.size);
         let mut from = read.offset;
         loop {
             let names = if with_attributes {
-                self.fs.list_with_attributes(dir, from, READDIR_BATCH)
+                files.list_with_attributes(dir, from, READDIR_BATCH)
             } else {
-                let names = self.fs.list(dir, from, READDIR_BATCH);
+                let names = files.list(dir, from, READDIR_BATCH);
                 names.map(|names| names.into_iter().map(|name| (name, None)).collect())
             };
             let names = names.map_err(errno_of)?;
@@ -130,7 +152,7 @@ impl Handler {
                 // The kernel stamps these dentries with its epoch only after the reply, so they could outlive the
                 // directory's glock. On a shared mount, READDIRPLUS therefore only prefetches the inodes.
                 let inode: Option<&Attributes> = inode.as_ref().filter(|_| !self.is_shared);
-                let known = inode.map_or_else(EntryOut::default, |inode| self.entry(inode));
+                let known = inode.map_or_else(EntryOut::default, |inode| self.entry(files, inode));
                 let fits = if with_attributes { out.push_plus(&known, &entry) } else { out.push(&entry) };
                 if !fits {
                     return Ok(Answer::Bytes(out.into_bytes()));

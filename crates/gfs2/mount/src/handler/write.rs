@@ -10,7 +10,7 @@ use fuse::abi::{
     WriteIn,
 };
 use fuse::{Answer, Call, Errno, Operation, Request};
-use gfs2_fs::{Attributes, Error, Flags, HandoverKey, HandoverStore, WriteMode, for_request};
+use gfs2_fs::{Attributes, Error, FileRequest, Flags, HandoverKey, HandoverStore, RequestContext, WriteMode};
 use logging::LogLimit;
 use rustix::thread::CapabilitySet;
 
@@ -54,14 +54,20 @@ fn log_lost_store(ino: u64, write: &WriteIn, errno: Errno) {
 
 impl Handler {
     /// Executes a WRITE on a single-node mount.
-    pub(super) fn write(&self, request: &Request<'_>, write: &WriteIn, bytes: &[u8]) -> Outcome {
+    pub(super) fn write(
+        &self,
+        files: &FileRequest<'_>,
+        request: &Request<'_>,
+        write: &WriteIn,
+        bytes: &[u8],
+    ) -> Outcome {
         let ino = self.ino(request.node);
-        let inode = self.fs.attributes(ino).map_err(errno_of)?;
+        let inode = files.attributes(ino).map_err(errno_of)?;
         // Otherwise the kernel's offset is used, in any order.
         let _turn = is_protected(&inode).then(|| self.await_earlier_parts(request, write));
         let done = self
-            .admit_write(request, &inode, write)
-            .and_then(|()| self.fs.write_in_mode(ino, write.offset, bytes, mode_of(write)));
+            .admit_write(files, request, &inode, write)
+            .and_then(|()| files.write_in_mode(ino, write.offset, bytes, mode_of(write)));
         if let Some(low_space) = &self.low_space {
             low_space.written(&self.fs, request.node, ino, write, &done);
         }
@@ -81,8 +87,9 @@ impl Handler {
         let Operation::Write(write, bytes) = request.operation else { return };
         let (node, ino, number) = (request.node, self.ino(request.node), request.unique.number());
         let track = |offset| {
-            let may_be_undone =
-                !is_writeback(write) && self.mappings.is_mappable(ino) && self.fs.has_cached_pages(ino);
+            let may_be_undone = !is_writeback(write)
+                && self.mappings.is_mappable(ino)
+                && self.fs.glocks().has_cached_pages(ino);
             may_be_undone.then(|| self.direct_writes.add(number, ino, offset, bytes))
         };
         let unanswered = (!is_append(write)).then(|| track(write.offset)).flatten();
@@ -91,8 +98,7 @@ impl Handler {
             false => bytes.into(),
         };
         let turn = self.await_earlier_parts(&request, write);
-        let written = Caller::of(&request)
-            .with_quota_privilege(|| self.write_once(&request, write, &content, handover).map_err(errno_of));
+        let written = self.write_once(&request, write, &content, handover).map_err(errno_of);
         drop(turn);
         if let Err(errno) = written {
             log_lost_store(ino, write, errno);
@@ -109,7 +115,7 @@ impl Handler {
             _ => {}
         }
         match written {
-            Ok(offset) if !is_writeback(write) && self.fs.has_cached_pages(ino) => {
+            Ok(offset) if !is_writeback(write) && self.fs.glocks().has_cached_pages(ino) => {
                 // The kernel invalidated this range before the write, but a reader may have cached it again.
                 // Invalidate in another thread, because that waits for reads which this thread may have to
                 // answer.
@@ -134,7 +140,8 @@ impl Handler {
         let may_have_overtaken = || {
             // Another node's append can make the size equal to a later part's offset.
             write.offset > 0
-                && (self.is_shared || self.fs.attributes(ino).is_ok_and(|inode| inode.size != write.offset))
+                && (self.is_shared
+                    || self.fs.request().attributes(ino).is_ok_and(|inode| inode.size != write.offset))
                 && Caller::of(request).is_in_asynchronous_io()
         };
         let part = Part { ino, offset: write.offset, len: write.size };
@@ -150,23 +157,31 @@ impl Handler {
         handover: &HandoverTable,
     ) -> Result<u64, Error> {
         let (ino, number) = (self.ino(request.node), request.unique.number());
-        // This precedes the guard, which would keep the exclusive glock while the write waits for a thaw.
-        let inode = self.fs.attributes_for_change(ino)?;
+        let caller = Caller::of(request);
+        let context = RequestContext { caller: Some(&caller), ..RequestContext::default() };
+        // The checks have their own request, or the exclusive glock would be kept while the write waits for a thaw.
+        let checks = self.fs.request_with(context);
+        let inode = checks.attributes_for_change(ino)?;
         if !handover.has_write(number) {
-            self.admit_write(request, &inode, write)?;
+            self.admit_write(&checks, request, &inode, write)?;
         }
-        let guard = self.fs.begin_reply();
+        let files =
+            self.fs.request_with(RequestContext { id: Some(number), protects_reply: true, ..context });
         // An append ignores the kernel's offset: another node may have extended the file since.
         let offset = (!is_append(write)).then_some(write.offset);
-        let written = for_request(number, || {
-            self.fs.write_once((number, handover), ino, offset, bytes, mode_of(write))
-        });
-        drop(guard);
+        let written = files.write_once(handover, ino, offset, bytes, mode_of(write));
+        files.finish();
         self.finish_write(&inode, write, written)
     }
 
     /// Refuses a write that the file's flags forbid, or else removes the file's privileges.
-    fn admit_write(&self, request: &Request<'_>, inode: &Attributes, write: &WriteIn) -> Result<(), Error> {
+    fn admit_write(
+        &self,
+        files: &FileRequest<'_>,
+        request: &Request<'_>,
+        inode: &Attributes,
+        write: &WriteIn,
+    ) -> Result<(), Error> {
         if is_writeback(write) {
             // The writeback cache sends whole pages of appends, and writes from before the flag was set.
             let is_refused = self.low_space.is_none() && self.is_from_forbidden_mapping(inode, write);
@@ -179,37 +194,46 @@ impl Handler {
         if inode.flags.contains(Flags::IMMUTABLE) || is_protected(inode) && !only_extends {
             return Err(REFUSED);
         }
-        self.drop_privileges(inode, Caller::of(request), || write.write_flags & WRITE_KILL_SUIDGID == 0)
+        self.drop_privileges(files, inode, Caller::of(request), || {
+            write.write_flags & WRITE_KILL_SUIDGID == 0
+        })
     }
 
     fn drop_privileges(
         &self,
+        files: &FileRequest<'_>,
         inode: &Attributes,
         caller: Caller,
         keeps_set_id: impl FnOnce() -> bool,
     ) -> Result<(), Error> {
-        if privileges::drop_before_change(&self.fs, inode, caller, keeps_set_id)? {
+        if privileges::drop_before_change(files, inode, caller, keeps_set_id)? {
             self.invalidate_attributes(inode.ino);
         }
         Ok(())
     }
 
-    pub(super) fn allocate(&self, ino: u64, args: &FallocateIn, caller: Caller) -> Result<(), Error> {
+    pub(super) fn allocate(
+        &self,
+        files: &FileRequest<'_>,
+        ino: u64,
+        args: &FallocateIn,
+        caller: Caller,
+    ) -> Result<(), Error> {
         let range = args.offset..args.offset.checked_add(args.length).ok_or(Error::Refused(Errno::FBIG))?;
         let punches = args.mode == FALLOC_KEEP_SIZE | FALLOC_PUNCH_HOLE;
         if !punches && args.mode & !FALLOC_KEEP_SIZE != 0 {
             return Err(Error::Refused(Errno::OPNOTSUPP));
         }
-        let inode = self.fs.attributes(ino)?;
+        let inode = files.attributes(ino)?;
         if inode.flags.contains(Flags::IMMUTABLE) || punches && is_protected(&inode) {
             return Err(REFUSED);
         }
-        self.drop_privileges(&inode, caller, || caller.has(CapabilitySet::FSETID))?;
+        self.drop_privileges(files, &inode, caller, || caller.has(CapabilitySet::FSETID))?;
         if punches {
             self.note_punched(ino, &range);
-            self.fs.punch_hole(ino, range)?;
+            files.punch_hole(ino, range)?;
         } else {
-            self.fs.allocate(ino, range, args.mode == FALLOC_KEEP_SIZE)?;
+            files.allocate(ino, range, args.mode == FALLOC_KEEP_SIZE)?;
         }
         self.sync_change(&inode)
     }
@@ -225,23 +249,24 @@ impl Handler {
 
     pub(super) fn set_attributes(
         &self,
+        files: &FileRequest<'_>,
         ino: u64,
         args: &SetattrIn,
         caller: Caller,
     ) -> Result<Attributes, Error> {
         if args.valid & FATTR_SIZE != 0 {
             if self.is_shared && args.valid & FATTR_FH != 0 && self.is_cleanup_of_write(ino, caller) {
-                return self.fs.attributes(ino);
+                return files.attributes(ino);
             }
-            let inode = self.fs.attributes(ino)?;
+            let inode = files.attributes(ino)?;
             if is_protected(&inode) {
                 return Err(REFUSED);
             }
-            self.drop_privileges(&inode, caller, || args.valid & FATTR_KILL_SUIDGID == 0)?;
-            self.fs.resize(ino, args.size)?;
+            self.drop_privileges(files, &inode, caller, || args.valid & FATTR_KILL_SUIDGID == 0)?;
+            files.resize(ino, args.size)?;
         }
-        let changes = privileges::apply_to_chown(&self.fs, ino, caller, attributes::changes(args, now()))?;
-        let inode = self.fs.set_attributes(ino, &changes)?;
+        let changes = privileges::apply_to_chown(files, ino, caller, attributes::changes(args, now()))?;
+        let inode = files.set_attributes(ino, &changes)?;
         self.sync_change(&inode).map(|()| inode)
     }
 }

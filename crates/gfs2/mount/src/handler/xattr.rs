@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use fuse::{Answer, Errno};
-use gfs2_fs::{Namespace, SetXattrMode};
+use gfs2_fs::{FileRequest, Namespace, SetXattrMode};
 
 use super::{Handler, Outcome, errno_of};
 use crate::privileges;
@@ -14,18 +14,19 @@ const XATTR_CREATE: u32 = 1;
 const XATTR_REPLACE: u32 = 2;
 
 impl Handler {
-    pub(super) fn xattr(&self, ino: u64, name: &OsStr, size: u32) -> Outcome {
+    pub(super) fn xattr(&self, files: &FileRequest<'_>, ino: u64, name: &OsStr, size: u32) -> Outcome {
         let (space, name) = split_name(name)?;
-        xattr_reply(self.fs.xattr(ino, space, name).map_err(errno_of)?, size)
+        xattr_reply(files.xattr(ino, space, name).map_err(errno_of)?, size)
     }
 
-    pub(super) fn xattr_names(&self, ino: u64, size: u32) -> Outcome {
-        let names = self.fs.xattr_names(ino).map_err(errno_of)?;
+    pub(super) fn xattr_names(&self, files: &FileRequest<'_>, ino: u64, size: u32) -> Outcome {
+        let names = files.xattr_names(ino).map_err(errno_of)?;
         xattr_reply(names.into_iter().flat_map(|name| name.into_iter().chain([0])).collect(), size)
     }
 
     pub(super) fn set_xattr(
         &self,
+        files: &FileRequest<'_>,
         ino: u64,
         name: &OsStr,
         value: &[u8],
@@ -38,16 +39,16 @@ impl Handler {
             XATTR_REPLACE => SetXattrMode::Replace,
             _ => SetXattrMode::Any,
         };
-        self.fs.set_xattr(ino, space, name, value, how).map_err(errno_of)?;
+        files.set_xattr(ino, space, name, value, how).map_err(errno_of)?;
         if extended_flags & fuse::abi::SETXATTR_ACL_KILL_SGID != 0 {
-            privileges::drop_setgid(&self.fs, ino).map_err(errno_of)?;
+            privileges::drop_setgid(files, ino).map_err(errno_of)?;
         }
         Ok(Answer::Done)
     }
 
-    pub(super) fn remove_xattr(&self, ino: u64, name: &OsStr) -> Outcome {
+    pub(super) fn remove_xattr(&self, files: &FileRequest<'_>, ino: u64, name: &OsStr) -> Outcome {
         let (space, name) = split_name(name)?;
-        self.fs.remove_xattr(ino, space, name).map(|()| Answer::Done).map_err(errno_of)
+        files.remove_xattr(ino, space, name).map(|()| Answer::Done).map_err(errno_of)
     }
 }
 

@@ -39,9 +39,9 @@ pub(super) fn run_periodic_tasks(handler: &Handler, request: &Mutex<MountRequest
     while let Err(std::sync::mpsc::RecvTimeoutError::Timeout) = is_ended.recv_timeout(TICK) {
         let MountRequest { commit, quota_quantum, statfs_quantum, exits_on_withdraw, .. } = *request.lock();
         handler.write_back_if_space_is_short();
-        let mut done = handler.fs.tick(restart_if_due(&mut committed, commit));
+        let mut done = handler.fs.journal().flush_if_due(restart_if_due(&mut committed, commit));
         if done.is_ok() && restart_if_due(&mut quotas_synced, quota_quantum) {
-            done = handler.fs.sync_quotas();
+            done = handler.fs.quotas().sync();
         }
         if done.is_ok() && restart_if_due(&mut statfs_exchanged, statfs_quantum) {
             done = handler.fs.exchange_statfs();

@@ -21,7 +21,7 @@ impl Session {
             return Ok(());
         }
         let frozen = self.call(format_args!("freeze"), &[Errno::BUSY], |_| {
-            self.supervisor.command(|server| server.fs.freeze()).transpose()
+            self.supervisor.command(|server| server.fs.quiescer().freeze()).transpose()
         });
         if frozen == Ok(Some(())) {
             self.judge_freeze(duration);
@@ -45,7 +45,7 @@ impl Session {
     /// After a command without a reply, the file system may or may not be frozen.
     fn thaw(&self, mut is_surely_frozen: bool) -> Outcome {
         self.call(format_args!("thaw"), &[], |_| {
-            self.repeat(|fs| match (std::mem::take(&mut is_surely_frozen), fs.thaw()) {
+            self.repeat(|fs| match (std::mem::take(&mut is_surely_frozen), fs.quiescer().thaw()) {
                 (false, Err(Error::Refused(Errno::INVAL))) => Ok(()),
                 (_, thawed) => thawed,
             })
@@ -54,13 +54,13 @@ impl Session {
 
     /// Does what the daemon otherwise does once a minute.
     pub fn sync_counters(&self) -> Outcome {
-        self.call(format_args!("sync_quotas"), &[], |_| self.repeat(FileSystem::sync_quotas))?;
+        self.call(format_args!("sync_quotas"), &[], |_| self.repeat(|fs| fs.quotas().sync()))?;
         self.call(format_args!("exchange_statfs"), &[], |_| self.repeat(FileSystem::exchange_statfs))
     }
 
     pub fn set_quota_limit(&self, user: u32, blocks: u64) -> Outcome {
         self.call(format_args!("set_quota_limit({user}, {blocks})"), &[], |_| {
-            self.repeat(|fs| fs.set_quota_limits(QuotaId::User(user), blocks, 0))
+            self.repeat(|fs| fs.quotas().set_limits(QuotaId::User(user), blocks, 0))
         })
     }
 
@@ -76,7 +76,7 @@ impl Session {
         // Another node may have frozen the file system, or taken the new space.
         let allowed = [Errno::ROFS, Errno::BUSY, Errno::NOSPC];
         let grown = self.call(format_args!("grow"), &allowed, |_| {
-            self.supervisor.command(|server| server.fs.grow(Stripe::default()).map(drop)).transpose()
+            self.supervisor.command(|server| server.fs.growth().grow(Stripe::default()).map(drop)).transpose()
         })?;
         self.site.progress.with(|progress| progress.interrupted_grows -= u64::from(grown.is_some()));
         Ok(())
@@ -90,7 +90,9 @@ impl Session {
         let sequence =
             (u64::from(JOURNAL_MIB_MIN) << 20) / u64::from(self.site.plan.template.block_bytes) - 1;
         self.call(format_args!("add_journal"), &[], |_| {
-            self.supervisor.command(|server| server.fs.add_journal(JOURNAL_MIB_MIN, 1, sequence)).transpose()
+            self.supervisor
+                .command(|server| server.fs.growth().add_journal(JOURNAL_MIB_MIN, 1, sequence))
+                .transpose()
         })
         .map(drop)
     }

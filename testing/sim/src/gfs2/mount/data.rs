@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use gfs2_fs::{Error, FileSystem, HandoverKey, WriteMode};
+use gfs2_fs::{Error, FileRequest, HandoverKey, WriteMode};
 
 use super::kernel::Inode;
 use super::session::{Outcome, Session};
@@ -24,9 +24,8 @@ impl Session {
     pub fn read_directly(&self, file: &Inode, cells: Range<u32>) -> Outcome {
         self.call(format_args!("read({file:?}, {cells:?})"), &[], |call| {
             let mut bytes = cells::fill(u32::MAX, cells.len() as u32);
-            let length = self.request(|request| {
-                request.server.fs.read(file.ino, cells::offset_of(cells.start), &mut bytes)
-            })?;
+            let length = self
+                .request(|request| request.files.read(file.ino, cells::offset_of(cells.start), &mut bytes))?;
             self.judge(|history| cells::read_data(history, call, file.tag, cells.start, &bytes[..length]));
             if length < bytes.len() {
                 let end = cells.start + cells::count(length as u64);
@@ -43,7 +42,7 @@ impl Session {
             let page: Vec<u8> = match self.kernel.page(file, first.into()) {
                 Some(cached) => cached,
                 None => self.kernel.with_busy_page(file, || {
-                    self.supervisor.request(|request| self.request_page(&request.server.fs, file, first))
+                    self.supervisor.request(|request| self.request_page(&request.files, file, first))
                 })?,
             };
             self.judge(|history| cells::read_data(history, call, file.tag, first, &page));
@@ -51,9 +50,9 @@ impl Session {
         })
     }
 
-    fn request_page(&self, fs: &FileSystem, file: &Inode, first: u32) -> Result<Vec<u8>, Error> {
+    fn request_page(&self, files: &FileRequest<'_>, file: &Inode, first: u32) -> Result<Vec<u8>, Error> {
         let (since, mut page) = (self.kernel.version(), cells::fill(u32::MAX, PAGE_CELLS));
-        let length = fs.read_for_page_cache(file.ino, cells::offset_of(first), &mut page)?.len;
+        let length = files.read_for_page_cache(file.ino, cells::offset_of(first), &mut page)?.len;
         page.truncate(length);
         threads::sleep(Duration::ZERO);
         self.kernel.cache_page(file, first.into(), &page, since);
@@ -62,9 +61,9 @@ impl Session {
 
     fn request_write(&self, file: &Inode, offset: Option<u64>, bytes: &[u8]) -> Result<u64, Error> {
         // The handler checks the file's flags first, and holds no glock between that and the write.
-        self.request(|request| request.server.fs.attributes_for_change(file.ino))?;
-        self.request(|Request { server, id, .. }| {
-            server.fs.write_once((*id, &*server.handover), file.ino, offset, bytes, WriteMode::Cached)
+        self.request(|request| request.files.attributes_for_change(file.ino))?;
+        self.request(|Request { server, files, .. }| {
+            files.write_once(&*server.handover, file.ino, offset, bytes, WriteMode::Cached)
         })
     }
 
@@ -107,9 +106,9 @@ impl Session {
     /// Changes a cell through a shared mapping. The dirty page is written back after at most `delay`.
     pub fn store(&self, file: &Inode, cell: u32, delay: Duration) -> Outcome {
         let mapping = self.call(format_args!("mmap({file:?})"), &[], |_| {
-            self.request(|Request { server, .. }| {
+            self.request(|Request { server, files, .. }| {
                 let mapping = HandoverKey::Mapping { ino: file.ino, open_file: self.new_stamp().into() };
-                server.fs.add_mapping(file.ino)?;
+                files.add_mapping(file.ino)?;
                 server.handover.set(mapping, 0);
                 Ok(mapping)
             })
@@ -124,7 +123,7 @@ impl Session {
             })
         });
         self.request(|Request { server, .. }| {
-            server.handover.remove(mapping).map(|_| server.fs.remove_mapping(file.ino))
+            server.handover.remove(mapping).map(|_| server.fs.glocks().remove_mapping(file.ino))
         });
         stored
     }
@@ -134,21 +133,21 @@ impl Session {
             self.announce(call, Object::Extent(file.tag), 0..length, Value::Is(1));
             self.announce(call, Object::Extent(file.tag), length..CELLS, Value::Is(0));
             self.announce(call, Object::Data(file.tag), length..CELLS, Value::Is(0));
-            self.change(file, |fs| fs.resize(file.ino, cells::offset_of(length))).map(drop)
+            self.change(file, |files| files.resize(file.ino, cells::offset_of(length))).map(drop)
         })
     }
 
     pub fn punch_hole(&self, file: &Inode, cells: Range<u32>) -> Outcome {
         self.call(format_args!("punch_hole({file:?}, {cells:?})"), &[], |call| {
             self.announce(call, Object::Data(file.tag), cells.clone(), Value::Is(0));
-            self.change(file, |fs| fs.punch_hole(file.ino, cells::bytes_of(&cells)))
+            self.change(file, |files| files.punch_hole(file.ino, cells::bytes_of(&cells)))
         })
     }
 
     /// Allocates blocks without changing the size or the data.
     pub fn preallocate(&self, file: &Inode, cells: Range<u32>) -> Outcome {
         self.call(format_args!("fallocate({file:?}, {cells:?})"), &[], |_| {
-            self.change(file, |fs| fs.allocate(file.ino, cells::bytes_of(&cells), true))
+            self.change(file, |files| files.allocate(file.ino, cells::bytes_of(&cells), true))
         })
     }
 }

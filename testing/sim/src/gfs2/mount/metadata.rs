@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use gfs2_fs::{AttributeChanges, Attributes, Error, FileSystem, Flags, Namespace, SetXattrMode};
+use gfs2_fs::{AttributeChanges, Attributes, Error, FileRequest, Flags, Namespace, SetXattrMode};
 use rustix::io::Errno;
 
 use super::kernel::{Inode, tag_of};
 use super::session::{Outcome, Session};
+use super::supervisor::Request;
 use crate::gfs2::cells;
 use crate::gfs2::history::{Object, Value};
 
@@ -26,9 +27,7 @@ impl Session {
         self.call(format_args!("stat({inode:?})"), &[], |call| {
             let attributes = match self.kernel.attributes(inode) {
                 Some(cached) => cached,
-                None => {
-                    self.supervisor.request(|request| self.request_attributes(&request.server.fs, inode))?
-                }
+                None => self.supervisor.request(|request| self.request_attributes(&request.files, inode))?,
             };
             self.judge_identity(inode, &attributes);
             if !inode.is_directory {
@@ -40,10 +39,10 @@ impl Session {
         })
     }
 
-    fn request_attributes(&self, fs: &FileSystem, inode: &Inode) -> Result<Attributes, Error> {
+    fn request_attributes(&self, files: &FileRequest<'_>, inode: &Inode) -> Result<Attributes, Error> {
         let since = self.kernel.version();
-        let attributes = fs.attributes(inode.ino)?;
-        if fs.is_reply_cacheable() {
+        let attributes = files.attributes(inode.ino)?;
+        if files.is_reply_cacheable() {
             threads::sleep(Duration::ZERO);
             self.kernel.cache_attributes(&attributes, since);
         }
@@ -53,7 +52,7 @@ impl Session {
     /// Does what the daemon does when a file is opened for reading.
     pub fn update_atime(&self, inode: &Inode) -> Outcome<bool> {
         self.call(format_args!("open({inode:?})"), &[], |_| {
-            self.request(|request| request.server.fs.update_atime(inode.ino, false))
+            self.request(|request| request.files.update_atime(inode.ino, false))
         })
     }
 
@@ -64,7 +63,7 @@ impl Session {
             AttributeChanges { mode: Some(mode), uid: owner, gid: owner, ..AttributeChanges::default() };
         self.call(format_args!("setattr({file:?}, mode {mode}, owner {owner:?})"), &[], |call| {
             self.announce(call, Object::Mode(file.tag), 0..1, Value::Is(mode));
-            self.change(file, |fs| fs.set_attributes(file.ino, &changes)).map(drop)
+            self.change(file, |files| files.set_attributes(file.ino, &changes)).map(drop)
         })
     }
 
@@ -72,7 +71,7 @@ impl Session {
     pub fn set_journaling(&self, file: &Inode, is_on: bool) -> Outcome {
         let wanted = if is_on { Flags::JDATA } else { Flags::default() };
         self.call(format_args!("chattr({file:?}, journaled: {is_on})"), &[], |_| {
-            self.request(|request| request.server.fs.set_flags(file.ino, wanted, Flags::JDATA))
+            self.request(|request| request.files.set_flags(file.ino, wanted, Flags::JDATA))
         })
     }
 
@@ -82,21 +81,20 @@ impl Session {
         self.call(format_args!("setxattr({inode:?}, {length} cells of {stamp})"), &[Errno::NODATA], |call| {
             self.announce(call, Object::Xattr(inode.tag), 0..1, Value::Is(stamp));
             let value = cells::fill(stamp, length);
-            self.change_once(&[inode], |fs| match length {
-                0 => fs.remove_xattr(inode.ino, Namespace::User, XATTR_NAME),
-                _ => fs.set_xattr(inode.ino, Namespace::User, XATTR_NAME, &value, SetXattrMode::Any),
+            self.change_once(&[inode], |Request { files, .. }| match length {
+                0 => files.remove_xattr(inode.ino, Namespace::User, XATTR_NAME),
+                _ => files.set_xattr(inode.ino, Namespace::User, XATTR_NAME, &value, SetXattrMode::Any),
             })
         })
     }
 
     pub fn get_xattr(&self, inode: &Inode) -> Outcome {
         self.call(format_args!("getxattr({inode:?})"), &[], |call| {
-            let value = match self
-                .request(|request| request.server.fs.xattr(inode.ino, Namespace::User, XATTR_NAME))
-            {
-                Err(Error::Refused(Errno::NODATA)) => cells::fill(0, 1),
-                value => value?,
-            };
+            let value =
+                match self.request(|request| request.files.xattr(inode.ino, Namespace::User, XATTR_NAME)) {
+                    Err(Error::Refused(Errno::NODATA)) => cells::fill(0, 1),
+                    value => value?,
+                };
             self.judge(|history| {
                 history.read(call, Object::Xattr(inode.tag), 0..1, cells::stamp_of(&value)?)
             });

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gfs2_fs::{Attributes, Delivery, Error, FileSystem, FileType, NewInode, RenameMode};
+use gfs2_fs::{Attributes, Delivery, Error, FileRequest, FileType, NewInode, RenameMode};
 use rustix::io::Errno;
 
 use super::kernel::{Inode, Version};
@@ -21,9 +21,9 @@ fn register((directory, name): Name<'_>) -> Register {
 }
 
 /// Counts the lookups of a reply that is about to be sent, and returns whether it is cacheable.
-fn count_lookups<'a>(fs: &FileSystem, inodes: impl IntoIterator<Item = &'a Attributes>) -> bool {
-    inodes.into_iter().for_each(|inode| fs.inc_lookup_count(inode.ino));
-    let is_cacheable = fs.is_reply_cacheable();
+fn count_lookups<'a>(files: &FileRequest<'_>, inodes: impl IntoIterator<Item = &'a Attributes>) -> bool {
+    inodes.into_iter().for_each(|inode| files.inc_lookup_count(inode.ino));
+    let is_cacheable = files.is_reply_cacheable();
     threads::sleep(Duration::ZERO);
     is_cacheable
 }
@@ -57,18 +57,18 @@ impl Session {
     fn make_name(
         &self,
         at: Name<'_>,
-        make: impl Fn(&FileSystem, &[u8]) -> Result<Attributes, Error>,
+        make: impl Fn(&FileRequest<'_>, &[u8]) -> Result<Attributes, Error>,
     ) -> Result<Inode, Error> {
         let ((directory, name), since) = (at, self.kernel.version());
         self.kernel.change(&[directory], || {
             self.kernel.drop_dentry(directory, name);
             self.supervisor.request(|request| {
-                let (fs, name) = (&request.server.fs, self.site.plan.name(name));
+                let (files, name) = (&request.files, self.site.plan.name(name));
                 let made = match request.delivery {
-                    Delivery::Begun => fs.lookup(directory.ino, &name)?,
-                    _ => make(fs, &name)?,
+                    Delivery::Begun => files.lookup(directory.ino, &name)?,
+                    _ => make(files, &name)?,
                 };
-                Ok(self.enter(at, &made, count_lookups(fs, [&made]).then_some(since)))
+                Ok(self.enter(at, &made, count_lookups(files, [&made]).then_some(since)))
             })
         })
     }
@@ -79,15 +79,15 @@ impl Session {
         &self,
         names: &[Name<'_>],
         victim: Option<&Inode>,
-        remove: impl Fn(&FileSystem) -> Result<Option<u64>, Error>,
+        remove: impl Fn(&FileRequest<'_>) -> Result<Option<u64>, Error>,
     ) -> Result<(), Error> {
         let directories: Vec<&Inode> = names.iter().map(|(directory, _)| *directory).collect();
         let drop_dentries =
             || names.iter().for_each(|(directory, name)| self.kernel.drop_dentry(directory, *name));
-        self.change_once(&directories, |fs| {
+        self.change_once(&directories, |request| {
             drop_dentries();
-            if let Some(ino) = remove(fs)? {
-                fs.add_unlinked(ino);
+            if let Some(ino) = remove(&request.files)? {
+                request.server.fs.unlinked().add(ino);
                 victim.into_iter().for_each(|victim| self.kernel.mark_unlinked(victim));
             }
             Ok(())
@@ -111,23 +111,27 @@ impl Session {
                 Some(cached) => cached,
                 None => self
                     .supervisor
-                    .request(|request| self.request_lookup(&request.server.fs, (directory, name)))?,
+                    .request(|request| self.request_lookup(&request.files, (directory, name)))?,
             };
             self.judge_entry(call, (directory, name), found.as_ref().map_or(0, |inode| inode.tag));
             Ok(found)
         })
     }
 
-    fn request_lookup(&self, fs: &FileSystem, (directory, name): Name<'_>) -> Result<Option<Inode>, Error> {
+    fn request_lookup(
+        &self,
+        files: &FileRequest<'_>,
+        (directory, name): Name<'_>,
+    ) -> Result<Option<Inode>, Error> {
         let since = self.kernel.version();
-        match fs.lookup(directory.ino, &self.site.plan.name(name)) {
+        match files.lookup(directory.ino, &self.site.plan.name(name)) {
             Ok(attributes) => Ok(Some(self.enter(
                 (directory, name),
                 &attributes,
-                count_lookups(fs, [&attributes]).then_some(since),
+                count_lookups(files, [&attributes]).then_some(since),
             ))),
             Err(Error::Refused(Errno::NOENT)) => {
-                if count_lookups(fs, []) {
+                if count_lookups(files, []) {
                     self.kernel.cache_dentry(directory, name, None, since);
                 }
                 Ok(None)
@@ -143,7 +147,7 @@ impl Session {
         let allowed = [Errno::EXIST, Errno::NOENT];
         self.call(format_args!("create({directory:?}, {name}, {kind:?} #{tag})"), &allowed, |call| {
             self.announce_entry(call, at, Value::Is(tag));
-            let result = self.make_name(at, |fs, name| fs.create(directory.ino, name, &new));
+            let result = self.make_name(at, |files, name| files.create(directory.ino, name, &new));
             self.judge_presence((call, at, &result), &[Some(Errno::EXIST)], &[None, Some(Errno::NOENT)]);
             result
         })
@@ -156,7 +160,7 @@ impl Session {
             &[Errno::EXIST, Errno::NOENT],
             |call| {
                 self.announce_entry(call, at, Value::Is(file.tag));
-                let result = self.make_name(at, |fs, name| fs.link(file.ino, directory.ino, name));
+                let result = self.make_name(at, |files, name| files.link(file.ino, directory.ino, name));
                 self.judge_presence((call, at, &result), &[Some(Errno::EXIST)], &[None]);
                 result
             },
@@ -169,9 +173,9 @@ impl Session {
         let allowed = [Errno::NOENT, Errno::ISDIR, Errno::NOTDIR, Errno::NOTEMPTY];
         self.call(format_args!("unlink({directory:?}, {name})"), &allowed, |call| {
             self.announce_entry(call, at, Value::Is(0));
-            let result = self.remove_name(&[at], Some(victim), |fs| {
+            let result = self.remove_name(&[at], Some(victim), |files| {
                 let (ino, was_last) =
-                    fs.unlink(directory.ino, &self.site.plan.name(name), victim.is_directory)?;
+                    files.unlink(directory.ino, &self.site.plan.name(name), victim.is_directory)?;
                 Ok(was_last.then_some(ino))
             });
             self.judge_presence((call, at, &result), &[None, Some(Errno::NOTEMPTY)], &[Some(Errno::NOENT)]);
@@ -189,8 +193,9 @@ impl Session {
             self.announce_entry(call, to, Value::CopyOf(register(from)));
             self.announce_entry(call, from, left(register(to)));
             let [old, new] = [from.1, to.1].map(|name| self.site.plan.name(name));
-            let result = self
-                .remove_name(&[from, to], victim, |fs| fs.rename((from.0.ino, &old), (to.0.ino, &new), how));
+            let result = self.remove_name(&[from, to], victim, |files| {
+                files.rename((from.0.ino, &old), (to.0.ino, &new), how)
+            });
             self.judge_presence((call, from, &result), &[None], &[]);
             self.judge_presence((call, to, &result), &[Some(Errno::EXIST)], &[]);
             result
@@ -203,9 +208,9 @@ impl Session {
             let mut found: BTreeMap<u32, Option<Tag>> = BTreeMap::new();
             let mut from: Option<u64> = Some(0);
             while let Some(cookie) = from {
-                from = self.supervisor.request(|request| {
-                    self.request_entries(&request.server.fs, directory, cookie, &mut found)
-                })?;
+                from = self
+                    .supervisor
+                    .request(|request| self.request_entries(&request.files, directory, cookie, &mut found))?;
             }
             for name in 0..self.site.plan.names {
                 match found.get(&name).copied().unwrap_or(Some(0)) {
@@ -222,14 +227,14 @@ impl Session {
     /// Adds the entries from `cookie` on to `found`, and returns the next cookie unless there were none.
     fn request_entries(
         &self,
-        fs: &FileSystem,
+        files: &FileRequest<'_>,
         directory: &Inode,
         cookie: u64,
         found: &mut BTreeMap<u32, Option<Tag>>,
     ) -> Result<Option<u64>, Error> {
         let since = self.kernel.version();
-        let entries = fs.list_with_attributes(directory.ino, cookie, READDIR_BATCH)?;
-        let is_cacheable = count_lookups(fs, entries.iter().filter_map(|(_, inode)| inode.as_ref()));
+        let entries = files.list_with_attributes(directory.ino, cookie, READDIR_BATCH)?;
+        let is_cacheable = count_lookups(files, entries.iter().filter_map(|(_, inode)| inode.as_ref()));
         for (entry, attributes) in
             entries.iter().filter(|(entry, _)| !matches!(&entry.name[..], b"." | b".."))
         {

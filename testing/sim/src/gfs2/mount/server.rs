@@ -99,7 +99,7 @@ impl Start<'_> {
             fs.record_operations(self.supervisor.redo_log())?;
         }
         let kernel = Arc::new(Kernel::new(fs.root()?, self.site.plan.has_restarts));
-        fs.set_invalidator(Notifier(Arc::clone(&kernel)));
+        fs.glocks().set_invalidator(Notifier(Arc::clone(&kernel)));
         Ok((new_server(fs, dlm, self.handover, FxHashSet::default()), kernel))
     }
 
@@ -135,14 +135,14 @@ fn start_threads(session: &Rc<Session>, server: &Server) {
         spawn(name, move || work(&session, &fs));
     };
     // A failure in one of these threads is a withdraw, which the unmount reports.
-    start("log-writer", |_, fs| drop(fs.run_log_writer()));
+    start("log-writer", |_, fs| drop(fs.journal().run_log_writer()));
     start("periodic", |session, fs| drop(run_periodic_tasks(session, fs)));
-    start("delete", |session, fs| fs.run_delete_worker(|ino| session.kernel.is_known(ino)));
+    start("delete", |session, fs| fs.deleter().run(|ino| session.kernel.is_known(ino)));
     start("forget", |session, fs| {
         loop {
             let (ino, lookups) = session.kernel.next_forget();
             session.site.trace(&session.link, || format!("forgets inode {ino}"));
-            fs.forget(ino, lookups);
+            fs.unlinked().forget(ino, lookups);
         }
     });
 }
@@ -152,14 +152,14 @@ fn run_periodic_tasks(session: &Session, fs: &FileSystem) -> Result<(), gfs2_fs:
     loop {
         threads::sleep(TICK);
         let is_due = committed.elapsed() >= session.site.plan.commit_interval;
-        fs.tick(is_due)?;
+        fs.journal().flush_if_due(is_due)?;
         if is_due {
             committed = Instant::now();
         }
         // The end of a run waits for silence.
         if quotas_synced.elapsed() >= session.site.plan.quota_interval && !session.link.is_idle() {
             quotas_synced = Instant::now();
-            fs.sync_quotas()?;
+            fs.quotas().sync()?;
             fs.exchange_statfs()?;
         }
     }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs2_fs::{Delivery, Error, FileSystem, QuotaMode};
+use gfs2_fs::{Delivery, Error, FileRequest, FileSystem, JournalWriter, QuotaMode};
 use rustix::io::Errno;
 
 use super::kernel::{Inode, Kernel};
@@ -110,20 +110,20 @@ impl Session {
     }
 
     /// Sends a request that changes an inode, and that may be executed twice.
-    pub(super) fn change<T>(&self, inode: &Inode, execute: impl Fn(&FileSystem) -> T) -> T {
-        self.kernel.change(&[inode], || self.request(|request| execute(&request.server.fs)))
+    pub(super) fn change<T>(&self, inode: &Inode, execute: impl Fn(&FileRequest<'_>) -> T) -> T {
+        self.kernel.change(&[inode], || self.request(|request| execute(&request.files)))
     }
 
     /// Sends a request that changes inodes, and that must be executed only once.
     pub(super) fn change_once(
         &self,
         inodes: &[&Inode],
-        execute: impl Fn(&FileSystem) -> Result<(), Error>,
+        execute: impl Fn(&Request<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         self.kernel.change(inodes, || {
             self.request(|request| match request.delivery {
                 Delivery::Begun => Ok(()),
-                _ => execute(&request.server.fs),
+                _ => execute(request),
             })
         })
     }
@@ -140,8 +140,8 @@ impl Session {
     /// The checks ignore times, so fdatasync(2) promises as much as fsync(2).
     pub fn sync(&self) -> Outcome {
         self.call(format_args!("fsync"), &[], |call| {
-            let sync = if call.is_odd() { FileSystem::sync_data } else { FileSystem::sync };
-            self.request(|request| sync(&request.server.fs))?;
+            let sync = if call.is_odd() { JournalWriter::sync_data } else { JournalWriter::sync };
+            self.request(|request| sync(request.server.fs.journal()))?;
             self.site.history.with(|history| history.mark_synced(call));
             Ok(())
         })
@@ -149,7 +149,7 @@ impl Session {
 
     /// Closes a file.
     pub fn release(&self, file: &Inode) {
-        self.request(|request| request.server.fs.release_reservation(file.ino));
+        self.request(|request| request.files.release_reservation(file.ino));
     }
 
     /// Switches between read-only and read-write. No file may be open.
@@ -159,9 +159,11 @@ impl Session {
             self.repeat(|fs| {
                 if is_read_only {
                     self.kernel.shrink();
-                    fs.delete_all_unlinked();
+                    fs.deleter().delete_all();
                 }
-                fs.set_read_only(is_read_only).map(|()| self.supervisor.record_remount(is_read_only))
+                fs.quiescer()
+                    .set_read_only(is_read_only)
+                    .map(|()| self.supervisor.record_remount(is_read_only))
             })
         });
     }
@@ -173,8 +175,8 @@ impl Session {
         self.kernel.shrink();
         let closed = self.repeat(|fs| {
             // This fails unless the mount has frozen the file system.
-            let _ = fs.thaw();
-            fs.stop_delete_worker();
+            let _ = fs.quiescer().thaw();
+            fs.unlinked().stop_delete_worker();
             fs.close()
         });
         closed.map_err(|why| format!("cannot unmount: {why}"))?;

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use gfs2_fs::{Delivery, HandoverKey, HandoverStore, RedoLog};
+use gfs2_fs::{Delivery, FileRequest, HandoverKey, HandoverStore, RedoLog, RequestContext};
 use rustc_hash::FxHashMap;
 use threads::simulation::{Signal, run_in};
 
@@ -22,6 +22,7 @@ pub struct Request<'a> {
     pub server: &'a Server,
     pub id: u64,
     pub delivery: Delivery,
+    pub files: FileRequest<'a>,
 }
 
 #[derive(Default)]
@@ -120,11 +121,17 @@ impl Supervisor {
                 self.changed.notify_all();
             }
             run_in(server.process, || {
-                let request = Request { server: &server, id, delivery: server.delivery(id, is_resent) };
+                let files = server.fs.request_with(RequestContext {
+                    id: Some(id),
+                    caller: None,
+                    protects_reply: true,
+                });
+                let request =
+                    Request { server: &server, id, delivery: server.delivery(id, is_resent), files };
                 let _resend = server.resends.begin(request.delivery);
-                let _glocks = server.fs.begin_reply();
-                reply = Some(gfs2_fs::for_request(id, || handle(&request)));
+                reply = Some(handle(&request));
                 server.handover.remove(HandoverKey::Written(id));
+                request.files.finish();
             });
             if let Some(reply) = reply {
                 return reply;

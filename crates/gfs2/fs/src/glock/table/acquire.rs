@@ -32,7 +32,7 @@ pub(in crate::glock) enum Exclusive {
 }
 
 impl GlockTable {
-    /// Adds a holder if this node has the glock in at least `mode`. `is_own` is set if the thread already has
+    /// Adds a holder if this node has the glock in at least `mode`. `is_own` is set if the request already has
     /// a holder on it.
     pub(in crate::glock) fn try_hold(&mut self, name: LockName, mode: LockMode, is_own: bool) -> Acquire {
         let glock = self.glocks.entry(name).or_default();

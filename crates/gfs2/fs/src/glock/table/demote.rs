@@ -146,6 +146,7 @@ impl GlockTable {
 mod tests {
     use super::super::Glock;
     use super::*;
+    use crate::glock::held::HeldGlocks;
 
     #[test]
     fn a_glock_admits_holders_whenever_its_demotion_waits_for_pages() {
@@ -159,10 +160,10 @@ mod tests {
         // Without the mapping, the pages may stay under a shared glock.
         table.remove_mapping(7);
         table.plan_demotions(now);
-        assert!(!table.is_usable(name, LockMode::Shared));
+        assert!(!table.is_usable(name, LockMode::Shared, &HeldGlocks::default()));
         table.request_demote(name, LockMode::Exclusive, now);
         table.plan_demotions(now);
-        assert!(table.is_usable(name, LockMode::Shared));
+        assert!(table.is_usable(name, LockMode::Shared, &HeldGlocks::default()));
     }
 
     #[test]

@@ -32,7 +32,7 @@ impl GlockTable {
     }
 
     /// Counts one kernel lookup of an inode whose iopen glock the caller holds.
-    pub(in crate::glock) fn add_lookup(&mut self, ino: u64) {
+    pub fn add_lookup(&mut self, ino: u64) {
         self.glocks.get_mut(&LockName::iopen(ino)).expect("the operation holds the iopen glock").lookups += 1;
     }
 
@@ -66,7 +66,7 @@ impl GlockTable {
     }
 
     /// Counts another mapping if the inode has one, and returns whether it has.
-    pub(in crate::glock) fn keep_mapped(&mut self, ino: u64) -> bool {
+    pub fn keep_mapped(&mut self, ino: u64) -> bool {
         self.mapped.get_mut(&ino).map(|count| *count += 1).is_some()
     }
 
@@ -82,7 +82,7 @@ impl GlockTable {
     }
 
     /// Returns whether the inode's pages may be modified through a mapping.
-    pub(in crate::glock) fn is_mapped(&self, ino: u64) -> bool {
+    pub fn is_mapped(&self, ino: u64) -> bool {
         self.mapped.contains_key(&ino)
     }
 
@@ -90,13 +90,13 @@ impl GlockTable {
         self.mappings_paused_until = until;
     }
 
-    pub(in crate::glock) fn are_mappings_paused(&self, now: Instant) -> bool {
+    pub fn are_mappings_paused(&self, now: Instant) -> bool {
         self.mappings_paused_until.is_some_and(|until| now < until)
     }
 
     /// Returns whether a read for the page cache must wait. One of a file with cached pages must not, because their
     /// invalidation may be waiting for it.
-    pub(in crate::glock) fn is_page_read_paused(&self, ino: u64, now: Instant) -> bool {
+    pub fn is_page_read_paused(&self, ino: u64, now: Instant) -> bool {
         self.are_mappings_paused(now) && self.is_mapped(ino) && !self.has_cached_pages(LockName::inode(ino))
     }
 
@@ -109,12 +109,12 @@ impl GlockTable {
     }
 
     /// Returns whether the kernel may have pages under the glock.
-    pub(in crate::glock) fn has_cached_pages(&self, name: LockName) -> bool {
+    pub fn has_cached_pages(&self, name: LockName) -> bool {
         self.glocks.get(&name).is_some_and(|glock| glock.page_cache != PageCacheState::Empty)
     }
 
     /// Returns whether reads have already forced a running page invalidation to start over.
-    pub(in crate::glock) fn is_retrying_invalidation(&self, name: LockName) -> bool {
+    pub fn is_retrying_invalidation(&self, name: LockName) -> bool {
         let glock = self.glocks.get(&name);
         glock.is_some_and(|glock| {
             matches!(glock.page_cache, PageCacheState::Invalidating { is_retry: true, .. })
@@ -122,7 +122,7 @@ impl GlockTable {
     }
 
     /// Records that the kernel is about to cache pages under the glock.
-    pub(in crate::glock) fn note_page_read(&mut self, name: LockName) {
+    pub fn note_page_read(&mut self, name: LockName) {
         if let Some(glock) = self.glocks.get_mut(&name) {
             match &mut glock.page_cache {
                 PageCacheState::Invalidating { has_new_pages, .. } => *has_new_pages = true,

@@ -10,8 +10,7 @@ use zerocopy::big_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::error::{Abort, AtBlock, Attempt};
-use crate::inode::bmap::BlockMap;
-use crate::inode::bmap::pointers_mut;
+use crate::inode::bmap::{BlockMap, pointers_mut};
 use crate::inode::directory::Directory;
 
 /// Maximum length of a leaf chain. A longer chain is treated as a cycle.

@@ -29,7 +29,7 @@ fn small_appends_reach_the_disk_with_the_glock() {
     let (_, disk, [first, second]) = two_nodes();
     let ino = create(&first, 0);
     disk.take_events();
-    (0..100).for_each(|_| _ = first.fs.append(ino, &[7; 1000]).unwrap());
+    (0..100).for_each(|_| _ = first.fs.request().append(ino, &[7; 1000]).unwrap());
     assert_eq!(blocks_written(&disk), 0);
     assert!(second.content(ino) == [7; 100_000]);
     close_and_fsck(&disk, [first, second]);
@@ -39,9 +39,9 @@ fn small_appends_reach_the_disk_with_the_glock() {
 fn a_demotion_writes_only_its_own_blocks_and_no_replay_restores_them() {
     let (manager, disk, [first, second]) = two_nodes();
     let files: Vec<u64> = (0..100).map(|name| create(&first, name)).collect();
-    first.fs.sync().unwrap();
+    first.fs.journal().sync().unwrap();
     disk.take_events();
-    second.fs.write(files[0], 0, b"newer").unwrap();
+    second.fs.request().write(files[0], 0, b"newer").unwrap();
     assert_eq!(blocks_written(&disk), 3, "the dinode, a revoke and a log header");
     assert_eq!(first.content(files[0]), b"newer");
     manager.fail_nodes(&[1]);
@@ -56,7 +56,7 @@ fn many_demotions_end_in_a_complete_checkpoint() {
     let (_, disk, [first, second]) = two_nodes();
     let files: Vec<u64> = (0..100).map(|name| create(&first, name)).collect();
     let read = |files: &[u64]| {
-        files.iter().for_each(|ino| _ = second.fs.attributes(*ino).unwrap());
+        files.iter().for_each(|ino| _ = second.fs.request().attributes(*ino).unwrap());
         disk.take_events().len()
     };
     assert!(read(&files[..30]) > 0);

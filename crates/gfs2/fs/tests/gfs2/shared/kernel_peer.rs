@@ -137,7 +137,7 @@ fn a_mount_replays_the_journal_of_a_last_node_that_is_leaving_after_a_withdraw()
     let disk = Disk::image("dlm-fresh");
     let last = Node::mount(&LockManager::new(true), &disk, 1);
     last.make(last.root, "synced", FileType::Regular).unwrap();
-    last.fs.sync().unwrap();
+    last.fs.journal().sync().unwrap();
     let (manager, disk) = (LockManager::new(true), disk.fork());
     let mut withdrawn = Peer::join(&manager, 1);
     withdrawn.set(CONTROL, Mode::Ex);
@@ -168,7 +168,7 @@ fn a_disabled_control_lock_refuses_the_mount_with_nothing_written() {
 fn new_glocks_wait_while_a_peer_replays_a_journal() {
     let (manager, disk, node, mut peer) = one_of_each();
     drop(Peer::join(&manager, 3));
-    node.fs.add_journal(8, 1, 0).unwrap();
+    node.fs.growth().add_journal(8, 1, 0).unwrap();
     let journal = LockName { kind: LockKind::Journal, number: 2 };
     peer.set(journal, Mode::Ex);
     manager.fail_nodes(&[3]);
@@ -193,7 +193,7 @@ fn the_journal_of_a_withdrawn_peer_is_replayed() {
     let (manager, disk) = (LockManager::new(true), Disk::image("dlm-fresh"));
     let [_first, second] = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     second.make(second.root, "file", FileType::Regular).unwrap();
-    second.fs.sync().unwrap();
+    second.fs.journal().sync().unwrap();
     let disk = disk.fork();
 
     let manager = LockManager::new(true);
@@ -225,10 +225,10 @@ fn opposite_lock_orders_do_not_deadlock() {
     let made = ["a", "b"].map(|name| node.make(node.root, name, FileType::Directory).unwrap().ino);
     let (child, parent, names) =
         if made[0] < made[1] { (made[0], made[1], b"a") } else { (made[1], made[0], b"b") };
-    node.fs.rename((node.root, names), (parent, b"child"), RenameMode::Replace).unwrap();
+    node.fs.request().rename((node.root, names), (parent, b"child"), RenameMode::Replace).unwrap();
     peer.set(inode(child), Mode::Ex);
     std::thread::scope(|scope| {
-        scope.spawn(|| node.fs.unlink(parent, b"child", true).unwrap());
+        scope.spawn(|| node.fs.request().unlink(parent, b"child", true).unwrap());
         peer.await_bast();
         peer.set(inode(parent), Mode::Ex);
         peer.set(inode(child), Mode::Nl);
@@ -267,8 +267,8 @@ fn moving_to_another_directory_takes_the_rename_glock() {
     let to = node.make(node.root, "b", FileType::Directory).unwrap().ino;
     peer.set(RENAME, Mode::Ex);
     std::thread::scope(|scope| {
-        let moving =
-            scope.spawn(|| node.fs.rename((node.root, b"a"), (to, b"a"), RenameMode::Replace).unwrap());
+        let moving = scope
+            .spawn(|| node.fs.request().rename((node.root, b"a"), (to, b"a"), RenameMode::Replace).unwrap());
         std::thread::sleep(PAUSE);
         assert!(!moving.is_finished());
         peer.set(RENAME, Mode::Nl);
@@ -280,9 +280,9 @@ fn moving_to_another_directory_takes_the_rename_glock() {
 fn a_resource_group_leaves_its_counters_in_the_value_block() {
     let (_, disk, node, mut peer) = one_of_each();
     let file = node.make(node.root, "file", FileType::Regular).unwrap().ino;
-    node.fs.unlink(node.root, b"file", false).unwrap();
+    node.fs.request().unlink(node.root, b"file", false).unwrap();
     // The number of unlinked inodes is exact only if the whole bitmap is cached.
-    while node.fs.scan_next_rgrp_for_unlinked().unwrap().is_some() {}
+    while node.fs.deleter().scan_next_rgrp().unwrap().is_some() {}
     let block = |addr: u64| {
         let mut block = [0; 128];
         block::Device::read_at(&disk, &mut block, addr * 4096).unwrap();
@@ -302,9 +302,9 @@ fn a_resource_group_leaves_its_counters_in_the_value_block() {
 fn a_quota_leaves_its_record_in_the_value_block() {
     let (_, disk, node, mut peer) = one_of_each();
     let id = QuotaId::User(7);
-    node.fs.set_quota_limits(id, 500, 400).unwrap();
+    node.fs.quotas().set_limits(id, 500, 400).unwrap();
     node.make_for(7, node.root, "file", FileType::Regular).unwrap();
-    node.fs.sync_quotas().unwrap();
+    node.fs.quotas().sync().unwrap();
     let lvb = peer.set(LockName { kind: LockKind::Quota, number: id.index() }, Mode::Pr);
     assert_eq!(lvb[..], [0x0116_1970_u64 << 32, 500, 400, 1].map(u64::to_be_bytes).concat());
     close_and_fsck(&disk, [node]);
@@ -314,15 +314,15 @@ fn a_quota_leaves_its_record_in_the_value_block() {
 fn a_node_completes_a_deletion_that_a_peer_gave_up() {
     let (_, disk, node, mut peer) = one_of_each();
     std::thread::scope(|scope| {
-        scope.spawn(|| node.fs.run_delete_worker(|_| false));
+        scope.spawn(|| node.fs.deleter().run(|_| false));
         let before = node.fs.statfs().unwrap().inodes;
         // The scan of a new mount must not find the inode.
-        while node.fs.scan_next_rgrp_for_unlinked().unwrap().is_some() {}
+        while node.fs.deleter().scan_next_rgrp().unwrap().is_some() {}
         let file = node.make(node.root, "file", FileType::Regular).unwrap().ino;
-        node.fs.unlink(node.root, b"file", false).unwrap();
+        node.fs.request().unlink(node.root, b"file", false).unwrap();
         assert_eq!(peer.try_once(LockName { kind: LockKind::Iopen, number: file }), LockResult::Busy);
         eventually("the inode is freed", || node.fs.statfs().unwrap().inodes == before);
-        node.fs.stop_delete_worker();
+        node.fs.unlinked().stop_delete_worker();
     });
     close_and_fsck(&disk, [node]);
 }
@@ -332,7 +332,7 @@ fn a_listing_does_not_wait_for_its_entries() {
     let (_, disk, node, mut peer) = one_of_each();
     let [_, taken] = ["a", "b"].map(|name| node.make(node.root, name, FileType::Regular).unwrap().ino);
     peer.set(inode(taken), Mode::Ex);
-    let entries = node.fs.list_with_attributes(node.root, 0, 10).unwrap();
+    let entries = node.fs.request().list_with_attributes(node.root, 0, 10).unwrap();
     let described: BTreeMap<_, _> =
         entries.iter().map(|(entry, inode)| (&entry.name[..], inode.is_some())).collect();
     assert_eq!([&b"a"[..], b"b"].map(|name| described[name]), [true, false]);
@@ -347,10 +347,10 @@ fn a_withdrawn_node_keeps_its_glocks_while_a_mounted_peer_has_not_replayed_its_j
     let mut peer = Peer::join(&manager, 2);
     [LIVE, MOUNTED].into_iter().for_each(|name| _ = peer.set(name, Mode::Pr));
     node.make(node.root, "synced", FileType::Regular).unwrap();
-    node.fs.sync().unwrap();
+    node.fs.journal().sync().unwrap();
     node.make(node.root, "lost", FileType::Regular).unwrap();
     path.writes_left.store(0, Relaxed);
-    assert!(node.fs.sync().is_err());
+    assert!(node.fs.journal().sync().is_err());
     path.writes_left.store(i64::MAX, Relaxed);
 
     peer.await_bast();
@@ -368,14 +368,14 @@ fn a_withdrawn_node_keeps_its_glocks_while_a_mounted_peer_has_not_replayed_its_j
 fn an_open_file_makes_a_deleting_peer_give_up() {
     let (_, disk, node, mut peer) = one_of_each();
     let file = node.make(node.root, "file", FileType::Regular).unwrap().ino;
-    node.fs.inc_lookup_count(file);
+    node.fs.request().inc_lookup_count(file);
     std::thread::scope(|scope| {
-        scope.spawn(|| node.fs.run_delete_worker(|_| true));
+        scope.spawn(|| node.fs.deleter().run(|_| true));
         peer.set(inode(file), Mode::Ex);
         assert_eq!(peer.try_once(LockName { kind: LockKind::Iopen, number: file }), LockResult::Busy);
         peer.await_bast();
         peer.set(inode(file), Mode::Nl);
-        node.fs.stop_delete_worker();
+        node.fs.unlinked().stop_delete_worker();
     });
     close_and_fsck(&disk, [node]);
 }

@@ -115,12 +115,13 @@ pub fn uncommitted_operations_survive_a_restart(has_kernel_peers: bool) {
     let mut first = Supervised::mount(has_kernel_peers);
     let second = Node::mount(&first.manager, &first.disk, 2);
     let file = first.node.make(first.node.root, "file", FileType::Regular).unwrap().ino;
-    first.node.fs.sync().unwrap();
-    first.node.fs.write(file, 0, &[7; 9000]).unwrap();
+    first.node.fs.journal().sync().unwrap();
+    first.node.fs.request().write(file, 0, &[7; 9000]).unwrap();
     first.kill();
     std::thread::scope(|scope| {
         // The blocking callback for this goes to the dead daemon.
-        let reading = scope.spawn(|| second.content(second.fs.lookup(second.root, b"file").unwrap().ino));
+        let reading =
+            scope.spawn(|| second.content(second.fs.request().lookup(second.root, b"file").unwrap().ino));
         std::thread::sleep(PAUSE);
         first.resume();
         std::thread::sleep(PAUSE);
@@ -128,7 +129,7 @@ pub fn uncommitted_operations_survive_a_restart(has_kernel_peers: bool) {
         first.node.fs.end_resends();
         assert!(reading.join().unwrap() == [7; 9000]);
     });
-    second.fs.write(file, 0, b"new").unwrap();
+    second.fs.request().write(file, 0, b"new").unwrap();
     assert!(first.kernel.0.lock().contains(&file), "the kernel may have had pages");
     first.node.make(first.node.root, "later", FileType::Directory).unwrap();
     first.restart();
@@ -140,7 +141,7 @@ pub fn a_restarted_daemon_recovers_a_node_that_failed_meanwhile(has_kernel_peers
     let mut first = Supervised::mount(has_kernel_peers);
     let second = Node::mount(&first.manager, &first.disk, 2);
     second.make(second.root, "file", FileType::Regular).unwrap();
-    second.fs.sync().unwrap();
+    second.fs.journal().sync().unwrap();
     first.kill();
     first.manager.fail_nodes(&[2]);
     first.resume();
@@ -153,7 +154,9 @@ pub fn a_freeze_survives_a_restart_of_either_node(has_kernel_peers: bool) {
     let second = Node::mount(&first.manager, &first.disk, 2);
     for is_freezer in [true, false] {
         // A node follows the previous thaw a moment later.
-        while let Err(why) = if is_freezer { first.node.fs.freeze() } else { second.fs.freeze() } {
+        while let Err(why) =
+            if is_freezer { first.node.fs.quiescer().freeze() } else { second.fs.quiescer().freeze() }
+        {
             assert!(matches!(why, Error::Refused(Errno::BUSY)));
         }
         first.disk.take_events();
@@ -167,7 +170,7 @@ pub fn a_freeze_survives_a_restart_of_either_node(has_kernel_peers: bool) {
             std::thread::sleep(PAUSE);
             assert!(!writers.iter().any(|writer| writer.is_finished()));
             assert!(first.disk.take_events().iter().all(|event| matches!(event, Event::Flush)));
-            if is_freezer { &first.node } else { &second }.fs.thaw().unwrap();
+            if is_freezer { &first.node } else { &second }.fs.quiescer().thaw().unwrap();
         });
     }
     close_and_fsck(&first.disk, [first.node, second]);
@@ -181,22 +184,22 @@ fn an_open_file_keeps_its_flock_and_is_not_deleted() {
         FileSystem::open_shared(Box::new(first.disk.clone()), &Options::default(), Arc::clone(&other))
             .unwrap();
     let file = first.node.make(first.node.root, "file", FileType::Regular).unwrap().ino;
-    first.node.fs.inc_lookup_count(file);
+    first.node.fs.request().inc_lookup_count(file);
     first.dlm.flock(file, 1, Some(Mode::Ex), false, 0).unwrap();
     first.restart();
     assert_eq!(other.flock(file, 1, Some(Mode::Pr), false, 0), Err(Errno::AGAIN));
     first.dlm.flock(file, 1, None, false, 0).unwrap();
     other.flock(file, 1, Some(Mode::Pr), false, 0).unwrap();
 
-    second.unlink(first.node.root, b"file", false).unwrap();
+    second.request().unlink(first.node.root, b"file", false).unwrap();
     for _ in 0..2 {
-        assert!(!second.delete_unlinked(file).unwrap());
+        assert!(!second.request().delete_unlinked(file).unwrap());
         std::thread::sleep(PAUSE);
     }
     std::thread::scope(|scope| {
-        scope.spawn(|| first.node.fs.run_delete_worker(|_| false));
+        scope.spawn(|| first.node.fs.deleter().run(|_| false));
         super::free(&second, file).unwrap();
-        first.node.fs.stop_delete_worker();
+        first.node.fs.unlinked().stop_delete_worker();
     });
     second.close().unwrap();
     close_and_fsck(&first.disk, [first.node]);
@@ -215,11 +218,11 @@ fn a_full_redo_log_causes_only_one_commit() {
     let mount = Supervised::mount(false);
     let (fs, file) =
         (&mount.node.fs, mount.node.make(mount.node.root, "file", FileType::Regular).unwrap().ino);
-    fs.set_flags(file, Flags::JDATA, Flags::JDATA).unwrap();
+    fs.request().set_flags(file, Flags::JDATA, Flags::JDATA).unwrap();
     for fill in 1..=40 {
-        fs.write(file, 0, &vec![fill; 256 << 10]).unwrap();
+        fs.request().write(file, 0, &vec![fill; 256 << 10]).unwrap();
         mount.disk.take_events();
-        fs.tick(false).unwrap();
+        fs.journal().flush_if_due(false).unwrap();
         assert!(mount.disk.take_events().is_empty(), "write {fill}");
     }
 }
@@ -228,7 +231,7 @@ fn a_full_redo_log_causes_only_one_commit() {
 fn a_replay_begins_with_a_flush() {
     let mut mount = Supervised::mount(false);
     mount.node.make(mount.node.root, "file", FileType::Regular).unwrap();
-    mount.node.fs.sync().unwrap();
+    mount.node.fs.journal().sync().unwrap();
     mount.kill();
     mount.disk.take_events();
     mount.resume();
@@ -240,8 +243,8 @@ fn a_hole_can_be_punched_beyond_the_end_of_a_file() {
     let node = Node::mount(&LockManager::new(false), &Disk::image("dlm-fresh"), 1);
     let file = node.make(node.root, "file", FileType::Regular).unwrap().ino;
     let free = node.fs.statfs().unwrap().free;
-    node.fs.allocate(file, 0..40960, true).unwrap();
-    node.fs.punch_hole(file, 4096..u64::MAX).unwrap();
+    node.fs.request().allocate(file, 0..40960, true).unwrap();
+    node.fs.request().punch_hole(file, 4096..u64::MAX).unwrap();
     assert_eq!(node.fs.statfs().unwrap().free, free - 1);
 }
 
@@ -249,14 +252,14 @@ fn a_hole_can_be_punched_beyond_the_end_of_a_file() {
 fn a_lost_append_does_not_return_when_the_file_is_extended() {
     let mount = Supervised::mount(false);
     let file = mount.node.make(mount.node.root, "file", FileType::Regular).unwrap().ino;
-    mount.node.fs.write(file, 0, &[1; 5000]).unwrap();
-    mount.node.fs.allocate(file, 12288..20480, true).unwrap();
-    mount.node.fs.sync().unwrap();
-    mount.node.fs.append(file, &[2; 15000]).unwrap();
+    mount.node.fs.request().write(file, 0, &[1; 5000]).unwrap();
+    mount.node.fs.request().allocate(file, 12288..20480, true).unwrap();
+    mount.node.fs.journal().sync().unwrap();
+    mount.node.fs.request().append(file, &[2; 15000]).unwrap();
     let extensions: [fn(&FileSystem, u64); 3] = [
-        |fs, file| _ = fs.resize(file, 18000).unwrap(),
-        |fs, file| fs.write(file, 17999, &[0]).unwrap(),
-        |fs, file| fs.allocate(file, 0..18000, false).unwrap(),
+        |fs, file| _ = fs.request().resize(file, 18000).unwrap(),
+        |fs, file| fs.request().write(file, 17999, &[0]).unwrap(),
+        |fs, file| fs.request().allocate(file, 0..18000, false).unwrap(),
     ];
     for extend in extensions {
         let survivor = Node::mount(&LockManager::new(false), &mount.disk.fork(), 1);
@@ -276,15 +279,15 @@ pub fn dirty_data_survives_a_restart(has_kernel_peers: bool) {
     };
     for step in 1..=250_u8 {
         let (offset, len) = (below(expected.len() + 9000), [1, 700, 4096, 9000, 70_000][below(5)]);
-        first.node.fs.write(ino, offset as u64, &vec![step; len]).unwrap();
+        first.node.fs.request().write(ino, offset as u64, &vec![step; len]).unwrap();
         expected.resize(expected.len().max(offset + len), 0);
         expected[offset..offset + len].fill(step);
         match below(20) {
             0 => first.restart(),
-            1 => first.node.fs.sync().unwrap(),
+            1 => first.node.fs.journal().sync().unwrap(),
             2..8 => {
                 expected.truncate(below(20_000));
-                first.node.fs.resize(ino, expected.len() as u64).unwrap();
+                first.node.fs.request().resize(ino, expected.len() as u64).unwrap();
             }
             _ => {}
         }

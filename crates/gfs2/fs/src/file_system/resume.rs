@@ -10,16 +10,18 @@ use gfs2_format::Superblock;
 use gfs2_format::quota::StatfsChange;
 use rustc_hash::FxHashSet;
 
-use super::error::OpenError;
+use super::FileSystem;
 use super::open::take_over;
-use super::options::Options;
-use super::superblock::read_superblock;
 use crate::error::Error;
-use crate::file_system::FileSystem;
-use crate::glock::cluster::CacheInvalidator;
+use crate::glock::manager::CacheInvalidator;
 use crate::glock::table::GlockTable;
+use crate::journal::recovery::JournalReplay;
 use crate::lock_dlm::LockDlm;
 use crate::lock_dlm::resume::InheritedGlocks;
+use crate::mount::error::OpenError;
+use crate::mount::options::Options;
+use crate::mount::superblock::read_superblock;
+use crate::mount::system_files::read_system_files;
 use crate::redo::RedoLog;
 use crate::transaction::gate::Closure;
 
@@ -33,11 +35,8 @@ pub struct Inheritance {
 
 impl FileSystem {
     /// Records all further operations of a shared mount in `redo`, so that another daemon can `resume_shared`.
-    ///
-    /// # Errors
-    /// If the file system has withdrawn.
     pub fn record_operations(&self, redo: RedoLog) -> Result<(), Error> {
-        self.commit()?;
+        self.journal.sync()?;
         self.start_redo(Some(redo))
     }
 
@@ -56,7 +55,7 @@ impl FileSystem {
         let resume = || {
             let superblock = read_superblock(&*device)?;
             let fs = Self::new_shared(device, &superblock, options, &dlm);
-            fs.set_invalidator(kernel(superblock.root_dir.addr.get()));
+            fs.glocks.set_invalidator(kernel(superblock.root_dir.addr.get()));
             let completed = fs.take_over_mount(&dlm, &superblock, options, inheritance)?;
             Ok((fs, completed))
         };
@@ -66,21 +65,21 @@ impl FileSystem {
     /// Lets other nodes have the inodes that the previous daemon was changing. Until then, a resent request finds
     /// them as that daemon left them.
     pub fn end_resends(&self) {
-        self.core_unchecked().glocks.iter_mut().for_each(GlockTable::end_resends);
-        self.cluster.notify();
+        self.state.core_unchecked().glocks.iter_mut().for_each(GlockTable::end_resends);
+        self.glocks.notify();
     }
 
     fn take_over_mount(
-        self: &Arc<Self>,
+        &self,
         dlm: &Arc<LockDlm>,
         superblock: &Superblock,
         options: &Options,
         inheritance: Inheritance,
     ) -> Result<FxHashSet<u64>, OpenError> {
         let Inheritance { glocks: inherited, mut redo, mappings } = inheritance;
-        let files = self.read_system_files(superblock.master_dir.addr.get())?;
+        let files = read_system_files(&self.state, superblock.master_dir.addr.get())?;
         let own = files.node(dlm.journal_id())?;
-        let head = self.replay(own, options.spectator)?;
+        let head = JournalReplay::new(&self.state).replay(own, options.spectator)?;
         let (records, completed) = take_over(Some(&mut redo), &head)?;
         if !options.spectator {
             self.start_journal(own, &head)?;
@@ -88,9 +87,9 @@ impl FileSystem {
         // Reading `statfs` without its glock is harmless: each sync rereads it.
         self.apply_redo_records(&records, &files, own)?;
         self.start_redo(Some(redo))?;
-        self.flush_and_checkpoint()?;
+        self.journal.flush_and_checkpoint()?;
 
-        let mut core = self.core()?;
+        let mut core = self.state.core()?;
         core.enable_glocks();
         let is_freezer = core.gate.is_frozen();
         let glocks = core.glocks.get_or_insert_default();
@@ -104,7 +103,7 @@ impl FileSystem {
         drop(core);
         self.pin_own_files(own)?;
         // Commits expect this block in the cache.
-        self.run(|tx| tx.read_stuffed::<StatfsChange>(own.statfs_change))?;
+        self.runner().run(|tx| tx.read_stuffed::<StatfsChange>(own.statfs_change))?;
         self.finish_open(superblock, &files, options)?;
 
         self.start_glock_threads(dlm);
@@ -113,10 +112,10 @@ impl FileSystem {
         dlm.wait_for_recovery()?;
         self.check_size()?;
         if must_follow {
-            self.queue_work(|fs| fs.follow_remote_freeze());
+            self.background.queue_work(|fs| fs.quiescer().follow_remote_freeze());
         }
         if dlm.has_kernel_peers() {
-            self.queue_work(Self::recover_in_background);
+            self.background.queue_work(|fs| fs.recovery.recover_in_background());
         }
         referenced.into_iter().for_each(|ino| self.unlinked.verify_later(ino));
         Ok(completed)

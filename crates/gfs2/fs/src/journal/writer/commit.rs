@@ -12,6 +12,7 @@
 //! reallocated block.
 
 use std::io;
+use std::sync::atomic::Ordering::Relaxed;
 
 use block::Buffer;
 use gfs2_format::BlockSize;
@@ -19,12 +20,12 @@ use gfs2_format::log::{FLUSH_NORMAL, UNMOUNT};
 use rustc_hash::FxHashSet;
 use rustix::io::Errno;
 
-use super::log::{Batch, HeaderFields, Log};
-use super::writer::FlushGuard;
+use super::{FlushGuard, JournalWriter};
 use crate::clock::now;
 use crate::error::Error;
-use crate::file_system::{FileSystem, WITHDRAW_POLL_INTERVAL};
 use crate::glock::name::LockName;
+use crate::journal::log::{Batch, HeaderFields, Log};
+use crate::state::WITHDRAW_POLL_INTERVAL;
 use crate::transaction::cache::Block;
 use crate::transaction::state::Core;
 
@@ -41,129 +42,105 @@ fn gather<'a>(blocks: impl ExactSizeIterator<Item = &'a [u8]>, size: BlockSize) 
     bytes
 }
 
-impl FileSystem {
-    /// Commits or checkpoints if the journal is filling up. Call it periodically; set `is_due` to commit any
-    /// pending change.
-    ///
-    /// # Errors
-    /// If the file system has withdrawn.
-    pub fn tick(&self, is_due: bool) -> Result<(), Error> {
-        self.flush_if_due(is_due)
-    }
-
+impl JournalWriter {
     /// Makes all completed operations durable.
     ///
     /// # Errors
     /// If the file system has withdrawn. The loss of an overwrite shows in `last_write_failure` instead.
     pub fn sync(&self) -> Result<(), Error> {
-        self.commit()
+        self.commit_until(|_, log| log.newest_generation())
     }
 
     /// Like `sync`, for fdatasync(2): the times of overwritten files need not become durable.
-    ///
-    /// # Errors
-    /// The same.
     pub fn sync_data(&self) -> Result<(), Error> {
         self.commit_until(|core, log| log.newest_generation().min(core.overwrites.other_changes_in()))
     }
 
     /// The number of the last disk error that may have lost an overwrite of the file, or with `None` of any file.
     pub fn last_write_failure(&self, ino: Option<u64>) -> Option<u64> {
-        self.core_unchecked().overwrites.last_failure(ino)
-    }
-
-    /// Whether an operation that has just completed may miss every commit until the whole journal is written in place.
-    pub fn is_checkpointing(&self) -> bool {
-        self.journal_writer.is_checkpointing()
-    }
-
-    /// Makes all completed operations durable.
-    pub(crate) fn commit(&self) -> Result<(), Error> {
-        self.commit_until(|_, log| log.newest_generation())
+        self.state.core_unchecked().overwrites.last_failure(ino)
     }
 
     /// Makes a transaction durable, and all file data that has been written in place.
     fn commit_until(&self, generation: impl FnOnce(&Core, &Log) -> u64) -> Result<(), Error> {
-        let core = self.core()?;
+        let core = self.state.core()?;
         let Some(wanted) = core.log().map(|log| generation(&core, log)) else { return Ok(()) };
         drop(core);
-        let flushes = self.journal_writer.flush_count();
-        let mut guard = self.journal_writer.lock();
+        let flushes = self.flush_count();
+        let mut guard = self.lock();
         if guard.is_durable(wanted) {
             // In-place data writes are durable only if a flush has started since.
-            if self.journal_writer.flush_count() > flushes {
-                return self.check_not_withdrawn();
+            if self.flush_count() > flushes {
+                return self.state.check_not_withdrawn();
             }
-            return self.journal_writer.flush(&*self.device).or_else(|why| self.survive_flush(&guard, &why));
+            return self.flush_device().or_else(|why| self.survive_flush(&guard, &why));
         }
         self.write_transaction(&mut guard, FLUSH_NORMAL)
     }
 
-    /// Like `commit`, but does not flush the device if all metadata is durable already.
+    /// Like `sync`, but does not flush the device if all metadata is durable already.
     pub(crate) fn commit_changes(&self) -> Result<(), Error> {
-        let Some(wanted) = self.core()?.log().map(Log::newest_generation) else { return Ok(()) };
-        let mut guard = self.journal_writer.lock();
+        let Some(wanted) = self.state.core()?.log().map(Log::newest_generation) else { return Ok(()) };
+        let mut guard = self.lock();
         if guard.is_durable(wanted) { Ok(()) } else { self.write_transaction(&mut guard, FLUSH_NORMAL) }
     }
 
     /// Withdraws after a failed flush, unless it can have lost only overwrites. The device reports an error once, and
     /// for any write, including one that began during the flush.
     fn survive_flush(&self, guard: &FlushGuard<'_>, why: &io::Error) -> Result<(), Error> {
-        let mut core = self.core()?;
+        let mut core = self.state.core()?;
         if guard.is_durable(core.overwrites.other_changes_in()) && core.record_write_failure(None) {
             tracing::error!(%why, "GFS2 may have lost overwrites of file data");
             return Ok(());
         }
         drop(core);
-        Err(self.withdraw(format!("cannot flush the device: {why}")))
+        Err(self.state.withdraw(format!("cannot flush the device: {why}")))
     }
 
     /// Runs `write`, which writes to blocks that the file system does not use yet, and flushes them. No other flush can
     /// take their error meanwhile.
     pub(crate) fn write_unused_blocks(&self, write: impl FnOnce() -> io::Result<()>) -> Result<(), Error> {
-        let _guard = self.journal_writer.lock();
+        let _guard = self.lock();
         let written = write();
         self.flush()?;
         Ok(written?)
     }
 
     fn flush(&self) -> Result<(), Error> {
-        self.journal_writer
-            .flush(&*self.device)
-            .map_err(|why| self.withdraw(format!("cannot flush the device: {why}")))
+        self.flush_device().map_err(|why| self.state.withdraw(format!("cannot flush the device: {why}")))
     }
 
     /// Commits the running transaction, or writes only a log header if it is empty.
     fn write_transaction(&self, guard: &mut FlushGuard<'_>, flags: u32) -> Result<(), Error> {
-        let Some(batch) = self.core()?.begin_commit() else { return Ok(()) };
+        let Some(batch) = self.state.core()?.begin_commit() else { return Ok(()) };
         self.commit_batch(guard, &batch, flags)
     }
 
     fn commit_batch(&self, guard: &mut FlushGuard<'_>, batch: &Batch, flags: u32) -> Result<(), Error> {
-        self.journal_writer.wait_for_data_writes(batch.generation);
-        self.check_not_withdrawn()?;
+        self.wait_for_data_writes(batch.generation);
+        self.state.check_not_withdrawn()?;
         self.write_blocks(&batch.ordered_data)?;
         self.write_batch(batch, flags)
-            .map_err(|why| self.withdraw(format!("cannot write the journal: {why}")))?;
+            .map_err(|why| self.state.withdraw(format!("cannot write the journal: {why}")))?;
         self.discard_freed(batch)?;
-        self.core()?.end_commit(batch, flags & UNMOUNT != 0);
+        self.state.core()?.end_commit(batch, flags & UNMOUNT != 0);
         guard.mark_durable(batch.generation);
         Ok(())
     }
 
     fn write_batch(&self, batch: &Batch, flags: u32) -> io::Result<()> {
-        let (logged, position) = batch.blocks(&self.geometry);
-        let size = self.geometry.block;
+        let (logged, position) = batch.blocks(&self.state.geometry);
+        let size = self.state.geometry.block;
         let mut blocks: u64 = 0;
         for run in logged.chunks(LOG_WRITE_BYTES_MAX >> size.shift()) {
             let bytes = gather(run.iter().map(|block| &**block), size);
-            self.journal_writer.write(&*self.device, size, position + blocks, &bytes)?;
+            self.write(position + blocks, &bytes)?;
             blocks += run.len() as u64;
         }
-        self.journal_writer.flush(&*self.device)?;
-        let journal = self.journal_writer.journal()?;
+        self.flush_device()?;
+        let journal = self.journal()?;
         let (header, position) = {
-            let core = self.core_unchecked();
+            let core = self.state.core_unchecked();
             let fields = HeaderFields {
                 journal,
                 flags,
@@ -172,20 +149,20 @@ impl FileSystem {
                 quota_addr: core.system_inodes.quota_change,
                 statfs: core.statfs.recorded(),
             };
-            batch.header(&fields, &self.geometry, blocks)
+            batch.header(&fields, &self.state.geometry, blocks)
         };
-        self.journal_writer.write(&*self.device, size, position, &header)?;
-        self.journal_writer.flush(&*self.device)
+        self.write(position, &header)?;
+        self.flush_device()
     }
 
     /// Writes all committed blocks to their home locations.
     fn checkpoint(&self, _guard: &FlushGuard<'_>) -> Result<(), Error> {
-        let (blocks, end) = match self.core()?.log() {
+        let (blocks, end) = match self.state.core()?.log() {
             Some(log) => log.begin_checkpoint(),
             None => return Ok(()),
         };
         self.write_blocks(&blocks)?;
-        self.core()?.end_checkpoint(end);
+        self.state.core()?.end_checkpoint(end);
         Ok(())
     }
 
@@ -196,18 +173,18 @@ impl FileSystem {
         glocks: &FxHashSet<LockName>,
         changed_in: u64,
     ) -> Result<(), Error> {
-        let mut guard = self.journal_writer.lock();
+        let mut guard = self.lock();
         // A change that was rolled back counts too, and the journal may have been closed since.
-        if !guard.is_durable(changed_in) && self.core()?.log().is_some_and(Log::is_dirty) {
+        if !guard.is_durable(changed_in) && self.state.core()?.log().is_some_and(Log::is_dirty) {
             self.write_transaction(&mut guard, FLUSH_NORMAL)?;
         }
-        let blocks = self.core()?.log().and_then(|log| log.begin_partial_checkpoint(glocks));
+        let blocks = self.state.core()?.log().and_then(|log| log.begin_partial_checkpoint(glocks));
         if let Some(blocks) = blocks {
             if blocks.is_empty() {
                 return Ok(());
             }
             self.write_blocks(&blocks)?;
-            let batch = self.core()?.begin_revoking_commit(&blocks);
+            let batch = self.state.core()?.begin_revoking_commit(&blocks);
             if let Some(batch) = batch {
                 return self.commit_batch(&mut guard, &batch, FLUSH_NORMAL);
             }
@@ -218,7 +195,7 @@ impl FileSystem {
 
     /// Writes blocks, which are sorted by address, to their home locations.
     fn write_blocks(&self, blocks: &[(u64, Block)]) -> Result<(), Error> {
-        let size = self.geometry.block;
+        let size = self.state.geometry.block;
         let mut rest = blocks;
         while let Some((first, _)) = rest.first() {
             let run = rest
@@ -228,8 +205,8 @@ impl FileSystem {
                 .take_while(|((addr, _), next)| addr == next)
                 .count();
             let bytes = gather(rest[..run].iter().map(|(_, block)| &**block), size);
-            let written = self.device.write_at(&bytes, first << size.shift());
-            written.map_err(|why| self.withdraw(format!("cannot write block {first}: {why}")))?;
+            let written = self.state.device.write_at(&bytes, first << size.shift());
+            written.map_err(|why| self.state.withdraw(format!("cannot write block {first}: {why}")))?;
             rest = &rest[run..];
         }
         Ok(())
@@ -241,32 +218,32 @@ impl FileSystem {
     /// # Errors
     /// EBUSY if the file system is frozen or read-only.
     pub(crate) fn write_in_place(&self, addr: u64, block: &[u8]) -> Result<(), Error> {
-        let mut guard = self.journal_writer.lock();
+        let mut guard = self.lock();
         // After this, no replay can restore the block's old contents.
         self.flush_and_checkpoint_locked(&mut guard)?;
-        if !self.core()?.is_writable() {
+        if !self.state.core()?.is_writable() {
             return Err(Error::Refused(Errno::BUSY));
         }
-        let written = self.device.write_at(block, addr << self.geometry.block.shift());
-        written.map_err(|why| self.withdraw(format!("cannot write block {addr}: {why}")))?;
+        let written = self.state.device.write_at(block, addr << self.state.geometry.block.shift());
+        written.map_err(|why| self.state.withdraw(format!("cannot write block {addr}: {why}")))?;
         self.flush()?;
-        self.core()?.evict(addr);
+        self.state.core()?.evict(addr);
         Ok(())
     }
 
     /// Commits the running transaction and checkpoints all committed blocks, leaving nothing in the journal
     /// to replay.
     pub(crate) fn flush_and_checkpoint(&self) -> Result<(), Error> {
-        self.flush_and_checkpoint_locked(&mut self.journal_writer.lock())
+        self.flush_and_checkpoint_locked(&mut self.lock())
     }
 
     fn flush_and_checkpoint_locked(&self, guard: &mut FlushGuard<'_>) -> Result<(), Error> {
-        if self.core()?.log().is_some_and(|log| log.is_closed() && !log.is_dirty()) {
+        if self.state.core()?.log().is_some_and(|log| log.is_closed() && !log.is_dirty()) {
             // The journal is closed, as during a freeze, and the disk must not change.
             return Ok(());
         }
-        self.journal_writer.checkpointing(|| {
-            if self.core()?.log().is_some_and(Log::is_dirty) {
+        self.checkpointing(|| {
+            if self.state.core()?.log().is_some_and(Log::is_dirty) {
                 self.write_transaction(guard, FLUSH_NORMAL)?;
             }
             self.checkpoint(guard)?;
@@ -276,16 +253,13 @@ impl FileSystem {
 
     /// Commits and checkpoints in the background whenever the journal fills up, so that operations need not
     /// wait. Needs a dedicated thread, and returns when the file system is closed.
-    ///
-    /// # Errors
-    /// If the file system has withdrawn.
     pub fn run_log_writer(&self) -> Result<(), Error> {
-        self.journal_writer.register_thread();
+        self.has_thread.store(true, Relaxed);
         loop {
-            let core = self.core()?;
+            let core = self.state.core()?;
             let is_idle = |core: &mut Core| core.log().is_some() && (core.gate.is_frozen() || !core.is_due());
             // A withdraw wakes no waiters, so poll for it.
-            let core = self.journal_writer.wait_while(core, WITHDRAW_POLL_INTERVAL, is_idle);
+            let core = self.due.wait_timeout_while(core, WITHDRAW_POLL_INTERVAL, is_idle).0;
             if core.log().is_none() {
                 return Ok(());
             }
@@ -295,9 +269,9 @@ impl FileSystem {
     }
 
     /// Commits if the running transaction is large, or is non-empty and `is_due` is set. Checkpoints if that
-    /// is due.
-    pub(crate) fn flush_if_due(&self, is_due: bool) -> Result<(), Error> {
-        let core = self.core()?;
+    /// is due. Call it periodically.
+    pub fn flush_if_due(&self, is_due: bool) -> Result<(), Error> {
+        let core = self.state.core()?;
         let (wants_commit, wants_checkpoint) = match core.log() {
             // The disk must not change while the file system is frozen.
             Some(_) if core.gate.is_frozen() => return Ok(()),
@@ -306,9 +280,9 @@ impl FileSystem {
         };
         drop(core);
         if wants_commit {
-            let mut guard = self.journal_writer.lock();
+            let mut guard = self.lock();
             // A freeze may have committed the transaction and closed the journal meanwhile.
-            if self.core()?.log().is_some_and(Log::is_dirty) {
+            if self.state.core()?.log().is_some_and(Log::is_dirty) {
                 self.write_transaction(&mut guard, FLUSH_NORMAL)?;
             }
         }
@@ -317,11 +291,26 @@ impl FileSystem {
 
     /// Empties the journal and marks it clean with an unmount header that also carries the flags `why`.
     pub(crate) fn close_journal(&self, why: u32) -> Result<(), Error> {
-        let mut guard = self.journal_writer.lock();
+        let mut guard = self.lock();
         self.flush_and_checkpoint_locked(&mut guard)?;
-        if self.core()?.log().is_some_and(Log::is_closed) {
+        if self.state.core()?.log().is_some_and(Log::is_closed) {
             return Ok(());
         }
         self.write_transaction(&mut guard, UNMOUNT | why)
+    }
+
+    /// Enables or disables discarding of blocks as they are freed.
+    pub fn set_discards(&self, discards: bool) {
+        self.online_discard.set_enabled(discards);
+    }
+
+    /// Discards the blocks that `batch` freed. Must run after the commit is durable and before they can be
+    /// reallocated.
+    fn discard_freed(&self, batch: &Batch) -> Result<(), Error> {
+        if self.online_discard.is_enabled() {
+            let freed = self.state.core()?.freed_by(batch);
+            self.online_discard.discard(&*self.state.device, self.state.geometry.block, &freed);
+        }
+        Ok(())
     }
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use gfs2_format::log::{LogHeader, UNMOUNT};
 use rustix::io::Errno;
-use threads::{Instant, Mutex};
+use threads::Instant;
 
-use crate::file_system::FileSystem;
+use super::Recovery;
 use crate::journal::disk::Journal;
 use crate::lock_dlm::LockDlm;
 
@@ -18,16 +18,12 @@ const REPLAY_TIMEOUT: Duration = Duration::from_secs(30);
 
 const REPLAY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Held by the thread that leaves the lockspace, so that no other thread leaves earlier.
-#[derive(Debug, Default)]
-pub(crate) struct Departure(Mutex<()>);
-
-impl FileSystem {
+impl Recovery {
     /// Stops all writes, and leaves the lockspace in such a way that other nodes recover this node's journal.
-    pub(crate) fn leave_for_recovery(&self, dlm: &LockDlm) {
-        let _departure = self.departure.0.lock();
+    pub fn leave_for_recovery(&self, dlm: &LockDlm) {
+        let _departure = self.departure.lock();
         dlm.stop_writes();
-        let journal = self.journal_writer.journal().ok().filter(|_| dlm.has_kernel_peers());
+        let journal = self.journal.journal().ok().filter(|_| dlm.has_kernel_peers());
         dlm.leave(journal.is_some_and(|journal| self.await_replay(dlm, journal) == Ok(true)));
     }
 
@@ -39,7 +35,7 @@ impl FileSystem {
         let is_replayed = |head: LogHeader| head.flags.get() & UNMOUNT != 0 || head.tail == head.block;
         while Instant::now() < deadline {
             // The other nodes wait for this node's glocks, so do not wait for a disk that has failed.
-            let Ok(head) = journal.find_head(&*self.device) else { return dlm.is_last_mounted() };
+            let Ok(head) = journal.find_head(&*self.state.device) else { return dlm.is_last_mounted() };
             if is_replayed(head) || dlm.is_last_mounted()? {
                 return Ok(true);
             }
