@@ -4,8 +4,9 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use fuse::{Device, Notifier};
+use fuse::{Device, Errno, Notifier};
 use gfs2_fs::{CacheInvalidator, PAGES_THREAD};
+use logging::LogLimit;
 use threads::ThreadPool;
 
 use crate::attributes::node_id;
@@ -38,19 +39,28 @@ pub fn may_cache_dentries(notifier: &Notifier<Arc<Device>>, request: &MountReque
 }
 
 /// Runs a notification that may wait for the replies to other requests, or for other notifications.
-pub fn spawn_notification(notify: impl FnOnce() + Send + 'static) {
+///
+/// # Errors
+/// EIO if no thread can be started. That is logged, and `notify` is dropped.
+pub fn spawn_notification(notify: impl FnOnce() + Send + 'static) -> Result<(), Errno> {
     static THREADS: LazyLock<ThreadPool> = LazyLock::new(|| ThreadPool::new(PAGES_THREAD, usize::MAX));
-    THREADS.run(notify).expect("a thread can be started");
+    static LIMIT: LogLimit = LogLimit::new();
+    THREADS.run(notify).map_err(|why| {
+        if LIMIT.admits(None, &why) {
+            tracing::error!(%why, "cannot start a thread to update the kernel's cache; requests that need one fail");
+        }
+        Errno::IO
+    })
 }
 
 /// Like `spawn_notification`, but waits for the result. Returns `None` after `timeout`, and lets `notify` continue.
 pub fn notify_within<T: Send + 'static>(
     timeout: Duration,
     notify: impl FnOnce() -> T + Send + 'static,
-) -> Option<T> {
+) -> Result<Option<T>, Errno> {
     let (sender, receiver) = sync_channel(1);
-    spawn_notification(move || drop(sender.send(notify())));
-    receiver.recv_timeout(timeout).ok()
+    spawn_notification(move || drop(sender.send(notify())))?;
+    Ok(receiver.recv_timeout(timeout).ok())
 }
 
 impl CacheInvalidator for KernelCache {
@@ -71,12 +81,48 @@ impl CacheInvalidator for KernelCache {
         let (notifier, node) = (self.notifier.clone(), node_id(ino, self.root));
         let names = self.names.of(node);
         // These wait for the directory's lock and for the writeback of mapped pages, so they get their own thread.
-        spawn_notification(move || {
+        // Without one, the inode is deleted once the kernel evicts it by itself.
+        let _ = spawn_notification(move || {
             for (dir, name) in names {
                 let _ = notifier.invalidate_entry(dir, &name);
             }
             // A restarted worker does not know the names that its predecessor has reported.
             let _ = notifier.prune(&[node]);
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Makes clone(2) and clone3(2) fail with EAGAIN in the calling thread.
+    fn forbid_new_threads() {
+        let step = |code: u32, jt, k| libc::sock_filter { code: code as u16, jt, jf: 0, k };
+        let is_equal = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
+        let mut filter = [
+            step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
+            step(is_equal, 2, libc::SYS_clone as u32),
+            step(is_equal, 1, libc::SYS_clone3 as u32),
+            step(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
+            step(libc::BPF_RET, 0, libc::SECCOMP_RET_ERRNO | libc::EAGAIN as u32),
+        ];
+        let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
+        rustix::thread::set_no_new_privs(true).unwrap();
+        // SAFETY: the kernel copies the program, which outlives the call.
+        let result =
+            unsafe { libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program) };
+        assert_eq!(result, 0);
+    }
+
+    #[test]
+    fn a_notification_fails_if_no_thread_can_start() {
+        let notify = || notify_within(Duration::from_secs(60), || 7);
+        let without_threads = std::thread::spawn(move || {
+            forbid_new_threads();
+            notify()
+        });
+        assert_eq!(without_threads.join().unwrap(), Err(Errno::IO));
+        assert_eq!(notify(), Ok(Some(7)));
     }
 }

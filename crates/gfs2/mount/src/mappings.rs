@@ -195,6 +195,11 @@ impl Mappings {
         })
     }
 
+    /// Undoes `raise_size` if the kernel could not be told, so that the next size is news again.
+    pub fn forget_size(&self, ino: u64) {
+        self.change(ino, |file| file.size = Some(0));
+    }
+
     /// An upper bound on the dirty bytes that have no blocks yet.
     pub fn hole_bytes(&self) -> u64 {
         self.hole_bytes.load(Relaxed)

@@ -89,7 +89,7 @@ impl Handler {
     /// Prepares for `chattr +a`. A mapping that is just being removed may still have dirty pages.
     pub(super) fn prepare_append_only(&self, ino: u64) -> Result<(), Errno> {
         let is_unmapped = !self.mappings.is_mappable(ino)
-            || notify_within(WRITE_BACK_TIMEOUT, move || is_mapped_by_any_process(ino)) == Some(false);
+            || notify_within(WRITE_BACK_TIMEOUT, move || is_mapped_by_any_process(ino))? == Some(false);
         if is_unmapped && !self.write_back_file(ino, PROTECTION_TIMEOUT) {
             return Err(Errno::BUSY);
         }
@@ -107,7 +107,10 @@ impl Handler {
     /// Removes the bytes of a refused write from the page cache, where readers would still find them.
     pub(super) fn discard_pages(&self, ino: u64, offset: u64, len: u32) {
         let (notifier, node) = (self.notifier.clone(), self.node_id(ino));
-        notify_within(DISCARD_TIMEOUT, move || notifier.invalidate_inode(node, offset as i64, len.into()));
+        // The write has failed already.
+        let _ = notify_within(DISCARD_TIMEOUT, move || {
+            notifier.invalidate_inode(node, offset as i64, len.into())
+        });
     }
 
     /// Tells the kernel, before it caches a page, that another node has grown a mappable file. It would otherwise
@@ -119,7 +122,8 @@ impl Handler {
         let size = files.attributes(ino).map_err(errno_of)?.size;
         if self.mappings.raise_size(ino, size) {
             let (notifier, node) = (self.notifier.clone(), self.node_id(ino));
-            notify_within(EXTEND_TIMEOUT, move || notifier.extend(node, size));
+            notify_within(EXTEND_TIMEOUT, move || notifier.extend(node, size))
+                .inspect_err(|_| self.mappings.forget_size(ino))?;
         }
         Ok(())
     }
@@ -129,7 +133,7 @@ impl Handler {
         if self.mappings.is_resumed() {
             let notifier = self.notifier.clone();
             // A number from another file system at worst drops pages without need.
-            spawn_notification(move || {
+            let _ = spawn_notification(move || {
                 inodes_mapped_for_writing()
                     .into_iter()
                     .for_each(|ino| _ = notifier.invalidate_inode(ino, 0, 0))
@@ -176,7 +180,7 @@ impl Handler {
         if !read.holes.is_empty()
             && self.mappings.is_mappable(ino)
             && is_short()
-            && notify_within(WRITE_BACK_TIMEOUT, move || caller.maps_for_writing(ino)) == Some(true)
+            && notify_within(WRITE_BACK_TIMEOUT, move || caller.maps_for_writing(ino))? == Some(true)
         {
             if pages.end - pages.start > page_bytes() && !self.may_allocate_ahead(files, ino, &pages) {
                 // After a failed read-ahead, the kernel reads only the page that it needs.
@@ -229,7 +233,7 @@ impl Handler {
     fn write_back_file(&self, ino: u64, timeout: Duration) -> bool {
         let (notifier, node) = (self.notifier.clone(), self.node_id(ino));
         !self.mappings.is_mappable(ino)
-            || notify_within(timeout, move || notifier.invalidate_inode(node, 0, 0).is_ok()) == Some(true)
+            || notify_within(timeout, move || notifier.invalidate_inode(node, 0, 0).is_ok()) == Ok(Some(true))
     }
 
     /// Returns whether all pages have been written back.
@@ -252,6 +256,6 @@ impl Handler {
             }
             Ok::<(), std::io::Error>(())
         };
-        !self.fs.is_frozen() && matches!(notify_within(WRITE_BACK_TIMEOUT, invalidate), Some(Ok(())))
+        !self.fs.is_frozen() && matches!(notify_within(WRITE_BACK_TIMEOUT, invalidate), Ok(Some(Ok(()))))
     }
 }

@@ -105,10 +105,10 @@ impl Handler {
         }
         // A page may have been read since the first check.
         let unanswered = unanswered.or_else(|| track(written.ok()?));
-        let size = write.size;
+        let (size, thread) = (write.size, request.pid);
         match written {
             Err(Errno::PERM) if is_writeback(write) => self.discard_pages(ino, write.offset, size),
-            Err(_) if !is_writeback(write) => self.failed_writes.add((ino, request.pid)),
+            Err(_) if !is_writeback(write) => self.failed_writes.add((ino, thread)),
             Ok(_) if !is_writeback(write) => {
                 self.mappings.raise_size(ino, write.offset.saturating_add(size.into()));
             }
@@ -119,13 +119,18 @@ impl Handler {
                 // The kernel invalidated this range before the write, but a reader may have cached it again.
                 // Invalidate in another thread, because that waits for reads which this thread may have to
                 // answer.
-                let (notifier, handover) = (self.notifier.clone(), Arc::clone(handover));
-                spawn_notification(move || {
+                let (notifier, table) = (self.notifier.clone(), Arc::clone(handover));
+                let started = spawn_notification(move || {
                     let _ = notifier.invalidate_inode(node, offset as i64, size.into());
                     drop(unanswered);
                     call.answer(Ok(Answer::Written(size)));
-                    handover.remove(HandoverKey::Written(number));
+                    table.remove(HandoverKey::Written(number));
                 });
+                if started.is_err() {
+                    // The dropped call has been answered with EIO.
+                    self.failed_writes.add((ino, thread));
+                    handover.remove(HandoverKey::Written(number));
+                }
             }
             written => {
                 drop(unanswered);
