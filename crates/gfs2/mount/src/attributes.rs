@@ -6,7 +6,7 @@ use fuse::abi::{
     Attr, EntryOut, FATTR_ATIME, FATTR_ATIME_NOW, FATTR_CTIME, FATTR_FH, FATTR_GID, FATTR_MODE, FATTR_MTIME,
     FATTR_MTIME_NOW, FATTR_SIZE, FATTR_UID, FsXattr, ROOT_ID, SetattrIn,
 };
-use gfs2_fs::{AttributeChanges, Attributes, FileType, Flags, Timestamp};
+use gfs2_fs::{AttributeChanges, Attributes, DeviceNumber, FileType, Flags, Timestamp};
 
 /// The timeout of cached attributes and entries. It can be long, because the mount invalidates them
 /// explicitly.
@@ -15,13 +15,13 @@ pub const CACHE_TIMEOUT: Duration = Duration::from_secs(86_400);
 const SECTOR_BYTES: u64 = 512;
 
 /// Encodes a major and minor number as the kernel's 32-bit device number (`new_encode_dev`).
-fn encode_device((major, minor): (u32, u32)) -> u32 {
+fn encode_device(DeviceNumber { major, minor }: DeviceNumber) -> u32 {
     minor & 0xff | major << 8 | (minor & !0xff) << 12
 }
 
 /// Decodes the kernel's 32-bit device number into major and minor number (`new_decode_dev`).
-pub fn decode_device(number: u32) -> (u32, u32) {
-    (number >> 8 & 0xfff, number & 0xff | number >> 12 & 0xfff00)
+pub fn decode_device(number: u32) -> DeviceNumber {
+    DeviceNumber { major: number >> 8 & 0xfff, minor: number & 0xff | number >> 12 & 0xfff00 }
 }
 
 /// Converts an inode's attributes to the FUSE form used for stat(2).
@@ -191,8 +191,9 @@ mod tests {
 
     #[test]
     fn device_numbers() {
-        for pair in [(1, 3), (7, 0), (259, 70_000), (4095, 0xfffff)] {
-            assert_eq!(decode_device(encode_device(pair)), pair);
+        for (major, minor) in [(1, 3), (7, 0), (259, 70_000), (4095, 0xfffff)] {
+            let number = super::DeviceNumber { major, minor };
+            assert_eq!(decode_device(encode_device(number)), number);
         }
     }
 }

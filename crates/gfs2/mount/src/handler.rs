@@ -21,8 +21,8 @@ use std::time::Duration;
 use fuse::abi::{AttrOut, EntryOut, FITRIM, IoctlIn, ROOT_ID, StatfsOut};
 use fuse::{Answer, Call, Device, Errno, MountFlags, Notifier, Operation, Request};
 use gfs2_fs::{
-    Attributes, Delivery, Error, FileRequest, FileSystem, FileType, HandoverKey, HandoverStore, LockDlm,
-    NewInode, RequestContext, Resends, Timestamp,
+    Attributes, Delivery, EntryName, Error, FileRequest, FileSystem, FileType, HandoverKey, HandoverStore,
+    LockDlm, NewInode, RequestContext, Resends, Timestamp,
 };
 use rustc_hash::FxHashSet;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -335,9 +335,12 @@ impl Handler {
             }
             Operation::Unlink(name) => self.unlink(files, ino, name, false),
             Operation::Rmdir(name) => self.unlink(files, ino, name, true),
-            Operation::Rename { new_dir, flags, name, new_name } => {
-                self.rename(files, (ino, name.as_bytes()), (self.ino(new_dir), new_name.as_bytes()), flags)
-            }
+            Operation::Rename { new_dir, flags, name, new_name } => self.rename(
+                files,
+                EntryName::new(ino, name.as_bytes()),
+                EntryName::new(self.ino(new_dir), new_name.as_bytes()),
+                flags,
+            ),
             Operation::Open(args) => self.open(files, ino, args.flags, Caller::of(request)),
             Operation::Opendir(args) => self.open_directory(files, ino, args.flags),
             Operation::Release(release) => self.release(files, ino, release, request),

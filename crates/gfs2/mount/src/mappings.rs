@@ -288,7 +288,7 @@ mod tests {
             nlink: 1,
             uid: 0,
             gid: 0,
-            device: (0, 0),
+            device: gfs2_fs::DeviceNumber::default(),
             size: 0,
             blocks: 1,
             atime: time,

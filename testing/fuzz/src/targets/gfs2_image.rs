@@ -11,6 +11,7 @@ use block::Device;
 use gfs2_format::resource_group::RgrpHeader;
 use gfs2_format::rgrp_plan::{GROUP_MIB_MAX, Stripe};
 use gfs2_format::{BlockKind, BlockSize};
+use gfs2_fs::EntryName;
 use gfs2_fs::{
     Error, FileSystem, FileType, Namespace, NewInode, Options, QuotaMode, RenameMode, SetXattrMode,
 };
@@ -143,7 +144,7 @@ fn templates() -> &'static [Template; 2] {
 }
 
 fn new(kind: FileType, target: &[u8]) -> NewInode<'_> {
-    NewInode { mode: kind as u32 | 0o755, umask: 0, uid: 1, gid: 2, device: (0, 0), target }
+    NewInode { mode: kind as u32 | 0o755, uid: 1, gid: 2, target, ..NewInode::default() }
 }
 
 /// Populates a GFS2 image for fuzzing with a hashed directory, sparse and stuffed files, extended attributes,
@@ -244,8 +245,11 @@ fn change(fs: &FileSystem) -> Result<(), Error> {
     fs.request().write(made.ino, 70_000, &[5; 9000])?;
     fs.request().set_xattr(made.ino, Namespace::User, b"x", &[1; 2000], SetXattrMode::Any)?;
     let large = fs.request().lookup(root, b"large")?.ino;
-    let _ =
-        fs.request().rename((root, b"new"), (large, b"a name that takes some room 9"), RenameMode::Replace);
+    let _ = fs.request().rename(
+        EntryName::new(root, b"new"),
+        EntryName::new(large, b"a name that takes some room 9"),
+        RenameMode::Replace,
+    );
     for name in [&b"deep"[..], b"file"] {
         if let Ok((ino, true)) = fs.request().unlink(root, name, false) {
             let _ = fs.request().delete_unlinked(ino);

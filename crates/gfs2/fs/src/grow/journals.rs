@@ -11,7 +11,7 @@ use super::Growth;
 use crate::error::Error;
 use crate::inode::attributes::NewInode;
 use crate::inode::directory::Directory;
-use crate::inode::namespace::{DirectoryTree, RenameMode};
+use crate::inode::namespace::{DirectoryTree, EntryName, RenameMode};
 use crate::mount::system_files::system_file_extents;
 
 /// The size of each write that initializes a new system file.
@@ -52,8 +52,8 @@ impl Growth<'_> {
                     let dir = if name == "journal" { index } else { per_node };
                     let to = format!("{name}{jid}");
                     DirectoryTree::new(tx).rename(
-                        (master, temporary_name(name).as_bytes()),
-                        (dir, to.as_bytes()),
+                        EntryName::new(master, temporary_name(name).as_bytes()),
+                        EntryName::new(dir, to.as_bytes()),
                         RenameMode::NoReplace,
                     )?;
                 }
@@ -99,14 +99,7 @@ impl Growth<'_> {
 
     /// Creates an empty regular file in the master directory and returns its inode number.
     fn create_system_file(&self, name: &str) -> Result<u64, Error> {
-        let new = NewInode {
-            mode: FileType::Regular as u32 | 0o600,
-            umask: 0,
-            uid: 0,
-            gid: 0,
-            device: (0, 0),
-            target: b"",
-        };
+        let new = NewInode { mode: FileType::Regular as u32 | 0o600, ..NewInode::default() };
         let master = self.state.core()?.system_inodes.master;
         Ok(self.files.create(master, name.as_bytes(), &new)?.ino)
     }

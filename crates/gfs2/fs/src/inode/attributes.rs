@@ -13,6 +13,12 @@ use crate::quota::charge::QuotaRecords;
 use crate::rgrp::allocate::Allocator;
 use crate::transaction::Transaction;
 
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct DeviceNumber {
+    pub major: u32,
+    pub minor: u32,
+}
+
 /// The attributes of an inode, as reported by stat(2).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Attributes {
@@ -26,8 +32,8 @@ pub struct Attributes {
     pub nlink: u32,
     pub uid: u32,
     pub gid: u32,
-    /// Major and minor number, for a device node.
-    pub device: (u32, u32),
+    /// Zero unless the inode is a device node.
+    pub device: DeviceNumber,
     pub size: u64,
     /// Number of file system blocks allocated to the inode, including metadata.
     pub blocks: u64,
@@ -49,7 +55,7 @@ impl Attributes {
             nlink: dinode.nlink.get(),
             uid: dinode.uid.get(),
             gid: dinode.gid.get(),
-            device: (dinode.major.get(), dinode.minor.get()),
+            device: DeviceNumber { major: dinode.major.get(), minor: dinode.minor.get() },
             size: dinode.size.get(),
             blocks: dinode.blocks.get(),
             atime: dinode.atime(),
@@ -76,7 +82,7 @@ impl Attributes {
 }
 
 /// The parameters for creating an inode.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct NewInode<'a> {
     /// The requested file type and permission bits, before the umask is applied.
     pub mode: u32,
@@ -86,8 +92,8 @@ pub struct NewInode<'a> {
     pub uid: u32,
     /// The group ID of the creating process. A setgid parent directory overrides it.
     pub gid: u32,
-    /// Major and minor number, for a device node.
-    pub device: (u32, u32),
+    /// Zero unless the inode is a device node.
+    pub device: DeviceNumber,
     /// The target of a symbolic link; empty for other types.
     pub target: &'a [u8],
 }

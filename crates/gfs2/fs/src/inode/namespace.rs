@@ -28,6 +28,19 @@ pub enum RenameMode {
     Exchange,
 }
 
+/// A name in the directory with the inode number `dir`.
+#[derive(Clone, Copy, Debug)]
+pub struct EntryName<'a> {
+    pub dir: u64,
+    pub name: &'a [u8],
+}
+
+impl<'a> EntryName<'a> {
+    pub fn new(dir: u64, name: &'a [u8]) -> Self {
+        Self { dir, name }
+    }
+}
+
 const SETGID: u32 = 0o2000;
 
 fn check_name(name: &[u8]) -> Attempt<()> {
@@ -149,7 +162,7 @@ impl<'t, 'c> DirectoryTree<'t, 'c> {
         dinode.set_atime(now);
         dinode.set_mtime(now);
         dinode.set_ctime(now);
-        (dinode.major, dinode.minor) = (U32::new(new.device.0), U32::new(new.device.1));
+        (dinode.major, dinode.minor) = (U32::new(new.device.major), U32::new(new.device.minor));
         (dinode.goal_meta, dinode.goal_data) = (inum.addr, inum.addr);
         dinode.generation = inum.formal_ino;
         dinode.flags = U32::new(inherited | if is_journaled { Flags::JDATA.0 } else { 0 });
@@ -255,19 +268,24 @@ impl<'t, 'c> DirectoryTree<'t, 'c> {
         Err(Abort::Refused(Errno::LOOP))
     }
 
-    /// Moves an entry; `from` and `to` are pairs of directory and name. Returns the replaced inode if it lost
-    /// its last link.
-    pub fn rename(&mut self, from: (u64, &[u8]), to: (u64, &[u8]), how: RenameMode) -> Attempt<Option<u64>> {
-        check_name(from.1)?;
-        check_name(to.1)?;
-        self.mutable_directory(from.0, false)?;
-        let existing = Directory::new(self.tx, to.0).find_entry(to.1)?;
-        let target = self.mutable_directory(to.0, existing.is_none())?;
-        let old = Directory::new(self.tx, from.0).find_entry(from.1)?.ok_or(Abort::Refused(Errno::NOENT))?;
+    /// Moves an entry. Returns the replaced inode if it lost its last link.
+    pub fn rename(
+        &mut self,
+        from: EntryName<'_>,
+        to: EntryName<'_>,
+        how: RenameMode,
+    ) -> Attempt<Option<u64>> {
+        check_name(from.name)?;
+        check_name(to.name)?;
+        self.mutable_directory(from.dir, false)?;
+        let existing = Directory::new(self.tx, to.dir).find_entry(to.name)?;
+        let target = self.mutable_directory(to.dir, existing.is_none())?;
+        let old =
+            Directory::new(self.tx, from.dir).find_entry(from.name)?.ok_or(Abort::Refused(Errno::NOENT))?;
         let moved = self.tx.copy_of_dinode(old.inum.addr.get())?;
         check_mutable(&moved)?;
         let ino = moved.num.addr.get();
-        if from.0 != to.0 && moved.is_directory() && self.is_descendant(to.0, ino)? {
+        if from.dir != to.dir && moved.is_directory() && self.is_descendant(to.dir, ino)? {
             return Err(Abort::Refused(Errno::INVAL));
         }
         match (existing, how) {
@@ -277,13 +295,16 @@ impl<'t, 'c> DirectoryTree<'t, 'c> {
             (Some(other), RenameMode::Exchange) => {
                 let back = self.tx.copy_of_dinode(other.inum.addr.get())?;
                 check_mutable(&back)?;
-                if from.0 != to.0 && back.is_directory() && self.is_descendant(from.0, back.num.addr.get())? {
+                if from.dir != to.dir
+                    && back.is_directory()
+                    && self.is_descendant(from.dir, back.num.addr.get())?
+                {
                     return Err(Abort::Refused(Errno::INVAL));
                 }
-                Directory::new(self.tx, to.0).replace_entry(&other, moved.num, old.kind)?;
-                Directory::new(self.tx, from.0).replace_entry(&old, back.num, other.kind)?;
-                self.update_after_move(&moved, from.0, to.0)?;
-                self.update_after_move(&back, to.0, from.0)?;
+                Directory::new(self.tx, to.dir).replace_entry(&other, moved.num, old.kind)?;
+                Directory::new(self.tx, from.dir).replace_entry(&old, back.num, other.kind)?;
+                self.update_after_move(&moved, from.dir, to.dir)?;
+                self.update_after_move(&back, to.dir, from.dir)?;
                 Ok(None)
             }
             (Some(other), _) => {
@@ -294,16 +315,16 @@ impl<'t, 'c> DirectoryTree<'t, 'c> {
                     (false, true) => return Err(Abort::Refused(Errno::ISDIR)),
                     _ => {}
                 }
-                Directory::new(self.tx, to.0).replace_entry(&other, moved.num, old.kind)?;
-                let is_unlinked = self.drop_link(to.0, &replaced)?;
-                Directory::new(self.tx, from.0).remove_entry(&old)?;
-                self.update_after_move(&moved, from.0, to.0)?;
+                Directory::new(self.tx, to.dir).replace_entry(&other, moved.num, old.kind)?;
+                let is_unlinked = self.drop_link(to.dir, &replaced)?;
+                Directory::new(self.tx, from.dir).remove_entry(&old)?;
+                self.update_after_move(&moved, from.dir, to.dir)?;
                 Ok(is_unlinked.then_some(replaced.num.addr.get()))
             }
             (None, _) => {
-                Directory::new(self.tx, from.0).remove_entry(&old)?;
-                Directory::new(self.tx, to.0).add_entry(&NewEntry::new(to.1, moved.num, old.kind))?;
-                self.update_after_move(&moved, from.0, target.num.addr.get())?;
+                Directory::new(self.tx, from.dir).remove_entry(&old)?;
+                Directory::new(self.tx, to.dir).add_entry(&NewEntry::new(to.name, moved.num, old.kind))?;
+                self.update_after_move(&moved, from.dir, target.num.addr.get())?;
                 Ok(None)
             }
         }

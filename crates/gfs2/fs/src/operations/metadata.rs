@@ -9,7 +9,7 @@ use crate::glock::name::{LockMode, LockName};
 use crate::inode::attributes::{AttributeChanges, Attributes, Inode, NewInode};
 use crate::inode::directory::Directory;
 use crate::inode::directory::listing::DirectoryEntry;
-use crate::inode::namespace::{DirectoryTree, RenameMode};
+use crate::inode::namespace::{DirectoryTree, EntryName, RenameMode};
 use crate::inode::xattr::{SetXattrMode, Xattrs};
 use crate::rgrp::allocate::Allocator;
 use crate::transaction::Transaction;
@@ -127,19 +127,18 @@ impl FileRequest<'_> {
         self.runner.run(|tx| DirectoryTree::new(tx).unlink(dir, name, is_directory))
     }
 
-    /// Moves an entry; `from` and `to` are pairs of directory and name. Returns the replaced inode if it lost
-    /// its last link.
+    /// Moves an entry. Returns the replaced inode if it lost its last link.
     ///
     /// # Errors
     /// ENOENT, EEXIST, ENOTEMPTY, EISDIR, ENOTDIR, ENOSPC; EINVAL for moving a directory into itself.
     pub fn rename(
         &self,
-        from: (u64, &[u8]),
-        to: (u64, &[u8]),
+        from: EntryName<'_>,
+        to: EntryName<'_>,
         how: RenameMode,
     ) -> Result<Option<u64>, Error> {
         // The kernel takes this glock for files too, and fails with ESTALE if it races for the directories.
-        let is_serialized = from.0 != to.0 && self.state.has_kernel_peers();
+        let is_serialized = from.dir != to.dir && self.state.has_kernel_peers();
         self.runner.run(|tx| {
             tx.require_glocks(is_serialized.then_some((LockName::RENAME, LockMode::Exclusive)).as_slice())?;
             DirectoryTree::new(tx).rename(from, to, how)

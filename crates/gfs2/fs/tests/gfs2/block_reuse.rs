@@ -43,7 +43,7 @@ fn mount(device: impl Device + 'static) -> FileSystem {
 
 fn create(fs: &FileSystem, name: &[u8], content: &[u8]) -> u64 {
     let mode = FileType::Regular as u32 | 0o644;
-    let new = NewInode { mode, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
+    let new = NewInode { mode, ..NewInode::default() };
     let ino = fs.request().create(fs.root().unwrap(), name, &new).unwrap().ino;
     fs.request().write(ino, 0, content).unwrap();
     ino

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 use gfs2_fs::{
-    AttributeChanges, Error, FileSystem, FileType, Namespace, NewInode, Options, RenameMode, SetXattrMode,
-    Stripe,
+    AttributeChanges, EntryName, Error, FileSystem, FileType, Namespace, NewInode, Options, RenameMode,
+    SetXattrMode, Stripe,
 };
 
 use crate::disk::{Disk, Event};
@@ -18,7 +18,7 @@ const NAMESPACE_OPERATIONS: [&str; 5] = ["create", "rename", "replace", "unlink"
 const DATA_OPERATIONS: [&str; 5] = ["append", "overwrite", "truncate", "xattr", "allocate"];
 
 fn new_file(kind: FileType) -> NewInode<'static> {
-    NewInode { mode: kind as u32 | 0o644, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" }
+    NewInode { mode: kind as u32 | 0o644, ..NewInode::default() }
 }
 
 /// Runs the operation `what` on a file system with the files `a` (10,000 bytes) and `b` (100 bytes).
@@ -33,13 +33,18 @@ fn perform(fs: &FileSystem, what: &str, step: usize) -> Result<(), Error> {
             .and_then(|file| fs.request().write(file.ino, 0, &[7; 5000])),
         "append" => fs.request().write(a, fs.request().attributes(a)?.size, &[step as u8; 7000]),
         "overwrite" => fs.request().write(a, 3000, &[step as u8 + 50; 3000]),
-        "rename" => {
-            fs.request().rename((root, b"b"), (root, new.as_bytes()), RenameMode::NoReplace).map(drop)
-        }
+        "rename" => fs
+            .request()
+            .rename(EntryName::new(root, b"b"), EntryName::new(root, new.as_bytes()), RenameMode::NoReplace)
+            .map(drop),
         "replace" => {
             let file = fs.request().create(root, new.as_bytes(), &new_file(FileType::Regular))?;
             fs.request().write(file.ino, 0, &[9; 9000])?;
-            let gone = fs.request().rename((root, new.as_bytes()), (root, b"a"), RenameMode::Replace)?;
+            let gone = fs.request().rename(
+                EntryName::new(root, new.as_bytes()),
+                EntryName::new(root, b"a"),
+                RenameMode::Replace,
+            )?;
             gone.map_or(Ok(()), |gone| fs.request().delete_unlinked(gone).map(drop))
         }
         "unlink" => fs

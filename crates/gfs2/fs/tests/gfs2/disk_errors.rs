@@ -51,8 +51,7 @@ fn open(disk: impl Device + 'static) -> FileSystem {
 
 /// Creates and syncs two files, each with a block, a hole and half a block.
 fn two_files(fs: &FileSystem) -> [u64; 2] {
-    let new =
-        NewInode { mode: FileType::Regular as u32, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
+    let new = NewInode { mode: FileType::Regular as u32, ..NewInode::default() };
     [b"a", b"b"].map(|name| {
         let ino = fs.request().create(fs.root().unwrap(), name, &new).unwrap().ino;
         fs.request().write(ino, 0, &[1; BLOCK]).unwrap();

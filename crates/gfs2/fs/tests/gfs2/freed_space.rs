@@ -14,7 +14,7 @@ fn mount(quota: QuotaMode) -> FileSystem {
 }
 
 fn create(fs: &FileSystem, name: &[u8]) -> u64 {
-    let new = NewInode { mode: 0o100_600, umask: 0, uid: OWNER, gid: 0, device: (0, 0), target: b"" };
+    let new = NewInode { mode: 0o100_600, uid: OWNER, ..NewInode::default() };
     fs.request().create(fs.root().unwrap(), name, &new).unwrap().ino
 }
 

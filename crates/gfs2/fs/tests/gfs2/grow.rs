@@ -1,6 +1,6 @@
 //! Tests of growing a mounted file system and adding journals to it.
 
-use gfs2_fs::{Error, FileSystem, FileType, NewInode, Options, RedoLog, Stripe};
+use gfs2_fs::{DeviceNumber, Error, FileSystem, FileType, NewInode, Options, RedoLog, Stripe};
 use rustix::io::Errno;
 
 use crate::disk::Disk;
@@ -11,7 +11,7 @@ const NEW: NewInode<'_> = NewInode {
     umask: 0,
     uid: 0,
     gid: 0,
-    device: (0, 0),
+    device: DeviceNumber { major: 0, minor: 0 },
     target: b"",
 };
 

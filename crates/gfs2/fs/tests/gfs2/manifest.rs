@@ -77,8 +77,8 @@ fn line(fs: &FileSystem, path: &[u8], inode: &Attributes) -> String {
         FileType::Symlink => ("l", escape(&fs.request().read_link(inode.ino).expect("readlink"))),
         FileType::Fifo => ("p", "-".into()),
         FileType::Socket => ("s", "-".into()),
-        FileType::BlockDevice => ("b", format!("{}:{}", inode.device.0, inode.device.1)),
-        FileType::CharacterDevice => ("c", format!("{}:{}", inode.device.0, inode.device.1)),
+        FileType::BlockDevice => ("b", format!("{}:{}", inode.device.major, inode.device.minor)),
+        FileType::CharacterDevice => ("c", format!("{}:{}", inode.device.major, inode.device.minor)),
     };
     let mtime = (inode.mtime.s * 1_000_000_000 + i64::from(inode.mtime.ns)) as f64 / 1e9;
     let permissions = inode.mode & 0o7777;

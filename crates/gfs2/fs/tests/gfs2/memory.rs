@@ -14,7 +14,7 @@ fn a_small_limit_commits_before_a_quarter_of_the_journal_is_full() {
             (Disk::image("dlm-fresh"), Options { memory_bytes, is_nolock: true, ..Options::default() });
         let fs = FileSystem::open(Box::new(disk.clone()), &options).unwrap();
         let (root, mode) = (fs.root().unwrap(), FileType::Regular as u32 | 0o644);
-        let new = NewInode { mode, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
+        let new = NewInode { mode, ..NewInode::default() };
         (0..400).for_each(|name| _ = fs.request().create(root, name.to_string().as_bytes(), &new).unwrap());
         let after_power_cut = FileSystem::open(Box::new(disk.fork()), &options).unwrap();
         after_power_cut.request().list(root, 0, usize::MAX).unwrap().len() - 2
@@ -38,8 +38,7 @@ fn a_large_redo_log_survives_a_crash_during_its_replay() {
         RedoLog::inherit(copy.into()).unwrap()
     };
     let fs = open(&disk, 256 << 20, redo);
-    let new =
-        NewInode { mode: FileType::Regular as u32, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
+    let new = NewInode { mode: FileType::Regular as u32, ..NewInode::default() };
     let root = fs.root().unwrap();
     (0..200).for_each(|name| _ = fs.request().create(root, name.to_string().as_bytes(), &new).unwrap());
     let replayed = disk.fork();

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 use gfs2_fs::{
-    AttributeChanges, Error, FileSystem, FileType, Flags, Namespace, NewInode, RenameMode, Seek, SetXattrMode,
+    AttributeChanges, EntryName, Error, FileSystem, FileType, Flags, Namespace, NewInode, RenameMode, Seek,
+    SetXattrMode,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -68,7 +69,7 @@ impl Model {
             _ => (FileType::Regular, Vec::new()),
         };
         let mode = kind as u32 | 0o640;
-        let new = NewInode { mode, umask: 0o22, uid: 7, gid: 8, device: (0, 0), target: &target };
+        let new = NewInode { mode, umask: 0o22, uid: 7, gid: 8, target: &target, ..NewInode::default() };
         let result = fs.request().create(dir, &name, &new);
         let exists = self.names(dir).contains_key(&name);
         if let Ok(made) = &result {
@@ -130,7 +131,7 @@ impl Model {
             1 => RenameMode::Exchange,
             _ => RenameMode::Replace,
         };
-        let result = fs.request().rename((from, &name), (to, &new), how);
+        let result = fs.request().rename(EntryName::new(from, &name), EntryName::new(to, &new), how);
         let existing = self.names(to).get(&new).copied();
         if let Ok(gone) = &result {
             let is_directory = self.nodes[&ino].names.is_some();

@@ -7,8 +7,8 @@ use block::FileDevice;
 use fastrand::Rng;
 use gfs2_format::BlockSize;
 use gfs2_fs::{
-    AttributeChanges, Credentials, Error, FileSystem, Flags, NewInode, Options, QuotaId, QuotaMode, RedoLog,
-    RequestContext, Stripe, Timestamp,
+    AttributeChanges, Credentials, DeviceNumber, Error, FileSystem, Flags, NewInode, Options, QuotaId,
+    QuotaMode, RedoLog, RequestContext, Stripe, Timestamp,
 };
 use gfs2_tools::make::{Image, NewFileSystem};
 use rustix::io::Errno;
@@ -61,8 +61,14 @@ fn small_blocks() {
 #[test]
 fn a_large_directory_is_listed_while_it_changes() {
     const FILES: u32 = 100_000;
-    const NEW: NewInode<'_> =
-        NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
+    const NEW: NewInode<'_> = NewInode {
+        mode: 0o100_600,
+        umask: 0,
+        uid: 0,
+        gid: 0,
+        device: DeviceNumber { major: 0, minor: 0 },
+        target: b"",
+    };
     let file = make(1 << 30, 4096);
     let fs = FileSystem::open(Box::new(FileDevice::open(file.path(), true).unwrap()), &Options::default());
     let fs = fs.unwrap();
@@ -131,7 +137,7 @@ fn run_on(image: &Path, seed: u64, steps: usize) {
 #[test]
 fn cached_writes_reach_a_file_made_immutable() {
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
-    let new = NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
+    let new = NewInode { mode: 0o100_600, ..NewInode::default() };
     let ino = fs.request().create(fs.root().unwrap(), b"file", &new).unwrap().ino;
     fs.request().set_flags(ino, Flags::IMMUTABLE, Flags::IMMUTABLE).unwrap();
     fs.request().write(ino, 0, b"before").unwrap();
@@ -151,7 +157,7 @@ fn cached_writes_reach_a_file_made_immutable() {
 #[test]
 fn a_read_reports_its_holes() {
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
-    let new = NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
+    let new = NewInode { mode: 0o100_600, ..NewInode::default() };
     let ino = fs.request().create(fs.root().unwrap(), b"file", &new).unwrap().ino;
     fs.request().write(ino, 8192, b"data").unwrap();
     fs.request().resize(ino, 20_000).unwrap();
@@ -164,7 +170,7 @@ fn a_read_reports_its_holes() {
 fn only_the_number_of_a_linked_inode_resolves() {
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
     let root = fs.root().unwrap();
-    let new = NewInode { mode: 0o040_700, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
+    let new = NewInode { mode: 0o040_700, ..NewInode::default() };
     let [kept, removed] =
         [&b"kept"[..], b"removed"].map(|name| fs.request().create(root, name, &new).unwrap().ino);
     fs.request().unlink(root, b"removed", true).unwrap();
@@ -190,7 +196,7 @@ fn trimming_refuses_impossible_ranges() {
 #[test]
 fn access_times_follow_relatime() {
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
-    let new = NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
+    let new = NewInode { mode: 0o100_600, ..NewInode::default() };
     let ino = fs.request().create(fs.root().unwrap(), b"file", &new).unwrap().ino;
     assert!(fs.request().update_atime(ino, false).unwrap(), "the first read after creation updates atime");
     assert!(!fs.request().update_atime(ino, false).unwrap());
@@ -221,7 +227,7 @@ fn a_quota_limit_spares_privileged_callers() {
     const OWNER: u32 = 1000;
     let options = Options { quota: QuotaMode::On, ..Options::default() };
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &options).unwrap();
-    let new = NewInode { mode: 0o100_600, umask: 0, uid: OWNER, gid: 0, device: (0, 0), target: b"" };
+    let new = NewInode { mode: 0o100_600, uid: OWNER, ..NewInode::default() };
     let ino = fs.request().create(fs.root().unwrap(), b"file", &new).unwrap().ino;
     fs.quotas().set_limits(QuotaId::User(OWNER), 10, 0).unwrap();
     assert_eq!(fs.request().room_for(ino).unwrap(), 9 * 4096);
@@ -243,7 +249,7 @@ fn a_quota_limit_spares_privileged_callers() {
 /// written.
 #[test]
 fn switching_to_read_only_leaves_a_clean_journal() {
-    let new = NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
+    let new = NewInode { mode: 0o100_600, ..NewInode::default() };
     let disk = Disk::image("nolock-fresh");
     let options = Options { quota: QuotaMode::Account, ..Options::default() };
     let fs = FileSystem::open(Box::new(disk.clone()), &options).unwrap();
@@ -317,7 +323,7 @@ fn restart_daemons(options: &Options, lives: u64) {
             }
         }
         let name = format!("life {life}").into_bytes();
-        let new = NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
+        let new = NewInode { mode: 0o100_600, ..NewInode::default() };
         let root = fs.root().unwrap();
         let context = RequestContext { id: Some(life), ..RequestContext::default() };
         let made = fs.request_with(context).create(root, &name, &new).unwrap();

@@ -41,8 +41,7 @@ fn a_slow_write_delays_only_its_own_blocks() {
     let barrier = Arc::new(Barrier::new(2));
     let disk = SlowDisk(Disk::image("dlm-fresh"), Arc::clone(&barrier));
     let fs = FileSystem::open(Box::new(disk), &Options { is_nolock: true, ..Options::default() }).unwrap();
-    let new =
-        NewInode { mode: FileType::Regular as u32, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
+    let new = NewInode { mode: FileType::Regular as u32, ..NewInode::default() };
     let ino = fs.request().create(fs.root().unwrap(), b"file", &new).unwrap().ino;
     fs.request().write(ino, 0, &[1; 4096]).unwrap();
     let byte_at = |offset| {

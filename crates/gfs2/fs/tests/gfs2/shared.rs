@@ -19,8 +19,8 @@ use self::restart::{
 };
 use block::Device;
 use gfs2_fs::{
-    Attributes, Error, FileSystem, FileType, LockDlm, NewInode, OpenError, Options, QuotaId, QuotaMode,
-    RenameMode, Stripe,
+    Attributes, EntryName, Error, FileSystem, FileType, LockDlm, NewInode, OpenError, Options, QuotaId,
+    QuotaMode, RenameMode, Stripe,
 };
 use rustix::io::Errno;
 
@@ -88,7 +88,7 @@ impl Node {
     }
 
     fn make_for(&self, uid: u32, dir: u64, name: &str, kind: FileType) -> Result<Attributes, Error> {
-        let new = NewInode { mode: kind as u32 | 0o755, umask: 0, uid, gid: 0, device: (0, 0), target: b"" };
+        let new = NewInode { mode: kind as u32 | 0o755, uid, ..NewInode::default() };
         self.fs.request().create(dir, name.as_bytes(), &new)
     }
 
@@ -129,7 +129,11 @@ fn changes_are_visible_on_the_other_node(has_kernel_peers: bool) {
         writer.make(writer.root, &format!("dir-{turn:02}"), FileType::Directory).unwrap();
         assert_eq!(reader.names(reader.root).len(), usize::from(turn) + 2);
     }
-    first.fs.request().rename((first.root, b"file"), (first.root, b"name"), RenameMode::Replace).unwrap();
+    first
+        .fs
+        .request()
+        .rename(EntryName::new(first.root, b"file"), EntryName::new(first.root, b"name"), RenameMode::Replace)
+        .unwrap();
     assert!(second.fs.request().lookup(second.root, b"file").is_err());
     let (ino, _) = second.fs.request().unlink(second.root, b"name", false).unwrap();
     free(&second.fs, ino).unwrap();
@@ -157,7 +161,11 @@ fn nodes_work_side_by_side(has_kernel_peers: bool) {
                     if line % 2 == 0 {
                         node.fs
                             .request()
-                            .rename((own, name.as_bytes()), (node.root, name.as_bytes()), RenameMode::Replace)
+                            .rename(
+                                EntryName::new(own, name.as_bytes()),
+                                EntryName::new(node.root, name.as_bytes()),
+                                RenameMode::Replace,
+                            )
                             .unwrap();
                     }
                     if line % 3 == 0 {
@@ -469,7 +477,11 @@ fn a_freeze_applies_to_all_nodes(has_kernel_peers: bool) {
                     let (from, to) = (name(turn), name(turn + 1));
                     node.fs
                         .request()
-                        .rename((node.root, &from), (node.root, &to), RenameMode::Replace)
+                        .rename(
+                            EntryName::new(node.root, &from),
+                            EntryName::new(node.root, &to),
+                            RenameMode::Replace,
+                        )
                         .unwrap();
                 }
             });

@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use fuse::abi::{CreateIn, CreateOut, EntryOut, ReadIn};
 use fuse::{Answer, Directory, Entry, Errno, Request};
-use gfs2_fs::{Attributes, Error, FileRequest, FileType, NewInode, RenameMode};
+use gfs2_fs::{Attributes, EntryName, Error, FileRequest, FileType, NewInode, RenameMode};
 
 use super::{Handler, Outcome, errno_of};
 use crate::caller::Caller;
@@ -20,7 +20,7 @@ const RENAME_EXCHANGE: u32 = 2;
 
 /// An inode for the request's caller, without a device number or a link target.
 pub(super) fn new_inode(request: &Request<'_>, mode: u32, umask: u32) -> NewInode<'static> {
-    NewInode { mode, umask, uid: request.uid, gid: request.gid, device: (0, 0), target: b"" }
+    NewInode { mode, umask, uid: request.uid, gid: request.gid, ..NewInode::default() }
 }
 
 impl Handler {
@@ -104,8 +104,8 @@ impl Handler {
     pub(super) fn rename(
         &self,
         files: &FileRequest<'_>,
-        from: (u64, &[u8]),
-        to: (u64, &[u8]),
+        from: EntryName<'_>,
+        to: EntryName<'_>,
         flags: u32,
     ) -> Outcome {
         let how = match flags {

@@ -21,7 +21,7 @@ pub type Version = u64;
 
 /// The tag that the workload gave an inode. It is stored as the major device number, which files do not use.
 pub fn tag_of(attributes: &Attributes) -> Tag {
-    attributes.device.0
+    attributes.device.major
 }
 
 #[derive(Debug, Default)]

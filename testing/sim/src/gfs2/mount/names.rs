@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gfs2_fs::{Attributes, Delivery, Error, FileRequest, FileType, NewInode, RenameMode};
+use gfs2_fs::{
+    Attributes, Delivery, DeviceNumber, EntryName, Error, FileRequest, FileType, NewInode, RenameMode,
+};
 use rustix::io::Errno;
 
 use super::kernel::{Inode, Version};
@@ -41,7 +43,9 @@ impl Session {
     /// and did not if it is one of `if_absent`. `None` stands for success.
     fn judge_presence<T>(
         &self,
-        (call, name, result): (CallId, Name<'_>, &Result<T, Error>),
+        call: CallId,
+        name: Name<'_>,
+        result: &Result<T, Error>,
         if_present: &[Option<Errno>],
         if_absent: &[Option<Errno>],
     ) {
@@ -142,13 +146,19 @@ impl Session {
 
     pub fn create(&self, at: Name<'_>, kind: FileType, owner: u32) -> Outcome<Inode> {
         let ((directory, name), tag) = (at, self.new_stamp());
-        let new =
-            NewInode { mode: kind as u32, umask: 0, uid: owner, gid: owner, device: (tag, 0), target: b"" };
+        let new = NewInode {
+            mode: kind as u32,
+            umask: 0,
+            uid: owner,
+            gid: owner,
+            device: DeviceNumber { major: tag, minor: 0 },
+            target: b"",
+        };
         let allowed = [Errno::EXIST, Errno::NOENT];
         self.call(format_args!("create({directory:?}, {name}, {kind:?} #{tag})"), &allowed, |call| {
             self.announce_entry(call, at, Value::Is(tag));
             let result = self.make_name(at, |files, name| files.create(directory.ino, name, &new));
-            self.judge_presence((call, at, &result), &[Some(Errno::EXIST)], &[None, Some(Errno::NOENT)]);
+            self.judge_presence(call, at, &result, &[Some(Errno::EXIST)], &[None, Some(Errno::NOENT)]);
             result
         })
     }
@@ -161,7 +171,7 @@ impl Session {
             |call| {
                 self.announce_entry(call, at, Value::Is(file.tag));
                 let result = self.make_name(at, |files, name| files.link(file.ino, directory.ino, name));
-                self.judge_presence((call, at, &result), &[Some(Errno::EXIST)], &[None]);
+                self.judge_presence(call, at, &result, &[Some(Errno::EXIST)], &[None]);
                 result
             },
         )
@@ -178,7 +188,7 @@ impl Session {
                     files.unlink(directory.ino, &self.site.plan.name(name), victim.is_directory)?;
                 Ok(was_last.then_some(ino))
             });
-            self.judge_presence((call, at, &result), &[None, Some(Errno::NOTEMPTY)], &[Some(Errno::NOENT)]);
+            self.judge_presence(call, at, &result, &[None, Some(Errno::NOTEMPTY)], &[Some(Errno::NOENT)]);
             result
         })
     }
@@ -194,10 +204,10 @@ impl Session {
             self.announce_entry(call, from, left(register(to)));
             let [old, new] = [from.1, to.1].map(|name| self.site.plan.name(name));
             let result = self.remove_name(&[from, to], victim, |files| {
-                files.rename((from.0.ino, &old), (to.0.ino, &new), how)
+                files.rename(EntryName::new(from.0.ino, &old), EntryName::new(to.0.ino, &new), how)
             });
-            self.judge_presence((call, from, &result), &[None], &[]);
-            self.judge_presence((call, to, &result), &[Some(Errno::EXIST)], &[]);
+            self.judge_presence(call, from, &result, &[None], &[]);
+            self.judge_presence(call, to, &result, &[Some(Errno::EXIST)], &[]);
             result
         })
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use cluster_api::dlm::{ClientEvent, ClientRequest, Flags, LockResult, Lvb, Mode};
-use gfs2_fs::{DlmConnection, FileType, LockKind, LockName, OpenError, QuotaId, RenameMode};
+use gfs2_fs::{DlmConnection, EntryName, FileType, LockKind, LockName, OpenError, QuotaId, RenameMode};
 
 use super::failing_device::{DiskPath, FailingDevice};
 use super::lock_manager::{Connection, LOCKSPACE, LockManager};
@@ -225,7 +225,10 @@ fn opposite_lock_orders_do_not_deadlock() {
     let made = ["a", "b"].map(|name| node.make(node.root, name, FileType::Directory).unwrap().ino);
     let (child, parent, names) =
         if made[0] < made[1] { (made[0], made[1], b"a") } else { (made[1], made[0], b"b") };
-    node.fs.request().rename((node.root, names), (parent, b"child"), RenameMode::Replace).unwrap();
+    node.fs
+        .request()
+        .rename(EntryName::new(node.root, names), EntryName::new(parent, b"child"), RenameMode::Replace)
+        .unwrap();
     peer.set(inode(child), Mode::Ex);
     std::thread::scope(|scope| {
         scope.spawn(|| node.fs.request().unlink(parent, b"child", true).unwrap());
@@ -267,8 +270,12 @@ fn moving_to_another_directory_takes_the_rename_glock() {
     let to = node.make(node.root, "b", FileType::Directory).unwrap().ino;
     peer.set(RENAME, Mode::Ex);
     std::thread::scope(|scope| {
-        let moving = scope
-            .spawn(|| node.fs.request().rename((node.root, b"a"), (to, b"a"), RenameMode::Replace).unwrap());
+        let moving = scope.spawn(|| {
+            node.fs
+                .request()
+                .rename(EntryName::new(node.root, b"a"), EntryName::new(to, b"a"), RenameMode::Replace)
+                .unwrap()
+        });
         std::thread::sleep(PAUSE);
         assert!(!moving.is_finished());
         peer.set(RENAME, Mode::Nl);
