@@ -28,7 +28,6 @@ pub struct Dinode {
     pub mode: U32,
     pub uid: U32,
     pub gid: U32,
-    /// Number of hard links.
     pub nlink: U32,
     /// Size in bytes. For a hashed directory, the size of its hash table; for a stuffed directory, the space
     /// for entries.

@@ -7,7 +7,6 @@
 pub struct Malformed {
     /// The name of the on-disk GFS2 structure that failed validation, in upstream's terms.
     pub structure: &'static str,
-    /// The name of the invalid field.
     pub field: &'static str,
     pub found: String,
     /// A description of the values that the invalid on-disk field may have.

@@ -84,7 +84,6 @@ impl QuotaChange {
 pub struct StatfsChange {
     /// Number of allocatable blocks.
     pub total: I64,
-    /// Number of free blocks.
     pub free: I64,
     /// Number of blocks that are dinodes.
     pub dinodes: I64,

@@ -214,12 +214,10 @@ impl RgrpHeader {
     }
 }
 
-/// Reads the block state at bit pair number `pair` of `bitmap`.
 pub fn state(bitmap: &[u8], pair: u32) -> BlockState {
     BlockState::of_bits(bitmap[(pair / BLOCKS_PER_BYTE) as usize] >> (pair % BLOCKS_PER_BYTE * 2))
 }
 
-/// Writes the block state at bit pair number `pair` of `bitmap`.
 pub fn set_state(bitmap: &mut [u8], pair: u32, state: BlockState) {
     let byte = &mut bitmap[(pair / BLOCKS_PER_BYTE) as usize];
     let shift = pair % BLOCKS_PER_BYTE * 2;
@@ -255,7 +253,6 @@ pub fn find(bitmap: &[u8], stable: &[u8], from: u32, wanted: BlockState) -> Opti
     None
 }
 
-/// Counts the blocks in `bitmap` that have the state `wanted`.
 pub fn count(bitmap: &[u8], wanted: BlockState) -> u32 {
     let pattern = wanted as u8 * 0x55;
     bitmap

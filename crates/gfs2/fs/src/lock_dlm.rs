@@ -15,7 +15,7 @@ use cluster_api::dlm::{ClientEvent, ClientRequest, LVB_BYTES, LockResult, Lvb, M
 use gfs2_format::lvb::ControlLvb;
 use rustc_hash::FxHashMap;
 use rustix::io::Errno;
-use threads::{Condvar, Mutex, MutexGuard};
+use threads::{Condvar, Mutex};
 
 use self::file_locks::FileLocks;
 use self::lease::Writes;
@@ -210,7 +210,7 @@ impl LockDlm {
 
     /// Whether this node has left the lockspace of its own accord.
     pub(crate) fn has_left(&self) -> bool {
-        self.state().status == Status::Left
+        self.state.lock().status == Status::Left
     }
 
     /// Leaves the lockspace, which releases all locks, once the writes in progress have ended. Unless `is_clean` is
@@ -233,13 +233,9 @@ impl LockDlm {
         self.wait_for(&self.bast_queued, |state| state.basts.pop_front()).ok()
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Returns false if the connection has ended already.
     fn disconnect(&self, status: Status) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.is_connected() {
             return false;
         }
@@ -257,7 +253,7 @@ impl LockDlm {
         changed: &Condvar,
         mut poll: impl FnMut(&mut State) -> Option<T>,
     ) -> Result<T, Errno> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         while state.is_connected() {
             if let Some(value) = poll(&mut state) {
                 return Ok(value);
@@ -269,7 +265,7 @@ impl LockDlm {
 
     fn receive_events(&self, received: Vec<ClientEvent>) {
         for event in received.into_iter().chain(std::iter::from_fn(|| self.connection.receive())) {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let changed = match event {
                 ClientEvent::Completion { lock, result, state: lksb } => {
                     state
@@ -342,6 +338,6 @@ impl LockDlm {
     /// Returns whether `wait_for_completion` would return within `timeout`, and leaves the completion to it.
     fn completes_within(&self, lock: u64, timeout: Duration) -> bool {
         let is_pending = |state: &mut State| state.is_connected() && !state.completions.contains_key(&lock);
-        !self.completed.wait_timeout_while(self.state(), timeout, is_pending).1.timed_out()
+        !self.completed.wait_timeout_while(self.state.lock(), timeout, is_pending).1.timed_out()
     }
 }

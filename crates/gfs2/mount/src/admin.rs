@@ -17,7 +17,6 @@ fn system(step: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ControlE
     move |source| ControlError::System { step, path, source }
 }
 
-/// The path of the control socket for the mount of the block device `device`.
 pub fn socket_of_device(device: &Path) -> Result<PathBuf, ControlError> {
     let number = std::fs::metadata(device).map_err(system("stat", device))?.rdev();
     Ok(socket_path(&format!("{}:{}", major(number), minor(number))))

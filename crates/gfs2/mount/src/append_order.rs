@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 
 /// How long a part waits for an earlier one that no thread has announced yet.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(200);
@@ -20,7 +20,6 @@ struct State {
     ends: VecDeque<(u64, u64)>,
 }
 
-/// The appends of a mount.
 #[derive(Default)]
 pub struct AppendOrder {
     state: Mutex<State>,
@@ -42,21 +41,17 @@ pub struct Turn<'a> {
 }
 
 impl AppendOrder {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Waits for the earlier parts. `may_have_overtaken` is asked only if this one does not continue the last append.
     pub fn enter(&self, part: Part, may_have_overtaken: impl FnOnce() -> bool) -> Turn<'_> {
         let start = (part.ino, part.offset);
         let continues = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.parts.insert(start);
             state.ends.contains(&start)
         };
         let turn = Turn { order: self, part };
         let timeout = if !continues && may_have_overtaken() { ARRIVAL_TIMEOUT } else { Duration::ZERO };
-        let mut state = self.state();
+        let mut state = self.state.lock();
         self.finished.wait_while_for(&mut state, |state| !state.ends.contains(&start), timeout);
         self.finished
             .wait_while(&mut state, |state| state.parts.range((part.ino, 0)..start).next().is_some());
@@ -67,7 +62,7 @@ impl AppendOrder {
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         let Part { ino, offset, len } = self.part;
-        let mut state = self.order.state();
+        let mut state = self.order.state.lock();
         state.parts.remove(&(ino, offset));
         state.ends.retain(|(other, _)| *other != ino);
         state.ends.truncate(FILES_MAX - 1);

@@ -6,7 +6,7 @@
 use std::ffi::{OsStr, OsString};
 
 use fuse::{Answer, Operation, Pruning, Request};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 /// A directory's FUSE node ID, and a name in it.
@@ -50,13 +50,9 @@ impl State {
 }
 
 impl DentryNames {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-
     /// Limits the inodes that the kernel caches from now on. Each keeps its names here, and two glocks.
     pub fn limit(&self, pruning: Pruning) {
-        self.state().pruning = Some(pruning);
+        self.0.lock().pruning = Some(pruning);
     }
 
     /// Records the effect of a successful request, other than READDIRPLUS, on the kernel's dentries.
@@ -75,7 +71,7 @@ impl DentryNames {
                 self.add_lookup(dir, name, created.entry.nodeid)
             }
             (Operation::Unlink(name) | Operation::Rmdir(name), _) => {
-                self.state().remove(&(dir, name.to_owned()));
+                self.0.lock().remove(&(dir, name.to_owned()));
             }
             (Operation::Rename { new_dir, flags, name, new_name }, _) => {
                 self.rename(
@@ -95,7 +91,7 @@ impl DentryNames {
     /// Records that the kernel is told that `name` in `dir` is `node`. Node 0 is a negative entry.
     fn add_lookup(&self, dir: u64, name: &OsStr, node: u64) {
         if node != 0 {
-            let mut state = self.state();
+            let mut state = self.0.lock();
             state.insert((dir, name.to_owned()), node);
             state.nodes.entry(node).or_default().lookups += 1;
             state.pruning.iter_mut().for_each(|pruning| pruning.looked_up(node));
@@ -103,7 +99,7 @@ impl DentryNames {
     }
 
     fn rename(&self, from: Dentry, to: Dentry, is_exchange: bool) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let (moved, replaced) = (state.remove(&from), state.remove(&to));
         for (dentry, node) in [(to, moved), (from, replaced.filter(|_| is_exchange))] {
             if let Some(node) = node {
@@ -113,7 +109,7 @@ impl DentryNames {
     }
 
     fn forget(&self, node: u64, times: u64) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let Some(known) = state.nodes.get_mut(&node) else { return };
         known.lookups = known.lookups.saturating_sub(times);
         if known.lookups == 0 {
@@ -126,7 +122,7 @@ impl DentryNames {
 
     /// The names under which the kernel may cache `node`.
     pub fn of(&self, node: u64) -> Vec<Dentry> {
-        self.state().nodes.get(&node).map(|known| known.names.clone()).unwrap_or_default()
+        self.0.lock().nodes.get(&node).map(|known| known.names.clone()).unwrap_or_default()
     }
 }
 
@@ -160,7 +156,7 @@ mod tests {
         names.forget(10, 2);
         assert_eq!(names.of(10), [dentry(1, "a"), dentry(1, "link")]);
         names.forget(10, 1);
-        let state = names.state();
+        let state = names.0.lock();
         assert!(state.nodes.is_empty() && state.owners.is_empty());
     }
 }

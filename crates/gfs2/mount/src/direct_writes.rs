@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 struct DirectWrite {
     request: u64,
@@ -27,25 +27,21 @@ pub struct Unanswered {
 
 impl Drop for Unanswered {
     fn drop(&mut self) {
-        self.writes.all().retain(|write| write.request != self.request);
+        self.writes.0.lock().retain(|write| write.request != self.request);
     }
 }
 
 impl DirectWrites {
-    fn all(&self) -> MutexGuard<'_, Vec<DirectWrite>> {
-        self.0.lock()
-    }
-
     pub fn add(self: &Arc<Self>, request: u64, ino: u64, offset: u64, bytes: &[u8]) -> Unanswered {
         let write = DirectWrite { request, ino, offset, bytes: bytes.to_vec() };
-        self.all().push(write);
+        self.0.lock().push(write);
         Unanswered { writes: Arc::clone(self), request }
     }
 
     /// The content of pages that are written back at `offset`, with the bytes of unanswered writes on top.
     pub fn overlay<'a>(&self, ino: u64, offset: u64, pages: &'a [u8]) -> Cow<'a, [u8]> {
         let mut pages = Cow::Borrowed(pages);
-        for write in self.all().iter().filter(|write| write.ino == ino) {
+        for write in self.0.lock().iter().filter(|write| write.ino == ino) {
             let start = write.offset.max(offset);
             let end =
                 (write.offset + write.bytes.len() as u64).min(offset.saturating_add(pages.len() as u64));

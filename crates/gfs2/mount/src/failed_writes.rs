@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// The kernel sends the truncation before the write returns, but only if that was asynchronous and would have grown the file.
 const DELAY_MAX: Duration = Duration::from_secs(5);
@@ -20,12 +20,8 @@ type Writer = (u64, u32);
 pub struct FailedWrites(Mutex<VecDeque<(Writer, Instant)>>);
 
 impl FailedWrites {
-    fn all(&self) -> MutexGuard<'_, VecDeque<(Writer, Instant)>> {
-        self.0.lock()
-    }
-
     pub fn add(&self, writer: Writer) {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         all.retain(|(other, _)| *other != writer);
         all.truncate(FAILURES_MAX - 1);
         all.push_front((writer, Instant::now()));
@@ -33,7 +29,7 @@ impl FailedWrites {
 
     /// Forgets the writer's failure, and returns whether it had a recent one.
     pub fn take(&self, writer: Writer) -> bool {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         let index = all.iter().position(|(other, _)| *other == writer);
         index.and_then(|index| all.remove(index)).is_some_and(|(_, at)| at.elapsed() < DELAY_MAX)
     }
@@ -49,6 +45,6 @@ mod tests {
         [7, 7].into_iter().for_each(|ino| failed.add((ino, 1)));
         assert_eq!([(8, 1), (7, 2), (7, 1), (7, 1)].map(|it| failed.take(it)), [false, false, true, false]);
         (0..1000).for_each(|ino| failed.add((ino, 1)));
-        assert_eq!(failed.all().len(), FAILURES_MAX);
+        assert_eq!(failed.0.lock().len(), FAILURES_MAX);
     }
 }

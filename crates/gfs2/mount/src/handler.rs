@@ -181,7 +181,6 @@ impl Handler {
         self.flags.store(flags.bits(), Relaxed);
     }
 
-    /// The FUSE node ID of inode `ino`.
     pub fn node_id(&self, ino: u64) -> u64 {
         attributes::node_id(ino, self.root)
     }

@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
 use gfs2_fs::{HandoverKey, HandoverStore};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use supervisor::{Slot, Table};
 
@@ -70,22 +70,18 @@ impl HandoverTable {
 
     /// A descriptor of the memory, for the supervisor.
     pub fn descriptor(&self) -> io::Result<OwnedFd> {
-        self.records().table.as_fd().try_clone_to_owned()
-    }
-
-    fn records(&self) -> MutexGuard<'_, Records> {
-        self.0.lock()
+        self.0.lock().table.as_fd().try_clone_to_owned()
     }
 }
 
 impl HandoverStore for HandoverTable {
     fn get(&self, key: HandoverKey) -> Option<u64> {
-        let records = self.records();
+        let records = self.0.lock();
         records.slots.get(&key).map(|slot| records.table.get(*slot)[VALUE])
     }
 
     fn set(&self, key: HandoverKey, value: u64) {
-        let Records { table, slots } = &mut *self.records();
+        let Records { table, slots } = &mut *self.0.lock();
         match slots.entry(key) {
             Entry::Occupied(slot) => table.set(*slot.get(), VALUE, value),
             Entry::Vacant(slot) => drop(slot.insert(table.insert(encode(key, value)))),
@@ -93,7 +89,7 @@ impl HandoverStore for HandoverTable {
     }
 
     fn remove(&self, key: HandoverKey) -> Option<u64> {
-        let Records { table, slots } = &mut *self.records();
+        let Records { table, slots } = &mut *self.0.lock();
         let slot = slots.remove(&key)?;
         let value = table.get(slot)[VALUE];
         table.remove(slot);
@@ -101,7 +97,7 @@ impl HandoverStore for HandoverTable {
     }
 
     fn entries(&self) -> Vec<(HandoverKey, u64)> {
-        let records = self.records();
+        let records = self.0.lock();
         records.slots.iter().map(|(key, slot)| (*key, records.table.get(*slot)[VALUE])).collect()
     }
 }

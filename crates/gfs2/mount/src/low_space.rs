@@ -21,7 +21,7 @@ use fuse::abi::{
 };
 use fuse::{Call, Device, Errno, Notifier};
 use gfs2_fs::{Error, FileSystem};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 /// The FUSE file handle (`fh`) that OPEN returns for a file whose writes go through the kernel's writeback
@@ -74,10 +74,6 @@ impl LowSpace {
         self.enforces_quotas.store(is_enforced, Relaxed);
     }
 
-    fn refused(&self) -> MutexGuard<'_, FxHashMap<u64, Errno>> {
-        self.refused.lock()
-    }
-
     fn is_low(&self, fs: &FileSystem) -> bool {
         self.enforces_quotas.load(Relaxed)
             || fs
@@ -100,7 +96,7 @@ impl LowSpace {
     /// Discards an unreported writeback error when a file that used the writeback cache is closed.
     pub fn closed(&self, ino: u64, handle: u64) {
         if handle == WRITEBACK_HANDLE {
-            self.refused().remove(&ino);
+            self.refused.lock().remove(&ino);
         }
     }
 
@@ -111,7 +107,7 @@ impl LowSpace {
             return;
         }
         if let Err(error) = done {
-            self.refused().insert(ino, error.errno());
+            self.refused.lock().insert(ino, error.errno());
             // The kernel assumes that the file has this size.
             let end = write.offset + u64::from(write.size);
             if fs.request().attributes(ino).is_ok_and(|inode| inode.size < end) {
@@ -146,6 +142,6 @@ impl LowSpace {
     /// since the last call.
     pub fn write_back(&self, node: u64, ino: u64) -> Result<(), Errno> {
         self.notifier.invalidate_inode(node, 0, 0).map_err(|_| Errno::IO)?;
-        self.refused().remove(&ino).map_or(Ok(()), Err)
+        self.refused.lock().remove(&ino).map_or(Ok(()), Err)
     }
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use gfs2_fs::{Attributes, Flags};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 /// All bytes of a file, as far as the kernel's `loff_t` reaches.
@@ -105,16 +105,12 @@ impl Mappings {
         self.is_resumed
     }
 
-    fn files(&self) -> MutexGuard<'_, FxHashMap<u64, File>> {
-        self.files.lock()
-    }
-
     fn unlisted_file(&self) -> File {
         File { is_inherited: self.is_resumed, has_unlisted_holes: self.is_resumed, ..File::default() }
     }
 
     fn change<T>(&self, ino: u64, change: impl FnOnce(&mut File) -> T) -> T {
-        let mut files = self.files();
+        let mut files = self.files.lock();
         let file = files.entry(ino).or_insert_with(|| self.unlisted_file());
         let before = file.hole_bytes();
         let result = change(file);
@@ -157,7 +153,7 @@ impl Mappings {
 
     /// Records that the kernel has dropped an inode, and with it its pages.
     pub fn forgotten(&self, ino: u64) {
-        let mut files = self.files();
+        let mut files = self.files.lock();
         // The kernel also returns a lookup that it could not use.
         if files.get(&ino).is_some_and(|file| file.opens == 0) {
             self.hole_bytes.fetch_sub(files.remove(&ino).map_or(0, |file| file.hole_bytes()), Relaxed);
@@ -174,7 +170,7 @@ impl Mappings {
 
     /// Whether any page of the file may be dirty.
     pub fn is_mappable(&self, ino: u64) -> bool {
-        self.files().get(&ino).map_or(self.is_resumed, File::is_mappable)
+        self.files.lock().get(&ino).map_or(self.is_resumed, File::is_mappable)
     }
 
     /// Records whether a file that becomes append-only is without mappings, so that any later store is forbidden.
@@ -183,7 +179,7 @@ impl Mappings {
     }
 
     pub fn is_sealed(&self, ino: u64) -> Option<bool> {
-        self.files().get(&ino)?.is_sealed
+        self.files.lock().get(&ino)?.is_sealed
     }
 
     /// Records that the kernel takes a file to have at least this size. Returns whether that is news.
@@ -207,7 +203,7 @@ impl Mappings {
 
     /// Records attributes that are sent to the kernel. Returns whether a store can outdate their block count.
     pub fn report(&self, inode: &Attributes) -> bool {
-        self.files().get_mut(&inode.ino).is_some_and(|file| {
+        self.files.lock().get_mut(&inode.ino).is_some_and(|file| {
             (file.permissions, file.size) = (Some(permissions(inode)), Some(inode.size));
             !file.holes.is_empty()
         })
@@ -215,14 +211,13 @@ impl Mappings {
 
     /// Whether the kernel was last sent the inode's current mode, owner and group, and if `with_size` its size.
     pub fn has_reported(&self, inode: &Attributes, with_size: bool) -> bool {
-        self.files().get(&inode.ino).is_some_and(|file| {
+        self.files.lock().get(&inode.ino).is_some_and(|file| {
             file.permissions == Some(permissions(inode)) && (!with_size || file.size == Some(inode.size))
         })
     }
 
-    /// The listed holes of a file.
     pub fn listed_holes(&self, ino: u64) -> Option<WriteBack> {
-        let files = self.files();
+        let files = self.files.lock();
         files.get(&ino).filter(|file| !file.holes.is_empty()).map(|file| file.write_back(ino, &(0..0)))
     }
 
@@ -230,7 +225,7 @@ impl Mappings {
     pub fn possible_holes(&self, ino: u64) -> Option<WriteBack> {
         let unlisted = self.unlisted_file();
         let whole = {
-            let files = self.files();
+            let files = self.files.lock();
             let file = files.get(&ino).unwrap_or(&unlisted);
             (file.is_inherited && file.has_unlisted_holes).then_some(file.version)
         };
@@ -241,7 +236,7 @@ impl Mappings {
 
     /// The listed holes of all files, except for the bytes `busy` of the inode `busy_ino`.
     pub fn all_listed_holes(&self, busy_ino: u64, busy: &Range<u64>) -> Vec<WriteBack> {
-        let files = self.files();
+        let files = self.files.lock();
         let all = files
             .iter()
             .map(|(ino, file)| file.write_back(*ino, if *ino == busy_ino { busy } else { &(0..0) }));
@@ -251,7 +246,7 @@ impl Mappings {
     /// The listed holes of each file, with its owner and group if this worker has sent them to the kernel.
     pub fn listed_holes_by_owner(&self) -> Vec<(Option<(u32, u32)>, WriteBack)> {
         let owner = |file: &File| file.permissions.map(|[_, uid, gid]| (uid, gid));
-        let files = self.files();
+        let files = self.files.lock();
         let sparse = files.iter().filter(|(_, file)| !file.holes.is_empty());
         sparse.map(|(ino, file)| (owner(file), file.write_back(*ino, &(0..0)))).collect()
     }
@@ -313,7 +308,7 @@ mod tests {
         mappings.released(INO);
         assert_eq!(mappings.hole_bytes(), 0);
         mappings.forgotten(INO);
-        assert!(mappings.files().is_empty());
+        assert!(mappings.files.lock().is_empty());
     }
 
     #[test]

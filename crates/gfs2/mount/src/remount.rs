@@ -7,7 +7,7 @@ use std::time::Duration;
 use control::{Client, ControlError};
 use fuse::MountFlags;
 use gfs2_fs::admin::{self, Reply};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use supervisor::Supervisor;
 
@@ -22,11 +22,9 @@ pub const REMOUNTED_OPTIONS: &str = "changed options";
 /// The timeout for connecting only. The remount itself may take longer, because it flushes the journal.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A request on the daemon's control socket.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(untagged)]
 pub enum ControlRequest {
-    /// Changes the options of the mount.
     Remount {
         /// The comma-separated options, as given to `-o`.
         remount: String,
@@ -83,7 +81,6 @@ pub fn remount(request: &MountRequest) -> Result<(), RemountFailure> {
 /// Executes the requests, such as a remount, that arrive on the control socket of a GFS2 mount's daemon, and
 /// keeps the mount's options up to date.
 pub struct Controller<'a> {
-    /// The mount's current options.
     pub request: &'a Mutex<MountRequest>,
     /// The connection to the mount's supervisor process, which keeps the options set by a remount so that
     /// they survive a restart of this worker process.
@@ -94,14 +91,14 @@ impl Controller<'_> {
     /// Executes a control request. Failures are returned as `Reply::Refused`.
     pub fn execute(&self, handler: &Handler, command: ControlRequest) -> Reply {
         match command {
-            ControlRequest::FileSystem(admin::Request::Upgrade) if self.request().over_io_uring => {
+            ControlRequest::FileSystem(admin::Request::Upgrade) if self.request.lock().over_io_uring => {
                 Reply::Refused("an io_uring mount cannot be upgraded in place; unmount it first".to_owned())
             }
             ControlRequest::FileSystem(admin::Request::Upgrade) if !handler.is_restartable => Reply::Refused(
                 "this node's lock manager is too old to hand its locks to a new daemon; unmount the file system and mount it again".to_owned(),
             ),
             ControlRequest::FileSystem(request) => handler.fs.administer(request),
-            ControlRequest::SecondMount { second_mount } => match self.request() {
+            ControlRequest::SecondMount { second_mount } => match self.request.lock() {
                 first if first.satisfies(&second_mount) => Reply::Done,
                 first => Reply::Refused(format!(
                     "it is already mounted, and the options of that mount apply instead of `{second_mount}`: {}",
@@ -114,12 +111,8 @@ impl Controller<'_> {
         }
     }
 
-    fn request(&self) -> MutexGuard<'_, MountRequest> {
-        self.request.lock()
-    }
-
     fn apply_remount(&self, handler: &Handler, options: &str) -> Result<(), RemountFailure> {
-        let mut request = self.request();
+        let mut request = self.request.lock();
         let wanted = request.remounted(options)?;
         let is_read_only = wanted.options.read_only;
         if is_read_only {

@@ -40,7 +40,6 @@ pub struct NewFileSystem {
     pub blocks: u64,
     /// Number of journals, which limits how many nodes can mount at once; at least 1.
     pub journals: u32,
-    /// Size of each journal in MiB.
     pub journal_mib: u32,
     /// Size of each node's `quota_change` file in MiB.
     pub quota_change_mib: u32,

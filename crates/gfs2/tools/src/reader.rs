@@ -22,14 +22,12 @@ pub enum ReadError {
     /// Reading the block from the device failed.
     #[error("block {block}: {source}")]
     Disk {
-        /// The address of the unreadable block.
         block: u64,
         source: io::Error,
     },
     /// The block's content failed validation.
     #[error("block {block}: {source}")]
     Malformed {
-        /// The address of the invalid block.
         block: u64,
         source: Malformed,
     },

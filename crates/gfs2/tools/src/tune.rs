@@ -33,7 +33,6 @@ const WRONG_UUID: u8 = 255;
 /// A failure: the text for standard error, and the exit status.
 type Failure = (String, u8);
 
-/// The command-line definition of `tunegfs2`.
 pub fn command_line() -> Command {
     getopt::program("tunegfs2")
         .about("Show or change the superblock of an unmounted file system")

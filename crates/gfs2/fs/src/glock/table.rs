@@ -28,7 +28,6 @@ const EXPIRY_BATCH: usize = 256;
 /// With more idle inodes than this, operations on further inodes wait for the demote worker.
 const IDLE_INODES_BACKLOG: usize = IDLE_INODES_MAX + 16 * EXPIRY_BATCH;
 
-/// The state of an inode's pages in the kernel's page cache.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 enum PageCacheState {
     /// The kernel has no pages of the inode.
@@ -46,7 +45,6 @@ enum PageCacheState {
     },
 }
 
-/// This node's state of one glock.
 #[derive(Debug, Default)]
 struct Glock {
     mode: Option<LockMode>,
@@ -71,7 +69,6 @@ struct Glock {
     is_demote_pending: bool,
     /// The kernel may have cached attributes or names that are valid only under this glock.
     is_cached_by_kernel: bool,
-    /// Whether the kernel has cached pages of the inode.
     page_cache: PageCacheState,
     tenure: Tenure,
     /// The number of the latest transaction that has changed a block under this exclusive glock.

@@ -28,7 +28,6 @@ pub struct Attributes {
     pub generation: u64,
     /// File type and permission bits, as in `st_mode`.
     pub mode: u32,
-    /// Number of hard links.
     pub nlink: u32,
     pub uid: u32,
     pub gid: u32,
@@ -81,7 +80,6 @@ impl Attributes {
     }
 }
 
-/// The parameters for creating an inode.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NewInode<'a> {
     /// The requested file type and permission bits, before the umask is applied.

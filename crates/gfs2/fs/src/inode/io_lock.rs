@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use threads::{Condvar, Mutex, MutexGuard};
+use threads::{Condvar, Mutex};
 
 use crate::glock::name::LockMode;
 
@@ -51,7 +51,7 @@ pub(crate) struct IoGuard<'a> {
 impl InodeIoLocks {
     /// Blocks until the logical `blocks` of inode `ino` are available in `mode`, and locks them.
     pub fn lock(&self, ino: u64, blocks: Range<u64>, mode: LockMode) -> IoGuard<'_> {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         queue.last_ticket += 1;
         let request = Request { ticket: queue.last_ticket, ino, blocks, mode };
         queue.requests.push(request.clone());
@@ -61,15 +61,11 @@ impl InodeIoLocks {
         );
         IoGuard { locks: self, ticket: request.ticket }
     }
-
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock()
-    }
 }
 
 impl Drop for IoGuard<'_> {
     fn drop(&mut self) {
-        let mut queue = self.locks.queue();
+        let mut queue = self.locks.queue.lock();
         let own = queue.requests.extract_if(.., |request| request.ticket == self.ticket).next();
         let has_waiters = own.is_some_and(|own| queue.requests.iter().any(|other| other.waits_for(&own)));
         drop(queue);
@@ -107,6 +103,6 @@ mod tests {
                 });
             }
         });
-        assert!(locks.queue().requests.is_empty());
+        assert!(locks.queue.lock().requests.is_empty());
     }
 }

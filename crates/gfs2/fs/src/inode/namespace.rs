@@ -20,7 +20,6 @@ use crate::transaction::Transaction;
 /// The behavior of `rename` when the destination name exists.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum RenameMode {
-    /// Replace the destination.
     Replace,
     /// Fail with EEXIST (`RENAME_NOREPLACE`).
     NoReplace,

@@ -77,7 +77,6 @@ impl Log {
         }
     }
 
-    /// The ID of this node's journal.
     pub fn jid(&self) -> u32 {
         self.journal.jid
     }

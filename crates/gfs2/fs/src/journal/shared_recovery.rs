@@ -146,7 +146,6 @@ impl Recovery {
         Ok(())
     }
 
-    /// Replays the journal of a node that has withdrawn.
     pub fn recover_withdrawn_node(&self) -> Result<(), Error> {
         // A node that is still waiting to mount would keep the journal locked, and never report it as recovered.
         let recovered = self.state.dlm().map_or(Ok(()), LockDlm::wait_for_recovery);

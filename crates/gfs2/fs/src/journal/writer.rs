@@ -102,13 +102,13 @@ impl JournalWriter {
 
     /// Registers an operation's data writes, which delay the commit of transaction `generation`.
     pub(crate) fn begin_data_writes(&self, generation: u64) {
-        *self.data_writes().entry(generation).or_default() += 1;
+        *self.data_writes.lock().entry(generation).or_default() += 1;
     }
 
     /// Records that an operation's file data writes have ended, successfully or not, so that they no longer
     /// delay the commit of transaction `generation`.
     pub(crate) fn end_data_writes(&self, generation: u64) {
-        let mut writes = self.data_writes();
+        let mut writes = self.data_writes.lock();
         if let Some(count) = writes.get_mut(&generation) {
             *count -= 1;
             if *count == 0 {
@@ -121,11 +121,7 @@ impl JournalWriter {
     /// Blocks until no data write of transaction `generation`, or of an earlier one, is in flight.
     fn wait_for_data_writes(&self, generation: u64) {
         let is_in_flight = |writes: &mut BTreeMap<u64, usize>| writes.range(..=generation).next().is_some();
-        drop(self.data_written.wait_while(self.data_writes(), is_in_flight));
-    }
-
-    fn data_writes(&self) -> MutexGuard<'_, BTreeMap<u64, usize>> {
-        self.data_writes.lock()
+        drop(self.data_written.wait_while(self.data_writes.lock(), is_in_flight));
     }
 
     /// Writes whole blocks at a journal position, wrapping around the ring.

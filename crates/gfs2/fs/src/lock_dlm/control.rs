@@ -107,12 +107,12 @@ impl LockDlm {
     /// The DLM marks the value block as invalid whenever its master departs, but restores the newest copy that
     /// a survivor has. Like the kernel, use it regardless: every node reads it before it forgets a departure.
     fn lock_control(&self) -> Result<ControlLvb, Errno> {
-        let known = self.state().control_lvb;
+        let known = self.state.lock().control_lvb;
         self.convert(LockName::CONTROL, Mode::Ex, Some(known))
     }
 
     fn unlock_control(&self, lvb: ControlLvb) -> Result<(), Errno> {
-        self.state().control_lvb = lvb;
+        self.state.lock().control_lvb = lvb;
         self.convert(LockName::CONTROL, Mode::Nl, Some(lvb)).map(drop)
     }
 

@@ -56,16 +56,21 @@ impl LockDlm {
         waits: bool,
         request: u64,
     ) -> Result<(), Errno> {
-        let previous = self.state().file_locks.flocks.remove(&(ino, owner));
+        let previous = self.state.lock().file_locks.flocks.remove(&(ino, owner));
         previous.map_or(Ok(()), |lock| self.unlock_flock(lock))?;
-        self.state().erase(HandoverKey::Flock { ino, owner });
+        self.state.lock().erase(HandoverKey::Flock { ino, owner });
         let Some(mode) = wanted else { return Ok(()) };
         let name = LockName { kind: LockKind::Flock, number: ino };
-        let new =
-            NewLock { lock: self.state().next_id(), name, mode, flags: Flags::default(), wants_bast: false };
+        let new = NewLock {
+            lock: self.state.lock().next_id(),
+            name,
+            mode,
+            flags: Flags::default(),
+            wants_bast: false,
+        };
         match if waits { self.wait_for_flock(new, request)? } else { self.try_flock(new)? } {
             LockResult::Granted => {
-                let mut state = self.state();
+                let mut state = self.state.lock();
                 state.file_locks.flocks.insert((ino, owner), new.lock);
                 state.record(HandoverKey::Flock { ino, owner }, new.lock);
                 Ok(())
@@ -94,7 +99,7 @@ impl LockDlm {
         }
         self.allow_interrupt(request, ClientRequest::Cancel(new.lock))?;
         let result = self.wait_for_completion(new.lock)?.result;
-        self.state().file_locks.interruptible.remove(&request);
+        self.state.lock().file_locks.interruptible.remove(&request);
         if result != LockResult::Granted && submitted == Submitted::Conversion {
             self.unlock_flock(new.lock)?;
         }
@@ -117,7 +122,7 @@ impl LockDlm {
         open_file: u64,
         request: u64,
     ) -> Result<PlockResult, Errno> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let number = state.next_id();
         if matches!(op, PlockOp::Try | PlockOp::Wait) {
             state.file_locks.plock_owners.insert((range.file, range.owner, open_file));
@@ -133,7 +138,7 @@ impl LockDlm {
         }
         let result =
             self.wait_for(&self.completed, |state| state.file_locks.plock_results.remove(&number))?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.file_locks.interruptible.remove(&request);
         state.erase(HandoverKey::PlockWait(number));
         match result {
@@ -160,7 +165,7 @@ impl LockDlm {
     }
 
     fn release_plocks(&self, ino: u64, matches: impl Fn(&(u64, u64, u64)) -> bool) -> Result<(), Errno> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let lockers = &mut state.file_locks.plock_owners;
         let known = lockers.range((ino, 0, 0)..=(ino, u64::MAX, u64::MAX)).copied();
         let matching: Vec<_> = known.filter(matches).collect();
@@ -171,7 +176,7 @@ impl LockDlm {
         for (file, owner, open_file) in matching {
             let all = FileRange { file, start: 0, end: u64::MAX, owner, pid: 0, is_exclusive: false };
             self.plock(PlockOp::Unlock, all, open_file, 0)?;
-            let state = self.state();
+            let state = self.state.lock();
             // Another thread of the owner may have taken a new lock meanwhile.
             if !state.file_locks.plock_owners.contains(&(file, owner, open_file)) {
                 state.erase(HandoverKey::PlockOwner { ino: file, owner, open_file });
@@ -190,11 +195,11 @@ impl LockDlm {
         for (key, value) in store.entries() {
             match key {
                 HandoverKey::Flock { ino, owner } if flocks.remove(&value) => {
-                    self.state().file_locks.flocks.insert((ino, owner), value);
+                    self.state.lock().file_locks.flocks.insert((ino, owner), value);
                 }
-                HandoverKey::Flock { .. } => self.state().erase(key),
+                HandoverKey::Flock { .. } => self.state.lock().erase(key),
                 HandoverKey::PlockOwner { ino, owner, open_file } => {
-                    self.state().file_locks.plock_owners.insert((ino, owner, open_file));
+                    self.state.lock().file_locks.plock_owners.insert((ino, owner, open_file));
                 }
                 HandoverKey::PlockWait(number) => {
                     self.connection.send(&ClientRequest::CancelPlock(number))?;
@@ -209,7 +214,7 @@ impl LockDlm {
     /// Registers how to cancel a lock request that was just sent, and cancels it at once if its FUSE request
     /// is already interrupted.
     fn allow_interrupt(&self, request: u64, cancel: ClientRequest) -> Result<(), Errno> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let is_interrupted = state.file_locks.interrupted.contains(&request);
         if is_interrupted {
             drop(state);
@@ -222,7 +227,7 @@ impl LockDlm {
     /// Handles a FUSE INTERRUPT: cancels the lock wait of `request`, or remembers the ID in case that wait
     /// has not started yet.
     pub fn interrupt(&self, request: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let file_locks = &mut state.file_locks;
         file_locks.interrupted.push_back(request);
         if file_locks.interrupted.len() > INTERRUPTED_MAX {

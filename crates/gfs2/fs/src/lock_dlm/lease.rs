@@ -64,7 +64,7 @@ struct Write<'a>(&'a LockDlm);
 
 impl Drop for Write<'_> {
     fn drop(&mut self) {
-        let writes = &mut self.0.state().writes;
+        let writes = &mut self.0.state.lock().writes;
         writes.in_progress -= 1;
         if writes.is_stopped {
             self.0.lease_renewed.notify_all();
@@ -81,13 +81,13 @@ impl State {
 impl LockDlm {
     /// Returns whether this node is connected and has a valid write lease.
     pub fn may_write(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         state.is_connected() && state.has_lease()
     }
 
     /// Makes all further writes fail, and blocks until those in progress have ended.
     pub(crate) fn stop_writes(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.writes.is_stopped = true;
         self.lease_renewed.notify_all();
         drop(self.lease_renewed.wait_while(state, |state| state.writes.in_progress > 0));

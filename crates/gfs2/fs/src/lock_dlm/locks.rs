@@ -33,7 +33,6 @@ impl NamedLocks {
     }
 }
 
-/// A request for a new lock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NewLock {
     pub lock: u64,
@@ -154,7 +153,7 @@ impl LockDlm {
             if target.is_some() {
                 expect_granted(result)?;
             } else {
-                self.state().locks.remove(name);
+                self.state.lock().locks.remove(name);
             }
         }
         Ok(())
@@ -168,12 +167,12 @@ impl LockDlm {
     /// Releases all locks of one kind. No other thread may be using them.
     pub(crate) fn unlock_all(&self, kind: LockKind) -> Result<(), Errno> {
         let names: Vec<LockName> =
-            self.state().locks.ids.keys().copied().filter(|name| name.kind == kind).collect();
+            self.state.lock().locks.ids.keys().copied().filter(|name| name.kind == kind).collect();
         names.into_iter().try_for_each(|name| self.unlock(name))
     }
 
     pub(super) fn lock_id(&self, name: LockName) -> Option<u64> {
-        self.state().locks.ids.get(&name).copied()
+        self.state.lock().locks.ids.get(&name).copied()
     }
 
     pub(super) fn try_mode(&self, name: LockName, mode: Mode, flags: Flags) -> Result<bool, Errno> {
@@ -190,13 +189,13 @@ impl LockDlm {
     fn finish_try(&self, new: NewLock) -> Result<bool, Errno> {
         let is_granted = self.wait_for_completion(new.lock)?.result == LockResult::Granted;
         if !is_granted {
-            self.state().locks.remove(new.name);
+            self.state.lock().locks.remove(new.name);
         }
         Ok(is_granted)
     }
 
     pub(super) fn register(&self, name: LockName, mode: Mode, flags: Flags) -> NewLock {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let lock = state.next_id();
         state.locks.insert(name, lock);
         NewLock { lock, name, mode, flags, wants_bast: true }

@@ -114,12 +114,12 @@ impl LockDlm {
     /// Returns false while a newly granted glock may protect blocks that a departed node's journal still has to
     /// be replayed to.
     pub(crate) fn is_recovered(&self) -> bool {
-        !self.state().recovery.is_blocked
+        !self.state.lock().recovery.is_blocked
     }
 
     /// A number that changes with the lockspace's members, or `None` unless `is_recovered`.
     pub(crate) fn recovered_epoch(&self) -> Option<u64> {
-        let state = self.state();
+        let state = self.state.lock();
         (!state.recovery.is_blocked).then_some(state.recovery.epoch)
     }
 
@@ -135,12 +135,12 @@ impl LockDlm {
 
     /// Whether the members have not changed again since `recovery` was returned.
     pub(crate) fn is_current(&self, recovery: &PendingRecovery) -> bool {
-        self.state().recovery.epoch == recovery.epoch
+        self.state.lock().recovery.epoch == recovery.epoch
     }
 
     /// Unblocks glocks, unless the members have changed again.
     pub(crate) fn end_recovery(&self, recovery: &PendingRecovery) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.recovery.epoch == recovery.epoch {
             state.recovery.is_blocked = false;
             state.recovery.departed.clear();

@@ -66,7 +66,7 @@ impl LockDlm {
     pub fn allow_resume(&self, token: u64, store: Arc<dyn HandoverStore>) -> Result<bool, Errno> {
         if self.can_resume {
             self.connection.send(&ClientRequest::AllowResume(token))?;
-            let mut state = self.state();
+            let mut state = self.state.lock();
             store.set(HandoverKey::RecoveredGeneration, state.recovery.recovered_generation().into());
             state.handover = Some(store);
         }
@@ -116,7 +116,7 @@ impl LockDlm {
         for (lock, (name, lksb)) in locks {
             match (*name, lksb.mode) {
                 (LockName::CONTROL, _) => {
-                    let mut state = self.state();
+                    let mut state = self.state.lock();
                     state.control_lvb = zerocopy::transmute!(lksb.lvb);
                     drop(state);
                     self.call(

@@ -12,7 +12,6 @@ pub struct Statistics {
     pub blocks: u64,
     /// The number of unallocated blocks in the whole file system.
     pub free: u64,
-    /// Number of allocated inodes.
     pub inodes: u64,
 }
 

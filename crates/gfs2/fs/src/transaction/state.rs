@@ -205,7 +205,6 @@ impl Core {
         self.log.as_ref().map_or(0, Log::running_blocks) + self.dirty_data.running_blocks()
     }
 
-    /// Returns whether a commit or a checkpoint is due.
     pub fn is_due(&self) -> bool {
         !self.is_replaying && (self.wants_commit() || self.wants_checkpoint())
     }
@@ -313,7 +312,6 @@ impl Core {
         self.cache.peek(addr).and_then(|buffer| Dinode::from_block(&buffer.data).ok().copied())
     }
 
-    /// Returns the block at `addr` if it is cached.
     pub fn cached_block(&mut self, addr: u64) -> Option<Block> {
         self.cache.peek(addr).map(|buffer| Arc::clone(&buffer.data))
     }

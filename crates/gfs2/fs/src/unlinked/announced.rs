@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
-use threads::{Instant, Mutex, MutexGuard};
+use threads::{Instant, Mutex};
 
 /// How long the kernel gets to act on a reply.
 const GRACE: Duration = Duration::from_secs(2);
@@ -24,12 +24,8 @@ struct State {
 }
 
 impl AnnouncedLookups {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-
     pub(super) fn add(&self, ino: u64) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if state.times.len() >= SWEEP_LEN_MIN.max(2 * state.len_after_sweep) {
             state.times.retain(|_, time| time.elapsed() < GRACE);
             state.len_after_sweep = state.times.len();
@@ -39,6 +35,6 @@ impl AnnouncedLookups {
 
     /// How long the inode must not be deleted yet.
     pub(super) fn time_left(&self, ino: u64) -> Option<Duration> {
-        GRACE.checked_sub(self.state().times.get(&ino)?.elapsed()).filter(|left| !left.is_zero())
+        GRACE.checked_sub(self.0.lock().times.get(&ino)?.elapsed()).filter(|left| !left.is_zero())
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rustc_hash::{FxHashMap, FxHashSet};
-use threads::{Condvar, Instant, Mutex, MutexGuard};
+use threads::{Condvar, Instant, Mutex};
 
 /// For this long after a task, new inodes do not wake the worker. A burst of deletions then needs few context
 /// switches.
@@ -71,28 +71,24 @@ impl State {
 }
 
 impl DeleteQueue {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     pub(super) fn add_referenced(&self, ino: u64) {
-        self.state().referenced.insert(ino);
+        self.state.lock().referenced.insert(ino);
     }
 
     /// Notes that the kernel may have dropped its last reference. Does nothing unless the inode was added.
     pub(super) fn expect_forget(&self, ino: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.referenced.contains(&ino) {
             state.expected_forgets.insert(ino, None);
         }
     }
 
     pub(super) fn is_referenced(&self, ino: u64) -> bool {
-        self.state().referenced.contains(&ino)
+        self.state.lock().referenced.contains(&ino)
     }
 
     pub(super) fn remove_referenced(&self, ino: u64) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.expected_forgets.remove(&ino);
         state.referenced.remove(&ino)
     }
@@ -108,7 +104,7 @@ impl DeleteQueue {
     }
 
     fn insert(&self, due: Instant, ino: u64, deletion: Deletion) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.queue.insert((due, ino), deletion);
         if deletion.released.is_some() && state.expected_forgets.remove(&ino).is_some() && state.waiters > 0 {
             self.progressed.notify_all();
@@ -120,13 +116,13 @@ impl DeleteQueue {
     }
 
     pub(super) fn scan_after(&self, delay: Duration) {
-        self.state().next_scan = Some(Instant::now() + delay);
+        self.state.lock().next_scan = Some(Instant::now() + delay);
         self.has_work.notify_one();
     }
 
     /// Removes and returns all inodes, whether they are due or not.
     pub(super) fn take_all(&self) -> Vec<u64> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let mut all: Vec<u64> = std::mem::take(&mut state.queue).into_keys().map(|(_, ino)| ino).collect();
         all.extend(state.referenced.drain());
         state.expected_forgets.clear();
@@ -136,7 +132,7 @@ impl DeleteQueue {
 
     /// Completes the previous task, and blocks until another is due. Returns `None` once the worker is to stop.
     pub(super) fn next_task(&self) -> Option<Task> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.worker == Worker::NotStarted {
             state.worker = Worker::Running;
         }
@@ -169,7 +165,7 @@ impl DeleteQueue {
     /// all callers together by `timeout`.
     pub(super) fn wait_for_forgets(&self, timeout: Duration) {
         let now = Instant::now();
-        self.state().expected_forgets.values_mut().for_each(|since| _ = since.get_or_insert(now));
+        self.state.lock().expected_forgets.values_mut().for_each(|since| _ = since.get_or_insert(now));
         self.wait_while(timeout, |state| {
             state.expected_forgets.values().flatten().any(|since| *since <= now && now < *since + timeout)
         });
@@ -192,7 +188,7 @@ impl DeleteQueue {
 
     fn wait_while(&self, timeout: Duration, is_pending: impl Fn(&State) -> bool) -> bool {
         let must_wait = |state: &mut State| state.worker == Worker::Running && is_pending(state);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if must_wait(&mut state) {
             self.has_work.notify_one();
             state.waiters += 1;
@@ -204,7 +200,7 @@ impl DeleteQueue {
 
     /// Ends `next_task`, and waits for `mark_stopped`.
     pub(super) fn stop(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.worker != Worker::Stopped {
             state.worker = Worker::Stopping;
         }
@@ -213,7 +209,7 @@ impl DeleteQueue {
     }
 
     pub(super) fn mark_stopped(&self) {
-        self.state().worker = Worker::Stopped;
+        self.state.lock().worker = Worker::Stopped;
         self.progressed.notify_all();
     }
 }

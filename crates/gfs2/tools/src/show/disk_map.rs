@@ -104,7 +104,6 @@ impl<'a> DiskMap<'a> {
         self.system_files.iter().filter(is_journal).map(|file| (file, self.reader.inode(file.addr)))
     }
 
-    /// Determines the role of the block at `addr`.
     pub fn role(&self, addr: u64) -> BlockRole {
         if addr == SUPERBLOCK_OFFSET >> self.reader.geometry.block.shift() {
             return BlockRole::Superblock;

@@ -8,7 +8,6 @@ use super::exhash::{CHAIN_MAX, hash_index, leaf_cycle};
 use crate::error::{AtBlock, Attempt};
 use crate::inode::directory::Directory;
 
-/// One entry of a directory listing.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct DirectoryEntry {
     pub name: Vec<u8>,

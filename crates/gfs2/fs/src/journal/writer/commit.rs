@@ -32,7 +32,6 @@ use crate::transaction::state::Core;
 /// Maximum number of contiguous blocks in one checkpoint write.
 const WRITE_BLOCKS_MAX: usize = 256;
 
-/// The largest write to the journal.
 const LOG_WRITE_BYTES_MAX: usize = 1 << 20;
 
 /// Copies blocks into one buffer that is aligned for direct I/O.
