@@ -37,6 +37,7 @@ mod glock;
 mod grow;
 mod handover;
 mod inode;
+mod invariants;
 mod journal;
 mod lock_dlm;
 mod mount;

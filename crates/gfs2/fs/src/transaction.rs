@@ -9,6 +9,7 @@ pub(crate) mod cache;
 pub(crate) mod data_write;
 pub(crate) mod dirty_data;
 pub(crate) mod gate;
+mod invariants;
 pub(crate) mod overwrites;
 pub(crate) mod run;
 pub(crate) mod state;
@@ -119,6 +120,7 @@ impl Transaction<'_> {
                 tx.core.dirty_data.apply(&buffered, log.generation());
                 tx.core.overwrites.record(overwritten, log.generation());
             }
+            tx.check_invariants();
             let writes = std::mem::take(&mut tx.writes);
             Ok(Completed { value, writes, overwritten, record })
         });
@@ -169,6 +171,7 @@ impl Transaction<'_> {
                         Some(buffer) => drop(self.core.cache.put(addr, buffer)),
                         None => drop(self.core.cache.remove(addr)),
                     }
+                    self.core.check_block(addr);
                 }
                 Undo::Revoked(addr) => log.unrevoke(addr),
             }

@@ -47,7 +47,7 @@ pub fn spawn_notification(notify: impl FnOnce() + Send + 'static) -> Result<(), 
     static LIMIT: LogLimit = LogLimit::new();
     THREADS.run(notify).map_err(|why| {
         if LIMIT.admits(None, &why) {
-            tracing::error!(%why, "cannot start a thread to update the kernel's cache; requests that need one fail");
+            tracing::error!(%why, "cannot start a thread to invalidate the kernel's cache; requests that need one fail");
         }
         Errno::IO
     })

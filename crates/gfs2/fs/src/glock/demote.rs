@@ -84,6 +84,7 @@ impl<'a> Demoter<'a> {
         let mut quotas_to_sync: Vec<QuotaId> = Vec::new();
         for &Demotion { name, target, is_delete_requested, .. } in batch {
             let mut core = self.state.core()?;
+            core.check_written_back(name);
             changes.push((name, target, core.lvb(name)));
             if name.kind == LockKind::Quota && target.is_none() {
                 quotas_to_sync.extend(core.quotas.invalidate(name.number));

@@ -6,6 +6,7 @@
 
 pub(super) mod acquire;
 pub(super) mod demote;
+mod invariants;
 mod kernel;
 mod resume;
 mod tenure;
@@ -149,11 +150,17 @@ impl GlockTable {
         Ok(())
     }
 
+    /// The mode that the lock manager has granted last.
+    pub fn mode(&self, name: LockName) -> Option<LockMode> {
+        self.glocks.get(&name)?.mode
+    }
+
     /// Records that transaction number `generation` changes a block under the glock.
     pub fn note_change(&mut self, name: LockName, generation: u64) {
         if let Some(glock) = self.glocks.get_mut(&name) {
             glock.changed_in = Some(generation);
         }
+        self.check_invariants(name);
     }
 
     /// Drops `holders` references to a glock. Returns whether waiting threads must be woken.
@@ -181,12 +188,14 @@ impl GlockTable {
 
     /// Records that the lock manager has changed a glock to `mode`, or released it if that is `None`.
     pub(super) fn finish_change(&mut self, name: LockName, mode: Option<LockMode>) {
+        self.check_demotion(name, mode);
         if mode.is_none() {
             self.glocks.remove(&name);
         } else {
             let glock = self.changing(name);
             (glock.mode, glock.is_changing) = (mode, false);
         }
+        self.check_invariants(name);
     }
 
     /// Returns a glock whose mode the current thread is changing.

@@ -12,6 +12,7 @@
 //! *Invariant:* the running transaction always fits into the free space between `head` and `tail`.
 
 mod batch;
+mod invariants;
 
 use std::sync::Arc;
 
@@ -94,6 +95,10 @@ impl Log {
     /// Returns whether the newest log header marks the journal as clean.
     pub fn is_closed(&self) -> bool {
         self.is_closed
+    }
+
+    pub fn state(&self, addr: u64) -> BufferState {
+        self.running.get(&addr).copied().unwrap_or(BufferState::Clean)
     }
 
     /// Adds a block to the running transaction, or removes it if `state` is `Clean`.
@@ -238,6 +243,7 @@ impl Log {
         self.head += needed;
         self.sequence += 1;
         self.generation += 1;
+        self.check_invariants();
         batch
     }
 
@@ -248,6 +254,7 @@ impl Log {
             self.tail = batch.tail;
             self.logged_at.retain(|_, (position, _)| *position >= batch.tail);
         }
+        self.check_invariants();
     }
 
     /// Returns the blocks that await a checkpoint, sorted by address, and the position to pass to
@@ -264,6 +271,7 @@ impl Log {
     pub fn end_checkpoint(&mut self, end: u64) {
         self.pending.clear();
         (self.checkpointed, self.partial_checkpoints) = (end, 0);
+        self.check_invariants();
     }
 
     /// Returns the logged blocks of `glocks`, sorted by address, or `None` if a complete checkpoint is the better choice.
@@ -288,6 +296,7 @@ impl Log {
         }
         self.revokes.extend(blocks.iter().map(|(addr, _)| *addr));
         self.partial_checkpoints += 1;
+        self.check_fits(geometry);
         true
     }
 }

@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
-use block::Device;
 use threads::{Condvar, Mutex, MutexGuard};
 
 use super::disk::Journal;
@@ -26,6 +25,7 @@ impl FlushGuard<'_> {
 
     /// Records that the transaction with this number has been committed.
     fn mark_durable(&mut self, generation: u64) {
+        debug_assert!(generation > *self.0, "transaction {generation} was committed after {}", *self.0);
         *self.0 = generation;
     }
 }

@@ -93,7 +93,7 @@ impl<'a> Quiescer<'a> {
             let mut core = self.state.core()?;
             core.gate.check_open().map_err(Error::Refused)?;
             if core.statfs.is_synced() || is_late || tries_left == 0 {
-                core.gate.close(closure);
+                core.gate.close_drained(closure);
                 break;
             }
         }

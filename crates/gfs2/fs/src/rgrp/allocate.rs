@@ -9,6 +9,7 @@ use zerocopy::big_endian::{U32, U64};
 
 use super::search::AllocRequest;
 use crate::error::{Abort, AtBlock, Attempt};
+use crate::invariants::checks_all;
 use crate::transaction::Transaction;
 
 /// The bitmaps and resource group headers, within an attempt.
@@ -54,6 +55,9 @@ impl<'t, 'c> Allocator<'t, 'c> {
     /// Changes the bitmap state of a run of blocks in one resource group. Reports corruption if a block is
     /// not in the state `from`.
     fn set_states(&mut self, group: usize, run: Range<u64>, from: BlockState, to: BlockState) -> Attempt<()> {
+        if from == BlockState::Free {
+            self.check_committed_free(group, run.clone());
+        }
         let mut block = run.start;
         while block < run.end {
             let (addr, kind, bytes, first) = self.locate_bits(group, block);
@@ -181,6 +185,25 @@ impl<'t, 'c> Allocator<'t, 'c> {
             }
         }
         Ok(found)
+    }
+
+    /// Checks that a run that is about to be allocated was free at the last commit, so that no crash returns it to a file.
+    fn check_committed_free(&mut self, group: usize, run: Range<u64>) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        let step = if checks_all((run.end - run.start) as usize) { 1 } else { run.end - run.start - 1 };
+        for block in run.step_by(step as usize) {
+            let (addr, _, bytes, pair) = self.locate_bits(group, block);
+            let state = self
+                .tx
+                .committed_bitmap(addr)
+                .map(|committed| resource_group::state(&committed[bytes], pair));
+            assert!(
+                state.is_none_or(|state| state == BlockState::Free),
+                "block {block} is reused before its commit"
+            );
+        }
     }
 }
 

@@ -70,12 +70,29 @@ impl Reservations {
             self.windows.insert(run.start, (run.end(), owner));
             self.owners.insert(owner, run.start);
         }
+        self.check_invariants(owner);
     }
 
     /// Drops the reservation of the inode `owner`, if it has one.
     pub fn remove(&mut self, owner: u64) {
         if let Some(start) = self.owners.remove(&owner) {
             self.windows.remove(&start);
+        }
+        self.check_invariants(owner);
+    }
+
+    /// Checks the window of `owner` against its neighbors.
+    fn check_invariants(&self, owner: u64) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        assert_eq!(self.windows.len(), self.owners.len(), "each reservation has one owner");
+        if let Some(own) = self.window(owner) {
+            let before = self.windows.range(..own.start).next_back().map_or(0, |(_, (end, _))| *end);
+            assert!(
+                before <= own.start && self.windows.range(own.clone()).count() == 1,
+                "the reservation {own:?} overlaps another"
+            );
         }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::glock::name::LockName;
+use crate::invariants::checks_all;
 
 /// The contents of a block. It is copied on write, so a reference is an immutable snapshot.
 pub(crate) type Block = Arc<[u8]>;
@@ -112,6 +113,7 @@ impl BufferCache {
                 self.eviction_order = self.buffers.keys().copied().collect();
             }
         }
+        self.check_indexed(addr);
         before
     }
 
@@ -149,6 +151,7 @@ impl BufferCache {
         if let Some(buffer) = self.buffers.get_mut(&addr).filter(|buffer| buffer.glock.is_none()) {
             buffer.glock = Some(lock);
             self.update_glock_index(addr, Some(None), Some(Some(lock)));
+            self.check_indexed(addr);
         }
     }
 
@@ -213,6 +216,37 @@ impl BufferCache {
                 self.buffers.remove(&addr);
                 self.update_glock_index(addr, Some(owner), None);
             }
+        }
+    }
+
+    pub fn len(&self) -> usize {
+        self.buffers.len()
+    }
+
+    pub fn buffers(&self) -> impl Iterator<Item = (u64, &Buffer)> {
+        self.buffers.iter().map(|(addr, buffer)| (*addr, buffer))
+    }
+
+    /// A block that is not cached is clean.
+    pub fn state(&self, addr: u64) -> BufferState {
+        self.buffers.get(&addr).map_or(BufferState::Clean, |buffer| buffer.state)
+    }
+
+    /// Checks that the release of a block's glock would drop the block.
+    fn check_indexed(&self, addr: u64) {
+        if cfg!(debug_assertions)
+            && let (Some(by_glock), Some(buffer)) = (&self.by_glock, self.buffers.get(&addr))
+        {
+            let is_indexed = by_glock.get(&buffer.glock).is_some_and(|blocks| blocks.contains(&addr));
+            assert!(is_indexed, "block {addr} is not listed under {:?}", buffer.glock);
+        }
+    }
+
+    pub fn check_invariants(&self) {
+        if let Some(by_glock) = self.by_glock.as_ref().filter(|_| checks_all(self.buffers.len())) {
+            self.buffers.keys().for_each(|addr| self.check_indexed(*addr));
+            let indexed = by_glock.values().map(FxHashSet::len).sum::<usize>();
+            assert_eq!(indexed, self.buffers.len(), "a glock lists a block that is not cached");
         }
     }
 }

@@ -98,6 +98,20 @@ impl WriteGate {
         *self.flag(closure) = true;
     }
 
+    /// Like `close`, after a drain has waited for all writers.
+    pub fn close_drained(&mut self, closure: Closure) {
+        debug_assert!(
+            self.draining > 0 && self.writers == 0,
+            "the gate closes on an operation in progress: {self:?}"
+        );
+        self.close(closure);
+    }
+
+    /// Checks that an attempt that has changed the file system was allowed to.
+    pub fn check_change(&self) {
+        debug_assert!(self.check_open().is_ok(), "an attempt has passed the closed gate: {self:?}");
+    }
+
     /// Removes one reason (frozen or read-only) for refusing changes to the file system, and returns whether
     /// it was in effect.
     pub fn lift(&mut self, closure: Closure) -> bool {

@@ -14,7 +14,7 @@ use super::cache::{Block, BufferCache, BufferState};
 use super::dirty_data::DirtyData;
 use super::gate::{Closure, WriteGate};
 use super::overwrites::Overwrites;
-use crate::glock::name::{LockKind, LockName};
+use crate::glock::name::{LockKind, LockMode, LockName};
 use crate::glock::table::GlockTable;
 use crate::journal::log::{Batch, Log};
 use crate::quota::state::Quotas;
@@ -237,9 +237,16 @@ impl Core {
                 "the statfs_change block is pinned in the cache"
             );
         }
-        let (cache, log) = (&mut self.cache, self.log.as_mut()?);
+        let (cache, log, glocks) = (&mut self.cache, self.log.as_mut()?, self.glocks.as_ref());
         Some(log.begin_commit(&self.geometry, self.dirty_data.begin_commit(), |addr| {
             let buffer = cache.get(addr).expect("dirty blocks are not evicted");
+            debug_assert!(
+                glocks
+                    .zip(buffer.glock)
+                    .is_none_or(|(glocks, name)| glocks.mode(name) == Some(LockMode::Exclusive)),
+                "block {addr} is committed without {:?} in exclusive mode",
+                buffer.glock
+            );
             buffer.state = BufferState::Clean;
             if let Some(committed) = &mut buffer.committed {
                 // Until this commit is durable, a crash may leave either bitmap.
@@ -266,6 +273,7 @@ impl Core {
             }
         }
         self.shrink();
+        self.check_invariants();
     }
 
     /// Records that the blocks from `Log::begin_checkpoint` were written in place, which lets the cache evict them.
@@ -274,6 +282,7 @@ impl Core {
             log.end_checkpoint(end);
         }
         self.shrink();
+        self.check_invariants();
     }
 
     /// Starts the commit that revokes the `blocks` of a partial checkpoint. Returns `None` if they cannot be revoked.
@@ -299,6 +308,7 @@ impl Core {
     /// Drops a clean block from the cache, so that its next use reads it from disk.
     pub fn evict(&mut self, addr: u64) {
         self.cache.remove(addr);
+        self.check_block(addr);
     }
 
     /// Evicts cached blocks down to the limit, keeping those that await a checkpoint.

@@ -18,6 +18,8 @@ pub(super) struct DeleteQueue {
     progressed: Condvar,
 }
 
+/// Invariants: a FORGET is expected only for a referenced inode. Only a started worker has an entry in progress, and it is
+/// not idle meanwhile.
 #[derive(Debug, Default)]
 struct State {
     /// Inodes that wait for a FORGET: unlinked ones, and those that a previous daemon looked up.
@@ -68,6 +70,20 @@ impl State {
     fn next_due(&self) -> Option<Instant> {
         self.pending().next().map(|(due, _)| due)
     }
+
+    /// Checks the worker, and the inode that a step has touched.
+    fn check_invariants(&self, ino: Option<u64>) {
+        debug_assert!(
+            ino.is_none_or(|ino| !self.expected_forgets.contains_key(&ino) || self.referenced.contains(&ino))
+                && self.expected_forgets.len() <= self.referenced.len(),
+            "a FORGET is expected for an inode that is not referenced"
+        );
+        debug_assert!(
+            self.in_progress.is_none()
+                || !self.is_idle && matches!(self.worker, Worker::Running | Worker::Stopping),
+            "a deletion is in progress without a worker"
+        );
+    }
 }
 
 impl DeleteQueue {
@@ -81,6 +97,7 @@ impl DeleteQueue {
         if state.referenced.contains(&ino) {
             state.expected_forgets.insert(ino, None);
         }
+        state.check_invariants(Some(ino));
     }
 
     pub(super) fn is_referenced(&self, ino: u64) -> bool {
@@ -90,7 +107,9 @@ impl DeleteQueue {
     pub(super) fn remove_referenced(&self, ino: u64) -> bool {
         let mut state = self.state.lock();
         state.expected_forgets.remove(&ino);
-        state.referenced.remove(&ino)
+        let was_referenced = state.referenced.remove(&ino);
+        state.check_invariants(Some(ino));
+        was_referenced
     }
 
     /// Queues an inode that this node no longer references.
@@ -109,6 +128,7 @@ impl DeleteQueue {
         if deletion.released.is_some() && state.expected_forgets.remove(&ino).is_some() && state.waiters > 0 {
             self.progressed.notify_all();
         }
+        state.check_invariants(Some(ino));
         if std::mem::take(&mut state.is_idle) {
             drop(state);
             self.has_work.notify_one();
@@ -126,6 +146,7 @@ impl DeleteQueue {
         let mut all: Vec<u64> = std::mem::take(&mut state.queue).into_keys().map(|(_, ino)| ino).collect();
         all.extend(state.referenced.drain());
         state.expected_forgets.clear();
+        state.check_invariants(None);
         self.progressed.notify_all();
         all
     }
@@ -145,12 +166,14 @@ impl DeleteQueue {
             if let Some(entry) = state.queue.first_entry().filter(|entry| entry.key().0 <= now) {
                 let ((due, ino), deletion) = entry.remove_entry();
                 state.in_progress = Some((due, deletion));
+                state.check_invariants(Some(ino));
                 return Some(Task::Examine { ino, deletion });
             }
             if state.next_scan.take_if(|due| *due <= now).is_some() {
                 return Some(Task::Scan);
             }
             state.is_idle = batch.is_none();
+            state.check_invariants(None);
             let next = state.next_due().into_iter().chain(state.next_scan).min();
             state = match batch.take().or(next.map(|due| due.duration_since(now))) {
                 Some(time) => self.has_work.wait_timeout(state, time).0,
@@ -209,7 +232,10 @@ impl DeleteQueue {
     }
 
     pub(super) fn mark_stopped(&self) {
-        self.state.lock().worker = Worker::Stopped;
+        let mut state = self.state.lock();
+        state.worker = Worker::Stopped;
+        state.check_invariants(None);
+        drop(state);
         self.progressed.notify_all();
     }
 }

@@ -39,6 +39,7 @@ impl GlockTable {
         let is_free = !glock.is_changing && (is_own || !glock.is_demote_pending);
         if is_free && glock.mode >= Some(mode) {
             glock.holders += 1;
+            self.check_invariants(name);
             return Acquire::Held;
         }
         // Holders of the weaker mode must finish before the glock is promoted.
@@ -67,6 +68,7 @@ impl GlockTable {
             // No FORGET follows if the kernel never learns of the inode.
             self.idle_inodes.push_back(name.number);
         }
+        self.check_demotion(name, granted);
         let is_requested = name.kind == LockKind::Inode && self.demote_requests.contains_key(&name);
         let glock = self.changing(name);
         (glock.mode, glock.is_changing) = (granted, false);
@@ -80,6 +82,7 @@ impl GlockTable {
         } else if granted.is_none() {
             self.glocks.remove(&name);
         }
+        self.check_invariants(name);
     }
 
     /// Marks the glocks of future inodes as changing and returns them, except those that this node knows already. They
@@ -101,6 +104,7 @@ impl GlockTable {
     pub(in crate::glock) fn pin(&mut self, name: LockName) {
         let glock = self.changing(name);
         (glock.is_pinned, glock.is_demote_pending) = (true, false);
+        self.check_invariants(name);
     }
 
     /// Reserves a glock for recovery. It stays marked as changing, which keeps all other threads from using it
@@ -123,6 +127,7 @@ impl GlockTable {
         if !is_reserved {
             glock.is_changing = false;
         }
+        self.check_invariants(name);
         is_reserved
     }
 
@@ -143,6 +148,7 @@ impl GlockTable {
         glock.is_delete_requested = false;
         if glock.mode == Some(LockMode::Exclusive) {
             glock.holders += 1;
+            self.check_invariants(name);
             return Exclusive::Held;
         }
         glock.is_changing = true;

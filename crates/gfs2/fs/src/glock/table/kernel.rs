@@ -23,6 +23,7 @@ impl GlockTable {
             is_cacheable &= !glock.is_demote_pending && !is_requested;
             names.push(name);
         }
+        names.iter().for_each(|name| self.check_invariants(*name));
         is_cacheable
     }
 
@@ -34,6 +35,7 @@ impl GlockTable {
     /// Counts one kernel lookup of an inode whose iopen glock the caller holds.
     pub fn add_lookup(&mut self, ino: u64) {
         self.glocks.get_mut(&LockName::iopen(ino)).expect("the operation holds the iopen glock").lookups += 1;
+        self.check_invariants(LockName::iopen(ino));
     }
 
     /// Drops `times` kernel lookups. Returns whether waiting threads must be woken.
@@ -63,6 +65,7 @@ impl GlockTable {
     /// Counts an open file through which the inode's pages may be modified by a mapping.
     pub fn add_mapping(&mut self, ino: u64) {
         *self.mapped.entry(ino).or_default() += 1;
+        self.check_invariants(LockName::inode(ino));
     }
 
     /// Counts another mapping if the inode has one, and returns whether it has.
@@ -129,6 +132,7 @@ impl GlockTable {
                 state => *state = PageCacheState::Cached,
             }
         }
+        self.check_invariants(name);
     }
 
     /// Ends one round of page invalidation. If no pages were read meanwhile, closes the glock to new holders and

@@ -27,6 +27,7 @@ impl GlockTable {
                 ..Glock::default()
             };
             self.glocks.insert(*name, glock);
+            self.check_invariants(*name);
         }
         held.keys().filter(|name| name.kind == LockKind::Iopen).map(|name| name.number).collect()
     }
@@ -59,8 +60,10 @@ impl GlockTable {
     pub fn resume_freeze(&mut self, is_freezer: bool) -> bool {
         let glock = self.glocks.entry(LockName::FREEZE).or_default();
         glock.holders = u64::from(is_freezer);
-        glock.is_changing = glock.mode.is_none();
-        glock.is_changing
+        let is_lost = glock.mode.is_none();
+        glock.is_changing = is_lost;
+        self.check_invariants(LockName::FREEZE);
+        is_lost
     }
 }
 
