@@ -3,11 +3,11 @@
 //! The signatures are those of `std`, without poisoning. They use real threads, unless the calling thread has a
 //! [`simulation::Scheduler`]. Then threads are that scheduler's tasks, and clocks show its virtual time. Code
 //! that uses this crate must block, start threads, read clocks and make random decisions through it alone.
+//! It must not use thread-local variables, which all tasks of a simulation would share.
 
 mod clock;
 mod condvar;
 mod join;
-mod local;
 pub mod mpsc;
 mod mutex;
 mod pool;
@@ -19,7 +19,6 @@ use std::time::Duration;
 pub use clock::{Instant, boottime_ns, system_time};
 pub use condvar::{Condvar, WaitTimeoutResult};
 pub use join::{JoinHandle, spawn_joinable};
-pub use local::LocalKey;
 pub use mutex::{Mutex, MutexGuard};
 pub use pool::ThreadPool;
 

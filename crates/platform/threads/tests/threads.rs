@@ -1,6 +1,6 @@
 //! The same code works on real threads and under the scheduler, which is deterministic.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,11 +10,6 @@ use threads::simulation::{self, Scheduler, Timing};
 use threads::{Condvar, Instant, Mutex};
 
 const SECOND: u64 = 1_000_000_000;
-
-threads::thread_local! {
-    static OWN: Cell<u32> = const { Cell::new(0) };
-    static SEEN: RefCell<Vec<u32>> = RefCell::default();
-}
 
 fn scheduler(seed: u64) -> Scheduler {
     Scheduler::new(seed, Timing { preemptions_permille: 300, switch_ns: 1000, stall_ns: 5000 })
@@ -33,13 +28,10 @@ fn race() -> Vec<u32> {
     for number in 1..=3 {
         let shared = Arc::clone(&shared);
         threads::spawn(move || {
-            assert_eq!(OWN.replace(number), 0);
-            for round in 1..=5 {
+            for _ in 0..5 {
                 let mut order = shared.0.lock();
                 threads::sleep(Duration::from_micros(1));
-                SEEN.with_borrow_mut(|seen| seen.push(number));
-                assert_eq!(SEEN.with_borrow(Vec::len), round);
-                order.push(OWN.get());
+                order.push(number);
                 shared.1.notify_one();
             }
         });
@@ -128,17 +120,17 @@ fn a_task_survives_the_process_in_which_it_runs_something() {
     let results = Rc::new(RefCell::new(Vec::new()));
     let (server, own) = (scheduler.start("server", 1000, || ()), Rc::clone(&results));
     scheduler.start("client", 1000, move || {
-        OWN.set(7);
+        let client = simulation::current_process();
         for seconds in [1, 100] {
             let result = simulation::run_in(server, || {
                 threads::sleep(Duration::from_secs(seconds));
-                OWN.replace(8)
+                simulation::current_process() == server
             });
-            own.borrow_mut().push((result, OWN.get()));
+            own.borrow_mut().push((result, simulation::current_process() == client));
         }
     });
     run_until(&scheduler, 2 * SECOND).unwrap();
     scheduler.kill(server);
     run_until(&scheduler, 3 * SECOND).unwrap();
-    assert_eq!(*results.borrow(), [(Some(0), 7), (None, 7)]);
+    assert_eq!(*results.borrow(), [(Some(true), true), (None, true)]);
 }

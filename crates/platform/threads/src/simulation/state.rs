@@ -1,12 +1,10 @@
 //! The scheduler's bookkeeping: processes, tasks, what they wait for, and when they are due.
 
-use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::hash_map::Entry;
 use std::panic::Location;
-use std::rc::Rc;
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
@@ -78,20 +76,6 @@ pub(super) struct Task {
     place: Option<&'static Location<'static>>,
     /// The number of the only entry in `State::due` that is still valid for this task, or 0.
     ticket: u64,
-    /// The values of thread-local variables, by the variable's address.
-    locals: Vec<(usize, Rc<dyn Any>)>,
-}
-
-/// What makes a task one thread of one process. The caller drops it, as it does a `Task`.
-pub(super) struct Identity {
-    process: Process,
-    locals: Vec<(usize, Rc<dyn Any>)>,
-}
-
-impl Identity {
-    pub(super) fn new(process: Process) -> Self {
-        Self { process, locals: Vec::new() }
-    }
 }
 
 /// Invariant: a task is in a list of waiters exactly while its `wait` is a mutex or a condition variable.
@@ -163,12 +147,11 @@ impl State {
             wait: Wait::Processor,
             place: None,
             ticket: 0,
-            locals: Vec::new(),
         }));
         self.plan(TaskId(self.tasks.len() - 1), self.now_ns);
     }
 
-    /// The caller drops the task, because destructors of its variables may use the scheduler.
+    /// The caller drops the task, because destructors on its stack may use the scheduler.
     pub(super) fn remove_task(&mut self, id: TaskId) -> Option<Task> {
         self.stop_waiting(id);
         self.tasks[id.0].take()
@@ -190,13 +173,9 @@ impl State {
         Some(self.tasks[self.current?.0].as_ref()?.process)
     }
 
-    /// Gives the running task another identity, and returns its previous one.
-    pub(super) fn replace_identity(&mut self, new: Identity) -> Identity {
-        let task = self.task(self.current.expect("a task is running"));
-        Identity {
-            process: std::mem::replace(&mut task.process, new.process),
-            locals: std::mem::replace(&mut task.locals, new.locals),
-        }
+    /// Moves the running task to another process, and returns its previous one.
+    pub(super) fn replace_process(&mut self, new: Process) -> Process {
+        std::mem::replace(&mut self.task(self.current.expect("a task is running")).process, new)
     }
 
     fn clock_permille(&self) -> u64 {
@@ -206,16 +185,6 @@ impl State {
     /// The time on the clock of the running task's process, or outside a task the virtual time.
     pub(crate) fn local_time_ns(&self) -> u64 {
         self.now_ns * self.clock_permille() / EVEN
-    }
-
-    /// The running task's value of the thread-local variable at the address `key`, or `None` outside a task.
-    pub(crate) fn local(&mut self, key: usize, initial: impl FnOnce() -> Rc<dyn Any>) -> Option<Rc<dyn Any>> {
-        let locals: &mut Vec<(usize, Rc<dyn Any>)> = &mut self.task(self.current?).locals;
-        let index = locals.iter().position(|(other, _)| *other == key).unwrap_or_else(|| {
-            locals.push((key, initial()));
-            locals.len() - 1
-        });
-        Some(Rc::clone(&locals[index].1))
     }
 
     /// Makes a task due a random time after `earliest_ns`, and cancels its earlier plan.

@@ -11,7 +11,7 @@ use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 
 use super::Process;
-use super::state::{self, Identity, TaskId, Wait};
+use super::state::{self, TaskId, Wait};
 
 /// The address space for one task's stack. Only the pages in use take memory.
 const STACK_BYTES: usize = 1 << 20;
@@ -69,9 +69,9 @@ pub(super) fn new(work: impl FnOnce() + 'static) -> Body {
 
 /// Runs `work` with the running task as a member of `process`. Returns `None` if that is killed.
 pub(super) fn visit<T>(process: Process, work: impl FnOnce() -> T) -> Option<T> {
-    let own = state::with(|state| state.replace_identity(Identity::new(process)));
+    let own = state::with(|state| state.replace_process(process));
     let result = catch_unwind(AssertUnwindSafe(work));
-    drop(state::with(|state| state.replace_identity(own)));
+    state::with(|state| state.replace_process(own));
     match result {
         Ok(value) => Some(value),
         Err(cause) if cause.is::<Killed>() => {
