@@ -1,8 +1,8 @@
 //! The releases that this build must stay compatible with, and building them from the project's history.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::{fmt, fs};
 
 use anyhow::{Context, ensure};
 
@@ -10,8 +10,8 @@ use crate::process;
 
 /// The Lockstep releases with which this build must stay compatible, oldest first.
 pub const RELEASES: &[Release] = &[
-    Release { commit: "0432d6f979e8b5a34c03da1da2367af9d1e05844" },
-    Release { commit: "88b32ef2e186434d6a8c77a0fec58ffbda485a8b" },
+    Release { version: "0.1.0", commit: "0432d6f979e8b5a34c03da1da2367af9d1e05844" },
+    Release { version: "0.2.0", commit: "88b32ef2e186434d6a8c77a0fec58ffbda485a8b" },
 ];
 
 /// Cargo settings that speed up building an earlier Lockstep release for the compatibility tests. That build
@@ -20,13 +20,21 @@ const CHEAP_PROFILE: [(&str, &str); 2] = [("CARGO_PROFILE_DEV_DEBUG", "false"), 
 
 /// A release of Lockstep, identified by its git commit.
 pub struct Release {
+    /// The program cannot be asked for it: that of 0.2.0 prints 0.1.0.
+    version: &'static str,
     commit: &'static str,
+}
+
+impl fmt::Display for Release {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} ({})", self.version, self.name())
+    }
 }
 
 impl Release {
     /// The release's abbreviated git commit hash, which names the directories of its cached build and its
     /// test fixtures.
-    pub fn name(&self) -> &'static str {
+    fn name(&self) -> &'static str {
         &self.commit[..7]
     }
 
@@ -47,7 +55,7 @@ impl Release {
         // An interrupted build resumes: extracted files have the commit's time, so cargo sees no change.
         let source = cache.join("source");
         self.extract(root, &source)?;
-        println!("building release {} in {}", self.name(), source.display());
+        println!("building release {self} in {}", source.display());
         let mut cargo = process::cargo(&source);
         cargo.args(["build", "--locked", "-p", "lockstep", "--target-dir", "target"]).envs(CHEAP_PROFILE);
         process::run(&mut cargo)?;
@@ -65,9 +73,8 @@ impl Release {
         };
         ensure!(
             process::succeeds(git().args(["cat-file", "-e", self.commit]).stderr(Stdio::null()))?,
-            "release {} is not in the git history of {}. In a shallow clone, run `git fetch --unshallow`; \
+            "release {self} is not in the git history of {}. In a shallow clone, run `git fetch --unshallow`; \
              without a history, give the release's program with `--old PROGRAM`",
-            self.name(),
             root.display()
         );
         fs::create_dir_all(source).with_context(|| format!("cannot create {}", source.display()))?;
@@ -82,6 +89,8 @@ mod tests {
     use std::fs;
     use std::path::Path;
     use std::process::Command;
+
+    use cargo_metadata::semver::Version;
 
     use super::{RELEASES, Release};
     use crate::process;
@@ -108,7 +117,7 @@ mod tests {
             git(root, "add .");
             git(root, "commit --quiet --no-gpg-sign --message change");
         }
-        Release { commit: git(root, "rev-parse HEAD~").leak() }
+        Release { version: "0.1.0", commit: git(root, "rev-parse HEAD~").leak() }
     }
 
     #[test]
@@ -129,7 +138,17 @@ mod tests {
         git(directory.path(), "clone --quiet --no-local --depth 1 full shallow");
         let root = directory.path().join("shallow");
         let error = release.program(&root, &root.join("target")).unwrap_err().to_string();
-        assert!(error.contains(release.name()) && error.contains("git fetch --unshallow"), "{error}");
+        assert!(
+            error.contains(&format!("0.1.0 ({})", release.name())) && error.contains("git fetch --unshallow"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn versions_ascend_to_that_of_this_build() {
+        let versions = RELEASES.iter().map(|release| release.version).chain([env!("CARGO_PKG_VERSION")]);
+        let versions: Vec<Version> = versions.map(|version| version.parse().unwrap()).collect();
+        assert!(versions.is_sorted_by(|earlier, later| earlier < later), "{versions:?}");
     }
 
     #[test]

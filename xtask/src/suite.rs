@@ -139,7 +139,7 @@ fn releases(workspace: &Workspace, options: &InteropOptions) -> anyhow::Result<b
         if options.write_fixtures {
             interop.arg("--write-fixtures").arg(release.fixtures(workspace.root()));
         }
-        println!("-- release {}", release.name());
+        println!("-- release {release}");
         passed &= process::succeeds(&mut interop)?;
     }
     Ok(passed)
