@@ -4,7 +4,10 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
-use tls::node::{AUTHORITIES_FILE, CONSOLE_AUTHORITIES_FILE, CONSOLE_FILE, NODE_FILE};
+use tls::node::{
+    AUTHORITIES_FILE, CONSOLE_AUTHORITIES_FILE, CONSOLE_AUTHORITY_PREFIX, CONSOLE_FILE,
+    NODE_AUTHORITY_PREFIX, NODE_FILE,
+};
 
 use crate::authority::Authority;
 use crate::files::{self, Readers};
@@ -33,8 +36,8 @@ struct State {
 impl Generation {
     fn new() -> anyhow::Result<Self> {
         let id = uuid::Uuid::new_v4().as_fields().0;
-        let generate = |purpose: &str| Authority::generate(format!("Lockstep {purpose} authority {id:08x}"));
-        Ok(Self { node: generate("node")?, console: generate("console")? })
+        let generate = |prefix: &str| Authority::generate(format!("{prefix}{id:08x}"));
+        Ok(Self { node: generate(NODE_AUTHORITY_PREFIX)?, console: generate(CONSOLE_AUTHORITY_PREFIX)? })
     }
 }
 

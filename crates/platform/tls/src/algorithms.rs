@@ -9,7 +9,7 @@ use rustls::crypto::{CryptoProvider, SupportedKxGroup, WebPkiSupportedAlgorithms
 use crate::error::Error;
 
 #[expect(deprecated, reason = "the provider with post-quantum algorithms needs the far larger AWS-LC")]
-fn default_provider() -> CryptoProvider {
+pub(crate) fn default_provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 

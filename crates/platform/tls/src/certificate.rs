@@ -183,6 +183,11 @@ impl Certificate {
             }
     }
 
+    /// Whether this is an authority below which no other may stand.
+    pub fn forbids_intermediates(&self) -> bool {
+        self.may_issue(0, false) && !self.may_issue(1, false)
+    }
+
     pub fn may_sign_revocations(&self) -> bool {
         self.usage.is_none_or(|usage| usage.crl_sign())
     }

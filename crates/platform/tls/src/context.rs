@@ -22,15 +22,20 @@ use crate::error::{self, Error};
 use crate::files::{Files, Settings};
 use crate::revocation::RevocationList;
 use crate::session::Session;
-use crate::trust::TrustStore;
+use crate::trust::{Rules, TrustStore};
 use crate::verifier::Verifier;
+use crate::webpki;
 
 const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
 
 /// Provides the [`Context`] for each new connection. It reads the files every time, so that a renewed certificate
 /// or a new authority needs no restart, and parses them only when they have changed.
 #[derive(Default)]
-pub struct Loader(Mutex<Option<(Settings, Files, Arc<Context>)>>);
+pub struct Loader {
+    /// Whether the connections are between Lockstep's own programs, and need not accept what GlusterFS does.
+    is_for_nodes: bool,
+    last: Mutex<Option<(Settings, Files, Arc<Context>)>>,
+}
 
 impl std::fmt::Debug for Loader {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -39,15 +44,19 @@ impl std::fmt::Debug for Loader {
 }
 
 impl Loader {
+    pub(crate) fn for_nodes() -> Self {
+        Self { is_for_nodes: true, ..Self::default() }
+    }
+
     /// # Errors
     /// If a file is missing or unusable, or a setting is unsupported.
     pub fn load(&self, settings: &Settings) -> Result<Arc<Context>, Error> {
         let files = Files::read(settings)?;
-        let mut last = self.0.lock();
+        let mut last = self.last.lock();
         if let Some((_, _, context)) = last.as_ref().filter(|last| (&last.0, &last.1) == (settings, &files)) {
             return Ok(Arc::clone(context));
         }
-        let context = Arc::new(Context::new(settings, &files)?);
+        let context = Arc::new(Context::new(settings, &files, self.is_for_nodes)?);
         *last = Some((settings.clone(), files, Arc::clone(&context)));
         Ok(context)
     }
@@ -76,9 +85,9 @@ pub struct Context {
 }
 
 impl Context {
-    fn new(settings: &Settings, files: &Files) -> Result<Self, Error> {
+    fn new(settings: &Settings, files: &Files, is_for_nodes: bool) -> Result<Self, Error> {
         let provider = algorithms::provider(settings.cipher_list.as_deref(), settings.curve.as_deref())?;
-        let store = trust_store(settings, files)?;
+        let store = trust_store(settings, files, is_for_nodes)?;
         let mut others = files.certificate.certificates()?;
         let certificate = others.remove(0);
         let key: Arc<dyn SigningKey> =
@@ -164,7 +173,7 @@ impl Context {
         }
     }
 
-    /// Whether this host's authorities lead to the certificate of `other`.
+    /// Whether this host's authorities lead to the certificate of `other`, whatever its purpose.
     pub fn trusts(&self, other: &Self) -> bool {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         self.store.search(&other.intermediates, now, false).verify(&other.certificate).is_ok()
@@ -261,7 +270,7 @@ impl Context {
     }
 }
 
-fn trust_store(settings: &Settings, files: &Files) -> Result<TrustStore, Error> {
+fn trust_store(settings: &Settings, files: &Files, is_for_nodes: bool) -> Result<TrustStore, Error> {
     let mut authorities: Vec<Certificate> = Vec::new();
     for file in &files.authorities {
         authorities.extend(file.certificates()?);
@@ -272,7 +281,9 @@ fn trust_store(settings: &Settings, files: &Files) -> Result<TrustStore, Error> 
     {
         lists.extend(file.revocation_lists()?);
     }
+    let is_own = is_for_nodes && authorities.iter().all(webpki::is_lockstep_authority);
     Ok(TrustStore {
+        rules: if is_own { Rules::WebPki } else { Rules::OpenSsl },
         authorities,
         path: settings.authorities.clone(),
         depth: settings.depth,

@@ -35,6 +35,8 @@ pub enum Rejection {
     NoRevocationList { issuer: String, directory: PathBuf },
     #[error("cannot be checked: the revocation list of '{0}' has expired or is not valid yet")]
     StaleRevocationList(String),
+    #[error("is not one that `lockstep tls create` issues: {0}")]
+    NotIssuedByLockstep(String),
     #[error("depends on the authority '{name}', which {why}")]
     Authority { name: String, why: Box<Rejection> },
 }
@@ -113,6 +115,7 @@ impl Rejection {
             Self::Authority { why, .. } => why.alert(),
             Self::UnsupportedSignature(_)
             | Self::UnsupportedExtension(_)
+            | Self::NotIssuedByLockstep(_)
             | Self::NoRevocationList { .. }
             | Self::StaleRevocationList(_) => CertificateError::Other(OtherError(Arc::new(self.clone()))),
         }

@@ -4,6 +4,9 @@
 //! non-blocking socket or a [`Stream`] on a blocking one. Every failure is an [`Error`] that says whose
 //! certificate is at fault, and why. [`NodeTls`] is the identity with which Lockstep nodes authenticate each other.
 //!
+//! rustls verifies the certificates of `lockstep tls create` (`webpki`). GlusterFS's, and those from an
+//! administrator's own authority, follow OpenSSL's wider rules (`trust`).
+//!
 //! *Invariants:* both ends present a certificate. It must lead to a self-signed certificate in the list of
 //! authorities, and host names are not checked. No session is resumed, so every connection is verified against
 //! the files as they are when it starts.
@@ -22,6 +25,7 @@ mod session;
 mod stream;
 mod trust;
 mod verifier;
+mod webpki;
 
 pub use context::{Context, Loader, Summary};
 pub use error::{Error, Rejection};

@@ -21,6 +21,11 @@ pub const CONSOLE_AUTHORITIES_FILE: &str = "console-ca.pem";
 /// The file whose presence selects [`Mode::Required`].
 pub const REQUIRED_FILE: &str = "required";
 
+/// The start of the common name of the nodes' authority that `lockstep tls create` makes.
+pub const NODE_AUTHORITY_PREFIX: &str = "Lockstep node authority ";
+/// The start of the common name of the consoles' authority that `lockstep tls create` makes.
+pub const CONSOLE_AUTHORITY_PREFIX: &str = "Lockstep console authority ";
+
 /// The start of the keys of a subject's properties that describe its links.
 pub const LINK_PREFIX: &str = "link.";
 pub const LINK_ENCRYPTED: &str = "tls";
@@ -71,7 +76,7 @@ pub struct NodeTls {
 
 impl NodeTls {
     pub fn new(directory: impl Into<PathBuf>) -> Self {
-        Self { directory: directory.into(), node: Loader::default(), console: Loader::default() }
+        Self { directory: directory.into(), node: Loader::for_nodes(), console: Loader::for_nodes() }
     }
 
     /// This host's directory.

@@ -17,9 +17,20 @@ pub(crate) const CHAIN_MAX: usize = 10;
 /// The most intermediate authorities that one search follows. It bounds the work that a peer can cause.
 const STEPS_MAX: usize = 12;
 
+/// The rules that decide whether a peer is accepted. They follow from this host's files, never from what the peer
+/// presents.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Rules {
+    /// Those of [`Search`].
+    OpenSsl,
+    /// Those of rustls. A [`Search`] only explains a rejection.
+    WebPki,
+}
+
 /// The trusted certificates and the limits on a chain.
 #[derive(Debug)]
 pub(crate) struct TrustStore {
+    pub rules: Rules,
     pub authorities: Vec<Certificate>,
     /// The file of `authorities`, for messages.
     pub path: PathBuf,
@@ -145,7 +156,7 @@ mod tests {
     use rustls::pki_types::CertificateDer;
     use rustls::pki_types::pem::PemObject;
 
-    use super::{Certificate, RevocationList, TrustStore};
+    use super::{Certificate, RevocationList, Rules, TrustStore};
 
     #[test]
     fn no_damaged_certificate_is_trusted() {
@@ -156,7 +167,8 @@ mod tests {
         let [root, own] =
             [root, own].map(|it| CertificateDer::from_pem_file(it.certificate()).unwrap().to_vec());
         let authorities = vec![Certificate::parse(&root).unwrap()];
-        let store = TrustStore { authorities, path: "ca".into(), depth: 1, revocations: None };
+        let store =
+            TrustStore { rules: Rules::OpenSsl, authorities, path: "ca".into(), depth: 1, revocations: None };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         let is_trusted = |bytes: &[u8]| {
             assert!(RevocationList::parse(bytes).is_err());

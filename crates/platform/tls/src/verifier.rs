@@ -11,7 +11,8 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Signatu
 use crate::algorithms::SIGNATURES;
 use crate::certificate::Certificate;
 use crate::error::{Error, Rejection};
-use crate::trust::{CHAIN_MAX, TrustStore};
+use crate::trust::{CHAIN_MAX, Rules, TrustStore};
+use crate::webpki::{self, Peer};
 
 /// Verifies the peer of one connection. It keeps the reason for a rejection, because rustls can either send the
 /// matching alert or return a detailed error, but not both.
@@ -45,13 +46,24 @@ impl Verifier {
         own: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         now: UnixTime,
-        needs_revocation_lists: bool,
+        peer: Peer,
     ) -> Result<(), rustls::Error> {
-        let certificate: Certificate = self.parse(own)?;
+        let refusal = match self.store.rules {
+            Rules::OpenSsl => None,
+            Rules::WebPki => match webpki::verify(&self.store.authorities, own, now, peer) {
+                Ok(()) => return Ok(()),
+                Err(why) => Some(Rejection::NotIssuedByLockstep(why.to_string())),
+            },
+        };
+        let certificate = self.parse(own)?;
         let others: Vec<Certificate> =
             others.iter().take(CHAIN_MAX).map(|der| self.parse(der)).collect::<Result<_, _>>()?;
-        let search = self.store.search(&others, Duration::from_secs(now.as_secs()), needs_revocation_lists);
-        search.verify(&certificate).map_err(|why| self.reject(certificate.name(), why))
+        let search = self.store.search(&others, Duration::from_secs(now.as_secs()), peer == Peer::Client);
+        // rustls's reasons name no certificate, date or file, so the search's come first.
+        match search.verify(&certificate).err().or(refusal) {
+            Some(why) => Err(self.reject(certificate.name(), why)),
+            None => Ok(()),
+        }
     }
 
     fn verify_tls12(
@@ -60,6 +72,9 @@ impl Verifier {
         der: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        if self.store.rules == Rules::WebPki {
+            return rustls::crypto::verify_tls12_signature(message, der, signed, &SIGNATURES);
+        }
         let of_scheme = SIGNATURES.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
         let algorithms = of_scheme.flat_map(|(_, algorithms)| algorithms.iter().copied());
         let is_valid = self.parse(der)?.has_signed(algorithms, message, signed.signature());
@@ -72,6 +87,9 @@ impl Verifier {
         der: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        if self.store.rules == Rules::WebPki {
+            return rustls::crypto::verify_tls13_signature(message, der, signed, &SIGNATURES);
+        }
         let key = self.parse(der)?.public_key;
         rustls::crypto::verify_tls13_signature_with_raw_key(message, &key.into(), signed, &SIGNATURES)
     }
@@ -113,7 +131,7 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.verify(own, others, now, false).map(|()| ServerCertVerified::assertion())
+        self.verify(own, others, now, Peer::Server).map(|()| ServerCertVerified::assertion())
     }
 
     handshake_signatures!();
@@ -130,7 +148,7 @@ impl ClientCertVerifier for Verifier {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        self.verify(own, others, now, true).map(|()| ClientCertVerified::assertion())
+        self.verify(own, others, now, Peer::Client).map(|()| ClientCertVerified::assertion())
     }
 
     handshake_signatures!();
