@@ -6,6 +6,7 @@
 mod agents;
 mod cluster;
 mod completion;
+mod gluster;
 mod manual;
 mod personality;
 mod units;

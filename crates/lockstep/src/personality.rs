@@ -88,7 +88,7 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Gfs2, "gfs2_grow", gfs2_tools::gfs2_grow, gfs2_tools::gfs2_grow_command_line).linked("sbin"),
     row(Group::Gfs2, "gfs2_jadd", gfs2_tools::gfs2_jadd, gfs2_tools::gfs2_jadd_command_line).linked("sbin"),
     row(Group::Gfs2, "gfs2", gfs2_tools::gfs2, gfs2_tools::gfs2_command_line),
-    row(Group::Gluster, "gluster", gluster_tools::gluster, gluster_tools::command_line).linked("sbin"),
+    row(Group::Gluster, "gluster", crate::gluster::gluster, gluster_tools::command_line).linked("sbin"),
     row(Group::Gluster, "glusterd", gluster_node::glusterd, gluster_node::glusterd_command_line).linked("sbin"),
     row(Group::Gluster, "mount.glusterfs", gluster_mount::mount, gluster_mount::command_line).linked("sbin"),
     row(Group::Gluster, "glusterfs", gluster_mount::glusterfs, gluster_mount::glusterfs_command_line),

@@ -1,5 +1,6 @@
 //! The layer of each crate, and the rule that dependencies point to lower layers.
 
+use cargo_metadata::camino::Utf8Path;
 use cargo_metadata::{DependencyKind, Package};
 
 /// The architectural layers of the workspace's crates, from the lowest to the highest. No crate may depend on
@@ -84,6 +85,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
             "front",
             "gfs2-fs",
             "gluster-brick",
+            "gluster-mount-options",
             "mount-options",
             "supervisor",
         ],
@@ -140,10 +142,10 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
     ("cluster-controller", "cluster-scheduler"),
     ("fuse", "block"),
     ("gluster-conf", "gluster-format"),
+    ("gluster-mount-options", "mount-options"),
     ("gluster-rpc", "logging"),
     ("gluster-rpc", "observe"),
     ("gluster-rpc", "tls"),
-    ("gluster-tools", "lint"),
     ("installation", "lint"),
     ("lint", "cluster-sbd"),
     ("metrics", "status"),
@@ -175,7 +177,7 @@ const PRODUCTS: [&str; 4] = ["cluster", "drbd", "gfs2", "gluster"];
 
 /// The shared crates that may depend on crates specific to DRBD, GFS2, GlusterFS or the cluster manager. All
 /// other shared crates must be independent of those.
-const CROSS_PRODUCT: &[&str] = &["installation", "lint", "lockstep", "metrics", "mount-options", "status"];
+const CROSS_PRODUCT: &[&str] = &["installation", "lint", "lockstep", "metrics", "status"];
 
 fn layer(name: &str) -> Option<Layer> {
     LAYERS.iter().find(|(_, crates)| crates.contains(&name)).map(|(layer, _)| *layer)
@@ -199,11 +201,22 @@ pub fn check(members: &[Package], violations: &mut Vec<String>) {
         }
         // A crate's tests may use any crate.
         for dependency in package.dependencies.iter().filter(|d| d.kind != DependencyKind::Development) {
-            if let Some(reason) = violation(name, &dependency.name) {
+            let directories = package.manifest_path.parent().zip(dependency.path.as_deref());
+            let by_directory = directories.and_then(|(from, to)| directory_violation(from, to));
+            if let Some(reason) = by_directory.or_else(|| violation(name, &dependency.name)) {
                 violations.push(format!("{name} must not depend on {}: {reason}", dependency.name));
             }
         }
     }
+}
+
+/// Keeps the products, and the platform below them, independent of crates/operations. The arguments are the
+/// directories of a crate and of its dependency.
+fn directory_violation(from: &Utf8Path, to: &Utf8Path) -> Option<&'static str> {
+    let (upper, lower) = (from.parent()?.file_name()?, to.parent()?.file_name()?);
+    (lower == "operations" && (PRODUCTS.contains(&upper) || upper == "platform")).then_some(
+        "products and the platform are independent of crates/operations; let `lockstep` join the two",
+    )
 }
 
 /// Returns the text of the architectural rule that forbids the crate `from` to depend on the crate `to`, if
@@ -238,7 +251,25 @@ fn violation(from: &str, to: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::violation;
+    use super::{directory_violation, violation};
+
+    #[test]
+    fn no_product_depends_on_operations() {
+        for (from, to, is_allowed) in [
+            ("crates/cluster/node", "crates/operations/status", false),
+            ("crates/drbd/tools", "crates/operations/lint", false),
+            ("crates/gfs2/mount", "crates/operations/metrics", false),
+            ("crates/gluster/tools", "crates/operations/lint", false),
+            ("crates/platform/tls", "crates/operations/tls-admin", false),
+            ("crates/gfs2/mount", "crates/platform/mount-options", true),
+            ("crates/operations/lint", "crates/gluster/conf", true),
+            ("crates/operations/web", "crates/operations/status", true),
+            ("crates/lockstep", "crates/operations/lint", true),
+            ("testing/fuzz", "crates/operations/lint", true),
+        ] {
+            assert_eq!(directory_violation(from.into(), to.into()).is_none(), is_allowed, "{from} -> {to}");
+        }
+    }
 
     #[test]
     fn dependencies_point_to_lower_layers() {

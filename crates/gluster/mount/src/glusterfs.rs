@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use mount_options::glusterfs::TABLE;
+use gluster_mount_options::TABLE;
 use supervisor::mount::{USAGE_ERROR, notify_helper};
 
 use crate::connections::REFUSAL;

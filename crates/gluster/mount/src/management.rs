@@ -9,8 +9,8 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{GetSpec, GetSpecReply, PAUSE_KEY};
 use gluster_format::program::{HANDSHAKE, Handshake};
 use gluster_format::xdr::{Reader, Xdr};
+use gluster_mount_options::Family;
 use gluster_rpc::client::{call_among_callbacks, protocol_error, receive};
-use mount_options::glusterfs::Family;
 
 use crate::tcp::{IO_TIMEOUT, MANAGEMENT_TLS_ADVICE, connect_glusterd, with_tls_advice};
 use crate::volfile_servers::{Address, VolfileServers};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Arg, ArgMatches};
 use fuse::MountFlags;
-use mount_options::glusterfs::{Family, Setting, Source, TABLE};
+use gluster_mount_options::{Family, Setting, Source, TABLE};
 use mount_options::{Effect, Invocation, Mistake};
 use tracing::level_filters::LevelFilter;
 

@@ -5,8 +5,8 @@ use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
+use gluster_mount_options::Family;
 use gluster_rpc::TlsConfig;
-use mount_options::glusterfs::Family;
 use tls::Stream;
 
 /// The timeout for connecting, and for each blocking read or write.

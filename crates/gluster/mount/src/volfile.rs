@@ -8,7 +8,7 @@ use std::sync::Arc;
 use gluster_client::{self as client, FileSystem, Graph, Resources, Volume};
 use gluster_conf::client_options;
 use gluster_format::volfile::{self, Volume as Translator};
-use mount_options::glusterfs::TranslatorOption;
+use gluster_mount_options::TranslatorOption;
 use observe::{Subject, condition};
 use support::{Risk, Unsupported};
 

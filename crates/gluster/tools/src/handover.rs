@@ -9,7 +9,7 @@ use crate::{bricks, xml};
 /// Runs `adopt` or `hand-back`. `words` starts with the command's name.
 ///
 /// # Errors
-/// If the arguments are invalid, or the lint or `glusterd` refuses.
+/// If the arguments are invalid, or the adoption check or `glusterd` refuses.
 pub fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
     let (verb, implementation) = match words[0] {
         "adopt" => ("adopt", Implementation::Lockstep),
@@ -35,8 +35,9 @@ pub fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
         }
         _ => return Err(usage_error()),
     };
-    let outcome = match lint_refusal(&request) {
-        Some(refusal) => Err(refusal),
+    let obstacles = matches!(request, Request::Adopt { .. }).then(gluster.adoption_check).flatten();
+    let outcome = match obstacles {
+        Some(obstacles) => Err(Refusal(obstacles)),
         None => gluster.execute(&request)?,
     };
     match (outcome, gluster.options.is_xml) {
@@ -47,12 +48,4 @@ pub fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
         (Ok(remark), false) => Ok(format!("{verb}: success: {}\n", remark.as_deref().unwrap_or(done))),
         (Err(refusal), false) => Err(Failure::Refused(format!("{verb}: failed: {refusal}"))),
     }
-}
-
-/// Runs the checks of `lockstep lint --takeover` before an adoption. Ignores unreadable files: only root can
-/// read the store, and `glusterd` checks it anyway.
-fn lint_refusal(request: &Request) -> Option<Refusal> {
-    let Request::Adopt { .. } = request else { return None };
-    let refusal = lint::takeover::require(lint::Product::Gluster).err()?.without_unreadable()?;
-    Some(Refusal(refusal.to_string()))
 }

@@ -31,15 +31,18 @@ pub use option_help::option_help;
 use session::{Cli, Failure, usage_error};
 use syntax::{GLOBAL, PEER, QUOTA, VOLUME};
 
+/// Runs before `gluster adopt` takes over a pool, and describes what prevents that on this host, if anything.
+pub type AdoptionCheck = fn() -> Option<String>;
+
 /// The entry point of `gluster`. `args` excludes the program name.
-pub fn gluster(args: Vec<OsString>) -> ExitCode {
+pub fn gluster(args: Vec<OsString>, adoption_check: AdoptionCheck) -> ExitCode {
     let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let (options, words) = match Options::read(&words) {
         Ok(Some(read)) => read,
         Ok(None) => return ExitCode::SUCCESS,
         Err(failure) => return print_result(Err(failure)).into(),
     };
-    let gluster = Cli::new(options);
+    let gluster = Cli::new(options, adoption_check);
     if words.is_empty() { run_interactive(gluster) } else { run(&gluster, &words) }.into()
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use control::Client;
 use gluster_api::{Refusal, Request, Response, Volume, control_socket};
 
+use crate::AdoptionCheck;
 use crate::command_line::Options;
 
 /// Why a command failed, and where its message goes.
@@ -33,11 +34,12 @@ pub struct Cli {
     pub options: Options,
     /// Imitate the GlusterFS of 2013, which had other messages, no prompts and no `force`.
     pub is_era_2013: bool,
+    pub adoption_check: AdoptionCheck,
 }
 
 impl Cli {
-    pub fn new(options: Options) -> Self {
-        Self { options, is_era_2013: crate::is_era_2013() }
+    pub fn new(options: Options, adoption_check: AdoptionCheck) -> Self {
+        Self { options, is_era_2013: crate::is_era_2013(), adoption_check }
     }
 
     /// Whether the checks on brick placement are skipped without `force`: with `--wignore`, and in 2013 mode.

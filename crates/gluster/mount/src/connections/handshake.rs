@@ -13,8 +13,8 @@ use gluster_format::program::{FOP, HANDSHAKE, Handshake};
 use gluster_format::volfile::boolean;
 use gluster_format::write_delegation::{reclaim_pair, reclaims};
 use gluster_format::xdr::{Reader, Xdr};
+use gluster_mount_options::Family;
 use gluster_rpc::client::{call, protocol_error};
-use mount_options::glusterfs::Family;
 
 use super::connection::Connection;
 use super::{BrickConnections, BrickLink, REFUSAL};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mount_options::glusterfs::Source;
+use gluster_mount_options::Source;
 use os::host::is_same_host;
 
 use crate::model::System;

@@ -1,6 +1,6 @@
 //! File systems of fstab and of the cluster manager.
 
-use mount_options::{Mistake, gfs2, glusterfs};
+use mount_options::{Mistake, gfs2};
 
 use super::cib::{Cib, Primitive};
 use super::is_within_limit;
@@ -62,8 +62,8 @@ impl Mount {
     }
 
     /// Servers and volume of a GlusterFS mount.
-    pub fn gluster_source(&self) -> Option<glusterfs::Source<'_>> {
-        glusterfs::Source::parse(&self.device).filter(|_| self.kind.ends_with("glusterfs"))
+    pub fn gluster_source(&self) -> Option<gluster_mount_options::Source<'_>> {
+        gluster_mount_options::Source::parse(&self.device).filter(|_| self.kind.ends_with("glusterfs"))
     }
 
     /// The options that Lockstep's mount helper would refuse.
@@ -71,7 +71,9 @@ impl Mount {
         match self.kind.rsplit('.').next() {
             // mount(8) calls no helper for these.
             _ if self.has_any(&["bind", "rbind"]) => Vec::new(),
-            Some("glusterfs") => glusterfs::TABLE.read(&self.options).filter_map(Result::err).collect(),
+            Some("glusterfs") => {
+                gluster_mount_options::TABLE.read(&self.options).filter_map(Result::err).collect()
+            }
             Some("gfs2") => gfs2::TABLE.read(&self.options).filter_map(Result::err).collect(),
             _ => Vec::new(),
         }

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use gluster_conf::client_options::{self, OverrideError};
 use gluster_format::volfile::boolean;
+use mount_options::{Fault, Reading, Row, Table, own, read_generic};
 use support::Risk::{Degraded, Unsafe};
 
-use super::{Family, Setting, TranslatorOption, servers};
-use crate::generic;
-use crate::table::{Fault, Reading, Row, Table, own};
+use crate::{Family, Setting, TranslatorOption, servers};
 
 const LOG_LEVELS: [&str; 9] =
     ["trace", "debug", "info", "warn", "warning", "error", "critical", "none", "off"];
@@ -191,7 +190,7 @@ pub static TABLE: Table<Setting> = Table::new(&[
     }),
     Row::implemented("fuse-mountopts=OPTION", "A generic option of mount(8)", |value| match value {
         "allow_other" | "default_permissions" => Ok(None),
-        _ => generic::read(value).unwrap_or_else(|| {
+        _ => read_generic(value).unwrap_or_else(|| {
             Err(Fault::Unsupported(Degraded, "only the generic options of mount(8) are passed on".to_owned()))
         }),
     }),

@@ -47,7 +47,7 @@ impl Mistake {
 }
 
 /// Why the value of a mount option is refused: it is invalid, or Lockstep does not support it.
-pub(crate) enum Fault {
+pub enum Fault {
     Expected(String),
     Unsupported(Risk, String),
 }
@@ -60,9 +60,10 @@ impl From<&str> for Fault {
 
 /// The result of parsing a mount option's value. It is `Ok(None)` if the option asks for what Lockstep does
 /// anyway.
-pub(crate) type Reading<S> = Result<Option<Effect<S>>, Fault>;
+pub type Reading<S> = Result<Option<Effect<S>>, Fault>;
 
-pub(crate) fn own<S>(setting: S) -> Reading<S> {
+/// The result for an option that selects one of the file system's own settings.
+pub fn own<S>(setting: S) -> Reading<S> {
     Ok(Some(Effect::Own(setting)))
 }
 
@@ -72,7 +73,8 @@ enum Class<S> {
     Unsupported(Risk, &'static str),
 }
 
-pub(crate) struct Row<S> {
+/// One option of a [`Table`].
+pub struct Row<S> {
     /// The option's name and the form of its value, as in `commit=SECONDS`.
     syntax: &'static str,
     class: Class<S>,
@@ -127,7 +129,7 @@ impl<S> Row<S> {
 pub struct Table<S: 'static>(&'static [Row<S>]);
 
 impl<S> Table<S> {
-    pub(crate) const fn new(rows: &'static [Row<S>]) -> Self {
+    pub const fn new(rows: &'static [Row<S>]) -> Self {
         Self(rows)
     }
 

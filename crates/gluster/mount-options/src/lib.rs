@@ -1,5 +1,7 @@
 //! The source and the options of `mount.glusterfs`: those of GlusterFS 10 and 11, and Lockstep's own.
 
+#![forbid(unsafe_code)]
+
 mod servers;
 mod table;
 
