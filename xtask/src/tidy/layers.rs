@@ -61,6 +61,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
             "block",
             "capabilities",
             "cli",
+            "cluster-bindings",
             "conf",
             "control",
             "fuse",

@@ -41,6 +41,16 @@ const FENCE_CLEAR: u16 = 15;
 const RUN_REQUEST: u16 = 16;
 const RUN_REPLY: u16 = 17;
 
+/// Why a node has dropped out of a group (`CPG_REASON_…`).
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum LeaveReason {
+    Left,
+    /// Corosync has lost the node. A new ring follows.
+    NodeDown,
+    /// The node's daemon has exited without leaving.
+    ProcessDown,
+}
+
 /// One message in a process group.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Message {

@@ -55,6 +55,7 @@ pub fn dlm_controld(args: Vec<OsString>) -> ExitCode {
 
 /// Continues in a child process with a session of its own. The parent exits as soon as the returned pipe is
 /// closed: with 0 after [`READY`], and otherwise with the error message that it has read.
+#[expect(unsafe_code, reason = "fork(2) is sound only while the process has one thread")]
 fn daemonize() -> io::Result<PipeWriter> {
     let (mut reader, writer) = io::pipe()?;
     // SAFETY: the process has no other thread yet.

@@ -1,16 +1,16 @@
 //! `dlm_stonith`: the lock manager's default fence agent, which leaves fencing to the cluster manager.
 
-use std::ffi::{OsString, c_char, c_int, c_void};
+use std::ffi::{OsString, c_int};
 use std::io::Read;
 use std::process::ExitCode;
-use std::ptr;
 use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
 use cluster_api::membership::{NodeStatus, Reply, Request};
+use cluster_bindings::LoadError;
+use cluster_bindings::stonith::Stonith;
 
 use crate::client::call_daemon;
-use crate::shared_library::{LoadError, find, open};
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -98,18 +98,9 @@ fn await_cluster_daemon(node: u32, fail_time: Option<i64>) -> Result<(), Stonith
 }
 
 fn ask_pacemaker(node: u32, fail_time: Option<i64>) -> Result<(), StonithError> {
-    // The sonames of Pacemaker 2 and 3.
-    let library: *mut c_void = open(c"libstonithd.so.26").or_else(|_| open(c"libstonithd.so.56"))?;
-    // SAFETY: the types match crm/stonith-ng.h, and both functions take a null name beside a node id.
-    let code = unsafe {
-        let last_fenced: unsafe extern "C" fn(u32, *const c_char, bool) -> i64 =
-            find(library, c"stonith_api_time")?;
-        let kick: unsafe extern "C" fn(u32, *const c_char, c_int, bool) -> c_int =
-            find(library, c"stonith_api_kick")?;
-        if fail_time.is_some_and(|failed| failed > 0 && last_fenced(node, ptr::null(), false) >= failed) {
-            return Ok(());
-        }
-        kick(node, ptr::null(), TIMEOUT.as_secs() as c_int, false)
-    };
-    if code == 0 { Ok(()) } else { Err(StonithError::Pacemaker(code)) }
+    let stonith = Stonith::load()?;
+    if fail_time.is_some_and(|failed| failed > 0 && stonith.last_fenced_s(node) >= failed) {
+        return Ok(());
+    }
+    stonith.fence(node, TIMEOUT).map_err(StonithError::Pacemaker)
 }

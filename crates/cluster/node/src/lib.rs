@@ -6,7 +6,7 @@
 //! - `node` drives membership and fencing. `wire` encodes its heartbeats, and `links` sends them over UDP.
 //! - `resources` is the resource manager, whose messages use the TCP connections of `channel`.
 //! - `dlm` runs the lock manager, and `drbd_lease` passes the write lease to the DRBD daemon.
-//! - `dlm_controld` runs the lock manager alone, and `corosync` binds Corosync's libraries.
+//! - `dlm_controld` runs the lock manager alone. Calls to Corosync's libraries go through `cluster-bindings`.
 //! - `witness` is the network witness, and `witness_disk` polls a shared disk in that role.
 //! - `view_store` persists what both daemons must remember across a restart.
 //!
@@ -15,13 +15,14 @@
 //!
 //! *Invariant:* a write lease is passed on only after its view has been persisted.
 
+#![deny(unsafe_code)]
+
 mod admission;
 mod channel;
 mod client;
 mod clock;
 mod command;
 mod configured;
-mod corosync;
 mod daemon;
 mod dlm;
 mod dlm_controld;
@@ -40,7 +41,6 @@ mod real_time;
 mod resources;
 mod roles;
 mod saver;
-mod shared_library;
 mod shutdown;
 mod token_store;
 mod upgrade;

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use cluster_bindings::linux;
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -26,13 +27,8 @@ fn lock_without_limit() -> io::Result<()> {
 
 /// Gives the calling thread real-time priority. Threads and processes that it starts get the ordinary one.
 pub fn raise_priority() {
-    // SAFETY: all zeroes are a valid `sched_param`, whose other fields depend on the C library.
-    let mut parameter: libc::sched_param = unsafe { std::mem::zeroed() };
-    parameter.sched_priority = PRIORITY;
-    let policy = libc::SCHED_RR | libc::SCHED_RESET_ON_FORK;
-    // SAFETY: the kernel only reads `parameter`. musl has no working wrapper for this call.
-    if unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, policy, &raw const parameter) } != 0 {
-        tracing::info!(error = %io::Error::last_os_error(), "real-time priority is not granted; load can delay heartbeats");
+    if let Err(error) = linux::set_real_time_priority(PRIORITY) {
+        tracing::info!(%error, "real-time priority is not granted; load can delay heartbeats");
     }
 }
 

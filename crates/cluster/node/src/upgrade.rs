@@ -202,8 +202,8 @@ fn save_and_execute(record: &[u8], is_too_late: &dyn Fn() -> bool) -> io::Result
     }
     let mut words = std::env::args_os();
     let failure = Command::new(program).arg0(words.next().unwrap_or_default()).args(words).exec();
-    // SAFETY: ignoring a signal installs no code. The attempt has reset SIGPIPE, which would end the daemon.
-    unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
+    // The attempt has reset SIGPIPE, which would end the daemon.
+    cluster_bindings::linux::ignore_sigpipe();
     Err(failure)
 }
 
@@ -212,6 +212,7 @@ impl Record {
     ///
     /// # Errors
     /// If it is damaged. The process must then end, because it may hold the sockets of the lock manager's clients.
+    #[expect(unsafe_code, reason = "it owns descriptors that survived execve(2)")]
     pub(crate) fn take() -> Result<Option<Self>, ResumeError> {
         let bytes = match std::fs::read(path()) {
             Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -6,16 +6,13 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::ioctl::{Setter, ioctl, opcode};
+use cluster_bindings::linux;
 
 use crate::shutdown::Shutdown;
 
 /// The server is reset when the watchdog has not been fed for this many seconds.
 const TIMEOUT_S: i32 = 10;
 const INTERVAL: Duration = Duration::from_secs(1);
-
-/// `WDIOC_SETTIMEOUT` of linux/watchdog.h.
-const SET_TIMEOUT: u32 = opcode::read_write::<i32>(b'W', 6);
 
 /// The byte that disarms the watchdog on most drivers, if it is written before the device is closed.
 const MAGIC_CLOSE: &[u8] = b"V";
@@ -35,9 +32,7 @@ pub struct WatchdogError {
 pub fn open(device: &Path) -> Result<File, WatchdogError> {
     let describe = |source: std::io::Error| WatchdogError { device: device.to_owned(), source };
     let file = File::options().write(true).open(device).map_err(describe)?;
-    // SAFETY: `WDIOC_SETTIMEOUT` takes a pointer to an `int` of seconds.
-    let set = unsafe { ioctl(&file, Setter::<SET_TIMEOUT, i32>::new(TIMEOUT_S)) };
-    if let Err(why) = set {
+    if let Err(why) = linux::set_watchdog_timeout(&file, TIMEOUT_S) {
         tracing::warn!(%why, device = %device.display(), "cannot set the watchdog timeout; using the device's own");
     }
     Ok(file)

@@ -21,8 +21,9 @@ use cluster_format::controld::{Body, LOCKSPACE_NAME_BYTES_MAX, Message};
 
 use super::manager::{Manager, Output};
 use cluster::{Cluster, Ring};
+pub use cluster_format::controld::LeaveReason;
 use daemon_group::{DaemonGroup, SUPPORTED};
-pub use interface::{Action, ConfigChange, Event, Group, LeaveReason, Notice, Options, Time};
+pub use interface::{Action, ConfigChange, Event, Group, Notice, Options, Time};
 use lockspace_group::LockspaceGroup;
 
 /// The part of `dlm_controld` on one node, as a state machine without I/O.

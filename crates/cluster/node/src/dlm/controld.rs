@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use cluster_api::dlm::admin::ControldStatus;
+use cluster_bindings::corosync::{self, Cfg, CorosyncError, Quorum, QuorumEvent};
 use cluster_conf::DlmSettings;
 use cluster_engine::dlm::controld::{Action, Controld, Event, Step, Time};
 use cluster_format::NodeId;
@@ -19,7 +20,6 @@ use units::Instant;
 
 use super::{DlmService, RETRY_INTERVAL, State};
 use crate::clock::now;
-use crate::corosync::{self, Cfg, CorosyncError, Quorum, QuorumEvent};
 pub use cluster_info::{ClusterInfo, ClusterInfoError};
 use fence_agents::FenceAgents;
 pub use fence_agents::{UnfenceError, unfence};

@@ -3,12 +3,12 @@
 //!
 //! Corosync's process groups show what runs on each node, also on nodes of release 0.1.0.
 
+use cluster_bindings::corosync::{CorosyncError, ProcessGroup};
 use cluster_conf::DlmSettings;
 use cluster_format::NodeId;
 use cluster_format::controld::{LOCKSPACE_NAME_BYTES_MAX, lockspace_group};
 
 use super::controld::patiently;
-use crate::corosync::{CorosyncError, ProcessGroup};
 use crate::node::{CONTROLD_GROUP, DAEMON_GROUP};
 
 /// How the members of lockspaces are decided.

@@ -58,6 +58,7 @@ impl<M> LockSnapshot<M> {
     ///
     /// # Errors
     /// If one of them is not open.
+    #[expect(unsafe_code, reason = "it owns descriptors that survived execve(2)")]
     pub unsafe fn claim_sockets(&mut self) -> io::Result<()> {
         for (client, (pid, socket)) in std::mem::take(&mut self.clients) {
             // SAFETY: the descriptor was inherited, and stays open.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cluster_bindings::corosync::{self, CorosyncError, GroupEvent, Process, ProcessGroup, Quorum};
 use cluster_engine::corosync::CorosyncEvent;
 use cluster_engine::dlm::controld::LeaveReason;
 use cluster_format::{Heartbeat, Member};
@@ -9,7 +10,6 @@ use threads::Instant;
 
 use super::absences::UNKNOWN_INCARNATION;
 use super::{AbsenceState, Node};
-use crate::corosync::{self, CorosyncError, GroupEvent, Process, ProcessGroup, Quorum};
 use crate::membership::MembershipBackend;
 use crate::shutdown::Shutdown;
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cluster_format::NodeId;
+use cluster_format::controld::LeaveReason;
 use cluster_format::controld::Message;
 use units::Instant;
 
@@ -37,16 +38,6 @@ pub enum Group {
     Daemon,
     /// The group of the lockspace with this name.
     Lockspace(String),
-}
-
-/// Why a node is no longer in a group (`CPG_REASON_…`).
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum LeaveReason {
-    Left,
-    /// Corosync has lost the node. A new ring follows.
-    NodeDown,
-    /// The node's daemon has exited without leaving.
-    ProcessDown,
 }
 
 /// A change of a group's members.

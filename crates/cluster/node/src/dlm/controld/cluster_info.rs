@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cluster_bindings::corosync::{Cfg, Cmap, CorosyncError, ProcessGroup};
 use cluster_conf::{DlmSettings, SctpDetected, TOKEN_MS};
 use cluster_engine::dlm::controld::Options;
 use cluster_format::NodeId;
 use cluster_format::controld::MEMBERS_MAX;
 
 use super::patiently;
-use crate::corosync::{Cfg, Cmap, CorosyncError, ProcessGroup};
 
 /// Why the lock manager cannot run on this node's Corosync.
 #[derive(Debug, thiserror::Error)]

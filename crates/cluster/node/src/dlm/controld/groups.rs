@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
 
+use cluster_bindings::corosync::{CorosyncError, GroupEvent, Process, ProcessGroup};
 use cluster_engine::dlm::controld::{ConfigChange, Event, Group};
 use cluster_format::controld::{Body, DAEMON_GROUP, Message, lockspace_group};
 
 use super::BUSY_INTERVAL;
-use crate::corosync::{CorosyncError, GroupEvent, Process, ProcessGroup};
 
 /// How long Corosync may be too busy to let this node leave the daemon group.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -5,8 +5,7 @@ use std::ffi::{c_int, c_uint, c_void};
 use std::os::fd::BorrowedFd;
 use std::ptr;
 
-use cluster_engine::dlm::controld::LeaveReason;
-use cluster_format::controld::MEMBERS_MAX;
+use cluster_format::controld::{LeaveReason, MEMBERS_MAX};
 
 use super::connection::Connection;
 use super::{CorosyncError, accepted, checked, list};
