@@ -5,7 +5,7 @@ use cluster_model::{ExecutionStatus, OperationRecord, Score};
 
 use super::recurring::Monitor;
 use super::{DEMOTE, Plan, Reason, START, STOP, Task};
-use crate::cluster::{History, NodeId, Resource, ResourceId};
+use crate::cluster::{History, NodeId, ResourceId, State};
 use crate::ordering::Link;
 use crate::status::Drift;
 
@@ -38,19 +38,19 @@ impl<'a> Plan<'a> {
         let History { resource, node, .. } = *history;
         let own = &self.cluster[resource];
         // Old Pacemakers left histories under several instance numbers on a node.
-        let is_active =
-            own.running_on.contains(&node) && own.history_id.is_none_or(|id| id == history.entry.id);
-        if own.is_orphan && own.is_unique {
+        let is_active = own.state.running_on.contains(&node)
+            && own.state.history_id.is_none_or(|id| id == history.entry.id);
+        if own.state.is_orphan && own.is_unique {
             return self.delete_history(resource, node);
         }
-        if own.is_orphan && is_active {
+        if own.state.is_orphan && is_active {
             return;
         }
         if own.agent() != Some(&history.entry.agent) {
             self.unfence_for_device(resource, node, "Device definition changed");
             if is_active {
                 self.want(resource, STOP, Some(node), true);
-                self.cluster[resource].is_start_pending = true;
+                self.cluster[resource].state.is_start_pending = true;
             }
             self.delete_history(resource, node);
         }
@@ -58,7 +58,8 @@ impl<'a> Plan<'a> {
             return;
         }
         for &record in &history.current {
-            let is_paused = self.cluster[resource].is_in_maintenance || self.cluster[node].is_in_maintenance;
+            let is_paused =
+                self.cluster[resource].state.is_in_maintenance || self.cluster[node].is_in_maintenance;
             let has_changed = match &*record.action {
                 _ if record.interval_ms > 0 && is_paused => {
                     self.cancel(resource, node, record);
@@ -113,7 +114,7 @@ impl<'a> Plan<'a> {
             }
             Drift::NeedsRestart => {
                 self.unfence_for_device(resource, node, "Device parameters changed");
-                let start = self.want(resource, START, self.cluster[resource].node, true);
+                let start = self.want(resource, START, self.cluster[resource].assignment.node, true);
                 self[start].reason.get_or_insert(CHANGED);
             }
         }
@@ -121,7 +122,7 @@ impl<'a> Plan<'a> {
     }
 
     fn reload(&mut self, resource: ResourceId, node: NodeId) {
-        let Resource { is_managed, is_failed, is_start_pending, .. } = self.cluster[resource];
+        let State { is_managed, is_failed, is_start_pending, .. } = self.cluster[resource].state;
         if !is_managed || is_failed {
             return;
         }
@@ -143,7 +144,7 @@ impl<'a> Plan<'a> {
 
     /// A failed resource keeps its history until the administrator has seen it.
     fn delete_history(&mut self, resource: ResourceId, node: NodeId) {
-        if !self.cluster[resource].is_failed && self.cluster[node].is_clean() {
+        if !self.cluster[resource].state.is_failed && self.cluster[node].is_clean() {
             let delete = self.want(resource, Task::DeleteHistory, Some(node), true);
             // Any instance of an anonymous clone may be the next to use this history.
             for user in self.cluster.primitives(self.cluster.with_equals(resource)) {

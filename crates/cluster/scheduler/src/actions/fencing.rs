@@ -9,7 +9,7 @@ use crate::ordering::Link;
 impl<'a> Plan<'a> {
     pub(super) fn add_node_actions(&mut self) {
         let primitives = self.cluster.all_primitives();
-        let manages_anything = self.cluster.resources.iter().any(|resource| resource.is_managed);
+        let manages_anything = self.cluster.resources.iter().any(|resource| resource.state.is_managed);
         let mut others: Vec<ActionId> = Vec::new();
         let mut own: Option<ActionId> = None;
         for node in self.cluster.node_ids() {
@@ -51,7 +51,7 @@ impl<'a> Plan<'a> {
         self[fence].is_required = true;
         self[fence].reason = self.cluster[node].unclean_reason.clone().map(Reason::Fencing);
         for &primitive in primitives {
-            if self.cluster[primitive].is_managed {
+            if self.cluster[primitive].state.is_managed {
                 self.hold_starts(primitive, node, fence);
                 self.imply_stops(primitive, node, fence);
             }
@@ -61,11 +61,11 @@ impl<'a> Plan<'a> {
 
     fn hold_starts(&mut self, primitive: ResourceId, node: NodeId, fence: ActionId) {
         let own = &self.cluster[primitive];
-        let is_known = own.known_on.contains(&node)
+        let is_known = own.state.known_on.contains(&node)
             || own
                 .parent
-                .is_some_and(|parent| !own.is_unique && self.cluster[parent].known_on.contains(&node));
-        let may_be_active_there = own.scores.get(node).is_some() && !is_known;
+                .is_some_and(|parent| !own.is_unique && self.cluster[parent].state.known_on.contains(&node));
+        let may_be_active_there = own.assignment.scores.get(node).is_some() && !is_known;
         for action in self.actions_of(primitive).to_vec() {
             match self.requirement(primitive, self[action].task) {
                 Requires::Fencing | Requires::Unfencing => self.connect(fence, action, Link::SEQUENCE),
@@ -108,9 +108,9 @@ impl<'a> Plan<'a> {
         self[shutdown].is_required = true;
         for &primitive in primitives {
             let own = &self.cluster[primitive];
-            let is_left_running = own.is_in_maintenance
+            let is_left_running = own.state.is_in_maintenance
                 || self.cluster[node].is_in_maintenance
-                || !own.is_managed && !own.is_blocked;
+                || !own.state.is_managed && !own.state.is_blocked;
             if let Some(stop) = self.find(primitive, STOP, Some(node)).filter(|_| !is_left_running) {
                 self[stop].is_required = true;
                 self.order(stop, shutdown, Link::SEQUENCE | Link::NEEDS_FIRST);

@@ -126,7 +126,7 @@ impl<'a> Plan<'a> {
         let id = self.find(resource, task, node).unwrap_or_else(|| self.add(Some(resource), task, node));
         let is_watching = matches!(task, Task::Recurring(..) | Task::Cancel(..));
         self[id].is_required =
-            (self[id].is_required || is_required) && (is_watching || self.cluster[resource].is_managed);
+            (self[id].is_required || is_required) && (is_watching || self.cluster[resource].state.is_managed);
         if !self[id].is_pseudo {
             let host = self[id].node.map(|node| &self.cluster[node]);
             let is_reachable = host.is_some_and(|host| host.is_online && !host.is_pending);
@@ -147,12 +147,15 @@ impl<'a> Plan<'a> {
     fn quorum_objection(&self, resource: ResourceId, task: Task<'a>) -> Option<&'static str> {
         let own = &self.cluster[resource];
         let stays_as_it_is = || {
-            own.running_on.iter().any(|&node| self.cluster[node].is_online || self.cluster[node].is_unclean())
-                && own.next_role <= Some(own.role)
+            own.state
+                .running_on
+                .iter()
+                .any(|&node| self.cluster[node].is_online || self.cluster[node].is_unclean())
+                && own.assignment.next_role <= Some(own.state.role)
         };
         match self.cluster.quorum_policy() {
             _ if self.requirement(resource, task) == Requires::Nothing => None,
-            NoQuorumPolicy::Demote if own.role >= Role::Unpromoted => None,
+            NoQuorumPolicy::Demote if own.state.role >= Role::Unpromoted => None,
             NoQuorumPolicy::Stop | NoQuorumPolicy::Demote => Some("no quorum"),
             NoQuorumPolicy::Freeze if !stays_as_it_is() => Some("quorum freeze"),
             _ => None,

@@ -110,7 +110,7 @@ impl<'a> Plan<'a> {
             .find(clone, Task::Announce(Phase::Post, Step::Stop), None)
             .is_some_and(|own| !self[own].is_runnable)
         {
-            for node in self.cluster[clone].running_on.clone() {
+            for node in self.cluster[clone].state.running_on.clone() {
                 self.announce_fencing(clone, &primitives, node);
             }
         }
@@ -128,11 +128,14 @@ impl<'a> Plan<'a> {
             (Phase::Post, Step::Stop) if required(STOP).is_some() => Vec::new(),
             (Phase::Pre, Step::Start) if required(START).is_some() => Vec::new(),
             (_, Step::Stop | Step::Demote) => {
-                own.running_on.iter().copied().filter(|&node| !is_fenced(node)).collect()
+                own.state.running_on.iter().copied().filter(|&node| !is_fenced(node)).collect()
             }
-            (_, Step::Start | Step::Promote) => {
-                own.node.filter(|_| own.next_role != Some(Role::Stopped)).into_iter().collect()
-            }
+            (_, Step::Start | Step::Promote) => own
+                .assignment
+                .node
+                .filter(|_| own.assignment.next_role != Some(Role::Stopped))
+                .into_iter()
+                .collect(),
         };
         for node in nodes {
             if self.cluster[node].is_online && self[round.begin].is_runnable {
@@ -173,8 +176,8 @@ impl<'a> Plan<'a> {
             self.list(&mut variables, Task::Do(step).name(), self.takers(primitives, step));
         }
         let in_roles = |roles: &[Role]| -> Entries {
-            let matching = primitives.iter().filter(|&&one| roles.contains(&self.cluster[one].role));
-            matching.map(|&one| (one, self.cluster[one].running_on.first().copied())).collect()
+            let matching = primitives.iter().filter(|&&one| roles.contains(&self.cluster[one].state.role));
+            matching.map(|&one| (one, self.cluster[one].state.running_on.first().copied())).collect()
         };
         self.list(&mut variables, "inactive", in_roles(&[Role::Stopped]));
         variables.remove("notify_inactive_uname");
@@ -187,7 +190,7 @@ impl<'a> Plan<'a> {
         ] {
             self.list(&mut variables, name, in_roles(&[role]));
         }
-        let allowed = self.cluster[clone].scores.iter().map(|(node, _)| self.cluster[node].name);
+        let allowed = self.cluster[clone].assignment.scores.iter().map(|(node, _)| self.cluster[node].name);
         variables.insert("notify_available_uname".to_owned(), words(allowed));
         variables
             .insert("notify_all_uname".to_owned(), words(self.cluster.nodes.iter().map(|node| node.name)));

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use cluster_model::{MultipleActive, NoQuorumPolicy, Requires, Role, Score};
 
 use super::{DEMOTE, PROMOTE, Plan, Reason, START, STOP, Task};
-use crate::cluster::{Demand, Kind, NodeId, Resource, ResourceId};
+use crate::cluster::{Demand, Kind, NodeId, ResourceId, State};
 use crate::ordering::Link;
 
 /// What a primitive needs before it can take its next role.
@@ -20,7 +20,7 @@ struct Course {
 
 impl<'a> Plan<'a> {
     pub(super) fn add_demanded_actions(&mut self, resource: ResourceId) {
-        for demand in self.cluster[resource].demands.clone() {
+        for demand in self.cluster[resource].state.demands.clone() {
             let (task, node) = match demand {
                 Demand::Stop(node) | Demand::StopAfterMigration(node) => (STOP, node),
                 Demand::Demote(node) => (DEMOTE, node),
@@ -48,10 +48,11 @@ impl<'a> Plan<'a> {
 
     pub(super) fn add_primitive_actions(&mut self, resource: ResourceId) {
         let next_role = self.final_role(resource);
-        self.cluster[resource].next_role = Some(next_role);
-        let Resource { role, node, is_blocked, .. } = self.cluster[resource];
+        self.cluster[resource].assignment.next_role = Some(next_role);
+        let State { role, is_blocked, .. } = self.cluster[resource].state;
+        let node = self.cluster[resource].assignment.node;
         let course = self.course(resource);
-        if self.cluster[resource].is_start_pending {
+        if self.cluster[resource].state.is_start_pending {
             let start = self.want(resource, START, node, false);
             self[start].is_kept = true;
         }
@@ -76,43 +77,55 @@ impl<'a> Plan<'a> {
 
     fn final_role(&self, resource: ResourceId) -> Role {
         let own = &self.cluster[resource];
-        let role = own.next_role.unwrap_or(if own.node.is_some() { Role::Started } else { Role::Stopped });
+        let role = own.assignment.next_role.unwrap_or(if own.assignment.node.is_some() {
+            Role::Started
+        } else {
+            Role::Stopped
+        });
         let may_not_be_promoted = self.cluster.quorum_policy() == NoQuorumPolicy::Demote
             && own.requires > Requires::Nothing
-            && own.is_managed;
-        if may_not_be_promoted && own.role >= Role::Unpromoted { role.min(Role::Unpromoted) } else { role }
+            && own.state.is_managed;
+        if may_not_be_promoted && own.state.role >= Role::Unpromoted {
+            role.min(Role::Unpromoted)
+        } else {
+            role
+        }
     }
 
     fn course(&mut self, resource: ResourceId) -> Course {
         let own = &self.cluster[resource];
-        let path = self.cluster.current_node(resource).zip(own.node);
-        let moves = path.is_some_and(|(from, to)| from != to) && own.next_role > Some(Role::Stopped);
-        let is_fit = own.allows_migration && own.is_managed && !own.is_failed && !own.is_start_pending;
+        let path = self.cluster.current_node(resource).zip(own.assignment.node);
+        let moves =
+            path.is_some_and(|(from, to)| from != to) && own.assignment.next_role > Some(Role::Stopped);
+        let is_fit = own.state.allows_migration
+            && own.state.is_managed
+            && !own.state.is_failed
+            && !own.state.is_start_pending;
         let mut course = Course {
             must_restart: moves,
             migrates: moves && is_fit && path.is_some_and(|(from, _)| !self.cluster[from].is_unclean()),
             ..Course::default()
         };
         let has_required_start = || self.all(resource, START).any(|start| self[start].is_required);
-        if !moves && own.is_failed {
-            course.must_restart = own.needs_full_recovery;
-            course.must_promote_again = own.next_role == Some(Role::Promoted);
+        if !moves && own.state.is_failed {
+            course.must_restart = own.state.needs_full_recovery;
+            course.must_promote_again = own.assignment.next_role == Some(Role::Promoted);
         } else if !moves {
-            course.must_restart =
-                own.is_blocked || own.role > Role::Started && path.is_some() && has_required_start();
+            course.must_restart = own.state.is_blocked
+                || own.state.role > Role::Started && path.is_some() && has_required_start();
         }
-        if own.partial_migration.is_some() {
-            if !(course.migrates && own.running_on.len() == 2 && own.partial_migration == path) {
+        if own.state.partial_migration.is_some() {
+            if !(course.migrates && own.state.running_on.len() == 2 && own.state.partial_migration == path) {
                 (course.must_restart, course.migrates) = (true, false);
-                self.cluster[resource].partial_migration = None;
+                self.cluster[resource].state.partial_migration = None;
             }
         } else if self.cluster.is_multiply_active(resource) {
             let policy = own.options.multiple_active;
             course.must_restart |=
                 matches!(policy, MultipleActive::StopStart | MultipleActive::StopUnexpected);
-            course.spared = own.node.filter(|_| policy == MultipleActive::StopUnexpected);
+            course.spared = own.assignment.node.filter(|_| policy == MultipleActive::StopUnexpected);
             course.migrates = false;
-            let warning = format!("{} is active on {} nodes", own.id, own.running_on.len());
+            let warning = format!("{} is active on {} nodes", own.id, own.state.running_on.len());
             self.cluster.warn(warning);
         }
         course
@@ -139,7 +152,7 @@ impl<'a> Plan<'a> {
     }
 
     fn demote(&mut self, resource: ResourceId, is_required: bool, spared: Option<NodeId>) {
-        for node in self.cluster[resource].running_on.clone() {
+        for node in self.cluster[resource].state.running_on.clone() {
             if Some(node) != spared {
                 self.want(resource, DEMOTE, Some(node), is_required);
             }
@@ -147,18 +160,18 @@ impl<'a> Plan<'a> {
     }
 
     fn stop(&mut self, resource: ResourceId, is_required: bool, spared: Option<NodeId>) {
-        let arrival = self.cluster[resource].partial_migration.map(|(_, target)| target);
-        for node in self.cluster[resource].running_on.clone() {
+        let arrival = self.cluster[resource].state.partial_migration.map(|(_, target)| target);
+        for node in self.cluster[resource].state.running_on.clone() {
             if Some(node) == spared || Some(node) == arrival {
                 continue;
             }
             let stop = self.want(resource, STOP, Some(node), is_required);
-            if self.cluster[resource].node.is_none() {
+            if self.cluster[resource].assignment.node.is_none() {
                 self[stop].reason = Some(Reason::Text("node availability"));
             } else if spared.is_some() {
                 self[stop].reason = Some(Reason::Text("being multiply active"));
             }
-            self[stop].is_runnable &= self.cluster[resource].is_managed;
+            self[stop].is_runnable &= self.cluster[resource].state.is_managed;
             if self.cluster[resource].requires == Requires::Unfencing {
                 let unfence = self.node_action(node, Task::Unfence);
                 self.connect(stop, unfence, Link::INVERSE);
@@ -167,7 +180,7 @@ impl<'a> Plan<'a> {
     }
 
     fn start(&mut self, resource: ResourceId, is_required: bool, spared: Option<NodeId>) {
-        let node = self.cluster[resource].node;
+        let node = self.cluster[resource].assignment.node;
         let start = self.want(resource, START, node, false);
         self.await_unfencing(start, Link::REQUIRES_THEN);
         self[start].is_required |= is_required && self[start].is_runnable;
@@ -175,7 +188,7 @@ impl<'a> Plan<'a> {
     }
 
     fn promote(&mut self, resource: ResourceId, is_required: bool, spared: Option<NodeId>) {
-        let node = self.cluster[resource].node;
+        let node = self.cluster[resource].assignment.node;
         if self.find(resource, START, node).is_none_or(|start| self[start].is_runnable) {
             let promote = self.want(resource, PROMOTE, node, is_required);
             self[promote].is_pseudo |= spared.is_some() && node == spared;
@@ -186,13 +199,14 @@ impl<'a> Plan<'a> {
 
     /// The migration replaces the start. If the orders rule it out, the stop and the start remain.
     fn migrate(&mut self, resource: ResourceId) {
-        let Some((source, target)) = self.cluster.current_node(resource).zip(self.cluster[resource].node)
+        let Some((source, target)) =
+            self.cluster.current_node(resource).zip(self.cluster[resource].assignment.node)
         else {
             return;
         };
         let start = self.want(resource, START, Some(target), false);
         let stop = self.want(resource, STOP, Some(source), false);
-        let has_left = self.cluster[resource].partial_migration.is_some();
+        let has_left = self.cluster[resource].state.partial_migration.is_some();
         let departure = (!has_left).then(|| self.want(resource, Task::MigrateTo, Some(source), false));
         let arrival = self.want(resource, Task::MigrateFrom, Some(target), false);
         let names = [("migrate_source", source), ("migrate_target", target)];

@@ -25,7 +25,7 @@ impl<'a> Plan<'a> {
         if own.is_clone() && !own.is_unique {
             // One instance stands for all.
             let instances = || own.children.iter().copied();
-            let known = instances().find(|&one| self.cluster[one].known_on.contains(&node));
+            let known = instances().find(|&one| self.cluster[one].state.known_on.contains(&node));
             let assigned = || instances().find(|&one| self.cluster.location(one) == Some(node));
             if let Some(instance) = known.or_else(assigned).or(instances().next()) {
                 self.probe(instance, node);
@@ -34,10 +34,10 @@ impl<'a> Plan<'a> {
             for index in 0..own.children.len() {
                 self.probe(self.cluster[resource].children[index], node);
             }
-        } else if !(own.known_on.contains(&node)
-            || own.is_orphan
+        } else if !(own.state.known_on.contains(&node)
+            || own.state.is_orphan
             || own.container.is_some()
-            || own.undiscovered_on.contains(&node)
+            || own.preferences.undiscovered_on.contains(&node)
             || self.cluster.is_outside_exclusive_nodes(resource, node))
         {
             self.add_probe(resource, node);
@@ -48,8 +48,8 @@ impl<'a> Plan<'a> {
         let probe = self.add(Some(resource), Task::Probe, Some(node));
         let own = &self.cluster[resource];
         let gate = if self.cluster.root(resource).is_clone() { own.root } else { resource };
-        self[probe].expected_code = match own.role {
-            _ if !own.running_on.contains(&node) => exit_code::NOT_RUNNING,
+        self[probe].expected_code = match own.state.role {
+            _ if !own.state.running_on.contains(&node) => exit_code::NOT_RUNNING,
             Role::Promoted => exit_code::RUNNING_PROMOTED,
             _ => exit_code::SUCCESS,
         };

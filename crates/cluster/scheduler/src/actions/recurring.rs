@@ -5,7 +5,7 @@
 use cluster_model::{Operation, Role, exit_code};
 
 use super::{ActionId, DEMOTE, PROMOTE, Plan, START, STOP, Task};
-use crate::cluster::{NodeId, Resource, ResourceId};
+use crate::cluster::{NodeId, ResourceId, State};
 use crate::ordering::Link;
 
 /// A recurring operation that is active on a node.
@@ -21,11 +21,11 @@ pub struct Monitor<'a> {
 impl<'a> Plan<'a> {
     pub(super) fn add_recurring_actions(&mut self, resource: ResourceId) {
         let own = &self.cluster[resource];
-        if own.is_blocked || own.is_in_maintenance {
+        if own.state.is_blocked || own.state.is_in_maintenance {
             return;
         }
-        let runs = own.next_role != Some(Role::Stopped) || !own.is_managed;
-        let host = own.node.filter(|&node| runs && !self.cluster[node].is_in_maintenance);
+        let runs = own.assignment.next_role != Some(Role::Stopped) || !own.state.is_managed;
+        let host = own.assignment.node.filter(|&node| runs && !self.cluster[node].is_in_maintenance);
         let start = host.map(|node| (self.want(resource, START, host, false), node));
         let mut seen: Vec<(&str, u64)> = Vec::new();
         for operation in self.cluster[resource].operations() {
@@ -56,7 +56,8 @@ impl<'a> Plan<'a> {
         start: ActionId,
         node: NodeId,
     ) {
-        let Resource { role, next_role, is_managed, .. } = self.cluster[resource];
+        let State { role, is_managed, .. } = self.cluster[resource].state;
+        let next_role = self.cluster[resource].assignment.next_role;
         let surviving = self.monitor(resource, node, key).filter(|_| !self[start].is_required);
         let is_promoted = next_role == Some(Role::Promoted);
         if operation.role.map_or(is_promoted, |own| Some(own) != next_role) {
@@ -86,8 +87,9 @@ impl<'a> Plan<'a> {
 
     /// A monitor for the role `Stopped` runs on every node but the resource's own.
     fn watch_inactive(&mut self, resource: ResourceId, key: (&'a str, u64)) {
-        let Resource { node: host, is_managed, is_unique, .. } = self.cluster[resource];
-        if !is_unique {
+        let own = &self.cluster[resource];
+        let (host, is_managed) = (own.assignment.node, own.state.is_managed);
+        if !own.is_unique {
             return;
         }
         for node in self.cluster.node_ids() {

@@ -39,21 +39,22 @@ impl<'a> Assigner<'_, 'a> {
         if set.is_promotable {
             self.prefer_promotable_nodes(clone);
         }
-        for link in self[clone].primaries.clone() {
+        for link in self[clone].preferences.primaries.clone() {
             self.assign_primary(self.colocations[link].primary);
         }
-        for link in self[clone].dependents.clone() {
+        for link in self[clone].preferences.dependents.clone() {
             if self.has_influence(link, clone) {
                 let how = Influence { spares_nodes: true, ..Influence::default() };
-                let (own, dependent) = (self[clone].scores.clone(), self.colocations[link].dependent);
-                self[clone].scores = self.influenced(own, dependent, link, how);
+                let (own, dependent) =
+                    (self[clone].assignment.scores.clone(), self.colocations[link].dependent);
+                self[clone].assignment.scores = self.influenced(own, dependent, link, how);
             }
         }
         let mut instances = self[clone].children.clone();
         instances.sort_by_cached_key(|&instance| self.rank(instance, None));
         let parts = instances.iter().filter(|_| set.is_unique).flat_map(|&instance| self.family(instance));
         let own_scores: HashMap<ResourceId, Scores> =
-            parts.map(|part| (part, self[part].scores.clone())).collect();
+            parts.map(|part| (part, self[part].assignment.scores.clone())).collect();
         self.distribute(clone, set, &instances);
         if self.configuration.options.keeps_instances {
             self.undo_shuffles(&instances, &own_scores);
@@ -69,19 +70,19 @@ impl<'a> Assigner<'_, 'a> {
     pub(super) fn rank(&mut self, instance: ResourceId, excluded: Option<ResourceId>) -> Rank {
         let own = &self[instance];
         let current = self.current_node(instance);
-        let kept = current.filter(|&node| own.scores.permits(node));
+        let kept = current.filter(|&node| own.assignment.scores.permits(node));
         let mut rank = Rank {
-            is_multiply_active: own.running_on.len() > 1,
+            is_multiply_active: own.state.running_on.len() > 1,
             is_on_banned_node: current != kept,
-            priority: Reverse(own.priority),
+            priority: Reverse(own.preferences.priority),
             is_inactive: kept.is_none(),
             number: own.instance,
             ..Rank::default()
         };
         if let Some(node) = kept {
             rank.is_on_unavailable_node = !self[node].is_available();
-            rank.is_clone_banned = self.root(instance).scores.get(node).is_none();
-            rank.is_failed = self.any_in(instance, |part| part.is_failed);
+            rank.is_clone_banned = self.root(instance).assignment.scores.get(node).is_none();
+            rank.is_failed = self.any_in(instance, |part| part.state.is_failed);
             rank.colocation_score = Reverse(self.colocation_score(instance, node, excluded));
         }
         rank
@@ -99,10 +100,10 @@ impl<'a> Assigner<'_, 'a> {
         let is_leaving = !self[node].is_online || self[node].is_shutting_down;
         scores.set(node, if is_leaving { Score::MINUS_INFINITY } else { Score::ZERO });
         let how = Influence { is_binding: true, excluded, ..Influence::default() };
-        for link in self[clone].primaries.clone() {
+        for link in self[clone].preferences.primaries.clone() {
             scores = self.influenced(scores, self.colocations[link].primary, link, how);
         }
-        for link in self[clone].dependents.clone() {
+        for link in self[clone].preferences.dependents.clone() {
             if self.has_influence(link, instance) {
                 let dependent = self.colocations[link].dependent;
                 scores = self.influenced(scores, dependent, link, Influence { spares_nodes: true, ..how });
@@ -113,12 +114,13 @@ impl<'a> Assigner<'_, 'a> {
 
     fn distribute(&mut self, clone: ResourceId, set: &CloneSet, instances: &[ResourceId]) {
         let max = self.clone_max(clone);
-        let available = self[clone].scores.iter().filter(|&(node, _)| self[node].is_available()).count();
+        let available =
+            self[clone].assignment.scores.iter().filter(|&(node, _)| self[node].is_available()).count();
         let share = max.checked_div(available).unwrap_or_default().max(1);
         let mut spread = Spread { clone, node_max: set.node_max, counts: vec![0; self.nodes.len()] };
         // A blocked instance cannot leave its node, so no other instance may take its place.
         let is_blocked =
-            |&instance: &ResourceId| self.any_in(instance, |part| part.is_blocked && part.is_active());
+            |&instance: &ResourceId| self.any_in(instance, |part| part.state.is_blocked && part.is_active());
         let blocked: Vec<(ResourceId, NodeId)> = (instances.iter().copied().filter(is_blocked))
             .filter_map(|instance| Some((instance, self.current_node(instance)?)))
             .collect();
@@ -128,7 +130,7 @@ impl<'a> Assigner<'_, 'a> {
             if let Some(node) = self.current_node(instance)
                 && !blocked.contains(&(instance, node))
                 && placed < max
-                && !self[instance].is_failed
+                && !self[instance].state.is_failed
                 && self[node].is_available()
                 && spread.counts[node.0] < share
             {
@@ -142,7 +144,7 @@ impl<'a> Assigner<'_, 'a> {
             spread.counts[node.0] = reserved;
         }
         for &instance in instances {
-            if self[instance].stage != Stage::Unassigned {
+            if self[instance].assignment.stage != Stage::Unassigned {
                 continue;
             }
             if placed < max {
@@ -157,11 +159,11 @@ impl<'a> Assigner<'_, 'a> {
     /// Unique ones have `own_scores` from before the distribution, and exchange their nodes only if those agree.
     fn undo_shuffles(&mut self, instances: &[ResourceId], own_scores: &HashMap<ResourceId, Scores>) {
         for &instance in instances {
-            let [node] = self[instance].running_on[..] else { continue };
+            let [node] = self[instance].state.running_on[..] else { continue };
             let is_pinned = |one: ResourceId| {
-                self[one].is_orphan
-                    || self[one].running_on.iter().any(|&own| self.location(one) == Some(own))
-                    || self.any_in(one, |part| !part.is_managed || part.is_failed)
+                self[one].state.is_orphan
+                    || self[one].state.running_on.iter().any(|&own| self.location(one) == Some(own))
+                    || self.any_in(one, |part| !part.state.is_managed || part.state.is_failed)
             };
             let pairs = |heir: ResourceId| self.family(instance).into_iter().zip(self.family(heir));
             let costs_nothing = |(one, other): (ResourceId, ResourceId)| {
@@ -179,7 +181,7 @@ impl<'a> Assigner<'_, 'a> {
             };
             for (one, other) in pairs(heir) {
                 if let Ok([one, other]) = self.resources.get_disjoint_mut([one.0, other.0]) {
-                    one.swap_assignment(other);
+                    std::mem::swap(&mut one.assignment, &mut other.assignment);
                 }
             }
         }
@@ -195,11 +197,16 @@ impl<'a> Assigner<'_, 'a> {
         node: NodeId,
         unplaced: usize,
     ) -> bool {
-        if !self[instance].scores.permits(node) {
+        if !self[instance].assignment.scores.permits(node) {
             return false;
         }
         let save = |part: ResourceId| {
-            (part, self[part].scores.clone(), self[part].notes.len(), self[part].next_role)
+            (
+                part,
+                self[part].assignment.scores.clone(),
+                self[part].assignment.notes.len(),
+                self[part].assignment.next_role,
+            )
         };
         let saved: Vec<_> = self.family(instance).into_iter().map(save).collect();
         // Each better node is reserved for another instance, until this node is the best that is left.
@@ -216,8 +223,9 @@ impl<'a> Assigner<'_, 'a> {
             for (part, scores, note_count, next_role) in &saved {
                 self.release(*part);
                 let part = &mut self[*part];
-                (part.stage, part.scores, part.next_role) = (Stage::Unassigned, scores.clone(), *next_role);
-                part.notes.truncate(*note_count);
+                (part.assignment.stage, part.assignment.scores, part.assignment.next_role) =
+                    (Stage::Unassigned, scores.clone(), *next_role);
+                part.assignment.notes.truncate(*note_count);
             }
             if chosen.is_none() {
                 return false;
@@ -239,10 +247,10 @@ impl<'a> Assigner<'_, 'a> {
     fn ban_unsuitable_nodes(&mut self, spread: &Spread, instance: ResourceId) {
         for node in self.node_ids() {
             let cause = match () {
-                () if self[instance].scores.get(node).is_none() => continue,
-                () if self[instance].is_orphan => Cause::CloneMax,
+                () if self[instance].assignment.scores.get(node).is_none() => continue,
+                () if self[instance].state.is_orphan => Cause::CloneMax,
                 () if !self[node].is_available() => Cause::NodeState,
-                () if !self[spread.clone].scores.permits(node) => Cause::Clone,
+                () if !self[spread.clone].assignment.scores.permits(node) => Cause::Clone,
                 () if spread.counts[node.0] >= spread.node_max => Cause::CloneNodeMax,
                 () => continue,
             };

@@ -45,7 +45,7 @@ impl<'a> Assigner<'_, 'a> {
     }
 
     pub(super) fn is_placed(&self, resource: ResourceId) -> bool {
-        self[resource].stage == Stage::Assigned
+        self[resource].assignment.stage == Stage::Assigned
     }
 
     /// Whether the roles that the colocation names let it affect the dependent's node.
@@ -53,7 +53,7 @@ impl<'a> Assigner<'_, 'a> {
         let colocation = &self.colocations[link];
         [(colocation.dependent_role, dependent), (colocation.primary_role, primary)]
             .into_iter()
-            .all(|(role, resource)| role.is_none() || role == self[resource].next_role)
+            .all(|(role, resource)| role.is_none() || role == self[resource].assignment.next_role)
     }
 
     fn follow_primitive(&mut self, dependent: ResourceId, primary: ResourceId, link: usize) {
@@ -64,12 +64,12 @@ impl<'a> Assigner<'_, 'a> {
             }
             return;
         }
-        let target = self[primary].node;
+        let target = self[primary].assignment.node;
         if !self.roles_apply(dependent, primary, link) || target.is_none() && colocation.score < Score::ZERO {
             return;
         }
-        let mut scores = self[dependent].scores.clone();
-        for (node, _) in self[dependent].scores.iter() {
+        let mut scores = self[dependent].assignment.scores.clone();
+        for (node, _) in self[dependent].assignment.scores.iter() {
             let is_together = target.is_some_and(|target| self.are_alike(colocation.attribute, node, target));
             if is_together && colocation.score < Score::INFINITY {
                 scores.add(node, colocation.score);
@@ -85,12 +85,17 @@ impl<'a> Assigner<'_, 'a> {
     /// Changes an assigned instance's preference for promotion.
     fn follow_in_role(&mut self, instance: ResourceId, primary: ResourceId, link: usize) {
         let colocation = self.colocations[link];
-        let Some(own) = self[instance].node else { return };
+        let Some(own) = self[instance].assignment.node else { return };
         let is_for_promoted = colocation.dependent_role == Some(Role::Promoted);
-        if colocation.primary_role.is_some() && colocation.primary_role != self[primary].next_role {
+        if colocation.primary_role.is_some() && colocation.primary_role != self[primary].assignment.next_role
+        {
             return;
         }
-        if !self[primary].node.is_some_and(|other| self.are_alike(colocation.attribute, own, other)) {
+        if !self[primary]
+            .assignment
+            .node
+            .is_some_and(|other| self.are_alike(colocation.attribute, own, other))
+        {
             if is_for_promoted && colocation.score == Score::INFINITY {
                 self.add_priority(instance, Score::MINUS_INFINITY, Cause::Primary(link));
             }
@@ -103,9 +108,9 @@ impl<'a> Assigner<'_, 'a> {
     /// What a member of a cloned group gains or loses, its instance does too.
     pub(super) fn add_priority(&mut self, instance: ResourceId, score: Score, cause: Cause<'a>) {
         if let Some(group) = self[instance].parent.filter(|&parent| self[parent].is_group()) {
-            self[group].priority += score;
+            self[group].preferences.priority += score;
         }
-        self[instance].priority += score;
+        self[instance].preferences.priority += score;
         if let Some(node) = self.location(instance) {
             self.note(instance, Note { node, score, is_for_promotion: true, cause });
         }
@@ -139,7 +144,7 @@ impl<'a> Assigner<'_, 'a> {
             }
         } else if is_mandatory {
             let instances =
-                self[clone].children.iter().filter(|&&own| !self.any_in(own, |part| part.is_blocked));
+                self[clone].children.iter().filter(|&&own| !self.any_in(own, |part| part.state.is_blocked));
             let nodes: Vec<NodeId> = instances.filter_map(|&instance| self.location(instance)).collect();
             self.confine(dependent, &nodes, link);
         } else {
@@ -161,9 +166,9 @@ impl<'a> Assigner<'_, 'a> {
             self[clone].children.iter().filter(|&&instance| self.next_role(instance) == Some(role));
         let hosts: Vec<(ResourceId, NodeId)> =
             instances.filter_map(|&instance| Some((instance, self.location(instance)?))).collect();
-        let mut scores = self[dependent].scores.clone();
+        let mut scores = self[dependent].assignment.scores.clone();
         if colocation.score < Score::INFINITY {
-            for (node, _) in self[dependent].scores.iter() {
+            for (node, _) in self[dependent].assignment.scores.iter() {
                 for _ in hosts.iter().filter(|&&(_, host)| self.are_alike(colocation.attribute, node, host)) {
                     scores.add(node, colocation.score);
                 }
@@ -172,10 +177,10 @@ impl<'a> Assigner<'_, 'a> {
         } else if colocation.dependent_role != Some(Role::Promoted) || role != Role::Promoted {
             // Between two promoted roles, the dependent's instances must be free to start unpromoted.
             for &(instance, host) in
-                hosts.iter().filter(|&&(_, host)| self[dependent].scores.get(host).is_some())
+                hosts.iter().filter(|&&(_, host)| self[dependent].assignment.scores.get(host).is_some())
             {
                 let first = self[instance].children.first().copied().unwrap_or(instance);
-                scores.add(host, self[first].scores.get(host).unwrap_or_default());
+                scores.add(host, self[first].assignment.scores.get(host).unwrap_or_default());
             }
             self.replace_scores(dependent, scores, Cause::Primary(link));
             let nodes: Vec<NodeId> = hosts.iter().map(|&(_, host)| host).collect();
@@ -186,7 +191,7 @@ impl<'a> Assigner<'_, 'a> {
     /// Bans the dependent from all other nodes.
     fn confine(&mut self, dependent: ResourceId, nodes: &[NodeId], link: usize) {
         for node in self.node_ids() {
-            if self[dependent].scores.get(node).is_some() && !nodes.contains(&node) {
+            if self[dependent].assignment.scores.get(node).is_some() && !nodes.contains(&node) {
                 self.add_own_score(dependent, node, Score::MINUS_INFINITY, Cause::Primary(link));
             }
         }
@@ -207,10 +212,10 @@ impl Cluster<'_> {
     pub fn partner(&self, resource: ResourceId, clone: ResourceId, role: Option<Role>) -> Option<ResourceId> {
         let candidates = self[clone].children.iter().copied().filter(|&instance| {
             (role.is_none() || self.next_role(instance) == role)
-                && !self.any_in(instance, |own| own.is_blocked)
+                && !self.any_in(instance, |own| own.state.is_blocked)
         });
         let mut hosted = candidates.filter_map(|instance| Some((instance, self.location(instance)?)));
-        let scores = &self[resource].scores;
+        let scores = &self[resource].assignment.scores;
         let found = match self.location(resource) {
             Some(node) => hosted.find(|&(_, host)| host == node),
             None => hosted

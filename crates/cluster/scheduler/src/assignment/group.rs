@@ -17,7 +17,7 @@ impl Assigner<'_, '_> {
         for &member in &members {
             first_node = first_node.or(self.assign(member, preferred));
         }
-        self[id].next_role = self[*members.first()?].next_role;
+        self[id].assignment.next_role = self[*members.first()?].assignment.next_role;
         first_node.filter(|_| group.is_colocated)
     }
 }

@@ -67,10 +67,10 @@ impl<'a> Assigner<'_, 'a> {
         let last = self[resource].children.last().copied().filter(|_| self[resource].is_group());
         let origin = last.unwrap_or(resource);
         let mut steps = Vec::new();
-        if self.has_usable_node(&self[origin].scores) {
+        if self.has_usable_node(&self[origin].assignment.scores) {
             self.push_neighbours(&mut steps, origin, 1.0, how);
         }
-        self.walk(self[origin].scores.clone(), steps, vec![resource, origin], how)
+        self.walk(self[origin].assignment.scores.clone(), steps, vec![resource, origin], how)
     }
 
     fn walk(
@@ -126,8 +126,11 @@ impl<'a> Assigner<'_, 'a> {
     }
 
     fn push_neighbours(&self, steps: &mut Vec<Step>, resource: ResourceId, factor: f32, how: Influence) {
-        let links: &[usize] =
-            if how.follows_primaries { &self[resource].primaries } else { &self[resource].dependents };
+        let links: &[usize] = if how.follows_primaries {
+            &self[resource].preferences.primaries
+        } else {
+            &self[resource].preferences.dependents
+        };
         for &link in links.iter().rev() {
             let Colocation { dependent, primary, score, .. } = self.colocations[link];
             if how.follows_primaries || self.has_influence(link, primary) {
@@ -171,7 +174,8 @@ impl<'a> Assigner<'_, 'a> {
         let Colocation { dependent, primary, .. } = self.colocations[link];
         self[primary].options.stickiness.unwrap_or_default() < -aversion
             && self.has_influence(link, primary)
-            && self[dependent].scores.iter().filter(|&(_, score)| score >= Score::ZERO).count() == 1
+            && self[dependent].assignment.scores.iter().filter(|&(_, score)| score >= Score::ZERO).count()
+                == 1
     }
 
     fn best_score_near(&self, Source { resource, link, .. }: Source, node: NodeId) -> Score {
@@ -184,8 +188,14 @@ impl<'a> Assigner<'_, 'a> {
                 && self[parent].children[0] != resource
         });
         let score = |node: NodeId| {
-            let of_group = group.and_then(|group| self[group].scores.get(node)).unwrap_or_default();
-            self[resource].scores.get(node).filter(|_| self[node].is_available()).map(|own| own + of_group)
+            let of_group =
+                group.and_then(|group| self[group].assignment.scores.get(node)).unwrap_or_default();
+            self[resource]
+                .assignment
+                .scores
+                .get(node)
+                .filter(|_| self[node].is_available())
+                .map(|own| own + of_group)
         };
         let best = match attribute {
             None => score(node),

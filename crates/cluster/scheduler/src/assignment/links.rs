@@ -42,9 +42,9 @@ impl<'a> Assigner<'_, 'a> {
         for resource in self.resource_ids() {
             let mut primaries = self.inherited(resource, &as_dependent, <[_]>::first);
             primaries.extend(self.past_unmanaged_member(resource, &as_dependent));
-            self[resource].primaries = self.by_importance(primaries, |own| own.primary);
+            self[resource].preferences.primaries = self.by_importance(primaries, |own| own.primary);
             let dependents = self.inherited(resource, &as_primary, <[_]>::last);
-            self[resource].dependents = self.by_importance(dependents, |own| own.dependent);
+            self[resource].preferences.dependents = self.by_importance(dependents, |own| own.dependent);
         }
     }
 
@@ -85,7 +85,7 @@ impl<'a> Assigner<'_, 'a> {
             let mut earlier = self[group].children.iter().take_while(|&&own| own != member);
             self[group].is_group()
                 && !as_dependent[group.0].is_empty()
-                && earlier.any(|&own| !self[own].is_managed)
+                && earlier.any(|&own| !self[own].state.is_managed)
         };
         let links =
             self[member].parent.filter(is_detached).into_iter().flat_map(|group| &as_dependent[group.0]);
@@ -110,7 +110,7 @@ impl<'a> Assigner<'_, 'a> {
             attribute: None,
             has_influence,
         };
-        if let Some(container) = self[resource].container.filter(|_| self[resource].is_managed) {
+        if let Some(container) = self[resource].container.filter(|_| self[resource].state.is_managed) {
             self.colocations.push(implied(resource, container, true));
         }
         if matches!(self[resource].kind, Kind::Group(group) if group.is_colocated) {
@@ -126,7 +126,12 @@ impl<'a> Assigner<'_, 'a> {
 /// Higher priorities come first, then promotable clones, clones, groups and primitives.
 fn importance<'r>(resource: &'r Resource<'_>) -> (Reverse<(Score, bool, bool, bool)>, &'r str) {
     (
-        Reverse((resource.priority, resource.is_promotable(), resource.is_clone(), resource.is_group())),
+        Reverse((
+            resource.preferences.priority,
+            resource.is_promotable(),
+            resource.is_clone(),
+            resource.is_group(),
+        )),
         &resource.id,
     )
 }

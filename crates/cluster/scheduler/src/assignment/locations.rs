@@ -47,8 +47,10 @@ impl<'a> Assigner<'_, 'a> {
         for member in self.family(resource) {
             match location.discovery {
                 Discovery::Always => {}
-                Discovery::Never => self[member].undiscovered_on.extend(nodes()),
-                Discovery::Exclusive => self[member].exclusive_to.get_or_insert_default().extend(nodes()),
+                Discovery::Never => self[member].preferences.undiscovered_on.extend(nodes()),
+                Discovery::Exclusive => {
+                    self[member].preferences.exclusive_to.get_or_insert_default().extend(nodes())
+                }
             }
         }
     }
@@ -120,10 +122,10 @@ impl<'a> Assigner<'_, 'a> {
     fn apply_stickiness(&mut self, primitive: ResourceId) {
         let own = &self[primitive];
         let stickiness = own.options.stickiness.unwrap_or(Score::new(own.instance.is_some().into()));
-        if let [node] = own.running_on[..]
-            && own.is_managed
+        if let [node] = own.state.running_on[..]
+            && own.state.is_managed
             && stickiness > Score::ZERO
-            && own.scores.get(node).is_some()
+            && own.assignment.scores.get(node).is_some()
         {
             self.add_score(primitive, node, stickiness, Cause::Stickiness);
         }
@@ -133,22 +135,24 @@ impl<'a> Assigner<'_, 'a> {
         let own = &self[primitive];
         let threshold = own.options.migration_threshold;
         if threshold <= Score::ZERO
-            || own.is_failure_ignored
-            || own.demands.contains(&Demand::ClearFailures(node))
+            || own.state.is_failure_ignored
+            || own.state.demands.contains(&Demand::ClearFailures(node))
         {
             return;
         }
         let contents = own.contents.iter().map(|&content| self.fail_count(content, node));
         let count = contents.fold(self.fail_count(primitive, node), |sum, count| sum + count);
         let scope = self.with_equals(primitive);
-        if count >= threshold && self[scope].scores.get(node) != Some(Score::MINUS_INFINITY) {
+        if count >= threshold && self[scope].assignment.scores.get(node) != Some(Score::MINUS_INFINITY) {
             self.ban(scope, node, Cause::Threshold(primitive, count));
         }
     }
 
     fn apply_exclusive_discovery(&mut self, resource: ResourceId) {
         for node in self.node_ids() {
-            if self[resource].scores.get(node).is_some() && self.is_outside_exclusive_nodes(resource, node) {
+            if self[resource].assignment.scores.get(node).is_some()
+                && self.is_outside_exclusive_nodes(resource, node)
+            {
                 self.add_own_score(resource, node, Score::MINUS_INFINITY, Cause::ExclusiveDiscovery);
             }
         }
@@ -157,6 +161,6 @@ impl<'a> Assigner<'_, 'a> {
 
 impl Cluster<'_> {
     pub fn is_outside_exclusive_nodes(&self, resource: ResourceId, node: NodeId) -> bool {
-        self[resource].exclusive_to.as_ref().is_some_and(|nodes| !nodes.contains(&node))
+        self[resource].preferences.exclusive_to.as_ref().is_some_and(|nodes| !nodes.contains(&node))
     }
 }

@@ -56,14 +56,14 @@ impl Assigner<'_, '_> {
     /// Returns the resource's node, if it has a single one. `preferred` wins among nodes with the best score.
     fn assign(&mut self, resource: ResourceId, preferred: Option<NodeId>) -> Option<NodeId> {
         if let Some(parent) = self[resource].parent
-            && self[parent].stage == Stage::Unassigned
+            && self[parent].assignment.stage == Stage::Unassigned
         {
             self.assign(parent, preferred);
         }
-        if self[resource].stage != Stage::Unassigned {
-            return self[resource].node;
+        if self[resource].assignment.stage != Stage::Unassigned {
+            return self[resource].assignment.node;
         }
-        self[resource].stage = Stage::Assigning;
+        self[resource].assignment.stage = Stage::Assigning;
         self.depth += 1;
         let node = match self[resource].kind {
             Kind::Primitive(_) | Kind::Removed(_) => self.assign_primitive(resource, preferred),
@@ -74,7 +74,7 @@ impl Assigner<'_, '_> {
             }
         };
         self.depth -= 1;
-        self[resource].stage = Stage::Assigned;
+        self[resource].assignment.stage = Stage::Assigned;
         node
     }
 
@@ -86,7 +86,7 @@ impl Assigner<'_, '_> {
                 self.assign(root, None);
             }
             self.assign(primary, None);
-        } else if self[primary].stage == Stage::Unassigned {
+        } else if self[primary].assignment.stage == Stage::Unassigned {
             let warning = format!("the cycle of colocations with {} is too long", self[primary].id);
             self.warn(warning);
         }
@@ -100,10 +100,12 @@ impl Assigner<'_, '_> {
         while let Some((root, is_expanded)) = stack.pop() {
             if is_expanded {
                 ordered.push(root);
-            } else if self[root].stage == Stage::Unassigned && !std::mem::replace(&mut is_seen[root.0], true)
+            } else if self[root].assignment.stage == Stage::Unassigned
+                && !std::mem::replace(&mut is_seen[root.0], true)
             {
                 stack.push((root, true));
-                let links = self.family(root).into_iter().flat_map(|member| &self[member].primaries);
+                let links =
+                    self.family(root).into_iter().flat_map(|member| &self[member].preferences.primaries);
                 stack.extend(links.map(|&link| (self[self.colocations[link].primary].root, false)));
             }
         }

@@ -21,22 +21,26 @@ impl<'a> Assigner<'_, 'a> {
                 let links = links.iter().copied();
                 links.filter(|&link| self.colocations[link].score.is_infinite() == is_mandatory).collect()
             };
-            let (primaries, dependents) =
-                (of_kind(&self[resource].primaries), of_kind(&self[resource].dependents));
+            let (primaries, dependents) = (
+                of_kind(&self[resource].preferences.primaries),
+                of_kind(&self[resource].preferences.dependents),
+            );
             primaries.into_iter().for_each(|link| self.follow_primary(resource, link));
             dependents.into_iter().for_each(|link| self.heed_dependent(resource, link));
         }
-        let role = self[resource].role;
-        if self[resource].next_role == Some(Role::Stopped) {
+        let role = self[resource].state.role;
+        if self[resource].assignment.next_role == Some(Role::Stopped) {
             self.ban_everywhere(resource, Cause::Stopped);
-        } else if self[resource].next_role > Some(role) && self.quorum_policy() == NoQuorumPolicy::Freeze {
-            self[resource].next_role = Some(role);
+        } else if self[resource].assignment.next_role > Some(role)
+            && self.quorum_policy() == NoQuorumPolicy::Freeze
+        {
+            self[resource].assignment.next_role = Some(role);
         }
         if self.lacks_fence_device() {
-            self[resource].is_managed = false;
+            self[resource].state.is_managed = false;
         }
-        if !self[resource].is_managed {
-            self[resource].next_role = Some(role);
+        if !self[resource].state.is_managed {
+            self[resource].assignment.next_role = Some(role);
             self.settle(resource, self.current_node(resource));
         } else if self.configuration.options.stops_all_resources {
             self.settle(resource, None);
@@ -44,33 +48,40 @@ impl<'a> Assigner<'_, 'a> {
             let roomiest = self.ban_full_nodes(resource);
             self.settle(resource, self.best_node(resource, preferred.or(roomiest)));
         }
-        self[resource].node
+        self[resource].assignment.node
     }
 
     fn follow_primary(&mut self, resource: ResourceId, link: usize) {
         let colocation = self.colocations[link];
         let is_advisory = colocation.dependent_role == Some(Role::Promoted)
             || colocation.score < Score::ZERO && !colocation.score.is_infinite();
-        let saved = is_advisory.then(|| (self[resource].scores.clone(), self[resource].notes.len()));
+        let saved = is_advisory
+            .then(|| (self[resource].assignment.scores.clone(), self[resource].assignment.notes.len()));
         self.assign_primary(colocation.primary);
         self.follow(resource, colocation.primary, link);
-        if let Some((scores, note_count)) = saved.filter(|_| !self.has_usable_node(&self[resource].scores)) {
-            self[resource].scores = scores;
-            self[resource].notes.truncate(note_count);
+        if let Some((scores, note_count)) =
+            saved.filter(|_| !self.has_usable_node(&self[resource].assignment.scores))
+        {
+            self[resource].assignment.scores = scores;
+            self[resource].assignment.notes.truncate(note_count);
         }
     }
 
     fn heed_dependent(&mut self, resource: ResourceId, link: usize) {
         let Colocation { dependent, primary, .. } = self.colocations[link];
         if self.has_influence(link, primary) {
-            let scores =
-                self.influenced(self[resource].scores.clone(), dependent, link, Influence::default());
+            let scores = self.influenced(
+                self[resource].assignment.scores.clone(),
+                dependent,
+                link,
+                Influence::default(),
+            );
             self.replace_scores(resource, scores, Cause::Dependent(link));
         }
     }
 
     fn best_node(&self, resource: ResourceId, preferred: Option<NodeId>) -> Option<NodeId> {
-        let scores = &self[resource].scores;
+        let scores = &self[resource].assignment.scores;
         let current = self.current_node(resource);
         let usable = self.node_ids().filter(|&node| scores.permits(node) && self[node].is_available());
         let best = usable.min_by(|&one, &other| self.compare_nodes(scores, one, other, current))?;
@@ -85,19 +96,19 @@ impl<'a> Assigner<'_, 'a> {
     /// Makes the assignment. Without a node, the primitive is to be stopped.
     pub(super) fn settle(&mut self, primitive: ResourceId, node: Option<NodeId>) {
         self.release(primitive);
-        self[primitive].stage = Stage::Assigned;
-        self[primitive].node = node;
+        self[primitive].assignment.stage = Stage::Assigned;
+        self[primitive].assignment.node = node;
         match node {
             Some(node) => {
                 self[node].assigned_count += 1;
                 self.change_capacity(primitive, node, -1);
             }
-            None => self[primitive].next_role = Some(Role::Stopped),
+            None => self[primitive].assignment.next_role = Some(Role::Stopped),
         }
     }
 
     pub(super) fn release(&mut self, primitive: ResourceId) {
-        if let Some(node) = self[primitive].node.take() {
+        if let Some(node) = self[primitive].assignment.node.take() {
             self[node].assigned_count -= 1;
             self.change_capacity(primitive, node, 1);
         }

@@ -16,12 +16,12 @@ impl<'a> Assigner<'_, 'a> {
     pub(super) fn prefer_promotable_nodes(&mut self, clone: ResourceId) {
         for instance in self[clone].children.clone() {
             for node in self.node_ids() {
-                if self[instance].scores.get(node).is_some() && self[node].is_available() {
+                if self[instance].assignment.scores.get(node).is_some() && self[node].is_available() {
                     let score = self.agents_score(instance, node).unwrap_or_default();
                     if score > Score::ZERO {
                         self.add_own_score(instance, node, score, Cause::PromotionScore);
                     }
-                    self[instance].priority = self[instance].priority.max(score);
+                    self[instance].preferences.priority = self[instance].preferences.priority.max(score);
                 }
             }
         }
@@ -39,16 +39,17 @@ impl<'a> Assigner<'_, 'a> {
         }
         // A score counts where the state is known. Before any probe, permanent scores count everywhere.
         let is_credible = || {
-            own.known_on.contains(&node)
-                || own.running_on.contains(&node)
-                || own.known_on.is_empty() && !own.is_active()
+            own.state.known_on.contains(&node)
+                || own.state.running_on.contains(&node)
+                || own.state.known_on.is_empty() && !own.is_active()
                 || !own.is_unique && self[node].stopped_promotables.contains(own.name)
         };
-        if !own.scores.permits(node) || !is_credible() {
+        if !own.assignment.scores.permits(node) || !is_credible() {
             return None;
         }
         let attribute = |id: &str| self[node].attribute(&["master-", id].concat());
-        let value = attribute(own.history_id.unwrap_or(&own.id)).or_else(|| attribute(own.agent_id()))?;
+        let value =
+            attribute(own.state.history_id.unwrap_or(&own.id)).or_else(|| attribute(own.agent_id()))?;
         Some(self.parse_score(value))
     }
 
@@ -60,12 +61,15 @@ impl<'a> Assigner<'_, 'a> {
         self.add_colocated_preferences(clone, &instances);
         // The clone's scores now hold the promotion scores. These must not come back by way of its primaries.
         instances.sort_by_cached_key(|&instance| {
-            let claim =
-                (self.cannot_be_demoted(instance), self[instance].promotion_score, self.role(instance));
+            let claim = (
+                self.cannot_be_demoted(instance),
+                self[instance].preferences.promotion_score,
+                self.role(instance),
+            );
             (Reverse(claim), self.rank(instance, Some(clone)))
         });
         self[clone].children.clone_from(&instances);
-        let is_managed = self[clone].is_managed;
+        let is_managed = self[clone].state.is_managed;
         let mut promoted: Vec<NodeId> = Vec::new();
         for instance in instances {
             let has_room = |&node: &NodeId| {
@@ -75,8 +79,8 @@ impl<'a> Assigner<'_, 'a> {
             let node = self.promotable_on(instance).filter(has_room);
             promoted.extend(node);
             for part in self.family(instance) {
-                self[part].next_role = match node {
-                    Some(_) => self[part].next_role.or(Some(Role::Promoted)),
+                self[part].assignment.next_role = match node {
+                    Some(_) => self[part].assignment.next_role.or(Some(Role::Promoted)),
                     None if self.location(part).is_some() => Some(Role::Unpromoted),
                     None => Some(Role::Stopped),
                 };
@@ -91,11 +95,13 @@ impl<'a> Assigner<'_, 'a> {
         match next_role {
             // Without a score from the agent, only a location can get it promoted.
             None | Some(Role::Started) => {
-                self[instance].priority = Score::ZERO;
+                self[instance].preferences.priority = Score::ZERO;
                 let score = self.agents_score(instance, node).unwrap_or(Score::new(-1));
                 self.add_priority(instance, score, Cause::PromotionScore);
             }
-            Some(Role::Stopped | Role::Unpromoted) => self[instance].priority = Score::MINUS_INFINITY,
+            Some(Role::Stopped | Role::Unpromoted) => {
+                self[instance].preferences.priority = Score::MINUS_INFINITY
+            }
             Some(Role::Promoted) => {}
         }
         for index in 0..self.promotion_locations.len() {
@@ -104,31 +110,32 @@ impl<'a> Assigner<'_, 'a> {
                 self.add_priority(instance, score, Cause::Location(id));
             }
         }
-        for link in self[instance].primaries.clone() {
+        for link in self[instance].preferences.primaries.clone() {
             self.follow(instance, self.colocations[link].primary, link);
         }
         let stays_promoted = next_role == Some(Role::Promoted);
-        self[instance].promotion_score =
-            Some(if stays_promoted { Score::INFINITY } else { self[instance].priority });
+        self[instance].preferences.promotion_score =
+            Some(if stays_promoted { Score::INFINITY } else { self[instance].preferences.priority });
     }
 
     /// Passes the candidates' scores through the clone's node scores, where colocated resources can add theirs.
     fn add_colocated_preferences(&mut self, clone: ResourceId, instances: &[ResourceId]) {
-        let is_candidate = |&instance: &ResourceId| self[instance].promotion_score >= Some(Score::ZERO);
+        let is_candidate =
+            |&instance: &ResourceId| self[instance].preferences.promotion_score >= Some(Score::ZERO);
         let candidates: Vec<(ResourceId, NodeId)> = (instances.iter().copied().filter(is_candidate))
             .filter_map(|instance| Some((instance, self.location(instance)?)))
             .collect();
         for &(instance, node) in &candidates {
-            let score = self[instance].promotion_score.unwrap_or_default();
-            self[clone].scores.add(node, score);
+            let score = self[instance].preferences.promotion_score.unwrap_or_default();
+            self[clone].assignment.scores.add(node, score);
         }
-        for link in self[clone].dependents.clone() {
+        for link in self[clone].preferences.dependents.clone() {
             let Colocation { dependent, primary_role, .. } = self.colocations[link];
             if primary_role != Some(Role::Promoted) || !self.has_influence(link, clone) {
                 continue;
             }
             let how = Influence { spares_nodes: true, excluded: Some(clone), ..Influence::default() };
-            let (before, cause) = (self[clone].scores.clone(), Cause::Dependent(link));
+            let (before, cause) = (self[clone].assignment.scores.clone(), Cause::Dependent(link));
             let after = self.influenced(before.clone(), dependent, link, how);
             for &(instance, node) in &candidates {
                 if let Some((old, new)) =
@@ -140,18 +147,21 @@ impl<'a> Assigner<'_, 'a> {
                     );
                 }
             }
-            self[clone].scores = after;
+            self[clone].assignment.scores = after;
         }
         for (instance, node) in candidates {
-            if self[instance].is_managed || self[instance].next_role != Some(Role::Promoted) {
-                self[instance].promotion_score = self[clone].scores.get(node);
+            if self[instance].state.is_managed || self[instance].assignment.next_role != Some(Role::Promoted)
+            {
+                self[instance].preferences.promotion_score = self[clone].assignment.scores.get(node);
             }
         }
     }
 
     /// One unmanaged or blocked member of a cloned group is enough.
     fn cannot_be_demoted(&self, instance: ResourceId) -> bool {
-        self.any_in(instance, |part| part.is_primitive() && !part.is_managed && part.role == Role::Promoted)
+        self.any_in(instance, |part| {
+            part.is_primitive() && !part.state.is_managed && part.state.role == Role::Promoted
+        })
     }
 
     fn promotable_on(&self, instance: ResourceId) -> Option<NodeId> {
@@ -159,14 +169,14 @@ impl<'a> Assigner<'_, 'a> {
             return self.current_node(instance);
         }
         let is_eligible = |part: ResourceId| {
-            self.location(part).is_some_and(|node| match self[part].is_managed {
-                true => self[part].priority >= Score::ZERO && self[node].is_available(),
+            self.location(part).is_some_and(|node| match self[part].state.is_managed {
+                true => self[part].preferences.priority >= Score::ZERO && self[node].is_available(),
                 false => self.role(part) == Role::Promoted,
             })
         };
         let is_frozen =
             self.quorum_policy() == NoQuorumPolicy::Freeze && self.role(instance) < Role::Promoted;
-        let is_wanted = self[instance].promotion_score >= Some(Score::ZERO) && !is_frozen;
+        let is_wanted = self[instance].preferences.promotion_score >= Some(Score::ZERO) && !is_frozen;
         self.location(instance).filter(|_| is_wanted && self.family(instance).into_iter().all(is_eligible))
     }
 }

@@ -26,7 +26,7 @@ impl<'a> Assigner<'_, 'a> {
                 node.and_then(|node| scores.get(node)).unwrap_or(Score::MINUS_INFINITY)
             };
             let everywhere: Vec<Score> = nodes.iter().map(|&node| score(Some(node))).collect();
-            Reverse((self[root].priority, score(self.current_node(root)), everywhere))
+            Reverse((self[root].preferences.priority, score(self.current_node(root)), everywhere))
         });
         self.roots = roots;
     }
@@ -46,7 +46,8 @@ impl<'a> Assigner<'_, 'a> {
         if self.configuration.options.placement_strategy == PlacementStrategy::Default {
             return None;
         }
-        let is_usable = |&node: &NodeId| self[primitive].scores.permits(node) && self[node].is_available();
+        let is_usable =
+            |&node: &NodeId| self[primitive].assignment.scores.permits(node) && self[node].is_available();
         let nodes: Vec<NodeId> = self.node_ids().filter(is_usable).collect();
         let mut needs = self.needs(&self.unassigned_companions(primitive));
         let mut roomiest: Option<NodeId> = None;
@@ -84,9 +85,12 @@ impl<'a> Assigner<'_, 'a> {
                 Kind::Group(_) => self[resource].children.first().copied().into_iter().collect(),
                 _ => Vec::new(),
             };
-            for &link in self[resource].primaries.iter().chain(&self[resource].dependents) {
+            for &link in
+                self[resource].preferences.primaries.iter().chain(&self[resource].preferences.dependents)
+            {
                 let Colocation { dependent, primary, score, .. } = self.colocations[link];
-                let other = if self[resource].primaries.contains(&link) { primary } else { dependent };
+                let other =
+                    if self[resource].preferences.primaries.contains(&link) { primary } else { dependent };
                 // What depends on a clone may run beside any instance.
                 let is_loose = self[resource].is_clone() && other == dependent && !self[other].is_clone();
                 if score == Score::INFINITY && !is_loose && self.roles_apply(dependent, primary, link) {

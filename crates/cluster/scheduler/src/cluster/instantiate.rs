@@ -8,6 +8,7 @@ use cluster_model::{
     TargetRole,
 };
 
+use super::resource::{Assignment, Preferences, State};
 use super::{Cause, Cluster, Detail, Kind, Node, Resource, ResourceId, Scores, Stage};
 
 /// The most instances that a clone gets, whatever its `clone-max`, unless there are more nodes.
@@ -55,21 +56,21 @@ impl<'a> Cluster<'a> {
             cluster.roots.push(root);
         }
         let resources: &[Resource<'a>] = &cluster.resources;
-        cluster.roots.sort_by_key(|root| Reverse(resources[root.0].priority));
+        cluster.roots.sort_by_key(|root| Reverse(resources[root.0].preferences.priority));
         cluster.link_containers();
         cluster
     }
 
     /// The number of instances that may be active.
     pub fn clone_max(&self, clone: ResourceId) -> usize {
-        self[clone].children.iter().filter(|&&instance| !self[instance].is_orphan).count()
+        self[clone].children.iter().filter(|&&instance| !self[instance].state.is_orphan).count()
     }
 
     /// Adds an instance beyond `clone-max`, to stand for one that is active nevertheless.
     pub fn add_orphan_instance(&mut self, clone: ResourceId, set: &'a CloneSet) -> ResourceId {
         let instance = self.instantiate(&set.child, Some(clone), Some(self[clone].children.len()));
         for member in self.family(instance) {
-            self[member].is_orphan = true;
+            self[member].state.is_orphan = true;
         }
         instance
     }
@@ -77,12 +78,12 @@ impl<'a> Cluster<'a> {
     pub fn add_orphan(&mut self, history: &'a ResourceHistory) -> ResourceId {
         let options = &self.configuration.orphan_options;
         let orphan = self.add(&history.id, Kind::Removed(&history.agent), options, None, None);
-        self[orphan].is_orphan = true;
+        self[orphan].state.is_orphan = true;
         self.roots.push(orphan);
         if self.configuration.options.stops_orphan_resources {
             self.ban_everywhere(orphan, Cause::Orphan);
         } else {
-            self[orphan].is_managed = false;
+            self[orphan].state.is_managed = false;
         }
         orphan
     }
@@ -155,37 +156,36 @@ impl<'a> Cluster<'a> {
             requires: Requires::Nothing,
             container: None,
             contents: Vec::new(),
-            role: Role::Stopped,
-            running_on: Vec::new(),
-            known_on: Vec::new(),
-            history_id: None,
-            is_managed: options.is_managed && !options.is_held && !is_in_maintenance,
-            is_in_maintenance,
-            is_orphan: false,
-            is_blocked: false,
-            is_failed: false,
-            is_failure_ignored: false,
-            needs_full_recovery: false,
-            is_start_pending: false,
-            pending: None,
-            allows_migration: options.allows_migration,
-            partial_migration: None,
-            failure_timeout: options.failure_timeout,
-            demands: Vec::new(),
-            scores: Scores::new(self.nodes.len(), initial),
-            notes: Vec::new(),
-            primaries: Vec::new(),
-            dependents: Vec::new(),
-            undiscovered_on: Vec::new(),
-            exclusive_to: None,
-            priority: options.priority,
-            promotion_score: None,
-            stage: Stage::Unassigned,
-            node: None,
-            next_role: None,
+            state: State {
+                role: Role::Stopped,
+                running_on: Vec::new(),
+                known_on: Vec::new(),
+                history_id: None,
+                is_managed: options.is_managed && !options.is_held && !is_in_maintenance,
+                is_in_maintenance,
+                is_orphan: false,
+                is_blocked: false,
+                is_failed: false,
+                is_failure_ignored: false,
+                needs_full_recovery: false,
+                is_start_pending: false,
+                pending: None,
+                allows_migration: options.allows_migration,
+                partial_migration: None,
+                failure_timeout: options.failure_timeout,
+                demands: Vec::new(),
+            },
+            preferences: Preferences { priority: options.priority, ..Preferences::default() },
+            assignment: Assignment {
+                scores: Scores::new(self.nodes.len(), initial),
+                notes: Vec::new(),
+                stage: Stage::Unassigned,
+                node: None,
+                next_role: None,
+            },
         });
         self[id].requires = self.requirement(&self[id]);
-        self[id].next_role = self.target_role(id);
+        self[id].assignment.next_role = self.target_role(id);
         if let Some(parent) = parent {
             self[parent].children.push(id);
         }

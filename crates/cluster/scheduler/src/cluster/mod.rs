@@ -11,7 +11,7 @@ use std::ops::{Index, IndexMut};
 use cluster_model::{Configuration, NoQuorumPolicy, OperationRecord, ResourceHistory, Role, Score, Status};
 
 pub use node::{FailureTally, Node, NodeId};
-pub use resource::{Demand, Kind, Resource, ResourceId, Stage};
+pub use resource::{Demand, Kind, Resource, ResourceId, Stage, State};
 pub use scores::{Cause, Note, Scores, difference};
 
 /// Which changes of a score are remembered with their cause.
@@ -123,13 +123,13 @@ impl<'a> Cluster<'a> {
     /// The highest current role of its primitives.
     pub fn role(&self, resource: ResourceId) -> Role {
         let roles = self[resource].children.iter().map(|&child| self.role(child));
-        roles.max().unwrap_or(self[resource].role)
+        roles.max().unwrap_or(self[resource].state.role)
     }
 
     /// The highest next role of its primitives.
     pub fn next_role(&self, resource: ResourceId) -> Option<Role> {
         let roles = self[resource].children.iter().map(|&child| self.next_role(child));
-        roles.max().unwrap_or(self[resource].next_role)
+        roles.max().unwrap_or(self[resource].assignment.next_role)
     }
 
     /// The node to which it is assigned, unless its primitives are assigned to several.
@@ -138,26 +138,26 @@ impl<'a> Cluster<'a> {
         let mut nodes = own.children.iter().filter_map(|&child| self.location(child));
         match nodes.next() {
             Some(first) => nodes.all(|node| node == first).then_some(first),
-            None => own.node,
+            None => own.assignment.node,
         }
     }
 
     /// The node that counts as its present one, even if it is active on several.
     pub fn current_node(&self, resource: ResourceId) -> Option<NodeId> {
         let own = &self[resource];
-        let mut nodes = own.running_on.iter().copied();
-        let preferred = match own.partial_migration {
+        let mut nodes = own.state.running_on.iter().copied();
+        let preferred = match own.state.partial_migration {
             Some((source, _)) => nodes.find(|&node| node == source),
             None if own.needs_fencing() => None,
             None => nodes.find(|&node| self[node].is_clean()),
         };
-        preferred.or(own.running_on.first().copied())
+        preferred.or(own.state.running_on.first().copied())
     }
 
     /// A resource that needs no fencing does not count as active on a lost node.
     pub fn is_multiply_active(&self, resource: ResourceId) -> bool {
         let own = &self[resource];
-        own.running_on.iter().filter(|&&node| own.needs_fencing() || self[node].is_clean()).count() > 1
+        own.state.running_on.iter().filter(|&&node| own.needs_fencing() || self[node].is_clean()).count() > 1
     }
 
     /// The policy that is in force. With quorum there is none.

@@ -1,6 +1,5 @@
 //! A resource, or an instance of one, in the working model.
 
-use std::mem::swap;
 use std::time::Duration;
 
 use cluster_model::{Agent, CloneSet, Group, Operation, Primitive, Requires, ResourceOptions, Role, Score};
@@ -39,6 +38,7 @@ pub enum Demand {
     Unlock(NodeId),
 }
 
+/// The plain fields are fixed when the resource is instantiated. Each of the last three belongs to one phase.
 pub struct Resource<'a> {
     /// With the suffix `:N` inside a clone.
     pub id: String,
@@ -57,12 +57,19 @@ pub struct Resource<'a> {
     pub container: Option<ResourceId>,
     /// The resources whose container it is.
     pub contents: Vec<ResourceId>,
+    pub state: State<'a>,
+    pub preferences: Preferences,
+    pub assignment: Assignment<'a>,
+}
 
+/// What the status phase finds out, starting from the configured options. Three fields can change later.
+pub struct State<'a> {
     pub role: Role,
     pub running_on: Vec<NodeId>,
     pub known_on: Vec<NodeId>,
     /// The id under which its history was found.
     pub history_id: Option<&'a str>,
+    /// The assignment can still clear it.
     pub is_managed: bool,
     pub is_in_maintenance: bool,
     pub is_orphan: bool,
@@ -71,16 +78,20 @@ pub struct Resource<'a> {
     pub is_failure_ignored: bool,
     /// Recovery needs a stop; a demotion is not enough.
     pub needs_full_recovery: bool,
+    /// The actions phase also sets it, for a changed definition.
     pub is_start_pending: bool,
     pub pending: Option<(&'a str, NodeId)>,
     pub allows_migration: bool,
-    /// The source and the target of a migration of which only `migrate_to` has run.
+    /// The source and the target of a migration of which only `migrate_to` has run. The actions phase clears it if
+    /// the migration cannot continue.
     pub partial_migration: Option<(NodeId, NodeId)>,
     pub failure_timeout: Duration,
     pub demands: Vec<Demand>,
+}
 
-    pub scores: Scores,
-    pub notes: Vec<Note<'a>>,
+/// What the assignment phase derives from constraints and promotion scores. No other phase changes it.
+#[derive(Default)]
+pub struct Preferences {
     /// Indices of the colocations in which it counts as the dependent.
     pub primaries: Vec<usize>,
     /// Indices of the colocations in which it counts as the primary.
@@ -93,10 +104,30 @@ pub struct Resource<'a> {
     pub priority: Score,
     /// The preference for promotion, including that of colocated resources.
     pub promotion_score: Option<Score>,
+}
+
+/// The decision of the assignment phase, and its reasons. Before that, the status phase can ban nodes and limit the
+/// role. Afterwards, the role is only completed, or withdrawn from an instance that lacks an interleaved partner.
+pub struct Assignment<'a> {
+    pub scores: Scores,
+    pub notes: Vec<Note<'a>>,
     pub stage: Stage,
     pub node: Option<NodeId>,
     /// `None` while nothing restricts it.
     pub next_role: Option<Role>,
+}
+
+impl State<'_> {
+    pub fn demand(&mut self, demand: Demand) {
+        if !self.demands.contains(&demand) {
+            self.demands.push(demand);
+        }
+    }
+
+    pub fn block(&mut self) {
+        self.is_managed = false;
+        self.is_blocked = true;
+    }
 }
 
 impl<'a> Resource<'a> {
@@ -151,7 +182,7 @@ impl<'a> Resource<'a> {
     }
 
     pub fn is_active(&self) -> bool {
-        !self.running_on.is_empty()
+        !self.state.running_on.is_empty()
     }
 
     /// The id by which nodes know it.
@@ -168,24 +199,5 @@ impl<'a> Resource<'a> {
     pub fn operation(&self, name: &str, interval_ms: u64) -> Option<&'a Operation> {
         let interval = Duration::from_millis(interval_ms);
         self.operations().find(|operation| operation.interval == interval && operation.name == name)
-    }
-
-    pub fn demand(&mut self, demand: Demand) {
-        if !self.demands.contains(&demand) {
-            self.demands.push(demand);
-        }
-    }
-
-    pub fn swap_assignment(&mut self, other: &mut Self) {
-        swap(&mut self.stage, &mut other.stage);
-        swap(&mut self.node, &mut other.node);
-        swap(&mut self.next_role, &mut other.next_role);
-        swap(&mut self.scores, &mut other.scores);
-        swap(&mut self.notes, &mut other.notes);
-    }
-
-    pub fn block(&mut self) {
-        self.is_managed = false;
-        self.is_blocked = true;
     }
 }

@@ -82,14 +82,14 @@ pub fn difference(old: Score, new: Score) -> Score {
 impl<'a> Cluster<'a> {
     pub fn note(&mut self, resource: ResourceId, note: Note<'a>) {
         if note.score < Score::ZERO || self.detail == Detail::AllScores && note.score > Score::ZERO {
-            self[resource].notes.push(note);
+            self[resource].assignment.notes.push(note);
         }
     }
 
     /// Adds to the score of this resource alone.
     pub fn add_own_score(&mut self, resource: ResourceId, node: NodeId, score: Score, cause: Cause<'a>) {
-        let is_banned = self[resource].scores.get(node) == Some(Score::MINUS_INFINITY);
-        self[resource].scores.add(node, score);
+        let is_banned = self[resource].assignment.scores.get(node) == Some(Score::MINUS_INFINITY);
+        self[resource].assignment.scores.add(node, score);
         if !is_banned || self.detail == Detail::AllScores {
             self.note(resource, Note { node, score, is_for_promotion: false, cause });
         }
@@ -116,7 +116,7 @@ impl<'a> Cluster<'a> {
     /// Replaces the resource's scores, and notes the differences.
     pub fn replace_scores(&mut self, resource: ResourceId, scores: Scores, cause: Cause<'a>) {
         for (node, new) in scores.iter() {
-            let old = self[resource].scores.get(node).unwrap_or_default();
+            let old = self[resource].assignment.scores.get(node).unwrap_or_default();
             if new != old {
                 self.note(
                     resource,
@@ -124,7 +124,7 @@ impl<'a> Cluster<'a> {
                 );
             }
         }
-        self[resource].scores = scores;
+        self[resource].assignment.scores = scores;
     }
 
     pub fn has_usable_node(&self, scores: &Scores) -> bool {

@@ -132,11 +132,13 @@ impl<'a> Propagation<'_, 'a> {
             !is_runnable && node.is_some_and(|node| cluster[node].is_online)
         };
         let is_stuck = |&own: &ResourceId| {
-            cluster[own].is_blocked
-                || cluster[own].is_managed && self.plan.all(own, Task::Do(step)).any(|own| is_prevented(&own))
+            cluster[own].state.is_blocked
+                || cluster[own].state.is_managed
+                    && self.plan.all(own, Task::Do(step)).any(|own| is_prevented(&own))
         };
-        let blocked = dependents.filter(is_stuck).map(|own| &cluster[own]).filter(|own| own.role >= lowest);
-        let nodes: Vec<NodeId> = blocked.flat_map(|own| own.running_on.iter().copied()).collect();
+        let blocked =
+            dependents.filter(is_stuck).map(|own| &cluster[own]).filter(|own| own.state.role >= lowest);
+        let nodes: Vec<NodeId> = blocked.flat_map(|own| own.state.running_on.iter().copied()).collect();
         if nodes.is_empty() {
             return;
         }
@@ -195,18 +197,20 @@ impl<'a> Propagation<'_, 'a> {
     /// The instance of `clone` that is now active on the same node.
     fn present_partner(&self, instance: ResourceId, clone: ResourceId) -> Option<ResourceId> {
         let cluster = &self.plan.cluster;
-        let [node] = cluster[instance].running_on[..] else { return cluster.partner(instance, clone, None) };
+        let [node] = cluster[instance].state.running_on[..] else {
+            return cluster.partner(instance, clone, None);
+        };
         let mut candidates = cluster[clone].children.iter().copied();
         candidates.find(|&other| {
-            cluster[other].running_on == [node] && !cluster.any_in(other, |own| own.is_blocked)
+            cluster[other].state.running_on == [node] && !cluster.any_in(other, |own| own.state.is_blocked)
         })
     }
 
     /// Takes an instance's node away, because no instance of the clone that it needs will run there.
     fn withdraw(&mut self, instance: ResourceId, needed: ResourceId) {
         for primitive in self.plan.cluster.primitives(instance) {
-            let Some(node) = self.plan.cluster[primitive].node.take() else { continue };
-            self.plan.cluster[primitive].next_role = Some(Role::Stopped);
+            let Some(node) = self.plan.cluster[primitive].assignment.node.take() else { continue };
+            self.plan.cluster[primitive].assignment.next_role = Some(Role::Stopped);
             self.plan.cluster.ban(primitive, node, Cause::NoPartner(needed));
             for action in self.plan.actions_of(primitive).to_vec() {
                 match self.plan[action].task {

@@ -16,7 +16,7 @@ impl<'a> Plan<'a> {
         match self.cluster[resource].kind {
             Kind::Group(group) => self.order_group(resource, group),
             Kind::Clone(set) => self.order_clone(resource, set),
-            _ if self.cluster[resource].is_managed => self.order_primitive(resource),
+            _ if self.cluster[resource].state.is_managed => self.order_primitive(resource),
             _ => {}
         }
     }
@@ -26,13 +26,14 @@ impl<'a> Plan<'a> {
     }
 
     fn order_primitive(&mut self, id: ResourceId) {
-        let Resource { role, node, container, requires, .. } = self.cluster[id];
+        let Resource { container, requires, .. } = self.cluster[id];
+        let (role, node) = (self.cluster[id].state.role, self.cluster[id].assignment.node);
         self.order_own(id, STOP, START, Link::SEQUENCE | Link::REQUIRES_THEN | Link::RESTART);
         if self.cluster.root(id).is_promotable() || role == Role::Promoted {
             self.order_own(id, DEMOTE, STOP, Link::DEMOTE_FIRST);
             self.order_own(id, START, PROMOTE, Link::NEEDS_FIRST);
             // Pacemaker leaves this promotion to the next transition, and its dependents active in the meantime.
-            if self.cluster[id].next_role == Some(Role::Promoted) {
+            if self.cluster[id].assignment.next_role == Some(Role::Promoted) {
                 self.order_own(id, DEMOTE, PROMOTE, Link::REQUIRES_THEN);
             }
         }
@@ -44,7 +45,7 @@ impl<'a> Plan<'a> {
         if uses_capacity
             && self.cluster.configuration.options.placement_strategy != PlacementStrategy::Default
         {
-            for node in self.cluster[id].running_on.clone() {
+            for node in self.cluster[id].state.running_on.clone() {
                 let freed = self.capacity_freed(node);
                 self.order((id, STOP), freed, Link::CAPACITY | Link::SAME_NODE);
             }

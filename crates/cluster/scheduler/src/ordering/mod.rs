@@ -104,10 +104,10 @@ impl<'a> Plan<'a> {
     ) {
         let is_related =
             first == then || self.cluster.is_inside(first, then) || self.cluster.is_inside(then, first);
-        if !self.cluster[then].allows_migration || is_related {
+        if !self.cluster[then].state.allows_migration || is_related {
             return;
         }
-        let does_first_migrate = self.cluster[first].allows_migration;
+        let does_first_migrate = self.cluster[first].state.allows_migration;
         let link = match (first_task, then_task) {
             (START, START) | (STOP, STOP) if does_first_migrate => {
                 Link::SEQUENCE | Link::UNLESS_FIRST_MIGRATES
@@ -119,7 +119,7 @@ impl<'a> Plan<'a> {
             self.order((first, Task::MigrateFrom), (then, Task::MigrateTo), Link::SEQUENCE);
         }
         self.order((first, first_task), (then, Task::MigrateTo), link);
-        if then_task == STOP && self.cluster[then].partial_migration.is_some() {
+        if then_task == STOP && self.cluster[then].state.partial_migration.is_some() {
             self.order((first, first_task), (then, Task::MigrateFrom), link);
         }
     }
@@ -175,7 +175,7 @@ impl<'a> Plan<'a> {
                 continue;
             };
             let failed =
-                self.cluster.primitives(clone).into_iter().filter(|&own| self.cluster[own].is_failed);
+                self.cluster.primitives(clone).into_iter().filter(|&own| self.cluster[own].state.is_failed);
             for stop in failed.flat_map(|own| self.all(own, STOP)).collect::<Vec<ActionId>>() {
                 self.connect(first, stop, Link::SEQUENCE);
             }

@@ -160,7 +160,7 @@ impl<'a> Propagation<'_, 'a> {
         let own = &self.plan[action];
         own.task == STOP
             && !own.is_runnable
-            && own.resource.is_some_and(|id| self.plan.cluster[id].is_blocked)
+            && own.resource.is_some_and(|id| self.plan.cluster[id].state.is_blocked)
     }
 
     /// Applies one meaning to the two actions themselves.
@@ -178,13 +178,15 @@ impl<'a> Propagation<'_, 'a> {
             Link::INVERSE if is_required && !is_migratable && !self.is_collective(first) => {
                 self.prevent_migration(first, then)
             }
-            Link::DEMOTE_FIRST if is_required && owner.is_some_and(|own| own.role == Role::Promoted) => {
+            Link::DEMOTE_FIRST
+                if is_required && owner.is_some_and(|own| own.state.role == Role::Promoted) =>
+            {
                 self.require(first, Some(then));
             }
             Link::RESTART => {
                 let must_stop = !is_runnable
                     && resource == self.plan[first].resource
-                    && owner.is_some_and(|own| own.is_managed);
+                    && owner.is_some_and(|own| own.state.is_managed);
                 if is_required || must_stop {
                     self.apply_restart(first, then);
                 }
@@ -228,7 +230,7 @@ impl<'a> Propagation<'_, 'a> {
             STOP => self.plan.cluster.role(resource) == Role::Stopped,
             START => {
                 !own.is_required
-                    && own.node.is_some_and(|node| self.plan.cluster[resource].running_on == [node])
+                    && own.node.is_some_and(|node| self.plan.cluster[resource].state.running_on == [node])
             }
             _ => false,
         })
@@ -244,7 +246,7 @@ impl<'a> Propagation<'_, 'a> {
         let is_blocked = |&child: &ResourceId| {
             self.plan.find(child, task, None).is_some_and(|own| !self.plan[own].is_runnable)
         };
-        if root.dependents.is_empty() {
+        if root.preferences.dependents.is_empty() {
             return;
         }
         let is_blocked_everywhere = root.children.iter().all(is_blocked);
@@ -253,7 +255,7 @@ impl<'a> Propagation<'_, 'a> {
         let is_vacant = |node: &NodeId| {
             root.children.iter().all(|&child| {
                 let is_arriving = cluster.location(child) == Some(*node) && !is_blocked(&child);
-                !is_arriving && !cluster[child].running_on.contains(node)
+                !is_arriving && !cluster[child].state.running_on.contains(node)
             })
         };
         let vacant =
@@ -261,7 +263,7 @@ impl<'a> Propagation<'_, 'a> {
         if !is_blocked_everywhere && vacant.is_none() {
             return;
         }
-        for link in root.dependents.clone() {
+        for link in root.preferences.dependents.clone() {
             let Colocation { dependent, dependent_role, primary_role, score, .. } =
                 self.plan.cluster.colocations[link];
             if score < Score::INFINITY || task == PROMOTE && primary_role != Some(Role::Promoted) {

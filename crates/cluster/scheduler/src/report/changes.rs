@@ -63,16 +63,16 @@ pub fn summary(changes: &[Change]) -> Vec<String> {
 }
 
 fn current_role(resource: &Resource<'_>) -> Role {
-    if resource.is_active() { resource.role.max(Role::Started) } else { resource.role }
+    if resource.is_active() { resource.state.role.max(Role::Started) } else { resource.state.role }
 }
 
 fn lines(plan: &Plan<'_>, id: ResourceId) -> Vec<Line> {
     let own = &plan.cluster[id];
-    let (from, to) = (plan.cluster.current_node(id), own.node);
-    if !own.is_managed || from.is_none() && (to.is_none() || own.is_orphan) {
+    let (from, to) = (plan.cluster.current_node(id), own.assignment.node);
+    if !own.state.is_managed || from.is_none() && (to.is_none() || own.state.is_orphan) {
         return Vec::new();
     }
-    let (role, next_role) = (current_role(own), own.next_role.unwrap_or(Role::Stopped));
+    let (role, next_role) = (current_role(own), own.assignment.next_role.unwrap_or(Role::Stopped));
     let required = |action: Option<ActionId>| action.filter(|&action| plan[action].is_required);
     let [start, promote, demote] = [START, PROMOTE, DEMOTE].map(|task| {
         plan.all(id, task).find(|&own| to.is_none() || plan[own].node.is_none() || plan[own].node == to)
@@ -97,17 +97,18 @@ fn lines(plan: &Plan<'_>, id: ResourceId) -> Vec<Line> {
             }
             None => return Vec::new(),
             Some(_) if cannot_start => stop_line(from, stop),
-            Some(_) if moves => line(if own.is_failed { "Recover" } else { "Move" }, stop),
-            Some(_) if own.is_failed => Line { to: None, ..line("Recover", stop) },
+            Some(_) if moves => line(if own.state.is_failed { "Recover" } else { "Move" }, stop),
+            Some(_) if own.state.is_failed => Line { to: None, ..line("Recover", stop) },
             Some(_) => line("Restart", start),
         }
     } else if stop.is_some() && (next_role == Role::Stopped || cannot_start) {
         return own
+            .state
             .running_on
             .iter()
             .map(|&node| stop_line(Some(node), plan.find(id, STOP, Some(node))))
             .collect();
-    } else if stop.is_some() && own.is_failed && own.needs_full_recovery {
+    } else if stop.is_some() && own.state.is_failed && own.state.needs_full_recovery {
         Line { cause: start.or(stop), ..line("Recover", stop) }
     } else if moves {
         line("Move", stop)
@@ -129,7 +130,7 @@ fn lines(plan: &Plan<'_>, id: ResourceId) -> Vec<Line> {
 
 fn describe(plan: &Plan<'_>, id: ResourceId, line: Line) -> Option<Change> {
     let own = &plan.cluster[id];
-    let (role, next_role) = (current_role(own), own.next_role.unwrap_or(Role::Stopped));
+    let (role, next_role) = (current_role(own), own.assignment.next_role.unwrap_or(Role::Stopped));
     let shows_roles = role > Role::Started || next_role > Role::Unpromoted;
     let name = |node: Option<NodeId>| node.map(|node| plan.cluster[node].name);
     let stays = line.to.is_none() || line.from == line.to && role == next_role;

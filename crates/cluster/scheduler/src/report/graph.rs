@@ -149,7 +149,7 @@ fn is_wanted(plan: &Plan<'_>, action: &actions::Action<'_>) -> bool {
 
 /// An unmanaged group or clone may have managed primitives, which its milestones order.
 fn is_unmanaged(plan: &Plan<'_>, action: &actions::Action<'_>) -> bool {
-    action.resource.is_some_and(|own| plan.cluster[own].is_primitive() && !plan.cluster[own].is_managed)
+    action.resource.is_some_and(|own| plan.cluster[own].is_primitive() && !plan.cluster[own].state.is_managed)
 }
 
 /// Whether `then` must wait. If `first` is not wanted, it then waits for ever.
@@ -255,10 +255,10 @@ fn fence_delay(cluster: &Cluster<'_>, target: NodeId) -> Duration {
         return Duration::ZERO;
     }
     let mut priorities: Vec<i64> = vec![0; cluster.nodes.len()];
-    for resource in cluster.resources.iter().filter(|own| own.is_primitive() && !own.is_failed) {
+    for resource in cluster.resources.iter().filter(|own| own.is_primitive() && !own.state.is_failed) {
         let priority: i64 = resource.options.priority.value().into();
-        for node in resource.running_on.iter().filter(|_| priority != 0) {
-            priorities[node.0] += priority + i64::from(resource.role == Role::Promoted);
+        for node in resource.state.running_on.iter().filter(|_| priority != 0) {
+            priorities[node.0] += priority + i64::from(resource.state.role == Role::Promoted);
         }
     }
     let own = priorities[target.0];

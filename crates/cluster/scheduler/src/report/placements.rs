@@ -13,8 +13,8 @@ pub fn list(plan: &Plan<'_>, graph: &Graph, primitives: &[ResourceId]) -> Vec<Pl
     let placement = |&id: &ResourceId| Placement {
         resource: cluster[id].id.clone(),
         name: cluster[id].name.to_owned(),
-        node: cluster[id].node.map(|node| cluster[node].name.to_owned()),
-        role: cluster[id].next_role.unwrap_or(Role::Stopped),
+        node: cluster[id].assignment.node.map(|node| cluster[node].name.to_owned()),
+        role: cluster[id].assignment.next_role.unwrap_or(Role::Stopped),
         obstacle: obstacle(plan, graph, id),
         contributions: if cluster.detail == Detail::AllScores {
             contributions(cluster, id)
@@ -22,7 +22,7 @@ pub fn list(plan: &Plan<'_>, graph: &Graph, primitives: &[ResourceId]) -> Vec<Pl
             Vec::new()
         },
     };
-    let is_gone = |id: ResourceId| cluster[id].is_orphan && !cluster[id].is_active();
+    let is_gone = |id: ResourceId| cluster[id].state.is_orphan && !cluster[id].is_active();
     primitives.iter().filter(|&&id| !is_gone(id)).map(placement).collect()
 }
 
@@ -37,8 +37,10 @@ pub fn scores(cluster: &Cluster<'_>, primitives: &[ResourceId]) -> Vec<NodeScore
         is_for_promotion,
     };
     let mut scores: Vec<NodeScore> = Vec::new();
-    for &id in primitives.iter().filter(|&&id| !cluster[id].is_orphan) {
-        scores.extend(cluster[id].scores.iter().map(|(node, score)| entry(id, Some(node), score, false)));
+    for &id in primitives.iter().filter(|&&id| !cluster[id].state.is_orphan) {
+        scores.extend(
+            cluster[id].assignment.scores.iter().map(|(node, score)| entry(id, Some(node), score, false)),
+        );
     }
     for &id in cluster
         .roots
@@ -46,15 +48,20 @@ pub fn scores(cluster: &Cluster<'_>, primitives: &[ResourceId]) -> Vec<NodeScore
         .filter(|&&root| cluster[root].is_promotable())
         .flat_map(|&root| &cluster[root].children)
     {
-        scores.push(entry(id, cluster.location(id), cluster[id].promotion_score.unwrap_or_default(), true));
+        scores.push(entry(
+            id,
+            cluster.location(id),
+            cluster[id].preferences.promotion_score.unwrap_or_default(),
+            true,
+        ));
     }
     scores
 }
 
 /// The instance that contains the primitive, if that is a group, decides on its promotion.
 fn notes<'c, 'a>(cluster: &'c Cluster<'a>, id: ResourceId) -> impl Iterator<Item = &'c Note<'a>> {
-    let outer = cluster[id].parent.into_iter().flat_map(|parent| &cluster[parent].notes);
-    cluster[id].notes.iter().chain(outer.filter(|note| note.is_for_promotion))
+    let outer = cluster[id].parent.into_iter().flat_map(|parent| &cluster[parent].assignment.notes);
+    cluster[id].assignment.notes.iter().chain(outer.filter(|note| note.is_for_promotion))
 }
 
 fn contributions(cluster: &Cluster<'_>, id: ResourceId) -> Vec<Contribution> {
@@ -79,7 +86,7 @@ fn contributions(cluster: &Cluster<'_>, id: ResourceId) -> Vec<Contribution> {
 
 /// Why the node is out of the question, whatever its score.
 fn exclusion(cluster: &Cluster<'_>, id: ResourceId, node: NodeId) -> Option<&'static str> {
-    let is_opted_in = cluster[id].scores.get(node).is_some();
+    let is_opted_in = cluster[id].assignment.scores.get(node).is_some();
     node_state(&cluster[node])
         .or((!is_opted_in).then_some("no location allows it there, and symmetric-cluster is false"))
 }
@@ -87,34 +94,35 @@ fn exclusion(cluster: &Cluster<'_>, id: ResourceId, node: NodeId) -> Option<&'st
 fn obstacle(plan: &Plan<'_>, graph: &Graph, id: ResourceId) -> Option<String> {
     let cluster = &plan.cluster;
     let own = &cluster[id];
-    if own.node.is_none() {
+    if own.assignment.node.is_none() {
         return Some(why_unassigned(cluster, id));
     }
     let blockage = |task: Task<'static>, is_needed: bool| {
-        let action = plan.find(id, task, own.node)?;
+        let action = plan.find(id, task, own.assignment.node)?;
         ((is_needed || plan[action].is_required) && !graph.contains(action))
             .then(|| why_blocked(plan, graph, action))
     };
-    if !own.is_managed {
-        return own.is_blocked.then(|| why_unmanaged(cluster, own).to_owned());
+    if !own.state.is_managed {
+        return own.state.is_blocked.then(|| why_unmanaged(cluster, own).to_owned());
     }
-    blockage(START, !own.is_active()).or_else(|| match own.next_role {
-        Some(Role::Promoted) => {
-            blockage(PROMOTE, own.role < Role::Promoted).map(|text| format!("it is not promoted: {text}"))
-        }
+    blockage(START, !own.is_active()).or_else(|| match own.assignment.next_role {
+        Some(Role::Promoted) => blockage(PROMOTE, own.state.role < Role::Promoted)
+            .map(|text| format!("it is not promoted: {text}")),
         _ => why_unpromoted(cluster, id).map(|text| format!("it is not promoted: {text}")),
     })
 }
 
 fn why_unmanaged(cluster: &Cluster<'_>, own: &Resource<'_>) -> &'static str {
     match () {
-        () if own.is_blocked && own.is_failed => "it is blocked after a failure, until that is cleaned up",
-        () if own.is_blocked => {
+        () if own.state.is_blocked && own.state.is_failed => {
+            "it is blocked after a failure, until that is cleaned up"
+        }
+        () if own.state.is_blocked => {
             "it is blocked, because a resource is active on several nodes (multiple-active=block)"
         }
         () if own.options.is_held => "it is left as it is, because an unsupported setting affects it",
         () if cluster.configuration.options.is_in_maintenance => "the cluster is in maintenance-mode",
-        () if own.is_in_maintenance => "it is in maintenance",
+        () if own.state.is_in_maintenance => "it is in maintenance",
         () if cluster.lacks_fence_device() => "stonith-enabled is true, but no fence device is configured",
         () => "it is unmanaged (is-managed=false)",
     }
@@ -124,13 +132,13 @@ fn why_unassigned(cluster: &Cluster<'_>, id: ResourceId) -> String {
     let own = &cluster[id];
     if own.options.target_role == TargetRole::Stopped {
         return "its target-role is Stopped".to_owned();
-    } else if !own.is_managed {
+    } else if !own.state.is_managed {
         return why_unmanaged(cluster, own).to_owned();
     } else if cluster.configuration.options.stops_all_resources {
         return "stop-all-resources is true".to_owned();
     }
     let mut worst: Vec<Option<&Note<'_>>> = vec![None; cluster.nodes.len()];
-    for note in own.notes.iter().filter(|note| !note.is_for_promotion) {
+    for note in own.assignment.notes.iter().filter(|note| !note.is_for_promotion) {
         if note.score < worst[note.node.0].map_or(Score::ZERO, |earlier| earlier.score) {
             worst[note.node.0] = Some(note);
         }
@@ -197,7 +205,7 @@ fn why_unpromoted(cluster: &Cluster<'_>, id: ResourceId) -> Option<String> {
         }
         Some(note) => cause(cluster, id, note),
         None if cluster.quorum_policy() != NoQuorumPolicy::Ignore => "the cluster has no quorum".to_owned(),
-        None if cluster[id].is_failed => "its promotion has failed".to_owned(),
+        None if cluster[id].state.is_failed => "its promotion has failed".to_owned(),
         None => "its node has all the promoted instances that promoted-node-max allows".to_owned(),
     })
 }

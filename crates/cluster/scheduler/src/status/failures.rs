@@ -106,21 +106,21 @@ impl<'a> Cluster<'a> {
         match recovery.response {
             Response::Ignore => {}
             Response::Demote => {
-                self[resource].is_failed = true;
-                self[resource].demand(Demand::Demote(node));
+                self[resource].state.is_failed = true;
+                self[resource].state.demand(Demand::Demote(node));
             }
-            Response::Restart if is_active => self[resource].demand(Demand::Stop(node)),
+            Response::Restart if is_active => self[resource].state.demand(Demand::Stop(node)),
             Response::Restart => {}
             Response::RestartContainer => {
-                self[resource].is_failed = true;
-                self[resource].needs_full_recovery = true;
+                self[resource].state.is_failed = true;
+                self[resource].state.needs_full_recovery = true;
                 if let Some(container) = self[resource].container {
-                    self[container].demand(Demand::Stop(node));
+                    self[container].state.demand(Demand::Stop(node));
                 }
             }
             Response::Ban => self.ban(resource, node, Cause::Failure(failure)),
-            Response::Block => self[resource].block(),
-            Response::Stop => self[resource].next_role = Some(Role::Stopped),
+            Response::Block => self[resource].state.block(),
+            Response::Stop => self[resource].assignment.next_role = Some(Role::Stopped),
             Response::Standby => {
                 self[node].is_standby = true;
                 self[node].is_standby_on_fail = true;
@@ -145,7 +145,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn expiry_s(&self, resource: ResourceId, failed_s: i64) -> Option<i64> {
-        let timeout_s: i64 = self[resource].failure_timeout.as_secs().try_into().unwrap_or(i64::MAX);
+        let timeout_s: i64 = self[resource].state.failure_timeout.as_secs().try_into().unwrap_or(i64::MAX);
         (timeout_s > 0).then(|| failed_s.saturating_add(timeout_s))
     }
 
@@ -155,7 +155,7 @@ impl<'a> Cluster<'a> {
         if let Some(expiry_s) = record.changed_s.and_then(|changed_s| self.expiry_s(resource, changed_s)) {
             let tally = self.failures(resource, node);
             if tally.count != Score::ZERO && self.is_blocking_failure(resource, record) {
-                self[resource].failure_timeout = Duration::ZERO;
+                self[resource].state.failure_timeout = Duration::ZERO;
             }
             let still_counts = self.fail_count(resource, node) != Score::ZERO;
             if still_counts
@@ -165,7 +165,7 @@ impl<'a> Cluster<'a> {
             }
             is_expired = self.now_s >= expiry_s && !still_counts;
             if is_expired && tally.count != Score::ZERO {
-                self[resource].demand(Demand::ClearFailures(node));
+                self[resource].state.demand(Demand::ClearFailures(node));
             }
         }
         let may_be_cured = record.is_last_failure && matches!(&*record.action, "start" | "monitor");
@@ -174,7 +174,7 @@ impl<'a> Cluster<'a> {
             && record.digest.is_some()
             && self.drift(resource, node, record) != Drift::None
         {
-            self[resource].demand(Demand::ClearFailures(node));
+            self[resource].state.demand(Demand::ClearFailures(node));
         }
         let is_finding = is_probe(record)
             && matches!(

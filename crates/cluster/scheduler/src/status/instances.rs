@@ -30,7 +30,7 @@ impl<'a> Cluster<'a> {
                 },
             }
         };
-        self[owner].history_id = Some(&entry.id);
+        self[owner].state.history_id = Some(&entry.id);
         owner
     }
 
@@ -56,7 +56,7 @@ impl<'a> Cluster<'a> {
                     local = Some(instance);
                     break;
                 }
-                None if inactive.is_none() && !self[instance].is_blocked => inactive = Some(instance),
+                None if inactive.is_none() && !self[instance].state.is_blocked => inactive = Some(instance),
                 None => {}
             }
         }
@@ -70,7 +70,12 @@ impl<'a> Cluster<'a> {
 
     /// The node on which any part of the instance is active or has an action in progress.
     fn occupied_node(&self, instance: ResourceId) -> Option<NodeId> {
-        let own = self[instance].running_on.first().copied().or(self[instance].pending.map(|(_, node)| node));
+        let own = self[instance]
+            .state
+            .running_on
+            .first()
+            .copied()
+            .or(self[instance].state.pending.map(|(_, node)| node));
         own.or_else(|| self[instance].children.iter().find_map(|&member| self.occupied_node(member)))
     }
 }

@@ -56,7 +56,7 @@ impl<'a> Replay<'_, 'a> {
         }
         if arrival.is_some_and(is_success) {
             self.role = Some(Role::Stopped);
-            return self.cluster[self.resource].demand(Demand::StopAfterMigration(self.node));
+            return self.cluster[self.resource].state.demand(Demand::StopAfterMigration(self.node));
         }
         self.role = Some(Role::Started);
         let has_arrival_failed = arrival.is_some_and(|step| step.execution != ExecutionStatus::Pending);
@@ -68,14 +68,14 @@ impl<'a> Replay<'_, 'a> {
             Some(target) => {
                 self.cluster.mark_active(self.resource, target);
                 if !has_arrival_failed && source.node.is_some() {
-                    self.cluster[self.resource].partial_migration = Some((self.node, target));
+                    self.cluster[self.resource].state.partial_migration = Some((self.node, target));
                 }
             }
             None if has_source_moved_on => {}
             None => {
-                self.cluster[self.resource].is_failed = true;
-                self.cluster[self.resource].needs_full_recovery = true;
-                self.cluster[self.resource].allows_migration = false;
+                self.cluster[self.resource].state.is_failed = true;
+                self.cluster[self.resource].state.needs_full_recovery = true;
+                self.cluster[self.resource].state.allows_migration = false;
             }
         }
     }
@@ -91,7 +91,7 @@ impl<'a> Replay<'_, 'a> {
                 self.cluster.mark_active(self.resource, node);
             }
         } else if is_departure && !source.has_acted_since(record, true) {
-            self.cluster[self.resource].demand(Demand::StopAfterMigration(self.node));
+            self.cluster[self.resource].state.demand(Demand::StopAfterMigration(self.node));
         }
     }
 

@@ -39,13 +39,13 @@ pub fn interpret<'a>(
         }
     }
     for resource in cluster.resource_ids() {
-        if cluster[resource].role == Role::Started && cluster.root(resource).is_promotable() {
-            cluster[resource].role = Role::Unpromoted;
+        if cluster[resource].state.role == Role::Started && cluster.root(resource).is_promotable() {
+            cluster[resource].state.role = Role::Unpromoted;
         }
         // An interrupted migration may have left it on a target that has no record of it.
-        if cluster[resource].is_primitive() && cluster[resource].role == Role::Stopped {
-            for node in cluster[resource].running_on.clone() {
-                cluster[resource].demand(Demand::Stop(node));
+        if cluster[resource].is_primitive() && cluster[resource].state.role == Role::Stopped {
+            for node in cluster[resource].state.running_on.clone() {
+                cluster[resource].state.demand(Demand::Stop(node));
             }
         }
     }
@@ -73,15 +73,16 @@ impl<'a> Cluster<'a> {
         }
         self.conclude(resource, node, role.unwrap_or(Role::Stopped), recovery);
         if let Some(limit) = self.target_role(resource) {
-            self[resource].next_role = Some(self[resource].next_role.map_or(limit, |role| role.min(limit)));
+            self[resource].assignment.next_role =
+                Some(self[resource].assignment.next_role.map_or(limit, |role| role.min(limit)));
         }
     }
 
     fn mark_known(&mut self, resource: ResourceId, node: NodeId) {
         for holder in [Some(resource), self[resource].parent, Some(self[resource].root)].into_iter().flatten()
         {
-            if !self[holder].known_on.contains(&node) {
-                self[holder].known_on.push(node);
+            if !self[holder].state.known_on.contains(&node) {
+                self[holder].state.known_on.push(node);
             }
         }
     }
@@ -89,8 +90,12 @@ impl<'a> Cluster<'a> {
     /// Applies the result of one node's history.
     fn conclude(&mut self, resource: ResourceId, node: NodeId, role: Role, recovery: Recovery<'a>) {
         let is_active = role > Role::Stopped;
-        self[resource].role = self[resource].role.max(role);
-        if is_active && !self[node].is_online && !self[node].is_in_maintenance && self[resource].is_managed {
+        self[resource].state.role = self[resource].state.role.max(role);
+        if is_active
+            && !self[node].is_online
+            && !self[node].is_in_maintenance
+            && self[resource].state.is_managed
+        {
             let reason = format!("{} is thought to be active there", self[resource].id);
             self[node].mark_unclean(reason);
         }
@@ -99,32 +104,32 @@ impl<'a> Cluster<'a> {
         self.recover(resource, node, is_active, recovery);
         if is_active {
             self.mark_active(resource, node);
-            self[resource].is_failed |= recovery.is_needed();
-            self[resource].needs_full_recovery |= recovery.needs_stop();
-        } else if self[resource].history_id.is_some_and(|id| id.contains(':')) {
-            self[resource].history_id = None;
+            self[resource].state.is_failed |= recovery.is_needed();
+            self[resource].state.needs_full_recovery |= recovery.needs_stop();
+        } else if self[resource].state.history_id.is_some_and(|id| id.contains(':')) {
+            self[resource].state.history_id = None;
         }
     }
 
     fn mark_active(&mut self, resource: ResourceId, node: NodeId) {
-        if self[resource].running_on.contains(&node) {
+        if self[resource].state.running_on.contains(&node) {
             return;
         }
-        self[resource].running_on.push(node);
+        self[resource].state.running_on.push(node);
         if self[node].is_in_maintenance {
-            self[resource].is_managed = false;
-            self[resource].is_in_maintenance = true;
+            self[resource].state.is_managed = false;
+            self[resource].state.is_in_maintenance = true;
         }
-        if !self[resource].is_managed {
+        if !self[resource].state.is_managed {
             self.add_score(resource, node, Score::INFINITY, Cause::Unmanaged);
         } else if self.is_multiply_active(resource) {
             self.apply_multiple_active(resource);
         }
-        if self[resource].is_managed || self[node].is_online {
+        if self[resource].state.is_managed || self[node].is_online {
             for holder in [self[resource].parent, Some(self[resource].root)].into_iter().flatten() {
-                if !self[holder].running_on.contains(&node) {
-                    self[holder].running_on.push(node);
-                    if !self[holder].is_managed && self[resource].is_managed {
+                if !self[holder].state.running_on.contains(&node) {
+                    self[holder].state.running_on.push(node);
+                    if !self[holder].state.is_managed && self[resource].state.is_managed {
                         self.add_score(holder, node, Score::INFINITY, Cause::Unmanaged);
                     }
                 }
@@ -140,7 +145,7 @@ impl<'a> Cluster<'a> {
                     self[parent].is_group() && self[parent].options.multiple_active == MultipleActive::Block
                 });
                 for member in self.primitives(group.unwrap_or(resource)) {
-                    self[member].block();
+                    self[member].state.block();
                 }
             }
             MultipleActive::StopStart | MultipleActive::StopUnexpected => {}

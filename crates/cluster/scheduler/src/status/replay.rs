@@ -118,7 +118,9 @@ impl<'c, 'a> Replay<'c, 'a> {
                 Verdict::Success
             }
             RUNNING_PROMOTED if is_expected || is_probe(record) => Verdict::Success,
-            NOT_RUNNING if is_expected || is_probe(record) || !self.cluster[self.resource].is_managed => {
+            NOT_RUNNING
+                if is_expected || is_probe(record) || !self.cluster[self.resource].state.is_managed =>
+            {
                 self.role = Some(Role::Stopped);
                 self.forget_failures();
                 Verdict::Success
@@ -127,7 +129,7 @@ impl<'c, 'a> Replay<'c, 'a> {
             UNIMPLEMENTED if record.interval_ms > 0 => Verdict::SoftFailure,
             UNIMPLEMENTED | INSTALLED | ARGS | PERM => {
                 if record.action == "stop" && !self.cluster.can_fence(self.node) {
-                    self.cluster[self.resource].block();
+                    self.cluster[self.resource].state.block();
                 }
                 Verdict::HardFailure
             }
@@ -138,20 +140,20 @@ impl<'c, 'a> Replay<'c, 'a> {
     fn apply_pending(&mut self, record: &'a OperationRecord) {
         match (&*record.action, &record.migration) {
             ("start", _) => {
-                self.cluster[self.resource].is_start_pending = true;
+                self.cluster[self.resource].state.is_start_pending = true;
                 self.role = Some(Role::Started);
             }
             ("promote", _) => self.role = Some(Role::Promoted),
             // The lost source may have got far enough to activate the resource on the target.
             ("migrate_to", Some((_, target))) if self.cluster[self.node].is_unclean() => {
                 if let Some(target) = self.cluster.find_node(target) {
-                    self.cluster[self.resource].demand(Demand::Stop(target));
+                    self.cluster[self.resource].state.demand(Demand::Stop(target));
                 }
             }
             _ => {}
         }
         if !is_probe(record) {
-            self.cluster[self.resource].pending.get_or_insert((&record.action, self.node));
+            self.cluster[self.resource].state.pending.get_or_insert((&record.action, self.node));
         }
     }
 
@@ -183,7 +185,7 @@ impl<'c, 'a> Replay<'c, 'a> {
             response == Response::Ignore || response == Response::RestartContainer && record.action == "stop";
         if is_tolerated && record.execution != ExecutionStatus::NotInstalled {
             self.apply_success(record, record.expected_code.unwrap_or(SUCCESS));
-            self.cluster[self.resource].is_failure_ignored = true;
+            self.cluster[self.resource].state.is_failure_ignored = true;
             self.list_as_failed(record);
             return self.recovery.escalate(response, record);
         }
@@ -201,7 +203,7 @@ impl<'c, 'a> Replay<'c, 'a> {
             "promote" => self.role = Some(Role::Promoted),
             "demote" if response == Response::Block => {
                 self.role = Some(Role::Promoted);
-                self.cluster[self.resource].next_role = Some(Role::Stopped);
+                self.cluster[self.resource].assignment.next_role = Some(Role::Stopped);
             }
             // Treating it as still promoted would repeat the demotion for ever.
             "demote" => self.role = Some(Role::Unpromoted),
@@ -215,7 +217,7 @@ impl<'c, 'a> Replay<'c, 'a> {
         } else if verdict == Verdict::HardFailure {
             self.cluster.ban(scope, self.node, Cause::Failure(record));
         }
-        let next_role = &mut self.cluster[self.resource].next_role;
+        let next_role = &mut self.cluster[self.resource].assignment.next_role;
         if response == Response::Stop {
             *next_role = (*next_role).max(Some(Role::Stopped));
         } else if record.action == "promote" {
@@ -225,7 +227,7 @@ impl<'c, 'a> Replay<'c, 'a> {
 
     fn forget_failures(&mut self) {
         self.recovery = Recovery::NONE;
-        self.cluster[self.resource].next_role = None;
+        self.cluster[self.resource].assignment.next_role = None;
     }
 
     fn list_as_failed(&mut self, record: &'a OperationRecord) {

@@ -23,7 +23,7 @@ impl Cluster<'_> {
         let expiry_s = self.configuration.options.shutdown_lock_expiry_s(since_s);
         let is_active = self[resource].is_active() && self.node_shutting_down(resource) != Some(node);
         if is_active || expiry_s.is_some_and(|expiry_s| expiry_s <= self.now_s) {
-            return self[resource].demand(Demand::Unlock(node));
+            return self[resource].state.demand(Demand::Unlock(node));
         }
         expiry_s.into_iter().for_each(|expiry_s| self.recheck_at(expiry_s));
         self.shutdown_locks.insert(resource, node);
@@ -52,7 +52,7 @@ impl Cluster<'_> {
 
     /// The only node on which the resource is active, if that shuts down cleanly.
     fn node_shutting_down(&self, resource: ResourceId) -> Option<NodeId> {
-        let [node] = self[resource].running_on[..] else { return None };
+        let [node] = self[resource].state.running_on[..] else { return None };
         (self[node].is_shutting_down && !self[node].is_unclean()).then_some(node)
     }
 }
