@@ -179,6 +179,7 @@ impl Controller {
         } else if has_new_attributes {
             self.recheck_by(now.monotonic + DEFERRAL_MAX);
         }
+        self.check_invariants();
     }
 
     /// Counts a message other than a task that changes a member's state, and returns its number. Nothing is
@@ -242,7 +243,37 @@ impl Controller {
             (self.is_outdated, self.follow_ups) = (true, self.follow_ups + 1);
             self.advance(now, &mut orders);
         }
+        self.check_invariants();
         orders
+    }
+
+    /// These concern only what the controller itself has decided, so no report can break them.
+    fn check_invariants(&self) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        let current = self.current.as_ref().map(Progress::number);
+        assert_eq!(
+            current,
+            (!self.is_outdated).then_some(self.transitions),
+            "only the latest transition can be current"
+        );
+        assert!(self.aborted.iter().map(Progress::number).chain(current).is_sorted_by(|a, b| a < b));
+        assert!(current.is_none() || self.held.is_subset(&self.waiting), "the transition ignores a hold");
+        assert!(self.follow_ups <= FOLLOW_UPS_MAX && self.interruptions <= INTERRUPTIONS_MAX);
+        for Issued { task, action, .. } in self.members.values().flat_map(Member::issued) {
+            let Some((number, _)) = *action else { continue };
+            if current == Some(number) {
+                let is_frozen =
+                    task.resource().is_some_and(|id| self.frozen.contains(&self.components.of(id)));
+                assert!(!is_frozen, "{task:?} was decided while a related action was in progress");
+            } else {
+                assert!(
+                    self.aborted.iter().any(|own| own.number() == number),
+                    "{task:?} has lost its transition"
+                );
+            }
+        }
     }
 
     fn advance(&mut self, now: Time, orders: &mut Vec<Order>) {

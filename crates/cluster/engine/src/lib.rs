@@ -23,6 +23,7 @@
 pub mod corosync;
 mod disk_lease;
 pub mod dlm;
+mod invariants;
 mod known_terms;
 mod membership;
 mod partitions;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use cluster_format::{Config, Heartbeat, Member, NodeId, PeerEntry, ViewHistory, ViewId, WITNESS};
 use units::Instant;
 
+use crate::invariants::InvariantCheck;
 use crate::known_terms::KnownTerms;
 use crate::vote_leases::VoteLeases;
 pub use checkpoint::Checkpoint;
@@ -162,6 +163,7 @@ pub struct Membership {
     last_sent: Option<Heartbeat>,
     next_heartbeat: Instant,
     deadline: Instant,
+    check: InvariantCheck,
 }
 
 impl Membership {
@@ -209,6 +211,7 @@ impl Membership {
             last_sent: None,
             next_heartbeat: silent_until,
             deadline: silent_until,
+            check: InvariantCheck::default(),
             config,
         }
     }
@@ -330,7 +333,7 @@ impl Membership {
             Event::Timeout => {}
         }
         if now < self.silent_until {
-            return;
+            return self.check_invariants();
         }
         self.peers.retain(|_, peer| now < peer.expires_at);
         self.overheard.retain(|node, (_, _, until)| now < *until && !self.peers.contains_key(node));
@@ -361,6 +364,44 @@ impl Membership {
             out.push(Action::Send(heartbeat));
         }
         self.deadline = self.next_change(now);
+        self.check_invariants();
+    }
+
+    fn check_invariants(&mut self) {
+        let is_member_list = |members: &[Member]| {
+            members.contains(&self.me) && members.is_sorted_by(|lower, higher| lower.node < higher.node)
+        };
+        let is_next_view =
+            |id: ViewId| self.proposed.first() == Some(&id.coordinator) && id.number > self.view.id.number;
+        let is_peer = |(node, peer): (&NodeId, &Peer)| {
+            *node == peer.heartbeat.from.node && ![self.me.node, WITNESS].contains(node)
+        };
+        self.check = self.check.after_step(|| {
+            [
+                (
+                    is_member_list(&self.view.members),
+                    "the view has this node, and each member once, in order",
+                ),
+                (
+                    is_member_list(&self.proposed),
+                    "the proposal has this node, and each member once, in order",
+                ),
+                (
+                    self.view.members.first() == Some(&self.view.id.coordinator),
+                    "the lowest member coordinates",
+                ),
+                (
+                    self.accepted.is_none_or(is_next_view),
+                    "an accepted view is newer, and the lowest proposed member's",
+                ),
+                (self.peers.iter().all(is_peer), "each peer is another node, with a heartbeat of its own"),
+                (
+                    self.last_write_view.number >= self.write_lease.view.number,
+                    "the view to be saved is no older than that of the write lease",
+                ),
+                (self.known_views.len() <= KNOWN_VIEWS_MAX, "the number of known views is bounded"),
+            ]
+        });
     }
 
     /// The next time at which a heartbeat is due, or a peer, consensus wait or vote lease times out.

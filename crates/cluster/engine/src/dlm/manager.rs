@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::lockspace::{Effect, Lockspace};
 use super::lockspace_membership::LockspaceCommand;
 use super::midcomms::MidcommsNode;
+use crate::invariants::InvariantCheck;
 use groups::GroupLink;
 pub(crate) use groups::PlockCall;
 use recovery_watch::RecoveryWatch;
@@ -52,6 +53,8 @@ pub struct Manager {
     /// The lockspace that each client has joined.
     clients: BTreeMap<ClientId, String>,
     midcomms: BTreeMap<NodeId, MidcommsNode>,
+    #[serde(skip)]
+    check: InvariantCheck,
 }
 
 /// One DLM lockspace on this node, together with its membership state and the local processes that use it.
@@ -107,6 +110,7 @@ impl Manager {
             lockspaces: BTreeMap::new(),
             clients: BTreeMap::new(),
             midcomms: BTreeMap::new(),
+            check: InvariantCheck::default(),
         }
     }
 
@@ -167,6 +171,7 @@ impl Manager {
             }
         }
         self.close_unused_sessions(out);
+        self.check_invariants();
     }
 
     /// Drops and creates sessions when the coordinator starts the named lockspace.
@@ -256,7 +261,7 @@ impl Manager {
     pub fn disconnect_client(&mut self, client: ClientId, out: &mut Vec<Output>) {
         let Some(name) = self.clients.remove(&client) else { return };
         if self.has_kernel_peers && self.remove_waiting_client(&name, client) {
-            return;
+            return self.check_invariants();
         }
         let entry = self.entry_mut(&name);
         if entry.clients.get(&client).is_some_and(|client_state| client_state.needs_recovery)
@@ -271,7 +276,7 @@ impl Manager {
                 self.clients.remove(&other);
                 out.push(Output::Disconnect(other));
             }
-            return;
+            return self.check_invariants();
         }
         self.entry_mut(&name).deferred.push_back((client, None));
         self.run_deferred(&name, out);
@@ -381,6 +386,7 @@ impl Manager {
             }
         }
         self.midcomms.retain(|_, session| !session.is_closed());
+        self.check_invariants();
     }
 
     /// Whether a started lockspace is still recovering, and so depends on [`retry`](Self::retry).
@@ -424,6 +430,34 @@ impl Manager {
         self.lockspaces.get(name).map(|entry| entry.lockspace.plock_status())
     }
 
+    /// Its cost does not grow with the number of locks. Each resource's queues have a check of their own.
+    fn check_invariants(&mut self) {
+        let is_listed = |(id, name): (&ClientId, &String)| {
+            self.lockspaces
+                .get(name)
+                .and_then(|entry| entry.clients.get(id))
+                .is_some_and(|client| !client.is_gone)
+        };
+        let all = |holds: &dyn Fn(&LockspaceEntry) -> bool| self.lockspaces.values().all(holds);
+        self.check = self.check.after_step(|| {
+            [
+                (self.clients.iter().all(is_listed), "each connected client is in its lockspace"),
+                (
+                    all(&|entry| entry.lockspace.members().contains(&self.me)),
+                    "this node is a member of its lockspaces",
+                ),
+                (
+                    all(&|entry| entry.is_started || !entry.lockspace.is_running()),
+                    "a stopped lockspace does not run",
+                ),
+                (
+                    all(&|entry| entry.was_started || !entry.is_started),
+                    "a started lockspace reports its members",
+                ),
+            ]
+        });
+    }
+
     fn entry_mut(&mut self, name: &str) -> &mut LockspaceEntry {
         self.lockspaces.get_mut(name).expect("the lockspace exists while it has clients")
     }
@@ -440,6 +474,7 @@ impl Manager {
     fn run_deferred(&mut self, name: &str, out: &mut Vec<Output>) {
         let has_kernel_peers = self.has_kernel_peers;
         loop {
+            self.check_invariants();
             let entry = self.entry_mut(name);
             let is_admitted = !has_kernel_peers || entry.group.is_admitted;
             if !entry.is_started || !is_admitted || entry.must_leave || !entry.lockspace.is_running() {

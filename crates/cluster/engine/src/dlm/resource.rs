@@ -6,6 +6,8 @@ use cluster_api::dlm::{Flags, LVB_BYTES, Lksb, LockResult, Lvb, Mode};
 use cluster_format::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::invariants::InvariantCheck;
+
 /// Identifies a lock on its master: the owner's node and the master's lock id.
 pub type LockId = (NodeId, u32);
 
@@ -121,6 +123,8 @@ pub struct LockQueues {
     is_lvb_invalid: bool,
     /// The locks were rebuilt on a new master, and the value block has not been recovered from them yet.
     is_remastered: bool,
+    #[serde(skip)]
+    check: InvariantCheck,
 }
 
 /// Whether the master is trying to grant a request that has just arrived or one that is already queued.
@@ -173,6 +177,7 @@ impl LockQueues {
             // Most resources only ever have one lock, and `push` would allocate four.
             self.granted.reserve_exact(usize::from(self.granted.is_empty()));
             self.granted.push(lock);
+            self.check_invariants();
             return LockResult::Granted;
         }
         if flags.has(Flags::NO_QUEUE) {
@@ -183,6 +188,7 @@ impl LockQueues {
         }
         self.send_basts(&lock, false, out);
         enqueue(&mut self.waiting, lock);
+        self.check_invariants();
         LockResult::Queued
     }
 
@@ -208,6 +214,7 @@ impl LockQueues {
             } else if !flags.has(Flags::NO_DEADLOCK_CHECK) {
                 lock.requested = None;
                 self.granted.insert(at, lock);
+                self.check_invariants();
                 return LockResult::Deadlock;
             }
         }
@@ -228,10 +235,12 @@ impl LockQueues {
             }
             lock.requested = None;
             self.granted.insert(at.min(self.granted.len()), lock);
+            self.check_invariants();
             return LockResult::Busy;
         }
         self.send_basts(&lock, false, out);
         enqueue(&mut self.converting, lock);
+        self.check_invariants();
         LockResult::Queued
     }
 
@@ -268,6 +277,7 @@ impl LockQueues {
     /// the last one.
     pub(super) fn insert_recovered(&mut self, mut lock: Lock) {
         (lock.highest_bast, self.is_remastered) = (None, true);
+        self.check.suspend();
         match (lock.granted, lock.requested) {
             (_, None) => &mut self.granted,
             (Some(_), Some(_)) => &mut self.converting,
@@ -319,6 +329,28 @@ impl LockQueues {
                 rest[..=at].rotate_right(1);
             }
         }
+    }
+
+    fn check_invariants(&mut self) {
+        let all_have = |queue: &[Lock], modes: (bool, bool)| {
+            queue.iter().all(|lock| (lock.granted.is_some(), lock.requested.is_some()) == modes)
+        };
+        self.check = self.check.after_step(|| {
+            [
+                (all_have(&self.granted, (true, false)), "a granted lock has only a granted mode"),
+                (all_have(&self.converting, (true, true)), "a converting lock has both modes"),
+                (all_have(&self.waiting, (false, true)), "a waiting lock has only a requested mode"),
+                (self.are_grants_compatible(), "all granted modes are compatible"),
+            ]
+        });
+    }
+
+    /// Modes that are all compatible with the strongest one are also compatible with each other.
+    fn are_grants_compatible(&self) -> bool {
+        let mut modes = self.locks().filter_map(|lock| lock.granted);
+        let with_next =
+            |strongest: Mode, mode: Mode| strongest.is_compatible_with(mode).then(|| strongest.max(mode));
+        modes.try_fold(Mode::Nl, with_next).is_some()
     }
 
     fn take(&mut self, id: LockId) -> Option<Lock> {
@@ -389,6 +421,10 @@ impl LockQueues {
     /// Grants the requested mode, and reads or writes the value block as the mode change requires.
     fn grant(&mut self, lock: &mut Lock) {
         let mode = lock.requested.take().expect("the lock has a pending request");
+        if lock.flags.has(Flags::EXPEDITE) && mode != Mode::Nl {
+            // The flag is meant for NL, and a peer that sets it on another mode can cause a conflict.
+            self.check.suspend();
+        }
         let with_lvb = lock.flags.has(Flags::VALBLK);
         match LvbOp::of(lock.granted, mode) {
             LvbOp::Write if lock.flags.has(Flags::IVVALBLK) => self.is_lvb_invalid = true,
@@ -428,6 +464,7 @@ impl LockQueues {
                 at += 1;
             }
         }
+        self.check_invariants();
         let blocked: Vec<Mode> =
             self.converting.iter().chain(&self.waiting).filter_map(|lock| lock.requested).collect();
         let Some(highest) = blocked.iter().copied().max() else { return };
@@ -480,4 +517,45 @@ impl LockQueues {
 fn enqueue(queue: &mut Vec<Lock>, lock: Lock) {
     let at = if lock.flags.has(Flags::HEAD_QUEUE) { 0 } else { queue.len() };
     queue.insert(at, lock);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(queues: &mut LockQueues, number: u32, mode: Mode, flags: Flags) -> LockResult {
+        queues.request((2, number), mode, flags, false, &mut Vec::new())
+    }
+
+    fn holder(number: u32, granted: Option<Mode>) -> Lock {
+        Lock { granted, requested: None, ..Lock::new((2, number), Mode::Nl, Flags(0), false) }
+    }
+
+    #[test]
+    fn the_check_finds_every_conflict_among_three_locks() {
+        for [a, b, c] in (0..216).map(|n| [n / 36, n / 6 % 6, n % 6].map(|at| Mode::ALL[at])) {
+            let granted = [a, b, c].map(|mode| holder(1, Some(mode))).to_vec();
+            let is_compatible = a.is_compatible_with(b) && a.is_compatible_with(c) && b.is_compatible_with(c);
+            assert_eq!(
+                LockQueues { granted, ..LockQueues::default() }.are_grants_compatible(),
+                is_compatible
+            );
+        }
+    }
+
+    #[test]
+    fn a_peer_cannot_trip_the_check() {
+        let misdeeds: [fn(&mut LockQueues); 3] = [
+            |queues| assert_eq!(request(queues, 2, Mode::Ex, Flags::EXPEDITE), LockResult::Granted),
+            |queues| queues.insert_recovered(holder(2, Some(Mode::Ex))),
+            |queues| queues.insert_recovered(holder(2, None)),
+        ];
+        for misdeed in misdeeds {
+            let mut queues = LockQueues::default();
+            request(&mut queues, 1, Mode::Ex, Flags(0));
+            misdeed(&mut queues);
+            queues.finish_recovery(&BTreeSet::new(), &mut Vec::new());
+            assert_eq!(request(&mut queues, 3, Mode::Pr, Flags(0)), LockResult::Queued);
+        }
+    }
 }
