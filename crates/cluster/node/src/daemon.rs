@@ -1,7 +1,7 @@
 //! The cluster daemon, apart from its process: the one owner of its services and threads.
 //!
-//! Each service keeps its state behind one mutex. A service calls only those after it in this list, so the mutexes are
-//! taken in this order: resources, lock manager, node. They stay apart because a heartbeat must never wait for a large
+//! Each service guards its own state. A service calls only those after it in this list, so the mutexes are
+//! taken in this order: resources, lock manager, fencer, node. They stay apart because a heartbeat must never wait for a large
 //! CIB or a burst of lock requests.
 
 use std::io;
@@ -21,7 +21,7 @@ use crate::drbd_lease;
 use crate::host::Host;
 use crate::links::StartError;
 use crate::listeners::{ListenError, Listeners};
-use crate::node::Node;
+use crate::node::{self, Fencer, Node};
 use crate::resources::{Coordinator, ResourceService, ServiceError};
 use crate::shutdown::Shutdown;
 use crate::token_store::{TokenStore, TokenStoreError};
@@ -65,6 +65,7 @@ pub struct Daemon {
     mode: Mode,
     resources: Arc<ResourceService>,
     dlm: Arc<DlmService>,
+    fencer: Arc<Fencer>,
     node: Arc<Node>,
     channels: Arc<Channels>,
     listeners: Listeners,
@@ -82,9 +83,11 @@ const LEASE_THREADS: [(&str, Work); 2] = [
 
 /// The other threads that end then, which may take longer than a watchdog waits.
 const THREADS: [(&str, Work); 10] = [
-    ("fencer", |it| it.node.fence_lost(&it.shutdown)),
+    ("fencer", |it| it.fencer.fence_lost(&it.shutdown)),
     ("views", |it| it.node.persist_views(it.view_store(), &it.shutdown)),
-    ("connections", |it| it.node.watch_connections(|| it.dlm.stuck_peers(), &it.shutdown)),
+    ("connections", |it| {
+        it.node.watch_connections(|| it.dlm.stuck_peers(), |name| it.fencer.fence_now(name), &it.shutdown)
+    }),
     ("listeners", |it| it.listeners.serve(&it.node, &it.resources, &it.dlm, &it.shutdown)),
     ("tls-mode", |it| it.channels.follow_mode(&it.shutdown)),
     ("guard", |it| it.resources.guard(&it.shutdown)),
@@ -92,8 +95,8 @@ const THREADS: [(&str, Work); 10] = [
     ("alerts", |it| it.resources.alert_of_nodes(&it.shutdown)),
     ("lockspaces", |it| it.resources.report_lockspaces(&it.shutdown)),
     ("coordinator", |it| {
-        Coordinator::new(Arc::clone(&it.node), Arc::clone(&it.channels), Arc::clone(&it.resources))
-            .run(&it.shutdown)
+        let (node, fencer) = (Arc::clone(&it.node), Arc::clone(&it.fencer));
+        Coordinator::new(node, fencer, Arc::clone(&it.channels), Arc::clone(&it.resources)).run(&it.shutdown)
     }),
 ];
 
@@ -143,11 +146,28 @@ impl Daemon {
         let writer = Arc::clone(&node);
         let write_lease = move || writer.lease_and_evictions();
         let dlm = DlmService::new(Arc::clone(&host), node.id(), protocol, node.all_addresses(), write_lease);
-        let resources = ResourceService::new(Arc::clone(&node), Arc::clone(&channels), Arc::clone(&dlm))?;
+        let fencer = Arc::new(Fencer::new(Arc::clone(&node)));
+        let resources = ResourceService::new(
+            Arc::clone(&node),
+            Arc::clone(&fencer),
+            Arc::clone(&channels),
+            Arc::clone(&dlm),
+        )?;
         record.map(|record| record.resume(&node, &resources, &dlm)).transpose()?;
         let (listeners, shutdown, upgrading) =
             (Listeners::open(&node)?, Shutdown::default(), Mutex::default());
-        Ok(Arc::new(Self { host, mode, resources, dlm, node, channels, listeners, shutdown, upgrading }))
+        Ok(Arc::new(Self {
+            host,
+            mode,
+            resources,
+            dlm,
+            fencer,
+            node,
+            channels,
+            listeners,
+            shutdown,
+            upgrading,
+        }))
     }
 
     /// Takes part in the cluster until [`leave`](Self::leave) or [`abort`](Self::abort).
@@ -193,7 +213,7 @@ impl Daemon {
     }
 
     pub fn handle_membership_request(&self, request: membership::Request) -> membership::Reply {
-        self.node.handle_request(request, |format| self.hand_over(format))
+        node::handle_request(&self.node, &self.fencer, request, |format| self.hand_over(format))
     }
 
     pub fn handle_resource_request(&self, request: manager::Request) -> manager::Reply {

@@ -41,14 +41,15 @@ use crate::token_store::TokenStore;
 use crate::witness_disk;
 use absences::Absences;
 use exclusion::Exclusions;
-use fencing::{FencingState, Runner};
+use fencing::FencingState;
 use reload::Prepared;
 use unblocking::Unblocking;
 
 pub use absences::{AbsenceState, AbsenceStates};
+pub use admin::handle_request;
 pub use corosync::{CONTROLD_GROUP, DAEMON_GROUP};
 pub use farewell::Farewell;
-pub use fencing::{Devices, FencerMessage, FencingError};
+pub use fencing::{Devices, Fencer, FencerMessage, FencingError};
 pub use succession::{NodeObstacle, NodeSnapshot};
 
 /// A new view gets its write lease within this many tokens, even from a witness that waits for lost nodes.
@@ -61,14 +62,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// This node's part in the cluster, shared by all threads of the daemon.
 ///
 /// [`run`](Self::run) drives membership, [`persist_views`](Self::persist_views) saves views, and
-/// [`fence_lost`](Self::fence_lost) fences lost members. Other threads read [`membership`](Self::membership)
+/// the [`Fencer`] fences lost members. Other threads read [`membership`](Self::membership)
 /// or wait for it to change. With built-in membership, a write lease becomes visible to them only after its
 /// view is durable.
 pub struct Node {
     host: Arc<dyn Host>,
     channels: Arc<Channels>,
     tokens: Arc<TokenStore>,
-    runner: Arc<Runner>,
     id: NodeId,
     own_name: String,
     state: Mutex<State>,
@@ -214,9 +214,9 @@ impl Node {
             corosync_problem: None,
             settings: Arc::new(settings),
         };
-        let (own_name, runner) = (state.name_of(id), Arc::new(Runner::new(host.clone())));
+        let own_name = state.name_of(id);
         let (state, changed) = (Mutex::new(state), Condvar::new());
-        Ok(Arc::new(Self { host, channels, tokens, runner, id, own_name, state, changed }))
+        Ok(Arc::new(Self { host, channels, tokens, id, own_name, state, changed }))
     }
 
     pub fn host(&self) -> &Arc<dyn Host> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_api::membership::{NodeStatus, Reply, Request, Status};
 
-use super::{Node, State};
+use super::{Fencer, Node, State};
 use crate::clock::now;
 use crate::upgrade::UpgradeError;
 
@@ -12,18 +12,21 @@ fn reply(result: Result<(), impl ToString>) -> Reply {
     result.map_or_else(|why| Reply::Refused(why.to_string()), |()| Reply::Done)
 }
 
-impl Node {
-    /// Handles a request from a tool on the membership socket. `upgrade` returns only if the daemon stays.
-    pub fn handle_request(&self, request: Request, upgrade: impl FnOnce(u32) -> UpgradeError) -> Reply {
-        match request {
-            Request::Status => Reply::Status(self.state().status()),
-            Request::Fencing(request) => Reply::Fencing(self.handle_fencing_request(request)),
-            Request::Fenced(node) => reply(self.confirm_off(node)),
-            Request::ExpectVotes(votes) => reply(self.expect_votes(votes)),
-            Request::Upgrade { reads_format } => reply(Err(upgrade(reads_format))),
-            Request::Reload => reply(self.reload()),
-            Request::CancelWaitForAll => reply(self.cancel_wait_for_all()),
-        }
+/// Handles a request from a tool on the membership socket. `upgrade` returns only if the daemon stays.
+pub fn handle_request(
+    node: &Node,
+    fencer: &Fencer,
+    request: Request,
+    upgrade: impl FnOnce(u32) -> UpgradeError,
+) -> Reply {
+    match request {
+        Request::Status => Reply::Status(node.state().status()),
+        Request::Fencing(request) => Reply::Fencing(fencer.handle_request(request)),
+        Request::Fenced(id) => reply(fencer.confirm_off(id)),
+        Request::ExpectVotes(votes) => reply(fencer.expect_votes(votes)),
+        Request::Upgrade { reads_format } => reply(Err(upgrade(reads_format))),
+        Request::Reload => reply(node.reload()),
+        Request::CancelWaitForAll => reply(node.cancel_wait_for_all()),
     }
 }
 

@@ -24,6 +24,7 @@ use cluster_conf::Methods;
 use cluster_format::{Member, NodeId, ViewId};
 use cluster_model::{ClusterOptions, Configuration};
 use serde::{Deserialize, Serialize};
+use threads::Mutex;
 
 use super::absences::UNKNOWN_INCARNATION;
 use super::{AbsenceStates, Node, State};
@@ -32,7 +33,7 @@ use crate::host::FenceAgents;
 use crate::membership::MembershipBackend;
 use history::History;
 pub(super) use peers::{PeerReply, PeerRequest};
-pub(super) use runner::Runner;
+use runner::Runner;
 pub(super) use watchdog::Promises;
 
 pub use devices::Devices;
@@ -59,20 +60,30 @@ pub enum FencingError {
     Cancelled,
 }
 
+/// Fences and unfences nodes: it runs this node's devices, directs attempts, and answers the other members' fencers
+/// and the administrator.
+///
+/// The [`Node`] never calls it. The node lists the lost incarnations, and the fencer reports each result through
+/// [`Node::mark_fenced`]. The fencer's own mutexes are never held together with the node's.
+pub struct Fencer {
+    pub(super) node: Arc<Node>,
+    runner: Arc<Runner>,
+    /// By node name, the total priority of the resources that it last ran.
+    priorities: Mutex<BTreeMap<String, i64>>,
+    /// The view in which the other members' histories were last collected.
+    collected_in: Mutex<ViewId>,
+}
+
 /// The parts of fencing that change together with the membership.
 pub(super) struct FencingState {
     /// The fence devices from the CIB, as opposed to those in cluster.conf.
     devices: Arc<Devices>,
     promises: Promises,
     history: History,
-    /// The view in which the other members' histories were last collected.
-    collected_in: ViewId,
     /// The target of each attempt that this node directs now.
     directed: Vec<NodeId>,
     /// When each member was fenced that has not dropped out of the view yet.
     dying: BTreeMap<Member, units::Instant>,
-    /// By node name, the total priority of the resources that it last ran.
-    priorities: BTreeMap<String, i64>,
     /// The latest answer of `sbd watch`, if it is running.
     sbd: Option<cluster_sbd::protocol::Status>,
 }
@@ -82,12 +93,9 @@ impl FencingState {
         Self {
             devices: Arc::new(Devices::of(&Configuration::default(), agents)),
             promises: Promises::default(),
-
             history: History::default(),
-            collected_in: ViewId::default(),
             directed: Vec::new(),
             dying: BTreeMap::new(),
-            priorities: BTreeMap::new(),
             sbd: None,
         }
     }
@@ -109,16 +117,21 @@ impl FencingState {
     }
 }
 
-impl Node {
+impl Fencer {
+    pub fn new(node: Arc<Node>) -> Self {
+        let runner = Arc::new(Runner::new(node.host.clone()));
+        Self { node, runner, priorities: Mutex::default(), collected_in: Mutex::default() }
+    }
+
     /// Applies the fence devices, and the cluster properties that affect fencing.
     pub fn configure(&self, configuration: &Configuration) {
-        let devices = Arc::new(Devices::of(configuration, self.host.clone()));
-        let mut state = self.state();
+        let devices = Arc::new(Devices::of(configuration, self.node.host.clone()));
+        let mut state = self.node.state();
         state.options = configuration.options.clone();
 
         let before = std::mem::replace(&mut state.fencing.devices, Arc::clone(&devices));
         drop(state);
-        let (own, timeout) = (self.own_name(), configuration.options.fence_timeout);
+        let (own, timeout) = (self.node.own_name(), configuration.options.fence_timeout);
         for device in devices.usable_by(own).filter(|device| before.get(device.id(), own) != Some(device)) {
             let (runner, device) = (Arc::clone(&self.runner), device.clone());
             threads::spawn(move || runner.prepare(&device, timeout));
@@ -128,7 +141,7 @@ impl Node {
     /// Sets the total priority of the resources on each named node, for `priority-fencing-delay`. Other nodes keep
     /// their last value.
     pub fn set_priorities(&self, priorities: BTreeMap<String, i64>) {
-        self.state().fencing.priorities.extend(priorities);
+        self.priorities.lock().extend(priorities);
     }
 
     /// Has a node fenced (`reboot`, `off`) or unfenced (`on`) after `delay`, and blocks until that has ended. This needs
@@ -137,19 +150,16 @@ impl Node {
     /// # Errors
     /// The last failure, or that no device is configured.
     pub fn fence_member(&self, name: &str, action: &str, delay: Duration) -> Result<(), FencingError> {
-        if !self.can_fence(name) {
+        if !self.node.can_fence(name) {
             return Err(FencingError::NoDevice);
         }
         self.carry_out(&self.order(name, action, delay))
     }
 
-    /// Has this node fenced, for `no-quorum-policy=suicide`.
-    ///
-    /// # Errors
-    /// The last failure, or that no device is configured.
-    pub fn fence_self(&self) -> Result<(), FencingError> {
-        let action = self.state().options.fence_action;
-        self.fence_member(self.own_name(), action, Duration::ZERO)
+    /// Has a member fenced at once, by `stonith-action`.
+    pub fn fence_now(&self, name: &str) -> Result<(), FencingError> {
+        let action = self.node.state().options.fence_action;
+        self.fence_member(name, action, Duration::ZERO)
     }
 
     /// Runs `on` for this node on all devices that provide unfencing, if there are any.
@@ -157,10 +167,10 @@ impl Node {
     /// # Errors
     /// If one of them fails.
     pub fn unfence_self(&self) -> Result<(), FencingError> {
-        if self.devices().unfencing(self.own_name()).is_empty() {
+        if self.devices().unfencing(self.node.own_name()).is_empty() {
             return Ok(());
         }
-        self.direct(&self.order(self.own_name(), "on", Duration::ZERO))
+        self.direct(&self.order(self.node.own_name(), "on", Duration::ZERO))
     }
 
     fn order(&self, target: &str, action: &str, delay: Duration) -> Order {
@@ -176,10 +186,11 @@ impl Node {
 
     /// A node cannot see its own fencing through, so it asks another member to direct that.
     fn carry_out(&self, order: &Order) -> Result<(), FencingError> {
-        let is_suicide = order.action != Action::On && order.target.eq_ignore_ascii_case(self.own_name());
-        for peer in self.members().into_iter().filter(|peer| is_suicide && peer.node != self.id) {
+        let is_suicide =
+            order.action != Action::On && order.target.eq_ignore_ascii_case(self.node.own_name());
+        for peer in self.node.members().into_iter().filter(|peer| is_suicide && peer.node != self.node.id) {
             if let Some(PeerReply::Directed(result)) =
-                self.receive(self.send(peer, PeerRequest::Direct(order.clone())))
+                self.node.receive(self.node.send(peer, PeerRequest::Direct(order.clone())))
             {
                 return result;
             }
@@ -187,6 +198,12 @@ impl Node {
         self.direct(order)
     }
 
+    fn devices(&self) -> Arc<Devices> {
+        Arc::clone(&self.node.state().fencing.devices)
+    }
+}
+
+impl Node {
     /// Records that this incarnation of a node is fenced, and informs the membership backend.
     pub(super) fn mark_fenced(&self, member: Member) {
         let mut state = self.state();
@@ -244,10 +261,6 @@ impl Node {
     /// expired, unless it goes on with too few nodes, after a confirmation or under `last_man_standing`.
     pub fn needs_startup_fencing(&self, options: &ClusterOptions, absences: &AbsenceStates) -> bool {
         self.state().needs_startup_fencing(options, absences)
-    }
-
-    fn devices(&self) -> Arc<Devices> {
-        Arc::clone(&self.state().fencing.devices)
     }
 }
 

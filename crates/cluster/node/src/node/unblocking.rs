@@ -10,7 +10,7 @@ use cluster_engine::Event as MembershipEvent;
 use cluster_format::NodeId;
 use threads::Instant;
 
-use super::{AbsenceState, FencingError, Node, State};
+use super::{AbsenceState, Fencer, FencingError, Node, State};
 
 /// A silent member drops out of the view within this many tokens.
 const LOSS_TOKENS: u32 = 3;
@@ -41,11 +41,11 @@ pub(super) enum Refusal {
     NotFenced(String, FencingError),
 }
 
-impl Node {
+impl Fencer {
     /// Accepts the administrator's confirmation that a node outside the cluster is powered off.
     pub(super) fn confirm_off(&self, node: NodeId) -> Result<(), Refusal> {
         self.await_loss(node);
-        let state = self.state();
+        let state = self.node.state();
         if state.member_ids().contains(&node) {
             return Err(Refusal::IsMember(node));
         }
@@ -53,10 +53,10 @@ impl Node {
         let last_seen = state.backend.last_incarnation(node);
         drop(state);
         self.require_silence(node)?;
-        self.mark_fenced(absent);
-        last_seen.into_iter().for_each(|member| self.mark_fenced(member));
-        self.note_off(node);
-        let name = self.state().name_of(node);
+        self.node.mark_fenced(absent);
+        last_seen.into_iter().for_each(|member| self.node.mark_fenced(member));
+        self.node.note_off(node);
+        let name = self.node.state().name_of(node);
         let event = self.new_event(&name, Action::Off, "an administrator's confirmation");
         self.publish(Event { state: EventState::Succeeded, ..event }, None);
         Ok(())
@@ -64,31 +64,31 @@ impl Node {
 
     /// Waits for a member that has just been turned off to drop out. Returns as soon as its heartbeats show that it is on.
     fn await_loss(&self, node: NodeId) {
-        let (began, interval) = (Instant::now(), self.heartbeat_interval());
+        let (began, interval) = (Instant::now(), self.node.heartbeat_interval());
         let is_going = |state: &mut State| {
             let is_heard = state.links.is_heard(node, began.elapsed().saturating_sub(interval));
-            node != self.id
+            node != self.node.id
                 && state.backend.builtin().is_some()
                 && state.member_ids().contains(&node)
                 && !is_heard
         };
-        while began.elapsed() < self.token() * LOSS_TOKENS
-            && is_going(&mut self.wait_while(interval, is_going))
+        while began.elapsed() < self.node.token() * LOSS_TOKENS
+            && is_going(&mut self.node.wait_while(interval, is_going))
         {}
     }
 
     /// Waits for the last heartbeat of a node that has just been turned off to expire.
     fn require_silence(&self, node: NodeId) -> Result<(), Refusal> {
-        let is_heard = || self.state().is_heard(node);
+        let is_heard = || self.node.state().is_heard(node);
         if is_heard() {
-            threads::sleep(self.token());
+            threads::sleep(self.node.token());
         }
         if is_heard() { Err(Refusal::IsHeard(node)) } else { Ok(()) }
     }
 
     /// Lets this partition continue without the absent nodes. As in Pacemaker, those that can be fenced are fenced first.
     pub(super) fn expect_votes(&self, expected: u32) -> Result<(), Refusal> {
-        let state = self.state();
+        let state = self.node.state();
         state.backend.builtin().ok_or(Refusal::OnCorosync)?;
         let status = state.status();
         if status.write_lease_ms.is_some() {
@@ -103,7 +103,10 @@ impl Node {
         drop(state);
         absent().try_for_each(|node| self.require_silence(node.id))?;
         for node in absent() {
-            if fences && absences.get(&node.id) != Some(&AbsenceState::Fenced) && self.can_fence(&node.name) {
+            if fences
+                && absences.get(&node.id) != Some(&AbsenceState::Fenced)
+                && self.node.can_fence(&node.name)
+            {
                 let (target, client) = (node.name.clone(), "corosync-quorumtool".to_owned());
                 let order = Order { target, action: Action::Off, delay_ms: None, timeout_ms: None, client };
                 self.direct(&order).map_err(|why| Refusal::NotFenced(order.target.clone(), why))?;
@@ -111,10 +114,12 @@ impl Node {
                 self.confirm_off(node.id)?;
             }
         }
-        self.continue_if_others_are_off();
+        self.node.continue_if_others_are_off();
         Ok(())
     }
+}
 
+impl Node {
     pub(super) fn cancel_wait_for_all(&self) -> Result<(), Refusal> {
         self.state().backend.builtin().ok_or(Refusal::OnCorosync)?;
         self.handle(MembershipEvent::Admit);

@@ -22,7 +22,7 @@ use super::cib::{Cib, version};
 use super::message::{Absent, CoordinatorMessage, MemberMessage, ShutdownReport};
 use super::{ResourceService, now};
 use crate::channel::{ChannelSender, Channels};
-use crate::node::{AbsenceState, AbsenceStates, MembershipStatus, Node};
+use crate::node::{AbsenceState, AbsenceStates, Fencer, MembershipStatus, Node};
 use crate::shutdown::Shutdown;
 
 /// The longest time between two looks at the membership, the date rules and the shutdown flag.
@@ -37,6 +37,7 @@ const UNSAVED: &str =
 /// Decides for the cluster while its node is the view's coordinator.
 pub struct Coordinator {
     node: Arc<Node>,
+    fencer: Arc<Fencer>,
     channels: Arc<Channels>,
     resources: Arc<ResourceService>,
 }
@@ -98,8 +99,13 @@ struct Term<'a> {
 }
 
 impl Coordinator {
-    pub fn new(node: Arc<Node>, channels: Arc<Channels>, resources: Arc<ResourceService>) -> Self {
-        Self { node, channels, resources }
+    pub fn new(
+        node: Arc<Node>,
+        fencer: Arc<Fencer>,
+        channels: Arc<Channels>,
+        resources: Arc<ResourceService>,
+    ) -> Self {
+        Self { node, fencer, channels, resources }
     }
 
     /// Coordinates each view that has this node as its coordinator, until the shutdown flag is set.

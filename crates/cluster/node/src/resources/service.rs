@@ -23,7 +23,7 @@ use super::now;
 use super::store::{Store, StoreError};
 use crate::channel::Channels;
 use crate::dlm::DlmService;
-use crate::node::Node;
+use crate::node::{Fencer, Node};
 use crate::saver::Saver;
 use crate::shutdown::Shutdown;
 use session::Session;
@@ -47,6 +47,7 @@ pub enum ServiceError {
 /// This node's resources.
 pub struct ResourceService {
     node: Arc<Node>,
+    fencer: Arc<Fencer>,
     channels: Arc<Channels>,
     dlm: Arc<DlmService>,
     saver: Saver<String>,
@@ -89,6 +90,7 @@ impl ResourceService {
     /// If the stored CIB cannot be read, or the agents' directories cannot be prepared.
     pub fn new(
         node: Arc<Node>,
+        fencer: Arc<Fencer>,
         channels: Arc<Channels>,
         dlm: Arc<DlmService>,
     ) -> Result<Arc<Self>, ServiceError> {
@@ -113,10 +115,10 @@ impl ResourceService {
             is_halting: false,
             is_evicted: false,
         };
-        state.apply_cib(&node);
+        state.apply_cib(&node, &fencer);
         let saver = Saver::spawn(store.path().to_owned(), move |cib: &String| store.write(cib));
         let (unmounter, state, changed) = (Mutex::default(), Mutex::new(state), Condvar::new());
-        Ok(Arc::new(Self { node, channels, dlm, saver, unmounter, state, changed }))
+        Ok(Arc::new(Self { node, fencer, channels, dlm, saver, unmounter, state, changed }))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -132,7 +134,7 @@ impl ResourceService {
         let mut state = self.state();
         while !shutdown.is_set() {
             if state.cib.refresh(&self.node) {
-                state.apply_cib(&self.node);
+                state.apply_cib(&self.node, &self.fencer);
             }
             if state.session.as_ref().is_some_and(|session| !session.is_capable()) {
                 state.executor.expire_failures(now());
@@ -169,8 +171,8 @@ impl ResourceService {
 }
 
 impl State {
-    fn apply_cib(&mut self, node: &Node) {
-        node.configure(self.cib.configuration());
+    fn apply_cib(&mut self, node: &Node, fencer: &Fencer) {
+        fencer.configure(self.cib.configuration());
         node.set_findings(self.cib.findings().to_vec());
         self.executor.configure(Arc::clone(self.cib.configuration()), now());
         self.alert_of_attributes(node);

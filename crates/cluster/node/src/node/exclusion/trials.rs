@@ -9,7 +9,7 @@ use cluster_format::{Heartbeat, Member, NodeId, WITNESS};
 use super::Exclusions;
 use crate::clock::now;
 use crate::node::fencing::{PeerReply, PeerRequest};
-use crate::node::{Node, State};
+use crate::node::{FencingError, Node, State};
 use crate::shutdown::Shutdown;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -40,8 +40,13 @@ impl Node {
     }
 
     /// Watches the connections between the coordinator and the members, until the shutdown flag is set.
-    /// `stuck_peers` returns the members that the lock manager cannot reach, and why.
-    pub fn watch_connections(&self, stuck_peers: impl Fn() -> BTreeMap<NodeId, String>, shutdown: &Shutdown) {
+    /// `stuck_peers` returns the members that the lock manager cannot reach, and why. `fence` fences a member by name.
+    pub fn watch_connections(
+        &self,
+        stuck_peers: impl Fn() -> BTreeMap<NodeId, String>,
+        fence: impl Fn(&str) -> Result<(), FencingError>,
+        shutdown: &Shutdown,
+    ) {
         while !shutdown.is_set() {
             let probed = self.nodes_to_probe();
             let mut failed = stuck_peers();
@@ -75,7 +80,7 @@ impl Node {
             drop(state);
             let victim =
                 victim.or_else(|| (is_doubted && self.is_sick(coordinator)).then_some(coordinator.node));
-            victim.into_iter().for_each(|node| self.fence_unconnected(node));
+            victim.into_iter().for_each(|node| self.fence_unconnected(node, &fence));
             let all_tried =
                 |state: &mut State| state.exclusions.applicants.keys().all(|node| probed.contains(node));
             drop(self.wait_while(INTERVAL, all_tried));
@@ -103,7 +108,7 @@ impl Node {
         state.exclusions.is_sick() && state.may_fence_members()
     }
 
-    fn fence_unconnected(&self, node: NodeId) {
+    fn fence_unconnected(&self, node: NodeId, fence: impl Fn(&str) -> Result<(), FencingError>) {
         let Some((_, name)) = self.names().find(|(id, name)| *id == node && self.can_fence(name)) else {
             return;
         };
@@ -111,9 +116,8 @@ impl Node {
             node = name,
             "fencing a member to which no TCP connection is possible; see `lockstep status`"
         );
-        let action = self.state().options.fence_action;
         // A failure is in the fencing history, and the next attempt follows after as many trials.
-        if self.fence_member(&name, action, Duration::ZERO).is_ok() {
+        if fence(&name).is_ok() {
             self.state().exclusions.fenced.insert(node);
         }
     }

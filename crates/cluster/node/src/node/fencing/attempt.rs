@@ -8,9 +8,8 @@ use cluster_format::Member;
 use super::operation::{Means, Members, Operation, Step, StepResult};
 use super::peers::{PeerReply, PeerRequest, PendingReply};
 use super::watchdog::WatchdogDevice;
-use super::{CLUSTER_CLIENT, Devices, FencingError};
+use super::{CLUSTER_CLIENT, Devices, Fencer, FencingError};
 use crate::clock::{self, now};
-use crate::node::Node;
 use crate::node::absences::UNKNOWN_INCARNATION;
 
 /// The limit for an agent in cluster.conf.
@@ -18,7 +17,7 @@ const METHOD_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The attempts for one order.
 pub struct Attempts<'a> {
-    node: &'a Node,
+    fencer: &'a Fencer,
     order: &'a Order,
     /// The incarnation that a success ends. It must have been the target's latest one before the first attempt.
     victim: Member,
@@ -31,29 +30,30 @@ pub struct Attempts<'a> {
 
 impl<'a> Attempts<'a> {
     pub fn new(
-        node: &'a Node,
+        fencer: &'a Fencer,
         order: &'a Order,
         victim: Member,
         proceeds_after: &'a dyn Fn(Duration) -> bool,
     ) -> Self {
         let event_ids = [(); 2].map(|()| crate::node::new_incarnation());
-        Self { node, order, victim, proceeds_after, event_ids, count: 0 }
+        Self { fencer, order, victim, proceeds_after, event_ids, count: 0 }
     }
 
     /// Makes one attempt.
     pub fn make(&mut self, devices: &Devices) -> Result<(), FencingError> {
-        let (node, order, victim) = (self.node, self.order, self.victim);
+        let (fencer, order, victim) = (self.fencer, self.order, self.victim);
+        let node = &fencer.node;
         let mut event = Event {
             id: self.event_ids[self.count.min(1)],
             revision: 2 * self.count as u64,
-            ..node.new_event(&order.target, order.action, &order.client)
+            ..fencer.new_event(&order.target, order.action, &order.client)
         };
         let timeout = {
             let mut state = node.state();
             state.fencing.directed.push(victim.node);
             order.timeout_ms.map_or(state.options.fence_timeout, Duration::from_millis)
         };
-        node.publish(event.clone(), None);
+        fencer.publish(event.clone(), None);
         let method_count = node.state().methods(&order.target).len();
         let operation = Operation {
             members: self,
@@ -82,7 +82,7 @@ impl<'a> Attempts<'a> {
             // Publishing restores the quorum, and the events must show the cause first.
             node.report_fenced(&order.target);
         }
-        let told = node.publish(event, is_fenced.then_some(victim));
+        let told = fencer.publish(event, is_fenced.then_some(victim));
         if is_fenced {
             // A member that has not heard the result would take over as soon as this node gives up its claim.
             told.into_iter()
@@ -97,15 +97,16 @@ impl<'a> Attempts<'a> {
 
 impl Members for Attempts<'_> {
     fn names(&self) -> Vec<String> {
-        let mut members = self.node.members();
-        members.sort_by_key(|member| member.node != self.node.id);
-        members.into_iter().map(|member| self.node.state().name_of(member.node)).collect()
+        let node = &self.fencer.node;
+        let mut members = node.members();
+        members.sort_by_key(|member| member.node != node.id);
+        members.into_iter().map(|member| node.state().name_of(member.node)).collect()
     }
 
     fn execute(&self, name: &str, step: &Step) -> StepResult {
-        let node = self.node;
+        let node = &self.fencer.node;
         match node.members().into_iter().find(|member| node.state().name_of(member.node) == name) {
-            Some(member) if member.node == node.id => node.execute_here(step),
+            Some(member) if member.node == node.id => self.fencer.execute_here(step),
             Some(member) => match node.receive(node.send(member, PeerRequest::Execute(step.clone()))) {
                 Some(PeerReply::Executed(result)) => result,
                 _ => StepResult::Declined,
@@ -115,8 +116,8 @@ impl Members for Attempts<'_> {
     }
 
     fn await_reset(&self, device: &WatchdogDevice) -> Result<String, FencingError> {
-        self.node.await_reset(device, self.victim, self.order.action, self.proceeds_after)?;
-        Ok(self.node.own_name().to_owned())
+        self.fencer.await_reset(device, self.victim, self.order.action, self.proceeds_after)?;
+        Ok(self.fencer.node.own_name().to_owned())
     }
 
     fn proceeds_after(&self, delay: Duration) -> bool {
@@ -124,11 +125,11 @@ impl Members for Attempts<'_> {
     }
 }
 
-impl Node {
+impl Fencer {
     /// Carries out an order from this node. Each member that may use the devices gets one attempt.
     pub(in crate::node) fn direct(&self, order: &Order) -> Result<(), FencingError> {
         let victim = self.latest_incarnation(&order.target)?;
-        let order = Order { target: self.state().name_of(victim.node), ..order.clone() };
+        let order = Order { target: self.node.state().name_of(victim.node), ..order.clone() };
         let sleep = |delay: Duration| {
             threads::sleep(delay);
             true
@@ -136,19 +137,19 @@ impl Node {
         sleep(Duration::from_millis(order.delay_ms.unwrap_or_default()));
         let (mut attempts, devices) = (Attempts::new(self, &order, victim, &sleep), self.devices());
         let mut result = attempts.make(&devices);
-        for _ in 1..self.members().iter().filter(|member| member.node != victim.node).count() {
+        for _ in 1..self.node.members().iter().filter(|member| member.node != victim.node).count() {
             if matches!(result, Err(FencingError::Failed { .. })) {
                 result = attempts.make(&devices);
             }
         }
         if result.is_ok() && order.action == Action::Off && order.client != CLUSTER_CLIENT {
-            self.note_off(victim.node);
+            self.node.note_off(victim.node);
         }
         result
     }
 
     fn latest_incarnation(&self, name: &str) -> Result<Member, FencingError> {
-        let state = self.state();
+        let state = self.node.state();
         let id = state.names().find(|(_, own)| own.eq_ignore_ascii_case(name)).map(|(id, _)| id);
         let member = |id: u32| state.backend.view().members.iter().copied().find(|member| member.node == id);
         id.and_then(|id| member(id).or(state.absences.incarnation(id)))
@@ -157,16 +158,16 @@ impl Node {
 
     pub(super) fn execute_here(&self, step: &Step) -> StepResult {
         match &step.means {
-            Means::Device(id) => match self.devices().get(id, self.own_name()) {
+            Means::Device(id) => match self.devices().get(id, self.node.own_name()) {
                 Some(device) => self.runner.run(device, step),
                 None => StepResult::Declined,
             },
             Means::Method(index) => {
-                let methods = self.state().methods(&step.target);
+                let methods = self.node.state().methods(&step.target);
                 methods.get(*index).map_or(StepResult::Declined, |method| {
                     method
                         .iter()
-                        .try_for_each(|it| self.host.run_cman_device(it, &step.target, METHOD_TIMEOUT))
+                        .try_for_each(|it| self.node.host.run_cman_device(it, &step.target, METHOD_TIMEOUT))
                         .into()
                 })
             }
@@ -180,7 +181,7 @@ impl Node {
             revision: 0,
             target: target.to_owned(),
             action,
-            origin: self.own_name().to_owned(),
+            origin: self.node.own_name().to_owned(),
             client: client.to_owned(),
             delegate: None,
             state: EventState::Pending,
@@ -194,7 +195,7 @@ impl Node {
         // Without an incarnation, a member could not tell which absence the event has ended. It learns that from
         // the coordinator.
         let known = fenced.filter(|member| member.incarnation != UNKNOWN_INCARNATION);
-        self.broadcast(&PeerRequest::Record {
+        self.node.broadcast(&PeerRequest::Record {
             event,
             fenced: known.map(|member| (member.node, member.incarnation)),
         })
@@ -202,7 +203,7 @@ impl Node {
 
     /// Records an event of any member. `fenced` is the incarnation that it has ended.
     pub(super) fn take_event(&self, event: Event, fenced: Option<Member>) {
-        let mut state = self.state();
+        let mut state = self.node.state();
         let id = state.names().find(|(_, name)| *name == event.target).map(|(id, _)| id);
         if event.action == Action::On {
             state.fencing.dying.retain(|member, _| Some(member.node) != id);
@@ -216,7 +217,7 @@ impl Node {
         tracing::info!(node = target, by = delegate, "fenced");
         if state.absences.incarnation(victim.node) == Some(victim) {
             drop(state);
-            self.mark_fenced(victim);
+            self.node.mark_fenced(victim);
         } else if state.backend.view().members.contains(&victim) {
             state.fencing.dying.retain(|member, _| member.node != victim.node);
             state.fencing.dying.insert(victim, now());

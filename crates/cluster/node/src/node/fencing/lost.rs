@@ -14,7 +14,7 @@ use threads::{Instant, JoinHandle};
 
 use super::attempt::Attempts;
 use super::peers::{Claim, PeerReply, PeerRequest};
-use super::{FencingError, POLL_INTERVAL};
+use super::{Fencer, FencingError, POLL_INTERVAL};
 use crate::clock::now;
 use crate::host::Programs;
 use crate::membership::is_lease_valid;
@@ -29,6 +29,7 @@ const DYING_TOKENS: u32 = 3;
 
 /// The fencing of one lost incarnation, as one member sees it.
 struct Loss<'a> {
+    fencer: &'a Fencer,
     node: &'a Node,
     member: Member,
     name: String,
@@ -39,12 +40,13 @@ struct Loss<'a> {
     unclaimed_since: Option<Instant>,
 }
 
-impl Node {
+impl Fencer {
     /// Fences each lost member in a thread of its own, until the shutdown flag is set.
     pub fn fence_lost(self: &Arc<Self>, shutdown: &Shutdown) {
         let mut running: Vec<JoinHandle<()>> = Vec::new();
         while !shutdown.is_set() {
             let mut state = self
+                .node
                 .wait_while(node::POLL_INTERVAL, |state| state.to_fence.values().all(|is_taken| *is_taken));
             let new = state.to_fence.iter_mut().filter(|(_, is_taken)| !**is_taken);
             let new = Vec::from_iter(new.map(|(member, is_taken)| {
@@ -54,11 +56,20 @@ impl Node {
             drop(state);
             running.retain(|thread| !thread.is_finished());
             for member in new {
-                let (node, shutdown) = (Arc::clone(self), shutdown.clone());
+                let (fencer, shutdown) = (Arc::clone(self), shutdown.clone());
                 running.push(threads::spawn_joinable("fencing", move || {
-                    let (node, shutdown, name) = (&*node, &shutdown, node.state().name_of(member.node));
-                    Loss { node, member, name, shutdown, inquorate_since: None, unclaimed_since: None }
-                        .fence();
+                    let (fencer, node, shutdown) = (&*fencer, &*fencer.node, &shutdown);
+                    let name = node.state().name_of(member.node);
+                    Loss {
+                        fencer,
+                        node,
+                        member,
+                        name,
+                        shutdown,
+                        inquorate_since: None,
+                        unclaimed_since: None,
+                    }
+                    .fence();
                     node.state().unfenced.remove(&member.node);
                 }));
             }
@@ -66,16 +77,9 @@ impl Node {
         running.into_iter().for_each(JoinHandle::join);
     }
 
-    /// Starts fencing a node outside the cluster, unless that is already in progress.
-    pub fn start_fencing(&self, node: NodeId) {
-        if self.state().start_fencing(node) {
-            self.changed.notify_all();
-        }
-    }
-
     /// Answers a member that wants `node` fenced.
     pub(super) fn claim(&self, node: NodeId) -> Claim {
-        let state = self.state();
+        let state = self.node.state();
         let can_fence = state.names().any(|(id, name)| id == node && state.can_fence(name));
         if state.fencing.directed.contains(&node) {
             return Claim::Active;
@@ -83,13 +87,22 @@ impl Node {
         let is_needed =
             state.absences.incarnation(node).is_some_and(|lost| state.absences.may_be_active(lost));
         if !(is_needed && can_fence && state.is_entitled_to_fence(node))
-            || state.postpones_fencing(&*self.host)
+            || state.postpones_fencing(&*self.node.host)
         {
             return Claim::Unable;
         }
         drop(state);
-        self.start_fencing(node);
+        self.node.start_fencing(node);
         Claim::Willing
+    }
+}
+
+impl Node {
+    /// Starts fencing a node outside the cluster, unless that is already in progress.
+    pub fn start_fencing(&self, node: NodeId) {
+        if self.state().start_fencing(node) {
+            self.changed.notify_all();
+        }
     }
 }
 
@@ -105,7 +118,7 @@ impl Loss<'_> {
             );
         }
         let action = node.state().options.fence_action;
-        let order = node.order(&self.name, action, Duration::ZERO);
+        let order = self.fencer.order(&self.name, action, Duration::ZERO);
         let proceeds_after = |delay: Duration| {
             let until = Instant::now() + delay;
             let is_wanted = || !shutdown.is_set() && node.state().absences.may_be_active(member);
@@ -114,7 +127,7 @@ impl Loss<'_> {
             }
             is_wanted() && node.state().is_entitled_to_fence(member.node)
         };
-        let mut attempts = Attempts::new(node, &order, member, &proceeds_after);
+        let mut attempts = Attempts::new(self.fencer, &order, member, &proceeds_after);
         let mut handicap = self.handicap();
         while !shutdown.is_set() && self.continues() {
             let view = node.state().backend.view().id;
@@ -126,7 +139,7 @@ impl Loss<'_> {
                 threads::sleep(POLL_INTERVAL);
             } else if let Some(wait) = self.defers() {
                 self.pause(view, wait);
-            } else if let Err(why) = attempts.make(&node.devices()) {
+            } else if let Err(why) = attempts.make(&self.fencer.devices()) {
                 if why != FencingError::Cancelled {
                     tracing::error!(
                         node = self.name,
@@ -163,10 +176,11 @@ impl Loss<'_> {
 
     /// How long this partition lets the other one shoot first. Two that fence each other at once would both die.
     fn handicap(&self) -> Duration {
-        let (node, has_delays) = (self.node, self.node.devices().has_delays());
+        let (node, has_delays) = (self.node, self.fencer.devices().has_delays());
+        let by_node = self.fencer.priorities.lock().clone();
         let state = node.state();
         let has_majority = state.backend.view().members.len() * 2 > state.settings.nodes.len();
-        let priority = |name: &str| state.fencing.priorities.get(name).copied().unwrap_or_default();
+        let priority = |name: &str| by_node.get(name).copied().unwrap_or_default();
         let priorities = || state.names().map(|(_, name)| priority(name));
         let delay = state.options.priority_fencing_delay;
         if !delay.is_zero() && !has_majority && priorities().min() != priorities().max() {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use threads::mpsc::{Receiver, RecvTimeoutError, channel};
 
 use super::operation::{Step, StepResult};
-use super::{FencingError, POLL_INTERVAL};
+use super::{Fencer, FencingError, POLL_INTERVAL};
 use crate::channel::{Channel, ChannelSender, Channels};
 use crate::node::{Node, reload};
 use crate::resources::CoordinatorMessage;
@@ -130,29 +130,31 @@ impl Node {
         let peers = self.members().into_iter().filter(|member| member.node != self.id);
         peers.map(|peer| self.send(peer, request.clone())).collect()
     }
+}
 
+impl Fencer {
     /// Answers another member's fencer.
     ///
     /// # Errors
     /// If the answer cannot be sent.
-    pub fn serve_fencer(&self, message: FencerMessage, mut to: ChannelSender) -> io::Result<()> {
+    pub fn serve(&self, message: FencerMessage, mut to: ChannelSender) -> io::Result<()> {
         let FencerMessage { from: (node, incarnation), request, resets_after } = message;
-        if !self.members().contains(&Member { node, incarnation }) {
+        if !self.node.members().contains(&Member { node, incarnation }) {
             return Ok(());
         }
         if let Some(timeout) = resets_after {
-            self.state().fencing.promises.insert(Member { node, incarnation }, timeout);
+            self.node.state().fencing.promises.insert(Member { node, incarnation }, timeout);
         }
         let reply = match request {
             PeerRequest::Claim(lost) if lost == node && resets_after.is_some() => {
-                let state = self.state();
+                let state = self.node.state();
                 PeerReply::Promise(state.fencing.promises.of(state.backend.me()))
             }
             PeerRequest::Reset(action) => {
                 self.reset_self(action);
                 PeerReply::Done
             }
-            PeerRequest::IsSick => PeerReply::IsSick(self.admits_sickness()),
+            PeerRequest::IsSick => PeerReply::IsSick(self.node.admits_sickness()),
             PeerRequest::Claim(node) => PeerReply::Claim(self.claim(node)),
             PeerRequest::Execute(step) => PeerReply::Executed(self.execute_here(&step)),
             PeerRequest::Direct(order) => PeerReply::Directed(self.direct(&order)),
@@ -160,10 +162,10 @@ impl Node {
                 self.take_event(event, fenced.map(|(node, incarnation)| Member { node, incarnation }));
                 PeerReply::Done
             }
-            PeerRequest::Reload(step) => PeerReply::Reloaded(self.take_reload_step(step)),
-            PeerRequest::History => PeerReply::History(self.state().fencing.history.events().to_vec()),
+            PeerRequest::Reload(step) => PeerReply::Reloaded(self.node.take_reload_step(step)),
+            PeerRequest::History => PeerReply::History(self.node.state().fencing.history.events().to_vec()),
             PeerRequest::CleanUp(target) => {
-                self.state().fencing.history.clean_up(target.as_deref());
+                self.node.state().fencing.history.clean_up(target.as_deref());
                 PeerReply::Done
             }
         };

@@ -14,6 +14,7 @@ use cluster_format::{Member, NodeId, WITNESS};
 use cluster_sbd::protocol::{Report, Request};
 use observe::{Subject, condition};
 
+use super::Fencer;
 use super::peers::{PeerReply, PeerRequest};
 use crate::clock::now;
 use crate::membership::is_lease_valid;
@@ -90,11 +91,13 @@ impl Node {
     pub fn watchdog_timeout(&self) -> Option<Duration> {
         self.state().fencing.sbd.as_ref()?.resets_after
     }
+}
 
+impl Fencer {
     /// Has `sbd watch` reset this node now.
     pub(super) fn reset_self(&self, action: Action) {
         // The member that has asked sees whether this node disappears.
-        self.host.call_sbd(Request::Fence { powers_off: action == Action::Off });
+        self.node.host.call_sbd(Request::Fence { powers_off: action == Action::Off });
     }
 }
 

@@ -14,10 +14,9 @@ use serde::{Deserialize, Serialize};
 use units::Instant;
 
 use super::peers::PeerRequest;
-use super::{FencingError, POLL_INTERVAL};
+use super::{Fencer, FencingError, POLL_INTERVAL};
 use crate::clock::now;
 use crate::membership::is_lease_valid;
-use crate::node::Node;
 
 /// The id of the device in fencing levels, unless a `fence_watchdog` resource has another.
 const DEFAULT_ID: &str = "watchdog";
@@ -115,7 +114,7 @@ impl Tenure {
     }
 }
 
-impl Node {
+impl Fencer {
     /// Tells `victim` to reset itself if it is a member, and waits until it certainly has been reset.
     pub(super) fn await_reset(
         &self,
@@ -124,19 +123,19 @@ impl Node {
         action: Action,
         proceeds_after: &dyn Fn(Duration) -> bool,
     ) -> Result<(), FencingError> {
-        let wait = device.wait(self.state().fencing.promises.of(victim).ok_or(FencingError::NoDevice)?);
+        let wait = device.wait(self.node.state().fencing.promises.of(victim).ok_or(FencingError::NoDevice)?);
         let failed =
-            |why: &str| FencingError::Failed { member: self.own_name().to_owned(), why: why.to_owned() };
-        if victim.node == self.id {
+            |why: &str| FencingError::Failed { member: self.node.own_name().to_owned(), why: why.to_owned() };
+        if victim.node == self.node.id {
             self.reset_self(action);
-        } else if self.members().contains(&victim) {
-            drop(self.send(victim, PeerRequest::Reset(action)));
+        } else if self.node.members().contains(&victim) {
+            drop(self.node.send(victim, PeerRequest::Reset(action)));
         }
-        let name = self.state().name_of(victim.node);
+        let name = self.node.state().name_of(victim.node);
         tracing::info!(node = name, "waiting {} s for the node's watchdog", wait.as_secs());
         let (mut tenure, mut progressed_at) = (Tenure::default(), now());
         while proceeds_after(POLL_INTERVAL) {
-            let (state, now) = (self.state(), now());
+            let (state, now) = (self.node.state(), now());
             let (view, lease) = (state.backend.view(), state.granted_lease());
             let member = view.members.iter().find(|member| member.node == victim.node);
             if member.is_some_and(|member| *member != victim) {

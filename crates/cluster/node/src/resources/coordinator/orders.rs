@@ -50,9 +50,10 @@ impl Term<'_> {
 
     /// Starts to fence a member. The membership protocol then notices that it is gone.
     pub(super) fn fence(&self, name: &str, action: &'static str, delay: Duration) {
-        let (node, name, inbox) = (Arc::clone(&self.coordinator.node), name.to_owned(), self.inbox.clone());
+        let (fencer, name, inbox) =
+            (Arc::clone(&self.coordinator.fencer), name.to_owned(), self.inbox.clone());
         threads::spawn(move || {
-            if let Err(why) = node.fence_member(&name, action, delay) {
+            if let Err(why) = fencer.fence_member(&name, action, delay) {
                 tracing::error!(
                     node = name,
                     why = why.to_string(),

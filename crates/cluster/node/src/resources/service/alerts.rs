@@ -34,7 +34,7 @@ impl ResourceService {
         let mut reported: BTreeSet<(u64, u64)> = BTreeSet::new();
         while !shutdown.is_set() {
             let current = self.node.wait_for_membership_change(&before, POLL_INTERVAL);
-            let mut history = self.node.fencing_history();
+            let mut history = self.fencer.history();
             history.retain(|event| event.state != EventState::Pending && event.changed_us >= began_us);
             // A node that has been removed from the configuration keeps its id here.
             ids.extend(self.node_ids());

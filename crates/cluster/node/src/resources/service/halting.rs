@@ -72,9 +72,9 @@ impl ResourceService {
             && options.is_fencing_enabled
             && !options.is_in_maintenance
             && self.node.write_lease_deadline_ns().is_some();
-        let node = Arc::clone(&self.node);
+        let (fencer, name) = (Arc::clone(&self.fencer), self.node.own_name().to_owned());
         let fence = move || {
-            if let Err(why) = node.fence_self() {
+            if let Err(why) = fencer.fence_now(&name) {
                 tracing::error!(
                     why = why.to_string(),
                     "cannot fence this node for no-quorum-policy=suicide, so it stops its resources instead; check the fence device"

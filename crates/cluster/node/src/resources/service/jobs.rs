@@ -51,7 +51,7 @@ impl ResourceService {
                 state
             }
             Job::Unfence => {
-                let result = self.node.unfence_self();
+                let result = self.fencer.unfence_self();
                 if let Err(why) = &result {
                     tracing::error!(
                         why = why.to_string(),

@@ -86,7 +86,7 @@ impl ResourceService {
             };
             let mut state = self.state();
             let configuration = Arc::clone(state.cib.configuration());
-            self.node.set_priorities(priorities(&configuration, &reports));
+            self.fencer.set_priorities(priorities(&configuration, &reports));
             reports.remove(self.node.own_name());
             (state.survey.others, state.survey.obstacles) = (reports, obstacles);
             let own = state.executor.report();

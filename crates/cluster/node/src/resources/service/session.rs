@@ -110,7 +110,7 @@ impl ResourceService {
                 let _link = self.channels.register(&channel)?;
                 self.obey(view, channel)
             }
-            CoordinatorMessage::Fencer(message) => self.node.serve_fencer(message, channel.to),
+            CoordinatorMessage::Fencer(message) => self.fencer.serve(message, channel.to),
             _ => Ok(()),
         }
     }
@@ -300,7 +300,7 @@ impl ResourceService {
     fn receive_cib(&self, mut state: MutexGuard<'_, State>, number: u64, cib: String) -> bool {
         let Ok(element) = Element::parse(&cib) else { return false };
         (state.cib, state.is_stale) = (Cib::new(element, &self.node), false);
-        state.apply_cib(&self.node);
+        state.apply_cib(&self.node, &self.fencer);
         self.saver.submit(cib.clone());
         drop(state);
         let is_unsaved = self.saver.wait(SAVE_TIMEOUT).is_err();
