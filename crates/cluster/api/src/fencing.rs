@@ -13,7 +13,7 @@ pub enum Action {
 
 /// A request to fence or unfence a node.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Order {
+pub struct FenceRequest {
     pub target: String,
     pub action: Action,
     /// The wait before the first device. `None` also disables the devices' own delays.
@@ -27,7 +27,7 @@ pub struct Order {
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub enum Request {
     /// Answered when the action has ended.
-    Fence(Order),
+    Fence(FenceRequest),
     /// Lists the devices that this node may use, or those of them that can fence `target`.
     Devices { target: Option<String> },
     /// Asks a device for its ports.

@@ -41,8 +41,7 @@ pub struct Status {
     pub cluster: String,
     /// The id of the reporting node.
     pub node: u32,
-    /// The current membership view (the set of nodes that form the cluster), identified by the id of the node
-    /// that proposed it and by its sequence number.
+    /// The current view, as its coordinator's id and its sequence number.
     pub view: (u32, u64),
     /// All configured nodes, sorted by id.
     pub nodes: Vec<NodeStatus>,
@@ -110,8 +109,8 @@ impl Status {
         members.map(|node| node.votes).chain(self.witness_votes.filter(|_| self.has_witness)).sum()
     }
 
-    /// The number of votes that a partition needs in order to be quorate: `quorum`, or 1 in a `two_node`
-    /// cluster without a witness (a tie-breaking voter outside the cluster).
+    /// The number of votes that a partition needs in order to be quorate: `quorum`, or 1 in a `two_node` cluster
+    /// without a witness.
     pub fn needed_votes(&self) -> u32 {
         if self.two_node && self.witness_votes.is_none() { 1 } else { self.quorum }
     }

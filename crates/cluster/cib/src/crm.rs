@@ -4,22 +4,22 @@
 //! put statements into a CIB, and [`show`] prints one.
 
 mod edit;
+mod lenient;
 mod modify;
 mod objects;
 mod read;
 mod references;
 mod select;
 mod show;
-mod survey;
 mod words;
 
 pub use edit::{define, find_mut, replace, replace_selected, update};
+pub use lenient::{Statement, parse_lenient};
 pub use modify::{Position, add_member, add_operation, delete, erase, remove_member, rename};
 pub use objects::statements_of;
 pub use read::{KEYWORDS, is_keyword, read, read_lines};
 pub use select::{excerpt, select};
 pub use show::{quoted, show};
-pub use survey::{Statement, survey};
 pub use words::{Line, lines};
 
 /// In a group or clone that has just been read: the name of what is to be there.

@@ -43,7 +43,7 @@ const DEFERRAL_MAX: Duration = Duration::from_secs(30);
 
 /// What the controller's caller must do.
 #[derive(Clone, Debug)]
-pub enum Order {
+pub enum Output {
     /// Send a task to a member.
     Task { node: String, number: u64, task: Task },
     /// Send a member of release 0.1.0 the closest message that it knows, if there is one. A cleanup must be sent.
@@ -217,14 +217,14 @@ impl Controller {
     }
 
     /// Schedules if necessary, and returns what may begin now. Call it only while this view may act.
-    pub fn poll(&mut self, now: Time) -> Vec<Order> {
+    pub fn poll(&mut self, now: Time) -> Vec<Output> {
         self.awaits_poll = false;
         if self.members.values().any(|member| member.latest().is_none()) {
             return Vec::new();
         }
-        let mut orders: Vec<Order> = Vec::new();
+        let mut outputs: Vec<Output> = Vec::new();
         for mut transition in std::mem::take(&mut self.aborted) {
-            self.issue(&mut transition, &HashSet::new(), &mut orders);
+            self.issue(&mut transition, &HashSet::new(), &mut outputs);
             let mut issued = self.members.values().flat_map(Member::issued);
             if issued.any(|issued| issued.action.is_some_and(|(number, _)| number == transition.number()))
                 || !transition.ready().is_empty()
@@ -237,14 +237,14 @@ impl Controller {
         } else if !self.frozen.is_subset(&self.busy_components()) {
             self.reschedule();
         }
-        self.advance(now, &mut orders);
+        self.advance(now, &mut outputs);
         let is_finished = self.has_acted && !self.is_in_transition();
         if is_finished && self.follow_ups < FOLLOW_UPS_MAX {
             (self.is_outdated, self.follow_ups) = (true, self.follow_ups + 1);
-            self.advance(now, &mut orders);
+            self.advance(now, &mut outputs);
         }
         self.check_invariants();
-        orders
+        outputs
     }
 
     /// These concern only what the controller itself has decided, so no report can break them.
@@ -276,16 +276,16 @@ impl Controller {
         }
     }
 
-    fn advance(&mut self, now: Time, orders: &mut Vec<Order>) {
+    fn advance(&mut self, now: Time, outputs: &mut Vec<Output>) {
         if self.is_outdated && self.members.values().all(Member::is_current) {
-            self.schedule(now, orders);
+            self.schedule(now, outputs);
         }
         if let Some(mut transition) = self.current.take() {
-            let before = orders.len();
-            self.issue(&mut transition, &self.frozen.clone(), orders);
-            self.has_acted |= orders.len() > before;
-            let is_stop = |order: &Order| matches!(order, Order::Task { task, .. } if task.action_type() == Some(ActionType::Stop));
-            self.has_stopped |= orders[before..].iter().any(is_stop);
+            let before = outputs.len();
+            self.issue(&mut transition, &self.frozen.clone(), outputs);
+            self.has_acted |= outputs.len() > before;
+            let is_stop = |output: &Output| matches!(output, Output::Task { task, .. } if task.action_type() == Some(ActionType::Stop));
+            self.has_stopped |= outputs[before..].iter().any(is_stop);
             self.current = Some(transition);
         }
     }
@@ -297,7 +297,7 @@ impl Controller {
 
     /// After a cleanup, the scheduler takes a resource for stopped unless a probe follows. `resource-discovery` and
     /// `enable-startup-probes` must not prevent that probe where the resource was active.
-    fn probe_forgotten(&mut self, orders: &mut Vec<Order>) {
+    fn probe_forgotten(&mut self, outputs: &mut Vec<Output>) {
         for (node, member) in self.members.iter_mut().filter(|(name, _)| !self.excluded.contains(*name)) {
             for resource in
                 member.forgotten().into_iter().filter(|id| self.configuration.primitive(id).is_some())
@@ -305,7 +305,7 @@ impl Controller {
                 let task =
                     Task::Run { resource, action: ActionType::MONITOR.to_owned(), meta: Attributes::new() };
                 let issued = Issued { task: task.clone(), expected_code: exit_code::SUCCESS, action: None };
-                orders.push(Order::Task { node: node.clone(), number: member.issue(issued), task });
+                outputs.push(Output::Task { node: node.clone(), number: member.issue(issued), task });
             }
         }
     }
@@ -328,8 +328,8 @@ impl Controller {
         active
     }
 
-    fn schedule(&mut self, now: Time, orders: &mut Vec<Order>) {
-        self.probe_forgotten(orders);
+    fn schedule(&mut self, now: Time, outputs: &mut Vec<Output>) {
+        self.probe_forgotten(outputs);
         let mut configuration = as_scheduled(&self.configuration);
         if self.members.values().any(Member::is_of_first_release) {
             let primitives =
@@ -339,7 +339,7 @@ impl Controller {
         let Transition { actions, placements, recheck_s, warnings, .. } =
             schedule(&configuration, &self.status(&configuration), now.unix_s);
         let new = warnings.iter().filter(|warning| !self.warnings.contains(warning));
-        orders.extend(new.cloned().map(Order::Warn));
+        outputs.extend(new.cloned().map(Output::Warn));
         self.warnings = warnings;
         self.obstacles =
             placements.into_iter().rev().filter_map(|own| Some((own.name, own.obstacle?))).collect();
@@ -378,7 +378,7 @@ impl Controller {
     }
 
     /// Issues the ready actions of a transition, except those in the `frozen` components.
-    fn issue(&mut self, transition: &mut Progress, frozen: &HashSet<usize>, orders: &mut Vec<Order>) {
+    fn issue(&mut self, transition: &mut Progress, frozen: &HashSet<usize>, outputs: &mut Vec<Output>) {
         let mut gate = Gate::new(&self.configuration.options, &self.components, &self.waiting);
         for (node, member) in &self.members {
             member.issued().for_each(|issued| gate.count(node, &issued.task));
@@ -392,8 +392,8 @@ impl Controller {
             for index in ready {
                 let Some((node, task, expected_code)) = as_task(transition.kind(index)) else {
                     if let ActionKind::Fence(fence) = transition.kind(index) {
-                        orders.extend(
-                            self.fencing.insert(fence.node.clone()).then(|| Order::Fence(fence.clone())),
+                        outputs.extend(
+                            self.fencing.insert(fence.node.clone()).then(|| Output::Fence(fence.clone())),
                         );
                     }
                     transition.take(index);
@@ -417,7 +417,7 @@ impl Controller {
                 transition.take(index);
                 if !member.confirms(&task) {
                     member.count_unconfirmed(&task);
-                    orders.push(Order::Unconfirmed { node, task });
+                    outputs.push(Output::Unconfirmed { node, task });
                     transition.succeed(index);
                     is_progressing = true;
                     continue;
@@ -425,7 +425,7 @@ impl Controller {
                 gate.count(&node, &task);
                 let action = Some((transition.number(), index));
                 let number = member.issue(Issued { task: task.clone(), expected_code, action });
-                orders.push(Order::Task { node, number, task });
+                outputs.push(Output::Task { node, number, task });
             }
         }
     }

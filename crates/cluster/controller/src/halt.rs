@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster_manager_api::{Condition, Instance, Level, Report};
 use cluster_model::{Configuration, NoQuorumPolicy, Node, OnFail, Primitive, Requires, Resource, Takeover};
 
-use crate::controller::{Controller, MemberReport, Order};
+use crate::controller::{Controller, MemberReport, Output};
 use crate::executor::Executor;
 use crate::holds::limits;
 use crate::task::{Origin, Task, Ticket};
@@ -66,8 +66,8 @@ impl Halt {
         };
         self.controller.receive(&self.node, report, now);
         let mut tasks: Vec<Task> = Vec::new();
-        for order in self.controller.poll(now) {
-            if let Order::Task { number, task, .. } = order {
+        for output in self.controller.poll(now) {
+            if let Output::Task { number, task, .. } = output {
                 self.received = number;
                 executor.submit(Ticket { origin: self.origin, number }, task.clone(), now);
                 tasks.push(task);

@@ -19,7 +19,7 @@ pub mod management;
 mod shutdown_locks;
 mod task;
 
-pub use controller::{Controller, MemberReport, Order};
+pub use controller::{Controller, MemberReport, Output};
 pub use executor::{AttributeError, Completion, Executor, ExecutorSnapshot, Job};
 pub use halt::{Extent, Halt, kept_without_quorum};
 pub use holds::{AbsenceState, Accounted, Holds, Limit, Situation, left_running, limits};

@@ -51,7 +51,6 @@ impl Membership {
         Self { config, me, view, is_quorate: false, fenced: BTreeSet::new(), reports: BTreeMap::new() }
     }
 
-    /// The current membership view: the set of nodes with which this node forms the cluster.
     pub fn view(&self) -> &View {
         &self.view
     }

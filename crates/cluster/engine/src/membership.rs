@@ -75,10 +75,9 @@ pub struct View {
 /// A node's permission to write to shared or replicated data until a deadline.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct WriteLease {
-    /// The membership view in which this permission to write was granted. No node outside that view may
-    /// write.
+    /// The view in which the lease was granted. No node outside it may write.
     pub view: ViewId,
-    /// The time, on this node's clock, at which its permission to write to shared data expires.
+    /// When the lease expires, on this node's clock.
     pub until: Instant,
 }
 
@@ -126,7 +125,7 @@ pub struct Membership {
     peers: BTreeMap<NodeId, Peer>,
     /// The nodes that are only overheard, whether they have written, and when that is forgotten.
     overheard: BTreeMap<NodeId, (Member, bool, Instant)>,
-    /// The nodes that were fenced or left cleanly, each with the incarnation (daemon run) that ended.
+    /// The nodes that were fenced or left cleanly, each with the incarnation that ended.
     gone: BTreeMap<NodeId, Member>,
     /// The incarnations whose own leave has arrived. Their earlier heartbeats may still be on the way.
     left: BTreeMap<NodeId, Member>,
@@ -144,20 +143,18 @@ pub struct Membership {
     /// When each voter's vote for this node expires.
     votes: BTreeMap<NodeId, Instant>,
     write_lease: WriteLease,
-    /// The latest membership view (agreed set of cluster members) that included this node and in which a
-    /// member is known to have held a write lease, the time-limited permission to write to shared data.
+    /// The latest view that included this node, and in which a member is known to have held a write lease.
     last_write_view: ViewId,
-    /// The membership views in which some node was allowed to write, as this node announces them in its
-    /// heartbeats. They are its own views, once saved to disk, and views that excluded it.
+    /// The views that held a write lease, as this node announces them in its heartbeats: its own, once saved to
+    /// disk, and those that excluded it.
     write_history: ViewHistory,
     /// The ids of the latest membership views that this node was in or has learned of.
     known_views: VecDeque<ViewId>,
     /// This node has learned that it was evicted: other nodes held a write lease in a view that it did not
     /// know.
     was_evicted: bool,
-    /// Set when this node coordinates membership changes and has learned that other nodes wrote without it.
-    /// It must then install a membership view with a new id before it writes again, because nodes that
-    /// already know the old id would not notice the new writes.
+    /// Set when this node is the coordinator, and has learned of its eviction. It must then install a view with a
+    /// new id before it writes again, because nodes that already know the old id would not notice the new writes.
     needs_new_view: bool,
     /// The last heartbeat sent, without the timestamps that change every time.
     last_sent: Option<Heartbeat>,
@@ -220,7 +217,6 @@ impl Membership {
         self.peers.values().map(|peer| &peer.heartbeat).filter(|it| self.view.members.contains(&it.from))
     }
 
-    /// The current membership view: the set of nodes with which this node forms the cluster.
     pub fn view(&self) -> &View {
         &self.view
     }
@@ -232,10 +228,9 @@ impl Membership {
         self.last_write_view
     }
 
-    /// Whether all members have saved to disk that a write lease (time-limited permission to write to shared
-    /// data) was held in the current membership view. Until then, nothing may be taken over from a node
-    /// outside the view, because that node could still form a view with a member that is unaware of the
-    /// lease.
+    /// Whether all members have saved that a write lease was held in the current view. Until then, nothing may be
+    /// taken over from a node outside the view, because that node could still form a view with a member that is
+    /// unaware of the lease.
     pub fn is_agreed(&self) -> bool {
         self.agreed_since.is_some()
     }

@@ -11,8 +11,7 @@ pub struct Heartbeat {
     pub from: Member,
     /// The send time on the sender's clock, in nanoseconds.
     pub sent_ns: u64,
-    /// The id of the membership view (agreed set of cluster members) that the heartbeat's sender currently
-    /// belongs to.
+    /// The sender's current view.
     pub view: ViewId,
     /// The id of a proposed view that the sender has accepted. A node that accepts a view no longer takes
     /// part in the previous one.

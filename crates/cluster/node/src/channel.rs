@@ -4,9 +4,9 @@
 //! the TLS handshake follows. Otherwise the cluster key, if any, protects each message, as release 0.1.0 expects.
 
 mod frames;
-mod survey;
 #[cfg(test)]
 mod tests;
+mod tls_probe;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -57,7 +57,7 @@ pub struct Channels {
     admission: Arc<Admission>,
     links: Mutex<Vec<Weak<Link>>>,
     /// Whether the last trial connection to each member has used TLS.
-    surveyed: Mutex<BTreeMap<IpAddr, bool>>,
+    probed: Mutex<BTreeMap<IpAddr, bool>>,
 }
 
 impl Channels {
@@ -68,7 +68,7 @@ impl Channels {
             tls: PeerTls::new(tls),
             admission: Arc::default(),
             links: Mutex::default(),
-            surveyed: Mutex::default(),
+            probed: Mutex::default(),
         }
     }
 
@@ -205,7 +205,7 @@ impl Channels {
     pub fn report(&self, subject: &mut Subject, name: impl Fn(IpAddr) -> String) {
         let mut links: Vec<(IpAddr, bool)> =
             self.links().iter().map(|link| (link.peer, link.uses_tls)).collect();
-        links.extend(self.surveyed.lock().clone());
+        links.extend(self.probed.lock().clone());
         self.tls.report(subject, &links, name);
     }
 }

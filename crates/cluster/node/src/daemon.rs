@@ -107,8 +107,8 @@ const DETACHED_THREADS: [(&str, Work); 3] = [
             witness_disk::poll(&it.node, &*it.host);
         }
     }),
-    ("survey", |it| it.resources.survey()),
-    ("tls-survey", |it| it.channels.survey(|| it.node.addresses_of_peers())),
+    ("status-poll", |it| it.resources.poll_status()),
+    ("tls-probe", |it| it.channels.probe_tls(|| it.node.addresses_of_peers())),
 ];
 
 impl Daemon {

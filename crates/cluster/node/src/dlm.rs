@@ -67,8 +67,8 @@ pub struct DlmService {
     host: Arc<dyn Host>,
     me: NodeId,
     protocol: Protocol,
-    /// Returns the time until which this node may write to shared storage (its write lease), in nanoseconds
-    /// of `CLOCK_BOOTTIME`, and how often the node has been evicted from the cluster.
+    /// Returns the end of this node's write lease, in nanoseconds of `CLOCK_BOOTTIME`, and its number of
+    /// evictions.
     write_lease: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
     tls: PeerTls,
     admission: Arc<Admission>,
@@ -91,14 +91,12 @@ struct State {
     /// The lock manager's listening sockets, or `None` while it is stopped.
     run: Option<Running>,
     runs: u64,
-    /// A random id for this run of the lock manager. It changes whenever the lock manager discards all its
-    /// locks.
+    /// It changes whenever the lock manager discards all its locks.
     incarnation: u64,
     /// How often this node had been evicted from the cluster when it last discarded its locks. A higher count
     /// means that the current locks are invalid.
     evictions: u64,
-    /// For each node, the random id that changes whenever its lock manager discards all locks, as last
-    /// announced by the node that coordinates the cluster.
+    /// The incarnation of each node's lock manager, as the coordinator last announced it.
     incarnations: BTreeMap<NodeId, u64>,
     reports: LockspaceReports,
     /// The connection used for sending to each node, with its id.
@@ -225,9 +223,8 @@ impl DlmService {
         self.state.lock()
     }
 
-    /// Returns the time until which clients may rely on their locks: the end of this node's lease for writing
-    /// to shared storage. After an eviction from the cluster it is 0 until the old locks are discarded, even
-    /// if the node has a new lease.
+    /// The end of the write lease, until which clients may rely on their locks. After an eviction it is 0 until
+    /// the old locks are discarded, even if the node has a new lease.
     fn lease_deadline(&self, state: &State) -> u64 {
         let (until, evictions) = (self.write_lease)();
         let until: u64 = state.groups.as_ref().map_or(until, |groups| until.min(groups.lease_until().0));
@@ -308,8 +305,7 @@ impl DlmService {
         }
     }
 
-    /// Returns the random id of this run of the lock manager, which changes whenever it discards all locks,
-    /// and the current state of each of its lockspaces.
+    /// The lock manager's incarnation, and the state of each of its lockspaces.
     pub fn reports(&self) -> (u64, LockspaceReports) {
         let state = self.state();
         (state.incarnation, state.reports.clone())

@@ -15,7 +15,6 @@ pub enum MembershipBackend {
 }
 
 impl MembershipBackend {
-    /// The current membership view: the set of nodes with which this node forms the cluster.
     pub fn view(&self) -> &View {
         match self {
             Self::Builtin(builtin) => builtin.view(),

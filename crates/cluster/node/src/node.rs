@@ -80,7 +80,6 @@ pub struct Node {
 /// A snapshot of this node's view, quorum and write lease.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct MembershipStatus {
-    /// The id of the current membership view, which is the set of nodes that form the cluster.
     pub view: ViewId,
     /// The network addresses of each current cluster member, by node name.
     pub members: BTreeMap<String, Vec<SocketAddr>>,
@@ -88,8 +87,7 @@ pub struct MembershipStatus {
     pub is_coordinator: bool,
     /// This node holds a valid write lease in this view, so no node outside the view writes.
     pub has_write_lease: bool,
-    /// Every member of the current membership view has durably recorded that this view held a write lease,
-    /// the time-limited permission to write to shared storage.
+    /// Every member has durably recorded that this view held a write lease.
     pub is_agreed: bool,
     /// This node lacks quorum, so the other nodes may take over its resources.
     pub is_cut_off: bool,
@@ -140,8 +138,7 @@ struct State {
     absences: Absences,
     /// The lost incarnations that are to be fenced, and whether a thread has taken each on.
     to_fence: BTreeMap<Member, bool>,
-    /// The unclean (lost and not yet fenced) nodes that block cluster resources, according to the cluster's
-    /// coordinator (DC).
+    /// The unclean nodes that block resources, according to the coordinator.
     awaited: BTreeSet<u32>,
     options: ClusterOptions,
     fencing: FencingState,
@@ -277,7 +274,8 @@ impl Node {
         Some(self.state().write_lease.until.0).filter(|until| *until != 0)
     }
 
-    /// The same for DRBD. After an eviction it counts as expired until [`resume_drbd_lease`](Self::resume_drbd_lease).
+    /// The deadline of the write lease for DRBD. After an eviction it counts as expired until
+    /// [`resume_drbd_lease`](Self::resume_drbd_lease).
     pub fn drbd_lease_deadline_ns(&self) -> Option<u64> {
         let state = self.state();
         let is_withheld = state.eviction_count != state.harmless_evictions;
@@ -297,8 +295,8 @@ impl Node {
         self.state().handled_evictions = evictions;
     }
 
-    /// Returns the time in nanoseconds until which this node may write to shared storage (its write lease),
-    /// and how often it has been evicted from the cluster. Both are read atomically, for the DLM.
+    /// The end of the write lease in nanoseconds, and the number of evictions. Both are read atomically, for the
+    /// DLM.
     pub fn lease_and_evictions(&self) -> (u64, u64) {
         let state = self.state();
         (state.write_lease.until.0, state.eviction_count)

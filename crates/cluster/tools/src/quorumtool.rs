@@ -37,7 +37,7 @@ struct CommandLine {
     is_hexadecimal: bool,
     /// The order of the nodes
     #[arg(short = 'o', default_value = "a")]
-    order: Order,
+    order: SortKey,
     /// Show the status again whenever it changes
     #[arg(short = 'm', conflicts_with = "list")]
     monitors: bool,
@@ -56,7 +56,7 @@ struct CommandLine {
 }
 
 #[derive(Clone, Copy, Eq, PartialEq, ValueEnum)]
-enum Order {
+enum SortKey {
     /// The membership's own, which is by id
     #[value(name = "a")]
     Membership,
@@ -170,7 +170,7 @@ fn members(status: &Status, options: &CommandLine) -> String {
         (Some(_), false) => "NA,NV,NMW",
     };
     let mut nodes: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.is_member).collect();
-    if options.order == Order::Name {
+    if options.order == SortKey::Name {
         nodes.sort_by_key(|node| &node.name);
     }
     for node in nodes {

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use cluster_agents::fence::{self};
-use cluster_api::fencing::{Action, Event, EventState, Order, Reply, Request};
+use cluster_api::fencing::{Action, Event, EventState, FenceRequest, Reply, Request};
 use cluster_api::membership::{self, NodeStatus};
 use cluster_cib::Element;
 use cluster_model::{Agent, Attributes};
@@ -50,7 +50,7 @@ fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Failure> {
         return Err(Failure::new(UNIMPLEMENTED, why));
     }
     let (command, timeout_ms) = (&arguments.command, arguments.timeout);
-    let orders =
+    let requests =
         [(&command.fence, Action::Off), (&command.reboot, Action::Reboot), (&command.unfence, Action::On)];
     let agent = Agent {
         class: "stonith".to_owned(),
@@ -59,7 +59,7 @@ fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Failure> {
     };
     let list = |names: Vec<String>, title: &str, noun: &str| list(names, title, noun, arguments.quiet);
     if let Some((target, action)) =
-        orders.into_iter().find_map(|(target, action)| Some((target.as_ref()?, action)))
+        requests.into_iter().find_map(|(target, action)| Some((target.as_ref()?, action)))
     {
         fence(arguments, target, action)?;
     } else if let Some(node) = &command.confirm {
@@ -133,7 +133,7 @@ fn fence(arguments: &Arguments, target: &str, action: Action) -> Result<(), Fail
             return Ok(());
         }
     }
-    let order = Order {
+    let request = FenceRequest {
         target: target.to_owned(),
         action,
         delay_ms: u64::try_from(arguments.delay).ok().map(|seconds| seconds * 1000),
@@ -141,7 +141,7 @@ fn fence(arguments: &Arguments, target: &str, action: Action) -> Result<(), Fail
         client: format!("{}.{}", arguments.tag.as_deref().unwrap_or(PROGRAM), std::process::id()),
     };
     let verb = if action == Action::On { "unfence" } else { "fence" };
-    ask(Request::Fence(order))
+    ask(Request::Fence(request))
         .map(drop)
         .map_err(|why| Failure::new(why.status, format!("cannot {verb} {target}: {why}")))
 }

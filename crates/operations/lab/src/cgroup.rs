@@ -26,8 +26,8 @@ use hierarchy::{ControllerRoot, Hierarchies, MountTableError, NoController};
 /// The child cgroup that holds a server's processes in cgroup v2.
 const SERVER: &str = "server";
 
-/// The name of the cgroup for the daemons that serve block devices inside a lab server (a container of the
-/// test lab). They are exempt from that server's resource limits.
+/// The name of the cgroup for the daemons that serve block devices inside a lab server. They are exempt from that
+/// server's resource limits.
 const BLOCK_DAEMONS: &str = "block-daemons";
 
 /// The systemd unit in whose cgroup `nova ssh` commands run.

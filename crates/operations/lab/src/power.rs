@@ -73,8 +73,8 @@ pub fn force_off(lab: &Lab, lock: &LabLock, records: &Records, server: &Server, 
     finish_stop(lab, lock, records, server, &incarnation)
 }
 
-/// Completes the stop of a lab server (a container) whose init is dead: ends the process that supervises it,
-/// so that it cannot be rebooted, and cleans up after it.
+/// Completes the stop of a lab server whose init is dead: ends the process that supervises it, so that it cannot
+/// be rebooted, and cleans up after it.
 fn finish_stop(
     lab: &Lab,
     lock: &LabLock,

@@ -39,8 +39,8 @@ fn mount_new(kind: &str, target: &Path, flags: MountFlags, data: &str) -> Result
         .context(|| format!("mount {kind} on {}", target.display()))
 }
 
-/// Builds the root file system of a test lab server (a container) as an overlay of the host's, and switches
-/// to it with pivot_root(2). The caller must be the first process in new mount and PID namespaces.
+/// Builds the root file system of a test lab server as an overlay of the host's, and switches to it with
+/// pivot_root(2). The caller must be the first process in new mount and PID namespaces.
 pub fn enter(lab: &Lab, server: &Server) -> Result<()> {
     let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
     mount_change("/", private).context(|| "make mounts private".into())?;

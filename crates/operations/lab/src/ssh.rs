@@ -28,8 +28,7 @@ const CONNECTION_LOST: u8 = 255;
 /// How long to wait for a rebooting server to accept commands.
 const REBOOT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A command to run inside a lab server (a container), with everything that the child process needs prepared
-/// before the fork.
+/// A command to run inside a lab server, with everything that the child process needs prepared before the fork.
 struct Command {
     /// Program and arguments, for execve.
     argv: Vec<CString>,
@@ -70,8 +69,8 @@ impl Command {
         Ok(Self { argv: strings(shell)?, environment: strings(environment)?, cgroups })
     }
 
-    /// Enters the cgroups and namespaces of a lab server (a container) and execs the command; returns only on
-    /// failure. Runs in the forked child, which is already in the server's PID namespace.
+    /// Enters the cgroups and namespaces of a lab server and execs the command; returns only on failure. Runs in
+    /// the forked child, which is already in the server's PID namespace.
     fn exec(self, namespaces: &OwnedFd) -> io::Error {
         let enter = || -> io::Result<()> {
             for mut cgroup in self.cgroups {

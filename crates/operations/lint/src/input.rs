@@ -30,8 +30,7 @@ const USUAL_PATHS: &[&str] = &[
     "/etc/sysconfig/iptables",
 ];
 
-/// What `lockstep lint` was asked to check: a server's configuration files, or a runbook (a document of setup
-/// commands).
+/// What `lockstep lint` was asked to check: a server's configuration files, or a runbook.
 pub enum Input {
     Root(Root),
     Runbook(Document),

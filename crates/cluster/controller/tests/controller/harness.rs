@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_cib::crm;
-use cluster_controller::{Controller, Executor, Job, MemberReport, Order, Origin, Ticket, Time};
+use cluster_controller::{Controller, Executor, Job, MemberReport, Origin, Output, Ticket, Time};
 use cluster_manager_api::AttributeUpdate;
 use cluster_model::{Call, Configuration, Outcome};
 
@@ -87,18 +87,18 @@ impl Cluster {
             // `crm_resource --wait` may ask between the reports and the poll.
             let is_idle = !self.controller.is_in_transition()
                 && self.controller.deadline().is_none_or(|deadline| deadline > now.monotonic);
-            for order in self.controller.poll(now) {
-                assert!(!is_idle, "an idle controller has ordered {order:?}");
-                match order {
-                    Order::Task { node, number, task } => {
+            for output in self.controller.poll(now) {
+                assert!(!is_idle, "an idle controller has returned {output:?}");
+                match output {
+                    Output::Task { node, number, task } => {
                         let ticket = Ticket { origin: Origin::Session(1), number };
                         self.executors.get_mut(&*node).unwrap().submit(ticket, task, now);
                         self.received.insert(node, number);
                     }
-                    Order::Unconfirmed { node, task } => {
+                    Output::Unconfirmed { node, task } => {
                         self.unconfirmed.push(format!("{} on {node}", task.action().unwrap()))
                     }
-                    Order::Fence(_) | Order::Warn(_) => {}
+                    Output::Fence(_) | Output::Warn(_) => {}
                 }
             }
         }

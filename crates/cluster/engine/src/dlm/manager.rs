@@ -119,8 +119,7 @@ impl Manager {
         Self { has_kernel_peers: true, ..Self::new(me) }
     }
 
-    /// Returns the state of each lockspace on this node, by name, for the coordinator (the node that stops
-    /// and starts lockspaces when their membership changes).
+    /// The state of each lockspace on this node, by name, for the coordinator.
     pub fn reports(&self) -> BTreeMap<String, LockspaceReport> {
         // Do not join a new lockspace while a FIN handshake is in progress: the peer could be a member.
         let is_leaving = self.midcomms.values().any(MidcommsNode::is_closing);

@@ -100,7 +100,7 @@ impl Absences {
         }
     }
 
-    /// The incarnation (daemon run) that a node had when it left the cluster, or `None` if the node is a
+    /// The incarnation that a node had when it left the cluster, or `None` if the node is a
     /// member.
     pub fn incarnation(&self, node: NodeId) -> Option<Member> {
         self.absent.get(&node).map(|(member, _)| *member)

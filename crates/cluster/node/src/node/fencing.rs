@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_api::fencing::{Action, Order};
+use cluster_api::fencing::{Action, FenceRequest};
 use cluster_conf::Methods;
 use cluster_format::{Member, NodeId, ViewId};
 use cluster_model::{ClusterOptions, Configuration};
@@ -153,7 +153,7 @@ impl Fencer {
         if !self.node.can_fence(name) {
             return Err(FencingError::NoDevice);
         }
-        self.carry_out(&self.order(name, action, delay))
+        self.carry_out(&self.own_request(name, action, delay))
     }
 
     /// Has a member fenced at once, by `stonith-action`.
@@ -170,12 +170,12 @@ impl Fencer {
         if self.devices().unfencing(self.node.own_name()).is_empty() {
             return Ok(());
         }
-        self.direct(&self.order(self.node.own_name(), "on", Duration::ZERO))
+        self.direct(&self.own_request(self.node.own_name(), "on", Duration::ZERO))
     }
 
-    fn order(&self, target: &str, action: &str, delay: Duration) -> Order {
+    fn own_request(&self, target: &str, action: &str, delay: Duration) -> FenceRequest {
         let named = [Action::Off, Action::On].into_iter().find(|own| own.name() == action);
-        Order {
+        FenceRequest {
             target: target.to_owned(),
             action: named.unwrap_or(Action::Reboot),
             delay_ms: Some(delay.as_millis().try_into().unwrap_or(u64::MAX)),
@@ -185,17 +185,17 @@ impl Fencer {
     }
 
     /// A node cannot see its own fencing through, so it asks another member to direct that.
-    fn carry_out(&self, order: &Order) -> Result<(), FencingError> {
+    fn carry_out(&self, request: &FenceRequest) -> Result<(), FencingError> {
         let is_suicide =
-            order.action != Action::On && order.target.eq_ignore_ascii_case(self.node.own_name());
+            request.action != Action::On && request.target.eq_ignore_ascii_case(self.node.own_name());
         for peer in self.node.members().into_iter().filter(|peer| is_suicide && peer.node != self.node.id) {
             if let Some(PeerReply::Directed(result)) =
-                self.node.receive(self.node.send(peer, PeerRequest::Direct(order.clone())))
+                self.node.receive(self.node.send(peer, PeerRequest::Direct(request.clone())))
             {
                 return result;
             }
         }
-        self.direct(order)
+        self.direct(request)
     }
 
     fn devices(&self) -> Arc<Devices> {

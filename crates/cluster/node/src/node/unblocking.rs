@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster_api::fencing::{Action, Event, EventState, Order};
+use cluster_api::fencing::{Action, Event, EventState, FenceRequest};
 use cluster_engine::Event as MembershipEvent;
 use cluster_format::NodeId;
 use threads::Instant;
@@ -108,8 +108,9 @@ impl Fencer {
                 && self.node.can_fence(&node.name)
             {
                 let (target, client) = (node.name.clone(), "corosync-quorumtool".to_owned());
-                let order = Order { target, action: Action::Off, delay_ms: None, timeout_ms: None, client };
-                self.direct(&order).map_err(|why| Refusal::NotFenced(order.target.clone(), why))?;
+                let request =
+                    FenceRequest { target, action: Action::Off, delay_ms: None, timeout_ms: None, client };
+                self.direct(&request).map_err(|why| Refusal::NotFenced(request.target.clone(), why))?;
             } else {
                 self.confirm_off(node.id)?;
             }

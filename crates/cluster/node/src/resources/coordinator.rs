@@ -2,7 +2,7 @@
 
 mod absent;
 mod connections;
-mod orders;
+mod outputs;
 mod requests;
 mod shutdown_locks;
 
@@ -311,7 +311,7 @@ impl Term<'_> {
         self.is_acting = self.is_acting && self.share_shutdown_locks(&configuration);
         if self.is_acting {
             self.controller.restrict(has_quorum, evicted, self.verdict.holds().held().clone());
-            self.controller.poll(now()).into_iter().for_each(|order| self.carry_out(order));
+            self.controller.poll(now()).into_iter().for_each(|output| self.carry_out(output));
         }
     }
 

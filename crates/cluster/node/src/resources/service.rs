@@ -62,7 +62,7 @@ struct State {
     /// The others have gone on without this node since it stored the CIB.
     is_stale: bool,
     executor: Executor,
-    survey: report::Survey,
+    polled: report::PolledStatus,
     alerts: alerts::Alerts,
     /// The copy that the coordinator has sent last.
     shutdown_locks: LockTable,
@@ -101,7 +101,7 @@ impl ResourceService {
             executor: Executor::new(node.own_name(), Arc::clone(cib.configuration())),
             cib,
             is_stale: false,
-            survey: report::Survey::new(node.own_name()),
+            polled: report::PolledStatus::new(node.own_name()),
             alerts: alerts::Alerts::default(),
             shutdown_locks: LockTable::default(),
             session: None,

@@ -15,7 +15,7 @@ mod recurring;
 use cluster_model::{NoQuorumPolicy, Requires, Role};
 
 use crate::cluster::{Cluster, NodeId, ResourceId};
-use crate::ordering::{Edge, Order};
+use crate::ordering::{Edge, Relation};
 pub use action::{Action, ActionId, DEMOTE, PROMOTE, Phase, Reason, START, STOP, Step, Task};
 use recurring::Monitor;
 
@@ -25,7 +25,7 @@ pub struct Plan<'a> {
     pub actions: Vec<Action<'a>>,
     pub edges: Vec<Edge>,
     /// Orders between actions that may not exist yet.
-    pub orders: Vec<Order<'a>>,
+    pub orders: Vec<Relation<'a>>,
     /// For each resource, its actions other than probes, oldest first.
     by_resource: Vec<Vec<ActionId>>,
     probes: Vec<Vec<ActionId>>,

@@ -18,6 +18,13 @@ pub struct Monitor<'a> {
     pub is_outdated: bool,
 }
 
+/// Identifies a recurring operation among those of a resource.
+#[derive(Clone, Copy, Eq, PartialEq)]
+struct OperationKey<'a> {
+    name: &'a str,
+    interval_ms: u64,
+}
+
 impl<'a> Plan<'a> {
     pub(super) fn add_recurring_actions(&mut self, resource: ResourceId) {
         let own = &self.cluster[resource];
@@ -27,11 +34,14 @@ impl<'a> Plan<'a> {
         let runs = own.assignment.next_role != Some(Role::Stopped) || !own.state.is_managed;
         let host = own.assignment.node.filter(|&node| runs && !self.cluster[node].is_in_maintenance);
         let start = host.map(|node| (self.want(resource, START, host, false), node));
-        let mut seen: Vec<(&str, u64)> = Vec::new();
+        let mut seen = Vec::new();
         for operation in self.cluster[resource].operations() {
-            let key: (&'a str, u64) =
-                (&operation.name, operation.interval.as_millis().try_into().unwrap_or(u64::MAX));
-            if key.1 == 0 || matches!(key.0, "start" | "stop" | "promote" | "demote") || seen.contains(&key) {
+            let interval_ms = operation.interval.as_millis().try_into().unwrap_or(u64::MAX);
+            let key = OperationKey { name: &operation.name, interval_ms };
+            if key.interval_ms == 0
+                || matches!(key.name, "start" | "stop" | "promote" | "demote")
+                || seen.contains(&key)
+            {
                 continue;
             }
             seen.push(key);
@@ -43,16 +53,18 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn monitor(&self, resource: ResourceId, node: NodeId, key: (&str, u64)) -> Option<Monitor<'a>> {
+    fn monitor(&self, resource: ResourceId, node: NodeId, key: OperationKey<'_>) -> Option<Monitor<'a>> {
         let mut monitors = self.monitors[resource.0].iter().copied();
-        monitors.find(|monitor| monitor.node == node && (monitor.name, monitor.interval_ms) == key)
+        monitors.find(|monitor| {
+            monitor.node == node && monitor.name == key.name && monitor.interval_ms == key.interval_ms
+        })
     }
 
     fn watch_active(
         &mut self,
         resource: ResourceId,
         operation: &Operation,
-        key: (&'a str, u64),
+        key: OperationKey<'a>,
         start: ActionId,
         node: NodeId,
     ) {
@@ -62,14 +74,15 @@ impl<'a> Plan<'a> {
         let is_promoted = next_role == Some(Role::Promoted);
         if operation.role.map_or(is_promoted, |own| Some(own) != next_role) {
             if surviving.is_some() {
-                let cancel = self.want(resource, Task::Cancel(key.0, key.1), Some(node), true);
+                let cancel = self.want(resource, Task::Cancel(key.name, key.interval_ms), Some(node), true);
                 let change = if role == Role::Promoted { DEMOTE } else { PROMOTE };
                 self.order(cancel, (resource, change), Link::NEEDS_FIRST);
             }
             return;
         }
         let is_required = surviving.is_none_or(|monitor| monitor.is_outdated);
-        let monitor = self.want(resource, Task::Recurring(key.0, key.1), Some(node), is_required);
+        let monitor =
+            self.want(resource, Task::Recurring(key.name, key.interval_ms), Some(node), is_required);
         self[monitor].is_runnable &= self[start].is_runnable && self.cluster[node].is_clean();
         if is_promoted {
             self[monitor].expected_code = exit_code::RUNNING_PROMOTED;
@@ -86,7 +99,7 @@ impl<'a> Plan<'a> {
     }
 
     /// A monitor for the role `Stopped` runs on every node but the resource's own.
-    fn watch_inactive(&mut self, resource: ResourceId, key: (&'a str, u64)) {
+    fn watch_inactive(&mut self, resource: ResourceId, key: OperationKey<'a>) {
         let own = &self.cluster[resource];
         let (host, is_managed) = (own.assignment.node, own.state.is_managed);
         if !own.is_unique {
@@ -96,13 +109,14 @@ impl<'a> Plan<'a> {
             let existing = self.monitor(resource, node, key);
             if Some(node) == host {
                 if existing.is_some() {
-                    let cancel = self.want(resource, Task::Cancel(key.0, key.1), host, true);
+                    let cancel = self.want(resource, Task::Cancel(key.name, key.interval_ms), host, true);
                     self.order(cancel, (resource, START), Link::NEEDS_FIRST);
                 }
                 continue;
             }
             let is_required = existing.is_none_or(|monitor| monitor.is_outdated);
-            let monitor = self.want(resource, Task::Recurring(key.0, key.1), Some(node), is_required);
+            let monitor =
+                self.want(resource, Task::Recurring(key.name, key.interval_ms), Some(node), is_required);
             self[monitor].expected_code = exit_code::NOT_RUNNING;
             self[monitor].is_runnable &=
                 self.cluster[node].is_clean() && !self.cluster[node].is_in_maintenance;

@@ -99,7 +99,7 @@ impl<'a> Propagation<'_, 'a> {
             self.hold_under_blocked(first, then);
         }
         if let Some((first_clone, then_clone)) = self.interleaved_clones(first, then) {
-            return self.interleave(rule, (first, first_clone), (then, then_clone));
+            return self.interleave(rule, first, first_clone, then, then_clone);
         }
         self.apply_directly(rule, first, outlook, then);
         let passes_on = rule != Link::SEQUENCE && rule != Link::INVERSE;
@@ -165,8 +165,10 @@ impl<'a> Propagation<'_, 'a> {
     fn interleave(
         &mut self,
         rule: Link,
-        (first, first_clone): (ActionId, ResourceId),
-        (then, then_clone): (ActionId, ResourceId),
+        first: ActionId,
+        first_clone: ResourceId,
+        then: ActionId,
+        then_clone: ResourceId,
     ) {
         let is_way_down = matches!(
             self.plan[first].task,

@@ -15,8 +15,8 @@ impl<'a> Plan<'a> {
             let Colocation { dependent, dependent_role, primary, primary_role, score, .. } =
                 self.cluster.colocations[link];
             if score == Score::MINUS_INFINITY {
-                self.leave_before_arrival((dependent, dependent_role), (primary, primary_role));
-                self.leave_before_arrival((primary, primary_role), (dependent, dependent_role));
+                self.leave_before_arrival(dependent, dependent_role, primary, primary_role);
+                self.leave_before_arrival(primary, primary_role, dependent, dependent_role);
             }
         }
     }
@@ -45,11 +45,11 @@ impl<'a> Plan<'a> {
             _ => 0,
         });
         if firsts.len() > 1 {
-            self.order_after_enough(&order.id, &firsts, 1, (then, then_step), link);
+            self.order_after_enough(&order.id, &firsts, 1, then, then_step, link);
         } else if minimum > 0 {
             let instances: Vec<(ResourceId, Step)> =
                 self.cluster[first].children.iter().map(|&one| (one, first_step)).collect();
-            self.order_after_enough(&order.id, &instances, minimum, (then, then_step), link);
+            self.order_after_enough(&order.id, &instances, minimum, then, then_step, link);
         } else {
             self.order((first, Task::Do(first_step)), (then, Task::Do(then_step)), link);
         }
@@ -67,7 +67,8 @@ impl<'a> Plan<'a> {
         id: &'a str,
         firsts: &[(ResourceId, Step)],
         minimum: usize,
-        (then, step): (ResourceId, Step),
+        then: ResourceId,
+        step: Step,
         link: Link,
     ) {
         let enough = self.add(None, Task::Enough(id, minimum), None);
@@ -81,22 +82,24 @@ impl<'a> Plan<'a> {
     /// Of two resources that must not share a node, one leaves its role there before the other takes its own.
     fn leave_before_arrival(
         &mut self,
-        leaving: (ResourceId, Option<Role>),
-        arriving: (ResourceId, Option<Role>),
+        leaving: ResourceId,
+        old_role: Option<Role>,
+        arriving: ResourceId,
+        new_role: Option<Role>,
     ) {
-        let ways_out: &[Task<'a>] = match leaving.1 {
+        let ways_out: &[Task<'a>] = match old_role {
             Some(Role::Promoted) => &[DEMOTE],
             Some(Role::Unpromoted) => &[STOP, PROMOTE],
             _ => &[STOP],
         };
-        let ways_in: &[Task<'a>] = match arriving.1 {
+        let ways_in: &[Task<'a>] = match new_role {
             Some(Role::Promoted) => &[PROMOTE],
             Some(Role::Unpromoted) => &[START, DEMOTE],
             _ => &[START],
         };
         for &way_out in ways_out {
             for &way_in in ways_in {
-                self.order((leaving.0, way_out), (arriving.0, way_in), Link::SAME_NODE);
+                self.order((leaving, way_out), (arriving, way_in), Link::SAME_NODE);
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Phase 4: the edges between actions, and what follows from them.
 //!
-//! Constraints and the structure of resources yield [`Order`]s between kinds of actions. Once all actions exist,
+//! Constraints and the structure of resources yield [`Relation`]s between kinds of actions. Once all actions exist,
 //! these become [`Edge`]s. Along the edges, optional actions then become required and runnable ones unrunnable,
 //! until nothing changes any more.
 
@@ -24,8 +24,9 @@ pub struct Edge {
     pub link: Link,
 }
 
+/// An order between kinds of actions, which becomes [`Edge`]s once all actions exist.
 #[derive(Clone, Copy)]
-pub struct Order<'a> {
+pub struct Relation<'a> {
     first: Side<'a>,
     then: Side<'a>,
     link: Link,
@@ -73,10 +74,10 @@ impl<'a> Plan<'a> {
     }
 
     pub fn order(&mut self, first: impl Into<Side<'a>>, then: impl Into<Side<'a>>, link: Link) {
-        let order = Order { first: first.into(), then: then.into(), link };
+        let order = Relation { first: first.into(), then: then.into(), link };
         self.orders.push(order);
         if let (Side::Task(first, first_task), Side::Task(then, then_task)) = (order.first, order.then) {
-            self.order_migrations((first, first_task), (then, then_task));
+            self.order_migrations(first, first_task, then, then_task);
         }
     }
 
@@ -99,8 +100,10 @@ impl<'a> Plan<'a> {
     /// A migration is a stop and a start in one, so it takes part in the orders of both.
     fn order_migrations(
         &mut self,
-        (first, first_task): (ResourceId, Task<'a>),
-        (then, then_task): (ResourceId, Task<'a>),
+        first: ResourceId,
+        first_task: Task<'a>,
+        then: ResourceId,
+        then_task: Task<'a>,
     ) {
         let is_related =
             first == then || self.cluster.is_inside(first, then) || self.cluster.is_inside(then, first);
@@ -138,7 +141,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn resolve(&mut self, order: &Order<'a>) {
+    fn resolve(&mut self, order: &Relation<'a>) {
         let is_internal = self.resource_of(order.first) == self.resource_of(order.then);
         let mut firsts = self.actions_at(order.first);
         // An action that will not happen gets an unrunnable stand-in, unless its result holds already.

@@ -2,12 +2,12 @@
 
 use std::collections::HashSet;
 
-use super::{Edge, Link, Order, Side};
+use super::{Edge, Link, Relation, Side};
 use crate::actions::{ActionId, DEMOTE, PROMOTE, Plan, START, STOP, Task};
 use crate::cluster::{Resource, ResourceId};
 
 impl<'a> Plan<'a> {
-    pub(super) fn order_probes(&mut self, orders: &[Order<'a>]) {
+    pub(super) fn order_probes(&mut self, orders: &[Relation<'a>]) {
         for order in orders {
             self.probe_before_what_follows_a_stop(order);
         }
@@ -31,7 +31,7 @@ impl<'a> Plan<'a> {
     }
 
     /// If the probe finds the resource active, there is one more stop to wait for.
-    fn probe_before_what_follows_a_stop(&mut self, order: &Order<'a>) {
+    fn probe_before_what_follows_a_stop(&mut self, order: &Relation<'a>) {
         let (resource, task) = match order.first {
             Side::Action(action) => (self[action].resource, self[action].task),
             Side::Task(resource, task) => (Some(resource), task),

@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-/// The largest time that may be written in a scenario file (a script of timed faults for the test lab).
+/// The largest time that may be written in a scenario file.
 pub const TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// The maximum repetition count of a `repeat` block in a scenario file (a script of timed faults for the test
-/// lab).
+/// The maximum repetition count of a `repeat` block in a scenario file.
 pub const ROUNDS_MAX: u32 = 10_000;
 
 /// The maximum number of faults that one scenario may schedule, with all repetitions expanded.
 pub const STEPS_MAX: usize = 100_000;
 
-/// An error in a scenario file (a script of timed faults for the test lab), with its line number.
+/// An error in a scenario file, with its line number.
 #[derive(Debug, Eq, PartialEq)]
 pub struct LineError {
     /// The line number, starting at 1.
@@ -20,8 +19,7 @@ pub struct LineError {
     pub error: ScriptError,
 }
 
-/// What is wrong with a line of a scenario file (a script of timed faults for the test lab). The message
-/// shows how to write the line correctly.
+/// What is wrong with a line of a scenario file. The message shows how to write the line correctly.
 #[derive(Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ScriptError {
     #[error("`list` is not a fault; remove this line")]

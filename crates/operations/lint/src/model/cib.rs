@@ -265,7 +265,7 @@ fn read_text(document: &Document, report: &mut Report) -> Option<Cib> {
         let line = line.trim_end().replace("\\\"", "");
         line.strip_suffix('\\').map_or_else(|| line.clone(), |start| format!("{start} \\"))
     });
-    let statements = crm::survey(&document.text).inspect_err(|error| {
+    let statements = crm::parse_lenient(&document.text).inspect_err(|error| {
         let at = document.at(error.span().unwrap_or_default().start);
         report.add(Code::Syntax, &at, "a quote is not closed, so the file was not checked").mend("close it");
     });

@@ -10,8 +10,8 @@ use crate::model::System;
 use crate::text::{duration, list, size};
 use crate::{Code, Report};
 
-/// How many bytes before or after a statement in a runbook (a setup guide that lint checks) are searched for
-/// the figures or command output that support it.
+/// How many bytes before or after a statement in a runbook are searched for the figures or command output that
+/// support it.
 const NEARBY_BYTES: usize = 4096;
 
 /// Lint reports a DRBD sync shown in a runbook as slow if it takes this many seconds or more.

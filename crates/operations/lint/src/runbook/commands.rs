@@ -59,8 +59,8 @@ pub fn networks(commands: &[Command]) -> impl Iterator<Item = (&str, Option<Ipv4
     })
 }
 
-/// Checks each `mkfs.gfs2` command in a runbook (a document of setup commands) against the name and node
-/// count of the cluster that the same runbook configures.
+/// Checks each `mkfs.gfs2` command in a runbook against the name and node count of the cluster that the same
+/// runbook configures.
 pub fn mkfs(commands: &[Command], system: &System, report: &mut Report) {
     let Some(cluster) = system.cluster() else { return };
     for command in commands.iter().filter(|command| command.words()[0] == "mkfs.gfs2") {

@@ -59,8 +59,8 @@ impl Scratch {
         fs::write(self.file(name), text.replace(old, new)).unwrap();
     }
 
-    /// Runs the configuration linter on this test fixture's directory, or on its runbook (a document of setup
-    /// commands) if that is its only file. Panics if the report leaks a password from the fixtures.
+    /// Runs the configuration linter on this test fixture's directory, or on its runbook if that is its only
+    /// file. Panics if the report leaks a password from the fixtures.
     pub fn lint(&self) -> Report {
         let report = match &self.files[..] {
             [runbook] if runbook.parent() == Some(self.directory.path()) => lint::check(runbook),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_controller::{
-    AbsenceState, Accounted, Controller, Executor, Extent, Halt, Holds, Job, MemberReport, Order, Origin,
+    AbsenceState, Accounted, Controller, Executor, Extent, Halt, Holds, Job, MemberReport, Origin, Output,
     Situation, Task, Ticket, Time,
 };
 use cluster_manager_api::{AttributeUpdate, Report};
@@ -410,16 +410,16 @@ impl World {
             holds = Holds::new(&situation, &self.accounted);
         }
         self.controller.restrict(true, self.evicted.clone(), holds.held().clone());
-        for order in self.controller.poll(self.time()) {
-            match order {
-                Order::Task { node, number, task } => self.send(&node, ToMember::Task(number, task)),
-                Order::Fence(fence) => {
+        for output in self.controller.poll(self.time()) {
+            match output {
+                Output::Task { node, number, task } => self.send(&node, ToMember::Task(number, task)),
+                Output::Fence(fence) => {
                     self.trace(|| format!("fencing {}: {}", fence.node, fence.reason));
                     self.power_off(&fence.node);
                     self.after(SECOND_MS, Event::Lose(fence.node));
                 }
-                Order::Warn(warning) => self.trace(|| warning),
-                Order::Unconfirmed { .. } => self.fail("a member was taken for an old release".to_owned()),
+                Output::Warn(warning) => self.trace(|| warning),
+                Output::Unconfirmed { .. } => self.fail("a member was taken for an old release".to_owned()),
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_api::fencing::{Action, Event, EventState, Order};
+use cluster_api::fencing::{Action, Event, EventState, FenceRequest};
 use cluster_format::Member;
 
 use super::operation::{Means, Members, Operation, Step, StepResult};
@@ -15,13 +15,13 @@ use crate::node::absences::UNKNOWN_INCARNATION;
 /// The limit for an agent in cluster.conf.
 const METHOD_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The attempts for one order.
+/// The attempts for one request.
 pub struct Attempts<'a> {
     fencer: &'a Fencer,
-    order: &'a Order,
+    request: &'a FenceRequest,
     /// The incarnation that a success ends. It must have been the target's latest one before the first attempt.
     victim: Member,
-    /// Waits, and returns whether the order still stands.
+    /// Waits, and returns whether the request still stands.
     proceeds_after: &'a dyn Fn(Duration) -> bool,
     /// The history keeps the first attempt and the latest one.
     event_ids: [u64; 2],
@@ -31,39 +31,39 @@ pub struct Attempts<'a> {
 impl<'a> Attempts<'a> {
     pub fn new(
         fencer: &'a Fencer,
-        order: &'a Order,
+        request: &'a FenceRequest,
         victim: Member,
         proceeds_after: &'a dyn Fn(Duration) -> bool,
     ) -> Self {
         let event_ids = [(); 2].map(|()| crate::node::new_incarnation());
-        Self { fencer, order, victim, proceeds_after, event_ids, count: 0 }
+        Self { fencer, request, victim, proceeds_after, event_ids, count: 0 }
     }
 
     /// Makes one attempt.
     pub fn make(&mut self, devices: &Devices) -> Result<(), FencingError> {
-        let (fencer, order, victim) = (self.fencer, self.order, self.victim);
+        let (fencer, request, victim) = (self.fencer, self.request, self.victim);
         let node = &fencer.node;
         let mut event = Event {
             id: self.event_ids[self.count.min(1)],
             revision: 2 * self.count as u64,
-            ..fencer.new_event(&order.target, order.action, &order.client)
+            ..fencer.new_event(&request.target, request.action, &request.client)
         };
         let timeout = {
             let mut state = node.state();
             state.fencing.directed.push(victim.node);
-            order.timeout_ms.map_or(state.options.fence_timeout, Duration::from_millis)
+            request.timeout_ms.map_or(state.options.fence_timeout, Duration::from_millis)
         };
         fencer.publish(event.clone(), None);
-        let method_count = node.state().methods(&order.target).len();
+        let method_count = node.state().methods(&request.target).len();
         let operation = Operation {
             members: self,
             devices,
             method_count,
-            target: &order.target,
+            target: &request.target,
             target_id: Some(victim.node),
-            action: order.action,
+            action: request.action,
             timeout,
-            has_delays: order.delay_ms.is_some(),
+            has_delays: request.delay_ms.is_some(),
             attempt: self.count,
         };
         let result = operation.run();
@@ -77,10 +77,10 @@ impl<'a> Attempts<'a> {
             }
             Err(why) => (EventState::Failed, None, why.to_string()),
         };
-        let is_fenced = result.is_ok() && order.action != Action::On;
+        let is_fenced = result.is_ok() && request.action != Action::On;
         if is_fenced {
             // Publishing restores the quorum, and the events must show the cause first.
-            node.report_fenced(&order.target);
+            node.report_fenced(&request.target);
         }
         let told = fencer.publish(event, is_fenced.then_some(victim));
         if is_fenced {
@@ -116,7 +116,7 @@ impl Members for Attempts<'_> {
     }
 
     fn await_reset(&self, device: &WatchdogDevice) -> Result<String, FencingError> {
-        self.fencer.await_reset(device, self.victim, self.order.action, self.proceeds_after)?;
+        self.fencer.await_reset(device, self.victim, self.request.action, self.proceeds_after)?;
         Ok(self.fencer.node.own_name().to_owned())
     }
 
@@ -126,23 +126,23 @@ impl Members for Attempts<'_> {
 }
 
 impl Fencer {
-    /// Carries out an order from this node. Each member that may use the devices gets one attempt.
-    pub(in crate::node) fn direct(&self, order: &Order) -> Result<(), FencingError> {
-        let victim = self.latest_incarnation(&order.target)?;
-        let order = Order { target: self.node.state().name_of(victim.node), ..order.clone() };
+    /// Carries out a request from this node. Each member that may use the devices gets one attempt.
+    pub(in crate::node) fn direct(&self, request: &FenceRequest) -> Result<(), FencingError> {
+        let victim = self.latest_incarnation(&request.target)?;
+        let request = FenceRequest { target: self.node.state().name_of(victim.node), ..request.clone() };
         let sleep = |delay: Duration| {
             threads::sleep(delay);
             true
         };
-        sleep(Duration::from_millis(order.delay_ms.unwrap_or_default()));
-        let (mut attempts, devices) = (Attempts::new(self, &order, victim, &sleep), self.devices());
+        sleep(Duration::from_millis(request.delay_ms.unwrap_or_default()));
+        let (mut attempts, devices) = (Attempts::new(self, &request, victim, &sleep), self.devices());
         let mut result = attempts.make(&devices);
         for _ in 1..self.node.members().iter().filter(|member| member.node != victim.node).count() {
             if matches!(result, Err(FencingError::Failed { .. })) {
                 result = attempts.make(&devices);
             }
         }
-        if result.is_ok() && order.action == Action::Off && order.client != CLUSTER_CLIENT {
+        if result.is_ok() && request.action == Action::Off && request.client != CLUSTER_CLIENT {
             self.node.note_off(victim.node);
         }
         result

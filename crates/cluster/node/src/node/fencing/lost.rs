@@ -118,7 +118,7 @@ impl Loss<'_> {
             );
         }
         let action = node.state().options.fence_action;
-        let order = self.fencer.order(&self.name, action, Duration::ZERO);
+        let request = self.fencer.own_request(&self.name, action, Duration::ZERO);
         let proceeds_after = |delay: Duration| {
             let until = Instant::now() + delay;
             let is_wanted = || !shutdown.is_set() && node.state().absences.may_be_active(member);
@@ -127,7 +127,7 @@ impl Loss<'_> {
             }
             is_wanted() && node.state().is_entitled_to_fence(member.node)
         };
-        let mut attempts = Attempts::new(self.fencer, &order, member, &proceeds_after);
+        let mut attempts = Attempts::new(self.fencer, &request, member, &proceeds_after);
         let mut handicap = self.handicap();
         while !shutdown.is_set() && self.continues() {
             let view = node.state().backend.view().id;

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_api::fencing::{Action, Event, Order};
+use cluster_api::fencing::{Action, Event, FenceRequest};
 use cluster_format::{Member, NodeId};
 use serde::{Deserialize, Serialize};
 use threads::mpsc::{Receiver, RecvTimeoutError, channel};
@@ -35,7 +35,7 @@ pub enum PeerRequest {
     Claim(NodeId),
     Execute(Step),
     /// Asks the receiver to direct the fencing of the sender.
-    Direct(Order),
+    Direct(FenceRequest),
     /// `fenced` is the node id and the incarnation that the event has ended.
     Record {
         event: Event,
@@ -157,7 +157,7 @@ impl Fencer {
             PeerRequest::IsSick => PeerReply::IsSick(self.node.admits_sickness()),
             PeerRequest::Claim(node) => PeerReply::Claim(self.claim(node)),
             PeerRequest::Execute(step) => PeerReply::Executed(self.execute_here(&step)),
-            PeerRequest::Direct(order) => PeerReply::Directed(self.direct(&order)),
+            PeerRequest::Direct(request) => PeerReply::Directed(self.direct(&request)),
             PeerRequest::Record { event, fenced } => {
                 self.take_event(event, fenced.map(|(node, incarnation)| Member { node, incarnation }));
                 PeerReply::Done

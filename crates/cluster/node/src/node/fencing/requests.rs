@@ -18,7 +18,7 @@ impl Fencer {
             None => Reply::NoDevice(format!("`{id}` is not a fence device that this node may use")),
         };
         match request {
-            Request::Fence(order) => match self.carry_out(&order) {
+            Request::Fence(request) => match self.carry_out(&request) {
                 Ok(()) => Reply::Done,
                 Err(why @ (FencingError::NoDevice | FencingError::UnknownNode(_))) => {
                     Reply::NoDevice(why.to_string())

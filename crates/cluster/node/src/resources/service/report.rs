@@ -12,27 +12,27 @@ use observe::{Kind, Subject, condition, metric};
 use super::{ResourceService, State};
 
 /// How often the coordinator is asked what runs on the other nodes.
-const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Surveys in a row that must miss a resource: one may fall between the stop and the start of a move.
+/// Polls in a row that must miss a resource: one may fall between the stop and the start of a move.
 const MISSES_MIN: u32 = 2;
 
 /// What is known of the other nodes.
 #[derive(Default)]
-pub struct Survey {
+pub struct PolledStatus {
     own_name: String,
     others: BTreeMap<String, Report>,
-    /// The same, and the last report of each node that has gone since.
+    /// The latest report of each node, also of one that has gone since.
     last_seen: BTreeMap<String, Report>,
     obstacles: BTreeMap<String, String>,
-    /// By primitive: how many surveys in a row have found it below its target role.
+    /// By primitive: how many polls in a row have found it below its target role.
     misses: BTreeMap<String, u32>,
 }
 
 /// A primitive's instances on all members, with the nodes' names.
 type Instances<'a> = Vec<(&'a str, &'a Instance)>;
 
-impl Survey {
+impl PolledStatus {
     pub fn new(own_name: &str) -> Self {
         Self { own_name: own_name.to_owned(), ..Self::default() }
     }
@@ -77,9 +77,9 @@ impl ResourceService {
     }
 
     /// Keeps track of what runs on the other nodes, for ever.
-    pub fn survey(self: &Arc<Self>) {
+    pub fn poll_status(self: &Arc<Self>) {
         loop {
-            threads::sleep(SURVEY_INTERVAL);
+            threads::sleep(STATUS_INTERVAL);
             let Status { mut reports, obstacles, .. } = match self.handle_request(Request::Status) {
                 Reply::Status(status) => *status,
                 _ => Status::default(),
@@ -88,15 +88,15 @@ impl ResourceService {
             let configuration = Arc::clone(state.cib.configuration());
             self.fencer.set_priorities(priorities(&configuration, &reports));
             reports.remove(self.node.own_name());
-            (state.survey.others, state.survey.obstacles) = (reports, obstacles);
+            (state.polled.others, state.polled.obstacles) = (reports, obstacles);
             let own = state.executor.report();
-            let instances = state.survey.instances(&own);
+            let instances = state.polled.instances(&own);
             let missing = primitives(&configuration).filter(|(resource, primitive)| {
                 missing_level(resource, primitive, instances.get(&*primitive.id).map_or(&[], Vec::as_slice))
                     .is_some()
             });
-            let count = |id: &str| state.survey.misses.get(id).map_or(1, |count| count.saturating_add(1));
-            state.survey.misses =
+            let count = |id: &str| state.polled.misses.get(id).map_or(1, |count| count.saturating_add(1));
+            state.polled.misses =
                 missing.map(|(_, primitive)| (primitive.id.clone(), count(&primitive.id))).collect();
             self.publish(&state);
         }
@@ -106,7 +106,7 @@ impl ResourceService {
 impl State {
     fn subjects(&self) -> Vec<Subject> {
         let own = self.executor.report();
-        let instances = self.survey.instances(&own);
+        let instances = self.polled.instances(&own);
         let describe = |(resource, primitive): (&Resource, &Primitive)| {
             self.describe(resource, primitive, instances.get(&*primitive.id).map_or(&[], Vec::as_slice))
         };
@@ -146,14 +146,14 @@ impl State {
         } else if !primitive.options.is_managed {
             subject.raise(&condition::RESOURCE_UNMANAGED, "it has is-managed=false");
         } else if let Some(level) = missing_level(resource, primitive, instances)
-            && self.survey.misses.get(id) >= Some(&MISSES_MIN)
+            && self.polled.misses.get(id) >= Some(&MISSES_MIN)
         {
-            let why = self.survey.obstacles.get(id).map(|why| format!(": {why}")).unwrap_or_default();
+            let why = self.polled.obstacles.get(id).map(|why| format!(": {why}")).unwrap_or_default();
             subject
                 .raise(&condition::RESOURCE_STOPPED, format!("no member has it in the role {level:?}{why}"));
         }
         instances.iter().for_each(|(node, instance)| check_failure(&mut subject, node, instance));
-        let own = || instances.iter().filter(|(node, _)| *node == self.survey.own_name).map(|(_, own)| own);
+        let own = || instances.iter().filter(|(node, _)| *node == self.polled.own_name).map(|(_, own)| own);
         subject.measure(&metric::RESOURCE_RUNNING, own().any(|own| own.at_least() > Level::Stopped));
         subject.measure(&metric::RESOURCE_FAILURES, own().map(|own| own.failures).max().unwrap_or_default());
         subject

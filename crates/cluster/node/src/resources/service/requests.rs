@@ -26,7 +26,7 @@ impl ResourceService {
         };
         if let Reply::Status(status) = &mut reply {
             let mut state = self.state();
-            state.survey.complete(status);
+            state.polled.complete(status);
             // A coordinator of release 0.1.0 does not pass attributes on.
             status.attributes.insert(own_name.to_owned(), state.executor.attributes());
         }

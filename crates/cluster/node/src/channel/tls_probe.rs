@@ -17,7 +17,7 @@ const SETTLED_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Channels {
     /// Runs for ever. `peers` returns the addresses of each other member.
-    pub fn survey(&self, peers: impl Fn() -> Vec<Vec<SocketAddr>>) {
+    pub fn probe_tls(&self, peers: impl Fn() -> Vec<Vec<SocketAddr>>) {
         let mut passed: Option<(Vec<Vec<SocketAddr>>, Instant)> = None;
         loop {
             let peers = if self.tls.mode() == Mode::Off { Vec::new() } else { peers() };
@@ -29,7 +29,7 @@ impl Channels {
                     peers.iter().filter_map(|peer| peer.iter().find_map(attempt)).collect();
                 passed = (found.values().filter(|uses_tls| **uses_tls).count() == peers.len())
                     .then(|| (peers, Instant::now()));
-                *self.surveyed.lock() = found;
+                *self.probed.lock() = found;
             }
             threads::sleep(INTERVAL);
         }

@@ -11,7 +11,7 @@ use crate::element::Element;
 /// Commands of an interactive session that configure nothing.
 const SESSION: &str = "bye cd cib commit edit end exit quit resource show status up verify";
 
-/// One statement of a [`survey`].
+/// One statement that [`parse_lenient`] has read.
 #[derive(Debug)]
 pub struct Statement {
     /// Byte offset of its keyword.
@@ -28,7 +28,7 @@ pub struct Statement {
 ///
 /// # Errors
 /// If a quote is not closed.
-pub fn survey(text: &str) -> Result<Vec<Statement>, Diagnostic> {
+pub fn parse_lenient(text: &str) -> Result<Vec<Statement>, Diagnostic> {
     let is_prefix = |word: &Word| {
         ["sudo", "crm", "configure"].contains(&word.text.as_str())
             || word.text.starts_with(['-', '['])

@@ -1,18 +1,18 @@
-//! Carries out the controller's orders, also on members of release 0.1.0.
+//! Carries out the controller's outputs, also on members of release 0.1.0.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_controller::{Order, Task};
+use cluster_controller::{Output, Task};
 use cluster_manager_api::Verb;
 
 use super::{Event, Term};
 use crate::resources::message::{Command, CoordinatorMessage};
 
 impl Term<'_> {
-    pub(super) fn carry_out(&mut self, order: Order) {
-        match order {
-            Order::Task { node, number, task } => {
+    pub(super) fn carry_out(&mut self, output: Output) {
+        match output {
+            Output::Task { node, number, task } => {
                 if let Some((resource, action)) =
                     task.resource().zip(task.action().filter(|action| *action != "notify"))
                 {
@@ -28,10 +28,10 @@ impl Term<'_> {
                 };
                 self.send(&node, &message);
             }
-            Order::Unconfirmed { node, task } => {
+            Output::Unconfirmed { node, task } => {
                 for_first_release(&node, task).iter().for_each(|message| self.send(&node, message))
             }
-            Order::Fence(fence) => {
+            Output::Fence(fence) => {
                 tracing::error!(
                     node = fence.node,
                     why = fence.reason,
@@ -39,7 +39,7 @@ impl Term<'_> {
                 );
                 self.fence(&fence.node, fence.action, fence.delay);
             }
-            Order::Warn(warning) => tracing::warn!("{warning}"),
+            Output::Warn(warning) => tracing::warn!("{warning}"),
         }
     }
 
