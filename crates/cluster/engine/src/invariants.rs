@@ -1,12 +1,21 @@
 //! Checks, under debug assertions, that each step of a state machine preserves its invariants.
 
+use std::fmt;
+
 /// Whether a state machine's invariants held after its previous step.
 ///
 /// State from a peer or a hand-over record may break them through no fault of this node. A new or suspended check
 /// therefore asserts nothing until it has seen them hold.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct InvariantCheck {
     have_held: bool,
+}
+
+/// The flag is no part of a state machine's state: a restored one must print as its original does.
+impl fmt::Debug for InvariantCheck {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("InvariantCheck")
+    }
 }
 
 impl InvariantCheck {
