@@ -36,9 +36,6 @@ pub fn path(name: &str) -> PathBuf {
 }
 
 /// Links the tools to this program, and creates the directories that agents rely on.
-///
-/// # Errors
-/// From the file system.
 pub fn install_tools() -> io::Result<()> {
     let program = std::fs::read_link("/proc/self/exe")?;
     control::create_socket_directory(&directory())?;

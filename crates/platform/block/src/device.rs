@@ -213,26 +213,17 @@ impl FileDevice {
 
     /// Whether the block device's read-only flag is set. Such a device can be opened for writing but refuses
     /// writes.
-    ///
-    /// # Errors
-    /// From ioctl(2).
     pub fn is_read_only(&self) -> io::Result<bool> {
         if self.is_block_device { topology::is_read_only(&self.file) } else { Ok(false) }
     }
 
     /// Writes back and drops a block device's page cache, so that later reads see what other nodes have
     /// written.
-    ///
-    /// # Errors
-    /// From ioctl(2).
     pub fn drop_cache(&self) -> io::Result<()> {
         if self.is_block_device { topology::drop_cache(&self.file) } else { Ok(()) }
     }
 
     /// The block device's sector sizes and I/O hints, or `None` for a regular file.
-    ///
-    /// # Errors
-    /// From ioctl(2).
     pub fn topology(&self) -> io::Result<Option<Topology>> {
         self.is_block_device.then(|| Topology::of(&self.file)).transpose()
     }

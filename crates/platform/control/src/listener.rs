@@ -14,9 +14,6 @@ use crate::error::ControlError;
 const BACKLOG: i32 = 128;
 
 /// Creates a directory and its missing parents with mode 0755, whatever the umask is. Existing ones keep their mode.
-///
-/// # Errors
-/// From the file system.
 pub fn create_socket_directory(path: &Path) -> io::Result<()> {
     if path.as_os_str().is_empty() || path.is_dir() {
         return Ok(());
@@ -30,9 +27,6 @@ pub fn create_socket_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Listens on a new socket file that has mode 0600 from the moment it exists. Usable for any protocol.
-///
-/// # Errors
-/// From bind(2).
 pub fn bind_private(path: &Path) -> io::Result<UnixListener> {
     let socket =
         rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;

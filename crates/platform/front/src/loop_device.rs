@@ -223,9 +223,6 @@ impl LoopDevice {
 
     /// Like [`release`](Self::release), but leaves a placeholder node that cannot be opened (see
     /// [`reserve_node`]).
-    ///
-    /// # Errors
-    /// As for `release`.
     pub fn release_and_reserve(self) -> Result<(), Box<ReleaseError>> {
         self.release_then(|node| {
             if matches!(reserve_node(node), Err(LoopError::Io { .. })) {

@@ -27,9 +27,6 @@ pub fn reserve_node(node: &Path) -> Result<(), LoopError> {
 }
 
 /// Creates a node for the block device with the number `device`, replacing any block device node at `node`.
-///
-/// # Errors
-/// As for [`reserve_node`].
 pub fn make_node(node: &Path, device: u64) -> Result<(), LoopError> {
     let staged = StagedNode::beside(node)?;
     staged.make(device)?;
@@ -37,9 +34,6 @@ pub fn make_node(node: &Path, device: u64) -> Result<(), LoopError> {
 }
 
 /// Opens the block device with the number `device` for reading, through a temporary node beside `node`.
-///
-/// # Errors
-/// As for [`reserve_node`], and from open(2).
 pub fn open_unnamed(node: &Path, device: u64) -> Result<File, LoopError> {
     StagedNode::beside(node)?.open(FileType::BlockDevice, device, Access::ReadOnly)
 }

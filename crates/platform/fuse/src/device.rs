@@ -85,9 +85,6 @@ impl Device {
     /// Opens another descriptor for the same session (`FUSE_DEV_IOC_CLONE`). A reply must go to the
     /// descriptor that delivered its request; a resend covers all descriptors. The blocking mode is not
     /// inherited.
-    ///
-    /// # Errors
-    /// From open(2) and ioctl(2).
     pub fn try_clone(&self) -> io::Result<Self> {
         let fd = Self::open()?;
         let of = self.0.as_raw_fd().unsigned_abs();
@@ -97,9 +94,6 @@ impl Device {
     }
 
     /// Sets whether reads return `WouldBlock` instead of waiting for a request. A new device blocks.
-    ///
-    /// # Errors
-    /// From fcntl(2).
     pub fn set_nonblocking(&self, nonblocking: bool) -> io::Result<()> {
         let flags = rustix::fs::fcntl_getfl(&self.0)?;
         let wanted = if nonblocking { flags | OFlags::NONBLOCK } else { flags - OFlags::NONBLOCK };

@@ -66,9 +66,6 @@ impl Mount<'_> {
     }
 
     /// Mounts on `target` and returns the device, on which the kernel's INIT already waits. Needs CAP_SYS_ADMIN.
-    ///
-    /// # Errors
-    /// From open(2) of /dev/fuse and from mount(2).
     pub fn attach(&self, target: &Path) -> io::Result<Device> {
         self.attach_labelled(target, &[])
     }
@@ -97,17 +94,11 @@ pub fn remount(target: &Path, flags: MountFlags) -> io::Result<()> {
 }
 
 /// Unmounts; refused with EBUSY while anything on it is open. The session's server must be running.
-///
-/// # Errors
-/// From umount2(2).
 pub fn unmount(target: &Path) -> io::Result<()> {
     Ok(rustix::mount::unmount(target, UnmountFlags::NOFOLLOW)?)
 }
 
 /// Unmounts lazily (`MNT_DETACH`): the mount disappears at once and ends when its last user is gone.
-///
-/// # Errors
-/// From umount2(2).
 pub fn detach(target: &Path) -> io::Result<()> {
     Ok(rustix::mount::unmount(target, UnmountFlags::NOFOLLOW | UnmountFlags::DETACH)?)
 }

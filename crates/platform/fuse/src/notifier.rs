@@ -36,9 +36,6 @@ impl<T: Transport> Notifier<T> {
 
     /// Drops the cached attributes of `node` and its pages from `offset` on for `length` bytes (0: to the end; a
     /// negative offset: attributes and ACLs only).
-    ///
-    /// # Errors
-    /// From the transport.
     pub fn invalidate_inode(&self, node: u64, offset: i64, length: i64) -> io::Result<()> {
         let out = NotifyInvalInodeOut { ino: node, off: offset, len: length };
         self.notify(notify::INVAL_INODE, [out.as_bytes(), &[], &[]])
@@ -48,9 +45,6 @@ impl<T: Transport> Notifier<T> {
     ///
     /// FUSE has no such notification, and ignores an empty store. But the kernel raises the size before it copies a
     /// store's data, so this announces the last byte and passes an invalid address for it.
-    ///
-    /// # Errors
-    /// From the transport.
     pub fn extend(&self, node: u64, size: u64) -> io::Result<()> {
         let Some(offset) = size.checked_sub(1) else { return Ok(()) };
         let out = NotifyStoreOut { nodeid: node, offset, size: 1, ..NotifyStoreOut::default() };
@@ -71,9 +65,6 @@ impl<T: Transport> Notifier<T> {
     }
 
     /// Whether the kernel has `node` in memory, in use or not. Its cached attributes are dropped.
-    ///
-    /// # Errors
-    /// From the transport.
     pub fn is_known(&self, node: u64) -> io::Result<bool> {
         let out = NotifyInvalInodeOut { ino: node, off: -1, len: 0 };
         match send(&self.0, 0, notify::INVAL_INODE, &[IoSlice::new(out.as_bytes())]) {
@@ -88,18 +79,12 @@ impl<T: Transport> Notifier<T> {
     }
 
     /// Drops the cached entry `name` of the directory `parent`, and what is mounted below it.
-    ///
-    /// # Errors
-    /// From the transport.
     pub fn invalidate_entry(&self, parent: u64, name: &OsStr) -> io::Result<()> {
         self.entry(parent, name, 0)
     }
 
     /// Makes the kernel revalidate the entry `name` of the directory `parent` before its next use. If it is
     /// unchanged, nothing is dropped or unmounted. Requires `InitFlags::HAS_EXPIRE_ONLY`.
-    ///
-    /// # Errors
-    /// From the transport.
     pub fn expire_entry(&self, parent: u64, name: &OsStr) -> io::Result<()> {
         self.entry(parent, name, EXPIRE_ONLY)
     }

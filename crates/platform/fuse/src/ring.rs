@@ -52,9 +52,6 @@ fn processors(list: &str) -> Option<u16> {
 }
 
 /// Serves one entry of a queue, pinned to that queue's CPU, until the file system is unmounted.
-///
-/// # Errors
-/// From io_uring.
 pub fn serve(
     device: &Device,
     queue: u16,

@@ -37,9 +37,6 @@ pub struct Server {
 impl Server {
     /// Answers INIT on a new mount. If `OVER_IO_URING` is negotiated, the mount cannot be
     /// [resumed](Self::resume).
-    ///
-    /// # Errors
-    /// As for `Session::start` and `Device::try_clone`.
     pub fn start(device: Device, options: &InitOptions) -> io::Result<Self> {
         let mut options = *options;
         if options.flags.contains(InitFlags::OVER_IO_URING) && !ring::is_allowed() {
@@ -96,17 +93,11 @@ impl Server {
 
     /// Prepares for an event loop instead of `run`. The first of `descriptors` is then readable when
     /// `try_next` has a request.
-    ///
-    /// # Errors
-    /// From fcntl(2).
     pub fn stop_blocking(&self) -> io::Result<()> {
         self.sessions[0].transport().set_nonblocking(true)
     }
 
     /// If io_uring was negotiated, the ring through which an event loop gets all requests but FORGET and INTERRUPT.
-    ///
-    /// # Errors
-    /// From io_uring_setup(2).
     pub fn ring(&self) -> io::Result<Option<ring::Ring>> {
         let start = || ring::Ring::new(self.sessions[0].transport().clone(), self.negotiated());
         self.negotiated().flags.contains(InitFlags::OVER_IO_URING).then(start).transpose()
@@ -114,9 +105,6 @@ impl Server {
 
     /// Polls for the next request after `stop_blocking`. `Ready(None)` means that the file system was
     /// unmounted.
-    ///
-    /// # Errors
-    /// From the device.
     pub fn try_next(&mut self) -> io::Result<Poll<Option<Call>>> {
         let session = &mut self.sessions[0];
         Ok(match session.receive()? {
@@ -130,9 +118,6 @@ impl Server {
 
     /// Gives every request to `handler`, from several threads, until the file system is unmounted. A FORGET must
     /// not wait for another request.
-    ///
-    /// # Errors
-    /// From the device, and from starting threads.
     pub fn run(self, handler: impl Fn(Call) + Sync) -> io::Result<()> {
         let (handler, negotiated) = (&handler, self.negotiated());
         let queues = if negotiated.flags.contains(InitFlags::OVER_IO_URING) { ring::queues()? } else { 0 };

@@ -166,17 +166,11 @@ impl<T: Transport> Session<T> {
     }
 
     /// Answers with one of the ABI's structures.
-    ///
-    /// # Errors
-    /// As `reply`.
     pub fn reply_structure<S: IntoBytes + Immutable>(&self, unique: Unique, structure: &S) -> io::Result<()> {
         self.reply(unique, structure.as_bytes())
     }
 
     /// Answers with an error.
-    ///
-    /// # Errors
-    /// From the transport.
     pub fn reply_error(&self, unique: Unique, error: Errno) -> io::Result<()> {
         answer(&self.transport, unique, Err(error))
     }
@@ -184,9 +178,6 @@ impl<T: Transport> Session<T> {
 
 impl Session<Device> {
     /// Creates a session for another thread, on a cloned descriptor.
-    ///
-    /// # Errors
-    /// As for `Device::try_clone`.
     pub fn try_clone(&self) -> io::Result<Self> {
         Ok(Self::resume(self.transport.try_clone()?, self.negotiated))
     }

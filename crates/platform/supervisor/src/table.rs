@@ -39,17 +39,11 @@ impl<const WORDS: usize> Table<WORDS> {
     const RECORD_BYTES: usize = size_of::<[AtomicU64; WORDS]>();
 
     /// Creates an empty table of records in shared memory (a memfd). `name` appears in /proc/PID/fd.
-    ///
-    /// # Errors
-    /// From memfd_create(2) and mmap(2).
     pub fn new(name: &str) -> io::Result<Self> {
         Self::inherit(memfd_create(name, MemfdFlags::CLOEXEC)?)
     }
 
     /// Maps the table of records that the daemon's previous worker process left in the memfd `fd`.
-    ///
-    /// # Errors
-    /// From ftruncate(2) and mmap(2).
     pub fn inherit(fd: OwnedFd) -> io::Result<Self> {
         let file = File::from(fd);
         let capacity = (file.metadata()?.len() as usize / Self::RECORD_BYTES).max(CAPACITY_MIN);

@@ -38,9 +38,6 @@ impl Stream {
     }
 
     /// Completes the server's side of the TLS handshake on an accepted socket.
-    ///
-    /// # Errors
-    /// As for [`Self::new`].
     pub fn accept(socket: TcpStream, context: &Arc<Context>) -> io::Result<Self> {
         Self::start(socket, Some(context.accept()?))
     }

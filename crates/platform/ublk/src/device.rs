@@ -96,9 +96,6 @@ pub struct Device {
 
 impl Device {
     /// Adds a device. Its block device appears with [`start`](Self::start).
-    ///
-    /// # Errors
-    /// From the kernel.
     pub fn add(geometry: Geometry) -> io::Result<Self> {
         let mut cookie: u64 = 0;
         rustix::rand::getrandom(cookie.as_mut_bytes(), rustix::rand::GetRandomFlags::empty())?;

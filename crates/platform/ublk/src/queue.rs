@@ -77,9 +77,6 @@ unsafe impl Send for Queue {}
 
 impl Queue {
     /// Prepares to serve the character device `file`.
-    ///
-    /// # Errors
-    /// From io_uring_setup(2) and mmap(2).
     pub fn new(file: File) -> io::Result<Self> {
         let ring = IoUring::builder().setup_coop_taskrun().setup_submit_all().build(2 * u32::from(DEPTH))?;
         // SAFETY: the kernel chooses the address, so nothing is overlaid.
@@ -109,9 +106,6 @@ impl Queue {
     }
 
     /// Passes the completions to the kernel.
-    ///
-    /// # Errors
-    /// From io_uring_enter(2).
     pub fn submit(&mut self) -> io::Result<()> {
         while !self.ring.submission().is_empty() {
             if let Err(error) = self.ring.submit()

@@ -43,9 +43,6 @@ pub fn update(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), Edi
 }
 
 /// Like [`update`], for statements that were typed: one on an existing node keeps the attributes that it does not name.
-///
-/// # Errors
-/// As [`update`].
 pub fn define(cib: &mut Element, statements: Vec<Element>) -> Result<(), EditError> {
     let mut others: Vec<Element> = Vec::new();
     let nodes = cib.child_mut("configuration").child_mut("nodes");

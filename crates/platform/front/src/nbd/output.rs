@@ -61,8 +61,7 @@ impl Output {
 
     /// Sends as much as the socket accepts without blocking.
     ///
-    /// # Errors
-    /// From sendmsg(2). A full socket is not an error.
+    /// A full socket is not an error.
     pub(super) fn send(&mut self, socket: impl AsFd) -> io::Result<()> {
         while !self.parts.is_empty() {
             let mut slices = [IoSlice::new(&[]); PARTS_MAX];

@@ -62,9 +62,6 @@ impl Ring {
 
     /// Sends the replies of all answered calls. The thread that receives must call this at the start, after
     /// [`Self::receive`], and after answering. The kernel copies the next requests on that thread.
-    ///
-    /// # Errors
-    /// From io_uring.
     pub fn submit(&mut self) -> io::Result<()> {
         while let Ok((number, reply)) = self.replies.try_recv() {
             let command = self.entries[number].commit(&self.device, reply);
@@ -84,9 +81,6 @@ impl Ring {
     }
 
     /// Passes the pending requests to `handler`. Returns false once the file system is unmounted.
-    ///
-    /// # Errors
-    /// From the kernel's FUSE module.
     pub fn receive(&mut self, mut handler: impl FnMut(Call)) -> io::Result<bool> {
         let completions = self.ring.completion();
         for completed in completions {
