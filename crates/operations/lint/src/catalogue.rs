@@ -51,7 +51,7 @@ impl Code {
     /// Explains this kind of lint finding and how to fix it, in Markdown paragraphs.
     pub fn explanation(self) -> String {
         let Entry { severity, summary, background, mend, .. } = self.entry();
-        format!("{summary} ({severity}).\n\n{background}\n\nMend: {mend}.\n")
+        format!("{summary} ({severity}).\n\n{background}\n\nFix: {mend}.\n")
     }
 }
 

@@ -130,7 +130,7 @@ fn paragraph(finding: &Finding, is_terminal: bool) -> String {
     let Finding { code, severity, line, .. } = finding;
     let [file, reason, mend] = [&finding.file, &finding.reason, &finding.mend].map(|text| printable(text));
     if !is_terminal {
-        return format!("{file}:{line}: {severity}[{code}]: {reason}\n    mend: {mend}\n\n");
+        return format!("{file}:{line}: {severity}[{code}]: {reason}\n    fix: {mend}\n\n");
     }
     let style = match severity {
         _ if std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty()) => Style::new(),
@@ -139,7 +139,7 @@ fn paragraph(finding: &Finding, is_terminal: bool) -> String {
         Severity::Error => AnsiColor::Red.on_default().bold(),
     };
     let indented = wrapping().initial_indent("    ").subsequent_indent("    ");
-    let body = textwrap::fill(&format!("{reason}\nmend: {mend}"), indented);
+    let body = textwrap::fill(&format!("{reason}\nfix: {mend}"), indented);
     format!("{file}:{line}: {style}{severity}[{code}]{style:#}\n{body}\n\n")
 }
 

@@ -33,7 +33,7 @@ fn text_starts_with_file_and_line() {
         output.contains("\ntests/roots/tutorial-drbd/etc/hosts:2: error[hosts-wrong-address]: drbd0 is"),
         "{output}"
     );
-    assert!(output.contains("\n    mend: change 172.168.16.4 to 172.16.16.4\n"));
+    assert!(output.contains("\n    fix: change 172.168.16.4 to 172.16.16.4\n"));
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn every_code_is_listed_and_explained() {
     let (_, list) = run("--list");
     for code in Code::ALL {
         let (status, text) = run(&format!("--explain {code}"));
-        assert!(status == 0 && text.contains("Mend: ") && list.contains(&format!("{code} ")));
+        assert!(status == 0 && text.contains("Fix: ") && list.contains(&format!("{code} ")));
     }
 }
 

@@ -1,4 +1,4 @@
-//! Each mistake of the 2013 tutorial is named at its line, and its mend removes the finding.
+//! Each mistake of the 2013 tutorial is named at its line, and its fix removes the finding.
 
 use lint::Code;
 
