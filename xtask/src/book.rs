@@ -1,8 +1,10 @@
-//! `cargo xtask book`: builds docs/ and the generated reference with mdbook, and checks the result.
+//! `cargo xtask book`: builds the administrator's manual and the developer's book with mdbook, and checks them.
 
 mod handbook;
+mod length;
 mod links;
 mod matrix;
+mod site;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,6 +14,7 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 use regex::Regex;
 
+use self::site::Book;
 use crate::process;
 use crate::workspace::{Profile, Workspace};
 
@@ -25,7 +28,7 @@ const JOURNAL_FIELDS: &[&str] = &["LOCKSTEP_INSTANCE", "LOCKSTEP_MODULE"];
 /// Text files by relative path.
 type Files = BTreeMap<String, String>;
 
-/// Builds the documentation with mdbook, below the target directory. Its reference pages come from the
+/// Builds both books below the target directory. The manual's reference pages come from the
 /// executable `lockstep`, or from a new build if that is `None`. Returns true if all documentation checks
 /// pass.
 pub fn run(workspace: &Workspace, lockstep: Option<PathBuf>) -> anyhow::Result<bool> {
@@ -36,25 +39,28 @@ pub fn run(workspace: &Workspace, lockstep: Option<PathBuf>) -> anyhow::Result<b
     };
     let (root, book) = (workspace.root(), workspace.target_dir().join("book"));
     let mut pages = read(root, "docs", "md")?;
+    for path in site::PAGES_OUTSIDE_DOCS {
+        pages.insert((*path).to_owned(), fs::read_to_string(root.join(path)).context(*path)?);
+    }
     add_reference(&mut pages, &lockstep)?;
-    stage(root, &pages, &book)?;
-    let built = Command::new("mdbook").arg("build").arg(&book).env("MDBOOK_LOG", "warn").output()?;
-    let warnings = String::from_utf8_lossy(&built.stderr);
-    ensure!(built.status.success(), "mdbook failed:\n{warnings}");
+    let warnings = site::build(root, &pages, &book)?;
 
     let mut sources = read(root, "crates", "rs")?;
     sources.append(&mut read(root, "testing", "rs")?);
     let problems = [
         warnings.lines().map(str::to_owned).collect(),
         links::check_pages(&pages),
+        length::check(&pages),
         links::check_html(&book)?,
         handbook::check(&pages, &sources),
-        matrix::check(text(&pages, "docs/compatibility.md"), &sources),
-        matrix::check_guarantees(text(&pages, "docs/guarantees.md"), &sources),
+        matrix::check(text(&pages, "docs/dev/compatibility.md"), &sources),
+        matrix::check_guarantees(text(&pages, "docs/dev/guarantees.md"), &sources),
         undocumented_variables(&pages, &sources),
     ]
     .concat();
     problems.iter().for_each(|problem| println!("book: {problem}"));
+    let [manual, developers] = Book::BOTH.map(|book| length::words(&pages, book));
+    println!("book: {manual} words in the manual, {developers} in the developer's book");
     println!("book: {} pages, {} problems: {}/html/index.html", pages.len(), problems.len(), book.display());
     Ok(problems.is_empty())
 }
@@ -72,36 +78,6 @@ fn add_reference(pages: &mut Files, lockstep: &Path) -> anyhow::Result<()> {
         pages.insert(format!("docs/reference/{page}.md"), text);
     }
     pages.entry("docs/SUMMARY.md".to_owned()).and_modify(|text| *text = text.replace(REFERENCE, &entries));
-    Ok(())
-}
-
-/// Makes `book` a directory that mdbook can build. mdbook cannot follow `../`, so what pages link to elsewhere in
-/// the repository is moved in beside them.
-fn stage(root: &Path, pages: &Files, book: &Path) -> anyhow::Result<()> {
-    if book.exists() {
-        fs::remove_dir_all(book)?;
-    }
-    let put = |path: &str, content: &[u8]| {
-        let path = book.join(path);
-        fs::create_dir_all(path.parent().unwrap_or(book)).and_then(|()| fs::write(&path, content))
-    };
-    for path in walk(root, "docs")?.iter().map(String::as_str).chain(["book.toml"]) {
-        put(path, &fs::read(root.join(path))?)?;
-    }
-    for (page, text) in pages {
-        // From docs/design/, one `../` stays inside docs/.
-        let to_docs = "../".repeat(page.matches('/').count() - 1);
-        let to_root = format!("]({to_docs}../");
-        put(page, text.replace(&to_root, &format!("]({to_docs}")).as_bytes())?;
-        let outside = pattern(&format!("{}([^)#]+)", regex::escape(&to_root)));
-        for path in captures(&outside, text) {
-            let mut content = fs::read(root.join(path)).with_context(|| format!("{page} links to {path}"))?;
-            if path.ends_with(".md") {
-                content = String::from_utf8(content)?.replace("](docs/", "](").into_bytes();
-            }
-            put(&format!("docs/{path}"), &content)?;
-        }
-    }
     Ok(())
 }
 

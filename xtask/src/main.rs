@@ -56,7 +56,7 @@ enum Command {
     Test(verify::Options),
     /// Check the dependency layers and the project's source conventions
     Tidy,
-    /// Build the documentation and check its links, quoted messages and named tests
+    /// Build both books, and check their links, lengths, quoted messages and named tests
     Book {
         /// Generate the reference pages with this lockstep binary instead of building one
         #[arg(long, value_name = "PROGRAM")]

@@ -20,6 +20,7 @@ const COPIED: &[(&str, &str)] = &[
     ("crates/lockstep/units/lockstep.sysusers", "lib/sysusers.d/lockstep.conf"),
     ("crates/lockstep/firewalld", "lib/firewalld/services"),
     ("docs/install.md", "share/doc/lockstep/install.md"),
+    ("docs/upgrade.md", "share/doc/lockstep/upgrade.md"),
     ("examples", "share/doc/lockstep/examples"),
     ("monitoring", "share/lockstep/monitoring"),
 ];

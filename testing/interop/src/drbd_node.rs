@@ -25,7 +25,7 @@ state() { if [ -e /proc/drbd ]; then parse_state ${1:-0} </proc/drbd; else locks
 
 /// A DRBD node with its own `drbdadm` and /etc/drbd.d, on which scripts can be run.
 pub trait DrbdNode {
-    /// Which of the two DRBD servers of docs/tutorial.md this test node plays.
+    /// Which of the two DRBD servers of docs/dev/tutorial.md this test node plays.
     fn seat(&self) -> Host;
 
     /// A host directory that the node can also access, and that outlives it.

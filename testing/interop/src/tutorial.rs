@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-/// Identifies one of the two DRBD servers of docs/tutorial.md.
+/// Identifies one of the two DRBD servers of docs/dev/tutorial.md.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Host {
     /// The server `drbd0`.
@@ -28,7 +28,7 @@ impl Host {
         ["fd00:16::4", "fd00:16::3"][self as usize]
     }
 
-    /// The partition that backs the DRBD device on this server in docs/tutorial.md.
+    /// The partition that backs the DRBD device on this server in docs/dev/tutorial.md.
     pub fn disk(self) -> &'static str {
         ["/dev/xvdb1", "/dev/xvdf1"][self as usize]
     }
@@ -68,7 +68,7 @@ pub struct ResourceConfig {
 }
 
 impl ResourceConfig {
-    /// The DRBD resource settings that docs/tutorial.md uses.
+    /// The DRBD resource settings that docs/dev/tutorial.md uses.
     pub const TUTORIAL: Self = Self {
         protocol: 'C',
         net: "",

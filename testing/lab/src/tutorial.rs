@@ -1,4 +1,4 @@
-//! Parses the tables and code blocks of docs/tutorial.md, so that tests and the demo run exactly the
+//! Parses the tables and code blocks of docs/dev/tutorial.md, so that tests and the demo run exactly the
 //! documented commands.
 
 use std::collections::BTreeMap;
@@ -24,14 +24,14 @@ const PROMPTS: &[&str] = &["fdisk", "mkfs.gfs2"];
 pub enum RowStatus {
     /// The command from the original 2013 tutorial works unchanged in Lockstep.
     Works,
-    /// The command from the original 2013 tutorial must fail, and the corrected one in docs/tutorial.md must
+    /// The command from the original 2013 tutorial must fail, and the corrected one in docs/dev/tutorial.md must
     /// work.
     Corrected,
     /// Lockstep does not implement what this step of the tutorial needs, so its command, if there is one,
     /// must fail.
     NotYet,
     /// The command from the original 2013 tutorial cannot work in user space. Its replacement in
-    /// docs/tutorial.md, if there is one, must work.
+    /// docs/dev/tutorial.md, if there is one, must work.
     Cannot,
     /// This step of the tutorial is unnecessary in Lockstep and is skipped.
     NotNeeded,
@@ -43,7 +43,7 @@ pub type Line = String;
 /// A row of the tutorial's tables.
 #[derive(Clone, Debug)]
 pub struct Row {
-    /// The line number of this table row in docs/tutorial.md, for error messages.
+    /// The line number of this table row in docs/dev/tutorial.md, for error messages.
     pub number: usize,
     /// The `###` heading that precedes the row in the tutorial, or an empty string.
     pub chapter: String,
@@ -52,10 +52,10 @@ pub struct Row {
     pub place: String,
     /// The command of the 2013 tutorial. `None` if it has none or only opens an editor.
     pub original: Option<Line>,
-    /// The command that this table row of docs/tutorial.md runs in Lockstep, if there is one.
+    /// The command that this table row of docs/dev/tutorial.md runs in Lockstep, if there is one.
     pub command: Option<Line>,
     pub status: RowStatus,
-    /// The notes column of this table row in docs/tutorial.md, which can quote output that the command must
+    /// The notes column of this table row in docs/dev/tutorial.md, which can quote output that the command must
     /// print.
     pub notes: String,
 }
@@ -92,7 +92,7 @@ impl Row {
 /// A command of the tutorial, with the answers to its prompts.
 #[derive(Debug)]
 pub struct Step<'a> {
-    /// The table row of docs/tutorial.md that contains this step's command.
+    /// The table row of docs/dev/tutorial.md that contains this step's command.
     pub row: &'a Row,
     /// The text to pass to the tutorial command's stdin, which answers its interactive prompts.
     pub answers: String,
@@ -116,13 +116,13 @@ fn after<'a>(text: &'a str, marker: &str) -> Vec<&'a str> {
 }
 
 fn document() -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/tutorial.md");
-    std::fs::read_to_string(&path).expect("docs/tutorial.md")
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/dev/tutorial.md");
+    std::fs::read_to_string(&path).expect("docs/dev/tutorial.md")
 }
 
 /// Returns the tutorial's code block with this name. Panics if there is none.
 pub fn block(name: &str) -> Line {
-    blocks(&document()).remove(name).unwrap_or_else(|| panic!("docs/tutorial.md has no block {name}"))
+    blocks(&document()).remove(name).unwrap_or_else(|| panic!("docs/dev/tutorial.md has no block {name}"))
 }
 
 /// Returns the table rows of each `##` section of the tutorial, in order. Panics on a malformed row.

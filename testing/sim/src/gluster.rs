@@ -1,5 +1,5 @@
 //! Deterministic simulation of a GlusterFS volume: the real client, self-heal, rebalance and bricks on a
-//! simulated clock, network and disks (docs/gluster-simulation.md).
+//! simulated clock, network and disks (docs/dev/gluster-simulation.md).
 //!
 //! A seed selects a `shape`. Several clients run a `workload` on the same few names while `faults` are
 //! injected between and inside calls. Every result is checked against the `history` of acknowledged

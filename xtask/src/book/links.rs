@@ -1,21 +1,24 @@
-//! Every page can be reached, and every link within the book leads somewhere. External links are not fetched.
+//! Every page can be reached, and every link within and between the books leads somewhere. External links are not fetched.
 
 use std::fs;
 use std::path::Path;
 
+use super::site::{self, Book};
 use super::{Files, captures, pattern, read, text};
 
-/// Pages that SUMMARY.md omits, and pages that are named without a link.
+/// Pages that their book's SUMMARY.md omits, and pages that are named without a link.
 pub fn check_pages(pages: &Files) -> Vec<String> {
-    let (summary, mention) = (text(pages, "docs/SUMMARY.md"), pattern(r"[\s(](docs/[\w-]+\.md)"));
+    let (link, mention) = (pattern(r"\]\(([^)]+)\)"), pattern(r"[\s(](docs/[\w/-]+\.md)"));
     let mut problems = Vec::new();
     for (path, page) in pages {
-        let name = path.trim_start_matches("docs/");
-        if name != "SUMMARY.md" && !summary.contains(&format!("]({name})")) {
-            problems.push(format!("{path}: list it in docs/SUMMARY.md"));
+        let summary = Book::of(path).summary();
+        let mut listed = captures(&link, text(pages, summary)).map(|target| site::resolve(summary, target));
+        if path != summary && !listed.any(|listed| listed == *path) {
+            problems.push(format!("{path}: list it in {summary}"));
         }
-        // Help texts and code blocks cannot hold links.
-        let prose = page.split("```").step_by(2).filter(|_| !name.starts_with("reference/"));
+        // Help texts and code blocks cannot hold links, and CONTRIBUTING.md names pages as files to edit.
+        let needs_links = path.starts_with("docs/") && !path.starts_with("docs/reference/");
+        let prose = page.split("```").step_by(2).filter(|_| needs_links);
         let bare = prose.flat_map(|prose| captures(&mention, prose));
         problems.extend(bare.map(|other| format!("{path}: make {other} a link")));
     }
@@ -48,11 +51,21 @@ mod tests {
 
     #[test]
     fn unlisted_pages_and_bare_mentions_are_found() {
-        let pages =
-            files(&[("docs/SUMMARY.md", "[A](a.md)"), ("docs/a.md", "see docs/b.md"), ("docs/b.md", "")]);
+        let pages = files(&[
+            ("docs/SUMMARY.md", "[A](a.md) [D](design/d.md)"),
+            ("docs/a.md", "see docs/b.md"),
+            ("docs/b.md", ""),
+            ("docs/design/c.md", ""),
+            ("docs/design/d.md", ""),
+            ("docs/dev/SUMMARY.md", "[C](../design/c.md)"),
+        ]);
         assert_eq!(
             check_pages(&pages),
-            ["docs/a.md: make docs/b.md a link", "docs/b.md: list it in docs/SUMMARY.md"]
+            [
+                "docs/a.md: make docs/b.md a link",
+                "docs/b.md: list it in docs/SUMMARY.md",
+                "docs/design/d.md: list it in docs/dev/SUMMARY.md"
+            ]
         );
     }
 

@@ -13,7 +13,7 @@ pub fn check(page: &str, sources: &Files) -> Vec<String> {
         let missing = code_spans(cell).filter(|test| !exists(test, sources));
         problems.extend(missing.map(|test| format!("there is no test {test}")));
     }
-    problems.iter().map(|problem| format!("docs/compatibility.md: {problem}")).collect()
+    problems.iter().map(|problem| format!("docs/dev/compatibility.md: {problem}")).collect()
 }
 
 /// Checks the tables headed "Situation", whose last column names tests.
@@ -26,7 +26,7 @@ pub fn check_guarantees(page: &str, sources: &Files) -> Vec<String> {
         let missing = tests.into_iter().filter(|test| !exists(test, sources));
         problems.extend(missing.map(|test| format!("there is no test {test}")));
     }
-    problems.iter().map(|problem| format!("docs/guarantees.md: {problem}")).collect()
+    problems.iter().map(|problem| format!("docs/dev/guarantees.md: {problem}")).collect()
 }
 
 fn exists(test: &str, sources: &Files) -> bool {

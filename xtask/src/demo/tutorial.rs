@@ -52,13 +52,13 @@ pub const RATE: &str = "sed -i 's/syncer {/& rate 1G;/' /etc/drbd.d/global_commo
 pub const FDISK: &[&str] = &["n", "p", "", "", "+1GB", "p", "w"];
 
 /// The text of the tutorial, from which code blocks are taken.
-const DOCUMENT: &str = include_str!("../../../docs/tutorial.md");
+const DOCUMENT: &str = include_str!("../../../docs/dev/tutorial.md");
 
-/// Returns the named `sh` code block of docs/tutorial.md.
+/// Returns the named `sh` code block of docs/dev/tutorial.md.
 pub fn block(name: &str) -> anyhow::Result<&'static str> {
     let rest = DOCUMENT.split_once(&format!("\n```sh {name}\n")).map(|(_, rest)| rest);
     let block = rest.and_then(|rest| rest.split_once("\n```")).map(|(block, _)| block);
-    block.with_context(|| format!("docs/tutorial.md has no block `{name}`"))
+    block.with_context(|| format!("docs/dev/tutorial.md has no block `{name}`"))
 }
 
 /// Inserts `answers` into fdisk's output where a terminal would have echoed them.

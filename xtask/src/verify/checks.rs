@@ -86,7 +86,7 @@ pub fn fuzz(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Res
     Ok(())
 }
 
-/// Builds and checks the mdBook manual, generating its command reference from the `lockstep` binary that was
+/// Builds and checks both books, generating the command reference from the `lockstep` binary that was
 /// just built. Skipped if mdbook is not installed.
 pub fn book(workspace: &Workspace, tally: &mut Tally) {
     if !process::is_installed("mdbook") {

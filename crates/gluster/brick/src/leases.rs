@@ -1,4 +1,4 @@
-//! Leases on inodes (docs/gluster-leases.md).
+//! Leases on inodes (docs/dev/gluster-leases.md).
 //!
 //! Invariants:
 //! - An inode is changed only while no other client holds a lease on it, and locked only while it is not

@@ -1,5 +1,5 @@
 //! Acknowledges create, mkdir, unlink, rmdir and setattr from memory, while all bricks have granted a write delegation
-//! for the directory (docs/gluster-write-behind.md).
+//! for the directory (docs/dev/gluster-write-behind.md).
 //!
 //! Invariants:
 //! - The delegations of an operation's directory and of its new or removed directory or file are pinned until it ends.

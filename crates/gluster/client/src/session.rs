@@ -1,4 +1,4 @@
-//! The client's side of a brick connection with leases (docs/gluster-leases.md).
+//! The client's side of a brick connection with leases (docs/dev/gluster-leases.md).
 //!
 //! The session sits below AFR and DHT, which make the same requests whether or not a brick has leases. It
 //! answers a request from its cache if it can, and otherwise wraps it in a compound call.

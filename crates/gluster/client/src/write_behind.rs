@@ -1,5 +1,5 @@
 //! Write-behind: acknowledges writes and changes of attributes from memory, while all bricks of the file have granted
-//! a write delegation (docs/gluster-write-behind.md).
+//! a write delegation (docs/dev/gluster-write-behind.md).
 //!
 //! Invariants:
 //! - A file has a [`Queue`] exactly while its delegations are pinned and one task flushes it.

@@ -1,5 +1,5 @@
 //! Entry operations that a mount has acknowledged under a directory's [write delegation](crate::write_delegation):
-//! their requests, and their records in the mount's shared memory (docs/gluster-write-behind.md).
+//! their requests, and their records in the mount's shared memory (docs/dev/gluster-write-behind.md).
 
 use crate::fop::Listing;
 use crate::write_delegation::Timestamp;

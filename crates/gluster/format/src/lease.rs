@@ -1,4 +1,4 @@
-//! Leases and compound calls: Lockstep's extension of the brick protocol (docs/gluster-leases.md).
+//! Leases and compound calls: Lockstep's extension of the brick protocol (docs/dev/gluster-leases.md).
 //!
 //! A connection uses the extension only if both SETVOLUME and its reply carry [`FEATURE_KEY`]. A brick
 //! recalls a lease with the `RecallLease` callback, whose only argument is then the gfid.

@@ -1,5 +1,5 @@
 //! Write delegations, which revision 2 adds to the [lease protocol](crate::lease), and the records of the changes that
-//! a mount buffers under them (docs/gluster-write-behind.md).
+//! a mount buffers under them (docs/dev/gluster-write-behind.md).
 
 use std::time::Duration;
 

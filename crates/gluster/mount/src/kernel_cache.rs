@@ -1,4 +1,4 @@
-//! Tracks what the kernel caches under leases, and invalidates it on a recall (docs/gluster-leases.md).
+//! Tracks what the kernel caches under leases, and invalidates it on a recall (docs/dev/gluster-leases.md).
 //!
 //! *Invariant:* a lease is returned only after the kernel has dropped what it cached under it, or that has
 //! timed out. Timeouts are short for two reasons: a notification may block on a directory or page lock whose

@@ -1,5 +1,5 @@
 //! The life cycle of an installation: claiming the originals' names, upgrading running daemons, and stopping them in
-//! order. docs/install.md describes it for administrators.
+//! order. docs/install.md and docs/upgrade.md describe it for administrators.
 //!
 //! [`links`], [`upgrade`] and [`stop`] each implement the `lockstep` command of that name. The administrator, the
 //! package's scripts and the systemd units run them; there is no daemon.

@@ -39,7 +39,7 @@ fn refused<T>(message: String) -> Result<T> {
 }
 
 /// Allocates an IPv4 address for a server of the test lab: `wanted` if given, else the one with the last
-/// octet that the server of the same name has in docs/tutorial.md, else the first free address.
+/// octet that the server of the same name has in docs/dev/tutorial.md, else the first free address.
 ///
 /// # Errors
 /// The requested address is outside the network or in use, or the network is full.

@@ -40,7 +40,7 @@ mod tests {
     use super::render;
 
     /// Tests that the table matches the output of `nova volume-list | egrep "drbd|^\+"` in the 2013 tutorial
-    /// that docs/tutorial.md follows, plus the header line.
+    /// that docs/dev/tutorial.md follows, plus the header line.
     #[test]
     fn volume_list_is_the_tutorials() {
         let row = |id: &str, name: &str| {

@@ -83,8 +83,8 @@ fn promtool_accepts_everything() {
     }
 }
 
-/// Compares the table in docs/metrics.md with the metric definitions. The lab test `lab_monitoring` checks
-/// that real daemons export every metric in that table.
+/// Compares docs/metric-names.md with the metric definitions. The lab test `lab_monitoring` checks
+/// that real daemons export every metric on that page.
 #[test]
 fn the_documented_metrics_are_the_defined_ones() {
     let row = |family| {
@@ -92,7 +92,18 @@ fn the_documented_metrics_are_the_defined_ones() {
         format!("| `{name}` | {kind} | {} |\n", family.help)
     };
     let table: String = families().map(row).collect();
-    assert!(DOCS.ends_with(&format!("-|\n{table}")), "docs/metrics.md must end with:\n{table}");
+    let page = format!(
+        "# Metric names\n\n<!-- Generated from the definitions of the metrics. -->\n\n\
+         A daemon's [metrics](metrics.md) are labelled with their subject, as in `mirror=\"r0/0\"` or `volume=\"www\"`.\n\
+         `lockstep status --json` has only whole numbers, so it gives total times in microseconds, and names them accordingly.\n\n\
+         | Metric | Type | Meaning |\n|---|---|---|\n{table}"
+    );
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/metric-names.md");
+    if std::env::var_os("UPDATE_GOLDENS").is_some() {
+        std::fs::write(path, &page).unwrap();
+    }
+    let is_current = std::fs::read_to_string(path).is_ok_and(|found| found == page);
+    assert!(is_current, "run `UPDATE_GOLDENS=1 cargo test -p metrics`");
 }
 
 #[test]

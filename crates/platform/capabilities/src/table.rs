@@ -1,4 +1,4 @@
-//! The capabilities that each daemon keeps, and why. A test compares docs/security.md with this table.
+//! The capabilities that each daemon keeps, and why. docs/capabilities.md is generated from this table.
 
 use rustix::thread::CapabilitySet as Set;
 
@@ -147,7 +147,12 @@ mod tests {
 
     #[test]
     fn the_manual_has_this_table() {
-        let mut table = String::new();
+        let mut page = "# Capabilities\n\n<!-- Generated from crates/platform/capabilities/src/table.rs. -->\n\n\
+                        Each daemon drops all others before it starts a thread. glusterd also keeps those of glusterfsd, which it starts.\n\
+                        All but the first two also reduce their bounding set, and set `no_new_privs`. An upgrade under a mount inherits that,\n\
+                        so a release that needs another capability needs a new mount. [Security](security.md#privileges) has the consequences.\n\n\
+                        | Daemon | Keeps |\n|---|---|\n"
+            .to_owned();
         for daemon in [
             Drbd,
             Cluster,
@@ -165,11 +170,13 @@ mod tests {
                 .needs()
                 .iter()
                 .flat_map(|(set, why)| set.iter_names().map(move |(name, _)| format!("`{name}`: {why}")));
-            table += &format!("| {} | {} |\n", daemon.name(), needs.collect::<Vec<_>>().join("<br>"));
+            page += &format!("| {} | {} |\n", daemon.name(), needs.collect::<Vec<_>>().join("<br>"));
         }
-        assert!(
-            include_str!("../../../../docs/security.md").contains(&table),
-            "docs/security.md must have:\n{table}"
-        );
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/capabilities.md");
+        if std::env::var_os("UPDATE_GOLDENS").is_some() {
+            std::fs::write(path, &page).unwrap();
+        }
+        let is_current = std::fs::read_to_string(path).is_ok_and(|found| found == page);
+        assert!(is_current, "run `UPDATE_GOLDENS=1 cargo test -p capabilities`");
     }
 }

@@ -33,7 +33,7 @@ const NEEDS: Need = Need::All(&[
 ]);
 
 /// The page that names each script that is known to fail, with the reason.
-const MANUAL: &str = include_str!("../../../../docs/gluster-test-scripts.md");
+const MANUAL: &str = include_str!("../../../../docs/dev/gluster-test-scripts.md");
 
 /// The number of scripts that run at once for each processor. Scripts mostly wait.
 const SCRIPTS_PER_PROCESSOR: usize = 3;

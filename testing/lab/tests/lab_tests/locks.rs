@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
 
-/// The cluster resources of docs/tutorial.md in crm shell syntax, without that tutorial's node names.
+/// The cluster resources of docs/dev/tutorial.md in crm shell syntax, without that tutorial's node names.
 const RESOURCES: &str = r#"primitive rdlm_controld ocf:pacemaker:controld params daemon="dlm_controld" op monitor interval="55s"
 primitive rgfs2_controld ocf:pacemaker:controld params daemon="gfs_controld" args="" op monitor interval="55s"
 clone cdlm rdlm_controld meta globally-unique="false" interleave="true"

@@ -1,4 +1,4 @@
-//! Runs the commands of docs/tutorial.md and checks the results that the document describes.
+//! Runs the commands of docs/dev/tutorial.md and checks the results that the document describes.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use testing_lab::tutorial::{GROUPS, Row, RowStatus, Step, parts, steps};
 use testing_lab::{TestLab, can_run, program};
 
-/// The timeout for anything that docs/tutorial.md tells the reader to wait for, such as a full sync of 1 GB.
+/// The timeout for anything that docs/dev/tutorial.md tells the reader to wait for, such as a full sync of 1 GB.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A command's success, and its stdout and stderr combined.
@@ -131,7 +131,7 @@ impl Reader {
                 continue;
             }
             for (place, Outcome { success, text }) in &answered {
-                let context = format!("docs/tutorial.md:{}: {place}# {line}\n{text}", row.number);
+                let context = format!("docs/dev/tutorial.md:{}: {place}# {line}\n{text}", row.number);
                 assert_eq!(*success, succeeds, "{context}\n({})", row.notes);
                 for expected in expected_output.iter().chain(if succeeds { &waits[..] } else { &[] }) {
                     assert!(text.contains(expected), "{context}\ndoes not say {expected:?}");
@@ -169,7 +169,7 @@ fn every_row_is_typed_or_says_why_not() {
     let rows = parts().concat();
     assert!(rows.len() > 120, "the tutorial has more lines than {}", rows.len());
     for row in rows {
-        let at = format!("docs/tutorial.md:{}", row.number);
+        let at = format!("docs/dev/tutorial.md:{}", row.number);
         let known = GROUPS.iter().any(|(name, servers)| *name == row.place || servers.contains(&&*row.place));
         assert!(known || row.place == "cloud" || row.is_at_prompt(), "{at}: where is {}?", row.place);
         let works = matches!(row.status, RowStatus::Works | RowStatus::Corrected);

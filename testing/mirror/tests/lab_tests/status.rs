@@ -1,4 +1,4 @@
-//! `lockstep status`, `events` and `hooks` under real faults. With `--no-capture` it prints the screens of docs/status.md.
+//! `lockstep status`, `events` and `hooks` under real faults. With `--no-capture` it prints each screen.
 
 use std::time::{Duration, Instant};
 

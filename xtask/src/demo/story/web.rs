@@ -1,4 +1,4 @@
-//! Part B, run from the tables of docs/tutorial.md: a GlusterFS volume and its web heads under load.
+//! Part B, run from the tables of docs/dev/tutorial.md: a GlusterFS volume and its web heads under load.
 
 use std::thread;
 use std::time::Instant;
@@ -35,7 +35,7 @@ impl Story<'_> {
         self.compare_sieges(&reports)
     }
 
-    /// Runs a command from a table in docs/tutorial.md, and checks for the output that the command's table
+    /// Runs a command from a table in docs/dev/tutorial.md, and checks for the output that the command's table
     /// row expects. Returns the first server's output.
     fn step(&self, step: &Step<'_>, line: &str) -> anyhow::Result<String> {
         let (row, begun) = (step.row, Instant::now());
@@ -69,7 +69,7 @@ impl Story<'_> {
         Ok(results.swap_remove(0).1)
     }
 
-    /// Runs a command from a table in docs/tutorial.md. It runs on the host or, if its table row names
+    /// Runs a command from a table in docs/dev/tutorial.md. It runs on the host or, if its table row names
     /// servers, in all of them at once. Returns the success and the output of each run.
     fn run_step(&self, step: &Step<'_>, line: &str) -> anyhow::Result<Vec<(bool, String)>> {
         let (lab, servers) = (self.lab, step.row.servers());

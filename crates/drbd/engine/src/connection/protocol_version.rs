@@ -1,4 +1,4 @@
-//! Behaviour that depends on the negotiated protocol version. docs/drbd-protocol.md has the full table.
+//! Behaviour that depends on the negotiated protocol version. docs/dev/drbd-protocol.md has the full table.
 //! Differences in packet layout are handled in `drbd_format`.
 
 use drbd_format::wire::{Agreed, DataFlags, Features, PROTOCOL_MAX, PROTOCOL_MIN};

@@ -1,5 +1,5 @@
 //! Rebalance and `remove-brick`: fixes the layouts of all directories, then migrates each file to its hashed
-//! subvolume. docs/gluster-rebalance.md describes the protocol.
+//! subvolume. docs/dev/gluster-rebalance.md describes the protocol.
 //!
 //! *Invariant:* a source loses its data only after every brick of the destination has an identical copy,
 //! which is durable unless `ensure-durability` is off.

@@ -1,4 +1,4 @@
-//! The grace period in which a disconnected mount can reclaim its locks and unlinked open files (docs/gluster-mount.md).
+//! The grace period in which a disconnected mount can reclaim its locks and unlinked open files (docs/dev/gluster-mount.md).
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};

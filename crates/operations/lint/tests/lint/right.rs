@@ -114,7 +114,9 @@ fn what_lockstep_lacks_is_a_note() {
 fn the_documented_examples_are_clean() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     for example in [
-        "docs/cluster.md",
+        "docs/quick-failover.md",
+        "docs/quick-gfs2.md",
+        "docs/quick-gluster.md",
         "README.md",
         "examples/failover",
         "examples/gfs2",

@@ -10,7 +10,7 @@ use crate::site::{Server, Site, eventually, free_port};
 
 const CONNECTIONS: usize = 10_000;
 
-/// The limit that docs/web.md and docs/metrics.md state.
+/// The limit that docs/dev/benchmarks.md states.
 const GROWTH_MIB_MAX: u64 = 32;
 
 /// The first half of the connections is silent. The others send `start`, and later another byte.

@@ -25,7 +25,7 @@ const WORK_MS_MAX: u64 = 900_000;
 /// The frequency of the time stamp counter, which is the only clock that all nodes share.
 static COUNTER_KHZ: LazyLock<u64> = LazyLock::new(|| counter::khz(Duration::from_millis(200)));
 
-/// Two kernel nodes can deadlock in rename(2), which then fails with ESTALE (docs/known-issues.md). A single one
+/// Two kernel nodes can deadlock in rename(2), which then fails with ESTALE (docs/takeover.md). A single one
 /// could get that error only through Lockstep's fault, so it must get none.
 fn kernel_options(nodes: &[Arc<Node>]) -> &'static str {
     if nodes.iter().filter(|node| node.is_kernel()).count() > 1 { "--repeat-stale-renames" } else { "" }

@@ -14,19 +14,19 @@ use crate::subprocess::output;
 use crate::tutorial::Host;
 use crate::uml::{Node, Segment};
 
-/// The size of the disk that docs/tutorial.md divides into logical volumes.
+/// The size of the disk that docs/dev/tutorial.md divides into logical volumes.
 const DISK_BYTES: u64 = 100 << 30;
 
 /// udev creates the device nodes of logical volumes.
 pub const UDEVD: &str = "/lib/systemd/systemd-udevd";
 
-/// A script that gives the User Mode Linux node the device names of docs/tutorial.md and an empty glusterd
+/// A script that gives the User Mode Linux node the device names of docs/dev/tutorial.md and an empty glusterd
 /// directory.
 const SETUP_SCRIPT: &str = "modprobe dm-mod
     ln -s ubda /dev/xvdg; ln -s ubda1 /dev/xvdg1
     mkdir -p /var/lib/glusterd; mount -t tmpfs tmpfs /var/lib/glusterd";
 
-/// The commands of docs/tutorial.md from partitioning to mounting, with the answers to their prompts.
+/// The commands of docs/dev/tutorial.md from partitioning to mounting, with the answers to their prompts.
 fn tutorial_commands() -> Vec<String> {
     let rows = parts().concat();
     let is = |row: &Row, line: &str| row.original.as_deref() == Some(line);

@@ -9,7 +9,7 @@ use super::pool::Pool;
 use super::volume::Implementation;
 use super::{shell, write_lines};
 
-/// The number of test servers: four, with two replicas of each file, as in docs/tutorial.md.
+/// The number of test servers: four, with two replicas of each file, as in docs/dev/tutorial.md.
 const SERVERS: usize = 4;
 
 /// The minimum time for which the test's client keeps writing after each stage of switching the servers from

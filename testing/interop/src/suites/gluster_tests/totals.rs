@@ -12,7 +12,7 @@ pub enum Verdict {
     /// The script needs an unsupported feature or more than a shell.
     Excluded,
     FailsOnOriginal,
-    /// The script fails on Lockstep, and the manual gives the reason.
+    /// The script fails on Lockstep, and the developer's book gives the reason.
     KnownFailure,
     Failed,
     Passed,

@@ -1,4 +1,4 @@
-//! The cluster of docs/cluster.md: two nodes, a witness, and a service that writes to a DRBD device.
+//! The cluster of docs/quick-failover.md: two nodes, a witness, and a service that writes to a DRBD device.
 
 use std::path::Path;
 

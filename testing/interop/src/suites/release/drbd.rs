@@ -7,7 +7,7 @@ use super::writer::{self, Acknowledged};
 
 pub const PAIR: &[&str] = &["a", "b"];
 
-/// The resource's fencing settings in a cluster, as in docs/cluster.md.
+/// The resource's fencing settings in a cluster, as in docs/quick-failover.md.
 pub const FENCING: &str = "handlers { fence-peer \"/usr/local/bin/lockstep cluster fence-peer\"; }
     disk { fencing resource-and-stonith; }";
 

@@ -4,7 +4,7 @@ use testing_lab::TestLab;
 
 use crate::monitoring::TIMEOUT;
 
-const DOCS: &str = include_str!("../../../../../docs/metrics.md");
+const DOCS: &str = include_str!("../../../../../docs/metric-names.md");
 const SYSUSERS: &str = include_str!("../../../../../crates/lockstep/units/lockstep.sysusers");
 const SCRAPE: &str = "curl -sS http://127.0.0.1:9954/metrics";
 
