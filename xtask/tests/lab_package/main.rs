@@ -7,6 +7,7 @@ mod elsewhere;
 mod originals;
 mod pacemaker;
 mod playbook;
+mod quick_starts;
 mod rpm;
 mod site;
 mod standalone;

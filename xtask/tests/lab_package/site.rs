@@ -119,7 +119,7 @@ impl Site {
         &self.lab
     }
 
-    pub fn server(&self, name: &'static str) -> Server<'_> {
+    pub fn server<'a>(&'a self, name: &'a str) -> Server<'a> {
         Server { lab: &self.lab, name }
     }
 
@@ -143,7 +143,7 @@ impl Site {
 
 pub struct Server<'a> {
     lab: &'a TestLab,
-    name: &'static str,
+    name: &'a str,
 }
 
 impl Server<'_> {
