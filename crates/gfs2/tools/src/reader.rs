@@ -21,16 +21,10 @@ const CHAIN_MAX: usize = 1 << 16;
 pub enum ReadError {
     /// Reading the block from the device failed.
     #[error("block {block}: {source}")]
-    Disk {
-        block: u64,
-        source: io::Error,
-    },
+    Disk { block: u64, source: io::Error },
     /// The block's content failed validation.
     #[error("block {block}: {source}")]
-    Malformed {
-        block: u64,
-        source: Malformed,
-    },
+    Malformed { block: u64, source: Malformed },
     /// The argument is not a block number, an absolute path or the name of a system file.
     #[error("{what}: not a block number, an absolute path, or one of {names}")]
     Unknown {
