@@ -465,9 +465,9 @@ fn a_freeze_applies_to_all_nodes(has_kernel_peers: bool) {
     std::thread::scope(|scope| {
         for (number, node) in nodes.iter().enumerate() {
             let is_over = &is_over;
+            let log = node.make(node.root, &format!("log-{number}"), FileType::Regular).unwrap().ino;
+            node.make(node.root, &format!("{number}-0"), FileType::Regular).unwrap();
             scope.spawn(move || {
-                let log = node.make(node.root, &format!("log-{number}"), FileType::Regular).unwrap().ino;
-                node.make(node.root, &format!("{number}-0"), FileType::Regular).unwrap();
                 for turn in 0.. {
                     if is_over.load(Relaxed) {
                         return;
