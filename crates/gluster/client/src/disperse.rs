@@ -94,174 +94,51 @@ pub(crate) struct DisperseSet {
     heals_on_lookup: AtomicBool,
 }
 
-/// Takes and releases INODELK and ENTRYLK locks across the bricks.
-#[derive(Clone, Copy)]
-struct Locker<'a> {
-    set: &'a DisperseSet,
+jobs! {
+    DisperseSet as set: DisperseSet;
+    /// Takes and releases INODELK and ENTRYLK locks across the bricks.
+    locker: Locker,
 }
 
-/// Serves LOOKUP and STAT.
-#[derive(Clone, Copy)]
-struct Lookups<'a> {
-    set: &'a Arc<DisperseSet>,
+jobs! {
+    DisperseSet as set: Arc<DisperseSet>;
+    /// Serves LOOKUP and STAT.
+    lookups: Lookups,
+    /// Serves the requests that read or change an inode's mode, owner and xattrs.
+    metadata: MetadataOps,
+    /// Creates, removes and renames the entries of directories.
+    entry_ops: EntryOps,
+    /// Serves the requests that read, write or resize a file.
+    io: FileIo,
+    /// Opens, reopens and closes files on the bricks.
+    pub(crate) descriptors: Descriptors,
+    /// Holds applications' locks on every brick that has the file open.
+    posix_locks: PosixLocks,
+    /// Lists and flushes directories.
+    lister: Lister,
+    /// Heals single inodes.
+    pub(crate) healer: Healer,
+    /// Makes the bricks agree on the entries of directories.
+    pub(crate) names: NameHeal,
+    /// Walks a brick's index or tree, for the self-heal daemon and for `heal info`.
+    pub(crate) crawler: Crawler,
 }
 
-/// Serves the requests that read or change an inode's mode, owner and xattrs.
-#[derive(Clone, Copy)]
-struct MetadataOps<'a> {
-    set: &'a Arc<DisperseSet>,
-}
-
-/// Creates, removes and renames the entries of directories.
-#[derive(Clone, Copy)]
-struct EntryOps<'a> {
-    set: &'a Arc<DisperseSet>,
-}
-
-/// Serves the requests that read, write or resize a file.
-#[derive(Clone, Copy)]
-struct FileIo<'a> {
-    set: &'a Arc<DisperseSet>,
-}
-
-/// Opens, reopens and closes files on the bricks.
-#[derive(Clone, Copy)]
-pub(crate) struct Descriptors<'a> {
-    set: &'a Arc<DisperseSet>,
-}
-
-/// Holds applications' locks on every brick that has the file open.
-#[derive(Clone, Copy)]
-struct PosixLocks<'a> {
-    set: &'a Arc<DisperseSet>,
-}
-
-/// Lists and flushes directories.
-#[derive(Clone, Copy)]
-struct Lister<'a> {
-    set: &'a Arc<DisperseSet>,
-}
-
-/// Heals single inodes.
-#[derive(Clone, Copy)]
-pub(crate) struct Healer<'a> {
-    set: &'a Arc<DisperseSet>,
-}
-
-/// Makes the bricks agree on the entries of directories.
-#[derive(Clone, Copy)]
-pub(crate) struct NameHeal<'a> {
-    set: &'a Arc<DisperseSet>,
-}
-
-/// Walks a brick's index or tree, for the self-heal daemon and for `heal info`.
-#[derive(Clone, Copy)]
-pub(crate) struct Crawler<'a> {
-    set: &'a Arc<DisperseSet>,
-}
-
-/// Fetches and decodes the stripes of a locked file.
-#[derive(Clone, Copy)]
-struct StripeReader<'a> {
-    set: &'a DisperseSet,
-    transaction: &'a Transaction,
-}
-
-/// Encodes and writes the stripes of a locked file, and changes its size.
-#[derive(Clone, Copy)]
-struct StripeWriter<'a> {
-    set: &'a DisperseSet,
-    transaction: &'a Transaction,
-}
-
-/// Rewrites the fragments of a locked file that the other bricks prove wrong.
-#[derive(Clone, Copy)]
-struct StripeRepair<'a> {
-    set: &'a DisperseSet,
-    transaction: &'a Transaction,
-}
-
-/// Finishes or undoes what an interrupted transaction has left on some bricks only.
-#[derive(Clone, Copy)]
-struct Recovery<'a> {
-    set: &'a DisperseSet,
-    transaction: &'a Transaction,
-}
-
-/// Compares and copies the metadata of a locked inode.
-#[derive(Clone, Copy)]
-struct MetadataRepair<'a> {
-    set: &'a DisperseSet,
-    transaction: &'a Transaction,
-}
-
-impl Transaction {
-    fn reader(&self) -> StripeReader<'_> {
-        StripeReader { set: &self.set, transaction: self }
-    }
-
-    fn writer(&self) -> StripeWriter<'_> {
-        StripeWriter { set: &self.set, transaction: self }
-    }
-
-    fn repairer(&self) -> StripeRepair<'_> {
-        StripeRepair { set: &self.set, transaction: self }
-    }
-
-    fn recovery(&self) -> Recovery<'_> {
-        Recovery { set: &self.set, transaction: self }
-    }
-
-    fn metadata(&self) -> MetadataRepair<'_> {
-        MetadataRepair { set: &self.set, transaction: self }
-    }
+jobs! {
+    Transaction as transaction: Transaction;
+    /// Fetches and decodes the stripes of a locked file.
+    reader: StripeReader { set: &'a DisperseSet },
+    /// Encodes and writes the stripes of a locked file, and changes its size.
+    writer: StripeWriter { set: &'a DisperseSet },
+    /// Rewrites the fragments of a locked file that the other bricks prove wrong.
+    repairer: StripeRepair { set: &'a DisperseSet },
+    /// Finishes or undoes what an interrupted transaction has left on some bricks only.
+    recovery: Recovery { set: &'a DisperseSet },
+    /// Compares and copies the metadata of a locked inode.
+    metadata: MetadataRepair { set: &'a DisperseSet },
 }
 
 impl DisperseSet {
-    const fn locker(&self) -> Locker<'_> {
-        Locker { set: self }
-    }
-
-    const fn lookups(self: &Arc<Self>) -> Lookups<'_> {
-        Lookups { set: self }
-    }
-
-    const fn metadata(self: &Arc<Self>) -> MetadataOps<'_> {
-        MetadataOps { set: self }
-    }
-
-    const fn entry_ops(self: &Arc<Self>) -> EntryOps<'_> {
-        EntryOps { set: self }
-    }
-
-    const fn io(self: &Arc<Self>) -> FileIo<'_> {
-        FileIo { set: self }
-    }
-
-    pub const fn descriptors(self: &Arc<Self>) -> Descriptors<'_> {
-        Descriptors { set: self }
-    }
-
-    const fn posix_locks(self: &Arc<Self>) -> PosixLocks<'_> {
-        PosixLocks { set: self }
-    }
-
-    const fn lister(self: &Arc<Self>) -> Lister<'_> {
-        Lister { set: self }
-    }
-
-    pub const fn healer(self: &Arc<Self>) -> Healer<'_> {
-        Healer { set: self }
-    }
-
-    pub const fn names(self: &Arc<Self>) -> NameHeal<'_> {
-        NameHeal { set: self }
-    }
-
-    pub const fn crawler(self: &Arc<Self>) -> Crawler<'_> {
-        Crawler { set: self }
-    }
-
     pub fn new(
         name: &str,
         numbers: &[usize],
@@ -286,7 +163,7 @@ impl DisperseSet {
     }
 
     const fn code(&self) -> &Code {
-        self.options.code()
+        &self.options.code
     }
 
     /// The number of bricks that it takes to decode. Any two groups of that size have a brick in common.
@@ -445,7 +322,7 @@ impl DisperseSet {
         state.add("stripe_size", self.stripe_bytes());
         state.add("childs_up", up.len());
         state.add("childs_up_mask", self.mask(up));
-        if let Some(allowed) = self.options.read_mask() {
+        if let Some(allowed) = self.options.read_mask {
             state.add("read-mask", self.mask(allowed));
         }
         let ((running_max, queued_max), (running, queued)) =
@@ -454,8 +331,8 @@ impl DisperseSet {
         state.add("heal-wait-qlength", queued_max);
         state.add("healers", running);
         state.add("heal-waiters", queued);
-        state.add("read-policy", if self.options.reads_round_robin() { "round-robin" } else { "gfid-hash" });
-        state.add("quorum-count", self.options.quorum_count());
+        state.add("read-policy", if self.options.reads_round_robin { "round-robin" } else { "gfid-hash" });
+        state.add("quorum-count", self.options.quorum_count);
         state
     }
 }

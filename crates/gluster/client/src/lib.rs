@@ -13,6 +13,28 @@
 
 #![forbid(unsafe_code)]
 
+/// Defines the jobs of a type. A job borrows its owner, whose accessor creates it, and offers other jobs only its
+/// non-private methods. A field in braces holds the result of the owner's method of that name.
+macro_rules! jobs {
+    (
+        $owner:ident as $field:ident: $borrowed:ty;
+        $($(#[$doc:meta])* $visibility:vis $accessor:ident: $job:ident $({ $part:ident: $type:ty })?,)*
+    ) => {
+        $($(#[$doc])*
+        #[derive(Clone, Copy)]
+        $visibility struct $job<'a> {
+            $field: &'a $borrowed,
+            $($part: $type,)?
+        })*
+
+        impl $owner {
+            $($visibility fn $accessor(self: &$borrowed) -> $job<'_> {
+                $job { $field: self, $($part: self.$part(),)? }
+            })*
+        }
+    };
+}
+
 mod admission;
 mod brick_set;
 mod buffer_store;

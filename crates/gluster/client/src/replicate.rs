@@ -86,78 +86,25 @@ struct Brick {
     pending_key: String,
 }
 
-/// Takes and releases INODELK and ENTRYLK locks across the bricks.
-#[derive(Clone, Copy)]
-pub(crate) struct Locker<'a> {
-    set: &'a Replicate,
-}
-
-/// Looks up names and inodes, and reconciles replies that disagree.
-#[derive(Clone, Copy)]
-pub(crate) struct Lookups<'a> {
-    set: &'a Replicate,
-}
-
-/// Sends a request to one brick with a good copy.
-#[derive(Clone, Copy)]
-pub(crate) struct Reader<'a> {
-    set: &'a Replicate,
-}
-
-/// Runs entry and metadata transactions.
-#[derive(Clone, Copy)]
-pub(crate) struct Transactor<'a> {
-    set: &'a Replicate,
-}
-
-/// Consults and updates the thin arbiter. Does nothing for a set without one.
-#[derive(Clone, Copy)]
-pub(crate) struct Arbitration<'a> {
-    set: &'a Replicate,
-}
-
-/// Answers questions from the leases and caches of all bricks' sessions.
-#[derive(Clone, Copy)]
-pub(crate) struct Leases<'a> {
-    set: &'a Replicate,
-}
-
-/// Requests, pins and returns an inode's write delegations on all bricks.
-#[derive(Clone, Copy)]
-pub(crate) struct Delegations<'a> {
-    set: &'a Replicate,
-    leases: Leases<'a>,
+jobs! {
+    Replicate as set: Replicate;
+    /// Takes and releases INODELK and ENTRYLK locks across the bricks.
+    pub(crate) locker: Locker,
+    /// Looks up names and inodes, and reconciles replies that disagree.
+    pub(crate) lookups: Lookups,
+    /// Sends a request to one brick with a good copy.
+    pub(crate) reader: Reader,
+    /// Runs entry and metadata transactions.
+    pub(crate) transactor: Transactor,
+    /// Consults and updates the thin arbiter. Does nothing for a set without one.
+    pub(crate) arbitration: Arbitration,
+    /// Answers questions from the leases and caches of all bricks' sessions.
+    pub(crate) leases: Leases,
+    /// Requests, pins and returns an inode's write delegations on all bricks.
+    pub(crate) delegations: Delegations { leases: Leases<'a> },
 }
 
 impl Replicate {
-    pub const fn locker(&self) -> Locker<'_> {
-        Locker { set: self }
-    }
-
-    pub const fn lookups(&self) -> Lookups<'_> {
-        Lookups { set: self }
-    }
-
-    pub const fn reader(&self) -> Reader<'_> {
-        Reader { set: self }
-    }
-
-    pub const fn transactor(&self) -> Transactor<'_> {
-        Transactor { set: self }
-    }
-
-    pub const fn arbitration(&self) -> Arbitration<'_> {
-        Arbitration { set: self }
-    }
-
-    pub const fn leases(&self) -> Leases<'_> {
-        Leases { set: self }
-    }
-
-    pub const fn delegations(&self) -> Delegations<'_> {
-        Delegations { set: self, leases: self.leases() }
-    }
-
     /// `numbers` maps each brick of the graph to its transport number.
     pub fn new(
         index: usize,

@@ -340,67 +340,51 @@ impl Volume {
     }
 }
 
-/// Defines jobs that call other jobs, and so borrow the whole volume. Each offers them only its non-private methods.
-macro_rules! jobs {
-    ($($(#[$doc:meta])* $visibility:vis $accessor:ident: $job:ident $(+ $subvolumes:ident)?,)*) => {
-        $($(#[$doc])*
-        #[derive(Clone, Copy)]
-        $visibility struct $job<'v> {
-            volume: &'v Volume,
-            $($subvolumes: &'v [Subvolume],)?
-        })*
-
-        impl Volume {
-            $($visibility fn $accessor(&self) -> $job<'_> {
-                $job { volume: self, $($subvolumes: &self.$subvolumes,)? }
-            })*
-        }
-    };
-}
-
+// The jobs that call other jobs, and so borrow the whole volume.
 jobs! {
+    Volume as volume: Volume;
     /// Resolves names and gfids to inodes.
-    pub(crate) resolver: Resolver + subvolumes,
+    pub(crate) resolver: Resolver { subvolumes: &'a [Subvolume] },
     /// Keeps the copies of a directory and its layout consistent across subvolumes.
-    pub(crate) directories: Directories + subvolumes,
+    pub(crate) directories: Directories { subvolumes: &'a [Subvolume] },
     /// Creates, redirects and removes link files.
-    pub(crate) link_files: LinkFiles + subvolumes,
+    pub(crate) link_files: LinkFiles { subvolumes: &'a [Subvolume] },
     /// Places and creates new names.
-    pub(crate) creator: Creator + subvolumes,
+    pub(crate) creator: Creator { subvolumes: &'a [Subvolume] },
     /// Removes files, directories and trees.
-    pub(crate) remover: Remover + subvolumes,
+    pub(crate) remover: Remover { subvolumes: &'a [Subvolume] },
     /// Renames across subvolumes, and finishes interrupted renames of directories.
-    pub(crate) renamer: Renamer + subvolumes,
+    pub(crate) renamer: Renamer { subvolumes: &'a [Subvolume] },
     /// Reads directory streams.
-    pub(crate) lister: Lister + subvolumes,
+    pub(crate) lister: Lister { subvolumes: &'a [Subvolume] },
     /// Reads and changes an inode's attributes and xattrs.
-    pub(crate) metadata: Metadata + subvolumes,
+    pub(crate) metadata: Metadata { subvolumes: &'a [Subvolume] },
     /// Keeps an open file's descriptors valid on the bricks of its current subvolume.
-    pub descriptors: Descriptors + subvolumes,
+    pub descriptors: Descriptors { subvolumes: &'a [Subvolume] },
     /// Reads a file's data.
-    pub(crate) reader: FileReader + subvolumes,
+    pub(crate) reader: FileReader { subvolumes: &'a [Subvolume] },
     /// Changes a file's data.
-    pub(crate) writer: FileWriter + subvolumes,
+    pub(crate) writer: FileWriter { subvolumes: &'a [Subvolume] },
     /// Takes applications' locks.
-    pub(crate) posix_locks: PosixLocks + subvolumes,
+    pub(crate) posix_locks: PosixLocks { subvolumes: &'a [Subvolume] },
     /// Lets a client's operations follow, wait for or recover the migration of a file.
-    pub(crate) migrations: Migrations + subvolumes,
+    pub(crate) migrations: Migrations { subvolumes: &'a [Subvolume] },
     /// Fixes layouts and migrates files.
-    pub rebalancer: Rebalancer + subvolumes,
+    pub rebalancer: Rebalancer { subvolumes: &'a [Subvolume] },
     /// Reads a volume's usage and sets its limits.
-    pub quota: Quota + subvolumes,
+    pub quota: Quota { subvolumes: &'a [Subvolume] },
     /// Runs and inspects the self-heal of all subvolumes.
-    pub healer: Healer + subvolumes,
+    pub healer: Healer { subvolumes: &'a [Subvolume] },
     /// Sends deferred operations to the bricks.
-    pub(crate) deferred: DeferredOps + subvolumes,
+    pub(crate) deferred: DeferredOps { subvolumes: &'a [Subvolume] },
     /// Completes what a dead process had begun.
-    pub(crate) takeover: Takeover + subvolumes,
+    pub(crate) takeover: Takeover { subvolumes: &'a [Subvolume] },
     /// Carries inodes and open files over from the previous graph.
-    pub(crate) graph_switch: GraphSwitch + subvolumes,
+    pub(crate) graph_switch: GraphSwitch { subvolumes: &'a [Subvolume] },
     /// Gives sharding its locks, counters and xattrs on a file.
-    pub(crate) layering: Layering + subvolumes,
+    pub(crate) layering: Layering { subvolumes: &'a [Subvolume] },
     /// Finds what interrupted removals have left on single bricks.
-    pub(crate) orphans: Orphans + subvolumes,
+    pub(crate) orphans: Orphans { subvolumes: &'a [Subvolume] },
 }
 
 // The jobs that call no other.

@@ -83,8 +83,8 @@ impl Drop for EagerLock {
 impl Transaction {
     fn is_usable(&self, access: Access) -> bool {
         let is_hampered =
-            self.good().len() < self.set.options.quorum() || !self.contents().undecided.is_empty();
-        let may_improve = is_hampered && self.connected().epoch != self.set.transport.epoch();
+            self.good().len() < self.set().options.quorum() || !self.contents().undecided.is_empty();
+        let may_improve = is_hampered && self.connected().epoch != self.set().transport.epoch();
         !self.is_broken() && !may_improve && (access == Access::Read || self.is_exclusive())
     }
 }

@@ -109,7 +109,7 @@ impl PosixLocks<'_> {
                 }
                 let _ = self.set.transport.sleep(RETAKE_PAUSE).await;
             }
-            let is_doubtful = self.set.options.has_strict_locks() || !refusing.is_empty();
+            let is_doubtful = self.set.options.has_strict_locks || !refusing.is_empty();
             if is_doubtful && !is_exclusive {
                 file.lose_locks();
             }

@@ -55,7 +55,7 @@ impl DisperseSet {
     /// The bricks of `among` in the order in which `read-policy` prefers them.
     pub(super) fn read_order(&self, gfid: &Gfid, among: BrickSet) -> Vec<usize> {
         let turn: u64 =
-            if self.options.reads_round_robin() { self.transport.new_lock_owner() } else { gfid[15].into() };
+            if self.options.reads_round_robin { self.transport.new_lock_owner() } else { gfid[15].into() };
         let mut order: Vec<usize> = among.iter().collect();
         order.rotate_left((turn % among.len().max(1) as u64) as usize);
         order
@@ -91,7 +91,7 @@ impl StripeReader<'_> {
         stripes: &Range<u64>,
         data: &mut Vec<u8>,
     ) -> Result<(Iatt, Findings), Errno> {
-        let allowed = self.set.options.read_mask().unwrap_or_else(|| self.set.all());
+        let allowed = self.set.options.read_mask.unwrap_or_else(|| self.set.all());
         let good = self.transaction.require_decodable()?.intersection(allowed);
         if good.len() < self.set.data_bricks() || !self.transaction.contents().is_readable(stripes) {
             return Err(Errno::IO);

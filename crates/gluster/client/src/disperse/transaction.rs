@@ -57,7 +57,7 @@ pub fn flush_version(target: &Target, number: usize) -> Request<'static> {
 
 /// A locked inode. A brick that misses a change is dropped, and takes no further part.
 pub struct Transaction {
-    pub(super) set: Arc<DisperseSet>,
+    set: Arc<DisperseSet>,
     lock: BrickLock,
     is_exclusive: bool,
     found: Health,
@@ -141,6 +141,10 @@ impl Transaction {
         // After a failure the dirty mark stays, which is all that a later transaction needs.
         let _ = Box::pin(self.conclude()).await;
         self.set.locker().unlock(&self.lock).await;
+    }
+
+    pub(super) fn set(&self) -> &DisperseSet {
+        &self.set
     }
 
     pub const fn gfid(&self) -> Gfid {

@@ -18,19 +18,22 @@ fn read_mask(text: &str, bricks: usize, code: &Code) -> Result<BrickSet, Unsuppo
 }
 
 #[derive(Clone, Debug)]
-pub struct DisperseOptions {
-    code: Code,
-    quorum_count: usize,
+pub(crate) struct DisperseOptions {
+    pub code: Code,
+    pub quorum_count: usize,
     file_lock_timeout: Duration,
     other_lock_timeout: Duration,
-    reads_round_robin: bool,
-    read_mask: Option<BrickSet>,
+    pub reads_round_robin: bool,
+    /// The only bricks from which file contents are read, if `ec-read-mask` is set.
+    pub read_mask: Option<BrickSet>,
     background_heals: usize,
     queued_heals: usize,
-    heal_window: u64,
-    concurrent_heals: usize,
-    heal_timeout: Duration,
-    has_strict_locks: bool,
+    /// How much of a file is healed at a time, in units of [`crate::Transport::heal_unit_bytes`].
+    pub heal_window: u64,
+    pub concurrent_heals: usize,
+    pub heal_timeout: Duration,
+    /// A POSIX lock is lost once too few bricks have held it throughout (`strict-locks`).
+    pub has_strict_locks: bool,
 }
 
 impl DisperseOptions {
@@ -68,22 +71,9 @@ impl DisperseOptions {
         })
     }
 
-    pub(crate) const fn code(&self) -> &Code {
-        &self.code
-    }
-
     /// The number of good bricks without which nothing is changed.
     pub(crate) fn quorum(&self) -> usize {
         self.quorum_count.max(self.code.data_bricks())
-    }
-
-    pub(crate) const fn quorum_count(&self) -> usize {
-        self.quorum_count
-    }
-
-    /// The only bricks from which file contents are read, if `ec-read-mask` is set.
-    pub(crate) const fn read_mask(&self) -> Option<BrickSet> {
-        self.read_mask
     }
 
     /// How many heals a mount runs at once, and how many more it queues.
@@ -94,28 +84,6 @@ impl DisperseOptions {
     /// How long an idle inode stays locked. Zero without eager locking.
     pub(crate) const fn lock_timeout(&self, is_file: bool) -> Duration {
         if is_file { self.file_lock_timeout } else { self.other_lock_timeout }
-    }
-
-    pub(crate) const fn reads_round_robin(&self) -> bool {
-        self.reads_round_robin
-    }
-
-    /// How much of a file is healed at a time, in units of [`crate::Transport::heal_unit_bytes`].
-    pub(crate) const fn heal_window(&self) -> u64 {
-        self.heal_window
-    }
-
-    pub(crate) const fn concurrent_heals(&self) -> usize {
-        self.concurrent_heals
-    }
-
-    /// Whether a POSIX lock is lost once too few bricks have held it throughout (`strict-locks`).
-    pub(crate) const fn has_strict_locks(&self) -> bool {
-        self.has_strict_locks
-    }
-
-    pub(crate) const fn heal_timeout(&self) -> Duration {
-        self.heal_timeout
     }
 }
 

@@ -119,10 +119,16 @@ fn changelog_value(counts: [i32; 3]) -> Value<'static> {
     Value::Binary(counts.map(i32::to_be_bytes).concat().into())
 }
 
-/// Heals single inodes: compares their copies, and starts the kinds of heal that they need.
-#[derive(Clone, Copy)]
-pub(crate) struct Healer<'a> {
-    set: &'a Replicate,
+jobs! {
+    Replicate as set: Replicate;
+    /// Heals single inodes: compares their copies, and starts the kinds of heal that they need.
+    pub(crate) healer: Healer,
+    /// Makes the bricks agree on the entries of directories.
+    pub(crate) names: NameHeal { healer: Healer<'a> },
+    /// Reports split-brains, and resolves them by a policy or by an administrator's choice.
+    pub(crate) split_brain: SplitBrainResolver { healer: Healer<'a> },
+    /// Walks a brick's indices or tree, for the self-heal daemon and for `heal info`.
+    pub(crate) crawler: Crawler { healer: Healer<'a> },
 }
 
 /// Copies a file's data from a source to the sinks.
@@ -138,44 +144,7 @@ struct MetadataHeal<'a> {
     job: &'a HealJob<'a>,
 }
 
-/// Makes the bricks agree on the entries of directories.
-#[derive(Clone, Copy)]
-pub(crate) struct NameHeal<'a> {
-    set: &'a Replicate,
-    healer: Healer<'a>,
-}
-
-/// Reports split-brains, and resolves them by a policy or by an administrator's choice.
-#[derive(Clone, Copy)]
-pub(crate) struct SplitBrainResolver<'a> {
-    set: &'a Replicate,
-    healer: Healer<'a>,
-}
-
-/// Walks a brick's indices or tree, for the self-heal daemon and for `heal info`.
-#[derive(Clone, Copy)]
-pub(crate) struct Crawler<'a> {
-    set: &'a Replicate,
-    healer: Healer<'a>,
-}
-
 impl Replicate {
-    pub const fn healer(&self) -> Healer<'_> {
-        Healer { set: self }
-    }
-
-    pub const fn names(&self) -> NameHeal<'_> {
-        NameHeal { set: self, healer: self.healer() }
-    }
-
-    pub const fn split_brain(&self) -> SplitBrainResolver<'_> {
-        SplitBrainResolver { set: self, healer: self.healer() }
-    }
-
-    pub const fn crawler(&self) -> Crawler<'_> {
-        Crawler { set: self, healer: self.healer() }
-    }
-
     pub(super) fn healer_caller(&self) -> Caller<'static> {
         Caller { pid: HEALER_PID, ..self.locker().internal_caller() }
     }

@@ -47,7 +47,7 @@ impl Crawler<'_> {
     }
 
     pub fn heal_timeout(self) -> Duration {
-        self.set.options.heal_timeout()
+        self.set.options.heal_timeout
     }
 
     async fn heal_and_count(self, gfid: Gfid, is_thorough: bool) -> Result<HealOutcome, Errno> {
@@ -90,7 +90,7 @@ impl Crawler<'_> {
             }
         };
         while let Some(names) = reader.next_names().await? {
-            stream::iter(names).for_each_concurrent(self.set.options.concurrent_heals(), &heal).await;
+            stream::iter(names).for_each_concurrent(self.set.options.concurrent_heals, &heal).await;
         }
         let busy: Vec<Gfid> = std::mem::take(&mut busy.lock());
         self.retry_busy(busy).await;
@@ -127,7 +127,7 @@ impl Crawler<'_> {
                 directories.extend(subdirectories.map(|(_, attributes)| attributes.gfid));
                 let heals =
                     stream::iter(entries).map(|(_, attributes)| self.heal_and_count(attributes.gfid, true));
-                heals.buffer_unordered(self.set.options.concurrent_heals()).count().await;
+                heals.buffer_unordered(self.set.options.concurrent_heals).count().await;
             }
         }
         Ok(())

@@ -55,7 +55,7 @@ impl Healer<'_> {
         drop(transaction);
         self.set.end_transaction(gfid).await;
         let window =
-            self.set.options.heal_window() * self.set.transport.heal_unit_bytes() / self.set.stripe_bytes();
+            self.set.options.heal_window * self.set.transport.heal_unit_bytes() / self.set.stripe_bytes();
         let mut copied_bytes: u64 = 0;
         for Range { mut start, end } in ranges {
             while start < end {
