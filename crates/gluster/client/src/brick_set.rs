@@ -47,6 +47,11 @@ impl BrickSet {
         self.0 == 0
     }
 
+    #[must_use]
+    pub fn filter(self, is_kept: impl FnMut(&usize) -> bool) -> Self {
+        self.iter().filter(is_kept).collect()
+    }
+
     pub fn iter(self) -> impl Iterator<Item = usize> {
         (0..32).filter(move |replica| self.contains(*replica))
     }

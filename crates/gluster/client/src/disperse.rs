@@ -68,7 +68,6 @@ use crate::heal_queue::HealQueue;
 use crate::healer_client::HealerClient;
 use crate::state::TranslatorState;
 use crate::transport::{RawReply, Transport};
-use answers::encode;
 use transaction::Transaction;
 
 pub(crate) use entries::REMOVED_DIRECTORY;
@@ -289,7 +288,7 @@ impl DisperseSet {
                 *blocks = blocks.saturating_mul(self.data_bricks() as u64);
             }
         }
-        Ok(encode(&fullest))
+        Ok(RawReply::encode(&fullest))
     }
 
     /// The usage of whole files, given that of one brick's fragments.

@@ -30,6 +30,11 @@ errors! {
 }
 
 impl Errno {
+    #[must_use]
+    pub(crate) fn replace(self, from: Self, to: Self) -> Self {
+        if self == from { to } else { self }
+    }
+
     /// Picks the more informative of two bricks' errors (`afr_higher_errno`).
     #[must_use]
     pub(crate) fn higher(self, later: Self) -> Self {
@@ -39,6 +44,11 @@ impl Errno {
         let by_priority = [Self::NODATA, Self::NOENT, Self::STALE, Self::NOSPC];
         by_priority.into_iter().find(|errno| [self, later].contains(errno)).unwrap_or(later)
     }
+}
+
+/// Fails with `errno` unless the condition holds.
+pub(crate) const fn ensure(condition: bool, errno: Errno) -> Result<(), Errno> {
+    if condition { Ok(()) } else { Err(errno) }
 }
 
 /// Turns ENOENT and ESTALE into `Ok(None)`.

@@ -7,8 +7,8 @@ use futures_channel::oneshot;
 use futures_util::future::join_all;
 use gluster_format::dict::Value;
 use gluster_format::fop::{
-    Entry, EntryPlus, GetXattr, Listing, Lookup, OpenDir, OpenedFd, PrePost, ReadDir, Release, Reply,
-    Request, RmDir, Unlink, Values,
+    Entry, EntryPlus, GetXattr, Listing, Lookup, OpenDir, OpenedFd, PrePost, ReadDir, Release, Request,
+    RmDir, Unlink, Values,
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
@@ -81,7 +81,7 @@ impl HealerClient {
     pub async fn open_directory(&self, gfid: Gfid) -> Result<DirectoryReader, Errno> {
         let connection = self.0.transport.connection(self.0.number);
         let answer = self.call(Request::OpenDir(OpenDir { gfid, ..OpenDir::default() })).await?;
-        let fd = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+        let fd = answer.body::<OpenedFd>()?.fd;
         Ok(DirectoryReader { brick: self.clone(), connection, gfid, fd, offset: 0 })
     }
 }
@@ -90,9 +90,7 @@ impl<E: Endpoint> HealerClient<E> {
     pub async fn call(&self, request: Request<'_>) -> Result<RawReply, Errno> {
         let creates = matches!(request, Request::MkNod(_) | Request::MkDir(_));
         let pid = if creates { SELF_HEALD_PID } else { HEALER_PID };
-        let receiver = self.0.send(&Caller { pid, ..Caller::default() }, request);
-        let reply = receiver.await.map_err(|_| Errno::NOTCONN)?;
-        reply.status().map(|()| reply)
+        RawReply::receive(self.0.send(&Caller { pid, ..Caller::default() }, request)).await
     }
 
     async fn xattr(&self, gfid: Gfid, key: &str) -> Result<Vec<u8>, Errno> {
@@ -103,7 +101,7 @@ impl<E: Endpoint> HealerClient<E> {
             ..GetXattr::default()
         };
         let answer = self.call(Request::GetXattr(request)).await?;
-        let values = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values;
+        let values = answer.body::<Values<'_>>()?.values;
         values.get(key).and_then(Value::as_bytes).map(<[u8]>::to_vec).ok_or(Errno::IO)
     }
 
@@ -129,7 +127,7 @@ impl<E: Endpoint> HealerClient<E> {
     /// The attributes of the inode that `name` in `parent` refers to.
     pub async fn lookup(&self, parent: Gfid, name: &[u8]) -> Result<Iatt, Errno> {
         let request = Lookup { parent, name: name.into(), ..Lookup::default() };
-        Ok(self.call(Request::Lookup(request)).await?.decode::<Reply<'_, PrePost>>()?.0.body.pre)
+        Ok(self.call(Request::Lookup(request)).await?.body::<PrePost>()?.pre)
     }
 
     /// Finds a name of an inode. Returns one for which `is_last_resort` holds only if the inode has no other.
@@ -222,7 +220,7 @@ impl DirectoryReader {
     /// Reads the next batch of names. Returns `None` at the end.
     pub async fn next_names(&mut self) -> Result<Option<Vec<Vec<u8>>>, Errno> {
         let answer = self.brick.call(Request::ReadDir(self.request()?)).await?;
-        let entries = answer.decode::<Reply<'_, Listing<Entry<'_>>>>()?.0.body.0;
+        let entries = answer.body::<Listing<Entry<'_>>>()?.0;
         let Some(last) = entries.last() else { return Ok(None) };
         self.offset = last.offset;
         Ok(Some(entries.iter().map(|entry| entry.name.to_vec()).filter(|name| !is_dot(name)).collect()))
@@ -231,7 +229,7 @@ impl DirectoryReader {
     /// Reads the next batch of names with their attributes. Returns `None` at the end.
     pub async fn next_entries(&mut self) -> Result<Option<Vec<(Vec<u8>, Iatt)>>, Errno> {
         let answer = self.brick.call(Request::ReadDirP(self.request()?)).await?;
-        let entries = answer.decode::<Reply<'_, Listing<EntryPlus<'_>>>>()?.0.body.0;
+        let entries = answer.body::<Listing<EntryPlus<'_>>>()?.0;
         let Some(last) = entries.last() else { return Ok(None) };
         self.offset = last.offset;
         let named = entries.into_iter().map(|entry| (entry.name.to_vec(), entry.attributes));

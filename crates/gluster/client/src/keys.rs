@@ -1,5 +1,7 @@
 //! The xattr and xdata keys that several layers interpret.
 
+use gluster_format::dict::{Dict, Value};
+
 /// The xattr that marks a transaction in progress (`AFR_DIRTY`). It stays set if the client dies during the
 /// transaction.
 pub(crate) const DIRTY: &str = "trusted.afr.dirty";
@@ -13,3 +15,12 @@ pub(crate) const BEFORE_POST_OP: &str = "batch-fsync";
 pub(crate) const ONLY_LINK_FILE: &str = "unlink-only-if-dht-linkto-file";
 
 pub(crate) const ONLY_CLOSED: &str = "dont-unlink-for-open-fd";
+/// The xdata key that asks for the number of locks in a domain, and the key of the answer.
+pub(crate) const LOCKS_IN_DOMAIN: &str = "glusterfs.inodelk-dom-count";
+pub(crate) const LOCK_COUNT: &str = "glusterfs.inodelk-count";
+pub(crate) const INTERNAL_FOP_KEY: &str = "glusterfs-internal-fop";
+
+/// The xdata that marks a request as internal, which exempts it from a brick's reserve of free space.
+pub(crate) fn internal_xdata() -> Dict<'static> {
+    Dict::from_iter([(INTERNAL_FOP_KEY.as_bytes(), Value::text("yes"))])
+}

@@ -171,13 +171,12 @@ impl Replicate {
     }
 
     pub fn up(&self) -> BrickSet {
-        self.all().iter().filter(|at| self.transport.connection(self.bricks[*at].number).is_some()).collect()
+        self.all().filter(|at| self.transport.connection(self.bricks[*at].number).is_some())
     }
 
     /// Whether the usable bricks are a quorum with a data brick. `is_usable` is called with transport numbers.
     pub fn is_served_by(&self, is_usable: impl Fn(usize) -> bool) -> bool {
-        let usable: BrickSet =
-            self.all().iter().filter(|replica| is_usable(self.bricks[*replica].number)).collect();
+        let usable = self.all().filter(|replica| is_usable(self.bricks[*replica].number));
         let is_arbitrated = usable == self.all()
             || self.thin_arbiter.as_ref().is_none_or(|arbiter| is_usable(arbiter.number));
         is_arbitrated && self.has_quorum(usable) && !usable.intersection(self.data_bricks()).is_empty()

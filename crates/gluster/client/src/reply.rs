@@ -1,5 +1,7 @@
 //! A brick's reply.
 
+use futures_channel::oneshot;
+use gluster_format::fop::Reply;
 use gluster_format::xdr::{Reader, Xdr};
 
 use crate::Errno;
@@ -13,6 +15,24 @@ pub struct RawReply {
 }
 
 impl RawReply {
+    /// Makes a reply that no brick has sent.
+    pub(crate) fn encode<'a>(reply: &impl Xdr<'a>) -> Self {
+        let mut record = Vec::with_capacity(512);
+        reply.write(&mut record);
+        Self { record, results: 0 }
+    }
+
+    /// Waits for a successful reply. Fails with the brick's error, or with ENOTCONN if the call is cancelled.
+    pub(crate) async fn receive(call: oneshot::Receiver<Self>) -> Result<Self, Errno> {
+        let reply = call.await.map_err(|_| Errno::NOTCONN)?;
+        reply.status().map(|()| reply)
+    }
+
+    /// Decodes the results that follow the status and the xdata.
+    pub(crate) fn body<'a, B: Xdr<'a>>(&'a self) -> Result<B, Errno> {
+        Ok(self.decode::<Reply<'a, B>>()?.0.body)
+    }
+
     /// Decodes `op_ret` and `op_errno`, with which every reply starts.
     pub(crate) fn status(&self) -> Result<(), Errno> {
         let mut from = Reader::new(&self.record[self.results..]);

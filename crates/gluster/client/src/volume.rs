@@ -56,6 +56,7 @@ use uuid::Uuid;
 
 use crate::brick_set::BrickSet;
 use crate::dht_options::DhtOptions;
+use crate::errno::ensure;
 use crate::graph::Graph;
 use crate::inode::{Fds, Inode, InodeTable};
 use crate::layout::Layout;
@@ -82,7 +83,6 @@ pub(crate) use read::DataTarget;
 pub use read::ReadBytes;
 pub(crate) use retries::Retries;
 pub use split_brain::{FileName, SplitBrainAdmin};
-pub(crate) use subvolume_inode::internal_xdata;
 pub use write::Allocation;
 pub(crate) use write::{ChangeOptions, DataChange};
 pub use write_delegations::WriteDelegations;
@@ -157,7 +157,7 @@ impl Volume {
         for set in self.replica_sets() {
             set.arbitration().prepare().await;
         }
-        self.directories().lookup(caller, Loc::Inode(ROOT), ROOT).await
+        self.directories().lookup_gfid(caller, ROOT).await
     }
 
     /// Adds the current time to the credentials, for the inode timestamps in the mask `changes`.
@@ -192,9 +192,7 @@ impl Volume {
     /// A directory's layout, reread if it is older than a second: other clients would not find a name placed
     /// by an outdated layout.
     async fn layout(&self, caller: &Caller<'_>, directory: &Inode) -> Result<Arc<Layout>, Errno> {
-        if !directory.is_directory() {
-            return Err(Errno::NOTDIR);
-        }
+        ensure(directory.is_directory(), Errno::NOTDIR)?;
         let is_fresh = !self.is_distributed() || directory.layout_read_s() == self.transport.now().0;
         // The layout was read while a subvolume was unreachable that has returned since.
         let can_fill_hole = |layout: &Layout| {
@@ -204,7 +202,7 @@ impl Volume {
         if let Some(layout) = directory.layout().filter(|layout| is_fresh && !can_fill_hole(layout)) {
             return Ok(layout);
         }
-        self.directories().lookup(caller, Loc::Inode(directory.gfid), directory.gfid).await?;
+        self.directories().lookup_gfid(caller, directory.gfid).await?;
         directory.layout().ok_or(Errno::STALE)
     }
 
@@ -216,7 +214,7 @@ impl Volume {
         directory: &Inode,
         outdated: &Layout,
     ) -> Result<Arc<Layout>, Errno> {
-        Box::pin(self.directories().lookup(caller, Loc::Inode(directory.gfid), directory.gfid)).await?;
+        Box::pin(self.directories().lookup_gfid(caller, directory.gfid)).await?;
         directory.layout().filter(|layout| **layout != *outdated).ok_or(Errno::IO)
     }
 

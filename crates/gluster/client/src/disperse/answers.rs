@@ -15,16 +15,9 @@ use crate::transport::RawReply;
 /// Errors that a sound brick gives for an inode that exists.
 const REFUSALS: [Errno; 4] = [Errno::NODATA, Errno::EXIST, Errno::PERM, Errno::ACCES];
 
-/// Encodes the reply that the layer gives to DHT.
-pub fn encode<'a>(reply: &impl Xdr<'a>) -> RawReply {
-    let mut record: Vec<u8> = Vec::with_capacity(512);
-    reply.write(&mut record);
-    RawReply { record, results: 0 }
-}
-
 /// A successful reply without xdata.
 pub fn success<'a, B: Xdr<'a> + Default>(body: B) -> RawReply {
-    encode(&Reply { body, ..Reply::default() })
+    RawReply::encode(&Reply { body, ..Reply::default() })
 }
 
 /// Groups bricks by equal keys, the largest group first. Groups of one size keep the order of their first
@@ -43,7 +36,7 @@ pub fn groups<K: PartialEq>(keys: impl IntoIterator<Item = (usize, K)>) -> Vec<(
 
 /// Bricks differ in which of ENOENT and ESTALE they give for a missing inode.
 fn unified(errno: Errno) -> Errno {
-    if errno == Errno::STALE { Errno::NOENT } else { errno }
+    errno.replace(Errno::STALE, Errno::NOENT)
 }
 
 /// Each brick's reply or error for one request. A brick that could not be reached has ENOTCONN.
@@ -156,10 +149,10 @@ impl DisperseSet {
             let mut answers = Answers(Vec::with_capacity(calls.len()));
             for (brick, call) in calls {
                 let reply = match call {
-                    Some(call) => call.await.map_err(|_| Errno::NOTCONN),
+                    Some(call) => RawReply::receive(call).await,
                     None => Err(Errno::NOTCONN),
                 };
-                answers.0.push((brick, reply.and_then(|reply| reply.status().map(|()| reply))));
+                answers.0.push((brick, reply));
             }
             answers
         })

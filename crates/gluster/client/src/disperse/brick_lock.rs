@@ -14,6 +14,7 @@ use super::{DisperseSet, Locker};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::errno::ensure;
 use crate::lock_request::LockStep;
 
 /// Bounds a wait that is out of the lock order, and could therefore be part of a cycle.
@@ -106,9 +107,7 @@ impl Locker<'_> {
         let had_to_wait = !answers.failed_with(Errno::AGAIN).is_empty();
         if had_to_wait {
             ask(answers.succeeded(), LockStep::Unlock).await;
-            if !waits {
-                return Err(Errno::AGAIN);
-            }
+            ensure(waits, Errno::AGAIN)?;
             // All clients wait for the bricks in the same order, so they cannot deadlock.
             answers = Answers::default();
             for brick in self.set.all().iter() {

@@ -7,7 +7,7 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Create, Created, Reply, Request};
 use gluster_format::rpc::Caller;
 
-use super::answers::{Answers, encode};
+use super::answers::Answers;
 use super::claims::{CONTENTS, EVERYTHING};
 use super::eager_lock::{Access, Joined};
 use super::fragment::{CONFIG, DATA, SIZE, VERSION, counters};
@@ -224,6 +224,6 @@ impl EntryOps<'_> {
             self.set.descriptors().truncate_if_asked(caller, gfid, fd, create.flags).await?;
         }
         reply.body.fd = fd as u64;
-        self.with_size(encode(&reply)).await
+        self.with_size(RawReply::encode(&reply)).await
     }
 }

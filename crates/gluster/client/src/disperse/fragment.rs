@@ -6,6 +6,7 @@ use gluster_format::iatt::Iatt;
 
 use super::journal::{JOURNAL, Journal};
 use crate::inode::{FILE, kind};
+use crate::keys::{LOCK_COUNT, LOCKS_IN_DOMAIN};
 
 pub const PREFIX: &str = "trusted.ec.";
 /// The parameters of the code, on regular files.
@@ -20,10 +21,6 @@ pub const DIRTY: &str = "trusted.ec.dirty";
 /// The counter for a file's contents or a directory's entries.
 pub const DATA: usize = 0;
 pub const METADATA: usize = 1;
-
-/// The xdata key that asks for the number of locks in a domain, and the key of the answer.
-pub const LOCKS_IN_DOMAIN: &str = "glusterfs.inodelk-dom-count";
-const LOCKS: &str = "glusterfs.inodelk-count";
 
 /// Encodes counters, or differences to add to them.
 pub fn counters(numbers: &[u64]) -> Value<'static> {
@@ -94,7 +91,7 @@ impl Fragment {
             size: if is_file { size } else { 0 },
             journal,
             damage: damage.or(checks.into_iter().find(|(_, is_wrong)| *is_wrong).map(|(key, _)| key)),
-            locks: xdata.number(LOCKS).unwrap_or_default(),
+            locks: xdata.number(LOCK_COUNT).unwrap_or_default(),
         }
     }
 

@@ -27,6 +27,7 @@ use super::transaction::{Transaction, flush_version, flushed};
 use super::{Healer, NameHeal, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::ensure;
 use crate::heal_progress::HealOutcome;
 use crate::healer_client::{Dentry, HEALER_PID, healer_caller};
 use crate::inode::{DIRECTORY, FILE};
@@ -212,16 +213,10 @@ impl Healer<'_> {
         };
         let transaction = self.join_unchanged(gfid).await?;
         let found = transaction.found();
-        if !transaction.contents().journal.torn().is_empty() {
-            return Err(Errno::IO);
-        }
-        if transaction.good() != found.present() {
-            return Err(Errno::AGAIN);
-        }
+        ensure(transaction.contents().journal.torn().is_empty(), Errno::IO)?;
+        ensure(transaction.good() == found.present(), Errno::AGAIN)?;
         // Another healer may have subtracted the same dirty counts, and a writer may have added new ones.
-        if heal_lock.holders().len() < self.set.data_bricks() {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(heal_lock.holders().len() >= self.set.data_bricks(), Errno::NOTCONN)?;
         // Only the dirty mark tells a client to look for leftovers beyond the end of a file.
         Box::pin(self.trim_keeping_times(&transaction)).await?;
         if transaction.good() == self.set.all() {

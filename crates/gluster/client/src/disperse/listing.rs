@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
 
 use super::Lister;
-use super::answers::{Answers, encode, success};
+use super::answers::{Answers, success};
 use super::claims::ATTRIBUTES;
 use super::eager_lock::Access;
 use super::fragment::{self, DATA, SIZE};
@@ -105,7 +105,7 @@ impl Lister<'_> {
             match self.set.send(&connected, brick, caller, request).await.take(brick) {
                 Err(Errno::NOTCONN) => {}
                 opened => {
-                    let fd = opened?.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+                    let fd = opened?.body::<OpenedFd>()?.fd;
                     return Ok(Source { brick, connected, fd, offset: 0, is_current, may_lack_name });
                 }
             }
@@ -154,7 +154,7 @@ impl Lister<'_> {
             let (mut reply, _): (Reply<'_, Listing<EntryPlus<'_>>>, &[u8]) = page.decode()?;
             let Some(last) = reply.body.0.last() else {
                 if !source.may_lack_name || directory.returned.len() >= NAMES_MAX {
-                    return Ok(encode(&reply));
+                    return Ok(RawReply::encode(&reply));
                 }
                 self.close_directory(directory.gfid, &source.connected, source.brick, source.fd);
                 (directory.finished, directory.source, directory.is_repeating) = (source.brick, None, true);
@@ -172,7 +172,7 @@ impl Lister<'_> {
                 self.present_entry(entry, source.is_current);
             }
             if !reply.body.0.is_empty() {
-                return Ok(encode(&reply));
+                return Ok(RawReply::encode(&reply));
             }
         }
     }

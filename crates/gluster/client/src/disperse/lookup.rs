@@ -26,7 +26,7 @@ const LOOKUPS_MAX: usize = 16;
 
 /// The attributes with which a reply to LOOKUP, STAT or the creation of a name begins.
 pub fn attributes_in(reply: &RawReply) -> Result<Iatt, Errno> {
-    Ok(reply.decode::<Reply<'_, Attributes>>()?.0.body.attributes)
+    Ok(reply.body::<Attributes>()?.attributes)
 }
 
 pub fn lookup_request(parent: Gfid, name: &[u8]) -> Request<'_> {

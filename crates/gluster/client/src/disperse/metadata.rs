@@ -9,7 +9,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::shard::FILE_SIZE;
 use gluster_format::{Gfid, brick};
 
-use super::answers::{encode, groups};
+use super::answers::groups;
 use super::claims::{ATTRIBUTES, EVERYTHING};
 use super::eager_lock::{Access, Joined};
 use super::fragment::{DATA, METADATA, PREFIX};
@@ -19,6 +19,7 @@ use super::transaction::Change;
 use super::{DisperseSet, MetadataOps, MetadataRepair};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::ensure;
 use crate::healer_client::healer_caller;
 use crate::inode::{SYMBOLIC_LINK, kind};
 use crate::transport::RawReply;
@@ -69,7 +70,7 @@ pub fn shared_xattrs(values: &Dict<'_>) -> Xattrs {
 }
 
 pub fn xattrs_in(reply: &RawReply) -> Result<Xattrs, Errno> {
-    Ok(shared_xattrs(&reply.decode::<Reply<'_, Values<'_>>>()?.0.body.values))
+    Ok(shared_xattrs(&reply.body::<Values<'_>>()?.values))
 }
 
 /// Extracts the part of a reply on which the bricks have to agree.
@@ -153,9 +154,8 @@ impl MetadataOps<'_> {
         }
         // A virtual xattr, such as a path, need not be the same on all bricks.
         let answers = self.set.ask_all(caller, get.gfid, &request).await;
-        let text = |reply: &RawReply| {
-            Ok(reply.decode::<Reply<'_, Values<'_>>>()?.0.body.values.text(&get.name).map(<[u8]>::to_vec))
-        };
+        let text =
+            |reply: &RawReply| Ok(reply.body::<Values<'_>>()?.values.text(&get.name).map(<[u8]>::to_vec));
         let commonest = answers.vote(text).first().ok_or(Errno::NOTCONN)?.1;
         answers.take(commonest)
     }
@@ -199,7 +199,7 @@ impl MetadataOps<'_> {
                         **attributes = self.set.file_attributes((**attributes).clone(), size);
                     }
                 }
-                Ok(encode(&reply))
+                Ok(RawReply::encode(&reply))
             }
         }
     }
@@ -312,9 +312,7 @@ impl DisperseSet {
     /// Selects the copy that enough bricks to decode have. If there is none, a change has reached only some
     /// bricks, and the copy that was changed last completes it.
     pub(super) fn prevailing<'a>(&self, copies: &'a [(usize, BrickCopy)]) -> Result<&'a BrickCopy, Errno> {
-        if copies.len() < self.data_bricks() {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(copies.len() >= self.data_bricks(), Errno::NOTCONN)?;
         let largest = groups(copies.iter().map(|(brick, copy)| (*brick, &copy.0)))[0].1;
         let rank = |(brick, (metadata, attributes)): &&'a (usize, BrickCopy)| {
             let is_decisive = largest.len() >= self.data_bricks() && largest.contains(*brick);

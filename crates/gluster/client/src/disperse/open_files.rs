@@ -14,6 +14,7 @@ use super::{Descriptors, DisperseSet};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::errno::ensure;
 use crate::open_flags::{O_ACCMODE, O_APPEND, O_CREAT, O_EXCL, O_RDWR, O_TRUNC, O_WRONLY};
 use crate::transport::{RawReply, Transport};
 
@@ -162,9 +163,7 @@ impl Descriptors<'_> {
 
     /// Returns the descriptor by which DHT refers to a file, unless the set's `connection` has ended.
     pub(super) fn register(self, file: OpenFile, connection: Option<u32>) -> Result<i64, Errno> {
-        if self.set.connection() != connection {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(self.set.connection() == connection, Errno::NOTCONN)?;
         let fd = self.set.new_fd();
         self.set.files.0.lock().insert((file.gfid, fd), Arc::new(file));
         Ok(fd)
@@ -230,9 +229,8 @@ impl Descriptors<'_> {
 
     /// Opens a file on the connected bricks that do not have it open, and gives them its POSIX locks.
     pub(super) async fn reopen_file(self, file: &OpenFile) {
-        let is_open = |brick: &usize| file.fd(self.set.numbers[*brick]) != ANONYMOUS_FD;
-        let (holders, up): (BrickSet, BrickSet) =
-            (self.set.all().iter().filter(is_open).collect(), self.set.snapshot().still_connected());
+        let holders = self.set.all().filter(|brick| file.fd(self.set.numbers[*brick]) != ANONYMOUS_FD);
+        let up = self.set.snapshot().still_connected();
         let flags = brick_flags(file.flags) & !(O_CREAT | O_EXCL);
         let opened = self.open_on(file, up.difference(holders), &Caller::default(), flags).await.succeeded();
         self.set.posix_locks().retake_locks(file, holders, opened).await;

@@ -10,7 +10,7 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::Xdr;
 
-use super::answers::{Answers, encode, success};
+use super::answers::{Answers, success};
 use super::claims::CONTENTS;
 use super::eager_lock::Access;
 use super::stripes::{self, Findings};
@@ -18,6 +18,7 @@ use super::target::Target;
 use super::{DisperseSet, FileIo, StripeReader};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::ensure;
 use crate::transport::RawReply;
 
 /// The largest READ, as on a brick.
@@ -166,11 +167,11 @@ impl FileIo<'_> {
         if read.offset >= size || read.size == 0 {
             let (_, fragment) = transaction.found().fragments(good).next().ok_or(Errno::IO)?;
             header.attributes = self.set.file_attributes(fragment.attributes.clone(), size);
-            return Ok(encode(&header));
+            return Ok(RawReply::encode(&header));
         }
         // The stripes are decoded into the reply, and its header then overwrites what precedes the offset.
         let end = wanted_end.min(size);
-        let (stripes, mut record) = (self.set.stripes_of(read.offset..end), encode(&header).record);
+        let (stripes, mut record) = (self.set.stripes_of(read.offset..end), RawReply::encode(&header).record);
         let (attributes, findings) =
             transaction.reader().decode_stripes(&target, caller, &stripes, &mut record).await?;
         drop(transaction);
@@ -178,9 +179,7 @@ impl FileIo<'_> {
             // If the repair fails, the next read finds the same.
             let _ = Box::pin(self.repair_after_read(read.gfid, stripes)).await;
         }
-        if !findings.torn.is_empty() {
-            return Err(Errno::IO);
-        }
+        ensure(findings.torn.is_empty(), Errno::IO)?;
         header.size = (end - read.offset) as u32;
         (header.result, header.attributes) = (header.size as i32, self.set.file_attributes(attributes, size));
         let (results, mut bytes) = ((read.offset % self.set.stripe_bytes()) as usize, Vec::new());
@@ -199,9 +198,7 @@ impl FileIo<'_> {
         let transaction = self.set.join(seek.gfid, CONTENTS, Access::Read).await?;
         transaction.require_readable().await?;
         let (size, finds_hole) = (transaction.size(), seek.what == 1);
-        if seek.offset >= size {
-            return Err(Errno::NXIO);
-        }
+        ensure(seek.offset < size, Errno::NXIO)?;
         let stripe =
             transaction.reader().seek_stripe(seek.offset / self.set.stripe_bytes(), finds_hole).await?;
         match stripe.saturating_mul(self.set.stripe_bytes()).clamp(seek.offset, size) {

@@ -13,16 +13,17 @@ use gluster_format::fop::{
 };
 use gluster_format::rpc::Caller;
 
-use super::answers::encode;
 use super::claims::CONTENTS;
 use super::eager_lock::Access;
 use super::fragment::{DATA, SIZE, counters};
 use super::journal::{EXTENT_STRIPES_MAX, Extent};
-use super::target::{Target, internal};
+use super::target::Target;
 use super::transaction::Change;
 use super::write::WriteContext;
 use super::{FileIo, StripeWriter};
 use crate::Errno;
+use crate::errno::ensure;
+use crate::keys::internal_xdata;
 use crate::transport::RawReply;
 
 const FALLOC_FL_KEEP_SIZE: u32 = 1;
@@ -153,9 +154,7 @@ impl FileIo<'_> {
         let transaction = self.set.join(gfid, CONTENTS, Access::Write).await?;
         transaction.require_readable().await?;
         // The caller's own locks may have been lost while this one was awaited.
-        if self.set.connection() != connection {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(self.set.connection() == connection, Errno::NOTCONN)?;
         let old = transaction.size();
         if size > old {
             transaction.writer().trim().await?;
@@ -207,12 +206,12 @@ impl FileIo<'_> {
         let first = self.fallocate(caller, &allocate).await?;
         let punched = self.discard(caller, &Discard { gfid, fd, offset, size, ..Discard::default() }).await;
         // This takes only the space that has just been freed.
-        let again = Fallocate { flags: FALLOC_FL_KEEP_SIZE, xdata: internal(), ..allocate };
+        let again = Fallocate { flags: FALLOC_FL_KEEP_SIZE, xdata: internal_xdata(), ..allocate };
         let last = punched.and(self.fallocate(caller, &again).await)?;
         // The first reply has the file's net growth, but only the last shows a migration that has begun meanwhile.
         let (mut reply, _) = first.decode::<Reply<'_, PrePost>>()?;
-        reply.body.post.mode = last.decode::<Reply<'_, PrePost>>()?.0.body.post.mode;
-        Ok(encode(&reply))
+        reply.body.post.mode = last.body::<PrePost>()?.post.mode;
+        Ok(RawReply::encode(&reply))
     }
 
     /// Punches a hole. The stripes at its edges are overwritten with zeros instead. That comes first, because at its

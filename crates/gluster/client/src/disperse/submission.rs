@@ -13,7 +13,6 @@ use gluster_format::rpc::Caller;
 use gluster_format::xdr::Bytes;
 
 use super::DisperseSet;
-use super::answers::encode;
 use crate::Errno;
 use crate::reply::RawReply;
 
@@ -36,7 +35,8 @@ impl DisperseSet {
         };
         let (set, payload) = (Arc::clone(self), payload.to_vec());
         let mut task = Box::pin(async move {
-            let failure = |Errno(errno)| encode(&Reply::<()> { result: -1, errno, ..Reply::default() });
+            let failure =
+                |Errno(errno)| RawReply::encode(&Reply::<()> { result: -1, errno, ..Reply::default() });
             drop(sender.send(set.serve(&caller, &request, &payload).await.unwrap_or_else(failure)));
         });
         if (&mut task).now_or_never().is_none() {

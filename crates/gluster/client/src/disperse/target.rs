@@ -11,16 +11,11 @@ use gluster_format::fop::{
     RemoveXattr, Request, SetAttr, SetXattr, Stat, XattrOp,
 };
 
-use super::fragment::LOCKS_IN_DOMAIN;
 use super::open_files::OpenFile;
+use crate::keys::{LOCKS_IN_DOMAIN, internal_xdata};
 
 /// `GF_XATTROP_ADD_ARRAY64`.
 const ADD_ARRAY64: u32 = 1;
-
-/// The xdata that exempts a request from a brick's reserve of free space.
-pub(super) fn internal() -> Dict<'static> {
-    Dict::from_iter([(&b"glusterfs-internal-fop"[..], Value::text("yes"))])
-}
 
 /// An inode, and the open file through which it is reached. The file stays open while the target exists.
 #[derive(Clone)]
@@ -102,7 +97,7 @@ impl Target {
         let values: Dict<'a> = Dict::from_iter([(key, value)]);
         self.address(
             number,
-            Request::SetXattr(SetXattr { gfid: self.gfid, flags: 0, values, xdata: internal() }),
+            Request::SetXattr(SetXattr { gfid: self.gfid, flags: 0, values, xdata: internal_xdata() }),
         )
     }
 

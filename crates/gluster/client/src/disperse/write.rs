@@ -9,7 +9,7 @@ use gluster_format::dict::Dict;
 use gluster_format::fop::{Fsync, PrePost, Reply, Request, Write};
 use gluster_format::rpc::Caller;
 
-use super::answers::{Answers, encode};
+use super::answers::Answers;
 use super::claims::{ATTRIBUTES, CONTENTS};
 use super::eager_lock::{Access, Joined};
 use super::journal::{EXTENT_STRIPES_MAX, Extent};
@@ -18,6 +18,7 @@ use super::transaction::Change;
 use super::{DisperseSet, FileIo, StripeWriter};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::ensure;
 use crate::open_flags::{O_APPEND, O_DSYNC};
 use crate::transport::RawReply;
 
@@ -72,9 +73,7 @@ impl FileIo<'_> {
     pub(super) async fn fsync(self, fsync: &Fsync<'_>) -> Result<RawReply, Errno> {
         self.set.target_of(fsync.gfid, fsync.fd)?;
         let transaction = self.set.join(fsync.gfid, ATTRIBUTES, Access::Sync).await?;
-        if !transaction.contents().undecided.is_empty() {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(transaction.contents().undecided.is_empty(), Errno::NOTCONN)?;
         let reply = transaction.flush_file(&fsync.xdata).await?;
         self.set.sized_reply(&reply, 0, [transaction.size(); 2])
     }
@@ -99,7 +98,7 @@ impl DisperseSet {
         let (Reply { xdata, body, .. }, _) = reply.decode::<Reply<'_, PrePost>>()?;
         let body =
             PrePost { pre: self.file_attributes(body.pre, pre), post: self.file_attributes(body.post, post) };
-        Ok(encode(&Reply { result, errno: 0, xdata, body }))
+        Ok(RawReply::encode(&Reply { result, errno: 0, xdata, body }))
     }
 }
 

@@ -1,13 +1,13 @@
 //! Sends one request to several bricks of a replica set.
 
 use futures_channel::oneshot;
-use gluster_format::fop::{Lookup, Request};
+use gluster_format::fop::Request;
 use gluster_format::rpc::Caller;
 
 use super::{Loc, Replicate, Replies};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::{Errno, RawReply};
 
 impl Replicate {
     /// Sends a request to each of the given bricks in parallel, and waits for all replies.
@@ -28,8 +28,7 @@ impl Replicate {
         let calls: Vec<_> = bricks.iter().map(|replica| (replica, call(replica))).collect();
         let mut replies = Replies::default();
         for (replica, call) in calls {
-            let reply = call.await.map_err(|_| Errno::NOTCONN);
-            replies.all.push((replica, reply.and_then(|reply| reply.status().map(|()| reply))));
+            replies.all.push((replica, RawReply::receive(call).await));
         }
         replies
     }
@@ -51,14 +50,7 @@ impl Replicate {
     }
 
     pub(super) async fn call_lookup(&self, bricks: BrickSet, caller: &Caller<'_>, place: Loc<'_>) -> Replies {
-        let request = |_| {
-            let xdata = self.lookup_xdata.clone();
-            Request::Lookup(match place {
-                Loc::Name(parent, name) => Lookup { parent, name: name.into(), xdata, ..Lookup::default() },
-                Loc::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
-            })
-        };
-        self.call(bricks, caller, &[], request).await
+        self.call(bricks, caller, &[], |_| place.request(self.lookup_xdata.clone())).await
     }
 
     /// Sends a request to each of the given bricks and ignores the replies.

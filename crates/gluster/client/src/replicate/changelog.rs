@@ -56,7 +56,7 @@ impl Replicate {
         if self.replica_count() < 2 {
             return BrickSet::NONE;
         }
-        self.all().iter().filter(|replica| counter.is_set(counts(*replica).unwrap_or_default())).collect()
+        self.all().filter(|replica| counter.is_set(counts(*replica).unwrap_or_default()))
     }
 
     /// Evaluates the replies to an XATTROP, which carry the updated changelogs.

@@ -12,6 +12,7 @@ use super::{Absence, HeldLocks, Lock, Replicate, Replies, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::errno::ensure;
 use crate::inode::Fds;
 use crate::keys::BEFORE_POST_OP;
 use crate::open_flags::O_DSYNC;
@@ -110,9 +111,7 @@ impl DataTransaction {
     /// data.
     async fn blame_failed_bricks(&self, progress: &mut Progress, kept: BrickSet) -> Result<(), Errno> {
         let (kept, missed) = (progress.in_sync.intersection(kept), progress.in_sync.difference(kept));
-        if !self.set.has_quorum(kept) {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(self.set.has_quorum(kept), Errno::NOTCONN)?;
         if kept.intersection(self.sources).is_empty() {
             return Err(Errno::IO);
         }

@@ -30,7 +30,12 @@ struct Refusal {
     missing: Option<Gfid>,
 }
 
-impl Lock<'_> {
+impl<'a> Lock<'a> {
+    /// An exclusive lock on a whole inode.
+    pub const fn whole(domain: &'a str, gfid: Gfid) -> Self {
+        Self::Inode { domain, gfid, range: (0, 0), kind: LockKind::Write }
+    }
+
     const fn inode(&self) -> Gfid {
         let (Self::Inode { gfid, .. } | Self::Open { gfid, .. } | Self::Entry { directory: gfid, .. }) = self;
         *gfid

@@ -1,16 +1,17 @@
 //! LOOKUP on all bricks of a replica set, and the handling of replies that disagree.
 
 use gluster_format::Gfid;
-use gluster_format::dict::Value;
-use gluster_format::fop::{Attributes, FStat, PrePost, Reply, Request, RmDir};
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Attributes, FStat, Lookup, PrePost, Reply, Request, RmDir};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::{Absence, DIRTY, Lock, Lookups, Replies, TransactionType};
-use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::ensure;
 use crate::inode::{DIRECTORY, FILE, Fds, Readable, ReadableEpoch, RequestedXattrs, is_link, kind};
 use crate::layout::{HashRange, LAYOUT, LINK, MDS, RENAME, VOLUME_COMMIT};
+use crate::{Errno, RawReply};
 
 /// The target of a lookup (upstream's `loc_t`).
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +19,15 @@ pub(crate) enum Loc<'a> {
     Name(Gfid, &'a [u8]),
     /// An inode by gfid (a nameless lookup).
     Inode(Gfid),
+}
+
+impl<'a> Loc<'a> {
+    pub fn request(self, xdata: Dict<'a>) -> Request<'a> {
+        Request::Lookup(match self {
+            Self::Name(parent, name) => Lookup { parent, name: name.into(), xdata, ..Lookup::default() },
+            Self::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
+        })
+    }
 }
 
 /// The combined result of a LOOKUP on the bricks of one subvolume.
@@ -73,6 +83,12 @@ impl LookupResult {
         }
     }
 
+    /// Decodes the reply to an FSTAT as one to a LOOKUP.
+    pub fn decode_fstat(answer: &RawReply) -> Result<Reply<'_, PrePost>, Errno> {
+        let (Reply { result, errno, xdata, body }, _) = answer.decode::<Reply<'_, Attributes>>()?;
+        Ok(Reply { result, errno, xdata, body: PrePost { pre: body.attributes, ..PrePost::default() } })
+    }
+
     pub fn is_link_file(&self) -> bool {
         self.link_to.is_some() && is_link(&self.attributes)
     }
@@ -125,9 +141,7 @@ impl Lookups<'_> {
         self.set.arbitration().check(answers.replied()).await?;
         let mut replies: LookupReplies<'_> = Vec::new();
         for (at, answer) in answers.successes() {
-            let (Reply { result, errno, xdata, body }, _) = answer.decode::<Reply<'_, Attributes>>()?;
-            let body = PrePost { pre: body.attributes, ..PrePost::default() };
-            replies.push((at, Reply { result, errno, xdata, body }));
+            replies.push((at, LookupResult::decode_fstat(answer)?));
         }
         if replies.is_empty() { Err(answers.error()) } else { self.combine_lookups(&replies, epoch) }
     }
@@ -340,9 +354,7 @@ impl Lookups<'_> {
         epoch: ReadableEpoch,
     ) -> Result<LookupResult, Errno> {
         let present = bricks_of(replies);
-        if !self.set.has_quorum(present) {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(self.set.has_quorum(present), Errno::NOTCONN)?;
         let Iatt { gfid, mode, .. } = replies[0].1.body.pre;
         let unblamed = |counter| present.difference(self.accused(replies, counter));
         let data = match kind(mode) {
@@ -389,10 +401,8 @@ impl Lookups<'_> {
             let sources: BrickSet =
                 replies.iter().filter(|(at, other)| is_source(*at, other)).map(|(at, _)| *at).collect();
             // A replica that fewer bricks blame is a source again while those are down.
-            let stale = self.accused(replies, TransactionType::Metadata).iter();
-            let stale: BrickSet = stale
-                .filter(|at| self.is_blamed_by_quorum(replies, TransactionType::Metadata, *at))
-                .collect();
+            let is_stale = |at: &usize| self.is_blamed_by_quorum(replies, TransactionType::Metadata, *at);
+            let stale = self.accused(replies, TransactionType::Metadata).filter(is_stale);
             let xdata = replies.iter().map(|(at, reply)| (*at, &reply.xdata));
             let (is_complete, blamed) = (sources.union(stale) == self.set.all(), present.difference(sources));
             requested = RequestedXattrs::new(self.set.requested_xattrs, xdata, is_complete).without(blamed);

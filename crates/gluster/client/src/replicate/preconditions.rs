@@ -6,6 +6,7 @@ use gluster_format::fop::Request;
 use super::transaction::bricks_with;
 use super::{HeldLocks, Loc, Replicate, Transaction};
 use crate::Errno;
+use crate::errno::ensure;
 
 impl Replicate {
     /// Heals the locked names where that may be needed, and fails if `request` could succeed on only some bricks.
@@ -48,7 +49,7 @@ impl Replicate {
     /// rename. Undoing it afterwards is unsafe while a brick is down.
     async fn check_name_is_free(&self, held: &HeldLocks<'_>, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
         let taken = self.call_lookup(held.members, &held.owner, Loc::Name(parent, name)).await.succeeded();
-        if self.has_quorum(held.members.difference(taken)) { Ok(()) } else { Err(Errno::EXIST) }
+        ensure(self.has_quorum(held.members.difference(taken)), Errno::EXIST)
     }
 
     /// Fails with ENOTCONN if a name exists, but no quorum has one inode under it. A rename would fail, and give a
@@ -61,6 +62,6 @@ impl Replicate {
     ) -> Result<(), Errno> {
         let inodes = self.call_lookup(held.members, &held.owner, Loc::Name(parent, name)).await.inodes();
         let is_agreed = |(_, gfid): &(usize, Gfid)| self.has_quorum(bricks_with(&inodes, *gfid));
-        if inodes.is_empty() || inodes.iter().any(is_agreed) { Ok(()) } else { Err(Errno::NOTCONN) }
+        ensure(inodes.is_empty() || inodes.iter().any(is_agreed), Errno::NOTCONN)
     }
 }

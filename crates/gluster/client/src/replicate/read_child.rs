@@ -149,13 +149,7 @@ impl Reader<'_> {
 
     /// The bricks in `members` that run on this machine, or all of them if none does.
     pub(super) fn nearest(self, members: BrickSet) -> BrickSet {
-        narrow(
-            members,
-            members
-                .iter()
-                .filter(|replica| self.set.transport.is_local(self.set.bricks[*replica].number))
-                .collect(),
-        )
+        narrow(members, members.filter(|at| self.set.transport.is_local(self.set.bricks[*at].number)))
     }
 
     pub(super) fn describe_read_policy(self, state: &mut TranslatorState) {

@@ -1,7 +1,7 @@
 //! The replies of a replica set's bricks to one request.
 
 use gluster_format::Gfid;
-use gluster_format::fop::{Attributes, Reply};
+use gluster_format::fop::Attributes;
 
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -58,8 +58,7 @@ impl Replies {
 
     /// The gfid in each successful reply, for operations whose reply starts with the inode's attributes.
     pub(super) fn inodes(&self) -> Vec<(usize, Gfid)> {
-        let gfid =
-            |reply: &RawReply| Some(reply.decode::<Reply<'_, Attributes>>().ok()?.0.body.attributes.gfid);
+        let gfid = |reply: &RawReply| Some(reply.body::<Attributes>().ok()?.attributes.gfid);
         self.successes().map(|(replica, reply)| (replica, gfid(reply).unwrap_or_default())).collect()
     }
 
@@ -70,6 +69,11 @@ impl Replies {
     /// Moves the replies of `members` to the front.
     pub(super) fn prefer(&mut self, members: BrickSet) {
         self.all.sort_by_key(|(replica, _)| !members.contains(*replica));
+    }
+
+    /// Fails with the bricks' error unless exactly `members` have succeeded.
+    pub fn require(&self, members: BrickSet) -> Result<(), Errno> {
+        if self.succeeded() == members { Ok(()) } else { Err(self.error()) }
     }
 
     /// The most informative of the bricks' errors, or ENOTCONN if there is none.

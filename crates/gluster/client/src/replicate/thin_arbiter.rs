@@ -10,13 +10,14 @@ use std::sync::Arc;
 
 use self::verdict::{Verdict, VerdictCache};
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Create, Created, LockKind, Release, Reply, Request, Values, XattrOp};
+use gluster_format::fop::{Create, Created, LockKind, Release, Request, Values, XattrOp};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
 use super::{Arbitration, Replicate, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::ensure;
 use crate::healer_client::{HealerClient, PENDING_INDEX};
 use crate::lock_request::LockStep;
 use crate::open_flags::O_RDWR;
@@ -57,8 +58,7 @@ struct ArbiterFile<'a> {
 
 impl ArbiterFile<'_> {
     async fn call(&self, request: Request<'_>) -> Result<RawReply, Errno> {
-        let reply = self.set.transport.call(self.number, &self.owner, &request, &[]).await;
-        reply.map_err(|_| Errno::NOTCONN).and_then(|reply| reply.status().map(|()| reply))
+        RawReply::receive(self.set.transport.call(self.number, &self.owner, &request, &[])).await
     }
 
     /// Adds to the counts, and returns the sums.
@@ -68,7 +68,7 @@ impl ArbiterFile<'_> {
         let values: Dict<'_> = keys().zip(encoded).collect();
         let answer =
             self.call(Request::XattrOp(XattrOp { gfid: self.gfid, values, ..XattrOp::default() })).await?;
-        let values = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values;
+        let values = answer.body::<Values<'_>>()?.values;
         let mut sums = NO_COUNTS;
         for (sum, key) in sums.iter_mut().zip(keys()) {
             let Some((&[data, metadata, entry], [])) =
@@ -105,7 +105,7 @@ impl ArbiterFile<'_> {
 
     async fn confirm(&self, verdict: &Verdict) -> Result<(), Errno> {
         self.add(NO_COUNTS).await?;
-        if verdict.is_locked() { Ok(()) } else { Err(Errno::NOTCONN) }
+        ensure(verdict.is_locked(), Errno::NOTCONN)
     }
 
     /// Runs `work` while no client can change the counts or has a cached verdict.
@@ -126,7 +126,7 @@ impl<'s> Arbitration<'s> {
                 Create { parent: ROOT, flags: O_RDWR, mode: 0o664, umask: 0, name: name.into(), xdata };
             // If another client has been faster, the lookup finds its file.
             if let Ok(answer) = client.call(Request::Create(create)).await {
-                let Created { attributes, fd, .. } = answer.decode::<Reply<'_, Created>>()?.0.body;
+                let Created { attributes, fd, .. } = answer.body::<Created>()?;
                 let release =
                     Request::Release(Release { gfid: attributes.gfid, fd: fd as i64, ..Release::default() });
                 drop(self.set.transport.call(arbiter.number, &Caller::default(), &release, &[]));

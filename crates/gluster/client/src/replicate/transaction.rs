@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{
-    ANONYMOUS_FD, Created, Fsync, LockKind, Release, Reply, Request, RmDir, Unlink, XattrOp,
-};
+use gluster_format::fop::{ANONYMOUS_FD, Created, Fsync, Release, Reply, Request, RmDir, Unlink, XattrOp};
 use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
@@ -17,6 +15,7 @@ use super::{HeldLocks, Loc, Lock, Replicate, Replies, TransactionType, Transacto
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::errno::ensure;
 use crate::inode::{FILE, SYMBOLIC_LINK};
 
 /// The domain in which a directory is locked before a brick is first blamed for it. Otherwise clients that
@@ -213,7 +212,7 @@ impl LockedTransaction<'_> {
         let stale = if lookups.absent().is_empty() { BrickSet::NONE } else { lookups.succeeded() };
         let removal = |_| Request::Unlink(Unlink { parent, name: name.into(), ..Unlink::default() });
         let removed = self.call(stale, removal).await.succeeded();
-        if self.set.has_quorum(removed.union(lookups.absent())) { Ok(()) } else { Err(Errno::NOTCONN) }
+        ensure(self.set.has_quorum(removed.union(lookups.absent())), Errno::NOTCONN)
     }
 
     /// Rolls back a failed create or link on the bricks where it succeeded. Bricks can disagree when it races
@@ -245,9 +244,7 @@ impl LockedTransaction<'_> {
         let removed = self.call(made, removal).await;
         let flush = |_| Request::FsyncDir(Fsync { gfid: parent, fd: ANONYMOUS_FD, ..Fsync::default() });
         self.call(made, flush).await;
-        if made.intersection(self.held.connected.still_connected()) != made {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(made.intersection(self.held.connected.still_connected()) == made, Errno::NOTCONN)?;
         Ok(removed.succeeded() == made && replies.unreachable().is_empty())
     }
 
@@ -332,8 +329,7 @@ impl LockedTransaction<'_> {
         {
             let directories: BTreeSet<Gfid> =
                 self.transaction.targets.iter().map(|(gfid, _)| *gfid).collect();
-            let lock =
-                |gfid| Lock::Inode { domain: BLAME_DOMAIN, gfid, range: (0, 0), kind: LockKind::Write };
+            let lock = |gfid| Lock::whole(BLAME_DOMAIN, gfid);
             guard = Some(self.set.locker().lock(directories.into_iter().map(lock).collect()).await?);
             verdict = self.update_changelogs(verdict.replied, 0, BrickSet::NONE).await;
         }
@@ -347,7 +343,7 @@ impl LockedTransaction<'_> {
             self.set.invalidate_readable(missed);
         }
         guard.into_iter().for_each(|guard| self.set.locker().unlock(guard));
-        if self.set.has_quorum(recorded) { Ok(()) } else { Err(Errno::NOTCONN) }
+        ensure(self.set.has_quorum(recorded), Errno::NOTCONN)
     }
 
     /// Makes the bricks `done` blame those that have not succeeded. Returns the bricks that have recorded that.

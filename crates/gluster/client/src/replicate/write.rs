@@ -11,15 +11,12 @@ use super::eager_lock::EagerLock;
 use super::{Replicate, Replies};
 use crate::Errno;
 use crate::inode::{Fds, Inode};
-
-/// The xdata key that makes WRITE and FSYNC report the number of locks in a domain, and the key of the answer.
-const LOCK_COUNT_REQUEST_KEY: &str = "glusterfs.inodelk-dom-count";
-const LOCK_COUNT_KEY: &str = "glusterfs.inodelk-count";
+use crate::keys::{LOCK_COUNT, LOCKS_IN_DOMAIN};
 
 /// Whether another client is waiting for the file's lock.
 fn is_contended(replies: &Replies) -> bool {
     let decoded = replies.successes().filter_map(|(_, answer)| answer.decode::<Reply<'_, ()>>().ok());
-    decoded.filter_map(|(reply, _)| reply.xdata.number(LOCK_COUNT_KEY)).any(|locks| locks > 1)
+    decoded.filter_map(|(reply, _)| reply.xdata.number(LOCK_COUNT)).any(|locks| locks > 1)
 }
 
 impl Replicate {
@@ -75,7 +72,7 @@ impl Replicate {
         if self.bricks.len() == 1 {
             return Dict::default();
         }
-        Dict::from_iter([(LOCK_COUNT_REQUEST_KEY.as_bytes().to_vec(), Value::text(&self.name))])
+        Dict::from_iter([(LOCKS_IN_DOMAIN.as_bytes().to_vec(), Value::text(&self.name))])
     }
 
     /// Called on flush and fsync, so that the application then finds no lock of this client on the file.

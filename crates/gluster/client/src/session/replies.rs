@@ -13,18 +13,12 @@ use crate::reply::RawReply;
 /// Prefixes of application xattrs, which a brick stores but never synthesizes.
 const APPLICATION_XATTRS: [&[u8]; 3] = [b"user.", b"system.posix_acl_", b"security."];
 
-fn encode<'a, B: Xdr<'a>>(reply: &Reply<'a, B>) -> RawReply {
-    let mut record = Vec::with_capacity(512);
-    reply.write(&mut record);
-    RawReply { record, results: 0 }
-}
-
 pub(super) fn success<'a>(body: impl Xdr<'a>) -> RawReply {
-    encode(&Reply { result: 0, errno: 0, xdata: Dict::ABSENT, body })
+    RawReply::encode(&Reply { result: 0, errno: 0, xdata: Dict::ABSENT, body })
 }
 
 fn failure<'a, B: Xdr<'a> + Default>(errno: Errno) -> RawReply {
-    encode(&Reply { result: -1, errno: errno.0, xdata: Dict::ABSENT, body: B::default() })
+    RawReply::encode(&Reply { result: -1, errno: errno.0, xdata: Dict::ABSENT, body: B::default() })
 }
 
 pub(super) fn from_cache(cache: &mut Cache, caller: &Caller<'_>, request: &Request<'_>) -> Option<RawReply> {
@@ -67,5 +61,5 @@ fn lookup(cache: &mut Cache, caller: &Caller<'_>, request: &Lookup<'_>) -> Optio
     }
     facts.xattrs.pairs.retain(|(key, _)| request.xdata.contains(key));
     let body = PrePost { pre: facts.attributes, ..PrePost::default() };
-    Some(encode(&Reply { result: 0, errno: 0, xdata: facts.xattrs, body }))
+    Some(RawReply::encode(&Reply { result: 0, errno: 0, xdata: facts.xattrs, body }))
 }

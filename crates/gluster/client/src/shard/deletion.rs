@@ -21,8 +21,9 @@ use super::state::FileState;
 use crate::Errno;
 use crate::errno::optional;
 use crate::inode::{FILE, Inode, RequestedXattrs};
+use crate::keys::internal_xdata;
 use crate::shard_names::{BLOCK_SIZE_MIN, MARKER_DIRECTORY, SHARD_DIRECTORY};
-use crate::volume::{Expected, Presence, internal_xdata};
+use crate::volume::{Expected, Presence};
 
 /// The first pause before markers that had to be kept are examined again. It doubles each time.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

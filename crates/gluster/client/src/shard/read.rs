@@ -7,6 +7,7 @@ use gluster_format::{Gfid, ROOT};
 use super::ShardedFile;
 use super::format::{Piece, pieces};
 use super::shards::{BlockOperation, all};
+use crate::errno::ensure;
 use crate::shard_names::SHARD_DIRECTORY;
 use crate::volume::DataTarget;
 use crate::{Errno, ReadBytes, Volume};
@@ -114,9 +115,7 @@ impl ShardedFile<'_> {
 
     pub async fn seek(&self, caller: &Caller<'_>, offset: u64, finds_hole: bool) -> Result<u64, Errno> {
         let (size, block_size) = (self.base().await?.geometry.size, self.hint.block_size);
-        if offset >= size {
-            return Err(Errno::NXIO);
-        }
+        ensure(offset < size, Errno::NXIO)?;
         for (count, piece) in pieces(offset..size, block_size).enumerate() {
             let block = piece.index * block_size;
             if count == SOUGHT_MAX {

@@ -6,12 +6,13 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use futures_channel::oneshot;
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
-use gluster_format::fop::{Attributes, FStat, Lookup, PrePost, Reply, Request};
+use gluster_format::fop::{FStat, PrePost, Reply, Request};
 use gluster_format::rpc::Caller;
 
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::{ConnectionSnapshot, SetConnection};
 use crate::disperse::{Detach, DisperseSet};
+use crate::errno::ensure;
 use crate::healer_client::Endpoint;
 use crate::inode::{FILE, Fds, Readable, ReadableEpoch, RequestedXattrs, kind};
 use crate::lock_request::LockStep;
@@ -36,11 +37,6 @@ impl Endpoint for &Dispersed {
     fn send(&self, caller: &Caller<'_>, request: Request<'_>) -> oneshot::Receiver<RawReply> {
         self.set.submit(caller, request.detach(), &[])
     }
-}
-
-async fn outcome(call: oneshot::Receiver<RawReply>) -> Result<RawReply, Errno> {
-    let reply = call.await.map_err(|_| Errno::NOTCONN)?;
-    reply.status().map(|()| reply)
 }
 
 impl Dispersed {
@@ -72,7 +68,7 @@ impl Dispersed {
         payload: &[u8],
         request: Request<'_>,
     ) -> Result<RawReply, Errno> {
-        outcome(self.set.submit(caller, request.detach(), payload)).await
+        RawReply::receive(self.set.submit(caller, request.detach(), payload)).await
     }
 
     /// Fails with ENOTCONN if the connection has changed, and with it the locks and descriptors.
@@ -82,11 +78,8 @@ impl Dispersed {
         caller: &Caller<'_>,
         request: Request<'_>,
     ) -> Result<RawReply, Errno> {
-        if connected.is_still_connected(0) {
-            self.call(caller, &[], request).await
-        } else {
-            Err(Errno::NOTCONN)
-        }
+        ensure(connected.is_still_connected(0), Errno::NOTCONN)?;
+        self.call(caller, &[], request).await
     }
 
     /// Repeats a read or write that has failed while bricks connected or disconnected.
@@ -133,26 +126,14 @@ impl Dispersed {
     }
 
     pub(super) async fn lookup(&self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult, Errno> {
-        let xdata = self.lookup_xdata();
-        let request = Request::Lookup(match place {
-            Loc::Name(parent, name) => {
-                Lookup { parent, name: name.to_vec().into(), xdata, ..Lookup::default() }
-            }
-            Loc::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
-        });
-        Ok(self.lookup_result(&outcome(self.set.submit(caller, request, &[])).await?.decode()?.0))
+        let request = place.request(self.lookup_xdata()).detach();
+        Ok(self.lookup_result(&RawReply::receive(self.set.submit(caller, request, &[])).await?.decode()?.0))
     }
 
     pub(super) async fn lookup_open(&self, gfid: Gfid, fds: &Fds) -> Result<LookupResult, Errno> {
         let request = Request::FStat(FStat { gfid, fd: fds[0], xdata: self.lookup_xdata() });
-        let answer = outcome(self.set.submit(&Caller::default(), request, &[])).await?;
-        let (Reply { result, errno, xdata, body }, _) = answer.decode::<Reply<'_, Attributes>>()?;
-        Ok(self.lookup_result(&Reply {
-            result,
-            errno,
-            xdata,
-            body: PrePost { pre: body.attributes, ..PrePost::default() },
-        }))
+        let answer = RawReply::receive(self.set.submit(&Caller::default(), request, &[])).await?;
+        Ok(self.lookup_result(&LookupResult::decode_fstat(&answer)?))
     }
 
     pub(super) fn lock_as_internal_client(&self, pid: i32) {
@@ -173,7 +154,7 @@ impl Dispersed {
         };
         let mut held = HeldLocks { owner, members: WHOLE, connected: self.snapshot(), locks: Vec::new() };
         let is_connected =
-            |held: &HeldLocks<'_>| held.connected.is_still_connected(0).then_some(()).ok_or(Errno::NOTCONN);
+            |held: &HeldLocks<'_>| ensure(held.connected.is_still_connected(0), Errno::NOTCONN);
         is_connected(&held)?;
         for lock in locks {
             let ask = |step| self.call_on(&held.connected, &held.owner, lock.request(step, 0));

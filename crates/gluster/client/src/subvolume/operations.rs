@@ -11,6 +11,7 @@ use gluster_format::rpc::Caller;
 use super::{Dispersed, Subvolume, WHOLE};
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::errno::ensure;
 use crate::healer_client::{Endpoint, HEALER_PID};
 use crate::inode::{Fds, Readable};
 use crate::lock_request::LockStep;
@@ -150,11 +151,8 @@ impl Subvolume {
             }
             Self::Dispersed(it) => {
                 let connected = it.lock(None, Vec::new()).await?.connected;
-                if is_allowed() {
-                    it.transact(connected, caller, request(0)).await
-                } else {
-                    Err(Errno::NOTCONN)
-                }
+                ensure(is_allowed(), Errno::NOTCONN)?;
+                it.transact(connected, caller, request(0)).await
             }
         }
     }

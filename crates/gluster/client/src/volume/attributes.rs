@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use gluster_format::ROOT;
-use gluster_format::fop::{Attributes, FSetAttr, FStat, PrePost, Reply, Request, SetAttr, Stat};
+use gluster_format::fop::{Attributes, FSetAttr, FStat, PrePost, Request, SetAttr, Stat};
 use gluster_format::iatt::{Iatt, Times};
 use gluster_format::rpc::Caller;
 
@@ -150,12 +150,12 @@ impl Metadata<'_> {
                     // The kernel needs the root's attributes to reach `.meta`, and to unmount.
                     let up = subvolume.up();
                     let answer = Box::pin(subvolume.call(up, caller, &[], request)).await.into_best(up)?;
-                    return Ok(answer.decode::<Reply<'_, Attributes>>()?.0.body.attributes);
+                    return Ok(answer.body::<Attributes>()?.attributes);
                 }
                 Err(Errno::IO) => return Box::pin(subvolume.healer().split_brain_attributes(gfid)).await,
                 answer => answer?,
             };
-            let found = answer.decode::<Reply<'_, Attributes>>()?.0.body.attributes;
+            let found = answer.body::<Attributes>()?.attributes;
             if is_link(&found) && self.volume.can_migrate(inode) {
                 // A migration publishes its destination on one replica after the other, and lookups decide when it counts.
                 let copy = Box::pin(self.volume.inode_on(at, gfid).lookup()).await?;
@@ -166,7 +166,7 @@ impl Metadata<'_> {
             }
             // That brick has good data but stale metadata, so read mode and owner from another.
             let answer = Box::pin(subvolume.read(inode, caller, TransactionType::Metadata, request)).await?;
-            let Iatt { mode, uid, gid, .. } = answer.decode::<Reply<'_, Attributes>>()?.0.body.attributes;
+            let Iatt { mode, uid, gid, .. } = answer.body::<Attributes>()?.attributes;
             Ok(Iatt { mode, uid, gid, ..found })
         };
         self.on_all_copies(inode, ask).await
@@ -203,8 +203,7 @@ impl Metadata<'_> {
             let (subvolume, change) =
                 (&self.subvolumes[at], self.volume.metadata_transaction(at, inode.gfid, open.as_ref()));
             let current = inode.readable(at).map_or(BrickSet::NONE, |readable| readable.metadata);
-            let body =
-                |replies: Replies| Ok(replies.into_best(current)?.decode::<Reply<'_, PrePost>>()?.0.body);
+            let body = |replies: Replies| Ok(replies.into_best(current)?.body::<PrePost>()?);
             if !has_owner || !self.volume.can_migrate(inode) {
                 return body(subvolume.transact(caller, change, request).await?);
             }

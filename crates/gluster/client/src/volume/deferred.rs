@@ -10,9 +10,7 @@ use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::deferral::{ATTRIBUTES_KEY, CONTENTS_KEY, Header, KEY, Kind, Target};
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{
-    ANONYMOUS_FD, Create, Created, Listing, MkDir, Reply, Request, RmDir, SetAttr, Unlink,
-};
+use gluster_format::fop::{ANONYMOUS_FD, Create, Created, Listing, MkDir, Request, RmDir, SetAttr, Unlink};
 use gluster_format::iatt::Iatt;
 use gluster_format::lease::FLUSH_ON_REUSE_KEY;
 use gluster_format::rpc::{CallTime, Caller};
@@ -20,9 +18,10 @@ use gluster_format::rpc::{CallTime, Caller};
 use super::entry_ops::gfid_xdata;
 use super::{ATIME, CTIME, DeferredOps, MTIME, PARENT_TIMES, SetAttributes};
 use crate::brick_set::BrickSet;
+use crate::errno::ensure;
 use crate::inode::{FILE, Fds};
 use crate::layout::{HashRange, LAYOUT, Layout, MDS};
-use crate::replicate::{HeldLocks, Loc};
+use crate::replicate::HeldLocks;
 use crate::{Errno, Handle, Inode};
 
 /// The sum of a record's amendments.
@@ -48,15 +47,12 @@ fn xdata<'a>(header: &Header<'_>) -> Dict<'a> {
 impl<'v> DeferredOps<'v> {
     /// Looks a directory up. Fails with EAGAIN if its layout is being changed.
     pub async fn settled_directory(self, gfid: Gfid) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let found = self.volume.directories().lookup(&Caller::default(), Loc::Inode(gfid), gfid).await?;
+        let found = self.volume.directories().lookup_gfid(&Caller::default(), gfid).await?;
         let is_settled =
             |it: Arc<Layout>| it.is_complete() && !it.is_migrating() && !it.ranges.contains(&None);
-        if found.0.layout().is_some_and(is_settled) && !self.volume.options.is_decommissioned.contains(&true)
-        {
-            Ok(found)
-        } else {
-            Err(Errno::AGAIN)
-        }
+        ensure(found.0.layout().is_some_and(is_settled), Errno::AGAIN)?;
+        ensure(!self.volume.options.is_decommissioned.contains(&true), Errno::AGAIN)?;
+        Ok(found)
     }
 
     fn target(self, at: usize, layout: Option<&Layout>) -> Target<'v> {
@@ -209,7 +205,7 @@ impl<'v> DeferredOps<'v> {
         let connected = replies.connected.clone().ok_or(Errno::NOTCONN)?;
         let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].member_count()];
         for (member, answer) in replies.successes() {
-            fds[member] = answer.decode::<Reply<'_, Created>>()?.0.body.fd as i64;
+            fds[member] = answer.body::<Created>()?.fd as i64;
         }
         if let Some(handle) = handle {
             let _guard = handle.reopen_lock.lock().await;

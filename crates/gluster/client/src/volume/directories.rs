@@ -10,11 +10,12 @@ use gluster_format::fop::{Request, SetXattr};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::entry_ops::{INTERNAL_FOP_KEY, is_directory};
+use super::entry_ops::is_directory;
 use super::lookup::is_complete;
 use super::{Directories, as_directory, merge};
 use crate::Errno;
 use crate::inode::Inode;
+use crate::keys::internal_xdata;
 use crate::layout::{LAYOUT, Layout, UNCOMMITTED};
 use crate::replicate::{Loc, Lock, LookupResult};
 
@@ -30,6 +31,15 @@ impl Directories<'_> {
         let read_s = self.volume.transport.now().0;
         let found = self.volume.renamer().lookup_after_renames(caller, place).await?;
         self.complete(caller, place, gfid, (found, read_s)).await
+    }
+
+    /// Like [`Self::lookup`], by gfid.
+    pub(super) async fn lookup_gfid(
+        self,
+        caller: &Caller<'_>,
+        gfid: Gfid,
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        self.lookup(caller, Loc::Inode(gfid), gfid).await
     }
 
     /// Continues [`Self::lookup`] with the results of all subvolumes, which were requested at `read_s`.
@@ -180,10 +190,8 @@ impl Directories<'_> {
         values: Dict<'static>,
         is_in_use: bool,
     ) -> Result<(), Errno> {
-        let xdata = Dict::from_iter([(INTERNAL_FOP_KEY.as_bytes(), Value::text("yes"))]);
         let request = |_| {
-            let (values, xdata) = (values.clone(), xdata.clone());
-            Request::SetXattr(SetXattr { gfid, values, xdata, ..SetXattr::default() })
+            Request::SetXattr(SetXattr { gfid, flags: 0, values: values.clone(), xdata: internal_xdata() })
         };
         let caller = Caller::default();
         let mut change = self.volume.metadata_transaction(at, gfid, None);
@@ -206,9 +214,8 @@ impl Directories<'_> {
         }
         for (parent, name, gfid) in path.into_iter().rev() {
             // The name may belong to another directory by now.
-            self.lookup(caller, Loc::Name(parent, &name), gfid)
-                .await
-                .map_err(|errno| if errno == Errno::AGAIN { Errno::STALE } else { errno })?;
+            let found = self.lookup(caller, Loc::Name(parent, &name), gfid).await;
+            found.map_err(|errno| errno.replace(Errno::AGAIN, Errno::STALE))?;
         }
         Ok(())
     }

@@ -4,7 +4,6 @@
 //! up either name and finds the record finishes the rename: it rolls forward if any subvolume has applied it.
 
 use futures_util::future::{join, join_all};
-use gluster_format::fop::LockKind;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
@@ -15,7 +14,7 @@ use super::namespace_locks::HeldNames;
 use super::rename::HashedEntry;
 use super::subvolume_inode::{SubvolumeInode, dht_caller};
 use crate::Errno;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::inode::Inode;
 use crate::layout::RENAME;
 use crate::replicate::{Loc, Lock, LookupResult};
@@ -67,7 +66,7 @@ impl<'v> Renamer<'v> {
         target: Option<&Inode>,
         names: &HeldNames<'_>,
     ) -> Result<(), Errno> {
-        let lock = Lock::Inode { domain: TOPOLOGY_DOMAIN, gfid: ROOT, range: (0, 0), kind: LockKind::Write };
+        let lock = Lock::whole(TOPOLOGY_DOMAIN, ROOT);
         let held =
             self.subvolumes[0].lock(Vec::from_iter((old.parent != new.parent).then_some(lock))).await?;
         let renamed = self.rename_copies(caller, source, old, new, target, names).await;
@@ -192,11 +191,8 @@ impl<'v> Renamer<'v> {
             Box::pin(self.recover_rename(*gfid, *intent)).await?;
         }
         let found = self.volume.lookup_on_all(caller, place).await;
-        if intents(&found).iter().all(|intent| ended.contains(intent)) {
-            Ok(found)
-        } else {
-            Err(Errno::AGAIN)
-        }
+        ensure(intents(&found).iter().all(|intent| ended.contains(intent)), Errno::AGAIN)?;
+        Ok(found)
     }
 
     /// Waits for a directory rename in progress, or finishes an abandoned one.
@@ -242,9 +238,7 @@ impl<'v> Renamer<'v> {
         (parent, name): (Gfid, &'a [u8]),
     ) -> Result<Option<HashedEntry<'a>>, Errno> {
         let found = self.volume.lookup_on_all(&dht_caller(), Loc::Inode(parent)).await;
-        if !is_complete(&found) {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(is_complete(&found), Errno::NOTCONN)?;
         let hashed = optional(self.volume.directories().merge_lookups(&found, parent))?
             .and_then(|(layout, _)| layout.hashed_subvolume(name));
         Ok(hashed.map(|belongs| HashedEntry { parent, name, hashed: belongs }))

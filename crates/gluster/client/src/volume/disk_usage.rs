@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use gluster_format::ROOT;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Reply, Request, StatFs, StatFsOf};
+use gluster_format::fop::{Request, StatFs, StatFsOf};
 use gluster_format::quota::IGNORE_DEEM_STATFS;
 use gluster_format::rpc::Caller;
 use gluster_format::write_delegation::{AMPLE_BYTES, AMPLE_INODES};
@@ -90,8 +90,7 @@ impl Space<'_> {
         let request = |_| Request::StatFs(StatFsOf { gfid: ROOT, xdata: xdata.clone() });
         let replies = subvolume.call(subvolume.data_members(), &Caller::default(), &[], request).await;
         let bricks = replies.successes().filter_map(|(_, answer)| {
-            let StatFs { frsize, blocks, bavail, files, ffree, .. } =
-                answer.decode::<Reply<'_, StatFs>>().ok()?.0.body;
+            let StatFs { frsize, blocks, bavail, files, ffree, .. } = answer.body::<StatFs>().ok()?;
             let (total_bytes, free_bytes) = (blocks.saturating_mul(frsize), bavail.saturating_mul(frsize));
             let spare_bytes = free_bytes.saturating_sub(self.options.min_free_disk.of(total_bytes));
             let spare_inodes = match files {

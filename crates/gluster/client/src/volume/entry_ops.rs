@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{ANONYMOUS_FD, Create, Created, Link, Linked, MkNod, Reply, Request, SymLink};
+use gluster_format::fop::{ANONYMOUS_FD, Create, Created, Link, Linked, MkNod, Request, SymLink};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
@@ -22,7 +22,6 @@ pub(super) const GFID_REQUEST_KEY: &str = "gfid-req";
 /// The xdata key that makes a brick compare the parent's layout with the one in the request, and refuse if
 /// they differ.
 const PARENT_CHECK_KEY: &str = "glusterfs.preop.parent.key";
-pub(super) const INTERNAL_FOP_KEY: &str = "glusterfs-internal-fop";
 /// The xdata key that lets a brick replace an existing link file.
 pub(super) const FORCE_REPLACE_KEY: &str = "force-replace";
 
@@ -114,11 +113,11 @@ impl<'v> Creator<'v> {
             .await?;
         let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].member_count()];
         for (member, answer) in replies.successes() {
-            fds[member] = answer.decode::<Reply<'_, Created>>()?.0.body.fd as i64;
+            fds[member] = answer.body::<Created>()?.fd as i64;
         }
         let (made, connected) = (replies.created, replies.connected.clone().ok_or(Errno::NOTCONN)?);
         let best = replies.into_best(BrickSet::NONE)?;
-        let attributes = best.decode::<Reply<'_, Created>>()?.0.body.attributes;
+        let attributes = best.body::<Created>()?.attributes;
         let inode = self.volume.register_new_inode(at, &attributes, made);
         Ok((Handle::new(inode, flags, Fds::new(at, fds), connected), attributes))
     }
@@ -164,7 +163,7 @@ impl<'v> Creator<'v> {
     fn register_created(self, (at, replies): (usize, Replies)) -> Result<(Arc<Inode>, Iatt), Errno> {
         let made = replies.created;
         let answer = replies.into_best(BrickSet::NONE)?;
-        let attributes = answer.decode::<Reply<'_, Linked>>()?.0.body.attributes;
+        let attributes = answer.body::<Linked>()?.attributes;
         Ok((self.volume.register_new_inode(at, &attributes, made), attributes))
     }
 
@@ -266,7 +265,7 @@ impl<'v> Creator<'v> {
             .transact(&caller, self.volume.entry_transaction(at, new_parent, name), request)
             .await?;
         let answer = replies.into_best(BrickSet::NONE)?;
-        Ok(answer.decode::<Reply<'_, Linked>>()?.0.body.attributes)
+        Ok(answer.body::<Linked>()?.attributes)
     }
 }
 

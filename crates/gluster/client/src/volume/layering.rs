@@ -4,14 +4,14 @@
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{FXattrOp, LockKind, Reply, Request, Values, XattrOp};
+use gluster_format::fop::{FXattrOp, Reply, Request, Values, XattrOp};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Layering;
 use super::lookup::ATTEMPTS_MAX;
 use crate::Errno;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::inode::{Fds, Inode, RequestedXattrs};
 use crate::replicate::{HeldLocks, Loc, Lock, LookupResult};
 
@@ -115,7 +115,7 @@ impl Layering<'_> {
         let root = &Caller::default();
         let directory = match self.volume.inodes.find(&parent) {
             Some(directory) => directory,
-            None => self.volume.directories().lookup(root, Loc::Inode(parent), parent).await?.0,
+            None => self.volume.directories().lookup_gfid(root, parent).await?.0,
         };
         let hashed = self.volume.entry(root, &directory, &name).await?.hashed;
         self.volume.namespace().with_name(hashed, (parent, &name), self.keeps_name(inode)).await
@@ -127,9 +127,7 @@ impl Layering<'_> {
         for _ in 0..ATTEMPTS_MAX {
             let (at, lock) = match fds.take() {
                 Some(fds) => (fds.subvolume, Lock::Open { domain, gfid, start: 0, fds }),
-                None => {
-                    (inode.subvolume(), Lock::Inode { domain, gfid, range: (0, 0), kind: LockKind::Write })
-                }
+                None => (inode.subvolume(), Lock::whole(domain, gfid)),
             };
             let held = optional(self.subvolumes[at].lock_without_delaying_unlink(lock).await)?;
             let lock = held.map(|held| FileLock { at, held });
@@ -150,7 +148,7 @@ impl Layering<'_> {
 
     /// Fails with ENOTCONN if a reconnect has released the lock.
     pub fn check_lock(self, lock: &FileLock<'_>) -> Result<(), Errno> {
-        if self.subvolumes[lock.at].still_holds(&lock.held) { Ok(()) } else { Err(Errno::NOTCONN) }
+        ensure(self.subvolumes[lock.at].still_holds(&lock.held), Errno::NOTCONN)
     }
 
     /// Whether the lock has kept other clients out so far. It stays behind when a rebalance moves the file.

@@ -13,7 +13,7 @@ use super::lookup::ATTEMPTS_MAX;
 use super::subvolume_inode::{SubvolumeInode, Xattrs, dht_caller};
 use super::{Directories, SetAttributes};
 use crate::Errno;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::inode::DIRECTORY;
 use crate::layout::{HashRange, LAYOUT, Layout, UNCOMMITTED};
 use crate::replicate::LookupResult;
@@ -153,9 +153,7 @@ impl Directories<'_> {
                 if let Some(set) = copy.subvolume().replicas() {
                     Box::pin(set.names().park_subdirectories(copy.gfid)).await?;
                 }
-                if !self.subvolumes[hashed].still_holds(&guard) {
-                    return Err(Errno::AGAIN);
-                }
+                ensure(self.subvolumes[hashed].still_holds(&guard), Errno::AGAIN)?;
                 let mut xdata = gfid_xdata(model.gfid);
                 let part =
                     HashRange { commit: layout.commit().unwrap_or(UNCOMMITTED), ..HashRange::default() };

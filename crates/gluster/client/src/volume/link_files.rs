@@ -9,15 +9,15 @@ use gluster_format::fop::{MkNod, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::entry_ops::{FORCE_REPLACE_KEY, GFID_REQUEST_KEY, INTERNAL_FOP_KEY, LINK_MODE};
+use super::entry_ops::{FORCE_REPLACE_KEY, GFID_REQUEST_KEY, LINK_MODE};
 use super::lookup::{ATTEMPTS_MAX, data_file_among};
 use super::rename::HashedEntry;
-use super::subvolume_inode::{dht_caller, internal_xdata};
+use super::subvolume_inode::dht_caller;
 use super::{ATIME, CTIME, LinkFiles, MTIME, PARENT_TIMES};
 use crate::Errno;
 use crate::errno::optional;
 use crate::inode::{FILE, Inode};
-use crate::keys::{ONLY_CLOSED, ONLY_LINK_FILE};
+use crate::keys::{INTERNAL_FOP_KEY, ONLY_CLOSED, ONLY_LINK_FILE, internal_xdata};
 use crate::layout::{LINK, Layout};
 use crate::replicate::Loc;
 
@@ -56,8 +56,7 @@ impl LinkFiles<'_> {
     /// Creates, redirects or removes a name's link file so that it matches the file's location. Returns
     /// whether the name exists.
     pub(super) async fn repair(self, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
-        let (directory, _) =
-            self.volume.directories().lookup(&dht_caller(), Loc::Inode(parent), parent).await?;
+        let (directory, _) = self.volume.directories().lookup_gfid(&dht_caller(), parent).await?;
         let hashed =
             self.volume.layout(&dht_caller(), &directory).await?.hashed_subvolume(name).ok_or(Errno::IO)?;
         self.volume

@@ -7,7 +7,7 @@ use futures_util::lock::Mutex;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    Entry, EntryPlus, Listing as Entries, OpenDir, OpenedFd, ReadDir, Release, Reply, Request,
+    Entry, EntryPlus, Listing as Entries, OpenDir, OpenedFd, ReadDir, Release, Request,
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
@@ -18,6 +18,7 @@ use super::listing_dedup::ListingDedup;
 use super::lookup::data_file_among;
 use super::rebalance::RECORD;
 use crate::brick_set::BrickSet;
+use crate::errno::ensure;
 use crate::inode::{Inode, RequestedXattrs, is_link};
 use crate::layout::{LINK, Layout};
 use crate::replicate::{ANONYMOUS_INODE_DIR_PREFIX, Loc, TransactionType};
@@ -114,9 +115,7 @@ impl Cursor {
 impl Lister<'_> {
     /// No brick is called until the first read.
     pub fn open(self, directory: Arc<Inode>) -> Result<DirStream, Errno> {
-        if !directory.is_directory() {
-            return Err(Errno::NOTDIR);
-        }
+        ensure(directory.is_directory(), Errno::NOTDIR)?;
         Ok(DirStream { directory, cursor: Mutex::default(), hidden: None })
     }
 
@@ -315,7 +314,7 @@ impl Lister<'_> {
                 let request = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
                 let (member, answer) =
                     subvolume.read_from(directory, caller, TransactionType::Data, request).await?;
-                let fd = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+                let fd = answer.body::<OpenedFd>()?.fd;
                 *cursor.open.insert(OpenCopy { member, fd, connection: self.connection_to(at, member) })
             }
         };
@@ -340,9 +339,9 @@ impl Lister<'_> {
                 name,
                 ..EntryPlus::default()
             };
-            answer.decode::<Reply<'_, Entries<Entry<'_>>>>()?.0.body.0.into_iter().map(widen).collect()
+            answer.body::<Entries<Entry<'_>>>()?.0.into_iter().map(widen).collect()
         } else {
-            answer.decode::<Reply<'_, Entries<EntryPlus<'_>>>>()?.0.body.0
+            answer.body::<Entries<EntryPlus<'_>>>()?.0
         };
         let Some(last) = entries.last() else {
             self.close_cursor(directory, cursor);

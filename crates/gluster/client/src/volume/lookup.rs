@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use gluster_format::Gfid;
-use gluster_format::fop::{Lookup, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
@@ -15,7 +14,7 @@ use super::migration::is_phase_one;
 use super::rename::HashedEntry;
 use super::subvolume_inode::dht_caller;
 use crate::Errno;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::inode::Inode;
 use crate::replicate::{Loc, LookupResult};
 use crate::shard_names::reserved_gfid;
@@ -211,14 +210,7 @@ impl Resolver<'_> {
                     let new_gfid =
                         || reserved_gfid(parent, name).unwrap_or_else(|| self.volume.transport.new_gfid());
                     let gfid = *directory.get_or_insert_with(new_gfid);
-                    let request = |_| {
-                        Request::Lookup(Lookup {
-                            parent,
-                            name: name.into(),
-                            xdata: gfid_xdata(gfid),
-                            ..Lookup::default()
-                        })
-                    };
+                    let request = |_| Loc::Name(parent, name).request(gfid_xdata(gfid));
                     // A disconnected replica may have assigned a gfid already.
                     let subvolume = &self.subvolumes[at];
                     if subvolume.has_member_down() {
@@ -307,8 +299,7 @@ impl Resolver<'_> {
     /// Fails with ESTALE if the inode does not exist.
     pub async fn resolve(self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
         let found = self.search(&Caller::default(), Loc::Inode(gfid)).await;
-        let (inode, attributes) =
-            found.map_err(|errno| if errno == Errno::NOENT { Errno::STALE } else { errno })?;
+        let (inode, attributes) = found.map_err(|errno| errno.replace(Errno::NOENT, Errno::STALE))?;
         if attributes.nlink == 0 {
             inode.note_unlink(0);
         }
@@ -337,7 +328,7 @@ impl Resolver<'_> {
             }
             None => self.is_name_free(caller, entry.parent, entry.name).await?,
         };
-        if holds { Ok(()) } else { Err(Errno::AGAIN) }
+        ensure(holds, Errno::AGAIN)
     }
 
     /// Fails with EAGAIN if the name now hashes to another subvolume, where other clients would lock and

@@ -4,7 +4,7 @@
 //! becomes a link file (phase 2) and is then removed.
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{LockKind, Reply};
+use gluster_format::fop::Reply;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
@@ -56,12 +56,7 @@ impl Migrations<'_> {
         inode: &Inode,
         expected: Option<usize>,
     ) -> Result<(usize, HeldLocks<'static>), Errno> {
-        let lock = Lock::Inode {
-            domain: FILE_MIGRATE_DOMAIN,
-            gfid: inode.gfid,
-            range: (0, 0),
-            kind: LockKind::Write,
-        };
+        let lock = Lock::whole(FILE_MIGRATE_DOMAIN, inode.gfid);
         for attempt in 1..=PIN_ATTEMPTS {
             let at = inode.subvolume();
             if expected.is_some_and(|expected| expected != at) {
@@ -86,7 +81,7 @@ impl Migrations<'_> {
                     }
                 }
             }
-            self.volume.resolver().search(&Caller::default(), Loc::Inode(inode.gfid)).await?;
+            self.volume.resolver().find_file(inode.gfid).await?;
         }
         Err(Errno::STALE)
     }
@@ -161,11 +156,8 @@ impl Migrations<'_> {
                 {
                     // The file may have been migrated and then unlinked, so that our descriptor refers to the
                     // emptied source.
-                    optional(
-                        Box::pin(self.volume.resolver().search(&Caller::default(), Loc::Inode(inode.gfid)))
-                            .await,
-                    )?
-                    .ok_or(Errno::STALE)?;
+                    optional(Box::pin(self.volume.resolver().find_file(inode.gfid)).await)?
+                        .ok_or(Errno::STALE)?;
                 }
                 return Ok(done);
             }
@@ -183,8 +175,7 @@ impl Migrations<'_> {
     /// the operation may have gone to an obsolete copy.
     async fn has_migrated(self, inode: &Inode, from: usize) -> Result<bool, Errno> {
         Ok(self.volume.can_migrate(inode)
-            && optional(self.volume.resolver().search(&Caller::default(), Loc::Inode(inode.gfid)).await)?
-                .is_some()
+            && optional(self.volume.resolver().find_file(inode.gfid).await)?.is_some()
             && inode.subvolume() != from)
     }
 

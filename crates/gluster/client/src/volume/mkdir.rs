@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Linked, MkDir, Reply, Request};
+use gluster_format::fop::{Linked, MkDir, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, shard};
 
 use super::entry_ops::gfid_xdata;
-use super::subvolume_inode::internal_xdata;
 use super::{ATIME, CTIME, Creator, MTIME, PARENT_TIMES, as_directory};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::inode::{DIRECTORY, Inode};
+use crate::keys::internal_xdata;
 use crate::layout::{Layout, MDS};
 use crate::replicate::Loc;
 
@@ -134,6 +134,6 @@ impl Creator<'_> {
         };
         let replies = self.subvolumes[at].transact(caller, change, request).await?;
         let answer = replies.into_best(BrickSet::NONE)?;
-        Ok(answer.decode::<Reply<'_, Linked>>()?.0.body.attributes)
+        Ok(answer.body::<Linked>()?.attributes)
     }
 }

@@ -37,7 +37,7 @@ impl NamespaceLocks<'_> {
     pub(super) async fn lock_layout(self, absent: &[usize], gfid: Gfid) -> Result<HeldLayout, Errno> {
         let mut all = Vec::new();
         for at in self.in_lock_order().into_iter().filter(|at| !absent.contains(at)) {
-            let lock = Lock::Inode { domain: LAYOUT_HEAL_DOMAIN, gfid, range: (0, 0), kind: LockKind::Write };
+            let lock = Lock::whole(LAYOUT_HEAL_DOMAIN, gfid);
             match self.subvolumes[at].lock(vec![lock]).await {
                 Ok(held) => all.push((at, held)),
                 Err(errno) => {

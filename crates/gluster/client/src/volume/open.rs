@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gluster_format::fop::{ANONYMOUS_FD, Flush, Open, OpenedFd, Release, Reply, Request};
+use gluster_format::fop::{ANONYMOUS_FD, Flush, Open, OpenedFd, Release, Request};
 use gluster_format::rpc::Caller;
 
 use super::Descriptors;
@@ -68,7 +68,7 @@ impl Descriptors<'_> {
             let connected = subvolume.snapshot_connections();
             let replies = subvolume.call(connected.still_connected(), caller, &[], request).await;
             for (member, answer) in replies.successes() {
-                fds[member] = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+                fds[member] = answer.body::<OpenedFd>()?.fd;
             }
             if subvolume.has_quorum(replies.succeeded()) {
                 return Ok(fds);

@@ -7,12 +7,13 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Link, Lookup, PrePost, Reply, Request, Unlink};
 use gluster_format::rpc::Caller;
 
-use super::{Orphans, internal_xdata};
+use super::Orphans;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::healer_client::HealerClient;
 use crate::inode::is_link;
+use crate::keys::internal_xdata;
 use crate::layout::LINK;
 use crate::subvolume::Subvolume;
 use crate::transport::RawReply;
@@ -50,7 +51,7 @@ impl Orphans<'_> {
         }
         let is_whole = self.volume.transport.epoch() == epoch
             && self.volume.health().unavailable_subvolumes().is_empty();
-        if is_whole { Ok(()) } else { Err(Errno::NOTCONN) }
+        ensure(is_whole, Errno::NOTCONN)
     }
 
     /// Removes the orphaned handles of a file. No request does that, so the file gets the unused `name` in

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
-use gluster_format::fop::{FGetXattr, INTERRUPT_LOCK, Lk, LockCommand, LockKind, LockRange, Reply, Request};
+use gluster_format::fop::{FGetXattr, INTERRUPT_LOCK, Lk, LockCommand, LockKind, LockRange, Request};
 use gluster_format::rpc::Caller;
 
 use super::PosixLocks;
@@ -44,7 +44,7 @@ impl PosixLocks<'_> {
             Ok((answer, self.volume.migrations().locked_file(&handle.inode, fds.subvolume).await))
         };
         let answer = self.volume.migrations().follow(&handle.inode, ask).await?;
-        let found = answer.decode::<Reply<'_, LockRange<'_>>>()?.0.body;
+        let found = answer.body::<LockRange<'_>>()?;
         if command != LockCommand::Get && !is_unlock {
             record(handle, range);
         }
@@ -122,9 +122,7 @@ impl PosixLocks<'_> {
                 if let Either::Left((outcome, _)) =
                     select(&mut lock, self.volume.transport.sleep(CANCEL_INTERVAL)).await
                 {
-                    return outcome
-                        .map(drop)
-                        .map_err(|errno| if errno == Errno::AGAIN { Errno::INTR } else { errno });
+                    return outcome.map(drop).map_err(|errno| errno.replace(Errno::AGAIN, Errno::INTR));
                 }
             }
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use gluster_format::Gfid;
-use gluster_format::fop::{Read, ReadLink, ReadReply, Reply, Request, Seek, SeekOffset, Target};
+use gluster_format::fop::{Read, ReadLink, ReadReply, Request, Seek, SeekOffset, Target};
 use gluster_format::rpc::Caller;
 
 use super::FileReader;
@@ -84,7 +84,7 @@ impl FileReader<'_> {
             };
             let answer =
                 self.subvolumes[fds.subvolume].read(inode, caller, TransactionType::Data, request).await?;
-            Ok((answer.decode::<Reply<'_, SeekOffset>>()?.0.body.offset, None))
+            Ok((answer.body::<SeekOffset>()?.offset, None))
         };
         self.volume.migrations().follow(inode, seek).await
     }
@@ -93,7 +93,7 @@ impl FileReader<'_> {
         let request = |_| Request::ReadLink(ReadLink { gfid: inode.gfid, size: 4096, ..ReadLink::default() });
         let read = async |at: usize| {
             let answer = self.subvolumes[at].read(inode, caller, TransactionType::Metadata, request).await?;
-            Ok((answer.decode::<Reply<'_, Target<'_>>>()?.0.body.path.into_owned(), None))
+            Ok((answer.body::<Target<'_>>()?.path.into_owned(), None))
         };
         self.volume.migrations().follow(inode, read).await
     }

@@ -10,7 +10,7 @@ use gluster_format::rpc::Caller;
 use super::lookup::is_complete;
 use super::{CTIME, PARENT_TIMES, Remover};
 use crate::Errno;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::healer_client::HealerClient;
 use crate::inode::Inode;
 use crate::replicate::Loc;
@@ -18,9 +18,7 @@ use crate::replicate::Loc;
 impl Remover<'_> {
     /// Only root may do this, because it skips the permission checks on the contents.
     pub async fn remove_tree(self, caller: &Caller<'_>, directory: &Inode) -> Result<(), Errno> {
-        if !directory.is_directory() {
-            return Err(Errno::OPNOTSUPP);
-        }
+        ensure(directory.is_directory(), Errno::OPNOTSUPP)?;
         if caller.uid != 0 || directory.gfid == ROOT {
             return Err(Errno::PERM);
         }
@@ -30,9 +28,7 @@ impl Remover<'_> {
         let remove = async {
             self.volume.resolver().confirm_layout(&entry).await?;
             let found = self.volume.lookup_on_all(caller, Loc::Name(parent.gfid, &name)).await;
-            if !is_complete(&found) {
-                return Err(Errno::NOTCONN);
-            }
+            ensure(is_complete(&found), Errno::NOTCONN)?;
             if found.iter().flatten().any(|found| found.attributes.gfid != directory.gfid) {
                 return Err(Errno::STALE);
             }

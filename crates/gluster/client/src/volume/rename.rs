@@ -7,15 +7,14 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Rename, Request};
 use gluster_format::rpc::Caller;
 
-use super::entry_ops::{FORCE_REPLACE_KEY, INTERNAL_FOP_KEY};
+use super::entry_ops::FORCE_REPLACE_KEY;
 use super::namespace_locks::HeldNames;
-use super::subvolume_inode::internal_xdata;
 use super::{CTIME, Expected, PARENT_TIMES, Renamer, Retries};
 use crate::Errno;
 use crate::errno::optional;
 use crate::inode::Inode;
-use crate::keys::ONLY_LINK_FILE;
-use crate::replicate::{HeldLocks, Loc, Lock, Transaction, TransactionType};
+use crate::keys::{INTERNAL_FOP_KEY, ONLY_LINK_FILE, internal_xdata};
+use crate::replicate::{HeldLocks, Lock, Transaction, TransactionType};
 
 /// The lock domain that excludes a file's migration (`DHT_FILE_MIGRATE_DOMAIN`).
 pub(super) const FILE_MIGRATE_DOMAIN: &str = "dht.file.migrate";
@@ -51,8 +50,7 @@ impl Renamer<'_> {
             match self.try_to_rename(caller, old, new, expected, &mut target).await {
                 Err(Errno::AGAIN) => {
                     for parent in [old.0.gfid, new.0.gfid] {
-                        Box::pin(self.volume.directories().lookup(caller, Loc::Inode(parent), parent))
-                            .await?;
+                        Box::pin(self.volume.directories().lookup_gfid(caller, parent)).await?;
                     }
                     if expected != Expected::Anything {
                         return Err(Errno::AGAIN);

@@ -115,11 +115,7 @@ impl Descriptors<'_> {
             let request = |at: usize| {
                 Request::Release(Release { gfid: handle.inode.gfid, fd: fds[at], ..Release::default() })
             };
-            subvolume.send(
-                refusing.iter().filter(|at| fds[*at] != ANONYMOUS_FD).collect(),
-                &Caller::default(),
-                request,
-            );
+            subvolume.send(refusing.filter(|at| fds[*at] != ANONYMOUS_FD), &Caller::default(), request);
             refusing.iter().for_each(|at| fds[at] = ANONYMOUS_FD);
         }
         for (now, known) in now.connections.iter_mut().zip(known.connections) {

@@ -12,9 +12,9 @@ use super::lookup::{ATTEMPTS_MAX, is_complete};
 use super::subvolume_inode::dht_caller;
 use super::{CTIME, PARENT_TIMES, Remover};
 use crate::Errno;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::inode::Inode;
-use crate::replicate::{Loc, Lock, LookupResult};
+use crate::replicate::{Lock, LookupResult};
 
 impl Remover<'_> {
     /// Removes the copy on the hashed subvolume last.
@@ -22,8 +22,7 @@ impl Remover<'_> {
         for _ in 0..ATTEMPTS_MAX {
             match self.try_rmdir(caller, parent, name).await {
                 Err(Errno::AGAIN) => {
-                    Box::pin(self.volume.directories().lookup(caller, Loc::Inode(parent.gfid), parent.gfid))
-                        .await?;
+                    Box::pin(self.volume.directories().lookup_gfid(caller, parent.gfid)).await?;
                 }
                 done => return done,
             }
@@ -35,9 +34,7 @@ impl Remover<'_> {
     async fn try_rmdir(self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
         let caller = &self.volume.with_timestamp(caller, CTIME | PARENT_TIMES);
         let (directory, _) = self.volume.resolver().lookup(caller, parent, name).await?;
-        if !directory.is_directory() {
-            return Err(Errno::NOTDIR);
-        }
+        ensure(directory.is_directory(), Errno::NOTDIR)?;
         self.volume.lister().remove_stale_link_files(caller, &directory).await?;
         for (at, set) in self.volume.replica_sets().enumerate() {
             if directory.readable(at).is_some_and(|known| known.data.len() < set.replica_count()) {
@@ -51,9 +48,7 @@ impl Remover<'_> {
             self.volume.resolver().confirm_layout(&entry).await?;
             self.rmdir_except_hashed(caller, (parent.gfid, name), &directory, hashed).await?;
             // Without the lock, another client may be recreating the other copies from this one.
-            if !self.subvolumes[hashed].still_holds(&held) {
-                return Err(Errno::NOTCONN);
-            }
+            ensure(self.subvolumes[hashed].still_holds(&held), Errno::NOTCONN)?;
             self.rmdir_at(caller, hashed, parent.gfid, name, directory.gfid).await
         };
         let removed = remove.await;
@@ -78,9 +73,7 @@ impl Remover<'_> {
         last: usize,
     ) -> Result<(), Errno> {
         // The removal locks `directory` against new entries, and no other that has taken its name.
-        if !self.volume.inode_on(last, directory.gfid).has_name(parent, name).await? {
-            return Err(Errno::AGAIN);
-        }
+        ensure(self.volume.inode_on(last, directory.gfid).has_name(parent, name).await?, Errno::AGAIN)?;
         if !self.volume.is_distributed() {
             return Ok(());
         }
@@ -106,7 +99,7 @@ impl Remover<'_> {
             if self.volume.inode_on(at, directory.gfid).has_name(parent, name).await? {
                 return Err(Errno::NOTEMPTY);
             }
-            if self.volume.transport.epoch() == epoch { Ok(()) } else { Err(Errno::NOTCONN) }
+            ensure(self.volume.transport.epoch() == epoch, Errno::NOTCONN)
         };
         join_all(others.map(&remove)).await.into_iter().collect()
     }
@@ -119,9 +112,7 @@ impl Remover<'_> {
         (parent, name): (Gfid, &[u8]),
         found: &[Result<LookupResult, Errno>],
     ) -> Result<(), Errno> {
-        if !is_complete(found) {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(is_complete(found), Errno::NOTCONN)?;
         let copies = || found.iter().enumerate().filter_map(|(at, found)| Some((at, found.as_ref().ok()?)));
         let mut rivals: Vec<_> = copies().filter(|(_, found)| is_directory(&found.attributes)).collect();
         // Rename recovery handles a directory with an intent record. Of the others, try first one without a
@@ -148,7 +139,7 @@ impl Remover<'_> {
                 return Ok(());
             }
         }
-        if copies().any(|(_, found)| found.rename.is_some()) { Ok(()) } else { Err(Errno::IO) }
+        ensure(copies().any(|(_, found)| found.rename.is_some()), Errno::IO)
     }
 
     pub(super) async fn rmdir_at(

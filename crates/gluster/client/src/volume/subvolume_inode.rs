@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    Fsync, GetXattr, Lookup, MkNod, OpenDir, OpenedFd, PrePost, Release, RemoveXattr, Reply, Request,
-    SetAttr, SetXattr, Unlink, Values, XattrOp,
+    Fsync, GetXattr, MkNod, OpenDir, OpenedFd, PrePost, Release, RemoveXattr, Reply, Request, SetAttr,
+    SetXattr, Unlink, Values, XattrOp,
 };
 use gluster_format::iatt::{Iatt, Times};
 use gluster_format::rpc::Caller;
@@ -14,12 +14,13 @@ use gluster_format::{Gfid, brick};
 
 use super::Volume;
 use super::attributes::SetAttributes;
-use super::entry_ops::{INTERNAL_FOP_KEY, LINK_MODE, gfid_xdata};
+use super::entry_ops::{LINK_MODE, gfid_xdata};
 use super::quota::LIMITS;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::inode::FILE;
+use crate::keys::internal_xdata;
 use crate::layout::LINK;
 use crate::replicate::{Loc, LookupResult, Replies, Transaction};
 use crate::subvolume::Subvolume;
@@ -77,16 +78,12 @@ impl<'a> SubvolumeInode<'a> {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies, Errno> {
         let replies = self.subvolume().call(members, &dht_caller(), payload, request).await;
-        if replies.succeeded() == members { Ok(replies) } else { Err(replies.error()) }
+        replies.require(members).map(|()| replies)
     }
 
     pub async fn transact(self, change: Transaction<'_>, request: Request<'_>) -> Result<Replies, Errno> {
         let replies = self.subvolume().transact(&dht_caller(), change, |_| request.clone()).await?;
-        if self.is_strict && replies.succeeded() != self.members() {
-            Err(replies.error())
-        } else {
-            Ok(replies)
-        }
+        if self.is_strict { replies.require(self.members()).map(|()| replies) } else { Ok(replies) }
     }
 
     async fn change_metadata(self, request: Request<'_>) -> Result<Replies, Errno> {
@@ -115,16 +112,13 @@ impl<'a> SubvolumeInode<'a> {
     /// Like [`Self::replicas`], for the connected bricks, which must be a quorum.
     pub async fn reachable_replicas(self, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
         let members = self.subvolume().snapshot_connections().still_connected();
-        if !self.subvolume().has_quorum(members) {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(self.subvolume().has_quorum(members), Errno::NOTCONN)?;
         self.replicas_on(members, patterns).await
     }
 
     async fn replicas_on(self, members: BrickSet, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
         let xdata: Dict<'_> = patterns.iter().map(|key| (key.as_bytes(), Value::Uint(0))).collect();
-        let request =
-            |_| Request::Lookup(Lookup { gfid: self.gfid, xdata: xdata.clone(), ..Lookup::default() });
+        let request = |_| Loc::Inode(self.gfid).request(xdata.clone());
         let answers = self.subvolume().call(members, &dht_caller(), &[], request).await;
         for errno in answers.errors() {
             optional::<()>(Err(errno))?;
@@ -148,7 +142,7 @@ impl<'a> SubvolumeInode<'a> {
         let current = self.lookup().await?.readable.metadata;
         let changes = SetAttributes { mode: Some(mode & 0o7777), ..SetAttributes::default() };
         let answer = self.set_on_each(changes).await?.into_best(current)?;
-        Ok(answer.decode::<Reply<'_, PrePost>>()?.0.body.pre)
+        Ok(answer.body::<PrePost>()?.pre)
     }
 
     pub async fn chmod(self, mode: u32) -> Result<(), Errno> {
@@ -181,7 +175,7 @@ impl<'a> SubvolumeInode<'a> {
         let member = BrickSet::one(member);
         let request = |_| Request::GetXattr(GetXattr { gfid: self.gfid, ..GetXattr::default() });
         let answer = self.call(member, &[], request).await?.into_best(member)?;
-        let mut xattrs = to_xattrs(&answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values);
+        let mut xattrs = to_xattrs(&answer.body::<Values<'_>>()?.values);
         xattrs.retain(|key, _| {
             !self.volume.metadata().is_internal_xattr(key)
                 || key == brick::MDATA.as_bytes()
@@ -286,7 +280,7 @@ impl<'a> SubvolumeInode<'a> {
             let one = BrickSet::one(member);
             let opened =
                 self.call(one, &[], |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() })).await?;
-            let fd = opened.into_best(one)?.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+            let fd = opened.into_best(one)?.body::<OpenedFd>()?.fd;
             let synced =
                 self.call(one, &[], |_| Request::FsyncDir(Fsync { gfid, fd, ..Fsync::default() })).await;
             self.subvolume().send(one, &dht_caller(), |_| {
@@ -296,10 +290,6 @@ impl<'a> SubvolumeInode<'a> {
         };
         futures_util::future::join_all(self.members().iter().map(&sync)).await
     }
-}
-
-pub(crate) fn internal_xdata() -> Dict<'static> {
-    Dict::from_iter([(INTERNAL_FOP_KEY.as_bytes(), Value::text("yes"))])
 }
 
 fn to_xattrs(values: &Dict<'_>) -> Xattrs {

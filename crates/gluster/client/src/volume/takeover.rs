@@ -7,9 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
-use gluster_format::fop::{
-    LockCommand, LockRange, Lookup, PrePost, Read, ReadReply, Rename, Reply, Request, Write,
-};
+use gluster_format::fop::{LockCommand, LockRange, PrePost, Read, ReadReply, Rename, Request, Write};
 use gluster_format::rpc::Caller;
 
 use super::entry_ops::is_directory;
@@ -93,8 +91,7 @@ impl Takeover<'_> {
         let request =
             |at: usize| Request::Write(Write { gfid, fd: fds[at], offset, size, flags, ..Write::default() });
         let caller = self.volume.with_timestamp(&Caller::default(), CTIME | MTIME);
-        let replies = subvolume.call(missed, &caller, bytes, request).await;
-        if replies.succeeded() == missed { Ok(true) } else { Err(replies.error()) }
+        subvolume.call(missed, &caller, bytes, request).await.require(missed).map(|()| true)
     }
 
     async fn has_appended(
@@ -204,15 +201,11 @@ async fn rename_on_laggards(
     let locks = names.map(|(directory, name)| Lock::Entry { domain: subvolume.name(), directory, name });
     let Some(held) = optional(subvolume.lock(locks.into()).await)? else { return Ok(()) };
     let gfids = async |entry: &HashedEntry<'_>| -> Vec<(usize, Gfid)> {
-        let request = |_| {
-            Request::Lookup(Lookup { parent: entry.parent, name: entry.name.into(), ..Lookup::default() })
-        };
+        let request = |_| Loc::Name(entry.parent, entry.name).request(Dict::default());
         let replies = subvolume.call(held.members, caller, &[], request).await;
         replies
             .successes()
-            .filter_map(|(at, answer)| {
-                Some((at, answer.decode::<Reply<'_, PrePost>>().ok()?.0.body.pre.gfid))
-            })
+            .filter_map(|(at, answer)| Some((at, answer.body::<PrePost>().ok()?.pre.gfid)))
             .collect()
     };
     let (old_copies, new_copies) = (gfids(old).await, gfids(new).await);
@@ -234,5 +227,5 @@ async fn rename_on_laggards(
     };
     let replies = subvolume.call(laggards, caller, &[], request).await;
     subvolume.unlock(held);
-    if replies.succeeded() == laggards { Ok(()) } else { Err(replies.error()) }
+    replies.require(laggards)
 }

@@ -4,7 +4,7 @@
 use gluster_format::brick::PROTECT_WRITES;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    Discard, FTruncate, Fallocate, Fsync, PrePost, Reply, Request, SetXattr, Truncate, Write, ZeroFill,
+    Discard, FTruncate, Fallocate, Fsync, PrePost, Request, SetXattr, Truncate, Write, ZeroFill,
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{CallTime, Caller};
@@ -182,7 +182,7 @@ impl FileWriter<'_> {
             let at = fds.subvolume;
             let request = |member: usize| request(at, fds[member]);
             let reply = self.subvolumes[at].write((inode, fds), caller, payload, holds_lock, request).await?;
-            Ok(reply.decode::<Reply<'_, PrePost>>()?.0.body)
+            Ok(reply.body::<PrePost>()?)
         };
         let change_all = async |at: usize| {
             let fds = self.volume.descriptors().fds_on(at, handle).await?;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures_util::future::{join, join_all};
 use gluster_format::brick::FENCED;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Attributes, GetXattr, RemoveXattr, Reply, Request, SetXattr, Stat, Values};
+use gluster_format::fop::{Attributes, GetXattr, RemoveXattr, Request, SetXattr, Stat, Values};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
@@ -95,7 +95,7 @@ impl Metadata<'_> {
             Ok((Some(self.read_xattrs(caller, inode, at, name).await?), None))
         };
         let answer = self.volume.migrations().follow(inode, ask).await?.ok_or(Errno::NODATA)?;
-        let values = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values;
+        let values = answer.body::<Values<'_>>()?.values;
         let visible = values.pairs.iter().filter(|(key, _)| !self.is_internal_xattr(key));
         Ok(visible.filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect())
     }
@@ -113,7 +113,7 @@ impl Metadata<'_> {
         {
             match answer {
                 Ok(answer) => {
-                    if let Some(name) = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values.text(key) {
+                    if let Some(name) = answer.body::<Values<'_>>()?.values.text(key) {
                         return Ok(vec![(key.to_vec(), name.to_vec())]);
                     }
                 }
@@ -159,7 +159,7 @@ impl Metadata<'_> {
             let request = |_| Request::Stat(Stat { gfid: inode.gfid, ..Stat::default() });
             let stat = self.subvolumes[at].read(inode, caller, TransactionType::Metadata, request);
             let (answer, stat) = join(read, stat).await;
-            (answer, stat?.decode::<Reply<'_, Attributes>>()?.0.body.attributes)
+            (answer, stat?.body::<Attributes>()?.attributes)
         };
         match answer {
             Err(Errno::NODATA) => Ok((None, Some(seen))),

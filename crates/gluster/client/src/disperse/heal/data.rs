@@ -20,6 +20,7 @@ use crate::disperse::resize::set_length;
 use crate::disperse::target::Target;
 use crate::disperse::transaction::Transaction;
 use crate::disperse::version::HEALING;
+use crate::errno::ensure;
 
 /// The bricks that a healer is rebuilding.
 struct Sinks<'a> {
@@ -90,9 +91,7 @@ impl Healer<'_> {
         heal_lock: &'a BrickLock,
     ) -> Result<Sinks<'a>, Errno> {
         transaction.require_readable().await?;
-        if !transaction.contents().undecided.is_empty() {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(transaction.contents().undecided.is_empty(), Errno::NOTCONN)?;
         let found = transaction.found();
         let bricks = found.present().difference(found.sources(DATA));
         // Another healer may have filled such a sink, and would go on to make the empty fragment good.

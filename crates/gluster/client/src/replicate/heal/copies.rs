@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Lookup, PrePost, Reply, Request};
+use gluster_format::fop::{PrePost, Reply};
 use gluster_format::iatt::Iatt;
 use gluster_format::{brick, quota};
 
@@ -118,13 +118,7 @@ impl Healer<'_> {
         place: Loc<'_>,
         xdata: Dict<'static>,
     ) -> Vec<Result<BrickCopy, Errno>> {
-        let request = |_| {
-            let xdata = xdata.clone();
-            Request::Lookup(match place {
-                Loc::Name(parent, name) => Lookup { parent, name: name.into(), xdata, ..Lookup::default() },
-                Loc::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
-            })
-        };
+        let request = |_| place.request(xdata.clone());
         let replies = self.set.call(self.set.all(), &self.set.healer_caller(), &[], request).await;
         replies.all.into_iter().map(|(_, reply)| self.decode_copy(&reply?)).collect()
     }

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::{ALL_KINDS, ANONYMOUS_INODE_DIR_PREFIX, Crawler, DIRTY_INDEX, ENTRY_CHANGES_INDEX, HealOutcome};
 use crate::Errno;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::heal_progress::CrawlStats;
 use crate::healer_client::{PENDING_INDEX, servers};
 use crate::inode::DIRECTORY;
@@ -87,9 +87,7 @@ impl Crawler<'_> {
         if self.set.replica_count() < 2 {
             return Ok(CrawlStats::default());
         }
-        if !self.healer.can_heal() {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(self.healer.can_heal(), Errno::NOTCONN)?;
         let blame = Box::pin(self.set.arbitration().counts(member)).await;
         if is_full {
             self.full_crawl(member).await?;

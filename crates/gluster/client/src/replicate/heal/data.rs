@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 
 use gluster_format::dict::Dict;
-use gluster_format::fop::{
-    ANONYMOUS_FD, Checksum, FTruncate, RChecksum, Read, ReadReply, Reply, Request, Write,
-};
+use gluster_format::fop::{ANONYMOUS_FD, Checksum, FTruncate, RChecksum, Read, ReadReply, Request, Write};
 
 use super::{BrickCopy, DataHeal, HealOutcome, blamed};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::ensure;
 use crate::inode::FILE;
 use crate::lock_ranges::METADATA_START;
 use crate::replicate::TransactionType;
@@ -50,12 +49,9 @@ struct CopyResult {
 }
 
 impl CopyResult {
-    const fn outcome(&self) -> Result<HealOutcome, Errno> {
-        if self.failed.is_empty() {
-            Ok(HealOutcome::Done { copied_bytes: self.bytes })
-        } else {
-            Err(Errno::NOTCONN)
-        }
+    fn outcome(&self) -> Result<HealOutcome, Errno> {
+        ensure(self.failed.is_empty(), Errno::NOTCONN)?;
+        Ok(HealOutcome::Done { copied_bytes: self.bytes })
     }
 }
 
@@ -107,7 +103,7 @@ impl DataHeal<'_> {
             let is_undisputed = |replica: &usize| {
                 !self.set.data_bricks().iter().any(|by| copies[by].blames(*replica, TransactionType::Data))
             };
-            let undisputed: BrickSet = forgiven.iter().filter(is_undisputed).collect();
+            let undisputed = forgiven.filter(is_undisputed);
             if forgiven.len() == 1 || is_interrupted {
                 sources = forgiven;
             } else if undisputed.len() == 1 {
@@ -147,9 +143,7 @@ impl DataHeal<'_> {
             return Ok(None);
         }
         let (gfid, offset) = (self.job.gfid, plan.size(source));
-        let resized =
-            plan.sinks.intersection(self.set.data_bricks()).iter().filter(|sink| plan.size(*sink) != offset);
-        let resized: BrickSet = resized.collect();
+        let resized = sinks.intersection(self.set.data_bricks()).filter(|sink| plan.size(*sink) != offset);
         // Blame a sink before resizing it, or it would look like a source if this heal were interrupted.
         // Blame no other sink: a client that reaches only that brick would blame the source in turn and cause
         // a split-brain.
@@ -159,7 +153,7 @@ impl DataHeal<'_> {
             |_| Request::FTruncate(FTruncate { gfid, fd: ANONYMOUS_FD, offset, ..FTruncate::default() });
         self.job.check_connections()?;
         let replies = self.set.call(resized, &self.set.healer_caller(), &[], request).await;
-        if replies.succeeded() == resized { Ok(Some(plan)) } else { Err(replies.error()) }
+        replies.require(resized).map(|()| Some(plan))
     }
 
     /// Heals a small file's data in a single copy operation, and its metadata too where possible. The caller
@@ -191,11 +185,9 @@ impl DataHeal<'_> {
         self.flush_sinks(plan, &mut copied).await;
         copied.outcome()?;
         for accuser in self.job.members.iter() {
-            let filled =
-                plan.short.iter().filter(|sink| plan.copies[accuser].blames(*sink, TransactionType::Data));
+            let filled = plan.short.filter(|sink| plan.copies[accuser].blames(*sink, TransactionType::Data));
             self.job.check_connections()?;
-            let (gfid, filled) = (self.job.gfid, filled.collect());
-            self.set.healer().add_blame(accuser, gfid, &[TransactionType::Data], -1, filled).await?;
+            self.set.healer().add_blame(accuser, self.job.gfid, &[TransactionType::Data], -1, filled).await?;
         }
         plan.copies = self.job.inspect().await?;
         Ok(())
@@ -256,7 +248,7 @@ impl DataHeal<'_> {
         let mut sinks =
             if length == 0 { BrickSet::NONE } else { plan.sinks.intersection(self.set.data_bricks()) };
         // The plan extended these sinks, so they have a hole at this offset.
-        let extended: BrickSet = sinks.iter().filter(|sink| offset >= plan.size(*sink)).collect();
+        let extended = sinks.filter(|sink| offset >= plan.size(*sink));
         // Even the `full` algorithm compares a sparse file, or it would fill the sinks' holes with zeros.
         if sinks != extended && (self.set.self_heal.options.compares_blocks || plan.is_source_sparse()) {
             let request =
@@ -264,10 +256,10 @@ impl DataHeal<'_> {
             let sums = self.set.call(sinks.with(plan.source), &self.set.healer_caller(), &[], request).await;
             let sum = |of: usize| {
                 let (_, answer) = sums.successes().find(|(member, _)| *member == of)?;
-                Some(answer.decode::<Reply<'_, Checksum<'_>>>().ok()?.0.body.strong.into_owned())
+                Some(answer.body::<Checksum<'_>>().ok()?.strong.into_owned())
             };
             let wanted = sum(plan.source);
-            sinks = sinks.iter().filter(|sink| wanted.is_none() || sum(*sink) != wanted).collect();
+            sinks = sinks.filter(|sink| wanted.is_none() || sum(*sink) != wanted);
         }
         if sinks.is_empty() {
             return Ok(CopyResult::default());

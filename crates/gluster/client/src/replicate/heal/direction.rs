@@ -58,7 +58,7 @@ impl PendingMatrix {
             accusers(*replica).difference(BrickSet::one(*replica).difference(self.unfilled)).is_empty()
         };
         let clean: BrickSet = all.clone().filter(is_clean).collect();
-        let forgiven: BrickSet = sane.iter().filter(|replica| are_too_few(accusers(*replica))).collect();
+        let forgiven = sane.filter(|replica| are_too_few(accusers(*replica)));
         sources = [clean, forgiven].into_iter().find(|some| !some.is_empty()).unwrap_or(sources);
         let is_last_resort = clean.is_empty() && forgiven.is_empty();
         let is_rival = |replica: &usize| match is_last_resort {

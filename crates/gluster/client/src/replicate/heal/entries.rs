@@ -6,7 +6,7 @@ use std::hash::BuildHasher;
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{ANONYMOUS_FD, Fsync, Lookup, Request};
+use gluster_format::fop::{ANONYMOUS_FD, Fsync, Request};
 use rustc_hash::FxBuildHasher;
 use uuid::Uuid;
 
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::inode::DIRECTORY;
 use crate::replicate::{Loc, Lock, TransactionType};
 
@@ -63,7 +63,7 @@ impl NameHeal<'_> {
         if !occupied.iter().all(is_blamed) || !self.set.has_quorum(self.set.all().difference(occupied)) {
             return Err(Errno::NOTEMPTY);
         }
-        if self.set.has_quorum(self.set.up().difference(occupied)) { Ok(()) } else { Err(Errno::NOTCONN) }
+        ensure(self.set.has_quorum(self.set.up().difference(occupied)), Errno::NOTCONN)
     }
 
     async fn heal_entries_locked(self, job: &HealJob<'_>) -> Result<HealOutcome, Errno> {
@@ -179,8 +179,7 @@ impl NameHeal<'_> {
     pub(super) async fn granular_index(self, member: usize, directory: Gfid) -> Result<Option<Gfid>, Errno> {
         let parent = self.set.brick(member).index_gfid(ENTRY_CHANGES_INDEX).await?;
         let name = Uuid::from_bytes(directory).to_string();
-        let request =
-            |_| Request::Lookup(Lookup { parent, name: name.as_bytes().into(), ..Lookup::default() });
+        let request = |_| Loc::Name(parent, name.as_bytes()).request(Dict::default());
         let one = BrickSet::one(member);
         match self.set.call(one, &self.set.healer_caller(), &[], request).await.into_best(one) {
             Ok(answer) => Ok(Some(self.healer.decode_copy(&answer)?.attributes.gfid)),

@@ -80,7 +80,7 @@ impl Crawler<'_> {
             self.set.brick(member).remove_internal_entry(index, name.as_bytes(), false).await;
         }
         replies[member].as_ref().ok()?;
-        let present = self.set.all().iter().filter(|replica| replies[*replica].is_ok()).collect();
+        let present = self.set.all().filter(|replica| replies[*replica].is_ok());
         let copies: Vec<BrickCopy> = replies.into_iter().map(Result::unwrap_or_default).collect();
         let counters = self.healer.needed_heals(&copies, present);
         let is_pending = counters.iter().any(|counter| !blamed(&copies, *counter).is_empty());

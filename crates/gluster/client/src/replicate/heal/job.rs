@@ -9,6 +9,7 @@ use super::direction::{Direction, PendingMatrix};
 use super::{BrickCopy, DataHeal, Healer, MetadataHeal, SET_TIMES, changelog_value};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::ensure;
 use crate::healer_client::Dentry;
 use crate::inode::{DIRECTORY, FILE};
 use crate::keys::DIRTY;
@@ -74,7 +75,7 @@ impl<'s> Healer<'s> {
     /// Starts a heal of `gfid` on the connected bricks. Fails with ENOTCONN if there are too few.
     pub(super) fn start_job(self, gfid: Gfid) -> Result<HealJob<'s>, Errno> {
         let connections = self.set.snapshot_connections().connections;
-        let members = self.set.all().iter().filter(|replica| connections[*replica].is_some()).collect();
+        let members = self.set.all().filter(|replica| connections[*replica].is_some());
         let job = HealJob {
             set: self.set,
             gfid,
@@ -127,11 +128,7 @@ impl<'s> Healer<'s> {
 impl HealJob<'_> {
     /// Fails with ENOTCONN if any brick has connected or disconnected since the job started.
     pub(super) fn check_connections(&self) -> Result<(), Errno> {
-        if self.set.snapshot_connections().connections == self.connections {
-            Ok(())
-        } else {
-            Err(Errno::NOTCONN)
-        }
+        ensure(self.set.snapshot_connections().connections == self.connections, Errno::NOTCONN)
     }
 
     /// An exclusive range lock in the writers' domain. Bricks treat the metadata range as separate, even from
@@ -142,8 +139,7 @@ impl HealJob<'_> {
 
     /// The lock that keeps other healers from healing a file's data.
     pub(super) fn healers_lock(&self) -> Lock<'_> {
-        let domain = &self.set.self_heal.domain;
-        Lock::Inode { domain, gfid: self.gfid, range: (0, 0), kind: LockKind::Write }
+        Lock::whole(&self.set.self_heal.domain, self.gfid)
     }
 
     /// The lock on one name in the directory, or on all if `name` is empty.
@@ -218,8 +214,7 @@ impl HealJob<'_> {
         sinks: BrickSet,
     ) -> Result<(), Errno> {
         for source in self.members.difference(sinks).iter() {
-            let unblamed: BrickSet =
-                sinks.iter().filter(|sink| !copies[source].blames(*sink, counter)).collect();
+            let unblamed = sinks.filter(|sink| !copies[source].blames(*sink, counter));
             if !unblamed.is_empty() {
                 self.check_connections()?;
                 self.set.healer().add_blame(source, self.gfid, &[counter], 1, unblamed).await?;
@@ -283,6 +278,6 @@ impl HealJob<'_> {
             Request::XattrOp(XattrOp { gfid: self.gfid, values, xdata: xdata.clone(), ..XattrOp::default() })
         };
         let replies = self.set.call(self.members, &self.set.healer_caller(), &[], request).await;
-        if replies.succeeded() == self.members { Ok(()) } else { Err(replies.error()) }
+        replies.require(self.members)
     }
 }

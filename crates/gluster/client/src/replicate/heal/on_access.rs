@@ -11,6 +11,7 @@ use uuid::Uuid;
 use super::{HealState, Healer, ResolveError, SplitBrainResolver};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::ensure;
 use crate::inode::{DIRECTORY, Inode, Readable, kind};
 use crate::replicate::{LookupResult, Replicate};
 
@@ -112,11 +113,7 @@ impl Healer<'_> {
     /// Fails with EIO if the inode was in split-brain at its last lookup and still is.
     pub async fn refuse_split_brain(self, inode: &Inode) -> Result<(), Errno> {
         let was_split = inode.readable(self.set.index).is_some_and(|known| known.is_split_brain());
-        if was_split && Box::pin(self.set.readable(inode)).await?.is_split_brain() {
-            Err(Errno::IO)
-        } else {
-            Ok(())
-        }
+        ensure(!(was_split && Box::pin(self.set.readable(inode)).await?.is_split_brain()), Errno::IO)
     }
 }
 

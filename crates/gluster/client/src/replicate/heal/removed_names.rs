@@ -6,7 +6,6 @@ use gluster_format::Gfid;
 use super::NameHeal;
 use super::sink_entries::Loser;
 use crate::Errno;
-use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::replicate::Loc;
 
@@ -16,8 +15,7 @@ impl NameHeal<'_> {
         let job = self.healer.start_job(directory)?;
         let lookups = self.healer.lookup_copies(Loc::Name(directory, name)).await;
         job.check_connections()?;
-        let lacks = |brick: &usize| matches!(lookups[*brick], Err(Errno::NOENT | Errno::STALE));
-        let lacking: BrickSet = job.members.iter().filter(lacks).collect();
+        let lacking = job.members.filter(|brick| matches!(lookups[*brick], Err(Errno::NOENT | Errno::STALE)));
         // Without overlapping quorums, one brick is no evidence against another.
         if self.set.has_quorum(lacking) && self.set.intersects_every_quorum(lacking) {
             for (brick, old) in lookups.iter().enumerate() {

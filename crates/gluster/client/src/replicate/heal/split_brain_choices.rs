@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use super::{Resolution, ResolveError, SplitBrainResolver};
 use crate::Errno;
+use crate::errno::ensure;
 use crate::inode::FILE;
 use crate::replicate::{Loc, TransactionType};
 
@@ -44,11 +45,8 @@ impl<'s> SplitBrainResolver<'s> {
     /// for its permission check before it passes on a request for `replica.split-brain-status`.
     pub async fn attributes(self, gfid: Gfid) -> Result<Iatt, Errno> {
         let found = self.set.lookups().lookup(&Caller::default(), Loc::Inode(gfid)).await?;
-        if found.readable.is_split_brain() && found.is_from_all {
-            Ok(found.attributes)
-        } else {
-            Err(Errno::IO)
-        }
+        ensure(found.readable.is_split_brain() && found.is_from_all, Errno::IO)?;
+        Ok(found.attributes)
     }
 
     /// The value of `replica.split-brain-choice`, unless it has expired.

@@ -12,7 +12,7 @@ use gluster_format::{Gfid, ROOT};
 
 use super::file::Candidate;
 use super::{Outcome, RebalancePlan, RebalanceProgress};
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::inode::Inode;
 use crate::layout::{Layout, MIGRATING, UNCOMMITTED, VOLUME_COMMIT};
 use crate::replicate::Loc;
@@ -146,9 +146,7 @@ impl Crawl<'_> {
                     }
                     found => found?,
                 };
-                if !directory.is_directory() {
-                    return Err(Errno::NOENT);
-                }
+                ensure(directory.is_directory(), Errno::NOENT)?;
                 Ok((self.visit(&directory).await?, directory))
             };
             let visited = optional(visit.await);

@@ -5,6 +5,7 @@ use gluster_format::brick::{MDATA, decode_mdata};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
+use crate::errno::ensure;
 use crate::layout::{HashRange, Layout, UNCOMMITTED};
 use crate::replicate::Loc;
 use crate::volume::Rebalancer;
@@ -92,11 +93,7 @@ impl Rebalancer<'_> {
             }
             Ok(())
         };
-        if replicate_from_mds(self.volume.inode_on(from, gfid), apply).await? {
-            Ok(())
-        } else {
-            Err(Errno::BUSY)
-        }
+        ensure(replicate_from_mds(self.volume.inode_on(from, gfid), apply).await?, Errno::BUSY)
     }
 
     /// Fixes one directory's layout outside a rebalance. Only root may ask for that.
@@ -105,12 +102,8 @@ impl Rebalancer<'_> {
         caller: &Caller<'_>,
         inode: &Inode,
     ) -> Result<(), Errno> {
-        if caller.uid != 0 {
-            return Err(Errno::PERM);
-        }
-        if !inode.is_directory() {
-            return Err(Errno::NOTDIR);
-        }
+        ensure(caller.uid == 0, Errno::PERM)?;
+        ensure(inode.is_directory(), Errno::NOTDIR)?;
         if self.volume.is_distributed() {
             // Without a commit hash, clients search all subvolumes for the files that are now misplaced.
             let read_s = self.volume.transport.now().0;

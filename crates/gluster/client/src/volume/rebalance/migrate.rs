@@ -12,7 +12,7 @@ use super::copy::{copy, is_equal};
 use super::open_file::OpenFile;
 use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
 use crate::Errno;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::inode::is_link;
 use crate::keys::{ONLY_CLOSED, ONLY_LINK_FILE};
 use crate::layout::LINK;
@@ -72,9 +72,7 @@ pub(super) async fn create_destination<'a>(
     names: &[Name],
 ) -> Result<SubvolumeInode<'a>, Errno> {
     let destination = SubvolumeInode { at: to, ..source };
-    if !destination.inspect().await?.iter().all(ReplicaState::is_link_file) {
-        return Err(Errno::EXIST);
-    }
+    ensure(destination.inspect().await?.iter().all(ReplicaState::is_link_file), Errno::EXIST)?;
     for (parent, name) in names {
         match optional(destination.subvolume().lookup(&dht_caller(), Loc::Name(*parent, name)).await)? {
             // Reuse the inode: a client may still have it open from an earlier attempt, and would mirror
@@ -190,11 +188,8 @@ impl<'a> Migration<'a> {
             return Err(Errno::BUSY);
         }
         source.set_link_to(destination.at).await?;
-        if RelativeState::of(source).await? == extent {
-            Ok(Iatt { size, ..before })
-        } else {
-            Err(Errno::BUSY)
-        }
+        ensure(RelativeState::of(source).await? == extent, Errno::BUSY)?;
+        Ok(Iatt { size, ..before })
     }
 
     /// Checks that a migration's destination is a complete copy of the source, and records this in the
@@ -330,9 +325,7 @@ pub(super) async fn remove_retired_source(
     }
     source.sync_names(names).await?;
     // A brick that has lost power before the flush may have the source again, and only the marks lead to it.
-    if connected.still_connected().len() != source.subvolume().member_count() {
-        return Err(Errno::NOTCONN);
-    }
+    ensure(connected.still_connected().len() == source.subvolume().member_count(), Errno::NOTCONN)?;
     optional(clear_marks(destination).await).map(drop)
 }
 

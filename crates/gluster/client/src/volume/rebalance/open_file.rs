@@ -4,13 +4,14 @@ use std::ops::Range;
 
 use gluster_format::fop::{
     ANONYMOUS_FD, FTruncate, Fsync, Lk, LockCommand, LockKind, LockRange, Open, OpenedFd, Read, ReadReply,
-    Release, Reply, Request, Seek, SeekOffset, Truncate, Write,
+    Release, Request, Seek, SeekOffset, Truncate, Write,
 };
 use gluster_format::lock_domain;
 use gluster_format::rpc::Caller;
 
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::ensure;
 use crate::lock_ranges::METADATA_START;
 use crate::open_flags::O_RDWR;
 use crate::replicate::{Lock, Transaction, TransactionType};
@@ -37,7 +38,7 @@ impl<'a> SubvolumeInode<'a> {
         let request = |_| Request::Open(Open { gfid: self.gfid, flags: O_RDWR, ..Open::default() });
         let replies = subvolume.call(self.members(), &dht_caller(), &[], request).await;
         for (member, answer) in replies.successes() {
-            open.fds[member] = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+            open.fds[member] = answer.body::<OpenedFd>()?.fd;
         }
         if replies.succeeded() == self.members() {
             return Ok(open);
@@ -52,7 +53,7 @@ impl<'a> SubvolumeInode<'a> {
         domain: &str,
         work: impl Future<Output = Result<T, Errno>>,
     ) -> Result<T, Errno> {
-        self.with_lock(self.whole_lock(domain), Box::pin(work)).await
+        self.with_lock(Lock::whole(domain, self.gfid), Box::pin(work)).await
     }
 
     async fn with_lock<T>(
@@ -94,12 +95,8 @@ impl<'a> SubvolumeInode<'a> {
         self.with_lock(metadata, Box::pin(work)).await
     }
 
-    const fn whole_lock(self, domain: &str) -> Lock<'_> {
-        Lock::Inode { domain, gfid: self.gfid, range: (0, 0), kind: LockKind::Write }
-    }
-
     pub(super) async fn truncate(self, size: u64) -> Result<(), Errno> {
-        let locks = vec![self.whole_lock(self.subvolume().name())];
+        let locks = vec![Lock::whole(self.subvolume().name(), self.gfid)];
         let change = Transaction {
             kind: TransactionType::Data,
             locks,
@@ -119,15 +116,13 @@ impl OpenFile<'_> {
     /// The bricks on which the descriptors are still valid.
     fn connected(&self) -> BrickSet {
         let now = self.file.subvolume().snapshot_connections().connections;
-        (0..now.len())
-            .filter(|at| now[*at] == self.connections[*at] && self.fds[*at] != ANONYMOUS_FD)
-            .collect()
+        self.file.members().filter(|at| now[*at] == self.connections[*at] && self.fds[*at] != ANONYMOUS_FD)
     }
 
     /// Fails if a brick has disconnected since the file was opened, because that loses locks and may lose
     /// unflushed writes.
     pub fn check_connections(&self) -> Result<(), Errno> {
-        if self.connected() == self.file.members() { Ok(()) } else { Err(Errno::NOTCONN) }
+        ensure(self.connected() == self.file.members(), Errno::NOTCONN)
     }
 
     /// Whether unflushed writes may have been lost although the file is still open. A disperse set stays connected
@@ -181,11 +176,11 @@ impl OpenFile<'_> {
         };
         let replies = self.file.subvolume().call(self.connected(), &caller, &[], request).await;
         for (_, answer) in replies.successes().filter(|_| command == LockCommand::Get) {
-            if answer.decode::<Reply<'_, LockRange<'_>>>()?.0.body.kind != LockKind::Unlock as u32 {
+            if answer.body::<LockRange<'_>>()?.kind != LockKind::Unlock as u32 {
                 return Err(Errno::AGAIN);
             }
         }
-        if replies.succeeded() == self.file.members() { Ok(()) } else { Err(replies.error()) }
+        replies.require(self.file.members())
     }
 
     /// Reads a block from each of `members`. Fails with EBUSY if the file has been truncated.
@@ -211,9 +206,7 @@ impl OpenFile<'_> {
     pub(super) async fn seek_data(&self, member: BrickSet, offset: u64) -> Result<u64, Errno> {
         let request = |fd| Request::Seek(Seek { gfid: self.file.gfid, fd, offset, ..Seek::default() });
         match self.call(member, &[], request).await {
-            Ok(replies) => {
-                Ok(replies.into_best(member)?.decode::<Reply<'_, SeekOffset>>()?.0.body.offset.max(offset))
-            }
+            Ok(replies) => Ok(replies.into_best(member)?.body::<SeekOffset>()?.offset.max(offset)),
             Err(Errno::NXIO) => Ok(u64::MAX),
             // Fall back to reading the hole, which is slower but reports real errors.
             Err(_) => Ok(offset),

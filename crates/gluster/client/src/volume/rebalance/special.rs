@@ -2,13 +2,13 @@
 //! inode is recreated with its gfid and then removed from the source. An interrupted migration leaves two
 //! equal inodes, and is simply repeated.
 
-use gluster_format::fop::{Link, MkNod, ReadLink, Reply, Request, SymLink, Target};
+use gluster_format::fop::{Link, MkNod, ReadLink, Request, SymLink, Target};
 use gluster_format::iatt::Iatt;
 
 use super::record::Name;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::inode::{SYMBOLIC_LINK, kind};
 use crate::keys::ONLY_LINK_FILE;
 use crate::replicate::Loc;
@@ -44,9 +44,7 @@ pub(super) async fn migrate(source: SubvolumeInode<'_>, to: usize, names: &[Name
     for (parent, name) in names {
         // If the source has lost a name, an application removed it, so remove it from the destination.
         let loser = if source.has_name(*parent, name).await? { source } else { destination };
-        if source.volume.transport.epoch() != epoch {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(source.volume.transport.epoch() == epoch, Errno::NOTCONN)?;
         loser.unlink(*parent, name, &[]).await?;
     }
     source.sync_names(names).await
@@ -99,5 +97,5 @@ async fn read_target(file: SubvolumeInode<'_>, attributes: &Iatt) -> Result<Vec<
     }
     let request = |_| Request::ReadLink(ReadLink { gfid: file.gfid, size: 4096, ..ReadLink::default() });
     let answer = file.call(file.members(), &[], request).await?.into_best(BrickSet::NONE)?;
-    Ok(answer.decode::<Reply<'_, Target<'_>>>()?.0.body.path.into_owned())
+    Ok(answer.body::<Target<'_>>()?.path.into_owned())
 }

@@ -4,13 +4,11 @@
 //! it dies in between, replicas disagree on which copy is the file, and recovery could not tell which copy
 //! has the newer xattrs. A client therefore finishes the switch first.
 
-use gluster_format::rpc::Caller;
-
 use super::record::{MigrationRecord, RECORD};
 use crate::Errno;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::inode::Inode;
-use crate::replicate::{HeldLocks, Loc, LookupResult};
+use crate::replicate::{HeldLocks, LookupResult};
 use crate::volume::Migrations;
 
 /// How often one client operation tries to finish an abandoned migration of its file. If the file is still
@@ -79,7 +77,7 @@ impl<'v> Migrations<'v> {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(errno) => return Err(errno),
         }
-        optional(self.volume.resolver().search(&Caller::default(), Loc::Inode(inode.gfid)).await)?;
-        if inode.subvolume() == at { Ok(()) } else { Err(Errno::STALE) }
+        optional(self.volume.resolver().find_file(inode.gfid).await)?;
+        ensure(inode.subvolume() == at, Errno::STALE)
     }
 }
