@@ -39,12 +39,11 @@ impl ConnectionSnapshot {
     }
 
     pub fn is_still_connected(&self, replica: usize) -> bool {
-        self.connections[replica].is_some()
-            && self.connections[replica]
-                == match &self.members {
-                    Members::Bricks(transport, bricks) => transport.connection(bricks[replica]),
-                    Members::Set(connection) => connection(),
-                }
+        let current = || match &self.members {
+            Members::Bricks(transport, bricks) => transport.connection(bricks[replica]),
+            Members::Set(connection) => connection(),
+        };
+        self.connections[replica].is_some() && self.connections[replica] == current()
     }
 
     pub fn still_connected(&self) -> BrickSet {

@@ -166,8 +166,7 @@ impl Deferral {
         if let Some((errno, handle)) = outcome.err().zip(handle) {
             handle.writer.fail(header.gfid, errno);
         }
-        let (kind, gfid, pinned): (Kind, Gfid, Vec<Gfid>) =
-            (header.kind, header.gfid, pinned_by(&header).collect());
+        let (kind, gfid, pinned) = (header.kind, header.gfid, Vec::from_iter(pinned_by(&header)));
         self.state().views.note_completed(&header, outcome.is_ok());
         // A successor must not repeat the operation once a lease has been returned.
         self.retire(record, outcome);

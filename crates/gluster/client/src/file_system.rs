@@ -44,10 +44,8 @@ impl FileSystem {
     /// Puts the layers that `graph` has above DHT on top of `volume`, which was built from the same graph.
     pub fn new(graph: &Graph, volume: Arc<Volume>, resources: &Resources) -> Self {
         let spawner = &resources.spawner;
-        let sharding = graph
-            .shard
-            .clone()
-            .map(|options| Arc::new(Sharding::new(Arc::clone(&volume), options, spawner.clone())));
+        let shard = |options| Arc::new(Sharding::new(Arc::clone(&volume), options, spawner.clone()));
+        let sharding = graph.shard.clone().map(shard);
         volume.healer().enable_background_heals();
         // A delegation covers one copy of one inode, which neither shards nor fragments are.
         let writes_behind = graph.writes_behind && !graph.is_sharded() && !graph.is_dispersed();
@@ -69,10 +67,6 @@ impl FileSystem {
     async fn file<'a>(&'a self, target: DataTarget<'a>) -> Result<Option<ShardedFile<'a>>, Errno> {
         let Some(sharding) = &self.sharding else { return Ok(None) };
         sharding.file(target).await
-    }
-
-    async fn open_file<'a>(&'a self, handle: &'a Handle) -> Result<Option<ShardedFile<'a>>, Errno> {
-        self.file((&handle.inode, Some(handle))).await
     }
 
     async fn intact<'a>(&'a self, inode: &'a Arc<Inode>) -> Result<Option<ShardedFile<'a>>, Errno> {
@@ -203,9 +197,9 @@ impl FileSystem {
         {
             return Ok(read);
         }
-        match self.open_file(handle).await? {
+        match self.file(handle.target()).await? {
             Some(file) => Box::pin(file.read(caller, offset, size)).await,
-            None => self.volume.reader().read(caller, (&handle.inode, Some(handle)), offset, size).await,
+            None => self.volume.reader().read(caller, handle.target(), offset, size).await,
         }
     }
 
@@ -218,11 +212,9 @@ impl FileSystem {
         finds_hole: bool,
     ) -> Result<u64, Errno> {
         self.gate.drain(handle.inode.gfid).await;
-        match self.open_file(handle).await? {
+        match self.file(handle.target()).await? {
             Some(file) => Box::pin(file.seek(caller, offset, finds_hole)).await,
-            None => {
-                self.volume.reader().seek(caller, (&handle.inode, Some(handle)), offset, finds_hole).await
-            }
+            None => self.volume.reader().seek(caller, handle.target(), offset, finds_hole).await,
         }
     }
 

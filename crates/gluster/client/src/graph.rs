@@ -170,8 +170,7 @@ impl Graph {
             top = top.children()?[0].effective()?;
         }
         if DISTRIBUTING.contains(&&*top.volume.kind) || top.is_pass_through() {
-            graph.hash =
-                Arc::new(NameHash::new(top.volume).map_err(|invalid| Unsupported::Option(invalid.option))?);
+            graph.hash = Arc::new(NameHash::new(top.volume).map_err(Unsupported::Option)?);
             graph.distribute = top.volume.clone();
             top.children()?.into_iter().try_for_each(|subvolume| graph.add(subvolume))?;
         } else {
@@ -271,10 +270,8 @@ mod tests {
     /// Builds a graph from translators given as `NAME TYPE REST`, on top of the bricks `a` and `b`.
     fn read(translators: &[&str]) -> Result<Graph, Unsupported> {
         let all = ["a protocol/client", "b protocol/client"].iter().chain(translators);
-        Graph::read(
-            &all.map(|line| format!("volume {} end-volume\n", line.replacen(' ', " type ", 1)))
-                .collect::<String>(),
-        )
+        let text = all.map(|line| format!("volume {} end-volume\n", line.replacen(' ', " type ", 1)));
+        Graph::read(&text.collect::<String>())
     }
 
     #[test]
@@ -344,10 +341,8 @@ mod tests {
         assert!(read(&["c protocol/client", &set(1)]).unwrap().is_dispersed());
         assert_eq!(read(&["c protocol/client", &set(2)]).unwrap_err(), Unsupported::Option("redundancy"));
         let mixed = read(&["c protocol/client", &set(1), "dht cluster/distribute subvolumes a ec"]);
-        assert_eq!(
-            mixed.unwrap_err(),
-            Unsupported::Kind { kind: "cluster/disperse".into(), name: "ec".into() }
-        );
+        let unsupported = Unsupported::Kind { kind: "cluster/disperse".into(), name: "ec".into() };
+        assert_eq!(mixed.unwrap_err(), unsupported);
     }
 
     #[test]

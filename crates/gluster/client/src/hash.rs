@@ -17,25 +17,15 @@ pub(crate) struct NameHash {
     replaces_default: bool,
 }
 
-/// A volume option's regular expression is invalid or uses back-references.
-#[derive(Debug)]
-pub(crate) struct InvalidPattern {
-    pub option: &'static str,
-}
-
 impl NameHash {
-    /// Compiles the patterns in the options of `cluster/distribute`.
-    pub fn new(options: &Volume) -> Result<Self, InvalidPattern> {
+    /// Compiles the patterns in the options of `cluster/distribute`. Fails with the name of an option whose pattern is
+    /// invalid or uses back-references.
+    pub fn new(options: &Volume) -> Result<Self, &'static str> {
         const RSYNC: &str = "rsync-hash-regex";
         let compile = |key| {
             let pattern = options.get(key).filter(|pattern| *pattern != "none")?;
-            Some(
-                RegexBuilder::new(pattern)
-                    .unicode(false)
-                    .dot_matches_new_line(true)
-                    .build()
-                    .map_err(|_| InvalidPattern { option: key }),
-            )
+            let compiled = RegexBuilder::new(pattern).unicode(false).dot_matches_new_line(true).build();
+            Some(compiled.map_err(|_| key))
         };
         let patterns =
             ["extra-hash-regex", RSYNC].into_iter().filter_map(compile).collect::<Result<_, _>>()?;

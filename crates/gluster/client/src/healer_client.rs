@@ -94,12 +94,8 @@ impl<E: Endpoint> HealerClient<E> {
     }
 
     async fn xattr(&self, gfid: Gfid, key: &str) -> Result<Vec<u8>, Errno> {
-        let request = GetXattr {
-            gfid,
-            name_bytes: key.len() as u32,
-            name: key.as_bytes().into(),
-            ..GetXattr::default()
-        };
+        let (name_bytes, name) = (key.len() as u32, key.as_bytes().into());
+        let request = GetXattr { gfid, name_bytes, name, ..GetXattr::default() };
         let answer = self.call(Request::GetXattr(request)).await?;
         let values = answer.body::<Values<'_>>()?.values;
         values.get(key).and_then(Value::as_bytes).map(<[u8]>::to_vec).ok_or(Errno::IO)

@@ -264,14 +264,8 @@ impl InodeTable {
             all.retain(|_, inode| inode.strong_count() > 0);
         }
         let ctx = Mutex::new(InodeCtx { subvolume, ..InodeCtx::default() });
-        let inode = Arc::new(Inode {
-            gfid,
-            kind: kind(mode),
-            ctx,
-            is_unlinked: AtomicBool::new(false),
-            handles: Mutex::default(),
-            shard: OnceLock::new(),
-        });
+        let (is_unlinked, handles, shard) = Default::default();
+        let inode = Arc::new(Inode { gfid, kind: kind(mode), ctx, is_unlinked, handles, shard });
         all.insert(gfid, Arc::downgrade(&inode));
         inode
     }

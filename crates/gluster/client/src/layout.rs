@@ -40,13 +40,8 @@ pub(crate) struct HashRange {
 impl HashRange {
     /// Encodes the value of the layout xattr: four big-endian words.
     pub fn encode(self) -> [u8; 16] {
-        let mut bytes = [0; 16];
-        for (to, word) in
-            bytes.as_chunks_mut().0.iter_mut().zip([self.commit, self.kind, self.start, self.stop])
-        {
-            *to = word.to_be_bytes();
-        }
-        bytes
+        let words = [self.commit, self.kind, self.start, self.stop].map(u32::to_be_bytes);
+        std::array::from_fn(|at| words[at / 4][at % 4])
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Self> {
@@ -140,9 +135,8 @@ impl Layout {
     /// The layout's commit hash, if all ranges carry the same valid one.
     pub fn commit(&self) -> Option<u32> {
         let mut commits = self.ranges.iter().flatten().map(|part| part.commit);
-        commits
-            .next()
-            .filter(|first| ![UNCOMMITTED, MIGRATING].contains(first) && commits.all(|other| other == *first))
+        let first = commits.next().filter(|first| ![UNCOMMITTED, MIGRATING].contains(first))?;
+        commits.all(|other| other == first).then_some(first)
     }
 
     pub fn is_migrating(&self) -> bool {
@@ -172,13 +166,8 @@ impl Layout {
 
     /// Whether the ranges cover the hash space with no holes or overlaps.
     pub fn is_complete(&self) -> bool {
-        let mut ranges: Vec<_> = self
-            .ranges
-            .iter()
-            .flatten()
-            .filter(|part| part.has_range())
-            .map(|part| (part.start, part.stop))
-            .collect();
+        let used = self.ranges.iter().flatten().filter(|part| part.has_range());
+        let mut ranges: Vec<_> = used.map(|part| (part.start, part.stop)).collect();
         ranges.sort_unstable();
         let follows = |pair: &[(u32, u32)]| pair[0].1.checked_add(1) == Some(pair[1].0);
         ranges.first().is_some_and(|first| first.0 == 0)

@@ -339,10 +339,8 @@ impl Session {
 
     /// Whether all names in such a directory are known, and satisfy `accept`.
     pub(crate) fn has_only_names(&self, directory: &Gfid, accept: &dyn Fn(&[u8]) -> bool) -> bool {
-        self.cache
-            .names(directory)
-            .and_then(|names| names.all())
-            .is_some_and(|mut all| all.all(|(name, _)| accept(name)))
+        let all = self.cache.names(directory).and_then(|names| names.all());
+        all.is_some_and(|mut all| all.all(|(name, _)| accept(name)))
     }
 
     pub(crate) fn cached_facts(&mut self, gfid: &Gfid) -> Option<Facts<'_>> {

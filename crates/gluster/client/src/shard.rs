@@ -44,15 +44,8 @@ pub(crate) struct Sharding {
 
 impl Sharding {
     pub fn new(volume: Arc<Volume>, options: ShardOptions, spawner: Spawner) -> Self {
-        let cache = shards::ShardCache::new(options.cached_max);
-        Self {
-            volume,
-            options,
-            spawner,
-            cache: cache.into(),
-            deleter: Mutex::default(),
-            quota: Mutex::default(),
-        }
+        let cache = shards::ShardCache::new(options.cached_max).into();
+        Self { volume, options, spawner, cache, deleter: Mutex::default(), quota: Mutex::default() }
     }
 
     pub fn state(&self) -> TranslatorState {

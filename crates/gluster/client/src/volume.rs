@@ -244,11 +244,8 @@ impl Volume {
         if gfid == ROOT && names.is_empty() {
             return b"/".to_vec();
         }
-        names.push(if gfid == ROOT {
-            Vec::new()
-        } else {
-            format!("<gfid:{}>", Uuid::from_bytes(gfid)).into()
-        });
+        let top = if gfid == ROOT { String::new() } else { format!("<gfid:{}>", Uuid::from_bytes(gfid)) };
+        names.push(top.into());
         names.reverse();
         names.join(&b'/')
     }
@@ -322,11 +319,8 @@ impl Volume {
 
     /// The inode of a listed entry, unless that needs a lookup.
     pub fn inode_of_entry(&self, named: &DirEntry) -> Option<Arc<Inode>> {
-        Some(self.inodes.get_or_insert(
-            named.attributes.gfid,
-            named.attributes.mode,
-            named.trusted_subvolume()?,
-        ))
+        let Iatt { gfid, mode, .. } = named.attributes;
+        Some(self.inodes.get_or_insert(gfid, mode, named.trusted_subvolume()?))
     }
 
     /// Splits `NAME@VOLUME-dht:SUBVOLUME`, with which an application creates `NAME` on that subvolume.
@@ -396,29 +390,18 @@ impl Volume {
     }
 
     pub(crate) fn space(&self) -> Space<'_> {
-        Space {
-            subvolumes: &self.subvolumes,
-            transport: &*self.transport,
-            options: &self.options,
-            usage: &self.usage,
-        }
+        let Self { subvolumes, transport, options, usage, .. } = self;
+        Space { subvolumes, transport: &**transport, options, usage }
     }
 
     pub fn delegations(&self) -> WriteDelegations<'_> {
-        WriteDelegations {
-            subvolumes: &self.subvolumes,
-            transport: &*self.transport,
-            health: self.health(),
-            lasting_outage: &self.lasting_outage,
-        }
+        let Self { subvolumes, transport, lasting_outage, .. } = self;
+        WriteDelegations { subvolumes, transport: &**transport, health: self.health(), lasting_outage }
     }
 
     pub fn health(&self) -> Health<'_> {
-        Health {
-            subvolumes: &self.subvolumes,
-            is_decommissioned: &self.options.is_decommissioned,
-            transport: &*self.transport,
-        }
+        let Self { subvolumes, transport, options, .. } = self;
+        Health { subvolumes, is_decommissioned: &options.is_decommissioned, transport: &**transport }
     }
 }
 

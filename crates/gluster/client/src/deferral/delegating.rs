@@ -39,10 +39,8 @@ impl Deferral {
             }
             state.views.forget(&directory);
         }
-        self.volume
-            .replica_sets()
-            .all(|set| set.delegations().may_request_delegation(&directory))
-            .then_some(())?;
+        let may_request = |set: &Arc<Replicate>| set.delegations().may_request_delegation(&directory);
+        self.volume.replica_sets().all(may_request).then_some(())?;
         let started = Box::pin(self.start_view(directory)).await;
         if let Err(errno) = started {
             self.state().refusals.put(if errno == Errno::OPNOTSUPP { ALL } else { directory }, now_s);
@@ -54,10 +52,8 @@ impl Deferral {
     /// May succeed without a view, if another operation has interfered.
     async fn start_view(&self, gfid: Gfid) -> Result<(), Errno> {
         let sets = || self.volume.replica_sets();
-        join_all(sets().map(|set| set.delegations().request_delegation(gfid)))
-            .await
-            .into_iter()
-            .collect::<Result<(), Errno>>()?;
+        let granted = join_all(sets().map(|set| set.delegations().request_delegation(gfid))).await;
+        granted.into_iter().collect::<Result<(), Errno>>()?;
         let since = LogicalTime::now();
         let (inode, attributes) = self.volume.deferred().settled_directory(gfid).await?;
         let is_current = |set: &Arc<Replicate>| {

@@ -149,9 +149,8 @@ impl Log {
 
     fn check(&self) {
         for it in self.operations.values().filter(|_| cfg!(debug_assertions)) {
-            assert!(
-                it.sequence < self.next_sequence && it.predecessors.iter().all(|other| *other < it.sequence)
-            );
+            let follows_predecessors = it.predecessors.iter().all(|other| *other < it.sequence);
+            assert!(it.sequence < self.next_sequence && follows_predecessors);
             assert!(
                 it.record.is_some() || it.trigger.is_none(),
                 "an operation has started before it was due"
@@ -165,10 +164,8 @@ impl Log {
 
     /// The record to which a change of the inode can be added.
     pub fn amendable(&mut self, gfid: &Gfid) -> Option<&mut Record> {
-        self.latest(gfid)
-            .filter(|it| it.gfid == *gfid && matches!(it.kind, Kind::Create | Kind::SetAttr))?
-            .record
-            .as_mut()
+        let latest = self.latest(gfid).filter(|it| it.gfid == *gfid)?;
+        latest.record.as_mut().filter(|_| matches!(latest.kind, Kind::Create | Kind::SetAttr))
     }
 
     pub fn note_closed(&mut self, file: &Gfid) {

@@ -77,17 +77,8 @@ impl Deferral {
         gfid: Gfid,
         (parent, name): (Gfid, &'n [u8]),
     ) -> Header<'n> {
-        let time = self.time(caller);
-        Header {
-            gfid,
-            kind,
-            parent,
-            name: name.into(),
-            time,
-            uid: caller.uid,
-            gid: caller.gid,
-            ..Header::default()
-        }
+        let (time, &Caller { uid, gid, .. }) = (self.time(caller), caller);
+        Header { gfid, kind, parent, name: name.into(), time, uid, gid, ..Header::default() }
     }
 
     /// The parent's layout, and the subvolume to which it hashes a name.
@@ -106,6 +97,7 @@ impl Deferral {
     ) -> Option<(Record, Iatt)> {
         let expected = matches!(header.kind, Kind::Unlink | Kind::RmDir).then_some(header.gfid);
         let parent = state.views.get(&header.parent)?;
+        let mut sets = self.volume.replica_sets();
         let is_certain = state.views.resolve(&header.parent, &header.name) == Some(expected)
             && parent.layout() == Some(layout)
             && is_permitted(header, parent.attributes())
@@ -113,10 +105,7 @@ impl Deferral {
             && self.admission.may_defer(&header.parent)
             && self.admission.may_defer(&header.gfid)
             && (expected.is_some()
-                || self
-                    .volume
-                    .replica_sets()
-                    .all(|set| set.delegations().may_request_delegation(&header.parent)));
+                || sets.all(|set| set.delegations().may_request_delegation(&header.parent)));
         let directory = is_certain.then(|| parent.attributes().clone())?;
         header.sequence = state.log.next_sequence();
         let group = (header.kind == Kind::Create && directory.mode & SET_GID != 0)
@@ -205,11 +194,9 @@ impl Deferral {
         self.delegate(gfid).await?;
         let (layout, hashed) = self.place(&parent, name)?;
         let state = &mut self.state();
+        state.views.is_empty_directory(&gfid).then_some(())?;
         let mut header = Header {
-            targets: state
-                .views
-                .is_empty_directory(&gfid)
-                .then(|| self.volume.deferred().directory_targets(hashed, None))?,
+            targets: self.volume.deferred().directory_targets(hashed, None),
             ..self.header(caller, Kind::RmDir, gfid, (parent, name))
         };
         let (record, _) = self.record_entry(state, &mut header, &layout)?;
@@ -233,10 +220,8 @@ impl Deferral {
             return None;
         }
         let state: &mut State = &mut self.state();
-        let view = state
-            .views
-            .valid(&gfid)
-            .filter(|it| changes.is_permitted(caller, it.attributes()) && self.admission.may_defer(&gfid))?;
+        let view = state.views.valid(&gfid)?;
+        (changes.is_permitted(caller, view.attributes()) && self.admission.may_defer(&gfid)).then_some(())?;
         let added: Amendment<'_> = amendment(self.time(caller), changes, &[]);
         if !state.log.amendable(&gfid).is_some_and(|record| record.amend(&added)) {
             let header = Header {
@@ -279,11 +264,8 @@ mod tests {
             (Kind::Unlink, 9, 9, 0o1777, false),
         ] {
             let directory = Iatt { uid: 5, gid: 6, mode, ..Iatt::default() };
-            assert_eq!(
-                is_permitted(&Header { kind, uid, gid, ..Header::default() }, &directory),
-                expected,
-                "{mode:o}"
-            );
+            let header = Header { kind, uid, gid, ..Header::default() };
+            assert_eq!(is_permitted(&header, &directory), expected, "{mode:o}");
         }
     }
 }

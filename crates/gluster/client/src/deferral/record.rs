@@ -20,15 +20,8 @@ pub(crate) fn pinned_by(header: &Header<'_>) -> impl Iterator<Item = Gfid> + use
 pub(super) fn amendment<'a>(time: Timestamp, changes: &SetAttributes, data: &'a [u8]) -> Amendment<'a> {
     let [atime, mtime] =
         [changes.atime, changes.mtime].map(|time| time.map(|(s, nsec)| Timestamp { s, nsec }));
-    Amendment {
-        time,
-        mode: changes.mode,
-        uid: changes.uid,
-        gid: changes.gid,
-        atime,
-        mtime,
-        data: data.into(),
-    }
+    let SetAttributes { mode, uid, gid, .. } = *changes;
+    Amendment { time, mode, uid, gid, atime, mtime, data: data.into() }
 }
 
 pub(crate) struct Record(Box<dyn Buffer>);

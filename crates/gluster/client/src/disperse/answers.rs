@@ -99,6 +99,12 @@ impl Answers {
         Some(self.succeeded()).filter(|bricks| bricks.len() >= needed).ok_or_else(|| self.error(needed))
     }
 
+    /// The answer of the first brick that succeeded, if at least `needed` have.
+    pub fn take_success(self, needed: usize) -> Result<RawReply, Errno> {
+        let succeeded = self.require(needed)?;
+        self.take(succeeded)
+    }
+
     /// Groups the bricks that replied by their error or by the `key` of their reply.
     pub fn vote<'a, K: PartialEq>(
         &'a self,
@@ -110,10 +116,8 @@ impl Answers {
 
     /// The answer of the first of `bricks`.
     pub fn take(self, bricks: BrickSet) -> Result<RawReply, Errno> {
-        self.0
-            .into_iter()
-            .find(|(brick, _)| bricks.contains(*brick))
-            .map_or(Err(Errno::NOTCONN), |(_, it)| it)
+        let first = self.0.into_iter().find(|(brick, _)| bricks.contains(*brick));
+        first.ok_or(Errno::NOTCONN)?.1
     }
 }
 

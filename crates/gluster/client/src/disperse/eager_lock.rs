@@ -100,9 +100,8 @@ impl EagerLock {
             self.end_soon();
         }
         if !timeout.is_zero() {
-            self.set
-                .transport
-                .spawn(Box::pin(Arc::clone(self).watch(Arc::downgrade(transaction), timeout / 2)));
+            let watch = Arc::clone(self).watch(Arc::downgrade(transaction), timeout / 2);
+            self.set.transport.spawn(Box::pin(watch));
         }
     }
 

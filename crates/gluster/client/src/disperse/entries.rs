@@ -147,9 +147,8 @@ impl EntryOps<'_> {
         let described = self.set.lookups().stat(&Caller::default(), attributes.gfid, &Dict::ABSENT).await;
         // The name exists whatever has happened to the file since.
         let rounded = attributes.size.saturating_mul(self.set.data_bricks() as u64);
-        self.set
-            .lookups()
-            .present(&reply, described.and_then(|it| attributes_in(&it)).map_or(rounded, |it| it.size))
+        let size = described.and_then(|it| attributes_in(&it)).map_or(rounded, |it| it.size);
+        self.set.lookups().present(&reply, size)
     }
 
     /// MKNOD, MKDIR, SYMLINK, LINK, RENAME, UNLINK and RMDIR.
@@ -202,18 +201,15 @@ impl EntryOps<'_> {
         let connection = self.set.connection();
         let mut request = Create { flags: brick_flags(create.flags), ..create.clone() };
         self.set.add_initial_state(&mut request.xdata, true, [0; 2]);
-        let Outcome { answers, agreed, connected } = self
-            .change_names(caller, &[(create.parent, &create.name)], None, &Request::Create(request), gfid_in)
-            .await?;
+        let (names, request) = ([(create.parent, &*create.name)], Request::Create(request));
+        let Outcome { answers, agreed, connected } =
+            self.change_names(caller, &names, None, &request, gfid_in).await?;
         let mut opened: Vec<(usize, Reply<'_, Created>)> = answers.decoded();
         // The descriptors of the bricks that disagree are closed at once.
-        for (brick, reply) in opened.extract_if(.., |(brick, _)| !agreed.is_ok_and(|it| it.contains(*brick)))
-        {
-            drop(self.set.descriptors().new_file(
-                (reply.body.attributes.gfid, 0),
-                &connected,
-                [(brick, reply.body.fd as i64)],
-            ));
+        let is_agreed = |brick: usize| agreed.is_ok_and(|it| it.contains(brick));
+        for (brick, Reply { body, .. }) in opened.extract_if(.., |(brick, _)| !is_agreed(*brick)) {
+            let fds = [(brick, body.fd as i64)];
+            drop(self.set.descriptors().new_file((body.attributes.gfid, 0), &connected, fds));
         }
         let Some((_, mut reply)) = opened.first().cloned() else { return answers.take(agreed?) };
         let gfid = reply.body.attributes.gfid;

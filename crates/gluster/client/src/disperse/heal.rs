@@ -20,7 +20,6 @@ use super::claims::{ATTRIBUTES, EVERYTHING};
 use super::eager_lock::{Access, Joined};
 use super::fragment::{self, CONFIG, DATA, DIRTY, METADATA, SIZE, VERSION, counters};
 use super::health::Health;
-use super::journal::JOURNAL;
 use super::sink_entries::is_parked;
 use super::target::Target;
 use super::transaction::{Transaction, flush_version, flushed};
@@ -255,9 +254,7 @@ impl Healer<'_> {
             let outdated = found.version().map(|current| version::outdated(current, brick));
             transaction.set_counters(brick, VERSION, &outdated).await?;
             transaction.set_counters(brick, DIRTY, &[0; 2]).await?;
-            transaction
-                .heal_brick(brick, |target, number| target.remove_xattr(number, JOURNAL.as_bytes()))
-                .await?;
+            transaction.heal_brick(brick, |target, number| target.set_journal(number, None)).await?;
             if fragment.is_file() {
                 transaction.set_counters(brick, SIZE, &[0]).await?;
                 let config = fragment::config(self.set.code(), self.set.numbers.len());
@@ -289,12 +286,9 @@ impl Healer<'_> {
         for (sink, (own, _)) in transaction.metadata().copies(sinks).await {
             let Some((_, fragment)) = found.fragments(BrickSet::one(sink)).next() else { continue };
             // A stored zero would pass for the start of an interrupted version step.
-            let is_stale = !found.sources(DATA).contains(sink) && fragment.version[DATA] == 0;
-            let data = if is_stale {
-                version::outdated(found.version()[DATA], sink)
-            } else {
-                fragment.version[DATA]
-            };
+            let own_data = fragment.version[DATA];
+            let is_stale = !found.sources(DATA).contains(sink) && own_data == 0;
+            let data = if is_stale { version::outdated(found.version()[DATA], sink) } else { own_data };
             transaction.metadata().copy_metadata(sink, &own, wanted).await?;
             transaction.store_version(sink, [data, found.version()[METADATA]]).await?;
         }

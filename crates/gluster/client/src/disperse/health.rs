@@ -302,11 +302,8 @@ impl Health {
 
     /// Whether a client has left work that must be finished before the inode is used.
     pub fn needs_recovery(&self) -> bool {
-        !self.behind().is_empty()
-            || !self.unbacked.is_empty()
-            || self
-                .journal()
-                .is_some_and(|journal| !journal.extents().is_empty() || journal.is_torn(&self.beyond_end()))
+        let has_work = |it: &Journal| !it.extents().is_empty() || it.is_torn(&self.beyond_end());
+        !self.behind().is_empty() || !self.unbacked.is_empty() || self.journal().is_some_and(has_work)
     }
 
     /// Each brick's state, for the log.
@@ -379,10 +376,8 @@ mod tests {
         let lengths = |dirty, chunks: [u64; 3]| verdict(chunks.map(|chunks| file(1, 3000, chunks, dirty)));
         assert_eq!(lengths(0, [3, 1, 3]), (3000, vec![0, 2]));
         assert_eq!(lengths(0, [3, 1, 2]), (3000, vec![0, 2]));
-        assert_eq!(
-            Health::new([3, 1, 2].map(|chunks| file(1, 3000, chunks, 0)).into(), 2).unbacked(),
-            &(2..3)
-        );
+        let health = Health::new([3, 1, 2].map(|chunks| file(1, 3000, chunks, 0)).into(), 2);
+        assert_eq!(health.unbacked(), &(2..3));
         assert_eq!(lengths(1, [3, 1, 2]), (2048, vec![0, 2]));
         assert_eq!(verdict([file(1, 3000, 3, 1), file(1, 3000, 1, 1), Err(Errno::NOTCONN)]), (0, vec![]));
     }

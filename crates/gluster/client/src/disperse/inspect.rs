@@ -27,12 +27,14 @@ impl DisperseSet {
     pub(super) fn fragments(&self, answers: &Answers) -> Vec<Result<Fragment, Errno>> {
         let mut fragments = vec![Err(Errno::NOTCONN); self.numbers.len()];
         for (brick, answer) in answers.iter() {
-            fragments[brick] =
-                answer.and_then(RawReply::decode::<Reply<'_, Attributes>>).map(|(reply, _)| {
-                    Fragment::read(reply.body.attributes, &reply.xdata, self.code(), self.numbers.len())
-                });
+            let reply = answer.and_then(RawReply::decode::<Reply<'_, Attributes>>);
+            fragments[brick] = reply.map(|(reply, _)| self.fragment_in(reply));
         }
         fragments
+    }
+
+    pub(super) fn fragment_in(&self, reply: Reply<'_, Attributes>) -> Fragment {
+        Fragment::read(reply.body.attributes, &reply.xdata, self.code(), self.numbers.len())
     }
 
     pub(super) async fn inspect(

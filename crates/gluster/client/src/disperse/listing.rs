@@ -87,10 +87,8 @@ impl Lister<'_> {
         fragment::request_state(&mut lookup.xdata, &self.set.name);
         lookup.xdata.push(HAS_PENDING.as_bytes(), Value::Int(1));
         let answers = self.set.ask_all(&Caller::default(), gfid, &Request::Lookup(lookup)).await;
-        let is_current = answers
-            .decoded::<Reply<'_, ()>>()
-            .iter()
-            .all(|(_, reply)| reply.xdata.number(HAS_PENDING) == Some(0));
+        let replies = answers.decoded::<Reply<'_, ()>>();
+        let is_current = replies.iter().all(|(_, reply)| reply.xdata.number(HAS_PENDING) == Some(0));
         let directory = Health::new(self.set.fragments(&answers), self.set.data_bricks());
         let mut sources = directory.sources(DATA);
         if sources.is_empty() || directory.needs_recovery() {

@@ -39,10 +39,8 @@ fn metadata_in(reply: &RawReply) -> Result<Metadata, Errno> {
 }
 
 fn sharded_sizes_differ(answers: &Answers) -> bool {
-    answers
-        .decoded::<Reply<'_, ()>>()
-        .windows(2)
-        .any(|pair| pair[0].1.xdata.get(FILE_SIZE) != pair[1].1.xdata.get(FILE_SIZE))
+    let replies = answers.decoded::<Reply<'_, ()>>();
+    replies.windows(2).any(|pair| pair[0].1.xdata.get(FILE_SIZE) != pair[1].1.xdata.get(FILE_SIZE))
 }
 
 impl Lookups<'_> {
@@ -126,8 +124,7 @@ impl Lookups<'_> {
             Box::pin(self.set.metadata().ask_good(caller, gfid, &request, metadata_in)).await?;
         // A file that has lost too many fragments keeps a size, so that reading it fails instead of ending.
         let stored = |reply: &RawReply| {
-            let (Reply { xdata, body, .. }, _) = reply.decode::<Reply<'_, Attributes>>().ok()?;
-            let fragment = Fragment::read(body.attributes, &xdata, self.set.code(), self.set.numbers.len());
+            let fragment = self.set.fragment_in(reply.decode().ok()?.0);
             let by_length = fragment.attributes.size.saturating_mul(self.set.data_bricks() as u64);
             // Upstream's client acknowledges writes before it stores the size. This one does not.
             let is_unrecorded = fragment.size == 0
@@ -136,11 +133,8 @@ impl Lookups<'_> {
             Some(if fragment.damage.is_some() || is_unrecorded { by_length } else { fragment.size })
         };
         let size = size.or_else(|| stored(&reply)).unwrap_or_default();
-        self.present_with(
-            &reply,
-            size,
-            Health::new(fragments, self.set.data_bricks()).links(self.set.data_bricks()),
-        )
+        let links = Health::new(fragments, self.set.data_bricks()).links(self.set.data_bricks());
+        self.present_with(&reply, size, links)
     }
 
     /// The brick whose answer is current, and the file's size, if the answers show that without a lock.
@@ -167,9 +161,8 @@ impl Lookups<'_> {
         // Upstream's client stores the size only when it releases its lock.
         let is_being_written = members().any(|(_, it)| it.is_file() && it.dirty[DATA] > 0 && it.locks > 0);
         let latest = members().max_by_key(|(_, it)| (it.attributes.ctime, it.attributes.ctime_nsec));
-        Ok(latest
-            .filter(|_| !is_being_written || self.set.holds_lock(&gfid))
-            .map(|(brick, it)| (brick, it.size)))
+        let latest = latest.filter(|_| !is_being_written || self.set.holds_lock(&gfid));
+        Ok(latest.map(|(brick, it)| (brick, it.size)))
     }
 
     /// Rewrites a brick's reply that begins with an inode's attributes, given the size if it is a regular file.

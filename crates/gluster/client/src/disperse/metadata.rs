@@ -62,10 +62,8 @@ pub fn shared_xattrs(values: &Dict<'_>) -> Xattrs {
     ];
     let has_prefix = |key: &[u8], prefixes: &[&str]| prefixes.iter().any(|it| key.starts_with(it.as_bytes()));
     let is_limit = |key: &[u8]| key.starts_with(b"trusted.glusterfs.quota.limit-");
-    let shared = values
-        .pairs
-        .iter()
-        .filter(|(key, _)| has_prefix(key, &NAMESPACES) && (!has_prefix(key, &LOCAL) || is_limit(key)));
+    let is_shared = |key: &[u8]| has_prefix(key, &NAMESPACES) && (!has_prefix(key, &LOCAL) || is_limit(key));
+    let shared = values.pairs.iter().filter(|(key, _)| is_shared(key));
     shared.filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect()
 }
 
@@ -212,11 +210,8 @@ impl MetadataRepair<'_> {
         let list = |target: &Target, number| {
             target.address(number, Request::GetXattr(GetXattr { gfid, ..Default::default() }))
         };
-        let (stats, lists) = futures_util::future::join(
-            self.transaction.send_own(bricks, |target, number| target.stat(number, Dict::ABSENT)),
-            self.transaction.send_own(bricks, list),
-        )
-        .await;
+        let stats = self.transaction.send_own(bricks, |target, number| target.stat(number, Dict::ABSENT));
+        let (stats, lists) = futures_util::future::join(stats, self.transaction.send_own(bricks, list)).await;
         let copies = stats.iter().zip(lists.iter()).filter_map(|((brick, stat), (_, list))| {
             let attributes = stat.and_then(attributes_in).ok()?;
             Some((brick, (Metadata::new(&attributes, list.and_then(xattrs_in).ok()?), attributes)))
@@ -248,11 +243,10 @@ impl MetadataRepair<'_> {
     }
 
     async fn set_attributes(self, brick: usize, like: &Iatt, valid: i32) -> Result<(), Errno> {
-        let set =
-            SetAttr { gfid: self.transaction.gfid(), attributes: like.clone(), valid, ..SetAttr::default() };
-        self.transaction
-            .heal_brick(brick, |target, number| target.address(number, Request::SetAttr(set.clone())))
-            .await
+        let gfid = self.transaction.gfid();
+        let request =
+            Request::SetAttr(SetAttr { gfid, attributes: like.clone(), valid, ..SetAttr::default() });
+        self.transaction.heal_brick(brick, |target, number| target.address(number, request.clone())).await
     }
 
     pub(super) async fn copy_times(self, brick: usize, like: &Iatt) -> Result<(), Errno> {

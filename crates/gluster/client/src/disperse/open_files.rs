@@ -182,19 +182,13 @@ impl Descriptors<'_> {
         let (connection, flags) = (self.set.connection(), brick_flags(open.flags));
         let new_file = || self.new_file((open.gfid, open.flags), &self.set.snapshot(), []);
         let mut file = new_file();
-        let mut opened =
-            self.open_on(&file, self.set.all(), caller, flags).await.require(self.set.data_bricks());
+        let (all, needed) = (self.set.all(), self.set.data_bricks());
+        let mut opened = self.open_on(&file, all, caller, flags).await.require(needed);
         if opened == Err(Errno::ACCES) && open.flags & O_ACCMODE == O_WRONLY {
             // The caller may write but not read. Only this layer reads through the descriptors.
-            let write_only = flags & !O_ACCMODE | O_WRONLY;
-            self.open_on(&new_file(), self.set.all(), caller, write_only)
-                .await
-                .require(self.set.data_bricks())?;
+            self.open_on(&new_file(), all, caller, flags & !O_ACCMODE | O_WRONLY).await.require(needed)?;
             file = new_file();
-            opened = self
-                .open_on(&file, self.set.all(), &Caller::default(), flags)
-                .await
-                .require(self.set.data_bricks());
+            opened = self.open_on(&file, all, &Caller::default(), flags).await.require(needed);
         }
         opened?;
         let fd = self.register(file, connection)?;

@@ -49,9 +49,8 @@ impl PosixLocks<'_> {
         for brick in order {
             let may_block = lock.command != LockCommand::SetWait as u32 || answers.succeeded().is_empty();
             let command = if may_block { lock.command } else { LockCommand::Set as u32 };
-            answers.extend(
-                self.send_lock(&file, BrickSet::one(brick), caller, command, &range, &lock.xdata).await,
-            );
+            let one = BrickSet::one(brick);
+            answers.extend(self.send_lock(&file, one, caller, command, &range, &lock.xdata).await);
             refusal =
                 [Errno::AGAIN, Errno::INTR].into_iter().find(|it| answers.failed_with(*it).contains(brick));
             if refusal.is_some() {
@@ -73,12 +72,9 @@ impl PosixLocks<'_> {
         }
         // A test reports the conflict that any brick knows of.
         let replies: Vec<(usize, Reply<'_, LockRange<'_>>)> = answers.decoded();
-        let conflict = replies
-            .iter()
-            .find(|(_, reply)| is_test && reply.body.kind != LockKind::Unlock as u32)
-            .map(|(brick, _)| BrickSet::one(*brick));
-        let granted = granted?;
-        answers.take(conflict.unwrap_or(granted))
+        let conflict = replies.iter().find(|(_, it)| is_test && it.body.kind != LockKind::Unlock as u32);
+        let chosen = conflict.map_or(granted?, |(brick, _)| BrickSet::one(*brick));
+        answers.take(chosen)
     }
 
     /// Replaces what the range's owner held on its bytes, through any open file of the inode.
@@ -124,9 +120,10 @@ impl PosixLocks<'_> {
         let target = Target::new(flush.gfid, self.set.files.get(flush.gfid, flush.fd));
         let request =
             |brick: usize| Request::Flush(Flush { fd: target.fd(self.set.numbers[brick]), ..flush.clone() });
-        let answers = self.set.send(&self.set.snapshot(), self.set.all(), caller, request).await;
-        let succeeded = answers.require(self.set.data_bricks())?;
-        answers.take(succeeded)
+        self.set
+            .send(&self.set.snapshot(), self.set.all(), caller, request)
+            .await
+            .take_success(self.set.data_bricks())
     }
 
     /// Passes the cancellation of a blocked lock request to all bricks, one of which has the request.
@@ -139,8 +136,6 @@ impl PosixLocks<'_> {
         let request = |brick: usize| {
             Request::FGetXattr(FGetXattr { fd: target.fd(self.set.numbers[brick]), ..get.clone() })
         };
-        let answers = self.set.send(&self.set.snapshot(), self.set.all(), caller, request).await;
-        let succeeded = answers.require(1)?;
-        answers.take(succeeded)
+        self.set.send(&self.set.snapshot(), self.set.all(), caller, request).await.take_success(1)
     }
 }

@@ -77,10 +77,8 @@ impl StripeReader<'_> {
             let (gfid, fd) = (target.gfid(), target.fd(self.set.numbers[brick]));
             Request::Read(Read { gfid, fd, offset, size: length as u32, ..Read::default() })
         };
-        Fetched {
-            answers: self.set.send(self.transaction.connected(), bricks, caller, request).await,
-            length,
-        }
+        let answers = self.set.send(self.transaction.connected(), bricks, caller, request).await;
+        Fetched { answers, length }
     }
 
     /// Appends whole stripes of a file to `data`. Returns a brick's attributes, and what the spare fragments

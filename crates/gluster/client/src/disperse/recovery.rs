@@ -30,8 +30,7 @@ impl Recovery<'_> {
         let journal = self.transaction.contents().journal.clone();
         let mut verdicts: Vec<(Verdict, Fetched, bool)> = Vec::new();
         for extent in journal.extents() {
-            let stripes = extent.stripes.start
-                ..extent.stripes.end.min(self.set.stripes_of(0..self.transaction.size()).end);
+            let stripes = self.transaction.within_file(&extent.stripes);
             if !stripes.is_empty() {
                 let fetched = self.transaction.reader().fetch_own(good, &stripes).await;
                 fetched.require(self.set.data_bricks())?;
@@ -125,11 +124,9 @@ impl Recovery<'_> {
         Box::pin(self.spread_latest_metadata()).await?;
         let found = self.transaction.found();
         for (brick, fragment) in found.fragments(found.behind()) {
-            let difference =
-                |counter: usize, wanted: u64, own: u64| match found.sources(counter).contains(brick) {
-                    true => wanted.wrapping_sub(own),
-                    false => 0,
-                };
+            let difference = |counter: usize, wanted: u64, own: u64| {
+                if found.sources(counter).contains(brick) { wanted.wrapping_sub(own) } else { 0 }
+            };
             let steps = [DATA, METADATA].map(|at| difference(at, found.version()[at], fragment.version[at]));
             let growth = difference(DATA, found.size(), fragment.size);
             // The brick may be behind in more than its version, so a healer has to compare it with the others.
@@ -140,8 +137,7 @@ impl Recovery<'_> {
                 (VERSION.as_bytes(), counters(&steps)),
             ]);
             let request = |target: &Target, number: usize| target.add(number, values.clone(), flushed());
-            let answers = self.transaction.send_own(BrickSet::one(brick), request).await;
-            answers.require(1)?;
+            self.transaction.send_own(BrickSet::one(brick), request).await.require(1)?;
         }
         Ok(())
     }
@@ -163,19 +159,17 @@ impl Recovery<'_> {
             choices.into_iter().find(|(bricks, spare)| bricks.len() >= self.set.data_bricks() + spare);
         let mut verdict = Verdict { first: extent.stripes.start, data: Vec::new(), torn: Vec::new() };
         let length = fragments[0].1.len();
-        let is_discard = fragments
-            .iter()
-            .any(|(brick, it)| new.contains(*brick) && it.iter().all(|byte| *byte == 0))
-            && all.iter().all(|brick| extent.new[brick] == extent.new[all.iter().next().unwrap_or_default()]);
+        let first = all.iter().next().unwrap_or_default();
+        let is_discard =
+            fragments.iter().any(|(brick, it)| new.contains(*brick) && it.iter().all(|byte| *byte == 0))
+                && all.iter().all(|brick| extent.new[brick] == extent.new[first]);
         match witnesses {
             Some((bricks, _)) if !is_discard => {
                 verdict.torn = stripes::decode_from(self.set.code(), fragments, bricks, &mut verdict.data);
             }
             _ => {
                 verdict.data.resize(length * self.set.data_bricks(), 0);
-                verdict
-                    .torn
-                    .extend((!is_discard).then(|| 0..verdict.data.len() as u64 / self.set.stripe_bytes()));
+                verdict.torn.extend((!is_discard).then_some(0..(length / CHUNK_BYTES) as u64));
             }
         }
         (verdict, is_discard || new.len() >= self.set.data_bricks())

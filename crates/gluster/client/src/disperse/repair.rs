@@ -74,12 +74,8 @@ impl StripeRepair<'_> {
     pub(super) async fn rewrite(self, first: u64, data: &[u8], bricks: BrickSet) -> BrickSet {
         let fragments = self.set.encode_for(bricks, data);
         let writes = bricks.iter().zip(&fragments).map(|(brick, it)| self.write_chunks(brick, first, it));
-        bricks
-            .iter()
-            .zip(join_all(writes).await)
-            .filter(|(_, is_done)| *is_done)
-            .map(|(brick, _)| brick)
-            .collect()
+        let outcomes = bricks.iter().zip(join_all(writes).await);
+        outcomes.filter(|(_, is_done)| *is_done).map(|(brick, _)| brick).collect()
     }
 
     /// Gives `changed` the stripes that `unchanged` have, except the torn ones, which would then look whole. Returns
@@ -147,7 +143,7 @@ impl StripeRepair<'_> {
     /// where they are holes. The caller has claimed the stripes for writing.
     pub(super) async fn repair(self, stripes: &Range<u64>, sinks: BrickSet) -> Result<Repaired, Errno> {
         let good = self.transaction.require_decodable()?;
-        let stripes = stripes.start..stripes.end.min(self.set.stripes_of(0..self.transaction.size()).end);
+        let stripes = self.transaction.within_file(stripes);
         if stripes.is_empty() {
             return Ok(Repaired { sinks, copied_bytes: 0 });
         }

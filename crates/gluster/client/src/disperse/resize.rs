@@ -62,11 +62,8 @@ impl StripeWriter<'_> {
             // A torn stripe can only be replaced whole.
             contents.has_loose_tail && used != 0 && !contents.journal.is_torn(&(last..last + 1))
         };
-        if is_loose
-            && self.transaction.reader().read_stripe(&target, last).await?[used..]
-                .iter()
-                .any(|byte| *byte != 0)
-        {
+        let is_zero = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
+        if is_loose && !is_zero(&self.transaction.reader().read_stripe(&target, last).await?[used..]) {
             let writer =
                 WriteContext { target: &target, caller: &Caller::default(), flags: 0, xdata: &Dict::ABSENT };
             self.write_bytes(&writer, size, &vec![0; self.set.stripe_bytes() as usize - used]).await?;

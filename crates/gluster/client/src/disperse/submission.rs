@@ -28,11 +28,8 @@ impl DisperseSet {
         if self.connection().is_none() {
             return receiver;
         }
-        let caller = Caller {
-            lock_owner: caller.lock_owner.clone().detach(),
-            groups: caller.groups.clone(),
-            ..*caller
-        };
+        let (lock_owner, groups) = (caller.lock_owner.clone().detach(), caller.groups.clone());
+        let caller = Caller { lock_owner, groups, ..*caller };
         let (set, payload) = (Arc::clone(self), payload.to_vec());
         let mut task = Box::pin(async move {
             let failure =

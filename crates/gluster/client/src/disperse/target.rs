@@ -11,6 +11,7 @@ use gluster_format::fop::{
     RemoveXattr, Request, SetAttr, SetXattr, Stat, XattrOp,
 };
 
+use super::journal::JOURNAL;
 use super::open_files::OpenFile;
 use crate::keys::{LOCKS_IN_DOMAIN, internal_xdata};
 
@@ -94,19 +95,21 @@ impl Target {
     }
 
     pub fn set_xattr<'a>(&self, number: usize, key: &'a [u8], value: Value<'a>) -> Request<'a> {
-        let values: Dict<'a> = Dict::from_iter([(key, value)]);
-        self.address(
-            number,
-            Request::SetXattr(SetXattr { gfid: self.gfid, flags: 0, values, xdata: internal_xdata() }),
-        )
+        let (gfid, values) = (self.gfid, Dict::from_iter([(key, value)]));
+        self.address(number, Request::SetXattr(SetXattr { gfid, flags: 0, values, xdata: internal_xdata() }))
     }
 
     /// Removes an xattr with REMOVEXATTR's bulk form, which ignores a missing one.
     pub fn remove_xattr<'a>(&self, number: usize, key: &'a [u8]) -> Request<'a> {
-        let xdata: Dict<'a> = Dict::from_iter([(key, Value::Uint(0))]);
-        self.address(
-            number,
-            Request::RemoveXattr(RemoveXattr { gfid: self.gfid, xdata, ..Default::default() }),
-        )
+        let (gfid, xdata) = (self.gfid, Dict::from_iter([(key, Value::Uint(0))]));
+        self.address(number, Request::RemoveXattr(RemoveXattr { gfid, xdata, ..Default::default() }))
+    }
+
+    /// Stores an encoded journal, or removes the stored one.
+    pub fn set_journal<'a>(&self, number: usize, journal: Option<&'a [u8]>) -> Request<'a> {
+        match journal {
+            Some(bytes) => self.set_xattr(number, JOURNAL.as_bytes(), Value::Binary(bytes.into())),
+            None => self.remove_xattr(number, JOURNAL.as_bytes()),
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 mod journaling;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use gluster_format::Gfid;
@@ -111,19 +112,11 @@ impl Transaction {
             let contents = Contents::new(&found, set.fragment_bytes(found.size()));
             let marks = Marks { version: found.version(), ..Marks::default() }.into();
             let (contents, marking, journaling) = (contents.into(), ().into(), ().into());
-            let transaction = Self {
-                set: Arc::clone(set),
-                lock,
-                is_exclusive,
-                found,
-                marks,
-                contents,
-                marking,
-                journaling,
-            };
+            let set = Arc::clone(set);
+            let transaction = Self { set, lock, is_exclusive, found, marks, contents, marking, journaling };
             let found = transaction.found();
             let is_ready = match found.needs_recovery() {
-                _ if found.absent().len() > set.redundancy() => Err(Errno::STALE),
+                _ if found.absent().len() > transaction.set.redundancy() => Err(Errno::STALE),
                 true if is_exclusive => transaction.recovery().recover().await,
                 needs_recovery => Ok(!needs_recovery),
             };
@@ -174,6 +167,11 @@ impl Transaction {
 
     pub fn size(&self) -> u64 {
         self.contents().size
+    }
+
+    /// Cuts `stripes` off at the end of the file.
+    pub fn within_file(&self, stripes: &Range<u64>) -> Range<u64> {
+        stripes.start..stripes.end.min(self.set.stripes_of(0..self.size()).end)
     }
 
     /// Those of `bricks` that still hold the lock and have missed nothing.
@@ -264,10 +262,8 @@ impl Transaction {
         request: impl Fn(&Target, usize) -> Request<'r>,
     ) -> Result<(), Errno> {
         let (one, target) = (BrickSet::one(brick), self.set.writable_target(self.gfid()));
-        let answers = self
-            .set
-            .send(self.connected(), one, &healer_caller(), |_| request(&target, self.set.numbers[brick]));
-        answers.await.take(one).map(drop)
+        let request = |_| request(&target, self.set.numbers[brick]);
+        self.set.send(self.connected(), one, &healer_caller(), request).await.take(one).map(drop)
     }
 
     /// `quorum-count` binds applications only. Otherwise an inode with fewer good bricks could never be healed.

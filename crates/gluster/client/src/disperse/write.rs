@@ -44,13 +44,11 @@ impl FileIo<'_> {
         let target = self.set.target_of(write.gfid, write.fd)?;
         let flags = write.flags | target.flags();
         let end = write.offset.saturating_add(write.size.into());
-        let in_place = match flags & O_APPEND {
-            0 => {
-                let stripes = self.set.stripes_of(write.offset..end + u64::from(bytes.is_empty()));
-                Some(self.set.join(write.gfid, stripes, Access::Write).await?)
-            }
-            _ => None,
-        };
+        let mut in_place = None;
+        if flags & O_APPEND == 0 {
+            let stripes = self.set.stripes_of(write.offset..end + u64::from(bytes.is_empty()));
+            in_place = Some(self.set.join(write.gfid, stripes, Access::Write).await?);
+        }
         let transaction = match in_place.filter(|transaction| end <= transaction.size()) {
             Some(transaction) => transaction,
             None => self.join_to_resize(write.gfid).await?,
@@ -117,9 +115,8 @@ impl StripeWriter<'_> {
             return Err(Errno::INVAL);
         }
         let mut old = Vec::new();
-        for stripe in
-            [stripes.clone().next(), (stripes.start + 1..stripes.end).next_back()].into_iter().flatten()
-        {
+        let edges = [stripes.clone().next(), (stripes.start + 1..stripes.end).next_back()];
+        for stripe in edges.into_iter().flatten() {
             let stored = stripe * self.set.stripe_bytes()..size.min((stripe + 1) * self.set.stripe_bytes());
             if !stored.is_empty() && (stored.start < offset || end < stored.end) {
                 old.push((stripe, self.transaction.reader().read_stripe(writer.target, stripe).await?));
@@ -164,7 +161,7 @@ impl StripeWriter<'_> {
     ) -> Result<RawReply, Errno> {
         let members = self.transaction.prepare(Change::Data).await?;
         let fragments = self.set.encode_for(members, data);
-        let overwritten = stripes.start..stripes.end.min(self.set.stripes_of(0..self.transaction.size()).end);
+        let overwritten = self.transaction.within_file(stripes);
         let extents = self.extents(&overwritten, members, &fragments, old);
         let (offset, length) = (stripes.start * CHUNK_BYTES as u64, fragments[0].len());
         let request = |brick: usize| {

@@ -109,11 +109,10 @@ impl FileSystem {
     ) -> Result<Iatt, Errno> {
         let _exclusion = self.gate.exclude(inode.gfid).await;
         let _parent = self.gate.exclude(parent.gfid).await;
+        let link = || self.volume.creator().link(caller, inode, parent, name);
         match self.intact(inode).await? {
-            Some(sharded) => {
-                Box::pin(sharded.with_size(self.volume.creator().link(caller, inode, parent, name))).await
-            }
-            None => Box::pin(self.volume.creator().link(caller, inode, parent, name)).await,
+            Some(sharded) => Box::pin(sharded.with_size(link())).await,
+            None => Box::pin(link()).await,
         }
     }
 

@@ -80,7 +80,7 @@ impl FileSystem {
     /// Completes an append that a dead process had begun. Returns false if it has had no effect.
     pub async fn finish_append(&self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
         let _exclusion = self.gate.exclude(handle.inode.gfid).await;
-        match self.open_file(handle).await? {
+        match self.file(handle.target()).await? {
             Some(file) => Box::pin(file.finish_append(offset, bytes)).await,
             None => self.volume.takeover().finish_append(handle, offset, bytes).await,
         }

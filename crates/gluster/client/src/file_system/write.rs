@@ -8,7 +8,7 @@ use gluster_format::rpc::Caller;
 
 use super::FileSystem;
 use crate::open_flags::O_WRONLY;
-use crate::volume::DataChange;
+use crate::volume::{DataChange, DataTarget};
 use crate::{Allocation, Errno, Handle, Inode};
 
 impl FileSystem {
@@ -36,7 +36,7 @@ impl FileSystem {
     ) -> Result<Iatt, Errno> {
         let _exclusion = self.gate.exclude(handle.inode.gfid).await;
         handle.writer.check_write()?;
-        match self.open_file(handle).await? {
+        match self.file(handle.target()).await? {
             Some(file) => Box::pin(file.write(caller, offset, bytes)).await,
             None => self.volume.writer().write(caller, handle, offset, bytes).await,
         }
@@ -73,18 +73,14 @@ impl FileSystem {
     pub async fn prepare_write(&self, handle: &Handle) -> Result<(), Errno> {
         let Some(sharding) = &self.sharding else { return Ok(()) };
         match Box::pin(sharding.ensure_directory()).await {
-            Err(errno) if self.open_file(handle).await?.is_some() => Err(errno),
+            Err(errno) if self.file(handle.target()).await?.is_some() => Err(errno),
             // The file is older than the volume's sharding.
             _ => Ok(()),
         }
     }
 
     pub async fn truncate(&self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
-        let _exclusion = self.gate.exclude(inode.gfid).await;
-        match self.file((inode, None)).await? {
-            Some(file) => Box::pin(file.truncate(caller, size)).await,
-            None => self.volume.writer().apply(caller, (inode, None), DataChange::Truncate(size)).await,
-        }
+        self.truncate_target(caller, (inode, None), size).await
     }
 
     pub async fn truncate_open(
@@ -93,15 +89,19 @@ impl FileSystem {
         handle: &Handle,
         size: u64,
     ) -> Result<Iatt, Errno> {
-        let _exclusion = self.gate.exclude(handle.inode.gfid).await;
-        match self.open_file(handle).await? {
+        self.truncate_target(caller, handle.target(), size).await
+    }
+
+    async fn truncate_target(
+        &self,
+        caller: &Caller<'_>,
+        target: DataTarget<'_>,
+        size: u64,
+    ) -> Result<Iatt, Errno> {
+        let _exclusion = self.gate.exclude(target.0.gfid).await;
+        match self.file(target).await? {
             Some(file) => Box::pin(file.truncate(caller, size)).await,
-            None => {
-                self.volume
-                    .writer()
-                    .apply(caller, (&handle.inode, Some(handle)), DataChange::Truncate(size))
-                    .await
-            }
+            None => self.volume.writer().apply(caller, target, DataChange::Truncate(size)).await,
         }
     }
 
@@ -113,7 +113,7 @@ impl FileSystem {
         range: (u64, u64),
     ) -> Result<(), Errno> {
         let _exclusion = self.gate.exclude(handle.inode.gfid).await;
-        match self.open_file(handle).await? {
+        match self.file(handle.target()).await? {
             Some(file) => Box::pin(file.allocate(caller, what, range)).await,
             None => self.volume.writer().allocate(caller, handle, what, range).await,
         }
@@ -121,12 +121,10 @@ impl FileSystem {
 
     pub async fn fsync(&self, caller: &Caller<'_>, handle: &Handle, data_only: bool) -> Result<(), Errno> {
         self.gate.drain(handle.inode.gfid).await;
-        let synced = match self.open_file(handle).await? {
+        let sync = DataChange::Sync { data_only };
+        let synced = match self.file(handle.target()).await? {
             Some(file) => Box::pin(file.fsync(caller, data_only)).await,
-            None => {
-                let sync = DataChange::Sync { data_only };
-                self.volume.writer().apply(caller, (&handle.inode, Some(handle)), sync).await.map(drop)
-            }
+            None => self.volume.writer().apply(caller, handle.target(), sync).await.map(drop),
         };
         handle.writer.take_failure().and(synced)
     }

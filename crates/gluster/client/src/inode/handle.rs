@@ -110,13 +110,8 @@ impl Handle {
             withheld_flags: 0,
             write_time: Weak::new(),
         };
-        let handle = Arc::new(Self {
-            inode,
-            flags,
-            opened: opened.into(),
-            writer: WriterState::default(),
-            reopen_lock: ().into(),
-        });
+        let (opened, writer, reopen_lock) = (opened.into(), WriterState::default(), ().into());
+        let handle = Arc::new(Self { inode, flags, opened, writer, reopen_lock });
         handle.inode.register_handle(&handle);
         handle
     }
@@ -130,6 +125,11 @@ impl Handle {
         drop(old);
         handle.writer.adopt(&self.writer);
         handle
+    }
+
+    /// The file and this handle, as the target of an operation on its data.
+    pub(crate) const fn target(&self) -> (&Arc<Inode>, Option<&Self>) {
+        (&self.inode, Some(self))
     }
 
     pub fn open_flags(&self) -> u32 {

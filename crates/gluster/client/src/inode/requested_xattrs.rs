@@ -26,11 +26,8 @@ impl RequestedXattrs {
             keys.iter()
                 .map(move |key| (at, *key, xdata.get(key).and_then(Value::as_bytes).map(<[u8]>::to_vec)))
         };
-        Self {
-            values: replies.into_iter().flat_map(of_replica).collect(),
-            blamed: BrickSet::NONE,
-            is_complete,
-        }
+        let values = replies.into_iter().flat_map(of_replica).collect();
+        Self { values, blamed: BrickSet::NONE, is_complete }
     }
 
     /// Leaves the replicas `blamed` out of [`Self::values`].

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::lock::Mutex;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{FXattrOp, Fsync, PrePost, Reply, Request};
+use gluster_format::fop::{FXattrOp, Fsync, PrePost, Request};
 use gluster_format::rpc::Caller;
 
 use super::{Absence, HeldLocks, Lock, Replicate, Replies, TransactionType};
@@ -198,10 +198,8 @@ impl DataTransaction {
         self.update_changelogs(clean, -1, 0, BrickSet::NONE).await;
         // Wait for the unlock: a brick may process a later close before earlier calls on that descriptor.
         let locked = self.locked.intersection(self.connected.still_connected());
-        self.set
-            .locker()
-            .unlock_one(&self.owner, locked, &data_lock(&self.set.name, self.gfid, &self.fds))
-            .await;
+        let lock = data_lock(&self.set.name, self.gfid, &self.fds);
+        self.set.locker().unlock_one(&self.owner, locked, &lock).await;
     }
 
     /// On the bricks `on`, adds `dirty` to the dirty mark, and `by` to the pending counts of `missed`.
@@ -217,8 +215,6 @@ impl DataTransaction {
 
 /// Whether the file grew by the full length of the write, according to the first reply.
 fn is_append(replies: &Replies, payload: &[u8]) -> bool {
-    let reply = replies.successes().next().and_then(|(_, answer)| answer.decode::<Reply<'_, PrePost>>().ok());
-    reply.is_some_and(|(reply, _)| {
-        reply.body.post.size.saturating_sub(reply.body.pre.size) >= payload.len() as u64
-    })
+    let first = replies.successes().next().and_then(|(_, answer)| answer.body::<PrePost>().ok());
+    first.is_some_and(|PrePost { pre, post }| post.size.saturating_sub(pre.size) >= payload.len() as u64)
 }

@@ -257,10 +257,8 @@ impl Healer<'_> {
                 TransactionType::Entry => is(DIRECTORY) && is_marked,
             }
         };
-        [TransactionType::Data, TransactionType::Metadata, TransactionType::Entry]
-            .into_iter()
-            .filter(needs)
-            .collect()
+        let all = [TransactionType::Data, TransactionType::Metadata, TransactionType::Entry];
+        all.into_iter().filter(needs).collect()
     }
 
     /// Blames a new or replaced brick for the whole root directory, so that self-heal fills it

@@ -25,18 +25,15 @@ impl Leases<'_> {
         look: impl Fn(&mut Session, Duration) -> Option<T>,
     ) -> Option<T> {
         let mut seen = None;
-        self.set
-            .transport
-            .with_session(self.set.bricks[member].number, &mut |session, now| seen = look(session, now));
+        let number = self.set.bricks[member].number;
+        self.set.transport.with_session(number, &mut |session, now| seen = look(session, now));
         seen
     }
 
     /// Whether all bricks are connected with leases, and their sessions pass `check`.
     pub(super) fn all_sessions(self, check: impl Fn(&mut Session, Duration) -> bool) -> bool {
-        self.set
-            .all()
-            .iter()
-            .all(|member| self.with_session(member, |it, now| Some(check(it, now))) == Some(true))
+        let passes = |member| self.with_session(member, |it, now| Some(check(it, now))) == Some(true);
+        self.set.all().iter().all(passes)
     }
 
     pub(super) fn for_each_session(self, mut act: impl FnMut(&mut Session, Duration)) {
@@ -105,11 +102,8 @@ impl Leases<'_> {
                 if last.replace(page.offset).is_some_and(|last| last == page.offset || page.offset == 0) {
                     return;
                 }
-                let _ = self
-                    .set
-                    .transport
-                    .call_session(self.set.bricks[member].number, caller, CompoundPurpose::Prefetch(&page))
-                    .await;
+                let (number, purpose) = (self.set.bricks[member].number, CompoundPurpose::Prefetch(&page));
+                let _ = self.set.transport.call_session(number, caller, purpose).await;
             }
         };
         join_all(self.set.up().iter().map(prefetch)).await;

@@ -186,10 +186,8 @@ impl Locker<'_> {
         lock: &Lock<'a>,
     ) -> Result<HeldLocks<'a>, (Errno, BrickSet)> {
         let (owner, connected) = (self.owner_for(Some(lock)), self.set.snapshot_connections());
-        let tried = self
-            .set
-            .call(members, &owner, &[], |member| lock.request(LockStep::Try(lock.kind()), member))
-            .await;
+        let request = |member| lock.request(LockStep::Try(lock.kind()), member);
+        let tried = self.set.call(members, &owner, &[], request).await;
         let granted = tried.succeeded();
         let held = HeldLocks { owner, members: granted, connected, locks: vec![(lock.clone(), granted)] };
         if granted == members {
@@ -232,10 +230,8 @@ impl Locker<'_> {
             return Ok(granted);
         }
         ask(granted, LockStep::Unlock).await;
-        Err(Refusal {
-            errno: replies.error(),
-            missing: self.set.is_outvoted_by_absence(&replies).then(|| lock.inode()),
-        })
+        let missing = self.set.is_outvoted_by_absence(&replies).then(|| lock.inode());
+        Err(Refusal { errno: replies.error(), missing })
     }
 
     /// Releases one lock and waits for the bricks' replies.

@@ -51,9 +51,7 @@ impl Replicate {
     async fn has_quota(&self, replica: usize) -> bool {
         let xdata: Dict<'_> = Dict::from_iter([(quota::SIZE.as_bytes(), Value::Uint(1))]);
         let request = Request::Lookup(Lookup { gfid: ROOT, xdata, ..Lookup::default() });
-        let root = self.brick(replica).call(request).await;
-        root.is_ok_and(|root| {
-            root.decode::<Reply<'_, PrePost>>().is_ok_and(|(it, _)| it.xdata.contains(quota::SIZE))
-        })
+        let Ok(root) = self.brick(replica).call(request).await else { return false };
+        root.decode::<Reply<'_, PrePost>>().is_ok_and(|(it, _)| it.xdata.contains(quota::SIZE))
     }
 }

@@ -71,11 +71,8 @@ impl ArbiterFile<'_> {
         let values = answer.body::<Values<'_>>()?.values;
         let mut sums = NO_COUNTS;
         for (sum, key) in sums.iter_mut().zip(keys()) {
-            let Some((&[data, metadata, entry], [])) =
-                values.get(key).and_then(Value::as_bytes).map(<[u8]>::as_chunks)
-            else {
-                return Err(Errno::IO);
-            };
+            let words = values.get(key).and_then(Value::as_bytes).map(<[u8]>::as_chunks);
+            let Some((&[data, metadata, entry], [])) = words else { return Err(Errno::IO) };
             *sum = [data, metadata, entry].map(i32::from_be_bytes);
         }
         Ok(sums)

@@ -372,14 +372,8 @@ impl LockedTransaction<'_> {
             // A data count on a directory demands a heal of all its names.
             Request::Stat(_) if name.is_empty() => {
                 let values = self.set.changelog_delta(&[TransactionType::Data], 0, 1, missed);
-                let blame = |_| {
-                    Request::XattrOp(XattrOp {
-                        gfid: directory,
-                        values: values.clone(),
-                        ..XattrOp::default()
-                    })
-                };
-                done = self.call(done, blame).await.succeeded();
+                let blame = XattrOp { gfid: directory, values, ..XattrOp::default() };
+                done = self.call(done, |_| Request::XattrOp(blame.clone())).await.succeeded();
                 false
             }
             Request::Stat(_) => {
@@ -419,11 +413,8 @@ impl LockedTransaction<'_> {
             if !name.is_empty() {
                 amend(target, &mut xdata, name);
             }
-            let request = |_| {
-                let (values, xdata) = (values.clone(), xdata.clone());
-                Request::XattrOp(XattrOp { gfid: *gfid, values, xdata, ..XattrOp::default() })
-            };
-            let one = self.set.verdict(&self.call(on, request).await, self.transaction.kind);
+            let request = Request::XattrOp(XattrOp { gfid: *gfid, values: values.clone(), xdata, flags: 0 });
+            let one = self.set.verdict(&self.call(on, |_| request.clone()).await, self.transaction.kind);
             all.replied = all.replied.intersection(one.replied);
             all.lacks_space |= one.lacks_space;
             all.sources = all.sources.intersection(one.sources);

@@ -106,11 +106,8 @@ impl Delegations<'_> {
         self.set.pinned.0.lock().remove(gfid);
         for (member, brick) in self.set.bricks.iter().enumerate() {
             if self.leases.with_session(member, |session, _| Some(session.unpin(gfid))) == Some(true) {
-                drop(self.set.transport.call_session(
-                    brick.number,
-                    &Caller::default(),
-                    CompoundPurpose::Renewal,
-                ));
+                let caller = Caller::default();
+                drop(self.set.transport.call_session(brick.number, &caller, CompoundPurpose::Renewal));
             }
         }
     }

@@ -177,20 +177,15 @@ impl Cache {
         self.facts_for(caller, directory)?;
         let listed = |(name, gfid): (&[u8], Gfid)| {
             let facts = self.leases.peek(&gfid).filter(|_| self.activity[&gfid].changing == 0)?.facts()?;
-            Some(CachedDirEntry {
-                name: name.to_vec(),
-                has_link: facts.xattrs.contains(LINK),
-                attributes: facts.attributes,
-            })
+            let has_link = facts.xattrs.contains(LINK);
+            Some(CachedDirEntry { name: name.to_vec(), has_link, attributes: facts.attributes })
         };
-        self.leases.peek(directory)?.names.as_ref()?.all()?.map(listed).collect()
+        self.names(directory)?.all()?.map(listed).collect()
     }
 
     pub fn next_page(&mut self, directory: &Gfid, is_first: bool) -> Option<Survey> {
         let page = |offset| Survey { directory: *directory, offset, names_max: NAMES_PER_PAGE };
-        let Some(names) = self.leases.peek(directory).and_then(|lease| lease.names.as_ref()) else {
-            return is_first.then(|| page(0));
-        };
+        let Some(names) = self.names(directory) else { return is_first.then(|| page(0)) };
         let is_unknown = |gfid: Gfid| self.leases.peek(&gfid).is_none_or(|lease| lease.facts.is_none());
         if is_first
             && names.all().is_some_and(|all| all.map(|(_, gfid)| gfid).chain([*directory]).any(is_unknown))
@@ -256,8 +251,7 @@ impl Cache {
 
     /// The inodes that the call changes are not served from the cache until it completes.
     pub fn note_call(&mut self, sent: &mut InFlightCall) {
-        let named =
-            |(directory, name): &(Gfid, Vec<u8>)| self.leases.peek(directory)?.names.as_ref()?.get(name)?;
+        let named = |(directory, name): &(Gfid, Vec<u8>)| self.names(directory)?.get(name)?;
         sent.inodes.extend(sent.names.iter().filter_map(named));
         sent.names.iter().for_each(|name| self.name_changes.begin(name));
         self.unknown_removals += usize::from(sent.removes_unknown_inode);
@@ -358,21 +352,13 @@ impl Cache {
     /// The dropped leases under which the kernel caches nothing any more.
     pub fn returnable(&self, now: Duration, count_max: usize) -> Vec<Gfid> {
         let is_spent = |gfid, since| now > since + 2 * KERNEL_CACHE_MAX && !self.recalled.contains(gfid);
-        self.dropped
-            .iter()
-            .filter(|(gfid, since)| is_spent(*gfid, **since))
-            .map(|(gfid, _)| *gfid)
-            .take(count_max)
-            .collect()
+        let spent = self.dropped.iter().filter(|(gfid, since)| is_spent(*gfid, **since));
+        spent.map(|(gfid, _)| *gfid).take(count_max).collect()
     }
 
     /// The inodes that the cached entries of a directory refer to.
     pub fn entries(&self, directory: &Gfid) -> impl DoubleEndedIterator<Item = Gfid> {
-        self.leases
-            .peek(directory)
-            .and_then(|lease| lease.names.as_deref())
-            .into_iter()
-            .flat_map(Names::inodes)
+        self.names(directory).into_iter().flat_map(Names::inodes)
     }
 
     pub fn is_cheap_to_refetch(&self, gfid: &Gfid) -> bool {

@@ -50,11 +50,8 @@ impl LockRequest {
             Request::FEntryLk(r) => (r.gfid, &r.domain, name(&r.name, r.command)),
             _ => return None,
         };
-        Some(Self {
-            gfid,
-            key: Key { owner: caller.lock_owner.to_vec(), domain: domain.to_vec(), extent },
-            kind,
-        })
+        let key = Key { owner: caller.lock_owner.to_vec(), domain: domain.to_vec(), extent };
+        Some(Self { gfid, key, kind })
     }
 
     /// A false positive is harmless: the brick is then asked.
@@ -125,10 +122,8 @@ impl Locks {
         let lock_request = LockRequest::of(caller, request)?;
         if lock_request.kind != LockKind::Unlock {
             self.announce(&lock_request.gfid, prelude);
-            self.0
-                .entry(lock_request.gfid)
-                .or_default()
-                .push(Lock { request: lock_request.clone(), unannounced: None });
+            let lock = Lock { request: lock_request.clone(), unannounced: None };
+            self.0.entry(lock_request.gfid).or_default().push(lock);
         }
         Some(lock_request)
     }

@@ -35,11 +35,8 @@ pub(super) struct Names {
 impl Names {
     /// Resolves a name. `Some(None)` means that the name is known not to exist; `None` is a cache miss.
     pub fn get(&self, name: &[u8]) -> Option<Option<Gfid>> {
-        self.known
-            .get(name)
-            .copied()
-            .or(self.is_complete.then_some(None))
-            .filter(|_| !self.unflushed.contains(name))
+        let found = self.known.get(name).copied().or(self.is_complete.then_some(None));
+        found.filter(|_| !self.unflushed.contains(name))
     }
 
     pub fn mark_unflushed(&mut self, name: &[u8]) {

@@ -1,6 +1,6 @@
 //! Builds the replies that a session gives from its cache instead of calling the brick.
 
-use gluster_format::dict::{Dict, Value};
+use gluster_format::dict::Dict;
 use gluster_format::fop::{Attributes, Lookup, PrePost, Reply, Request, Values};
 use gluster_format::lease::{SHARD_XATTR_PREFIX, is_in_facts};
 use gluster_format::rpc::Caller;
@@ -40,11 +40,7 @@ pub(super) fn from_cache(cache: &mut Cache, caller: &Caller<'_>, request: &Reque
 }
 
 fn lookup(cache: &mut Cache, caller: &Caller<'_>, request: &Lookup<'_>) -> Option<RawReply> {
-    let is_known =
-        |(key, _): &(std::borrow::Cow<'_, [u8]>, Value<'_>)| is_in_facts(key) && !key.contains(&b'*');
-    if !request.xdata.pairs.iter().all(is_known) {
-        return None;
-    }
+    request.xdata.pairs.iter().all(|(key, _)| is_in_facts(key) && !key.contains(&b'*')).then_some(())?;
     let gfid = if request.name.is_empty() {
         Some(request.gfid)
     } else {
@@ -53,10 +49,9 @@ fn lookup(cache: &mut Cache, caller: &Caller<'_>, request: &Lookup<'_>) -> Optio
     let Some(gfid) = gfid else { return Some(failure::<PrePost>(Errno::NOENT)) };
     let mut facts = cache.facts(&gfid)?;
     // Release 0432d6f's bricks count the sharding xattrs among the others.
-    let is_missing = |(key, _): &(std::borrow::Cow<'_, [u8]>, Value<'_>)| {
-        key.starts_with(SHARD_XATTR_PREFIX.as_bytes()) && !facts.xattrs.contains(key)
-    };
-    if facts.has_other_xattrs && request.xdata.pairs.iter().any(is_missing) {
+    let is_missing =
+        |key: &[u8]| key.starts_with(SHARD_XATTR_PREFIX.as_bytes()) && !facts.xattrs.contains(key);
+    if facts.has_other_xattrs && request.xdata.pairs.iter().any(|(key, _)| is_missing(key)) {
         return None;
     }
     facts.xattrs.pairs.retain(|(key, _)| request.xdata.contains(key));

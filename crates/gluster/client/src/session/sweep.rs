@@ -29,11 +29,8 @@ pub(super) struct Sweep {
 
 impl Default for Sweep {
     fn default() -> Self {
-        Self {
-            expected: LruCache::unbounded_with_hasher(FxBuildHasher),
-            hits: 0,
-            progressed_at: Duration::ZERO,
-        }
+        let expected = LruCache::unbounded_with_hasher(FxBuildHasher);
+        Self { expected, hits: 0, progressed_at: Duration::ZERO }
     }
 }
 

@@ -37,6 +37,10 @@ impl WriteDelegations {
         self.0.is_empty()
     }
 
+    fn select(&self, is_selected: impl Fn(&Gfid, &Delegation) -> bool) -> Vec<Gfid> {
+        self.0.iter().filter(|(gfid, it)| is_selected(gfid, it)).map(|(gfid, _)| *gfid).collect()
+    }
+
     /// Adds the request for a wanted delegation to a WRITE, and notes that of a LEASE.
     pub fn add_request<'a>(&mut self, now: Duration, request: &Request<'a>) -> Option<(Gfid, Request<'a>)> {
         if let Request::Lease(lease) = request {
@@ -69,9 +73,8 @@ impl Session {
     #[must_use]
     pub fn with_reclaimed(mut self, files: &[Gfid]) -> Self {
         for gfid in files {
-            self.writes
-                .0
-                .insert(*gfid, Delegation { is_pinned: true, is_reclaimed: true, ..Delegation::default() });
+            let delegation = Delegation { is_pinned: true, is_reclaimed: true, ..Delegation::default() };
+            self.writes.0.insert(*gfid, delegation);
             self.return_lease(*gfid);
         }
         self
@@ -79,13 +82,7 @@ impl Session {
 
     /// Returns the reclaimed delegations that are no longer `needed`.
     pub fn end_reclaim(&mut self, needed: &[Gfid]) {
-        let left: Vec<Gfid> = self
-            .writes
-            .0
-            .iter()
-            .filter(|(gfid, it)| it.is_reclaimed && !needed.contains(gfid))
-            .map(|(gfid, _)| *gfid)
-            .collect();
+        let left = self.writes.select(|gfid, it| it.is_reclaimed && !needed.contains(gfid));
         left.iter().for_each(|gfid| _ = self.unpin(gfid));
     }
 
@@ -138,12 +135,9 @@ impl Session {
     /// Whether a change of the file may be buffered now.
     pub(crate) fn may_buffer(&self, now: Duration, gfid: &Gfid) -> bool {
         // The margin keeps a renewal on another thread from ending the delegation before it is pinned.
+        let is_usable = |it: &Delegation| it.is_granted && (it.is_pinned || now < it.used_at + IDLE_MAX);
         now < self.valid_until
-            && self
-                .writes
-                .0
-                .get(gfid)
-                .is_some_and(|it| it.is_granted && (it.is_pinned || now < it.used_at + IDLE_MAX))
+            && self.writes.0.get(gfid).is_some_and(is_usable)
             && self.cache.is_delegated(gfid)
     }
 
@@ -182,13 +176,7 @@ impl Session {
     }
 
     pub(crate) fn end_idle_write_delegations(&mut self, now: Duration) {
-        let idle: Vec<Gfid> = self
-            .writes
-            .0
-            .iter()
-            .filter(|(_, it)| now > it.used_at + 2 * IDLE_MAX)
-            .map(|(gfid, _)| *gfid)
-            .collect();
+        let idle = self.writes.select(|_, it| now > it.used_at + 2 * IDLE_MAX);
         idle.into_iter().for_each(|gfid| self.end_write_delegation(gfid));
     }
 }

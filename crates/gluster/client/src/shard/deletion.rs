@@ -150,9 +150,8 @@ impl Sharding {
             }
         };
         let marker = (directory.gfid, name.as_bytes());
-        self.check_directories(
-            self.volume.namespace().with_entry_lock(&self.options.domain, marker, work).await,
-        )
+        let done = self.volume.namespace().with_entry_lock(&self.options.domain, marker, work).await;
+        self.check_directories(done)
     }
 
     async fn write_marker(&self, directory: &Inode, name: &str, geometry: Geometry) -> Result<(), Errno> {
@@ -228,24 +227,19 @@ impl Sharding {
     ) -> Result<Outcome, Errno> {
         let (name, delete) = (marker_name(file), Box::pin(self.delete(file, directory, survivor)));
         let Some(directory) = directory else { return delete.await };
-        self.volume
-            .namespace()
-            .with_entry_lock(&self.options.domain, (directory.gfid, name.as_bytes()), delete)
-            .await
+        let marker = (directory.gfid, name.as_bytes());
+        self.volume.namespace().with_entry_lock(&self.options.domain, marker, delete).await
     }
 
     /// What the bricks have of a file, once the handles that interrupted unlinks have left are gone.
     async fn presence_after_cleanup(&self, file: Gfid) -> Result<Presence, Errno> {
-        let presence = self.volume.orphans().presence(file).await?;
+        let (orphans, name) = (self.volume.orphans(), shard_name(file, 0));
+        let presence = orphans.presence(file).await?;
         if !matches!(presence, Presence::Absent | Presence::Unseen)
             && let Some(directory) = self.directory(SHARD_DIRECTORY, false).await?
-            && self
-                .volume
-                .orphans()
-                .remove_orphaned_handles(file, directory.gfid, shard_name(file, 0).as_bytes())
-                .await?
+            && orphans.remove_orphaned_handles(file, directory.gfid, name.as_bytes()).await?
         {
-            return self.volume.orphans().presence(file).await;
+            return orphans.presence(file).await;
         }
         Ok(presence)
     }
@@ -305,10 +299,8 @@ impl Sharding {
             },
             presence if is_gone(presence) => {
                 // A power failure must not bring the file back without its shards.
-                self.volume
-                    .directories()
-                    .flush(parent.or(directory.map(|it| it.gfid)).unwrap_or(ROOT))
-                    .await?;
+                let changed = parent.or(directory.map(|it| it.gfid)).unwrap_or(ROOT);
+                self.volume.directories().flush(changed).await?;
                 // The first search can have missed a file that migrated between two replies.
                 if !is_gone(self.volume.orphans().presence(file).await?) {
                     return Ok(Outcome::Postponed);
@@ -325,9 +317,8 @@ impl Sharding {
             return Ok(Outcome::Postponed);
         }
         if let Some(directory) = directory {
-            optional(
-                self.volume.remover().unlink(root, directory, name.as_bytes(), Expected::Anything).await,
-            )?;
+            let removed = self.volume.remover().unlink(root, directory, name.as_bytes(), Expected::Anything);
+            optional(removed.await)?;
         }
         self.deleter.lock().removals.remove(&file);
         Ok(Outcome::Done)

@@ -141,10 +141,8 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn decode(replicas: &[Dict<'static>], is_complete: bool) -> Result<Option<Geometry>, Damage> {
-        Geometry::decode(
-            &RequestedXattrs::new(&XATTRS, replicas.iter().enumerate(), is_complete),
-            BLOCK_SIZE_MIN,
-        )
+        let xattrs = RequestedXattrs::new(&XATTRS, replicas.iter().enumerate(), is_complete);
+        Geometry::decode(&xattrs, BLOCK_SIZE_MIN)
     }
 
     fn with(key: &'static str, value: Option<&[u8]>) -> Dict<'static> {

@@ -66,11 +66,9 @@ impl Sharding {
         let geometry = Geometry::new(self.options.block_size, 0);
         let xdata = &geometry.xdata();
         let create = || async move {
-            let (handle, attributes) = self
-                .volume
-                .creator()
-                .create_new(caller, parent, name, flags & !O_APPEND, mode, xdata)
-                .await?;
+            let creator = self.volume.creator();
+            let (handle, attributes) =
+                creator.create_new(caller, parent, name, flags & !O_APPEND, mode, xdata).await?;
             handle.withhold_flags(flags & O_APPEND);
             handle.inode.set_name(parent.gfid, name);
             FileState::of(&handle.inode).note_created(geometry);
@@ -152,11 +150,10 @@ impl Sharding {
             return Ok(());
         }
         let base = self.file_with((&handle.inode, None), hint).base().await?;
-        if base.inspection.attributes.nlink > 0 {
-            Ok(())
-        } else {
-            self.mark(&handle.inode, base.geometry).await
+        if base.inspection.attributes.nlink == 0 {
+            self.mark(&handle.inode, base.geometry).await?;
         }
+        Ok(())
     }
 
     pub async fn release(self: &Arc<Self>, handle: &Handle) {

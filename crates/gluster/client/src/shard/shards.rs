@@ -49,11 +49,8 @@ pub(super) struct ShardCache {
 impl ShardCache {
     pub fn new(shards_max: NonZeroUsize) -> Self {
         // Not `LruCache::new`, which allocates for the limit at once.
-        Self {
-            directories: BTreeMap::new(),
-            shards: LruCache::unbounded_with_hasher(FxBuildHasher),
-            shards_max,
-        }
+        let shards = LruCache::unbounded_with_hasher(FxBuildHasher);
+        Self { directories: BTreeMap::new(), shards, shards_max }
     }
 
     fn directory(&self, gfid: Gfid) -> Option<Arc<Inode>> {
@@ -177,15 +174,10 @@ impl Sharding {
         file: Gfid,
         index: u64,
     ) -> Result<Option<(Arc<Inode>, Iatt)>, Errno> {
-        let name = shard_name(file, index);
+        let (root, name) = (&Caller::default(), shard_name(file, index));
         for attempt in 0..ATTEMPTS_MAX {
             let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else { return Ok(None) };
-            match self
-                .volume
-                .resolver()
-                .lookup_strictly(&Caller::default(), &directory, name.as_bytes())
-                .await
-            {
+            match self.volume.resolver().lookup_strictly(root, &directory, name.as_bytes()).await {
                 Err(Errno::NOENT) => return Ok(None),
                 stale @ Err(Errno::STALE) => drop(self.check_directories(stale)),
                 // The name cannot be healed while a brick lacks the directory, which only its own lookup restores.
@@ -282,22 +274,13 @@ impl Sharding {
     /// a concurrent write may yet leave a copy stale. The flush keeps a power failure from restoring a changelog that
     /// self-heal has cleared. Returns the number of blocks that have been freed.
     async fn retire(&self, shard: &Arc<Inode>, size_lock: &FileLock<'_>) -> Result<u64, Errno> {
+        let (root, writer, target) = (&Caller::default(), self.volume.writer(), (shard, None));
         let mut freed: u64 = 0;
         if self.volume.subvolumes()[shard.subvolume()].member_count() > 1 {
             let options = ChangeOptions { is_exact: true, lock: Some(size_lock) };
-            freed = self
-                .volume
-                .writer()
-                .change_data(&Caller::default(), (shard, None), DataChange::Truncate(0), options)
-                .await?
-                .pre
-                .blocks;
+            freed = writer.change_data(root, target, DataChange::Truncate(0), options).await?.pre.blocks;
         }
-        let sync = DataChange::Sync { data_only: false };
-        self.volume
-            .writer()
-            .change_data(&Caller::default(), (shard, None), sync, ChangeOptions::default())
-            .await?;
+        writer.apply(root, target, DataChange::Sync { data_only: false }).await?;
         self.volume.layering().finish_writes(shard).await;
         Ok(freed)
     }
@@ -332,16 +315,11 @@ impl Sharding {
             // Without the lock, the shard may hold what another client has written since.
             self.volume.layering().check_lock(size_lock)?;
         }
-        let removed = self
-            .volume
-            .remover()
-            .unlink(&Caller::default(), &directory, shard_name(file, index).as_bytes(), Expected::Anything)
-            .await;
-        match removed {
+        let (root, name) = (&Caller::default(), shard_name(file, index));
+        match self.volume.remover().unlink(root, &directory, name.as_bytes(), Expected::Anything).await {
+            Ok(()) => Ok(Removed { blocks: attributes.blocks, gone: vec![index], kept: Vec::new() }),
             Err(Errno::NOENT) => Ok(Removed::default()),
-            removed => {
-                removed.map(|()| Removed { blocks: attributes.blocks, gone: vec![index], kept: Vec::new() })
-            }
+            Err(errno) => Err(errno),
         }
     }
 }
@@ -379,10 +357,8 @@ impl ShardedFile<'_> {
         operation: &O,
     ) -> Result<Option<(Gfid, O::Output)>, Errno> {
         if index == 0 {
-            return Ok(Some((
-                self.inode.gfid,
-                operation.run(self.volume, caller, (self.inode, self.handle)).await?,
-            )));
+            let done = operation.run(self.volume, caller, (self.inode, self.handle)).await?;
+            return Ok(Some((self.inode.gfid, done)));
         }
         if let Some(handle) = self.handle {
             self.volume.descriptors().check_locks(handle).await?;
@@ -448,12 +424,8 @@ impl ShardedFile<'_> {
             return Ok(false);
         }
         let directory = self.sharding.directory(SHARD_DIRECTORY, true).await?.ok_or(Errno::IO)?;
-        let name = shard_name(self.inode.gfid, index);
-        Ok(self
-            .volume
-            .resolver()
-            .is_presumed_absent(&Caller::default(), directory.gfid, name.as_bytes())
-            .await)
+        let (root, name) = (&Caller::default(), shard_name(self.inode.gfid, index));
+        Ok(self.volume.resolver().is_presumed_absent(root, directory.gfid, name.as_bytes()).await)
     }
 
     /// Looks up a shard by name. Fails with EIO if it cannot be a block of this file.
@@ -485,11 +457,8 @@ impl ShardedFile<'_> {
         let name = shard_name(self.inode.gfid, index);
         // Without the lock a truncation could pass, and leave the shard beyond the end of the file.
         self.volume.layering().check_lock(lock)?;
-        let made = self
-            .volume
-            .creator()
-            .mknod(&Caller::default(), &directory, name.as_bytes(), 0, (mode, 0), &Dict::default())
-            .await;
+        let (root, xdata) = (&Caller::default(), &Dict::default());
+        let made = self.volume.creator().mknod(root, &directory, name.as_bytes(), 0, (mode, 0), xdata).await;
         match self.sharding.check_directories(made) {
             Err(Errno::EXIST | Errno::NOENT | Errno::STALE) => Ok(None),
             made => Ok(Some(made?.0)),

@@ -67,11 +67,8 @@ impl Fields {
             debug_assert!(shards.len() <= TRACKED_MAX && !shards.contains(&0), "block 0 is the base file");
         }
         debug_assert!(self.timer.is_none_or(|timer| timer == self.timers_started), "an old timer is current");
-        debug_assert!(
-            !matches!(self.storage, Storage::Sharded(it) if it.agreed_size > it.size),
-            "{:?}",
-            self.storage
-        );
+        let storage = self.storage;
+        debug_assert!(!matches!(storage, Storage::Sharded(it) if it.agreed_size > it.size), "{storage:?}");
     }
 }
 
@@ -212,10 +209,8 @@ impl FileState {
 
     /// Takes what has to be flushed. If that fails, call [`Self::note_sync_failed`].
     pub(super) fn take_unsynced(&self) -> Unsynced {
-        std::mem::replace(
-            &mut self.fields.lock().unsynced,
-            Unsynced { is_tracked: true, ..Unsynced::default() },
-        )
+        let fresh = Unsynced { is_tracked: true, ..Unsynced::default() };
+        std::mem::replace(&mut self.fields.lock().unsynced, fresh)
     }
 
     pub(super) fn note_sync_failed(&self) {

@@ -96,19 +96,9 @@ impl ShardedFile<'_> {
         }
         let (index, length) = (size / old.block_size, size % old.block_size);
         if index == 0 || length > 0 {
-            self.cut_block(caller, locked, index, length).await?;
+            self.change_block(caller, index, BlockChange::cutting(length, &locked.lock)).await?;
         }
         self.volume.layering().check_lock(&locked.lock)
-    }
-
-    async fn cut_block(
-        &self,
-        caller: &Caller<'_>,
-        locked: &SizeLock<'_>,
-        index: u64,
-        length: u64,
-    ) -> Result<(), Errno> {
-        self.change_block(caller, index, BlockChange::cutting(length, &locked.lock)).await.map(drop)
     }
 
     /// Removes the shards with indices in `range`. One that needs healing is only emptied, and a marker leads the
@@ -131,7 +121,9 @@ impl ShardedFile<'_> {
         self.sharding.mark(self.inode, locked.base.geometry).await?;
         self.sharding.wake_deleter();
         for batch in kept.chunks(PARALLEL_MAX) {
-            all(join_all(batch.iter().map(|index| self.cut_block(caller, locked, *index, 0))).await)?;
+            let empty =
+                |index: &u64| self.change_block(caller, *index, BlockChange::cutting(0, &locked.lock));
+            all(join_all(batch.iter().map(empty)).await)?;
         }
         Ok(())
     }
@@ -157,7 +149,7 @@ impl ShardedFile<'_> {
                 if locked.base.geometry.size != size {
                     continue;
                 }
-                self.cut_block(caller, locked, index, length).await?;
+                self.change_block(caller, index, BlockChange::cutting(length, &locked.lock)).await?;
             }
             return self.volume.layering().check_lock(&locked.lock);
         }

@@ -206,9 +206,8 @@ impl ShardedFile<'_> {
             if range.end > self.hint.block_size
                 && !self.volume.layering().has_excluded_others(&locked.lock, self.inode)
             {
-                self.sharding
-                    .mark_after_lost_lock(self.inode, Geometry::new(self.hint.block_size, range.end))
-                    .await;
+                let geometry = Geometry::new(self.hint.block_size, range.end);
+                self.sharding.mark_after_lost_lock(self.inode, geometry).await;
             }
             let attributes = self.unlock(locked, is_intact.map(drop)).await?;
             if is_intact? {
@@ -228,11 +227,8 @@ impl ShardedFile<'_> {
         let mut is_filled = false;
         let needs_order = matches!(contents, Contents::Space(_)) && self.has_quota().await;
         if range.end <= self.hint.agreed_size && !needs_order {
-            let (changed, base) = join(
-                self.fill(caller, &range, |piece| BlockChange::if_present(contents.of(piece))),
-                self.base(),
-            )
-            .await;
+            let fill = self.fill(caller, &range, |piece| BlockChange::if_present(contents.of(piece)));
+            let (changed, base) = join(fill, self.base()).await;
             self.start_timer();
             self.release_if_contended().await;
             let (changed, base) = (changed?, base?);
@@ -297,10 +293,8 @@ impl ShardedFile<'_> {
             return Ok(false);
         };
         // Writing it again also brings the size to the replicas that it has not reached.
-        reader
-            .put(root, range_at(offset + position as u64, bytes.len() as u64)?, Contents::Bytes(bytes))
-            .await?;
-        Ok(true)
+        let range = range_at(offset + position as u64, bytes.len() as u64)?;
+        reader.put(root, range, Contents::Bytes(bytes)).await.map(|_| true)
     }
 
     /// Allocates a range that goes beyond the end of the file, and keeps the size. Fails with EOPNOTSUPP if it also
@@ -343,9 +337,8 @@ impl ShardedFile<'_> {
             let change = Contents::Space(what).of(Piece::of(&range, block_size, *index));
             self.change_block(caller, *index, BlockChange::if_present(change))
         };
-        for batch in
-            self.sharding.candidates(self.inode.gfid, indices(&range, block_size)).await?.chunks(PARALLEL_MAX)
-        {
+        let candidates = self.sharding.candidates(self.inode.gfid, indices(&range, block_size)).await?;
+        for batch in candidates.chunks(PARALLEL_MAX) {
             all(join_all(batch.iter().map(punch)).await)?;
         }
         self.start_timer();

@@ -147,11 +147,8 @@ impl Dispersed {
         locks: Vec<Lock<'a>>,
     ) -> Result<HeldLocks<'a>, Errno> {
         let lock_owner = self.transport.new_lock_owner().to_be_bytes().to_vec().into();
-        let owner = Caller {
-            pid: pid.unwrap_or(self.lock_pid.load(Ordering::Relaxed)),
-            lock_owner,
-            ..Caller::default()
-        };
+        let pid = pid.unwrap_or(self.lock_pid.load(Ordering::Relaxed));
+        let owner = Caller { pid, lock_owner, ..Caller::default() };
         let mut held = HeldLocks { owner, members: WHOLE, connected: self.snapshot(), locks: Vec::new() };
         let is_connected =
             |held: &HeldLocks<'_>| ensure(held.connected.is_still_connected(0), Errno::NOTCONN);

@@ -34,10 +34,8 @@ impl SubvolumeHealer<'_> {
     /// Also returns the link files whose data is torn, which only DHT can discard.
     pub async fn crawl(self, brick: usize, is_full: bool) -> Result<(CrawlStats, Vec<Gfid>), Errno> {
         let stats = with_set!(self.0, |set| set.crawler().crawl(brick, is_full).await)?;
-        Ok((
-            stats,
-            self.0.disperse_set().into_iter().flat_map(|set| set.crawler().take_torn_link_files()).collect(),
-        ))
+        let torn = self.0.disperse_set().map(|set| set.crawler().take_torn_link_files());
+        Ok((stats, torn.unwrap_or_default()))
     }
 
     pub fn crawl_progress(self) -> CrawlStats {

@@ -11,6 +11,7 @@ use super::migration::PHASE_ONE_BITS;
 use super::{CTIME, Metadata, as_directory, merge};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::errno::optional;
 use crate::inode::{Inode, is_link};
 use crate::replicate::{Replies, TransactionType};
 
@@ -107,25 +108,13 @@ impl Metadata<'_> {
     /// Owner and mode come from the MDS.
     fn merge_directory_attributes(inode: &Inode, results: Vec<Result<Iatt, Errno>>) -> Result<Iatt, Errno> {
         let owner = inode.layout().and_then(|layout| layout.heal_source());
-        let mut error = Errno::NOTCONN;
-        let (mut merged, mut owned) = (None, None);
-        for (at, results) in results.into_iter().enumerate() {
-            match results {
-                Ok(attributes) => {
-                    if owner == Some(at) {
-                        owned = Some((attributes.mode, attributes.uid, attributes.gid));
-                    }
-                    match &mut merged {
-                        Some(merged) => merge(merged, &attributes),
-                        None => merged = Some(attributes),
-                    }
-                }
-                Err(errno) => error = error.higher(errno),
-            }
-        }
-        let mut merged = merged.ok_or(error)?;
-        if let Some(owned) = owned {
-            (merged.mode, merged.uid, merged.gid) = owned;
+        let error =
+            results.iter().filter_map(|it| it.as_ref().err().copied()).fold(Errno::NOTCONN, Errno::higher);
+        let mut copies = results.iter().flatten();
+        let mut merged = copies.next().ok_or(error)?.clone();
+        copies.for_each(|copy| merge(&mut merged, copy));
+        if let Some(Ok(owner)) = owner.and_then(|at| results.get(at)) {
+            (merged.mode, merged.uid, merged.gid) = (owner.mode, owner.uid, owner.gid);
         }
         Ok(as_directory(merged))
     }
@@ -249,11 +238,9 @@ impl Metadata<'_> {
             // its attributes already.
             let is_leaving: &[bool] = &self.volume.options.is_decommissioned;
             let owner = layout.and_then(|layout| layout.mds).filter(|owner| !is_leaving[*owner]);
-            for (at, results) in
-                results.iter().enumerate().filter(|_| has_owner && inode.gfid != gluster_format::ROOT)
-            {
-                if owner.is_none_or(|owner| owner == at) {
-                    crate::errno::optional(results.clone())?;
+            for at in (0..results.len()).filter(|at| owner.is_none_or(|owner| owner == *at)) {
+                if has_owner && inode.gfid != ROOT {
+                    optional(results[at].clone())?;
                 }
             }
             return Self::merge_directory_attributes(inode, results);

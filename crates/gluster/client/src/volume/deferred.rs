@@ -98,10 +98,8 @@ impl<'v> DeferredOps<'v> {
         handle: Option<&Handle>,
     ) -> Result<(), Errno> {
         let index = |target: &Target<'_>| {
-            str::from_utf8(&target.subvolume)
-                .ok()
-                .and_then(|name| self.volume.subvolume_named(name))
-                .ok_or(Errno::STALE)
+            let name = str::from_utf8(&target.subvolume).ok();
+            name.and_then(|name| self.volume.subvolume_named(name)).ok_or(Errno::STALE)
         };
         let (first, others) = header.targets.0.split_first().ok_or(Errno::INVAL)?;
         let hashed = index(first)?;
@@ -114,28 +112,17 @@ impl<'v> DeferredOps<'v> {
                 Kind::RmDir => Box::pin(self.rmdir(at, header)).await,
                 Kind::SetAttr => Box::pin(self.set_attributes(at, header, effect)).await,
             };
-            self.volume
-                .delegations()
-                .outlast_outage(async || {
-                    let outcome = attempt().await;
-                    if outcome.is_err() && Box::pin(self.align_replicas(at, header)).await {
-                        return attempt().await;
-                    }
-                    outcome
-                })
-                .await
+            let attempt_aligned = async || match attempt().await {
+                Err(_) if Box::pin(self.align_replicas(at, header)).await => attempt().await,
+                outcome => outcome,
+            };
+            self.volume.delegations().outlast_outage(attempt_aligned).await
         };
         // A lookup that this mount began earlier must not heal the directory while some subvolumes lack it.
         let mut guard: Option<HeldLocks<'_>> = None;
         if !others.is_empty() && header.kind != Kind::SetAttr {
-            guard = Some(
-                self.volume
-                    .delegations()
-                    .outlast_outage(async || {
-                        self.volume.namespace().protect(hashed, header.parent, &header.name).await
-                    })
-                    .await?,
-            );
+            let protect = async || self.volume.namespace().protect(hashed, header.parent, &header.name).await;
+            guard = Some(self.volume.delegations().outlast_outage(protect).await?);
         }
         let mut phases = [std::slice::from_ref(first), others];
         if header.kind == Kind::RmDir {
@@ -155,16 +142,13 @@ impl<'v> DeferredOps<'v> {
     /// succeed on all of them, which needs no source among the directory's copies.
     async fn align_replicas(self, at: usize, header: &Header<'_>) -> bool {
         let Some(set) = self.subvolumes[at].replicas() else { return false };
-        self.subvolumes[at].has_all_bricks()
-            && match header.kind {
-                Kind::Create | Kind::MkDir => {
-                    set.names().heal_name(header.parent, &header.name).await.is_ok()
-                }
-                Kind::Unlink | Kind::RmDir => {
-                    set.names().finish_removal(header.parent, &header.name).await.is_ok()
-                }
-                Kind::SetAttr => false,
-            }
+        let Header { parent, name, .. } = header;
+        match header.kind {
+            _ if !self.subvolumes[at].has_all_bricks() => false,
+            Kind::Create | Kind::MkDir => set.names().heal_name(*parent, name).await.is_ok(),
+            Kind::Unlink | Kind::RmDir => set.names().finish_removal(*parent, name).await.is_ok(),
+            Kind::SetAttr => false,
+        }
     }
 
     async fn create(
@@ -214,13 +198,8 @@ impl<'v> DeferredOps<'v> {
                 return Ok(());
             }
         }
-        self.volume
-            .descriptors()
-            .close_file(
-                &self.volume.inodes.get_or_insert(gfid, FILE, at),
-                &Fds::new(at, fds).bound_to(&connected),
-            )
-            .await;
+        let inode = self.volume.inodes.get_or_insert(gfid, FILE, at);
+        self.volume.descriptors().close_file(&inode, &Fds::new(at, fds).bound_to(&connected)).await;
         Ok(())
     }
 
@@ -251,10 +230,8 @@ impl<'v> DeferredOps<'v> {
         let request =
             |_| Request::Unlink(Unlink { parent, name: name.clone(), flags: 0, xdata: xdata(header) });
         let caller = caller(header, header.time.clone().into(), CTIME | PARENT_TIMES);
-        self.subvolumes[at]
-            .transact(&caller, self.volume.entry_transaction(at, parent, name), request)
-            .await
-            .map(drop)
+        let change = self.volume.entry_transaction(at, parent, name);
+        self.subvolumes[at].transact(&caller, change, request).await.map(drop)
     }
 
     async fn rmdir(self, at: usize, header: &Header<'_>) -> Result<(), Errno> {
@@ -263,22 +240,15 @@ impl<'v> DeferredOps<'v> {
         if self.volume.is_distributed() {
             request.xdata.push(FLUSH_ON_REUSE_KEY.as_bytes(), Value::Int(1));
         }
-        if let Some(set) =
-            self.subvolumes[at].replicas().filter(|set| !set.delegations().is_undisturbed(&header.gfid))
+        if let Some(set) = self.subvolumes[at].replicas()
+            && !set.delegations().is_undisturbed(&header.gfid)
         {
             // Each brick may have missed another unlink, so that too few copies are empty.
             Box::pin(set.names().finish_removals_in(header.gfid)).await?;
             let _ = Box::pin(set.healer().heal_now(header.gfid)).await;
         }
-        self.volume
-            .remover()
-            .send_rmdir(
-                &caller(header, header.time.clone().into(), CTIME | PARENT_TIMES),
-                at,
-                request,
-                header.gfid,
-            )
-            .await
+        let caller = caller(header, header.time.clone().into(), CTIME | PARENT_TIMES);
+        self.volume.remover().send_rmdir(&caller, at, request, header.gfid).await
     }
 
     async fn set_attributes(self, at: usize, header: &Header<'_>, effect: &Effect) -> Result<(), Errno> {

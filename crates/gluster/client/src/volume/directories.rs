@@ -195,11 +195,8 @@ impl Directories<'_> {
         };
         let caller = Caller::default();
         let mut change = self.volume.metadata_transaction(at, gfid, None);
-        change.locks.extend(is_in_use.then(|| Lock::Entry {
-            domain: self.subvolumes[at].name(),
-            directory: gfid,
-            name: b"",
-        }));
+        let domain = self.subvolumes[at].name();
+        change.locks.extend(is_in_use.then_some(Lock::Entry { domain, directory: gfid, name: b"" }));
         self.subvolumes[at].transact(&caller, change, request).await.map(drop)
     }
 
@@ -250,18 +247,15 @@ impl Directories<'_> {
     /// without flushing.
     pub async fn flush(self, gfid: Gfid) -> Result<(), Errno> {
         let sync = |at| self.volume.inode_on(at, gfid).sync_directory_on_each(gfid);
-        for (subvolume, all) in
-            self.subvolumes.iter().zip(join_all((0..self.subvolumes.len()).map(sync)).await)
-        {
+        let outcomes = join_all((0..self.subvolumes.len()).map(sync)).await;
+        for (subvolume, all) in self.subvolumes.iter().zip(outcomes) {
             let all: Vec<_> = all.into_iter().map(crate::errno::optional).collect();
             let flushed = (0..all.len()).filter(|member| all[*member] == Ok(Some(()))).collect();
             // A replica whose disk has failed counts as one that is down.
             if !subvolume.has_quorum(flushed) {
-                for done in
-                    all.into_iter().filter(|done| *done != Err(Errno::NOTCONN) || !subvolume.is_connected())
-                {
-                    done?;
-                }
+                let counts =
+                    |done: &Result<_, Errno>| *done != Err(Errno::NOTCONN) || !subvolume.is_connected();
+                all.into_iter().filter(counts).try_for_each(|done| done.map(drop))?;
             }
         }
         Ok(())

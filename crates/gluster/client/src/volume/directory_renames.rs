@@ -46,11 +46,8 @@ impl<'a> RenameIntent<'a> {
 
 /// The rename intents in the subvolumes' lookup results, each with its directory's gfid.
 fn intents(found: &[Result<LookupResult, Errno>]) -> Vec<(Gfid, RenameIntent<'_>)> {
-    let mut all: Vec<_> = found
-        .iter()
-        .flatten()
-        .filter_map(|found| Some((found.attributes.gfid, RenameIntent::of(found)?)))
-        .collect();
+    let found = found.iter().flatten();
+    let mut all: Vec<_> = found.filter_map(|it| Some((it.attributes.gfid, RenameIntent::of(it)?))).collect();
     all.dedup();
     all
 }
@@ -201,12 +198,10 @@ impl<'v> Renamer<'v> {
         let (old, new) = join(self.hashed_entry(intent.old), self.hashed_entry(intent.new)).await;
         let names = match (old?, new?) {
             (Some(old), Some(new)) => self.volume.namespace().protect_both(&old, &new).await,
-            (Some(one), None) | (None, Some(one)) => self
-                .volume
-                .namespace()
-                .protect(one.hashed, one.parent, one.name)
-                .await
-                .map(|held| vec![(one.hashed, held)]),
+            (Some(one), None) | (None, Some(one)) => {
+                let held = self.volume.namespace().protect(one.hashed, one.parent, one.name).await;
+                held.map(|held| vec![(one.hashed, held)])
+            }
             (None, None) => Ok(Vec::new()),
         };
         let names = optional(names)?.ok_or(Errno::AGAIN)?;

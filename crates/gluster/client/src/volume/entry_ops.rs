@@ -9,6 +9,7 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::lookup::ATTEMPTS_MAX;
+use super::rename::HashedEntry;
 use super::{ATIME, CTIME, Creator, DataChange, MTIME, PARENT_TIMES};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -18,7 +19,7 @@ use crate::layout::{LAYOUT, Layout};
 use crate::open_flags::{CREATION_FLAGS, O_EXCL, O_TRUNC};
 use crate::replicate::{Loc, Replies, Transaction};
 
-pub(super) const GFID_REQUEST_KEY: &str = "gfid-req";
+const GFID_REQUEST_KEY: &str = "gfid-req";
 /// The xdata key that makes a brick compare the parent's layout with the one in the request, and refuse if
 /// they differ.
 const PARENT_CHECK_KEY: &str = "glusterfs.preop.parent.key";
@@ -88,29 +89,21 @@ impl<'v> Creator<'v> {
     /// Creates a file, always with `O_EXCL`: otherwise a brick would open a link file or a stale copy, and
     /// truncate it outside any data transaction.
     /// Bricks store the xattrs in `extra` on the new file.
-    pub async fn create_new(
+    pub async fn create_new<'n>(
         self,
         caller: &Caller<'_>,
         parent: &Inode,
-        name: &[u8],
+        name: &'n [u8],
         flags: u32,
         (mode, umask): (u32, u32),
         extra: &Dict<'static>,
     ) -> Result<(Arc<Handle>, Iatt), Errno> {
         let caller = &self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
-        let (at, replies) = self
-            .create_entry(caller, parent, (name, FILE), true, extra, |name, xdata| {
-                let (parent, name) = (parent.gfid, name.into());
-                Request::Create(Create {
-                    parent,
-                    flags: flags | O_EXCL,
-                    mode,
-                    umask,
-                    name,
-                    xdata: xdata.clone(),
-                })
-            })
-            .await?;
+        let request = |name: &'n [u8], xdata: &Dict<'static>| {
+            let (parent, name, flags) = (parent.gfid, name.into(), flags | O_EXCL);
+            Request::Create(Create { parent, flags, mode, umask, name, xdata: xdata.clone() })
+        };
+        let (at, replies) = self.create_entry(caller, parent, (name, FILE), true, extra, request).await?;
         let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].member_count()];
         for (member, answer) in replies.successes() {
             fds[member] = answer.body::<Created>()?.fd as i64;
@@ -154,9 +147,8 @@ impl<'v> Creator<'v> {
             let (parent, name, target) = (parent.gfid, name.into(), target.into());
             Request::SymLink(SymLink { parent, name, umask, target, xdata: xdata.clone() })
         };
-        let made = self
-            .create_entry(caller, parent, (name, SYMBOLIC_LINK), false, &Dict::default(), request)
-            .await?;
+        let extra = &Dict::default();
+        let made = self.create_entry(caller, parent, (name, SYMBOLIC_LINK), false, extra, request).await?;
         self.register_created(made)
     }
 
@@ -194,12 +186,9 @@ impl<'v> Creator<'v> {
             xdata.pairs.extend_from_slice(&extra.pairs);
             let change = self.creating_transaction(at, (parent.gfid, name), (gfid, kind)).await;
             let create = self.subvolumes[at].transact(caller, change, |_| request(name, &xdata));
-            match self
-                .volume
-                .link_files()
-                .create_at((parent.gfid, name), &layout, gfid, (hashed, at), is_checked, create)
-                .await
-            {
+            let (links, entry) =
+                (self.volume.link_files(), HashedEntry { parent: parent.gfid, name, hashed });
+            match links.create_at(entry, &layout, gfid, at, is_checked, create).await {
                 Ok(replies) => return Ok((at, replies)),
                 Err(Errno::IO | Errno::AGAIN) => {
                     layout = self.volume.newer_layout(caller, parent, &layout).await?
@@ -231,13 +220,11 @@ impl<'v> Creator<'v> {
             };
             let (cached, xdata) = (inode.subvolume(), Dict::default());
             let link = self.link_on(caller, cached, inode.gfid, parent.gfid, name, &xdata);
-            let linked = self
-                .volume
-                .link_files()
-                .create_at((parent.gfid, name), &layout, inode.gfid, (hashed, cached), false, link)
-                .await;
+            let (links, entry) =
+                (self.volume.link_files(), HashedEntry { parent: parent.gfid, name, hashed });
+            let linked = links.create_at(entry, &layout, inode.gfid, cached, false, link).await;
             if let (Ok(file), true) = (&linked, hashed != cached) {
-                Box::pin(self.volume.link_files().give_away(caller, hashed, file)).await;
+                Box::pin(links.give_away(caller, hashed, file)).await;
             }
             self.volume.migrations().unpin(pinned);
             match linked {
@@ -257,15 +244,11 @@ impl<'v> Creator<'v> {
         xdata: &Dict<'static>,
     ) -> Result<Iatt, Errno> {
         let caller = self.volume.with_timestamp(caller, CTIME | PARENT_TIMES);
-        let request = |_| {
-            let (new_name, xdata) = (name.into(), xdata.clone());
-            Request::Link(Link { gfid, new_parent, new_name, xdata })
-        };
-        let replies = self.subvolumes[at]
-            .transact(&caller, self.volume.entry_transaction(at, new_parent, name), request)
-            .await?;
-        let answer = replies.into_best(BrickSet::NONE)?;
-        Ok(answer.body::<Linked>()?.attributes)
+        let request =
+            |_| Request::Link(Link { gfid, new_parent, new_name: name.into(), xdata: xdata.clone() });
+        let change = self.volume.entry_transaction(at, new_parent, name);
+        let replies = self.subvolumes[at].transact(&caller, change, request).await?;
+        Ok(replies.into_best(BrickSet::NONE)?.body::<Linked>()?.attributes)
     }
 }
 

@@ -33,13 +33,8 @@ impl GraphSwitch<'_> {
         let (fds, connected) = self.subvolumes[at].adopt(&before.subvolumes[fds.subvolume], old).await;
         let handle = old.moved(inode, Fds::new(at, fds), connected);
         if !self.subvolumes[at].hides_bricks() {
-            self.volume
-                .descriptors()
-                .reopen_handle(
-                    &handle,
-                    before.graph_switch().occasion_for(old, &self.subvolumes[at].brick_numbers()),
-                )
-                .await;
+            let occasion = before.graph_switch().occasion_for(old, &self.subvolumes[at].brick_numbers());
+            self.volume.descriptors().reopen_handle(&handle, occasion).await;
         }
         Ok(handle)
     }
@@ -87,11 +82,8 @@ impl GraphSwitch<'_> {
 
     /// Reopens a file whose subvolume was removed, on the subvolume that it was migrated to.
     async fn open_migrated(self, old: &Handle) -> Result<Arc<Handle>, Errno> {
-        let handle = self
-            .volume
-            .takeover()
-            .reclaim(self.volume.resolver().resolve(old.inode.gfid).await?, old.flags, &old.locks())
-            .await?;
+        let inode = self.volume.resolver().resolve(old.inode.gfid).await?;
+        let handle = self.volume.takeover().reclaim(inode, old.flags, &old.locks()).await?;
         handle.withhold_flags(old.open_flags() & !old.flags);
         handle.writer.adopt(&old.writer);
         handle.inode.adopt_shard_state(&old.inode);

@@ -33,18 +33,14 @@ impl<'a> Health<'a> {
     /// Whether the subvolume of the brick with this transport number would stay available without it.
     pub fn can_spare(self, brick: usize) -> bool {
         let is_left = |other| other != brick && self.transport.is_responsive(other);
-        self.subvolumes
-            .iter()
-            .filter(|it| it.brick_numbers().contains(&brick))
-            .all(|it| it.is_served_by(is_left))
+        let mut own = self.subvolumes.iter().filter(|it| it.brick_numbers().contains(&brick));
+        own.all(|it| it.is_served_by(is_left))
     }
 
     /// Whether a subvolume that `remove-brick` is emptying has lost its quorum.
     pub fn has_lost_decommissioned(self) -> bool {
-        self.subvolumes
-            .iter()
-            .zip(self.is_decommissioned)
-            .any(|(it, is_leaving)| *is_leaving && !it.is_connected())
+        let mut all = self.subvolumes.iter().zip(self.is_decommissioned);
+        all.any(|(it, is_leaving)| *is_leaving && !it.is_connected())
     }
 
     /// Whether all bricks are connected, and have been since the transport's `epoch`.

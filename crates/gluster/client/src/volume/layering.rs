@@ -50,6 +50,12 @@ pub(crate) struct Inspection {
     fds: Option<Fds>,
 }
 
+impl Inspection {
+    fn new(found: LookupResult, fds: Option<Fds>) -> Self {
+        Self { attributes: found.attributes, xattrs: found.requested, longest: found.longest, fds }
+    }
+}
+
 /// An exclusive INODELK on a whole file. It is not released on drop: pass it to [`Layering::unlock`].
 pub(crate) struct FileLock<'a> {
     at: usize,
@@ -73,12 +79,9 @@ impl Layering<'_> {
     /// Reads a file's attributes and requested xattrs. Under a lease this needs no call.
     pub async fn inspect(self, inode: &Inode) -> Result<Inspection, Errno> {
         let look = async |at: usize| {
-            let LookupResult { attributes, requested, longest, .. } =
-                self.lookup_file(at, inode.gfid, None).await?;
-            Ok((
-                Inspection { attributes: attributes.clone(), xattrs: requested, longest, fds: None },
-                Some(attributes),
-            ))
+            let found = self.lookup_file(at, inode.gfid, None).await?;
+            let seen = found.attributes.clone();
+            Ok((Inspection::new(found, None), Some(seen)))
         };
         let errno = match self.volume.migrations().follow(inode, look).await {
             Err(errno @ (Errno::NOENT | Errno::STALE)) => errno,
@@ -90,12 +93,7 @@ impl Layering<'_> {
             // The descriptors refer to the emptied source of a migration.
             return Err(Errno::STALE);
         }
-        Ok(Inspection {
-            attributes: found.attributes,
-            xattrs: found.requested,
-            longest: found.longest,
-            fds: Some(fds),
-        })
+        Ok(Inspection::new(found, Some(fds)))
     }
 
     pub async fn is_healed(self, inode: &Inode) -> Result<bool, Errno> {

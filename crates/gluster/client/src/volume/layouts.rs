@@ -11,7 +11,7 @@ use super::directory_renames::RenameIntent;
 use super::entry_ops::gfid_xdata;
 use super::lookup::ATTEMPTS_MAX;
 use super::subvolume_inode::{SubvolumeInode, Xattrs, dht_caller};
-use super::{Directories, SetAttributes};
+use super::{Directories, SetAttributes, Volume};
 use crate::Errno;
 use crate::errno::{ensure, optional};
 use crate::inode::DIRECTORY;
@@ -65,11 +65,8 @@ impl Directories<'_> {
         (parent, name): (Gfid, &[u8]),
         first: usize,
     ) -> Layout {
-        let commit = if self.volume.options.optimizes_lookups {
-            self.volume.commit_hash.current()
-        } else {
-            UNCOMMITTED
-        };
+        let Volume { options, commit_hash, .. } = self.volume;
+        let commit = if options.optimizes_lookups { commit_hash.current() } else { UNCOMMITTED };
         let shares = self.shares(gfid, &self.volume.path(parent, Some(name)), true, absent).await;
         let mut layout = Layout { mds: Some(first), ..self.volume.empty_layout().divided(&shares, commit) };
         absent.iter().for_each(|at| layout.ranges[*at] = None);
@@ -103,11 +100,10 @@ impl Directories<'_> {
     ) -> Result<(), Errno> {
         let Some(model) = old.heal_source() else { return Ok(()) };
         let has_range = |layout: &Layout, at: usize| layout.ranges[at].is_some_and(HashRange::has_range);
-        for at in
-            (0..new.ranges.len()).filter(|at| *at != model && has_range(new, *at) && !has_range(old, *at))
-        {
-            copy_directory_metadata(self.volume.inode_on(model, gfid), self.volume.inode_on(at, gfid))
-                .await?;
+        let is_new_holder = |at: &usize| *at != model && has_range(new, *at) && !has_range(old, *at);
+        for at in (0..new.ranges.len()).filter(is_new_holder) {
+            let (model, copy) = (self.volume.inode_on(model, gfid), self.volume.inode_on(at, gfid));
+            copy_directory_metadata(model, copy).await?;
         }
         Ok(())
     }
@@ -146,9 +142,8 @@ impl Directories<'_> {
                         return Err(Errno::AGAIN);
                     }
                     let member = found.readable.data.iter().next().unwrap_or_default();
-                    return Ok(Some(
-                        copy.subvolume().healer().locate(member, copy.gfid).await.ok_or(Errno::AGAIN)?,
-                    ));
+                    let other_name = copy.subvolume().healer().locate(member, copy.gfid).await;
+                    return other_name.map(Some).ok_or(Errno::AGAIN);
                 }
                 if let Some(set) = copy.subvolume().replicas() {
                     Box::pin(set.names().park_subdirectories(copy.gfid)).await?;
@@ -171,14 +166,9 @@ impl Directories<'_> {
                     Err(errno @ (Errno::NOENT | Errno::STALE))
                         if !model.has_name(parent, name).await? && copy.has_name(parent, name).await? =>
                     {
-                        let _ = Box::pin(self.volume.remover().rmdir_at(
-                            &dht_caller(),
-                            *at,
-                            parent,
-                            name,
-                            model.gfid,
-                        ))
-                        .await;
+                        let remover = self.volume.remover();
+                        let _ =
+                            Box::pin(remover.rmdir_at(&dht_caller(), *at, parent, name, model.gfid)).await;
                         return Err(errno);
                     }
                     copied => copied?,

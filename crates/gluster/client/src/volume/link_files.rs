@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use gluster_format::Gfid;
-use gluster_format::dict::{Dict, Value};
+use gluster_format::dict::Value;
 use gluster_format::fop::{MkNod, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::entry_ops::{FORCE_REPLACE_KEY, GFID_REQUEST_KEY, LINK_MODE};
+use super::entry_ops::{FORCE_REPLACE_KEY, LINK_MODE, gfid_xdata};
 use super::lookup::{ATTEMPTS_MAX, data_file_among};
 use super::rename::HashedEntry;
 use super::subvolume_inode::dht_caller;
@@ -59,10 +59,8 @@ impl LinkFiles<'_> {
         let (directory, _) = self.volume.directories().lookup_gfid(&dht_caller(), parent).await?;
         let hashed =
             self.volume.layout(&dht_caller(), &directory).await?.hashed_subvolume(name).ok_or(Errno::IO)?;
-        self.volume
-            .namespace()
-            .with_name(hashed, (parent, name), self.repair_locked(parent, name, hashed))
-            .await
+        let repair = self.repair_locked(parent, name, hashed);
+        self.volume.namespace().with_name(hashed, (parent, name), repair).await
     }
 
     pub(super) async fn repair_locked(self, parent: Gfid, name: &[u8], hashed: usize) -> Result<bool, Errno> {
@@ -131,12 +129,10 @@ impl LinkFiles<'_> {
                 // The renamed file has been unlinked since, so the other file is its successor.
                 return Ok(());
             }
-            optional(
-                self.volume
-                    .remover()
-                    .unlink_on(&Caller::default(), hashed, parent, name, internal_xdata())
-                    .await,
-            )?;
+            self.volume
+                .remover()
+                .unlink_if_present(&Caller::default(), hashed, entry, internal_xdata())
+                .await?;
         }
         Err(Errno::STALE)
     }
@@ -154,10 +150,10 @@ impl LinkFiles<'_> {
     /// `is_checked` means that the request carries the parent's layout, so the brick may detect that instead.
     pub(super) async fn create_at<T>(
         self,
-        (parent, name): (Gfid, &[u8]),
+        entry @ HashedEntry { parent, name, hashed }: HashedEntry<'_>,
         layout: &Layout,
         gfid: Gfid,
-        (hashed, at): (usize, usize),
+        at: usize,
         is_checked: bool,
         create: impl Future<Output = Result<T, Errno>>,
     ) -> Result<T, Errno> {
@@ -168,7 +164,7 @@ impl LinkFiles<'_> {
         let guard = self.volume.namespace().protect(hashed, parent, name).await?;
         let link = self.volume.inode_on(hashed, gfid);
         let created = async {
-            self.volume.resolver().confirm_layout(&HashedEntry { parent, name, hashed }).await?;
+            self.volume.resolver().confirm_layout(&entry).await?;
             // A client with the previous layout may have created the name on another subvolume.
             if layout.is_migrating()
                 && !self.volume.resolver().is_name_free(&dht_caller(), parent, name).await?
@@ -198,15 +194,10 @@ impl LinkFiles<'_> {
         parent: Gfid,
         name: &[u8],
     ) -> Result<(), Errno> {
-        let xdata = Dict::from_iter(
-            [
-                (GFID_REQUEST_KEY, Value::Gfid(gfid)),
-                (INTERNAL_FOP_KEY, Value::text("yes")),
-                (FORCE_REPLACE_KEY, Value::text("yes")),
-                (LINK, Value::text(self.subvolumes[cached].name())),
-            ]
-            .map(|(key, value)| (key.as_bytes(), value)),
-        );
+        let mut xdata = gfid_xdata(gfid);
+        xdata.push(INTERNAL_FOP_KEY.as_bytes(), Value::text("yes"));
+        xdata.push(FORCE_REPLACE_KEY.as_bytes(), Value::text("yes"));
+        xdata.push(LINK.as_bytes(), Value::text(self.subvolumes[cached].name()));
         // The caller owns the link file, so that the caller can rename it in a sticky directory.
         let caller = self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let request = |_| {
@@ -234,12 +225,10 @@ impl LinkFiles<'_> {
             Err(Errno::EXIST) => {
                 let mut xdata = internal_xdata();
                 xdata.push(ONLY_LINK_FILE.as_bytes(), Value::Int(1));
-                optional(
-                    self.volume
-                        .remover()
-                        .unlink_on(&Caller::default(), entry.hashed, entry.parent, entry.name, xdata)
-                        .await,
-                )?;
+                self.volume
+                    .remover()
+                    .unlink_if_present(&Caller::default(), entry.hashed, entry, xdata)
+                    .await?;
                 make().await
             }
             made => made,

@@ -17,6 +17,7 @@ use super::entry_ops::is_directory;
 use super::listing_dedup::ListingDedup;
 use super::lookup::data_file_among;
 use super::rebalance::RECORD;
+use super::subvolume_inode::dht_caller;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::inode::{Inode, RequestedXattrs, is_link};
@@ -28,7 +29,7 @@ const READDIR_BYTES: u32 = 128 << 10;
 
 pub(super) const DT_DIR: u32 = 4;
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct DirEntry {
     pub name: Vec<u8>,
     /// The file type, as `d_type` of readdir(3).
@@ -186,10 +187,9 @@ impl Lister<'_> {
         while cursor.subvolume < self.subvolumes.len() {
             match self.next_batch(caller, directory, cursor).await {
                 Ok(Some(mut names)) => {
-                    names
-                        .iter()
-                        .filter(|named| named.is_link)
-                        .for_each(|link| cursor.dedup.note_link_file(&link.name));
+                    for link in names.iter().filter(|named| named.is_link) {
+                        cursor.dedup.note_link_file(&link.name);
+                    }
                     names.retain(|named| {
                         self.is_shown(layout, named, &cursor.dedup)
                             && (!self.volume.is_distributed() || cursor.dedup.admit(&named.name))
@@ -232,14 +232,11 @@ impl Lister<'_> {
             cursor.batch.extend(file.map(|(at, file)| DirEntry {
                 name: name.into(),
                 kind: file.attributes.mode >> 12,
-                is_bare: false,
                 attributes: file.attributes.clone(),
-                is_leased: false,
-                is_hashed: false,
                 at,
-                is_link: false,
                 is_in_migration: file.link_to.is_some(),
                 requested: file.requested.clone(),
+                ..DirEntry::default()
             }));
         }
         if cursor.batch.is_empty() { cursor.failure.map_or(Ok(false), Err) } else { Ok(true) }
@@ -256,18 +253,13 @@ impl Lister<'_> {
         if std::mem::take(&mut cursor.was_whole) {
             return Ok(None);
         }
-        let Some(set) =
-            self.subvolumes[at].replicas().filter(|_| cursor.open.is_none() && !self.lists_bare(cursor))
-        else {
+        let replicas = self.subvolumes[at].replicas();
+        let Some(set) = replicas.filter(|_| cursor.open.is_none() && !self.lists_bare(cursor)) else {
             return self.fetch(caller, directory, cursor).await;
         };
         if at == 0 {
-            join_all(
-                self.volume
-                    .replica_sets()
-                    .map(|set| set.leases().prefetch_directory(caller, &directory.gfid)),
-            )
-            .await;
+            let sets = self.volume.replica_sets();
+            join_all(sets.map(|set| set.leases().prefetch_directory(caller, &directory.gfid))).await;
         }
         let Some(all) = set.leases().cached_listing(caller, directory).await else {
             return self.fetch(caller, directory, cursor).await;
@@ -276,14 +268,12 @@ impl Lister<'_> {
         let named = |CachedDirEntry { name, attributes, has_link }| DirEntry {
             name,
             kind: attributes.mode >> 12,
-            is_bare: false,
             is_link: has_link && is_link(&attributes),
             is_in_migration: has_link && !is_link(&attributes),
             attributes,
-            requested: RequestedXattrs::default(),
             is_leased: true,
-            is_hashed: false,
             at,
+            ..DirEntry::default()
         };
         Ok(Some(all.into_iter().map(named).collect()))
     }
@@ -357,9 +347,8 @@ impl Lister<'_> {
                 || entry.values.contains(LINK) && !is_link(&entry.attributes),
             requested: RequestedXattrs::new(subvolume.requested_xattrs(), [(member, &entry.values)], false),
             attributes: entry.attributes,
-            is_leased: false,
-            is_hashed: false,
             at,
+            ..DirEntry::default()
         };
         Ok(Some(entries.into_iter().map(named).collect()))
     }
@@ -382,9 +371,7 @@ impl Lister<'_> {
     /// Whether one subvolume's copy of a directory has no entry.
     pub(super) async fn is_empty_on(self, at: usize, directory: &Inode) -> Result<bool, Errno> {
         let mut cursor = Cursor::on(at);
-        while let Some(names) =
-            self.fetch(&super::subvolume_inode::dht_caller(), directory, &mut cursor).await?
-        {
+        while let Some(names) = self.fetch(&dht_caller(), directory, &mut cursor).await? {
             if !names.iter().all(DirEntry::is_dot) {
                 self.close_cursor(directory, &mut cursor);
                 return Ok(false);

@@ -71,11 +71,8 @@ impl Resolver<'_> {
                 Err(Errno::AGAIN | Errno::NODATA) => Box::pin(self.repair_name(parent, name)).await?,
                 // Either a power failure has undone the unlink, or this lookup raced with it.
                 Ok((inode, attributes)) if inode.is_unlinked() => {
-                    if Box::pin(
-                        self.volume.inode_on(inode.subvolume(), inode.gfid).has_name(parent.gfid, name),
-                    )
-                    .await?
-                    {
+                    let copy = self.volume.inode_on(inode.subvolume(), inode.gfid);
+                    if Box::pin(copy.has_name(parent.gfid, name)).await? {
                         inode.note_link();
                     }
                     return Ok((inode, attributes));
@@ -100,14 +97,9 @@ impl Resolver<'_> {
             return Box::pin(self.search(caller, place)).await;
         };
         let (hashed, read_s) = (at, self.volume.transport.now().0);
-        let elsewhere = |has_link| {
-            Box::pin(self.volume.link_files().lookup_everywhere(
-                caller,
-                (parent.gfid, name),
-                hashed,
-                has_link,
-            ))
-        };
+        let links = self.volume.link_files();
+        let elsewhere =
+            |has_link| Box::pin(links.lookup_everywhere(caller, (parent.gfid, name), hashed, has_link));
         let mut found = match self.subvolumes[at].lookup(caller, place).await {
             Err(Errno::NOENT | Errno::STALE) if self.volume.is_distributed() => {
                 let is_balanced = layout.commit() == Some(self.volume.commit_hash.current());
@@ -121,13 +113,8 @@ impl Resolver<'_> {
         let gfid = found.attributes.gfid;
         if is_directory(&found.attributes) {
             if !self.volume.is_distributed() && found.rename.is_none() {
-                return Box::pin(self.volume.directories().complete(
-                    caller,
-                    place,
-                    gfid,
-                    (vec![Ok(found)], read_s),
-                ))
-                .await;
+                let found = (vec![Ok(found)], read_s);
+                return Box::pin(self.volume.directories().complete(caller, place, gfid, found)).await;
             }
             return self.volume.directories().lookup(caller, place, gfid).await;
         }
@@ -149,10 +136,8 @@ impl Resolver<'_> {
 
     async fn is_absent_elsewhere(self, caller: &Caller<'_>, place: Loc<'_>, hashed: usize) -> bool {
         let others = (0..self.subvolumes.len()).filter(|at| *at != hashed);
-        join_all(others.map(|at| self.subvolumes[at].lookup(caller, place)))
-            .await
-            .iter()
-            .all(|found| matches!(found, Err(Errno::NOENT)))
+        let found = join_all(others.map(|at| self.subvolumes[at].lookup(caller, place))).await;
+        found.iter().all(|found| matches!(found, Err(Errno::NOENT)))
     }
 
     /// Whether a name counts as unused although a subvolume is down: its hashed subvolume has neither a file nor a
@@ -162,11 +147,8 @@ impl Resolver<'_> {
     /// without a link file. That is true of many files during a rebalance, so nothing is presumed then.
     pub async fn is_presumed_absent(self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) -> bool {
         let layout = self.volume.inodes.find(&parent).and_then(|parent| parent.layout());
-        let Some(layout) =
-            layout.filter(|it| !it.is_migrating() && self.volume.health().has_subvolume_down())
-        else {
-            return false;
-        };
+        let layout = layout.filter(|it| !it.is_migrating() && self.volume.health().has_subvolume_down());
+        let Some(layout) = layout else { return false };
         let Some(hashed) = layout.hashed_subvolume(name) else { return false };
         let found = self.volume.lookup_on_all(caller, Loc::Name(parent, name)).await;
         let is_absent = found.iter().enumerate().all(|(at, found)| match found {
@@ -177,13 +159,8 @@ impl Resolver<'_> {
             Err(errno) => *errno == Errno::STALE,
         });
         // A rebalance may have moved the file away since the layout was cached.
-        is_absent
-            && self
-                .volume
-                .inode_on(hashed, parent)
-                .lookup()
-                .await
-                .is_ok_and(|now| now.range == layout.ranges[hashed])
+        let directory = self.volume.inode_on(hashed, parent);
+        is_absent && directory.lookup().await.is_ok_and(|now| now.range == layout.ranges[hashed])
     }
 
     /// Waits for a client that is changing the name, then repairs it. Assigns a gfid to an entry that was put
@@ -193,39 +170,36 @@ impl Resolver<'_> {
         let hashed =
             self.volume.layout(&dht_caller(), parent).await?.hashed_subvolume(name).unwrap_or_default();
         let parent = parent.gfid;
-        self.volume
-            .namespace()
-            .with_name(hashed, (parent, name), async {
-                let found = self.volume.lookup_on_all(&dht_caller(), Loc::Name(parent, name)).await;
-                let all = || found.iter().flatten().map(|found| &found.attributes);
-                let mut directory = all().find(|found| is_directory(found)).map(|found| found.gfid);
-                if directory.is_some_and(|gfid| all().any(|other| other.gfid != gfid)) {
-                    return self.volume.remover().remove_conflicting_directory((parent, name), &found).await;
+        let repair = async {
+            let found = self.volume.lookup_on_all(&dht_caller(), Loc::Name(parent, name)).await;
+            let all = || found.iter().flatten().map(|found| &found.attributes);
+            let mut directory = all().find(|found| is_directory(found)).map(|found| found.gfid);
+            if directory.is_some_and(|gfid| all().any(|other| other.gfid != gfid)) {
+                return self.volume.remover().remove_conflicting_directory((parent, name), &found).await;
+            }
+            let is_elsewhere = directory.is_some();
+            for at in (0..found.len()).filter(|at| matches!(found[*at], Err(Errno::NODATA))) {
+                if directory.is_none() && !is_complete(&found) {
+                    return Err(Errno::NOTCONN);
                 }
-                let is_elsewhere = directory.is_some();
-                for at in (0..found.len()).filter(|at| matches!(found[*at], Err(Errno::NODATA))) {
-                    if directory.is_none() && !is_complete(&found) {
-                        return Err(Errno::NOTCONN);
-                    }
-                    let new_gfid =
-                        || reserved_gfid(parent, name).unwrap_or_else(|| self.volume.transport.new_gfid());
-                    let gfid = *directory.get_or_insert_with(new_gfid);
-                    let request = |_| Loc::Name(parent, name).request(gfid_xdata(gfid));
-                    // A disconnected replica may have assigned a gfid already.
-                    let subvolume = &self.subvolumes[at];
-                    if subvolume.has_member_down() {
-                        return Err(Errno::NOTCONN);
-                    }
-                    if is_elsewhere {
-                        subvolume.healer().remove_half_made_directory(&dht_caller(), parent, name).await;
-                    }
-                    subvolume
-                        .call(subvolume.snapshot_connections().still_connected(), &dht_caller(), &[], request)
-                        .await;
+                let new_gfid =
+                    || reserved_gfid(parent, name).unwrap_or_else(|| self.volume.transport.new_gfid());
+                let gfid = *directory.get_or_insert_with(new_gfid);
+                let request = |_| Loc::Name(parent, name).request(gfid_xdata(gfid));
+                // A disconnected replica may have assigned a gfid already.
+                let subvolume = &self.subvolumes[at];
+                if subvolume.has_member_down() {
+                    return Err(Errno::NOTCONN);
                 }
-                Ok(())
-            })
-            .await
+                if is_elsewhere {
+                    subvolume.healer().remove_half_made_directory(&dht_caller(), parent, name).await;
+                }
+                let connected = subvolume.snapshot_connections().still_connected();
+                subvolume.call(connected, &dht_caller(), &[], request).await;
+            }
+            Ok(())
+        };
+        self.volume.namespace().with_name(hashed, (parent, name), repair).await
     }
 
     /// Whether a name is unused: no subvolume has anything but a link file under it, or it is presumed absent.
@@ -283,14 +257,10 @@ impl Resolver<'_> {
             found[at].as_ref().err().copied().filter(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE))
         };
         if let Some((at, file)) = data_file_among(&found, None) {
-            let destination = file
-                .link_to
-                .as_ref()
-                .filter(|_| is_phase_one(&file.attributes))
-                .and_then(|link| self.volume.subvolume_named(link));
-            return destination
-                .and_then(failure)
-                .map_or_else(|| Ok((self.volume.register_inode(at, file), file.attributes.clone())), Err);
+            let link = file.link_to.as_ref().filter(|_| is_phase_one(&file.attributes));
+            let destination = link.and_then(|link| self.volume.subvolume_named(link));
+            destination.and_then(failure).map_or(Ok(()), Err)?;
+            return Ok((self.volume.register_inode(at, file), file.attributes.clone()));
         }
         let is_stale = found.iter().all(|found| matches!(found, Err(Errno::STALE)));
         Err((0..found.len()).find_map(failure).unwrap_or(if is_stale { Errno::STALE } else { Errno::NOENT }))

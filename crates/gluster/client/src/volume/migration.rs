@@ -42,11 +42,7 @@ pub(super) fn attributes_in(replies: &Replies) -> Option<Iatt> {
 
 impl Migrations<'_> {
     pub(super) fn attributes_xdata(self) -> Dict<'static> {
-        self.volume
-            .is_distributed()
-            .then_some((WITH_ATTRIBUTES.as_bytes(), Value::Int(1)))
-            .into_iter()
-            .collect()
+        Dict::from_iter(self.volume.is_distributed().then_some((WITH_ATTRIBUTES.as_bytes(), Value::Int(1))))
     }
 
     /// Locks a file against migration, after waiting for a running one or recovering an abandoned one. Returns the
@@ -94,10 +90,8 @@ impl Migrations<'_> {
             return None;
         }
         let found = optional(self.volume.inode_on(at, inode.gfid).lookup().await).ok()?;
-        Some(found.map_or_else(
-            || Iatt { mode: super::entry_ops::LINK_MODE, ..Iatt::default() },
-            |found| found.attributes,
-        ))
+        let link_file = || Iatt { mode: super::entry_ops::LINK_MODE, ..Iatt::default() };
+        Some(found.map_or_else(link_file, |found| found.attributes))
     }
 
     pub(super) fn unpin(self, pinned: Option<(usize, HeldLocks<'_>)>) {
@@ -108,12 +102,8 @@ impl Migrations<'_> {
     /// committed migration.
     pub(super) async fn is_migrated_away(self, inode: &Inode, at: usize, seen: &Iatt) -> bool {
         if let Ok(Some(to)) = self.destination(inode, at, seen).await {
-            return self
-                .volume
-                .inode_on(to, inode.gfid)
-                .lookup()
-                .await
-                .is_ok_and(|copy| !copy.is_link_file());
+            let copy = self.volume.inode_on(to, inode.gfid).lookup().await;
+            return copy.is_ok_and(|copy| !copy.is_link_file());
         }
         is_link(seen)
             && self.volume.is_distributed()
@@ -156,8 +146,8 @@ impl Migrations<'_> {
                 {
                     // The file may have been migrated and then unlinked, so that our descriptor refers to the
                     // emptied source.
-                    optional(Box::pin(self.volume.resolver().find_file(inode.gfid)).await)?
-                        .ok_or(Errno::STALE)?;
+                    let found = Box::pin(self.volume.resolver().find_file(inode.gfid)).await;
+                    optional(found)?.ok_or(Errno::STALE)?;
                 }
                 return Ok(done);
             }

@@ -45,9 +45,9 @@ impl Creator<'_> {
                     }
                 }
             }
-            let (attributes, absent) = self
-                .mkdir_everywhere(caller, parent.gfid, name, mode, gfid, (&parent_layout, hashed))
-                .await?;
+            let placement = (&*parent_layout, hashed);
+            let (attributes, absent) =
+                self.mkdir_everywhere(caller, parent.gfid, name, mode, gfid, placement).await?;
             // A heal creates the missing copies and the layout, but only if every subvolume replies.
             if !absent.is_empty() && !absent.iter().any(|at| self.volume.health().is_down(*at)) {
                 return Ok((attributes, None));
@@ -59,15 +59,15 @@ impl Creator<'_> {
             self.volume.namespace().unlock_layout(held);
             written.map(|()| (attributes, Some(layout)))
         };
-        let (attributes, layout) =
-            match self.volume.namespace().with_name(hashed, (parent.gfid, name), make).await {
-                // The brick rejected the request because our layout of the parent is outdated.
-                Err(Errno::IO) => {
-                    self.volume.newer_layout(caller, parent, &parent_layout).await?;
-                    return Box::pin(self.mkdir(caller, parent, name, mode, gfid)).await;
-                }
-                made => made?,
-            };
+        let made = self.volume.namespace().with_name(hashed, (parent.gfid, name), make).await;
+        let (attributes, layout) = match made {
+            // The brick rejected the request because our layout of the parent is outdated.
+            Err(Errno::IO) => {
+                self.volume.newer_layout(caller, parent, &parent_layout).await?;
+                return Box::pin(self.mkdir(caller, parent, name, mode, gfid)).await;
+            }
+            made => made?,
+        };
         let inode = self.volume.register_new_inode(hashed, &attributes, BrickSet::NONE);
         inode.set_readable(hashed, None);
         inode.set_name(parent.gfid, name);
@@ -95,10 +95,8 @@ impl Creator<'_> {
         xdata.push(MDS.as_bytes(), Value::Binary(vec![0; 4].into()));
         let attributes = self.mkdir_at(caller, hashed, (parent, name), mode, gfid, xdata).await?;
         let others = (0..self.subvolumes.len()).filter(|at| *at != hashed);
-        let made = others.clone().map(|at| {
-            let xdata = gfid_xdata(gfid);
-            self.mkdir_at(caller, at, (parent, name), mode, gfid, xdata)
-        });
+        let made =
+            others.clone().map(|at| self.mkdir_at(caller, at, (parent, name), mode, gfid, gfid_xdata(gfid)));
         let mut absent = Vec::new();
         for (at, made) in others.zip(join_all(made).await) {
             match made {
@@ -128,12 +126,9 @@ impl Creator<'_> {
             xdata.pairs.extend(internal_xdata().pairs);
         }
         let change = self.creating_transaction(at, (parent, name), (gfid, DIRECTORY)).await;
-        let request = |_| {
-            let (name, xdata) = (name.into(), xdata.clone());
-            Request::MkDir(MkDir { parent, mode, umask, name, xdata })
-        };
+        let request =
+            |_| Request::MkDir(MkDir { parent, mode, umask, name: name.into(), xdata: xdata.clone() });
         let replies = self.subvolumes[at].transact(caller, change, request).await?;
-        let answer = replies.into_best(BrickSet::NONE)?;
-        Ok(answer.body::<Linked>()?.attributes)
+        Ok(replies.into_best(BrickSet::NONE)?.body::<Linked>()?.attributes)
     }
 }

@@ -45,8 +45,7 @@ impl Descriptors<'_> {
             // Upstream's brick opens no unlinked file, but serves anonymous descriptors while it is open.
             Err(errno @ (Errno::NOENT | Errno::STALE)) if flags & (O_ACCMODE | O_TRUNC) == 0 => {
                 let at = inode.unlinked_fds().ok_or(errno)?.subvolume;
-                let fds = vec![ANONYMOUS_FD; self.subvolumes[at].member_count()];
-                (Fds::new(at, fds), self.subvolumes[at].snapshot_connections())
+                (self.volume.anonymous_fds(at), self.subvolumes[at].snapshot_connections())
             }
             opened => opened?,
         };

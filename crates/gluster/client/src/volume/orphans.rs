@@ -63,14 +63,8 @@ impl Orphans<'_> {
             Request::Link(Link { gfid, new_parent: parent, new_name: name.into(), xdata: internal_xdata() })
         };
         let lookup = |_| Request::Lookup(Lookup { parent, name: name.into(), ..Lookup::default() });
-        let unlink = |_| {
-            Request::Unlink(Unlink {
-                parent,
-                name: name.into(),
-                xdata: internal_xdata(),
-                ..Unlink::default()
-            })
-        };
+        let unlink =
+            |_| Request::Unlink(Unlink { parent, name: name.into(), flags: 0, xdata: internal_xdata() });
         for (at, set) in self.subvolumes.iter().enumerate().filter(|(_, it)| !it.hides_bricks()) {
             let all = BrickSet::first(set.member_count());
             let orphans = orphans_on(set, gfid).await;

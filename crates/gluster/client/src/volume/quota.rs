@@ -2,7 +2,7 @@
 //! subvolumes' usage and sets the limits; the bricks enforce them.
 
 use futures_util::future::{join, join_all};
-use gluster_format::dict::{Dict, Value};
+use gluster_format::dict::Value;
 use gluster_format::fop::{Lookup, PrePost, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::quota::{Limit, Usage};
@@ -91,16 +91,17 @@ impl Quota<'_> {
         merge_all(join_all((0..self.subvolumes.len()).map(|at| self.subvolume_quota(at, gfid))).await, total)
     }
 
+    async fn brick_quotas(self, at: usize, gfid: Gfid) -> Vec<Result<DirectoryQuota, Errno>> {
+        let bricks = self.subvolumes[at].brick_numbers();
+        join_all(bricks.into_iter().map(|brick| self.brick_quota(brick, gfid))).await
+    }
+
     async fn subvolume_quota(self, at: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
-        let bricks = join_all(
-            self.subvolumes[at].brick_numbers().into_iter().map(|brick| self.brick_quota(brick, gfid)),
-        );
+        let bricks = self.brick_quotas(at, gfid);
         if self.subvolumes[at].hides_bricks() {
             let found = merge_set(bricks.await)?;
-            return Ok(DirectoryQuota {
-                usage: found.usage.map(|usage| self.subvolumes[at].whole_usage(usage)),
-                ..found
-            });
+            let usage = found.usage.map(|usage| self.subvolumes[at].whole_usage(usage));
+            return Ok(DirectoryQuota { usage, ..found });
         }
         let (mut bricks, found) = join(bricks, self.volume.inode_on(at, gfid).lookup()).await;
         // A replica that has missed deletions still counts the deleted files.
@@ -112,11 +113,8 @@ impl Quota<'_> {
     }
 
     pub(super) async fn brick_quota(self, brick: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
-        let xdata: Dict<'_> = quota::PUBLIC
-            .iter()
-            .chain(&[quota::PARENTS])
-            .map(|name| (name.as_bytes(), Value::Uint(1)))
-            .collect();
+        let names = quota::PUBLIC.iter().chain(&[quota::PARENTS]);
+        let xdata = names.map(|name| (name.as_bytes(), Value::Uint(1))).collect();
         let request = Request::Lookup(Lookup { gfid, xdata, ..Lookup::default() });
         let answer = HealerClient::new(&self.volume.transport, brick).call(request).await?;
         let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
@@ -148,11 +146,7 @@ impl Quota<'_> {
     }
 
     pub(crate) async fn is_counted_on(self, at: usize) -> bool {
-        let roots = join_all(
-            self.subvolumes[at].brick_numbers().into_iter().map(|brick| self.brick_quota(brick, ROOT)),
-        )
-        .await;
-        roots.iter().flatten().any(|root| root.usage.is_some())
+        self.brick_quotas(at, ROOT).await.iter().flatten().any(|root| root.usage.is_some())
     }
 
     /// Resolves a directory's path, without symbolic links, and creates it on subvolumes that lack it.
@@ -221,10 +215,8 @@ mod tests {
         let volume = merge_all(results.clone(), total).unwrap();
         assert_eq!(volume.usage, Some(Usage { bytes: 1536, files: 4, directories: 4 }));
         assert_eq!(LIMITS.map(|name| volume.limit(name)), [None, Some(limit)]);
-        assert_eq!(
-            merge_all(results, largest).unwrap().usage,
-            Some(Usage { bytes: 1024, files: 3, directories: 4 })
-        );
+        let set = merge_all(results, largest).unwrap();
+        assert_eq!(set.usage, Some(Usage { bytes: 1024, files: 3, directories: 4 }));
         assert_eq!(merge_all(vec![Err(Errno::STALE), Err(Errno::NOTCONN)], total).unwrap_err(), Errno::STALE);
     }
 

@@ -60,10 +60,8 @@ impl FileReader<'_> {
             let answer =
                 self.subvolumes[fds.subvolume].read(inode, caller, TransactionType::Data, request).await?;
             let (reply, payload) = answer.decode::<ReadReply<'_>>()?;
-            let (start, length) =
-                (answer.record.len() - payload.len(), payload.len().min(reply.size as usize));
-            let seen = reply.attributes;
-            let length = length.min(size as usize);
+            let start = answer.record.len() - payload.len();
+            let (length, seen) = (payload.len().min(reply.size.min(size) as usize), reply.attributes);
             Ok((ReadBytes { buffer: answer.record, start, length, other_inodes: Vec::new() }, Some(seen)))
         };
         self.volume.migrations().follow(inode, read).await

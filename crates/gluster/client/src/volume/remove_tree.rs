@@ -47,10 +47,8 @@ impl Remover<'_> {
             let path = HealerClient::new(&self.volume.transport, number).path(directory.gfid).await;
             let mut inode = self.volume.root(caller).await?.0;
             for name in path.split(|byte| *byte == b'/').skip(1).filter(|name| !name.is_empty()) {
-                let Some((child, _)) = optional(self.volume.resolver().lookup(caller, &inode, name).await)?
-                else {
-                    break;
-                };
+                let found = optional(self.volume.resolver().lookup(caller, &inode, name).await)?;
+                let Some((child, _)) = found else { break };
                 if child.gfid == directory.gfid {
                     return Ok((inode, name.to_vec()));
                 }

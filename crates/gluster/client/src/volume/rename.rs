@@ -11,7 +11,6 @@ use super::entry_ops::FORCE_REPLACE_KEY;
 use super::namespace_locks::HeldNames;
 use super::{CTIME, Expected, PARENT_TIMES, Renamer, Retries};
 use crate::Errno;
-use crate::errno::optional;
 use crate::inode::Inode;
 use crate::keys::{INTERNAL_FOP_KEY, ONLY_LINK_FILE, internal_xdata};
 use crate::replicate::{HeldLocks, Lock, Transaction, TransactionType};
@@ -34,6 +33,15 @@ impl<'a> HashedEntry<'a> {
     pub const fn parent_and_name(&self) -> (Gfid, &'a [u8]) {
         (self.parent, self.name)
     }
+}
+
+pub(super) fn rename_request<'a>(
+    old: (Gfid, &'a [u8]),
+    new: (Gfid, &'a [u8]),
+    xdata: Dict<'a>,
+) -> Request<'a> {
+    let (old_name, new_name) = (old.1.into(), new.1.into());
+    Request::Rename(Rename { old_parent: old.0, new_parent: new.0, old_name, new_name, xdata })
 }
 
 impl Renamer<'_> {
@@ -191,25 +199,11 @@ impl Renamer<'_> {
         names.sort_unstable();
         names.dedup();
         let locks = names.iter().map(|(directory, name)| Lock::Entry { domain, directory: *directory, name });
-        let change = Transaction {
-            kind: TransactionType::Entry,
-            locks: locks.collect(),
-            targets: vec![old, new],
-            creates: None,
-        };
-        let request = |_| {
-            Request::Rename(Rename {
-                old_parent: old.0,
-                new_parent: new.0,
-                old_name: old.1.into(),
-                new_name: new.1.into(),
-                xdata: xdata.clone(),
-            })
-        };
-        self.subvolumes[at]
-            .transact_if(caller, change, || self.volume.namespace().holds(held), request)
-            .await
-            .map(drop)
+        let (locks, targets) = (locks.collect(), vec![old, new]);
+        let change = Transaction { kind: TransactionType::Entry, locks, targets, creates: None };
+        let request = |_| rename_request(old, new, xdata.clone());
+        let holds_names = || self.volume.namespace().holds(held);
+        self.subvolumes[at].transact_if(caller, change, holds_names, request).await.map(drop)
     }
 
     /// Renames a non-directory. The data stays on its subvolume, and the new name's hashed subvolume gets a
@@ -233,100 +227,61 @@ impl Renamer<'_> {
             self.volume.resolver().confirm_name(caller, new, target).await?;
         }
         self.volume.resolver().confirm_layout(new).await?;
-        let (source_subvolume, target_subvolume) = (source.subvolume(), target.map(Inode::subvolume));
+        let (cached, target_subvolume) = (source.subvolume(), target.map(Inode::subvolume));
+        let (volume, links) = (self.volume, self.volume.link_files());
         // Retry as root on EPERM: a rename needs no right to link the file (`protected_hardlinks`), and link
         // files may belong to root. The kernel has already checked the sticky bit.
         let root = &Caller { time: caller.time, ..Caller::default() };
-        let rename = async |at| match self
-            .rename_at(caller, at, old.parent_and_name(), new.parent_and_name(), target, held)
-            .await
-        {
-            Err(Errno::PERM) if self.volume.is_distributed() => {
-                Box::pin(self.rename_at(root, at, old.parent_and_name(), new.parent_and_name(), target, held))
-                    .await
+        let (from, to) = (old.parent_and_name(), new.parent_and_name());
+        let rename = async |at| match self.rename_at(caller, at, from, to, target, held).await {
+            Err(Errno::PERM) if volume.is_distributed() => {
+                Box::pin(self.rename_at(root, at, from, to, target, held)).await
             }
             done => done,
         };
-        if source_subvolume == new.hashed || target_subvolume == Some(source_subvolume) {
-            rename(source_subvolume).await?;
-            if source_subvolume != new.hashed {
-                self.volume
-                    .link_files()
-                    .link_renamed_file(caller, new, source_subvolume, source.gfid)
-                    .await?;
+        if cached == new.hashed || target_subvolume == Some(cached) {
+            rename(cached).await?;
+            if cached != new.hashed {
+                links.link_renamed_file(caller, new, cached, source.gfid).await?;
             }
         } else if target.is_none() {
             // The link file claims the name first, because a create takes no lock and would make a second
             // file with that name.
-            match self.volume.link_files().replace(caller, new, source_subvolume, source.gfid).await {
+            match links.replace(caller, new, cached, source.gfid).await {
                 Err(Errno::BUSY | Errno::EXIST) => return Err(Errno::AGAIN),
                 claimed => claimed?,
             }
-            let renamed = rename(source_subvolume).await;
+            let renamed = rename(cached).await;
             // Upstream's lookups remove a dangling link file without taking a lock.
-            if renamed.is_err()
-                || self.volume.inode_on(new.hashed, source.gfid).has_name(new.parent, new.name).await
-                    == Ok(false)
-            {
+            let link_file = volume.inode_on(new.hashed, source.gfid);
+            if renamed.is_err() || link_file.has_name(new.parent, new.name).await == Ok(false) {
                 // If these fail, the next lookup repairs it.
                 if renamed.is_ok() && expected == Expected::Anything {
-                    let _ = Box::pin(self.volume.link_files().link_renamed_file(
-                        caller,
-                        new,
-                        source_subvolume,
-                        source.gfid,
-                    ))
-                    .await;
+                    let _ = Box::pin(links.link_renamed_file(caller, new, cached, source.gfid)).await;
                 }
-                let _ =
-                    Box::pin(self.volume.link_files().repair_locked(new.parent, new.name, new.hashed)).await;
+                let _ = Box::pin(links.repair_locked(new.parent, new.name, new.hashed)).await;
             }
             renamed?;
         } else {
             // Renaming a link file replaces the target atomically.
-            if new.hashed != old.hashed
-                || !self.volume.inode_on(old.hashed, source.gfid).has_name(old.parent, old.name).await?
-            {
-                self.volume
-                    .link_files()
-                    .create(caller, (new.hashed, source_subvolume), source.gfid, old.parent, old.name)
-                    .await?;
+            let old_link_file = volume.inode_on(old.hashed, source.gfid);
+            if new.hashed != old.hashed || !old_link_file.has_name(old.parent, old.name).await? {
+                links.create(caller, (new.hashed, cached), source.gfid, old.parent, old.name).await?;
             }
             let uncounted = (old.parent == new.parent).then_some(DONT_ACCOUNT_KEY);
-            let xdata = [INTERNAL_FOP_KEY, FORCE_REPLACE_KEY]
-                .into_iter()
-                .chain(uncounted)
-                .map(|key| (key.as_bytes(), Value::text("yes")))
-                .collect();
-            let link = async || match self
-                .volume
-                .creator()
-                .link_on(caller, source_subvolume, source.gfid, new.parent, new.name, &xdata)
-                .await
-            {
-                Err(Errno::PERM) => {
-                    Box::pin(self.volume.creator().link_on(
-                        root,
-                        source_subvolume,
-                        source.gfid,
-                        new.parent,
-                        new.name,
-                        &xdata,
-                    ))
-                    .await
-                }
+            let keys = [INTERNAL_FOP_KEY, FORCE_REPLACE_KEY].into_iter().chain(uncounted);
+            let xdata = keys.map(|key| (key.as_bytes(), Value::text("yes"))).collect();
+            let link_as =
+                |caller| volume.creator().link_on(caller, cached, source.gfid, new.parent, new.name, &xdata);
+            let link = async || match link_as(caller).await {
+                Err(Errno::PERM) => Box::pin(link_as(root)).await,
                 linked => linked,
             };
             match link().await {
-                Err(Errno::EXIST) if !self.volume.namespace().holds(held) => {
-                    return Err(Errno::NOTCONN);
-                }
+                Err(Errno::EXIST) if !volume.namespace().holds(held) => return Err(Errno::NOTCONN),
                 // An interrupted rename has left a file there, hidden by the target.
                 Err(Errno::EXIST) => {
-                    self.volume
-                        .remover()
-                        .unlink_on(caller, source_subvolume, new.parent, new.name, Dict::default())
-                        .await?;
+                    volume.remover().unlink_on(caller, cached, new.parent, new.name, Dict::default()).await?;
                     link().await?
                 }
                 linked => linked?,
@@ -334,31 +289,26 @@ impl Renamer<'_> {
             if let Err(errno) = rename(new.hashed).await {
                 // After these errors some replicas may have replaced the target.
                 if ![Errno::NOTCONN, Errno::IO, Errno::NOENT, Errno::STALE].contains(&errno) {
-                    self.volume
-                        .inode_on(source_subvolume, source.gfid)
-                        .unlink(new.parent, new.name, uncounted.as_slice())
-                        .await?;
+                    let file = volume.inode_on(cached, source.gfid);
+                    file.unlink(new.parent, new.name, uncounted.as_slice()).await?;
                 }
                 return Err(errno);
             }
-            self.subvolumes[source_subvolume].healer().prepare_removal(source, false).await?;
+            self.subvolumes[cached].healer().prepare_removal(source, false).await?;
             let mut xdata = internal_xdata();
             uncounted.into_iter().for_each(|key| xdata.push(key.as_bytes(), Value::text("yes")));
-            self.unlink_after_rename((source_subvolume, source.gfid), old, xdata, held).await?;
+            self.unlink_after_rename((cached, source.gfid), old, xdata, held).await?;
         }
         if let Some((at, target)) = target_subvolume.zip(target)
             && at != new.hashed
-            && at != source_subvolume
+            && at != cached
         {
             self.unlink_after_rename((at, target.gfid), new, internal_xdata(), held).await?;
         }
-        if old.hashed != source_subvolume {
+        if old.hashed != cached {
             // If this fails, the next lookup removes it.
-            let _ = self
-                .volume
-                .inode_on(old.hashed, source.gfid)
-                .unlink(old.parent, old.name, &[ONLY_LINK_FILE])
-                .await;
+            let link_file = volume.inode_on(old.hashed, source.gfid);
+            let _ = link_file.unlink(old.parent, old.name, &[ONLY_LINK_FILE]).await;
         }
         Ok(())
     }
@@ -374,12 +324,7 @@ impl Renamer<'_> {
         if self.volume.namespace().holds(held)
             || self.volume.inode_on(at, gfid).has_name(entry.parent, entry.name).await?
         {
-            optional(
-                self.volume
-                    .remover()
-                    .unlink_on(&Caller::default(), at, entry.parent, entry.name, xdata)
-                    .await,
-            )?;
+            self.volume.remover().unlink_if_present(&Caller::default(), at, entry, xdata).await?;
         }
         Ok(())
     }

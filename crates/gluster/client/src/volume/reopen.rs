@@ -40,11 +40,8 @@ impl Descriptors<'_> {
     /// migrated.
     /// Fails with EBADFD if a POSIX lock held through the handle has been lost.
     pub(super) async fn current_fds(self, handle: &Handle) -> Result<Fds, Errno> {
-        let is_elsewhere = || handle.fds().subvolume != handle.inode.subvolume();
-        if handle.connected().epoch != self.volume.transport.epoch()
-            || is_elsewhere()
-            || handle.is_reopen_due()
-        {
+        let is_outdated = handle.connected().epoch != self.volume.transport.epoch();
+        if is_outdated || handle.fds().subvolume != handle.inode.subvolume() || handle.is_reopen_due() {
             Box::pin(self.reopen_handle(handle, Occasion::Recovery)).await;
         }
         if handle.has_lost_locks() { Err(Errno::BADFD) } else { Ok(handle.fds()) }
@@ -173,11 +170,8 @@ async fn open_again(
     let is_urgent = occasion == Occasion::BrickChange
         || !handle.locks().is_empty()
         || !subvolume.has_quorum(BrickSet::first(subvolume.member_count()).difference(absent));
-    let Some(set) =
-        subvolume.replicas().filter(|set| !absent.is_empty() && set.replica_count() > 1 && is_urgent)
-    else {
-        return replies;
-    };
+    let replicas = subvolume.replicas().filter(|set| !absent.is_empty() && set.replica_count() > 1);
+    let Some(set) = replicas.filter(|_| is_urgent) else { return replies };
     if set.names().fill_path(open.gfid, Absence::OfOpenFile).await {
         replies.push(open_on(absent).await);
     } else if occasion == Occasion::BrickChange {

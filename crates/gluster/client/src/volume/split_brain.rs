@@ -102,11 +102,8 @@ impl<'v> SplitBrainAdmin<'v> {
     }
 
     fn replicated_holders(self, inode: &Inode) -> Vec<&'v Replicate> {
-        holders_of(self.subvolumes, inode)
-            .iter()
-            .filter_map(|it| Some(&**it.replicas()?))
-            .filter(|set| set.replica_count() > 1)
-            .collect()
+        let sets = holders_of(self.subvolumes, inode).iter().filter_map(|it| Some(&**it.replicas()?));
+        sets.filter(|set| set.replica_count() > 1).collect()
     }
 
     /// The value of `replica.split-brain-status` if `name` asks for it; `None` for any other xattr.

@@ -58,9 +58,7 @@ async fn statfs_bricks(
 
 /// The result of the fullest brick, since a replica set is full when any brick is (`afr_statfs_cbk`).
 fn fullest(bricks: Vec<Figures>) -> Option<Figures> {
-    bricks
-        .into_iter()
-        .min_by_key(|brick| (brick.bytes(brick.statfs.bavail), brick.bytes(brick.statfs.blocks)))
+    bricks.into_iter().min_by_key(|it| (it.bytes(it.statfs.bavail), it.bytes(it.statfs.blocks)))
 }
 
 /// Sums the subvolumes' results in the largest block size, or returns a quota's figures (`dht_statfs_cbk`).

@@ -194,10 +194,8 @@ impl<'a> SubvolumeInode<'a> {
         }
         for member in current.iter() {
             let present = self.xattrs_on(member).await?;
-            for key in present
-                .keys()
-                .filter(|key| !wanted.contains_key(*key) && !self.volume.metadata().is_internal_xattr(key))
-            {
+            let is_internal = |key: &[u8]| self.volume.metadata().is_internal_xattr(key);
+            for key in present.keys().filter(|key| !wanted.contains_key(*key) && !is_internal(key)) {
                 self.remove_xattrs(&[key]).await?;
             }
             for (key, value) in wanted.iter().filter(|(key, value)| present.get(*key) != Some(value)) {
@@ -252,11 +250,8 @@ impl<'a> SubvolumeInode<'a> {
         kind: u32,
         request: Request<'_>,
     ) -> Result<(), Errno> {
-        let change = Transaction {
-            creates: Some((self.gfid, kind)),
-            ..self.volume.entry_transaction(self.at, parent, name)
-        };
-        self.transact(change, request).await.map(drop)
+        let entry = self.volume.entry_transaction(self.at, parent, name);
+        self.transact(Transaction { creates: Some((self.gfid, kind)), ..entry }, request).await.map(drop)
     }
 
     /// Removes `name` from `parent` if it still refers to this inode. `conditions` are xdata keys with which
@@ -283,9 +278,8 @@ impl<'a> SubvolumeInode<'a> {
             let fd = opened.into_best(one)?.body::<OpenedFd>()?.fd;
             let synced =
                 self.call(one, &[], |_| Request::FsyncDir(Fsync { gfid, fd, ..Fsync::default() })).await;
-            self.subvolume().send(one, &dht_caller(), |_| {
-                Request::ReleaseDir(Release { gfid, fd, ..Release::default() })
-            });
+            let release = |_| Request::ReleaseDir(Release { gfid, fd, ..Release::default() });
+            self.subvolume().send(one, &dht_caller(), release);
             synced.map(drop)
         };
         futures_util::future::join_all(self.members().iter().map(&sync)).await

@@ -4,14 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
-use gluster_format::fop::{LockCommand, LockRange, PrePost, Read, ReadReply, Rename, Request, Write};
+use gluster_format::fop::{LockCommand, LockRange, PrePost, Read, ReadReply, Request, Write};
 use gluster_format::rpc::Caller;
 
 use super::entry_ops::is_directory;
-use super::rename::HashedEntry;
+use super::rename::{HashedEntry, rename_request};
 use super::{CTIME, MTIME, PARENT_TIMES, Takeover};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -139,51 +138,35 @@ impl Takeover<'_> {
         // file is dangling.
         let named =
             new_copies.iter().find(|(at, _)| *at == new.hashed).map(|(_, found)| found.attributes.gfid);
-        let moved = || {
-            new_copies
-                .iter()
-                .filter(|(_, found)| !found.is_link_file())
-                .min_by_key(|(_, found)| Some(found.attributes.gfid) != named)
-        };
-        let Some((_, source)) = old_copies.iter().find(is_source).or_else(moved) else { return Ok(false) };
+        let new_files = new_copies.iter().filter(|(_, found)| !found.is_link_file());
+        let moved = new_files.min_by_key(|(_, found)| Some(found.attributes.gfid) != named);
+        let Some((_, source)) = old_copies.iter().find(is_source).or(moved) else { return Ok(false) };
         let gfid = source.attributes.gfid;
         let is_same = |(_, found): &&(usize, LookupResult)| found.attributes.gfid == gfid;
         let Some((has, _)) = new_copies.iter().filter(is_same).find(is_source) else { return Ok(false) };
         if is_directory(&source.attributes) {
+            let (from, to) = (old.parent_and_name(), new.parent_and_name());
             for (at, _) in old_copies.iter().filter(is_same) {
-                optional(
-                    self.volume
-                        .renamer()
-                        .rename_at(caller, *at, old.parent_and_name(), new.parent_and_name(), None, &[])
-                        .await,
-                )?;
+                optional(self.volume.renamer().rename_at(caller, *at, from, to, None, &[]).await)?;
             }
             return Ok(true);
         }
         for (at, _) in new_copies.iter().filter(|copy| !is_same(copy)) {
-            optional(
-                self.volume.remover().unlink_on(caller, *at, new.parent, new.name, Dict::default()).await,
-            )?;
+            self.volume.remover().unlink_if_present(caller, *at, &new, Dict::default()).await?;
         }
         if *has != new.hashed {
             self.volume.link_files().replace(caller, &new, *has, gfid).await?;
         }
         for (at, _) in old_copies.iter().filter(is_same) {
-            optional(
-                self.volume.remover().unlink_on(caller, *at, old.parent, old.name, Dict::default()).await,
-            )?;
+            self.volume.remover().unlink_if_present(caller, *at, &old, Dict::default()).await?;
         }
         Ok(true)
     }
 
     /// Looks up a name on each subvolume, without DHT's repairs.
     async fn copies(self, entry: &HashedEntry<'_>) -> Result<Vec<(usize, LookupResult)>, Errno> {
-        let (caller, place) = (Caller::default(), Loc::Name(entry.parent, entry.name));
-        let all = join_all(self.subvolumes.iter().map(|subvolume| subvolume.lookup(&caller, place))).await;
-        let there = all
-            .into_iter()
-            .enumerate()
-            .filter(|(_, found)| !matches!(found, Err(Errno::NOENT | Errno::STALE)));
+        let all = self.volume.lookup_on_all(&Caller::default(), Loc::Name(entry.parent, entry.name)).await;
+        let there = all.into_iter().enumerate().filter_map(|(at, it)| Some((at, optional(it).transpose()?)));
         there.map(|(at, found)| Ok((at, found?))).collect()
     }
 }
@@ -203,28 +186,13 @@ async fn rename_on_laggards(
     let gfids = async |entry: &HashedEntry<'_>| -> Vec<(usize, Gfid)> {
         let request = |_| Loc::Name(entry.parent, entry.name).request(Dict::default());
         let replies = subvolume.call(held.members, caller, &[], request).await;
-        replies
-            .successes()
-            .filter_map(|(at, answer)| Some((at, answer.body::<PrePost>().ok()?.pre.gfid)))
-            .collect()
+        replies.successes().filter_map(|(at, it)| Some((at, it.body::<PrePost>().ok()?.pre.gfid))).collect()
     };
     let (old_copies, new_copies) = (gfids(old).await, gfids(new).await);
     let is_renamed = |gfid: Gfid| new_copies.iter().any(|copy| copy.1 == gfid && !old_copies.contains(copy));
-    let laggards: BrickSet = old_copies
-        .iter()
-        .filter(|copy| is_renamed(copy.1) && !new_copies.contains(copy))
-        .map(|(at, _)| *at)
-        .collect();
-    let request = |_| {
-        let (old_name, new_name) = (old.name.into(), new.name.into());
-        Request::Rename(Rename {
-            old_parent: old.parent,
-            new_parent: new.parent,
-            old_name,
-            new_name,
-            ..Rename::default()
-        })
-    };
+    let lagging = old_copies.iter().filter(|copy| is_renamed(copy.1) && !new_copies.contains(copy));
+    let laggards: BrickSet = lagging.map(|(at, _)| *at).collect();
+    let request = |_| rename_request(old.parent_and_name(), new.parent_and_name(), Dict::default());
     let replies = subvolume.call(laggards, caller, &[], request).await;
     subvolume.unlock(held);
     replies.require(laggards)

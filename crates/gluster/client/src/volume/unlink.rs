@@ -10,6 +10,7 @@ use super::lookup::ATTEMPTS_MAX;
 use super::rename::HashedEntry;
 use super::{CTIME, Expected, PARENT_TIMES, Remover};
 use crate::Errno;
+use crate::errno::optional;
 use crate::inode::Inode;
 use crate::keys::ONLY_LINK_FILE;
 
@@ -35,7 +36,7 @@ impl Remover<'_> {
             let may_wait = self.volume.is_distributed() && !self.subvolumes[inode.subvolume()].has_leases();
             let mut pinned = None;
             if may_wait || layout.is_migrating() {
-                pinned = crate::errno::optional(Box::pin(self.volume.migrations().pin(&inode, None)).await)?;
+                pinned = optional(Box::pin(self.volume.migrations().pin(&inode, None)).await)?;
                 if pinned.is_none() {
                     continue;
                 }
@@ -68,31 +69,24 @@ impl Remover<'_> {
         let cached = inode.subvolume();
         self.subvolumes[cached].healer().prepare_removal(inode, false).await?;
         let remove = self.unlink_on(caller, cached, parent, name, Dict::default());
-        let Some(hashed) = hashed else {
-            return remove.await.map(|()| true);
+        let Some(hashed) = hashed else { return remove.await.map(|()| true) };
+        let locked = async {
+            let (entry, file) =
+                (HashedEntry { parent, name, hashed }, self.volume.inode_on(cached, inode.gfid));
+            let (is_current, has_name) =
+                join(self.volume.resolver().confirm_layout(&entry), file.has_name(parent, name)).await;
+            if !is_current.and(has_name)? {
+                return Ok(false);
+            }
+            remove.await?;
+            if hashed != cached {
+                // If this fails, the next lookup removes it.
+                let _ =
+                    self.volume.inode_on(hashed, inode.gfid).unlink(parent, name, &[ONLY_LINK_FILE]).await;
+            }
+            Ok(true)
         };
-        self.volume
-            .namespace()
-            .with_name(hashed, (parent, name), async {
-                let (entry, file) =
-                    (HashedEntry { parent, name, hashed }, self.volume.inode_on(cached, inode.gfid));
-                let (is_current, has_name) =
-                    join(self.volume.resolver().confirm_layout(&entry), file.has_name(parent, name)).await;
-                if !is_current.and(has_name)? {
-                    return Ok(false);
-                }
-                remove.await?;
-                if hashed != cached {
-                    // If this fails, the next lookup removes it.
-                    let _ = self
-                        .volume
-                        .inode_on(hashed, inode.gfid)
-                        .unlink(parent, name, &[ONLY_LINK_FILE])
-                        .await;
-                }
-                Ok(true)
-            })
-            .await
+        self.volume.namespace().with_name(hashed, (parent, name), locked).await
     }
 
     pub(super) async fn unlink_on(
@@ -104,13 +98,19 @@ impl Remover<'_> {
         xdata: Dict<'static>,
     ) -> Result<(), Errno> {
         let caller = self.volume.with_timestamp(caller, CTIME | PARENT_TIMES);
-        let request = |_| {
-            let (name, xdata) = (name.into(), xdata.clone());
-            Request::Unlink(Unlink { parent, name, flags: 0, xdata })
-        };
-        self.subvolumes[at]
-            .transact(&caller, self.volume.entry_transaction(at, parent, name), request)
-            .await
-            .map(drop)
+        let request =
+            |_| Request::Unlink(Unlink { parent, name: name.into(), flags: 0, xdata: xdata.clone() });
+        let change = self.volume.entry_transaction(at, parent, name);
+        self.subvolumes[at].transact(&caller, change, request).await.map(drop)
+    }
+
+    pub(super) async fn unlink_if_present(
+        self,
+        caller: &Caller<'_>,
+        at: usize,
+        entry: &HashedEntry<'_>,
+        xdata: Dict<'static>,
+    ) -> Result<(), Errno> {
+        optional(self.unlink_on(caller, at, entry.parent, entry.name, xdata).await).map(drop)
     }
 }

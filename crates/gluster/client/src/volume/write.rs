@@ -79,7 +79,7 @@ impl FileWriter<'_> {
         let (s, nsec) = self.volume.transport.now();
         let time = handle.write_time(CallTime { s, nsec, changes: 0 });
         let caller = &Caller { time: caller.time.or(Some(*time)), ..caller.clone() };
-        self.apply(caller, (&handle.inode, Some(handle)), DataChange::Write { offset, bytes }).await
+        self.apply(caller, handle.target(), DataChange::Write { offset, bytes }).await
     }
 
     /// Allocates, deallocates or zeroes a byte range, as fallocate(2) does.
@@ -97,9 +97,7 @@ impl FileWriter<'_> {
                 return Ok(());
             }
         }
-        self.apply(caller, (&handle.inode, Some(handle)), DataChange::Allocate { what, offset, size })
-            .await
-            .map(drop)
+        self.apply(caller, handle.target(), DataChange::Allocate { what, offset, size }).await.map(drop)
     }
 
     /// Like [`Self::change_data`] without options. Returns the new attributes.
@@ -139,14 +137,10 @@ impl FileWriter<'_> {
             DataChange::Allocate { what, offset, size } => {
                 let xdata = with_exactness(Dict::default());
                 match what {
-                    Allocation::Allocate { keeps_size } => Request::Fallocate(Fallocate {
-                        gfid,
-                        fd,
-                        flags: keeps_size.into(),
-                        offset,
-                        size,
-                        xdata,
-                    }),
+                    Allocation::Allocate { keeps_size } => {
+                        let flags = keeps_size.into();
+                        Request::Fallocate(Fallocate { gfid, fd, flags, offset, size, xdata })
+                    }
                     Allocation::PunchHole => Request::Discard(Discard { gfid, fd, offset, size, xdata }),
                     Allocation::ZeroRange { .. } => {
                         Request::ZeroFill(ZeroFill { gfid, fd, offset, size, xdata })
@@ -198,16 +192,11 @@ impl FileWriter<'_> {
                 // The source has ignored the offset (`O_APPEND`), and so must the destination.
                 let append = async {
                     let connected = self.subvolumes[to].snapshot_connections();
-                    let fds = Fds::new(
-                        to,
-                        self.volume
-                            .descriptors()
-                            .open_on_all(&Caller::default(), to, inode, O_WRONLY | O_APPEND)
-                            .await?,
-                    )
-                    .bound_to(&connected);
+                    let (descriptors, root) = (self.volume.descriptors(), &Caller::default());
+                    let opened = descriptors.open_on_all(root, to, inode, O_WRONLY | O_APPEND).await?;
+                    let fds = Fds::new(to, opened).bound_to(&connected);
                     let copy = change(&fds).await;
-                    self.volume.descriptors().close_file(inode, &fds).await;
+                    descriptors.close_file(inode, &fds).await;
                     copy
                 };
                 Box::pin(append).await

@@ -34,10 +34,8 @@ impl<'v> WriteDelegations<'v> {
 
     /// The inodes whose write delegations a new connection to `brick` must reclaim.
     pub fn pinned_on(self, brick: usize) -> Vec<Gfid> {
-        self.replica_sets()
-            .filter(|set| set.brick_numbers().contains(&brick))
-            .flat_map(|set| set.delegations().pinned())
-            .collect()
+        let sets = self.replica_sets().filter(|set| set.brick_numbers().contains(&brick));
+        sets.flat_map(|set| set.delegations().pinned()).collect()
     }
 
     pub(crate) fn end(self, gfid: Gfid) {

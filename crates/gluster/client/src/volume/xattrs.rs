@@ -108,9 +108,8 @@ impl Metadata<'_> {
         key: &[u8],
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
         let mut error = Errno::NODATA;
-        for answer in
-            join_all((0..self.subvolumes.len()).map(|at| self.read_xattrs(caller, directory, at, key))).await
-        {
+        let answers = (0..self.subvolumes.len()).map(|at| self.read_xattrs(caller, directory, at, key));
+        for answer in join_all(answers).await {
             match answer {
                 Ok(answer) => {
                     if let Some(name) = answer.body::<Values<'_>>()?.values.text(key) {

@@ -150,11 +150,8 @@ async fn send(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<(
     }
     let write = async |(change, offset): (&Change, u64)| {
         let data = DataChange::Write { offset, bytes: change.data() };
-        volume
-            .writer()
-            .apply(&change.caller(), (inode, change.origin.handle.as_deref()), data)
-            .await
-            .map(drop)
+        let target = (inode, change.origin.handle.as_deref());
+        volume.writer().apply(&change.caller(), target, data).await.map(drop)
     };
     join_all(batch.iter().filter_map(|it| Some(write((it, it.header.offset?))))).await.into_iter().collect()
 }

@@ -6,7 +6,7 @@ use futures_channel::oneshot;
 use gluster_format::iatt::Iatt;
 
 use super::change::{Change, Operation, Origin};
-use crate::buffer_store::{Buffer, BufferStore};
+use crate::buffer_store::BufferStore;
 
 /// A file is flushed without delay once it has this much data, or this many changes.
 const AGGREGATE_BYTES: usize = 128 << 10;
@@ -19,6 +19,7 @@ const WINDOW_CHANGES: usize = 16;
 /// The size to which writes are merged while the bricks are behind.
 const MERGED_BYTES_MAX: usize = 1 << 20;
 
+#[derive(Default)]
 pub(super) struct Queue {
     /// The file's attributes as the changes will leave them, except for the block count and implicit times.
     attributes: Iatt,
@@ -35,16 +36,8 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub const fn new(attributes: Iatt) -> Self {
-        Self {
-            attributes,
-            changes: VecDeque::new(),
-            bytes: 0,
-            sequence: 0,
-            is_closed: false,
-            flusher: None,
-            waiters: Vec::new(),
-        }
+    pub fn new(attributes: Iatt) -> Self {
+        Self { attributes, ..Self::default() }
     }
 
     pub const fn attributes(&self) -> &Iatt {
@@ -76,12 +69,9 @@ impl Queue {
         origin.is_overwrite = after.size == self.attributes.size;
         if !self.changes.back_mut().is_some_and(|last| last.extend(operation, &origin)) {
             let is_streaming = self.bytes >= AGGREGATE_BYTES && !origin.is_overwrite;
-            let large: Option<Box<dyn Buffer>> =
-                is_streaming.then(|| store.allocate(length.max(MERGED_BYTES_MAX))).flatten();
-            let room: usize = if length == 0 { 0 } else { length.max(AGGREGATE_BYTES) };
-            let Some(buffer) = large.or_else(|| store.allocate(room)) else {
-                return false;
-            };
+            let large = is_streaming.then(|| store.allocate(length.max(MERGED_BYTES_MAX))).flatten();
+            let room = if length == 0 { 0 } else { length.max(AGGREGATE_BYTES) };
+            let Some(buffer) = large.or_else(|| store.allocate(room)) else { return false };
             self.sequence += 1;
             self.changes.push_back(Change::new(buffer, (after.gfid, self.sequence), operation, origin));
         }

@@ -64,11 +64,7 @@ impl Crawler<'_> {
     pub async fn crawl(self, brick: usize, is_full: bool) -> Result<CrawlStats, Errno> {
         self.set.progress.reset();
         self.set.connection().ok_or(Errno::NOTCONN)?;
-        if is_full {
-            self.full_crawl(brick).await?;
-        } else {
-            self.index_crawl(brick).await?;
-        }
+        if is_full { self.full_crawl(brick).await } else { self.index_crawl(brick).await }?;
         Ok(self.crawl_progress())
     }
 
@@ -105,9 +101,8 @@ impl Crawler<'_> {
                 return;
             }
             for gfid in std::mem::take(&mut busy) {
-                busy.extend(
-                    (self.heal_and_count(gfid, false).await == Ok(HealOutcome::InUse)).then_some(gfid),
-                );
+                let outcome = self.heal_and_count(gfid, false).await;
+                busy.extend((outcome == Ok(HealOutcome::InUse)).then_some(gfid));
             }
         }
     }

@@ -6,7 +6,6 @@
 use std::ops::Range;
 
 use gluster_format::Gfid;
-use gluster_format::dict::Value;
 use gluster_format::fop::{Fsync, Request};
 
 use crate::Errno;
@@ -15,7 +14,7 @@ use crate::disperse::Healer;
 use crate::disperse::brick_lock::BrickLock;
 use crate::disperse::eager_lock::Access;
 use crate::disperse::fragment::{DATA, METADATA, SIZE, VERSION};
-use crate::disperse::journal::{EXTENT_STRIPES_MAX, JOURNAL};
+use crate::disperse::journal::EXTENT_STRIPES_MAX;
 use crate::disperse::resize::set_length;
 use crate::disperse::target::Target;
 use crate::disperse::transaction::Transaction;
@@ -48,11 +47,8 @@ impl Healer<'_> {
         let torn = transaction.contents().journal.torn().to_vec();
         let is_rebuilding = !sinks.bricks.is_empty();
         // A file with torn stripes stays dirty. The rest of it is checked once they are overwritten.
-        let ranges = if is_rebuilding || torn.is_empty() {
-            vec![self.set.stripes_of(0..transaction.size())]
-        } else {
-            torn
-        };
+        let whole_file = self.set.stripes_of(0..transaction.size());
+        let ranges = if is_rebuilding || torn.is_empty() { vec![whole_file] } else { torn };
         drop(transaction);
         self.set.end_transaction(gfid).await;
         let window =
@@ -69,13 +65,10 @@ impl Healer<'_> {
                 let repaired = transaction.repairer().repair(&stripes, sinks.bricks).await?;
                 (sinks.bricks, copied_bytes) = (repaired.sinks, copied_bytes + repaired.copied_bytes);
                 // Holes are skipped where the bricks can find them.
-                let may_skip = stripes.end < end && transaction.contents().journal.torn().is_empty();
-                let next = if may_skip {
-                    transaction.reader().seek_stripe(stripes.end, false).await.ok()
-                } else {
-                    None
-                };
-                start = next.unwrap_or(stripes.end);
+                start = stripes.end;
+                if start < end && transaction.contents().journal.torn().is_empty() {
+                    start = transaction.reader().seek_stripe(start, false).await.unwrap_or(start);
+                }
             }
         }
         if is_rebuilding {
@@ -120,10 +113,7 @@ impl Healer<'_> {
         let transaction = self.join_unchanged(gfid).await?;
         sinks.check(&transaction);
         let journal = transaction.found().journal().map(|journal| journal.encode());
-        let copy_journal = |target: &Target, number: usize| match &journal {
-            Some(bytes) => target.set_xattr(number, JOURNAL.as_bytes(), Value::Binary(bytes.clone().into())),
-            None => target.remove_xattr(number, JOURNAL.as_bytes()),
-        };
+        let copy_journal = |target: &Target, number: usize| target.set_journal(number, journal.as_deref());
         for sink in sinks.bricks.iter() {
             transaction.heal_brick(sink, &copy_journal).await?;
             transaction.heal_brick(sink, flush).await?;

@@ -1,6 +1,6 @@
 //! Stores a transaction's journal on the bricks, and flushes the overwrites that it describes.
 
-use gluster_format::dict::{Dict, Value};
+use gluster_format::dict::Dict;
 use gluster_format::fop::{Fsync, Request};
 use gluster_format::rpc::Caller;
 
@@ -9,7 +9,7 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::disperse::answers::Answers;
 use crate::disperse::fragment::DATA;
-use crate::disperse::journal::{Extent, JOURNAL};
+use crate::disperse::journal::Extent;
 use crate::disperse::target::Target;
 use crate::transport::RawReply;
 
@@ -32,9 +32,8 @@ impl Transaction {
             let mut contents = self.contents();
             let serial = contents.journal.begin(members, extents);
             contents.is_journal_stored = true;
-            let value = Value::Binary(contents.journal.encode().into());
-            let request =
-                |brick: usize| target.set_xattr(self.set.numbers[brick], JOURNAL.as_bytes(), value.clone());
+            let journal = contents.journal.encode();
+            let request = |brick: usize| target.set_journal(self.set.numbers[brick], Some(&journal));
             let stored = self.set.send(self.connected(), members, &Caller::default(), request);
             (serial, contents.journal.has_room(), stored)
         };
@@ -49,20 +48,17 @@ impl Transaction {
     pub async fn store_journal(&self) -> Result<(), Errno> {
         let _turn = self.journaling.lock().await;
         let members = self.members(Change::Data);
-        let value: Option<Value<'_>> = {
+        let journal = {
             let mut contents = self.contents();
             let is_needed = !contents.journal.extents().is_empty() || !contents.journal.torn().is_empty();
             if !std::mem::replace(&mut contents.is_journal_stored, is_needed) && !is_needed {
                 return Ok(());
             }
             contents.journal.begin(members, Vec::new());
-            is_needed.then(|| Value::Binary(contents.journal.encode().into()))
+            is_needed.then(|| contents.journal.encode())
         };
-        let request = |target: &Target, number: usize| match &value {
-            Some(value) => target.set_xattr(number, JOURNAL.as_bytes(), value.clone()),
-            None => target.remove_xattr(number, JOURNAL.as_bytes()),
-        };
-        let answers = self.send_own(members, request).await;
+        let answers =
+            self.send_own(members, |target, number| target.set_journal(number, journal.as_deref())).await;
         self.confirm_answers(&answers).await
     }
 

@@ -73,12 +73,8 @@ pub(super) fn lock_count_key(domain: &str) -> String {
 }
 
 fn counts(changelog: Option<&Value<'_>>) -> [i32; 3] {
-    let bytes = changelog.and_then(Value::as_bytes).unwrap_or_default();
-    std::array::from_fn(|at| {
-        bytes
-            .get(4 * at..4 * at + 4)
-            .map_or(0, |count| i32::from_be_bytes(count.try_into().expect("4 bytes")))
-    })
+    let words = changelog.and_then(Value::as_bytes).unwrap_or_default().as_chunks().0;
+    std::array::from_fn(|at| words.get(at).copied().map_or(0, i32::from_be_bytes))
 }
 
 /// Whether an xattr is specific to each brick, and therefore never healed (`afr_is_xattr_ignorable`).
@@ -124,30 +120,20 @@ impl Healer<'_> {
     }
 
     pub(super) fn decode_copy(self, answer: &RawReply) -> Result<BrickCopy, Errno> {
-        let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
-        let xattrs = reply.xdata.pairs.iter().filter(|(name, _)| !is_brick_local(name));
-        let is_locked = |domain| reply.xdata.number(lock_count_key(domain)).is_some_and(|count| count > 0);
+        let (Reply { xdata, body, .. }, _) = answer.decode::<Reply<'_, PrePost>>()?;
+        let shared = xdata.pairs.iter().filter(|(name, _)| !is_brick_local(name));
+        let xattrs = shared.filter_map(|(name, value)| Some((name.to_vec(), value.as_bytes()?.to_vec())));
+        let names = xdata.pairs.iter().map(|(name, _)| name);
+        let tombstones = names.filter(|name| name.starts_with(tombstones::XATTR_PREFIX.as_bytes()));
+        let is_locked = |domain| xdata.number(lock_count_key(domain)).is_some_and(|count| count > 0);
         Ok(BrickCopy {
             has_writer: is_locked(&self.set.name),
             has_healer: is_locked(&self.set.self_heal.domain),
-            pending: self
-                .set
-                .bricks
-                .iter()
-                .map(|brick| counts(reply.xdata.get(&brick.pending_key)))
-                .collect(),
-            dirty: counts(reply.xdata.get(DIRTY)),
-            xattrs: xattrs
-                .filter_map(|(name, value)| Some((name.to_vec(), value.as_bytes()?.to_vec())))
-                .collect(),
-            tombstones: reply
-                .xdata
-                .pairs
-                .iter()
-                .filter(|(name, _)| name.starts_with(tombstones::XATTR_PREFIX.as_bytes()))
-                .map(|(name, _)| name.to_vec())
-                .collect(),
-            attributes: reply.body.pre,
+            pending: self.set.bricks.iter().map(|brick| counts(xdata.get(&brick.pending_key))).collect(),
+            dirty: counts(xdata.get(DIRTY)),
+            xattrs: xattrs.collect(),
+            tombstones: tombstones.map(|name| name.to_vec()).collect(),
+            attributes: body.pre,
         })
     }
 }

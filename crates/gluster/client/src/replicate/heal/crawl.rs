@@ -101,10 +101,8 @@ impl Crawler<'_> {
             } else {
                 self.name_parked_on_others(member).await;
             }
-            self.set
-                .self_heal
-                .progress
-                .set_nameless(self.set.names().clean_anonymous_dir(member, is_idle).await?);
+            let nameless = self.set.names().clean_anonymous_dir(member, is_idle).await?;
+            self.set.self_heal.progress.set_nameless(nameless);
         }
         if let Some(before) = blame {
             // If this fails, the next crawl tries again.

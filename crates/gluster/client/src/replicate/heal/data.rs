@@ -6,12 +6,12 @@ use gluster_format::dict::Dict;
 use gluster_format::fop::{ANONYMOUS_FD, Checksum, FTruncate, RChecksum, Read, ReadReply, Request, Write};
 
 use super::{BrickCopy, DataHeal, HealOutcome, blamed};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::inode::FILE;
 use crate::lock_ranges::METADATA_START;
 use crate::replicate::TransactionType;
+use crate::{Errno, RawReply};
 
 /// How much copying one data block counts against self-heal's concurrency limit.
 const BLOCK_WEIGHT: usize = 8;
@@ -213,9 +213,8 @@ impl DataHeal<'_> {
         let finish = async {
             let now = self.confirm_source(plan).await?;
             self.job.set_times(plan.sinks.difference(copied.failed), &now[plan.source].attributes).await;
-            self.job
-                .undo_pending(&plan.copies, &[TransactionType::Data], copied.failed, &Dict::default())
-                .await
+            let (counters, xdata) = ([TransactionType::Data], Dict::default());
+            self.job.undo_pending(&plan.copies, &counters, copied.failed, &xdata).await
         };
         self.job.with_lock(self.job.range_lock(0, 0), finish).await?;
         copied.outcome()
@@ -277,10 +276,9 @@ impl DataHeal<'_> {
         let request = |_| Request::Write(Write { gfid, fd, offset, size, ..Write::default() });
         let replies = self.set.call(sinks, &self.set.healer_caller(), bytes, request).await;
         // A full disk may accept only part of the write.
-        let whole = replies
-            .successes()
-            .filter(|(_, answer)| answer.decode::<u32>().is_ok_and(|(count, _)| count == size));
-        let written: BrickSet = whole.map(|(member, _)| member).collect();
+        let is_whole = |answer: &RawReply| answer.decode::<u32>().is_ok_and(|(count, _)| count == size);
+        let written: BrickSet =
+            replies.successes().filter(|(_, it)| is_whole(it)).map(|(at, _)| at).collect();
         Ok(CopyResult { bytes: u64::from(size) * written.len() as u64, failed: sinks.difference(written) })
     }
 }

@@ -90,11 +90,8 @@ impl NameHeal<'_> {
             if let Some(source) = sources.iter().max_by_key(|replica| now[*replica].mtime()) {
                 job.set_times(job.members, &now[source].attributes).await;
             }
-            let counters: &[TransactionType] = if is_full {
-                &[TransactionType::Entry, TransactionType::Data]
-            } else {
-                &[TransactionType::Entry]
-            };
+            let counters = [TransactionType::Entry, TransactionType::Data];
+            let counters = if is_full { &counters } else { &counters[..1] };
             let mut xdata = Dict::default();
             if !job.is_partial() {
                 xdata.push(PURGE_INDEX_KEY.as_bytes(), Value::Int(1));

@@ -43,11 +43,8 @@ impl Crawler<'_> {
     /// disconnects.
     pub async fn heal_info(self, member: usize, mut report: impl FnMut(HealEntry)) -> Result<(), Errno> {
         for index_key in [PENDING_INDEX, DIRTY_INDEX] {
-            let index = self.set.brick(member).index_gfid(index_key).await?;
-            let mut list = match self.set.brick(member).open_directory(index).await {
-                Err(Errno::NOENT | Errno::STALE) => continue,
-                list => list?,
-            };
+            let Some(mut list) = self.set.brick(member).open_index(index_key).await? else { continue };
+            let index = list.gfid();
             while let Some(names) = list.next_names().await? {
                 let gfids = names.iter().filter_map(|name| Uuid::try_parse_ascii(name).ok());
                 let entries = gfids

@@ -76,15 +76,9 @@ impl<'s> Healer<'s> {
     pub(super) fn start_job(self, gfid: Gfid) -> Result<HealJob<'s>, Errno> {
         let connections = self.set.snapshot_connections().connections;
         let members = self.set.all().filter(|replica| connections[*replica].is_some());
-        let job = HealJob {
-            set: self.set,
-            gfid,
-            members,
-            absent: self.set.all().difference(members),
-            connections,
-            locked_names: Vec::new(),
-        };
-        if is_enough(self.set, members) { Ok(job) } else { Err(Errno::NOTCONN) }
+        ensure(is_enough(self.set, members), Errno::NOTCONN)?;
+        let absent = self.set.all().difference(members);
+        Ok(HealJob { set: self.set, gfid, members, absent, connections, locked_names: Vec::new() })
     }
 
     pub(super) fn direction(self, copies: &[BrickCopy], counter: TransactionType) -> Direction {
@@ -117,11 +111,8 @@ impl<'s> Healer<'s> {
         whom: BrickSet,
     ) -> Result<(), Errno> {
         let values = self.set.changelog_delta(counters, 0, by, whom);
-        self.set
-            .brick(on)
-            .call(Request::XattrOp(XattrOp { gfid, values, ..XattrOp::default() }))
-            .await
-            .map(drop)
+        let request = Request::XattrOp(XattrOp { gfid, values, ..XattrOp::default() });
+        self.set.brick(on).call(request).await.map(drop)
     }
 }
 

@@ -19,14 +19,8 @@ impl NameHeal<'_> {
         // Without overlapping quorums, one brick is no evidence against another.
         if self.set.has_quorum(lacking) && self.set.intersects_every_quorum(lacking) {
             for (brick, old) in lookups.iter().enumerate() {
-                self.replace_entry(
-                    &job,
-                    brick,
-                    name,
-                    old.as_ref().ok().map(|copy| Loser { copy, is_discarded: false }),
-                    None,
-                )
-                .await?;
+                let loser = old.as_ref().ok().map(|copy| Loser { copy, is_discarded: false });
+                self.replace_entry(&job, brick, name, loser, None).await?;
             }
         }
         Ok(())

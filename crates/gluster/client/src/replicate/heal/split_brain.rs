@@ -147,10 +147,8 @@ impl SplitBrainResolver<'_> {
                 .filter(|member| copies.iter().any(|(place, _)| place == member))
                 .ok_or(ResolveError::Brick),
             None => {
-                let policy = self.set.self_heal.options.favorite_child;
-                policy
-                    .and_then(|policy| policy.choose(&copies, self.set.replica_count()))
-                    .ok_or(Errno::IO.into())
+                let policy = self.set.self_heal.options.favorite_child.ok_or(Errno::IO)?;
+                policy.choose(&copies, self.set.replica_count()).ok_or(Errno::IO.into())
             }
         }
     }
@@ -159,10 +157,8 @@ impl SplitBrainResolver<'_> {
     pub(super) fn kinds(self, job: &HealJob<'_>, seen: &[BrickCopy]) -> Vec<TransactionType> {
         let data = seen[0].kind() == FILE && job.data().sources(seen).is_empty();
         let metadata = job.metadata().sources(seen).is_empty();
-        [data.then_some(TransactionType::Data), metadata.then_some(TransactionType::Metadata)]
-            .into_iter()
-            .flatten()
-            .collect()
+        let split = [data.then_some(TransactionType::Data), metadata.then_some(TransactionType::Metadata)];
+        split.into_iter().flatten().collect()
     }
 
     /// Makes one brick the source for whatever is in split-brain. All bricks must be connected.

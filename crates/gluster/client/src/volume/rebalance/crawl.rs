@@ -59,14 +59,8 @@ impl Rebalancer<'_> {
     /// subvolumes. Files that cannot be migrated are logged, counted in `progress`, and stay usable.
     /// Fails with ENOTCONN if a brick is offline; call it again later to resume. EINTR if it was stopped.
     pub async fn run(self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<(), Errno> {
-        let mut crawl = Crawl {
-            volume: self.volume,
-            plan,
-            progress,
-            pass: Pass::Layouts,
-            tally: PassStats::default(),
-            is_in_internal_trash: false,
-        };
+        let (volume, pass, tally) = (self.volume, Pass::Layouts, PassStats::default());
+        let mut crawl = Crawl { volume, plan, progress, pass, tally, is_in_internal_trash: false };
         crawl.check()?;
         self.subvolumes.iter().for_each(|subvolume| subvolume.lock_as_internal_client(dht_caller().pid));
         // `remove-brick` leaves layouts uncommitted. It renumbers subvolumes, so upstream's client then
@@ -88,12 +82,8 @@ impl Rebalancer<'_> {
             }
             // A name in the anonymous inode directory counts as a hard link, and prevents the file's
             // migration.
-            for subvolume in plan
-                .subvolumes
-                .iter()
-                .filter_map(|at| self.subvolumes.get(*at)?.replicas())
-                .filter(|_| tally.failures > 0)
-            {
+            let sets = plan.subvolumes.iter().filter_map(|at| self.subvolumes.get(*at)?.replicas());
+            for subvolume in sets.filter(|_| tally.failures > 0) {
                 for member in 0..subvolume.replica_count() {
                     subvolume.names().clean_anonymous_dir(member, true).await?;
                 }
@@ -134,15 +124,11 @@ impl Crawl<'_> {
             self.is_in_internal_trash =
                 gfid == INTERNAL_TRASH_GFID || stack.iter().any(|(_, it)| it.gfid == INTERNAL_TRASH_GFID);
             let visit = async {
-                let (directory, _) = match self
-                    .volume
-                    .directories()
-                    .lookup(&dht_caller(), Loc::Name(parent, &name), gfid)
-                    .await
-                {
+                let (caller, place) = (&dht_caller(), Loc::Name(parent, &name));
+                let (directory, _) = match self.volume.directories().lookup(caller, place, gfid).await {
                     // The directory has been replaced, or lacks its gfid on some subvolume.
                     Err(Errno::AGAIN | Errno::NODATA) => {
-                        Box::pin(self.volume.resolver().lookup_strictly(&dht_caller(), &above, &name)).await?
+                        Box::pin(self.volume.resolver().lookup_strictly(caller, &above, &name)).await?
                     }
                     found => found?,
                 };

@@ -13,6 +13,7 @@ use crate::errno::optional;
 use crate::inode::{FILE, kind};
 use crate::layout::Layout;
 use crate::replicate::{Loc, Lock};
+use crate::volume::entry_ops::is_directory;
 use crate::volume::namespace_locks::ENTRY_SYNC_DOMAIN;
 use crate::volume::rename::FILE_MIGRATE_DOMAIN;
 use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
@@ -109,10 +110,7 @@ impl Candidate<'_> {
         let found = source.lookup().await?;
         let attributes = &found.attributes;
         let all = source.names(&[self.name()]).await?;
-        if found.is_link_file()
-            || kind(attributes.mode) == crate::inode::DIRECTORY
-            || !all.contains(&self.name())
-        {
+        if found.is_link_file() || is_directory(attributes) || !all.contains(&self.name()) {
             return Ok(Outcome::Settled);
         }
         if all.len() != attributes.nlink as usize && !source.has_link_count(all.len()).await? {

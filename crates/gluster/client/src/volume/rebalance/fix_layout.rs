@@ -123,12 +123,8 @@ impl Rebalancer<'_> {
             let is_pinned = old.is_set_by_user()
                 && !old.ranges.iter().zip(&self.volume.options.is_decommissioned).any(is_leaving);
             let mut new = if is_pinned { old.clone() } else { old.rebalanced(&shares, mark) };
-            for part in new
-                .ranges
-                .iter_mut()
-                .map(Option::get_or_insert_default)
-                .filter(|part| part.commit != committed)
-            {
+            let parts = new.ranges.iter_mut().map(Option::get_or_insert_default);
+            for part in parts.filter(|part| part.commit != committed) {
                 part.commit = mark;
             }
             new

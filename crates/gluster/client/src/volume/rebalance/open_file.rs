@@ -97,11 +97,8 @@ impl<'a> SubvolumeInode<'a> {
 
     pub(super) async fn truncate(self, size: u64) -> Result<(), Errno> {
         let locks = vec![Lock::whole(self.subvolume().name(), self.gfid)];
-        let change = Transaction {
-            kind: TransactionType::Data,
-            locks,
-            ..self.volume.metadata_transaction(self.at, self.gfid, None)
-        };
+        let metadata = self.volume.metadata_transaction(self.at, self.gfid, None);
+        let change = Transaction { kind: TransactionType::Data, locks, ..metadata };
         let request = Truncate { gfid: self.gfid, offset: size, ..Truncate::default() };
         self.transact(change, Request::Truncate(request)).await.map(drop)
     }
@@ -186,9 +183,8 @@ impl OpenFile<'_> {
     /// Reads a block from each of `members`. Fails with EBUSY if the file has been truncated.
     pub(super) async fn read(&self, members: BrickSet, block: &Range<u64>) -> Result<Vec<Vec<u8>>, Errno> {
         let (gfid, offset, size) = (self.file.gfid, block.start, (block.end - block.start) as u32);
-        let replies = self
-            .call(members, &[], |fd| Request::Read(Read { gfid, fd, offset, size, ..Read::default() }))
-            .await?;
+        let request = |fd| Request::Read(Read { gfid, fd, offset, size, ..Read::default() });
+        let replies = self.call(members, &[], request).await?;
         let blocks = replies.successes().map(|(_, answer)| {
             let (reply, bytes) = answer.decode::<ReadReply<'_>>()?;
             bytes.get(..size as usize).filter(|_| reply.size == size).map(<[u8]>::to_vec).ok_or(Errno::BUSY)

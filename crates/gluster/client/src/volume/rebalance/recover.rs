@@ -158,9 +158,8 @@ async fn leave_phase_one(source: SubvolumeInode<'_>, recorded_mode: u32) -> Resu
         if locked.inspect().await?.iter().any(|replica| is_marked(&replica.attributes)) {
             // The marked replica may have missed a chmod.
             let now = locked.lookup().await?.attributes;
-            locked
-                .chmod(if is_marked(&now) { now.mode & (!PHASE_ONE_BITS | recorded_mode) } else { now.mode })
-                .await?;
+            let mode = if is_marked(&now) { now.mode & (!PHASE_ONE_BITS | recorded_mode) } else { now.mode };
+            locked.chmod(mode).await?;
         }
         clear_marks(locked).await
     };

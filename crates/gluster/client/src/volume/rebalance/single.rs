@@ -42,19 +42,9 @@ impl Rebalancer<'_> {
             subvolumes: vec![at],
             parallelism: 1,
         };
-        let (plan, progress, layout) = (&plan, &RebalanceProgress::default(), &*layout);
-        let is_in_migration = self.volume.inode_on(at, gfid).lookup().await?.link_to.is_some();
-        let file = Candidate {
-            volume: self.volume,
-            plan,
-            progress,
-            parent,
-            layout,
-            at,
-            name,
-            gfid,
-            is_in_migration,
-        };
+        let (volume, plan, progress, layout) = (self.volume, &plan, &RebalanceProgress::default(), &*layout);
+        let is_in_migration = volume.inode_on(at, gfid).lookup().await?.link_to.is_some();
+        let file = Candidate { volume, plan, progress, parent, layout, at, name, gfid, is_in_migration };
         match file.process(true).await? {
             Outcome::Moved { .. } => Ok(()),
             Outcome::Settled => Err(Errno::EXIST),

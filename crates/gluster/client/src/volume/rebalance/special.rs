@@ -59,9 +59,8 @@ async fn remove_link_files<'n>(
     for entry @ (parent, name) in names {
         match optional(destination.subvolume().lookup(&dht_caller(), Loc::Name(*parent, name)).await)? {
             Some(found) if found.is_link_file() => {
-                SubvolumeInode { gfid: found.attributes.gfid, ..destination }
-                    .unlink(*parent, name, &[ONLY_LINK_FILE])
-                    .await?;
+                let link_file = SubvolumeInode { gfid: found.attributes.gfid, ..destination };
+                link_file.unlink(*parent, name, &[ONLY_LINK_FILE]).await?;
             }
             Some(found) if found.attributes.gfid == destination.gfid => continue,
             Some(_) => return Err(Errno::EXIST),

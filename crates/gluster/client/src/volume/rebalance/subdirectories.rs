@@ -10,7 +10,7 @@ use crate::replicate::Loc;
 use crate::subvolume::Subvolume;
 use crate::volume::Rebalancer;
 use crate::volume::entry_ops::is_directory;
-use crate::volume::listing::{Cursor, DT_DIR};
+use crate::volume::listing::{Cursor, DT_DIR, DirEntry};
 use crate::volume::subvolume_inode::dht_caller;
 
 /// The `d_type` of every entry on a file system that stores none, such as XFS with `ftype=0`.
@@ -30,9 +30,9 @@ impl Rebalancer<'_> {
         let (lister, mut cursor) = (self.volume.lister(), Cursor::names_on(at));
         let list = async {
             while let Some(batch) = lister.fetch(&dht_caller(), directory, &mut cursor).await? {
-                for entry in
-                    batch.into_iter().filter(|it| matches!(it.kind, DT_DIR | DT_UNKNOWN) && !it.is_private())
-                {
+                let may_be_directory =
+                    |it: &DirEntry| matches!(it.kind, DT_DIR | DT_UNKNOWN) && !it.is_private();
+                for entry in batch.into_iter().filter(may_be_directory) {
                     add(&self.subvolumes[at], directory.gfid, entry.name, known).await;
                 }
             }

@@ -25,9 +25,8 @@ impl<'v> Migrations<'v> {
     ) -> Result<HeldLocks<'v>, Errno> {
         let mut attempts: usize = 0;
         loop {
-            let held = self.subvolumes[at]
-                .lock(self.volume.metadata_transaction(at, inode.gfid, None).locks)
-                .await?;
+            let change = self.volume.metadata_transaction(at, inode.gfid, None);
+            let held = self.subvolumes[at].lock(change.locks).await?;
             let is_switching = async {
                 let found = self.volume.inode_on(at, inode.gfid).lookup().await?;
                 if found.link_to.is_some() {
@@ -60,10 +59,8 @@ impl<'v> Migrations<'v> {
         };
         for at in [at, other] {
             let replicas = self.volume.inode_on(at, inode.gfid).reachable_replicas(&[RECORD]).await?;
-            if replicas
-                .iter()
-                .any(|(_, xattrs)| MigrationRecord::from_xattrs(xattrs) == Some(MigrationRecord::Verified))
-            {
+            let mut records = replicas.iter().filter_map(|(_, xattrs)| MigrationRecord::from_xattrs(xattrs));
+            if records.any(|record| record == MigrationRecord::Verified) {
                 return Ok(true);
             }
         }
