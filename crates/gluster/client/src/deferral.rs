@@ -26,7 +26,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::admission::Admission;
 use crate::bursts::Bursts;
-use crate::{BufferStore, Errno, Handle, Inode, Resources, Spawner, Volume};
+use crate::{BufferStore, Errno, Handle, Inode, Resources, Result, Spawner, Volume};
 use log::Log;
 use views::Views;
 
@@ -110,7 +110,7 @@ impl Deferral {
     }
 
     /// Returns the first failure in a directory since the last call.
-    pub fn take_failure(&self, directory: &Gfid) -> Result<(), Errno> {
+    pub fn take_failure(&self, directory: &Gfid) -> Result<()> {
         self.state().failures.pop(directory).map_or(Ok(()), Err)
     }
 
@@ -119,7 +119,7 @@ impl Deferral {
     }
 
     /// The result of a lookup, if it is known. Otherwise the bricks have the name when this returns.
-    pub async fn lookup(&self, parent: Gfid, name: &[u8]) -> Option<Result<(Arc<Inode>, Iatt), Errno>> {
+    pub async fn lookup(&self, parent: Gfid, name: &[u8]) -> Option<Result<(Arc<Inode>, Iatt)>> {
         let pending = {
             let state = &mut self.state();
             match state.views.resolve(&parent, name).map(|found| found.map(|gfid| state.views.valid(&gfid))) {
@@ -178,7 +178,7 @@ impl Deferral {
         }
     }
 
-    fn retire(&self, record: Record, outcome: Result<(), Errno>) {
+    fn retire(&self, record: Record, outcome: Result<()>) {
         if let Err(errno) = outcome {
             let Header { kind, parent, name, .. } = record.header();
             let path = self.volume.path(parent, Some(&name));

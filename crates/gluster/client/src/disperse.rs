@@ -59,15 +59,13 @@ use gluster_format::fop::{Reply, Request, StatFs};
 use gluster_format::quota::Usage;
 use gluster_format::rpc::Caller;
 
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::graph::DisperseOptions;
 use crate::heal_progress::CrawlProgress;
 use crate::heal_queue::HealQueue;
 use crate::healer_client::HealerClient;
-use crate::state::TranslatorState;
-use crate::transport::{RawReply, Transport};
+use crate::{Errno, RawReply, Result, TranslatorState, Transport};
 use transaction::Transaction;
 
 pub(crate) use entries::REMOVED_DIRECTORY;
@@ -226,7 +224,7 @@ impl DisperseSet {
         caller: &'a Caller<'static>,
         request: &'a Request<'a>,
         payload: &'a [u8],
-    ) -> BoxFuture<'a, Result<RawReply, Errno>> {
+    ) -> BoxFuture<'a, Result<RawReply>> {
         match request {
             Request::Lookup(lookup) => Box::pin(self.lookups().lookup(caller, lookup)),
             Request::Stat(stat) => Box::pin(self.lookups().stat(caller, stat.gfid, &stat.xdata)),
@@ -276,7 +274,7 @@ impl DisperseSet {
     }
 
     /// The space of the set is that of its smallest brick, times the number of data bricks.
-    async fn statfs(&self, caller: &Caller<'_>, request: &Request<'_>) -> Result<RawReply, Errno> {
+    async fn statfs(&self, caller: &Caller<'_>, request: &Request<'_>) -> Result<RawReply> {
         let answers = self.send(&self.snapshot(), self.all(), caller, |_| request.clone()).await;
         answers.require(self.data_bricks())?;
         let replies = answers.decoded::<Reply<'_, StatFs>>().into_iter().map(|(_, reply)| reply);

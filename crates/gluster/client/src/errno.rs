@@ -6,6 +6,8 @@ use std::fmt;
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub struct Errno(pub i32);
 
+pub(crate) type Result<T, E = Errno> = std::result::Result<T, E>;
+
 macro_rules! errors {
     ($($name:ident = $number:literal,)*) => {
         impl Errno {
@@ -47,12 +49,12 @@ impl Errno {
 }
 
 /// Fails with `errno` unless the condition holds.
-pub(crate) const fn ensure(condition: bool, errno: Errno) -> Result<(), Errno> {
+pub(crate) const fn ensure(condition: bool, errno: Errno) -> Result<()> {
     if condition { Ok(()) } else { Err(errno) }
 }
 
 /// Turns ENOENT and ESTALE into `Ok(None)`.
-pub(crate) fn optional<T>(outcome: Result<T, Errno>) -> Result<Option<T>, Errno> {
+pub(crate) fn optional<T>(outcome: Result<T>) -> Result<Option<T>> {
     match outcome {
         Err(Errno::NOENT | Errno::STALE) => Ok(None),
         outcome => outcome.map(Some),

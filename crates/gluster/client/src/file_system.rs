@@ -20,7 +20,7 @@ use crate::shard::{ShardedFile, Sharding};
 use crate::shard_names::SHARD_DIRECTORY;
 use crate::volume::DataTarget;
 use crate::{
-    DirEntry, DirStream, Errno, Graph, Handle, Health, Inode, ReadBytes, Resources, SetAttributes,
+    DirEntry, DirStream, Errno, Graph, Handle, Health, Inode, ReadBytes, Resources, Result, SetAttributes,
     TranslatorState, Volume,
 };
 
@@ -64,12 +64,12 @@ impl FileSystem {
         self.sharding.as_deref().map_or(0, Sharding::cached_inodes)
     }
 
-    async fn file<'a>(&'a self, target: DataTarget<'a>) -> Result<Option<ShardedFile<'a>>, Errno> {
+    async fn file<'a>(&'a self, target: DataTarget<'a>) -> Result<Option<ShardedFile<'a>>> {
         let Some(sharding) = &self.sharding else { return Ok(None) };
         sharding.file(target).await
     }
 
-    async fn intact<'a>(&'a self, inode: &'a Arc<Inode>) -> Result<Option<ShardedFile<'a>>, Errno> {
+    async fn intact<'a>(&'a self, inode: &'a Arc<Inode>) -> Result<Option<ShardedFile<'a>>> {
         let Some(sharding) = &self.sharding else { return Ok(None) };
         sharding.intact_file(inode).await
     }
@@ -100,35 +100,35 @@ impl FileSystem {
     }
 
     /// The root directory, which always exists. On the volume's first mount this also writes its layout.
-    pub async fn root(&self, caller: &Caller<'_>) -> Result<Arc<Inode>, Errno> {
+    pub async fn root(&self, caller: &Caller<'_>) -> Result<Arc<Inode>> {
         Ok(self.volume.root(caller).await?.0)
     }
 
     /// Finds an inode by gfid. Fails with ESTALE if it does not exist.
-    pub async fn resolve(&self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
+    pub async fn resolve(&self, gfid: Gfid) -> Result<Arc<Inode>> {
         self.gate.drain_deferred(gfid).await;
         self.volume.resolver().resolve(gfid).await
     }
 
     /// The volume's capacity and free space, or those of the quota on the directory `inode`.
-    pub async fn statfs(&self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs, Errno> {
+    pub async fn statfs(&self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs> {
         self.gate.drain_deferred(ALL).await;
         self.volume.space().statfs(caller, inode).await
     }
 
-    pub async fn read_link(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<u8>, Errno> {
+    pub async fn read_link(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<u8>> {
         self.gate.drain_deferred(inode.gfid).await;
         self.volume.reader().read_link(caller, inode).await
     }
 
     /// Heals an inode's fragments, and says which bricks are good. Fails with ENODATA unless the volume is dispersed.
-    pub async fn heal_fragments(&self, inode: &Inode) -> Result<String, Errno> {
+    pub async fn heal_fragments(&self, inode: &Inode) -> Result<String> {
         self.gate.drain(inode.gfid).await;
         self.volume.healer().heal_fragments(inode).await
     }
 
     /// Stores the times of an inode from before `features.ctime` on its bricks, so that they agree afterwards.
-    pub async fn store_times(&self, inode: &Inode, found: &Iatt) -> Result<(), Errno> {
+    pub async fn store_times(&self, inode: &Inode, found: &Iatt) -> Result<()> {
         let _exclusion = self.gate.exclude(inode.gfid).await;
         self.volume.metadata().store_times(inode, found).await
     }
@@ -144,12 +144,7 @@ impl FileSystem {
         self.gate.buffer_attributes(caller, inode, changes)
     }
 
-    pub async fn open(
-        &self,
-        caller: &Caller<'_>,
-        inode: Arc<Inode>,
-        flags: u32,
-    ) -> Result<Arc<Handle>, Errno> {
+    pub async fn open(&self, caller: &Caller<'_>, inode: Arc<Inode>, flags: u32) -> Result<Arc<Handle>> {
         let _exclusion = self.gate.exclude(inode.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.open(caller, inode, flags)).await,
@@ -157,7 +152,7 @@ impl FileSystem {
         }
     }
 
-    pub async fn attributes(&self, caller: &Caller<'_>, inode: &Arc<Inode>) -> Result<Iatt, Errno> {
+    pub async fn attributes(&self, caller: &Caller<'_>, inode: &Arc<Inode>) -> Result<Iatt> {
         if let Some(known) = self.gate.attributes(inode.gfid).await {
             return Ok(known);
         }
@@ -172,7 +167,7 @@ impl FileSystem {
         caller: &Caller<'_>,
         inode: &Arc<Inode>,
         changes: &SetAttributes,
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<Iatt> {
         if let Some(changed) = self.gate.deferral().set_attributes(caller, inode, changes).await {
             return Ok(changed);
         }
@@ -190,7 +185,7 @@ impl FileSystem {
         handle: &Handle,
         offset: u64,
         size: u32,
-    ) -> Result<ReadBytes, Errno> {
+    ) -> Result<ReadBytes> {
         self.gate.drain(handle.inode.gfid).await;
         if let Some(quick_read) = self.quick_read.as_ref().filter(|_| !handle.has_lost_locks())
             && let Some(read) = quick_read.read(&handle.inode, offset, size).await
@@ -210,7 +205,7 @@ impl FileSystem {
         handle: &Handle,
         offset: u64,
         finds_hole: bool,
-    ) -> Result<u64, Errno> {
+    ) -> Result<u64> {
         self.gate.drain(handle.inode.gfid).await;
         match self.file(handle.target()).await? {
             Some(file) => Box::pin(file.seek(caller, offset, finds_hole)).await,
@@ -233,7 +228,7 @@ impl FileSystem {
         caller: &Caller<'_>,
         inode: &Inode,
         name: &[u8],
-    ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
+    ) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
         self.gate.drain_deferred(inode.gfid).await;
         // A buffered change may alter an ACL or remove capabilities, but adds no xattr. The kernel asks for the
         // capabilities before writes, and must not wait if there are none.
@@ -252,7 +247,7 @@ impl FileSystem {
         name: &[u8],
         value: Option<&[u8]>,
         flags: u32,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let _exclusion = self.gate.exclude(if name == REMOVE_TREE { ALL } else { inode.gfid }).await;
         if inode.is_directory() {
             // Bricks do not delegate a directory that has an ACL.
@@ -271,7 +266,7 @@ impl FileSystem {
         self.volume.metadata().set_xattr(caller, inode, name, value, flags).await
     }
 
-    pub fn open_dir(&self, directory: Arc<Inode>) -> Result<DirStream, Errno> {
+    pub fn open_dir(&self, directory: Arc<Inode>) -> Result<DirStream> {
         let has_shards = self.sharding.is_some() && directory.gfid == ROOT;
         let listing = self.volume.lister().open(directory)?;
         Ok(if has_shards { listing.hiding(SHARD_DIRECTORY.name) } else { listing })
@@ -285,7 +280,7 @@ impl FileSystem {
         listing: &DirStream,
         number: u64,
         mut take: impl FnMut(u64, &DirEntry) -> bool,
-    ) -> Result<bool, Errno> {
+    ) -> Result<bool> {
         self.gate.drain_deferred(listing.directory()).await;
         let note = |number: u64, entry: &DirEntry| {
             if entry.is_leased {

@@ -16,7 +16,7 @@ use gluster_format::xdr::{Reader, Xdr};
 use crate::admission::{ALL, Admission, Exclusion};
 use crate::deferral::{Deferral, Record, pinned_by};
 use crate::write_behind::WriteBehind;
-use crate::{Buffer, Errno, Handle, Inode, Resources, SetAttributes, Volume, WriteFailure, write_behind};
+use crate::{Buffer, Handle, Inode, Resources, Result, SetAttributes, Volume, WriteFailure, write_behind};
 
 pub(crate) struct Gate {
     volume: Arc<Volume>,
@@ -117,7 +117,7 @@ impl Gate {
         handle: &Arc<Handle>,
         offset: u64,
         bytes: &[u8],
-    ) -> Result<Option<Iatt>, Errno> {
+    ) -> Result<Option<Iatt>> {
         if let Some(file) = self.deferral.write(caller, handle, offset, bytes) {
             return Ok(Some(file));
         }
@@ -150,7 +150,7 @@ impl Gate {
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    ) -> Result<(Arc<Inode>, Iatt)> {
         if let Some(known) = self.deferral.lookup(parent.gfid, name).await {
             return known;
         }

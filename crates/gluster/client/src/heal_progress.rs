@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 
-use crate::Errno;
+use crate::{Errno, Result};
 
 /// The result of an attempt to heal one inode, unless it failed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -51,7 +51,7 @@ impl CrawlProgress {
         *self.0.lock() = CrawlStats::default();
     }
 
-    pub fn count(&self, outcome: Result<HealOutcome, Errno>) {
+    pub fn count(&self, outcome: Result<HealOutcome>) {
         let stats = &mut self.0.lock();
         match outcome {
             Ok(HealOutcome::Done { copied_bytes }) => {

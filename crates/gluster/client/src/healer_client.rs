@@ -15,10 +15,9 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
-use crate::transport::{RawReply, Transport};
+use crate::{Errno, RawReply, Result, Transport};
 
 /// The pid `GF_CLIENT_PID_SELF_HEALD`, for calls that create an inode. Upstream's bricks need it for their
 /// changelog, and to accept the requested gfid.
@@ -74,11 +73,11 @@ impl HealerClient {
     }
 
     /// Opens one of the brick's indices, unless the brick has not created it yet.
-    pub async fn open_index(&self, index_key: &str) -> Result<Option<DirectoryReader>, Errno> {
+    pub async fn open_index(&self, index_key: &str) -> Result<Option<DirectoryReader>> {
         optional(self.open_directory(self.index_gfid(index_key).await?).await)
     }
 
-    pub async fn open_directory(&self, gfid: Gfid) -> Result<DirectoryReader, Errno> {
+    pub async fn open_directory(&self, gfid: Gfid) -> Result<DirectoryReader> {
         let connection = self.0.transport.connection(self.0.number);
         let answer = self.call(Request::OpenDir(OpenDir { gfid, ..OpenDir::default() })).await?;
         let fd = answer.body::<OpenedFd>()?.fd;
@@ -87,13 +86,13 @@ impl HealerClient {
 }
 
 impl<E: Endpoint> HealerClient<E> {
-    pub async fn call(&self, request: Request<'_>) -> Result<RawReply, Errno> {
+    pub async fn call(&self, request: Request<'_>) -> Result<RawReply> {
         let creates = matches!(request, Request::MkNod(_) | Request::MkDir(_));
         let pid = if creates { SELF_HEALD_PID } else { HEALER_PID };
         RawReply::receive(self.0.send(&Caller { pid, ..Caller::default() }, request)).await
     }
 
-    async fn xattr(&self, gfid: Gfid, key: &str) -> Result<Vec<u8>, Errno> {
+    async fn xattr(&self, gfid: Gfid, key: &str) -> Result<Vec<u8>> {
         let (name_bytes, name) = (key.len() as u32, key.as_bytes().into());
         let request = GetXattr { gfid, name_bytes, name, ..GetXattr::default() };
         let answer = self.call(Request::GetXattr(request)).await?;
@@ -106,7 +105,7 @@ impl<E: Endpoint> HealerClient<E> {
         Value::Text(self.xattr(gfid, key).await.ok()?.into()).as_text().map(<[u8]>::to_vec)
     }
 
-    pub async fn index_gfid(&self, index_key: &str) -> Result<Gfid, Errno> {
+    pub async fn index_gfid(&self, index_key: &str) -> Result<Gfid> {
         self.xattr(ROOT, index_key).await?.try_into().map_err(|_| Errno::IO)
     }
 
@@ -121,7 +120,7 @@ impl<E: Endpoint> HealerClient<E> {
     }
 
     /// The attributes of the inode that `name` in `parent` refers to.
-    pub async fn lookup(&self, parent: Gfid, name: &[u8]) -> Result<Iatt, Errno> {
+    pub async fn lookup(&self, parent: Gfid, name: &[u8]) -> Result<Iatt> {
         let request = Lookup { parent, name: name.into(), ..Lookup::default() };
         Ok(self.call(Request::Lookup(request)).await?.body::<PrePost>()?.pre)
     }
@@ -207,14 +206,14 @@ impl DirectoryReader {
         self.brick.0.transport.connection(self.brick.0.number) == self.connection
     }
 
-    fn request(&self) -> Result<ReadDir<'static>, Errno> {
+    fn request(&self) -> Result<ReadDir<'static>> {
         let Self { gfid, fd, offset, .. } = *self;
         let request = ReadDir { gfid, fd, offset, size: READDIR_BYTES, ..ReadDir::default() };
         self.is_connected().then_some(request).ok_or(Errno::NOTCONN)
     }
 
     /// Reads the next batch of names. Returns `None` at the end.
-    pub async fn next_names(&mut self) -> Result<Option<Vec<Vec<u8>>>, Errno> {
+    pub async fn next_names(&mut self) -> Result<Option<Vec<Vec<u8>>>> {
         let answer = self.brick.call(Request::ReadDir(self.request()?)).await?;
         let entries = answer.body::<Listing<Entry<'_>>>()?.0;
         let Some(last) = entries.last() else { return Ok(None) };
@@ -223,7 +222,7 @@ impl DirectoryReader {
     }
 
     /// Reads the next batch of names with their attributes. Returns `None` at the end.
-    pub async fn next_entries(&mut self) -> Result<Option<Vec<(Vec<u8>, Iatt)>>, Errno> {
+    pub async fn next_entries(&mut self) -> Result<Option<Vec<(Vec<u8>, Iatt)>>> {
         let answer = self.brick.call(Request::ReadDirP(self.request()?)).await?;
         let entries = answer.body::<Listing<EntryPlus<'_>>>()?.0;
         let Some(last) = entries.last() else { return Ok(None) };

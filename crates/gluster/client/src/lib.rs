@@ -72,6 +72,8 @@ mod transport;
 mod volume;
 mod write_behind;
 
+use errno::Result;
+
 pub use buffer_store::{Buffer, BufferStore, Resources};
 pub use errno::Errno;
 pub use file_system::FileSystem;
@@ -81,10 +83,11 @@ pub use heal_progress::CrawlStats;
 pub use inode::{Handle, Inode, WriteFailure};
 pub use quorum::Quorum;
 pub use replicate::{HealEntry, HealStatus, Resolution, ResolveError};
+pub use reply::RawReply;
 pub use session::{CachedDirEntry, CompoundPurpose, InFlightCall, LeaseCoverage, LogicalTime, Session};
 pub use spawner::{BackgroundTasks, Spawner};
 pub use state::TranslatorState;
-pub use transport::{RawReply, Task, Transport};
+pub use transport::{Task, Transport};
 pub use volume::rebalance::{RebalancePlan, RebalanceProgress};
 pub use volume::{
     Allocation, BrickPosition, Descriptors, DirEntry, DirStream, DirectoryQuota, FileName, Healer, Health,

@@ -4,7 +4,7 @@ use futures_channel::oneshot;
 use gluster_format::fop::Reply;
 use gluster_format::xdr::{Reader, Xdr};
 
-use crate::Errno;
+use crate::{Errno, Result};
 
 #[derive(Debug)]
 pub struct RawReply {
@@ -23,18 +23,18 @@ impl RawReply {
     }
 
     /// Waits for a successful reply. Fails with the brick's error, or with ENOTCONN if the call is cancelled.
-    pub(crate) async fn receive(call: oneshot::Receiver<Self>) -> Result<Self, Errno> {
+    pub(crate) async fn receive(call: oneshot::Receiver<Self>) -> Result<Self> {
         let reply = call.await.map_err(|_| Errno::NOTCONN)?;
         reply.status().map(|()| reply)
     }
 
     /// Decodes the results that follow the status and the xdata.
-    pub(crate) fn body<'a, B: Xdr<'a>>(&'a self) -> Result<B, Errno> {
+    pub(crate) fn body<'a, B: Xdr<'a>>(&'a self) -> Result<B> {
         Ok(self.decode::<Reply<'a, B>>()?.0.body)
     }
 
     /// Decodes `op_ret` and `op_errno`, with which every reply starts.
-    pub(crate) fn status(&self) -> Result<(), Errno> {
+    pub(crate) fn status(&self) -> Result<()> {
         let mut from = Reader::new(&self.record[self.results..]);
         let mut next = || i32::read(&mut from).map_err(|_| Errno::IO);
         let (result, errno) = (next()?, next()?);
@@ -43,7 +43,7 @@ impl RawReply {
     }
 
     /// Decodes the results, and returns them with the payload that follows.
-    pub(crate) fn decode<'a, T: Xdr<'a>>(&'a self) -> Result<(T, &'a [u8]), Errno> {
+    pub(crate) fn decode<'a, T: Xdr<'a>>(&'a self) -> Result<(T, &'a [u8])> {
         let mut from = Reader::new(&self.record[self.results..]);
         // A correct brick never sends a malformed reply.
         let results = T::read(&mut from).map_err(|_| Errno::IO)?;

@@ -9,7 +9,7 @@ use gluster_format::Gfid;
 use gluster_format::fop::Request;
 use gluster_format::rpc::Caller;
 
-pub use crate::reply::RawReply;
+use crate::reply::RawReply;
 use crate::session::{CompoundPurpose, Session};
 
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;

@@ -57,14 +57,12 @@ use uuid::Uuid;
 use crate::brick_set::BrickSet;
 use crate::dht_options::DhtOptions;
 use crate::errno::ensure;
-use crate::graph::Graph;
 use crate::inode::{Fds, Inode, InodeTable};
 use crate::layout::Layout;
 use crate::lock_ranges::METADATA_START;
 use crate::replicate::{Loc, Lock, LookupResult, Replicate, Transaction, TransactionType};
 use crate::subvolume::Subvolume;
-use crate::transport::Transport;
-use crate::{Errno, TranslatorState};
+use crate::{Errno, Graph, Result, TranslatorState, Transport};
 use disk_usage::Space;
 use namespace_locks::NamespaceLocks;
 use rename::HashedEntry;
@@ -153,7 +151,7 @@ impl Volume {
     }
 
     /// On the volume's first mount this also writes the root's layout.
-    pub(crate) async fn root(&self, caller: &Caller<'_>) -> Result<(Arc<Inode>, Iatt), Errno> {
+    pub(crate) async fn root(&self, caller: &Caller<'_>) -> Result<(Arc<Inode>, Iatt)> {
         for set in self.replica_sets() {
             set.arbitration().prepare().await;
         }
@@ -191,7 +189,7 @@ impl Volume {
 
     /// A directory's layout, reread if it is older than a second: other clients would not find a name placed
     /// by an outdated layout.
-    async fn layout(&self, caller: &Caller<'_>, directory: &Inode) -> Result<Arc<Layout>, Errno> {
+    async fn layout(&self, caller: &Caller<'_>, directory: &Inode) -> Result<Arc<Layout>> {
         ensure(directory.is_directory(), Errno::NOTDIR)?;
         let is_fresh = !self.is_distributed() || directory.layout_read_s() == self.transport.now().0;
         // The layout was read while a subvolume was unreachable that has returned since.
@@ -213,7 +211,7 @@ impl Volume {
         caller: &Caller<'_>,
         directory: &Inode,
         outdated: &Layout,
-    ) -> Result<Arc<Layout>, Errno> {
+    ) -> Result<Arc<Layout>> {
         Box::pin(self.directories().lookup_gfid(caller, directory.gfid)).await?;
         directory.layout().filter(|layout| **layout != *outdated).ok_or(Errno::IO)
     }
@@ -256,7 +254,7 @@ impl Volume {
 
     /// The subvolume on which `name` is locked and created. A hole in the layout fails with ENOTCONN if it may be the
     /// range of a subvolume that is down, and otherwise with EIO.
-    fn hashed_subvolume(&self, layout: &Layout, name: &[u8]) -> Result<usize, Errno> {
+    fn hashed_subvolume(&self, layout: &Layout, name: &[u8]) -> Result<usize> {
         let hole = || if self.health().has_subvolume_down() { Errno::NOTCONN } else { Errno::IO };
         layout.hashed_subvolume(name).ok_or_else(hole)
     }
@@ -266,7 +264,7 @@ impl Volume {
         caller: &Caller<'_>,
         parent: &Inode,
         name: &'a [u8],
-    ) -> Result<HashedEntry<'a>, Errno> {
+    ) -> Result<HashedEntry<'a>> {
         let hashed = self.hashed_subvolume(&*self.layout(caller, parent).await?, name)?;
         Ok(HashedEntry { parent: parent.gfid, name, hashed })
     }
@@ -279,7 +277,7 @@ impl Volume {
         self.is_distributed() && !inode.is_directory() && !inode.is_unlinked()
     }
 
-    async fn lookup_on_all(&self, caller: &Caller<'_>, place: Loc<'_>) -> Vec<Result<LookupResult, Errno>> {
+    async fn lookup_on_all(&self, caller: &Caller<'_>, place: Loc<'_>) -> Vec<Result<LookupResult>> {
         join_all(self.subvolumes.iter().map(|subvolume| subvolume.lookup(caller, place))).await
     }
 

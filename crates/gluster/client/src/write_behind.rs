@@ -22,11 +22,10 @@ use gluster_format::rpc::{CallTime, Caller};
 use parking_lot::Mutex;
 
 use crate::admission::Admission;
-use crate::buffer_store::BufferStore;
 use crate::inode::SPECIAL_MODE_BITS;
 use crate::open_flags::{O_APPEND, O_DIRECT, O_DSYNC};
 use crate::replicate::Replicate;
-use crate::{Errno, Handle, Inode, Resources, SetAttributes, Spawner, Volume};
+use crate::{BufferStore, Handle, Inode, Resources, Result, SetAttributes, Spawner, Volume};
 use change::{Operation, Origin};
 use queue::Queue;
 use walks::Walks;
@@ -106,7 +105,7 @@ impl WriteBehind {
         handle: &Arc<Handle>,
         offset: u64,
         bytes: &[u8],
-    ) -> Result<Option<Iatt>, Errno> {
+    ) -> Result<Option<Iatt>> {
         let inode = &handle.inode;
         while let Some(Some(room)) = self.with_queue(&inode.gfid, |it| it.is_full().then(|| it.progress())) {
             let _ = room.await;

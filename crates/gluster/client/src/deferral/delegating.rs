@@ -10,7 +10,7 @@ use gluster_format::rpc::Caller;
 use super::Deferral;
 use crate::admission::ALL;
 use crate::replicate::Replicate;
-use crate::{Errno, LogicalTime};
+use crate::{Errno, LogicalTime, Result};
 
 impl Deferral {
     /// Counts a change in a directory, and prepares to defer it. Returns `None` if it must not be.
@@ -50,10 +50,10 @@ impl Deferral {
     }
 
     /// May succeed without a view, if another operation has interfered.
-    async fn start_view(&self, gfid: Gfid) -> Result<(), Errno> {
+    async fn start_view(&self, gfid: Gfid) -> Result<()> {
         let sets = || self.volume.replica_sets();
         let granted = join_all(sets().map(|set| set.delegations().request_delegation(gfid))).await;
-        granted.into_iter().collect::<Result<(), Errno>>()?;
+        granted.into_iter().collect::<Result<()>>()?;
         let since = LogicalTime::now();
         let (inode, attributes) = self.volume.deferred().settled_directory(gfid).await?;
         let is_current = |set: &Arc<Replicate>| {

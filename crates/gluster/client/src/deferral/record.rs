@@ -6,7 +6,7 @@ use gluster_format::write_delegation::Timestamp;
 use gluster_format::xdr::{Reader, Xdr};
 
 use crate::volume::Effect;
-use crate::{Buffer, BufferStore, Errno, SetAttributes};
+use crate::{Buffer, BufferStore, Result, SetAttributes};
 
 /// The room for a new file's record. A larger file continues with write-behind.
 const FILE_BYTES: usize = 128 << 10;
@@ -79,7 +79,7 @@ impl Record {
         sum
     }
 
-    pub fn discard(mut self, outcome: Result<(), Errno>) {
+    pub fn discard(mut self, outcome: Result<()>) {
         if let Err(errno) = outcome {
             self.0.set_failure(errno);
         }

@@ -7,10 +7,9 @@ use gluster_format::rpc::Caller;
 use gluster_format::xdr::Xdr;
 
 use super::DisperseSet;
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 /// Errors that a sound brick gives for an inode that exists.
 const REFUSALS: [Errno; 4] = [Errno::NODATA, Errno::EXIST, Errno::PERM, Errno::ACCES];
@@ -41,10 +40,10 @@ fn unified(errno: Errno) -> Errno {
 
 /// Each brick's reply or error for one request. A brick that could not be reached has ENOTCONN.
 #[derive(Debug, Default)]
-pub struct Answers(Vec<(usize, Result<RawReply, Errno>)>);
+pub struct Answers(Vec<(usize, Result<RawReply>)>);
 
 impl Answers {
-    pub fn iter(&self) -> impl Iterator<Item = (usize, Result<&RawReply, Errno>)> {
+    pub fn iter(&self) -> impl Iterator<Item = (usize, Result<&RawReply>)> {
         self.0.iter().map(|(brick, answer)| (*brick, answer.as_ref().map_err(|errno| *errno)))
     }
 
@@ -95,12 +94,12 @@ impl Answers {
     }
 
     /// The bricks that succeeded, if they are at least `needed`.
-    pub fn require(&self, needed: usize) -> Result<BrickSet, Errno> {
+    pub fn require(&self, needed: usize) -> Result<BrickSet> {
         Some(self.succeeded()).filter(|bricks| bricks.len() >= needed).ok_or_else(|| self.error(needed))
     }
 
     /// The answer of the first brick that succeeded, if at least `needed` have.
-    pub fn take_success(self, needed: usize) -> Result<RawReply, Errno> {
+    pub fn take_success(self, needed: usize) -> Result<RawReply> {
         let succeeded = self.require(needed)?;
         self.take(succeeded)
     }
@@ -108,14 +107,14 @@ impl Answers {
     /// Groups the bricks that replied by their error or by the `key` of their reply.
     pub fn vote<'a, K: PartialEq>(
         &'a self,
-        key: impl Fn(&'a RawReply) -> Result<K, Errno>,
-    ) -> Vec<(Result<K, Errno>, BrickSet)> {
+        key: impl Fn(&'a RawReply) -> Result<K>,
+    ) -> Vec<(Result<K>, BrickSet)> {
         let keys = self.iter().map(|(brick, answer)| (brick, answer.and_then(&key).map_err(unified)));
         groups(keys.filter(|(_, key)| !matches!(key, Err(Errno::NOTCONN))))
     }
 
     /// The answer of the first of `bricks`.
-    pub fn take(self, bricks: BrickSet) -> Result<RawReply, Errno> {
+    pub fn take(self, bricks: BrickSet) -> Result<RawReply> {
         let first = self.0.into_iter().find(|(brick, _)| bricks.contains(*brick));
         first.ok_or(Errno::NOTCONN)?.1
     }

@@ -11,11 +11,11 @@ use gluster_format::rpc::Caller;
 
 use super::answers::Answers;
 use super::{DisperseSet, Locker};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
 use crate::lock_request::LockStep;
+use crate::{Errno, Result};
 
 /// Bounds a wait that is out of the lock order, and could therefore be part of a cycle.
 const OUT_OF_ORDER_WAIT: Duration = Duration::from_secs(5);
@@ -89,7 +89,7 @@ impl Locker<'_> {
         pid: i32,
         kind: LockKind,
         waits: bool,
-    ) -> Result<BrickLock, Errno> {
+    ) -> Result<BrickLock> {
         let lock_owner = self.set.transport.new_lock_owner().to_be_bytes().to_vec().into();
         let owner = Caller { pid, lock_owner, ..Caller::default() };
         let id = LockId { gfid, domain: domain.into(), scope: Scope::Bytes(0, 0), owner };
@@ -97,7 +97,7 @@ impl Locker<'_> {
     }
 
     /// Takes a lock on all connected bricks. Fails with EAGAIN if it is taken, unless the caller `waits`.
-    pub(super) async fn lock(self, id: LockId, kind: LockKind, waits: bool) -> Result<BrickLock, Errno> {
+    pub(super) async fn lock(self, id: LockId, kind: LockKind, waits: bool) -> Result<BrickLock> {
         let (connected, target) = (self.set.snapshot(), self.set.target(id.gfid));
         let ask = |bricks: BrickSet, step: LockStep| {
             let request = |brick: usize| id.request(target.fd(self.set.numbers[brick]), step);
@@ -139,7 +139,7 @@ impl Locker<'_> {
 
 impl DisperseSet {
     /// Waits until the transactions that hold an inode's lock now have ended. The caller may hold other locks.
-    pub(super) async fn wait_for_holders(self: &Arc<Self>, gfid: Gfid) -> Result<(), Errno> {
+    pub(super) async fn wait_for_holders(self: &Arc<Self>, gfid: Gfid) -> Result<()> {
         let set = Arc::clone(self);
         let (sender, granted) = oneshot::channel::<()>();
         self.transport.spawn(Box::pin(async move {

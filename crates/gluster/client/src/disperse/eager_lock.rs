@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::DisperseSet;
 use super::claims::{Claim, Claims, EVERYTHING};
 use super::transaction::Transaction;
-use crate::Errno;
+use crate::Result;
 use crate::brick_set::BrickSet;
 
 /// What an operation does with its range of an inode.
@@ -167,7 +167,7 @@ impl DisperseSet {
         gfid: Gfid,
         range: Range<u64>,
         access: Access,
-    ) -> Result<Joined, Errno> {
+    ) -> Result<Joined> {
         let lock = self.eager_lock_or_new(gfid);
         loop {
             lock.wants_exclusive.fetch_or(access != Access::Read, Relaxed);

@@ -15,13 +15,12 @@ use super::lookup::attributes_in;
 use super::open_files::brick_flags;
 use super::transaction::{Change, Transaction};
 use super::{DisperseSet, EntryOps, fragment};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::optional;
 use crate::inode::{FILE, kind};
 use crate::keys::ONLY_LINK_FILE;
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 /// The xdata key with the gfid of the directory that an RMDIR or RENAME removes. It is not sent to the bricks.
 pub const REMOVED_DIRECTORY: &str = "removed-directory";
@@ -40,7 +39,7 @@ struct Directories {
     removed: Option<Joined>,
 }
 
-fn gfid_in(reply: &RawReply) -> Result<Gfid, Errno> {
+fn gfid_in(reply: &RawReply) -> Result<Gfid> {
     attributes_in(reply).map(|attributes| attributes.gfid)
 }
 
@@ -48,7 +47,7 @@ fn gfid_in(reply: &RawReply) -> Result<Gfid, Errno> {
 struct Outcome {
     answers: Answers,
     /// The bricks whose answer counts.
-    agreed: Result<BrickSet, Errno>,
+    agreed: Result<BrickSet>,
     connected: ConnectionSnapshot,
 }
 
@@ -72,8 +71,8 @@ impl EntryOps<'_> {
         names: &[(Gfid, &[u8])],
         removed: Option<Gfid>,
         request: &Request<'_>,
-        key: fn(&RawReply) -> Result<Gfid, Errno>,
-    ) -> Result<Outcome, Errno> {
+        key: fn(&RawReply) -> Result<Gfid>,
+    ) -> Result<Outcome> {
         let connection = self.set.connection();
         let parents: Vec<Gfid> = names.iter().map(|(parent, _)| *parent).collect();
         let mut joined = self.join_directories(&parents, removed).await?;
@@ -109,7 +108,7 @@ impl EntryOps<'_> {
         mut joined: Directories,
         directories: &[Gfid],
         (parent, name): (Gfid, &[u8]),
-    ) -> Result<Directories, Errno> {
+    ) -> Result<Directories> {
         let position = joined.parents.iter().position(|it| it.gfid() == parent).unwrap_or_default();
         let mut examined = BrickSet::NONE;
         while let Some(missed) = self.set.names().find_missed_links(&joined.parents[position], name).await?
@@ -123,7 +122,7 @@ impl EntryOps<'_> {
         Ok(joined)
     }
 
-    async fn join_directories(self, parents: &[Gfid], removed: Option<Gfid>) -> Result<Directories, Errno> {
+    async fn join_directories(self, parents: &[Gfid], removed: Option<Gfid>) -> Result<Directories> {
         let all: BTreeSet<Gfid> = parents.iter().copied().chain(removed).collect();
         let mut joined = Directories::default();
         for directory in all.into_iter().rev() {
@@ -139,7 +138,7 @@ impl EntryOps<'_> {
     }
 
     /// Puts the file's size into a reply for a name that may be new for an old file.
-    async fn with_size(self, reply: RawReply) -> Result<RawReply, Errno> {
+    async fn with_size(self, reply: RawReply) -> Result<RawReply> {
         let attributes = attributes_in(&reply)?;
         if kind(attributes.mode) != FILE || attributes.size == 0 {
             return Ok(reply);
@@ -156,7 +155,7 @@ impl EntryOps<'_> {
         self,
         caller: &Caller<'_>,
         original: &Request<'_>,
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         let mut request = original.clone();
         let mut removed: Option<Gfid> = None;
         match &mut request {
@@ -185,8 +184,7 @@ impl EntryOps<'_> {
             Box::pin(self.set.names().agree_on_mode(it.parent, &it.name)).await?;
         }
         let is_removal = matches!(original, Request::Unlink(_) | Request::RmDir(_));
-        let key: fn(&RawReply) -> Result<Gfid, Errno> =
-            if is_removal { |_| Ok(Gfid::default()) } else { gfid_in };
+        let key: fn(&RawReply) -> Result<Gfid> = if is_removal { |_| Ok(Gfid::default()) } else { gfid_in };
         let Outcome { answers, agreed, .. } =
             self.change_names(caller, &names, removed, &request, key).await?;
         let reply = answers.take(agreed?)?;
@@ -197,7 +195,7 @@ impl EntryOps<'_> {
         self.with_size(reply).await
     }
 
-    pub(super) async fn create(self, caller: &Caller<'_>, create: &Create<'_>) -> Result<RawReply, Errno> {
+    pub(super) async fn create(self, caller: &Caller<'_>, create: &Create<'_>) -> Result<RawReply> {
         let connection = self.set.connection();
         let mut request = Create { flags: brick_flags(create.flags), ..create.clone() };
         self.set.add_initial_state(&mut request.xdata, true, [0; 2]);

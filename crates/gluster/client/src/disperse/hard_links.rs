@@ -16,10 +16,10 @@ use super::eager_lock::Access;
 use super::fragment::DATA;
 use super::names::HealedName;
 use super::transaction::Transaction;
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
 use crate::inode::{DIRECTORY, kind};
+use crate::{Errno, Result};
 
 /// A file that has only one name on some bricks, and more on others.
 pub struct MissedLinks {
@@ -37,7 +37,7 @@ impl NameHeal<'_> {
         self,
         directory: &Transaction,
         name: &[u8],
-    ) -> Result<Option<MissedLinks>, Errno> {
+    ) -> Result<Option<MissedLinks>> {
         let entries = self.entries(directory, name).await?;
         let files = || {
             let named = entries.iter().filter_map(|(brick, entry)| Some((*brick, entry.as_ref().ok()?)));
@@ -68,7 +68,7 @@ impl NameHeal<'_> {
     }
 
     /// Heals a name on all connected bricks, even those that lack its directory.
-    async fn heal_link(self, parent: Gfid, name: &[u8]) -> Result<HealedName, Errno> {
+    async fn heal_link(self, parent: Gfid, name: &[u8]) -> Result<HealedName> {
         // An eager lock leaves out the bricks that have connected since it was taken.
         self.set.end_transaction(parent).await;
         // What this fails to do shows in the bricks that have the name.
@@ -78,11 +78,7 @@ impl NameHeal<'_> {
 
     /// Heals a file's names other than the one that is to be `removed`. Fails with ENOTCONN if one cannot be
     /// healed, and the file depends on the bricks that lack it. The caller holds no lock of this layer.
-    pub(super) async fn heal_missed_links(
-        self,
-        missed: &MissedLinks,
-        removed: (Gfid, &[u8]),
-    ) -> Result<(), Errno> {
+    pub(super) async fn heal_missed_links(self, missed: &MissedLinks, removed: (Gfid, &[u8])) -> Result<()> {
         let mut lacking = BrickSet::NONE;
         for (parent, name) in self.recorded_names(missed.gfid).await {
             if (parent, &name[..]) == removed {
@@ -110,7 +106,7 @@ impl NameHeal<'_> {
 
     /// Gives a new hard link to the bricks that are stale for its directory, since upstream's client removes the
     /// file's old name without regard to them. Fails if too few fragments would be left then.
-    pub(super) async fn spread_link(self, link: &Link<'_>, mut linked: BrickSet) -> Result<(), Errno> {
+    pub(super) async fn spread_link(self, link: &Link<'_>, mut linked: BrickSet) -> Result<()> {
         if !self.set.snapshot().still_connected().difference(linked).is_empty() {
             linked = self.heal_link(link.new_parent, &link.new_name).await.map_or(linked, |it| it.settled);
         }
@@ -118,7 +114,7 @@ impl NameHeal<'_> {
     }
 
     /// Fails with ENOTCONN unless `bricks` have enough good fragments of a file to decode.
-    async fn require_fragments_on(self, gfid: Gfid, bricks: BrickSet) -> Result<(), Errno> {
+    async fn require_fragments_on(self, gfid: Gfid, bricks: BrickSet) -> Result<()> {
         self.set.end_transaction(gfid).await;
         let file = self.set.join(gfid, ATTRIBUTES, Access::Read).await?;
         let kept = file.found().sources(DATA).intersection(bricks);

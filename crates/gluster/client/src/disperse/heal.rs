@@ -24,12 +24,12 @@ use super::sink_entries::is_parked;
 use super::target::Target;
 use super::transaction::{Transaction, flush_version, flushed};
 use super::{Healer, NameHeal, version};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::heal_progress::HealOutcome;
 use crate::healer_client::{Dentry, HEALER_PID, healer_caller};
 use crate::inode::{DIRECTORY, FILE};
+use crate::{Errno, Result};
 
 /// The most directories that a healer creates on a sink for one inode, which is what `PATH_MAX` allows.
 const DEPTH_MAX: usize = 2048;
@@ -41,7 +41,7 @@ impl Healer<'_> {
     }
 
     /// Makes the healers fill a new or replaced brick, by putting the root into the other bricks' indices.
-    pub async fn mark_empty(self, empty: usize) -> Result<(), Errno> {
+    pub async fn mark_empty(self, empty: usize) -> Result<()> {
         self.request_heal(ROOT, self.set.all().difference(BrickSet::one(empty)), true).await
     }
 
@@ -68,23 +68,13 @@ impl Healer<'_> {
     /// Puts an inode into the indices of `bricks`. Upstream's healer never clears the data mark of an inode
     /// that is neither a file nor a directory, so `has_data` must be false for those. A file's data mark also says that
     /// an overwrite may be unfinished, after which a hole in one fragment tears its stripe.
-    pub(super) async fn request_heal(
-        self,
-        gfid: Gfid,
-        bricks: BrickSet,
-        has_data: bool,
-    ) -> Result<(), Errno> {
+    pub(super) async fn request_heal(self, gfid: Gfid, bricks: BrickSet, has_data: bool) -> Result<()> {
         self.add_dirty(gfid, bricks, |_| [has_data.into(), 1]).await.require(1).map(drop)
     }
 
     /// Like [`Self::request_heal`], before a brick gets an empty copy. The first mark is flushed, or a power cut
     /// could leave that copy without an index entry that leads a healer to it.
-    pub(super) async fn mark_for_new_copy(
-        self,
-        gfid: Gfid,
-        inode: &Health,
-        has_data: bool,
-    ) -> Result<(), Errno> {
+    pub(super) async fn mark_for_new_copy(self, gfid: Gfid, inode: &Health, has_data: bool) -> Result<()> {
         let is_first = inode.select(|it| it.dirty != [0; 2]).is_empty();
         let xdata = if is_first { flushed() } else { Dict::ABSENT };
         let answers = self.add_dirty_with(gfid, inode.present(), |_| [has_data.into(), 1], &xdata).await;
@@ -92,7 +82,7 @@ impl Healer<'_> {
     }
 
     /// Joins a transaction that has changed nothing, so that its findings are the bricks' present state.
-    async fn join_unchanged(self, gfid: Gfid) -> Result<Joined, Errno> {
+    async fn join_unchanged(self, gfid: Gfid) -> Result<Joined> {
         loop {
             let transaction = self.set.join(gfid, EVERYTHING, Access::Write).await?;
             if !transaction.has_marked(METADATA) {
@@ -136,7 +126,7 @@ impl Healer<'_> {
     }
 
     /// Whether the bricks' metadata differs, as it can without a mark after a power cut.
-    async fn differs_in_metadata(self, gfid: Gfid) -> Result<bool, Errno> {
+    async fn differs_in_metadata(self, gfid: Gfid) -> Result<bool> {
         let transaction = self.set.join(gfid, ATTRIBUTES, Access::Read).await?;
         let copies = transaction.metadata().copies(transaction.good()).await;
         drop(transaction);
@@ -145,7 +135,7 @@ impl Healer<'_> {
     }
 
     /// Heals an inode. With `is_thorough`, its metadata and entries are compared even if it is healthy.
-    async fn heal(self, gfid: Gfid, is_thorough: bool) -> Result<HealOutcome, Errno> {
+    async fn heal(self, gfid: Gfid, is_thorough: bool) -> Result<HealOutcome> {
         let mut inode = self.set.health(gfid).await;
         if !inode.absent().is_empty() && !inode.present().is_empty() {
             self.set.names().heal_path(gfid).await?;
@@ -180,7 +170,7 @@ impl Healer<'_> {
     }
 
     /// Takes the lock that excludes other healers. Two that collide both fail, so each retries after a random pause.
-    async fn lock_for_healing(self, gfid: Gfid, domain: &str) -> Result<BrickLock, Errno> {
+    async fn lock_for_healing(self, gfid: Gfid, domain: &str) -> Result<BrickLock> {
         let attempt = || self.set.locker().lock_inode(gfid, domain, HEALER_PID, LockKind::Write, false);
         match attempt().await {
             Err(Errno::AGAIN) => {
@@ -192,7 +182,7 @@ impl Healer<'_> {
         }
     }
 
-    async fn heal_exclusively(self, gfid: Gfid, heal_lock: &BrickLock) -> Result<HealOutcome, Errno> {
+    async fn heal_exclusively(self, gfid: Gfid, heal_lock: &BrickLock) -> Result<HealOutcome> {
         let transaction = self.join_unchanged(gfid).await?;
         let (found, mut dirty) = (transaction.found(), vec![[0; 2]; self.set.numbers.len()]);
         found.fragments(self.set.all()).for_each(|(brick, it)| dirty[brick] = it.dirty);
@@ -230,7 +220,7 @@ impl Healer<'_> {
     }
 
     /// Cutting the fragments changes their mtime, although the file's contents stay the same.
-    async fn trim_keeping_times(self, transaction: &Transaction) -> Result<(), Errno> {
+    async fn trim_keeping_times(self, transaction: &Transaction) -> Result<()> {
         let is_cut = transaction.contents().has_long_fragment;
         transaction.writer().trim().await?;
         let fragments = transaction.found().fragments(transaction.good()).filter(|_| is_cut);
@@ -243,7 +233,7 @@ impl Healer<'_> {
     }
 
     /// Turns the bricks with invalid xattrs into ordinary sinks, if enough others are good.
-    async fn reset_damaged(self, transaction: &Transaction) -> Result<(), Errno> {
+    async fn reset_damaged(self, transaction: &Transaction) -> Result<()> {
         let found = transaction.found();
         if found.sources(DATA).is_empty() || found.sources(METADATA).is_empty() {
             transaction.require_readable().await?;
@@ -264,7 +254,7 @@ impl Healer<'_> {
         Ok(())
     }
 
-    pub(super) async fn heal_metadata(self, gfid: Gfid) -> Result<(), Errno> {
+    pub(super) async fn heal_metadata(self, gfid: Gfid) -> Result<()> {
         let mut transaction = self.join_unchanged(gfid).await?;
         let is_usable = transaction.good().len() >= self.set.data_bricks();
         if is_usable && transaction.metadata().reconcile().await? {
@@ -299,7 +289,7 @@ impl Healer<'_> {
 
     /// Makes `sinks`, whose contents equal the good bricks', good. Their metadata is healed under the same lock,
     /// because a client leaves out a brick that is good in only one respect, which makes it stale again.
-    async fn promote(self, transaction: &Transaction, sinks: BrickSet) -> Result<(), Errno> {
+    async fn promote(self, transaction: &Transaction, sinks: BrickSet) -> Result<()> {
         if sinks.is_empty() {
             return Ok(());
         }
@@ -313,7 +303,7 @@ impl Healer<'_> {
     }
 
     /// Heals a symbolic link, FIFO, socket or device, which got its contents when it was created.
-    async fn heal_special(self, gfid: Gfid) -> Result<(), Errno> {
+    async fn heal_special(self, gfid: Gfid) -> Result<()> {
         let transaction = self.join_unchanged(gfid).await?;
         let sinks = transaction.found().present().difference(transaction.found().sources(DATA));
         self.promote(&transaction, sinks).await?;
@@ -324,13 +314,13 @@ impl Healer<'_> {
 }
 
 impl Transaction {
-    async fn set_counters(&self, brick: usize, key: &str, numbers: &[u64]) -> Result<(), Errno> {
+    async fn set_counters(&self, brick: usize, key: &str, numbers: &[u64]) -> Result<()> {
         let set = |target: &Target, number| target.set_xattr(number, key.as_bytes(), counters(numbers));
         self.heal_brick(brick, set).await
     }
 
     /// Gives a sink a version that clients will count on, and that must therefore survive a power cut.
-    async fn store_version(&self, sink: usize, version: [u64; 2]) -> Result<(), Errno> {
+    async fn store_version(&self, sink: usize, version: [u64; 2]) -> Result<()> {
         self.set_counters(sink, VERSION, &version).await?;
         self.heal_brick(sink, flush_version).await
     }
@@ -338,7 +328,7 @@ impl Transaction {
 
 impl NameHeal<'_> {
     /// Heals the names that lead to an inode, from the highest directory that some brick lacks downwards.
-    pub(super) async fn heal_path(self, gfid: Gfid) -> Result<(), Errno> {
+    pub(super) async fn heal_path(self, gfid: Gfid) -> Result<()> {
         let (mut names, mut inode) = (Vec::new(), gfid);
         let mut health = self.set.health(inode).await;
         while names.len() < DEPTH_MAX {

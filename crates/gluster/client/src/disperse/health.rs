@@ -10,14 +10,14 @@ use super::fragment::{DATA, Fragment, METADATA};
 use super::journal::Journal;
 use super::version;
 use super::version::HEALING;
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::is_link;
+use crate::{Errno, Result};
 
 /// The state of an inode on all bricks of a set, at one time.
 #[derive(Debug)]
 pub struct Health {
-    fragments: Vec<Result<Fragment, Errno>>,
+    fragments: Vec<Result<Fragment>>,
     /// For each counter, the bricks that are up to date. Empty if they are too few to decode.
     sources: [BrickSet; 2],
     version: [u64; 2],
@@ -28,7 +28,7 @@ pub struct Health {
 
 impl Health {
     /// `fragments` has the state or the error of every brick.
-    pub fn new(fragments: Vec<Result<Fragment, Errno>>, data_bricks: usize) -> Self {
+    pub fn new(fragments: Vec<Result<Fragment>>, data_bricks: usize) -> Self {
         let mut health =
             Self { fragments, sources: [BrickSet::NONE; 2], version: [0; 2], size: 0, unbacked: 0..0 };
         for counter in [DATA, METADATA] {
@@ -113,7 +113,7 @@ impl Health {
 
     /// The bricks with the latest metadata, however few they are. Fails with ENOTCONN if two steps of one generation
     /// compete, and only an unreachable brick can tell which was completed.
-    pub fn latest_in_metadata(&self) -> Result<BrickSet, Errno> {
+    pub fn latest_in_metadata(&self) -> Result<BrickSet> {
         let (bricks, sources) = (self.fragments.len(), self.sources[METADATA]);
         let candidates = if sources.is_empty() { self.select(|it| it.damage.is_none()) } else { sources };
         let versions = || self.fragments(candidates).map(|(_, it)| it.version[METADATA]);
@@ -308,7 +308,7 @@ impl Health {
 
     /// Each brick's state, for the log.
     pub fn describe(&self) -> String {
-        let describe = |(brick, fragment): (usize, &Result<Fragment, Errno>)| match fragment {
+        let describe = |(brick, fragment): (usize, &Result<Fragment>)| match fragment {
             Ok(Fragment { damage: Some(key), .. }) => format!("brick {brick} has an invalid {key}"),
             Ok(Fragment { version: [data, metadata], size, attributes, .. }) => format!(
                 "brick {brick} has version {data:#x}/{metadata:#x}, size {size}, length {}",
@@ -332,18 +332,18 @@ mod tests {
 
     use super::*;
 
-    fn file(version: u64, size: u64, chunks: u64, dirty: u64) -> Result<Fragment, Errno> {
+    fn file(version: u64, size: u64, chunks: u64, dirty: u64) -> Result<Fragment> {
         let attributes = Iatt { mode: 0o100_644, size: chunks * 512, ..Iatt::default() };
         let (version, dirty) = ([version, 0], [dirty, 0]);
         Ok(Fragment { attributes, version, has_version: true, dirty, size, ..Fragment::default() })
     }
 
-    fn directory(version: u64) -> Result<Fragment, Errno> {
+    fn directory(version: u64) -> Result<Fragment> {
         let attributes = Iatt { mode: 0o40_755, ..Iatt::default() };
         file(version, 0, 0, 0).map(|it| Fragment { attributes, ..it })
     }
 
-    fn verdict(fragments: [Result<Fragment, Errno>; 3]) -> (u64, Vec<usize>) {
+    fn verdict(fragments: [Result<Fragment>; 3]) -> (u64, Vec<usize>) {
         let health = Health::new(fragments.into(), 2);
         (health.size(), health.good().iter().collect())
     }

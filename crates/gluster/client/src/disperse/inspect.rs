@@ -10,10 +10,9 @@ use super::answers::Answers;
 use super::fragment::{self, Fragment};
 use super::health::Health;
 use super::target::Target;
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 impl DisperseSet {
     /// Sends a request about an inode to all bricks, without a lock.
@@ -24,7 +23,7 @@ impl DisperseSet {
     }
 
     /// Converts the answers to a LOOKUP or STAT that has asked for the bricks' state.
-    pub(super) fn fragments(&self, answers: &Answers) -> Vec<Result<Fragment, Errno>> {
+    pub(super) fn fragments(&self, answers: &Answers) -> Vec<Result<Fragment>> {
         let mut fragments = vec![Err(Errno::NOTCONN); self.numbers.len()];
         for (brick, answer) in answers.iter() {
             let reply = answer.and_then(RawReply::decode::<Reply<'_, Attributes>>);
@@ -42,7 +41,7 @@ impl DisperseSet {
         connected: &ConnectionSnapshot,
         bricks: BrickSet,
         target: &Target,
-    ) -> Vec<Result<Fragment, Errno>> {
+    ) -> Vec<Result<Fragment>> {
         let mut xdata: Dict<'_> = Dict::default();
         fragment::request_state(&mut xdata, &self.name);
         let request = |brick: usize| target.stat(self.numbers[brick], xdata.clone());
@@ -56,7 +55,7 @@ impl DisperseSet {
     }
 
     /// Whether every brick is connected and has a good fragment of a file. Fails with ESTALE if none has the file.
-    pub async fn is_healed(&self, gfid: Gfid) -> Result<bool, Errno> {
+    pub async fn is_healed(&self, gfid: Gfid) -> Result<bool> {
         let file = self.health(gfid).await;
         if file.absent() == self.all() { Err(Errno::STALE) } else { Ok(file.good() == self.all()) }
     }

@@ -19,11 +19,10 @@ use super::eager_lock::Access;
 use super::fragment::{self, DATA, SIZE};
 use super::health::Health;
 use super::transaction::Change;
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::{FILE, kind};
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 /// The xdata key by which LOOKUP tells whether a brick's index has entries.
 const HAS_PENDING: &str = "link-count";
@@ -68,7 +67,7 @@ impl Lister<'_> {
         success(OpenedFd { fd })
     }
 
-    pub(super) fn release_directory(self, fd: i64) -> Result<RawReply, Errno> {
+    pub(super) fn release_directory(self, fd: i64) -> Result<RawReply> {
         let directory = self.set.directories.0.lock().remove(&fd).ok_or(Errno::BADF)?;
         if let Some(source) = directory.source {
             self.close_directory(directory.gfid, &source.connected, source.brick, source.fd);
@@ -82,7 +81,7 @@ impl Lister<'_> {
     }
 
     /// Opens a directory on a brick that has all its entries, other than `except`.
-    async fn choose_source(self, caller: &Caller<'_>, gfid: Gfid, except: BrickSet) -> Result<Source, Errno> {
+    async fn choose_source(self, caller: &Caller<'_>, gfid: Gfid, except: BrickSet) -> Result<Source> {
         let mut lookup = Lookup { gfid, ..Lookup::default() };
         fragment::request_state(&mut lookup.xdata, &self.set.name);
         lookup.xdata.push(HAS_PENDING.as_bytes(), Value::Int(1));
@@ -111,11 +110,7 @@ impl Lister<'_> {
         Err(Errno::NOTCONN)
     }
 
-    pub(super) async fn read_directory(
-        self,
-        caller: &Caller<'_>,
-        read: &ReadDir<'_>,
-    ) -> Result<RawReply, Errno> {
+    pub(super) async fn read_directory(self, caller: &Caller<'_>, read: &ReadDir<'_>) -> Result<RawReply> {
         let mut directory = self.set.directories.0.lock().remove(&read.fd).ok_or(Errno::BADF)?;
         let outcome = self.next_page(caller, read, &mut directory).await;
         self.set.directories.0.lock().insert(read.fd, directory);
@@ -131,7 +126,7 @@ impl Lister<'_> {
         caller: &Caller<'_>,
         read: &ReadDir<'_>,
         directory: &mut OpenDirectory,
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         let mut xdata = read.xdata.clone();
         xdata.set(SIZE.as_bytes(), Value::Uint(0));
         loop {
@@ -205,7 +200,7 @@ impl Lister<'_> {
         answers
     }
 
-    pub(super) async fn sync_directory(self, gfid: Gfid) -> Result<RawReply, Errno> {
+    pub(super) async fn sync_directory(self, gfid: Gfid) -> Result<RawReply> {
         let transaction = self.set.join(gfid, ATTRIBUTES, Access::Sync).await?;
         let good = transaction.require_readable().await?;
         let answers = self.flush_directory(transaction.connected(), gfid, good).await;

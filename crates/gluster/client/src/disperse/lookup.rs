@@ -16,16 +16,15 @@ use super::fragment::{DATA, Fragment, PREFIX};
 use super::health::Health;
 use super::metadata::{Metadata, shared_xattrs};
 use super::{Lookups, fragment, version};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE, kind};
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 /// How often a name is looked up while its inode keeps being replaced.
 const LOOKUPS_MAX: usize = 16;
 
 /// The attributes with which a reply to LOOKUP, STAT or the creation of a name begins.
-pub fn attributes_in(reply: &RawReply) -> Result<Iatt, Errno> {
+pub fn attributes_in(reply: &RawReply) -> Result<Iatt> {
     Ok(reply.body::<Attributes>()?.attributes)
 }
 
@@ -33,7 +32,7 @@ pub fn lookup_request(parent: Gfid, name: &[u8]) -> Request<'_> {
     Request::Lookup(Lookup { parent, name: name.into(), ..Lookup::default() })
 }
 
-fn metadata_in(reply: &RawReply) -> Result<Metadata, Errno> {
+fn metadata_in(reply: &RawReply) -> Result<Metadata> {
     let (Reply { xdata, body, .. }, _) = reply.decode::<Reply<'_, Attributes>>()?;
     Ok(Metadata::new(&body.attributes, shared_xattrs(&xdata)))
 }
@@ -44,7 +43,7 @@ fn sharded_sizes_differ(answers: &Answers) -> bool {
 }
 
 impl Lookups<'_> {
-    pub(super) async fn lookup(self, caller: &Caller<'_>, lookup: &Lookup<'_>) -> Result<RawReply, Errno> {
+    pub(super) async fn lookup(self, caller: &Caller<'_>, lookup: &Lookup<'_>) -> Result<RawReply> {
         let mut lookup = lookup.clone();
         fragment::request_state(&mut lookup.xdata, &self.set.name);
         let request = Request::Lookup(lookup.clone());
@@ -74,7 +73,7 @@ impl Lookups<'_> {
 
     /// The inode that a name refers to, or the lookup's error, unless the bricks disagree. A majority is not
     /// enough: it can deny both names of an interrupted rename.
-    pub(super) fn unanimous_name(self, answers: &Answers) -> Option<Result<Gfid, Errno>> {
+    pub(super) fn unanimous_name(self, answers: &Answers) -> Option<Result<Gfid>> {
         let lacking_parent = answers.failed_with(Errno::STALE);
         if lacking_parent.len() > self.set.redundancy() {
             return Some(Err(Errno::STALE));
@@ -88,12 +87,7 @@ impl Lookups<'_> {
         }
     }
 
-    pub(super) async fn stat(
-        self,
-        caller: &Caller<'_>,
-        gfid: Gfid,
-        xdata: &Dict<'_>,
-    ) -> Result<RawReply, Errno> {
+    pub(super) async fn stat(self, caller: &Caller<'_>, gfid: Gfid, xdata: &Dict<'_>) -> Result<RawReply> {
         let mut xdata = xdata.clone();
         fragment::request_state(&mut xdata, &self.set.name);
         let request = Request::Stat(Stat { gfid, xdata });
@@ -108,7 +102,7 @@ impl Lookups<'_> {
         gfid: Gfid,
         request: Request<'_>,
         answers: Answers,
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         let fragments = self.set.fragments(&answers);
         if let Some((brick, size)) = self.agreed_description(gfid, &answers, &fragments)? {
             let inode = Health::new(fragments, self.set.data_bricks());
@@ -142,8 +136,8 @@ impl Lookups<'_> {
         self,
         gfid: Gfid,
         answers: &Answers,
-        fragments: &[Result<Fragment, Errno>],
-    ) -> Result<Option<(usize, u64)>, Errno> {
+        fragments: &[Result<Fragment>],
+    ) -> Result<Option<(usize, u64)>> {
         let keys = answers.iter().filter_map(|(brick, answer)| {
             let it: &Fragment = fragments[brick].as_ref().ok().filter(|it| it.damage.is_none())?;
             let is_whole = !it.is_file() || it.attributes.size >= self.set.fragment_bytes(it.size);
@@ -166,11 +160,11 @@ impl Lookups<'_> {
     }
 
     /// Rewrites a brick's reply that begins with an inode's attributes, given the size if it is a regular file.
-    pub(super) fn present(self, reply: &RawReply, size: u64) -> Result<RawReply, Errno> {
+    pub(super) fn present(self, reply: &RawReply, size: u64) -> Result<RawReply> {
         self.present_with(reply, size, None)
     }
 
-    fn present_with(self, reply: &RawReply, size: u64, links: Option<u32>) -> Result<RawReply, Errno> {
+    fn present_with(self, reply: &RawReply, size: u64, links: Option<u32>) -> Result<RawReply> {
         let (mut head, rest): (Reply<'_, Attributes>, &[u8]) = reply.decode()?;
         if kind(head.body.attributes.mode) == FILE {
             head.body.attributes = self.set.file_attributes(head.body.attributes, size);

@@ -17,12 +17,11 @@ use super::lookup::attributes_in;
 use super::target::Target;
 use super::transaction::Change;
 use super::{DisperseSet, MetadataOps, MetadataRepair};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::healer_client::healer_caller;
 use crate::inode::{SYMBOLIC_LINK, kind};
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 /// The masks of SETATTR for mode and owner, and for all three timestamps.
 const SET_OWNER: i32 = 0x2 | 0x4;
@@ -67,12 +66,12 @@ pub fn shared_xattrs(values: &Dict<'_>) -> Xattrs {
     shared.filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect()
 }
 
-pub fn xattrs_in(reply: &RawReply) -> Result<Xattrs, Errno> {
+pub fn xattrs_in(reply: &RawReply) -> Result<Xattrs> {
     Ok(shared_xattrs(&reply.body::<Values<'_>>()?.values))
 }
 
 /// Extracts the part of a reply on which the bricks have to agree.
-type VoteKey = fn(&RawReply) -> Result<Xattrs, Errno>;
+type VoteKey = fn(&RawReply) -> Result<Xattrs>;
 
 impl MetadataOps<'_> {
     /// Sends a request to the good bricks under a lock, and returns the answer that most give, with the file's
@@ -84,8 +83,8 @@ impl MetadataOps<'_> {
         caller: &Caller<'_>,
         gfid: Gfid,
         request: &Request<'_>,
-        key: fn(&RawReply) -> Result<K, Errno>,
-    ) -> Result<(RawReply, Option<u64>), Errno> {
+        key: fn(&RawReply) -> Result<K>,
+    ) -> Result<(RawReply, Option<u64>)> {
         let mut transaction = self.set.join(gfid, ATTRIBUTES, Access::Read).await?;
         let mut is_reconciled = false;
         loop {
@@ -125,8 +124,8 @@ impl MetadataOps<'_> {
         caller: &Caller<'_>,
         gfid: Gfid,
         request: &Request<'_>,
-        key: fn(&RawReply) -> Result<K, Errno>,
-    ) -> Result<RawReply, Errno> {
+        key: fn(&RawReply) -> Result<K>,
+    ) -> Result<RawReply> {
         let answers = self.set.ask_all(caller, gfid, request).await;
         let agreed = answers.vote(key).first().map_or(BrickSet::NONE, |(_, group)| *group);
         if agreed.len() >= self.set.data_bricks() {
@@ -141,11 +140,11 @@ impl MetadataOps<'_> {
         caller: &Caller<'_>,
         gfid: Gfid,
         request: &Request<'_>,
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         self.ask(caller, gfid, request, |_| Ok(())).await
     }
 
-    pub(super) async fn get_xattr(self, caller: &Caller<'_>, get: &GetXattr<'_>) -> Result<RawReply, Errno> {
+    pub(super) async fn get_xattr(self, caller: &Caller<'_>, get: &GetXattr<'_>) -> Result<RawReply> {
         let request = Request::GetXattr(get.clone());
         if !get.name.starts_with(b"glusterfs.") {
             return self.ask(caller, get.gfid, &request, xattrs_in).await;
@@ -163,7 +162,7 @@ impl MetadataOps<'_> {
         self,
         caller: &Caller<'_>,
         request: &Request<'_>,
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         let (gfid, key): (Gfid, VoteKey) = match request {
             Request::SetAttr(set) => (set.gfid, |_| Ok(Xattrs::new())),
             Request::FSetAttr(set) => (set.gfid, |_| Ok(Xattrs::new())),
@@ -220,7 +219,7 @@ impl MetadataRepair<'_> {
     }
 
     /// Makes the metadata of the good bricks equal. Returns whether it differed.
-    pub(super) async fn reconcile(self) -> Result<bool, Errno> {
+    pub(super) async fn reconcile(self) -> Result<bool> {
         let copies = self.copies(self.transaction.require_decodable()?).await;
         // The inode's lock does not keep another client from unlinking it.
         if copies.len() < self.set.data_bricks()
@@ -242,14 +241,14 @@ impl MetadataRepair<'_> {
         self.transaction.confirm_repair(Change::Metadata, done).await.map(|()| true)
     }
 
-    async fn set_attributes(self, brick: usize, like: &Iatt, valid: i32) -> Result<(), Errno> {
+    async fn set_attributes(self, brick: usize, like: &Iatt, valid: i32) -> Result<()> {
         let gfid = self.transaction.gfid();
         let request =
             Request::SetAttr(SetAttr { gfid, attributes: like.clone(), valid, ..SetAttr::default() });
         self.transaction.heal_brick(brick, |target, number| target.address(number, request.clone())).await
     }
 
-    pub(super) async fn copy_times(self, brick: usize, like: &Iatt) -> Result<(), Errno> {
+    pub(super) async fn copy_times(self, brick: usize, like: &Iatt) -> Result<()> {
         // SETATTR changes `trusted.glusterfs.mdata`, but does not create it. Upstream's client would create it
         // at its next lookup, with the time of the heal.
         if let Some(times) = self.stored_times().await {
@@ -277,7 +276,7 @@ impl MetadataRepair<'_> {
         brick: usize,
         own: &Metadata,
         (wanted, attributes): &BrickCopy,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let has_other_owner = own.owner != wanted.owner;
         if has_other_owner {
             self.set_attributes(brick, attributes, SET_OWNER).await?;
@@ -305,7 +304,7 @@ impl MetadataRepair<'_> {
 impl DisperseSet {
     /// Selects the copy that enough bricks to decode have. If there is none, a change has reached only some
     /// bricks, and the copy that was changed last completes it.
-    pub(super) fn prevailing<'a>(&self, copies: &'a [(usize, BrickCopy)]) -> Result<&'a BrickCopy, Errno> {
+    pub(super) fn prevailing<'a>(&self, copies: &'a [(usize, BrickCopy)]) -> Result<&'a BrickCopy> {
         ensure(copies.len() >= self.data_bricks(), Errno::NOTCONN)?;
         let largest = groups(copies.iter().map(|(brick, copy)| (*brick, &copy.0)))[0].1;
         let rank = |(brick, (metadata, attributes)): &&'a (usize, BrickCopy)| {

@@ -11,12 +11,11 @@ use parking_lot::Mutex;
 use super::answers::{Answers, success};
 use super::target::Target;
 use super::{Descriptors, DisperseSet};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
 use crate::open_flags::{O_ACCMODE, O_APPEND, O_CREAT, O_EXCL, O_RDWR, O_TRUNC, O_WRONLY};
-use crate::transport::{RawReply, Transport};
+use crate::{Errno, RawReply, Result, Transport};
 
 /// The flags for the bricks. A write goes to whole stripes at computed offsets, and may have to read them first.
 pub const fn brick_flags(flags: u32) -> u32 {
@@ -118,7 +117,7 @@ impl DisperseSet {
 
     /// Addresses an inode through the descriptor in one of DHT's requests. Fails with EBADFD if a lock that was
     /// held through it is lost.
-    pub(super) fn target_of(&self, gfid: Gfid, fd: i64) -> Result<Target, Errno> {
+    pub(super) fn target_of(&self, gfid: Gfid, fd: i64) -> Result<Target> {
         match self.files.get(gfid, fd) {
             Some(file) if file.state.lock().has_lost_locks => Err(Errno::BADFD),
             file => Ok(Target::new(gfid, file)),
@@ -126,7 +125,7 @@ impl DisperseSet {
     }
 
     /// Fails with EBADFD if a lock that was held through the descriptor is lost.
-    pub fn check_locks(&self, gfid: Gfid, fd: i64) -> Result<(), Errno> {
+    pub fn check_locks(&self, gfid: Gfid, fd: i64) -> Result<()> {
         self.target_of(gfid, fd).map(drop)
     }
 }
@@ -162,7 +161,7 @@ impl Descriptors<'_> {
     }
 
     /// Returns the descriptor by which DHT refers to a file, unless the set's `connection` has ended.
-    pub(super) fn register(self, file: OpenFile, connection: Option<u32>) -> Result<i64, Errno> {
+    pub(super) fn register(self, file: OpenFile, connection: Option<u32>) -> Result<i64> {
         ensure(self.set.connection() == connection, Errno::NOTCONN)?;
         let fd = self.set.new_fd();
         self.set.files.0.lock().insert((file.gfid, fd), Arc::new(file));
@@ -178,7 +177,7 @@ impl Descriptors<'_> {
         answers
     }
 
-    pub(super) async fn open(self, caller: &Caller<'_>, open: &Open<'_>) -> Result<RawReply, Errno> {
+    pub(super) async fn open(self, caller: &Caller<'_>, open: &Open<'_>) -> Result<RawReply> {
         let (connection, flags) = (self.set.connection(), brick_flags(open.flags));
         let new_file = || self.new_file((open.gfid, open.flags), &self.set.snapshot(), []);
         let mut file = new_file();
@@ -203,7 +202,7 @@ impl Descriptors<'_> {
         gfid: Gfid,
         fd: i64,
         flags: u32,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         if flags & O_TRUNC == 0 {
             return Ok(());
         }
@@ -215,7 +214,7 @@ impl Descriptors<'_> {
         truncated.map(drop)
     }
 
-    pub(super) async fn release(self, gfid: Gfid, fd: i64) -> Result<RawReply, Errno> {
+    pub(super) async fn release(self, gfid: Gfid, fd: i64) -> Result<RawReply> {
         self.set.end_transaction(gfid).await;
         let file = self.set.files.0.lock().remove(&(gfid, fd));
         file.map(|_| success(())).ok_or(Errno::BADF)

@@ -10,10 +10,9 @@ use super::PosixLocks;
 use super::answers::Answers;
 use super::open_files::OpenFile;
 use super::target::Target;
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, retake_xdata, rollback, subtract};
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 impl PosixLocks<'_> {
     async fn send_lock(
@@ -35,7 +34,7 @@ impl PosixLocks<'_> {
     /// Asks one brick after the other. All clients use the same order, so they cannot deadlock. Unlocks go in
     /// reverse, so a client that gets the first brick finds the others free. As on a replica set, a request blocks only
     /// while no brick has granted it.
-    pub(super) async fn posix_lock(self, caller: &Caller<'_>, lock: &Lk<'_>) -> Result<RawReply, Errno> {
+    pub(super) async fn posix_lock(self, caller: &Caller<'_>, lock: &Lk<'_>) -> Result<RawReply> {
         let file = self.set.files.get(lock.gfid, lock.fd).ok_or(Errno::BADFD)?;
         let range = LockRange { owner: lock.range.owner.to_vec().into(), ..lock.range };
         let is_unlock = range.kind == LockKind::Unlock as u32;
@@ -113,25 +112,19 @@ impl PosixLocks<'_> {
     }
 
     /// Releases the caller's locks on a file, as close(2) does.
-    pub(super) async fn flush(self, caller: &Caller<'_>, flush: &Flush<'_>) -> Result<RawReply, Errno> {
-        for file in self.set.files.of(flush.gfid) {
+    pub(super) async fn flush(self, caller: &Caller<'_>, flush: &Flush<'_>) -> Result<RawReply> {
+        let set = self.set;
+        for file in set.files.of(flush.gfid) {
             file.change_locks(|locks| locks.retain(|lock| lock.owner != caller.lock_owner));
         }
-        let target = Target::new(flush.gfid, self.set.files.get(flush.gfid, flush.fd));
+        let target = Target::new(flush.gfid, set.files.get(flush.gfid, flush.fd));
         let request =
-            |brick: usize| Request::Flush(Flush { fd: target.fd(self.set.numbers[brick]), ..flush.clone() });
-        self.set
-            .send(&self.set.snapshot(), self.set.all(), caller, request)
-            .await
-            .take_success(self.set.data_bricks())
+            |brick: usize| Request::Flush(Flush { fd: target.fd(set.numbers[brick]), ..flush.clone() });
+        set.send(&set.snapshot(), set.all(), caller, request).await.take_success(set.data_bricks())
     }
 
     /// Passes the cancellation of a blocked lock request to all bricks, one of which has the request.
-    pub(super) async fn interrupt_lock(
-        self,
-        caller: &Caller<'_>,
-        get: &FGetXattr<'_>,
-    ) -> Result<RawReply, Errno> {
+    pub(super) async fn interrupt_lock(self, caller: &Caller<'_>, get: &FGetXattr<'_>) -> Result<RawReply> {
         let target = Target::new(get.gfid, self.set.files.get(get.gfid, get.fd));
         let request = |brick: usize| {
             Request::FGetXattr(FGetXattr { fd: target.fd(self.set.numbers[brick]), ..get.clone() })

@@ -16,10 +16,9 @@ use super::eager_lock::Access;
 use super::stripes::{self, Findings};
 use super::target::Target;
 use super::{DisperseSet, FileIo, StripeReader};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 /// The largest READ, as on a brick.
 const READ_BYTES_MAX: u32 = 4 << 20;
@@ -41,7 +40,7 @@ impl Fetched {
     }
 
     /// The bricks of [`Self::fragments`], if they are at least `needed`.
-    pub fn require(&self, needed: usize) -> Result<BrickSet, Errno> {
+    pub fn require(&self, needed: usize) -> Result<BrickSet> {
         let bricks: BrickSet = self.fragments().iter().map(|(brick, _)| *brick).collect();
         Some(bricks).filter(|_| bricks.len() >= needed).ok_or_else(|| self.answers.error(needed))
     }
@@ -89,7 +88,7 @@ impl StripeReader<'_> {
         caller: &Caller<'_>,
         stripes: &Range<u64>,
         data: &mut Vec<u8>,
-    ) -> Result<(Iatt, Findings), Errno> {
+    ) -> Result<(Iatt, Findings)> {
         let allowed = self.set.options.read_mask.unwrap_or_else(|| self.set.all());
         let good = self.transaction.require_decodable()?.intersection(allowed);
         if good.len() < self.set.data_bricks() || !self.transaction.contents().is_readable(stripes) {
@@ -120,7 +119,7 @@ impl StripeReader<'_> {
     }
 
     /// Reads one stripe that is about to be changed in part.
-    pub(super) async fn read_stripe(self, target: &Target, stripe: u64) -> Result<Vec<u8>, Errno> {
+    pub(super) async fn read_stripe(self, target: &Target, stripe: u64) -> Result<Vec<u8>> {
         if let Some((_, data)) = self.transaction.contents().tail.take_if(|(cached, _)| *cached == stripe) {
             return Ok(data);
         }
@@ -134,7 +133,7 @@ impl StripeReader<'_> {
 
     /// The first stripe at or after `stripe` that is data, or a hole if `finds_hole`. A stripe is a hole only if
     /// it is one on all good bricks.
-    pub(super) async fn seek_stripe(self, stripe: u64, finds_hole: bool) -> Result<u64, Errno> {
+    pub(super) async fn seek_stripe(self, stripe: u64, finds_hole: bool) -> Result<u64> {
         let (gfid, offset) = (self.transaction.gfid(), stripe * CHUNK_BYTES as u64);
         let request = |target: &Target, number: usize| {
             let (fd, what) = (target.fd(number), finds_hole.into());
@@ -155,7 +154,7 @@ impl StripeReader<'_> {
 }
 
 impl FileIo<'_> {
-    pub(super) async fn read(self, caller: &Caller<'_>, read: &Read<'_>) -> Result<RawReply, Errno> {
+    pub(super) async fn read(self, caller: &Caller<'_>, read: &Read<'_>) -> Result<RawReply> {
         let target = self.set.target_of(read.gfid, read.fd)?;
         let wanted_end = read.offset.saturating_add(read.size.clamp(1, READ_BYTES_MAX).into());
         let transaction =
@@ -187,12 +186,12 @@ impl FileIo<'_> {
         Ok(RawReply { record, results })
     }
 
-    async fn repair_after_read(self, gfid: Gfid, stripes: Range<u64>) -> Result<(), Errno> {
+    async fn repair_after_read(self, gfid: Gfid, stripes: Range<u64>) -> Result<()> {
         let transaction = self.set.join(gfid, stripes.clone(), Access::Write).await?;
         transaction.repairer().repair(&stripes, BrickSet::NONE).await.map(drop)
     }
 
-    pub(super) async fn seek(self, seek: &Seek<'_>) -> Result<RawReply, Errno> {
+    pub(super) async fn seek(self, seek: &Seek<'_>) -> Result<RawReply> {
         let transaction = self.set.join(seek.gfid, CONTENTS, Access::Read).await?;
         transaction.require_readable().await?;
         let (size, finds_hole) = (transaction.size(), seek.what == 1);

@@ -12,13 +12,13 @@ use super::repair::Verdict;
 use super::target::Target;
 use super::transaction::{Change, flushed};
 use super::{Recovery, stripes, version};
-use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::{Errno, Result};
 
 impl Recovery<'_> {
     /// Does one step of recovery. Returns true if the transaction can be used as it is, and false if it has
     /// changed the bricks and must be replaced.
-    pub(super) async fn recover(self) -> Result<bool, Errno> {
+    pub(super) async fn recover(self) -> Result<bool> {
         if !self.transaction.found().behind().is_empty() {
             return self.catch_up().await.map(|()| false);
         }
@@ -73,7 +73,7 @@ impl Recovery<'_> {
 
     /// Records the stripes that too few fragments reach as torn, so that the rest of the file can be used. Nothing
     /// is left of those that no fragment reaches, so they are cut off first.
-    async fn tear_unbacked(self) -> Result<(), Errno> {
+    async fn tear_unbacked(self) -> Result<()> {
         let (stripes, size) = (self.transaction.found().unbacked().clone(), self.transaction.size());
         let start = stripes.start * self.set.stripe_bytes();
         let what = format!("too few fragments reach bytes {start} to {}", size - 1);
@@ -92,7 +92,7 @@ impl Recovery<'_> {
     }
 
     /// Copies the metadata to the sources that the latest version has left out, before they get that version.
-    async fn spread_latest_metadata(self) -> Result<(), Errno> {
+    async fn spread_latest_metadata(self) -> Result<()> {
         let (found, bricks) = (self.transaction.found(), self.set.numbers.len());
         let latest = found.version()[METADATA];
         let current = found.select(|it| it.version[METADATA] == latest);
@@ -120,7 +120,7 @@ impl Recovery<'_> {
     }
 
     /// Gives the bricks that are behind the version and size of the others.
-    async fn catch_up(self) -> Result<(), Errno> {
+    async fn catch_up(self) -> Result<()> {
         Box::pin(self.spread_latest_metadata()).await?;
         let found = self.transaction.found();
         for (brick, fragment) in found.fragments(found.behind()) {

@@ -10,7 +10,7 @@ use super::read::Fetched;
 use super::stripes::{self, Findings, Fragments};
 use super::transaction::Change;
 use super::{StripeReader, StripeRepair};
-use crate::Errno;
+use crate::Result;
 use crate::brick_set::BrickSet;
 use crate::healer_client::healer_caller;
 
@@ -141,29 +141,27 @@ impl StripeRepair<'_> {
 
     /// Checks stripes on all good bricks, repairs those that are outvoted, and copies the stripes to `sinks`,
     /// where they are holes. The caller has claimed the stripes for writing.
-    pub(super) async fn repair(self, stripes: &Range<u64>, sinks: BrickSet) -> Result<Repaired, Errno> {
-        let good = self.transaction.require_decodable()?;
-        let stripes = self.transaction.within_file(stripes);
+    pub(super) async fn repair(self, stripes: &Range<u64>, sinks: BrickSet) -> Result<Repaired> {
+        let (set, transaction) = (self.set, self.transaction);
+        let good = transaction.require_decodable()?;
+        let stripes = transaction.within_file(stripes);
         if stripes.is_empty() {
             return Ok(Repaired { sinks, copied_bytes: 0 });
         }
-        let fetched = self.transaction.reader().fetch_own(good, &stripes).await;
-        let read = fetched.require(self.set.data_bricks())?;
+        let fetched = transaction.reader().fetch_own(good, &stripes).await;
+        let read = fetched.require(set.data_bricks())?;
         let (fragments, mut data) = (fetched.fragments(), Vec::new());
-        let mut findings =
-            stripes::decode(self.set.code(), &fragments, self.transaction.found().is_clean(), &mut data);
-        Box::pin(self.transaction.reader().ask_spare_witnesses(stripes.start, &mut findings, &mut data))
-            .await;
+        let mut findings = stripes::decode(set.code(), &fragments, transaction.found().is_clean(), &mut data);
+        Box::pin(transaction.reader().ask_spare_witnesses(stripes.start, &mut findings, &mut data)).await;
         let Findings { wrong, mut torn } = findings;
-        let known = self.transaction.contents().journal.torn_within(&stripes);
-        if read.len() == self.set.data_bricks() {
+        let known = transaction.contents().journal.torn_within(&stripes);
+        if read.len() == set.data_bricks() {
             // Without a spare fragment, any stripe seems to be whole.
             torn.clone_from(&known);
         }
         // Healing leaves holes for a torn stripe, so zeros on all bricks do not show that it was overwritten.
-        let bytes_of = |stripe: u64| {
-            &data[(stripe * self.set.stripe_bytes()) as usize..][..self.set.stripe_bytes() as usize]
-        };
+        let bytes_of =
+            |stripe: u64| &data[(stripe * set.stripe_bytes()) as usize..][..set.stripe_bytes() as usize];
         let is_torn = |stripe: &u64| {
             let contains = |ranges: &[Range<u64>]| ranges.iter().any(|it| it.contains(stripe));
             contains(&torn) || contains(&known) && bytes_of(*stripe).iter().all(|byte| *byte == 0)
@@ -171,19 +169,19 @@ impl StripeRepair<'_> {
         let torn = stripes::runs((0..stripes.end - stripes.start).filter(is_torn));
         let verdict = Verdict { first: stripes.start, data, torn };
         if !wrong.is_empty() || verdict.torn != known || read != good {
-            self.transaction.prepare_repair(Change::Data).await?;
-            self.transaction.contents().journal.remove_torn(&stripes);
+            transaction.prepare_repair(Change::Data).await?;
+            transaction.contents().journal.remove_torn(&stripes);
             self.record_torn(&verdict).await;
             let (rewritten, _) = self.rewrite_fragments(&verdict, &fragments, wrong).await;
-            self.transaction.contents().needs_flush = true;
-            let done = read.difference(wrong).union(rewritten).union(self.transaction.found().healing());
-            self.transaction.confirm_repair(Change::Data, done).await?;
-            self.transaction.store_journal().await?;
+            transaction.contents().needs_flush = true;
+            let done = read.difference(wrong).union(rewritten).union(transaction.found().healing());
+            transaction.confirm_repair(Change::Data, done).await?;
+            transaction.store_journal().await?;
         }
         if !wrong.is_empty() {
             let bricks: Vec<usize> = wrong.iter().collect();
             let what = format!("the other bricks have outvoted the fragments on bricks {bricks:?}");
-            self.set.report(self.transaction.gfid(), read, &what).await;
+            set.report(transaction.gfid(), read, &what).await;
         }
         let (sinks, copied_bytes) = self.rewrite_fragments(&verdict, &[], sinks).await;
         Ok(Repaired { sinks, copied_bytes })

@@ -21,15 +21,14 @@ use super::target::Target;
 use super::transaction::Change;
 use super::write::WriteContext;
 use super::{FileIo, StripeWriter};
-use crate::Errno;
 use crate::errno::ensure;
 use crate::keys::internal_xdata;
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 const FALLOC_FL_KEEP_SIZE: u32 = 1;
 
 /// The end of a byte range, unless it is beyond the largest file.
-pub fn checked_end(offset: u64, length: u64) -> Result<u64, Errno> {
+pub fn checked_end(offset: u64, length: u64) -> Result<u64> {
     offset.checked_add(length).filter(|end| *end <= i64::MAX as u64).ok_or(Errno::FBIG)
 }
 
@@ -42,7 +41,7 @@ pub fn set_length(target: &Target, number: usize, offset: u64) -> Request<'stati
 }
 
 impl StripeWriter<'_> {
-    pub(super) async fn store_size(self, size: u64) -> Result<(), Errno> {
+    pub(super) async fn store_size(self, size: u64) -> Result<()> {
         debug_assert!(self.transaction.has_marked(DATA), "a new size precedes the dirty mark");
         let values: Dict<'_> =
             Dict::from_iter([(SIZE.as_bytes(), counters(&[size.wrapping_sub(self.transaction.size())]))]);
@@ -54,7 +53,7 @@ impl StripeWriter<'_> {
     }
 
     /// Removes what a file has beyond its end. The caller has claimed all of its contents.
-    pub(super) async fn trim(self) -> Result<(), Errno> {
+    pub(super) async fn trim(self) -> Result<()> {
         let (size, target) = (self.transaction.size(), self.set.writable_target(self.transaction.gfid()));
         let (last, used) = (size / self.set.stripe_bytes(), (size % self.set.stripe_bytes()) as usize);
         let is_loose = {
@@ -82,7 +81,7 @@ impl StripeWriter<'_> {
         target: &Target,
         caller: &Caller<'_>,
         size: u64,
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         let request =
             |brick: usize| set_length(target, self.set.numbers[brick], self.set.fragment_bytes(size));
         let (answers, agreed) =
@@ -90,7 +89,7 @@ impl StripeWriter<'_> {
         answers.take(agreed?.intersection(self.transaction.good()))
     }
 
-    async fn shrink(self, size: u64) -> Result<(), Errno> {
+    async fn shrink(self, size: u64) -> Result<()> {
         // The stored journal may describe finished writes to stripes that are about to go.
         self.transaction.store_journal().await?;
         let has_fewer_stripes =
@@ -113,11 +112,7 @@ impl StripeWriter<'_> {
         }
     }
 
-    async fn discard_stripes(
-        self,
-        writer: &WriteContext<'_>,
-        stripes: Range<u64>,
-    ) -> Result<RawReply, Errno> {
+    async fn discard_stripes(self, writer: &WriteContext<'_>, stripes: Range<u64>) -> Result<RawReply> {
         let members = self.transaction.prepare(Change::Data).await?;
         let [offset, size] = [stripes.start, stripes.end - stripes.start].map(|it| it * CHUNK_BYTES as u64);
         let new = vec![crc32c::crc32c(&vec![0; size as usize]); self.set.numbers.len()];
@@ -144,7 +139,7 @@ impl FileIo<'_> {
         gfid: Gfid,
         fd: Option<i64>,
         size: u64,
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         checked_end(size, 0)?;
         let target = self.set.target_of(gfid, fd.unwrap_or(ANONYMOUS_FD))?;
         let connection = self.set.connection();
@@ -166,11 +161,7 @@ impl FileIo<'_> {
         self.set.sized_reply(&reply, 0, [old, size])
     }
 
-    pub(super) async fn fallocate(
-        self,
-        caller: &Caller<'_>,
-        fallocate: &Fallocate<'_>,
-    ) -> Result<RawReply, Errno> {
+    pub(super) async fn fallocate(self, caller: &Caller<'_>, fallocate: &Fallocate<'_>) -> Result<RawReply> {
         if fallocate.size == 0 || fallocate.flags & !FALLOC_FL_KEEP_SIZE != 0 {
             return Err(if fallocate.size == 0 { Errno::INVAL } else { Errno::OPNOTSUPP });
         }
@@ -197,7 +188,7 @@ impl FileIo<'_> {
     }
 
     /// Zeroes a range and leaves it allocated. The first allocation fails before any data has changed.
-    pub(super) async fn zero_fill(self, caller: &Caller<'_>, fill: &ZeroFill<'_>) -> Result<RawReply, Errno> {
+    pub(super) async fn zero_fill(self, caller: &Caller<'_>, fill: &ZeroFill<'_>) -> Result<RawReply> {
         let &ZeroFill { gfid, fd, offset, size, .. } = fill;
         let allocate = Fallocate { gfid, fd, flags: 0, offset, size, xdata: fill.xdata.clone() };
         let first = self.fallocate(caller, &allocate).await?;
@@ -213,7 +204,7 @@ impl FileIo<'_> {
 
     /// Punches a hole. The stripes at its edges are overwritten with zeros instead. That comes first, because at its
     /// reserve a brick refuses any write to a file with a hole.
-    pub(super) async fn discard(self, caller: &Caller<'_>, discard: &Discard<'_>) -> Result<RawReply, Errno> {
+    pub(super) async fn discard(self, caller: &Caller<'_>, discard: &Discard<'_>) -> Result<RawReply> {
         let wanted_end = checked_end(discard.offset, discard.size)?;
         let target = self.set.target_of(discard.gfid, discard.fd)?;
         let stripes = self.set.stripes_of(discard.offset..wanted_end + 1);

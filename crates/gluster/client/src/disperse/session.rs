@@ -10,8 +10,7 @@ use parking_lot::Mutex;
 use super::answers::success;
 use super::brick_lock::{BrickLock, LockId, Scope};
 use super::{DisperseSet, Locker};
-use crate::Errno;
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 #[derive(Default)]
 pub struct Session(Mutex<State>);
@@ -53,7 +52,7 @@ impl Locker<'_> {
         self,
         caller: &Caller<'static>,
         request: &Request<'_>,
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         let bytes = |range: &LockRange<'_>, command: u32| {
             let waits = command == LockCommand::SetWait as u32;
             (Scope::Bytes(range.start, range.length), LockKind::of(range.kind), waits)

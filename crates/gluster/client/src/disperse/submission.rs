@@ -13,8 +13,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::xdr::Bytes;
 
 use super::DisperseSet;
-use crate::Errno;
-use crate::reply::RawReply;
+use crate::{Errno, RawReply};
 
 impl DisperseSet {
     /// The receiver is cancelled if too few bricks are connected.

@@ -19,11 +19,10 @@ use super::fragment::{DATA, DIRTY, METADATA, VERSION, counters};
 use super::health::Health;
 use super::target::Target;
 use super::{DisperseSet, version};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::healer_client::healer_caller;
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 /// How often a client recovers an inode and locks it again before it gives up. Each round but the last is lost
 /// only to another failure.
@@ -102,7 +101,7 @@ impl Marks {
 
 impl Transaction {
     /// Locks an inode, and finishes what an earlier transaction has left half done.
-    pub async fn begin(set: &Arc<DisperseSet>, gfid: Gfid, mut is_exclusive: bool) -> Result<Self, Errno> {
+    pub async fn begin(set: &Arc<DisperseSet>, gfid: Gfid, mut is_exclusive: bool) -> Result<Self> {
         for _ in 0..RECOVERIES_MAX {
             let kind = if is_exclusive { LockKind::Write } else { LockKind::Read };
             let lock = set.locker().lock_inode(gfid, &set.name, 0, kind, true).await?;
@@ -219,12 +218,12 @@ impl Transaction {
         errno
     }
 
-    pub fn require_decodable(&self) -> Result<BrickSet, Errno> {
+    pub fn require_decodable(&self) -> Result<BrickSet> {
         self.require(self.set.data_bricks())
     }
 
     /// The good bricks, if they can decode. Logs the damage if all bricks are reachable and too few are good.
-    pub async fn require_readable(&self) -> Result<BrickSet, Errno> {
+    pub async fn require_readable(&self) -> Result<BrickSet> {
         let good = self.require_decodable();
         if good == Err(Errno::IO) {
             self.set.report(self.gfid(), self.found().present(), &self.found().describe()).await;
@@ -233,7 +232,7 @@ impl Transaction {
     }
 
     /// The good bricks, if they are at least `needed`. The error tells a lack of bricks from damage.
-    pub fn require(&self, needed: usize) -> Result<BrickSet, Errno> {
+    pub fn require(&self, needed: usize) -> Result<BrickSet> {
         let is_complete = self.found.unreachable().is_empty() && self.good() == self.found.good();
         match self.good() {
             _ if self.marks.lock().is_removed => Err(Errno::STALE),
@@ -260,7 +259,7 @@ impl Transaction {
         &self,
         brick: usize,
         request: impl Fn(&Target, usize) -> Request<'r>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let (one, target) = (BrickSet::one(brick), self.set.writable_target(self.gfid()));
         let request = |_| request(&target, self.set.numbers[brick]);
         self.set.send(self.connected(), one, &healer_caller(), request).await.take(one).map(drop)
@@ -272,13 +271,13 @@ impl Transaction {
     }
 
     /// The pre-op: makes the bricks ready for a change, and returns those that must receive it.
-    pub async fn prepare(&self, change: Change) -> Result<BrickSet, Errno> {
+    pub async fn prepare(&self, change: Change) -> Result<BrickSet> {
         self.require(self.quorum())?;
         self.prepare_repair(change).await
     }
 
     /// Like [`Self::prepare`], regardless of `quorum-count`.
-    pub async fn prepare_repair(&self, change: Change) -> Result<BrickSet, Errno> {
+    pub async fn prepare_repair(&self, change: Change) -> Result<BrickSet> {
         self.require_decodable()?;
         if change == Change::Data && !self.contents().undecided.is_empty() {
             return Err(Errno::NOTCONN);
@@ -287,20 +286,20 @@ impl Transaction {
     }
 
     /// Records that a change has reached only the bricks `done`. It may be acknowledged if this succeeds.
-    pub async fn confirm(&self, change: Change, done: BrickSet) -> Result<(), Errno> {
+    pub async fn confirm(&self, change: Change, done: BrickSet) -> Result<()> {
         self.confirm_repair(change, done).await?;
         self.require(self.quorum()).map(drop)
     }
 
     /// Like [`Self::confirm`], regardless of `quorum-count`.
-    pub async fn confirm_repair(&self, change: Change, done: BrickSet) -> Result<(), Errno> {
+    pub async fn confirm_repair(&self, change: Change, done: BrickSet) -> Result<()> {
         self.drop_bricks(self.members(change).difference(done));
         self.mark(change).await.map_err(|errno| self.abandon(errno))?;
         self.require_decodable().map(drop)
     }
 
     /// Marks the members dirty, and steps their version until it differs from that of all other bricks.
-    async fn mark(&self, change: Change) -> Result<BrickSet, Errno> {
+    async fn mark(&self, change: Change) -> Result<BrickSet> {
         debug_assert!(self.is_exclusive, "a change under a shared lock");
         let _marking = self.marking.lock().await;
         loop {
@@ -378,7 +377,7 @@ impl Transaction {
     }
 
     /// The post-op: clears this transaction's dirty marks, unless they are all that tells a healer of its work.
-    async fn conclude(&self) -> Result<(), Errno> {
+    async fn conclude(&self) -> Result<()> {
         let change = match [DATA, METADATA].map(|counter| self.has_marked(counter)) {
             [true, _] => Change::Data,
             [false, true] => Change::Metadata,
@@ -416,8 +415,8 @@ impl DisperseSet {
         change: Change,
         caller: &Caller<'_>,
         request: impl Fn(usize) -> Request<'r>,
-        key: fn(&RawReply) -> Result<K, Errno>,
-    ) -> (Answers, Result<BrickSet, Errno>) {
+        key: fn(&RawReply) -> Result<K>,
+    ) -> (Answers, Result<BrickSet>) {
         let mut bricks = self.all();
         for transaction in transactions {
             match transaction.prepare(change).await {

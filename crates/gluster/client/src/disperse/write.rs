@@ -16,11 +16,10 @@ use super::journal::{EXTENT_STRIPES_MAX, Extent};
 use super::target::Target;
 use super::transaction::Change;
 use super::{DisperseSet, FileIo, StripeWriter};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::open_flags::{O_APPEND, O_DSYNC};
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 /// The descriptor, credentials and options of a write's requests to the bricks.
 pub struct WriteContext<'a> {
@@ -39,7 +38,7 @@ impl FileIo<'_> {
         caller: &Caller<'_>,
         write: &Write<'_>,
         payload: &[u8],
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         let bytes = payload.get(..write.size as usize).ok_or(Errno::INVAL)?;
         let target = self.set.target_of(write.gfid, write.fd)?;
         let flags = write.flags | target.flags();
@@ -68,7 +67,7 @@ impl FileIo<'_> {
         self.set.sized_reply(&reply, write.size as i32, [size, transaction.size()])
     }
 
-    pub(super) async fn fsync(self, fsync: &Fsync<'_>) -> Result<RawReply, Errno> {
+    pub(super) async fn fsync(self, fsync: &Fsync<'_>) -> Result<RawReply> {
         self.set.target_of(fsync.gfid, fsync.fd)?;
         let transaction = self.set.join(fsync.gfid, ATTRIBUTES, Access::Sync).await?;
         ensure(transaction.contents().undecided.is_empty(), Errno::NOTCONN)?;
@@ -77,7 +76,7 @@ impl FileIo<'_> {
     }
 
     /// Joins a transaction in order to change a file's size, once nothing is left beyond the present one.
-    pub(super) async fn join_to_resize(self, gfid: Gfid) -> Result<Joined, Errno> {
+    pub(super) async fn join_to_resize(self, gfid: Gfid) -> Result<Joined> {
         let transaction = self.set.join(gfid, CONTENTS, Access::Write).await?;
         transaction.require_readable().await?;
         Box::pin(transaction.writer().trim()).await?;
@@ -92,7 +91,7 @@ impl DisperseSet {
         reply: &RawReply,
         result: i32,
         [pre, post]: [u64; 2],
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         let (Reply { xdata, body, .. }, _) = reply.decode::<Reply<'_, PrePost>>()?;
         let body =
             PrePost { pre: self.file_attributes(body.pre, pre), post: self.file_attributes(body.post, post) };
@@ -107,7 +106,7 @@ impl StripeWriter<'_> {
         writer: &WriteContext<'_>,
         offset: u64,
         bytes: &[u8],
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         self.transaction.require_readable().await?;
         let (size, end) = (self.transaction.size(), offset + bytes.len() as u64);
         let stripes: Range<u64> = if bytes.is_empty() { 0..0 } else { self.set.stripes_of(offset..end) };
@@ -158,7 +157,7 @@ impl StripeWriter<'_> {
         stripes: &Range<u64>,
         data: &[u8],
         old: &OldStripes,
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         let members = self.transaction.prepare(Change::Data).await?;
         let fragments = self.set.encode_for(members, data);
         let overwritten = self.transaction.within_file(stripes);
@@ -188,7 +187,7 @@ impl StripeWriter<'_> {
         serial: Option<u64>,
         stripes: &Range<u64>,
         done: BrickSet,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let confirmed = self.transaction.confirm(Change::Data, done).await;
         confirmed.map_err(|errno| self.transaction.abandon(errno))?;
         if let Some(serial) = serial {

@@ -10,7 +10,7 @@ use gluster_format::rpc::Caller;
 use super::FileSystem;
 use crate::admission::ALL;
 use crate::volume::Expected;
-use crate::{Errno, Handle, Inode};
+use crate::{Errno, Handle, Inode, Result};
 
 impl FileSystem {
     /// Resolves `name` in `parent`. On a sharded volume `/.shard` fails with EPERM.
@@ -19,7 +19,7 @@ impl FileSystem {
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    ) -> Result<(Arc<Inode>, Iatt)> {
         // Self-heal keeps files there whose own directories would have denied access.
         if parent.gfid == gluster_format::ROOT && name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes()) {
             return Err(Errno::PERM);
@@ -38,7 +38,7 @@ impl FileSystem {
         name: &[u8],
         flags: u32,
         mode: (u32, u32),
-    ) -> Result<(Arc<Handle>, Iatt), Errno> {
+    ) -> Result<(Arc<Handle>, Iatt)> {
         if let Some(created) = self.gate.deferral().create(caller, (parent.gfid, name), flags, mode).await {
             return Ok(created);
         }
@@ -56,7 +56,7 @@ impl FileSystem {
         name: &[u8],
         dev: u64,
         mode: (u32, u32),
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    ) -> Result<(Arc<Inode>, Iatt)> {
         let _exclusion = self.gate.exclude(parent.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.mknod(caller, (parent, name), dev, mode)).await,
@@ -67,7 +67,7 @@ impl FileSystem {
     }
 
     /// Removes the name of a non-directory. Shards are deleted in the background.
-    pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
+    pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<()> {
         self.gate.drain_named(caller, &[(parent, name)]).await;
         if self.gate.deferral().unlink(caller, (parent.gfid, name)).await.is_some() {
             return Ok(());
@@ -85,7 +85,7 @@ impl FileSystem {
         caller: &Caller<'_>,
         old: (&Inode, &[u8]),
         new: (&Inode, &[u8]),
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let _parents = [self.gate.exclude(old.0.gfid).await, self.gate.exclude(new.0.gfid).await];
         let moves_directory = self.volume.subvolumes().iter().all(|set| set.has_leases())
             && !Box::pin(self.volume.resolver().lookup(caller, old.0, old.1))
@@ -106,7 +106,7 @@ impl FileSystem {
         inode: &Arc<Inode>,
         parent: &Inode,
         name: &[u8],
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<Iatt> {
         let _exclusion = self.gate.exclude(inode.gfid).await;
         let _parent = self.gate.exclude(parent.gfid).await;
         let link = || self.volume.creator().link(caller, inode, parent, name);
@@ -123,7 +123,7 @@ impl FileSystem {
         name: &[u8],
         target: &[u8],
         umask: u32,
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    ) -> Result<(Arc<Inode>, Iatt)> {
         let _exclusion = self.gate.exclude(parent.gfid).await;
         Box::pin(self.volume.creator().symlink(caller, parent, name, target, umask)).await
     }
@@ -134,7 +134,7 @@ impl FileSystem {
         parent: &Inode,
         name: &[u8],
         mode: (u32, u32),
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    ) -> Result<(Arc<Inode>, Iatt)> {
         if let Some(made) = self.gate.deferral().mkdir(caller, (parent.gfid, name), mode).await {
             return Ok(made);
         }
@@ -143,7 +143,7 @@ impl FileSystem {
             .await
     }
 
-    pub async fn rmdir(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
+    pub async fn rmdir(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<()> {
         if self.gate.deferral().rmdir(caller, (parent.gfid, name)).await.is_some() {
             return Ok(());
         }
@@ -152,7 +152,7 @@ impl FileSystem {
         Box::pin(self.volume.remover().rmdir(caller, parent, name)).await
     }
 
-    pub async fn sync_directory(&self, directory: &Inode) -> Result<(), Errno> {
+    pub async fn sync_directory(&self, directory: &Inode) -> Result<()> {
         self.gate.drain_deferred(directory.gfid).await;
         let synced = self.volume.directories().flush(directory.gfid).await;
         self.gate.deferral().take_failure(&directory.gfid).and(synced)

@@ -6,7 +6,7 @@ use gluster_format::Gfid;
 use gluster_format::fop::LockRange;
 
 use super::FileSystem;
-use crate::{Buffer, Errno, Handle, Inode, WriteFailure};
+use crate::{Buffer, Handle, Inode, Result, WriteFailure};
 
 impl FileSystem {
     /// Flushes all buffered changes and buffers no more, before a graph switch, an upgrade or an unmount.
@@ -54,7 +54,7 @@ impl FileSystem {
     }
 
     /// Carries an open file and its POSIX locks over from the previous graph. Fails with ESTALE if it has been removed.
-    pub async fn adopt_open(&self, before: &Self, old: &Handle) -> Result<Arc<Handle>, Errno> {
+    pub async fn adopt_open(&self, before: &Self, old: &Handle) -> Result<Arc<Handle>> {
         self.volume.graph_switch().adopt_open(&before.volume, old).await
     }
 
@@ -70,7 +70,7 @@ impl FileSystem {
         inode: Arc<Inode>,
         flags: u32,
         locks: &[LockRange<'static>],
-    ) -> Result<Arc<Handle>, Errno> {
+    ) -> Result<Arc<Handle>> {
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.reclaim(inode, flags, locks)).await,
             None => self.volume.takeover().reclaim(inode, flags, locks).await,
@@ -78,7 +78,7 @@ impl FileSystem {
     }
 
     /// Completes an append that a dead process had begun. Returns false if it has had no effect.
-    pub async fn finish_append(&self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
+    pub async fn finish_append(&self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool> {
         let _exclusion = self.gate.exclude(handle.inode.gfid).await;
         match self.file(handle.target()).await? {
             Some(file) => Box::pin(file.finish_append(offset, bytes)).await,
@@ -93,7 +93,7 @@ impl FileSystem {
         old: (&Inode, &[u8]),
         new: (&Inode, &[u8]),
         is_known: impl Fn(&Gfid) -> bool,
-    ) -> Result<bool, Errno> {
+    ) -> Result<bool> {
         let _parents = [self.gate.exclude(old.0.gfid).await, self.gate.exclude(new.0.gfid).await];
         self.volume.takeover().finish_rename(old, new, is_known).await
     }

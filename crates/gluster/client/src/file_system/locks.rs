@@ -5,7 +5,7 @@ use gluster_format::fop::{LockCommand, LockKind, LockRange};
 use gluster_format::rpc::Caller;
 
 use super::FileSystem;
-use crate::{Errno, Handle};
+use crate::{Handle, Result};
 
 impl FileSystem {
     /// Takes, tests or releases a POSIX lock. A test returns the conflicting lock, if any. Fails with EAGAIN on a conflict.
@@ -15,7 +15,7 @@ impl FileSystem {
         handle: &Handle,
         command: LockCommand,
         range: &LockRange<'static>,
-    ) -> Result<LockRange<'static>, Errno> {
+    ) -> Result<LockRange<'static>> {
         self.gate.drain_deferred(handle.inode.gfid).await;
         self.volume.posix_locks().lock(caller, handle, command, range).await
     }
@@ -27,7 +27,7 @@ impl FileSystem {
         handle: &Handle,
         range: &LockRange<'static>,
         interrupt: oneshot::Receiver<()>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         self.gate.drain_deferred(handle.inode.gfid).await;
         self.volume.posix_locks().wait_for_lock(caller, handle, range, interrupt).await
     }

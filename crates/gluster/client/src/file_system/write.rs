@@ -9,7 +9,7 @@ use gluster_format::rpc::Caller;
 use super::FileSystem;
 use crate::open_flags::O_WRONLY;
 use crate::volume::{DataChange, DataTarget};
-use crate::{Allocation, Errno, Handle, Inode};
+use crate::{Allocation, Handle, Inode, Result};
 
 impl FileSystem {
     /// Like [`Self::write`], but may return before the bricks have the data, and with the error of an earlier write. The
@@ -20,7 +20,7 @@ impl FileSystem {
         handle: &Arc<Handle>,
         offset: u64,
         bytes: &[u8],
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<Iatt> {
         match self.gate.write(caller, handle, offset, bytes).await? {
             Some(expected) => Ok(expected),
             None => Box::pin(self.write(caller, handle, offset, bytes)).await,
@@ -33,7 +33,7 @@ impl FileSystem {
         handle: &Handle,
         offset: u64,
         bytes: &[u8],
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<Iatt> {
         let _exclusion = self.gate.exclude(handle.inode.gfid).await;
         handle.writer.check_write()?;
         match self.file(handle.target()).await? {
@@ -49,7 +49,7 @@ impl FileSystem {
         handle: &Handle,
         offset: u64,
         bytes: &[u8],
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<Iatt> {
         handle.writer.check_write()?;
         self.volume.descriptors().check_locks(handle).await?;
         if let Ok(ordinary) = self.open(caller, Arc::clone(&handle.inode), O_WRONLY).await {
@@ -70,7 +70,7 @@ impl FileSystem {
     }
 
     /// Gives the volume what GlusterFS's client needs to read the file. Call it before each write.
-    pub async fn prepare_write(&self, handle: &Handle) -> Result<(), Errno> {
+    pub async fn prepare_write(&self, handle: &Handle) -> Result<()> {
         let Some(sharding) = &self.sharding else { return Ok(()) };
         match Box::pin(sharding.ensure_directory()).await {
             Err(errno) if self.file(handle.target()).await?.is_some() => Err(errno),
@@ -79,25 +79,15 @@ impl FileSystem {
         }
     }
 
-    pub async fn truncate(&self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
+    pub async fn truncate(&self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt> {
         self.truncate_target(caller, (inode, None), size).await
     }
 
-    pub async fn truncate_open(
-        &self,
-        caller: &Caller<'_>,
-        handle: &Handle,
-        size: u64,
-    ) -> Result<Iatt, Errno> {
+    pub async fn truncate_open(&self, caller: &Caller<'_>, handle: &Handle, size: u64) -> Result<Iatt> {
         self.truncate_target(caller, handle.target(), size).await
     }
 
-    async fn truncate_target(
-        &self,
-        caller: &Caller<'_>,
-        target: DataTarget<'_>,
-        size: u64,
-    ) -> Result<Iatt, Errno> {
+    async fn truncate_target(&self, caller: &Caller<'_>, target: DataTarget<'_>, size: u64) -> Result<Iatt> {
         let _exclusion = self.gate.exclude(target.0.gfid).await;
         match self.file(target).await? {
             Some(file) => Box::pin(file.truncate(caller, size)).await,
@@ -111,7 +101,7 @@ impl FileSystem {
         handle: &Handle,
         what: Allocation,
         range: (u64, u64),
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let _exclusion = self.gate.exclude(handle.inode.gfid).await;
         match self.file(handle.target()).await? {
             Some(file) => Box::pin(file.allocate(caller, what, range)).await,
@@ -119,7 +109,7 @@ impl FileSystem {
         }
     }
 
-    pub async fn fsync(&self, caller: &Caller<'_>, handle: &Handle, data_only: bool) -> Result<(), Errno> {
+    pub async fn fsync(&self, caller: &Caller<'_>, handle: &Handle, data_only: bool) -> Result<()> {
         self.gate.drain(handle.inode.gfid).await;
         let sync = DataChange::Sync { data_only };
         let synced = match self.file(handle.target()).await? {
@@ -129,7 +119,7 @@ impl FileSystem {
         handle.writer.take_failure().and(synced)
     }
 
-    pub async fn flush(&self, caller: &Caller<'_>, handle: &Handle) -> Result<(), Errno> {
+    pub async fn flush(&self, caller: &Caller<'_>, handle: &Handle) -> Result<()> {
         self.gate.close(handle).await;
         self.settle(handle).await;
         self.volume.descriptors().flush(caller, handle).await.and(handle.writer.check_close())

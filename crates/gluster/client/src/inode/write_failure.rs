@@ -6,8 +6,7 @@ use std::sync::Arc;
 use gluster_format::Gfid;
 use parking_lot::Mutex;
 
-use crate::buffer_store::Buffer;
-use crate::{Errno, Handle};
+use crate::{Buffer, Errno, Handle, Result};
 
 /// A failure to flush a file. It keeps one buffer, from which a restarted process learns of the failure.
 pub struct WriteFailure {
@@ -75,17 +74,17 @@ impl WriterState {
     }
 
     /// Fails once after each failure, so that a writer can go on when a full disk has been cleared.
-    pub fn check_write(&self) -> Result<(), Errno> {
+    pub fn check_write(&self) -> Result<()> {
         let fails = std::mem::take(&mut self.0.lock().fails_next_write);
         if fails { self.check_close() } else { Ok(()) }
     }
 
     /// Keeps the failure, because a child process may close its copy of the descriptor first.
-    pub fn check_close(&self) -> Result<(), Errno> {
+    pub fn check_close(&self) -> Result<()> {
         self.0.lock().failure.as_ref().map_or(Ok(()), |failure| Err(failure.errno))
     }
 
-    pub fn take_failure(&self) -> Result<(), Errno> {
+    pub fn take_failure(&self) -> Result<()> {
         let Some(failure) = self.0.lock().failure.take() else { return Ok(()) };
         let errno = failure.errno;
         failure.release();

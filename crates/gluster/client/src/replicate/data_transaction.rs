@@ -9,13 +9,13 @@ use gluster_format::fop::{FXattrOp, Fsync, PrePost, Request};
 use gluster_format::rpc::Caller;
 
 use super::{Absence, HeldLocks, Lock, Replicate, Replies, TransactionType};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
 use crate::inode::Fds;
 use crate::keys::BEFORE_POST_OP;
 use crate::open_flags::O_DSYNC;
+use crate::{Errno, Result};
 
 /// An open data transaction on one file. It holds the whole-file lock and has set the dirty mark; concurrent
 /// writes share it.
@@ -54,7 +54,7 @@ fn data_lock<'a>(domain: &'a str, gfid: Gfid, fds: &Fds) -> Lock<'a> {
 
 impl DataTransaction {
     /// Locks the file and runs the pre-op. Fails with EIO if no connected brick has good data.
-    pub async fn begin(set: &Arc<Replicate>, gfid: Gfid, fds: &Fds) -> Result<Self, Errno> {
+    pub async fn begin(set: &Arc<Replicate>, gfid: Gfid, fds: &Fds) -> Result<Self> {
         match Self::lock_and_pre_op(set, gfid, fds).await {
             // A brick grants the lock through an anonymous descriptor even if it lacks the file.
             Err(Errno::NOENT | Errno::STALE)
@@ -66,7 +66,7 @@ impl DataTransaction {
         }
     }
 
-    async fn lock_and_pre_op(set: &Arc<Replicate>, gfid: Gfid, fds: &Fds) -> Result<Self, Errno> {
+    async fn lock_and_pre_op(set: &Arc<Replicate>, gfid: Gfid, fds: &Fds) -> Result<Self> {
         let HeldLocks { owner, members: locked, connected, .. } =
             set.locker().lock(vec![data_lock(&set.name, gfid, fds)]).await?;
         let progress = Progress { in_sync: set.all(), ..Progress::default() }.into();
@@ -109,7 +109,7 @@ impl DataTransaction {
     /// Narrows the transaction to the bricks in `kept` and blames the others. Fails with ENOTCONN if the
     /// remaining bricks, or those that recorded the blame, are not a quorum, and with EIO if none has good
     /// data.
-    async fn blame_failed_bricks(&self, progress: &mut Progress, kept: BrickSet) -> Result<(), Errno> {
+    async fn blame_failed_bricks(&self, progress: &mut Progress, kept: BrickSet) -> Result<()> {
         let (kept, missed) = (progress.in_sync.intersection(kept), progress.in_sync.difference(kept));
         ensure(self.set.has_quorum(kept), Errno::NOTCONN)?;
         if kept.intersection(self.sources).is_empty() {
@@ -141,7 +141,7 @@ impl DataTransaction {
         caller: &Caller<'_>,
         payload: &[u8],
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies, Errno> {
+    ) -> Result<Replies> {
         let before = self.progress.lock().await.changes;
         let mut replies = self.set.call_on(&self.connected, self.marked, caller, payload, &request).await;
         if let Some(errno) = replies.common_error() {

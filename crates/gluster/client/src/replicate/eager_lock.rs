@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::Replicate;
 use super::data_transaction::DataTransaction;
-use crate::Errno;
+use crate::Result;
 use crate::inode::{Fds, Inode};
 
 /// How long an idle data transaction stays open (`post-op-delay-secs`).
@@ -104,12 +104,7 @@ impl EagerLock {
     }
 
     /// Joins the file's open data transaction, or begins one. The caller must [leave](Self::leave) it.
-    pub async fn join(
-        &self,
-        set: &Arc<Replicate>,
-        inode: &Inode,
-        fds: &Fds,
-    ) -> Result<Arc<DataTransaction>, Errno> {
+    pub async fn join(&self, set: &Arc<Replicate>, inode: &Inode, fds: &Fds) -> Result<Arc<DataTransaction>> {
         loop {
             match self.update(|state| state.join(fds)) {
                 JoinStep::Joined(transaction) => return Ok(transaction),

@@ -38,13 +38,13 @@ use gluster_format::{Gfid, ROOT};
 use parking_lot::Mutex;
 
 use super::{Loc, Replicate, TransactionType};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::graph::Subvolume;
 use crate::heal_progress::{CrawlProgress, HealOutcome};
 use crate::heal_queue::HealQueue;
 use crate::healer_client::{HEALER_PID, HealerClient};
 use crate::inode::{DIRECTORY, FILE};
+use crate::{Errno, Result};
 
 use anonymous_dir::AnonymousInodeDir;
 use copies::{BrickCopy, differ};
@@ -164,7 +164,7 @@ impl Replicate {
 impl Healer<'_> {
     /// Heals an inode on the connected bricks. `kinds`, indexed by [`TransactionType`], selects data,
     /// metadata and entry heal. Fails with EIO in split-brain, and with EAGAIN if another healer has the inode.
-    async fn heal(self, gfid: Gfid, kinds: [bool; 3]) -> Result<HealOutcome, Errno> {
+    async fn heal(self, gfid: Gfid, kinds: [bool; 3]) -> Result<HealOutcome> {
         let job = self.start_job(gfid)?;
         let replies = self.lookup_copies(Loc::Inode(gfid)).await;
         let errors: Vec<Errno> =
@@ -206,11 +206,11 @@ impl Healer<'_> {
     }
 
     /// Heals an inode in every respect, whatever the options allow a mount.
-    pub async fn heal_now(self, gfid: Gfid) -> Result<(), Errno> {
+    pub async fn heal_now(self, gfid: Gfid) -> Result<()> {
         self.heal(gfid, ALL_KINDS).await.map(drop)
     }
 
-    async fn heal_kinds(self, job: &HealJob<'_>, counters: &[TransactionType]) -> Result<HealOutcome, Errno> {
+    async fn heal_kinds(self, job: &HealJob<'_>, counters: &[TransactionType]) -> Result<HealOutcome> {
         let mut outcomes = Vec::new();
         let mut needs_metadata = counters.contains(&TransactionType::Metadata);
         if counters.contains(&TransactionType::Data) {
@@ -222,7 +222,7 @@ impl Healer<'_> {
         if counters.contains(&TransactionType::Entry) {
             outcomes.push(self.set.names().heal_entries(job).await);
         }
-        let rank = |outcome: &Result<HealOutcome, Errno>| match outcome {
+        let rank = |outcome: &Result<HealOutcome>| match outcome {
             Err(Errno::IO) => 0,
             Err(_) => 1,
             Ok(HealOutcome::Done { .. }) => 2,
@@ -263,7 +263,7 @@ impl Healer<'_> {
 
     /// Blames a new or replaced brick for the whole root directory, so that self-heal fills it
     /// (`afr_handle_empty_brick`). Fails with ENOTCONN if no other brick is connected.
-    pub async fn mark_empty(self, empty: usize) -> Result<(), Errno> {
+    pub async fn mark_empty(self, empty: usize) -> Result<()> {
         let empty = BrickSet::one(empty);
         let mut outcome = Err(Errno::NOTCONN);
         // No lock is needed: a healer subtracts only the counts that it has seen.

@@ -7,11 +7,11 @@ use gluster_format::fop::{LockKind, Request};
 use gluster_format::rpc::Caller;
 
 use super::{Absence, Locker};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::Fds;
 use crate::lock_request::LockStep;
+use crate::{Errno, Result};
 
 /// A lock to take on the bricks. Locks conflict only within the same `domain`.
 #[derive(Clone, Debug)]
@@ -110,17 +110,17 @@ impl Locker<'_> {
 
     /// Takes `locks` in order on all connected bricks, under a new lock owner. Fails unless a quorum grants
     /// each, because fewer bricks exclude no other client.
-    pub async fn lock<'a>(self, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>, Errno> {
+    pub async fn lock<'a>(self, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>> {
         self.lock_as(self.owner_for(locks.first()), locks).await
     }
 
     /// Takes a lock whose holder may wait for a migration of the file, and which therefore must not delay the
     /// migration's UNLINK: see [`Self::owner_for`].
-    pub async fn lock_without_delaying_unlink<'a>(self, lock: Lock<'a>) -> Result<HeldLocks<'a>, Errno> {
+    pub async fn lock_without_delaying_unlink<'a>(self, lock: Lock<'a>) -> Result<HeldLocks<'a>> {
         self.lock_as(self.set.healer_caller(), vec![lock]).await
     }
 
-    async fn lock_as<'a>(self, owner: Caller<'static>, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>, Errno> {
+    async fn lock_as<'a>(self, owner: Caller<'static>, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>> {
         let mut fills_left = locks.len();
         loop {
             match self.lock_in_order(owner.clone(), &locks).await {
@@ -162,13 +162,13 @@ impl Locker<'_> {
     }
 
     /// Takes a lock on all of `members` without waiting, or fails with EAGAIN.
-    pub async fn try_lock<'a>(self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>, Errno> {
+    pub async fn try_lock<'a>(self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>> {
         self.try_all(members, &lock).await.map_err(|(errno, _)| errno)
     }
 
     /// Takes a lock on all of `members`, or fails with EAGAIN if another client holds it on most of them
     /// (`afr_selfheal_tie_breaker_inodelk`). That client then does the work. This waits otherwise.
-    pub async fn contend<'a>(self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>, Errno> {
+    pub async fn contend<'a>(self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>> {
         // If two healers hold half each, the one with the first brick wins.
         let is_mine = |granted: BrickSet| {
             2 * granted.len() + usize::from(granted.iter().next() == members.iter().next()) > members.len()
@@ -199,7 +199,7 @@ impl Locker<'_> {
     }
 
     /// Takes a lock, and fails with ENOTCONN unless exactly the bricks in `members` granted it.
-    pub async fn lock_on<'a>(self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>, Errno> {
+    pub async fn lock_on<'a>(self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>> {
         // The caller may hold the entry locks that healing a path needs.
         let owner = self.owner_for(Some(&lock));
         let held = self.lock_in_order(owner, &[lock]).await.map_err(|refusal| refusal.errno)?;

@@ -11,7 +11,7 @@ use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::inode::{DIRECTORY, FILE, Fds, Readable, ReadableEpoch, RequestedXattrs, is_link, kind};
 use crate::layout::{HashRange, LAYOUT, LINK, MDS, RENAME, VOLUME_COMMIT};
-use crate::{Errno, RawReply};
+use crate::{Errno, RawReply, Result};
 
 /// The target of a lookup (upstream's `loc_t`).
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +84,7 @@ impl LookupResult {
     }
 
     /// Decodes the reply to an FSTAT as one to a LOOKUP.
-    pub fn decode_fstat(answer: &RawReply) -> Result<Reply<'_, PrePost>, Errno> {
+    pub fn decode_fstat(answer: &RawReply) -> Result<Reply<'_, PrePost>> {
         let (Reply { result, errno, xdata, body }, _) = answer.decode::<Reply<'_, Attributes>>()?;
         Ok(Reply { result, errno, xdata, body: PrePost { pre: body.attributes, ..PrePost::default() } })
     }
@@ -117,7 +117,7 @@ fn differ<K: PartialEq>(replies: &LookupReplies<'_>, among: BrickSet, key: impl 
 
 impl Lookups<'_> {
     /// Looks up a name or gfid on all connected bricks. A name on which they disagree is healed first.
-    pub async fn lookup(self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult, Errno> {
+    pub async fn lookup(self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult> {
         let found = self.lookup_and_reconcile(caller, place).await?;
         if matches!(place, Loc::Inode(_)) || !found.readable.is_split_brain() {
             return Ok(found);
@@ -130,7 +130,7 @@ impl Lookups<'_> {
     }
 
     /// Like a lookup by gfid, but through descriptors, which still reach a file that has been unlinked.
-    pub async fn lookup_open(self, gfid: Gfid, fds: &Fds) -> Result<LookupResult, Errno> {
+    pub async fn lookup_open(self, gfid: Gfid, fds: &Fds) -> Result<LookupResult> {
         let epoch = self.set.readable_epoch();
         let request =
             |at: usize| Request::FStat(FStat { gfid, fd: fds[at], xdata: self.set.lookup_xdata.clone() });
@@ -146,7 +146,7 @@ impl Lookups<'_> {
         if replies.is_empty() { Err(answers.error()) } else { self.combine_lookups(&replies, epoch) }
     }
 
-    async fn lookup_and_reconcile(self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult, Errno> {
+    async fn lookup_and_reconcile(self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult> {
         let mut look = self.lookup_once(caller, place).await;
         if matches!(look.1, Some(LookupMismatch::Attributes)) {
             look = self.lookup_once(caller, place).await;
@@ -185,7 +185,7 @@ impl Lookups<'_> {
     }
 
     /// Decodes the successful replies. Fails with ENOTCONN unless a quorum has replied.
-    fn decode_lookups<'a>(self, replies: &'a Replies) -> Result<LookupReplies<'a>, Errno> {
+    fn decode_lookups<'a>(self, replies: &'a Replies) -> Result<LookupReplies<'a>> {
         if !self.set.has_quorum(replies.replied()) {
             return Err(Errno::NOTCONN);
         }
@@ -196,7 +196,7 @@ impl Lookups<'_> {
         self,
         caller: &Caller<'_>,
         place: Loc<'_>,
-    ) -> (Result<LookupResult, Errno>, Option<LookupMismatch>) {
+    ) -> (Result<LookupResult>, Option<LookupMismatch>) {
         let epoch = self.set.readable_epoch();
         let answers = self.set.call_lookup(self.set.up(), caller, place).await;
         for brick in self.set.all().difference(answers.replied()).iter() {
@@ -247,18 +247,13 @@ impl Lookups<'_> {
     }
 
     /// The bricks that have all entries of `directory`.
-    async fn entry_readable(self, caller: &Caller<'_>, directory: Gfid) -> Result<BrickSet, Errno> {
+    async fn entry_readable(self, caller: &Caller<'_>, directory: Gfid) -> Result<BrickSet> {
         Ok(self.lookup_once(caller, Loc::Inode(directory)).await.0?.readable.data)
     }
 
     /// Resolves a name on which the bricks disagree, under an entry lock. A client may be changing the name,
     /// or may have died doing so without setting a dirty mark.
-    async fn reconcile_name(
-        self,
-        caller: &Caller<'_>,
-        parent: Gfid,
-        name: &[u8],
-    ) -> Result<LookupResult, Errno> {
+    async fn reconcile_name(self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) -> Result<LookupResult> {
         // If the heal fails otherwise, the directory's changelog decides below.
         let heal = || Box::pin(self.set.names().heal_name_and_former_names(parent, name));
         let is_split = self.set.up() == self.set.all()
@@ -348,11 +343,7 @@ impl Lookups<'_> {
 
     /// Combines the replies about one inode. Fails with ENOTCONN unless a quorum has the inode: fewer bricks
     /// may not know that they are stale.
-    fn combine_lookups(
-        self,
-        replies: &LookupReplies<'_>,
-        epoch: ReadableEpoch,
-    ) -> Result<LookupResult, Errno> {
+    fn combine_lookups(self, replies: &LookupReplies<'_>, epoch: ReadableEpoch) -> Result<LookupResult> {
         let present = bricks_of(replies);
         ensure(self.set.has_quorum(present), Errno::NOTCONN)?;
         let Iatt { gfid, mode, .. } = replies[0].1.body.pre;

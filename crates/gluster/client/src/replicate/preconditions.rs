@@ -5,8 +5,8 @@ use gluster_format::fop::Request;
 
 use super::transaction::bricks_with;
 use super::{HeldLocks, Loc, Replicate, Transaction};
-use crate::Errno;
 use crate::errno::ensure;
+use crate::{Errno, Result};
 
 impl Replicate {
     /// Heals the locked names where that may be needed, and fails if `request` could succeed on only some bricks.
@@ -15,7 +15,7 @@ impl Replicate {
         held: &HeldLocks<'_>,
         transaction: &Transaction<'_>,
         request: &Request<'_>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         // A brick that has just reconnected may hold a different inode under the name, and the only good copy
         // of that inode.
         let has_rejoined =
@@ -47,19 +47,14 @@ impl Replicate {
     /// Fails with EEXIST if so many bricks have the name that a link cannot reach a quorum. On the other
     /// bricks the failed link would outlive the file's removal, and self-heal could take it for half of a
     /// rename. Undoing it afterwards is unsafe while a brick is down.
-    async fn check_name_is_free(&self, held: &HeldLocks<'_>, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+    async fn check_name_is_free(&self, held: &HeldLocks<'_>, parent: Gfid, name: &[u8]) -> Result<()> {
         let taken = self.call_lookup(held.members, &held.owner, Loc::Name(parent, name)).await.succeeded();
         ensure(self.has_quorum(held.members.difference(taken)), Errno::EXIST)
     }
 
     /// Fails with ENOTCONN if a name exists, but no quorum has one inode under it. A rename would fail, and give a
     /// stale brick's inode a name that no changelog condemns.
-    async fn check_name_is_agreed(
-        &self,
-        held: &HeldLocks<'_>,
-        parent: Gfid,
-        name: &[u8],
-    ) -> Result<(), Errno> {
+    async fn check_name_is_agreed(&self, held: &HeldLocks<'_>, parent: Gfid, name: &[u8]) -> Result<()> {
         let inodes = self.call_lookup(held.members, &held.owner, Loc::Name(parent, name)).await.inodes();
         let is_agreed = |(_, gfid): &(usize, Gfid)| self.has_quorum(bricks_with(&inodes, *gfid));
         ensure(inodes.is_empty() || inodes.iter().any(is_agreed), Errno::NOTCONN)

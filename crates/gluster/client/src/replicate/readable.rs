@@ -10,7 +10,7 @@ use gluster_format::rpc::Caller;
 use super::{Loc, Replicate};
 use crate::brick_set::BrickSet;
 use crate::inode::{Inode, Readable, ReadableEpoch};
-use crate::{Errno, LogicalTime};
+use crate::{Errno, LogicalTime, Result};
 
 /// Counts how often this client has blamed a connected brick of one replica set.
 #[derive(Default)]
@@ -41,7 +41,7 @@ impl Replicate {
 
     /// The bricks from which `inode` may be read. Uses the cached result if it is current, and otherwise does
     /// a lookup.
-    pub async fn readable(&self, inode: &Inode) -> Result<Readable, Errno> {
+    pub async fn readable(&self, inode: &Inode) -> Result<Readable> {
         if self.bricks.len() == 1 {
             let one = BrickSet::one(0);
             return Ok(Readable { data: one, metadata: one, ..Readable::default() });

@@ -4,10 +4,8 @@ use gluster_format::fop::Request;
 use gluster_format::rpc::Caller;
 
 use super::{Reader, TransactionType};
-use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::Inode;
-use crate::transport::RawReply;
+use crate::{Errno, Inode, RawReply, Result};
 
 impl Reader<'_> {
     /// Sends a request to one brick with a good copy, and fails over to another if it disconnects. Also returns
@@ -18,7 +16,7 @@ impl Reader<'_> {
         caller: &Caller<'_>,
         counter: TransactionType,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<(usize, RawReply), Errno> {
+    ) -> Result<(usize, RawReply)> {
         loop {
             let epoch = self.set.transport.epoch();
             match self.try_to_read(inode, caller, counter, &request).await {
@@ -35,7 +33,7 @@ impl Reader<'_> {
         caller: &Caller<'_>,
         counter: TransactionType,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<(usize, RawReply), Errno> {
+    ) -> Result<(usize, RawReply)> {
         let readable = self.set.readable(inode).await?;
         let mut members = self.read_candidates(inode, readable, counter);
         if members.is_empty() {

@@ -3,15 +3,14 @@
 use gluster_format::Gfid;
 use gluster_format::fop::Attributes;
 
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 /// Each brick's reply or error for one request, tagged with its replica index.
 #[derive(Debug, Default)]
 pub(crate) struct Replies {
-    pub(super) all: Vec<(usize, Result<RawReply, Errno>)>,
+    pub(super) all: Vec<(usize, Result<RawReply>)>,
     /// The bricks on which the transaction created an inode.
     pub created: BrickSet,
     /// The change has succeeded only on stale bricks, and all good copies have refused it. Self-heal will undo it.
@@ -22,7 +21,7 @@ pub(crate) struct Replies {
 
 impl Replies {
     /// The reply of a subvolume that answers as one member.
-    pub fn of_one(reply: Result<RawReply, Errno>) -> Self {
+    pub fn of_one(reply: Result<RawReply>) -> Self {
         Self { all: vec![(0, reply)], ..Self::default() }
     }
 
@@ -72,7 +71,7 @@ impl Replies {
     }
 
     /// Fails with the bricks' error unless exactly `members` have succeeded.
-    pub fn require(&self, members: BrickSet) -> Result<(), Errno> {
+    pub fn require(&self, members: BrickSet) -> Result<()> {
         if self.succeeded() == members { Ok(()) } else { Err(self.error()) }
     }
 
@@ -95,7 +94,7 @@ impl Replies {
     }
 
     /// Returns a successful reply, preferably from a `readable` brick, or the combined error.
-    pub fn into_best(self, readable: BrickSet) -> Result<RawReply, Errno> {
+    pub fn into_best(self, readable: BrickSet) -> Result<RawReply> {
         let error = self.error();
         let succeeded = self.all.into_iter().filter_map(|(replica, reply)| Some((replica, reply.ok()?)));
         let best = succeeded.min_by_key(|(replica, _)| !readable.contains(*replica));

@@ -15,13 +15,12 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
 use super::{Arbitration, Replicate, TransactionType};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::healer_client::{HealerClient, PENDING_INDEX};
 use crate::lock_request::LockStep;
 use crate::open_flags::O_RDWR;
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 /// The lock domain in which clients hold a lock while they cache the verdict (`AFR_TA_DOM_NOTIFY`).
 const NOTIFY_DOMAIN: &str = "afr.ta.dom-notify";
@@ -57,12 +56,12 @@ struct ArbiterFile<'a> {
 }
 
 impl ArbiterFile<'_> {
-    async fn call(&self, request: Request<'_>) -> Result<RawReply, Errno> {
+    async fn call(&self, request: Request<'_>) -> Result<RawReply> {
         RawReply::receive(self.set.transport.call(self.number, &self.owner, &request, &[])).await
     }
 
     /// Adds to the counts, and returns the sums.
-    async fn add(&self, counts: Counts) -> Result<Counts, Errno> {
+    async fn add(&self, counts: Counts) -> Result<Counts> {
         let keys = || self.set.bricks.iter().map(|brick| brick.pending_key.as_bytes());
         let encoded = counts.map(|counts| Value::Binary(counts.map(i32::to_be_bytes).concat().into()));
         let values: Dict<'_> = keys().zip(encoded).collect();
@@ -78,11 +77,7 @@ impl ArbiterFile<'_> {
         Ok(sums)
     }
 
-    async fn with_lock<T>(
-        &self,
-        domain: &str,
-        work: impl Future<Output = Result<T, Errno>>,
-    ) -> Result<T, Errno> {
+    async fn with_lock<T>(&self, domain: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
         let request = |step: LockStep| step.on_range(domain.as_bytes(), self.gfid, None, 0, 0);
         let connection = self.set.transport.connection(self.number);
         self.call(request(LockStep::Wait(LockKind::Write))).await?;
@@ -94,26 +89,26 @@ impl ArbiterFile<'_> {
 
     /// Runs `work` under a cached verdict. The thin arbiter may have dropped the connection unnoticed, so a call
     /// before and one after prove that the lock was held.
-    async fn under<T>(&self, verdict: &Verdict, work: impl Future<Output = T>) -> Result<T, Errno> {
+    async fn under<T>(&self, verdict: &Verdict, work: impl Future<Output = T>) -> Result<T> {
         self.confirm(verdict).await?;
         let outcome = work.await;
         self.confirm(verdict).await.map(|()| outcome)
     }
 
-    async fn confirm(&self, verdict: &Verdict) -> Result<(), Errno> {
+    async fn confirm(&self, verdict: &Verdict) -> Result<()> {
         self.add(NO_COUNTS).await?;
         ensure(verdict.is_locked(), Errno::NOTCONN)
     }
 
     /// Runs `work` while no client can change the counts or has a cached verdict.
-    async fn exclusively<T>(&self, work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
+    async fn exclusively<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         self.with_lock(NOTIFY_DOMAIN, self.with_lock(MODIFY_DOMAIN, work)).await
     }
 }
 
 impl<'s> Arbitration<'s> {
     /// Finds the set's file, and creates it if it is missing.
-    async fn file(self, arbiter: &ThinArbiter) -> Result<ArbiterFile<'s>, Errno> {
+    async fn file(self, arbiter: &ThinArbiter) -> Result<ArbiterFile<'s>> {
         let (client, name) =
             (HealerClient::new(&self.set.transport, arbiter.number), arbiter.file.as_bytes());
         let mut found = client.lookup(ROOT, name).await;
@@ -157,7 +152,7 @@ impl<'s> Arbitration<'s> {
     }
 
     /// Fails if `replied` is one brick, and the thin arbiter blames it (EIO) or cannot be asked (ENOTCONN).
-    pub(super) async fn check(self, replied: BrickSet) -> Result<(), Errno> {
+    pub(super) async fn check(self, replied: BrickSet) -> Result<()> {
         let Some(arbiter) = self.set.thin_arbiter.as_ref().filter(|_| replied.len() == 1) else {
             return Ok(());
         };
@@ -178,7 +173,7 @@ impl<'s> Arbitration<'s> {
         missed: BrickSet,
         kinds: &[TransactionType],
         record: impl Future<Output = T>,
-    ) -> Result<T, Errno> {
+    ) -> Result<T> {
         let Some(arbiter) = self.set.thin_arbiter.as_ref().filter(|_| missed.len() == 1) else {
             return Ok(record.await);
         };
@@ -215,7 +210,7 @@ impl<'s> Arbitration<'s> {
 
     /// Clears the counts if the brick `source` has nothing left to heal, and they still equal those from `before`
     /// its crawl.
-    pub(super) async fn clear(self, source: usize, before: Counts) -> Result<(), Errno> {
+    pub(super) async fn clear(self, source: usize, before: Counts) -> Result<()> {
         let Some(arbiter) = &self.set.thin_arbiter else { return Ok(()) };
         let brick = self.set.brick(source);
         let mut index = brick.open_directory(brick.index_gfid(PENDING_INDEX).await?).await?;

@@ -12,11 +12,11 @@ use uuid::Uuid;
 use super::changelog::ChangelogVerdict;
 use super::heal::tombstones::{self, ENTRY_IN_KEY};
 use super::{HeldLocks, Loc, Lock, Replicate, Replies, TransactionType, Transactor};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
 use crate::inode::{FILE, SYMBOLIC_LINK};
+use crate::{Errno, Result};
 
 /// The domain in which a directory is locked before a brick is first blamed for it. Otherwise clients that
 /// lock different names and reach different bricks could leave all bricks blamed. Upstream has no such lock.
@@ -70,7 +70,7 @@ impl Transactor<'_> {
         caller: &Caller<'_>,
         transaction: Transaction<'_>,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies, Errno> {
+    ) -> Result<Replies> {
         if self.set.bricks.len() == 1 {
             return self.transact_single(self.set.snapshot_connections(), caller, request).await;
         }
@@ -99,7 +99,7 @@ impl Transactor<'_> {
         transaction: Transaction<'_>,
         is_allowed: impl Fn() -> bool,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies, Errno> {
+    ) -> Result<Replies> {
         let locks = if self.set.bricks.len() == 1 { Vec::new() } else { transaction.locks.clone() };
         let held = self.set.locker().lock(locks).await?;
         let done = match is_allowed() {
@@ -115,7 +115,7 @@ impl Transactor<'_> {
         connected: ConnectionSnapshot,
         caller: &Caller<'_>,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies, Errno> {
+    ) -> Result<Replies> {
         let replies = self.set.call_on(&connected, self.set.all(), caller, &[], request).await;
         if replies.succeeded().is_empty() {
             Err(replies.error())
@@ -131,7 +131,7 @@ impl Transactor<'_> {
         caller: &Caller<'_>,
         transaction: &Transaction<'_>,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies, Errno> {
+    ) -> Result<Replies> {
         if self.set.bricks.len() == 1 {
             return self.transact_single(held.connected.clone(), caller, request).await;
         }
@@ -204,7 +204,7 @@ impl LockedTransaction<'_> {
     /// Unlinks a renamed file's old name on the bricks that still have it. This happens on a stale brick that
     /// had the file under both names, where rename(2) does nothing. Together with the bricks that missed the
     /// rename, such a brick would form a majority for the old name.
-    async fn drop_old_name(self, done: BrickSet, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+    async fn drop_old_name(self, done: BrickSet, parent: Gfid, name: &[u8]) -> Result<()> {
         let lookups = self.set.call_lookup(done, &self.held.owner, Loc::Name(parent, name)).await;
         if lookups.succeeded() == done {
             return Ok(());
@@ -221,7 +221,7 @@ impl LockedTransaction<'_> {
     ///
     /// Fails with ENOTCONN if a brick was lost with the name. Self-heal may spread it, so the caller must not
     /// create the name on another subvolume.
-    async fn undo(self, request: &Request<'_>, replies: &Replies) -> Result<bool, Errno> {
+    async fn undo(self, request: &Request<'_>, replies: &Replies) -> Result<bool> {
         if matches!(request, Request::Create(_)) {
             self.close_created(replies);
         }
@@ -260,7 +260,7 @@ impl LockedTransaction<'_> {
 
     /// Sets the dirty mark. Fails with EIO if every locked brick is blamed, because a change on them would
     /// conflict with the good copy elsewhere.
-    async fn pre_op(self) -> Result<ChangelogVerdict, Errno> {
+    async fn pre_op(self) -> Result<ChangelogVerdict> {
         self.set.arbitration().check(self.held.members).await?;
         let verdict = self.update_changelogs(self.held.members, 1, BrickSet::NONE).await;
         if !self.set.has_quorum(verdict.replied) || verdict.sources.is_empty() {
@@ -279,7 +279,7 @@ impl LockedTransaction<'_> {
         marked: Option<ChangelogVerdict>,
         replies: &mut Replies,
         request: &Request<'_>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         if let Some(errno) = replies.common_error() {
             if let Some(verdict) = marked {
                 Box::pin(self.update_changelogs(verdict.replied, -1, BrickSet::NONE)).await;
@@ -319,7 +319,7 @@ impl LockedTransaction<'_> {
         mut verdict: ChangelogVerdict,
         request: &Request<'_>,
         replies: &Replies,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let done = replies.succeeded().intersection(verdict.replied);
         let missed = self.set.all().difference(replies.succeeded());
         let mut guard = None;
@@ -348,37 +348,36 @@ impl LockedTransaction<'_> {
 
     /// Makes the bricks `done` blame those that have not succeeded. Returns the bricks that have recorded that.
     async fn record_missed(self, mut done: BrickSet, request: &Request<'_>, replies: &Replies) -> BrickSet {
-        let missed = self.set.all().difference(replies.succeeded());
-        let keys: Vec<&str> =
-            missed.iter().map(|brick| self.set.bricks[brick].pending_key.as_str()).collect();
-        for (gfid, name) in &self.transaction.targets {
+        let (set, transaction) = (self.set, self.transaction);
+        let missed = set.all().difference(replies.succeeded());
+        let keys: Vec<&str> = missed.iter().map(|brick| set.bricks[brick].pending_key.as_str()).collect();
+        for (gfid, name) in &transaction.targets {
             let (gfid, name) = (Uuid::from_bytes(*gfid), String::from_utf8_lossy(name));
             let (missed, why) = (keys.join(", "), replies.error());
             tracing::warn!(%gfid, %name, missed, ?why, "an operation did not reach all bricks; the inode is marked for self-heal");
         }
         // A symbolic link is healed completely with its name. Blaming it would make the healer look for
         // file data.
-        if let Some((gfid, kind)) = self.transaction.creates.filter(|(_, kind)| *kind != SYMBOLIC_LINK) {
+        if let Some((gfid, kind)) = transaction.creates.filter(|(_, kind)| *kind != SYMBOLIC_LINK) {
             // A brick that did not reply, or that has the name, may have the inode, and other clients may
             // have written to it there.
             let lacking =
                 missed.difference(replies.unreachable()).difference(replies.failed_with(Errno::EXIST));
             let on = done.intersection(self.held.connected.still_connected());
-            self.set.blame_for_new_inode(&self.held.owner, on, lacking, gfid, kind).await;
+            set.blame_for_new_inode(&self.held.owner, on, lacking, gfid, kind).await;
         }
-        let (directory, name) = self.transaction.targets[0];
+        let (directory, name) = transaction.targets[0];
         let is_unused = match request {
             Request::Unlink(_) | Request::RmDir(_) | Request::Rename(_) => true,
             // A data count on a directory demands a heal of all its names.
             Request::Stat(_) if name.is_empty() => {
-                let values = self.set.changelog_delta(&[TransactionType::Data], 0, 1, missed);
+                let values = set.changelog_delta(&[TransactionType::Data], 0, 1, missed);
                 let blame = XattrOp { gfid: directory, values, ..XattrOp::default() };
                 done = self.call(done, |_| Request::XattrOp(blame.clone())).await.succeeded();
                 false
             }
             Request::Stat(_) => {
-                self.set.call_lookup(done, &self.held.owner, Loc::Name(directory, name)).await.absent()
-                    == done
+                set.call_lookup(done, &self.held.owner, Loc::Name(directory, name)).await.absent() == done
             }
             _ => false,
         };

@@ -9,9 +9,9 @@ use gluster_format::rpc::Caller;
 
 use super::eager_lock::EagerLock;
 use super::{Replicate, Replies};
-use crate::Errno;
 use crate::inode::{Fds, Inode};
 use crate::keys::{LOCK_COUNT, LOCKS_IN_DOMAIN};
+use crate::{Errno, Result};
 
 /// Whether another client is waiting for the file's lock.
 fn is_contended(replies: &Replies) -> bool {
@@ -27,9 +27,9 @@ impl Replicate {
         (inode, fds): (&Arc<Inode>, &Fds),
         caller: &Caller<'_>,
         payload: &[u8],
-        precondition: impl Fn() -> Result<(), Errno>,
+        precondition: impl Fn() -> Result<()>,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies, Errno> {
+    ) -> Result<Replies> {
         loop {
             precondition()?;
             let epoch = self.transport.epoch();
@@ -47,9 +47,9 @@ impl Replicate {
         (inode, fds): (&Arc<Inode>, &Fds),
         caller: &Caller<'_>,
         payload: &[u8],
-        precondition: impl Fn() -> Result<(), Errno>,
+        precondition: impl Fn() -> Result<()>,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies, Errno> {
+    ) -> Result<Replies> {
         if self.bricks.len() == 1 {
             let mut replies = self.call(self.all(), caller, payload, &request).await;
             self.fail_short_writes(&mut replies, None, caller, payload, request).await;

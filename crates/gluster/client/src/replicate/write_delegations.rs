@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::Delegations;
 use crate::session::delegation_request;
-use crate::{CompoundPurpose, Errno};
+use crate::{CompoundPurpose, Result};
 
 /// The inodes that have buffered changes.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl Delegations<'_> {
         self.leases.all_sessions(|session, _| session.is_uncontended(gfid))
     }
 
-    pub async fn request_delegation(self, gfid: Gfid) -> Result<(), Errno> {
+    pub async fn request_delegation(self, gfid: Gfid) -> Result<()> {
         if self.has_write_delegation(&gfid) {
             return Ok(());
         }

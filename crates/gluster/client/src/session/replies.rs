@@ -7,8 +7,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::xdr::Xdr;
 
 use super::cache::Cache;
-use crate::Errno;
-use crate::reply::RawReply;
+use crate::{Errno, RawReply};
 
 /// Prefixes of application xattrs, which a brick stores but never synthesizes.
 const APPLICATION_XATTRS: [&[u8]; 3] = [b"user.", b"system.posix_acl_", b"security."];

@@ -18,12 +18,12 @@ use super::Sharding;
 use super::file::SizeLock;
 use super::format::{Damage, FILE_SIZE_MAX, Geometry, marker_name, shard_name};
 use super::state::FileState;
-use crate::Errno;
 use crate::errno::optional;
 use crate::inode::{FILE, Inode, RequestedXattrs};
 use crate::keys::internal_xdata;
 use crate::shard_names::{BLOCK_SIZE_MIN, MARKER_DIRECTORY, SHARD_DIRECTORY};
 use crate::volume::{Expected, Presence};
+use crate::{Errno, Result};
 
 /// The first pause before markers that had to be kept are examined again. It doubles each time.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -97,8 +97,8 @@ impl Sharding {
         file: &Inode,
         geometry: Geometry,
         parent: Gfid,
-        removal: impl Future<Output = Result<(), Errno>>,
-    ) -> Result<(), Errno> {
+        removal: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
         let removed = self.with_marker(file, geometry, removal).await;
         if removed.is_ok() {
             self.remember(file.gfid, geometry, Some(parent));
@@ -108,7 +108,7 @@ impl Sharding {
     }
 
     /// Creates or updates the marker of a file whose name or size may not lead to all the shards of `geometry`.
-    pub(super) async fn mark(self: &Arc<Self>, file: &Inode, geometry: Geometry) -> Result<(), Errno> {
+    pub(super) async fn mark(self: &Arc<Self>, file: &Inode, geometry: Geometry) -> Result<()> {
         self.with_marker(file, geometry, async { Ok(()) }).await
     }
 
@@ -127,8 +127,8 @@ impl Sharding {
         &self,
         file: &Inode,
         geometry: Geometry,
-        work: impl Future<Output = Result<(), Errno>>,
-    ) -> Result<(), Errno> {
+        work: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
         FileState::of(file).note_marker();
         let directory = match self.directory(MARKER_DIRECTORY, true).await {
             Err(Errno::NOSPC) => {
@@ -154,7 +154,7 @@ impl Sharding {
         self.check_directories(done)
     }
 
-    async fn write_marker(&self, directory: &Inode, name: &str, geometry: Geometry) -> Result<(), Errno> {
+    async fn write_marker(&self, directory: &Inode, name: &str, geometry: Geometry) -> Result<()> {
         let (root, name) = (&Caller::default(), name.as_bytes());
         let geometry = Geometry::new(geometry.block_size, geometry.size);
         let Some((marker, _)) = optional(self.volume.resolver().lookup(root, directory, name).await)? else {
@@ -172,7 +172,7 @@ impl Sharding {
     }
 
     /// Acts on all markers and remembered removals. Returns whether none is left.
-    async fn delete_all(self: &Arc<Self>) -> Result<bool, Errno> {
+    async fn delete_all(self: &Arc<Self>) -> Result<bool> {
         let mut files: BTreeSet<Gfid> = self.deleter.lock().removals.keys().copied().collect();
         let directory = self.directory(MARKER_DIRECTORY, false).await?;
         let mut is_done = true;
@@ -200,11 +200,7 @@ impl Sharding {
     }
 
     /// Acts on the marker of a file that has a name. The size lock precedes the marker's, as in a removal.
-    async fn delete_beyond_size(
-        self: &Arc<Self>,
-        file: Gfid,
-        directory: Option<&Inode>,
-    ) -> Result<Outcome, Errno> {
+    async fn delete_beyond_size(self: &Arc<Self>, file: Gfid, directory: Option<&Inode>) -> Result<Outcome> {
         let inode = self.volume.resolver().find_file(file).await?;
         let Some(sharded) = self.intact_file(&inode).await? else {
             return self.delete_locked(file, directory, Some(Survivor::Damaged)).await;
@@ -224,7 +220,7 @@ impl Sharding {
         file: Gfid,
         directory: Option<&Inode>,
         survivor: Option<Survivor<'_>>,
-    ) -> Result<Outcome, Errno> {
+    ) -> Result<Outcome> {
         let (name, delete) = (marker_name(file), Box::pin(self.delete(file, directory, survivor)));
         let Some(directory) = directory else { return delete.await };
         let marker = (directory.gfid, name.as_bytes());
@@ -232,7 +228,7 @@ impl Sharding {
     }
 
     /// What the bricks have of a file, once the handles that interrupted unlinks have left are gone.
-    async fn presence_after_cleanup(&self, file: Gfid) -> Result<Presence, Errno> {
+    async fn presence_after_cleanup(&self, file: Gfid) -> Result<Presence> {
         let (orphans, name) = (self.volume.orphans(), shard_name(file, 0));
         let presence = orphans.presence(file).await?;
         if !matches!(presence, Presence::Absent | Presence::Unseen)
@@ -250,7 +246,7 @@ impl Sharding {
         file: Gfid,
         directory: Option<&Inode>,
         survivor: Option<Survivor<'_>>,
-    ) -> Result<Outcome, Errno> {
+    ) -> Result<Outcome> {
         let (root, name) = (&Caller::default(), marker_name(file));
         let removal = self.deleter.lock().removals.get(&file).copied();
         let mut geometry = removal.map(|removal| removal.geometry);

@@ -15,7 +15,7 @@ use super::state::{Delayed, FileState, Storage};
 use crate::inode::{FILE, Handle, Inode, RequestedXattrs};
 use crate::shard_names::BLOCK_SIZE_MIN;
 use crate::volume::{DataTarget, FileLock, Inspection};
-use crate::{Errno, SetAttributes, Volume};
+use crate::{Errno, Result, SetAttributes, Volume};
 
 /// A file that is known to be sharded, as the target of one operation.
 #[derive(Clone, Copy)]
@@ -70,7 +70,7 @@ impl Sharding {
         self.learn(inode, &found.xattrs, || format!("<gfid:{}>", Uuid::from_bytes(inode.gfid)))
     }
 
-    pub(super) async fn storage(&self, inode: &Inode) -> Result<Storage, Errno> {
+    pub(super) async fn storage(&self, inode: &Inode) -> Result<Storage> {
         if inode.kind != FILE {
             return Ok(Storage::Whole);
         }
@@ -91,10 +91,7 @@ impl Sharding {
     }
 
     /// Returns the file if it is sharded. Fails with EIO if its xattrs are damaged.
-    pub async fn file<'a>(
-        self: &'a Arc<Self>,
-        target: DataTarget<'a>,
-    ) -> Result<Option<ShardedFile<'a>>, Errno> {
+    pub async fn file<'a>(self: &'a Arc<Self>, target: DataTarget<'a>) -> Result<Option<ShardedFile<'a>>> {
         match self.storage(target.0).await? {
             Storage::Sharded(hint) => Ok(Some(self.file_with(target, hint))),
             Storage::Damaged => Err(Errno::IO),
@@ -106,14 +103,14 @@ impl Sharding {
     pub async fn intact_file<'a>(
         self: &'a Arc<Self>,
         inode: &'a Arc<Inode>,
-    ) -> Result<Option<ShardedFile<'a>>, Errno> {
+    ) -> Result<Option<ShardedFile<'a>>> {
         let Storage::Sharded(hint) = self.storage(inode).await? else { return Ok(None) };
         Ok(Some(self.file_with((inode, None), hint)))
     }
 }
 
 impl<'a> ShardedFile<'a> {
-    fn base_of(&self, inspection: Inspection) -> Result<Base, Errno> {
+    fn base_of(&self, inspection: Inspection) -> Result<Base> {
         match self.sharding.learn_nameless(self.inode, &inspection) {
             Storage::Sharded(geometry) => Ok(Base { inspection, geometry }),
             _ => Err(Errno::IO),
@@ -121,7 +118,7 @@ impl<'a> ShardedFile<'a> {
     }
 
     /// Reads the base file's attributes and xattrs. Under a lease this needs no call.
-    pub(super) async fn base(&self) -> Result<Base, Errno> {
+    pub(super) async fn base(&self) -> Result<Base> {
         self.base_of(self.volume.layering().inspect(self.inode).await?)
     }
 
@@ -129,19 +126,19 @@ impl<'a> ShardedFile<'a> {
         self.state.attributes(base.inspection.attributes.clone(), &base.geometry)
     }
 
-    pub async fn attributes(&self) -> Result<Iatt, Errno> {
+    pub async fn attributes(&self) -> Result<Iatt> {
         Ok(self.attributes_of(&self.base().await?))
     }
 
     /// Runs an operation on the base file, and puts the whole file's size into the attributes that it returns.
-    pub async fn with_size(&self, work: impl Future<Output = Result<Iatt, Errno>>) -> Result<Iatt, Errno> {
+    pub async fn with_size(&self, work: impl Future<Output = Result<Iatt>>) -> Result<Iatt> {
         let (done, base) = join(work, self.base()).await;
         // The operation has taken effect, so it must not fail.
         let geometry = base.map_or(self.hint, |base| base.geometry);
         Ok(self.state.attributes(done?, &geometry))
     }
 
-    pub async fn set_attributes(&self, caller: &Caller<'_>, changes: &SetAttributes) -> Result<Iatt, Errno> {
+    pub async fn set_attributes(&self, caller: &Caller<'_>, changes: &SetAttributes) -> Result<Iatt> {
         // An earlier write's time must not replace the one that is set now.
         let _turn = self.state.updating.lock().await;
         if changes.mtime.is_some() {
@@ -150,7 +147,7 @@ impl<'a> ShardedFile<'a> {
         self.with_size(self.volume.metadata().set_attributes(caller, self.inode, changes)).await
     }
 
-    pub(super) async fn lock(&self) -> Result<SizeLock<'a>, Errno> {
+    pub(super) async fn lock(&self) -> Result<SizeLock<'a>> {
         let turn = self.state.updating.lock().await;
         let (lock, inspection) =
             self.volume.layering().lock(&self.sharding.options.domain, self.inode).await?;
@@ -167,11 +164,7 @@ impl<'a> ShardedFile<'a> {
     }
 
     /// Releases the size lock. Returns the file's attributes if the work under the lock was `done`.
-    pub(super) async fn unlock(
-        &self,
-        mut locked: SizeLock<'_>,
-        done: Result<(), Errno>,
-    ) -> Result<Iatt, Errno> {
+    pub(super) async fn unlock(&self, mut locked: SizeLock<'_>, done: Result<()>) -> Result<Iatt> {
         // After a failure the timer tries again.
         let _ = self.store_due_block_count(&mut locked).await;
         let attributes = self.attributes_of(&locked.base);
@@ -183,16 +176,16 @@ impl<'a> ShardedFile<'a> {
     }
 
     /// Stores the size that `size` computes from the current one, and the delayed change of the block count.
-    pub(super) async fn store_size(&self, base: &mut Base, size: impl Fn(u64) -> u64) -> Result<(), Errno> {
+    pub(super) async fn store_size(&self, base: &mut Base, size: impl Fn(u64) -> u64) -> Result<()> {
         self.store(base, |old| Geometry { size: size(old.size), ..old }).await
     }
 
     /// Announces that data beyond the size is about to be cut off.
-    pub(super) async fn count_cut(&self, locked: &mut SizeLock<'_>) -> Result<(), Errno> {
+    pub(super) async fn count_cut(&self, locked: &mut SizeLock<'_>) -> Result<()> {
         self.store(&mut locked.base, |old| Geometry { cuts: old.cuts.wrapping_add(1), ..old }).await
     }
 
-    async fn store(&self, base: &mut Base, change: impl Fn(Geometry) -> Geometry) -> Result<(), Errno> {
+    async fn store(&self, base: &mut Base, change: impl Fn(Geometry) -> Geometry) -> Result<()> {
         let gained = self.state.delayed().blocks;
         let update = |xattrs: &RequestedXattrs| {
             let new = change(self.sharding.decode(xattrs).ok().flatten().ok_or(Errno::IO)?);
@@ -219,13 +212,13 @@ impl<'a> ShardedFile<'a> {
     }
 
     /// Creates a marker that leads to the shards up to index `last`.
-    pub(super) async fn mark_up_to(&self, last: u64) -> Result<(), Errno> {
+    pub(super) async fn mark_up_to(&self, last: u64) -> Result<()> {
         let end = (last + 1).saturating_mul(self.hint.block_size).min(super::format::FILE_SIZE_MAX);
         Box::pin(self.sharding.mark(self.inode, Geometry::new(self.hint.block_size, end))).await
     }
 
     /// Raises the size to at least `size`.
-    pub(super) async fn grow(&self, locked: &mut SizeLock<'_>, size: u64) -> Result<(), Errno> {
+    pub(super) async fn grow(&self, locked: &mut SizeLock<'_>, size: u64) -> Result<()> {
         let old = locked.base.geometry;
         if old.agreed_size >= size {
             return Ok(());

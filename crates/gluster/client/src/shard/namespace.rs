@@ -15,7 +15,7 @@ use crate::inode::{FILE, Handle, Inode};
 use crate::open_flags::{CREATION_FLAGS, O_APPEND, O_TRUNC};
 use crate::shard_names::{MARKER_DIRECTORY, SHARD_DIRECTORY};
 use crate::volume::{DataChange, Expected, Retries, create_or_open};
-use crate::{DirEntry, Errno};
+use crate::{DirEntry, Errno, Result};
 
 /// How often an unlink restarts because another client has changed its name.
 const ATTEMPTS_MAX: usize = 16;
@@ -27,7 +27,7 @@ impl Sharding {
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    ) -> Result<(Arc<Inode>, Iatt)> {
         if parent.gfid == ROOT && name == SHARD_DIRECTORY.name {
             return Err(Errno::PERM);
         }
@@ -62,7 +62,7 @@ impl Sharding {
         (parent, name): (&Inode, &[u8]),
         flags: u32,
         mode: (u32, u32),
-    ) -> Result<(Arc<Handle>, Iatt), Errno> {
+    ) -> Result<(Arc<Handle>, Iatt)> {
         let geometry = Geometry::new(self.options.block_size, 0);
         let xdata = &geometry.xdata();
         let create = || async move {
@@ -96,7 +96,7 @@ impl Sharding {
         (parent, name): (&Inode, &[u8]),
         dev: u64,
         mode: (u32, u32),
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    ) -> Result<(Arc<Inode>, Iatt)> {
         // Upstream gives special files the xattrs too.
         let geometry = Geometry::new(self.options.block_size, 0);
         let (inode, attributes) =
@@ -112,7 +112,7 @@ impl Sharding {
         caller: &Caller<'_>,
         inode: Arc<Inode>,
         flags: u32,
-    ) -> Result<Arc<Handle>, Errno> {
+    ) -> Result<Arc<Handle>> {
         let Some(file) = self.file((&inode, None)).await? else {
             return self.volume.descriptors().open(caller, inode, flags).await;
         };
@@ -134,7 +134,7 @@ impl Sharding {
         inode: Arc<Inode>,
         flags: u32,
         locks: &[LockRange<'static>],
-    ) -> Result<Arc<Handle>, Errno> {
+    ) -> Result<Arc<Handle>> {
         let withheld = self.file((&inode, None)).await?.map_or(0, |_| flags & O_APPEND);
         let handle = self.volume.takeover().reclaim(inode, flags & !withheld, locks).await?;
         handle.withhold_flags(withheld);
@@ -143,7 +143,7 @@ impl Sharding {
 
     /// Upstream's client can replace a file that has grown since its rename looked it up. The writer then has to
     /// create the marker.
-    async fn mark_if_replaced(self: &Arc<Self>, handle: &Handle) -> Result<(), Errno> {
+    async fn mark_if_replaced(self: &Arc<Self>, handle: &Handle) -> Result<()> {
         let state = FileState::of(&handle.inode);
         let Storage::Sharded(hint) = state.storage() else { return Ok(()) };
         if hint.shards().is_empty() || state.has_marker() || !state.has_resized() {
@@ -167,12 +167,7 @@ impl Sharding {
         }
     }
 
-    pub async fn unlink(
-        self: &Arc<Self>,
-        caller: &Caller<'_>,
-        parent: &Inode,
-        name: &[u8],
-    ) -> Result<(), Errno> {
+    pub async fn unlink(self: &Arc<Self>, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<()> {
         for _ in 0..ATTEMPTS_MAX {
             let (inode, _) = self.lookup(caller, parent, name).await?;
             let unlink =
@@ -190,7 +185,7 @@ impl Sharding {
         caller: &Caller<'_>,
         old: (&Inode, &[u8]),
         new: (&Inode, &[u8]),
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let (mut retries, mut seen) = (Retries::default(), None);
         while retries.allows_another(seen) {
             let target = optional(self.lookup(caller, new.0, new.1).await)?.map(|found| found.0);
@@ -214,8 +209,8 @@ impl Sharding {
         self: &Arc<Self>,
         inode: &Arc<Inode>,
         parent: &Inode,
-        removal: impl Future<Output = Result<(), Errno>>,
-    ) -> Result<(), Errno> {
+        removal: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
         let Some(file) = optional(self.intact_file(inode).await)?.ok_or(Errno::AGAIN)? else {
             return removal.await;
         };

@@ -3,7 +3,7 @@
 
 use super::ShardedFile;
 use super::file::SizeLock;
-use crate::Errno;
+use crate::Result;
 
 /// How many 512-byte blocks a file may gain before its count is stored at once.
 const DELAYED_BLOCKS_MAX: i64 = 256;
@@ -30,7 +30,7 @@ impl ShardedFile<'_> {
         self.state.delayed().blocks > DELAYED_BLOCKS_MAX && self.has_quota().await
     }
 
-    pub(super) async fn store_due_block_count(&self, locked: &mut SizeLock<'_>) -> Result<(), Errno> {
+    pub(super) async fn store_due_block_count(&self, locked: &mut SizeLock<'_>) -> Result<()> {
         if self.is_block_count_due().await {
             Box::pin(self.store_size(&mut locked.base, |size| size)).await?;
         }

@@ -10,7 +10,7 @@ use super::shards::{BlockOperation, all};
 use crate::errno::ensure;
 use crate::shard_names::SHARD_DIRECTORY;
 use crate::volume::DataTarget;
-use crate::{Errno, ReadBytes, Volume};
+use crate::{Errno, ReadBytes, Result, Volume};
 
 /// How often a read is repeated because the file's size has changed.
 const ATTEMPTS_MAX: usize = 3;
@@ -22,12 +22,7 @@ struct Read(Piece);
 impl BlockOperation for Read {
     type Output = ReadBytes;
 
-    async fn run(
-        &self,
-        volume: &Volume,
-        caller: &Caller<'_>,
-        target: DataTarget<'_>,
-    ) -> Result<ReadBytes, Errno> {
+    async fn run(&self, volume: &Volume, caller: &Caller<'_>, target: DataTarget<'_>) -> Result<ReadBytes> {
         volume.reader().read(caller, target, self.0.offset, self.0.length as u32).await
     }
 }
@@ -40,7 +35,7 @@ struct Seek {
 impl BlockOperation for Seek {
     type Output = u64;
 
-    async fn run(&self, volume: &Volume, caller: &Caller<'_>, target: DataTarget<'_>) -> Result<u64, Errno> {
+    async fn run(&self, volume: &Volume, caller: &Caller<'_>, target: DataTarget<'_>) -> Result<u64> {
         volume.reader().seek(caller, target, self.offset, self.finds_hole).await
     }
 }
@@ -58,7 +53,7 @@ impl ShardedFile<'_> {
     ///
     /// Zeros are returned for a hole only below a size that the file had both before and after the blocks were
     /// read. The hole could otherwise be an append in progress, a truncation, or the deletion of the file.
-    pub async fn read(&self, caller: &Caller<'_>, offset: u64, size: u32) -> Result<ReadBytes, Errno> {
+    pub async fn read(&self, caller: &Caller<'_>, offset: u64, size: u32) -> Result<ReadBytes> {
         let end = offset.saturating_add(size.into());
         let (mut before, mut attempts): (u64, usize) = (self.hint.size, 1);
         loop {
@@ -85,12 +80,12 @@ impl ShardedFile<'_> {
         }
     }
 
-    async fn read_piece(&self, caller: &Caller<'_>, piece: Piece) -> Result<Part, Errno> {
+    async fn read_piece(&self, caller: &Caller<'_>, piece: Piece) -> Result<Part> {
         Ok((piece, self.on_block(caller, piece.index, &Read(piece)).await?))
     }
 
     /// Joins the parts into `length` bytes.
-    async fn assemble(&self, mut parts: Vec<Part>, length: u64) -> Result<ReadBytes, Errno> {
+    async fn assemble(&self, mut parts: Vec<Part>, length: u64) -> Result<ReadBytes> {
         let shards = parts.iter().filter(|(piece, _)| piece.index > 0).filter_map(|(_, read)| read.as_ref());
         let mut others: Vec<Gfid> = shards.map(|(gfid, _)| *gfid).collect();
         if parts.iter().any(|(_, read)| read.is_none()) {
@@ -113,7 +108,7 @@ impl ShardedFile<'_> {
         Ok(ReadBytes::new(bytes).finish(length as usize, others))
     }
 
-    pub async fn seek(&self, caller: &Caller<'_>, offset: u64, finds_hole: bool) -> Result<u64, Errno> {
+    pub async fn seek(&self, caller: &Caller<'_>, offset: u64, finds_hole: bool) -> Result<u64> {
         let (size, block_size) = (self.base().await?.geometry.size, self.hint.block_size);
         ensure(offset < size, Errno::NXIO)?;
         for (count, piece) in pieces(offset..size, block_size).enumerate() {

@@ -19,7 +19,7 @@ use crate::errno::optional;
 use crate::inode::{FILE, Inode};
 use crate::shard_names::{InternalDirectory, SHARD_DIRECTORY};
 use crate::volume::{ChangeOptions, DataChange, Expected, FileLock};
-use crate::{Errno, LogicalTime, Volume};
+use crate::{Errno, LogicalTime, Result, Volume};
 
 /// How often an operation restarts because another client has created or removed a shard.
 const ATTEMPTS_MAX: usize = 8;
@@ -86,7 +86,7 @@ pub(super) struct Removed {
 }
 
 /// The first error among the results of operations that ran in parallel, or all their values.
-pub(super) fn all<T>(results: Vec<Result<T, Errno>>) -> Result<Vec<T>, Errno> {
+pub(super) fn all<T>(results: Vec<Result<T>>) -> Result<Vec<T>> {
     results.into_iter().collect()
 }
 
@@ -96,7 +96,7 @@ impl Sharding {
         &self,
         wanted: InternalDirectory,
         creates: bool,
-    ) -> Result<Option<Arc<Inode>>, Errno> {
+    ) -> Result<Option<Arc<Inode>>> {
         let root = &Caller::default();
         let known = self.cache.lock().directory(ROOT);
         let mut directory = match known {
@@ -118,7 +118,7 @@ impl Sharding {
 
     /// Creates `/.shard` unless it is known to exist. Without it, GlusterFS's client reads even the first block of a
     /// file as zeros.
-    pub async fn ensure_directory(&self) -> Result<(), Errno> {
+    pub async fn ensure_directory(&self) -> Result<()> {
         self.directory(SHARD_DIRECTORY, true).await.map(drop)
     }
 
@@ -129,7 +129,7 @@ impl Sharding {
 
     /// Forgets the internal directories after an error that says that a brick lacks them. Their next lookup
     /// creates them on new subvolumes, or finds that a power failure has undone their creation.
-    pub(super) fn check_directories<T>(&self, outcome: Result<T, Errno>) -> Result<T, Errno> {
+    pub(super) fn check_directories<T>(&self, outcome: Result<T>) -> Result<T> {
         if matches!(outcome, Err(Errno::NOENT | Errno::STALE)) {
             self.cache.lock().directories.clear();
         }
@@ -141,7 +141,7 @@ impl Sharding {
         parent: &Inode,
         wanted: InternalDirectory,
         creates: bool,
-    ) -> Result<Option<Arc<Inode>>, Errno> {
+    ) -> Result<Option<Arc<Inode>>> {
         let root = &Caller::default();
         let make = async {
             match self.volume.creator().mkdir(root, parent, wanted.name, (0o755, 0), wanted.gfid).await {
@@ -169,11 +169,7 @@ impl Sharding {
     }
 
     /// Looks up a shard by name. Returns `None` only if every subvolume has said that it lacks it.
-    pub(super) async fn lookup_shard(
-        &self,
-        file: Gfid,
-        index: u64,
-    ) -> Result<Option<(Arc<Inode>, Iatt)>, Errno> {
+    pub(super) async fn lookup_shard(&self, file: Gfid, index: u64) -> Result<Option<(Arc<Inode>, Iatt)>> {
         let (root, name) = (&Caller::default(), shard_name(file, index));
         for attempt in 0..ATTEMPTS_MAX {
             let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else { return Ok(None) };
@@ -189,7 +185,7 @@ impl Sharding {
     }
 
     /// The indices in `range` for which the file may have a block.
-    pub(super) async fn candidates(&self, file: Gfid, range: Range<u64>) -> Result<Vec<u64>, Errno> {
+    pub(super) async fn candidates(&self, file: Gfid, range: Range<u64>) -> Result<Vec<u64>> {
         if range.end.saturating_sub(range.start) <= PROBED_MAX {
             return Ok(range.collect());
         }
@@ -206,7 +202,7 @@ impl Sharding {
 
     /// Makes self-heal remove the shards that only a disconnected brick has. The others may have lost them in a power
     /// failure, together with the size that leads to them.
-    pub(super) async fn outdate_unseen_shards(&self) -> Result<(), Errno> {
+    pub(super) async fn outdate_unseen_shards(&self) -> Result<()> {
         if self.volume.subvolumes().iter().all(|subvolume| subvolume.has_all_bricks()) {
             return Ok(());
         }
@@ -217,7 +213,7 @@ impl Sharding {
     }
 
     /// Removes the shards with indices in `range` of a file that is gone.
-    pub(super) async fn remove_shards(&self, file: Gfid, range: Range<u64>) -> Result<Removed, Errno> {
+    pub(super) async fn remove_shards(&self, file: Gfid, range: Range<u64>) -> Result<Removed> {
         self.remove_range(file, range, None).await
     }
 
@@ -228,7 +224,7 @@ impl Sharding {
         file: Gfid,
         range: Range<u64>,
         size_lock: &FileLock<'_>,
-    ) -> Result<Removed, Errno> {
+    ) -> Result<Removed> {
         self.remove_range(file, range, Some(size_lock)).await
     }
 
@@ -238,7 +234,7 @@ impl Sharding {
         file: Gfid,
         range: Range<u64>,
         size_lock: Option<&FileLock<'_>>,
-    ) -> Result<Removed, Errno> {
+    ) -> Result<Removed> {
         let mut total = Removed::default();
         for _ in 0..ATTEMPTS_MAX {
             let epoch = self.volume.transport().epoch();
@@ -273,7 +269,7 @@ impl Sharding {
     /// Prepares the unlink of a healed shard, which may reach only some bricks. A replicated shard is emptied, because
     /// a concurrent write may yet leave a copy stale. The flush keeps a power failure from restoring a changelog that
     /// self-heal has cleared. Returns the number of blocks that have been freed.
-    async fn retire(&self, shard: &Arc<Inode>, size_lock: &FileLock<'_>) -> Result<u64, Errno> {
+    async fn retire(&self, shard: &Arc<Inode>, size_lock: &FileLock<'_>) -> Result<u64> {
         let (root, writer, target) = (&Caller::default(), self.volume.writer(), (shard, None));
         let mut freed: u64 = 0;
         if self.volume.subvolumes()[shard.subvolume()].member_count() > 1 {
@@ -290,7 +286,7 @@ impl Sharding {
         file: Gfid,
         index: u64,
         size_lock: Option<&FileLock<'_>>,
-    ) -> Result<Removed, Errno> {
+    ) -> Result<Removed> {
         self.cache.lock().shards.pop(&(file, index));
         let Some((shard, attributes)) = self.lookup_shard(file, index).await? else {
             return Ok(Removed::default());
@@ -344,7 +340,7 @@ pub(super) trait BlockOperation {
         volume: &Volume,
         caller: &Caller<'_>,
         target: crate::volume::DataTarget<'_>,
-    ) -> impl Future<Output = Result<Self::Output, Errno>>;
+    ) -> impl Future<Output = Result<Self::Output>>;
 }
 
 impl ShardedFile<'_> {
@@ -355,7 +351,7 @@ impl ShardedFile<'_> {
         caller: &Caller<'_>,
         index: u64,
         operation: &O,
-    ) -> Result<Option<(Gfid, O::Output)>, Errno> {
+    ) -> Result<Option<(Gfid, O::Output)>> {
         if index == 0 {
             let done = operation.run(self.volume, caller, (self.inode, self.handle)).await?;
             return Ok(Some((self.inode.gfid, done)));
@@ -395,7 +391,7 @@ impl ShardedFile<'_> {
         &self,
         index: u64,
         creation_lock: Option<&FileLock<'_>>,
-    ) -> Result<Option<Arc<Inode>>, Errno> {
+    ) -> Result<Option<Arc<Inode>>> {
         for _ in 0..ATTEMPTS_MAX {
             let resolved = (LogicalTime::now(), self.volume.transport().epoch());
             let found = match self.lookup_shard(index).await {
@@ -419,7 +415,7 @@ impl ShardedFile<'_> {
 
     /// Whether a shard may be created although a subvolume is down. One that starts at the end of the file can hide no
     /// data there.
-    async fn is_new_shard(&self, index: u64) -> Result<bool, Errno> {
+    async fn is_new_shard(&self, index: u64) -> Result<bool> {
         if self.base().await?.geometry.size > index * self.hint.block_size {
             return Ok(false);
         }
@@ -429,7 +425,7 @@ impl ShardedFile<'_> {
     }
 
     /// Looks up a shard by name. Fails with EIO if it cannot be a block of this file.
-    async fn lookup_shard(&self, index: u64) -> Result<Option<(Arc<Inode>, Iatt)>, Errno> {
+    async fn lookup_shard(&self, index: u64) -> Result<Option<(Arc<Inode>, Iatt)>> {
         let found = self.sharding.lookup_shard(self.inode.gfid, index).await?;
         let damage = match &found {
             Some((inode, _)) if inode.kind != FILE => "it is not a regular file",
@@ -444,7 +440,7 @@ impl ShardedFile<'_> {
     }
 
     /// Returns `None` if the caller has to look the shard up again.
-    async fn create_shard(&self, index: u64, lock: &FileLock<'_>) -> Result<Option<Arc<Inode>>, Errno> {
+    async fn create_shard(&self, index: u64, lock: &FileLock<'_>) -> Result<Option<Arc<Inode>>> {
         // This also keeps a file that no longer exists from getting new shards.
         let base = self.base().await?.inspection.attributes;
         if base.nlink == 0 {

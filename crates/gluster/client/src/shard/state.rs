@@ -6,8 +6,7 @@ use gluster_format::iatt::{Iatt, replaces_mtime};
 use parking_lot::Mutex;
 
 use super::format::Geometry;
-use crate::LogicalTime;
-use crate::inode::Inode;
+use crate::{Inode, LogicalTime};
 
 const TRACKED_MAX: usize = 65_536;
 

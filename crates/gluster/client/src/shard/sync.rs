@@ -12,10 +12,9 @@ use super::shards::{PARALLEL_MAX, all};
 use super::state::{Delayed, FileState, Storage, Unsynced};
 use super::write::BlockChange;
 use super::{ShardedFile, Sharding};
-use crate::inode::Inode;
 use crate::shard_names::SHARD_DIRECTORY;
 use crate::volume::DataChange;
-use crate::{Errno, SetAttributes};
+use crate::{Errno, Inode, Result, SetAttributes};
 
 /// How long the base file's block count and mtime may lag behind writes to shards.
 const UPDATE_DELAY: Duration = Duration::from_secs(1);
@@ -94,7 +93,7 @@ impl ShardedFile<'_> {
 
     /// Flushes the base file, and the shards that this client has changed since its last fsync. The first fsync
     /// of a file that this process has not created flushes all shards.
-    pub async fn fsync(&self, caller: &Caller<'_>, data_only: bool) -> Result<(), Errno> {
+    pub async fn fsync(&self, caller: &Caller<'_>, data_only: bool) -> Result<()> {
         if !data_only {
             self.store_delayed().await;
         }
@@ -106,7 +105,7 @@ impl ShardedFile<'_> {
 
     /// A replica that misses the flush is blamed for data only, but a power cut could also take its size. It is
     /// therefore blamed for metadata first.
-    async fn sync_base(&self, caller: &Caller<'_>) -> Result<(), Errno> {
+    async fn sync_base(&self, caller: &Caller<'_>) -> Result<()> {
         // The size is an xattr, which fdatasync(2) would leave out.
         let sync = BlockChange::if_present(DataChange::Sync { data_only: false });
         loop {
@@ -125,7 +124,7 @@ impl ShardedFile<'_> {
         }
     }
 
-    async fn sync_shards(&self, unsynced: Unsynced, data_only: bool) -> Result<(), Errno> {
+    async fn sync_shards(&self, unsynced: Unsynced, data_only: bool) -> Result<()> {
         let indices: Vec<u64> = if unsynced.is_tracked {
             unsynced.shards.into_iter().collect()
         } else {

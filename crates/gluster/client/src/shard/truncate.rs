@@ -13,7 +13,7 @@ use super::shards::{BlockOperation, PARALLEL_MAX, Removed, all};
 use super::state::Delayed;
 use super::write::{BlockChange, range_at};
 use crate::volume::DataTarget;
-use crate::{Errno, SetAttributes, Volume};
+use crate::{Result, SetAttributes, Volume};
 
 /// Finds the length of a block's longest copy.
 struct Measure;
@@ -21,13 +21,13 @@ struct Measure;
 impl BlockOperation for Measure {
     type Output = u64;
 
-    async fn run(&self, volume: &Volume, _: &Caller<'_>, target: DataTarget<'_>) -> Result<u64, Errno> {
+    async fn run(&self, volume: &Volume, _: &Caller<'_>, target: DataTarget<'_>) -> Result<u64> {
         Ok(volume.layering().inspect(target.0).await?.longest)
     }
 }
 
 impl ShardedFile<'_> {
-    pub async fn truncate(&self, caller: &Caller<'_>, size: u64) -> Result<Iatt, Errno> {
+    pub async fn truncate(&self, caller: &Caller<'_>, size: u64) -> Result<Iatt> {
         range_at(size, 0)?;
         loop {
             let mut locked = self.lock().await?;
@@ -52,7 +52,7 @@ impl ShardedFile<'_> {
         }
     }
 
-    async fn resize(&self, caller: &Caller<'_>, locked: &mut SizeLock<'_>, size: u64) -> Result<(), Errno> {
+    async fn resize(&self, caller: &Caller<'_>, locked: &mut SizeLock<'_>, size: u64) -> Result<()> {
         let at = self.inode.subvolume();
         self.state.delay(Delayed { blocks: 0, mtime: Some(self.now()) });
         Box::pin(self.sharding.outdate_unseen_shards()).await?;
@@ -83,12 +83,7 @@ impl ShardedFile<'_> {
     }
 
     /// Removes the data between `size` and the end of the file.
-    async fn discard_beyond(
-        &self,
-        caller: &Caller<'_>,
-        locked: &SizeLock<'_>,
-        size: u64,
-    ) -> Result<(), Errno> {
+    async fn discard_beyond(&self, caller: &Caller<'_>, locked: &SizeLock<'_>, size: u64) -> Result<()> {
         let old = locked.base.geometry;
         let beyond = size.div_ceil(old.block_size).max(1)..old.shards().end;
         if !beyond.is_empty() {
@@ -108,7 +103,7 @@ impl ShardedFile<'_> {
         caller: &Caller<'_>,
         locked: &SizeLock<'_>,
         range: Range<u64>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         self.state.note_removals();
         let epoch = self.volume.transport().epoch();
         let Removed { blocks, kept, .. } =
@@ -130,11 +125,7 @@ impl ShardedFile<'_> {
 
     /// Cuts off what a failed write has left beyond the size, before the file grows over it. Such data can only be
     /// in the block in which the file ends.
-    pub(super) async fn cut_leftovers(
-        &self,
-        caller: &Caller<'_>,
-        locked: &mut SizeLock<'_>,
-    ) -> Result<(), Errno> {
+    pub(super) async fn cut_leftovers(&self, caller: &Caller<'_>, locked: &mut SizeLock<'_>) -> Result<()> {
         loop {
             let Geometry { size, block_size, .. } = locked.base.geometry;
             let (index, length) = (size / block_size, size % block_size);

@@ -14,7 +14,7 @@ use super::shards::{BlockOperation, PARALLEL_MAX, all};
 use crate::open_flags::{O_APPEND, O_DSYNC};
 use crate::shard_names::SHARD_DIRECTORY;
 use crate::volume::{ChangeOptions, DataChange, DataTarget, FileLock};
-use crate::{Allocation, Errno, Volume};
+use crate::{Allocation, Errno, Result, Volume};
 
 /// How far past the expected offset to search for an interrupted append, since other clients may have appended
 /// first.
@@ -50,12 +50,7 @@ impl BlockOperation for BlockChange<'_> {
         self.lock.filter(|_| self.creates)
     }
 
-    async fn run(
-        &self,
-        volume: &Volume,
-        caller: &Caller<'_>,
-        target: DataTarget<'_>,
-    ) -> Result<PrePost, Errno> {
+    async fn run(&self, volume: &Volume, caller: &Caller<'_>, target: DataTarget<'_>) -> Result<PrePost> {
         let options = ChangeOptions { is_exact: true, lock: self.lock };
         if !matches!(self.change, DataChange::Allocate { .. }) {
             return volume.writer().change_data(caller, target, self.change, options).await;
@@ -102,7 +97,7 @@ impl<'a> Contents<'a> {
     }
 }
 
-pub(super) fn range_at(offset: u64, length: u64) -> Result<Range<u64>, Errno> {
+pub(super) fn range_at(offset: u64, length: u64) -> Result<Range<u64>> {
     Ok(offset..offset.checked_add(length).filter(|end| *end <= FILE_SIZE_MAX).ok_or(Errno::FBIG)?)
 }
 
@@ -117,7 +112,7 @@ impl ShardedFile<'_> {
         caller: &Caller<'_>,
         index: u64,
         change: BlockChange<'_>,
-    ) -> Result<Changed, Errno> {
+    ) -> Result<Changed> {
         let Some((_, PrePost { pre, post })) = self.on_block(caller, index, &change).await? else {
             return Ok(Changed::Nothing);
         };
@@ -132,7 +127,7 @@ impl ShardedFile<'_> {
         caller: &Caller<'_>,
         range: &Range<u64>,
         change: impl Fn(Piece) -> BlockChange<'c>,
-    ) -> Result<Changed, Errno> {
+    ) -> Result<Changed> {
         let change = |piece: Piece| self.change_block(caller, piece.index, change(piece));
         let (mut pieces, mut least) =
             (pieces(range.clone(), self.hint.block_size).peekable(), Changed::InPlace);
@@ -150,7 +145,7 @@ impl ShardedFile<'_> {
         locked: &mut SizeLock<'_>,
         range: &Range<u64>,
         contents: Contents<'_>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let block_size = self.hint.block_size;
         if matches!(contents, Contents::Space(_)) && !self.has_quota().await {
             self.grow(locked, (range.end - 1) / block_size * block_size).await?;
@@ -176,7 +171,7 @@ impl ShardedFile<'_> {
         locked: &mut SizeLock<'_>,
         range: &Range<u64>,
         contents: Contents<'_>,
-    ) -> Result<bool, Errno> {
+    ) -> Result<bool> {
         if locked.base.geometry.size == 0 {
             // Upstream creates the directory at the first write. A write that needs it reports any error.
             let _ = Box::pin(self.sharding.directory(SHARD_DIRECTORY, true)).await;
@@ -200,7 +195,7 @@ impl ShardedFile<'_> {
         mut locked: SizeLock<'l>,
         range: &Range<u64>,
         contents: Contents<'_>,
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<Iatt> {
         loop {
             let is_intact = self.extend(caller, &mut locked, range, contents).await;
             if range.end > self.hint.block_size
@@ -218,12 +213,7 @@ impl ShardedFile<'_> {
     }
 
     /// Fills a range that is not empty. Within the existing shards this takes no lock on the base file.
-    async fn put(
-        &self,
-        caller: &Caller<'_>,
-        range: Range<u64>,
-        contents: Contents<'_>,
-    ) -> Result<Iatt, Errno> {
+    async fn put(&self, caller: &Caller<'_>, range: Range<u64>, contents: Contents<'_>) -> Result<Iatt> {
         let mut is_filled = false;
         let needs_order = matches!(contents, Contents::Space(_)) && self.has_quota().await;
         if range.end <= self.hint.agreed_size && !needs_order {
@@ -254,7 +244,7 @@ impl ShardedFile<'_> {
         Box::pin(finish).await
     }
 
-    async fn append(&self, caller: &Caller<'_>, bytes: &[u8]) -> Result<Iatt, Errno> {
+    async fn append(&self, caller: &Caller<'_>, bytes: &[u8]) -> Result<Iatt> {
         let locked = self.lock().await?;
         match range_at(locked.base.geometry.size, bytes.len() as u64) {
             Ok(range) => self.extend_and_unlock(caller, locked, &range, Contents::Bytes(bytes)).await,
@@ -262,7 +252,7 @@ impl ShardedFile<'_> {
         }
     }
 
-    pub async fn write(&self, caller: &Caller<'_>, offset: u64, bytes: &[u8]) -> Result<Iatt, Errno> {
+    pub async fn write(&self, caller: &Caller<'_>, offset: u64, bytes: &[u8]) -> Result<Iatt> {
         let flags = self.handle.map_or(0, crate::Handle::open_flags);
         let written = if bytes.is_empty() {
             Box::pin(self.attributes()).await?
@@ -280,7 +270,7 @@ impl ShardedFile<'_> {
 
     /// Completes an append that a dead process had begun. Returns false if none of it is part of the file.
     /// `offset` is the size that the writer saw.
-    pub async fn finish_append(&self, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
+    pub async fn finish_append(&self, offset: u64, bytes: &[u8]) -> Result<bool> {
         let root = &Caller::default();
         // The handle itself may be write-only.
         let reader = ShardedFile { handle: None, hint: self.base().await?.geometry, ..*self };
@@ -299,7 +289,7 @@ impl ShardedFile<'_> {
 
     /// Allocates a range that goes beyond the end of the file, and keeps the size. Fails with EOPNOTSUPP if it also
     /// goes beyond the last block, because nothing would lead to further shards.
-    async fn reserve(&self, caller: &Caller<'_>, range: Range<u64>, what: Allocation) -> Result<(), Errno> {
+    async fn reserve(&self, caller: &Caller<'_>, range: Range<u64>, what: Allocation) -> Result<()> {
         let mut locked = self.lock().await?;
         let block_size = self.hint.block_size;
         let done = if (range.end - 1) / block_size > locked.base.geometry.size / block_size {
@@ -315,7 +305,7 @@ impl ShardedFile<'_> {
         caller: &Caller<'_>,
         what: Allocation,
         (offset, length): (u64, u64),
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let (mut range, size) = (range_at(offset, length)?, self.base().await?.geometry.size);
         match what {
             Allocation::Allocate { keeps_size: true } if range.end > size => {

@@ -17,7 +17,7 @@ use crate::healer_client::Endpoint;
 use crate::inode::{FILE, Fds, Readable, ReadableEpoch, RequestedXattrs, kind};
 use crate::lock_request::LockStep;
 use crate::replicate::{HeldLocks, Loc, Lock, LookupResult, Replies};
-use crate::{Errno, RawReply, Transport, graph};
+use crate::{Errno, RawReply, Result, Transport, graph};
 
 /// The only member of a dispersed subvolume: the set as a whole.
 pub(super) const WHOLE: BrickSet = BrickSet::one(0);
@@ -67,7 +67,7 @@ impl Dispersed {
         caller: &Caller<'_>,
         payload: &[u8],
         request: Request<'_>,
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         RawReply::receive(self.set.submit(caller, request.detach(), payload)).await
     }
 
@@ -77,7 +77,7 @@ impl Dispersed {
         connected: &ConnectionSnapshot,
         caller: &Caller<'_>,
         request: Request<'_>,
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         ensure(connected.is_still_connected(0), Errno::NOTCONN)?;
         self.call(caller, &[], request).await
     }
@@ -87,8 +87,8 @@ impl Dispersed {
         &self,
         caller: &Caller<'_>,
         payload: &[u8],
-        request: impl Fn() -> Result<Request<'r>, Errno>,
-    ) -> Result<RawReply, Errno> {
+        request: impl Fn() -> Result<Request<'r>>,
+    ) -> Result<RawReply> {
         loop {
             let epoch = self.transport.epoch();
             match self.call(caller, payload, request()?).await {
@@ -103,7 +103,7 @@ impl Dispersed {
         connected: ConnectionSnapshot,
         caller: &Caller<'_>,
         request: Request<'_>,
-    ) -> Result<Replies, Errno> {
+    ) -> Result<Replies> {
         let mut replies = Replies::of_one(Ok(self.call_on(&connected, caller, request).await?));
         replies.connected = Some(connected);
         Ok(replies)
@@ -125,12 +125,12 @@ impl Dispersed {
         found
     }
 
-    pub(super) async fn lookup(&self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult, Errno> {
+    pub(super) async fn lookup(&self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult> {
         let request = place.request(self.lookup_xdata()).detach();
         Ok(self.lookup_result(&RawReply::receive(self.set.submit(caller, request, &[])).await?.decode()?.0))
     }
 
-    pub(super) async fn lookup_open(&self, gfid: Gfid, fds: &Fds) -> Result<LookupResult, Errno> {
+    pub(super) async fn lookup_open(&self, gfid: Gfid, fds: &Fds) -> Result<LookupResult> {
         let request = Request::FStat(FStat { gfid, fd: fds[0], xdata: self.lookup_xdata() });
         let answer = RawReply::receive(self.set.submit(&Caller::default(), request, &[])).await?;
         Ok(self.lookup_result(&LookupResult::decode_fstat(&answer)?))
@@ -141,11 +141,7 @@ impl Dispersed {
     }
 
     /// Takes `locks` in order under a new lock owner, with `pid` instead of the process's usual one.
-    pub(super) async fn lock<'a>(
-        &self,
-        pid: Option<i32>,
-        locks: Vec<Lock<'a>>,
-    ) -> Result<HeldLocks<'a>, Errno> {
+    pub(super) async fn lock<'a>(&self, pid: Option<i32>, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>> {
         let lock_owner = self.transport.new_lock_owner().to_be_bytes().to_vec().into();
         let pid = pid.unwrap_or(self.lock_pid.load(Ordering::Relaxed));
         let owner = Caller { pid, lock_owner, ..Caller::default() };

@@ -13,7 +13,7 @@ use super::{Dispersed, Subvolume, WHOLE, with_set};
 
 use crate::healer_client::{Dentry, HealerClient};
 use crate::replicate::{Loc, Transaction};
-use crate::{CrawlStats, Errno, HealEntry, Inode};
+use crate::{CrawlStats, Errno, HealEntry, Inode, Result};
 
 /// The self-heal of one subvolume. A `brick` is an index within the set.
 #[derive(Clone, Copy)]
@@ -32,7 +32,7 @@ impl SubvolumeHealer<'_> {
     }
 
     /// Also returns the link files whose data is torn, which only DHT can discard.
-    pub async fn crawl(self, brick: usize, is_full: bool) -> Result<(CrawlStats, Vec<Gfid>), Errno> {
+    pub async fn crawl(self, brick: usize, is_full: bool) -> Result<(CrawlStats, Vec<Gfid>)> {
         let stats = with_set!(self.0, |set| set.crawler().crawl(brick, is_full).await)?;
         let torn = self.0.disperse_set().map(|set| set.crawler().take_torn_link_files());
         Ok((stats, torn.unwrap_or_default()))
@@ -50,11 +50,11 @@ impl SubvolumeHealer<'_> {
         with_set!(self.0, |set| set.crawler().heal_timeout())
     }
 
-    pub async fn heal_info(self, brick: usize, report: impl FnMut(HealEntry)) -> Result<(), Errno> {
+    pub async fn heal_info(self, brick: usize, report: impl FnMut(HealEntry)) -> Result<()> {
         with_set!(self.0, |set| set.crawler().heal_info(brick, report).await)
     }
 
-    pub async fn mark_empty(self, brick: usize) -> Result<(), Errno> {
+    pub async fn mark_empty(self, brick: usize) -> Result<()> {
         with_set!(self.0, |set| set.healer().mark_empty(brick).await)
     }
 
@@ -64,17 +64,17 @@ impl SubvolumeHealer<'_> {
     }
 
     /// Says which bricks are good afterwards. Fails with ENODATA for a replica set.
-    pub async fn heal_fragments(self, gfid: Gfid) -> Result<String, Errno> {
+    pub async fn heal_fragments(self, gfid: Gfid) -> Result<String> {
         self.0.disperse_set().ok_or(Errno::NODATA)?.healer().heal_on_request(gfid).await
     }
 
     /// Fails with ENOTCONN unless there are members to heal from each other.
-    pub async fn heal_members(self, gfid: Gfid) -> Result<(), Errno> {
+    pub async fn heal_members(self, gfid: Gfid) -> Result<()> {
         self.0.replicas().ok_or(Errno::NOTCONN)?.healer().heal_now(gfid).await
     }
 
     /// Whether every brick is connected and has a good copy of the file.
-    pub async fn is_healed(self, inode: &Inode) -> Result<bool, Errno> {
+    pub async fn is_healed(self, inode: &Inode) -> Result<bool> {
         if let Some(set) = self.0.disperse_set() {
             return set.is_healed(inode.gfid).await;
         }
@@ -113,7 +113,7 @@ impl SubvolumeHealer<'_> {
     }
 
     /// The attributes of an inode that cannot be read, if the cause is a split-brain.
-    pub async fn split_brain_attributes(self, gfid: Gfid) -> Result<Iatt, Errno> {
+    pub async fn split_brain_attributes(self, gfid: Gfid) -> Result<Iatt> {
         match self.0 {
             Subvolume::Replicated(set) => set.split_brain().attributes(gfid).await,
             Subvolume::Dispersed(it) => {
@@ -122,22 +122,18 @@ impl SubvolumeHealer<'_> {
         }
     }
 
-    pub async fn prepare_metadata_change(self, inode: &Inode) -> Result<(), Errno> {
+    pub async fn prepare_metadata_change(self, inode: &Inode) -> Result<()> {
         let Some(set) = self.0.replicas() else { return Ok(()) };
         set.healer().prepare_metadata_change(inode).await
     }
 
-    pub async fn prepare_removal(self, file: &Inode, is_replaced: bool) -> Result<(), Errno> {
+    pub async fn prepare_removal(self, file: &Inode, is_replaced: bool) -> Result<()> {
         let Some(set) = self.0.replicas() else { return Ok(()) };
         set.names().prepare_removal(file, is_replaced).await
     }
 
     /// Records that the disconnected bricks have missed a `change` of a directory, which itself changes nothing.
-    pub async fn blame_absent_bricks(
-        self,
-        caller: &Caller<'_>,
-        change: Transaction<'_>,
-    ) -> Result<(), Errno> {
+    pub async fn blame_absent_bricks(self, caller: &Caller<'_>, change: Transaction<'_>) -> Result<()> {
         let (directory, _) = change.targets[0];
         if let Some(set) = self.0.disperse_set() {
             return set.names().outdate_absent_bricks(directory).await;
@@ -148,7 +144,7 @@ impl SubvolumeHealer<'_> {
 
     /// Heals the names in a directory that only some replicas have, although no changelog says so. A disperse set
     /// outvotes such an entry instead.
-    pub async fn heal_unmarked_names(self, directory: Gfid) -> Result<(), Errno> {
+    pub async fn heal_unmarked_names(self, directory: Gfid) -> Result<()> {
         let Some(set) = self.0.replicas() else { return Ok(()) };
         set.names().heal_unmarked_names(directory).await
     }

@@ -16,7 +16,7 @@ use crate::healer_client::{Endpoint, HEALER_PID};
 use crate::inode::{Fds, Readable};
 use crate::lock_request::LockStep;
 use crate::replicate::{HeldLocks, Loc, Lock, LookupResult, Replies, Transaction, TransactionType};
-use crate::{Errno, Handle, Inode, RawReply};
+use crate::{Errno, Handle, Inode, RawReply, Result};
 
 impl Subvolume {
     /// Calls `members` directly, outside any transaction of DHT's.
@@ -39,7 +39,7 @@ impl Subvolume {
         &self,
         caller: &Caller<'_>,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies, Errno> {
+    ) -> Result<Replies> {
         let replies = self.call(self.up(), caller, &[], request).await;
         if self.has_quorum(replies.succeeded()) { Ok(replies) } else { Err(replies.error()) }
     }
@@ -52,14 +52,14 @@ impl Subvolume {
         }
     }
 
-    pub async fn lookup(&self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult, Errno> {
+    pub async fn lookup(&self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult> {
         match self {
             Self::Replicated(set) => set.lookups().lookup(caller, place).await,
             Self::Dispersed(it) => it.lookup(caller, place).await,
         }
     }
 
-    pub async fn lookup_open(&self, gfid: Gfid, fds: &Fds) -> Result<LookupResult, Errno> {
+    pub async fn lookup_open(&self, gfid: Gfid, fds: &Fds) -> Result<LookupResult> {
         match self {
             Self::Replicated(set) => set.lookups().lookup_open(gfid, fds).await,
             Self::Dispersed(it) => it.lookup_open(gfid, fds).await,
@@ -67,7 +67,7 @@ impl Subvolume {
     }
 
     /// The members with a good copy of the inode.
-    pub async fn readable(&self, inode: &Inode) -> Result<Readable, Errno> {
+    pub async fn readable(&self, inode: &Inode) -> Result<Readable> {
         match self {
             Self::Replicated(set) => set.readable(inode).await,
             Self::Dispersed(_) => Ok(Dispersed::readable(WHOLE)),
@@ -85,7 +85,7 @@ impl Subvolume {
         caller: &Caller<'_>,
         counter: TransactionType,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<(usize, RawReply), Errno> {
+    ) -> Result<(usize, RawReply)> {
         match self {
             Self::Replicated(set) => set.reader().read_from(inode, caller, counter, request).await,
             Self::Dispersed(it) => Ok((0, it.call_until_steady(caller, &[], || Ok(request(0))).await?)),
@@ -98,7 +98,7 @@ impl Subvolume {
         caller: &Caller<'_>,
         counter: TransactionType,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         Ok(self.read_from(inode, caller, counter, request).await?.1)
     }
 
@@ -108,9 +108,9 @@ impl Subvolume {
         file: (&Arc<Inode>, &Fds),
         caller: &Caller<'_>,
         payload: &[u8],
-        precondition: impl Fn() -> Result<(), Errno>,
+        precondition: impl Fn() -> Result<()>,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         match self {
             Self::Replicated(set) => {
                 set.write(file, caller, payload, precondition, request).await?.into_best(BrickSet::NONE)
@@ -130,7 +130,7 @@ impl Subvolume {
         caller: &Caller<'_>,
         transaction: Transaction<'_>,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies, Errno> {
+    ) -> Result<Replies> {
         match self {
             Self::Replicated(set) => set.transactor().transact(caller, transaction, request).await,
             Self::Dispersed(it) => it.transact(it.snapshot(), caller, request(0)).await,
@@ -144,7 +144,7 @@ impl Subvolume {
         transaction: Transaction<'_>,
         is_allowed: impl Fn() -> bool,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies, Errno> {
+    ) -> Result<Replies> {
         match self {
             Self::Replicated(set) => {
                 set.transactor().transact_if(caller, transaction, is_allowed, request).await
@@ -163,7 +163,7 @@ impl Subvolume {
         caller: &Caller<'_>,
         transaction: &Transaction<'_>,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies, Errno> {
+    ) -> Result<Replies> {
         match self {
             Self::Replicated(set) => {
                 set.transactor().transact_locked(held, caller, transaction, request).await
@@ -179,14 +179,14 @@ impl Subvolume {
         }
     }
 
-    pub async fn lock<'a>(&self, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>, Errno> {
+    pub async fn lock<'a>(&self, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>> {
         match self {
             Self::Replicated(set) => set.locker().lock(locks).await,
             Self::Dispersed(it) => it.lock(None, locks).await,
         }
     }
 
-    pub async fn lock_without_delaying_unlink<'a>(&self, lock: Lock<'a>) -> Result<HeldLocks<'a>, Errno> {
+    pub async fn lock_without_delaying_unlink<'a>(&self, lock: Lock<'a>) -> Result<HeldLocks<'a>> {
         match self {
             Self::Replicated(set) => set.locker().lock_without_delaying_unlink(lock).await,
             Self::Dispersed(it) => it.lock(Some(HEALER_PID), vec![lock]).await,
@@ -261,7 +261,7 @@ impl Subvolume {
     }
 
     /// Fails with EBADFD if a POSIX lock has been lost on bricks that are not members of their own.
-    pub fn check_hidden_locks(&self, gfid: Gfid, fds: &Fds) -> Result<(), Errno> {
+    pub fn check_hidden_locks(&self, gfid: Gfid, fds: &Fds) -> Result<()> {
         self.disperse_set().map_or(Ok(()), |set| set.check_locks(gfid, fds[0]))
     }
 

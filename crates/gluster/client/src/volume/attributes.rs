@@ -9,11 +9,11 @@ use gluster_format::rpc::Caller;
 use super::layouts::ownership;
 use super::migration::PHASE_ONE_BITS;
 use super::{CTIME, Metadata, as_directory, merge};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::inode::{Inode, is_link};
 use crate::replicate::{Replies, TransactionType};
+use crate::{Errno, Result};
 
 /// The bits of SETATTR's `valid` mask (`GF_SET_ATTR_*`).
 const SET_MODE: i32 = 0x1;
@@ -87,11 +87,7 @@ impl SetAttributes {
 impl Metadata<'_> {
     /// Runs `act` on every subvolume for a directory, or on the cached subvolume for a file. Returns the
     /// resulting attributes.
-    async fn on_all_copies(
-        self,
-        inode: &Inode,
-        act: impl AsyncFn(usize) -> Result<Iatt, Errno>,
-    ) -> Result<Iatt, Errno> {
+    async fn on_all_copies(self, inode: &Inode, act: impl AsyncFn(usize) -> Result<Iatt>) -> Result<Iatt> {
         if inode.is_directory() {
             let results = join_all((0..self.subvolumes.len()).map(|at| act(at))).await;
             let mut owners = results.iter().flatten().map(ownership);
@@ -106,7 +102,7 @@ impl Metadata<'_> {
     }
 
     /// Owner and mode come from the MDS.
-    fn merge_directory_attributes(inode: &Inode, results: Vec<Result<Iatt, Errno>>) -> Result<Iatt, Errno> {
+    fn merge_directory_attributes(inode: &Inode, results: Vec<Result<Iatt>>) -> Result<Iatt> {
         let owner = inode.layout().and_then(|layout| layout.heal_source());
         let error =
             results.iter().filter_map(|it| it.as_ref().err().copied()).fold(Errno::NOTCONN, Errno::higher);
@@ -120,7 +116,7 @@ impl Metadata<'_> {
     }
 
     /// Fails with ENOENT or ESTALE if the inode has been removed, and with EIO without a good copy.
-    pub async fn attributes(self, caller: &Caller<'_>, inode: &Inode) -> Result<Iatt, Errno> {
+    pub async fn attributes(self, caller: &Caller<'_>, inode: &Inode) -> Result<Iatt> {
         let open = &inode.unlinked_fds();
         let ask = async |at: usize| {
             let counter =
@@ -168,15 +164,15 @@ impl Metadata<'_> {
         caller: &Caller<'_>,
         inode: &Inode,
         changes: &SetAttributes,
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<Iatt> {
+        let volume = self.volume;
         let has_owner = changes.mode.or(changes.uid).or(changes.gid).is_some();
         let now = caller.time.map(|time| (time.s as i64, time.nsec));
         let is_touch = now.is_some() && [changes.atime, changes.mtime] == [now; 2];
         let (attributes, valid) = changes.request();
         let (attributes, valid) = (&attributes, &(valid | if is_touch { BOTH_NOW } else { 0 }));
         // Bricks derive the ctime of a change of times themselves.
-        let caller =
-            &self.volume.with_own_timestamp(caller, if has_owner || *valid == 0 { CTIME } else { 0 });
+        let caller = &volume.with_own_timestamp(caller, if has_owner || *valid == 0 { CTIME } else { 0 });
         let open = &inode.unlinked_fds();
         let set = async |at: usize, attributes: &Iatt| {
             let request = |member: usize| {
@@ -190,15 +186,15 @@ impl Metadata<'_> {
                 }
             };
             let (subvolume, change) =
-                (&self.subvolumes[at], self.volume.metadata_transaction(at, inode.gfid, open.as_ref()));
+                (&self.subvolumes[at], volume.metadata_transaction(at, inode.gfid, open.as_ref()));
             let current = inode.readable(at).map_or(BrickSet::NONE, |readable| readable.metadata);
-            let body = |replies: Replies| Ok(replies.into_best(current)?.body::<PrePost>()?);
-            if !has_owner || !self.volume.can_migrate(inode) {
+            let body = |replies: Replies| replies.into_best(current)?.body::<PrePost>();
+            if !has_owner || !volume.can_migrate(inode) {
                 return body(subvolume.transact(caller, change, request).await?);
             }
             // A chmod would make a migrated source look like the real file. Like a chown, it would also end the
             // mirroring of writes to a destination that some replicas have published.
-            let held = Box::pin(self.volume.migrations().lock_outside_switch(inode, at)).await?;
+            let held = Box::pin(volume.migrations().lock_outside_switch(inode, at)).await?;
             let done = subvolume.transact_locked(&held, caller, &change, request).await;
             subvolume.unlock(held);
             body(done?)
@@ -206,14 +202,13 @@ impl Metadata<'_> {
         let set_all = async |at: usize| {
             self.subvolumes[at].healer().prepare_metadata_change(inode).await?;
             let done = set(at, attributes).await?;
-            if !inode.is_directory() && self.volume.migrations().is_migrated_away(inode, at, &done.pre).await
-            {
+            if !inode.is_directory() && volume.migrations().is_migrated_away(inode, at, &done.pre).await {
                 // Restore the mode, or the migrated source would look like the real file.
-                self.volume.inode_on(at, inode.gfid).chmod(done.pre.mode).await?;
+                volume.inode_on(at, inode.gfid).chmod(done.pre.mode).await?;
                 return Ok(done.pre);
             }
             if changes.mode.is_some()
-                && self.volume.migrations().is_migrated_by_upstream(inode, at, &done.pre).await?
+                && volume.migrations().is_migrated_by_upstream(inode, at, &done.pre).await?
             {
                 // Keep the phase-1 bits, so that writers still see that the file is being migrated.
                 let marked = Iatt { mode: attributes.mode | PHASE_ONE_BITS, ..attributes.clone() };
@@ -221,7 +216,7 @@ impl Metadata<'_> {
             }
             Ok(done.post)
         };
-        if inode.is_directory() && self.volume.is_distributed() {
+        if inode.is_directory() && volume.is_distributed() {
             let layout = inode.layout().filter(|_| has_owner);
             // Change the MDS first, which `replicate_from_mds` relies on.
             let first = match layout.as_ref().and_then(|layout| layout.heal_source()) {
@@ -236,7 +231,7 @@ impl Metadata<'_> {
             // A failure on the MDS fails the call, because a heal would undo the change on the others. If the
             // MDS is unknown, any failed subvolume may be it. If it is being removed, it may have handed over
             // its attributes already.
-            let is_leaving: &[bool] = &self.volume.options.is_decommissioned;
+            let is_leaving: &[bool] = &volume.options.is_decommissioned;
             let owner = layout.and_then(|layout| layout.mds).filter(|owner| !is_leaving[*owner]);
             for at in (0..results.len()).filter(|at| owner.is_none_or(|owner| owner == *at)) {
                 if has_owner && inode.gfid != ROOT {
@@ -248,7 +243,7 @@ impl Metadata<'_> {
         self.on_all_copies(inode, set_all).await
     }
 
-    pub async fn store_times(self, inode: &Inode, found: &Iatt) -> Result<(), Errno> {
+    pub async fn store_times(self, inode: &Inode, found: &Iatt) -> Result<()> {
         let Iatt { atime, mtime, ctime, atime_nsec, mtime_nsec, ctime_nsec, .. } = *found;
         let times = Times { atime, mtime, ctime, atime_nsec, mtime_nsec, ctime_nsec };
         for at in (0..self.subvolumes.len()).filter(|at| inode.is_directory() || *at == inode.subvolume()) {

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::Errno;
+use crate::Result;
 use crate::replicate::LookupResult;
 
 /// The volume's DHT commit hash as last read from the root directory. New directory layouts carry it. Every
@@ -17,7 +17,7 @@ impl CommitHash {
     }
 
     /// Takes the first commit hash among the subvolumes' lookups of the root.
-    pub fn update_from_root(&self, root: &[Result<LookupResult, Errno>]) {
+    pub fn update_from_root(&self, root: &[Result<LookupResult>]) {
         self.0.store(root.iter().flatten().find_map(|found| found.commit).unwrap_or(0), Relaxed);
     }
 }

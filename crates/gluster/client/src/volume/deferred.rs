@@ -22,7 +22,7 @@ use crate::errno::ensure;
 use crate::inode::{FILE, Fds};
 use crate::layout::{HashRange, LAYOUT, Layout, MDS};
 use crate::replicate::HeldLocks;
-use crate::{Errno, Handle, Inode};
+use crate::{Errno, Handle, Inode, Result};
 
 /// The sum of a record's amendments.
 #[derive(Default)]
@@ -46,7 +46,7 @@ fn xdata<'a>(header: &Header<'_>) -> Dict<'a> {
 
 impl<'v> DeferredOps<'v> {
     /// Looks a directory up. Fails with EAGAIN if its layout is being changed.
-    pub async fn settled_directory(self, gfid: Gfid) -> Result<(Arc<Inode>, Iatt), Errno> {
+    pub async fn settled_directory(self, gfid: Gfid) -> Result<(Arc<Inode>, Iatt)> {
         let found = self.volume.directories().lookup_gfid(&Caller::default(), gfid).await?;
         let is_settled =
             |it: Arc<Layout>| it.is_complete() && !it.is_migrating() && !it.ranges.contains(&None);
@@ -91,12 +91,7 @@ impl<'v> DeferredOps<'v> {
     }
 
     /// Executes an operation, waiting for bricks that are briefly away. A new file is opened for `handle`.
-    pub async fn apply(
-        self,
-        header: &Header<'_>,
-        effect: &Effect,
-        handle: Option<&Handle>,
-    ) -> Result<(), Errno> {
+    pub async fn apply(self, header: &Header<'_>, effect: &Effect, handle: Option<&Handle>) -> Result<()> {
         let index = |target: &Target<'_>| {
             let name = str::from_utf8(&target.subvolume).ok();
             name.and_then(|name| self.volume.subvolume_named(name)).ok_or(Errno::STALE)
@@ -157,7 +152,7 @@ impl<'v> DeferredOps<'v> {
         header: &Header<'_>,
         effect: &Effect,
         handle: Option<&Handle>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let &Header { gfid, parent, uid, gid, mode, ref name, .. } = header;
         let ((s, nsec), (ctime, ctime_nsec)): ((i64, u32), (i64, u32)) =
             (header.time.clone().into(), effect.ctime);
@@ -203,13 +198,7 @@ impl<'v> DeferredOps<'v> {
         Ok(())
     }
 
-    async fn mkdir(
-        self,
-        at: usize,
-        header: &Header<'_>,
-        target: &Target<'_>,
-        is_mds: bool,
-    ) -> Result<(), Errno> {
+    async fn mkdir(self, at: usize, header: &Header<'_>, target: &Target<'_>, is_mds: bool) -> Result<()> {
         let &Header { parent, mode, ref name, .. } = header;
         let mut xdata = xdata(header);
         if is_mds {
@@ -225,7 +214,7 @@ impl<'v> DeferredOps<'v> {
         self.subvolumes[at].transact(&caller, change, request).await.map(drop)
     }
 
-    async fn unlink(self, at: usize, header: &Header<'_>) -> Result<(), Errno> {
+    async fn unlink(self, at: usize, header: &Header<'_>) -> Result<()> {
         let &Header { parent, ref name, .. } = header;
         let request =
             |_| Request::Unlink(Unlink { parent, name: name.clone(), flags: 0, xdata: xdata(header) });
@@ -234,7 +223,7 @@ impl<'v> DeferredOps<'v> {
         self.subvolumes[at].transact(&caller, change, request).await.map(drop)
     }
 
-    async fn rmdir(self, at: usize, header: &Header<'_>) -> Result<(), Errno> {
+    async fn rmdir(self, at: usize, header: &Header<'_>) -> Result<()> {
         let mut request =
             RmDir { parent: header.parent, name: header.name.clone(), flags: 0, xdata: xdata(header) };
         if self.volume.is_distributed() {
@@ -251,7 +240,7 @@ impl<'v> DeferredOps<'v> {
         self.volume.remover().send_rmdir(&caller, at, request, header.gfid).await
     }
 
-    async fn set_attributes(self, at: usize, header: &Header<'_>, effect: &Effect) -> Result<(), Errno> {
+    async fn set_attributes(self, at: usize, header: &Header<'_>, effect: &Effect) -> Result<()> {
         let (gfid, (attributes, valid)) = (header.gfid, effect.changes.request());
         let request = |_| {
             Request::SetAttr(SetAttr { gfid, attributes: attributes.clone(), valid, ..SetAttr::default() })

@@ -13,11 +13,10 @@ use gluster_format::rpc::Caller;
 use super::entry_ops::is_directory;
 use super::lookup::is_complete;
 use super::{Directories, as_directory, merge};
-use crate::Errno;
-use crate::inode::Inode;
 use crate::keys::internal_xdata;
 use crate::layout::{LAYOUT, Layout, UNCOMMITTED};
 use crate::replicate::{Loc, Lock, LookupResult};
+use crate::{Errno, Inode, Result};
 
 impl Directories<'_> {
     /// Looks up a directory on all subvolumes, and heals missing copies and layout holes. Fails with EAGAIN
@@ -27,18 +26,14 @@ impl Directories<'_> {
         caller: &Caller<'_>,
         place: Loc<'_>,
         gfid: Gfid,
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    ) -> Result<(Arc<Inode>, Iatt)> {
         let read_s = self.volume.transport.now().0;
         let found = self.volume.renamer().lookup_after_renames(caller, place).await?;
         self.complete(caller, place, gfid, (found, read_s)).await
     }
 
     /// Like [`Self::lookup`], by gfid.
-    pub(super) async fn lookup_gfid(
-        self,
-        caller: &Caller<'_>,
-        gfid: Gfid,
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    pub(super) async fn lookup_gfid(self, caller: &Caller<'_>, gfid: Gfid) -> Result<(Arc<Inode>, Iatt)> {
         self.lookup(caller, Loc::Inode(gfid), gfid).await
     }
 
@@ -48,8 +43,8 @@ impl Directories<'_> {
         caller: &Caller<'_>,
         place: Loc<'_>,
         gfid: Gfid,
-        (found, read_s): (Vec<Result<LookupResult, Errno>>, u64),
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        (found, read_s): (Vec<Result<LookupResult>>, u64),
+    ) -> Result<(Arc<Inode>, Iatt)> {
         if gfid == gluster_format::ROOT {
             self.volume.commit_hash.update_from_root(&found);
         }
@@ -99,11 +94,7 @@ impl Directories<'_> {
     }
 
     /// Combines the subvolumes' lookup results for a directory into its layout and attributes.
-    pub(super) fn merge_lookups(
-        self,
-        found: &[Result<LookupResult, Errno>],
-        gfid: Gfid,
-    ) -> Result<(Layout, Iatt), Errno> {
+    pub(super) fn merge_lookups(self, found: &[Result<LookupResult>], gfid: Gfid) -> Result<(Layout, Iatt)> {
         let mut layout = self.volume.empty_layout();
         let mut merged: Option<Iatt> = None;
         for (at, found) in found.iter().enumerate() {
@@ -133,7 +124,7 @@ impl Directories<'_> {
     }
 
     /// Writes a new layout for a directory whose layout has holes or overlaps.
-    async fn heal_layout(self, caller: &Caller<'_>, gfid: Gfid) -> Result<(Layout, Iatt), Errno> {
+    async fn heal_layout(self, caller: &Caller<'_>, gfid: Gfid) -> Result<(Layout, Iatt)> {
         let held = self.volume.namespace().lock_layout(&[], gfid).await?;
         // Another client or an administrator may have repaired the layout before we got the lock.
         self.volume.replica_sets().for_each(|set| set.leases().forget_attributes(&gfid));
@@ -153,7 +144,7 @@ impl Directories<'_> {
         done
     }
 
-    async fn replace_layout(self, gfid: Gfid, old: &Layout) -> Result<Layout, Errno> {
+    async fn replace_layout(self, gfid: Gfid, old: &Layout) -> Result<Layout> {
         let shares = self.shares(gfid, &self.volume.path(gfid, None), false, &[]).await;
         let new = Layout { mds: old.mds, ..self.volume.empty_layout().divided(&shares, UNCOMMITTED) };
         match self.prepare_new_holders(gfid, old, &new).await {
@@ -163,16 +154,11 @@ impl Directories<'_> {
         }
     }
 
-    pub(super) async fn write_layout(self, gfid: Gfid, layout: &Layout) -> Result<(), Errno> {
+    pub(super) async fn write_layout(self, gfid: Gfid, layout: &Layout) -> Result<()> {
         self.write_ranges(gfid, layout, true).await
     }
 
-    pub(super) async fn write_ranges(
-        self,
-        gfid: Gfid,
-        layout: &Layout,
-        is_in_use: bool,
-    ) -> Result<(), Errno> {
+    pub(super) async fn write_ranges(self, gfid: Gfid, layout: &Layout, is_in_use: bool) -> Result<()> {
         let written = layout.ranges.iter().enumerate().filter_map(|(at, part)| {
             let values =
                 Dict::from_iter([(LAYOUT.as_bytes(), Value::Binary((*part)?.encode().to_vec().into()))]);
@@ -183,13 +169,7 @@ impl Directories<'_> {
 
     /// Writes one subvolume's hash range. If the directory `is_in_use`, its entries are locked too, so that
     /// the replicas cannot disagree on whether a create used an outdated layout.
-    async fn write_range(
-        self,
-        at: usize,
-        gfid: Gfid,
-        values: Dict<'static>,
-        is_in_use: bool,
-    ) -> Result<(), Errno> {
+    async fn write_range(self, at: usize, gfid: Gfid, values: Dict<'static>, is_in_use: bool) -> Result<()> {
         let request = |_| {
             Request::SetXattr(SetXattr { gfid, flags: 0, values: values.clone(), xdata: internal_xdata() })
         };
@@ -201,7 +181,7 @@ impl Directories<'_> {
     }
 
     /// Heals a directory and its ancestors, from the top down, so that they exist on all subvolumes.
-    async fn heal_path(self, caller: &Caller<'_>, gfid: Gfid) -> Result<(), Errno> {
+    async fn heal_path(self, caller: &Caller<'_>, gfid: Gfid) -> Result<()> {
         let mut path = Vec::new();
         let mut at = self.volume.inodes.find(&gfid);
         while let Some(directory) = at {
@@ -224,7 +204,7 @@ impl Directories<'_> {
         caller: &Caller<'_>,
         parent: &Inode,
         inode: &Inode,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let is_missing = |layout: Arc<Layout>| match inode.is_directory() {
             true => layout.ranges.contains(&None),
             false => self.volume.is_distributed() && layout.ranges[inode.subvolume()].is_none(),
@@ -236,7 +216,7 @@ impl Directories<'_> {
     }
 
     /// Heals a directory and its ancestors. The caller needs no right to search those, and root may be squashed.
-    pub(super) async fn heal_path_for(self, caller: &Caller<'_>, gfid: Gfid) -> Result<(), Errno> {
+    pub(super) async fn heal_path_for(self, caller: &Caller<'_>, gfid: Gfid) -> Result<()> {
         match self.heal_path(caller, gfid).await {
             Err(Errno::ACCES) => self.heal_path(&Caller::default(), gfid).await,
             healed => healed,
@@ -245,7 +225,7 @@ impl Directories<'_> {
 
     /// Makes a directory's entries durable on all connected bricks that have it. Upstream's bricks acknowledge this
     /// without flushing.
-    pub async fn flush(self, gfid: Gfid) -> Result<(), Errno> {
+    pub async fn flush(self, gfid: Gfid) -> Result<()> {
         let sync = |at| self.volume.inode_on(at, gfid).sync_directory_on_each(gfid);
         let outcomes = join_all((0..self.subvolumes.len()).map(sync)).await;
         for (subvolume, all) in self.subvolumes.iter().zip(outcomes) {
@@ -253,8 +233,7 @@ impl Directories<'_> {
             let flushed = (0..all.len()).filter(|member| all[*member] == Ok(Some(()))).collect();
             // A replica whose disk has failed counts as one that is down.
             if !subvolume.has_quorum(flushed) {
-                let counts =
-                    |done: &Result<_, Errno>| *done != Err(Errno::NOTCONN) || !subvolume.is_connected();
+                let counts = |done: &Result<_>| *done != Err(Errno::NOTCONN) || !subvolume.is_connected();
                 all.into_iter().filter(counts).try_for_each(|done| done.map(drop))?;
             }
         }

@@ -13,11 +13,10 @@ use super::lookup::is_complete;
 use super::namespace_locks::HeldNames;
 use super::rename::HashedEntry;
 use super::subvolume_inode::{SubvolumeInode, dht_caller};
-use crate::Errno;
 use crate::errno::{ensure, optional};
-use crate::inode::Inode;
 use crate::layout::RENAME;
 use crate::replicate::{Loc, Lock, LookupResult};
+use crate::{Errno, Inode, Result};
 
 /// The lock domain that serializes directory renames between different parents, like Linux's
 /// `s_vfs_rename_mutex`. Without it, if two directories moved into each other, each brick would refuse
@@ -45,7 +44,7 @@ impl<'a> RenameIntent<'a> {
 }
 
 /// The rename intents in the subvolumes' lookup results, each with its directory's gfid.
-fn intents(found: &[Result<LookupResult, Errno>]) -> Vec<(Gfid, RenameIntent<'_>)> {
+fn intents(found: &[Result<LookupResult>]) -> Vec<(Gfid, RenameIntent<'_>)> {
     let found = found.iter().flatten();
     let mut all: Vec<_> = found.filter_map(|it| Some((it.attributes.gfid, RenameIntent::of(it)?))).collect();
     all.dedup();
@@ -62,7 +61,7 @@ impl<'v> Renamer<'v> {
         new: &HashedEntry<'_>,
         target: Option<&Inode>,
         names: &HeldNames<'_>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let lock = Lock::whole(TOPOLOGY_DOMAIN, ROOT);
         let held =
             self.subvolumes[0].lock(Vec::from_iter((old.parent != new.parent).then_some(lock))).await?;
@@ -80,7 +79,7 @@ impl<'v> Renamer<'v> {
         new: &HashedEntry<'_>,
         target: Option<&Inode>,
         names: &HeldNames<'_>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let (gfid, intent) =
             (source.gfid, RenameIntent { old: old.parent_and_name(), new: new.parent_and_name() });
         let rename = self.rename_at(caller, new.hashed, intent.old, intent.new, target, names);
@@ -124,7 +123,7 @@ impl<'v> Renamer<'v> {
         behind: &[usize],
         gfid: Gfid,
         RenameIntent { old, new }: RenameIntent<'_>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let rename = async |at: usize, old: (Gfid, &[u8]), new: (Gfid, &[u8])| {
             // A reconnect may have dropped our locks, and another client may have finished the rename and
             // reused the name.
@@ -138,7 +137,7 @@ impl<'v> Renamer<'v> {
             }
         };
         let epoch = self.volume.transport.epoch();
-        let done: Result<(), Errno> =
+        let done: Result<()> =
             join_all(behind.iter().map(|at| rename(*at, old, new))).await.into_iter().collect();
         // The refusal may come from a stale replica, while the good replica's reply was lost.
         if done.is_err() && self.volume.transport.epoch() != epoch {
@@ -154,15 +153,14 @@ impl<'v> Renamer<'v> {
 
     /// Flushes both parents and removes the intent record. The record stays if a brick has reconnected since
     /// `epoch`, because it may have lost the rename in a power failure.
-    async fn retire_intent(self, gfid: Gfid, intent: RenameIntent<'_>, epoch: u64) -> Result<(), Errno> {
-        self.volume.directories().flush(intent.new.0).await?;
+    async fn retire_intent(self, gfid: Gfid, intent: RenameIntent<'_>, epoch: u64) -> Result<()> {
+        let volume = self.volume;
+        volume.directories().flush(intent.new.0).await?;
         if intent.old.0 != intent.new.0 {
-            self.volume.directories().flush(intent.old.0).await?;
+            volume.directories().flush(intent.old.0).await?;
         }
         let retire = async |copy: SubvolumeInode<'_>| {
-            if RenameIntent::of(&copy.lookup().await?) == Some(intent)
-                && self.volume.transport.epoch() == epoch
-            {
+            if RenameIntent::of(&copy.lookup().await?) == Some(intent) && volume.transport.epoch() == epoch {
                 copy.remove_xattrs(&[RENAME]).await?;
             }
             Ok::<_, Errno>(())
@@ -178,7 +176,7 @@ impl<'v> Renamer<'v> {
         self,
         caller: &Caller<'_>,
         place: Loc<'_>,
-    ) -> Result<Vec<Result<LookupResult, Errno>>, Errno> {
+    ) -> Result<Vec<Result<LookupResult>>> {
         let before = self.volume.lookup_on_all(caller, place).await;
         let ended = intents(&before);
         if ended.is_empty() || matches!(place, Loc::Inode(_)) || !is_complete(&before) {
@@ -193,7 +191,7 @@ impl<'v> Renamer<'v> {
     }
 
     /// Waits for a directory rename in progress, or finishes an abandoned one.
-    pub(super) async fn recover_rename(self, gfid: Gfid, intent: RenameIntent<'_>) -> Result<(), Errno> {
+    pub(super) async fn recover_rename(self, gfid: Gfid, intent: RenameIntent<'_>) -> Result<()> {
         let epoch = self.volume.transport.epoch();
         let (old, new) = join(self.hashed_entry(intent.old), self.hashed_entry(intent.new)).await;
         let names = match (old?, new?) {
@@ -231,7 +229,7 @@ impl<'v> Renamer<'v> {
     pub(super) async fn hashed_entry<'a>(
         self,
         (parent, name): (Gfid, &'a [u8]),
-    ) -> Result<Option<HashedEntry<'a>>, Errno> {
+    ) -> Result<Option<HashedEntry<'a>>> {
         let found = self.volume.lookup_on_all(&dht_caller(), Loc::Inode(parent)).await;
         ensure(is_complete(&found), Errno::NOTCONN)?;
         let hashed = optional(self.volume.directories().merge_lookups(&found, parent))?
@@ -240,7 +238,7 @@ impl<'v> Renamer<'v> {
     }
 
     /// The subvolumes on which the directory `gfid` has this name.
-    async fn holders(self, gfid: Gfid, (parent, name): (Gfid, &[u8])) -> Result<Vec<usize>, Errno> {
+    async fn holders(self, gfid: Gfid, (parent, name): (Gfid, &[u8])) -> Result<Vec<usize>> {
         let mut holders = Vec::new();
         let replies = join_all(self.subvolume_inodes(gfid).map(|copy| copy.has_name(parent, name))).await;
         for (at, has) in replies.into_iter().enumerate() {

@@ -8,19 +8,19 @@ use gluster_format::iatt::Iatt;
 use super::Directories;
 use super::layouts::replicate_from_mds;
 use super::subvolume_inode::Xattrs;
-use crate::Errno;
+use crate::Result;
 use crate::errno::optional;
 use crate::layout::{Layout, MDS};
 use crate::replicate::LookupResult;
 
 impl Directories<'_> {
     /// Records on the MDS, subvolume `mds`, that another subvolume has missed a change of the xattrs.
-    pub(super) async fn count_missed_xattr_change(self, mds: usize, gfid: Gfid) -> Result<(), Errno> {
+    pub(super) async fn count_missed_xattr_change(self, mds: usize, gfid: Gfid) -> Result<()> {
         self.volume.inode_on(mds, gfid).add_to_counter(MDS, 1).await
     }
 
     /// Copies the xattrs from the MDS if it has counted missed changes. `found` is a lookup on all subvolumes.
-    pub(super) async fn heal_xattrs(self, found: &[Result<LookupResult, Errno>], layout: &Layout) {
+    pub(super) async fn heal_xattrs(self, found: &[Result<LookupResult>], layout: &Layout) {
         let Some((mds, Ok(model))) = layout.mds.map(|at| (at, &found[at])) else { return };
         if let Some(missed) = model.missed_xattr_changes.filter(|missed| *missed != 0) {
             // The next lookup tries again.
@@ -28,7 +28,7 @@ impl Directories<'_> {
         }
     }
 
-    async fn copy_xattrs_from(self, mds: usize, gfid: Gfid, missed: i32) -> Result<(), Errno> {
+    async fn copy_xattrs_from(self, mds: usize, gfid: Gfid, missed: i32) -> Result<()> {
         let apply = async |_: &Iatt, xattrs: &Xattrs| {
             for at in (0..self.subvolumes.len()).filter(|at| *at != mds) {
                 optional(self.volume.inode_on(at, gfid).replace_xattrs(xattrs).await)?;

@@ -11,13 +11,13 @@ use gluster_format::rpc::Caller;
 use super::lookup::ATTEMPTS_MAX;
 use super::rename::HashedEntry;
 use super::{ATIME, CTIME, Creator, DataChange, MTIME, PARENT_TIMES};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::inode::{DIRECTORY, FILE, Fds, Handle, Inode, SYMBOLIC_LINK, kind};
 use crate::layout::{LAYOUT, Layout};
 use crate::open_flags::{CREATION_FLAGS, O_EXCL, O_TRUNC};
 use crate::replicate::{Loc, Replies, Transaction};
+use crate::{Errno, Result};
 
 const GFID_REQUEST_KEY: &str = "gfid-req";
 /// The xdata key that makes a brick compare the parent's layout with the one in the request, and refuse if
@@ -64,7 +64,7 @@ impl<'v> Creator<'v> {
         name: &[u8],
         flags: u32,
         mode: (u32, u32),
-    ) -> Result<(Arc<Handle>, Iatt), Errno> {
+    ) -> Result<(Arc<Handle>, Iatt)> {
         let xdata = &Dict::default();
         let create = || self.create_new(caller, parent, name, flags, mode, xdata);
         create_or_open(flags, create, || self.open_existing(caller, parent, name, flags)).await
@@ -77,7 +77,7 @@ impl<'v> Creator<'v> {
         parent: &Inode,
         name: &[u8],
         flags: u32,
-    ) -> Result<(Arc<Handle>, Iatt), Errno> {
+    ) -> Result<(Arc<Handle>, Iatt)> {
         let name = self.volume.explicit_placement(name).map_or(name, |(name, _)| name);
         let (inode, mut attributes) = self.volume.resolver().lookup(caller, parent, name).await?;
         if flags & O_TRUNC != 0 {
@@ -97,7 +97,7 @@ impl<'v> Creator<'v> {
         flags: u32,
         (mode, umask): (u32, u32),
         extra: &Dict<'static>,
-    ) -> Result<(Arc<Handle>, Iatt), Errno> {
+    ) -> Result<(Arc<Handle>, Iatt)> {
         let caller = &self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let request = |name: &'n [u8], xdata: &Dict<'static>| {
             let (parent, name, flags) = (parent.gfid, name.into(), flags | O_EXCL);
@@ -124,7 +124,7 @@ impl<'v> Creator<'v> {
         dev: u64,
         (mode, umask): (u32, u32),
         extra: &Dict<'static>,
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    ) -> Result<(Arc<Inode>, Iatt)> {
         let caller = &self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let request = |name: &'n [u8], xdata: &Dict<'static>| {
             let (parent, name) = (parent.gfid, name.into());
@@ -141,7 +141,7 @@ impl<'v> Creator<'v> {
         name: &'n [u8],
         target: &'n [u8],
         umask: u32,
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    ) -> Result<(Arc<Inode>, Iatt)> {
         let caller = &self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let request = |name: &'n [u8], xdata: &Dict<'static>| {
             let (parent, name, target) = (parent.gfid, name.into(), target.into());
@@ -152,7 +152,7 @@ impl<'v> Creator<'v> {
         self.register_created(made)
     }
 
-    fn register_created(self, (at, replies): (usize, Replies)) -> Result<(Arc<Inode>, Iatt), Errno> {
+    fn register_created(self, (at, replies): (usize, Replies)) -> Result<(Arc<Inode>, Iatt)> {
         let made = replies.created;
         let answer = replies.into_best(BrickSet::NONE)?;
         let attributes = answer.body::<Linked>()?.attributes;
@@ -170,7 +170,7 @@ impl<'v> Creator<'v> {
         is_checked: bool,
         extra: &Dict<'static>,
         request: impl Fn(&'r [u8], &Dict<'static>) -> Request<'r>,
-    ) -> Result<(usize, Replies), Errno> {
+    ) -> Result<(usize, Replies)> {
         let placed = self.volume.explicit_placement(name).filter(|_| is_checked);
         let name = placed.map_or(name, |(name, _)| name);
         let mut layout = self.volume.layout(caller, parent).await?;
@@ -205,7 +205,7 @@ impl<'v> Creator<'v> {
         inode: &Arc<Inode>,
         parent: &Inode,
         name: &[u8],
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<Iatt> {
         let mut layout = self.volume.layout(caller, parent).await?;
         self.volume.directories().prepare_parent(caller, parent, inode).await?;
         if let Some(set) = self.subvolumes[inode.subvolume()].replicas() {
@@ -242,7 +242,7 @@ impl<'v> Creator<'v> {
         new_parent: Gfid,
         name: &[u8],
         xdata: &Dict<'static>,
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<Iatt> {
         let caller = self.volume.with_timestamp(caller, CTIME | PARENT_TIMES);
         let request =
             |_| Request::Link(Link { gfid, new_parent, new_name: name.into(), xdata: xdata.clone() });
@@ -258,10 +258,10 @@ pub(crate) async fn create_or_open<T, C, O>(
     flags: u32,
     create: impl Fn() -> C,
     open: impl Fn() -> O,
-) -> Result<T, Errno>
+) -> Result<T>
 where
-    C: Future<Output = Result<T, Errno>>,
-    O: Future<Output = Result<T, Errno>>,
+    C: Future<Output = Result<T>>,
+    O: Future<Output = Result<T>>,
 {
     for _ in 0..ATTEMPTS_MAX {
         match create().await {

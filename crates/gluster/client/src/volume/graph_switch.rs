@@ -6,7 +6,7 @@ use gluster_format::fop::ANONYMOUS_FD;
 
 use super::reopen::Occasion;
 use super::{GraphSwitch, Volume};
-use crate::Errno;
+use crate::Result;
 use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle, Inode};
 
@@ -23,7 +23,7 @@ impl GraphSwitch<'_> {
         Some(self.volume.inodes.adopt(inode, at))
     }
 
-    pub async fn adopt_open(self, before: &Volume, old: &Handle) -> Result<Arc<Handle>, Errno> {
+    pub async fn adopt_open(self, before: &Volume, old: &Handle) -> Result<Arc<Handle>> {
         let fds = old.fds();
         // The inode's subvolume may differ from that of the descriptors. The file is then reopened there.
         let inode = self.adopt(before, &old.inode);
@@ -81,7 +81,7 @@ impl GraphSwitch<'_> {
     }
 
     /// Reopens a file whose subvolume was removed, on the subvolume that it was migrated to.
-    async fn open_migrated(self, old: &Handle) -> Result<Arc<Handle>, Errno> {
+    async fn open_migrated(self, old: &Handle) -> Result<Arc<Handle>> {
         let inode = self.volume.resolver().resolve(old.inode.gfid).await?;
         let handle = self.volume.takeover().reclaim(inode, old.flags, &old.locks()).await?;
         handle.withhold_flags(old.open_flags() & !old.flags);

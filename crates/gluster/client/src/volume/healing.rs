@@ -6,10 +6,7 @@ use futures_util::future::join_all;
 use uuid::Uuid;
 
 use super::{Healer, holders_of};
-use crate::Errno;
-use crate::heal_progress::CrawlStats;
-use crate::inode::Inode;
-use crate::replicate::HealEntry;
+use crate::{CrawlStats, HealEntry, Inode, Result};
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct BrickPosition {
@@ -31,7 +28,7 @@ impl Healer<'_> {
 
     /// Runs an index crawl of a brick, or a full crawl if `is_full`. Only one crawl may run per subvolume.
     /// Fails with ENOTCONN if the brick disconnects or too few bricks are connected.
-    pub async fn heal(self, brick: BrickPosition, is_full: bool) -> Result<CrawlStats, Errno> {
+    pub async fn heal(self, brick: BrickPosition, is_full: bool) -> Result<CrawlStats> {
         let at = brick.subvolume;
         let (stats, torn) = self.subvolumes[at].healer().crawl(brick.replica, is_full).await?;
         for gfid in torn {
@@ -68,13 +65,13 @@ impl Healer<'_> {
 
     /// Reports each inode in a brick's indices that needs healing.
     /// Fails with ENOTCONN if the brick disconnects.
-    pub async fn info(self, brick: BrickPosition, report: impl FnMut(HealEntry)) -> Result<(), Errno> {
+    pub async fn info(self, brick: BrickPosition, report: impl FnMut(HealEntry)) -> Result<()> {
         self.subvolumes[brick.subvolume].healer().heal_info(brick.replica, report).await
     }
 
     /// Makes the other replicas blame a new or replaced brick for everything, so that self-heal fills it.
     /// Fails with ENOTCONN if no other replica is connected.
-    pub async fn mark_empty(self, brick: BrickPosition) -> Result<(), Errno> {
+    pub async fn mark_empty(self, brick: BrickPosition) -> Result<()> {
         self.subvolumes[brick.subvolume].healer().mark_empty(brick.replica).await
     }
 
@@ -83,7 +80,7 @@ impl Healer<'_> {
     }
 
     /// A directory gets a line for each set.
-    pub(crate) async fn heal_fragments(self, inode: &Inode) -> Result<String, Errno> {
+    pub(crate) async fn heal_fragments(self, inode: &Inode) -> Result<String> {
         let mut lines: Vec<String> = Vec::new();
         for subvolume in holders_of(self.subvolumes, inode) {
             lines.push(subvolume.healer().heal_fragments(inode.gfid).await?);

@@ -10,10 +10,10 @@ use gluster_format::rpc::Caller;
 
 use super::Layering;
 use super::lookup::ATTEMPTS_MAX;
-use crate::Errno;
 use crate::errno::{ensure, optional};
 use crate::inode::{Fds, Inode, RequestedXattrs};
 use crate::replicate::{HeldLocks, Loc, Lock, LookupResult};
+use crate::{Errno, Result};
 
 /// The XATTROP operation that adds arrays of big-endian 64-bit numbers (`GF_XATTROP_ADD_ARRAY64`).
 const ADD_ARRAY64: u32 = 1;
@@ -31,7 +31,7 @@ pub(crate) enum Expected {
 }
 
 impl Expected {
-    pub(super) fn check(self, found: Option<&Inode>) -> Result<(), Errno> {
+    pub(super) fn check(self, found: Option<&Inode>) -> Result<()> {
         match self {
             Self::Exactly(gfid) if gfid != found.map(|inode| inode.gfid) => Err(Errno::AGAIN),
             _ => Ok(()),
@@ -68,7 +68,7 @@ impl Layering<'_> {
         self.subvolumes[inode.subvolume()].finish_writes(inode).await;
     }
 
-    async fn lookup_file(self, at: usize, gfid: Gfid, fds: Option<&Fds>) -> Result<LookupResult, Errno> {
+    async fn lookup_file(self, at: usize, gfid: Gfid, fds: Option<&Fds>) -> Result<LookupResult> {
         let found = match fds {
             Some(fds) => Box::pin(self.subvolumes[fds.subvolume].lookup_open(gfid, fds)).await,
             None => self.subvolumes[at].lookup(&Caller::default(), Loc::Inode(gfid)).await,
@@ -77,7 +77,7 @@ impl Layering<'_> {
     }
 
     /// Reads a file's attributes and requested xattrs. Under a lease this needs no call.
-    pub async fn inspect(self, inode: &Inode) -> Result<Inspection, Errno> {
+    pub async fn inspect(self, inode: &Inode) -> Result<Inspection> {
         let look = async |at: usize| {
             let found = self.lookup_file(at, inode.gfid, None).await?;
             let seen = found.attributes.clone();
@@ -96,19 +96,19 @@ impl Layering<'_> {
         Ok(Inspection::new(found, Some(fds)))
     }
 
-    pub async fn is_healed(self, inode: &Inode) -> Result<bool, Errno> {
+    pub async fn is_healed(self, inode: &Inode) -> Result<bool> {
         self.subvolumes[inode.subvolume()].healer().is_healed(inode).await
     }
 
     /// Whether a file still has the name under which this client last saw it.
-    pub async fn keeps_name(self, inode: &Inode) -> Result<bool, Errno> {
+    pub async fn keeps_name(self, inode: &Inode) -> Result<bool> {
         let Some((parent, name)) = inode.name() else { return Ok(false) };
         self.volume.inode_on(inode.subvolume(), inode.gfid).has_name(parent, &name).await
     }
 
     /// Like [`Self::keeps_name`], but first waits for a rename that is in progress. A create takes no namespace
     /// lock, so that rename may replace the file without knowing of it.
-    pub async fn keeps_name_after_renames(self, inode: &Inode) -> Result<bool, Errno> {
+    pub async fn keeps_name_after_renames(self, inode: &Inode) -> Result<bool> {
         let Some((parent, name)) = inode.name() else { return Ok(false) };
         let root = &Caller::default();
         let directory = match self.volume.inodes.find(&parent) {
@@ -120,7 +120,7 @@ impl Layering<'_> {
     }
 
     /// Locks a whole file in `domain`, and inspects it under the lock.
-    pub async fn lock<'a>(self, domain: &'a str, inode: &Inode) -> Result<(FileLock<'a>, Inspection), Errno> {
+    pub async fn lock<'a>(self, domain: &'a str, inode: &Inode) -> Result<(FileLock<'a>, Inspection)> {
         let (gfid, mut fds) = (inode.gfid, inode.unlinked_fds());
         for _ in 0..ATTEMPTS_MAX {
             let (at, lock) = match fds.take() {
@@ -145,7 +145,7 @@ impl Layering<'_> {
     }
 
     /// Fails with ENOTCONN if a reconnect has released the lock.
-    pub fn check_lock(self, lock: &FileLock<'_>) -> Result<(), Errno> {
+    pub fn check_lock(self, lock: &FileLock<'_>) -> Result<()> {
         ensure(self.subvolumes[lock.at].still_holds(&lock.held), Errno::NOTCONN)
     }
 
@@ -167,8 +167,8 @@ impl Layering<'_> {
         self,
         (inode, seen): (&Inode, &Inspection),
         key: &str,
-        update: impl Fn(&RequestedXattrs) -> Result<[u64; N], Errno>,
-    ) -> Result<[u64; N], Errno> {
+        update: impl Fn(&RequestedXattrs) -> Result<[u64; N]>,
+    ) -> Result<[u64; N]> {
         let (gfid, fds): (Gfid, Option<&Fds>) = (inode.gfid, seen.fds.as_ref());
         let run = async |at: usize| {
             let at = fds.map_or(at, |fds| fds.subvolume);
@@ -200,7 +200,7 @@ impl Layering<'_> {
         to: usize,
         gfid: Gfid,
         counters: (&str, [u64; N]),
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let held = self.subvolumes[to].lock(self.volume.metadata_transaction(to, gfid, None).locks).await?;
         let change = async {
             self.set_counters((to, &held), None, self.lookup_file(to, gfid, None).await?, counters).await
@@ -218,7 +218,7 @@ impl Layering<'_> {
         fds: Option<&Fds>,
         found: LookupResult,
         (key, new): (&str, [u64; N]),
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<Iatt> {
         if found.readable.is_split_brain() {
             return Err(Errno::IO);
         }

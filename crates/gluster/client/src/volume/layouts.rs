@@ -12,11 +12,11 @@ use super::entry_ops::gfid_xdata;
 use super::lookup::ATTEMPTS_MAX;
 use super::subvolume_inode::{SubvolumeInode, Xattrs, dht_caller};
 use super::{Directories, SetAttributes, Volume};
-use crate::Errno;
 use crate::errno::{ensure, optional};
 use crate::inode::DIRECTORY;
 use crate::layout::{HashRange, LAYOUT, Layout, UNCOMMITTED};
 use crate::replicate::LookupResult;
+use crate::{Errno, Result};
 
 impl Directories<'_> {
     /// The subvolumes that get a hash range in a directory, in range order, with their weights. If the
@@ -74,7 +74,7 @@ impl Directories<'_> {
     }
 
     /// Copies the MDS's owner and mode to subvolumes that differ (`dht_dir_attr_heal`).
-    pub(super) async fn heal_owner(self, found: &[Result<LookupResult, Errno>], layout: &Layout) {
+    pub(super) async fn heal_owner(self, found: &[Result<LookupResult>], layout: &Layout) {
         // The root has no MDS, and a new brick's root has no hash range.
         let is_root = found.iter().flatten().any(|found| found.attributes.gfid == ROOT);
         let source = if is_root { layout.heal_source() } else { layout.mds };
@@ -92,12 +92,7 @@ impl Directories<'_> {
 
     /// Copies a directory's metadata to the subvolumes that have a hash range only in the `new` layout. Bricks check
     /// permissions, and inherit groups and default ACLs, from their own copy, whose heal may have been interrupted.
-    pub(super) async fn prepare_new_holders(
-        self,
-        gfid: Gfid,
-        old: &Layout,
-        new: &Layout,
-    ) -> Result<(), Errno> {
+    pub(super) async fn prepare_new_holders(self, gfid: Gfid, old: &Layout, new: &Layout) -> Result<()> {
         let Some(model) = old.heal_source() else { return Ok(()) };
         let has_range = |layout: &Layout, at: usize| layout.ranges[at].is_some_and(HashRange::has_range);
         let is_new_holder = |at: &usize| *at != model && has_range(new, *at) && !has_range(old, *at);
@@ -113,9 +108,9 @@ impl Directories<'_> {
     pub(super) async fn heal_copies(
         self,
         (parent, name): (Gfid, &[u8]),
-        found: &[Result<LookupResult, Errno>],
+        found: &[Result<LookupResult>],
         layout: &mut Layout,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let missing: Vec<_> = (0..found.len()).filter(|at| matches!(found[*at], Err(Errno::NOENT))).collect();
         let at = layout.heal_source().or_else(|| found.iter().position(Result::is_ok)).unwrap_or_default();
         let (Ok(model), false) = (&found[at], missing.is_empty()) else { return Ok(()) };
@@ -196,8 +191,8 @@ impl Directories<'_> {
 /// kept changing.
 pub(super) async fn replicate_from_mds(
     model: SubvolumeInode<'_>,
-    apply: impl AsyncFn(&Iatt, &Xattrs) -> Result<(), Errno>,
-) -> Result<bool, Errno> {
+    apply: impl AsyncFn(&Iatt, &Xattrs) -> Result<()>,
+) -> Result<bool> {
     let mut applied = None;
     for _ in 0..ATTEMPTS_MAX {
         let (attributes, xattrs) = (model.lookup().await?.attributes, model.xattrs().await?);
@@ -221,7 +216,7 @@ pub(super) fn ownership(like: &Iatt) -> SetAttributes {
 
 /// Copies a directory's owner, mode, xattrs and times to another subvolume. Gives up if clients keep changing
 /// them, since those changes reach the copy too.
-async fn copy_directory_metadata(model: SubvolumeInode<'_>, copy: SubvolumeInode<'_>) -> Result<(), Errno> {
+async fn copy_directory_metadata(model: SubvolumeInode<'_>, copy: SubvolumeInode<'_>) -> Result<()> {
     let apply = async |attributes: &Iatt, xattrs: &Xattrs| {
         copy.chown(attributes).await?;
         copy.replace_xattrs(xattrs).await?;

@@ -14,12 +14,12 @@ use super::lookup::{ATTEMPTS_MAX, data_file_among};
 use super::rename::HashedEntry;
 use super::subvolume_inode::dht_caller;
 use super::{ATIME, CTIME, LinkFiles, MTIME, PARENT_TIMES};
-use crate::Errno;
 use crate::errno::optional;
 use crate::inode::{FILE, Inode};
 use crate::keys::{INTERNAL_FOP_KEY, ONLY_CLOSED, ONLY_LINK_FILE, internal_xdata};
 use crate::layout::{LINK, Layout};
 use crate::replicate::Loc;
+use crate::{Errno, Result};
 
 impl LinkFiles<'_> {
     /// Continues a lookup on all subvolumes after the hashed one had nothing, or a stale link file
@@ -34,7 +34,7 @@ impl LinkFiles<'_> {
         (parent, name): (Gfid, &[u8]),
         hashed: usize,
         has_link: bool,
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    ) -> Result<(Arc<Inode>, Iatt)> {
         let found = self.volume.resolver().search(caller, Loc::Name(parent, name)).await;
         let needs_repair = match &found {
             Ok((inode, _)) => !inode.is_directory() && inode.subvolume() != hashed,
@@ -55,7 +55,7 @@ impl LinkFiles<'_> {
 
     /// Creates, redirects or removes a name's link file so that it matches the file's location. Returns
     /// whether the name exists.
-    pub(super) async fn repair(self, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
+    pub(super) async fn repair(self, parent: Gfid, name: &[u8]) -> Result<bool> {
         let (directory, _) = self.volume.directories().lookup_gfid(&dht_caller(), parent).await?;
         let hashed =
             self.volume.layout(&dht_caller(), &directory).await?.hashed_subvolume(name).ok_or(Errno::IO)?;
@@ -63,7 +63,7 @@ impl LinkFiles<'_> {
         self.volume.namespace().with_name(hashed, (parent, name), repair).await
     }
 
-    pub(super) async fn repair_locked(self, parent: Gfid, name: &[u8], hashed: usize) -> Result<bool, Errno> {
+    pub(super) async fn repair_locked(self, parent: Gfid, name: &[u8], hashed: usize) -> Result<bool> {
         let found = self.volume.lookup_on_all(&dht_caller(), Loc::Name(parent, name)).await;
         let data = data_file_among(&found, Some(hashed));
         let found: Vec<_> = found.iter().cloned().map(optional).collect::<Result<_, _>>()?;
@@ -118,7 +118,7 @@ impl LinkFiles<'_> {
         entry: &HashedEntry<'_>,
         cached: usize,
         gfid: Gfid,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let HashedEntry { parent, name, hashed } = *entry;
         for _ in 0..ATTEMPTS_MAX {
             match self.replace(caller, entry, cached, gfid).await {
@@ -155,20 +155,19 @@ impl LinkFiles<'_> {
         gfid: Gfid,
         at: usize,
         is_checked: bool,
-        create: impl Future<Output = Result<T, Errno>>,
-    ) -> Result<T, Errno> {
-        if at == hashed && !layout.is_migrating() && (is_checked || !self.volume.is_distributed()) {
+        create: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let volume = self.volume;
+        if at == hashed && !layout.is_migrating() && (is_checked || !volume.is_distributed()) {
             return create.await;
         }
         // The lock keeps lookups from removing the new link file as stale.
-        let guard = self.volume.namespace().protect(hashed, parent, name).await?;
-        let link = self.volume.inode_on(hashed, gfid);
+        let guard = volume.namespace().protect(hashed, parent, name).await?;
+        let link = volume.inode_on(hashed, gfid);
         let created = async {
-            self.volume.resolver().confirm_layout(&entry).await?;
+            volume.resolver().confirm_layout(&entry).await?;
             // A client with the previous layout may have created the name on another subvolume.
-            if layout.is_migrating()
-                && !self.volume.resolver().is_name_free(&dht_caller(), parent, name).await?
-            {
+            if layout.is_migrating() && !volume.resolver().is_name_free(&dht_caller(), parent, name).await? {
                 return Err(Errno::EXIST);
             }
             if at != hashed {
@@ -193,7 +192,7 @@ impl LinkFiles<'_> {
         gfid: Gfid,
         parent: Gfid,
         name: &[u8],
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let mut xdata = gfid_xdata(gfid);
         xdata.push(INTERNAL_FOP_KEY.as_bytes(), Value::text("yes"));
         xdata.push(FORCE_REPLACE_KEY.as_bytes(), Value::text("yes"));
@@ -219,7 +218,7 @@ impl LinkFiles<'_> {
         entry: &HashedEntry<'_>,
         source_subvolume: usize,
         gfid: Gfid,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let make = || self.create(caller, (entry.hashed, source_subvolume), gfid, entry.parent, entry.name);
         match make().await {
             Err(Errno::EXIST) => {

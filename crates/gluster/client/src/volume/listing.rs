@@ -23,7 +23,7 @@ use crate::errno::ensure;
 use crate::inode::{Inode, RequestedXattrs, is_link};
 use crate::layout::{LINK, Layout};
 use crate::replicate::{ANONYMOUS_INODE_DIR_PREFIX, Loc, TransactionType};
-use crate::{CachedDirEntry, Errno};
+use crate::{CachedDirEntry, Errno, Result};
 
 const READDIR_BYTES: u32 = 128 << 10;
 
@@ -115,7 +115,7 @@ impl Cursor {
 
 impl Lister<'_> {
     /// No brick is called until the first read.
-    pub fn open(self, directory: Arc<Inode>) -> Result<DirStream, Errno> {
+    pub fn open(self, directory: Arc<Inode>) -> Result<DirStream> {
         ensure(directory.is_directory(), Errno::NOTDIR)?;
         Ok(DirStream { directory, cursor: Mutex::default(), hidden: None })
     }
@@ -132,7 +132,7 @@ impl Lister<'_> {
         listing: &DirStream,
         number: u64,
         mut take: impl FnMut(u64, &DirEntry) -> bool,
-    ) -> Result<bool, Errno> {
+    ) -> Result<bool> {
         let mut cursor = listing.cursor.lock().await;
         if number < cursor.first || number == 0 {
             self.close_cursor(&listing.directory, &mut cursor);
@@ -180,7 +180,7 @@ impl Lister<'_> {
         directory: &Inode,
         layout: &Layout,
         cursor: &mut Cursor,
-    ) -> Result<bool, Errno> {
+    ) -> Result<bool> {
         cursor.first += cursor.batch.len() as u64;
         cursor.batch.clear();
         cursor.dedup.observe(layout);
@@ -248,7 +248,7 @@ impl Lister<'_> {
         caller: &Caller<'_>,
         directory: &Inode,
         cursor: &mut Cursor,
-    ) -> Result<Option<Vec<DirEntry>>, Errno> {
+    ) -> Result<Option<Vec<DirEntry>>> {
         let at = cursor.subvolume;
         if std::mem::take(&mut cursor.was_whole) {
             return Ok(None);
@@ -292,7 +292,7 @@ impl Lister<'_> {
         caller: &Caller<'_>,
         directory: &Inode,
         cursor: &mut Cursor,
-    ) -> Result<Option<Vec<DirEntry>>, Errno> {
+    ) -> Result<Option<Vec<DirEntry>>> {
         let (at, gfid) = (cursor.subvolume, directory.gfid);
         let subvolume = &self.subvolumes[at];
         let OpenCopy { member, fd, .. } = match cursor.open {
@@ -369,7 +369,7 @@ impl Lister<'_> {
     }
 
     /// Whether one subvolume's copy of a directory has no entry.
-    pub(super) async fn is_empty_on(self, at: usize, directory: &Inode) -> Result<bool, Errno> {
+    pub(super) async fn is_empty_on(self, at: usize, directory: &Inode) -> Result<bool> {
         let mut cursor = Cursor::on(at);
         while let Some(names) = self.fetch(&dht_caller(), directory, &mut cursor).await? {
             if !names.iter().all(DirEntry::is_dot) {
@@ -380,11 +380,7 @@ impl Lister<'_> {
         Ok(true)
     }
 
-    pub(super) async fn remove_stale_link_files(
-        self,
-        caller: &Caller<'_>,
-        directory: &Inode,
-    ) -> Result<(), Errno> {
+    pub(super) async fn remove_stale_link_files(self, caller: &Caller<'_>, directory: &Inode) -> Result<()> {
         // Removing a directory needs no right to read it, and root may be squashed.
         let links = match self.link_files_in(caller, directory).await {
             Err(Errno::ACCES) => Box::pin(self.link_files_in(&Caller::default(), directory)).await?,
@@ -401,7 +397,7 @@ impl Lister<'_> {
     }
 
     /// Lists a directory's link files. Fails with ENOTEMPTY if it has any other entry.
-    async fn link_files_in(self, caller: &Caller<'_>, directory: &Inode) -> Result<Vec<DirEntry>, Errno> {
+    async fn link_files_in(self, caller: &Caller<'_>, directory: &Inode) -> Result<Vec<DirEntry>> {
         let mut links = Vec::new();
         for subvolume in 0..self.subvolumes.len() {
             let mut cursor = Cursor::on(subvolume);

@@ -5,9 +5,8 @@ use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
 use super::Metadata;
-use crate::Errno;
 use crate::healer_client::HealerClient;
-use crate::inode::Inode;
+use crate::{Errno, Inode, Result};
 
 /// The bricks' paths of an inode. The second name works for unprivileged users.
 const PATHINFO: [&str; 2] = ["trusted.glusterfs.pathinfo", "glusterfs.pathinfo"];
@@ -23,7 +22,7 @@ const HASHED_SUBVOLUME: &str = "dht.file.hashed-subvol.";
 
 impl Metadata<'_> {
     /// The value of the xattr `name` if it is one of these; `None` for any other xattr.
-    pub(super) async fn location_xattr(self, inode: &Inode, name: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
+    pub(super) async fn location_xattr(self, inode: &Inode, name: &[u8]) -> Result<Option<Vec<u8>>> {
         if let Some(child) = name.strip_prefix(HASHED_SUBVOLUME.as_bytes()) {
             if child.is_empty() || !inode.is_directory() {
                 return Err(Errno::INVAL);

@@ -13,11 +13,10 @@ use super::layering::Expected;
 use super::migration::is_phase_one;
 use super::rename::HashedEntry;
 use super::subvolume_inode::dht_caller;
-use crate::Errno;
 use crate::errno::{ensure, optional};
-use crate::inode::Inode;
 use crate::replicate::{Loc, LookupResult};
 use crate::shard_names::reserved_gfid;
+use crate::{Errno, Inode, Result};
 
 /// How often an operation restarts because another client changed its names concurrently, before it fails
 /// with ESTALE.
@@ -25,7 +24,7 @@ pub(super) const ATTEMPTS_MAX: usize = 16;
 
 /// Picks the authoritative data file, and its subvolume, from the subvolumes' lookups of one name or gfid.
 pub(super) fn data_file_among(
-    found: &[Result<LookupResult, Errno>],
+    found: &[Result<LookupResult>],
     hashed: Option<usize>,
 ) -> Option<(usize, &LookupResult)> {
     let there = || found.iter().enumerate().filter_map(|(at, found)| Some((at, found.as_ref().ok()?)));
@@ -37,7 +36,7 @@ pub(super) fn data_file_among(
 }
 
 /// Whether every subvolume gave a definite result, rather than ENOTCONN or EIO.
-pub(super) fn is_complete(found: &[Result<LookupResult, Errno>]) -> bool {
+pub(super) fn is_complete(found: &[Result<LookupResult>]) -> bool {
     !found.iter().any(|found| matches!(found, Err(Errno::NOTCONN | Errno::IO)))
 }
 
@@ -50,7 +49,7 @@ impl Resolver<'_> {
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    ) -> Result<(Arc<Inode>, Iatt)> {
         match self.lookup_strictly(caller, parent, name).await {
             Err(Errno::NOTCONN) if Box::pin(self.is_presumed_absent(caller, parent.gfid, name)).await => {
                 Err(Errno::NOENT)
@@ -65,7 +64,7 @@ impl Resolver<'_> {
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    ) -> Result<(Arc<Inode>, Iatt)> {
         for _ in 0..ATTEMPTS_MAX {
             match self.lookup_once(caller, parent, name).await {
                 Err(Errno::AGAIN | Errno::NODATA) => Box::pin(self.repair_name(parent, name)).await?,
@@ -90,7 +89,7 @@ impl Resolver<'_> {
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    ) -> Result<(Arc<Inode>, Iatt)> {
         let layout = self.volume.layout(caller, parent).await?;
         let place = Loc::Name(parent.gfid, name);
         let Some(mut at) = layout.hashed_subvolume(name) else {
@@ -166,24 +165,23 @@ impl Resolver<'_> {
     /// Waits for a client that is changing the name, then repairs it. Assigns a gfid to an entry that was put
     /// on a brick by hand or whose creation was interrupted. Fails with EIO if the subvolumes have different
     /// directories and none is empty.
-    async fn repair_name(self, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
-        let hashed =
-            self.volume.layout(&dht_caller(), parent).await?.hashed_subvolume(name).unwrap_or_default();
+    async fn repair_name(self, parent: &Inode, name: &[u8]) -> Result<()> {
+        let volume = self.volume;
+        let hashed = volume.layout(&dht_caller(), parent).await?.hashed_subvolume(name).unwrap_or_default();
         let parent = parent.gfid;
         let repair = async {
-            let found = self.volume.lookup_on_all(&dht_caller(), Loc::Name(parent, name)).await;
+            let found = volume.lookup_on_all(&dht_caller(), Loc::Name(parent, name)).await;
             let all = || found.iter().flatten().map(|found| &found.attributes);
             let mut directory = all().find(|found| is_directory(found)).map(|found| found.gfid);
             if directory.is_some_and(|gfid| all().any(|other| other.gfid != gfid)) {
-                return self.volume.remover().remove_conflicting_directory((parent, name), &found).await;
+                return volume.remover().remove_conflicting_directory((parent, name), &found).await;
             }
             let is_elsewhere = directory.is_some();
             for at in (0..found.len()).filter(|at| matches!(found[*at], Err(Errno::NODATA))) {
                 if directory.is_none() && !is_complete(&found) {
                     return Err(Errno::NOTCONN);
                 }
-                let new_gfid =
-                    || reserved_gfid(parent, name).unwrap_or_else(|| self.volume.transport.new_gfid());
+                let new_gfid = || reserved_gfid(parent, name).unwrap_or_else(|| volume.transport.new_gfid());
                 let gfid = *directory.get_or_insert_with(new_gfid);
                 let request = |_| Loc::Name(parent, name).request(gfid_xdata(gfid));
                 // A disconnected replica may have assigned a gfid already.
@@ -199,16 +197,11 @@ impl Resolver<'_> {
             }
             Ok(())
         };
-        self.volume.namespace().with_name(hashed, (parent, name), repair).await
+        volume.namespace().with_name(hashed, (parent, name), repair).await
     }
 
     /// Whether a name is unused: no subvolume has anything but a link file under it, or it is presumed absent.
-    pub(super) async fn is_name_free(
-        self,
-        caller: &Caller<'_>,
-        parent: Gfid,
-        name: &[u8],
-    ) -> Result<bool, Errno> {
+    pub(super) async fn is_name_free(self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) -> Result<bool> {
         let layout = self.volume.inodes.find(&parent).and_then(|parent| parent.layout());
         let is_migrating = layout.is_some_and(|layout| layout.is_migrating());
         for _ in 0..ATTEMPTS_MAX {
@@ -229,7 +222,7 @@ impl Resolver<'_> {
     /// Blames disconnected bricks for a name, with an entry transaction that changes nothing. Such a brick
     /// may have accepted a create under the previous layout that the others refused, and self-heal would
     /// spread that file although the name now belongs to another subvolume. An empty name stands for all.
-    pub async fn blame_disconnected_bricks(self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+    pub async fn blame_disconnected_bricks(self, parent: Gfid, name: &[u8]) -> Result<()> {
         for (at, subvolume) in self.subvolumes.iter().enumerate().filter(|(_, it)| !it.has_all_bricks()) {
             let change = self.volume.entry_transaction(at, parent, name);
             optional(subvolume.healer().blame_absent_bricks(&dht_caller(), change).await)?;
@@ -238,11 +231,7 @@ impl Resolver<'_> {
     }
 
     /// Looks for a name or gfid on all subvolumes, since a migrated file may not be on its hashed one.
-    pub(super) async fn search(
-        self,
-        caller: &Caller<'_>,
-        place: Loc<'_>,
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    pub(super) async fn search(self, caller: &Caller<'_>, place: Loc<'_>) -> Result<(Arc<Inode>, Iatt)> {
         let mut found = self.volume.lookup_on_all(caller, place).await;
         if found.iter().any(Result::is_ok) && found.iter().flatten().all(LookupResult::is_link_file) {
             // A migration may have switched between the replies of its destination and its source.
@@ -267,7 +256,7 @@ impl Resolver<'_> {
     }
 
     /// Fails with ESTALE if the inode does not exist.
-    pub async fn resolve(self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
+    pub async fn resolve(self, gfid: Gfid) -> Result<Arc<Inode>> {
         let found = self.search(&Caller::default(), Loc::Inode(gfid)).await;
         let (inode, attributes) = found.map_err(|errno| errno.replace(Errno::NOENT, Errno::STALE))?;
         if attributes.nlink == 0 {
@@ -276,7 +265,7 @@ impl Resolver<'_> {
         Ok(inode)
     }
 
-    pub async fn find_file(self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
+    pub async fn find_file(self, gfid: Gfid) -> Result<Arc<Inode>> {
         Ok(self.search(&Caller::default(), Loc::Inode(gfid)).await?.0)
     }
 
@@ -291,7 +280,7 @@ impl Resolver<'_> {
         caller: &Caller<'_>,
         entry: &HashedEntry<'_>,
         expected: Option<&Inode>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let holds = match expected {
             Some(inode) => {
                 self.volume.inode_on(inode.subvolume(), inode.gfid).has_name(entry.parent, entry.name).await?
@@ -303,7 +292,7 @@ impl Resolver<'_> {
 
     /// Fails with EAGAIN if the name now hashes to another subvolume, where other clients would lock and
     /// create it.
-    pub(super) async fn confirm_layout(self, entry: &HashedEntry<'_>) -> Result<(), Errno> {
+    pub(super) async fn confirm_layout(self, entry: &HashedEntry<'_>) -> Result<()> {
         if !self.volume.is_distributed() {
             return Ok(());
         }

@@ -11,10 +11,10 @@ use gluster_format::rpc::Caller;
 use super::Migrations;
 use super::rebalance::RECORD;
 use super::rename::FILE_MIGRATE_DOMAIN;
-use crate::Errno;
 use crate::errno::optional;
 use crate::inode::{FILE, Inode, is_link, kind};
 use crate::replicate::{HeldLocks, Loc, Lock, Replies};
+use crate::{Errno, Result};
 
 /// The set-group-ID and sticky bits, which together mark a file in phase 1 of a migration
 /// (`IS_DHT_MIGRATION_PHASE1`).
@@ -51,7 +51,7 @@ impl Migrations<'_> {
         self,
         inode: &Inode,
         expected: Option<usize>,
-    ) -> Result<(usize, HeldLocks<'static>), Errno> {
+    ) -> Result<(usize, HeldLocks<'static>)> {
         let lock = Lock::whole(FILE_MIGRATE_DOMAIN, inode.gfid);
         for attempt in 1..=PIN_ATTEMPTS {
             let at = inode.subvolume();
@@ -112,12 +112,7 @@ impl Migrations<'_> {
 
     /// Whether upstream's rebalance process is migrating the file. It does not notice when a chmod clears the
     /// phase-1 bits; ours does, and restarts because writes may have been missed.
-    pub(super) async fn is_migrated_by_upstream(
-        self,
-        inode: &Inode,
-        at: usize,
-        seen: &Iatt,
-    ) -> Result<bool, Errno> {
+    pub(super) async fn is_migrated_by_upstream(self, inode: &Inode, at: usize, seen: &Iatt) -> Result<bool> {
         if self.destination(inode, at, seen).await?.is_none() {
             return Ok(false);
         }
@@ -131,8 +126,8 @@ impl Migrations<'_> {
     pub(super) async fn follow<T>(
         self,
         inode: &Inode,
-        act: impl AsyncFn(usize) -> Result<(T, Option<Iatt>), Errno>,
-    ) -> Result<T, Errno> {
+        act: impl AsyncFn(usize) -> Result<(T, Option<Iatt>)>,
+    ) -> Result<T> {
         loop {
             let at = inode.subvolume();
             let outcome = act(at).await;
@@ -155,7 +150,7 @@ impl Migrations<'_> {
     }
 
     /// Fails with ESTALE if the file has migrated away from subvolume `at`.
-    pub(super) async fn confirm_on(self, inode: &Inode, at: usize) -> Result<(), Errno> {
+    pub(super) async fn confirm_on(self, inode: &Inode, at: usize) -> Result<()> {
         let is_plain = optional(self.volume.inode_on(at, inode.gfid).lookup().await)?
             .is_some_and(|found| found.link_to.is_none());
         if !is_plain && self.has_migrated(inode, at).await? { Err(Errno::STALE) } else { Ok(()) }
@@ -163,19 +158,14 @@ impl Migrations<'_> {
 
     /// Whether the file is now on another subvolume than `from`. Fails if that cannot be determined, because
     /// the operation may have gone to an obsolete copy.
-    async fn has_migrated(self, inode: &Inode, from: usize) -> Result<bool, Errno> {
+    async fn has_migrated(self, inode: &Inode, from: usize) -> Result<bool> {
         Ok(self.volume.can_migrate(inode)
             && optional(self.volume.resolver().find_file(inode.gfid).await)?.is_some()
             && inode.subvolume() != from)
     }
 
     /// The destination subvolume, if the attributes `seen` on subvolume `at` show a migration in phase 1.
-    pub(super) async fn destination(
-        self,
-        inode: &Inode,
-        at: usize,
-        seen: &Iatt,
-    ) -> Result<Option<usize>, Errno> {
+    pub(super) async fn destination(self, inode: &Inode, at: usize, seen: &Iatt) -> Result<Option<usize>> {
         if !is_phase_one(seen) || !self.volume.is_distributed() {
             return Ok(None);
         }

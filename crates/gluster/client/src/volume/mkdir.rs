@@ -11,13 +11,13 @@ use gluster_format::{Gfid, shard};
 
 use super::entry_ops::gfid_xdata;
 use super::{ATIME, CTIME, Creator, MTIME, PARENT_TIMES, as_directory};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::inode::{DIRECTORY, Inode};
 use crate::keys::internal_xdata;
 use crate::layout::{Layout, MDS};
 use crate::replicate::Loc;
+use crate::{Errno, Result};
 
 impl Creator<'_> {
     /// Creates a directory with the given gfid. Retries keep the gfid, because a replica with an outdated
@@ -29,7 +29,7 @@ impl Creator<'_> {
         name: &[u8],
         mode: (u32, u32),
         gfid: Gfid,
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+    ) -> Result<(Arc<Inode>, Iatt)> {
         let caller = &self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let parent_layout = self.volume.layout(caller, parent).await?;
         let hashed = self.volume.hashed_subvolume(&parent_layout, name)?;
@@ -90,7 +90,7 @@ impl Creator<'_> {
         mode: (u32, u32),
         gfid: Gfid,
         (parent_layout, hashed): (&Layout, usize),
-    ) -> Result<(Iatt, Vec<usize>), Errno> {
+    ) -> Result<(Iatt, Vec<usize>)> {
         let mut xdata = Self::create_xdata(parent_layout, hashed, gfid);
         xdata.push(MDS.as_bytes(), Value::Binary(vec![0; 4].into()));
         let attributes = self.mkdir_at(caller, hashed, (parent, name), mode, gfid, xdata).await?;
@@ -120,7 +120,7 @@ impl Creator<'_> {
         (mode, umask): (u32, u32),
         gfid: Gfid,
         mut xdata: Dict<'static>,
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<Iatt> {
         if shard::is_internal_directory(gfid) {
             // Removing a sharded file needs these, so they may use the space that `storage.reserve` keeps free.
             xdata.pairs.extend(internal_xdata().pairs);

@@ -4,9 +4,9 @@ use gluster_format::Gfid;
 use gluster_format::fop::LockKind;
 
 use super::rename::HashedEntry;
-use crate::Errno;
 use crate::replicate::{HeldLocks, Lock};
 use crate::subvolume::Subvolume;
+use crate::{Errno, Result};
 
 /// The lock domain for a directory's layout (`DHT_LAYOUT_HEAL_DOMAIN`). Layout changes lock it exclusively;
 /// operations that place a name take a shared lock.
@@ -34,7 +34,7 @@ impl NamespaceLocks<'_> {
     }
 
     /// Locks a directory's layout exclusively on all subvolumes but the `absent` ones.
-    pub(super) async fn lock_layout(self, absent: &[usize], gfid: Gfid) -> Result<HeldLayout, Errno> {
+    pub(super) async fn lock_layout(self, absent: &[usize], gfid: Gfid) -> Result<HeldLayout> {
         let mut all = Vec::new();
         for at in self.in_lock_order().into_iter().filter(|at| !absent.contains(at)) {
             let lock = Lock::whole(LAYOUT_HEAL_DOMAIN, gfid);
@@ -59,8 +59,8 @@ impl NamespaceLocks<'_> {
         self,
         domain: &str,
         (directory, name): (Gfid, &[u8]),
-        work: impl Future<Output = Result<T, Errno>>,
-    ) -> Result<T, Errno> {
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
         let mut all: Vec<(&Subvolume, HeldLocks<'_>)> = Vec::new();
         let mut error = Errno::NOTCONN;
         for at in self.in_lock_order() {
@@ -77,12 +77,7 @@ impl NamespaceLocks<'_> {
 
     /// Locks a name against concurrent create, remove and rename, and the parent's layout against change
     /// (`dht_protect_namespace`).
-    pub(super) async fn protect<'a>(
-        self,
-        at: usize,
-        parent: Gfid,
-        name: &'a [u8],
-    ) -> Result<HeldLocks<'a>, Errno> {
+    pub(super) async fn protect<'a>(self, at: usize, parent: Gfid, name: &'a [u8]) -> Result<HeldLocks<'a>> {
         let locks = vec![
             Lock::Inode { domain: LAYOUT_HEAL_DOMAIN, gfid: parent, range: (0, 0), kind: LockKind::Read },
             Lock::Entry { domain: ENTRY_SYNC_DOMAIN, directory: parent, name },
@@ -94,8 +89,8 @@ impl NamespaceLocks<'_> {
         self,
         at: usize,
         (parent, name): (Gfid, &[u8]),
-        work: impl Future<Output = Result<T, Errno>>,
-    ) -> Result<T, Errno> {
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
         let guard = self.protect(at, parent, name).await?;
         let done = work.await;
         self.release(vec![(at, guard)], done)
@@ -106,7 +101,7 @@ impl NamespaceLocks<'_> {
         self,
         old: &HashedEntry<'a>,
         new: &HashedEntry<'a>,
-    ) -> Result<Vec<(usize, HeldLocks<'a>)>, Errno> {
+    ) -> Result<Vec<(usize, HeldLocks<'a>)>> {
         let order =
             |entry: &HashedEntry<'a>| (self.subvolumes[entry.hashed].name(), entry.parent, entry.name);
         let [first, second] = if order(old) <= order(new) { [old, new] } else { [new, old] };
@@ -134,11 +129,7 @@ impl NamespaceLocks<'_> {
 
     /// Releases namespace locks, and returns the result of the work that was `done` under them. A success becomes
     /// ENOTCONN if a reconnect has dropped a lock, because another client's heal may have undone part of the work.
-    pub(super) fn release<T>(
-        self,
-        names: Vec<(usize, HeldLocks<'_>)>,
-        done: Result<T, Errno>,
-    ) -> Result<T, Errno> {
+    pub(super) fn release<T>(self, names: Vec<(usize, HeldLocks<'_>)>, done: Result<T>) -> Result<T> {
         let was_exclusive = self.holds(&names);
         names.into_iter().rev().for_each(|(at, held)| self.subvolumes[at].unlock(held));
         done.and_then(|result| was_exclusive.then_some(result).ok_or(Errno::NOTCONN))

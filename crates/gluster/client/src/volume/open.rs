@@ -6,11 +6,11 @@ use gluster_format::fop::{ANONYMOUS_FD, Flush, Open, OpenedFd, Release, Request}
 use gluster_format::rpc::Caller;
 
 use super::Descriptors;
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle, Inode};
 use crate::open_flags::{O_ACCMODE, O_TRUNC};
 use crate::replicate::{Absence, Replicate};
+use crate::{Errno, Result};
 
 impl Descriptors<'_> {
     /// Opens a file. With `performance.open-behind`, a read-only open calls no brick: it uses anonymous
@@ -21,7 +21,7 @@ impl Descriptors<'_> {
         caller: &Caller<'_>,
         inode: Arc<Inode>,
         flags: u32,
-    ) -> Result<Arc<Handle>, Errno> {
+    ) -> Result<Arc<Handle>> {
         let open = async |at: usize| {
             if let Some(set) = self.subvolumes[at].replicas()
                 && (flags & O_TRUNC != 0 || set.split_brain().choice(&inode.gfid).is_none())
@@ -58,7 +58,7 @@ impl Descriptors<'_> {
         at: usize,
         inode: &Inode,
         flags: u32,
-    ) -> Result<Vec<i64>, Errno> {
+    ) -> Result<Vec<i64>> {
         let subvolume = &self.subvolumes[at];
         let request = |_| Request::Open(Open { gfid: inode.gfid, flags, ..Open::default() });
         let mut may_fill = true;
@@ -84,7 +84,7 @@ impl Descriptors<'_> {
 
     /// Opens real descriptors for this client's handles that use anonymous ones, so that they survive the
     /// file's unlink.
-    pub(super) async fn keep_open(self, caller: &Caller<'_>, inode: &Inode) -> Result<(), Errno> {
+    pub(super) async fn keep_open(self, caller: &Caller<'_>, inode: &Inode) -> Result<()> {
         for handle in inode.handles() {
             // Follow the file if it has migrated. A lost lock is reported at the handle's next use.
             let _ = self.current_fds(&handle).await;
@@ -120,7 +120,7 @@ impl Descriptors<'_> {
     }
 
     /// Handles close(2): releases this client's eager lock on the file and the caller's POSIX locks.
-    pub(crate) async fn flush(self, caller: &Caller<'_>, handle: &Handle) -> Result<(), Errno> {
+    pub(crate) async fn flush(self, caller: &Caller<'_>, handle: &Handle) -> Result<()> {
         let (gfid, fds) = (handle.inode.gfid, handle.fds());
         let subvolume = &self.subvolumes[fds.subvolume];
         subvolume.finish_writes(&handle.inode).await;

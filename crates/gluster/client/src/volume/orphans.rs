@@ -8,7 +8,6 @@ use gluster_format::fop::{Link, Lookup, PrePost, Reply, Request, Unlink};
 use gluster_format::rpc::Caller;
 
 use super::Orphans;
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::{ensure, optional};
 use crate::healer_client::HealerClient;
@@ -16,7 +15,7 @@ use crate::inode::is_link;
 use crate::keys::internal_xdata;
 use crate::layout::LINK;
 use crate::subvolume::Subvolume;
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 /// The xdata key that asks how often a file is open on a brick.
 const OPEN_COUNT: &str = "glusterfs.open-fd-count";
@@ -39,7 +38,7 @@ async fn orphans_on(subvolume: &Subvolume, gfid: Gfid) -> BrickSet {
 impl Orphans<'_> {
     /// Passes to `take` the names that any connected brick has in a directory, some of them several times. Fails
     /// with ENOTCONN if names may be missing.
-    pub async fn list_every_copy(self, directory: Gfid, mut take: impl FnMut(&[u8])) -> Result<(), Errno> {
+    pub async fn list_every_copy(self, directory: Gfid, mut take: impl FnMut(&[u8])) -> Result<()> {
         let epoch = self.volume.transport.epoch();
         let bricks = (0..self.subvolumes.len()).flat_map(|at| self.subvolumes[at].brick_numbers());
         for brick in bricks.filter(|brick| self.volume.transport.connection(*brick).is_some()) {
@@ -57,7 +56,7 @@ impl Orphans<'_> {
     /// Removes the orphaned handles of a file. No request does that, so the file gets the unused `name` in
     /// `parent` and loses it again, as it does if an interrupted attempt has left that name. Returns whether anything
     /// was removed. A disperse set outvotes such a brick instead.
-    pub async fn remove_orphaned_handles(self, gfid: Gfid, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
+    pub async fn remove_orphaned_handles(self, gfid: Gfid, parent: Gfid, name: &[u8]) -> Result<bool> {
         let (root, mut has_removed) = (&Caller::default(), false);
         let link = |_| {
             Request::Link(Link { gfid, new_parent: parent, new_name: name.into(), xdata: internal_xdata() })
@@ -81,7 +80,7 @@ impl Orphans<'_> {
     }
 
     /// Asks every brick for a file. Fails with ENOTCONN if a subvolume has no quorum.
-    pub async fn presence(self, gfid: Gfid) -> Result<Presence, Errno> {
+    pub async fn presence(self, gfid: Gfid) -> Result<Presence> {
         if self.volume.inodes.find(&gfid).is_some_and(|inode| inode.unlinked_fds().is_some()) {
             return Ok(Presence::Lingering);
         }
@@ -113,7 +112,7 @@ pub(crate) enum Presence {
     Absent,
 }
 
-async fn presence_on(subvolume: &Subvolume, gfid: Gfid) -> Result<Presence, Errno> {
+async fn presence_on(subvolume: &Subvolume, gfid: Gfid) -> Result<Presence> {
     let xdata: Dict<'_> =
         Dict::from_iter([UNLINKED_LOOKUP, LINK].map(|key| (key.as_bytes(), Value::Uint(1))));
     let request = |_| Request::Lookup(Lookup { gfid, xdata: xdata.clone(), ..Lookup::default() });

@@ -9,11 +9,10 @@ use gluster_format::fop::{FGetXattr, INTERRUPT_LOCK, Lk, LockCommand, LockKind, 
 use gluster_format::rpc::Caller;
 
 use super::PosixLocks;
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle};
 use crate::lock_ranges::{rollback, subtract};
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 /// A cancellation may overtake the lock request, so it is repeated at this interval.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
@@ -28,7 +27,7 @@ impl PosixLocks<'_> {
         handle: &Handle,
         command: LockCommand,
         range: &LockRange<'static>,
-    ) -> Result<LockRange<'static>, Errno> {
+    ) -> Result<LockRange<'static>> {
         let is_unlock = range.kind == LockKind::Unlock as u32;
         if is_unlock {
             // Forget the lock first, so that a reconnect cannot reacquire it even if the unlock fails.
@@ -62,7 +61,7 @@ impl PosixLocks<'_> {
         (handle, fds): (&Handle, &Fds),
         command: LockCommand,
         range: &LockRange<'static>,
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         let subvolume = &self.subvolumes[fds.subvolume];
         let request = |at: usize, command: LockCommand, range: &LockRange<'static>| {
             let (gfid, command, range) = (handle.inode.gfid, command as u32, range.clone());
@@ -102,7 +101,7 @@ impl PosixLocks<'_> {
         handle: &Handle,
         range: &LockRange<'static>,
         mut interrupt: oneshot::Receiver<()>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         loop {
             let mut lock = pin!(self.lock(caller, handle, LockCommand::SetWait, range));
             match select(&mut lock, &mut interrupt).await {

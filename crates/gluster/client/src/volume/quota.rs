@@ -10,10 +10,10 @@ use gluster_format::{Gfid, ROOT, quota};
 
 use super::Quota;
 use super::subvolume_inode::dht_caller;
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::healer_client::HealerClient;
+use crate::{Errno, Result};
 
 /// The xattrs with a directory's limits.
 pub(super) const LIMITS: [&str; 2] = [quota::LIMIT, quota::LIMIT_OBJECTS];
@@ -62,9 +62,9 @@ fn total(one: Usage, other: Usage) -> Usage {
 
 /// Merges the successful results. Without one, fails with the most informative error.
 fn merge_all(
-    results: Vec<Result<DirectoryQuota, Errno>>,
+    results: Vec<Result<DirectoryQuota>>,
     combine: fn(Usage, Usage) -> Usage,
-) -> Result<DirectoryQuota, Errno> {
+) -> Result<DirectoryQuota> {
     let error =
         results.iter().filter_map(|it| it.as_ref().err().copied()).fold(Errno::NOTCONN, Errno::higher);
     results.into_iter().flatten().reduce(|all, one| all.merged(one, combine)).ok_or(error)
@@ -72,7 +72,7 @@ fn merge_all(
 
 /// Merges the results of one set's bricks. A single object that one brick has not counted yet is left out: that brick
 /// may be asking whether it can create this very object, which would otherwise count against itself.
-fn merge_set(bricks: Vec<Result<DirectoryQuota, Errno>>) -> Result<DirectoryQuota, Errno> {
+fn merge_set(bricks: Vec<Result<DirectoryQuota>>) -> Result<DirectoryQuota> {
     let each: Vec<Usage> = bricks.iter().flatten().filter_map(|brick| brick.usage).collect();
     let merged = merge_all(bricks, largest)?;
     let settled = |most: Usage| {
@@ -87,16 +87,16 @@ impl Quota<'_> {
     /// A directory's limits, and its usage on the subvolumes that reply. Takes no lock and repairs nothing,
     /// because the brick that asks may be holding up a locked operation.
     /// Fails with ENOENT or ESTALE if the directory does not exist; ENOTCONN if no brick replies.
-    pub async fn directory(self, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
+    pub async fn directory(self, gfid: Gfid) -> Result<DirectoryQuota> {
         merge_all(join_all((0..self.subvolumes.len()).map(|at| self.subvolume_quota(at, gfid))).await, total)
     }
 
-    async fn brick_quotas(self, at: usize, gfid: Gfid) -> Vec<Result<DirectoryQuota, Errno>> {
+    async fn brick_quotas(self, at: usize, gfid: Gfid) -> Vec<Result<DirectoryQuota>> {
         let bricks = self.subvolumes[at].brick_numbers();
         join_all(bricks.into_iter().map(|brick| self.brick_quota(brick, gfid))).await
     }
 
-    async fn subvolume_quota(self, at: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
+    async fn subvolume_quota(self, at: usize, gfid: Gfid) -> Result<DirectoryQuota> {
         let bricks = self.brick_quotas(at, gfid);
         if self.subvolumes[at].hides_bricks() {
             let found = merge_set(bricks.await)?;
@@ -112,7 +112,7 @@ impl Quota<'_> {
         merge_set(bricks)
     }
 
-    pub(super) async fn brick_quota(self, brick: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
+    pub(super) async fn brick_quota(self, brick: usize, gfid: Gfid) -> Result<DirectoryQuota> {
         let names = quota::PUBLIC.iter().chain(&[quota::PARENTS]);
         let xdata = names.map(|name| (name.as_bytes(), Value::Uint(1))).collect();
         let request = Request::Lookup(Lookup { gfid, xdata, ..Lookup::default() });
@@ -150,7 +150,7 @@ impl Quota<'_> {
     }
 
     /// Resolves a directory's path, without symbolic links, and creates it on subvolumes that lack it.
-    pub async fn directory_at(self, path: &[u8]) -> Result<Gfid, Errno> {
+    pub async fn directory_at(self, path: &[u8]) -> Result<Gfid> {
         let mut inodes = vec![self.volume.root(&dht_caller()).await?.0];
         for name in path.split(|byte| *byte == b'/') {
             match (name, &inodes[..]) {
@@ -167,7 +167,7 @@ impl Quota<'_> {
     /// Stores a directory's limit in the xattr `name` on every subvolume, or removes it.
     /// Fails with ENODATA if there is no limit to remove; ENOTCONN if a subvolume is down, which would keep the old
     /// limit.
-    pub async fn set_limit(self, gfid: Gfid, name: &str, limit: Option<Limit>) -> Result<(), Errno> {
+    pub async fn set_limit(self, gfid: Gfid, name: &str, limit: Option<Limit>) -> Result<()> {
         if !self.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
             return Err(Errno::NOTCONN);
         }
@@ -186,7 +186,7 @@ impl Quota<'_> {
     }
 
     /// Copies the root's limits to a new subvolume. Other directories get theirs when they are created there.
-    pub(super) async fn heal_root_limits(self) -> Result<(), Errno> {
+    pub(super) async fn heal_root_limits(self) -> Result<()> {
         let whole = self.directory(ROOT).await?;
         for (name, limit) in LIMITS.into_iter().filter_map(|name| Some((name, whole.limit(name)?))) {
             for at in 0..self.subvolumes.len() {
@@ -203,7 +203,7 @@ impl Quota<'_> {
 mod tests {
     use super::*;
 
-    fn counted(bytes: i64, files: i64, directories: i64) -> Result<DirectoryQuota, Errno> {
+    fn counted(bytes: i64, files: i64, directories: i64) -> Result<DirectoryQuota> {
         Ok(DirectoryQuota { usage: Some(Usage { bytes, files, directories }), ..DirectoryQuota::default() })
     }
 

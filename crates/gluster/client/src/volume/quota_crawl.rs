@@ -10,9 +10,9 @@ use gluster_format::{Gfid, ROOT};
 
 use super::Quota;
 use super::entry_ops::is_directory;
-use crate::Errno;
 use crate::errno::optional;
 use crate::healer_client::HealerClient;
+use crate::{Errno, Result};
 
 const PARALLELISM: usize = 8;
 
@@ -29,7 +29,7 @@ pub enum QuotaCrawl {
 }
 
 impl QuotaCrawl {
-    async fn visit(self, brick: &HealerClient, gfid: Gfid) -> Result<(), Errno> {
+    async fn visit(self, brick: &HealerClient, gfid: Gfid) -> Result<()> {
         if self == Self::Clean {
             let values = Dict::from_iter([(CLEANUP.as_bytes(), Value::Binary(b"1"[..].into()))]);
             brick.call(Request::SetXattr(SetXattr { gfid, values, ..SetXattr::default() })).await?;
@@ -41,7 +41,7 @@ impl QuotaCrawl {
 impl Quota<'_> {
     /// Crawls the brick with this transport number. Returns how many inodes it has visited.
     /// Fails with EAGAIN if the brick does not count yet, or the brick's error. The crawl can be repeated.
-    pub async fn crawl(self, number: usize, crawl: QuotaCrawl) -> Result<u64, Errno> {
+    pub async fn crawl(self, number: usize, crawl: QuotaCrawl) -> Result<u64> {
         let is_counting = async || Ok::<bool, Errno>(self.brick_quota(number, ROOT).await?.usage.is_some());
         for _ in 0..RELOAD_POLLS {
             if is_counting().await? == (crawl == QuotaCrawl::Count) {

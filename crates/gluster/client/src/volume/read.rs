@@ -7,9 +7,8 @@ use gluster_format::fop::{Read, ReadLink, ReadReply, Request, Seek, SeekOffset, 
 use gluster_format::rpc::Caller;
 
 use super::FileReader;
-use crate::Errno;
-use crate::inode::{Handle, Inode};
 use crate::replicate::TransactionType;
+use crate::{Handle, Inode, Result};
 
 /// A file, and the open file through which to reach it. Without one, anonymous descriptors are used.
 pub(crate) type DataTarget<'a> = (&'a Arc<Inode>, Option<&'a Handle>);
@@ -51,7 +50,7 @@ impl FileReader<'_> {
         (inode, handle): DataTarget<'_>,
         offset: u64,
         size: u32,
-    ) -> Result<ReadBytes, Errno> {
+    ) -> Result<ReadBytes> {
         let read = async |at: usize| {
             let fds = self.volume.descriptors().fds_on(at, handle).await?;
             let request = |member: usize| {
@@ -73,7 +72,7 @@ impl FileReader<'_> {
         (inode, handle): DataTarget<'_>,
         offset: u64,
         finds_hole: bool,
-    ) -> Result<u64, Errno> {
+    ) -> Result<u64> {
         let seek = async |at: usize| {
             let fds = self.volume.descriptors().fds_on(at, handle).await?;
             let request = |member: usize| {
@@ -87,7 +86,7 @@ impl FileReader<'_> {
         self.volume.migrations().follow(inode, seek).await
     }
 
-    pub async fn read_link(self, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<u8>, Errno> {
+    pub async fn read_link(self, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<u8>> {
         let request = |_| Request::ReadLink(ReadLink { gfid: inode.gfid, size: 4096, ..ReadLink::default() });
         let read = async |at: usize| {
             let answer = self.subvolumes[at].read(inode, caller, TransactionType::Metadata, request).await?;

@@ -9,15 +9,14 @@ use gluster_format::rpc::Caller;
 
 use super::lookup::is_complete;
 use super::{CTIME, PARENT_TIMES, Remover};
-use crate::Errno;
 use crate::errno::{ensure, optional};
 use crate::healer_client::HealerClient;
-use crate::inode::Inode;
 use crate::replicate::Loc;
+use crate::{Errno, Inode, Result};
 
 impl Remover<'_> {
     /// Only root may do this, because it skips the permission checks on the contents.
-    pub async fn remove_tree(self, caller: &Caller<'_>, directory: &Inode) -> Result<(), Errno> {
+    pub async fn remove_tree(self, caller: &Caller<'_>, directory: &Inode) -> Result<()> {
         ensure(directory.is_directory(), Errno::OPNOTSUPP)?;
         if caller.uid != 0 || directory.gfid == ROOT {
             return Err(Errno::PERM);
@@ -42,7 +41,7 @@ impl Remover<'_> {
     }
 
     /// A directory's parent and name, from the first brick whose path for it is current.
-    async fn name_of(self, caller: &Caller<'_>, directory: &Inode) -> Result<(Arc<Inode>, Vec<u8>), Errno> {
+    async fn name_of(self, caller: &Caller<'_>, directory: &Inode) -> Result<(Arc<Inode>, Vec<u8>)> {
         for number in self.subvolumes[directory.subvolume()].brick_numbers() {
             let path = HealerClient::new(&self.volume.transport, number).path(directory.gfid).await;
             let mut inode = self.volume.root(caller).await?.0;

@@ -10,10 +10,9 @@ use gluster_format::rpc::Caller;
 use super::entry_ops::FORCE_REPLACE_KEY;
 use super::namespace_locks::HeldNames;
 use super::{CTIME, Expected, PARENT_TIMES, Renamer, Retries};
-use crate::Errno;
-use crate::inode::Inode;
 use crate::keys::{INTERNAL_FOP_KEY, ONLY_LINK_FILE, internal_xdata};
 use crate::replicate::{HeldLocks, Lock, Transaction, TransactionType};
+use crate::{Errno, Inode, Result};
 
 /// The lock domain that excludes a file's migration (`DHT_FILE_MIGRATE_DOMAIN`).
 pub(super) const FILE_MIGRATE_DOMAIN: &str = "dht.file.migrate";
@@ -52,7 +51,7 @@ impl Renamer<'_> {
         old: (&Inode, &[u8]),
         new: (&Inode, &[u8]),
         expected: Expected,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let (mut retries, mut target) = (Retries::default(), None);
         while retries.allows_another(target) {
             match self.try_to_rename(caller, old, new, expected, &mut target).await {
@@ -79,7 +78,7 @@ impl Renamer<'_> {
         (to, new): (&Inode, &[u8]),
         expected: Expected,
         seen: &mut Option<Gfid>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let (source, attributes) = self.volume.resolver().lookup(caller, from, old).await?;
         let target = match self.volume.resolver().lookup(caller, to, new).await {
             Ok(target) => Some(target),
@@ -153,7 +152,7 @@ impl Renamer<'_> {
         self,
         source: &Arc<Inode>,
         target: Option<&Arc<Inode>>,
-    ) -> Result<Vec<(usize, HeldLocks<'static>)>, Errno> {
+    ) -> Result<Vec<(usize, HeldLocks<'static>)>> {
         let mut files: Vec<_> =
             std::iter::once(source).chain(target).map(|file| (file.subvolume(), file)).collect();
         // All clients lock in this order, which changes when a file migrates.
@@ -183,11 +182,11 @@ impl Renamer<'_> {
         new: (Gfid, &[u8]),
         target: Option<&Inode>,
         held: &HeldNames<'_>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         if self.subvolumes[at].needs_durable_names() && target.is_some() {
             // A power cut could otherwise leave the source and the target on too few bricks each.
             let flushed = Box::pin(self.volume.inode_on(at, old.0).sync_directory_on_each(old.0)).await;
-            flushed.into_iter().collect::<Result<(), Errno>>()?;
+            flushed.into_iter().collect::<Result<()>>()?;
         }
         let domain = self.subvolumes[at].name();
         let mut names = vec![old, new];
@@ -216,7 +215,7 @@ impl Renamer<'_> {
         (old, new): (&HashedEntry<'_>, &HashedEntry<'_>),
         expected: Expected,
         held: &HeldNames<'_>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         // The flush before a dispersed rename must cover the file that is renamed.
         if self.volume.is_distributed()
             || self.subvolumes[source.subvolume()].needs_durable_names() && target.is_some()
@@ -320,7 +319,7 @@ impl Renamer<'_> {
         entry: &HashedEntry<'_>,
         xdata: Dict<'static>,
         held: &HeldNames<'_>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         if self.volume.namespace().holds(held)
             || self.volume.inode_on(at, gfid).has_name(entry.parent, entry.name).await?
         {

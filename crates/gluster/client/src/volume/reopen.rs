@@ -8,13 +8,13 @@ use gluster_format::fop::{
 use gluster_format::rpc::Caller;
 
 use super::Descriptors;
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle};
 use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, retake_xdata};
 use crate::open_flags::CREATION_FLAGS;
 use crate::replicate::{Absence, Replies};
 use crate::subvolume::Subvolume;
+use crate::{Errno, Result};
 
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(super) enum Occasion {
@@ -39,7 +39,7 @@ impl Descriptors<'_> {
     /// The current descriptors of an open file. Reopens it first if a brick has reconnected or the file has
     /// migrated.
     /// Fails with EBADFD if a POSIX lock held through the handle has been lost.
-    pub(super) async fn current_fds(self, handle: &Handle) -> Result<Fds, Errno> {
+    pub(super) async fn current_fds(self, handle: &Handle) -> Result<Fds> {
         let is_outdated = handle.connected().epoch != self.volume.transport.epoch();
         if is_outdated || handle.fds().subvolume != handle.inode.subvolume() || handle.is_reopen_due() {
             Box::pin(self.reopen_handle(handle, Occasion::Recovery)).await;
@@ -49,7 +49,7 @@ impl Descriptors<'_> {
 
     /// Takes a file's POSIX locks again if a brick has reconnected, for I/O that does not use its descriptors.
     /// Fails with EBADFD if one has been lost.
-    pub(crate) async fn check_locks(self, handle: &Handle) -> Result<(), Errno> {
+    pub(crate) async fn check_locks(self, handle: &Handle) -> Result<()> {
         if handle.locks().is_empty() && !handle.has_lost_locks() {
             return Ok(());
         }
@@ -147,7 +147,7 @@ impl Descriptors<'_> {
         bricks
     }
 
-    pub(super) async fn fds_on(self, at: usize, handle: Option<&Handle>) -> Result<Fds, Errno> {
+    pub(super) async fn fds_on(self, at: usize, handle: Option<&Handle>) -> Result<Fds> {
         match handle {
             Some(handle) => self.current_fds(handle).await,
             None => Ok(self.volume.anonymous_fds(at)),

@@ -11,14 +11,13 @@ use super::entry_ops::is_directory;
 use super::lookup::{ATTEMPTS_MAX, is_complete};
 use super::subvolume_inode::dht_caller;
 use super::{CTIME, PARENT_TIMES, Remover};
-use crate::Errno;
 use crate::errno::{ensure, optional};
-use crate::inode::Inode;
 use crate::replicate::{Lock, LookupResult};
+use crate::{Errno, Inode, Result};
 
 impl Remover<'_> {
     /// Removes the copy on the hashed subvolume last.
-    pub async fn rmdir(self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
+    pub async fn rmdir(self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<()> {
         for _ in 0..ATTEMPTS_MAX {
             match self.try_rmdir(caller, parent, name).await {
                 Err(Errno::AGAIN) => {
@@ -31,7 +30,7 @@ impl Remover<'_> {
     }
 
     /// One attempt at an rmdir. Fails with EAGAIN if the name or the parent's layout has changed.
-    async fn try_rmdir(self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
+    async fn try_rmdir(self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<()> {
         let caller = &self.volume.with_timestamp(caller, CTIME | PARENT_TIMES);
         let (directory, _) = self.volume.resolver().lookup(caller, parent, name).await?;
         ensure(directory.is_directory(), Errno::NOTDIR)?;
@@ -71,7 +70,7 @@ impl Remover<'_> {
         (parent, name): (Gfid, &[u8]),
         directory: &Inode,
         last: usize,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         // The removal locks `directory` against new entries, and no other that has taken its name.
         ensure(self.volume.inode_on(last, directory.gfid).has_name(parent, name).await?, Errno::AGAIN)?;
         if !self.volume.is_distributed() {
@@ -110,8 +109,8 @@ impl Remover<'_> {
     pub(super) async fn remove_conflicting_directory(
         self,
         (parent, name): (Gfid, &[u8]),
-        found: &[Result<LookupResult, Errno>],
-    ) -> Result<(), Errno> {
+        found: &[Result<LookupResult>],
+    ) -> Result<()> {
         ensure(is_complete(found), Errno::NOTCONN)?;
         let copies = || found.iter().enumerate().filter_map(|(at, found)| Some((at, found.as_ref().ok()?)));
         let mut rivals: Vec<_> = copies().filter(|(_, found)| is_directory(&found.attributes)).collect();
@@ -149,7 +148,7 @@ impl Remover<'_> {
         parent: Gfid,
         name: &[u8],
         gfid: Gfid,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let mut request = RmDir { parent, name: name.into(), ..RmDir::default() };
         if self.volume.is_distributed() && self.subvolumes[at].has_leases() {
             request.xdata.push(FLUSH_ON_REUSE_KEY.as_bytes(), Value::Int(1));
@@ -163,7 +162,7 @@ impl Remover<'_> {
         at: usize,
         mut request: RmDir<'_>,
         gfid: Gfid,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         self.subvolumes[at].name_removed_directory(&mut request.xdata, gfid);
         let (parent, name) = (request.parent, &request.name);
         let domain = self.subvolumes[at].name();

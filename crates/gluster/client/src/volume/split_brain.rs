@@ -6,10 +6,10 @@ use std::time::Duration;
 use gluster_format::Gfid;
 
 use super::holders_of;
-use crate::Errno;
 use crate::inode::{DIRECTORY, Inode};
 use crate::replicate::{Loc, Replicate, Resolution, ResolveError};
 use crate::subvolume::Subvolume;
+use crate::{Errno, Result};
 
 /// The virtual xattrs `GF_AFR_SBRAIN_STATUS`, `GF_AFR_SBRAIN_CHOICE`, `GF_AFR_SPB_CHOICE_TIMEOUT` (in
 /// minutes) and `GF_AFR_SBRAIN_RESOLVE`.
@@ -27,7 +27,7 @@ pub enum FileName<'a> {
 }
 
 impl FileName<'_> {
-    async fn identify(self, on: &Replicate) -> Result<(Gfid, u32), Errno> {
+    async fn identify(self, on: &Replicate) -> Result<(Gfid, u32)> {
         match self {
             Self::Path(path) => on.split_brain().identify_path(path).await,
             Self::Gfid(gfid) => on.split_brain().identify(Loc::Inode(gfid)).await,
@@ -60,7 +60,7 @@ impl<'v> SplitBrainAdmin<'v> {
 
     /// Whether `file` is a directory. Heals nothing, and works in a data or metadata split-brain.
     /// Fails with EIO if a name on the path is in gfid or type split-brain; ENOENT, ESTALE or ENOTCONN.
-    pub async fn names_directory(self, file: FileName<'_>) -> Result<bool, Errno> {
+    pub async fn names_directory(self, file: FileName<'_>) -> Result<bool> {
         let mut outcome = Err(Errno::NOTCONN);
         for subvolume in self.replica_sets() {
             outcome = match file.identify(subvolume).await {
@@ -107,7 +107,7 @@ impl<'v> SplitBrainAdmin<'v> {
     }
 
     /// The value of `replica.split-brain-status` if `name` asks for it; `None` for any other xattr.
-    pub(super) async fn xattr(self, inode: &Inode, name: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
+    pub(super) async fn xattr(self, inode: &Inode, name: &[u8]) -> Result<Option<Vec<u8>>> {
         if name != STATUS || self.replicated_holders(inode).is_empty() {
             return Ok(None);
         }
@@ -129,7 +129,7 @@ impl<'v> SplitBrainAdmin<'v> {
 
     /// Executes a split-brain command that was given by setting an xattr. For a directory it is enough that
     /// one replica set accepts it.
-    pub(super) async fn command(self, inode: &Inode, name: &[u8], value: &[u8]) -> Result<(), Errno> {
+    pub(super) async fn command(self, inode: &Inode, name: &[u8], value: &[u8]) -> Result<()> {
         let value = value.strip_suffix(b"\0").unwrap_or(value);
         if name == CHOICE_TIMEOUT {
             let minutes: u32 = String::from_utf8_lossy(value).parse().map_err(|_| Errno::INVAL)?;

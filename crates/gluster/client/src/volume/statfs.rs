@@ -7,9 +7,8 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
 use super::disk_usage::Space;
-use crate::Errno;
-use crate::inode::Inode;
 use crate::subvolume::Subvolume;
+use crate::{Errno, Inode, Result};
 
 #[derive(Clone, Debug)]
 struct Figures {
@@ -25,7 +24,7 @@ impl Figures {
 
 impl Space<'_> {
     /// Sums the subvolumes that reply. `inode` matters only if it is a directory with a quota.
-    pub async fn statfs(self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs, Errno> {
+    pub async fn statfs(self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs> {
         let directory = if inode.is_directory() { inode.gfid } else { ROOT };
         let calls = self.subvolumes.iter().map(async |subvolume| {
             let (mut results, mut error) = statfs_bricks(subvolume, caller, directory).await;

@@ -16,7 +16,6 @@ use super::Volume;
 use super::attributes::SetAttributes;
 use super::entry_ops::{LINK_MODE, gfid_xdata};
 use super::quota::LIMITS;
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::{ensure, optional};
 use crate::inode::FILE;
@@ -24,6 +23,7 @@ use crate::keys::internal_xdata;
 use crate::layout::LINK;
 use crate::replicate::{Loc, LookupResult, Replies, Transaction};
 use crate::subvolume::Subvolume;
+use crate::{Errno, Result};
 
 /// The pid `GF_CLIENT_PID_DEFRAG`. Bricks exempt it from root squashing, and show it the xattr with the
 /// stored timestamps.
@@ -76,17 +76,17 @@ impl<'a> SubvolumeInode<'a> {
         members: BrickSet,
         payload: &[u8],
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies, Errno> {
+    ) -> Result<Replies> {
         let replies = self.subvolume().call(members, &dht_caller(), payload, request).await;
         replies.require(members).map(|()| replies)
     }
 
-    pub async fn transact(self, change: Transaction<'_>, request: Request<'_>) -> Result<Replies, Errno> {
+    pub async fn transact(self, change: Transaction<'_>, request: Request<'_>) -> Result<Replies> {
         let replies = self.subvolume().transact(&dht_caller(), change, |_| request.clone()).await?;
         if self.is_strict { replies.require(self.members()).map(|()| replies) } else { Ok(replies) }
     }
 
-    async fn change_metadata(self, request: Request<'_>) -> Result<Replies, Errno> {
+    async fn change_metadata(self, request: Request<'_>) -> Result<Replies> {
         let mut change = self.volume.metadata_transaction(self.at, self.gfid, None);
         if self.is_locked {
             change.locks.clear();
@@ -94,29 +94,29 @@ impl<'a> SubvolumeInode<'a> {
         self.transact(change, request).await
     }
 
-    pub async fn lookup(self) -> Result<LookupResult, Errno> {
+    pub async fn lookup(self) -> Result<LookupResult> {
         self.subvolume().lookup(&dht_caller(), Loc::Inode(self.gfid)).await
     }
 
-    pub async fn has_name(self, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
+    pub async fn has_name(self, parent: Gfid, name: &[u8]) -> Result<bool> {
         let found = optional(self.subvolume().lookup(&dht_caller(), Loc::Name(parent, name)).await)?;
         Ok(found.is_some_and(|found| found.attributes.gfid == self.gfid))
     }
 
     /// The attributes, and the xattrs that match `patterns`, from each brick that has the inode. Fails unless
     /// every brick replies.
-    pub async fn replicas(self, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
+    pub async fn replicas(self, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>> {
         self.replicas_on(self.members(), patterns).await
     }
 
     /// Like [`Self::replicas`], for the connected bricks, which must be a quorum.
-    pub async fn reachable_replicas(self, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
+    pub async fn reachable_replicas(self, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>> {
         let members = self.subvolume().snapshot_connections().still_connected();
         ensure(self.subvolume().has_quorum(members), Errno::NOTCONN)?;
         self.replicas_on(members, patterns).await
     }
 
-    async fn replicas_on(self, members: BrickSet, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
+    async fn replicas_on(self, members: BrickSet, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>> {
         let xdata: Dict<'_> = patterns.iter().map(|key| (key.as_bytes(), Value::Uint(0))).collect();
         let request = |_| Loc::Inode(self.gfid).request(xdata.clone());
         let answers = self.subvolume().call(members, &dht_caller(), &[], request).await;
@@ -127,39 +127,39 @@ impl<'a> SubvolumeInode<'a> {
         replies.map(|reply| reply.map(|(reply, _)| (reply.body.pre, to_xattrs(&reply.xdata)))).collect()
     }
 
-    async fn set_on_each(self, changes: SetAttributes) -> Result<Replies, Errno> {
+    async fn set_on_each(self, changes: SetAttributes) -> Result<Replies> {
         let (attributes, valid) = changes.request();
         let request = SetAttr { gfid: self.gfid, attributes, valid, ..SetAttr::default() };
         self.change_metadata(Request::SetAttr(request)).await
     }
 
-    pub async fn set(self, changes: SetAttributes) -> Result<(), Errno> {
+    pub async fn set(self, changes: SetAttributes) -> Result<()> {
         self.set_on_each(changes).await.map(drop)
     }
 
     /// Returns the previous attributes, from a brick whose metadata needs no heal.
-    pub async fn replace_mode(self, mode: u32) -> Result<Iatt, Errno> {
+    pub async fn replace_mode(self, mode: u32) -> Result<Iatt> {
         let current = self.lookup().await?.readable.metadata;
         let changes = SetAttributes { mode: Some(mode & 0o7777), ..SetAttributes::default() };
         let answer = self.set_on_each(changes).await?.into_best(current)?;
         Ok(answer.body::<PrePost>()?.pre)
     }
 
-    pub async fn chmod(self, mode: u32) -> Result<(), Errno> {
+    pub async fn chmod(self, mode: u32) -> Result<()> {
         self.set(SetAttributes { mode: Some(mode & 0o7777), ..SetAttributes::default() }).await
     }
 
-    pub async fn chown(self, like: &Iatt) -> Result<(), Errno> {
+    pub async fn chown(self, like: &Iatt) -> Result<()> {
         self.set(SetAttributes { uid: Some(like.uid), gid: Some(like.gid), ..SetAttributes::default() }).await
     }
 
-    pub async fn set_times(self, like: &Iatt) -> Result<(), Errno> {
+    pub async fn set_times(self, like: &Iatt) -> Result<()> {
         let (atime, mtime) = (Some((like.atime, like.atime_nsec)), Some((like.mtime, like.mtime_nsec)));
         self.set(SetAttributes { atime, mtime, ..SetAttributes::default() }).await
     }
 
     /// Raises each stored timestamp to the one in `times`, if that is later (`CTIME_MDATA_XDATA_KEY`).
-    pub async fn advance_times(self, times: &Times) -> Result<(), Errno> {
+    pub async fn advance_times(self, times: &Times) -> Result<()> {
         let values = Dict::from_iter([(&b"set-ctime-mdata"[..], Value::Times(times.clone().into()))]);
         let request = SetXattr { gfid: self.gfid, values, ..SetXattr::default() };
         self.change_metadata(Request::SetXattr(request)).await.map(drop)
@@ -167,11 +167,11 @@ impl<'a> SubvolumeInode<'a> {
 
     /// The xattrs that must move with the file: applications' xattrs, the SELinux label, the stored
     /// timestamps and a directory's quota limits.
-    pub async fn xattrs(self) -> Result<Xattrs, Errno> {
+    pub async fn xattrs(self) -> Result<Xattrs> {
         self.xattrs_on(self.lookup().await?.readable.metadata.iter().next().ok_or(Errno::IO)?).await
     }
 
-    async fn xattrs_on(self, member: usize) -> Result<Xattrs, Errno> {
+    async fn xattrs_on(self, member: usize) -> Result<Xattrs> {
         let member = BrickSet::one(member);
         let request = |_| Request::GetXattr(GetXattr { gfid: self.gfid, ..GetXattr::default() });
         let answer = self.call(member, &[], request).await?.into_best(member)?;
@@ -187,7 +187,7 @@ impl<'a> SubvolumeInode<'a> {
 
     /// Makes the xattrs that move with a migrating file equal to `wanted`. Checks every good brick, because
     /// an earlier attempt may have reached only some of them without setting a changelog.
-    pub async fn replace_xattrs(self, wanted: &Xattrs) -> Result<(), Errno> {
+    pub async fn replace_xattrs(self, wanted: &Xattrs) -> Result<()> {
         let current = self.lookup().await?.readable.metadata;
         if current.is_empty() {
             return Err(Errno::IO);
@@ -205,29 +205,29 @@ impl<'a> SubvolumeInode<'a> {
         Ok(())
     }
 
-    pub async fn set_xattr(self, key: impl AsRef<[u8]>, value: &[u8]) -> Result<(), Errno> {
+    pub async fn set_xattr(self, key: impl AsRef<[u8]>, value: &[u8]) -> Result<()> {
         let values = Dict::from_iter([(key.as_ref(), Value::Binary(value.into()))]);
         let request = SetXattr { gfid: self.gfid, values, xdata: internal_xdata(), ..SetXattr::default() };
         self.change_metadata(Request::SetXattr(request)).await.map(drop)
     }
 
-    pub async fn add_to_counter(self, key: &str, delta: i32) -> Result<(), Errno> {
+    pub async fn add_to_counter(self, key: &str, delta: i32) -> Result<()> {
         let values = Dict::from_iter([(key.as_bytes(), Value::Binary(delta.to_be_bytes().to_vec().into()))]);
         let request = XattrOp { gfid: self.gfid, values, ..XattrOp::default() };
         self.change_metadata(Request::XattrOp(request)).await.map(drop)
     }
 
-    pub async fn set_link_to(self, to: usize) -> Result<(), Errno> {
+    pub async fn set_link_to(self, to: usize) -> Result<()> {
         self.set_xattr(LINK, &[self.volume.subvolumes[to].name().as_bytes(), b"\0"].concat()).await
     }
 
-    pub async fn remove_xattr(self, key: &str) -> Result<(), Errno> {
+    pub async fn remove_xattr(self, key: &str) -> Result<()> {
         let request = RemoveXattr { gfid: self.gfid, name: key.as_bytes().into(), ..RemoveXattr::default() };
         self.change_metadata(Request::RemoveXattr(request)).await.map(drop)
     }
 
     /// Removes xattrs with REMOVEXATTR's bulk form, which ignores missing ones.
-    pub async fn remove_xattrs(self, keys: &[impl AsRef<[u8]>]) -> Result<(), Errno> {
+    pub async fn remove_xattrs(self, keys: &[impl AsRef<[u8]>]) -> Result<()> {
         let xdata = keys.iter().map(|key| (key.as_ref(), Value::Uint(0))).collect();
         let request = RemoveXattr { gfid: self.gfid, xdata, ..RemoveXattr::default() };
         self.change_metadata(Request::RemoveXattr(request)).await.map(drop)
@@ -235,7 +235,7 @@ impl<'a> SubvolumeInode<'a> {
 
     /// Creates a link file with this gfid that points to subvolume `to`. If the inode exists already, it gets
     /// another name.
-    pub async fn create_link_file(self, parent: Gfid, name: &[u8], to: usize) -> Result<(), Errno> {
+    pub async fn create_link_file(self, parent: Gfid, name: &[u8], to: usize) -> Result<()> {
         let mut xdata = gfid_xdata(self.gfid);
         xdata.pairs.extend(internal_xdata().pairs);
         xdata.push(LINK.as_bytes(), Value::text(self.volume.subvolumes[to].name()));
@@ -243,20 +243,14 @@ impl<'a> SubvolumeInode<'a> {
         self.create(parent, name, FILE, Request::MkNod(request)).await
     }
 
-    pub async fn create(
-        self,
-        parent: Gfid,
-        name: &[u8],
-        kind: u32,
-        request: Request<'_>,
-    ) -> Result<(), Errno> {
+    pub async fn create(self, parent: Gfid, name: &[u8], kind: u32, request: Request<'_>) -> Result<()> {
         let entry = self.volume.entry_transaction(self.at, parent, name);
         self.transact(Transaction { creates: Some((self.gfid, kind)), ..entry }, request).await.map(drop)
     }
 
     /// Removes `name` from `parent` if it still refers to this inode. `conditions` are xdata keys with which
     /// the brick refuses the UNLINK in some cases, for example if the file is open.
-    pub async fn unlink(self, parent: Gfid, name: &[u8], conditions: &[&'static str]) -> Result<(), Errno> {
+    pub async fn unlink(self, parent: Gfid, name: &[u8], conditions: &[&'static str]) -> Result<()> {
         if !self.has_name(parent, name).await? {
             return Ok(());
         }
@@ -266,11 +260,11 @@ impl<'a> SubvolumeInode<'a> {
         optional(self.transact(self.volume.entry_transaction(self.at, parent, name), request).await).map(drop)
     }
 
-    pub async fn sync_directory(self, gfid: Gfid) -> Result<(), Errno> {
+    pub async fn sync_directory(self, gfid: Gfid) -> Result<()> {
         self.sync_directory_on_each(gfid).await.into_iter().collect()
     }
 
-    pub async fn sync_directory_on_each(self, gfid: Gfid) -> Vec<Result<(), Errno>> {
+    pub async fn sync_directory_on_each(self, gfid: Gfid) -> Vec<Result<()>> {
         let sync = async |member: usize| {
             let one = BrickSet::one(member);
             let opened =

@@ -12,13 +12,12 @@ use gluster_format::rpc::Caller;
 use super::entry_ops::is_directory;
 use super::rename::{HashedEntry, rename_request};
 use super::{CTIME, MTIME, PARENT_TIMES, Takeover};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
-use crate::inode::{Handle, Inode};
 use crate::open_flags::CREATION_FLAGS;
 use crate::replicate::{Loc, Lock, LookupResult};
 use crate::subvolume::Subvolume;
+use crate::{Errno, Handle, Inode, Result};
 
 /// How often a lock is tried when reclaiming it. The brick may not have noticed yet that the previous
 /// process's connection is closed.
@@ -37,7 +36,7 @@ impl Takeover<'_> {
         inode: Arc<Inode>,
         flags: u32,
         locks: &[LockRange<'static>],
-    ) -> Result<Arc<Handle>, Errno> {
+    ) -> Result<Arc<Handle>> {
         let handle =
             self.volume.descriptors().open(&Caller::default(), inode, flags & !CREATION_FLAGS).await?;
         let mut outcome = Ok(());
@@ -60,7 +59,7 @@ impl Takeover<'_> {
         Ok(handle)
     }
 
-    async fn reclaim_lock(self, handle: &Handle, range: &LockRange<'static>) -> Result<(), Errno> {
+    async fn reclaim_lock(self, handle: &Handle, range: &LockRange<'static>) -> Result<()> {
         let owner = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
         for _ in 0..RECLAIM_ATTEMPTS {
             match self.volume.posix_locks().lock(&owner, handle, LockCommand::Set, range).await {
@@ -73,7 +72,7 @@ impl Takeover<'_> {
 
     /// Completes an append that reached only some replicas. Returns false if it reached none. `offset` is the
     /// file size that the writer saw.
-    pub async fn finish_append(self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
+    pub async fn finish_append(self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool> {
         let fds = self.volume.descriptors().current_fds(handle).await?;
         let (gfid, subvolume) = (handle.inode.gfid, &self.subvolumes[fds.subvolume]);
         let sources = subvolume.readable(&handle.inode).await?.data;
@@ -99,7 +98,7 @@ impl Takeover<'_> {
         gfid: Gfid,
         start: u64,
         bytes: &[u8],
-    ) -> Result<bool, Errno> {
+    ) -> Result<bool> {
         let (one, mut tail) = (BrickSet::one(member), Vec::new());
         while tail.len() < APPENDED_BYTES_MAX {
             // The handle itself may be write-only.
@@ -124,7 +123,7 @@ impl Takeover<'_> {
         (from, old): (&Inode, &[u8]),
         (to, new): (&Inode, &[u8]),
         is_known: impl Fn(&Gfid) -> bool,
-    ) -> Result<bool, Errno> {
+    ) -> Result<bool> {
         let caller = &self.volume.with_timestamp(&Caller::default(), CTIME | PARENT_TIMES);
         let (old, new) =
             (self.volume.entry(caller, from, old).await?, self.volume.entry(caller, to, new).await?);
@@ -164,7 +163,7 @@ impl Takeover<'_> {
     }
 
     /// Looks up a name on each subvolume, without DHT's repairs.
-    async fn copies(self, entry: &HashedEntry<'_>) -> Result<Vec<(usize, LookupResult)>, Errno> {
+    async fn copies(self, entry: &HashedEntry<'_>) -> Result<Vec<(usize, LookupResult)>> {
         let all = self.volume.lookup_on_all(&Caller::default(), Loc::Name(entry.parent, entry.name)).await;
         let there = all.into_iter().enumerate().filter_map(|(at, it)| Some((at, optional(it).transpose()?)));
         there.map(|(at, found)| Ok((at, found?))).collect()
@@ -178,7 +177,7 @@ async fn rename_on_laggards(
     caller: &Caller<'_>,
     old: &HashedEntry<'_>,
     new: &HashedEntry<'_>,
-) -> Result<(), Errno> {
+) -> Result<()> {
     let mut names = [(old.parent, old.name), (new.parent, new.name)];
     names.sort_unstable();
     let locks = names.map(|(directory, name)| Lock::Entry { domain: subvolume.name(), directory, name });

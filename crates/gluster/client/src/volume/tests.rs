@@ -7,7 +7,8 @@ use gluster_format::fop::Request;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::transport::{RawReply, Task};
+use crate::reply::RawReply;
+use crate::transport::Task;
 
 /// A transport whose bricks accept every request. It records the order in which they were called.
 #[derive(Default)]

@@ -9,10 +9,9 @@ use gluster_format::rpc::Caller;
 use super::lookup::ATTEMPTS_MAX;
 use super::rename::HashedEntry;
 use super::{CTIME, Expected, PARENT_TIMES, Remover};
-use crate::Errno;
 use crate::errno::optional;
-use crate::inode::Inode;
 use crate::keys::ONLY_LINK_FILE;
+use crate::{Errno, Inode, Result};
 
 impl Remover<'_> {
     /// Also removes the link file. Fails with EAGAIN unless the name refers to the `expected` inode.
@@ -22,7 +21,7 @@ impl Remover<'_> {
         parent: &Inode,
         name: &[u8],
         expected: Expected,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         for _ in 0..ATTEMPTS_MAX {
             let (inode, found) = self.volume.resolver().lookup(caller, parent, name).await?;
             expected.check(Some(&inode))?;
@@ -64,29 +63,28 @@ impl Remover<'_> {
         inode: &Inode,
         (parent, name): (Gfid, &[u8]),
         hashed: Option<usize>,
-    ) -> Result<bool, Errno> {
-        self.volume.descriptors().keep_open(caller, inode).await?;
+    ) -> Result<bool> {
+        let volume = self.volume;
+        volume.descriptors().keep_open(caller, inode).await?;
         let cached = inode.subvolume();
         self.subvolumes[cached].healer().prepare_removal(inode, false).await?;
         let remove = self.unlink_on(caller, cached, parent, name, Dict::default());
         let Some(hashed) = hashed else { return remove.await.map(|()| true) };
         let locked = async {
-            let (entry, file) =
-                (HashedEntry { parent, name, hashed }, self.volume.inode_on(cached, inode.gfid));
+            let (entry, file) = (HashedEntry { parent, name, hashed }, volume.inode_on(cached, inode.gfid));
             let (is_current, has_name) =
-                join(self.volume.resolver().confirm_layout(&entry), file.has_name(parent, name)).await;
+                join(volume.resolver().confirm_layout(&entry), file.has_name(parent, name)).await;
             if !is_current.and(has_name)? {
                 return Ok(false);
             }
             remove.await?;
             if hashed != cached {
                 // If this fails, the next lookup removes it.
-                let _ =
-                    self.volume.inode_on(hashed, inode.gfid).unlink(parent, name, &[ONLY_LINK_FILE]).await;
+                let _ = volume.inode_on(hashed, inode.gfid).unlink(parent, name, &[ONLY_LINK_FILE]).await;
             }
             Ok(true)
         };
-        self.volume.namespace().with_name(hashed, (parent, name), locked).await
+        volume.namespace().with_name(hashed, (parent, name), locked).await
     }
 
     pub(super) async fn unlink_on(
@@ -96,7 +94,7 @@ impl Remover<'_> {
         parent: Gfid,
         name: &[u8],
         xdata: Dict<'static>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let caller = self.volume.with_timestamp(caller, CTIME | PARENT_TIMES);
         let request =
             |_| Request::Unlink(Unlink { parent, name: name.into(), flags: 0, xdata: xdata.clone() });
@@ -110,7 +108,7 @@ impl Remover<'_> {
         at: usize,
         entry: &HashedEntry<'_>,
         xdata: Dict<'static>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         optional(self.unlink_on(caller, at, entry.parent, entry.name, xdata).await).map(drop)
     }
 }

@@ -12,7 +12,7 @@ use gluster_format::rpc::{CallTime, Caller};
 use super::migration::PHASE_ONE_BITS;
 use super::read::DataTarget;
 use super::{CTIME, FileLock, FileWriter, MTIME};
-use crate::Errno;
+use crate::Result;
 use crate::inode::{Fds, Handle, Inode};
 use crate::open_flags::{O_APPEND, O_WRONLY};
 use crate::replicate::Loc;
@@ -75,7 +75,7 @@ impl FileWriter<'_> {
         handle: &Handle,
         offset: u64,
         bytes: &[u8],
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<Iatt> {
         let (s, nsec) = self.volume.transport.now();
         let time = handle.write_time(CallTime { s, nsec, changes: 0 });
         let caller = &Caller { time: caller.time.or(Some(*time)), ..caller.clone() };
@@ -89,7 +89,7 @@ impl FileWriter<'_> {
         handle: &Handle,
         what: Allocation,
         (offset, mut size): (u64, u64),
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         if what == (Allocation::ZeroRange { keeps_size: true }) {
             let end = self.volume.metadata().attributes(caller, &handle.inode).await?.size;
             size = size.min(end.saturating_sub(offset));
@@ -106,7 +106,7 @@ impl FileWriter<'_> {
         caller: &Caller<'_>,
         target: DataTarget<'_>,
         change: DataChange<'_>,
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<Iatt> {
         Ok(self.change_data(caller, target, change, ChangeOptions::default()).await?.post)
     }
 
@@ -117,7 +117,7 @@ impl FileWriter<'_> {
         (inode, handle): DataTarget<'_>,
         change: DataChange<'_>,
         ChangeOptions { is_exact, lock }: ChangeOptions<'_>,
-    ) -> Result<PrePost, Errno> {
+    ) -> Result<PrePost> {
         let (gfid, flags) = (inode.gfid, handle.map_or(0, |handle| handle.flags));
         let with_exactness = |mut xdata: Dict<'static>| {
             xdata.pairs.extend(is_exact.then(|| (ATOMIC_UPDATE_KEY.as_bytes().into(), Value::Uint(4))));
@@ -170,13 +170,13 @@ impl FileWriter<'_> {
         payload: &[u8],
         lock: Option<&FileLock<'_>>,
         request: impl Fn(usize, i64) -> Request<'r>,
-    ) -> Result<PrePost, Errno> {
+    ) -> Result<PrePost> {
         let holds_lock = || lock.map_or(Ok(()), |lock| self.volume.layering().check_lock(lock));
         let change = async |fds: &Fds| {
             let at = fds.subvolume;
             let request = |member: usize| request(at, fds[member]);
             let reply = self.subvolumes[at].write((inode, fds), caller, payload, holds_lock, request).await?;
-            Ok(reply.body::<PrePost>()?)
+            reply.body::<PrePost>()
         };
         let change_all = async |at: usize| {
             let fds = self.volume.descriptors().fds_on(at, handle).await?;

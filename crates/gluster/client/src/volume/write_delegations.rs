@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::Health;
 use crate::replicate::Replicate;
 use crate::subvolume::Subvolume;
-use crate::{Errno, Inode, Transport};
+use crate::{Errno, Inode, Result, Transport};
 
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -56,7 +56,7 @@ impl<'v> WriteDelegations<'v> {
     }
 
     /// Heals a file that has buffered changes, after any background heal of this mount.
-    pub(crate) async fn heal(self, file: &Inode) -> Result<(), Errno> {
+    pub(crate) async fn heal(self, file: &Inode) -> Result<()> {
         for _ in 0..GRACE_MIN.as_millis() / PAUSE.as_millis() {
             match self.subvolumes[file.subvolume()].healer().heal_members(file.gfid).await {
                 Err(Errno::AGAIN) => _ = self.transport.sleep(PAUSE).await,
@@ -67,10 +67,7 @@ impl<'v> WriteDelegations<'v> {
     }
 
     /// Repeats an acknowledged change whenever a brick returns, for as long as bricks keep its delegations.
-    pub(crate) async fn outlast_outage<T>(
-        self,
-        attempt: impl AsyncFn() -> Result<T, Errno>,
-    ) -> Result<T, Errno> {
+    pub(crate) async fn outlast_outage<T>(self, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
         let retention = GRACE_MIN.max(self.transport.retention() + RESUME_MARGIN);
         let mut waited = Duration::ZERO;
         loop {

@@ -13,12 +13,10 @@ use gluster_format::rpc::Caller;
 use super::migration::attributes_in;
 use super::split_brain::is_split_brain_command;
 use super::{CTIME, Metadata};
-use crate::Errno;
 use crate::errno::optional;
-use crate::inode::Inode;
 use crate::keys::DIRTY;
 use crate::replicate::{HeldLocks, TransactionType};
-use crate::transport::RawReply;
+use crate::{Errno, Inode, RawReply, Result};
 
 pub(super) const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
 
@@ -73,7 +71,7 @@ impl Metadata<'_> {
         caller: &Caller<'_>,
         inode: &Inode,
         name: &[u8],
-    ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
+    ) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
         if let Some(value) = Box::pin(self.location_xattr(inode, name)).await? {
             return Ok(vec![(name.to_vec(), value)]);
         }
@@ -106,7 +104,7 @@ impl Metadata<'_> {
         caller: &Caller<'_>,
         directory: &Inode,
         key: &[u8],
-    ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
+    ) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let mut error = Errno::NODATA;
         let answers = (0..self.subvolumes.len()).map(|at| self.read_xattrs(caller, directory, at, key));
         for answer in join_all(answers).await {
@@ -129,7 +127,7 @@ impl Metadata<'_> {
         inode: &Inode,
         at: usize,
         name: &[u8],
-    ) -> Result<RawReply, Errno> {
+    ) -> Result<RawReply> {
         let (gfid, name_bytes) = (inode.gfid, name.len() as u32);
         let request =
             |_| Request::GetXattr(GetXattr { gfid, name_bytes, name: name.into(), ..GetXattr::default() });
@@ -144,7 +142,7 @@ impl Metadata<'_> {
         inode: &Inode,
         at: usize,
         name: &[u8],
-    ) -> Result<(Option<RawReply>, Option<Iatt>), Errno> {
+    ) -> Result<(Option<RawReply>, Option<Iatt>)> {
         let read = self.read_xattrs(caller, inode, at, name);
         let (answer, seen) = if name.is_empty() || name == ACCESS_ACL {
             // A destination gets its ACL only after it has become the file, so finish any switch first.
@@ -175,7 +173,7 @@ impl Metadata<'_> {
         name: &[u8],
         value: Option<&[u8]>,
         flags: u32,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         if let Some(value) = value.filter(|_| is_split_brain_command(name)) {
             return Box::pin(self.volume.split_brain().command(inode, name, value)).await;
         }
@@ -206,7 +204,7 @@ impl Metadata<'_> {
         caller: &Caller<'_>,
         inode: &Inode,
         change: XattrChange<'_>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let model = inode.layout().and_then(|layout| layout.heal_source()).unwrap_or(inode.subvolume());
         self.change_xattr(caller, inode, model, change, None).await?;
         let others = (0..self.subvolumes.len()).filter(|at| *at != model);
@@ -228,7 +226,7 @@ impl Metadata<'_> {
         caller: &Caller<'_>,
         inode: &Inode,
         change: XattrChange<'_>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let is_made = AtomicBool::new(false);
         let make = async |at: usize| {
             let change = if is_made.load(Relaxed) { change.repeated() } else { change };
@@ -259,7 +257,7 @@ impl Metadata<'_> {
         at: usize,
         XattrChange { name, value, flags, is_repeated }: XattrChange<'_>,
         held: Option<&HeldLocks<'_>>,
-    ) -> Result<Option<Iatt>, Errno> {
+    ) -> Result<Option<Iatt>> {
         let (gfid, subvolume) = (inode.gfid, &self.subvolumes[at]);
         let request = |_| {
             let xdata = self.volume.migrations().attributes_xdata();

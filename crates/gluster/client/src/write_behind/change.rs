@@ -10,10 +10,8 @@ use gluster_format::write_delegation::{BufferHeader, Timestamp};
 use gluster_format::xdr::{Reader, Xdr};
 use uuid::Uuid;
 
-use crate::buffer_store::Buffer;
-use crate::inode::WriteFailure;
 use crate::volume::DataChange;
-use crate::{Errno, Handle, Inode, SetAttributes, Volume};
+use crate::{Buffer, Errno, Handle, Inode, Result, SetAttributes, Volume, WriteFailure};
 
 /// What an application has asked for.
 #[derive(Clone, Copy)]
@@ -131,7 +129,7 @@ impl Change {
 }
 
 /// Sends a batch to the bricks, waiting for those that are briefly away.
-pub(super) async fn apply(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<(), Errno> {
+pub(super) async fn apply(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<()> {
     let attempt = async || match send(volume, inode, batch).await {
         // Interrupted attempts can leave every brick blamed, and the delegation keeps the self-heal daemon away.
         Err(Errno::IO) if Box::pin(volume.delegations().heal(inode)).await.is_ok() => {
@@ -143,7 +141,7 @@ pub(super) async fn apply(volume: &Volume, inode: &Arc<Inode>, batch: &[Change])
 }
 
 /// Sends a batch's writes in parallel, or its attributes in one call.
-async fn send(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<(), Errno> {
+async fn send(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<()> {
     if let Some(last) = batch.last().filter(|last| last.range().is_none()) {
         let merged = batch.iter().fold(SetAttributes::default(), |all, it| it.attributes_after(all));
         return Box::pin(volume.metadata().set_attributes(&last.caller(), inode, &merged)).await.map(drop);

@@ -11,9 +11,7 @@ use gluster_format::Gfid;
 
 use super::change;
 use super::change::Change;
-use crate::buffer_store::Buffer;
-use crate::inode::WriteFailure;
-use crate::{Errno, Volume};
+use crate::{Buffer, Result, Volume, WriteFailure};
 
 /// Returns the failures that applications have yet to learn of, including those of the dead process.
 pub(crate) async fn replay(volume: &Volume, inherited: Vec<Box<dyn Buffer>>) -> Vec<Arc<WriteFailure>> {
@@ -36,7 +34,7 @@ pub(crate) async fn replay(volume: &Volume, inherited: Vec<Box<dyn Buffer>>) -> 
     failures
 }
 
-async fn apply_all(volume: &Volume, gfid: Gfid, changes: &mut VecDeque<Change>) -> Result<(), Errno> {
+async fn apply_all(volume: &Volume, gfid: Gfid, changes: &mut VecDeque<Change>) -> Result<()> {
     let inode = volume.delegations().outlast_outage(async || volume.resolver().resolve(gfid).await).await?;
     while let Some(oldest) = changes.front() {
         change::apply(volume, &inode, std::slice::from_ref(oldest)).await?;

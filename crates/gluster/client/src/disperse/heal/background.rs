@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use gluster_format::Gfid;
 
-use crate::Errno;
 use crate::disperse::Healer;
 use crate::disperse::fragment::METADATA;
 use crate::disperse::health::Health;
 use crate::heal_progress::HealOutcome;
+use crate::{Errno, Result};
 
 /// The pause before a requested heal tries again to exclude another healer.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
@@ -44,7 +44,7 @@ impl Healer<'_> {
     }
 
     /// Heals an inode now, after any other healer. Returns the bricks' states in the form of `trusted.ec.heal`.
-    pub async fn heal_on_request(self, gfid: Gfid) -> Result<String, Errno> {
+    pub async fn heal_on_request(self, gfid: Gfid) -> Result<String> {
         while self.heal(gfid, true).await? == HealOutcome::InUse {
             self.set.transport.sleep(BUSY_PAUSE).await.map_err(|_| Errno::NOTCONN)?;
         }

@@ -14,7 +14,7 @@ use crate::errno::optional;
 use crate::heal_progress::{CrawlStats, HealOutcome};
 use crate::healer_client::{PENDING_INDEX, servers};
 use crate::inode::{DIRECTORY, is_link, kind};
-use crate::{Errno, HealEntry, HealStatus};
+use crate::{Errno, HealEntry, HealStatus, Result};
 
 const CONCURRENT_LOOKUPS: usize = 16;
 
@@ -50,7 +50,7 @@ impl Crawler<'_> {
         self.set.options.heal_timeout
     }
 
-    async fn heal_and_count(self, gfid: Gfid, is_thorough: bool) -> Result<HealOutcome, Errno> {
+    async fn heal_and_count(self, gfid: Gfid, is_thorough: bool) -> Result<HealOutcome> {
         let outcome = Box::pin(self.set.healer().heal(gfid, is_thorough)).await;
         if outcome == Err(Errno::IO) && !self.set.health(gfid).await.select(is_torn_link_file).is_empty() {
             let torn: &mut Vec<Gfid> = &mut self.set.torn_link_files.0.lock();
@@ -61,14 +61,14 @@ impl Crawler<'_> {
     }
 
     /// Heals what a brick's index lists, or everything if `is_full`.
-    pub async fn crawl(self, brick: usize, is_full: bool) -> Result<CrawlStats, Errno> {
+    pub async fn crawl(self, brick: usize, is_full: bool) -> Result<CrawlStats> {
         self.set.progress.reset();
         self.set.connection().ok_or(Errno::NOTCONN)?;
         if is_full { self.full_crawl(brick).await } else { self.index_crawl(brick).await }?;
         Ok(self.crawl_progress())
     }
 
-    async fn index_crawl(self, brick: usize) -> Result<(), Errno> {
+    async fn index_crawl(self, brick: usize) -> Result<()> {
         // No index leads to a brick that was emptied by hand. A failure shows in the counters.
         let _ = self.heal_and_count(ROOT, false).await;
         let healer = &self.set.brick(brick);
@@ -107,7 +107,7 @@ impl Crawler<'_> {
         }
     }
 
-    async fn full_crawl(self, brick: usize) -> Result<(), Errno> {
+    async fn full_crawl(self, brick: usize) -> Result<()> {
         let mut directories = vec![ROOT];
         while let Some(directory) = directories.pop() {
             // A failure shows in the counters.
@@ -129,7 +129,7 @@ impl Crawler<'_> {
     }
 
     /// Reports each inode in a brick's index that needs healing.
-    pub async fn heal_info(self, brick: usize, mut report: impl FnMut(HealEntry)) -> Result<(), Errno> {
+    pub async fn heal_info(self, brick: usize, mut report: impl FnMut(HealEntry)) -> Result<()> {
         let healer = &self.set.brick(brick);
         let entry = async |gfid: Gfid| {
             let inode = self.set.health(gfid).await;

@@ -8,7 +8,6 @@ use std::ops::Range;
 use gluster_format::Gfid;
 use gluster_format::fop::{Fsync, Request};
 
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::disperse::Healer;
 use crate::disperse::brick_lock::BrickLock;
@@ -20,6 +19,7 @@ use crate::disperse::target::Target;
 use crate::disperse::transaction::Transaction;
 use crate::disperse::version::HEALING;
 use crate::errno::ensure;
+use crate::{Errno, Result};
 
 /// The bricks that a healer is rebuilding.
 struct Sinks<'a> {
@@ -41,7 +41,7 @@ impl Sinks<'_> {
 
 impl Healer<'_> {
     /// Returns the number of bytes written to sinks.
-    pub(super) async fn heal_data(self, gfid: Gfid, heal_lock: &BrickLock) -> Result<u64, Errno> {
+    pub(super) async fn heal_data(self, gfid: Gfid, heal_lock: &BrickLock) -> Result<u64> {
         let transaction = self.join_unchanged(gfid).await?;
         let mut sinks = self.empty_sinks(&transaction, heal_lock).await?;
         let torn = transaction.contents().journal.torn().to_vec();
@@ -78,11 +78,7 @@ impl Healer<'_> {
     }
 
     /// Marks the stale bricks as being healed, and turns their fragments into holes.
-    async fn empty_sinks<'a>(
-        self,
-        transaction: &Transaction,
-        heal_lock: &'a BrickLock,
-    ) -> Result<Sinks<'a>, Errno> {
+    async fn empty_sinks<'a>(self, transaction: &Transaction, heal_lock: &'a BrickLock) -> Result<Sinks<'a>> {
         transaction.require_readable().await?;
         ensure(transaction.contents().undecided.is_empty(), Errno::NOTCONN)?;
         let found = transaction.found();
@@ -106,7 +102,7 @@ impl Healer<'_> {
     }
 
     /// Flushes the sinks, and makes them good.
-    async fn finish_sinks(self, gfid: Gfid, mut sinks: Sinks<'_>) -> Result<(), Errno> {
+    async fn finish_sinks(self, gfid: Gfid, mut sinks: Sinks<'_>) -> Result<()> {
         let flush = |target: &Target, number: usize| {
             Request::Fsync(Fsync { gfid, fd: target.fd(number), ..Fsync::default() })
         };

@@ -8,12 +8,12 @@ use std::hash::{DefaultHasher, Hasher};
 use futures_util::future::try_join_all;
 use gluster_format::Gfid;
 
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::disperse::NameHeal;
 use crate::disperse::fragment::DATA;
 use crate::disperse::sink_entries::is_parked;
 use crate::disperse::transaction::Transaction;
+use crate::{Errno, Result};
 
 const BUCKETS: usize = 1024;
 
@@ -50,7 +50,7 @@ impl Sums {
 }
 
 impl NameHeal<'_> {
-    async fn sum_entries(self, brick: usize, directory: Gfid) -> Result<(usize, Vec<u64>), Errno> {
+    async fn sum_entries(self, brick: usize, directory: Gfid) -> Result<(usize, Vec<u64>)> {
         let mut sums: Vec<u64> = vec![0; BUCKETS];
         let mut reader = self.set.brick(brick).open_directory(directory).await?;
         while let Some(entries) = reader.next_entries().await? {
@@ -65,7 +65,7 @@ impl NameHeal<'_> {
         Ok((brick, sums))
     }
 
-    async fn sums(self, transaction: &Transaction) -> Result<Sums, Errno> {
+    async fn sums(self, transaction: &Transaction) -> Result<Sums> {
         transaction.require_readable().await?;
         let bricks = transaction.found().present().intersection(transaction.lock().holders());
         try_join_all(bricks.iter().map(|brick| self.sum_entries(brick, transaction.gfid()))).await.map(Sums)
@@ -77,7 +77,7 @@ impl NameHeal<'_> {
         directory: Gfid,
         sums: &Sums,
         transaction: Option<&Transaction>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         for (position, (brick, _)) in sums.0.iter().enumerate() {
             if !(0..BUCKETS).any(|bucket| sums.is_news(position, bucket)) {
                 continue;
@@ -102,7 +102,7 @@ impl NameHeal<'_> {
         Ok(())
     }
 
-    pub(super) async fn heal_entries(self, directory: Gfid) -> Result<(), Errno> {
+    pub(super) async fn heal_entries(self, directory: Gfid) -> Result<()> {
         let mut transaction = self.set.healer().join_unchanged(directory).await?;
         let mut sums = self.sums(&transaction).await?;
         for pass in 0..=YIELDING_PASSES {

@@ -5,13 +5,12 @@ use gluster_format::fop::{Fsync, Request};
 use gluster_format::rpc::Caller;
 
 use super::{Change, Transaction};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::disperse::answers::Answers;
 use crate::disperse::fragment::DATA;
 use crate::disperse::journal::Extent;
 use crate::disperse::target::Target;
-use crate::transport::RawReply;
+use crate::{RawReply, Result};
 
 impl Transaction {
     /// Sends the journal with `extents` added, and directly behind it the change that `send` makes. A brick that
@@ -45,7 +44,7 @@ impl Transaction {
     }
 
     /// Replaces the bricks' journal with the current one, or removes it if that is empty.
-    pub async fn store_journal(&self) -> Result<(), Errno> {
+    pub async fn store_journal(&self) -> Result<()> {
         let _turn = self.journaling.lock().await;
         let members = self.members(Change::Data);
         let journal = {
@@ -63,14 +62,14 @@ impl Transaction {
     }
 
     /// Confirms a change of a file's contents on the bricks that have answered with success.
-    pub async fn confirm_answers(&self, answers: &Answers) -> Result<(), Errno> {
+    pub async fn confirm_answers(&self, answers: &Answers) -> Result<()> {
         let done = answers.require(self.set.data_bricks()).map_err(|errno| self.abandon(errno))?;
         self.confirm(Change::Data, done).await
     }
 
     /// Flushes a file on the bricks, and returns a good brick's reply. The size is an xattr, so fdatasync(2)
     /// would not do.
-    pub async fn flush_file(&self, xdata: &Dict<'_>) -> Result<RawReply, Errno> {
+    pub async fn flush_file(&self, xdata: &Dict<'_>) -> Result<RawReply> {
         let gfid = self.gfid();
         self.require_decodable()?;
         self.contents().needs_flush = false;
@@ -86,7 +85,7 @@ impl Transaction {
     }
 
     /// Flushes what a transaction has overwritten, after which its journal entries are not needed.
-    pub async fn settle_contents(&self) -> Result<(), Errno> {
+    pub async fn settle_contents(&self) -> Result<()> {
         self.require_decodable()?;
         if self.contents().needs_flush {
             self.flush_file(&Dict::ABSENT).await?;

@@ -8,13 +8,12 @@ use gluster_format::iatt::Iatt;
 use gluster_format::{brick, quota};
 
 use super::{Healer, tombstones};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{is_link, kind};
 use crate::keys::DIRTY;
 use crate::layout::LINK;
 use crate::replicate::{Loc, TransactionType};
-use crate::transport::RawReply;
+use crate::{RawReply, Result};
 
 /// One brick's copy of an inode, as a healer's LOOKUP reports it.
 #[derive(Clone, Debug, Default)]
@@ -95,7 +94,7 @@ pub(super) fn differ<'a, K: PartialEq>(
 impl Healer<'_> {
     /// Looks up a name or gfid on every brick, with all xattrs. The results are indexed by replica. Also
     /// feeds the round-trip time to the throttle.
-    pub(super) async fn lookup_copies(self, place: Loc<'_>) -> Vec<Result<BrickCopy, Errno>> {
+    pub(super) async fn lookup_copies(self, place: Loc<'_>) -> Vec<Result<BrickCopy>> {
         let mut xdata = self.set.lookup_xdata.clone();
         xdata.push(&b"list-xattr"[..], Value::Int(1));
         xdata.push(&b"gfidless-lookup"[..], Value::Int(1));
@@ -113,13 +112,13 @@ impl Healer<'_> {
         self,
         place: Loc<'_>,
         xdata: Dict<'static>,
-    ) -> Vec<Result<BrickCopy, Errno>> {
+    ) -> Vec<Result<BrickCopy>> {
         let request = |_| place.request(xdata.clone());
         let replies = self.set.call(self.set.all(), &self.set.healer_caller(), &[], request).await;
         replies.all.into_iter().map(|(_, reply)| self.decode_copy(&reply?)).collect()
     }
 
-    pub(super) fn decode_copy(self, answer: &RawReply) -> Result<BrickCopy, Errno> {
+    pub(super) fn decode_copy(self, answer: &RawReply) -> Result<BrickCopy> {
         let (Reply { xdata, body, .. }, _) = answer.decode::<Reply<'_, PrePost>>()?;
         let shared = xdata.pairs.iter().filter(|(name, _)| !is_brick_local(name));
         let xattrs = shared.filter_map(|(name, value)| Some((name.to_vec(), value.as_bytes()?.to_vec())));

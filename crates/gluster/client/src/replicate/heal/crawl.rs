@@ -7,19 +7,18 @@ use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
 use super::{ALL_KINDS, ANONYMOUS_INODE_DIR_PREFIX, Crawler, DIRTY_INDEX, ENTRY_CHANGES_INDEX, HealOutcome};
-use crate::Errno;
 use crate::errno::{ensure, optional};
-use crate::heal_progress::CrawlStats;
 use crate::healer_client::{PENDING_INDEX, servers};
 use crate::inode::DIRECTORY;
 use crate::replicate::Loc;
+use crate::{CrawlStats, Errno, Result};
 
 impl Crawler<'_> {
     pub async fn servers(self) -> Vec<(usize, Option<Uuid>)> {
         servers(self.set.up(), |member| self.set.brick(member)).await
     }
 
-    async fn index_crawl(self, member: usize) -> Result<(), Errno> {
+    async fn index_crawl(self, member: usize) -> Result<()> {
         self.index_blaming_root(member).await;
         // Directories first: a new file can be healed only once the sink has its name.
         for index_key in [ENTRY_CHANGES_INDEX, PENDING_INDEX, DIRTY_INDEX] {
@@ -65,7 +64,7 @@ impl Crawler<'_> {
         self.tally(outcome);
     }
 
-    fn tally(self, outcome: Result<HealOutcome, Errno>) {
+    fn tally(self, outcome: Result<HealOutcome>) {
         match outcome {
             Err(Errno::IO) => self.set.self_heal.progress.count_split_brain(),
             _ => self.set.self_heal.progress.count(outcome),
@@ -82,7 +81,7 @@ impl Crawler<'_> {
 
     /// Runs an index crawl of a brick, or a full crawl if `is_full`. Fails with ENOTCONN if too few bricks
     /// are connected.
-    pub async fn crawl(self, member: usize, is_full: bool) -> Result<CrawlStats, Errno> {
+    pub async fn crawl(self, member: usize, is_full: bool) -> Result<CrawlStats> {
         self.set.self_heal.progress.reset();
         if self.set.replica_count() < 2 {
             return Ok(CrawlStats::default());
@@ -118,7 +117,7 @@ impl Crawler<'_> {
         }
     }
 
-    async fn full_crawl(self, member: usize) -> Result<(), Errno> {
+    async fn full_crawl(self, member: usize) -> Result<()> {
         let mut directories = vec![ROOT];
         self.tally(self.healer.heal(ROOT, ALL_KINDS).await);
         while let Some(directory) = directories.pop() {

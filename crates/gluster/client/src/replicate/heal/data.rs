@@ -11,7 +11,7 @@ use crate::errno::ensure;
 use crate::inode::FILE;
 use crate::lock_ranges::METADATA_START;
 use crate::replicate::TransactionType;
-use crate::{Errno, RawReply};
+use crate::{Errno, RawReply, Result};
 
 /// How much copying one data block counts against self-heal's concurrency limit.
 const BLOCK_WEIGHT: usize = 8;
@@ -49,7 +49,7 @@ struct CopyResult {
 }
 
 impl CopyResult {
-    fn outcome(&self) -> Result<HealOutcome, Errno> {
+    fn outcome(&self) -> Result<HealOutcome> {
         ensure(self.failed.is_empty(), Errno::NOTCONN)?;
         Ok(HealOutcome::Done { copied_bytes: self.bytes })
     }
@@ -57,7 +57,7 @@ impl CopyResult {
 
 impl DataHeal<'_> {
     /// Heals a file's data. Clears `needs_metadata` if it healed the metadata under the same lock.
-    pub(super) async fn heal(self, needs_metadata: &mut bool) -> Result<HealOutcome, Errno> {
+    pub(super) async fn heal(self, needs_metadata: &mut bool) -> Result<HealOutcome> {
         let heal_lock = self.set.locker().contend(self.job.members, self.job.healers_lock()).await?;
         let (mut large, with_metadata) = (None, *needs_metadata);
         let begin = async {
@@ -132,7 +132,7 @@ impl DataHeal<'_> {
 
     /// Chooses the source and sinks, and truncates or extends the sinks to the source's size. Returns `None`
     /// if there are no sinks.
-    async fn plan(self) -> Result<Option<DataHealPlan>, Errno> {
+    async fn plan(self) -> Result<Option<DataHealPlan>> {
         let copies = self.job.inspect().await?;
         let sources = self.sources(&copies);
         let nearest = self.set.reader().nearest(sources.intersection(self.set.data_bricks()));
@@ -158,25 +158,24 @@ impl DataHeal<'_> {
 
     /// Heals a small file's data in a single copy operation, and its metadata too where possible. The caller
     /// holds the lock on the whole file.
-    async fn copy_small(self, plan: &DataHealPlan, needs_metadata: &mut bool) -> Result<HealOutcome, Errno> {
+    async fn copy_small(self, plan: &DataHealPlan, needs_metadata: &mut bool) -> Result<HealOutcome> {
+        let job = self.job;
         let mut copied = self.copy_range(plan, 0, plan.size(plan.source)).await?;
         let mut counters = &[TransactionType::Data][..];
-        if *needs_metadata
-            && self.job.metadata().sources(&plan.copies) == self.job.members.difference(plan.sinks)
-        {
-            let failed = self.job.metadata().copy(&plan.copies, plan.source, plan.sinks).await;
+        if *needs_metadata && job.metadata().sources(&plan.copies) == job.members.difference(plan.sinks) {
+            let failed = job.metadata().copy(&plan.copies, plan.source, plan.sinks).await;
             copied.failed = copied.failed.union(failed);
             (counters, *needs_metadata) = (&[TransactionType::Data, TransactionType::Metadata], false);
         }
-        self.job.set_times(plan.sinks.difference(copied.failed), &plan.copies[plan.source].attributes).await;
+        job.set_times(plan.sinks.difference(copied.failed), &plan.copies[plan.source].attributes).await;
         self.flush_sinks(plan, &mut copied).await;
-        self.job.undo_pending(&plan.copies, counters, copied.failed, &Dict::default()).await?;
+        job.undo_pending(&plan.copies, counters, copied.failed, &Dict::default()).await?;
         copied.outcome()
     }
 
     /// Copies the missing end of the file to the bricks that are sinks only because their copy is too short,
     /// and removes their blame before writers are let in again. The caller holds the lock on the whole file.
-    async fn fill_short(self, plan: &mut DataHealPlan) -> Result<(), Errno> {
+    async fn fill_short(self, plan: &mut DataHealPlan) -> Result<()> {
         let Some(start) = plan.short.iter().map(|sink| plan.size(sink)).min() else { return Ok(()) };
         let (length, mut copied) = (self.set.self_heal.options.block_bytes, CopyResult::default());
         for offset in (start..plan.size(plan.source)).step_by(length as usize) {
@@ -193,7 +192,7 @@ impl DataHeal<'_> {
         Ok(())
     }
 
-    async fn copy_large(self, plan: &DataHealPlan) -> Result<HealOutcome, Errno> {
+    async fn copy_large(self, plan: &DataHealPlan) -> Result<HealOutcome> {
         let receivers = plan.sinks.intersection(self.set.data_bricks());
         let mut offsets =
             (0..plan.size(plan.source)).step_by(self.set.self_heal.options.block_bytes as usize);
@@ -226,13 +225,13 @@ impl DataHeal<'_> {
     }
 
     /// Looks up the copies again. Fails with EAGAIN if the source has missed a write since the plan was made.
-    async fn confirm_source(self, plan: &DataHealPlan) -> Result<Vec<BrickCopy>, Errno> {
+    async fn confirm_source(self, plan: &DataHealPlan) -> Result<Vec<BrickCopy>> {
         let now = self.job.inspect().await?;
         let blames = |copies: &BrickCopy| copies.pending(plan.source)[TransactionType::Data as usize];
         if now.iter().map(blames).eq(plan.copies.iter().map(blames)) { Ok(now) } else { Err(Errno::AGAIN) }
     }
 
-    async fn copy_block(self, plan: &DataHealPlan, offset: u64) -> Result<CopyResult, Errno> {
+    async fn copy_block(self, plan: &DataHealPlan, offset: u64) -> Result<CopyResult> {
         let length = self.set.self_heal.options.block_bytes;
         let copy = async {
             self.confirm_source(plan).await?;
@@ -242,7 +241,7 @@ impl DataHeal<'_> {
     }
 
     /// Copies one range to the sinks on which it differs. The caller holds a lock on the range.
-    async fn copy_range(self, plan: &DataHealPlan, offset: u64, length: u64) -> Result<CopyResult, Errno> {
+    async fn copy_range(self, plan: &DataHealPlan, offset: u64, length: u64) -> Result<CopyResult> {
         let (gfid, fd, size) = (self.job.gfid, ANONYMOUS_FD, length as u32);
         let mut sinks =
             if length == 0 { BrickSet::NONE } else { plan.sinks.intersection(self.set.data_bricks()) };

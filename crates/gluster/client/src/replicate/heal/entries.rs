@@ -14,17 +14,17 @@ use super::direction::Direction;
 use super::{
     ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, ENTRY_CHANGES_INDEX, HealJob, HealOutcome, NameHeal, blamed,
 };
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::{ensure, optional};
 use crate::inode::DIRECTORY;
 use crate::replicate::{Loc, Lock, TransactionType};
+use crate::{Errno, Result};
 
 /// The XATTROP xdata key that makes a brick purge the directory's granular index once its changelog is zero.
 const PURGE_INDEX_KEY: &str = "glusterfs.xattrop-purge-index";
 
 impl NameHeal<'_> {
-    pub(super) async fn heal_entries(self, job: &HealJob<'_>) -> Result<HealOutcome, Errno> {
+    pub(super) async fn heal_entries(self, job: &HealJob<'_>) -> Result<HealOutcome> {
         let lock = Lock::Entry { domain: &self.set.self_heal.domain, directory: job.gfid, name: b"" };
         let heal_lock = self.set.locker().contend(job.members, lock).await?;
         let healed = self.heal_entries_locked(job).await;
@@ -34,7 +34,7 @@ impl NameHeal<'_> {
 
     /// The bricks that are sources for a directory's entries. If all are blamed, all are sources and their
     /// entries are merged; that fails with ENOTCONN unless every brick is connected.
-    pub(super) fn entry_sources(self, job: &HealJob<'_>, copies: &[BrickCopy]) -> Result<BrickSet, Errno> {
+    pub(super) fn entry_sources(self, job: &HealJob<'_>, copies: &[BrickCopy]) -> Result<BrickSet> {
         let Direction { sources, rivals, .. } = job.direction(copies, TransactionType::Entry);
         let sources = if sources.is_empty() { job.members } else { sources.union(rivals) };
         if job.is_partial() && sources == job.members { Err(Errno::NOTCONN) } else { Ok(sources) }
@@ -42,7 +42,7 @@ impl NameHeal<'_> {
 
     /// Fails with ENOTEMPTY if a directory needs healing, and has entries in a good copy or in too many for a quorum.
     /// Its removal would take effect on only some bricks.
-    pub async fn check_removable(self, directory: Gfid) -> Result<(), Errno> {
+    pub async fn check_removable(self, directory: Gfid) -> Result<()> {
         let copies = self.healer.lookup_copies(Loc::Inode(directory)).await;
         let is_blamed =
             |brick: usize| copies.iter().flatten().any(|it| it.blames(brick, TransactionType::Entry));
@@ -66,7 +66,7 @@ impl NameHeal<'_> {
         ensure(self.set.has_quorum(self.set.up().difference(occupied)), Errno::NOTCONN)
     }
 
-    async fn heal_entries_locked(self, job: &HealJob<'_>) -> Result<HealOutcome, Errno> {
+    async fn heal_entries_locked(self, job: &HealJob<'_>) -> Result<HealOutcome> {
         let directory = job.gfid;
         let copies = job.with_lock(job.name_lock(b""), job.inspect()).await?;
         let sources = self.entry_sources(job, &copies)?;
@@ -106,7 +106,7 @@ impl NameHeal<'_> {
 
     /// Heals all names of a directory if its copies list different ones. An interrupted operation leaves no mark if
     /// all bricks were connected. Does nothing while one is not.
-    pub async fn heal_unmarked_names(self, directory: Gfid) -> Result<(), Errno> {
+    pub async fn heal_unmarked_names(self, directory: Gfid) -> Result<()> {
         let Some(job) = self.healer.start_job(directory).ok().filter(|job| !job.is_partial()) else {
             return Ok(());
         };
@@ -132,7 +132,7 @@ impl NameHeal<'_> {
 
     /// Heals every name that any brick lists, or has in its granular index. A failure on one name does not
     /// stop the others.
-    async fn heal_names(self, job: &HealJob<'_>, sources: BrickSet, is_full: bool) -> Result<(), Errno> {
+    async fn heal_names(self, job: &HealJob<'_>, sources: BrickSet, is_full: bool) -> Result<()> {
         let mut outcome = Ok(());
         // Sinks first: an inode that they must unlink may have another name on the sources.
         for member in job.members.difference(sources).iter().chain(sources.iter()) {
@@ -156,7 +156,7 @@ impl NameHeal<'_> {
         member: usize,
         index: Option<Gfid>,
         name: Vec<u8>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         // A tombstone is needed until the whole directory is healed.
         if index.is_some() && self.is_tombstone(job.gfid, &name).await {
             return Ok(());
@@ -173,7 +173,7 @@ impl NameHeal<'_> {
     }
 
     /// The gfid of a brick's granular index for `directory`, if the brick has one.
-    pub(super) async fn granular_index(self, member: usize, directory: Gfid) -> Result<Option<Gfid>, Errno> {
+    pub(super) async fn granular_index(self, member: usize, directory: Gfid) -> Result<Option<Gfid>> {
         let parent = self.set.brick(member).index_gfid(ENTRY_CHANGES_INDEX).await?;
         let name = Uuid::from_bytes(directory).to_string();
         let request = |_| Loc::Name(parent, name.as_bytes()).request(Dict::default());

@@ -8,10 +8,10 @@ use uuid::Uuid;
 use super::copies::lock_count_key;
 use super::job::blamed;
 use super::{BrickCopy, Crawler, DIRTY_INDEX};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::PENDING_INDEX;
 use crate::replicate::{Loc, TransactionType};
+use crate::{Errno, Result};
 
 /// The number of inodes that `heal info` looks up concurrently.
 const CONCURRENT: usize = 16;
@@ -41,7 +41,7 @@ pub struct HealEntry {
 impl Crawler<'_> {
     /// Reports each inode in a brick's indices that needs healing. Fails with ENOTCONN if the brick
     /// disconnects.
-    pub async fn heal_info(self, member: usize, mut report: impl FnMut(HealEntry)) -> Result<(), Errno> {
+    pub async fn heal_info(self, member: usize, mut report: impl FnMut(HealEntry)) -> Result<()> {
         for index_key in [PENDING_INDEX, DIRTY_INDEX] {
             let Some(mut list) = self.set.brick(member).open_index(index_key).await? else { continue };
             let index = list.gfid();

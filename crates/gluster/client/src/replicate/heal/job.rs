@@ -7,14 +7,13 @@ use gluster_format::iatt::Iatt;
 
 use super::direction::{Direction, PendingMatrix};
 use super::{BrickCopy, DataHeal, Healer, MetadataHeal, SET_TIMES, changelog_value};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::healer_client::Dentry;
 use crate::inode::{DIRECTORY, FILE};
 use crate::keys::DIRTY;
 use crate::replicate::{Loc, Lock, Replicate, Replies, TransactionType};
-use crate::transport::RawReply;
+use crate::{Errno, RawReply, Result};
 
 /// One attempt to heal an inode, on the bricks that were connected when it started.
 pub(super) struct HealJob<'s> {
@@ -73,7 +72,7 @@ impl<'s> Healer<'s> {
     }
 
     /// Starts a heal of `gfid` on the connected bricks. Fails with ENOTCONN if there are too few.
-    pub(super) fn start_job(self, gfid: Gfid) -> Result<HealJob<'s>, Errno> {
+    pub(super) fn start_job(self, gfid: Gfid) -> Result<HealJob<'s>> {
         let connections = self.set.snapshot_connections().connections;
         let members = self.set.all().filter(|replica| connections[*replica].is_some());
         ensure(is_enough(self.set, members), Errno::NOTCONN)?;
@@ -109,7 +108,7 @@ impl<'s> Healer<'s> {
         counters: &[TransactionType],
         by: i32,
         whom: BrickSet,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let values = self.set.changelog_delta(counters, 0, by, whom);
         let request = Request::XattrOp(XattrOp { gfid, values, ..XattrOp::default() });
         self.set.brick(on).call(request).await.map(drop)
@@ -118,7 +117,7 @@ impl<'s> Healer<'s> {
 
 impl HealJob<'_> {
     /// Fails with ENOTCONN if any brick has connected or disconnected since the job started.
-    pub(super) fn check_connections(&self) -> Result<(), Errno> {
+    pub(super) fn check_connections(&self) -> Result<()> {
         ensure(self.set.snapshot_connections().connections == self.connections, Errno::NOTCONN)
     }
 
@@ -140,7 +139,7 @@ impl HealJob<'_> {
 
     /// Sends a modifying request of a self-heal to one brick. Fails with ENOTCONN instead if a brick
     /// connection has changed since the heal began, because the heal's locks may be lost.
-    pub(super) async fn call(&self, member: usize, request: Request<'_>) -> Result<RawReply, Errno> {
+    pub(super) async fn call(&self, member: usize, request: Request<'_>) -> Result<RawReply> {
         self.check_connections()?;
         self.set.brick(member).call(request).await
     }
@@ -157,8 +156,8 @@ impl HealJob<'_> {
     pub(super) async fn with_lock<T>(
         &self,
         lock: Lock<'_>,
-        work: impl Future<Output = Result<T, Errno>>,
-    ) -> Result<T, Errno> {
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
         self.check_connections()?;
         let held = self.set.locker().lock_on(self.members, lock).await?;
         let outcome = work.await;
@@ -168,7 +167,7 @@ impl HealJob<'_> {
 
     /// Looks up each brick's copy of the job's inode, by replica index. A disconnected brick gets an empty
     /// copy, which blames no brick.
-    pub(super) async fn inspect(&self) -> Result<Vec<BrickCopy>, Errno> {
+    pub(super) async fn inspect(&self) -> Result<Vec<BrickCopy>> {
         let replies = self.set.healer().lookup_copies(Loc::Inode(self.gfid)).await;
         self.check_connections()?;
         let reply =
@@ -186,12 +185,7 @@ impl HealJob<'_> {
         Direction { sources, sinks, witness, forgiven: BrickSet::NONE, rivals: BrickSet::NONE }
     }
 
-    pub(super) async fn clear_dirty(
-        &self,
-        on: usize,
-        counter: TransactionType,
-        count: i32,
-    ) -> Result<(), Errno> {
+    pub(super) async fn clear_dirty(&self, on: usize, counter: TransactionType, count: i32) -> Result<()> {
         let values = self.set.changelog_delta(&[counter], count.wrapping_neg(), 0, BrickSet::NONE);
         let request = XattrOp { gfid: self.gfid, values, ..XattrOp::default() };
         self.call(on, Request::XattrOp(request)).await.map(drop)
@@ -203,7 +197,7 @@ impl HealJob<'_> {
         copies: &mut [BrickCopy],
         counter: TransactionType,
         sinks: BrickSet,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         for source in self.members.difference(sinks).iter() {
             let unblamed = sinks.filter(|sink| !copies[source].blames(*sink, counter));
             if !unblamed.is_empty() {
@@ -236,7 +230,7 @@ impl HealJob<'_> {
         counters: &[TransactionType],
         failed: BrickSet,
         xdata: &Dict<'static>,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         self.check_connections()?;
         let pending = |member: usize, replica: usize| -> Value<'static> {
             let mut by = [0; 3];

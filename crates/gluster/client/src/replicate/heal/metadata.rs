@@ -7,28 +7,28 @@ use gluster_format::shard::is_internal_directory;
 
 use super::job::blamed;
 use super::{BrickCopy, HealOutcome, Healer, MetadataHeal};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::DIRECTORY;
 use crate::lock_ranges::METADATA_START;
 use crate::replicate::TransactionType;
+use crate::{Errno, Result};
 
 /// The SETATTR mask for mode and ownership: `GF_SET_ATTR_MODE | GF_SET_ATTR_UID | GF_SET_ATTR_GID`.
 const SET_MODE_AND_OWNER: i32 = 0x1 | 0x2 | 0x4;
 
 impl Healer<'_> {
     /// Waits for any metadata transaction on the inode, and heals one that was interrupted.
-    pub(in crate::replicate) async fn reconcile_metadata(self, gfid: Gfid) -> Result<HealOutcome, Errno> {
+    pub(in crate::replicate) async fn reconcile_metadata(self, gfid: Gfid) -> Result<HealOutcome> {
         self.start_job(gfid)?.metadata().heal().await
     }
 }
 
 impl MetadataHeal<'_> {
-    pub(super) async fn heal(self) -> Result<HealOutcome, Errno> {
+    pub(super) async fn heal(self) -> Result<HealOutcome> {
         self.job.with_lock(self.job.range_lock(METADATA_START, 0), self.heal_locked()).await
     }
 
-    async fn heal_locked(self) -> Result<HealOutcome, Errno> {
+    async fn heal_locked(self) -> Result<HealOutcome> {
         let mut copies = self.job.inspect().await?;
         let sources = self.sources(&copies);
         let source = sources.iter().next().ok_or(self.job.no_source())?;
@@ -84,7 +84,7 @@ impl MetadataHeal<'_> {
         failed
     }
 
-    async fn copy_to(self, sink: usize, current: &BrickCopy, wanted: &BrickCopy) -> Result<(), Errno> {
+    async fn copy_to(self, sink: usize, current: &BrickCopy, wanted: &BrickCopy) -> Result<()> {
         let gfid = self.job.gfid;
         if current.mode_and_owner() != wanted.mode_and_owner() {
             let (attributes, valid) = (wanted.attributes.clone(), SET_MODE_AND_OWNER);

@@ -8,10 +8,10 @@ use gluster_format::{Gfid, ROOT};
 
 use super::anonymous_dir::{DEPTH_MAX, parked_name};
 use super::{BrickCopy, NameHeal};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
 use crate::replicate::{Loc, Lock, Replicate, Replies, TransactionType};
+use crate::{Errno, Result};
 
 /// How often a path is healed, because a rename or another healer may interfere.
 const ATTEMPTS_MAX: usize = 4;
@@ -25,11 +25,11 @@ pub(crate) enum Absence {
     OfOpenFile,
 }
 
-fn holders(copies: &[Result<BrickCopy, Errno>]) -> BrickSet {
+fn holders(copies: &[Result<BrickCopy>]) -> BrickSet {
     (0..copies.len()).filter(|brick| copies[*brick].is_ok()).collect()
 }
 
-fn lacking(copies: &[Result<BrickCopy, Errno>]) -> BrickSet {
+fn lacking(copies: &[Result<BrickCopy>]) -> BrickSet {
     (0..copies.len()).filter(|brick| matches!(copies[*brick], Err(Errno::NOENT | Errno::STALE))).collect()
 }
 
@@ -104,7 +104,7 @@ impl NameHeal<'_> {
     }
 
     /// Opens a file that has no name any more on `sinks`, which lack it. Their copies have a name only until they are open.
-    pub async fn open_nameless(self, open: &Open<'_>, sinks: BrickSet) -> Result<Replies, Errno> {
+    pub async fn open_nameless(self, open: &Open<'_>, sinks: BrickSet) -> Result<Replies> {
         let directory = self.set.self_heal.anonymous_dir.as_ref().ok_or(Errno::STALE)?;
         let (gfid, job) = (open.gfid, self.healer.start_job(open.gfid)?);
         let copies = self.healer.lookup_copies(Loc::Inode(gfid)).await;

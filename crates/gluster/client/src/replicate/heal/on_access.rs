@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::{HealState, Healer, ResolveError, SplitBrainResolver};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::inode::{DIRECTORY, Inode, Readable, kind};
 use crate::replicate::{LookupResult, Replicate};
+use crate::{Errno, Result};
 
 /// The minimum time between two log messages about the same split-brain.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -100,7 +100,7 @@ impl Healer<'_> {
     }
 
     /// Gives new bricks the inode and, if the quorum needs them, its metadata. Refuses a split-brain.
-    pub async fn prepare_metadata_change(self, inode: &Inode) -> Result<(), Errno> {
+    pub async fn prepare_metadata_change(self, inode: &Inode) -> Result<()> {
         let readable = self.introduce(inode).await;
         if readable.is_some_and(|it| !it.is_split_brain() && !self.set.has_quorum(it.metadata))
             && self.set.is_connected()
@@ -111,7 +111,7 @@ impl Healer<'_> {
     }
 
     /// Fails with EIO if the inode was in split-brain at its last lookup and still is.
-    pub async fn refuse_split_brain(self, inode: &Inode) -> Result<(), Errno> {
+    pub async fn refuse_split_brain(self, inode: &Inode) -> Result<()> {
         let was_split = inode.readable(self.set.index).is_some_and(|known| known.is_split_brain());
         ensure(!(was_split && Box::pin(self.set.readable(inode)).await?.is_split_brain()), Errno::IO)
     }

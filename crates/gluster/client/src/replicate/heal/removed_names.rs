@@ -5,13 +5,13 @@ use gluster_format::Gfid;
 
 use super::NameHeal;
 use super::sink_entries::Loser;
-use crate::Errno;
 use crate::errno::optional;
 use crate::replicate::Loc;
+use crate::{Errno, Result};
 
 impl NameHeal<'_> {
     /// Removes a name if a quorum lacks it. Otherwise a power cut may have undone a rename, and the name be needed.
-    pub async fn finish_removal(self, directory: Gfid, name: &[u8]) -> Result<(), Errno> {
+    pub async fn finish_removal(self, directory: Gfid, name: &[u8]) -> Result<()> {
         let job = self.healer.start_job(directory)?;
         let lookups = self.healer.lookup_copies(Loc::Name(directory, name)).await;
         job.check_connections()?;
@@ -28,7 +28,7 @@ impl NameHeal<'_> {
 
     /// Removes the stale entries from all copies of a directory that is known to be empty. Does nothing unless all
     /// bricks are connected.
-    pub async fn finish_removals_in(self, directory: Gfid) -> Result<(), Errno> {
+    pub async fn finish_removals_in(self, directory: Gfid) -> Result<()> {
         if !self.healer.can_heal() || self.set.up() != self.set.all() {
             return Ok(());
         }

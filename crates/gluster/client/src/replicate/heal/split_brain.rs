@@ -9,10 +9,10 @@ use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
 use super::{ALL_KINDS, BrickCopy, HealJob, HealOutcome, SplitBrainResolver};
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE};
 use crate::replicate::{Loc, TransactionType};
+use crate::{Errno, Result};
 
 /// The delay between attempts to take the self-heal lock.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -227,7 +227,7 @@ impl SplitBrainResolver<'_> {
     }
 
     /// Heals an inode, waiting for any other healer that is working on it.
-    async fn heal_with_retry(self, gfid: Gfid, kinds: [bool; 3]) -> Result<HealOutcome, Errno> {
+    async fn heal_with_retry(self, gfid: Gfid, kinds: [bool; 3]) -> Result<HealOutcome> {
         // Retry only for files, whose heal takes long. Entry heal may keep failing with EAGAIN until another
         // directory is healed.
         let mut outcome = self.healer.heal(gfid, kinds).await;
@@ -239,7 +239,7 @@ impl SplitBrainResolver<'_> {
     }
 
     /// The gfid and file type at a location, regardless of changelogs. Fails with EIO if the bricks disagree.
-    pub async fn identify(self, place: Loc<'_>) -> Result<(Gfid, u32), Errno> {
+    pub async fn identify(self, place: Loc<'_>) -> Result<(Gfid, u32)> {
         let replies = self.healer.lookup_copies(place).await;
         let mut found = replies.iter().flatten().map(|seen| (seen.attributes.gfid, seen.kind()));
         let Some(first) = found.next() else {
@@ -251,7 +251,7 @@ impl SplitBrainResolver<'_> {
 
     /// The gfid and file type at a path from the volume's root. Fails with EIO if the bricks disagree on any
     /// component.
-    pub async fn identify_path(self, path: &[u8]) -> Result<(Gfid, u32), Errno> {
+    pub async fn identify_path(self, path: &[u8]) -> Result<(Gfid, u32)> {
         let mut found = (ROOT, DIRECTORY);
         for name in path.split(|byte| *byte == b'/').filter(|name| !matches!(*name, b"" | b".")) {
             found = self.identify(Loc::Name(found.0, name)).await?;

@@ -10,10 +10,10 @@ use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 
 use super::{Resolution, ResolveError, SplitBrainResolver};
-use crate::Errno;
 use crate::errno::ensure;
 use crate::inode::FILE;
 use crate::replicate::{Loc, TransactionType};
+use crate::{Errno, Result};
 
 /// How long a `replica.split-brain-choice` lasts by default (`AFR_DEFAULT_SPB_CHOICE_TIMEOUT`).
 const CHOICE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -43,7 +43,7 @@ impl SplitBrainChoices {
 impl<'s> SplitBrainResolver<'s> {
     /// The attributes of one copy of an inode in split-brain; EIO for any other inode. The kernel needs them
     /// for its permission check before it passes on a request for `replica.split-brain-status`.
-    pub async fn attributes(self, gfid: Gfid) -> Result<Iatt, Errno> {
+    pub async fn attributes(self, gfid: Gfid) -> Result<Iatt> {
         let found = self.set.lookups().lookup(&Caller::default(), Loc::Inode(gfid)).await?;
         ensure(found.readable.is_split_brain() && found.is_from_all, Errno::IO)?;
         Ok(found.attributes)
@@ -57,7 +57,7 @@ impl<'s> SplitBrainResolver<'s> {
 
     /// Whether the data and the metadata are in split-brain, in that order. Fails with EAGAIN unless all
     /// bricks reply.
-    async fn split_brain_of(self, gfid: Gfid) -> Result<[bool; 2], Errno> {
+    async fn split_brain_of(self, gfid: Gfid) -> Result<[bool; 2]> {
         let job = self.healer.start_job(gfid).ok().filter(|job| !job.is_partial()).ok_or(Errno::AGAIN)?;
         let seen = job.inspect().await.map_err(|_| Errno::AGAIN)?;
         let is_split = |counter| self.healer.direction(&seen, counter).sources.is_empty();
@@ -65,14 +65,14 @@ impl<'s> SplitBrainResolver<'s> {
     }
 
     /// For an inode in split-brain, whether that concerns its data and its metadata, and the bricks to choose from.
-    pub async fn status(self, gfid: Gfid) -> Result<Option<([bool; 2], &'s [String])>, Errno> {
+    pub async fn status(self, gfid: Gfid) -> Result<Option<([bool; 2], &'s [String])>> {
         let split = self.split_brain_of(gfid).await?;
         Ok(split.contains(&true).then_some((split, &self.set.self_heal.children)))
     }
 
     /// Makes reads of an inode in split-brain use `brick`; `none` clears the choice. Fails with EINVAL for an
     /// unknown brick or an inode that is not in split-brain.
-    pub async fn set_choice(self, gfid: Gfid, brick: &[u8]) -> Result<(), Errno> {
+    pub async fn set_choice(self, gfid: Gfid, brick: &[u8]) -> Result<()> {
         let member = self.replica_named(brick);
         if member.is_none() && brick != b"none" || !self.split_brain_of(gfid).await?.contains(&true) {
             return Err(Errno::INVAL);
@@ -88,7 +88,7 @@ impl<'s> SplitBrainResolver<'s> {
 
     /// Resolves a split-brain with `brick` as the source (`replica.split-brain-heal-finalize`). Fails with
     /// EINVAL if that brick cannot be the source.
-    pub async fn finalize(self, gfid: Gfid, brick: &[u8]) -> Result<(), Errno> {
+    pub async fn finalize(self, gfid: Gfid, brick: &[u8]) -> Result<()> {
         let member = self.replica_named(brick).ok_or(Errno::INVAL)?;
         self.set.self_heal.choices.0.lock().by_inode.remove(&gfid);
         match self.resolve(gfid, Resolution::SourceBrick(&self.set.self_heal.children[member])).await {

@@ -11,8 +11,8 @@ use gluster_format::iatt::Iatt;
 
 use super::RebalanceProgress;
 use super::open_file::OpenFile;
-use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::{Errno, Result};
 
 const BLOCK_BYTES: u64 = 1 << 20;
 const PAGE_BYTES: usize = 4096;
@@ -26,7 +26,7 @@ pub(super) async fn copy(
     to: &OpenFile<'_>,
     attributes: &Iatt,
     progress: &RebalanceProgress,
-) -> Result<(), Errno> {
+) -> Result<()> {
     let is_sparse = attributes.blocks.saturating_mul(512) < attributes.size;
     let member = from.file.good_brick().await?;
     let mut offset = 0;
@@ -59,7 +59,7 @@ async fn copy_block(
     to: &OpenFile<'_>,
     block: &Range<u64>,
     is_sparse: bool,
-) -> Result<(), Errno> {
+) -> Result<()> {
     let mut wanted = from.read(member, block).await?.swap_remove(0);
     let length = wanted.len();
     let mut pages: Vec<_> =
@@ -84,7 +84,7 @@ async fn copy_block(
     Err(Errno::BUSY)
 }
 
-pub(super) async fn is_equal(one: &OpenFile<'_>, other: &OpenFile<'_>) -> Result<bool, Errno> {
+pub(super) async fn is_equal(one: &OpenFile<'_>, other: &OpenFile<'_>) -> Result<bool> {
     let size = one.file.lookup().await?.attributes.size;
     if size != other.file.lookup().await?.attributes.size {
         return Ok(false);

@@ -13,13 +13,12 @@ use gluster_format::{Gfid, ROOT};
 use super::file::Candidate;
 use super::{Outcome, RebalancePlan, RebalanceProgress};
 use crate::errno::{ensure, optional};
-use crate::inode::Inode;
 use crate::layout::{Layout, MIGRATING, UNCOMMITTED, VOLUME_COMMIT};
 use crate::replicate::Loc;
 use crate::volume::Rebalancer;
 use crate::volume::listing::{Cursor, DirEntry};
 use crate::volume::subvolume_inode::dht_caller;
-use crate::{Errno, Volume};
+use crate::{Errno, Inode, Result, Volume};
 
 /// The wait between changing layouts and the first migration. Clients cache a layout for one second by
 /// default.
@@ -58,7 +57,7 @@ impl Rebalancer<'_> {
     /// Runs a rebalance to completion. If the volfile has `decommissioned-bricks`, it drains those
     /// subvolumes. Files that cannot be migrated are logged, counted in `progress`, and stay usable.
     /// Fails with ENOTCONN if a brick is offline; call it again later to resume. EINTR if it was stopped.
-    pub async fn run(self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<(), Errno> {
+    pub async fn run(self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<()> {
         let (volume, pass, tally) = (self.volume, Pass::Layouts, PassStats::default());
         let mut crawl = Crawl { volume, plan, progress, pass, tally, is_in_internal_trash: false };
         crawl.check()?;
@@ -94,7 +93,7 @@ impl Rebalancer<'_> {
 }
 
 impl Crawl<'_> {
-    fn check(&self) -> Result<(), Errno> {
+    fn check(&self) -> Result<()> {
         if self.progress.stop.load(Relaxed) {
             return Err(Errno::INTR);
         }
@@ -111,7 +110,7 @@ impl Crawl<'_> {
 
     /// Walks the volume's directory tree once, to fix layouts or to migrate files. The walk is depth first,
     /// so memory grows with the subdirectories along one path, not with the number of files.
-    async fn run(&mut self, pass: Pass) -> Result<PassStats, Errno> {
+    async fn run(&mut self, pass: Pass) -> Result<PassStats> {
         (self.pass, self.is_in_internal_trash) = (pass, false);
         let (root, _) = self.volume.root(&dht_caller()).await?;
         let mut stack = vec![(self.visit(&root).await?, root)];
@@ -147,7 +146,7 @@ impl Crawl<'_> {
     }
 
     /// Fixes a directory's layout and processes its files. Returns its subdirectories.
-    async fn visit(&mut self, directory: &Arc<Inode>) -> Result<BTreeSet<(Vec<u8>, Gfid)>, Errno> {
+    async fn visit(&mut self, directory: &Arc<Inode>) -> Result<BTreeSet<(Vec<u8>, Gfid)>> {
         let (volume, plan) = (self.volume, self.plan);
         let mark = if plan.moves_data { MIGRATING } else { UNCOMMITTED };
         let layout = volume.rebalancer().fix_layout(directory.gfid, mark, plan.commit_hash).await?;
@@ -198,7 +197,7 @@ impl Crawl<'_> {
     /// Sets the commit hash of a directory's hash range on subvolume `at`. `crawled` is the layout that the
     /// rebalance worked with; if a client has changed the ranges since, the range is marked uncommitted
     /// instead.
-    async fn set_commit(&self, gfid: Gfid, crawled: &Layout, at: usize, commit: u32) -> Result<(), Errno> {
+    async fn set_commit(&self, gfid: Gfid, crawled: &Layout, at: usize, commit: u32) -> Result<()> {
         let update = |old: &Layout| {
             let mut new = old.clone();
             if let Some(part) = new.ranges[at].as_mut() {
@@ -215,7 +214,7 @@ impl Crawl<'_> {
         layout: &Layout,
         at: usize,
         files: &'e [DirEntry],
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let (volume, plan, progress) = (self.volume, self.plan, self.progress);
         let is_leaving = volume.options.is_decommissioned[at];
         let may_move = is_leaving || !self.is_in_internal_trash;

@@ -17,7 +17,7 @@ use crate::volume::entry_ops::is_directory;
 use crate::volume::namespace_locks::ENTRY_SYNC_DOMAIN;
 use crate::volume::rename::FILE_MIGRATE_DOMAIN;
 use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
-use crate::{Errno, Volume};
+use crate::{Errno, Result, Volume};
 
 /// The most consecutive attempts to migrate a file that applications keep changing.
 const ATTEMPTS_MAX: usize = 3;
@@ -47,7 +47,7 @@ impl Candidate<'_> {
 
     /// Rebalances one file: recovers any abandoned migration of it, migrates it if `moves` is true, and
     /// repairs its link files.
-    pub async fn process(self, moves: bool) -> Result<Outcome, Errno> {
+    pub async fn process(self, moves: bool) -> Result<Outcome> {
         let Self { volume, at, .. } = self;
         if self.progress.stop.load(Relaxed) {
             return Err(Errno::INTR);
@@ -69,7 +69,7 @@ impl Candidate<'_> {
 
     /// Migrates the file whose name hashes to subvolume `hashed`, retrying if applications change it
     /// meanwhile. Leaves in `names` those of the file's names that may need a DHT link file afterwards.
-    async fn migrate(&self, hashed: usize, names: &mut Vec<Name>) -> Result<Outcome, Errno> {
+    async fn migrate(&self, hashed: usize, names: &mut Vec<Name>) -> Result<Outcome> {
         let place = Loc::Name(self.parent, self.name);
         for _ in 0..ATTEMPTS_MAX {
             let found = optional(self.volume.subvolumes[self.at].lookup(&dht_caller(), place).await)?;
@@ -104,7 +104,7 @@ impl Candidate<'_> {
         source: SubvolumeInode<'_>,
         hashed: usize,
         names: &mut Vec<Name>,
-    ) -> Result<Outcome, Errno> {
+    ) -> Result<Outcome> {
         let epoch = self.volume.transport.epoch();
         recover(source, &[self.name()]).await?;
         let found = source.lookup().await?;
@@ -141,7 +141,7 @@ impl Candidate<'_> {
         hashed: usize,
         file: &Iatt,
         links: usize,
-    ) -> Result<Result<usize, SkipReason>, Errno> {
+    ) -> Result<Result<usize, SkipReason>> {
         let (volume, bytes) = (self.volume, allocated_bytes(file));
         if volume.options.is_decommissioned[self.at] {
             return Ok(Ok(volume.space().placement(self.layout, hashed, bytes).await));

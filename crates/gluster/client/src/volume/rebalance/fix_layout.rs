@@ -11,11 +11,11 @@ use crate::replicate::Loc;
 use crate::volume::Rebalancer;
 use crate::volume::layouts::{ownership, replicate_from_mds};
 use crate::volume::subvolume_inode::{Xattrs, dht_caller};
-use crate::{Errno, Inode};
+use crate::{Errno, Inode, Result};
 
 impl Rebalancer<'_> {
     /// Reads a directory's layout from the bricks. Fails with EBUSY unless every subvolume has the directory.
-    async fn read_layout(self, gfid: Gfid) -> Result<Layout, Errno> {
+    async fn read_layout(self, gfid: Gfid) -> Result<Layout> {
         let found = self.volume.lookup_on_all(&dht_caller(), Loc::Inode(gfid)).await;
         let (layout, _) = self.volume.directories().merge_lookups(&found, gfid)?;
         if found.iter().all(Result::is_ok) { Ok(layout) } else { Err(Errno::BUSY) }
@@ -26,7 +26,7 @@ impl Rebalancer<'_> {
         self,
         gfid: Gfid,
         update: impl Fn(&Layout) -> Layout,
-    ) -> Result<Layout, Errno> {
+    ) -> Result<Layout> {
         let old = self.read_layout(gfid).await?;
         if update(&old) == old {
             return Ok(old);
@@ -54,7 +54,7 @@ impl Rebalancer<'_> {
 
     /// Writes and fsyncs a layout. Files are about to be placed by it, so a power failure must not bring back
     /// the old one.
-    async fn write_layout_durably(self, gfid: Gfid, layout: &Layout) -> Result<(), Errno> {
+    async fn write_layout_durably(self, gfid: Gfid, layout: &Layout) -> Result<()> {
         loop {
             let epoch = self.volume.transport.epoch();
             self.volume.directories().write_layout(gfid, layout).await?;
@@ -71,7 +71,7 @@ impl Rebalancer<'_> {
     /// Copies to the remaining subvolumes what only a decommissioned one may know about a directory: the
     /// latest timestamps and, if it is the MDS, the owner, mode and xattrs.
     /// Fails with EBUSY if clients keep changing those.
-    pub(super) async fn hand_over(self, gfid: Gfid, layout: &Layout, from: usize) -> Result<(), Errno> {
+    pub(super) async fn hand_over(self, gfid: Gfid, layout: &Layout, from: usize) -> Result<()> {
         let is_leaving = &self.volume.options.is_decommissioned;
         if !is_leaving[from] {
             return Ok(());
@@ -101,7 +101,7 @@ impl Rebalancer<'_> {
         self,
         caller: &Caller<'_>,
         inode: &Inode,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         ensure(caller.uid == 0, Errno::PERM)?;
         ensure(inode.is_directory(), Errno::NOTDIR)?;
         if self.volume.is_distributed() {
@@ -114,7 +114,7 @@ impl Rebalancer<'_> {
 
     /// Redistributes a directory's hash ranges over the current subvolumes. Each range gets `mark` as its
     /// commit hash, unless it already has `committed`, the commit hash of this rebalance.
-    pub(super) async fn fix_layout(self, gfid: Gfid, mark: u32, committed: u32) -> Result<Layout, Errno> {
+    pub(super) async fn fix_layout(self, gfid: Gfid, mark: u32, committed: u32) -> Result<Layout> {
         let shares = self.volume.directories().shares(gfid, &self.volume.path(gfid, None), false, &[]).await;
         let fix = |old: &Layout| {
             let is_leaving = |(part, is_leaving): (&Option<HashRange>, &bool)| {

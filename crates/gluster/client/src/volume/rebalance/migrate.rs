@@ -11,7 +11,6 @@ use super::RebalanceProgress;
 use super::copy::{copy, is_equal};
 use super::open_file::OpenFile;
 use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
-use crate::Errno;
 use crate::errno::{ensure, optional};
 use crate::inode::is_link;
 use crate::keys::{ONLY_CLOSED, ONLY_LINK_FILE};
@@ -21,6 +20,7 @@ use crate::volume::entry_ops::LINK_MODE;
 use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
 use crate::volume::subvolume_inode::{SubvolumeInode, Xattrs, dht_caller};
 use crate::volume::xattrs::ACCESS_ACL;
+use crate::{Errno, Result};
 
 /// The pause between checks while a migration waits, before its commit, for clients to repeat their appends
 /// and truncations on the destination.
@@ -45,7 +45,7 @@ struct RelativeState {
 }
 
 impl RelativeState {
-    async fn of(file: SubvolumeInode<'_>) -> Result<Self, Errno> {
+    async fn of(file: SubvolumeInode<'_>) -> Result<Self> {
         let readable = file.lookup().await?.readable;
         let replicas = file.replicas(&[&format!("{SHARD_XATTR_PREFIX}*")]).await?;
         let copy = |member: usize| replicas.get(member).ok_or(Errno::NOENT);
@@ -70,7 +70,7 @@ pub(super) async fn create_destination<'a>(
     source: SubvolumeInode<'a>,
     to: usize,
     names: &[Name],
-) -> Result<SubvolumeInode<'a>, Errno> {
+) -> Result<SubvolumeInode<'a>> {
     let destination = SubvolumeInode { at: to, ..source };
     ensure(destination.inspect().await?.iter().all(ReplicaState::is_link_file), Errno::EXIST)?;
     for (parent, name) in names {
@@ -107,7 +107,7 @@ impl<'a> Migration<'a> {
         source: SubvolumeInode<'a>,
         destination: SubvolumeInode<'a>,
         names: &'a [Name],
-    ) -> Result<Self, Errno> {
+    ) -> Result<Self> {
         let source = source.open().await?;
         let destination = destination.open().await.inspect_err(|_| source.close())?;
         Ok(Self { source, destination, names })
@@ -118,7 +118,7 @@ impl<'a> Migration<'a> {
         self.destination.close();
     }
 
-    fn check(&self) -> Result<(), Errno> {
+    fn check(&self) -> Result<()> {
         self.source.check_connections().and(self.destination.check_connections())
     }
 
@@ -131,7 +131,7 @@ impl<'a> Migration<'a> {
     /// Runs the migration. After an error the file is intact, but needs [`super::recover`].
     /// Fails with EAGAIN if an application holds a lock on the file; EBUSY if the file changed in a way that clients do
     /// not mirror; EINTR if the rebalance was stopped.
-    pub async fn run(&self, progress: &RebalanceProgress) -> Result<(), Errno> {
+    pub async fn run(&self, progress: &RebalanceProgress) -> Result<()> {
         self.source.posix_lock(LockCommand::Get, LockKind::Write).await?;
         if self.destination.file.subvolume().needs_durable_names() {
             // A version step cannot be completed on a brick that has lost the inode in a power failure.
@@ -157,7 +157,7 @@ impl<'a> Migration<'a> {
     }
 
     /// Flushes the source too: clients would stop mirroring if it lost its phase-1 bits in a power failure.
-    async fn flush(&self) -> Result<(), Errno> {
+    async fn flush(&self) -> Result<()> {
         let (source, destination) =
             futures_util::future::join(self.source.sync(), self.destination.sync()).await;
         source.and(destination)
@@ -165,7 +165,7 @@ impl<'a> Migration<'a> {
 
     /// Starts phase 1 of a file migration, in which data is copied and clients repeat their writes on the
     /// destination. Returns the source's previous attributes.
-    async fn begin(&self) -> Result<Iatt, Errno> {
+    async fn begin(&self) -> Result<Iatt> {
         let (source, destination) = (self.frozen_source(), self.destination.file);
         let before = source.lookup().await?.attributes;
         self.check()?;
@@ -194,7 +194,7 @@ impl<'a> Migration<'a> {
 
     /// Checks that a migration's destination is a complete copy of the source, and records this in the
     /// migration xattr. Fails with EBUSY if it is not.
-    async fn verify(&self) -> Result<(), Errno> {
+    async fn verify(&self) -> Result<()> {
         let (source, destination) = (self.frozen_source(), self.destination.file);
         for _ in 0..CATCH_UP_ROUNDS {
             let copy = destination.lookup().await?;
@@ -219,7 +219,7 @@ impl<'a> Migration<'a> {
 
     /// Copies the metadata and makes the destination the authoritative file. `recorded_mode` says which
     /// phase-1 bits the file had originally.
-    pub async fn commit(&self, recorded_mode: u32) -> Result<(), Errno> {
+    pub async fn commit(&self, recorded_mode: u32) -> Result<()> {
         let (source, destination) = (self.frozen_source(), self.destination.file);
         let present = destination.names(self.names).await?;
         for (parent, name) in self.names.iter().filter(|name| !present.contains(name)) {
@@ -244,7 +244,7 @@ impl<'a> Migration<'a> {
 
     /// Finishes a file migration whose commit was interrupted after at least one brick of the destination had
     /// received the file's real `attributes`.
-    pub async fn complete_commit(&self, attributes: &Iatt) -> Result<(), Errno> {
+    pub async fn complete_commit(&self, attributes: &Iatt) -> Result<()> {
         let locked = SubvolumeInode { is_locked: true, ..self.destination.file };
         let complete = async {
             // Clients use the destination already, and may have changed its mode since.
@@ -258,7 +258,7 @@ impl<'a> Migration<'a> {
 
     /// Ends a committed migration: turns the source into a link file that still has its data (upstream's
     /// phase 2), checks the destination, and then removes the source.
-    pub async fn retire(&self) -> Result<(), Errno> {
+    pub async fn retire(&self) -> Result<()> {
         let (source, destination) = (self.frozen_source(), self.destination.file);
         self.destination.sync().await?;
         let names = source.names(self.names).await?;
@@ -286,11 +286,7 @@ impl<'a> Migration<'a> {
 }
 
 /// Gives the destination the file's real mode, after which lookups treat it as the file.
-async fn publish(
-    destination: SubvolumeInode<'_>,
-    attributes: &Iatt,
-    acl: Option<Vec<u8>>,
-) -> Result<(), Errno> {
+async fn publish(destination: SubvolumeInode<'_>, attributes: &Iatt, acl: Option<Vec<u8>>) -> Result<()> {
     if is_link(attributes) {
         destination.remove_xattrs(&[LINK]).await?;
     }
@@ -309,7 +305,7 @@ pub(super) async fn remove_retired_source(
     source: SubvolumeInode<'_>,
     destination: SubvolumeInode<'_>,
     names: &[Name],
-) -> Result<(), Errno> {
+) -> Result<()> {
     let connected = source.subvolume().snapshot_connections();
     let copies = destination.inspect().await?;
     if copies.iter().any(ReplicaState::is_link_file)
@@ -331,7 +327,7 @@ pub(super) async fn remove_retired_source(
 
 /// Empties a retired source that has a stale replica. If the unlink then lasts only on the good one, self-heal needs
 /// no source for the rest.
-async fn empty_if_stale(source: SubvolumeInode<'_>) -> Result<(), Errno> {
+async fn empty_if_stale(source: SubvolumeInode<'_>) -> Result<()> {
     let set = source.subvolume();
     if set.member_count() == 1 || source.lookup().await?.readable.data == set.data_members() {
         return Ok(());
@@ -348,6 +344,6 @@ async fn empty_if_stale(source: SubvolumeInode<'_>) -> Result<(), Errno> {
     emptied
 }
 
-pub(super) async fn clear_marks(file: SubvolumeInode<'_>) -> Result<(), Errno> {
+pub(super) async fn clear_marks(file: SubvolumeInode<'_>) -> Result<()> {
     file.remove_xattrs(&[LINK, PROTECT_WRITES, RECORD]).await
 }

@@ -9,13 +9,13 @@ use gluster_format::fop::{
 use gluster_format::lock_domain;
 use gluster_format::rpc::Caller;
 
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::lock_ranges::METADATA_START;
 use crate::open_flags::O_RDWR;
 use crate::replicate::{Lock, Transaction, TransactionType};
 use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
+use crate::{Errno, Result};
 
 /// A file that is open on every brick of a subvolume. Being open also keeps clients from removing it as a
 /// stale link file.
@@ -27,7 +27,7 @@ pub(super) struct OpenFile<'a> {
 }
 
 impl<'a> SubvolumeInode<'a> {
-    pub(super) async fn open(self) -> Result<OpenFile<'a>, Errno> {
+    pub(super) async fn open(self) -> Result<OpenFile<'a>> {
         let subvolume = self.subvolume();
         let mut open = OpenFile {
             file: self,
@@ -51,16 +51,12 @@ impl<'a> SubvolumeInode<'a> {
     pub(super) async fn with_inode_lock<T>(
         self,
         domain: &str,
-        work: impl Future<Output = Result<T, Errno>>,
-    ) -> Result<T, Errno> {
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
         self.with_lock(Lock::whole(domain, self.gfid), Box::pin(work)).await
     }
 
-    async fn with_lock<T>(
-        self,
-        lock: Lock<'_>,
-        work: impl Future<Output = Result<T, Errno>>,
-    ) -> Result<T, Errno> {
+    async fn with_lock<T>(self, lock: Lock<'_>, work: impl Future<Output = Result<T>>) -> Result<T> {
         let held = self.subvolume().lock(vec![lock.clone()]).await?;
         let done = if held.members == self.members() { work.await } else { Err(Errno::NOTCONN) };
         self.subvolume().unlock_one(&held.owner, held.members, &lock).await;
@@ -69,25 +65,19 @@ impl<'a> SubvolumeInode<'a> {
 
     /// Runs `work` under AFR's data and metadata locks, which keep clients and healers from changing the
     /// file. Clients take no such locks on a subvolume with a single brick.
-    pub(super) async fn frozen<T>(self, work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
+    pub(super) async fn frozen<T>(self, work: impl Future<Output = Result<T>>) -> Result<T> {
         self.with_inode_lock(self.subvolume().name(), self.with_metadata_locked(work)).await
     }
 
     /// Like [`Self::frozen`], but on a single brick that brick holds writes back instead.
-    pub(super) async fn without_writes<T>(
-        self,
-        work: impl Future<Output = Result<T, Errno>>,
-    ) -> Result<T, Errno> {
+    pub(super) async fn without_writes<T>(self, work: impl Future<Output = Result<T>>) -> Result<T> {
         match self.subvolume().is_single_brick() {
             true => self.frozen(self.with_inode_lock(lock_domain::HOLD_WRITES, work)).await,
             false => self.frozen(work).await,
         }
     }
 
-    pub(super) async fn with_metadata_locked<T>(
-        self,
-        work: impl Future<Output = Result<T, Errno>>,
-    ) -> Result<T, Errno> {
+    pub(super) async fn with_metadata_locked<T>(self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let domain = self.subvolume().name();
         // Bricks keep this range in a domain of its own.
         let metadata =
@@ -95,7 +85,7 @@ impl<'a> SubvolumeInode<'a> {
         self.with_lock(metadata, Box::pin(work)).await
     }
 
-    pub(super) async fn truncate(self, size: u64) -> Result<(), Errno> {
+    pub(super) async fn truncate(self, size: u64) -> Result<()> {
         let locks = vec![Lock::whole(self.subvolume().name(), self.gfid)];
         let metadata = self.volume.metadata_transaction(self.at, self.gfid, None);
         let change = Transaction { kind: TransactionType::Data, locks, ..metadata };
@@ -104,7 +94,7 @@ impl<'a> SubvolumeInode<'a> {
     }
 
     /// The first brick whose data needs no heal. Fails with EIO if there is none.
-    pub(super) async fn good_brick(self) -> Result<BrickSet, Errno> {
+    pub(super) async fn good_brick(self) -> Result<BrickSet> {
         self.lookup().await?.readable.data.iter().next().map(BrickSet::one).ok_or(Errno::IO)
     }
 }
@@ -118,7 +108,7 @@ impl OpenFile<'_> {
 
     /// Fails if a brick has disconnected since the file was opened, because that loses locks and may lose
     /// unflushed writes.
-    pub fn check_connections(&self) -> Result<(), Errno> {
+    pub fn check_connections(&self) -> Result<()> {
         ensure(self.connected() == self.file.members(), Errno::NOTCONN)
     }
 
@@ -142,12 +132,12 @@ impl OpenFile<'_> {
         members: BrickSet,
         payload: &[u8],
         request: impl Fn(i64) -> Request<'r>,
-    ) -> Result<crate::replicate::Replies, Errno> {
+    ) -> Result<crate::replicate::Replies> {
         self.check_connections()?;
         self.file.call(members, payload, |at| request(self.fds[at])).await
     }
 
-    pub async fn sync(&self) -> Result<(), Errno> {
+    pub async fn sync(&self) -> Result<()> {
         if !self.file.volume.options.flushes_copies {
             return self.check_connections();
         }
@@ -164,7 +154,7 @@ impl OpenFile<'_> {
 
     /// Tests, takes or releases a POSIX lock on the whole file. Fails with EAGAIN if an application holds
     /// one.
-    pub async fn posix_lock(&self, command: LockCommand, kind: LockKind) -> Result<(), Errno> {
+    pub async fn posix_lock(&self, command: LockCommand, kind: LockKind) -> Result<()> {
         let (gfid, kind) = (self.file.gfid, kind as u32);
         let caller = Caller { lock_owner: gfid.to_vec().into(), ..dht_caller() };
         let request = |at: usize| {
@@ -181,7 +171,7 @@ impl OpenFile<'_> {
     }
 
     /// Reads a block from each of `members`. Fails with EBUSY if the file has been truncated.
-    pub(super) async fn read(&self, members: BrickSet, block: &Range<u64>) -> Result<Vec<Vec<u8>>, Errno> {
+    pub(super) async fn read(&self, members: BrickSet, block: &Range<u64>) -> Result<Vec<Vec<u8>>> {
         let (gfid, offset, size) = (self.file.gfid, block.start, (block.end - block.start) as u32);
         let request = |fd| Request::Read(Read { gfid, fd, offset, size, ..Read::default() });
         let replies = self.call(members, &[], request).await?;
@@ -192,14 +182,14 @@ impl OpenFile<'_> {
         blocks.collect()
     }
 
-    pub(super) async fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
+    pub(super) async fn write(&self, offset: u64, bytes: &[u8]) -> Result<()> {
         let (gfid, size) = (self.file.gfid, bytes.len() as u32);
         let request = |fd| Request::Write(Write { gfid, fd, offset, size, ..Write::default() });
         self.call(self.file.subvolume().data_members(), bytes, request).await.map(drop)
     }
 
     /// Like `SEEK_DATA`, but returns `u64::MAX` if only a hole follows.
-    pub(super) async fn seek_data(&self, member: BrickSet, offset: u64) -> Result<u64, Errno> {
+    pub(super) async fn seek_data(&self, member: BrickSet, offset: u64) -> Result<u64> {
         let request = |fd| Request::Seek(Seek { gfid: self.file.gfid, fd, offset, ..Seek::default() });
         match self.call(member, &[], request).await {
             Ok(replies) => Ok(replies.into_best(member)?.body::<SeekOffset>()?.offset.max(offset)),

@@ -3,7 +3,7 @@
 use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, brick};
 
-use crate::Errno;
+use crate::Result;
 use crate::inode::is_link;
 use crate::layout::LINK;
 use crate::volume::migration::is_phase_one;
@@ -35,7 +35,7 @@ impl MigrationRecord {
         }
     }
 
-    pub async fn write(self, on: SubvolumeInode<'_>) -> Result<(), Errno> {
+    pub async fn write(self, on: SubvolumeInode<'_>) -> Result<()> {
         let text = match self {
             Self::Source { mode } => format!("source {:04o}", mode & 0o7777),
             Self::Partial => "partial".to_owned(),
@@ -72,7 +72,7 @@ impl ReplicaState {
 }
 
 impl SubvolumeInode<'_> {
-    pub(super) async fn inspect(self) -> Result<Vec<ReplicaState>, Errno> {
+    pub(super) async fn inspect(self) -> Result<Vec<ReplicaState>> {
         let replicas = self.replicas(&[RECORD, LINK]).await?.into_iter().map(|(attributes, xattrs)| {
             let link = xattrs.get(LINK.as_bytes()).map(|name| String::from_utf8_lossy(name));
             ReplicaState {
@@ -86,7 +86,7 @@ impl SubvolumeInode<'_> {
     }
 
     /// The inode's names, sorted: those from `known` and from its `gfid2path` xattrs that still refer to it.
-    pub(super) async fn names(self, known: &[Name]) -> Result<Vec<Name>, Errno> {
+    pub(super) async fn names(self, known: &[Name]) -> Result<Vec<Name>> {
         let replicas = self.replicas(&[&format!("{}*", brick::GFID2PATH)]).await?;
         let values = replicas.iter().flat_map(|(_, xattrs)| xattrs.values());
         let stored =
@@ -106,14 +106,14 @@ impl SubvolumeInode<'_> {
 
     /// Whether most replicas have this link count. A link that self-heal has discarded counts on its brick until the
     /// landfill is emptied.
-    pub(super) async fn has_link_count(self, links: usize) -> Result<bool, Errno> {
+    pub(super) async fn has_link_count(self, links: usize) -> Result<bool> {
         let agreeing =
             self.inspect().await?.iter().filter(|it| it.attributes.nlink as usize == links).count();
         Ok(2 * agreeing > self.subvolume().member_count())
     }
 
     /// Fsyncs the parent directories of `names`, skipping any that no longer exist.
-    pub(super) async fn sync_names(self, names: &[Name]) -> Result<(), Errno> {
+    pub(super) async fn sync_names(self, names: &[Name]) -> Result<()> {
         for siblings in names.chunk_by(|a, b| a.0 == b.0) {
             crate::errno::optional(self.sync_directory(siblings[0].0).await)?;
         }

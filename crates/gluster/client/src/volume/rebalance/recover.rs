@@ -8,7 +8,6 @@ use gluster_format::iatt::Iatt;
 use super::copy::is_equal;
 use super::migrate::{Migration, clear_marks, remove_retired_source};
 use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
-use crate::Errno;
 use crate::errno::optional;
 use crate::layout::LINK;
 use crate::volume::Migrations;
@@ -16,11 +15,12 @@ use crate::volume::entry_ops::LINK_MODE;
 use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
 use crate::volume::rename::FILE_MIGRATE_DOMAIN;
 use crate::volume::subvolume_inode::SubvolumeInode;
+use crate::{Errno, Result};
 
 impl Migrations<'_> {
     /// Waits for a running rebalance migration of the file `gfid`, or completes or rolls back an abandoned
     /// one. `at` is the index of the migration's source or destination subvolume.
-    pub(in crate::volume) async fn recover(self, at: usize, gfid: Gfid, known: &[Name]) -> Result<(), Errno> {
+    pub(in crate::volume) async fn recover(self, at: usize, gfid: Gfid, known: &[Name]) -> Result<()> {
         let here = self.volume.inode_on(at, gfid).strict();
         let other = here.inspect().await?.iter().find_map(|replica| replica.link_to);
         for at in other.into_iter().chain([at]) {
@@ -31,7 +31,7 @@ impl Migrations<'_> {
     }
 
     /// Frees the data that an abandoned migration has left in the link file `gfid` on subvolume `at`.
-    pub(in crate::volume) async fn discard_abandoned_copy(self, at: usize, gfid: Gfid) -> Result<(), Errno> {
+    pub(in crate::volume) async fn discard_abandoned_copy(self, at: usize, gfid: Gfid) -> Result<()> {
         let copy = self.volume.inode_on(at, gfid).strict();
         let link_to = copy.inspect().await?.iter().find_map(|replica| replica.link_to);
         let Some(other) = link_to.filter(|other| *other != at) else { return Ok(()) };
@@ -53,7 +53,7 @@ impl Migrations<'_> {
 /// Rolls an interrupted migration forward or back; does nothing to an unmarked file. The caller holds the
 /// file's `dht.file.migrate` lock.
 /// Fails with EEXIST if source and destination have diverged. Both are kept.
-pub(super) async fn recover(file: SubvolumeInode<'_>, known: &[Name]) -> Result<(), Errno> {
+pub(super) async fn recover(file: SubvolumeInode<'_>, known: &[Name]) -> Result<()> {
     let replicas = file.inspect().await?;
     let other = replicas.iter().find_map(|replica| replica.link_to).filter(|at| *at != file.at);
     let other = other.map(|at| SubvolumeInode { at, ..file });
@@ -88,7 +88,7 @@ async fn recover_source(
     destination: Option<SubvolumeInode<'_>>,
     copies: &[ReplicaState],
     known: &[Name],
-) -> Result<(), Errno> {
+) -> Result<()> {
     let mode = replicas.iter().find_map(ReplicaState::recorded_mode).unwrap_or(0);
     let Some(destination) = destination else { return leave_phase_one(source, mode).await };
     let names = source.names(known).await?;
@@ -132,7 +132,7 @@ async fn roll_back(
     source: SubvolumeInode<'_>,
     destination: Option<SubvolumeInode<'_>>,
     mode: u32,
-) -> Result<(), Errno> {
+) -> Result<()> {
     let Some(destination) = destination else { return leave_phase_one(source, mode).await };
     MigrationRecord::Partial.write(destination).await?;
     // A client that took the destination for the file may have changed its mode.
@@ -141,13 +141,13 @@ async fn roll_back(
     empty_destination(destination).await
 }
 
-async fn empty_destination(destination: SubvolumeInode<'_>) -> Result<(), Errno> {
+async fn empty_destination(destination: SubvolumeInode<'_>) -> Result<()> {
     destination.truncate(0).await?;
     destination.remove_xattrs(&[PROTECT_WRITES, RECORD]).await
 }
 
 /// Clears a source's phase-1 bits and migration xattrs.
-async fn leave_phase_one(source: SubvolumeInode<'_>, recorded_mode: u32) -> Result<(), Errno> {
+async fn leave_phase_one(source: SubvolumeInode<'_>, recorded_mode: u32) -> Result<()> {
     let locked = SubvolumeInode { is_locked: true, ..source };
     let unmark = async {
         MigrationRecord::Source { mode: recorded_mode }.write(locked).await?;

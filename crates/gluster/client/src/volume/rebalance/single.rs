@@ -6,16 +6,16 @@ use super::crawl::LAYOUT_GRACE;
 use super::file::Candidate;
 use super::record::Name;
 use super::{Outcome, RebalancePlan, RebalanceProgress, SkipReason};
-use crate::Errno;
 use crate::layout::{Layout, MIGRATING, UNCOMMITTED};
 use crate::volume::Rebalancer;
 use crate::volume::subvolume_inode::dht_caller;
+use crate::{Errno, Result};
 
 impl Rebalancer<'_> {
     /// Moves a file to the subvolume to which its name hashes. With `is_forced`, that may be the fuller one.
     /// This volume must hold no leases.
     /// Fails with EEXIST if the file is there already; EISDIR; EMLINK, ENOSPC or EBUSY if a rebalance would skip it.
-    pub async fn migrate_file(self, gfid: Gfid, is_forced: bool) -> Result<(), Errno> {
+    pub async fn migrate_file(self, gfid: Gfid, is_forced: bool) -> Result<()> {
         let file = self.volume.resolver().resolve(gfid).await?;
         if file.is_directory() {
             return Err(Errno::ISDIR);

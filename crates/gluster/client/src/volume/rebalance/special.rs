@@ -6,7 +6,6 @@ use gluster_format::fop::{Link, MkNod, ReadLink, Request, SymLink, Target};
 use gluster_format::iatt::Iatt;
 
 use super::record::Name;
-use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::errno::{ensure, optional};
 use crate::inode::{SYMBOLIC_LINK, kind};
@@ -14,8 +13,9 @@ use crate::keys::ONLY_LINK_FILE;
 use crate::replicate::Loc;
 use crate::volume::entry_ops::gfid_xdata;
 use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
+use crate::{Errno, Result};
 
-pub(super) async fn migrate(source: SubvolumeInode<'_>, to: usize, names: &[Name]) -> Result<(), Errno> {
+pub(super) async fn migrate(source: SubvolumeInode<'_>, to: usize, names: &[Name]) -> Result<()> {
     let destination = SubvolumeInode { at: to, ..source };
     let epoch = source.volume.transport.epoch();
     let attributes = source.lookup().await?.attributes;
@@ -51,10 +51,7 @@ pub(super) async fn migrate(source: SubvolumeInode<'_>, to: usize, names: &[Name
 }
 
 /// Returns those of `names` that must still be created on the destination.
-async fn remove_link_files<'n>(
-    destination: SubvolumeInode<'_>,
-    names: &'n [Name],
-) -> Result<Vec<&'n Name>, Errno> {
+async fn remove_link_files<'n>(destination: SubvolumeInode<'_>, names: &'n [Name]) -> Result<Vec<&'n Name>> {
     let mut missing = Vec::new();
     for entry @ (parent, name) in names {
         match optional(destination.subvolume().lookup(&dht_caller(), Loc::Name(*parent, name)).await)? {
@@ -71,12 +68,7 @@ async fn remove_link_files<'n>(
     Ok(missing)
 }
 
-async fn create(
-    file: SubvolumeInode<'_>,
-    (parent, name): &Name,
-    like: &Iatt,
-    target: &[u8],
-) -> Result<(), Errno> {
+async fn create(file: SubvolumeInode<'_>, (parent, name): &Name, like: &Iatt, target: &[u8]) -> Result<()> {
     let (parent, name, xdata) = (*parent, &name[..], gfid_xdata(file.gfid));
     let request = if optional(file.lookup().await)?.is_some() {
         Request::Link(Link { gfid: file.gfid, new_parent: parent, new_name: name.into(), ..Link::default() })
@@ -90,7 +82,7 @@ async fn create(
 }
 
 /// The target of a symbolic link; empty for any other file type.
-async fn read_target(file: SubvolumeInode<'_>, attributes: &Iatt) -> Result<Vec<u8>, Errno> {
+async fn read_target(file: SubvolumeInode<'_>, attributes: &Iatt) -> Result<Vec<u8>> {
     if kind(attributes.mode) != SYMBOLIC_LINK {
         return Ok(Vec::new());
     }

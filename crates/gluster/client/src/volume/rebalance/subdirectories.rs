@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 
 use gluster_format::Gfid;
 
-use crate::Errno;
-use crate::inode::Inode;
 use crate::replicate::Loc;
 use crate::subvolume::Subvolume;
 use crate::volume::Rebalancer;
 use crate::volume::entry_ops::is_directory;
 use crate::volume::listing::{Cursor, DT_DIR, DirEntry};
 use crate::volume::subvolume_inode::dht_caller;
+use crate::{Inode, Result};
 
 /// The `d_type` of every entry on a file system that stores none, such as XFS with `ftype=0`.
 const DT_UNKNOWN: u32 = 0;
@@ -26,7 +25,7 @@ impl Rebalancer<'_> {
         directory: &Inode,
         at: usize,
         known: &mut Subdirectories,
-    ) -> Result<(), Errno> {
+    ) -> Result<()> {
         let (lister, mut cursor) = (self.volume.lister(), Cursor::names_on(at));
         let list = async {
             while let Some(batch) = lister.fetch(&dht_caller(), directory, &mut cursor).await? {

@@ -5,11 +5,10 @@
 //! has the newer xattrs. A client therefore finishes the switch first.
 
 use super::record::{MigrationRecord, RECORD};
-use crate::Errno;
 use crate::errno::{ensure, optional};
-use crate::inode::Inode;
 use crate::replicate::{HeldLocks, LookupResult};
 use crate::volume::Migrations;
+use crate::{Errno, Inode, Result};
 
 /// How often one client operation tries to finish an abandoned migration of its file. If the file is still
 /// marked as migrating after that, source and destination have diverged, and must stay usable.
@@ -22,7 +21,7 @@ impl<'v> Migrations<'v> {
         self,
         inode: &Inode,
         at: usize,
-    ) -> Result<HeldLocks<'v>, Errno> {
+    ) -> Result<HeldLocks<'v>> {
         let mut attempts: usize = 0;
         loop {
             let change = self.volume.metadata_transaction(at, inode.gfid, None);
@@ -53,7 +52,7 @@ impl<'v> Migrations<'v> {
         inode: &Inode,
         at: usize,
         found: &LookupResult,
-    ) -> Result<bool, Errno> {
+    ) -> Result<bool> {
         let Some(other) = found.link_to.as_ref().and_then(|link| self.volume.subvolume_named(link)) else {
             return Ok(false);
         };
@@ -69,7 +68,7 @@ impl<'v> Migrations<'v> {
 
     /// Waits until a file's migration has replaced the source with the destination, or recovers the migration
     /// if it was abandoned. Fails with ESTALE if the file is then no longer on subvolume `at`.
-    pub(in crate::volume) async fn finish_switch(self, inode: &Inode, at: usize) -> Result<(), Errno> {
+    pub(in crate::volume) async fn finish_switch(self, inode: &Inode, at: usize) -> Result<()> {
         match self.recover(at, inode.gfid, &[]).await {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(errno) => return Err(errno),
