@@ -203,7 +203,9 @@ impl Sharding {
     /// Makes self-heal remove the shards that only a disconnected brick has. The others may have lost them in a power
     /// failure, together with the size that leads to them.
     pub(super) async fn outdate_unseen_shards(&self) -> Result<()> {
-        if self.volume.subvolumes().iter().all(|subvolume| subvolume.has_all_bricks()) {
+        let subvolumes = || self.volume.subvolumes().iter();
+        // Without a quorum nothing can be recorded. The truncation then fails if the size leads to any shard.
+        if subvolumes().all(|it| it.has_all_bricks()) || !subvolumes().all(|it| it.is_connected()) {
             return Ok(());
         }
         match self.directory(SHARD_DIRECTORY, false).await? {

@@ -332,3 +332,8 @@ fn a_marker_that_could_not_be_stored_is_stored_later() {
         "c1 Unlink a; on c0>b0 Unlink #0/a: kill b0 then on Link internal/#1.0: kill c0; c0 Unlink a",
     );
 }
+
+#[test]
+fn a_file_without_shards_is_truncated_while_another_subvolume_is_down() {
+    check(&sharded(2, Replication::Single), "c0 Write a w0; cut b1; c0 Write a t0 !");
+}
