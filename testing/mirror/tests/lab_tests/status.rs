@@ -248,8 +248,9 @@ fn a_volume_and_its_daemons() {
 
 fn lost_bricks(a: &Server, b: &Server) {
     let kill_brick = |server: &Server| server.run(&format!("kill -KILL {}", server.pid("glusterfsd")));
+    a.run("touch /www/old");
     kill_brick(b);
-    a.run("touch /www/1 /www/2");
+    a.run("touch /www/1 /www/2 && mv /www/old /www/new");
     a.shows(
         1,
         &["[filesystem-brick-disconnected]", "10.1.0.3:/bricks/www is not running", "files to be healed"],
@@ -259,6 +260,8 @@ fn lost_bricks(a: &Server, b: &Server) {
     a.run("gluster volume start www force");
     a.shows(0, &["2 of 2 bricks up"]);
     a.logs("events", &["glusterfsd www:/bricks/www: daemon-dead: ", "daemon-dead cleared"]);
+
+    nameless_file(a, b);
 
     for (server, other) in [(a, 1), (b, 0)] {
         server.run(&format!(
@@ -272,6 +275,29 @@ fn lost_bricks(a: &Server, b: &Server) {
     a.run("rm /bricks/filler");
     a.run("gluster volume add-brick www 10.1.0.2:/bricks/more 10.1.0.3:/bricks/more force && gluster volume rebalance www start");
     a.logs("events", &["volume-rebalancing: ", "volume-rebalancing cleared"]);
+}
+
+/// Parks a file on both bricks, in the directory that the heal of its rename has created.
+fn nameless_file(a: &Server, b: &Server) {
+    let anonymous = "/bricks/www/.glusterfs-anonymous-inode-*";
+    b.until(&format!(
+        "gluster volume heal www; test -e /bricks/www/new && test -z \"$(ls {anonymous} 2>&1)\""
+    ));
+    let gfid = a.run("getfattr --only-values -n glusterfs.gfid.string /www/new");
+    let gfid = gfid.trim_end_matches(['\0', '\n']);
+    for server in [a, b] {
+        server.run(&format!("cd {anonymous} && mv ../new {gfid}"));
+    }
+    a.run(&format!("gluster volume heal www info | grep '/{gfid} - Has lost its name'"));
+    a.until("gluster volume heal www; lockstep status | grep volume-nameless-files");
+    for server in [a, b] {
+        server.run(&format!(
+            "rm {anonymous}/{gfid} /bricks/www/.glusterfs/{}/{}/{gfid}",
+            &gfid[..2],
+            &gfid[2..4]
+        ));
+    }
+    a.until("gluster volume heal www; ! lockstep status | grep volume-nameless-files");
 }
 
 fn lost_daemons(a: &Server, b: &Server) {
