@@ -285,19 +285,22 @@ fn nameless_file(a: &Server, b: &Server) {
     ));
     let gfid = a.run("getfattr --only-values -n glusterfs.gfid.string /www/new");
     let gfid = gfid.trim_end_matches(['\0', '\n']);
-    for server in [a, b] {
-        server.run(&format!("cd {anonymous} && mv ../new {gfid}"));
-    }
+    on_stopped_bricks([a, b], &format!("cd {anonymous} && mv ../new {gfid}"));
     a.run(&format!("gluster volume heal www info | grep '/{gfid} - Has lost its name'"));
     a.until("gluster volume heal www; lockstep status | grep volume-nameless-files");
-    for server in [a, b] {
-        server.run(&format!(
-            "rm {anonymous}/{gfid} /bricks/www/.glusterfs/{}/{}/{gfid}",
-            &gfid[..2],
-            &gfid[2..4]
-        ));
-    }
+    let handle = format!("/bricks/www/.glusterfs/{}/{}/{gfid}", &gfid[..2], &gfid[2..4]);
+    on_stopped_bricks([a, b], &format!("rm {anonymous}/{gfid} {handle}"));
     a.until("gluster volume heal www; ! lockstep status | grep volume-nameless-files");
+}
+
+/// A crawl that ran between the changes of two bricks would heal the difference.
+fn on_stopped_bricks(servers: [&Server; 2], command: &str) {
+    servers[0].run("gluster --mode=script volume stop www");
+    for server in servers {
+        server.run(command);
+    }
+    servers[0].run("gluster volume start www");
+    servers[0].until("gluster volume heal www info summary | grep -c 'Status: Connected' | grep -x 2");
 }
 
 fn lost_daemons(a: &Server, b: &Server) {
