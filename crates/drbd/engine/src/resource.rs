@@ -121,7 +121,10 @@ impl Resource {
                     self.commands().run(ticket, command);
                 }
             }
-            Event::WriteLease { until } => self.suspension.set_lease(WriteLease { until }),
+            Event::WriteLease { until } => {
+                self.fencer().note_write_lease(WriteLease { until });
+                self.suspension.set_lease(WriteLease { until });
+            }
             Event::PeerFenced => self.teardown().peer_fenced(),
             Event::ResyncWaits { volume, waits } => {
                 self.resync_commands().set_resync_dependency_pause(volume, waits)

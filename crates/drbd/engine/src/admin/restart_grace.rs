@@ -11,6 +11,7 @@ use drbd_format::wire::Features;
 
 use crate::admin::fencing::DONT_CARE;
 use crate::jobs::Fencer;
+use crate::state::suspended::WriteLease;
 
 /// The default `ping-int`: a peer that has closed its sockets is fenced no later than an idle one that went silent.
 const RESTART_GRACE: Duration = Duration::from_secs(10);
@@ -32,6 +33,15 @@ impl Fencer<'_> {
             ));
             self.fencing.restart_grace_until = Some(self.ctx.now + RESTART_GRACE);
             self.suspender().suspend_for_fencing();
+        }
+    }
+
+    /// Cuts the grace period short if `renewed` ends a lapse of the write lease. The cluster has then lost a member, and
+    /// has dealt with it.
+    pub(crate) fn note_write_lease(&mut self, renewed: WriteLease) {
+        let now = self.ctx.now;
+        if !self.suspension.lease().allows(now) && renewed.allows(now) {
+            self.fencing.restart_grace_until = self.fencing.restart_grace_until.map(|until| until.min(now));
         }
     }
 

@@ -1,6 +1,7 @@
 //! Tests of a Primary with a fencing policy whose peer, another Primary, closes the connection.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use drbd_api::admin::{ConnectParams, DiskOptions, NetOptions};
 use drbd_engine::Resource;
@@ -55,6 +56,23 @@ fn the_policy_applies_when_the_peer_stays_away() {
         assert_eq!(pair.completed.len(), usize::from(continues));
         assert_eq!(pair.nodes[0].engine.status().devices[0].uuids[1] != 0, continues, "a new generation");
     }
+}
+
+#[test]
+fn a_write_lease_that_returns_ends_the_grace_period() {
+    let mut pair = two_primaries(STONITH);
+    let renew = |pair: &mut Pair, for_ms: u64| {
+        let until = Some(pair.now() + Duration::from_millis(for_ms));
+        pair.handle(0, Event::WriteLease { until });
+    };
+    renew(&mut pair, 1_000);
+    kill_peer(&mut pair);
+    pair.advance(500);
+    renew(&mut pair, 1_000);
+    pair.advance(2_000);
+    assert!(!logged(&pair, "fence-peer"), "{:#?}", pair.log);
+    renew(&mut pair, 1_000);
+    assert!(logged(&pair, "fence-peer"), "{:#?}", pair.log);
 }
 
 #[test]
