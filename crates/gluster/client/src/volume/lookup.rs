@@ -107,6 +107,11 @@ impl Resolver<'_> {
                 }
                 return elsewhere(false).await;
             }
+            // Every subvolume has a directory, so the files below it do not depend on where its name hashes to.
+            Err(Errno::NOTCONN) if self.volume.is_distributed() && self.volume.health().is_down(hashed) => {
+                let found = Box::pin(self.volume.lookup_on_all(caller, place)).await;
+                found.into_iter().flatten().find(|it| is_directory(&it.attributes)).ok_or(Errno::NOTCONN)?
+            }
             found => found?,
         };
         let gfid = found.attributes.gfid;

@@ -29,6 +29,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = checks![
     ("outage-creates", Lockstep),
     ("outage-creates-on-theirs", GlusterFs),
     ("outage-creates-like-the-original", GlusterFs),
+    ("outage-directories", Lockstep),
     ("outage-listings", Lockstep),
     ("outage-listings-on-theirs", GlusterFs),
     ("listings-outlast-bricks", Lockstep),

@@ -74,6 +74,20 @@ def outage_creates_like_the_original():
         assert error(os.stat, unlinked) == error(os.stat, there(unlinked)) == errno.ENOENT
         assert error(os.listdir, real / 'old') is None and error(os.listdir, place / 'old') == errno.ENOTCONN
 
+def outage_directories():
+    """A directory whose name hashes to the lost subvolume still leads to its other files, as with GlusterFS's client."""
+    for kind, place in each_volume(['distributed', 'sharded', 'dispersed']):
+        directory = next(path for n in range(99) if hashes_to_last(kind, path := place / f'd{n}'))
+        directory.mkdir()
+        file, new, *_ = [path.relative_to(place) for n in range(99) if not hashes_to_last(kind, path := directory / str(n))]
+        (place / file).write_text('there')
+        sh(f'sync {place / file}; mkdir /mnt/real-{kind}; glusterfs -s {SERVER} --volfile-id {kind} /mnt/real-{kind}')
+        real, cold = Path(f'/mnt/real-{kind}'), mount_volume(kind, '-cold')
+        kill_bricks(kind, last_subvolume(kind), place, cold, real)
+        assert [(client / file).read_text() for client in (real, cold, place)] == ['there'] * 3
+        (cold / new).write_text('new')
+        assert (place / new).read_text() == 'new'
+
 def read_names(entries):
     """The remaining names of a listing, and the error with which it ends."""
     names = []
