@@ -30,6 +30,7 @@ mod inspect;
 mod journal;
 mod listing;
 mod lookup;
+mod lost_and_found;
 mod metadata;
 mod names;
 mod open_files;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use futures_channel::oneshot;
 use futures_util::future::join_all;
-use gluster_format::dict::Value;
+use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    Entry, EntryPlus, GetXattr, Listing, Lookup, OpenDir, OpenedFd, PrePost, ReadDir, Release, Request,
-    RmDir, Unlink, Values,
+    Entry, EntryPlus, GetXattr, Listing, Lookup, OpenDir, OpenedFd, PrePost, ReadDir, Release, Rename,
+    Request, RmDir, Unlink, Values,
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
@@ -45,6 +45,11 @@ const READDIR_BYTES: u32 = 128 << 10;
 /// A directory entry: the parent's gfid and the name.
 pub type Dentry = (Gfid, Vec<u8>);
 
+pub fn rename_request<'a>(old: (Gfid, &'a [u8]), new: (Gfid, &'a [u8]), xdata: Dict<'a>) -> Request<'a> {
+    let (old_name, new_name) = (old.1.into(), new.1.into());
+    Request::Rename(Rename { old_parent: old.0, new_parent: new.0, old_name, new_name, xdata })
+}
+
 /// Something that answers requests: a brick, or a disperse set as a whole.
 pub trait Endpoint {
     /// The receiver is cancelled by a disconnect.
@@ -75,6 +80,18 @@ impl HealerClient {
     /// Opens one of the brick's indices, unless the brick has not created it yet.
     pub async fn open_index(&self, index_key: &str) -> Result<Option<DirectoryReader>> {
         optional(self.open_directory(self.index_gfid(index_key).await?).await)
+    }
+
+    /// The names in a directory of parked inodes, if the brick has it, each with the gfid that it spells.
+    pub async fn parked_inodes(&self, directory: Gfid) -> Result<Vec<(Vec<u8>, Gfid)>> {
+        let mut parked = Vec::new();
+        let Some(mut list) = optional(self.open_directory(directory).await)? else { return Ok(parked) };
+        while let Some(names) = list.next_names().await? {
+            let with_gfid =
+                |name: Vec<u8>| Uuid::try_parse_ascii(&name).ok().map(|it| (name, it.into_bytes()));
+            parked.extend(names.into_iter().filter_map(with_gfid));
+        }
+        Ok(parked)
     }
 
     pub async fn open_directory(&self, gfid: Gfid) -> Result<DirectoryReader> {

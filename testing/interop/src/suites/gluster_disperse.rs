@@ -46,6 +46,7 @@ const SCENARIOS: &[Scenario<GlusterContext>] = stories![
     ("damage-4+2", "damage", 4 + 2, false),
     ("killed-client-2+1", "killed-client", 2 + 1, false),
     ("killed-client-4+2", "killed-client", 4 + 2, false),
+    ("nameless-4+2", "nameless", 4 + 2, false),
     ("full-bricks-4+2", "full-bricks", 4 + 2, false),
     ("open-files-2+1", "open-files", 2 + 1, false),
     ("shards-4+2", "shards", 4 + 2, false),

@@ -9,7 +9,7 @@ use gluster_format::Gfid;
 use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, LINK_TO};
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    GetXattr, Link, MkDir, MkNod, ReadLink, Rename, Reply, Request, RmDir, SymLink, Target, Unlink,
+    GetXattr, Link, MkDir, MkNod, ReadLink, Reply, Request, RmDir, SymLink, Target, Unlink,
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::lease::SHARD_XATTR_PREFIX;
@@ -20,19 +20,31 @@ use super::health::Health;
 use super::lookup::{attributes_in, lookup_request};
 use super::metadata::xattrs_in;
 use super::transaction::Transaction;
-use super::{DisperseSet, version};
+use super::{DisperseSet, lost_and_found, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::healer_client::HealerClient;
+use crate::healer_client::{HealerClient, rename_request};
 use crate::inode::{DIRECTORY, FILE, SYMBOLIC_LINK, is_link, kind};
 
 /// Whether a name is that of a parked inode. Listings hide names with this prefix.
 pub fn is_parked(name: &[u8]) -> bool {
-    name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes())
+    name.strip_prefix(ANONYMOUS_INODE_DIR_PREFIX.as_bytes())
+        .is_some_and(|it| Uuid::try_parse_ascii(it).is_ok())
 }
 
 fn parked_name(gfid: Gfid) -> Vec<u8> {
     format!("{ANONYMOUS_INODE_DIR_PREFIX}{}", Uuid::from_bytes(gfid)).into_bytes()
+}
+
+/// What the removal of an entry must do with its inode.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Need {
+    /// The inode is gone, or has another name on this brick.
+    None,
+    /// It has a proper name on other bricks, or may have.
+    Parking,
+    /// It can be read, but has only parked names. No application need have removed it.
+    Rescue,
 }
 
 /// A name in a locked directory, on one brick.
@@ -71,7 +83,7 @@ impl SinkEntry<'_> {
             && self.transaction.good().contains(self.brick)
             && ![old, new].iter().any(|it| kind(it.mode) == DIRECTORY)
         {
-            if self.is_needed(old).await {
+            if self.need(old).await != Need::None {
                 parked.push(old.gfid);
                 self.add_parked_name(old).await?;
             }
@@ -138,16 +150,12 @@ impl SinkEntry<'_> {
         Ok(None)
     }
 
-    async fn rename(&self, (old_parent, old_name): (Gfid, &[u8]), new_name: &[u8]) -> Result<(), Errno> {
-        let (new_parent, old_name, new_name) = (self.transaction.gfid(), old_name.into(), new_name.into());
-        self.change(Request::Rename(Rename {
-            old_parent,
-            new_parent,
-            old_name,
-            new_name,
-            ..Rename::default()
-        }))
-        .await
+    async fn rename(&self, old: (Gfid, &[u8]), new_name: &[u8]) -> Result<(), Errno> {
+        self.rename_to(old, (self.transaction.gfid(), new_name)).await
+    }
+
+    async fn rename_to(&self, old: (Gfid, &[u8]), new: (Gfid, &[u8])) -> Result<(), Errno> {
+        self.change(rename_request(old, new, Dict::default())).await
     }
 
     async fn park(&self, entry: (Gfid, &[u8]), gfid: Gfid) -> Result<(), Errno> {
@@ -174,26 +182,24 @@ impl SinkEntry<'_> {
         }
     }
 
-    /// Whether removing this entry would take a fragment from an inode that may still exist.
-    async fn is_needed(&self, attributes: &Iatt) -> bool {
-        if self.discarded.contains(&attributes.gfid) {
-            return false;
+    async fn need(&self, attributes: &Iatt) -> Need {
+        if attributes.gfid == Gfid::default() || self.discarded.contains(&attributes.gfid) {
+            return Need::None;
         }
-        let inode = self.set.health(attributes.gfid).await;
-        if kind(attributes.mode) != DIRECTORY
-            && inode.select(|it| it.attributes.nlink > 1).contains(self.brick)
-        {
-            return false;
-        }
+        let (inode, enough) = (self.set.health(attributes.gfid).await, self.set.data_bricks());
         // The good bricks of a directory have all of its inodes, so unreachable ones can add nothing.
         let good = self.transaction.good();
-        let unknown = if good.contains(self.brick) {
-            inode.unreachable().intersection(good)
+        let unknown = inode.unreachable().filter(|it| good.contains(*it) || !good.contains(self.brick));
+        let is_linked = inode.select(|it| it.attributes.nlink > 1).contains(self.brick);
+        if is_linked && kind(attributes.mode) != DIRECTORY || inode.named().union(unknown).len() < enough {
+            Need::None
+        } else if !unknown.is_empty() || !self.is_only_parked(attributes.gfid, inode.named()).await {
+            Need::Parking
+        } else if inode.sources(DATA).intersection(inode.named()).len() >= enough && !is_link(attributes) {
+            Need::Rescue
         } else {
-            inode.unreachable()
-        };
-        inode.named().union(unknown).len() >= self.set.data_bricks()
-            && !(unknown.is_empty() && self.is_only_parked(attributes.gfid, inode.named()).await)
+            Need::None
+        }
     }
 
     /// Whether all of `bricks` are known to have an inode under no other name than a parked one.
@@ -211,9 +217,14 @@ impl SinkEntry<'_> {
     async fn remove(&self, attributes: &Iatt, parked: &mut Vec<Gfid>) -> Result<(), Errno> {
         let mut stack = vec![((self.transaction.gfid(), self.name.to_vec()), attributes.clone())];
         while let Some(((parent, name), attributes)) = stack.pop() {
-            if attributes.gfid != Gfid::default() && self.is_needed(&attributes).await {
+            let need = self.need(&attributes).await;
+            if need != Need::None {
                 parked.push(attributes.gfid);
-                if parent != self.transaction.gfid() || !is_parked(&name) {
+                if need == Need::Rescue {
+                    Box::pin(self.set.names().prepare_lost_and_found()).await?;
+                    let kept = Uuid::from_bytes(attributes.gfid).to_string();
+                    self.rename_to((parent, &name), (lost_and_found::GFID, kept.as_bytes())).await?;
+                } else if parent != self.transaction.gfid() || !is_parked(&name) {
                     self.park((parent, &name), attributes.gfid).await?;
                 }
                 continue;

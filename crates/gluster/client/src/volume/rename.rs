@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Rename, Request};
+
 use gluster_format::rpc::Caller;
 
 use super::entry_ops::FORCE_REPLACE_KEY;
 use super::namespace_locks::HeldNames;
 use super::{CTIME, Expected, PARENT_TIMES, Renamer, Retries};
+use crate::healer_client::rename_request;
 use crate::keys::{INTERNAL_FOP_KEY, ONLY_LINK_FILE, internal_xdata};
 use crate::replicate::{HeldLocks, Lock, Transaction, TransactionType};
 use crate::{Errno, Inode, Result};
@@ -32,15 +33,6 @@ impl<'a> HashedEntry<'a> {
     pub const fn parent_and_name(&self) -> (Gfid, &'a [u8]) {
         (self.parent, self.name)
     }
-}
-
-pub(super) fn rename_request<'a>(
-    old: (Gfid, &'a [u8]),
-    new: (Gfid, &'a [u8]),
-    xdata: Dict<'a>,
-) -> Request<'a> {
-    let (old_name, new_name) = (old.1.into(), new.1.into());
-    Request::Rename(Rename { old_parent: old.0, new_parent: new.0, old_name, new_name, xdata })
 }
 
 impl Renamer<'_> {

@@ -10,10 +10,11 @@ use gluster_format::fop::{LockCommand, LockRange, PrePost, Read, ReadReply, Requ
 use gluster_format::rpc::Caller;
 
 use super::entry_ops::is_directory;
-use super::rename::{HashedEntry, rename_request};
+use super::rename::HashedEntry;
 use super::{CTIME, MTIME, PARENT_TIMES, Takeover};
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
+use crate::healer_client::rename_request;
 use crate::open_flags::CREATION_FLAGS;
 use crate::replicate::{Loc, Lock, LookupResult};
 use crate::subvolume::Subvolume;

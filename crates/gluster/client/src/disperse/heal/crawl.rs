@@ -7,9 +7,9 @@ use gluster_format::{Gfid, ROOT};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use crate::disperse::Crawler;
 use crate::disperse::fragment::Fragment;
 use crate::disperse::sink_entries::is_parked;
+use crate::disperse::{Crawler, lost_and_found};
 use crate::errno::optional;
 use crate::heal_progress::{CrawlStats, HealOutcome};
 use crate::healer_client::{PENDING_INDEX, servers};
@@ -90,6 +90,7 @@ impl Crawler<'_> {
         }
         let busy: Vec<Gfid> = std::mem::take(&mut busy.lock());
         self.retry_busy(busy).await;
+        self.set.progress.set_nameless(healer.parked_inodes(lost_and_found::GFID).await?.len() as u64);
         Ok(())
     }
 
@@ -128,9 +129,13 @@ impl Crawler<'_> {
         Ok(())
     }
 
-    /// Reports each inode in a brick's index that needs healing.
+    /// Reports each inode that a brick keeps without a name, and each in its index that needs healing.
     pub async fn heal_info(self, brick: usize, mut report: impl FnMut(HealEntry)) -> Result<()> {
         let healer = &self.set.brick(brick);
+        for (name, gfid) in healer.parked_inodes(lost_and_found::GFID).await? {
+            let path = [b"/", lost_and_found::NAME.as_bytes(), b"/", &name].concat();
+            report(HealEntry { gfid, path, status: HealStatus::Nameless });
+        }
         let entry = async |gfid: Gfid| {
             let inode = self.set.health(gfid).await;
             if !inode.present().contains(brick) || !self.set.healer().needs_healing(gfid, &inode).await {

@@ -244,7 +244,8 @@ impl NameHeal<'_> {
     /// # Errors
     /// ENOTCONN if the brick disconnects.
     pub(super) async fn name_parked_inodes(self, member: usize) -> Result<(), Errno> {
-        for (_, gfid) in self.parked_inodes(member).await? {
+        let Some(anonymous_dir) = &self.set.self_heal.anonymous_dir else { return Ok(()) };
+        for (_, gfid) in self.set.brick(member).parked_inodes(anonymous_dir.gfid).await? {
             let lookups = self.healer.lookup_copies(Loc::Inode(gfid)).await;
             if lookups[member].as_ref().is_ok_and(|own| own.kind() == DIRECTORY || own.attributes.nlink == 1)
             {
@@ -257,22 +258,6 @@ impl NameHeal<'_> {
         Ok(())
     }
 
-    /// The names in a brick's anonymous inode directory, each with the gfid that it spells.
-    async fn parked_inodes(self, member: usize) -> Result<Vec<(Vec<u8>, Gfid)>, Errno> {
-        let mut parked: Vec<(Vec<u8>, Gfid)> = Vec::new();
-        let Some(anonymous_dir) = &self.set.self_heal.anonymous_dir else { return Ok(parked) };
-        let mut list = match self.set.brick(member).open_directory(anonymous_dir.gfid).await {
-            Err(Errno::NOENT | Errno::STALE) => return Ok(parked),
-            list => list?,
-        };
-        while let Some(names) = list.next_names().await? {
-            let with_gfid =
-                |name: Vec<u8>| Uuid::try_parse_ascii(&name).ok().map(|gfid| (name, gfid.into_bytes()));
-            parked.extend(names.into_iter().filter_map(with_gfid));
-        }
-        Ok(parked)
-    }
-
     /// Removes inodes that are no longer needed from a brick's anonymous inode directory
     /// (`afr_shd_anon_inode_cleaner`). Unless the brick `is_idle`, pending heals may need any of them, except a
     /// file that no other brick has. Returns the number of nameless ones.
@@ -282,7 +267,7 @@ impl NameHeal<'_> {
     pub async fn clean_anonymous_dir(self, member: usize, is_idle: bool) -> Result<u64, Errno> {
         let Some(anonymous_dir) = &self.set.self_heal.anonymous_dir else { return Ok(0) };
         let mut nameless = 0;
-        for (name, gfid) in self.parked_inodes(member).await? {
+        for (name, gfid) in self.set.brick(member).parked_inodes(anonymous_dir.gfid).await? {
             match self.parked_state(member, gfid, (anonymous_dir.gfid, &name)).await {
                 Parked::Nameless => {
                     let (brick, directory) = (&self.set.self_heal.children[member], &anonymous_dir.name);
@@ -312,7 +297,7 @@ impl NameHeal<'_> {
         mut report: impl FnMut(HealEntry),
     ) -> Result<(), Errno> {
         let Some(anonymous_dir) = &self.set.self_heal.anonymous_dir else { return Ok(()) };
-        for (name, gfid) in self.parked_inodes(member).await? {
+        for (name, gfid) in self.set.brick(member).parked_inodes(anonymous_dir.gfid).await? {
             if self.parked_state(member, gfid, (anonymous_dir.gfid, &name)).await == Parked::Nameless {
                 let path = [b"/", anonymous_dir.name.as_bytes(), b"/", &name].concat();
                 report(HealEntry { gfid, path, status: HealStatus::Nameless });
