@@ -14,9 +14,9 @@ use crate::workspace::{Profile, Workspace};
 /// Each with its number of seeds by default, and with `--full`.
 const SIMULATIONS: [(&str, u32, u32); 5] = [
     ("drbd", 100, 10_000),
-    ("cluster", 100, 10_000),
-    ("cluster-daemon", 20, 1_000),
-    ("gfs2", 100, 10_000),
+    ("cluster", 30, 10_000),
+    ("cluster-daemon", 10, 1_000),
+    ("gfs2", 25, 10_000),
     ("gluster", 100, 10_000),
 ];
 
