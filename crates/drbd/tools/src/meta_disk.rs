@@ -48,7 +48,7 @@ enum ReadError {
 }
 
 /// An open device that holds, or is to hold, DRBD meta-data. It is opened exclusively unless it has indexed
-/// slots.
+/// slots, or is only read.
 #[derive(Debug)]
 pub struct MetaDisk {
     file: File,
@@ -68,18 +68,32 @@ impl MetaDisk {
     /// # Errors
     /// If a device cannot be opened or is in use (status 20), or is too small (status 10).
     pub fn open(path: &Path, placement: Placement, data: Option<&Path>) -> Result<Self, Failed> {
+        // Several resources share a device with indexed slots, so none may claim it exclusively.
+        let exclusive = if matches!(placement, Placement::Indexed(_)) { 0 } else { libc::O_EXCL };
+        Self::open_with(
+            OpenOptions::new().read(true).write(true).custom_flags(exclusive),
+            path,
+            placement,
+            data,
+        )
+    }
+
+    /// Like [`Self::open`], but without claiming the device: a monitor's query must not make an attach fail.
+    pub fn open_to_read(path: &Path, placement: Placement, data: Option<&Path>) -> Result<Self, Failed> {
+        Self::open_with(OpenOptions::new().read(true), path, placement, data)
+    }
+
+    fn open_with(
+        options: &OpenOptions,
+        path: &Path,
+        placement: Placement,
+        data: Option<&Path>,
+    ) -> Result<Self, Failed> {
         let failed = |step: &str, path: &Path, error: io::Error| {
             eprintln!("{step}({}) failed: {}", path.display(), system_text(&error));
             Failed { status: EXIT_DEVICE }
         };
-        // Several resources share a device with indexed slots, so none may claim it exclusively.
-        let exclusive = if matches!(placement, Placement::Indexed(_)) { 0 } else { libc::O_EXCL };
-        let mut file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .custom_flags(exclusive)
-            .open(path)
-            .map_err(|error| failed("open", path, error))?;
+        let mut file = options.open(path).map_err(|error| failed("open", path, error))?;
         let bytes = file.seek(SeekFrom::End(0)).map_err(|error| failed("lseek", path, error))?;
         check_size(path, placement, bytes)?;
         let data_bytes = match data {

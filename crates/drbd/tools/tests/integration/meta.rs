@@ -110,6 +110,23 @@ fn a_file_system_or_former_meta_data_are_not_overwritten_unasked() {
 }
 
 #[test]
+fn a_query_does_not_keep_the_device_from_an_attach() {
+    let directory = tempfile::tempdir().unwrap();
+    let image = sparse(directory.path(), "disk", 64 << 20);
+    let attached = Command::new("losetup").args(["-f", "--show"]).arg(image).output();
+    let Some(attached) = attached.ok().filter(|it| it.status.success()) else {
+        return println!("skip a_query_does_not_keep_the_device_from_an_attach: needs root and loop devices");
+    };
+    let device = Path::new(str::from_utf8(&attached.stdout).unwrap().trim());
+    let query = MetaDisk::open_to_read(device, Placement::Internal, None);
+    let claims = [(); 2].map(|()| MetaDisk::open(device, Placement::Internal, None));
+    let outcomes = [&query, &claims[0], &claims[1]].map(Result::is_ok);
+    drop((query, claims));
+    Command::new("losetup").arg("-d").arg(device).status().unwrap();
+    assert_eq!(outcomes, [true, true, false]);
+}
+
+#[test]
 fn created_meta_data_matches_drbdmeta() {
     let directory = tempfile::tempdir().unwrap();
     for (name, bytes) in [("small", 64 << 20), ("odd", (100 << 20) + 512 * 3), ("big", 1 << 30)] {

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use drbd_conf::effective;
 use drbd_conf::model::Setting;
+use drbd_format::meta::Placement;
 use drbd_format::names::DiskState;
 
 use super::Executor;
@@ -23,7 +24,7 @@ impl Executor<'_> {
         let settings: Vec<Setting> = setup.iter().map(|option| option.setting.clone()).collect();
         let (al, peer_max_bio_bytes) = effective::new_meta_data(&settings);
         let new = NewMetaData { force, era2013: crate::is_era_2013(), al, peer_max_bio_bytes };
-        self.on_disk(of, |disk| new.create(disk))
+        self.on_disk(of, MetaDisk::open, |disk| new.create(disk))
     }
 
     pub(super) fn set_gi(&mut self, of: VolumeRef<'_>, text: &str, force: bool) -> Result<u8, SessionError> {
@@ -31,13 +32,15 @@ impl Executor<'_> {
             eprintln!("Required Argument missing");
             return Ok(EXIT_CONFIGURATION);
         }
-        self.on_disk(of, |disk| generations::set_gi(disk, text, force))
+        self.on_disk(of, MetaDisk::open, |disk| generations::set_gi(disk, text, force))
     }
 
     /// Runs a drbdmeta command directly on the volume's meta-data device.
     pub(super) fn meta(&mut self, of: VolumeRef<'_>, verb: &str, force: bool) -> Result<u8, SessionError> {
         let node = self.node;
-        self.on_disk(of, |disk| match verb {
+        let is_query = matches!(verb, "dstate" | "show-gi" | "get-gi");
+        let open = if is_query { MetaDisk::open_to_read } else { MetaDisk::open };
+        self.on_disk(of, open, |disk| match verb {
             "apply-al" => meta_disk::apply_al(disk),
             "dstate" => meta_disk::dstate(disk),
             "show-gi" => generations::show_gi(disk),
@@ -62,6 +65,7 @@ impl Executor<'_> {
     fn on_disk(
         &mut self,
         of: VolumeRef<'_>,
+        open: fn(&Path, Placement, Option<&Path>) -> Result<MetaDisk, meta_disk::Failed>,
         act: impl FnOnce(&MetaDisk) -> Result<(), meta_disk::Failed>,
     ) -> Result<u8, SessionError> {
         if self.is_attached(of)? {
@@ -69,7 +73,7 @@ impl Executor<'_> {
             return Ok(EXIT_DEVICE);
         }
         let data = of.separate_data();
-        let opened = MetaDisk::open(Path::new(of.meta_disk()), of.placement(), data.as_deref());
+        let opened = open(Path::new(of.meta_disk()), of.placement(), data.as_deref());
         let opened = opened.map(|disk| disk.with_minor(Some(of.minor())));
         Ok(opened.and_then(|disk| act(&disk)).map_or_else(|failed| failed.status, |()| 0))
     }
