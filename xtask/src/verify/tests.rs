@@ -13,6 +13,9 @@ use crate::workspace::{Profile, UNIFIED_FEATURES, Workspace};
 /// Test binaries with this prefix boot lab servers. `.config/nextest.toml` uses the same prefix.
 const LAB_PREFIX: &str = "lab_";
 
+/// The GlusterFS simulation's scripts, which only `--full` runs. In a debug build some exceed their time limit.
+const SCRIPTS: &str = "package(sim) and test(/^gluster::cases::/)";
+
 /// Lab tests mostly wait, so more of them run in parallel than a small machine has cores.
 const LAB_THREADS: &str = "3";
 
@@ -26,6 +29,8 @@ pub struct TestRun<'a> {
     /// The Cargo packages whose tests to run; empty for the whole workspace.
     packages: &'a [String],
     tier: Tier,
+    /// The profile of the tests. The daemons that they start are always a development build.
+    profile: Profile,
     has_nextest: bool,
 }
 
@@ -34,7 +39,7 @@ impl<'a> TestRun<'a> {
         let mut cargo = process::cargo(workspace.root());
         cargo.args(["nextest", "--version"]).stdout(Stdio::null()).stderr(Stdio::null());
         let has_nextest = cargo.status().is_ok_and(|status| status.success());
-        Self { workspace, packages, tier, has_nextest }
+        Self { workspace, packages, tier, profile: Profile::Dev, has_nextest }
     }
 
     /// Whether one of the named packages has tests that boot lab servers.
@@ -49,11 +54,21 @@ impl<'a> TestRun<'a> {
     /// Runs all tests except the lab tests.
     pub fn unit(&self, tally: &mut Tally) -> anyhow::Result<()> {
         if self.has_nextest {
-            return self.nextest("unit tests", &format!("not binary(/^{LAB_PREFIX}/)"), "num-cpus", tally);
+            let filter = format!("not binary(/^{LAB_PREFIX}/) and not ({SCRIPTS})");
+            self.nextest("unit tests", &filter, "num-cpus", tally)?;
+            return self.scripts(tally);
         }
         println!("cargo-nextest is not installed: running every test with `cargo test`, one at a time");
         self.workspace.build_programs(&["lockstep"], Profile::Dev)?;
         self.cargo_test(tally)
+    }
+
+    fn scripts(&self, tally: &mut Tally) -> anyhow::Result<()> {
+        let packages = &["sim".to_owned()];
+        if self.tier != Tier::Full || !(self.packages.is_empty() || self.packages.contains(&packages[0])) {
+            return Ok(());
+        }
+        TestRun { packages, profile: Profile::Ci, ..*self }.nextest("scripts", SCRIPTS, "num-cpus", tally)
     }
 
     /// Runs the lab tests, unless `cargo test` has run them with the unit tests.
@@ -82,6 +97,9 @@ impl<'a> TestRun<'a> {
         cargo.args(["nextest", subcommand, "--filterset", filter]);
         if self.tier == Tier::Full {
             cargo.arg("--ignore-default-filter");
+        }
+        if self.profile != Profile::Dev {
+            cargo.args(["--lib", "--cargo-profile", self.profile.name()]);
         }
         self.select(&mut cargo);
         cargo
