@@ -127,16 +127,13 @@ impl Volumes {
 }
 
 /// Whether every line of `found` that differs from GlusterFS's output, `expected`, is also printed when the
-/// script runs on a local file system. If the number of lines differs, `found` must be exactly that output.
+/// script runs on a local file system.
 fn matches_local_file_system(found: &[&str], expected: &[&str], script: &str) -> anyhow::Result<bool> {
     let directory = tempfile::tempdir()?;
     let local = transcript(directory.path(), script)?;
     let is_right =
         |(found, expected): (&&str, &&str)| found == expected || local.lines().any(|line| line == *found);
-    Ok(match found.len() == expected.len() {
-        true => found.iter().zip(expected).all(is_right),
-        false => local.lines().eq(found.iter().copied()),
-    })
+    Ok(found.len() == expected.len() && found.iter().zip(expected).all(is_right))
 }
 
 /// Runs a script in a directory and returns its standard output and error, interleaved.
