@@ -154,6 +154,9 @@ fn the_node_that_fences_its_peer_regains_quorum() {
     lab.wait_until(TIMEOUT, "a", MAY_WRITE);
 }
 
+/// A write to the witness disk that takes longer than the token restarts the claim, and other tests share the host's disk.
+const DISK_TOKEN_MS: u64 = 2000;
+
 #[test]
 fn a_shared_disk_decides_between_two() {
     if !can_run("a_shared_disk_decides_between_two") {
@@ -162,6 +165,12 @@ fn a_shared_disk_decides_between_two() {
     let lab = TestLab::pair("cluster-disk");
     let _disk = SharedDisk::attach(&lab, &["a", "b"], "/dev/witness");
     cluster::configure_with_disk(&lab, &NODES, "/dev/witness");
+    for (server, _) in NODES {
+        lab.inside(
+            server,
+            &format!("sed -i 's/token: .*/token: {DISK_TOKEN_MS}/' /etc/corosync/corosync.conf"),
+        );
+    }
     let output = lab.expect_status("a", "lockstep cluster daemon", 1);
     assert!(output.contains("format it with `lockstep cluster make-witness /dev/witness`"), "{output}");
     lab.inside("a", "lockstep cluster make-witness /dev/witness");
@@ -181,7 +190,7 @@ fn a_shared_disk_decides_between_two() {
     lab.fault(&["partition", "a", "b"]);
     let is_quorate = |server| lab.ssh(server, QUORATE).status == 0;
     lab.wait_until(TIMEOUT, "a", "corosync-cfgtool -s | grep -q disconnected");
-    std::thread::sleep(Duration::from_millis(6 * TOKEN_MS));
+    std::thread::sleep(Duration::from_millis(6 * DISK_TOKEN_MS));
     let (a, b) = (is_quorate("a"), is_quorate("b"));
     assert!(a != b, "a: {a}, b: {b}");
     lab.fault(&["heal"]);
