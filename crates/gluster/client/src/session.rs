@@ -337,10 +337,9 @@ impl Session {
         self.cache.steady_name(directory, name)
     }
 
-    /// Whether all names in such a directory are known, and satisfy `accept`.
-    pub(crate) fn has_only_names(&self, directory: &Gfid, accept: &dyn Fn(&[u8]) -> bool) -> bool {
-        let all = self.cache.names(directory).and_then(|names| names.all());
-        all.is_some_and(|mut all| all.all(|(name, _)| accept(name)))
+    /// All names of a directory, if they are known.
+    pub(crate) fn cached_names(&self, directory: &Gfid) -> Option<impl Iterator<Item = &[u8]>> {
+        Some(self.cache.names(directory)?.all()?.map(|(name, _)| name))
     }
 
     pub(crate) fn cached_facts(&mut self, gfid: &Gfid) -> Option<Facts<'_>> {

@@ -407,7 +407,7 @@ impl Mount {
         }
         self.volume().close_dir(&listing).await;
         more?;
-        // A listing comes from one brick, and nothing marks a brick that has lost names in a power cut.
+        // Without leases a listing comes from one brick, and nothing marks a brick that has lost names in a power cut.
         if self.world().had_power_cut && self.world().injects_faults {
             return Ok(names);
         }

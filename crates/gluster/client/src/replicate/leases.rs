@@ -1,5 +1,6 @@
 //! Replica-set-wide use of the lease sessions: checking leases, and prefetching and listing directories.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -8,7 +9,8 @@ use gluster_format::dict::Value;
 use gluster_format::lease::Facts;
 use gluster_format::rpc::Caller;
 
-use super::{DIRTY, Leases};
+use super::{ANONYMOUS_INODE_DIR_PREFIX, DIRTY, Leases, Loc};
+use crate::brick_set::BrickSet;
 use crate::inode::Inode;
 use crate::layout::LINK;
 use crate::session::{CachedDirEntry, CompoundPurpose, LeaseCoverage, LogicalTime, Session};
@@ -47,7 +49,7 @@ impl Leases<'_> {
     }
 
     pub fn has_only_names(self, directory: &Gfid, accept: &dyn Fn(&[u8]) -> bool) -> bool {
-        self.all_sessions(|it, _| it.has_only_names(directory, accept))
+        self.all_sessions(|it, _| it.cached_names(directory).is_some_and(|mut all| all.all(accept)))
     }
 
     /// Whether all bricks are known to have the inode, with clean changelogs.
@@ -113,8 +115,21 @@ impl Leases<'_> {
     /// is complete.
     pub async fn cached_listing(self, caller: &Caller<'_>, directory: &Inode) -> Option<Vec<CachedDirEntry>> {
         let members = self.set.readable(directory).await.ok()?.data;
+        for name in self.disputed_names(&directory.gfid, members) {
+            // The lookup heals the name. If it fails, the name is listed as one brick has it.
+            let _ = Box::pin(self.set.lookups().lookup(caller, Loc::Name(directory.gfid, &name))).await;
+        }
         members.iter().find_map(|member| {
             self.with_session(member, |session, now| session.listing(now, caller, &directory.gfid))
         })
+    }
+
+    /// The names that only some of `members` list. Nothing blames a brick for what it has lost in a power cut.
+    fn disputed_names(self, directory: &Gfid, members: BrickSet) -> BTreeSet<Vec<u8>> {
+        let copy = |session: &mut Session, _| Some(session.cached_names(directory)?.map(Vec::from).collect());
+        let lists: Vec<BTreeSet<Vec<u8>>> =
+            members.iter().filter_map(|it| self.with_session(it, copy)).collect();
+        let disputed = lists.windows(2).flat_map(|pair| pair[0].symmetric_difference(&pair[1]));
+        disputed.filter(|name| !name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes())).cloned().collect()
     }
 }
