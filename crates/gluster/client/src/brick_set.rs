@@ -52,6 +52,13 @@ impl BrickSet {
         self.iter().filter(is_kept).collect()
     }
 
+    /// The bricks with the `key` that more than half of them have. All of them if there is no such key.
+    #[must_use]
+    pub fn majority_by<K: PartialEq>(self, key: impl Fn(usize) -> K) -> Self {
+        let mut groups = self.iter().map(|one| self.filter(|other| key(*other) == key(one)));
+        groups.find(|group| 2 * group.len() > self.len()).unwrap_or(self)
+    }
+
     pub fn iter(self) -> impl Iterator<Item = usize> {
         (0..32).filter(move |replica| self.contains(*replica))
     }

@@ -378,7 +378,10 @@ impl Lookups<'_> {
         };
         // One brick may have the good data and another the good metadata.
         let contents = best(TransactionType::Data, readable.data, readable.metadata);
-        let reply = best(TransactionType::Metadata, good_metadata, readable.data);
+        let access =
+            |(_, it): &(usize, Reply<'_, PrePost>)| (it.body.pre.mode, it.body.pre.uid, it.body.pre.gid);
+        let agreeing = good_metadata.majority_by(|at| replies.iter().find(|it| it.0 == at).map(access));
+        let reply = best(TransactionType::Metadata, agreeing, readable.data);
         let Iatt { mode, uid, gid, .. } = reply.body.pre;
         // A read updates the atime only on the brick that serves it.
         let atimes =

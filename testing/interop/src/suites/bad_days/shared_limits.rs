@@ -1,18 +1,20 @@
 //! Provokes the losses that follow from GlusterFS's design, to check the manual's claim that the original has them too.
 
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 
 use super::Trial;
 use super::pool::{Pool, Shape};
 use super::programs::{Client, PYTHON, Program};
-use super::table::{DISTRIBUTED, REPLICA_2, TWO_BY_TWO};
+use super::table::{DISTRIBUTED, REPLICA_2, REPLICA_3, TWO_BY_TWO};
 use super::verdict::{Finding, Outcome};
 
 /// Keeps a client's lock and dirty mark between two writes, however slow the machine is.
 const LONG_TRANSACTIONS: &[&str] = &["cluster.post-op-delay-secs 120"];
+
+const HEAL_TIME_MAX: Duration = Duration::from_secs(120);
 
 fn losses(outcome: &Outcome) -> Finding {
     outcome.first_loss().map_or_else(|| Finding::Intact(outcome.to_string()), Finding::Damage)
@@ -91,6 +93,62 @@ pub fn unsynced_block(trial: &Trial<'_>) -> anyhow::Result<Finding> {
     pool.power_on(&[0])?;
     pool.await_bricks(2)?;
     compare_replicas(&pool, [0, 1], "file")
+}
+
+/// One of three replicas loses power after all have acknowledged new files, appends and modes. Nothing blames it. Each of
+/// these changes is made in many directories, so that some are read from that replica. Lockstep must show them all.
+pub fn unsynced_files(trial: &Trial<'_>) -> anyhow::Result<Finding> {
+    const DIRECTORIES: usize = 12;
+    let mut pool = Pool::start(trial, REPLICA_3, 3)?;
+    let victim = trial.victim(3);
+    let each = |step: &str| format!("for n in $(seq {DIRECTORIES}); do {step}; done");
+    let remount = format!("umount $top; {}", pool.mount_script(0));
+    let worker = pool.client(Client::Worker);
+    worker.run(&each("mkdir $top/$n; echo one >$top/$n/log; touch $top/$n/secret"))?;
+    // Mounting again ends the transactions.
+    worker.run(&remount)?;
+    pool.await_heal(3)?;
+    pool.server_of(victim).run("sync --file-system /srv")?;
+    worker.run(&each("echo new >$top/$n/new; echo two >>$top/$n/log; chmod 600 $top/$n/secret"))?;
+    worker.run(&remount)?;
+    pool.await_heal(3)?;
+    pool.cut_power(&[victim])?;
+    pool.power_on(&[victim])?;
+    pool.await_bricks(3)?;
+    pool.await_heal(3)?;
+    // A lookup by name would heal, so the files are found by listing their directories.
+    let count = |test: &str| {
+        let script = format!("top=/mnt/survey; {}; {test} | wc -l; umount $top", pool.mount_script(0));
+        anyhow::Ok(pool.client(Client::Rival).run(&script)?.trim().parse::<usize>()?)
+    };
+    let kept = [
+        count("find $top -name new")?,
+        count("grep -r --include=log two $top")?,
+        count("find $top -name secret -perm 600")?,
+    ];
+    let healed = modes_after_full_heal(&pool)?;
+    let [names, appends, modes] = kept;
+    let text = format!(
+        "of {DIRECTORIES} each, {names} names, {appends} appends and {modes} modes are seen; a full heal keeps {healed} modes"
+    );
+    let is_intact = kept == [DIRECTORIES; 3] && healed == DIRECTORIES;
+    ensure!(is_intact || pool.is_original(), "{text}");
+    Ok(if is_intact { Finding::Intact(text) } else { Finding::Damage(text) })
+}
+
+/// The number of files of [`unsynced_files`] that have their new mode, once the three replicas agree.
+fn modes_after_full_heal(pool: &Pool<'_>) -> anyhow::Result<usize> {
+    let list = |brick| pool.server_of(brick).run(&format!("cd {}; stat -c %a */secret", Pool::path(brick)));
+    let deadline = Instant::now() + HEAL_TIME_MAX;
+    pool.volume("heal v full")?;
+    loop {
+        let modes = [list(0)?, list(1)?, list(2)?];
+        if modes.iter().all(|other| *other == modes[0]) {
+            return Ok(modes[0].lines().filter(|mode| *mode == "600").count());
+        }
+        ensure!(Instant::now() < deadline, "the replicas keep different modes: {modes:?}");
+        sleep(Duration::from_secs(1));
+    }
 }
 
 /// A file is renamed over one on another subvolume, whose server then loses power.

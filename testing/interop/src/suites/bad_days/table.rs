@@ -50,7 +50,7 @@ const fn quick(day: Day) -> Day {
 const ONE_BRICK: Shape = Shape { kind: "", set_size: 1, sets: 1, options: &[] };
 pub const DISTRIBUTED: Shape = Shape { sets: 3, ..ONE_BRICK };
 pub const REPLICA_2: Shape = Shape { kind: "replica 2", set_size: 2, ..ONE_BRICK };
-const REPLICA_3: Shape = Shape { kind: "replica 3", set_size: 3, ..ONE_BRICK };
+pub const REPLICA_3: Shape = Shape { kind: "replica 3", set_size: 3, ..ONE_BRICK };
 const ARBITER: Shape = Shape { kind: "replica 3 arbiter 1", ..REPLICA_3 };
 pub const TWO_BY_TWO: Shape = Shape { sets: 2, ..REPLICA_2 };
 const DISPERSED: Shape = Shape { kind: "disperse 3 redundancy 1", set_size: 3, ..ONE_BRICK };
@@ -129,6 +129,7 @@ pub const DAYS: &[Day] = &[
     limit("limit-forced-removal", shared_limits::forced_removal),
     limit("limit-only-current-replica-replaced", shared_limits::only_current_replica_replaced),
     limit("limit-unsynced-block", shared_limits::unsynced_block),
+    quick(limit("limit-unsynced-files", shared_limits::unsynced_files)),
     limit("limit-half-a-rename", shared_limits::half_a_rename),
     limit("limit-renumbered-set", shared_limits::renumbered_set),
     limit("limit-missed-rename", shared_limits::missed_rename),

@@ -54,7 +54,10 @@ impl MetadataHeal<'_> {
         let is_same = |a: usize, b: usize| {
             copies[a].mode_and_owner() == copies[b].mode_and_owner() && copies[a].xattrs == copies[b].xattrs
         };
-        let Some(first) = direction.sources.iter().next() else {
+        // Nothing blames a brick for the changes that it has lost in a power cut, so the others outvote it.
+        let agreeing = direction.sources.majority_by(|replica| copies[replica].mode_and_owner());
+        let Some(first) = agreeing.majority_by(|replica| copies[replica].shared_xattrs()).iter().next()
+        else {
             // Clients can create such a directory on different bricks independently, and never change its metadata.
             if !self.job.is_partial() && is_internal_directory(self.job.gfid) {
                 let fullest = (0..copies.len()).max_by_key(|replica| copies[*replica].xattrs.len());
