@@ -121,11 +121,11 @@ fn the_only_current_copy_stays() {
 
 /// Provokes a race: runs the `gluster` command `words`, which removes `brick`, and runs the shell command
 /// `write` after that command's first safety check. The brick is stopped with SIGSTOP, so the command blocks
-/// while it waits for the brick to exit.
+/// while it waits for the brick to exit. Its SIGTERM is bit 0x4000 of the pending signals, which may include a SIGHUP.
 fn races(lab: &TestLab, brick: &str, words: &str, write: &str) -> String {
     let script = format!(
         "pid=$(cat /var/run/gluster/vols/v/a-bricks-{brick}.pid); kill -STOP $pid; {GLUSTER} {words} & \
-         timeout 20 sh -c \"until grep -q '^ShdPnd:.*4000$' /proc/$pid/status; do sleep 0.02; done\"; {write}; kill -CONT $pid; wait $!"
+         timeout 20 sh -c \"until grep -q '^ShdPnd:.*[4-7c-f]...$' /proc/$pid/status; do sleep 0.02; done\"; {write}; kill -CONT $pid; wait $!"
     );
     let output = lab.expect_status("a", &script, 1);
     lab.inside("a", &format!("gluster volume status v | grep 'a:/bricks/{brick} .* Y '"));
