@@ -14,7 +14,7 @@ use super::verdict::{Finding, Outcome};
 /// Keeps a client's lock and dirty mark between two writes, however slow the machine is.
 const LONG_TRANSACTIONS: &[&str] = &["cluster.post-op-delay-secs 120"];
 
-const HEAL_TIME_MAX: Duration = Duration::from_secs(120);
+const HEAL_TIME_MAX: Duration = Duration::from_secs(60);
 
 fn losses(outcome: &Outcome) -> Finding {
     outcome.first_loss().map_or_else(|| Finding::Intact(outcome.to_string()), Finding::Damage)
@@ -95,8 +95,8 @@ pub fn unsynced_block(trial: &Trial<'_>) -> anyhow::Result<Finding> {
     compare_replicas(&pool, [0, 1], "file")
 }
 
-/// One of three replicas loses power after all have acknowledged new files, appends and modes. Nothing blames it. Each of
-/// these changes is made in many directories, so that some are read from that replica. Lockstep must show them all.
+/// One of three replicas loses power after all have acknowledged new files, appends, modes and xattrs. Nothing blames it.
+/// Each of these changes is made in many directories, so that some are read from that replica. Lockstep must show them all.
 pub fn unsynced_files(trial: &Trial<'_>) -> anyhow::Result<Finding> {
     const DIRECTORIES: usize = 12;
     let mut pool = Pool::start(trial, REPLICA_3, 3)?;
@@ -110,6 +110,7 @@ pub fn unsynced_files(trial: &Trial<'_>) -> anyhow::Result<Finding> {
     pool.await_heal(3)?;
     pool.server_of(victim).run("sync --file-system /srv")?;
     worker.run(&each("echo new >$top/$n/new; echo two >>$top/$n/log; chmod 600 $top/$n/secret"))?;
+    worker.run(&each("setfattr -n user.kept -v 1 $top/$n/log"))?;
     worker.run(&remount)?;
     pool.await_heal(3)?;
     pool.cut_power(&[victim])?;
@@ -126,27 +127,31 @@ pub fn unsynced_files(trial: &Trial<'_>) -> anyhow::Result<Finding> {
         count("grep -r --include=log two $top")?,
         count("find $top -name secret -perm 600")?,
     ];
-    let healed = modes_after_full_heal(&pool)?;
+    let healed @ [healed_modes, xattrs] = metadata_after_full_heal(&pool)?;
     let [names, appends, modes] = kept;
     let text = format!(
-        "of {DIRECTORIES} each, {names} names, {appends} appends and {modes} modes are seen; a full heal keeps {healed} modes"
+        "of {DIRECTORIES} each, {names} names, {appends} appends and {modes} modes are seen; \
+         a full heal keeps {healed_modes} modes and {xattrs} xattrs"
     );
-    let is_intact = kept == [DIRECTORIES; 3] && healed == DIRECTORIES;
+    let is_intact = kept == [DIRECTORIES; 3] && healed == [DIRECTORIES; 2];
     ensure!(is_intact || pool.is_original(), "{text}");
     Ok(if is_intact { Finding::Intact(text) } else { Finding::Damage(text) })
 }
 
-/// The number of files of [`unsynced_files`] that have their new mode, once the three replicas agree.
-fn modes_after_full_heal(pool: &Pool<'_>) -> anyhow::Result<usize> {
-    let list = |brick| pool.server_of(brick).run(&format!("cd {}; stat -c %a */secret", Pool::path(brick)));
+/// The numbers of new modes and of new xattrs from [`unsynced_files`] that the worst replica has after a full heal.
+fn metadata_after_full_heal(pool: &Pool<'_>) -> anyhow::Result<[usize; 2]> {
+    let script = "stat -c %a */secret; getfattr --dump */log";
+    let list = |brick| pool.server_of(brick).run(&format!("cd {}; {script}", Pool::path(brick)));
     let deadline = Instant::now() + HEAL_TIME_MAX;
     pool.volume("heal v full")?;
     loop {
-        let modes = [list(0)?, list(1)?, list(2)?];
-        if modes.iter().all(|other| *other == modes[0]) {
-            return Ok(modes[0].lines().filter(|mode| *mode == "600").count());
+        let copies = [list(0)?, list(1)?, list(2)?];
+        // GlusterFS's full heal sometimes leaves the replicas different.
+        if copies.iter().all(|other| *other == copies[0]) || Instant::now() > deadline {
+            let fewest =
+                |text| copies.iter().map(|copy| copy.matches(text).count()).min().unwrap_or_default();
+            return Ok(["600", "user.kept"].map(fewest));
         }
-        ensure!(Instant::now() < deadline, "the replicas keep different modes: {modes:?}");
         sleep(Duration::from_secs(1));
     }
 }
