@@ -271,7 +271,8 @@ print(sum(len(open(f'/mnt/v/many/{name}').read()) for name in [first] + [entry.n
     std::fs::write(script.path(), LISTER)?;
     let remove = format!("gluster --mode=script volume remove-brick v {}", pair(0));
     pool.run(0, &format!("{remove} start"))?;
-    await_removal(&pool, &remove)?;
+    let is_done = format!("{remove} status | grep -q completed && ! {remove} status | grep 'in progress'");
+    pool.wait_for(0, &is_done)?;
     let list =
         format!("python3 {} \"{}\"", script.path().display(), await_volfile_changes(2).replace('$', "\\$"));
     let listed = std::thread::scope(|scope| {
@@ -286,20 +287,6 @@ print(sum(len(open(f'/mnt/v/many/{name}').read()) for name in [first] + [entry.n
         await_volfile_changes(2)
     );
     ensure!(pool.run_at_client(&read)?.trim() == FILES.to_string(), "not all files are there");
-    Ok(())
-}
-
-/// Waits until the command `remove` has emptied the first pair. The speed of GlusterFS's rebalance is not under test,
-/// so the wait fails only after a whole period in which no file has left.
-fn await_removal(pool: &Pool, remove: &str) -> anyhow::Result<()> {
-    let is_done = format!("{remove} status | grep -q completed && ! {remove} status | grep 'in progress'");
-    let count_files = || anyhow::Ok(pool.run(0, "find /srv/b0/* -type f | wc -l")?.trim().parse::<u32>()?);
-    let mut before = count_files()?;
-    while let Err(why) = pool.wait_for(0, &is_done) {
-        let now = count_files()?;
-        ensure!(now < before, "{now} files stay on the removed brick: {why:#}");
-        before = now;
-    }
     Ok(())
 }
 
