@@ -27,19 +27,23 @@ const TOPOLOGY_DOMAIN: &str = "lockstep.dht.topology";
 pub(super) struct RenameIntent<'a> {
     pub old: (Gfid, &'a [u8]),
     pub new: (Gfid, &'a [u8]),
+    /// The new name belonged to an empty directory, which a rollback could not restore.
+    pub replaces: bool,
 }
 
 impl<'a> RenameIntent<'a> {
-    /// The xattr's value: `OLD_PARENT_GFID/OLD_NAME/NEW_PARENT_GFID/NEW_NAME`.
+    /// The xattr's value: `OLD_PARENT_GFID/OLD_NAME/NEW_PARENT_GFID/NEW_NAME[/replaces]`.
     fn encode(self) -> Vec<u8> {
         let path = |(parent, name)| [Uuid::from_bytes(parent).to_string().as_bytes(), name].join(&b'/');
-        [path(self.old), path(self.new)].join(&b'/')
+        let flag: &[u8] = if self.replaces { b"/replaces" } else { b"" };
+        [&path(self.old)[..], b"/", &path(self.new), flag].concat()
     }
 
     fn of(found: &'a LookupResult) -> Option<Self> {
         let mut words = found.rename.as_ref()?.split(|byte| *byte == b'/');
         let mut name = || Some((Uuid::try_parse_ascii(words.next()?).ok()?.into_bytes(), words.next()?));
-        Some(Self { old: name()?, new: name()? }).filter(|intent| intent.old != intent.new)
+        let (old, new) = (name()?, name()?);
+        (old != new).then(|| Self { old, new, replaces: words.next() == Some(b"replaces") })
     }
 }
 
@@ -80,17 +84,15 @@ impl<'v> Renamer<'v> {
         target: Option<&Inode>,
         names: &HeldNames<'_>,
     ) -> Result<()> {
-        let (gfid, intent) =
-            (source.gfid, RenameIntent { old: old.parent_and_name(), new: new.parent_and_name() });
+        let (gfid, replaces) = (source.gfid, target.is_some());
+        let intent = RenameIntent { old: old.parent_and_name(), new: new.parent_and_name(), replaces };
         let rename = self.rename_at(caller, new.hashed, intent.old, intent.new, target, names);
         if !self.volume.is_distributed() {
             // The rename locks `target` against new entries. Another directory could be empty on only some replicas.
             self.volume.resolver().confirm_name(caller, new, target).await?;
             return rename.await;
         }
-        if !self.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(self.subvolumes.iter().all(|subvolume| subvolume.is_connected()), Errno::NOTCONN)?;
         let epoch = self.volume.transport.epoch();
         self.volume.resolver().confirm_name(caller, old, Some(source)).await?;
         self.volume.resolver().confirm_name(caller, new, target).await?;
@@ -122,7 +124,7 @@ impl<'v> Renamer<'v> {
         caller: &Caller<'_>,
         behind: &[usize],
         gfid: Gfid,
-        RenameIntent { old, new }: RenameIntent<'_>,
+        RenameIntent { old, new, replaces }: RenameIntent<'_>,
     ) -> Result<()> {
         let rename = async |at: usize, old: (Gfid, &[u8]), new: (Gfid, &[u8])| {
             // A reconnect may have dropped our locks, and another client may have finished the rename and
@@ -133,6 +135,8 @@ impl<'v> Renamer<'v> {
             match self.rename_at(caller, at, old, new, None, &[]).await {
                 // A client that has lost its locks has renamed this copy meanwhile.
                 Err(Errno::NOENT) if self.volume.inode_on(at, gfid).has_name(new.0, new.1).await? => Ok(()),
+                // Only after EIO may the new name have changed. A lookup finishes the rename once there is space.
+                Err(Errno::NOSPC | Errno::DQUOT) if replaces => Err(Errno::IO),
                 renamed => renamed,
             }
         };
@@ -140,9 +144,7 @@ impl<'v> Renamer<'v> {
         let done: Result<()> =
             join_all(behind.iter().map(|at| rename(*at, old, new))).await.into_iter().collect();
         // The refusal may come from a stale replica, while the good replica's reply was lost.
-        if done.is_err() && self.volume.transport.epoch() != epoch {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(done.is_ok() || self.volume.transport.epoch() == epoch, Errno::NOTCONN)?;
         if !matches!(done, Ok(()) | Err(Errno::NOTCONN | Errno::IO)) {
             for at in 0..self.subvolumes.len() {
                 rename(at, new, old).await?;

@@ -177,7 +177,7 @@ impl Directories<'_> {
         let Some((other_parent, other_name)) = healed? else { return Ok(()) };
         // The subvolume has the directory under another name: upstream's renames leave no record. A second
         // directory with this gfid would hide the first one's files, so finish the rename.
-        let intent = RenameIntent { old: (other_parent, &other_name), new: (parent, name) };
+        let intent = RenameIntent { old: (other_parent, &other_name), new: (parent, name), replaces: false };
         if intent.old != intent.new {
             self.volume.renamer().recover_rename(model.gfid, intent).await?;
         }

@@ -11,7 +11,7 @@ use gluster_format::rpc::Caller;
 use super::Migrations;
 use super::rebalance::RECORD;
 use super::rename::FILE_MIGRATE_DOMAIN;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::inode::{FILE, Inode, is_link, kind};
 use crate::replicate::{HeldLocks, Loc, Lock, Replies};
 use crate::{Errno, Result};
@@ -55,9 +55,7 @@ impl Migrations<'_> {
         let lock = Lock::whole(FILE_MIGRATE_DOMAIN, inode.gfid);
         for attempt in 1..=PIN_ATTEMPTS {
             let at = inode.subvolume();
-            if expected.is_some_and(|expected| expected != at) {
-                return Err(Errno::AGAIN);
-            }
+            ensure(expected.is_none_or(|expected| expected == at), Errno::AGAIN)?;
             if let Some(held) = optional(self.subvolumes[at].lock(vec![lock.clone()]).await)? {
                 if !self.volume.is_distributed() {
                     return Ok((at, held));
@@ -84,14 +82,20 @@ impl Migrations<'_> {
 
     /// Fetches the attributes of the file on subvolume `at`, where a POSIX lock was just granted, so that the
     /// caller can tell whether the file has migrated away. A lock on the obsolete copy would exclude no other
-    /// client.
-    pub(super) async fn locked_file(self, inode: &Inode, at: usize) -> Option<Iatt> {
+    /// client. A running switch excludes new locks, so one that `is_new` finishes an abandoned switch.
+    pub(super) async fn locked_file(self, inode: &Inode, at: usize, is_new: bool) -> Result<Option<Iatt>> {
         if !self.volume.is_distributed() {
-            return None;
+            return Ok(None);
         }
-        let found = optional(self.volume.inode_on(at, inode.gfid).lookup().await).ok()?;
-        let link_file = || Iatt { mode: super::entry_ops::LINK_MODE, ..Iatt::default() };
-        Some(found.map_or_else(link_file, |found| found.attributes))
+        let found = match optional(self.volume.inode_on(at, inode.gfid).lookup().await) {
+            Ok(Some(found)) => found,
+            Ok(None) => return Ok(Some(Iatt { mode: super::entry_ops::LINK_MODE, ..Iatt::default() })),
+            Err(_) => return Ok(None),
+        };
+        if is_new && is_phase_one(&found.attributes) && self.is_switching(inode, at, &found).await? {
+            Box::pin(self.finish_switch(inode, at)).await?;
+        }
+        Ok(Some(found.attributes))
     }
 
     pub(super) fn unpin(self, pinned: Option<(usize, HeldLocks<'_>)>) {

@@ -6,10 +6,12 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 use gluster_format::fop::{FGetXattr, INTERRUPT_LOCK, Lk, LockCommand, LockKind, LockRange, Request};
+use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::PosixLocks;
 use crate::brick_set::BrickSet;
+use crate::errno::ensure;
 use crate::inode::{Fds, Handle};
 use crate::lock_ranges::{rollback, subtract};
 use crate::{Errno, RawReply, Result};
@@ -39,8 +41,7 @@ impl PosixLocks<'_> {
                 self.volume.descriptors().keep_open(&Caller::default(), &handle.inode).await?;
             }
             let fds = self.volume.descriptors().current_fds(handle).await?;
-            let answer = self.lock_in_turn(caller, (handle, &fds), command, range).await?;
-            Ok((answer, self.volume.migrations().locked_file(&handle.inode, fds.subvolume).await))
+            self.lock_in_turn(caller, (handle, &fds), command, range).await
         };
         let answer = self.volume.migrations().follow(&handle.inode, ask).await?;
         let found = answer.body::<LockRange<'_>>()?;
@@ -61,7 +62,7 @@ impl PosixLocks<'_> {
         (handle, fds): (&Handle, &Fds),
         command: LockCommand,
         range: &LockRange<'static>,
-    ) -> Result<RawReply> {
+    ) -> Result<(RawReply, Option<Iatt>)> {
         let subvolume = &self.subvolumes[fds.subvolume];
         let request = |at: usize, command: LockCommand, range: &LockRange<'static>| {
             let (gfid, command, range) = (handle.inode.gfid, command as u32, range.clone());
@@ -83,10 +84,14 @@ impl PosixLocks<'_> {
                 Err(errno) => outcome = outcome.map_err(|earlier| earlier.higher(errno)),
             }
         }
-        if outcome.is_ok() && !subvolume.has_quorum(granted) {
-            outcome = Err(Errno::NOTCONN);
-        }
-        if outcome.is_err() && !is_unlock && command != LockCommand::Get {
+        let is_new = !is_unlock && command != LockCommand::Get;
+        let confirm = async {
+            let answer = outcome?;
+            ensure(subvolume.has_quorum(granted), Errno::NOTCONN)?;
+            Ok((answer, self.volume.migrations().locked_file(&handle.inode, fds.subvolume, is_new).await?))
+        };
+        let outcome = confirm.await;
+        if outcome.is_err() && is_new {
             let held: Vec<_> = handle.inode.handles().iter().flat_map(|handle| handle.locks()).collect();
             for step in rollback(&held, range) {
                 subvolume.call(granted, caller, &[], |at| request(at, LockCommand::Set, &step)).await;

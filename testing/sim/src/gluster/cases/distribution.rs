@@ -335,3 +335,30 @@ fn a_lookup_that_has_lost_its_lock_creates_no_directory() {
 fn a_subvolume_takes_new_files_as_soon_as_it_returns() {
     check(&volume(2, Single), "c0 Mkdir d; cut b0; wait 1000; c0 Write d/b; mend; c0 Write a!");
 }
+
+#[test]
+fn a_full_disk_does_not_cost_the_directory_that_a_rename_replaces() {
+    // `e` hashes to the first subvolume, which keeps the space for a rollback.
+    for (replication, faults) in [(Single, "fill b1"), (Three, "fill b3, fill b4, fill b5")] {
+        check(
+            &volume(2, replication),
+            &format!(
+                "c0 Mkdir d; c0 Write d/a w0 s; c0 Mkdir e; on c0>b0 Rename: {faults}; c0 RenameDirectory d e
+                 c1 Stat e; c1 Stat d; mend; c1 Stat e !"
+            ),
+        );
+    }
+}
+
+#[test]
+fn the_recovery_of_a_switch_does_not_lose_a_lock() {
+    for (replication, destination) in [(Single, 1), (Three, 3)] {
+        check(
+            &growing(replication),
+            &format!(
+                "c0 Write a w0; remount; on c3>b{destination} SetAttr #1 0 valid 30: kill c3; c3 rebalance
+                 c0 Write a l p p p p p w0 &; wait 300 &; c1 Chmod a &; wait 300 &; c1 Write a l"
+            ),
+        );
+    }
+}
