@@ -219,9 +219,7 @@ impl Layering<'_> {
         found: LookupResult,
         (key, new): (&str, [u64; N]),
     ) -> Result<Iatt> {
-        if found.readable.is_split_brain() {
-            return Err(Errno::IO);
-        }
+        ensure(!found.readable.is_split_brain(), Errno::IO)?;
         // A disperse set may settle on another value than it has shown, so a difference could overshoot.
         let flags = if self.subvolumes[at].hides_bricks() { GET_AND_SET } else { ADD_ARRAY64 };
         let difference = |old: Option<&[u8]>| -> Vec<u8> {

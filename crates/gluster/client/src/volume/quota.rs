@@ -11,7 +11,7 @@ use gluster_format::{Gfid, ROOT, quota};
 use super::Quota;
 use super::subvolume_inode::dht_caller;
 use crate::brick_set::BrickSet;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::healer_client::HealerClient;
 use crate::{Errno, Result};
 
@@ -168,9 +168,7 @@ impl Quota<'_> {
     /// Fails with ENODATA if there is no limit to remove; ENOTCONN if a subvolume is down, which would keep the old
     /// limit.
     pub async fn set_limit(self, gfid: Gfid, name: &str, limit: Option<Limit>) -> Result<()> {
-        if !self.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
-            return Err(Errno::NOTCONN);
-        }
+        ensure(self.subvolumes.iter().all(|subvolume| subvolume.is_connected()), Errno::NOTCONN)?;
         let mut outcome = Err(if limit.is_some() { Errno::NOENT } else { Errno::NODATA });
         for at in 0..self.subvolumes.len() {
             let changed = match limit {

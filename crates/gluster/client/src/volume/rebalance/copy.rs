@@ -12,6 +12,7 @@ use gluster_format::iatt::Iatt;
 use super::RebalanceProgress;
 use super::open_file::OpenFile;
 use crate::brick_set::BrickSet;
+use crate::errno::ensure;
 use crate::{Errno, Result};
 
 const BLOCK_BYTES: u64 = 1 << 20;
@@ -31,9 +32,7 @@ pub(super) async fn copy(
     let member = from.file.good_brick().await?;
     let mut offset = 0;
     loop {
-        if progress.stop.load(Relaxed) {
-            return Err(Errno::INTR);
-        }
+        ensure(!progress.stop.load(Relaxed), Errno::INTR)?;
         if is_sparse {
             offset = from.seek_data(member, offset).await?;
         }
@@ -46,9 +45,7 @@ pub(super) async fn copy(
             .await?;
         // Abort if our source brick has become stale: a client that cannot reach it writes only to the
         // others.
-        if from.file.good_brick().await? != member {
-            return Err(Errno::BUSY);
-        }
+        ensure(from.file.good_brick().await? == member, Errno::BUSY)?;
         progress.work_done.fetch_add(block.end - block.start, Relaxed);
         offset = block.end;
     }

@@ -94,9 +94,7 @@ impl Rebalancer<'_> {
 
 impl Crawl<'_> {
     fn check(&self) -> Result<()> {
-        if self.progress.stop.load(Relaxed) {
-            return Err(Errno::INTR);
-        }
+        ensure(!self.progress.stop.load(Relaxed), Errno::INTR)?;
         let is_offline = self.volume.subvolumes.iter().any(|subvolume| subvolume.has_member_down());
         if is_offline { Err(Errno::NOTCONN) } else { Ok(()) }
     }

@@ -9,7 +9,7 @@ use super::migrate::{Migration, create_destination};
 use super::record::Name;
 use super::recover::recover;
 use super::{Outcome, RebalancePlan, RebalanceProgress, SkipReason, special};
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::inode::{FILE, kind};
 use crate::layout::Layout;
 use crate::replicate::{Loc, Lock};
@@ -49,9 +49,7 @@ impl Candidate<'_> {
     /// repairs its link files.
     pub async fn process(self, moves: bool) -> Result<Outcome> {
         let Self { volume, at, .. } = self;
-        if self.progress.stop.load(Relaxed) {
-            return Err(Errno::INTR);
-        }
+        ensure(!self.progress.stop.load(Relaxed), Errno::INTR)?;
         let hashed = self.layout.hashed_subvolume(self.name).ok_or(Errno::IO)?;
         if self.is_in_migration {
             volume.migrations().recover(at, self.gfid, &[self.name()]).await?;
