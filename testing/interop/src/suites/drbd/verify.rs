@@ -95,8 +95,8 @@ pub fn finds(table: &mut Testbed, source: Host, primary: Host, digest: &'static 
     verify(&mut nodes, source, "")?;
     for side in &mut nodes {
         let kib = out_of_sync_kib(side)?;
-        ensure!(kib == 16, "{}: {kib} KiB are out of sync, not 16", side.seat().name());
         let output = log(side)?;
+        ensure!(kib == 16, "{}: {kib} KiB are out of sync, not 16:\n{output}", side.seat().name());
         for line in FOUND {
             ensure!(output.contains(line), "{} does not say {line:?}:\n{output}", side.seat().name());
         }
