@@ -1,5 +1,5 @@
-//! The quorum rules and token timeouts that one node has to respect: its own, and those of the nodes that it has
-//! been in a view with.
+//! The quorum rules and token timeouts that one node has to respect: its own, those of the nodes that it has
+//! been in a view with, and the earlier ones of its own that those nodes may still know it by.
 //!
 //! *Invariant:* a write lease needs a quorum under every one of these rules. Two nodes that may both still be running
 //! therefore have a rule in common, whichever of them has taken up a change.
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_format::{Heartbeat, Member, NodeId, QuorumRule, Standing, Terms};
+use units::Instant;
 
 /// Why a node whose heartbeats arrive is not let into this node's view.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -29,20 +30,45 @@ pub(crate) struct KnownTerms {
     basic: Arc<Terms>,
     /// The present and former members that are not known to have left or been fenced.
     others: BTreeMap<NodeId, (Member, Arc<Terms>)>,
+    /// Only for nodes in `others`.
+    superseded: Vec<Superseded>,
+}
+
+/// Earlier terms of this node, whose replacement another node may not have heard of.
+#[derive(Debug)]
+struct Superseded {
+    known_to: NodeId,
+    terms: Arc<Terms>,
+    replaced_at: Instant,
 }
 
 impl KnownTerms {
     pub fn new(own: Terms) -> Self {
         let basic =
             Terms { rule: QuorumRule { tie_breaker: None, standing: None, ..own.rule.clone() }, ..own };
-        Self { own: Arc::new(own), basic: Arc::new(basic), others: BTreeMap::new() }
+        Self { own: Arc::new(own), basic: Arc::new(basic), others: BTreeMap::new(), superseded: Vec::new() }
     }
 
     /// The caller has made sure that a node which the new terms no longer list is off.
-    pub fn replace_own(&mut self, mut own: Terms, keeps_standing: bool) {
+    pub fn replace_own(&mut self, now: Instant, mut own: Terms, keeps_standing: bool) {
         own.rule.standing = self.own.rule.standing.clone().filter(|_| keeps_standing);
         self.others.retain(|node, _| own.rule.lists(*node));
-        *self = Self { others: std::mem::take(&mut self.others), ..Self::new(own) };
+        self.superseded.retain(|old| own.rule.lists(old.known_to));
+        if own.rule != self.own.rule {
+            self.superseded.retain(|old| old.terms.rule != self.own.rule);
+            self.superseded.extend(self.others.keys().map(|node| Superseded {
+                known_to: *node,
+                terms: Arc::clone(&self.own),
+                replaced_at: now,
+            }));
+        }
+        let Self { own, basic, .. } = Self::new(own);
+        (self.own, self.basic) = (own, basic);
+    }
+
+    /// Notes that `node` has answered, as a member, a heartbeat that this node sent at `sent`.
+    pub fn acknowledge(&mut self, node: NodeId, sent: Instant) {
+        self.superseded.retain(|old| old.known_to != node || old.replaced_at >= sent);
     }
 
     pub fn own(&self) -> &Arc<Terms> {
@@ -61,13 +87,16 @@ impl KnownTerms {
 
     pub fn forget(&mut self, gone: Member) {
         self.others.retain(|_, (member, _)| *member != gone);
+        self.superseded.retain(|old| self.others.contains_key(&old.known_to));
     }
 
     /// This node's rule, and those that differ from it.
     pub fn rules(&self) -> impl Iterator<Item = Cow<'_, QuorumRule>> {
         let own = &self.own.rule;
-        let differing = self.others.iter().filter(move |(_, (_, terms))| terms.rule != *own);
-        let differing = differing.map(move |(node, (_, terms))| match &own.standing {
+        let others = self.others.iter().map(|(node, (_, terms))| (node, terms));
+        let all = others.chain(self.superseded.iter().map(|old| (&old.known_to, &old.terms)));
+        let differing = all.filter(move |(_, terms)| terms.rule != *own);
+        let differing = differing.map(move |(node, terms)| match &own.standing {
             // A quorum has gone on without that node, so it has none by the set that it knows.
             Some(standing) if !standing.nodes.contains(node) => {
                 Cow::Owned(QuorumRule { standing: Some(standing.clone()), ..terms.rule.clone() })

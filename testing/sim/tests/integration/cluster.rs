@@ -18,6 +18,12 @@ fn regression_seeds_pass() {
     }
 }
 
+/// Two nodes that were apart each reloaded other votes, and had no rule in common.
+#[test]
+fn reloads_on_both_sides_of_a_partition_make_no_second_writer() {
+    assert_eq!(sim::cluster::run(1918, false).fault, None);
+}
+
 /// The agents' checks must notice a start that does not wait for a lost node's fencing.
 #[test]
 fn a_resource_that_is_active_twice_is_detected() {

@@ -71,7 +71,7 @@ impl Membership {
 
     pub(super) fn reconfigure(&mut self, now: Instant, config: Config) {
         self.is_sole |= self.would_be_sole(now, &config);
-        self.terms.replace_own(config.terms(), config.standing_window.is_some());
+        self.terms.replace_own(now, config.terms(), config.standing_window.is_some());
         self.peers.retain(|node, _| config.rule.lists(*node));
         self.gone.retain(|node, _| config.rule.lists(*node));
         // Their holders would count the votes given so far by the new token timeout.

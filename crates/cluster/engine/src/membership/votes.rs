@@ -13,6 +13,7 @@ impl Membership {
         if let Some(sent) = granted.filter(|_| heartbeat.view == self.view.id) {
             let until = self.votes.entry(heartbeat.from.node).or_default();
             *until = (*until).max(sent + self.terms.of(heartbeat).token);
+            self.terms.acknowledge(heartbeat.from.node, sent);
         }
     }
 

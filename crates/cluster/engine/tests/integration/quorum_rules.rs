@@ -146,3 +146,27 @@ fn a_newcomer_that_is_linked_with_only_one_member_does_not_displace_the_other() 
         assert_eq!(cluster.writers(), [1, 2, 3]);
     }
 }
+
+/// The lost node may do the same from its side, and then each would count by the rule that the other has given up.
+#[test]
+fn a_node_keeps_to_the_rule_that_a_lost_node_knows_it_by() {
+    let weighted = |first, second| Config {
+        rule: QuorumRule { votes: [(1, first), (2, second)].into(), ..config(2).rule },
+        ..config(2)
+    };
+    for notices_the_loss_first in [true, false] {
+        let mut cluster = Cluster::with(config(2), &[1, 2]);
+        assert_eq!(cluster.writers(), [1, 2]);
+        cluster.handle(1, Event::Reconfigure(weighted(1, 9)));
+        cluster.handle(2, Event::Reconfigure(weighted(9, 1)));
+        assert_eq!(cluster.writers(), [1, 2]);
+        let lost = cluster.nodes.remove(&2).unwrap().0.me();
+        if notices_the_loss_first {
+            assert!(cluster.writers().is_empty());
+        }
+        cluster.handle(1, Event::Reconfigure(weighted(9, 1)));
+        assert!(cluster.writers().is_empty());
+        cluster.handle(1, Event::Fenced(lost));
+        assert_eq!(cluster.writers(), [1]);
+    }
+}
