@@ -10,7 +10,7 @@ const ORDERS: &[Order<'_>] = &[(
     "crates/gluster/client/src/",
     &[
         // Values and formats.
-        "errno", "keys", "open_flags", "shard_names", "brick_set", "quorum", "state", "hash", "layout", "lock_ranges",
+        "errno", "keys", "shard_names", "brick_set", "quorum", "state", "hash", "layout", "lock_ranges",
         "bursts", "graph", "dht_options",
         // Connections, and what the environment provides.
         "reply", "session", "transport", "spawner", "buffer_store", "connection_snapshot",

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use gluster_format::deferral;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::Request;
-use rustix::fs::OFlags;
+use gluster_format::open_flags::{O_APPEND, O_RDWR, O_TRUNC, O_WRONLY};
 use rustix::io::Errno;
 
 use crate::client::Call;
 use crate::policy::CurrentPolicy;
-use crate::request::{INTERNAL_FOP, has_open_flags};
+use crate::request::INTERNAL_FOP;
 use crate::retention::Retention;
 use crate::space::Space;
 use crate::thin_arbiter;
@@ -104,7 +104,7 @@ impl Admission {
 /// Whether a read-only brick must reject the request.
 fn violates_read_only(request: &Request<'_>) -> bool {
     match request {
-        Request::Open(r) => has_open_flags(r.flags, OFlags::WRONLY | OFlags::RDWR),
+        Request::Open(r) => r.flags.intersects(O_WRONLY | O_RDWR),
         Request::XattrOp(r) => !is_zero(&r.values),
         Request::FXattrOp(r) => !is_zero(&r.values),
         request => matches!(
@@ -138,9 +138,7 @@ fn violates_read_only(request: &Request<'_>) -> bool {
 /// Whether a WORM brick must reject the request because it alters existing files.
 fn violates_worm(request: &Request<'_>) -> bool {
     match request {
-        Request::Open(r) => {
-            has_open_flags(r.flags, OFlags::WRONLY | OFlags::RDWR | OFlags::APPEND | OFlags::TRUNC)
-        }
+        Request::Open(r) => r.flags.intersects(O_WRONLY | O_RDWR | O_APPEND | O_TRUNC),
         Request::XattrOp(r) => !is_zero(&r.values),
         request => matches!(
             request,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use gluster_format::Gfid;
+use gluster_format::open_flags::OpenFlags;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::{Errno, Result};
 use uuid::Uuid;
@@ -33,7 +34,7 @@ pub struct OpenFile {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Opener {
     pub pid: i32,
-    pub flags: u32,
+    pub flags: OpenFlags,
 }
 
 impl OpenFile {

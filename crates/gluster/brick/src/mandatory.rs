@@ -7,9 +7,9 @@ mod tests;
 use std::sync::Arc;
 
 use gluster_format::fop::{ANONYMOUS_FD, Lk, LockKind, Request};
+use gluster_format::open_flags::{O_NONBLOCK, O_TRUNC};
 use gluster_format::{Gfid, brick};
 use parking_lot::RwLock;
-use rustix::fs::OFlags;
 use rustix::io::{Errno, Result};
 
 use crate::client::Call;
@@ -17,7 +17,6 @@ use crate::incoming::Incoming;
 use crate::locked_io::LockedIo;
 use crate::locks::{FileAccess, Locks};
 use crate::policy::CurrentPolicy;
-use crate::request::has_open_flags;
 use crate::response::{Response, error_response};
 use crate::store::Store;
 
@@ -62,8 +61,8 @@ impl MandatoryLocking {
             Request::Fallocate(r) => vec![write(r.gfid, r.fd, r.offset, r.size)],
             Request::FTruncate(r) => vec![write(r.gfid, r.fd, r.offset, u64::MAX)],
             Request::Truncate(r) => vec![truncation(r.gfid, r.offset)],
-            Request::Open(r) if has_open_flags(r.flags, OFlags::TRUNC) => vec![truncation(r.gfid, 0)],
-            Request::Create(r) if has_open_flags(r.flags, OFlags::TRUNC) => self
+            Request::Open(r) if r.flags.intersects(O_TRUNC) => vec![truncation(r.gfid, 0)],
+            Request::Create(r) if r.flags.intersects(O_TRUNC) => self
                 .store
                 .resolve(&r.parent, &r.name)
                 .into_iter()
@@ -112,7 +111,7 @@ impl MandatoryLocking {
     fn may_wait(&self, incoming: &Incoming<'_>, access: &FileAccess) -> bool {
         let client = incoming.call.client;
         let file = client.fd_table.get(access.fd);
-        file.is_ok_and(|file| !has_open_flags(file.opener().flags, OFlags::NONBLOCK))
+        file.is_ok_and(|file| !file.opener().flags.intersects(O_NONBLOCK))
             && !self.locks.has_inodelk(&access.gfid, client.id)
     }
 

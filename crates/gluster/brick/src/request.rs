@@ -1,6 +1,7 @@
 //! Flags and xdata keys that several layers read from a request.
 
 use gluster_format::dict::Dict;
+use gluster_format::open_flags::OpenFlags;
 use gluster_format::{Gfid, ROOT};
 use rustix::fs::OFlags;
 
@@ -17,12 +18,36 @@ pub const CTIME: i32 = 0x40;
 pub const ATIME_NOW: i32 = 0x80;
 pub const MTIME_NOW: i32 = 0x100;
 
-pub fn has_open_flags(flags: u32, forbidden: OFlags) -> bool {
-    OFlags::from_bits_retain(flags).intersects(forbidden)
+/// A request's open flags with this host's values.
+pub fn host_flags(flags: OpenFlags) -> OFlags {
+    OFlags::from_bits_retain(flags.to_host())
 }
 
 /// Extracts the gfid that the client proposes for a new inode (`gfid-req`). Rejects the null and root gfids.
 pub fn gfid_request(request_xdata: &Dict<'_>) -> Option<Gfid> {
     let bytes = request_xdata.get("gfid-req")?.as_bytes()?;
     Gfid::try_from(bytes).ok().filter(|gfid| *gfid != Gfid::default() && *gfid != ROOT)
+}
+
+#[cfg(test)]
+mod tests {
+    use gluster_format::xdr::{Reader, Xdr};
+
+    use super::*;
+
+    #[test]
+    fn the_protocols_flags_become_those_of_this_architecture() {
+        for (wire, host) in [
+            (0o102_u32, OFlags::CREATE | OFlags::RDWR),
+            (0o3_001, OFlags::APPEND | OFlags::TRUNC | OFlags::WRONLY),
+            (0o40_000, OFlags::DIRECT),
+            (0o200_000, OFlags::DIRECTORY),
+            (0o400_000, OFlags::NOFOLLOW),
+            (0o4_010_000, OFlags::SYNC),
+        ] {
+            let flags = OpenFlags::read(&mut Reader::new(&wire.to_be_bytes())).unwrap();
+            assert_eq!(host_flags(flags), host);
+            assert_eq!(OpenFlags::from_host(host.bits()), flags);
+        }
+    }
 }

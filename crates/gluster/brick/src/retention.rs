@@ -11,9 +11,10 @@ use std::sync::Arc;
 
 use gluster_format::fop::{ANONYMOUS_FD, Request};
 use gluster_format::iatt::Iatt;
+use gluster_format::open_flags::{O_CREAT, O_RDWR, O_TRUNC, O_WRONLY};
 use gluster_format::{Gfid, brick};
 use jiff::Timestamp;
-use rustix::fs::{OFlags, Timespec, Timestamps, XattrFlags};
+use rustix::fs::{Timespec, Timestamps, XattrFlags};
 use rustix::io::{Errno, Result};
 
 use crate::attributes::OMIT;
@@ -21,7 +22,7 @@ use crate::client::Call;
 use crate::fd_table::OpenFile;
 use crate::object::Object;
 use crate::policy::{CurrentPolicy, RetentionPolicy};
-use crate::request::{ATIME, MODE, MTIME, has_open_flags};
+use crate::request::{ATIME, MODE, MTIME};
 use crate::store::Store;
 
 /// The time of creation, in seconds.
@@ -108,7 +109,7 @@ impl Retention {
     /// Makes a file eligible if an application has closed it after creating or writing it.
     pub fn close_for_retention(&self, policy: &RetentionPolicy, file: &OpenFile) {
         let (opener, object) = (file.opener(), file.object());
-        if opener.pid < 0 || !has_open_flags(opener.flags, OFlags::CREATE | OFlags::WRONLY | OFlags::RDWR) {
+        if opener.pid < 0 || !opener.flags.intersects(O_CREAT | O_WRONLY | O_RDWR) {
             return;
         }
         let close = || -> Result<()> {
@@ -153,8 +154,8 @@ impl Retention {
             Request::CopyFileRange(r) => check(r.to_fd, &r.to_gfid),
             Request::Truncate(r) => check(ANONYMOUS_FD, &r.gfid),
             Request::Link(r) => check(ANONYMOUS_FD, &r.gfid),
-            Request::Open(r) if has_open_flags(r.flags, OFlags::TRUNC) => check(ANONYMOUS_FD, &r.gfid),
-            Request::Create(r) if has_open_flags(r.flags, OFlags::TRUNC) => check_name(&r.parent, &r.name),
+            Request::Open(r) if r.flags.intersects(O_TRUNC) => check(ANONYMOUS_FD, &r.gfid),
+            Request::Create(r) if r.flags.intersects(O_TRUNC) => check_name(&r.parent, &r.name),
             Request::Unlink(r) => check_name(&r.parent, &r.name),
             // A forced RMDIR would take protected files along.
             Request::RmDir(r) if r.flags != 0 => Err(Errno::ROFS),

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Create, Created, FTruncate, Release, Reply, Request, Write};
+use gluster_format::open_flags::{O_CREAT, O_RDWR};
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Gfid, ROOT};
-use rustix::fs::OFlags;
 use rustix::io::{Errno, Result};
 use tempfile::TempDir;
 use uuid::Uuid;
@@ -72,7 +72,7 @@ impl TestBrick {
 
     /// Creates a file in the root, or opens the existing one.
     pub fn create(&self, name: &str) -> File {
-        let (flags, xdata) = ((OFlags::CREATE | OFlags::RDWR).bits(), gfid_xdata(Uuid::new_v4().as_bytes()));
+        let (flags, xdata) = (O_CREAT | O_RDWR, gfid_xdata(Uuid::new_v4().as_bytes()));
         let request =
             Create { parent: ROOT, flags, mode: 0o644, umask: 0, name: name.as_bytes().into(), xdata };
         let reply = self.send(&Request::Create(request), &[]).reply.unwrap();

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use gluster_format::brick::INTERNAL_TRASH_GFID;
 use gluster_format::fop::{ANONYMOUS_FD, Request};
+use gluster_format::open_flags::O_TRUNC;
 use gluster_format::{Gfid, ROOT, brick};
 use jiff::Timestamp;
 use rustix::fs::{Access, AtFlags, FileType, Mode, OFlags, Stat, XattrFlags};
@@ -24,7 +25,6 @@ use crate::handle::{Directory, LINKS_OF_ONE_NAME, Location, is_valid_name};
 use crate::migration::is_link_file;
 use crate::object::Object;
 use crate::policy::{CurrentPolicy, TrashPolicy};
-use crate::request::has_open_flags;
 use crate::store::Store;
 
 const TRASH_GFID: Gfid = 5_u128.to_be_bytes();
@@ -192,7 +192,7 @@ impl Trash {
         let (fd, gfid, size) = match request {
             Request::Truncate(r) => (None, r.gfid, r.offset),
             Request::FTruncate(r) => (Some(r.fd), r.gfid, r.offset),
-            Request::Open(r) if has_open_flags(r.flags, OFlags::TRUNC) => (None, r.gfid, 0),
+            Request::Open(r) if r.flags.intersects(O_TRUNC) => (None, r.gfid, 0),
             _ => return None,
         };
         let file = self.store.inode_of_fd(call, fd.unwrap_or(ANONYMOUS_FD), &gfid).ok()?;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use gluster_format::fop::StatFs;
 use gluster_format::iatt::Iatt;
 use gluster_format::lease::SHARD_XATTR_PREFIX;
+use gluster_format::open_flags::OpenFlags;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
@@ -144,11 +145,11 @@ impl FileSystem {
         self.gate.buffer_attributes(caller, inode, changes)
     }
 
-    pub async fn open(&self, caller: &Caller<'_>, inode: Arc<Inode>, flags: u32) -> Result<Arc<Handle>> {
-        let _exclusion = self.gate.exclude(inode.gfid).await;
+    pub async fn open(&self, caller: &Caller<'_>, file: Arc<Inode>, flags: OpenFlags) -> Result<Arc<Handle>> {
+        let _exclusion = self.gate.exclude(file.gfid).await;
         match &self.sharding {
-            Some(sharding) => Box::pin(sharding.open(caller, inode, flags)).await,
-            None => self.volume.descriptors().open(caller, inode, flags).await,
+            Some(sharding) => Box::pin(sharding.open(caller, file, flags)).await,
+            None => self.volume.descriptors().open(caller, file, flags).await,
         }
     }
 

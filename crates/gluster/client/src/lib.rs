@@ -57,7 +57,6 @@ mod layout;
 mod lock_ranges;
 mod lock_request;
 mod name_decision;
-mod open_flags;
 mod quick_read;
 mod quorum;
 mod replicate;

@@ -21,12 +21,12 @@ use gluster_format::fop::{Effect, Listing, OpenedFd, PrePost, Request, Values};
 use gluster_format::lease::{
     Compound, Deferred, FIRST_CHOSEN_FD, FLUSH_ON_REUSE_KEY, Facts, Statement, Survey, TERM,
 };
+use gluster_format::open_flags::O_ACCMODE;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Gfid, Malformed};
 
 use crate::keys::BEFORE_POST_OP;
-use crate::open_flags::O_ACCMODE;
 use crate::reply::RawReply;
 use cache::Cache;
 use locks::Locks;
@@ -165,7 +165,7 @@ impl Session {
                 self.locks.try_grant_locally(caller, request).then(|| replies::success(()))
             }
             (Effect::Reads, Request::Open(open))
-                if (open.flags & O_ACCMODE == 0 || self.cache.is_delegated(&gfid))
+                if (!open.flags.intersects(O_ACCMODE) || self.cache.is_delegated(&gfid))
                     && !self.cache.is_removing_unknown_inode() =>
             {
                 self.cache.facts_for(caller, &gfid)?;

@@ -18,12 +18,12 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
+use gluster_format::open_flags::{O_APPEND, O_DIRECT, O_DSYNC};
 use gluster_format::rpc::{CallTime, Caller};
 use parking_lot::Mutex;
 
 use crate::admission::Admission;
 use crate::inode::SPECIAL_MODE_BITS;
-use crate::open_flags::{O_APPEND, O_DIRECT, O_DSYNC};
 use crate::replicate::Replicate;
 use crate::{BufferStore, Handle, Inode, Resources, Result, SetAttributes, Spawner, Volume};
 use change::{Operation, Origin};
@@ -112,12 +112,12 @@ impl WriteBehind {
         }
         handle.writer.check_write()?;
         // With `O_DIRECT` a brick would refuse the unaligned writes that are merged into this one.
-        if !self.is_enabled || handle.flags & (O_DSYNC | O_DIRECT) != 0 || handle.has_lost_locks() {
+        if !self.is_enabled || handle.flags.intersects(O_DSYNC | O_DIRECT) || handle.has_lost_locks() {
             return Ok(None);
         }
         handle.writer.set_pid(Some(caller.pid));
         // A brick ignores the offset on a descriptor with `O_APPEND`, and the write could not be repeated.
-        let appends = handle.flags & O_APPEND != 0;
+        let appends = handle.flags.intersects(O_APPEND);
         let origin = Origin { handle: (!appends).then(|| Arc::clone(handle)), ..self.origin(caller) };
         let write =
             |file: &Iatt| Some(Operation::Write { offset: if appends { file.size } else { offset }, bytes });

@@ -17,6 +17,7 @@ pub mod lease;
 pub mod lock_domain;
 mod malformed;
 pub mod management;
+pub mod open_flags;
 pub mod ping_timeout;
 pub mod program;
 pub mod quota;

@@ -33,6 +33,7 @@ use fuse::abi::{AttrOut, InitFlags, OpenOut};
 use fuse::{Answer, Call, Errno, Operation, Pruning, Request, Server};
 use gluster_client::{DirStream, FileSystem, Handle, Inode, WriteFailure};
 use gluster_format::iatt::Iatt;
+use gluster_format::open_flags::OpenFlags;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 use parking_lot::Mutex;
@@ -337,12 +338,16 @@ impl Handler {
             }
             Operation::Create(args, name) => {
                 let mode = (args.mode, args.umask);
-                let created = volume.create(caller, &inode, name.as_bytes(), args.flags, mode);
+                let created =
+                    volume.create(caller, &inode, name.as_bytes(), OpenFlags::from_host(args.flags), mode);
                 let (handle, found) = created.await.map_err(to_fuse_errno)?;
                 Ok(self.created(volume, request, handle, &found))
             }
             Operation::Open(args) => {
-                let handle = volume.open(caller, inode, args.flags).await.map_err(to_fuse_errno)?;
+                let handle = volume
+                    .open(caller, inode, OpenFlags::from_host(args.flags))
+                    .await
+                    .map_err(to_fuse_errno)?;
                 Ok(Answer::Opened(self.open_file(volume, request.unique, request.node, handle)))
             }
             Operation::Opendir(args) => {

@@ -13,6 +13,7 @@ use gluster_client::{
     Errno, FileSystem, Graph, Handle, Inode, Resources, Spawner, Transport, Volume, WriteFailure,
 };
 use gluster_format::iatt::Iatt;
+use gluster_format::open_flags::O_RDONLY;
 use gluster_format::rpc::Caller;
 use gluster_format::volfile;
 use parking_lot::MutexGuard;
@@ -380,7 +381,7 @@ impl Mount {
 
     /// Makes a simulated application open, read and close a file.
     pub async fn cat(&self, found: &Found) -> Result<(), Errno> {
-        let handle = self.volume().open(&self.caller, Arc::clone(&found.inode), 0).await?;
+        let handle = self.volume().open(&self.caller, Arc::clone(&found.inode), O_RDONLY).await?;
         let read = self.read(found, &handle).await;
         self.volume().release(&handle).await;
         read

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use gluster_client::{Errno, Handle, SetAttributes};
-use rustix::fs::OFlags;
+use gluster_format::open_flags::{O_CREAT, O_EXCL, O_RDWR, OpenFlags};
 
 use super::blocks::{BLOCKS, contents};
 use super::history::{Id, Key, NOTHING, Value, View, id};
@@ -197,7 +197,7 @@ impl Mount {
         let removal = vec![(entry.key, Value::Is(NOTHING))];
         match action {
             Action::Write => {
-                let handle = volume.open(caller, Arc::clone(&found.inode), OFlags::RDWR.bits()).await?;
+                let handle = volume.open(caller, Arc::clone(&found.inode), O_RDWR).await?;
                 self.use_file(found, handle, uses).await
             }
 
@@ -237,17 +237,15 @@ impl Mount {
     }
 
     async fn create(&self, entry: &Entry, uses: Option<&[FileOp]>) -> Result<(), Errno> {
-        let flags = OFlags::CREATE | OFlags::RDWR | self.world().rng.pick(&[OFlags::EXCL, OFlags::empty()]);
+        let flags = O_CREAT | O_RDWR | self.world().rng.pick(&[O_EXCL, OpenFlags::NONE]);
         let at = self.now();
         let run = async |_| {
-            self.volume()
-                .create(&self.caller, &entry.parent.inode, &entry.name, flags.bits(), (MODE, 0))
-                .await
+            self.volume().create(&self.caller, &entry.parent.inode, &entry.name, flags, (MODE, 0)).await
         };
         let (own, (handle, _)) = self.record(vec![(entry.key, Value::Own)], run).await?;
         let mut before = NOTHING;
         if id(&handle.inode.gfid) != own {
-            assert!(!flags.contains(OFlags::EXCL), "O_EXCL opens a file that was there");
+            assert!(!flags.intersects(O_EXCL), "O_EXCL opens a file that was there");
             self.fail(own);
             before = id(&handle.inode.gfid);
         }

@@ -20,7 +20,7 @@ use crate::index::Index;
 use crate::object::Object;
 use crate::outcome::{Failure, Outcome, Success};
 use crate::policy::CurrentPolicy;
-use crate::request::gfid_request;
+use crate::request::{gfid_request, host_flags};
 use crate::retention::Retention;
 use crate::store::{Store, is_new_link};
 use crate::upcall::{ClientCaches, UP_TIMES};
@@ -72,7 +72,7 @@ impl CreateOps {
     pub fn create(&self, call: &Call<'_>, request: &Create<'_>) -> Outcome<Created> {
         let directory = self.store.parent(&request.parent, &request.name)?;
         let parent_pre = self.store.attributes(&directory.object(), directory.gfid)?;
-        let flags = OFlags::from_bits_retain(request.flags);
+        let flags = host_flags(request.flags);
         let exists = directory.fd.stat(&request.name).is_ok();
         let opened = if exists {
             self.open_existing(call, &directory, request, flags)?

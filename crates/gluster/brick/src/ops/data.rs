@@ -25,6 +25,7 @@ use crate::object::Object;
 use crate::outcome::{Outcome, Success};
 use crate::payload::Payload;
 use crate::policy::CurrentPolicy;
+use crate::request::host_flags;
 use crate::space::Space;
 use crate::store::Store;
 use crate::upcall::{ClientCaches, UP_WRITE_FLAGS};
@@ -86,7 +87,7 @@ impl DataOps {
     }
 
     pub fn open_file(&self, call: &Call<'_>, request: &Open<'_>) -> Outcome<OpenedFd> {
-        let flags = OFlags::from_bits_retain(request.flags) - (OFlags::CREATE | OFlags::EXCL);
+        let flags = host_flags(request.flags) - (OFlags::CREATE | OFlags::EXCL);
         let object = self.store.inode(&request.gfid)?;
         let inode = object.pin()?;
         let fd = {

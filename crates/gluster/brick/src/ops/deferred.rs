@@ -21,7 +21,7 @@ use crate::leases::Leases;
 use crate::object::{Object, Pinned};
 use crate::outcome::{Outcome, encode_reply};
 use crate::policy::CurrentPolicy;
-use crate::request::gfid_request;
+use crate::request::{gfid_request, host_flags};
 use crate::response::{Response, error_response};
 use crate::space::Space;
 use crate::store::Store;
@@ -85,7 +85,7 @@ impl DeferredOps {
     fn create_filled(&self, call: &Call<'_>, request: &Create<'_>) -> Outcome<Created> {
         let directory = self.store.parent(&request.parent, &request.name)?;
         let gfid = gfid_request(&request.xdata).ok_or(Errno::PERM)?;
-        let flags = OFlags::from_bits_retain(request.flags) & OPEN_FILE_FLAGS;
+        let flags = host_flags(request.flags) & OPEN_FILE_FLAGS;
         let mut fd = unnamed_file(call, &directory, flags, Mode::from_raw_mode(request.mode & 0o777))?;
         let object = Object::Open(Arc::clone(&fd));
         // The first xattrs are stored in the inode, and this one is read most often.

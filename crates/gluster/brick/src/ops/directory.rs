@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use gluster_format::dict::Dict;
 use gluster_format::fop::{Entry, EntryPlus, Listing, OpenDir, OpenedFd, ReadDir};
+use gluster_format::open_flags::O_RDONLY;
 use gluster_format::{ROOT, brick};
 use rustix::fs::{FileType, OFlags};
 use rustix::io::Errno;
@@ -84,7 +85,7 @@ impl DirectoryOps {
                 fd
             }
         };
-        let opener = Opener { pid: call.caller.pid, flags: 0 };
+        let opener = Opener { pid: call.caller.pid, flags: O_RDONLY };
         let fd = call
             .client
             .fd_table

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use gluster_format::fop::Request;
+use gluster_format::open_flags::O_TRUNC;
 use gluster_format::{Gfid, brick, shard};
-use rustix::fs::{OFlags, XattrFlags};
+use rustix::fs::XattrFlags;
 use rustix::io::{Errno, Result};
 
 use super::ledger::{self, Ledger, LedgerGuard, is_directory};
@@ -15,7 +16,7 @@ use crate::handle::{Directory, LINKS_OF_ONE_NAME};
 use crate::migration::is_link_file;
 use crate::object::{Object, Pinned};
 use crate::policy::{CurrentPolicy, Policy};
-use crate::request::{INTERNAL_FOP, has_open_flags};
+use crate::request::INTERNAL_FOP;
 use crate::response::Response;
 use crate::store::Store;
 
@@ -250,7 +251,7 @@ fn resized_file(request: &Request<'_>) -> Option<Gfid> {
         Request::Discard(r) => r.gfid,
         Request::ZeroFill(r) => r.gfid,
         Request::CopyFileRange(r) => r.to_gfid,
-        Request::Open(r) if has_open_flags(r.flags, OFlags::TRUNC) => r.gfid,
+        Request::Open(r) if r.flags.intersects(O_TRUNC) => r.gfid,
         // At the end of a migration, the modes turn a link file into a data file and the reverse.
         Request::SetAttr(r) => r.gfid,
         Request::FSetAttr(r) => r.gfid,

@@ -60,7 +60,7 @@ fn a_retained_file_resists_every_change_by_applications() {
     for request in [
         write(gfid),
         Request::Truncate(Truncate { gfid, ..Truncate::default() }),
-        Request::Open(Open { gfid, flags: (OFlags::WRONLY | OFlags::TRUNC).bits(), ..Open::default() }),
+        Request::Open(Open { gfid, flags: O_WRONLY | O_TRUNC, ..Open::default() }),
         Request::Discard(Discard { gfid, fd: ANONYMOUS_FD, size: 4, ..Discard::default() }),
         Request::Link(Link { gfid, new_parent: ROOT, new_name: b"link"[..].into(), ..Link::default() }),
         rename(b"file", b"moved"),

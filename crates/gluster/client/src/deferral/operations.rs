@@ -6,6 +6,7 @@ use std::sync::Arc;
 use gluster_format::Gfid;
 use gluster_format::deferral::{Amendment, Header, Kind};
 use gluster_format::iatt::{BASIC, Iatt};
+use gluster_format::open_flags::{O_APPEND, O_DIRECT, O_DSYNC, OpenFlags};
 use gluster_format::rpc::Caller;
 use gluster_format::write_delegation::Timestamp;
 
@@ -13,7 +14,6 @@ use super::record::{Record, amendment};
 use super::{Deferral, State};
 use crate::inode::{DIRECTORY, FILE, SPECIAL_MODE_BITS};
 use crate::layout::Layout;
-use crate::open_flags::{O_APPEND, O_DIRECT, O_DSYNC};
 use crate::volume::as_directory;
 use crate::{Handle, Inode, SetAttributes};
 
@@ -119,10 +119,11 @@ impl Deferral {
         self: &Arc<Self>,
         caller: &Caller<'_>,
         (parent, name): (Gfid, &[u8]),
-        flags: u32,
+        flags: OpenFlags,
         (mode, umask): (u32, u32),
     ) -> Option<(Arc<Handle>, Iatt)> {
-        (flags & (O_DSYNC | O_DIRECT) == 0 && self.volume.explicit_placement(name).is_none()).then_some(())?;
+        (!flags.intersects(O_DSYNC | O_DIRECT) && self.volume.explicit_placement(name).is_none())
+            .then_some(())?;
         self.prepare(caller, parent).await?;
         let (layout, hashed) = self.place(&parent, name)?;
         (self.volume.space().has_ample_space().await
@@ -239,7 +240,7 @@ impl Deferral {
     pub fn write(&self, caller: &Caller<'_>, handle: &Handle, offset: u64, bytes: &[u8]) -> Option<Iatt> {
         let (gfid, state) = (&handle.inode.gfid, &mut self.state());
         let file = state.views.valid(gfid).filter(|_| self.admission.may_defer(gfid))?.attributes();
-        (offset == file.size || handle.flags & O_APPEND != 0).then_some(())?;
+        (offset == file.size || handle.flags.intersects(O_APPEND)).then_some(())?;
         let time = self.time(caller);
         let changes = SetAttributes { mtime: Some(time.clone().into()), ..SetAttributes::default() };
         state.log.amendable(gfid)?.amend(&amendment(time.clone(), &changes, bytes)).then_some(())?;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Create, Created, Reply, Request};
+use gluster_format::open_flags::O_RDONLY;
 use gluster_format::rpc::Caller;
 
 use super::answers::Answers;
@@ -207,7 +208,7 @@ impl EntryOps<'_> {
         let is_agreed = |brick: usize| agreed.is_ok_and(|it| it.contains(brick));
         for (brick, Reply { body, .. }) in opened.extract_if(.., |(brick, _)| !is_agreed(*brick)) {
             let fds = [(brick, body.fd as i64)];
-            drop(self.set.descriptors().new_file((body.attributes.gfid, 0), &connected, fds));
+            drop(self.set.descriptors().new_file((body.attributes.gfid, O_RDONLY), &connected, fds));
         }
         let Some((_, mut reply)) = opened.first().cloned() else { return answers.take(agreed?) };
         let gfid = reply.body.attributes.gfid;

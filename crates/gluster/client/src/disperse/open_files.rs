@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::fop::{ANONYMOUS_FD, LockKind, LockRange, Open, OpenedFd, Release, Reply, Request};
+use gluster_format::open_flags::{CREATION_FLAGS, O_ACCMODE, O_APPEND, O_RDWR, O_TRUNC, O_WRONLY, OpenFlags};
 use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 
@@ -14,11 +15,10 @@ use super::{Descriptors, DisperseSet};
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
-use crate::open_flags::{O_ACCMODE, O_APPEND, O_CREAT, O_EXCL, O_RDWR, O_TRUNC, O_WRONLY};
 use crate::{Errno, RawReply, Result, Transport};
 
 /// The flags for the bricks. A write goes to whole stripes at computed offsets, and may have to read them first.
-pub const fn brick_flags(flags: u32) -> u32 {
+pub fn brick_flags(flags: OpenFlags) -> OpenFlags {
     let access = if flags & O_ACCMODE == O_WRONLY { O_RDWR } else { flags & O_ACCMODE };
     flags & !(O_ACCMODE | O_APPEND | O_TRUNC) | access
 }
@@ -27,7 +27,7 @@ pub const fn brick_flags(flags: u32) -> u32 {
 pub struct OpenFile {
     gfid: Gfid,
     /// The flags that the application gave.
-    flags: u32,
+    flags: OpenFlags,
     transport: Arc<dyn Transport>,
     state: Mutex<State>,
 }
@@ -46,7 +46,7 @@ impl OpenFile {
         self.gfid
     }
 
-    pub const fn flags(&self) -> u32 {
+    pub const fn flags(&self) -> OpenFlags {
         self.flags
     }
 
@@ -107,12 +107,12 @@ impl OpenFiles {
 impl DisperseSet {
     /// Addresses an inode for this layer's own requests, through a file that is open for writing if possible.
     pub(super) fn target(&self, gfid: Gfid) -> Target {
-        Target::new(gfid, self.files.of(gfid).into_iter().max_by_key(|file| file.flags & O_ACCMODE != 0))
+        Target::new(gfid, self.files.of(gfid).into_iter().max_by_key(|file| file.flags.intersects(O_ACCMODE)))
     }
 
     /// Like [`Self::target`], for writing: a read-only descriptor will not do.
     pub(super) fn writable_target(&self, gfid: Gfid) -> Target {
-        Target::new(gfid, self.files.of(gfid).into_iter().find(|file| file.flags & O_ACCMODE != 0))
+        Target::new(gfid, self.files.of(gfid).into_iter().find(|file| file.flags.intersects(O_ACCMODE)))
     }
 
     /// Addresses an inode through the descriptor in one of DHT's requests. Fails with EBADFD if a lock that was
@@ -134,7 +134,7 @@ impl Descriptors<'_> {
     /// Wraps the descriptors that the bricks returned. They are closed unless the file is registered.
     pub(super) fn new_file(
         self,
-        (gfid, flags): (Gfid, u32),
+        (gfid, flags): (Gfid, OpenFlags),
         connected: &ConnectionSnapshot,
         fds: impl IntoIterator<Item = (usize, i64)>,
     ) -> OpenFile {
@@ -168,10 +168,10 @@ impl Descriptors<'_> {
         Ok(fd)
     }
 
-    async fn open_on(self, file: &OpenFile, bricks: BrickSet, caller: &Caller<'_>, flags: u32) -> Answers {
+    async fn open_on(self, file: &OpenFile, on: BrickSet, caller: &Caller<'_>, flags: OpenFlags) -> Answers {
         let connected = self.set.snapshot();
         let request = |_| Request::Open(Open { gfid: file.gfid, flags, ..Open::default() });
-        let answers = self.set.send(&connected, bricks, caller, request).await;
+        let answers = self.set.send(&connected, on, caller, request).await;
         let replies: Vec<(usize, Reply<'_, OpenedFd>)> = answers.decoded();
         self.add_descriptors(file, &connected, replies.iter().map(|(brick, reply)| (*brick, reply.body.fd)));
         answers
@@ -201,12 +201,12 @@ impl Descriptors<'_> {
         caller: &Caller<'_>,
         gfid: Gfid,
         fd: i64,
-        flags: u32,
+        flags: OpenFlags,
     ) -> Result<()> {
-        if flags & O_TRUNC == 0 {
+        if !flags.intersects(O_TRUNC) {
             return Ok(());
         }
-        let through = Some(fd).filter(|_| flags & O_ACCMODE != 0);
+        let through = Some(fd).filter(|_| flags.intersects(O_ACCMODE));
         let truncated = self.set.io().truncate(caller, gfid, through, 0).await;
         if truncated.is_err() {
             self.release(gfid, fd).await?;
@@ -224,7 +224,7 @@ impl Descriptors<'_> {
     pub(super) async fn reopen_file(self, file: &OpenFile) {
         let holders = self.set.all().filter(|brick| file.fd(self.set.numbers[*brick]) != ANONYMOUS_FD);
         let up = self.set.snapshot().still_connected();
-        let flags = brick_flags(file.flags) & !(O_CREAT | O_EXCL);
+        let flags = brick_flags(file.flags) & !CREATION_FLAGS;
         let opened = self.open_on(file, up.difference(holders), &Caller::default(), flags).await.succeeded();
         self.set.posix_locks().retake_locks(file, holders, opened).await;
     }

@@ -11,6 +11,7 @@ use gluster_format::dict::Dict;
 use gluster_format::fop::{
     ANONYMOUS_FD, Discard, FTruncate, Fallocate, PrePost, Reply, Request, Truncate, ZeroFill,
 };
+use gluster_format::open_flags::OpenFlags;
 use gluster_format::rpc::Caller;
 
 use super::claims::CONTENTS;
@@ -63,8 +64,8 @@ impl StripeWriter<'_> {
         };
         let is_zero = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
         if is_loose && !is_zero(&self.transaction.reader().read_stripe(&target, last).await?[used..]) {
-            let writer =
-                WriteContext { target: &target, caller: &Caller::default(), flags: 0, xdata: &Dict::ABSENT };
+            let (caller, flags) = (&Caller::default(), OpenFlags::NONE);
+            let writer = WriteContext { target: &target, caller, flags, xdata: &Dict::ABSENT };
             self.write_bytes(&writer, size, &vec![0; self.set.stripe_bytes() as usize - used]).await?;
         }
         self.transaction.contents().has_loose_tail = false;
@@ -213,7 +214,7 @@ impl FileIo<'_> {
         let (start, end) = (discard.offset.min(size), wanted_end.min(size));
         let whole_start = start.next_multiple_of(self.set.stripe_bytes()).min(end);
         let whole_end = (end - end % self.set.stripe_bytes()).max(whole_start);
-        let writer = WriteContext { target: &target, caller, flags: 0, xdata: &Dict::ABSENT };
+        let writer = WriteContext { target: &target, caller, flags: OpenFlags::NONE, xdata: &Dict::ABSENT };
         let zeros = |bytes: Range<u64>| vec![0; (bytes.end - bytes.start) as usize];
         let mut reply = transaction.writer().write_bytes(&writer, start, &zeros(start..whole_start)).await?;
         if whole_end < end {

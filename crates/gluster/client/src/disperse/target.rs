@@ -10,6 +10,7 @@ use gluster_format::fop::{
     ANONYMOUS_FD, FGetXattr, FRemoveXattr, FSetAttr, FSetXattr, FStat, FXattrOp, GetXattr, Lookup,
     RemoveXattr, Request, SetAttr, SetXattr, Stat, XattrOp,
 };
+use gluster_format::open_flags::OpenFlags;
 
 use super::journal::JOURNAL;
 use super::open_files::OpenFile;
@@ -40,8 +41,8 @@ impl Target {
     }
 
     /// The flags with which the application opened the file.
-    pub fn flags(&self) -> u32 {
-        self.file.as_ref().map_or(0, |file| file.flags())
+    pub fn flags(&self) -> OpenFlags {
+        self.file.as_ref().map_or(OpenFlags::NONE, |file| file.flags())
     }
 
     /// Converts a request on the inode to its variant for an open file, or back, as the brick needs it.

@@ -7,6 +7,7 @@ use gluster_erasure::CHUNK_BYTES;
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
 use gluster_format::fop::{Fsync, PrePost, Reply, Request, Write};
+use gluster_format::open_flags::{O_APPEND, O_DSYNC, OpenFlags};
 use gluster_format::rpc::Caller;
 
 use super::answers::Answers;
@@ -18,14 +19,13 @@ use super::transaction::Change;
 use super::{DisperseSet, FileIo, StripeWriter};
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
-use crate::open_flags::{O_APPEND, O_DSYNC};
 use crate::{Errno, RawReply, Result};
 
 /// The descriptor, credentials and options of a write's requests to the bricks.
 pub struct WriteContext<'a> {
     pub target: &'a Target,
     pub caller: &'a Caller<'a>,
-    pub flags: u32,
+    pub flags: OpenFlags,
     pub xdata: &'a Dict<'a>,
 }
 
@@ -44,7 +44,7 @@ impl FileIo<'_> {
         let flags = write.flags | target.flags();
         let end = write.offset.saturating_add(write.size.into());
         let mut in_place = None;
-        if flags & O_APPEND == 0 {
+        if !flags.intersects(O_APPEND) {
             let stripes = self.set.stripes_of(write.offset..end + u64::from(bytes.is_empty()));
             in_place = Some(self.set.join(write.gfid, stripes, Access::Write).await?);
         }
@@ -53,14 +53,14 @@ impl FileIo<'_> {
             None => self.join_to_resize(write.gfid).await?,
         };
         let size = transaction.size();
-        let offset = if flags & O_APPEND == 0 { write.offset } else { size };
+        let offset = if flags.intersects(O_APPEND) { size } else { write.offset };
         let end = super::resize::checked_end(offset, write.size.into())?;
         let writer =
             WriteContext { target: &target, caller, flags: write.flags & !O_APPEND, xdata: &write.xdata };
         let reply = transaction.writer().write_bytes(&writer, offset, bytes).await?;
         if end > size && !bytes.is_empty() {
             transaction.writer().store_size(end).await?;
-            if flags & O_DSYNC != 0 {
+            if flags.intersects(O_DSYNC) {
                 transaction.flush_file(&Dict::ABSENT).await?;
             }
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
 use gluster_format::dict::Dict;
 use gluster_format::iatt::Iatt;
+use gluster_format::open_flags::OpenFlags;
 use gluster_format::rpc::Caller;
 
 use super::FileSystem;
@@ -36,7 +37,7 @@ impl FileSystem {
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
-        flags: u32,
+        flags: OpenFlags,
         mode: (u32, u32),
     ) -> Result<(Arc<Handle>, Iatt)> {
         if let Some(created) = self.gate.deferral().create(caller, (parent.gfid, name), flags, mode).await {

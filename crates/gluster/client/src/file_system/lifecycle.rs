@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::fop::LockRange;
+use gluster_format::open_flags::OpenFlags;
 
 use super::FileSystem;
 use crate::{Buffer, Handle, Inode, Result, WriteFailure};
@@ -68,7 +69,7 @@ impl FileSystem {
     pub async fn reclaim(
         &self,
         inode: Arc<Inode>,
-        flags: u32,
+        flags: OpenFlags,
         locks: &[LockRange<'static>],
     ) -> Result<Arc<Handle>> {
         match &self.sharding {

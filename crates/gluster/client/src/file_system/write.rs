@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use gluster_format::iatt::Iatt;
+use gluster_format::open_flags::O_WRONLY;
 use gluster_format::rpc::Caller;
 
 use super::FileSystem;
-use crate::open_flags::O_WRONLY;
 use crate::volume::{DataChange, DataTarget};
 use crate::{Allocation, Handle, Inode, Result};
 

@@ -4,13 +4,13 @@ use std::ops::{Deref, Index};
 use std::sync::{Arc, Weak};
 
 use gluster_format::fop::{ANONYMOUS_FD, LockRange};
+use gluster_format::open_flags::{O_ACCMODE, O_DIRECT, OpenFlags};
 use gluster_format::rpc::CallTime;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::write_failure::WriterState;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::Inode;
-use crate::open_flags::{O_ACCMODE, O_DIRECT};
 
 /// The bricks' descriptors for an open file, by replica index. `ANONYMOUS_FD` marks a brick where it is not
 /// open.
@@ -69,7 +69,7 @@ impl Index<usize> for Fds {
 pub struct Handle {
     pub inode: Arc<Inode>,
     /// The flags with which the file is open on the bricks.
-    pub(crate) flags: u32,
+    pub(crate) flags: OpenFlags,
     opened: Mutex<HandleState>,
     pub(crate) writer: WriterState,
     /// Serializes reopening the file on reconnected bricks.
@@ -88,7 +88,7 @@ struct HandleState {
     /// The number of operations for which a brick has lacked a descriptor.
     degraded_uses: u32,
     /// The flags of open(2) that a layer above DHT implements, and the bricks must not see.
-    withheld_flags: u32,
+    withheld_flags: OpenFlags,
     /// The timestamp of a write that is in flight.
     write_time: Weak<CallTime>,
 }
@@ -96,10 +96,15 @@ struct HandleState {
 impl Handle {
     /// Whether the bricks may refuse I/O through this file that is not aligned to their sectors.
     pub const fn is_direct(&self) -> bool {
-        self.flags & O_DIRECT != 0
+        self.flags.intersects(O_DIRECT)
     }
 
-    pub(crate) fn new(inode: Arc<Inode>, flags: u32, fds: Fds, connected: ConnectionSnapshot) -> Arc<Self> {
+    pub(crate) fn new(
+        inode: Arc<Inode>,
+        flags: OpenFlags,
+        fds: Fds,
+        connected: ConnectionSnapshot,
+    ) -> Arc<Self> {
         let opened = HandleState {
             fds: fds.bound_to(&connected),
             connected,
@@ -107,7 +112,7 @@ impl Handle {
             has_lost_locks: false,
             is_closed: false,
             degraded_uses: 0,
-            withheld_flags: 0,
+            withheld_flags: OpenFlags::NONE,
             write_time: Weak::new(),
         };
         let (opened, writer, reopen_lock) = (opened.into(), WriterState::default(), ().into());
@@ -132,15 +137,15 @@ impl Handle {
         (&self.inode, Some(self))
     }
 
-    pub fn open_flags(&self) -> u32 {
+    pub fn open_flags(&self) -> OpenFlags {
         self.flags | self.opened().withheld_flags
     }
 
     pub(crate) const fn is_writable(&self) -> bool {
-        self.flags & O_ACCMODE != 0
+        self.flags.intersects(O_ACCMODE)
     }
 
-    pub(crate) fn withhold_flags(&self, flags: u32) {
+    pub(crate) fn withhold_flags(&self, flags: OpenFlags) {
         self.opened().withheld_flags = flags;
     }
 

@@ -6,6 +6,7 @@ use futures_util::lock::Mutex;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{FXattrOp, Fsync, PrePost, Request};
+use gluster_format::open_flags::O_DSYNC;
 use gluster_format::rpc::Caller;
 
 use super::{Absence, HeldLocks, Lock, Replicate, Replies, TransactionType};
@@ -14,7 +15,6 @@ use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
 use crate::inode::Fds;
 use crate::keys::BEFORE_POST_OP;
-use crate::open_flags::O_DSYNC;
 use crate::{Errno, Result};
 
 /// An open data transaction on one file. It holds the whole-file lock and has set the dirty mark; concurrent
@@ -156,7 +156,7 @@ impl DataTransaction {
         replies.prefer(self.sources.intersection(progress.in_sync));
         match request(0) {
             Request::Fsync(_) => progress.synced = progress.synced.max(before),
-            Request::Write(write) if write.flags & O_DSYNC != 0 => {}
+            Request::Write(write) if write.flags.intersects(O_DSYNC) => {}
             request => {
                 progress.changes += 1;
                 if matches!(request, Request::Write(_)) && !is_append(&replies, payload) {

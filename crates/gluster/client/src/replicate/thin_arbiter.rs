@@ -11,6 +11,7 @@ use std::sync::Arc;
 use self::verdict::{Verdict, VerdictCache};
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Create, Created, LockKind, Release, Request, Values, XattrOp};
+use gluster_format::open_flags::O_RDWR;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
@@ -19,7 +20,6 @@ use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::healer_client::{HealerClient, PENDING_INDEX};
 use crate::lock_request::LockStep;
-use crate::open_flags::O_RDWR;
 use crate::{Errno, RawReply, Result};
 
 /// The lock domain in which clients hold a lock while they cache the verdict (`AFR_TA_DOM_NOTIFY`).

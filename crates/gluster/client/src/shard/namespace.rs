@@ -5,6 +5,7 @@ use std::sync::Arc;
 use gluster_format::ROOT;
 use gluster_format::fop::LockRange;
 use gluster_format::iatt::Iatt;
+use gluster_format::open_flags::{CREATION_FLAGS, O_APPEND, O_TRUNC, OpenFlags};
 use gluster_format::rpc::Caller;
 
 use super::Sharding;
@@ -12,7 +13,6 @@ use super::format::{FILE_SIZE_MAX, Geometry};
 use super::state::{FileState, Storage};
 use crate::errno::optional;
 use crate::inode::{FILE, Handle, Inode};
-use crate::open_flags::{CREATION_FLAGS, O_APPEND, O_TRUNC};
 use crate::shard_names::{MARKER_DIRECTORY, SHARD_DIRECTORY};
 use crate::volume::{DataChange, Expected, Retries, create_or_open};
 use crate::{DirEntry, Errno, Result};
@@ -60,7 +60,7 @@ impl Sharding {
         self: &Arc<Self>,
         caller: &Caller<'_>,
         (parent, name): (&Inode, &[u8]),
-        flags: u32,
+        flags: OpenFlags,
         mode: (u32, u32),
     ) -> Result<(Arc<Handle>, Iatt)> {
         let geometry = Geometry::new(self.options.block_size, 0);
@@ -77,7 +77,7 @@ impl Sharding {
         let open = || async move {
             let name = self.volume.explicit_placement(name).map_or(name, |(name, _)| name);
             let (inode, mut attributes) = self.lookup(caller, parent, name).await?;
-            if flags & O_TRUNC != 0 {
+            if flags.intersects(O_TRUNC) {
                 attributes = match self.file((&inode, None)).await? {
                     Some(file) => file.truncate(caller, 0).await?,
                     None => {
@@ -111,7 +111,7 @@ impl Sharding {
         self: &Arc<Self>,
         caller: &Caller<'_>,
         inode: Arc<Inode>,
-        flags: u32,
+        flags: OpenFlags,
     ) -> Result<Arc<Handle>> {
         let Some(file) = self.file((&inode, None)).await? else {
             return self.volume.descriptors().open(caller, inode, flags).await;
@@ -120,7 +120,7 @@ impl Sharding {
         let handle =
             self.volume.descriptors().open(caller, Arc::clone(&inode), flags & !(O_APPEND | O_TRUNC)).await?;
         handle.withhold_flags(flags & O_APPEND);
-        if flags & O_TRUNC != 0
+        if flags.intersects(O_TRUNC)
             && let Err(errno) = Box::pin(file.truncate(caller, 0)).await
         {
             self.volume.descriptors().release(&handle).await;
@@ -132,10 +132,10 @@ impl Sharding {
     pub async fn reclaim(
         self: &Arc<Self>,
         inode: Arc<Inode>,
-        flags: u32,
+        flags: OpenFlags,
         locks: &[LockRange<'static>],
     ) -> Result<Arc<Handle>> {
-        let withheld = self.file((&inode, None)).await?.map_or(0, |_| flags & O_APPEND);
+        let withheld = self.file((&inode, None)).await?.map_or(OpenFlags::NONE, |_| flags & O_APPEND);
         let handle = self.volume.takeover().reclaim(inode, flags & !withheld, locks).await?;
         handle.withhold_flags(withheld);
         Ok(handle)

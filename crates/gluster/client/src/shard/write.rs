@@ -5,13 +5,13 @@ use std::ops::Range;
 use futures_util::future::{join, join_all};
 use gluster_format::fop::PrePost;
 use gluster_format::iatt::Iatt;
+use gluster_format::open_flags::{O_APPEND, O_DSYNC, OpenFlags};
 use gluster_format::rpc::Caller;
 
 use super::ShardedFile;
 use super::file::SizeLock;
 use super::format::{FILE_SIZE_MAX, Geometry, Piece, indices, pieces};
 use super::shards::{BlockOperation, PARALLEL_MAX, all};
-use crate::open_flags::{O_APPEND, O_DSYNC};
 use crate::shard_names::SHARD_DIRECTORY;
 use crate::volume::{ChangeOptions, DataChange, DataTarget, FileLock};
 use crate::{Allocation, Errno, Result, Volume};
@@ -253,15 +253,15 @@ impl ShardedFile<'_> {
     }
 
     pub async fn write(&self, caller: &Caller<'_>, offset: u64, bytes: &[u8]) -> Result<Iatt> {
-        let flags = self.handle.map_or(0, crate::Handle::open_flags);
+        let flags = self.handle.map_or(OpenFlags::NONE, crate::Handle::open_flags);
         let written = if bytes.is_empty() {
             Box::pin(self.attributes()).await?
-        } else if flags & O_APPEND != 0 {
+        } else if flags.intersects(O_APPEND) {
             Box::pin(self.append(caller, bytes)).await?
         } else {
             self.put(caller, range_at(offset, bytes.len() as u64)?, Contents::Bytes(bytes)).await?
         };
-        if flags & O_DSYNC != 0 {
+        if flags.intersects(O_DSYNC) {
             // The flag applies neither to the shards' anonymous descriptors nor to the size.
             Box::pin(self.fsync(caller, true)).await?;
         }

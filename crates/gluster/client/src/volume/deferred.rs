@@ -13,6 +13,7 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{ANONYMOUS_FD, Create, Created, Listing, MkDir, Request, RmDir, SetAttr, Unlink};
 use gluster_format::iatt::Iatt;
 use gluster_format::lease::FLUSH_ON_REUSE_KEY;
+use gluster_format::open_flags::{O_RDONLY, OpenFlags};
 use gluster_format::rpc::{CallTime, Caller};
 
 use super::entry_ops::gfid_xdata;
@@ -72,7 +73,7 @@ impl<'v> DeferredOps<'v> {
     }
 
     /// The handle gets its descriptors in [`Self::apply`].
-    pub fn register_file(self, at: usize, attributes: &Iatt, flags: u32) -> Arc<Handle> {
+    pub fn register_file(self, at: usize, attributes: &Iatt, flags: OpenFlags) -> Arc<Handle> {
         let inode = self.volume.register_new_inode(at, attributes, BrickSet::NONE);
         Handle::new(inode, flags, self.volume.anonymous_fds(at), self.subvolumes[at].snapshot_connections())
     }
@@ -175,7 +176,7 @@ impl<'v> DeferredOps<'v> {
             if !effect.contents.is_empty() && self.subvolumes[at].data_members().contains(member) {
                 xdata.push(CONTENTS_KEY.as_bytes(), Value::Binary(effect.contents[..].into()));
             }
-            let flags = handle.map_or(0, |handle| handle.flags);
+            let flags = handle.map_or(O_RDONLY, |handle| handle.flags);
             Request::Create(Create { parent, flags, mode: file.mode, umask: 0, name: name.clone(), xdata })
         };
         let change = self.volume.entry_transaction(at, parent, name);

@@ -6,6 +6,7 @@ use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{ANONYMOUS_FD, Create, Created, Link, Linked, MkNod, Request, SymLink};
 use gluster_format::iatt::Iatt;
+use gluster_format::open_flags::{CREATION_FLAGS, O_EXCL, O_TRUNC, OpenFlags};
 use gluster_format::rpc::Caller;
 
 use super::lookup::ATTEMPTS_MAX;
@@ -15,7 +16,6 @@ use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::inode::{DIRECTORY, FILE, Fds, Handle, Inode, SYMBOLIC_LINK, kind};
 use crate::layout::{LAYOUT, Layout};
-use crate::open_flags::{CREATION_FLAGS, O_EXCL, O_TRUNC};
 use crate::replicate::{Loc, Replies, Transaction};
 use crate::{Errno, Result};
 
@@ -62,7 +62,7 @@ impl<'v> Creator<'v> {
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
-        flags: u32,
+        flags: OpenFlags,
         mode: (u32, u32),
     ) -> Result<(Arc<Handle>, Iatt)> {
         let xdata = &Dict::default();
@@ -76,11 +76,11 @@ impl<'v> Creator<'v> {
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
-        flags: u32,
+        flags: OpenFlags,
     ) -> Result<(Arc<Handle>, Iatt)> {
         let name = self.volume.explicit_placement(name).map_or(name, |(name, _)| name);
         let (inode, mut attributes) = self.volume.resolver().lookup(caller, parent, name).await?;
-        if flags & O_TRUNC != 0 {
+        if flags.intersects(O_TRUNC) {
             attributes = self.volume.writer().apply(caller, (&inode, None), DataChange::Truncate(0)).await?;
         }
         Ok((self.volume.descriptors().open(caller, inode, flags & !CREATION_FLAGS).await?, attributes))
@@ -94,7 +94,7 @@ impl<'v> Creator<'v> {
         caller: &Caller<'_>,
         parent: &Inode,
         name: &'n [u8],
-        flags: u32,
+        flags: OpenFlags,
         (mode, umask): (u32, u32),
         extra: &Dict<'static>,
     ) -> Result<(Arc<Handle>, Iatt)> {
@@ -255,7 +255,7 @@ impl<'v> Creator<'v> {
 /// Runs `create`, which fails with EEXIST if the name exists. Unless `flags` has `O_EXCL`, then runs `open`.
 /// Repeats both if the file is removed in between.
 pub(crate) async fn create_or_open<T, C, O>(
-    flags: u32,
+    flags: OpenFlags,
     create: impl Fn() -> C,
     open: impl Fn() -> O,
 ) -> Result<T>
@@ -265,7 +265,7 @@ where
 {
     for _ in 0..ATTEMPTS_MAX {
         match create().await {
-            Err(Errno::EXIST) if flags & O_EXCL == 0 => {}
+            Err(Errno::EXIST) if !flags.intersects(O_EXCL) => {}
             created => return created,
         }
         if let Some(opened) = optional(Box::pin(open()).await)? {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use gluster_format::fop::{ANONYMOUS_FD, Flush, Open, OpenedFd, Release, Request};
+use gluster_format::open_flags::{O_ACCMODE, O_TRUNC, OpenFlags};
 use gluster_format::rpc::Caller;
 
 use super::Descriptors;
 use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle, Inode};
-use crate::open_flags::{O_ACCMODE, O_TRUNC};
 use crate::replicate::{Absence, Replicate};
 use crate::{Errno, Result};
 
@@ -20,16 +20,16 @@ impl Descriptors<'_> {
         self,
         caller: &Caller<'_>,
         inode: Arc<Inode>,
-        flags: u32,
+        flags: OpenFlags,
     ) -> Result<Arc<Handle>> {
         let open = async |at: usize| {
             if let Some(set) = self.subvolumes[at].replicas()
-                && (flags & O_TRUNC != 0 || set.split_brain().choice(&inode.gfid).is_none())
+                && (flags.intersects(O_TRUNC) || set.split_brain().choice(&inode.gfid).is_none())
             {
                 set.healer().refuse_split_brain(&inode).await?;
             }
             let connected = self.subvolumes[at].snapshot_connections();
-            let fds = if flags & (O_ACCMODE | O_TRUNC) != 0 {
+            let fds = if flags.intersects(O_ACCMODE | O_TRUNC) {
                 self.open_on_all(caller, at, &inode, flags).await?
             } else if self.subvolumes[at].has_leases() || !self.volume.options.opens_behind {
                 // An OPEN keeps the file readable if another client unlinks it.
@@ -43,7 +43,7 @@ impl Descriptors<'_> {
         };
         let (fds, connected) = match self.volume.migrations().follow(&inode, open).await {
             // Upstream's brick opens no unlinked file, but serves anonymous descriptors while it is open.
-            Err(errno @ (Errno::NOENT | Errno::STALE)) if flags & (O_ACCMODE | O_TRUNC) == 0 => {
+            Err(errno @ (Errno::NOENT | Errno::STALE)) if !flags.intersects(O_ACCMODE | O_TRUNC) => {
                 let at = inode.unlinked_fds().ok_or(errno)?.subvolume;
                 (self.volume.anonymous_fds(at), self.subvolumes[at].snapshot_connections())
             }
@@ -57,7 +57,7 @@ impl Descriptors<'_> {
         caller: &Caller<'_>,
         at: usize,
         inode: &Inode,
-        flags: u32,
+        flags: OpenFlags,
     ) -> Result<Vec<i64>> {
         let subvolume = &self.subvolumes[at];
         let request = |_| Request::Open(Open { gfid: inode.gfid, flags, ..Open::default() });

@@ -5,13 +5,13 @@ use gluster_format::dict::Dict;
 use gluster_format::fop::{
     ANONYMOUS_FD, Lk, LockCommand, LockRange, Open, OpenedFd, Release, Reply, Request,
 };
+use gluster_format::open_flags::CREATION_FLAGS;
 use gluster_format::rpc::Caller;
 
 use super::Descriptors;
 use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle};
 use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, retake_xdata};
-use crate::open_flags::CREATION_FLAGS;
 use crate::replicate::{Absence, Replies};
 use crate::subvolume::Subvolume;
 use crate::{Errno, Result};

@@ -7,6 +7,7 @@ use std::time::Duration;
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
 use gluster_format::fop::{LockCommand, LockRange, PrePost, Read, ReadReply, Request, Write};
+use gluster_format::open_flags::{CREATION_FLAGS, OpenFlags};
 use gluster_format::rpc::Caller;
 
 use super::entry_ops::is_directory;
@@ -15,7 +16,6 @@ use super::{CTIME, MTIME, PARENT_TIMES, Takeover};
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::healer_client::rename_request;
-use crate::open_flags::CREATION_FLAGS;
 use crate::replicate::{Loc, Lock, LookupResult};
 use crate::subvolume::Subvolume;
 use crate::{Errno, Handle, Inode, Result};
@@ -35,7 +35,7 @@ impl Takeover<'_> {
     pub async fn reclaim(
         self,
         inode: Arc<Inode>,
-        flags: u32,
+        flags: OpenFlags,
         locks: &[LockRange<'static>],
     ) -> Result<Arc<Handle>> {
         let handle =

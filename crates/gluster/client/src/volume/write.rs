@@ -7,6 +7,7 @@ use gluster_format::fop::{
     Discard, FTruncate, Fallocate, Fsync, PrePost, Request, SetXattr, Truncate, Write, ZeroFill,
 };
 use gluster_format::iatt::Iatt;
+use gluster_format::open_flags::{O_APPEND, O_WRONLY, OpenFlags};
 use gluster_format::rpc::{CallTime, Caller};
 
 use super::migration::PHASE_ONE_BITS;
@@ -14,7 +15,6 @@ use super::read::DataTarget;
 use super::{CTIME, FileLock, FileWriter, MTIME};
 use crate::Result;
 use crate::inode::{Fds, Handle, Inode};
-use crate::open_flags::{O_APPEND, O_WRONLY};
 use crate::replicate::Loc;
 
 /// The xdata key that makes a brick serialize writes to a file, so that each reply shows only the effect of
@@ -118,7 +118,7 @@ impl FileWriter<'_> {
         change: DataChange<'_>,
         ChangeOptions { is_exact, lock }: ChangeOptions<'_>,
     ) -> Result<PrePost> {
-        let (gfid, flags) = (inode.gfid, handle.map_or(0, |handle| handle.flags));
+        let (gfid, flags) = (inode.gfid, handle.map_or(OpenFlags::NONE, |handle| handle.flags));
         let with_exactness = |mut xdata: Dict<'static>| {
             xdata.pairs.extend(is_exact.then(|| (ATOMIC_UPDATE_KEY.as_bytes().into(), Value::Uint(4))));
             xdata
@@ -188,7 +188,7 @@ impl FileWriter<'_> {
             if caller.time.is_some() {
                 self.protect_destination(inode, to).await;
             }
-            let copy = if handle.is_some_and(|handle| handle.flags & O_APPEND != 0) {
+            let copy = if handle.is_some_and(|handle| handle.flags.intersects(O_APPEND)) {
                 // The source has ignored the offset (`O_APPEND`), and so must the destination.
                 let append = async {
                     let connected = self.subvolumes[to].snapshot_connections();

@@ -4,9 +4,7 @@
 use crate::Gfid;
 use crate::dict::Dict;
 use crate::fop::{EntryLockCommand, LockKind, Request};
-
-/// `O_TRUNC` as it appears in the flags of an OPEN request.
-const O_TRUNC: u32 = 0o1000;
+use crate::open_flags::O_TRUNC;
 
 /// The kind of access that a file operation makes to inodes and directory entries. It decides which leases
 /// the request needs or breaks.
@@ -61,7 +59,7 @@ impl Request<'_> {
             Self::FStat(r) => inode(Inspects, r.gfid),
             Self::GetXattr(r) => inode(Inspects, r.gfid),
             Self::Read(r) => inode(Reads, r.gfid),
-            Self::Open(r) => inode(if r.flags & O_TRUNC == 0 { Reads } else { Changes }, r.gfid),
+            Self::Open(r) => inode(if r.flags.intersects(O_TRUNC) { Changes } else { Reads }, r.gfid),
             Self::InodeLk(r) => inode(Locks, r.gfid).filter(|_| r.range.kind != unlock),
             Self::FInodeLk(r) => inode(Locks, r.gfid).filter(|_| r.range.kind != unlock),
             Self::EntryLk(r) => inode(Locks, r.gfid).filter(|_| r.command != unlock_name),

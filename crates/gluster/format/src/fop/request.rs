@@ -4,6 +4,7 @@ use crate::dict::Dict;
 use crate::fop::listing::Listing;
 use crate::fop::locks::{ActiveLock, LeaseOf, LockRange};
 use crate::iatt::Iatt;
+use crate::open_flags::OpenFlags;
 use crate::program::Fop;
 use crate::xdr::{Bytes, Reader, Xdr, structures};
 use crate::{Gfid, Malformed};
@@ -34,12 +35,12 @@ structures! {
     Link<'a> { gfid: Gfid, new_parent: Gfid, new_name: Bytes<'a>, xdata: Dict<'a>, }
     /// Sets a file's size to `offset` (`gfx_truncate_req`).
     Truncate<'a> { gfid: Gfid, offset: u64, xdata: Dict<'a>, }
-    /// Opens a file (`gfx_open_req`). `flags` has the values of open(2) on x86-64.
-    Open<'a> { gfid: Gfid, flags: u32, xdata: Dict<'a>, }
+    /// Opens a file (`gfx_open_req`).
+    Open<'a> { gfid: Gfid, flags: OpenFlags, xdata: Dict<'a>, }
     /// Reads `size` bytes at `offset` (`gfx_read_req`).
-    Read<'a> { gfid: Gfid, fd: i64, offset: u64, size: u32, flags: u32, xdata: Dict<'a>, }
+    Read<'a> { gfid: Gfid, fd: i64, offset: u64, size: u32, flags: OpenFlags, xdata: Dict<'a>, }
     /// Writes `size` bytes at `offset` (`gfx_write_req`). The data follows the request in the record.
-    Write<'a> { gfid: Gfid, fd: i64, offset: u64, size: u32, flags: u32, xdata: Dict<'a>, }
+    Write<'a> { gfid: Gfid, fd: i64, offset: u64, size: u32, flags: OpenFlags, xdata: Dict<'a>, }
     /// Reads the usage of the brick's file system (`gfx_statfs_req`).
     StatFsOf<'a> { gfid: Gfid, xdata: Dict<'a>, }
     /// Sent on close(2); releases the caller's POSIX locks (`gfx_flush_req`).
@@ -68,7 +69,7 @@ structures! {
     /// Checks permissions, as access(2) does (`gfx_access_req`).
     Access<'a> { gfid: Gfid, mask: u32, xdata: Dict<'a>, }
     /// Creates and opens a regular file (`gfx_create_req`).
-    Create<'a> { parent: Gfid, flags: u32, mode: u32, umask: u32, name: Bytes<'a>, xdata: Dict<'a>, }
+    Create<'a> { parent: Gfid, flags: OpenFlags, mode: u32, umask: u32, name: Bytes<'a>, xdata: Dict<'a>, }
     /// Sets an open file's size to `offset` (`gfx_ftruncate_req`).
     FTruncate<'a> { gfid: Gfid, fd: i64, offset: u64, xdata: Dict<'a>, }
     /// Reads an open file's attributes (`gfx_fstat_req`).
@@ -130,7 +131,7 @@ structures! {
     NameLink<'a> { parent: Gfid, name: Bytes<'a>, xdata: Dict<'a>, }
     /// Creates a file with its contents in one call (`gfx_put_req`). `size` bytes of data follow the request.
     Put<'a> {
-        parent: Gfid, name: Bytes<'a>, mode: u32, umask: u32, flags: u32, offset: u64, size: u32, values: Dict<'a>,
+        parent: Gfid, name: Bytes<'a>, mode: u32, umask: u32, flags: OpenFlags, offset: u64, size: u32, values: Dict<'a>,
         xdata: Dict<'a>,
     }
     /// Copies a byte range between two open files on the brick (`gfx_copy_file_range_req`).

@@ -33,8 +33,8 @@ impl Handler {
     ) -> OpenOut {
         // Bypass the page cache: the data of a file in split-brain depends on `replica.split-brain-choice`.
         let open_flags = if handle.inode.is_in_split_brain() { FOPEN_DIRECT_IO } else { 0 };
-        let fh =
-            self.files.add(request, node, handle.open_flags(), Open { volume: Arc::clone(volume), handle });
+        let flags = handle.open_flags().to_host();
+        let fh = self.files.add(request, node, flags, Open { volume: Arc::clone(volume), handle });
         OpenOut { fh, open_flags, ..OpenOut::default() }
     }
 

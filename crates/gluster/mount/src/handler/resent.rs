@@ -13,6 +13,7 @@ use std::sync::Arc;
 use fuse::{Answer, Errno, Operation, Request};
 use gluster_client::{FileSystem, Inode};
 use gluster_format::iatt::Iatt;
+use gluster_format::open_flags::{O_APPEND, OpenFlags};
 use gluster_format::rpc::Caller;
 
 use super::{Handler, Outcome, to_fuse_errno};
@@ -40,7 +41,7 @@ impl Handler {
         match request.operation {
             Operation::Write(write, bytes) => {
                 let file = self.file(write.fh).await?;
-                let is_done = file.handle.open_flags() & libc::O_APPEND as u32 != 0
+                let is_done = file.handle.open_flags().intersects(O_APPEND)
                     && file
                         .volume
                         .finish_append(&file.handle, write.offset, bytes)
@@ -76,7 +77,10 @@ impl Handler {
             }
             Operation::Create(args, name) => {
                 let Some((inode, found)) = created(name).await? else { return Ok(None) };
-                let handle = volume.reclaim(inode, args.flags, &[]).await.map_err(to_fuse_errno)?;
+                let handle = volume
+                    .reclaim(inode, OpenFlags::from_host(args.flags), &[])
+                    .await
+                    .map_err(to_fuse_errno)?;
                 Some(self.created(volume, request, handle, &found))
             }
             Operation::Link { old_node, name } => named(name)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use fuse::{Answer, Call, Errno};
 use gluster_client::{Buffer, Handle, WriteFailure};
+use gluster_format::open_flags::OpenFlags;
 
 use super::{Handler, Open, to_fuse_errno};
 
@@ -29,7 +30,8 @@ impl Handler {
         if let Some((node, flags)) = self.files.inherited(fh) {
             let volume = &*self.volume().await;
             let (inode, locks) = (self.inode(volume, node).await?, self.locks.lock().of(node, fh));
-            let handle = volume.reclaim(inode, flags, &locks).await.map_err(to_fuse_errno)?;
+            let handle =
+                volume.reclaim(inode, OpenFlags::from_host(flags), &locks).await.map_err(to_fuse_errno)?;
             failures.iter().for_each(|failure| failure.report_to(&handle));
             self.files.replace(fh, Open { volume: Arc::clone(volume), handle });
             self.release_inherited_failures(&mut failures);

@@ -113,7 +113,8 @@ pub fn descriptors(connections: &[Arc<Connection<Session>>]) -> Dict<'static> {
         ];
         push_numbers(&mut output, &prefix, sizes.map(|(key, size)| (key, size as i64)));
         for (fd, Opener { pid, flags }) in open().take(remaining) {
-            let entry = [("pid", pid.into()), ("refcount", 1), ("flags", flags.cast_signed().into())];
+            let entry =
+                [("pid", pid.into()), ("refcount", 1), ("flags", flags.to_host().cast_signed().into())];
             push_numbers(&mut output, &format!("{prefix}fdentry{fd}."), entry);
             remaining -= 1;
         }

@@ -7,12 +7,12 @@ use gluster_format::fop::{
     Release, Request, Seek, SeekOffset, Truncate, Write,
 };
 use gluster_format::lock_domain;
+use gluster_format::open_flags::O_RDWR;
 use gluster_format::rpc::Caller;
 
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::lock_ranges::METADATA_START;
-use crate::open_flags::O_RDWR;
 use crate::replicate::{Lock, Transaction, TransactionType};
 use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
 use crate::{Errno, Result};

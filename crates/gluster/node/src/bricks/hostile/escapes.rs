@@ -10,10 +10,11 @@ use gluster_format::fop::{
     Reply, Request, RmDir, SetAttr, SetXattr, SymLink, Truncate, Unlink, Values, XattrOp,
 };
 use gluster_format::iatt::Iatt;
+use gluster_format::open_flags::{O_CREAT, O_RDWR};
 use gluster_format::program;
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Gfid, ROOT, brick};
-use rustix::fs::{OFlags, XattrFlags};
+use rustix::fs::XattrFlags;
 use rustix::io::Errno;
 
 use super::{TcpStream, TestBrick};
@@ -23,8 +24,6 @@ use gluster_rpc::client;
 const FILE: Gfid = [1; 16];
 const OTHER: Gfid = [2; 16];
 const LINK: Gfid = [3; 16];
-
-const READ_WRITE: u32 = OFlags::CREATE.union(OFlags::RDWR).bits();
 
 fn answer(stream: &mut TcpStream, request: &Request<'_>) -> Vec<u8> {
     let (number, version) = program::FOP;
@@ -47,7 +46,7 @@ fn new(gfid: Gfid) -> Dict<'static> {
 }
 
 fn create(parent: Gfid, name: &[u8], gfid: Gfid) -> Request<'_> {
-    let (flags, mode) = (READ_WRITE, 0o100_644);
+    let (flags, mode) = (O_CREAT | O_RDWR, 0o100_644);
     Request::Create(Create { parent, flags, mode, name: name.into(), xdata: new(gfid), ..Create::default() })
 }
 
@@ -238,7 +237,7 @@ fn devices_and_pipes_are_not_opened_here() {
         let node =
             MkNod { parent: ROOT, dev, mode, umask: 0, name: name.as_bytes().into(), xdata: new(gfid) };
         assert_eq!(ask(&mut client, &Request::MkNod(node)), Ok(()));
-        let open = Request::Open(Open { gfid, flags: OFlags::RDWR.bits(), ..Open::default() });
+        let open = Request::Open(Open { gfid, flags: O_RDWR, ..Open::default() });
         let read = Request::Read(Read { gfid, fd: ANONYMOUS_FD, size: 9, ..Read::default() });
         assert_eq!([ask(&mut client, &open), ask(&mut client, &read)], [Err(Errno::INVAL); 2]);
     }
@@ -282,8 +281,13 @@ fn identity_xattrs_cannot_be_changed() {
     for key in [brick::GFID, brick::VOLUME_ID, "trusted.gfid2path.0123456789abcdef"] {
         xdata.push(key.as_bytes(), Value::Binary(LINK.to_vec().into()));
     }
-    let made =
-        Create { parent: ROOT, flags: READ_WRITE, name: (&b"made"[..]).into(), xdata, ..Create::default() };
+    let made = Create {
+        parent: ROOT,
+        flags: O_CREAT | O_RDWR,
+        name: (&b"made"[..]).into(),
+        xdata,
+        ..Create::default()
+    };
     assert_eq!(ask(&mut client, &Request::Create(made)), Ok(()));
     let mut names = [0; 1024];
     let length =
