@@ -10,7 +10,7 @@ use std::sync::Arc;
 use gluster_format::{Gfid, ROOT, brick};
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
-use rustix::fs::{AtFlags, FileType, Mode, OFlags};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 use rustix::io::{Errno, Result};
 use uuid::Uuid;
 
@@ -27,6 +27,11 @@ pub const DEPTH_MAX: usize = 2048;
 
 /// The `st_nlink` of a file with one name. The second link is its gfid handle.
 pub const LINKS_OF_ONE_NAME: u64 = 2;
+
+#[allow(clippy::useless_conversion, reason = "`st_nlink` has 32 bits on arm64, and 64 on x86-64")]
+pub fn link_count(stat: &Stat) -> u64 {
+    stat.st_nlink.into()
+}
 
 /// An open directory whose gfid xattr has been verified.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use rustix::fs::{AtFlags, FileType};
 use rustix::io::{Errno, Result};
 
 use crate::disk::Fd;
-use crate::handle::{HandleTree, LINKS_OF_ONE_NAME};
+use crate::handle::{HandleTree, LINKS_OF_ONE_NAME, link_count};
 use crate::object::Object;
 
 /// A forced RMDIR moves the directory to this path with its contents, for later deletion.
@@ -45,7 +45,7 @@ fn clear_entry(tree: &HandleTree, directory: &Fd, parent: Option<Gfid>, name: &[
         gfid.zip(parent).is_some_and(|(own, parent)| tree.points_to(&own, &parent, name))
     } else {
         directory.unlink(name, AtFlags::empty())?;
-        stat.st_nlink == LINKS_OF_ONE_NAME
+        link_count(&stat) == LINKS_OF_ONE_NAME
     };
     let Some(gfid) = gfid.filter(|_| has_handle) else { return Ok(()) };
     tree.evict(&gfid);

@@ -21,7 +21,7 @@ use uuid::Builder;
 use crate::client::Call;
 use crate::credentials::CredentialsGuard;
 use crate::disk::{EMPTY_PATH, Fd};
-use crate::handle::{Directory, LINKS_OF_ONE_NAME, Location, is_valid_name};
+use crate::handle::{Directory, LINKS_OF_ONE_NAME, Location, is_valid_name, link_count};
 use crate::migration::is_link_file;
 use crate::object::Object;
 use crate::policy::{CurrentPolicy, TrashPolicy};
@@ -51,7 +51,7 @@ impl TrashPolicy {
     /// Whether a request of this caller puts the file in the trash. Only a file's last name does.
     fn applies_to(&self, call: &Call<'_>, stat: &Stat) -> bool {
         (call.caller.pid >= 0 || self.keeps_internal)
-            && stat.st_nlink == LINKS_OF_ONE_NAME
+            && link_count(stat) == LINKS_OF_ONE_NAME
             && stat.st_size as u64 <= self.file_bytes_max
     }
 

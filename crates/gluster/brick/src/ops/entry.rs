@@ -14,7 +14,7 @@ use uuid::Uuid;
 use crate::attributes::{self, TimeScope};
 use crate::client::Call;
 use crate::credentials::CredentialsGuard;
-use crate::handle::LINKS_OF_ONE_NAME;
+use crate::handle::{LINKS_OF_ONE_NAME, link_count};
 use crate::index::Index;
 use crate::migration::is_link_file;
 use crate::outcome::{Outcome, Success};
@@ -67,7 +67,7 @@ impl EntryOps {
         self.store.refuse_deleted(&object, &request.gfid)?;
         let names_max = self.policy.get().max_hardlinks;
         // One of the links is the handle.
-        if names_max != 0 && object.stat()?.st_nlink > names_max {
+        if names_max != 0 && link_count(&object.stat()?) > names_max {
             return Err(Errno::MLINK.into());
         }
         let file = object.pin()?;
@@ -111,7 +111,7 @@ impl EntryOps {
         let directory = self.store.parent(&request.parent, &request.name)?;
         let pre = self.store.attributes(&directory.object(), directory.gfid)?;
         let (object, gfid) = self.store.tree().entry(&directory, &request.name)?;
-        let mut stat = object.stat()?;
+        let stat = object.stat()?;
         if FileType::from_raw_mode(stat.st_mode).is_dir() {
             return Err(Errno::ISDIR.into());
         }
@@ -132,14 +132,14 @@ impl EntryOps {
             kept.map_or(Ok(()), TrashLink::discard)?;
             return Err(errno.into());
         }
-        stat.st_nlink += u64::from(kept.is_some());
-        self.store.after_unlink(&directory, &request.name, gfid, stat.st_nlink)?;
-        if let Some(gfid) = gfid.filter(|_| stat.st_nlink > LINKS_OF_ONE_NAME) {
+        let links = link_count(&stat) + u64::from(kept.is_some());
+        self.store.after_unlink(&directory, &request.name, gfid, links)?;
+        if let Some(gfid) = gfid.filter(|_| links > LINKS_OF_ONE_NAME) {
             self.caches.touch(call, &self.store.inode(&gfid)?, gfid, TimeScope::Inode)?;
         }
         let mut xdata = Dict::default();
         if request.xdata.contains(LINK_COUNT) {
-            xdata.push(LINK_COUNT.as_bytes(), Value::Uint(stat.st_nlink.saturating_sub(1)));
+            xdata.push(LINK_COUNT.as_bytes(), Value::Uint(links.saturating_sub(1)));
         }
         if request.xdata.contains(BLOCK_COUNT) {
             xdata.push(BLOCK_COUNT.as_bytes(), Value::Uint(attributes::iatt(gfid, &stat, None).blocks));
@@ -227,7 +227,7 @@ impl EntryOps {
         }
         if let Some((stat, victim)) = victim.filter(|_| !is_same) {
             self.store.after_replace(&new, &request.new_name, &stat, victim)?;
-            if let Some(victim) = victim.filter(|_| !is_directory && stat.st_nlink > LINKS_OF_ONE_NAME) {
+            if let Some(victim) = victim.filter(|_| !is_directory && link_count(&stat) > LINKS_OF_ONE_NAME) {
                 // The rename has taken effect, and the file may lose its other names at any moment.
                 let _ = self
                     .store
@@ -235,7 +235,7 @@ impl EntryOps {
                     .and_then(|file| self.caches.touch(call, &file, victim, TimeScope::Inode));
             }
             if request.xdata.contains(LINK_COUNT) {
-                xdata.push(LINK_COUNT.as_bytes(), Value::Uint(stat.st_nlink.saturating_sub(1)));
+                xdata.push(LINK_COUNT.as_bytes(), Value::Uint(link_count(&stat).saturating_sub(1)));
             }
         }
         let object = if is_directory {

@@ -13,7 +13,7 @@ use super::xattr_fill::XdataFiller;
 use crate::attributes;
 use crate::client::Call;
 use crate::credentials::CredentialsGuard;
-use crate::handle::{Directory, LINKS_OF_ONE_NAME};
+use crate::handle::{Directory, LINKS_OF_ONE_NAME, link_count};
 use crate::index::Index;
 use crate::locks::Locks;
 use crate::object::Object;
@@ -76,7 +76,7 @@ impl LookupOps {
             self.accounting.account_inode(&gfid);
             let stat = object.stat()?;
             // The cache still holds a directory that was removed directly on the brick.
-            if stat.st_nlink == 0 && FileType::from_raw_mode(stat.st_mode).is_dir() {
+            if link_count(&stat) == 0 && FileType::from_raw_mode(stat.st_mode).is_dir() {
                 self.store.tree().evict(&gfid);
                 return Err(Errno::NOENT.into());
             }
@@ -134,7 +134,7 @@ impl LookupOps {
     ) -> Result<bool> {
         if !FileType::from_raw_mode(stat.st_mode).is_dir() {
             // The handle counts as one link.
-            let is_missing = stat.st_nlink < LINKS_OF_ONE_NAME;
+            let is_missing = link_count(stat) < LINKS_OF_ONE_NAME;
             return if is_missing {
                 self.store.tree().add_file(gfid, &object.pin()?).map(|()| true)
             } else {

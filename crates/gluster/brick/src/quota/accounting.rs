@@ -12,7 +12,7 @@ use rustix::io::{Errno, Result};
 use super::ledger::{self, Ledger, LedgerGuard, is_directory};
 use super::warnings::Warnings;
 use crate::disk::Fd;
-use crate::handle::{Directory, LINKS_OF_ONE_NAME};
+use crate::handle::{Directory, LINKS_OF_ONE_NAME, link_count};
 use crate::migration::is_link_file;
 use crate::object::{Object, Pinned};
 use crate::policy::{CurrentPolicy, Policy};
@@ -131,7 +131,7 @@ impl Accounting {
         if policy.counts_parents && !is_directory(&stat) {
             ledger.count_name(&object, &parent.gfid, -1)?;
         }
-        let linked = gfid.filter(|_| !is_directory(&stat) && stat.st_nlink > LINKS_OF_ONE_NAME);
+        let linked = gfid.filter(|_| !is_directory(&stat) && link_count(&stat) > LINKS_OF_ONE_NAME);
         Ok(Detached { linked, _inode: inode })
     }
 

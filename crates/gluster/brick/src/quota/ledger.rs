@@ -18,7 +18,7 @@ use rustix::io::{Errno, Result};
 use super::audit::Audit;
 use super::warnings::Warnings;
 use crate::attributes;
-use crate::handle::{DEPTH_MAX, Directory, LINKS_OF_ONE_NAME, is_valid_name};
+use crate::handle::{DEPTH_MAX, Directory, LINKS_OF_ONE_NAME, is_valid_name, link_count};
 use crate::migration::is_link_file;
 use crate::object::Object;
 use crate::store::Store;
@@ -173,7 +173,7 @@ impl LedgerGuard<'_> {
         let mut contribution = |name: &[u8]| -> Result<Usage> {
             let object = Object::within(&directory.fd, name);
             let stat = object.stat()?;
-            let is_linked = !is_directory(&stat) && stat.st_nlink > LINKS_OF_ONE_NAME;
+            let is_linked = !is_directory(&stat) && link_count(&stat) > LINKS_OF_ONE_NAME;
             let value = if is_linked && !linked.insert(stat.st_ino) { None } else { object.xattr(&key)? };
             Ok(value.and_then(|value| Usage::decode(&value).ok()).unwrap_or_default())
         };

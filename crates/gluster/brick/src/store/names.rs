@@ -6,7 +6,7 @@ use rustix::fs::{AtFlags, FileType};
 use rustix::io::{Errno, Result};
 
 use super::Store;
-use crate::handle::{Directory, LINKS_OF_ONE_NAME};
+use crate::handle::{Directory, LINKS_OF_ONE_NAME, link_count};
 use crate::migration::is_link_file;
 use crate::object::Object;
 use crate::parked::ParkedLink;
@@ -37,7 +37,7 @@ impl Store {
     /// Fails with ENOENT, like link(2), for a deleted file, which its parked link would otherwise bring back.
     pub fn refuse_deleted(&self, object: &Object, gfid: &Gfid) -> Result<()> {
         // Self-heal may have created another inode with the gfid.
-        let is_deleted = self.open_inodes.is_deleted(gfid) && object.stat()?.st_nlink < LINKS_OF_ONE_NAME;
+        let is_deleted = self.open_inodes.is_deleted(gfid) && link_count(&object.stat()?) < LINKS_OF_ONE_NAME;
         if is_deleted { Err(Errno::NOENT) } else { Ok(()) }
     }
 
@@ -56,7 +56,7 @@ impl Store {
         let stat = object.stat()?;
         let is_replaceable = is_link_file(&object)?;
         if is_replaceable {
-            self.remove_file(directory, name, gfid, stat.st_nlink)?;
+            self.remove_file(directory, name, gfid, link_count(&stat))?;
         }
         Ok(is_replaceable)
     }
@@ -100,7 +100,7 @@ impl Store {
         gfid: Option<Gfid>,
     ) -> Result<()> {
         if !FileType::from_raw_mode(stat.st_mode).is_dir() {
-            return self.after_unlink(directory, name, gfid, stat.st_nlink);
+            return self.after_unlink(directory, name, gfid, link_count(stat));
         }
         let Some(gfid) = gfid else { return Ok(()) };
         self.tree.evict(&gfid);

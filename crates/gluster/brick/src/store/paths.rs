@@ -6,7 +6,7 @@ use rustix::io::{Errno, Result};
 use uuid::Uuid;
 
 use super::Store;
-use crate::handle::Location;
+use crate::handle::{Location, link_count};
 use crate::object::Object;
 
 impl Store {
@@ -17,7 +17,7 @@ impl Store {
         }
         let mut parents: Vec<Gfid> = self.names(object, stat)?.into_iter().map(|it| it.parent).collect();
         // One link is the handle. Names from before GlusterFS 3.12 have no gfid2path xattr.
-        if (parents.len() as u64) < stat.st_nlink.saturating_sub(1) {
+        if (parents.len() as u64) < link_count(stat).saturating_sub(1) {
             let parent = |key: &String| Uuid::try_parse(key.strip_prefix(quota::PARENT_PREFIX)?).ok();
             parents.extend(object.xattr_names()?.iter().filter_map(parent).map(Uuid::into_bytes));
         }
