@@ -8,14 +8,17 @@ use crate::request::Offer;
 /// The upper limit of `max_write`: the size of the largest recycled `Buffer`.
 pub(crate) const MAX_WRITE_BYTES_MAX: u32 = 1 << 20;
 
-const PAGE_BYTES: u32 = 4096;
+/// The unit of `max_pages`. With too small a unit, the kernel would send READs that exceed the buffers.
+fn page_bytes() -> u32 {
+    rustix::param::page_size() as u32
+}
 
 /// The features and limits that a server requests. INIT grants those that the kernel offers.
 #[derive(Clone, Copy, Debug)]
 pub struct InitOptions {
     /// The requested features. `MAX_PAGES`, `BIG_WRITES` and `INIT_EXT` are always added.
     pub flags: InitFlags,
-    /// Largest WRITE (and READ) in bytes, 4096 to 1 MiB; the kernel's `max_pages_limit` caps it too.
+    /// Largest WRITE (and READ) in bytes, one page to 1 MiB; the kernel's `max_pages_limit` caps it too.
     pub max_write_bytes: u32,
     /// Read-ahead limit in bytes.
     pub max_readahead_bytes: u32,
@@ -48,7 +51,7 @@ impl Negotiated {
         }
         let always = InitFlags::MAX_PAGES.or(InitFlags::BIG_WRITES).or(InitFlags::INIT_EXT);
         let max_write_bytes =
-            options.max_write_bytes.clamp(PAGE_BYTES, MAX_WRITE_BYTES_MAX) / PAGE_BYTES * PAGE_BYTES;
+            options.max_write_bytes.clamp(page_bytes(), MAX_WRITE_BYTES_MAX) / page_bytes() * page_bytes();
         Ok(Self {
             minor: offer.minor.min(MINOR_MAX),
             flags: options.flags.or(always).and(offer.flags),
@@ -69,7 +72,7 @@ impl Negotiated {
             max_write: self.max_write_bytes,
             time_gran: 1,
             // At most 256: max_write is at most 1 MiB.
-            max_pages: (self.max_write_bytes / PAGE_BYTES) as u16,
+            max_pages: (self.max_write_bytes / page_bytes()) as u16,
             ..InitOut::default()
         }
     }
