@@ -73,15 +73,29 @@ impl Mount<'_> {
     /// [`Self::attach`] with SELinux's options, such as `context="…"`.
     ///
     /// # Errors
-    /// Also EINVAL if the kernel has no SELinux, or refuses a label.
+    /// Also `InvalidInput` if the kernel has no SELinux, or refuses a label.
     pub fn attach_labelled(&self, target: &Path, labels: &[String]) -> io::Result<Device> {
         let device = Device::unattached()?;
         let data = CString::new([&[self.data(&device)], labels].concat().join(","))?;
         let kind = if self.block_bytes.is_some() { "fuseblk" } else { "fuse" };
         let kind = format!("{kind}.{}", self.subtype);
-        rustix::mount::mount(self.source, target, kind, self.flags, data.as_c_str())?;
+        rustix::mount::mount(self.source, target, kind, self.flags, data.as_c_str())
+            .map_err(|errno| mount_error(errno, labels))?;
         Ok(device)
     }
+}
+
+/// Explains EINVAL, which is all that the kernel returns for an SELinux option that it refuses.
+fn mount_error(errno: rustix::io::Errno, labels: &[String]) -> io::Error {
+    if errno != rustix::io::Errno::INVAL || labels.is_empty() {
+        return errno.into();
+    }
+    let hint = if labels.iter().any(|label| label.starts_with("defcontext=")) {
+        "SELinux does not support defcontext= on FUSE mounts; use context="
+    } else {
+        "check that SELinux is enabled, and that its policy knows the label"
+    };
+    io::Error::new(io::ErrorKind::InvalidInput, format!("the kernel refuses `{}`: {hint}", labels.join(",")))
 }
 
 /// Replaces all flags of a mounted file system. The server is not notified, and no other option can be
@@ -141,3 +155,21 @@ pub const FLAGS: &[(&str, MountFlags, bool)] = &[
     ("silent", MountFlags::SILENT, true),
     ("loud", MountFlags::SILENT, false),
 ];
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::mount_error;
+
+    #[test]
+    fn a_refused_label_is_named_with_its_remedy() {
+        let error = |errno, label: &str| mount_error(errno, &[format!("{label}=\"u:r:t\"")]);
+        assert!(error(Errno::INVAL, "defcontext").to_string().ends_with("use context="));
+        assert!(
+            error(Errno::INVAL, "context").to_string().contains("`context=\"u:r:t\"`: check that SELinux")
+        );
+        assert_eq!(Errno::from_io_error(&error(Errno::BUSY, "context")), Some(Errno::BUSY));
+        assert_eq!(Errno::from_io_error(&mount_error(Errno::INVAL, &[])), Some(Errno::INVAL));
+    }
+}
