@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader};
 use std::time::Duration;
 
 use fuse::Request;
@@ -60,6 +60,11 @@ impl Caller {
                 .is_some_and(|groups| groups.split_whitespace().any(|group| group.parse() == Ok(gid)))
         };
         self.gid == gid || lines_of(self.thread, "status").any(lists_group)
+    }
+
+    /// The thread's SELinux context. Fails if the thread is hidden.
+    pub fn label(&self) -> io::Result<Vec<u8>> {
+        std::fs::read(format!("/proc/{}/attr/current", self.thread))
     }
 
     /// Whether the thread has a shared, writable mapping of a file with this inode number. This waits for the lock on

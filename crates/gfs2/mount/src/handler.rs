@@ -39,6 +39,7 @@ use crate::kernel_cache::may_cache_dentries;
 use crate::low_space::LowSpace;
 use crate::mappings::Mappings;
 use crate::options::MountRequest;
+use crate::selinux::{Policy, SELINUXFS};
 use crate::sync_window;
 use crate::write_errors::WriteErrors;
 use durability::UNIQUE_HANDLE_MIN;
@@ -76,6 +77,8 @@ pub struct Handler {
     direct_writes: Arc<DirectWrites>,
     failed_writes: FailedWrites,
     write_errors: WriteErrors,
+    /// Present if this node has SELinux.
+    policy: Option<Policy>,
     /// The kernel does not pass on sync(2) and syncfs(2).
     lacks_syncfs: bool,
     pub traffic: Traffic,
@@ -134,6 +137,7 @@ impl Handler {
             direct_writes: Arc::default(),
             failed_writes: FailedWrites::default(),
             write_errors: WriteErrors::default(),
+            policy: Policy::open(SELINUXFS.as_ref()),
             lacks_syncfs: sync_window::is_needed(),
             traffic: Traffic::default(),
             wants_zero_copy: request.over_io_uring,
@@ -317,15 +321,15 @@ impl Handler {
                     device: decode_device(args.rdev),
                     ..new_inode(request, args.mode, args.umask)
                 };
-                self.create(files, ino, name, &new)
+                self.create(files, request, name, &new)
             }
             Operation::Mkdir(args, name) => {
                 let mode = args.mode & 0o7777 | FileType::Directory as u32;
-                self.create(files, ino, name, &new_inode(request, mode, args.umask))
+                self.create(files, request, name, &new_inode(request, mode, args.umask))
             }
             Operation::Symlink { name, target } => {
                 let link = new_inode(request, FileType::Symlink as u32 | 0o777, 0);
-                self.create(files, ino, name, &NewInode { target: target.as_bytes(), ..link })
+                self.create(files, request, name, &NewInode { target: target.as_bytes(), ..link })
             }
             Operation::Create(args, name) => self.create_and_open(files, request, args, name),
             Operation::Link { old_node, name } => {

@@ -25,6 +25,7 @@ mod privileges;
 mod remount;
 mod report;
 mod second_mount;
+mod selinux;
 mod start;
 mod sync_window;
 mod worker;

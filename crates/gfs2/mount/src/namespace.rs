@@ -18,8 +18,10 @@ use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_change, unmount};
 use rustix::process::{chroot, fchdir};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 
+use crate::selinux::SELINUXFS;
+
 /// The system directories whose mounts the GFS2 daemon always keeps in its private mount namespace.
-const SYSTEM: [&str; 7] = ["/proc", "/sys", "/dev", "/etc", "/usr", "/lib", "/lib64"];
+const SYSTEM: [&str; 8] = ["/proc", "/sys", SELINUXFS, "/dev", "/etc", "/usr", "/lib", "/lib64"];
 
 /// Moves the process into a new mount namespace with only the mounts that contain system directories or
 /// `needed` paths. The process must be single-threaded.

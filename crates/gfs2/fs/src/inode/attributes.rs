@@ -94,6 +94,8 @@ pub struct NewInode<'a> {
     pub device: DeviceNumber,
     /// The target of a symbolic link; empty for other types.
     pub target: &'a [u8],
+    /// The SELinux label. Without one, the inode gets that of its directory, as under a policy without transition rules.
+    pub label: Option<&'a [u8]>,
 }
 
 /// The attributes that a `SETATTR` request changes, except for the size. `None` leaves an attribute

@@ -112,6 +112,7 @@ impl<'t, 'c> DirectoryTree<'t, 'c> {
         } else {
             Xattrs::new(self.tx, dir).inherited_acls(new)?
         };
+        let inherited_label = if new.label.is_some() { None } else { Xattrs::new(self.tx, dir).label()? };
         let mode = acls.mode | if inherits_group && kind == FileType::Directory { SETGID } else { 0 };
 
         let is_spread = kind == FileType::Directory
@@ -129,6 +130,9 @@ impl<'t, 'c> DirectoryTree<'t, 'c> {
             self.add_links(dir, 1)?;
         }
         Xattrs::new(self.tx, ino).set_inherited_acls(&acls)?;
+        if let Some(label) = new.label.or(inherited_label.as_deref()) {
+            Xattrs::new(self.tx, ino).init_label(label)?;
+        }
         Directory::new(self.tx, dir).add_entry(&NewEntry::new(name, inum, kind.dirent_kind()))?;
         Inode::new(self.tx, ino).attributes()
     }

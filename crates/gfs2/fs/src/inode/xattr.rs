@@ -15,6 +15,9 @@ use crate::error::{Abort, AtBlock, Attempt};
 use crate::inode::bmap::BlockMap;
 use crate::transaction::Transaction;
 
+/// The xattr name of an inode's SELinux label, without the `security.` prefix.
+const LABEL: &[u8] = b"selinux";
+
 /// Whether `setxattr` requires the attribute to exist already.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum SetXattrMode {
@@ -289,6 +292,16 @@ impl<'t, 'c> Xattrs<'t, 'c> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the inode's SELinux label, if it has one.
+    pub fn label(&mut self) -> Attempt<Option<Vec<u8>>> {
+        self.xattr(Namespace::Security, LABEL)
+    }
+
+    /// Stores the SELinux label of a new inode.
+    pub fn init_label(&mut self, label: &[u8]) -> Attempt<()> {
+        self.put_xattr(Namespace::Security, LABEL, label, SetXattrMode::Any)
     }
 
     /// Updates the inode's access ACL, if it has one, to match a new mode.

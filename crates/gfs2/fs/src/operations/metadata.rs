@@ -176,6 +176,15 @@ impl FileRequest<'_> {
         self.runner.run(|tx| Xattrs::new(tx, ino).xattr(space, name))?.ok_or(Error::Refused(Errno::NODATA))
     }
 
+    /// Returns the SELinux label of the directory `dir`, for a caller that is about to create an inode in it. It takes
+    /// the glock in exclusive mode at once, which saves a conversion.
+    pub fn label_for_create(&self, dir: u64) -> Result<Option<Vec<u8>>, Error> {
+        self.runner.run(|tx| {
+            tx.require_glocks(&[(LockName::inode(dir), LockMode::Exclusive)])?;
+            Xattrs::new(tx, dir).label()
+        })
+    }
+
     /// Lists the names of an inode's extended attributes, including their namespace prefixes.
     pub fn xattr_names(&self, ino: u64) -> Result<Vec<Vec<u8>>, Error> {
         self.runner.run(|tx| Xattrs::new(tx, ino).xattr_names())

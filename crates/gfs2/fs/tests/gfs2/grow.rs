@@ -13,6 +13,7 @@ const NEW: NewInode<'_> = NewInode {
     gid: 0,
     device: DeviceNumber { major: 0, minor: 0 },
     target: b"",
+    label: None,
 };
 
 fn mount(disk: &Disk, options: &Options) -> FileSystem {

@@ -7,6 +7,7 @@ mod disk_errors;
 mod freed_space;
 mod grow;
 mod images;
+mod labels;
 mod manifest;
 mod memory;
 mod model;

@@ -68,6 +68,7 @@ fn a_large_directory_is_listed_while_it_changes() {
         gid: 0,
         device: DeviceNumber { major: 0, minor: 0 },
         target: b"",
+        label: None,
     };
     let file = make(1 << 30, 4096);
     let fs = FileSystem::open(Box::new(FileDevice::open(file.path(), true).unwrap()), &Options::default());

@@ -9,6 +9,7 @@ use gfs2_fs::{Attributes, EntryName, Error, FileRequest, FileType, NewInode, Ren
 
 use super::{Handler, Outcome, errno_of};
 use crate::caller::Caller;
+use crate::selinux::Creation;
 
 /// Number of directory entries fetched per batch: more than fit, with attributes, into a one-page READDIRPLUS
 /// reply.
@@ -44,12 +45,34 @@ impl Handler {
     pub(super) fn create(
         &self,
         files: &FileRequest<'_>,
-        dir: u64,
+        request: &Request<'_>,
         name: &OsStr,
         new: &NewInode<'_>,
     ) -> Outcome {
-        let inode = files.create(dir, name.as_bytes(), new).map_err(errno_of)?;
+        let inode = self.create_labelled(files, request, name.as_bytes(), new).map_err(errno_of)?;
         Ok(Answer::Entry(self.counted_entry(files, &inode)))
+    }
+
+    /// Creates an inode with the label that the policy gives it, or else with that of its directory.
+    fn create_labelled(
+        &self,
+        files: &FileRequest<'_>,
+        request: &Request<'_>,
+        name: &[u8],
+        new: &NewInode<'_>,
+    ) -> Result<Attributes, Error> {
+        let (dir, mut label) = (self.ino(request.node), None);
+        if let Some((policy, kind)) = self.policy.as_ref().zip(FileType::from_mode(new.mode))
+            && let Some(directory_label) = &files.label_for_create(dir)?
+        {
+            let computed = Caller::of(request).label().and_then(|process_label| {
+                policy.new_label(&Creation { process_label: &process_label, directory_label, kind, name })
+            });
+            label = computed
+                .inspect_err(|why| tracing::debug!(dir, %why, "cannot compute an SELinux label"))
+                .ok();
+        }
+        files.create(dir, name, &NewInode { label: label.as_deref(), ..*new })
     }
 
     pub(super) fn create_and_open(
@@ -61,7 +84,7 @@ impl Handler {
     ) -> Outcome {
         let mode = args.mode & 0o7777 | FileType::Regular as u32;
         let new = new_inode(request, mode, args.umask);
-        let inode = match files.create(self.ino(request.node), name.as_bytes(), &new).map_err(errno_of) {
+        let inode = match self.create_labelled(files, request, name.as_bytes(), &new).map_err(errno_of) {
             // Another node created the name first. ESTALE makes the kernel repeat the lookup and open the
             // existing file.
             Err(Errno::EXIST) if self.is_shared && args.flags & libc::O_EXCL as u32 == 0 => {

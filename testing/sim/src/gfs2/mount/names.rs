@@ -153,6 +153,7 @@ impl Session {
             gid: owner,
             device: DeviceNumber { major: tag, minor: 0 },
             target: b"",
+            label: None,
         };
         let allowed = [Errno::EXIST, Errno::NOENT];
         self.call(format_args!("create({directory:?}, {name}, {kind:?} #{tag})"), &allowed, |call| {
