@@ -1,6 +1,8 @@
 //! Runs each line of `commands.sh` on a CIB file, once with Pacemaker's tools and once with Lockstep's. The
 //! standard output, the exit status and the resulting CIB must be the same.
 
+mod pacemaker_3;
+
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
