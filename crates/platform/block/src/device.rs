@@ -110,6 +110,10 @@ impl FileDevice {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "neither a file nor a block device"));
         }
         let is_block_device = kind == rustix::fs::FileType::BlockDevice;
+        if is_block_device {
+            // The page cache lasts while anything has the device open, and does not have other nodes' writes.
+            rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
+        }
         let direct = if is_block_device { reopen_direct(&file) } else { None };
         let device = Self {
             file,

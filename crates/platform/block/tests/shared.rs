@@ -110,3 +110,19 @@ fn a_partial_direct_write_gets_only_its_own_error() {
     device.write_through(&[3; 512], 0).expect("the error was another write's");
     device.write_through(&[4; 512], DISK_BYTES / 4).unwrap_err();
 }
+
+/// The kernel keeps a device's page cache while anything has it open, as multipathd and the DRBD daemon always do.
+#[test]
+fn opening_a_device_shows_what_another_node_has_written() {
+    let Some(file) = disk("opening_a_device_shows_what_another_node_has_written") else { return };
+    let (ours, theirs) = (Loop::attach(file.path(), 512), Loop::attach(file.path(), 512));
+    let read = || {
+        let mut bytes = [0; 512];
+        FileDevice::open(&ours.0, false).unwrap().read_at(&mut bytes, 65536).unwrap();
+        bytes
+    };
+    let _holder = std::fs::File::open(&ours.0).unwrap();
+    assert_eq!(read(), [0; 512]);
+    theirs.open().write_at(&[7; 512], 65536).unwrap();
+    assert_eq!(read(), [7; 512]);
+}
