@@ -16,6 +16,7 @@ pub const BINARY: &str = "bin/lockstep";
 /// The repository's files and directories to install, with their paths relative to the prefix.
 const COPIED: &[(&str, &str)] = &[
     ("crates/operations/lab/udev/50-lockstep-lab.rules", "lib/udev/rules.d/50-lockstep-lab.rules"),
+    ("crates/lockstep/units/55-lockstep-drbd.rules", "lib/udev/rules.d/55-lockstep-drbd.rules"),
     ("crates/lockstep/units/65-lockstep-drbd.rules", "lib/udev/rules.d/65-lockstep-drbd.rules"),
     ("crates/lockstep/units/lockstep.sysusers", "lib/sysusers.d/lockstep.conf"),
     ("crates/lockstep/firewalld", "lib/firewalld/services"),

@@ -224,16 +224,10 @@ impl FuseFile {
         directory
     }
 
-    fn statfs(&self) -> StatfsOut {
+    /// Reports no blocks, so that df(1) omits the mount instead of listing it as full.
+    fn statfs() -> StatfsOut {
         let bsize = BLOCK_BYTES;
-        StatfsOut {
-            blocks: self.size_bytes / u64::from(bsize),
-            files: 1,
-            bsize,
-            frsize: bsize,
-            namelen: 255,
-            ..StatfsOut::default()
-        }
+        StatfsOut { bsize, frsize: bsize, namelen: 255, ..StatfsOut::default() }
     }
 
     /// Converts a FUSE `READ` to a device request. Returns `None` if it starts at or beyond the end of the
@@ -330,7 +324,7 @@ impl FuseFile {
             Operation::Statfs if Arc::strong_count(&self.discard_blockers) > 1 => {
                 session.reply_error(unique, Errno::OPNOTSUPP)
             }
-            Operation::Statfs => session.reply_structure(unique, &self.statfs()),
+            Operation::Statfs => session.reply_structure(unique, &Self::statfs()),
             Operation::Destroy | Operation::Release(_) | Operation::Releasedir(_) => {
                 session.reply(unique, &[])
             }

@@ -7,8 +7,10 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use block::loop_ioctl::{self, LO_FLAGS_AUTOCLEAR, LO_FLAGS_DIRECT_IO, LO_FLAGS_READ_ONLY, LoopConfig};
+use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use thiserror::Error;
 
@@ -20,6 +22,11 @@ const ATTEMPTS_MAX: usize = 64;
 
 /// The largest request that the backing FUSE file handles without splitting.
 const MAX_REQUEST_KIB: u32 = 1024;
+
+/// How long a release waits for udev to close the device.
+const UDEV_TIMEOUT: Duration = Duration::from_secs(3);
+
+const UDEV_POLL: Duration = Duration::from_millis(10);
 
 /// The major number of loop devices.
 const LOOP_MAJOR: u32 = 7;
@@ -104,6 +111,9 @@ impl LoopDevice {
                 Ok(device) => {
                     let device = Self { device, number, node: node.to_owned(), ignores_flush_errors: false };
                     device.check_direct_io(backing)?;
+                    // fuser(1) compares inodes. With the node that this process has open, it would list the process
+                    // as a user of the device, and `fuser -k` would kill it.
+                    staged.make(device_number(number))?;
                     staged.rename_to(node)?;
                     device.limit_queue();
                     return Ok(device);
@@ -258,6 +268,7 @@ impl LoopDevice {
 
     fn unbind(&self) -> Result<(), LoopError> {
         self.check_unclaimed()?;
+        self.wait_for_udev();
         self.flush()?;
         // Refuse writes until the device is unbound or found busy. Otherwise data written to the page cache
         // after the flush would be lost, because an unbinding device accepts no writes.
@@ -282,6 +293,17 @@ impl LoopDevice {
             Ok(_) => Err(LoopError::Busy { node: self.node.clone() }),
             Err(e) if Errno::from_io_error(&e) == Some(Errno::NXIO) => Ok(()),
             Err(e) => Err(failed("read the state of", &self.node)(e)),
+        }
+    }
+
+    /// udev keeps a loop device open while it handles an event, with a shared lock on the kernel's node.
+    fn wait_for_udev(&self) {
+        let Ok(node) = File::open(format!("/dev/loop{}", self.number)) else { return };
+        let began = Instant::now();
+        while rustix::fs::flock(&node, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK)
+            && began.elapsed() < UDEV_TIMEOUT
+        {
+            std::thread::sleep(UDEV_POLL);
         }
     }
 

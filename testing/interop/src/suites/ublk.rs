@@ -79,9 +79,14 @@ impl Stage {
     fn boot_ours(&self) -> anyhow::Result<Node> {
         let mut node = self.boot(Emulator::Qemu, Host::First)?;
         node.install_lockstep()?;
-        let rules = include_str!("../../../../crates/lockstep/units/65-lockstep-drbd.rules");
-        fs::write(node.shared_dir().join("rules"), rules)?;
-        node.run(&format!("cp {MAILBOX}/rules /etc/udev/rules.d/65-lockstep-drbd.rules"))?;
+        for (number, rules) in [
+            (55, include_str!("../../../../crates/lockstep/units/55-lockstep-drbd.rules")),
+            (65, include_str!("../../../../crates/lockstep/units/65-lockstep-drbd.rules")),
+        ] {
+            let name = format!("{number}-lockstep-drbd.rules");
+            fs::write(node.shared_dir().join(&name), rules)?;
+            node.run(&format!("cp {MAILBOX}/{name} /etc/udev/rules.d"))?;
+        }
         call(&mut node, "prepare")?;
         Ok(node)
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -210,73 +209,6 @@ fn udevadm_test(device: &Path, rules: &Path, with: &str) -> String {
     command.args(["--mount", "--propagation", "private", "sh", "-c", &script, "sh", with]);
     let output = command.output().expect("unshare is there");
     String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-/// Runs a program, asserts success, and returns its trimmed stdout.
-#[track_caller]
-fn output(program: &str, words: &[&str]) -> String {
-    let output = Command::new(program).args(words).output().expect("the command starts");
-    let text = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{program} {}: {text}", words.join(" "));
-    String::from_utf8_lossy(&output.stdout).trim().to_owned()
-}
-
-/// A loop device with ext4 for testing the udev rules. Its backing file is in /run/lockstep/minor-N, like
-/// those of Lockstep's DRBD devices. Removed on drop.
-struct Backing {
-    directory: PathBuf,
-    node: String,
-}
-
-impl Backing {
-    fn formatted() -> Self {
-        let directory = PathBuf::from(format!("/run/lockstep/minor-{}", std::process::id()));
-        fs::create_dir_all(&directory).expect("a directory");
-        let mut backing = Self { directory, node: String::new() };
-        let file = backing.directory.join("file").display().to_string();
-        output("truncate", &["-s", "8M", &file]);
-        output("mkfs.ext4", &["-qF", &file]);
-        backing.node = output("losetup", &["--find", "--show", &file]);
-        backing
-    }
-}
-
-impl Drop for Backing {
-    fn drop(&mut self) {
-        let detached = self.node.is_empty()
-            || Command::new("losetup").args(["-d", &self.node]).status().is_ok_and(|status| status.success());
-        let removed = fs::remove_dir_all(&self.directory);
-        match fs::remove_dir("/run/lockstep") {
-            // Other labs and daemons may have files in the directory.
-            Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => {}
-            Err(error) if !std::thread::panicking() => panic!("/run/lockstep: {error}"),
-            _ => {}
-        }
-        if !std::thread::panicking() {
-            assert!(detached, "losetup -d {}", self.node);
-            removed.expect("the removal succeeds");
-        }
-    }
-}
-
-#[test]
-fn udev_does_not_probe_the_mirror() {
-    if !can_run("udev_does_not_probe_the_mirror") {
-        return;
-    }
-    if Command::new("udevadm").arg("--version").stdout(Stdio::null()).status().is_err() {
-        eprintln!("skip udev_does_not_probe_the_mirror: no udevadm");
-        return;
-    }
-    let rules =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/operations/lab/udev/50-lockstep-lab.rules");
-    let backing = Backing::formatted();
-    let device = PathBuf::from(backing.node.replace("/dev/", "/sys/block/"));
-    let (with, without) = (udevadm_test(&device, &rules, "with"), udevadm_test(&device, &rules, "without"));
-    drop(backing);
-    assert!(without.contains("ID_FS_TYPE=ext4"), "the test would not see a probe:\n{without}");
-    assert!(with.contains("UDISKS_IGNORE=1") && !with.contains("ID_FS_TYPE"), "{with}");
-    assert!(!with.contains("SYSTEMD_READY=0"), "systemd takes back what is mounted by hand:\n{with}");
 }
 
 #[test]

@@ -256,6 +256,7 @@ gfs2() {
 
 udev() {
     udevadm test "/sys/block/$(kernel_name)" 2>&1 | grep 'SYSTEMD_ALIAS=/dev/drbd0 /dev/drbd/by-res/r0'
+    udevadm test "/sys/block/$(kernel_name)" 2>&1 | grep 'UDEV_DISABLE_PERSISTENT_STORAGE_RULES_FLAG=1'
 }
 
 fallback() {
