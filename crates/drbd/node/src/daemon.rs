@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 use clap::{CommandFactory, Parser};
 use control::{ControlError, Server, readiness, run_directory};
 use drbd_api::admin::{Command, Response, SOCKET};
-use os::atomic_file::{self, DEFAULT_MODE, Durability};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -22,6 +21,8 @@ use crate::access;
 use crate::frontends::{self, DeviceKind};
 use crate::handlers;
 use crate::handover::HandoverStore;
+use crate::module_parameters::ModuleParameters;
+use crate::proc_file::ProcFile;
 use crate::registry::Registry;
 
 /// Run, upgrade or stop the DRBD daemon
@@ -112,6 +113,10 @@ fn run_supervisor() -> ExitCode {
     start_log();
     leave_cgroup_limits(&run_directory());
     raise_file_limit();
+    if let Err(error) = ModuleParameters::read(Path::new("/")).publish(&run_directory()) {
+        eprintln!("lockstep drbd: cannot store usermode_helper in {}: {error}", run_directory().display());
+        return ExitCode::FAILURE;
+    }
     let ended = supervise(&program, &["drbd".into(), "worker".into()], &|_| {
         StuckPolicy::RestartAfter(STUCK_WORKER_TIMEOUT)
     });
@@ -208,6 +213,9 @@ fn serve() -> io::Result<()> {
     let own = run.join("drbd");
     control::create_socket_directory(&own)?;
     std::fs::create_dir_all(run.join("proc"))?;
+    if let Err(error) = handlers::link_tools(&run) {
+        tracing::warn!(%error, "cannot link the tools for handlers; their drbdadm may be that of drbd-utils");
+    }
     let supervisor = Supervisor::from_env()?;
     protect_from_reclaim();
     let handover = HandoverStore::new(supervisor);
@@ -228,15 +236,20 @@ fn serve() -> io::Result<()> {
         let (registry, stopper) = (Arc::clone(&registry), stopper.clone());
         move || stop_on_signal(signals, &registry, &stopper)
     })?;
+    let proc_file = Arc::new(ProcFile::new(run.join("proc/drbd")));
     spawn_named("proc", {
-        let (registry, path) = (Arc::clone(&registry), run.join("proc/drbd"));
-        move || update_proc_file(&registry, &path)
+        let (registry, proc_file) = (Arc::clone(&registry), Arc::clone(&proc_file));
+        move || loop {
+            proc_file.refresh(&registry);
+            std::thread::sleep(PROC_INTERVAL);
+        }
     })?;
     tracing::info!(version = env!("CARGO_PKG_VERSION"), "serving");
     readiness::notify("READY=1");
     server.serve_with_roles(access::required_access, |peer, command: Command| {
         let upgrade = matches!(command, Command::Upgrade);
         let stop = matches!(command, Command::Shutdown);
+        let is_lease = matches!(command, Command::Permit { .. });
         let response = registry.handle_command(command);
         let done = matches!(response, Response::Done { .. });
         if stop && done {
@@ -245,6 +258,10 @@ fn serve() -> io::Result<()> {
         if upgrade && done {
             // The upgrade command has drained all requests.
             exit_for_upgrade();
+        }
+        if done && !is_lease {
+            // Scripts read the file right after a command, and expect its effect.
+            proc_file.refresh(&registry);
         }
         access::redacted(response, peer.role)
     })?;
@@ -277,20 +294,5 @@ fn stop_on_signal(mut signals: Signals, registry: &Registry, stopper: &control::
             }
             std::thread::sleep(RELEASE_POLL);
         }
-    }
-}
-
-/// Keeps a file up to date with the text that the kernel would show in /proc/drbd. Never returns.
-fn update_proc_file(registry: &Registry, path: &Path) {
-    let era2013 = std::env::var("LOCKSTEP_ERA").is_ok_and(|era| era == "2013");
-    let mut written = String::new();
-    loop {
-        let text = drbd_api::proc_drbd::render(&registry.status(), era2013);
-        if text != written
-            && atomic_file::replace(path, text.as_bytes(), DEFAULT_MODE, Durability::Unsynced).is_ok()
-        {
-            written = text;
-        }
-        std::thread::sleep(PROC_INTERVAL);
     }
 }

@@ -5,22 +5,31 @@
 //! a time, as in the kernel's receiver thread. Connection handlers have their own queue and do not wait for
 //! device handlers.
 
+use std::ffi::OsStr;
 use std::io::{self, BufRead, BufReader, Read};
 use std::net::IpAddr;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use control::run_directory;
 use drbd_engine::handlers::{HandlerCall, Subject};
 
+use crate::module_parameters::site_helper;
 use crate::resource_thread::{self, ThreadHandle};
 
 /// Path of the running executable. It stays valid after an upgrade has replaced the file.
 const OWN_PROGRAM: &str = "/proc/self/exe";
 
-/// The complete environment that the kernel passes to its user-mode helper.
-const ENVIRONMENT: [(&str, &str); 3] =
-    [("HOME", "/"), ("TERM", "linux"), ("PATH", "/sbin:/usr/sbin:/bin:/usr/bin")];
+/// The environment that the kernel passes to its user-mode helper, apart from `PATH`.
+const ENVIRONMENT: [(&str, &str); 2] = [("HOME", "/"), ("TERM", "linux")];
+
+const KERNEL_PATH: &str = "/sbin:/usr/sbin:/bin:/usr/bin";
+
+/// The directory, below the runtime directory, that precedes [`KERNEL_PATH`]. That has only drbd-utils' programs, which
+/// look for the kernel's module.
+const TOOLS: &str = "drbd/sbin";
 
 /// Lockstep's variables that handlers inherit: the runtime directory and the DRBD release to imitate.
 const INHERITED_VARIABLES: [&str; 2] = ["LOCKSTEP_RUN", "LOCKSTEP_ERA"];
@@ -66,6 +75,18 @@ impl Handlers {
     }
 }
 
+/// Links this program into the handlers' `PATH`, under the names of the DRBD tools.
+pub fn link_tools(run: &Path) -> io::Result<()> {
+    let (directory, program) = (run.join(TOOLS), std::env::current_exe()?);
+    control::create_socket_directory(&directory)?;
+    let staged = directory.join(".new");
+    ["drbdadm", "drbdsetup", "drbdmeta"].into_iter().try_for_each(|name| {
+        let _ = std::fs::remove_file(&staged);
+        std::os::unix::fs::symlink(&program, &staged)?;
+        std::fs::rename(&staged, directory.join(name))
+    })
+}
+
 fn serve(calls: &Receiver<HandlerCall>, handle: &ThreadHandle) {
     while let Ok(call) = calls.recv() {
         let run = call.run;
@@ -108,7 +129,9 @@ fn log_output(handler: &str, subject: &str, mut output: impl Read) {
 fn command(call: &HandlerCall) -> Command {
     let mut command = Command::new(OWN_PROGRAM);
     command.arg0("lockstep").args(["drbd", "helper", call.handler.name(), &call.subject.to_string()]);
-    command.env_clear().envs(ENVIRONMENT);
+    let mut path = run_directory().join(TOOLS).into_os_string();
+    path.extend([":", KERNEL_PATH].map(OsStr::new));
+    command.env_clear().envs(ENVIRONMENT).env("PATH", path);
     command.envs(INHERITED_VARIABLES.iter().filter_map(|&name| Some((name, std::env::var_os(name)?))));
     if let Some(peer) = call.peer {
         let (family, address) = peer_variables(peer);
@@ -130,7 +153,7 @@ fn peer_variables(peer: IpAddr) -> (&'static str, String) {
     }
 }
 
-/// `lockstep drbd helper`: executes drbdadm with `words`, after dropping the daemon's protection from reclaim
+/// `lockstep drbd helper`: executes drbdadm or the `usermode_helper` with `words`, after dropping the daemon's protection from reclaim
 /// and arranging to be killed when the daemon exits.
 pub fn helper(words: &[String]) -> ExitCode {
     let death_signal = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
@@ -138,8 +161,15 @@ pub fn helper(words: &[String]) -> ExitCode {
         tracing::debug!("PR_SET_PDEATHSIG is not granted");
     }
     crate::daemon::leave_reclaim_protection();
-    let error = Command::new(OWN_PROGRAM).arg0("drbdadm").args(words).exec();
-    eprintln!("lockstep drbd helper: {OWN_PROGRAM}: {error}");
+    let helper = site_helper(&run_directory());
+    let mut command = Command::new(helper.as_deref().unwrap_or(Path::new(OWN_PROGRAM)));
+    match &helper {
+        // The daemon logs this line after the engine's, which names drbdadm.
+        Some(helper) => eprintln!("usermode_helper is {}", helper.display()),
+        None => _ = command.arg0("drbdadm"),
+    }
+    let error = command.args(words).exec();
+    eprintln!("lockstep drbd helper: {}: {error}", command.get_program().display());
     // The kernel also treats a failed `call_usermodehelper` as success.
     ExitCode::SUCCESS
 }

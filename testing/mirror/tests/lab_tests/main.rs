@@ -9,6 +9,7 @@ mod daemon;
 mod device;
 mod front_ends;
 mod gfs2;
+mod handlers;
 mod host_tools;
 mod hung_disk;
 mod power_cuts;

@@ -1,5 +1,6 @@
 //! The `new-resource` and `new-minor` commands.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use drbd_api::admin::{Refusal, ResourceOptions};
@@ -8,6 +9,7 @@ use parking_lot::Mutex;
 
 use super::{Registry, ResourceConfig, ResourceEntry, code, execute, refused};
 use crate::handover::ResourceRecord;
+use crate::module_parameters::ModuleParameters;
 use crate::resource_thread::{self, Outcome, ResourceThread};
 
 impl Registry {
@@ -16,6 +18,7 @@ impl Registry {
         if name.is_empty() || name.contains('/') || [".", ".."].contains(&name) {
             return Err(refused(code::INVALID_REQUEST, "invalid resource name"));
         }
+        let refusals = ModuleParameters::read(Path::new("/")).refusals();
         let mut resources = self.resources.lock();
         if resources.contains_key(name) {
             return Ok(Vec::new());
@@ -25,7 +28,9 @@ impl Registry {
         self.handover.store_lease_required(name, false);
         self.handover.store_resource(&record);
         resources.insert(name.to_owned(), entry);
-        Ok(Vec::new())
+        // The resource works without these parameters, and the kernel too only warns of one that it lacks.
+        refusals.iter().for_each(|refusal| tracing::warn!(refusal, "a module parameter is not applied"));
+        Ok(refusals)
     }
 
     /// Starts the thread of a resource and applies its resource options.
