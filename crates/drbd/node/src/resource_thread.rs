@@ -2,6 +2,7 @@
 
 mod commands;
 mod input_clock;
+mod last_sector;
 mod lent_pages;
 mod network;
 mod ports;
@@ -59,6 +60,7 @@ struct RequestOrigin {
 struct VolumeDisks {
     data: Rc<Disk>,
     meta: Option<Rc<Disk>>,
+    last_sector: last_sector::LastSector,
 }
 
 /// An outgoing connection attempt in progress.

@@ -12,6 +12,7 @@ mod gfs2;
 mod handlers;
 mod host_tools;
 mod hung_disk;
+mod large_sectors;
 mod power_cuts;
 mod refusals;
 mod security;

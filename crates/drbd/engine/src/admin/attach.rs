@@ -125,8 +125,10 @@ impl Attacher<'_> {
             discard_granularity_bytes: found.discard_granularity_bytes,
         };
         let crashed_primary = was_primary && (!was_suspended || flags.has(MetaFlags::CRASHED_PRIMARY));
+        let block_bytes = device.block_bytes();
         device.disk =
             Some(Disk::new(backing, superblock, bitmap, activity_log, options, crashed_primary, decided));
+        device.warn_if_blocks_grew(self.ctx, block_bytes);
         device.set_fences(device.fencing() != DONT_CARE);
         let role = device.state().role;
         if let Some(disk) = &mut device.disk {

@@ -40,6 +40,20 @@ fn warn_if_far_apart(ctx: &mut Context, what: &str, theirs: u64, ours: u64) {
 }
 
 impl Device {
+    /// A Primary's block device is in use and keeps its logical block size, as the kernel's does.
+    pub(crate) fn warn_if_blocks_grew(&self, ctx: &mut Context, former_bytes: u32) {
+        let (minor, bytes) = (self.minor(), self.block_bytes());
+        if self.state().role == Role::Primary && bytes > former_bytes {
+            ctx.log(
+                Level::Warning,
+                format_args!(
+                    "drbd{minor}: a Primary cannot change its logical block size ({former_bytes} -> {bytes}); \
+                     smaller requests fail on the disk with the larger sectors"
+                ),
+            );
+        }
+    }
+
     /// Whether `size` or `layout` differs from the current one, so that the metadata must be rewritten.
     pub(crate) fn needs_resize(&self, size: u64, layout: &Layout) -> bool {
         self.size_sectors() != size || self.disk.as_ref().is_some_and(|disk| disk.layout != *layout)
@@ -62,7 +76,9 @@ impl Resizer<'_> {
         let Some(device) = self.devices.get_mut(volume) else {
             return self.teardown().protocol_error("packet for a volume that is not configured on this node");
         };
+        let block_bytes = device.block_bytes();
         device.peer_disk.update(&sizes);
+        device.warn_if_blocks_grew(self.ctx, block_bytes);
         if device.disk.is_some() {
             self.sizes_received_with_disk(volume, sizes);
         } else {

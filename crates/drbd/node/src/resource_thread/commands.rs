@@ -13,6 +13,7 @@ use drbd_engine::handlers::HandlerRun;
 use drbd_format::meta::Layout;
 use front::Frontend;
 
+use super::last_sector::LastSector;
 use super::{ResourceThread, ServedFrontend, ServiceMode, VolumeDisks, key};
 use crate::cpu_mask;
 use crate::event_log::EventLog;
@@ -166,7 +167,8 @@ impl ResourceThread {
                 let _ = reply.send(self.driver.engine.remove_volume(volume));
             }
             ThreadCommand::Admin { command, disk, reply } => {
-                if let (&AdminCommand::Attach { volume, .. }, Some(disk)) = (&command, disk) {
+                if let (&AdminCommand::Attach { volume, disk: ref found, .. }, Some(disk)) = (&command, disk)
+                {
                     if self.driver.ports.disks.contains_key(&volume) {
                         let code = drbd_api::code::DISK_CONFIGURED;
                         let _ = reply.send(Err(Refusal { code, detail: String::new() }));
@@ -174,7 +176,8 @@ impl ResourceThread {
                     }
                     self.driver.set_layout(volume, disk.layout);
                     let open = |fd: OwnedFd| Rc::new(Disk::new(fd));
-                    let files = VolumeDisks { data: open(disk.data), meta: disk.meta.map(open) };
+                    let last_sector = LastSector::new(found.logical_block_bytes);
+                    let files = VolumeDisks { data: open(disk.data), meta: disk.meta.map(open), last_sector };
                     self.driver.ports.disks.insert(volume, files);
                 }
                 if let AdminCommand::ResourceOptions(options) = &command

@@ -35,6 +35,7 @@ impl Ports for SystemPorts {
             (Area::Meta, Some(meta)) => meta,
             _ => &files.data,
         };
+        let op = if area == Area::Data { files.last_sector.pad(op) } else { op };
         self.reactor.submit(token, Rc::clone(file), op);
     }
 
@@ -123,6 +124,9 @@ impl Ports for SystemPorts {
     }
 
     fn resized(&mut self, volume: u16, sectors: u64) {
+        if let Some(files) = self.disks.get_mut(&volume) {
+            files.last_sector.resize(sectors * units::SECTOR_BYTES);
+        }
         if sectors == 0 {
             return;
         }

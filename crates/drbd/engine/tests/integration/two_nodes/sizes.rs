@@ -296,3 +296,17 @@ fn a_device_has_the_larger_blocks_of_the_two_disks() {
     pair.until(IN_SYNC);
     assert_eq!(blocks(&pair), [4096, 4096]);
 }
+
+#[test]
+fn a_primary_warns_of_a_disk_with_larger_blocks() {
+    for replaced in [0, 1] {
+        let mut pair = Pair::in_sync(4);
+        assert_eq!(pair.run_command(replaced, AdminCommand::Detach { volume: 0 }), 0);
+        let mut disk = fresh_disk(SMALL);
+        disk.logical_block_bytes = 4096;
+        pair.attach_disk(replaced, disk);
+        pair.until(IN_SYNC);
+        let warnings = pair.log.iter().filter(|line| line.contains("its logical block size (512 -> 4096)"));
+        assert_eq!(warnings.count(), 1, "{:#?}", pair.log);
+    }
+}
