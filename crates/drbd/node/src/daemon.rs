@@ -35,6 +35,8 @@ enum CommandLine {
     Upgrade,
     /// Stop the daemon; refused while a resource is configured
     Stop,
+    /// Admit logins while the boot waits for DRBD, and offer at the console to end the wait
+    AdmitLogins,
     #[command(hide = true)]
     Worker,
     #[command(hide = true)]
@@ -75,6 +77,13 @@ pub fn daemon(args: Vec<OsString>) -> ExitCode {
         CommandLine::Worker => run_worker(),
         CommandLine::Upgrade => send_command(&Command::Upgrade),
         CommandLine::Stop => send_command(&Command::Shutdown),
+        CommandLine::AdmitLogins => match crate::boot::admit_logins() {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => {
+                eprintln!("lockstep drbd: {error}");
+                ExitCode::FAILURE
+            }
+        },
         CommandLine::Helper { words } => handlers::helper(&words),
     }
 }

@@ -10,6 +10,7 @@
 mod access;
 pub mod attach;
 mod backing;
+mod boot;
 mod cpu_mask;
 mod daemon;
 mod device_names;

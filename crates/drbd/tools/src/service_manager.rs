@@ -39,3 +39,9 @@ pub fn start() -> Result<bool, UnitFailed> {
         }),
     }
 }
+
+/// Whether systemd is still booting the system.
+pub fn is_booting() -> bool {
+    let state = Command::new("systemctl").arg("is-system-running").stdin(Stdio::null()).output();
+    state.is_ok_and(|state| state.stdout == b"starting\n")
+}

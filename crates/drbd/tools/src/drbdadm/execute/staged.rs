@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use drbd_conf::model::Resource;
 
-use super::{EXIT_STAGE_FAILED, Executor, report};
+use super::{EXIT_STAGE_FAILED, Executor, report, startup};
 use crate::drbdadm::Selected;
 use crate::drbdadm::plan::Plan;
 use crate::drbdadm::stages::Stages;
@@ -13,6 +13,9 @@ use crate::drbdadm::verb::Verb;
 
 impl Executor<'_> {
     pub(super) fn run_stages(&mut self, plan: &Plan<'_>, selected: &[Selected<'_>]) -> Result<u8, u8> {
+        if self.cli.verb == Verb::AdjustWithProgress && !self.cli.dry_run {
+            startup::wait_for_disks(selected.iter().flat_map(|&one| plan.volumes(one)));
+        }
         let mut stages = Stages::default();
         for &one in selected {
             if self.cli.verb.is_adjust() {

@@ -1,7 +1,8 @@
-//! The commands that init scripts run at boot: waiting for peers, and promoting according to
+//! The commands that init scripts run at boot: waiting for disks and peers, and promoting according to
 //! `become-primary-on`.
 
 use std::io::{self, BufRead, IsTerminal, Write};
+use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -11,6 +12,7 @@ use drbd_conf::model::{Config, Resource};
 use super::{Executor, not_configured, report};
 use crate::drbdadm::plan::Plan;
 use crate::drbdadm::step::{Step, VolumeRef};
+use crate::service_manager;
 use crate::session::SessionError;
 use crate::wait::{self, POLL, WaitCondition, WaitOptions};
 
@@ -22,6 +24,9 @@ const PROMOTION_TRIES: u32 = 5;
 
 /// Pause between promotion attempts.
 const PROMOTION_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long a boot waits for missing backing devices. A node whose disk is dead starts that much later.
+const DISK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A volume whose peer is being waited for.
 struct Waiting<'c> {
@@ -35,6 +40,22 @@ fn options(of: VolumeRef<'_>) -> WaitOptions {
     match of.stacked_timeout_s() {
         Some(wfc_timeout_s) => WaitOptions { wfc_timeout_s, ..WaitOptions::default() },
         None => WaitOptions::from_settings(&of.resource.sections.startup),
+    }
+}
+
+/// During a boot, waits for the volumes' backing devices. udev activates logical volumes and announces iSCSI disks
+/// asynchronously, so no order of units ensures that they exist.
+pub(super) fn wait_for_disks<'c>(volumes: impl Iterator<Item = VolumeRef<'c>>) {
+    let is_missing = |disk: &&str| disk.starts_with("/dev/") && !Path::new(disk).exists();
+    let mut missing: Vec<_> = volumes.flat_map(|of| [of.disk(), of.meta_disk()]).filter(is_missing).collect();
+    missing.dedup();
+    if missing.is_empty() || !service_manager::is_booting() {
+        return;
+    }
+    println!("Waiting up to {} seconds for {}", DISK_TIMEOUT.as_secs(), missing.join(", "));
+    let began = Instant::now();
+    while missing.iter().any(is_missing) && began.elapsed() < DISK_TIMEOUT {
+        thread::sleep(POLL);
     }
 }
 
