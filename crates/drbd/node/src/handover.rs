@@ -156,10 +156,17 @@ pub struct InheritedFd {
     pub fd: OwnedFd,
 }
 
+/// The descriptors of a FUSE file that the previous worker stored, with its hand-over record.
+#[derive(Debug)]
+pub struct InheritedFuse {
+    pub record: Vec<u8>,
+    pub fds: Vec<OwnedFd>,
+}
+
 /// A minor's block device, as the previous worker left it.
 #[derive(Debug)]
 pub enum InheritedDevice {
-    Loop { fuse: InheritedFd, device: InheritedFd },
+    Loop { fuse: InheritedFuse, device: InheritedFd },
     Ublk(ublk::Device),
 }
 
@@ -254,6 +261,7 @@ impl HandoverStore {
         });
         let mut inherited = InheritedState::default();
         let mut parts: BTreeMap<u32, BTreeMap<String, InheritedFd>> = BTreeMap::new();
+        let mut files: BTreeMap<u32, InheritedFuse> = BTreeMap::new();
         for HandoverRecord { name, data, mut fds } in all {
             match name.split_once('/') {
                 Some(("resource", _)) => match ResourceRecord::decode(&data) {
@@ -276,6 +284,10 @@ impl HandoverStore {
                 Some(("standby", minor)) => {
                     inherited.standby.extend(minor.parse().ok().zip(ublk::Device::from_record(&data)));
                 }
+                Some(("fuse", minor)) => {
+                    files
+                        .extend(minor.parse().ok().map(|minor| (minor, InheritedFuse { record: data, fds })));
+                }
                 Some((kind, minor)) => {
                     if let (Ok(minor), Some(fd)) = (minor.parse(), fds.pop()) {
                         parts
@@ -289,7 +301,7 @@ impl HandoverStore {
             }
         }
         for (minor, mut kinds) in parts {
-            if let (Some(fuse), Some(device)) = (kinds.remove("fuse"), kinds.remove("loop")) {
+            if let (Some(fuse), Some(device)) = (files.remove(&minor), kinds.remove("loop")) {
                 inherited.frontends.insert(
                     minor,
                     InheritedFrontends { device: InheritedDevice::Loop { fuse, device }, nbd: None },

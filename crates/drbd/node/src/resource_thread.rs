@@ -244,6 +244,10 @@ impl ResourceThread {
                 }
             }
             self.sockets_with_unread().collect::<Vec<u64>>().into_iter().for_each(|id| self.read_socket(id));
+            self.frontends_with_backlog()
+                .collect::<Vec<u32>>()
+                .into_iter()
+                .for_each(|id| self.poll_frontend(id));
             self.tick();
         }
         let stopped = self.stopping.take();
@@ -277,6 +281,15 @@ impl ResourceThread {
         }
     }
 
+    fn frontends_with_backlog(&self) -> impl Iterator<Item = u32> {
+        self.driver
+            .ports
+            .frontends
+            .iter()
+            .filter(|(_, served)| served.has_backlog())
+            .map(|(number, _)| *number)
+    }
+
     fn timeout(&self) -> Option<Duration> {
         let ports = &self.driver.ports;
         let now = ports.now();
@@ -286,7 +299,8 @@ impl ResourceThread {
             (ports.listening.is_some() && ports.listener.is_none()).then_some(Duration::from_secs(1));
         let pause = ports.frontends.values().filter_map(ServedFrontend::pause_left).min();
         let unread = self.sockets_with_unread().next().map(|_| Duration::ZERO);
-        [engine, connect, listen, pause, unread].into_iter().flatten().min()
+        let backlog = self.frontends_with_backlog().next().map(|_| Duration::ZERO);
+        [engine, connect, listen, pause, unread, backlog].into_iter().flatten().min()
     }
 
     /// Fires the timeouts of the connection attempt and of the engine.

@@ -87,6 +87,8 @@ pub enum Request {
     },
     /// Replaces the mount daemon with a new process started from the installed executable.
     Upgrade,
+    /// Does nothing. A daemon that knows this request keeps its FUSE requests through an upgrade on any kernel.
+    CheckUpgrade,
 }
 
 /// The mount daemon's response to a [`Request`].
@@ -144,6 +146,7 @@ impl FileSystem {
                 | Request::Freeze
                 | Request::Thaw
                 | Request::Upgrade
+                | Request::CheckUpgrade
                 | Request::Grow { is_dry_run: true, .. }
         );
         if is_change && self.is_frozen() {
@@ -204,6 +207,7 @@ impl FileSystem {
             }
             // Commit now, so that the next process has few redo records to apply.
             Request::Upgrade => self.journal().sync()?,
+            Request::CheckUpgrade => {}
         }
         Ok(Reply::Done)
     }

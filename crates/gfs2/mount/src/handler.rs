@@ -10,7 +10,6 @@ mod namespace;
 mod write;
 mod xattr;
 
-use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,13 +18,12 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use fuse::abi::{AttrOut, EntryOut, FITRIM, IoctlIn, ROOT_ID, StatfsOut};
-use fuse::{Answer, Call, Device, Errno, MountFlags, Notifier, Operation, Request};
+use fuse::{Answer, Call, Device, Errno, MountFlags, Notifier, Operation, Request, Session};
 use gfs2_fs::{
     Attributes, Delivery, EntryName, Error, FileRequest, FileSystem, FileType, HandoverKey, HandoverStore,
     LockDlm, NewInode, RequestContext, Resends, Timestamp,
 };
 use rustc_hash::FxHashSet;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use supervisor::mount::Traffic;
 
 use crate::append_order::AppendOrder;
@@ -160,11 +158,10 @@ impl Handler {
         self.shared.as_ref().map(|shared| &*shared.dlm)
     }
 
-    /// Waits until the previous worker's unanswered requests on the FUSE connection `device` are answered, and then
+    /// Waits until the previous worker's unanswered requests in `session` are answered, and then
     /// lets other nodes have their inodes.
-    pub fn finish_resends(&self, device: &OwnedFd, inherited: Vec<(HandoverKey, u64)>) {
-        self.resends
-            .wait(|| poll(&mut [PollFd::new(device, PollFlags::IN)], Some(&Timespec::default())) != Ok(0));
+    pub fn finish_resends(&self, session: &Session<Arc<Device>>, inherited: Vec<(HandoverKey, u64)>) {
+        self.resends.wait(|| session.has_requests());
         self.fs.end_resends();
         // These remain if the previous worker exited just after its reply.
         let writes = inherited

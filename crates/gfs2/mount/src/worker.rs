@@ -137,8 +137,8 @@ fn run_threads(
         if let Some((low_space, calls)) = handler.low_space.as_ref().zip(deferred_getattrs) {
             scope.spawn(move || handler.answer_deferred_getattrs(low_space, &calls));
         }
-        if let Some(PendingResends { device, inherited }) = resends {
-            scope.spawn(move || handler.finish_resends(&device, inherited));
+        if let Some(PendingResends { session, inherited }) = resends {
+            scope.spawn(move || handler.finish_resends(&session, inherited));
         }
         // The log writer ends when the file system closes. Its errors are logged where they occur.
         scope.spawn(move || drop(handler.fs.journal().run_log_writer()));

@@ -87,8 +87,6 @@ fn execute(command: &Command) -> Result<String, CommandError> {
             mounted::call(place, &Request::Freeze).map(|_| String::new())
         }
         Command::Thaw(MountArgument { place }) => mounted::call(place, &Request::Thaw).map(|_| String::new()),
-        Command::Upgrade(MountArgument { place }) => {
-            mounted::call(place, &Request::Upgrade).map(|_| String::new())
-        }
+        Command::Upgrade(MountArgument { place }) => crate::upgrade::execute(place).map(|()| String::new()),
     }
 }

@@ -21,6 +21,7 @@ pub mod reader;
 mod show;
 mod stripe;
 mod tune;
+mod upgrade;
 
 pub use command::{command_line as gfs2_command_line, gfs2};
 pub use grow::{command_line as gfs2_grow_command_line, gfs2_grow};

@@ -128,7 +128,7 @@ pub struct Handler {
     migrating: async_lock::Mutex<()>,
     /// A daemon upgrade and a [`Pause`] stop requests here.
     gate: admission::Gate,
-    /// The kernel can resend unanswered FUSE requests to a restarted daemon.
+    /// Unanswered FUSE requests can be resent to a restarted daemon.
     can_restart: bool,
     /// The kernel allows shared mappings of files opened for direct I/O (Linux 6.6).
     can_map_uncached: bool,
@@ -187,7 +187,7 @@ impl Handler {
             reclaiming: async_lock::Mutex::default(),
             migrating: async_lock::Mutex::default(),
             gate: admission::Gate::default(),
-            can_restart: server.negotiated().flags.contains(InitFlags::HAS_RESEND) && !has_ring,
+            can_restart: !has_ring,
             can_map_uncached: server.negotiated().flags.contains(InitFlags::DIRECT_IO_ALLOW_MMAP),
             unleased_pages: Mutex::default(),
             options,

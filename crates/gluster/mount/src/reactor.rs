@@ -50,6 +50,7 @@ pub trait Source: AsFd + Send + Sync {
 struct Registrations {
     sources: FxHashMap<u64, Arc<dyn Source>>,
     to_flush: Vec<Arc<dyn Source>>,
+    to_poll: Vec<Arc<dyn Source>>,
     spawned: Vec<Task>,
     timers: BTreeMap<Instant, Vec<oneshot::Sender<()>>>,
 }
@@ -138,6 +139,12 @@ impl Reactor {
         self.notify();
     }
 
+    /// Makes the event loop call [`Source::ready`] once, even if the descriptor of `source` is not readable.
+    pub fn poll_soon(&self, source: Arc<dyn Source>) {
+        self.registrations.lock().to_poll.push(source);
+        self.notify();
+    }
+
     pub fn spawn(&self, task: Task) {
         self.registrations.lock().spawned.push(task);
         self.notify();
@@ -164,7 +171,9 @@ impl Reactor {
             }
             tasks.extend(registrations.spawned.drain(..).map(|task| task as LocalBoxFuture<'static, ()>));
             let next_timer = registrations.timers.first_key_value().map(|(due, _)| *due);
+            let to_poll = std::mem::take(&mut registrations.to_poll);
             drop(registrations);
+            to_poll.into_iter().for_each(|source| source.ready(&mut |task| tasks.push(task)));
             while let Poll::Ready(Some(())) = tasks.poll_next_unpin(&mut Context::from_waker(&waker)) {}
             let to_flush = std::mem::take(&mut self.registrations.lock().to_flush);
             to_flush.into_iter().for_each(Source::flush);

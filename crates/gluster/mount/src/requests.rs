@@ -52,12 +52,10 @@ pub fn serve(
         reactor.flush_soon(source);
     }
     server.stop_blocking()?;
-    let device = server.descriptors().next().expect("a session has a descriptor").try_clone_to_owned()?;
-    reactor.watch(Arc::new(Requests {
-        descriptor: fuse::raise_descriptor(device),
-        channel: Mutex::new(server),
-        mount,
-    }))?;
+    let descriptor = fuse::raise_descriptor(server.session().as_fd().try_clone_to_owned()?);
+    let source: Arc<dyn Source> = Arc::new(Requests { descriptor, channel: Mutex::new(server), mount });
+    reactor.watch(Arc::clone(&source))?;
+    reactor.poll_soon(source);
     end.recv().map_err(io::Error::other)?
 }
 
@@ -94,6 +92,9 @@ impl Source for Requests<Server> {
                 Ok(Poll::Pending) => return,
                 end => return self.mount.end(&*self, end.map(drop)),
             }
+        }
+        if server.session().has_backlog() {
+            self.mount.reactor.poll_soon(Arc::clone(&self) as _);
         }
     }
 }

@@ -85,10 +85,9 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     };
     let handler = Handler::new(&connections, volume, root, request, &server, &mut store);
     let (handler, store) = (Arc::new(handler.map_err(DaemonError::Supervisor)?), Arc::new(store));
+    store.save_session(&server).map_err(DaemonError::Supervisor)?;
     if store.is_successor {
         block_on(handler.take_over(inherited));
-    } else {
-        store.save_session(&server).map_err(DaemonError::Supervisor)?;
     }
     handler.set_translators(volfile.translators());
     handler.set_findings(volfile.findings().clone());

@@ -67,6 +67,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("LOCKSTEP_LOG_FORMAT", "The format of log files: text (the default) or json."),
     ("LOCKSTEP_LOG_TARGET", "Where daemons log: auto (the default), journal or file."),
     ("LOCKSTEP_NODE_NAME", "Internal: the cluster node name that crm-fence-peer.sh gets as its host name."),
+    ("LOCKSTEP_NO_FUSE_RESEND", "For tests: new mounts and devices keep their requests as before Linux 6.9."),
     ("LOCKSTEP_PROGRAM", "Internal: the program through which a DRBD handler reads /proc/drbd."),
     ("LOCKSTEP_PROTOCOL_MAX", "The highest DRBD protocol version to offer, from 86 to 101 (the default)."),
     ("LOCKSTEP_RUN", "The directory of sockets and runtime state (default /run/lockstep)."),

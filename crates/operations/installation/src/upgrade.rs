@@ -16,9 +16,6 @@ use crate::system::{TIMEOUT, output, require_root, retry, systemctl};
 /// The exit status of `lockstep upgrade` if a daemon still runs an older binary than the installed one.
 const OUTDATED: u8 = 3;
 
-/// The first Linux version with `FUSE_NOTIFY_RESEND`, which a new worker needs to take over a mount.
-const LINUX_MIN: [u32; 2] = [6, 9];
-
 /// Switch running daemons to the installed binary, keeping mounts
 ///
 /// A daemon is restarted only where applications see no more than a pause. The others keep running the old binary, and
@@ -95,13 +92,13 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
         _ if !daemon.is_running() => return Ok(()),
         Kind::Drbd => {
             drbd::check_restart()?;
-            hand_over(&["drbd", "upgrade"])?;
+            run_own(&["drbd", "upgrade"])?;
             daemon.wait_for_exit()?;
             // The successor answers once it has taken all devices over.
             drbd::status()?;
         }
-        Kind::Gfs2(device) => hand_over(&["gfs2", "upgrade", device])?,
-        Kind::GlusterMount(point) => hand_over(&["mount.glusterfs", "--upgrade", &point.to_string_lossy()])?,
+        Kind::Gfs2(device) => run_own(&["gfs2", "upgrade", device])?,
+        Kind::GlusterMount(point) => run_own(&["mount.glusterfs", "--upgrade", &point.to_string_lossy()])?,
         Kind::Glusterd | Kind::SelfHeal => {
             let glusterd = daemons::running()?.into_iter().find(|other| other.kind == Kind::Glusterd);
             let unit = glusterd.and_then(|glusterd| glusterd.service());
@@ -124,7 +121,7 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
         Kind::Brick(_) => bail!("its replicas on other servers must stay up while it restarts"),
         Kind::Rebalance => bail!("it is moving files"),
         Kind::LockManager => bail!("a restart gives up this node's locks"),
-        // It keeps its process id, and works on any kernel.
+        // It keeps its process id.
         Kind::Cluster => return run_own(&["cluster", "upgrade"]),
         Kind::Sbd => bail!("it exits only after the cluster daemon"),
         Kind::Witness => bail!("a node that depends on its vote would lose quorum"),
@@ -141,23 +138,10 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
 }
 
 /// Runs this executable with the arguments `words`, such as `drbd upgrade`, to switch one daemon to the
-/// installed binary.
-fn hand_over(words: &[&str]) -> anyhow::Result<()> {
-    check_kernel(&rustix::system::uname().release().to_string_lossy())?;
-    run_own(words)
-}
-
-/// A timeout applies, so that a hung mount cannot hang dpkg or rpm.
+/// installed binary. A timeout applies, so that a hung mount cannot hang dpkg or rpm.
 fn run_own(words: &[&str]) -> anyhow::Result<()> {
     let (seconds, program) = (TIMEOUT.as_secs().to_string(), std::env::current_exe()?);
     output("timeout", &[&[&seconds, &*program.to_string_lossy()], words].concat()).map(drop)
-}
-
-fn check_kernel(release: &str) -> anyhow::Result<()> {
-    let version = release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok());
-    let [major, minor] = LINUX_MIN;
-    ensure!(version.ge(LINUX_MIN), "a live upgrade needs Linux {major}.{minor}, and this is {release}");
-    Ok(())
 }
 
 fn manual_action(kind: &Kind, with_bricks: bool) -> &'static str {
@@ -175,23 +159,5 @@ fn manual_action(kind: &Kind, with_bricks: bool) -> &'static str {
         Kind::Glusterd | Kind::Monitor(_) => "restart it",
         Kind::Rebalance => "nothing: it ends with its task",
         Kind::Witness => "run `systemctl restart lockstep-witness` while all nodes are up",
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::check_kernel;
-
-    #[test]
-    fn kernels_that_cannot_resend_are_refused() {
-        for (release, works) in [
-            ("6.1.0-37-amd64", false),
-            ("5.15.0", false),
-            ("6.9", true),
-            ("6.12.38+deb13", true),
-            ("7.0-rc1", true),
-        ] {
-            assert_eq!(check_kernel(release).is_ok(), works, "{release}");
-        }
     }
 }

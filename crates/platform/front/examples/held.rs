@@ -11,6 +11,7 @@ use std::fs::OpenOptions;
 use std::path::Path;
 
 use front::{Access, FuseFile, LoopDevice};
+use rustix::mm::{MlockAllFlags, mlockall};
 use supervisor::{HandoverRecord, Supervisor, WorkerExit, supervise};
 
 const FILE: &str = "file";
@@ -33,7 +34,7 @@ fn work(words: &[String]) -> Result<(), Box<dyn Error>> {
     let [directory, node, backing, mib] = words else { return Err("work DIRECTORY NODE FILE MIB".into()) };
     let size_bytes = mib.parse::<u64>()? << 20;
     let stop = until::stop_on_signals()?;
-    rustix::mm::mlockall(rustix::mm::MlockAllFlags::CURRENT | rustix::mm::MlockAllFlags::FUTURE)?;
+    mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE)?;
     let mut supervisor = Supervisor::from_env()?.ok_or("no supervisor")?;
     let mut records = supervisor.restore()?;
     let backing = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(backing)?;
@@ -41,10 +42,10 @@ fn work(words: &[String]) -> Result<(), Box<dyn Error>> {
     let mut store = backing;
 
     let mut file = match take(&mut records, FILE) {
-        Some(mut records) => FuseFile::resume(records.fds.remove(0), &records.data)?,
+        Some(records) => FuseFile::resume(records.fds, &records.data)?,
         None => FuseFile::mount(Path::new(directory), "disk", size_bytes, Access::ReadWrite)?,
     };
-    supervisor.store(FILE, &file.handover_record(), &[file.descriptor()])?;
+    supervisor.store(FILE, &file.handover_record(), &file.descriptors())?;
     let path = file.path();
     let (served, serving_ends) = rustix::pipe::pipe()?;
     std::thread::scope(|scope| -> Result<(), Box<dyn Error>> {

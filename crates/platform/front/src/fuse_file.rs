@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use fuse::abi::{Attr, AttrOut, EntryOut, FATTR_SIZE, FallocateIn, InitFlags, ROOT_ID, ReadIn, StatfsOut};
 use fuse::{
-    Directory, Entry, InitOptions, Message, Mount, MountFlags, Operation, Received, Session, Unique,
+    Directory, Entry, InitOptions, Message, Mount, MountFlags, Operation, Receipt, Received, Session, Unique,
     WriteReplies,
 };
 use rustix::io::Errno;
@@ -73,8 +73,10 @@ pub struct FuseFile {
     name: OsString,
     size_bytes: u64,
     access: Access,
-    in_flight: InFlight<(Unique, PendingReply)>,
+    in_flight: InFlight<(Unique, PendingReply, Receipt)>,
     write_replies: WriteReplies,
+    /// Those of the requests in `write_replies`.
+    write_receipts: Vec<Receipt>,
     /// Cloned into each [`DiscardBlocker`]; the reference count shows whether one exists.
     discard_blockers: Arc<()>,
 }
@@ -120,7 +122,8 @@ impl FuseFile {
         };
         let device = mount.attach(directory)?;
         device.set_nonblocking(true)?;
-        let session = Session::start(device, &INIT_OPTIONS)?;
+        let mut session = Session::start(device, &INIT_OPTIONS)?;
+        session.prepare_handover()?;
         Ok(Self {
             session,
             directory: directory.to_owned(),
@@ -129,26 +132,19 @@ impl FuseFile {
             access,
             in_flight: InFlight::new(),
             write_replies: WriteReplies::default(),
+            write_receipts: Vec::new(),
             discard_blockers: Arc::default(),
         })
     }
 
-    /// Resumes the mount of a dead server from its descriptor and its
-    /// [`handover_record`](Self::handover_record). The kernel resends the requests that were read but not
-    /// answered.
-    ///
-    /// Kernels before 6.9 cannot resend requests. They fail them once every copy of the old descriptor is
-    /// closed, so the caller must replace its stored copy with the new [`descriptor`](Self::descriptor).
+    /// Resumes the mount of a dead server from its [`descriptors`](Self::descriptors) and its
+    /// [`handover_record`](Self::handover_record). The requests that were read but not answered arrive again. The
+    /// caller must store the new descriptors in place of the old ones before it polls.
     ///
     /// # Errors
-    /// `InvalidData` if the record is malformed; otherwise from /dev/fuse.
-    pub fn resume(fd: OwnedFd, record: &[u8]) -> io::Result<Self> {
-        let mut file = handover::decode(fd, record)?;
-        if file.session.negotiated().flags.contains(InitFlags::HAS_RESEND) {
-            file.session.notifier().resend()?;
-        } else {
-            file.session = file.session.try_clone()?;
-        }
+    /// `InvalidData` if the record is malformed; otherwise as [`Session::take_over`].
+    pub fn resume(fds: Vec<OwnedFd>, record: &[u8]) -> io::Result<Self> {
+        let file = handover::decode(fds, record)?;
         file.session.transport().set_nonblocking(true)?;
         Ok(file)
     }
@@ -159,12 +155,12 @@ impl FuseFile {
         DiscardBlocker { _token: Arc::clone(&self.discard_blockers) }
     }
 
-    /// The /dev/fuse descriptor, which keeps the mount alive while any copy is open.
-    pub fn descriptor(&self) -> BorrowedFd<'_> {
-        self.session.as_fd()
+    /// The descriptors that keep the mount and its requests alive while any copy is open.
+    pub fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
+        self.session.descriptors().collect()
     }
 
-    /// The record that [`resume`](Self::resume) needs in addition to the descriptor. Valid for the lifetime
+    /// The record that [`resume`](Self::resume) needs in addition to the descriptors. Valid for the lifetime
     /// of the mount.
     pub fn handover_record(&self) -> Vec<u8> {
         handover::encode(self)
@@ -293,8 +289,9 @@ impl FuseFile {
             Ok(None) => self.session.reply(unique, &[]).map(|()| None),
             Err(error) => self.session.reply_error(unique, error).map(|()| None),
             Ok(Some((pending, op))) => {
-                let payload = matches!(op, Op::Write { .. }).then(|| message.into_payload());
-                Ok(Some(Request { id: self.in_flight.insert((unique, pending)), op, payload }))
+                let (payload, receipt) = message.into_parts();
+                let payload = matches!(op, Op::Write { .. }).then_some(payload);
+                Ok(Some(Request { id: self.in_flight.insert((unique, pending, receipt)), op, payload }))
             }
         }
     }
@@ -387,15 +384,22 @@ impl Frontend for FuseFile {
         Ok(())
     }
 
+    fn has_backlog(&self) -> bool {
+        self.session.has_backlog()
+    }
+
     fn complete(&mut self, id: RequestId, outcome: Result<Option<block::Buffer>, Fault>) {
-        let Some((unique, pending)) = self.in_flight.remove(id) else {
+        let Some((unique, pending, receipt)) = self.in_flight.remove(id) else {
             tracing::error!(?id, "completion for a request that is not in flight");
             return;
         };
         let sent = match (outcome, pending) {
             (Err(fault), _) => self.session.reply_error(unique, fault.into()),
             (Ok(_), PendingReply::Empty) => self.session.reply(unique, &[]),
-            (Ok(_), PendingReply::Write { bytes }) => return self.write_replies.push(unique, bytes),
+            (Ok(_), PendingReply::Write { bytes }) => {
+                self.write_receipts.push(receipt);
+                return self.write_replies.push(unique, bytes);
+            }
             (Ok(Some(buffer)), PendingReply::Read { bytes }) if buffer.len() >= bytes => {
                 self.session.reply(unique, &buffer[..bytes])
             }
@@ -406,6 +410,7 @@ impl Frontend for FuseFile {
 
     fn send_replies(&mut self) {
         let sent = self.write_replies.send(self.session.transport());
+        self.write_receipts.clear();
         self.log_if_unsent(sent);
     }
 }

@@ -85,13 +85,18 @@ impl From<Fault> for Errno {
 }
 
 /// A source of block requests for one device. Its descriptor is readable whenever [`poll`](Self::poll) has
-/// work.
+/// work, apart from a [backlog](Self::has_backlog).
 pub trait Frontend: AsFd {
     /// Appends the clients' pending requests to `requests`, without blocking.
     ///
     /// # Errors
     /// Only if the whole frontend has failed. An invalid request is answered with an error to its client.
     fn poll(&mut self, requests: &mut Vec<Request>) -> io::Result<()>;
+
+    /// Whether [`poll`](Self::poll) has requests that a previous worker left, even if the descriptor is not readable.
+    fn has_backlog(&self) -> bool {
+        false
+    }
 
     /// Completes a request. For a successful read, the buffer must hold the whole range, unless the request's
     /// [`pages`](Self::pages) have been filled.

@@ -25,6 +25,8 @@ pub const ROOT_ID: u64 = 1;
 pub const MIN_READ_BUFFER_BYTES: usize = 8192;
 /// The bit of `unique` that marks a resent request (`FUSE_UNIQUE_RESEND`).
 pub const UNIQUE_RESEND: u64 = 1 << 63;
+/// The bit of `unique` that turns a request's id into that of its INTERRUPT (`FUSE_INT_REQ_BIT`).
+pub(crate) const INTERRUPT_BIT: u64 = 1;
 /// The ioctl that attaches a new /dev/fuse descriptor to an existing session (`FUSE_DEV_IOC_CLONE`).
 pub const DEV_IOC_CLONE: u32 = 0x8004_e500;
 

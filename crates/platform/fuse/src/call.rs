@@ -6,7 +6,7 @@ use std::sync::Arc;
 use block::Buffer;
 use rustix::io::Errno;
 
-use crate::abi::opcode;
+use crate::abi::{UNIQUE_RESEND, opcode};
 use crate::answer::Answer;
 use crate::device::Device;
 use crate::request::{Malformed, Operation, Request};
@@ -61,7 +61,11 @@ impl Call {
 
     /// The decoded request.
     pub fn request(&self) -> Request<'_> {
-        self.message().request().expect("the message was validated in `new`")
+        let mut request = self.message().request().expect("the message was validated in `new`");
+        if self.message().is_inherited() {
+            request.unique.0 |= UNIQUE_RESEND;
+        }
+        request
     }
 
     fn message(&self) -> &Message {

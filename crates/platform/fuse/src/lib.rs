@@ -71,7 +71,8 @@
 //!
 //! A caller with its own event loop uses a [`Session`] over the device or another [`Transport`]. It receives one
 //! [`Message`] at a time and replies by [`Unique`]. After a crash, both a server and a session can be resumed from
-//! inherited descriptors, and the kernel then resends the unanswered requests.
+//! inherited descriptors, and then receive the unanswered requests again: from the kernel, or before Linux 6.9 from
+//! shared memory.
 //!
 //! There is deliberately no inode table, cache or file system trait: a handler is a single `match`.
 
@@ -87,6 +88,7 @@ mod request;
 mod ring;
 mod server;
 mod session;
+mod store;
 
 pub use answer::Answer;
 pub use call::Call;
@@ -100,4 +102,6 @@ pub use ring::{Pages, Ring};
 pub use rustix::io::Errno;
 pub use rustix::mount::MountFlags;
 pub use server::Server;
-pub use session::{InitOptions, Message, Negotiated, Received, Session, WRITE_HEADROOM_BYTES, WriteReplies};
+pub use session::{
+    InitOptions, Message, Negotiated, Receipt, Received, Session, WRITE_HEADROOM_BYTES, WriteReplies,
+};

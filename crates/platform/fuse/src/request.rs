@@ -17,13 +17,12 @@ use crate::abi::{
     ReleaseIn, SetattrIn, StatxIn, UNIQUE_RESEND, WriteIn,
 };
 
-/// The id of a request (`unique`). The reply must carry it unchanged, including the resend bit.
+/// The id of a request (`unique`). A session's reply must carry it unchanged, including the resend bit.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Unique(pub u64);
 
 impl Unique {
-    /// Whether the request was resent after `FUSE_NOTIFY_RESEND`. The previous server may already have
-    /// executed it.
+    /// Whether the request was resent to a successor. The previous server may already have executed it.
     pub const fn is_resent(self) -> bool {
         self.0 & UNIQUE_RESEND != 0
     }

@@ -3,7 +3,7 @@
 mod readers;
 
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::thread::{self, Scope};
@@ -27,7 +27,8 @@ const READERS: std::ops::RangeInclusive<usize> = 4..=16;
 /// Minimum and maximum number of threads that serve each per-CPU queue when FUSE runs over io_uring.
 const QUEUE_THREADS: std::ops::RangeInclusive<usize> = 2..=8;
 
-/// A FUSE session with one descriptor for each thread that will serve it.
+/// A FUSE session with one descriptor for each initial thread that will serve it. If it stores its requests, there is
+/// one of both, and all further threads share that descriptor.
 #[derive(Debug)]
 pub struct Server {
     /// One session per thread. Never empty.
@@ -42,13 +43,17 @@ impl Server {
         if options.flags.contains(InitFlags::OVER_IO_URING) && !ring::is_allowed() {
             options.flags = options.flags.without(InitFlags::OVER_IO_URING);
         }
-        let first = Session::negotiate(Arc::new(device), &options)?;
-        let threads = if first.negotiated().flags.contains(InitFlags::OVER_IO_URING) {
+        let mut first = Session::negotiate(Arc::new(device), &options)?;
+        if first.negotiated().flags.contains(InitFlags::OVER_IO_URING) {
             // FORGET and INTERRUPT still arrive through /dev/fuse.
-            1
-        } else {
-            thread::available_parallelism().map_or(1, usize::from).clamp(*THREADS.start(), *THREADS.end())
-        };
+            return Ok(Self { sessions: vec![first] });
+        }
+        if !first.negotiated().flags.contains(InitFlags::HAS_RESEND) {
+            first.prepare_handover()?;
+            return Ok(Self { sessions: vec![first] });
+        }
+        let threads =
+            thread::available_parallelism().map_or(1, usize::from).clamp(*THREADS.start(), *THREADS.end());
         let mut sessions = vec![first];
         while sessions.len() < threads {
             let device = sessions[0].transport().try_clone()?;
@@ -57,22 +62,20 @@ impl Server {
         Ok(Self { sessions })
     }
 
-    /// Resumes the mount of a dead server from all of its `descriptors`. The kernel resends the unanswered
-    /// requests, marked with `Unique::is_resent`.
-    ///
-    /// # Errors
-    /// `InvalidInput` if there is no descriptor; EINVAL if the kernel cannot resend requests (see
-    /// `InitFlags::HAS_RESEND`).
-    pub fn resume(descriptors: Vec<OwnedFd>, negotiated: Negotiated) -> io::Result<Self> {
-        let sessions: Vec<_> = descriptors
-            .into_iter()
-            .map(|fd| Session::resume(Arc::new(Device::from_inherited(fd)), negotiated))
-            .collect();
-        let Some(first) = sessions.first() else {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "a FUSE session without a descriptor"));
-        };
-        first.notifier().resend()?;
+    /// Resumes the mount of a dead server from all of its `descriptors`, as [`Session::take_over`] does. The unanswered
+    /// requests arrive again, marked with `Unique::is_resent`.
+    pub fn resume(mut descriptors: Vec<OwnedFd>, negotiated: Negotiated) -> io::Result<Self> {
+        let has_clones = negotiated.flags.contains(InitFlags::HAS_RESEND) && !descriptors.is_empty();
+        let clones = if has_clones { descriptors.split_off(1) } else { Vec::new() };
+        let mut sessions = vec![Session::take_over(descriptors, negotiated)?];
+        let resume = |fd| Session::resume(Arc::new(Device::from_inherited(fd)), negotiated);
+        sessions.extend(clones.into_iter().map(resume));
         Ok(Self { sessions })
+    }
+
+    /// The session from which `try_next` receives.
+    pub fn session(&self) -> &Session<Arc<Device>> {
+        &self.sessions[0]
     }
 
     /// The parameters negotiated in INIT.
@@ -83,7 +86,7 @@ impl Server {
     /// The descriptors that a supervisor must keep open for [`resume`](Self::resume). All are needed, because
     /// closing the last copy of one fails the requests that it delivered.
     pub fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.sessions.iter().map(AsFd::as_fd)
+        self.sessions.iter().flat_map(Session::descriptors)
     }
 
     /// A notifier for this mount, which stays usable during and after `run`.
@@ -91,8 +94,8 @@ impl Server {
         Notifier::new(self.sessions[0].transport().clone())
     }
 
-    /// Prepares for an event loop instead of `run`. The first of `descriptors` is then readable when
-    /// `try_next` has a request.
+    /// Prepares for an event loop instead of `run`. The descriptor of [`session`](Self::session) is then readable
+    /// when `try_next` has a request, apart from its backlog.
     pub fn stop_blocking(&self) -> io::Result<()> {
         self.sessions[0].transport().set_nonblocking(true)
     }
@@ -189,7 +192,7 @@ fn serve<'scope>(
         match received {
             Ok(Received::Message(message)) => {
                 if needs_thread {
-                    let another = Session::resume(session.transport().clone(), session.negotiated());
+                    let another = session.clone();
                     let thread = thread::Builder::new().name("fuse/more".to_owned());
                     // If no thread can be started, requests wait until a running one is free.
                     let _ =

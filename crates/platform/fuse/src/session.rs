@@ -1,5 +1,6 @@
 //! A FUSE session, from INIT until the file system is unmounted.
 
+mod handover;
 mod message;
 mod negotiation;
 mod outgoing;
@@ -7,14 +8,15 @@ mod write_replies;
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
 
 use block::Buffer;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 use zerocopy::{Immutable, IntoBytes};
 
-pub use message::Message;
-use negotiation::MAX_WRITE_BYTES_MAX;
+pub use message::{Message, Receipt};
+pub(crate) use negotiation::MAX_WRITE_BYTES_MAX;
 pub use negotiation::{InitOptions, Negotiated};
 pub(crate) use outgoing::{answer, send};
 pub use write_replies::WriteReplies;
@@ -23,6 +25,7 @@ use crate::abi::InitFlags;
 use crate::device::{Device, Transport};
 use crate::notifier::Notifier;
 use crate::request::{Operation, Unique};
+use crate::store::RequestStore;
 
 /// The length of `in_header` plus `write_in`. Reading them just before a page boundary aligns a WRITE's
 /// payload.
@@ -36,6 +39,9 @@ const SMALL_BYTES: usize = 32 << 10;
 /// How long to wait for INIT, which the kernel queues during mount(2).
 const INIT_TIMEOUT: Timespec = Timespec { tv_sec: 10, tv_nsec: 0 };
 
+/// If this environment variable is set, new sessions behave as on a kernel that cannot resend requests.
+const NO_RESEND_VARIABLE: &str = "LOCKSTEP_NO_FUSE_RESEND";
+
 /// The outcome of one read from the FUSE transport: a request, nothing pending, or the end of the session.
 #[derive(Debug)]
 pub enum Received {
@@ -46,12 +52,13 @@ pub enum Received {
     Ended,
 }
 
-/// Receives requests and sends replies over one transport. Each thread needs its own session, on a cloned
-/// descriptor.
-#[derive(Debug)]
+/// Receives requests and sends replies over one transport. Each thread needs its own session.
+#[derive(Clone, Debug)]
 pub struct Session<T: Transport = Device> {
     transport: T,
     negotiated: Negotiated,
+    /// Keeps the requests for a successor, if the kernel cannot.
+    store: Option<Arc<RequestStore>>,
 }
 
 impl<T: Transport> Session<T> {
@@ -78,12 +85,15 @@ impl<T: Transport> Session<T> {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "no FUSE INIT on a new mount"));
         };
         let request = message.request().map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
-        let Operation::Init(offer) = request.operation else {
+        let Operation::Init(mut offer) = request.operation else {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "the first FUSE request of a mount is not INIT",
             ));
         };
+        if std::env::var_os(NO_RESEND_VARIABLE).is_some() {
+            offer.flags = offer.flags.without(InitFlags::HAS_RESEND);
+        }
         match Negotiated::negotiate(&offer, options) {
             Ok(negotiated) => {
                 session.reply_structure(request.unique, &negotiated.init_reply(&offer, options))?;
@@ -99,7 +109,7 @@ impl<T: Transport> Session<T> {
 
     /// Continues a session whose INIT has already been answered, possibly by another process.
     pub fn resume(transport: T, negotiated: Negotiated) -> Self {
-        Self { transport, negotiated }
+        Self { transport, negotiated, store: None }
     }
 
     /// The parameters negotiated in INIT.
@@ -115,6 +125,17 @@ impl<T: Transport> Session<T> {
     /// transport.
     pub fn notifier(&self) -> Notifier<&T> {
         Notifier::new(&self.transport)
+    }
+
+    /// Whether [`receive`](Self::receive) has requests of a predecessor, for which the descriptor is not readable.
+    pub fn has_backlog(&self) -> bool {
+        self.store.as_ref().is_some_and(|store| store.has_inherited())
+    }
+
+    /// Whether any request waits to be received.
+    pub fn has_requests(&self) -> bool {
+        let mut device = [PollFd::new(&self.transport, PollFlags::IN)];
+        self.has_backlog() || rustix::event::poll(&mut device, Some(&Timespec::default())) != Ok(0)
     }
 
     /// Receives one request.
@@ -138,6 +159,9 @@ impl<T: Transport> Session<T> {
 
     /// The buffers return to the pool between calls, so a thread that is blocked in a request keeps none.
     fn receive_once(&self) -> io::Result<Message> {
+        if let Some(store) = &self.store {
+            return Ok(Message::stored(store.receive(&self.transport)?, self.negotiated.flags));
+        }
         let large_bytes =
             (self.negotiated.max_write_bytes.min(MAX_WRITE_BYTES_MAX) as usize).max(SMALL_BYTES);
         let (mut small, mut large) = (Buffer::new(SMALL_BYTES), Buffer::new(large_bytes));
@@ -177,7 +201,7 @@ impl<T: Transport> Session<T> {
 }
 
 impl Session<Device> {
-    /// Creates a session for another thread, on a cloned descriptor.
+    /// Creates a session for another thread, on a cloned descriptor. It stores no requests.
     pub fn try_clone(&self) -> io::Result<Self> {
         Ok(Self::resume(self.transport.try_clone()?, self.negotiated))
     }

@@ -8,11 +8,11 @@ use front::{Access, FuseFile, LoopDevice, LoopResizer};
 
 use super::{FrontendContext, Geometry, device_number, mount_point};
 use crate::device_names::DeviceNames;
-use crate::handover::InheritedFd;
+use crate::handover::{InheritedFd, InheritedFuse};
 use crate::resource_thread::ServiceMode;
 
 fn serve_file(context: &FrontendContext<'_>, file: FuseFile, service: ServiceMode) -> io::Result<()> {
-    context.handover.store(&format!("fuse/{}", context.minor), &file.handover_record(), &[file.descriptor()]);
+    context.handover.store(&format!("fuse/{}", context.minor), &file.handover_record(), &file.descriptors());
     context.serve(device_number(context.minor), file, service)
 }
 
@@ -47,11 +47,11 @@ pub(super) fn open(
 /// ended, because its last close would wait for that session.
 pub(super) fn resume(
     context: &FrontendContext<'_>,
-    fuse: InheritedFd,
+    fuse: InheritedFuse,
     device: &InheritedFd,
     service: ServiceMode,
 ) -> io::Result<(LoopDevice, u64)> {
-    let file = FuseFile::resume(fuse.fd, &fuse.record)?;
+    let file = FuseFile::resume(fuse.fds, &fuse.record)?;
     let (path, size_bytes) = (file.path(), file.size_bytes());
     // Serve the file first: even querying the loop device may send it a request.
     serve_file(context, file, service)?;

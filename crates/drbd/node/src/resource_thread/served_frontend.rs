@@ -103,6 +103,11 @@ impl ServedFrontend {
         Ok(requests)
     }
 
+    /// Whether [`poll`](Self::poll) has requests that the reactor does not report.
+    pub fn has_backlog(&self) -> bool {
+        self.intake == Intake::Open && self.front.has_backlog()
+    }
+
     pub fn complete(&mut self, id: RequestId, buffer_bytes: u64, outcome: Result<Option<Buffer>, Fault>) {
         self.completed += 1;
         self.in_flight -= 1;

@@ -1,12 +1,12 @@
 //! The two ways in which a worker gets its file system and FUSE session: by mounting, or from its predecessor.
 
 use std::fs::{File, OpenOptions};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 
 use block::Device;
-use fuse::Server;
+use fuse::{Server, Session};
 use gfs2_fs::{FileSystem, HandoverKey, HandoverStore, Options, RedoLog};
 use supervisor::Supervisor;
 use supervisor::mount::resume_session;
@@ -33,7 +33,7 @@ pub(super) struct Started {
 
 /// The arguments of `Handler::finish_resends`.
 pub(super) struct PendingResends {
-    pub device: OwnedFd,
+    pub session: Session<Arc<fuse::Device>>,
     pub inherited: Vec<(HandoverKey, u64)>,
 }
 
@@ -120,13 +120,10 @@ pub(super) fn resume(
         Some(locks) => shared::resume(device, &options, request, locks, redo, &server, supervisor)?,
         None => open_single_node(device, &options, Some(redo))?,
     };
-    let resends = match mounted.shared.as_ref().zip(server.descriptors().next()) {
-        Some((shared, device)) => Some(PendingResends {
-            device: device.try_clone_to_owned().map_err(system("cannot resume the FUSE session"))?,
-            inherited: shared.handover.entries(),
-        }),
-        None => None,
-    };
+    let resends = mounted.shared.as_ref().map(|shared| PendingResends {
+        session: server.session().clone(),
+        inherited: shared.handover.entries(),
+    });
     Ok(Started { mounted, server, claim, resends })
 }
 

@@ -9,11 +9,8 @@ use crate::model::mounts::Mount;
 use crate::model::{System, Value};
 use crate::{Code, Host, Product, Report};
 
-/// The Linux versions that a shared mount needs, each with what happens on an older one.
-const KERNEL_LIMITS: [(Kernel, &str); 2] = [
-    ((6, 6), "writable shared mappings fail with ENODEV"),
-    ((6, 9), "a crash of the worker ends the mount, and under dlm_controld has the node fenced"),
-];
+/// The first Linux on which a shared mount can have writable shared mappings.
+const MAPPINGS_KERNEL: Kernel = (6, 6);
 
 /// The first Linux that passes sync(2) and syncfs(2) on to the mount's daemon.
 const SYNCFS_KERNEL: Kernel = (6, 18);
@@ -42,16 +39,18 @@ fn is_gfs2(mount: &Mount) -> bool {
 }
 
 fn check_kernel(mount: &Mount, host: &Host, report: &mut Report) {
-    let Some((major, minor)) = host.kernel().filter(|_| mount.needs_dlm()) else { return };
-    for ((needed_major, needed_minor), effect) in KERNEL_LIMITS {
-        if (major, minor) < (needed_major, needed_minor) {
-            let reason =
-                format!("{} is shared, and on this host's Linux {major}.{minor} {effect}", mount.directory);
-            report
-                .add(Code::TakeoverLimit, &mount.at, reason)
-                .mend(format!("boot Linux {needed_major}.{needed_minor} or later"));
-        }
-    }
+    let Some((major, minor)) = host.kernel().filter(|kernel| *kernel < MAPPINGS_KERNEL && mount.needs_dlm())
+    else {
+        return;
+    };
+    let reason = format!(
+        "{} is shared, and on this host's Linux {major}.{minor} writable shared mappings fail with ENODEV",
+        mount.directory
+    );
+    let (needed_major, needed_minor) = MAPPINGS_KERNEL;
+    report
+        .add(Code::TakeoverLimit, &mount.at, reason)
+        .mend(format!("boot Linux {needed_major}.{needed_minor} or later"));
 }
 
 fn check_sync(mount: &Mount, host: &Host, report: &mut Report) {

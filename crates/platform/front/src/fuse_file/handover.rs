@@ -7,7 +7,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 
 use fuse::abi::InitFlags;
-use fuse::{Device, Negotiated, Session, WriteReplies};
+use fuse::{Negotiated, Session, WriteReplies};
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
@@ -52,7 +52,7 @@ pub(super) fn encode(file: &FuseFile) -> Vec<u8> {
     [head.as_bytes(), file.directory.as_os_str().as_bytes(), file.name.as_bytes()].concat()
 }
 
-pub(super) fn decode(fd: OwnedFd, record: &[u8]) -> io::Result<FuseFile> {
+pub(super) fn decode(fds: Vec<OwnedFd>, record: &[u8]) -> io::Result<FuseFile> {
     let bad = |what: &str| {
         io::Error::new(io::ErrorKind::InvalidData, format!("hand-over record of a FUSE file: {what}"))
     };
@@ -74,13 +74,14 @@ pub(super) fn decode(fd: OwnedFd, record: &[u8]) -> io::Result<FuseFile> {
         max_write_bytes: head.max_write_bytes.get(),
     };
     Ok(FuseFile {
-        session: Session::resume(Device::from_inherited(fd), negotiated),
+        session: Session::take_over(fds, negotiated)?,
         directory: PathBuf::from(OsString::from_vec(directory.to_vec())),
         name: OsString::from_vec(name.to_vec()),
         size_bytes: head.size_bytes.get(),
         access: if head.read_only.get() == 0 { Access::ReadWrite } else { Access::ReadOnly },
         in_flight: InFlight::new(),
         write_replies: WriteReplies::default(),
+        write_receipts: Vec::new(),
         discard_blockers: Default::default(),
     })
 }

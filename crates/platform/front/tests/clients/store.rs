@@ -81,7 +81,9 @@ pub fn serve<F: Frontend>(front: &mut F, store: &mut dyn Store, stop: Option<&Ow
     loop {
         let mut fds = vec![PollFd::new(&front_fd, PollFlags::IN)];
         fds.extend(stop.map(|stop| PollFd::new(stop, PollFlags::IN)));
-        rustix::io::retry_on_intr(|| rustix::event::poll(&mut fds, None))?;
+        if !front.has_backlog() {
+            rustix::io::retry_on_intr(|| rustix::event::poll(&mut fds, None))?;
+        }
         if fds.get(1).is_some_and(|stop| !stop.revents().is_empty()) {
             return Ok(());
         }

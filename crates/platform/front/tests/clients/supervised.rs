@@ -40,14 +40,15 @@ fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
 }
 
 impl Supervised {
-    fn start() -> Self {
+    fn start(environment: &[(&str, &str)]) -> Self {
         let place = tempfile::tempdir().unwrap();
         for directory in ["on", "mnt"] {
             std::fs::create_dir(place.path().join(directory)).unwrap();
         }
         let [on, node, backing] = ["on", "drbd0", "backing"].map(|name| place.path().join(name));
-        let supervisor =
-            Command::new(program()).arg("hold").args([&on, &node, &backing]).arg("64").spawn().unwrap();
+        let mut command = Command::new(program());
+        command.arg("hold").args([&on, &node, &backing]).arg("64").envs(environment.iter().copied());
+        let supervisor = command.spawn().unwrap();
         let held = Self { directory: place, supervisor };
         wait_until("the worker serves", || held.worker().is_some());
         held
@@ -102,11 +103,19 @@ impl Drop for KillOnPanic<'_> {
 
 #[test]
 fn no_record_is_lost_when_the_worker_is_killed() {
-    let test = "no_record_is_lost_when_the_worker_is_killed";
+    kill_under_ext4("no_record_is_lost_when_the_worker_is_killed", &[]);
+}
+
+#[test]
+fn no_record_is_lost_if_the_kernel_cannot_resend() {
+    kill_under_ext4("no_record_is_lost_if_the_kernel_cannot_resend", &[("LOCKSTEP_NO_FUSE_RESEND", "1")]);
+}
+
+fn kill_under_ext4(test: &str, environment: &[(&str, &str)]) {
     if !can_bind(test) || !has_programs(test, &["mkfs.ext4", "mount", "umount", "e2fsck"]) {
         return;
     }
-    let mut held = Supervised::start();
+    let mut held = Supervised::start(environment);
     let [node, mounted] = ["drbd0", "mnt"].map(|name| held.path(name).to_str().unwrap().to_owned());
     run("mkfs.ext4", &["-q", &node]).unwrap();
     run("mount", &[&node, &mounted]).unwrap();
@@ -163,7 +172,7 @@ fn nothing_hangs_when_all_are_killed() {
         return;
     }
     for worker_dies_last in [true, false] {
-        let mut held = Supervised::start();
+        let mut held = Supervised::start(&[]);
         let user = File::options().write(true).open(held.path("drbd0")).unwrap();
         user.write_all_at(&vec![7; 32 << 20], 0).unwrap();
         drop(user);

@@ -2,9 +2,11 @@
 
 use block::Buffer;
 
+use super::WRITE_HEADROOM_BYTES;
 use crate::abi::{InitFlags, opcode};
 use crate::request::{Malformed, Operation, Request, Unique, header};
 use crate::ring::PoolBuffer;
+use crate::store::StoredRequest;
 
 /// The undecoded bytes of one request, in a buffer that keeps a WRITE's payload page-aligned.
 #[derive(Debug)]
@@ -19,11 +21,29 @@ pub struct Message {
     flags: InitFlags,
     /// On a zero-copy queue, the data of a READ or WRITE is here instead of in `buffer`.
     pooled: Option<PoolBuffer>,
+    /// If the session stores its requests, the request is here instead of in `buffer`.
+    stored: Option<StoredRequest>,
+}
+
+/// Keeps a request for a successor. Drop it only after the reply has been sent.
+#[derive(Debug)]
+pub struct Receipt {
+    _stored: Option<StoredRequest>,
 }
 
 impl Message {
     pub(crate) fn new(buffer: Buffer, headroom: usize, len: usize, flags: InitFlags) -> Self {
-        Self { buffer, headroom, len, flags, pooled: None }
+        Self { buffer, headroom, len, flags, pooled: None, stored: None }
+    }
+
+    pub(crate) fn stored(request: StoredRequest, flags: InitFlags) -> Self {
+        let empty = Self::new(Buffer::new(0), WRITE_HEADROOM_BYTES, request.bytes().len(), flags);
+        Self { stored: Some(request), ..empty }
+    }
+
+    /// Whether the request comes from a predecessor's store. The kernel does not know it as resent.
+    pub(crate) fn is_inherited(&self) -> bool {
+        self.stored.as_ref().is_some_and(StoredRequest::is_inherited)
     }
 
     pub(crate) fn set_pool_buffer(&mut self, buffer: PoolBuffer) {
@@ -35,7 +55,10 @@ impl Message {
     }
 
     fn bytes(&self) -> &[u8] {
-        &self.buffer.with_headroom(self.headroom)[..self.len]
+        match &self.stored {
+            Some(stored) => stored.bytes(),
+            None => &self.buffer.with_headroom(self.headroom)[..self.len],
+        }
     }
 
     /// Decodes the request.
@@ -73,8 +96,18 @@ impl Message {
     }
 
     /// Takes the page-aligned data of a WRITE. For other requests, it is whatever follows the headroom.
-    pub fn into_payload(mut self) -> Buffer {
-        self.buffer.set_len(self.len.saturating_sub(self.headroom));
-        self.buffer
+    pub fn into_payload(self) -> Buffer {
+        self.into_parts().0
+    }
+
+    /// Like [`into_payload`](Self::into_payload), for a session that is to be handed over. A stored payload is copied.
+    pub fn into_parts(mut self) -> (Buffer, Receipt) {
+        match &self.stored {
+            Some(stored) => {
+                self.buffer = Buffer::copy_of(stored.bytes().get(self.headroom..).unwrap_or_default())
+            }
+            None => self.buffer.set_len(self.len.saturating_sub(self.headroom)),
+        }
+        (self.buffer, Receipt { _stored: self.stored })
     }
 }

@@ -1,5 +1,6 @@
 //! The crate's integration tests, in one binary to save link time.
 
+mod handover;
 mod kernel;
 mod mounted;
 mod recorded;

@@ -36,7 +36,7 @@ fn attributes(ino: u64) -> Attr {
 
 /// A minimal FUSE request handler for tests: LOOKUP resolves every name to the same file, GETATTR succeeds,
 /// and everything else fails with ENOSYS.
-fn plain(call: Call) {
+pub fn plain(call: Call) {
     let request = call.request();
     let outcome = match request.operation {
         Operation::Lookup(_) => Ok(Answer::Entry(EntryOut::found(attributes(2), 0, Duration::ZERO))),
@@ -91,6 +91,15 @@ fn lock(locks: &Mutex<Locks>, call: Call) {
 
 extern "C" fn ignore_signal(_: libc::c_int) {}
 
+pub fn catch_sigusr1() {
+    // SAFETY: the handler does nothing, so it may run at any time.
+    unsafe {
+        let mut nothing: libc::sigaction = std::mem::zeroed();
+        nothing.sa_sigaction = ignore_signal as *const () as usize;
+        libc::sigaction(libc::SIGUSR1, &nothing, std::ptr::null_mut());
+    }
+}
+
 #[test]
 fn an_answer_can_wait() {
     if !can_mount("an_answer_can_wait") {
@@ -124,12 +133,7 @@ fn an_answer_can_wait() {
         blocked.join().unwrap().unwrap();
     });
     // A signal during the wait makes the kernel interrupt the request.
-    // SAFETY: the handler does nothing, so it may run at any time.
-    unsafe {
-        let mut nothing: libc::sigaction = std::mem::zeroed();
-        nothing.sa_sigaction = ignore_signal as *const () as usize;
-        libc::sigaction(libc::SIGUSR1, &nothing, std::ptr::null_mut());
-    }
+    catch_sigusr1();
     std::thread::scope(|scope| {
         let (tid_sender, tid_receiver) = std::sync::mpsc::channel();
         let blocked = scope.spawn(move || {
