@@ -3,11 +3,16 @@
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
+use drbd_api::status::DeviceStatus;
+use drbd_format::names::Role;
 use parking_lot::MutexGuard;
 
 use super::{Registry, ResourceConfig, ResourceEntry, code, refused};
 use crate::resource_thread::{Outcome, ThreadCommand, ThreadHandle};
-use crate::restart::Policy;
+use crate::restart::{Obstacle, Policy};
+
+/// How long a resource's requests get to finish. The next worker gets the others again, as after a crash.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long the worker tries to leave a peer in order. After that its exit is like a crash.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -20,7 +25,11 @@ impl Registry {
     pub(super) fn check_upgrade(&self) -> Outcome {
         for status in self.status() {
             let policy = self.find_resource(&status.name)?.config.lock().record.policy();
-            if let Some(obstacle) = policy.obstacle(&status) {
+            // Its requests would not finish, and the next worker would not know of a `suspend-io`.
+            let is_suspended =
+                |device: &DeviceStatus| device.role == Role::Primary && device.flags.io_suspended;
+            let suspended = status.devices.iter().any(is_suspended).then_some(Obstacle::Suspended);
+            if let Some(obstacle) = policy.obstacle(&status).or(suspended) {
                 return Err(refused(code::RESOURCE_IN_USE, format_args!("{} {obstacle}", status.name)));
             }
         }
@@ -37,7 +46,7 @@ impl Registry {
         // A stacked resource writes its metadata to the resource below it.
         locked.sort_by_key(|(_, config)| !config.record.is_stacked());
         for (entry, config) in &locked {
-            entry.thread.drain();
+            entry.thread.drain(DRAIN_TIMEOUT);
             entry.recovery.begin(config.record.primaries.clone());
             leave_peer(&entry.thread, config.record.policy());
         }

@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
+use std::time::Duration;
 
 use drbd_api::admin::Refusal;
 use drbd_api::status::ResourceStatus;
@@ -133,9 +134,11 @@ impl ThreadHandle {
         }
     }
 
-    /// Stops accepting application I/O and waits for the requests in flight.
-    pub fn drain(&self) {
-        let _ = self.request(ThreadCommand::Drain);
+    /// Stops accepting application I/O and waits for the requests in flight, for at most `timeout`.
+    pub fn drain(&self, timeout: Duration) {
+        let (drained, wait) = channel();
+        self.send(ThreadCommand::Drain(drained));
+        let _ = wait.recv_timeout(timeout);
     }
 
     /// Sends a command to the DRBD resource's thread and waits for the reply. Returns `None` if that thread
