@@ -67,6 +67,7 @@ fn run(
     let (stdin, stdout, stderr) = (memory_file()?, memory_file()?, memory_file()?);
     stdin.write_all_at(input.as_bytes(), 0)?;
     command.stdin(stdin).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
+    capabilities::without_memory_protection(command);
     // A service that the agent starts must not notify systemd in this daemon's name.
     let mut child = command.env_remove("NOTIFY_SOCKET").process_group(0).spawn()?;
     let _record = record(&child);

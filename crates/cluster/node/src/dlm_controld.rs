@@ -99,6 +99,7 @@ fn run(settings: DlmSettings, starter: &mut Option<PipeWriter>) -> Result<(), Da
     capabilities::restrict(capabilities::Daemon::DlmControld);
     start_log(&settings, starter.is_some());
     real_time::lock_memory();
+    real_time::protect_from_memory_pressure();
     let is_signalled = Shutdown::on_signal()?;
     let server = bind(&cluster_conf::dlm_admin_socket())?;
     let result = serve(&server, settings, &is_signalled, starter);

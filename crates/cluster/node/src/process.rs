@@ -59,6 +59,7 @@ pub fn run_node(mode: Mode) -> Result<(), DaemonError> {
     capabilities::restrict(capabilities::Daemon::Cluster);
     start_log("lockstep-cluster");
     real_time::lock_memory();
+    real_time::protect_from_memory_pressure();
     let daemon = Daemon::open(Arc::new(System::default()), mode, Record::take()?)?;
     let watchdog = daemon.watchdog_device().as_deref().map(watchdog::open).transpose()?;
     let sockets =

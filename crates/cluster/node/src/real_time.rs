@@ -16,6 +16,14 @@ pub fn lock_memory() {
     }
 }
 
+/// Writeback to GFS2 and DRBD waits for this daemon's locks and leases, so the daemon must not wait for writeback. Call
+/// it before the threads that serve them start.
+pub fn protect_from_memory_pressure() {
+    if let Err(error) = capabilities::protect_from_memory_pressure() {
+        tracing::info!(%error, "not protected from memory pressure; the OOM killer may end this daemon");
+    }
+}
+
 /// Under a limit, an allocation would fail later. With a limit of zero, only a daemon that is exempt can lock at all.
 fn lock_without_limit() -> io::Result<()> {
     let limit = getrlimit(Resource::Memlock);

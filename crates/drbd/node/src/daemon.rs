@@ -51,9 +51,6 @@ pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// The prctl(2) option that marks a process as part of the block I/O path (linux/prctl.h).
-const PR_SET_IO_FLUSHER: libc::c_int = 57;
-
 /// How often /run/lockstep/proc/drbd is refreshed.
 const PROC_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -110,6 +107,8 @@ fn send_command(command: &Command) -> ExitCode {
 
 /// Runs the supervisor process, which keeps descriptors open and restarts the worker.
 fn run_supervisor() -> ExitCode {
+    // The worker reports it if this is not granted.
+    let _ = capabilities::protect_from_memory_pressure();
     capabilities::restrict(capabilities::Daemon::Drbd);
     if control::Client::connect(&socket_path(), Duration::from_secs(5)).is_ok() {
         eprintln!("lockstep drbd: the daemon is already running ({})", socket_path().display());
@@ -184,22 +183,9 @@ fn protect_from_reclaim() {
     if locked != 0 {
         tracing::warn!(error = %io::Error::last_os_error(), "cannot lock the daemon's memory; I/O may stall under memory pressure");
     }
-    // SAFETY: no pointers involved.
-    let flusher = unsafe { libc::prctl(PR_SET_IO_FLUSHER, 1, 0, 0, 0) };
-    if flusher != 0 {
-        tracing::info!(error = %io::Error::last_os_error(), "PR_SET_IO_FLUSHER is not granted");
+    if let Err(error) = capabilities::protect_from_memory_pressure() {
+        tracing::info!(%error, "PR_SET_IO_FLUSHER or oom_score_adj is not granted");
     }
-    if let Err(error) = std::fs::write("/proc/self/oom_score_adj", "-1000") {
-        tracing::info!(%error, "oom_score_adj is not granted");
-    }
-}
-
-/// Clears `PR_SET_IO_FLUSHER` and the OOM score adjustment in a child process that serves no device.
-pub(crate) fn leave_reclaim_protection() {
-    // SAFETY: no pointers involved.
-    unsafe { libc::prctl(PR_SET_IO_FLUSHER, 0, 0, 0, 0) };
-    // If this fails, the adjustment was not granted in the first place.
-    let _ = std::fs::write("/proc/self/oom_score_adj", "0");
 }
 
 /// Runs the worker process, which serves all resources and the control socket.

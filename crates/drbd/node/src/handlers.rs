@@ -160,7 +160,7 @@ pub fn helper(words: &[String]) -> ExitCode {
     if death_signal.is_err() {
         tracing::debug!("PR_SET_PDEATHSIG is not granted");
     }
-    crate::daemon::leave_reclaim_protection();
+    capabilities::leave_memory_protection();
     let helper = site_helper(&run_directory());
     let mut command = Command::new(helper.as_deref().unwrap_or(Path::new(OWN_PROGRAM)));
     match &helper {

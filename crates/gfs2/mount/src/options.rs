@@ -10,7 +10,7 @@ use fuse::{FLAGS, MountFlags};
 use gfs2_fs::{Options, QuotaMode};
 use mount_options::gfs2::{Quota, Setting, TABLE};
 use mount_options::{Effect, Invocation};
-use supervisor::mount::USAGE_ERROR;
+use supervisor::mount::{USAGE_ERROR, memory_budget};
 
 /// The command-line definition of `mount.gfs2`, for parsing, help and the manual page.
 pub fn command_line() -> clap::Command {
@@ -98,7 +98,10 @@ impl MountRequest {
             directory: call.directory.into(),
             flags: MountFlags::empty(),
             labels: Vec::new(),
-            options: Options::default(),
+            options: Options {
+                memory_bytes: memory_budget(Options::default().memory_bytes, 8),
+                ..Options::default()
+            },
             commit: Duration::from_secs(30),
             statfs_quantum: Duration::from_secs(30),
             quota_quantum: Duration::from_secs(60),

@@ -9,7 +9,8 @@ use std::process::ExitCode;
 use rustix::fs::{major, minor};
 use rustix::io::Errno;
 use supervisor::mount::{
-    FAILED, SYSTEM_ERROR, USAGE_ERROR, daemon_command, exit_code, launch, start_failure,
+    FAILED, SYSTEM_ERROR, USAGE_ERROR, daemon_command, exit_code, launch, report_memory_protection,
+    start_failure,
 };
 use supervisor::supervise;
 
@@ -126,6 +127,8 @@ fn log(device: &Path) -> logging::Log {
 
 /// Runs the supervisor, which holds the FUSE connection and restarts the worker.
 fn run_supervisor(args: &[OsString]) -> ExitCode {
+    // This needs a capability that the daemon does not keep. Workers inherit it.
+    let protected = capabilities::protect_from_memory_pressure();
     capabilities::restrict(capabilities::Daemon::Gfs2Mount);
     let Ok(program) = std::env::current_exe() else { return ExitCode::from(SYSTEM_ERROR) };
     // The first argument is the helper's process ID, and the second is the device.
@@ -140,6 +143,7 @@ fn run_supervisor(args: &[OsString]) -> ExitCode {
         return ExitCode::from(SYSTEM_ERROR);
     }
     let _ = log.start();
+    report_memory_protection(protected);
     let words: Vec<OsString> =
         ["mount.gfs2", WORKER].map(OsString::from).into_iter().chain(args.iter().cloned()).collect();
     // A worker that cannot be restarted takes its mount with it, so abort the connection to unblock it.

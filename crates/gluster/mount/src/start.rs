@@ -12,7 +12,8 @@ use rustix::io::Errno;
 use rustix::ioctl::{NoArg, ioctl};
 use rustix::process::Signal;
 use supervisor::mount::{
-    FAILED, USAGE_ERROR, daemon_command, exit_code, launch, notify_helper, start_failure,
+    FAILED, USAGE_ERROR, daemon_command, exit_code, launch, notify_helper, report_memory_protection,
+    start_failure,
 };
 use supervisor::supervise_forwarding;
 
@@ -94,17 +95,19 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
 
 /// Runs the supervisor, which keeps the FUSE connection open and restarts the worker.
 pub fn run_supervisor(request: &MountRequest, base: &Path, words: &[String]) -> Result<ExitCode, Failure> {
-    // Lowering the score needs a capability that the daemon does not keep. Workers inherit it.
-    let scored = request.oom_score.map(|score| std::fs::write("/proc/self/oom_score_adj", score.to_string()));
-    // The bricks need capabilities of their own, too.
+    // The bricks need capabilities of their own.
     let bricks = match request.servers.is_empty() {
         true => LocalBricks::start(Path::new(&request.source), &log_file(request))
             .inspect_err(|why| notify_helper(&why.to_string()))
             .map_err(|why| (FAILED, why.to_string()))?,
         false => None,
     };
+    // These need a capability that the daemon does not keep. Workers inherit both.
+    let protected = capabilities::protect_from_memory_pressure();
+    let scored = request.oom_score.map(|score| std::fs::write("/proc/self/oom_score_adj", score.to_string()));
     capabilities::restrict(capabilities::Daemon::GlusterMount);
     start_log(request);
+    report_memory_protection(protected);
     if let Some(Err(why)) = scored {
         tracing::warn!(%why, "oom-score-adj cannot be applied");
     }
@@ -128,8 +131,10 @@ enum UpgradeError {
     NotMounted,
     #[error("it is not mounted by Lockstep")]
     ForeignMount,
-    #[error("replacing the daemon needs Linux 6.9 or later, and a mount without io_uring")]
-    KernelTooOld,
+    #[error(
+        "replacing the daemon needs a mount without io_uring and, if release 0.2.0 or earlier serves it, Linux 6.9"
+    )]
+    NotRestartable,
     #[error("{0}")]
     Refused(Errno),
 }
@@ -144,7 +149,7 @@ fn upgrade(directory: &Path) -> Result<(), UpgradeError> {
     // SAFETY: the request has no argument.
     unsafe { ioctl(&root, NoArg::<UPGRADE>::new()) }.map_err(|errno| match errno {
         Errno::NOTTY | Errno::NOSYS => UpgradeError::ForeignMount,
-        Errno::OPNOTSUPP => UpgradeError::KernelTooOld,
+        Errno::OPNOTSUPP => UpgradeError::NotRestartable,
         errno => UpgradeError::Refused(errno),
     })
 }

@@ -1,7 +1,7 @@
 //! The Linux capabilities that each daemon keeps. A daemon drops the others itself, however it was started.
+//! Before that, it may use them to protect itself from memory pressure.
 
-#![forbid(unsafe_code)]
-
+mod memory_pressure;
 mod port;
 mod table;
 
@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use rustix::process::{geteuid, umask};
 use rustix::thread::{self, CapabilitiesSecureBits, CapabilitySet};
 
+pub use memory_pressure::{leave_memory_protection, protect_from_memory_pressure, without_memory_protection};
 pub use port::{connect_from_privileged_port, is_privileged_port};
 pub use table::Daemon;
 

@@ -34,6 +34,7 @@ pub enum Daemon {
 type Need = (Set, &'static str);
 
 const FILES: Need = (Set::DAC_OVERRIDE, "files and devices that root does not own");
+const MEMORY_PRESSURE: Need = (Set::SYS_RESOURCE, "PR_SET_IO_FLUSHER and oom_score_adj");
 const LOW_PORTS: Need = (Set::NET_BIND_SERVICE, "ports below 1024, if configured");
 
 impl Daemon {
@@ -45,7 +46,7 @@ impl Daemon {
                 (Set::MKNOD, "/dev/drbdN"),
                 (Set::CHOWN, "giving /dev/drbdN to the group disk"),
                 (Set::IPC_LOCK, "mlockall and io_uring"),
-                (Set::SYS_RESOURCE, "PR_SET_IO_FLUSHER and oom_score_adj"),
+                MEMORY_PRESSURE,
                 (Set::NET_ADMIN, "sndbuf-size and rcvbuf-size above the system's limit"),
                 LOW_PORTS,
             ],
@@ -55,12 +56,14 @@ impl Daemon {
                 (Set::KILL, "ending timed-out agents that changed their user"),
                 (Set::IPC_LOCK, "mlockall"),
                 (Set::SYS_NICE, "real-time priority for heartbeats"),
+                MEMORY_PRESSURE,
                 LOW_PORTS,
             ],
             Self::DlmControld => &[
                 FILES,
                 (Set::KILL, "ending fence agents that changed their user"),
                 (Set::IPC_LOCK, "mlockall"),
+                MEMORY_PRESSURE,
                 LOW_PORTS,
             ],
             Self::Sbd => &[

@@ -137,10 +137,14 @@ pub static TABLE: Table<Setting> = Table::new(&[
     Row::implemented("locktable=CLUSTER:NAME", "Override the superblock; all nodes must agree", |value| {
         own(Setting::LockTable(value.to_owned()))
     }),
-    Row::implemented("memory=MIB", "Memory for cached and journaled metadata (default 256)", |value| {
-        let mib: Option<u64> = value.parse().ok().filter(|mib| (4..=1 << 20).contains(mib));
-        own(Setting::MemoryBytes(mib.ok_or("4 to 1048576 MiB")? << 20))
-    }),
+    Row::implemented(
+        "memory=MIB",
+        "Memory for cached and journaled metadata (default 256, at most 1/8 of RAM)",
+        |value| {
+            let mib: Option<u64> = value.parse().ok().filter(|mib| (4..=1 << 20).contains(mib));
+            own(Setting::MemoryBytes(mib.ok_or("4 to 1048576 MiB")? << 20))
+        },
+    ),
     Row::implemented("nosuiddir", "New files belong to their creator (the default)", |_| Ok(None)),
     Row::implemented("nowait", "Fail instead of waiting for quorum and the lock manager", |_| {
         own(Setting::NoWait)

@@ -124,8 +124,31 @@ pub fn daemon_command(directory: &Path) -> io::Result<Command> {
     }
     let mut command = Command::new("systemd-run");
     command.args(["--scope", "--quiet", "--collect", "--property=DefaultDependencies=no"]);
+    if scopes_have_oom_policy() {
+        command.arg("--property=OOMPolicy=continue");
+    }
     command.arg(format!("--description=Lockstep mount {}", directory.display())).arg(program);
     Ok(command)
+}
+
+/// Whether systemd stops a scope when the OOM killer takes one of its processes, as it does by default from late
+/// versions of 252. Earlier ones refuse the property.
+fn scopes_have_oom_policy() -> bool {
+    let shown = Command::new("systemctl").args(["show", "--property=OOMPolicy", "init.scope"]).output();
+    shown.is_ok_and(|shown| shown.stdout.starts_with(b"OOMPolicy="))
+}
+
+/// Logs the outcome of a supervisor's attempt to protect its mount from memory pressure.
+pub fn report_memory_protection(protected: io::Result<()>) {
+    if let Err(why) = protected {
+        tracing::info!(%why, "not protected from memory pressure; the OOM killer may end this mount");
+    }
+}
+
+/// The default size of a mount's cache: `bytes_max`, or on a small machine its memory divided by `divisor`.
+pub fn memory_budget(bytes_max: u64, divisor: u64) -> u64 {
+    let memory = rustix::system::sysinfo();
+    bytes_max.min(memory.totalram * u64::from(memory.mem_unit) / divisor)
 }
 
 /// Starts a daemon and waits until it prints [`READY`]. Its progress lines are passed to `on_waiting`.

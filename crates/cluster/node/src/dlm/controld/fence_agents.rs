@@ -34,7 +34,7 @@ fn spawn(agent: &DlmFenceAgent, last_argument: &str) -> io::Result<Child> {
     if is_own {
         command.arg0("lockstep").arg("dlm_stonith");
     }
-    let mut child = command
+    let mut child = capabilities::without_memory_protection(&mut command)
         .env("PATH", path)
         .env_remove("NOTIFY_SOCKET")
         .stdin(Stdio::piped())

@@ -99,6 +99,7 @@ impl Unmounter {
             command = Command::new("umount");
             command.arg("--no-canonicalize").args(&dependents.points);
         }
+        capabilities::without_memory_protection(&mut command);
         match command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
             Ok(attempt) => self.attempt = Some(attempt),
             Err(why) => {
