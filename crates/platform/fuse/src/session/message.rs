@@ -22,13 +22,13 @@ pub struct Message {
     /// On a zero-copy queue, the data of a READ or WRITE is here instead of in `buffer`.
     pooled: Option<PoolBuffer>,
     /// If the session stores its requests, the request is here instead of in `buffer`.
-    stored: Option<StoredRequest>,
+    stored: Option<Box<StoredRequest>>,
 }
 
 /// Keeps a request for a successor. Drop it only after the reply has been sent.
 #[derive(Debug)]
 pub struct Receipt {
-    _stored: Option<StoredRequest>,
+    _stored: Option<Box<StoredRequest>>,
 }
 
 impl Message {
@@ -38,12 +38,12 @@ impl Message {
 
     pub(crate) fn stored(request: StoredRequest, flags: InitFlags) -> Self {
         let empty = Self::new(Buffer::new(0), WRITE_HEADROOM_BYTES, request.bytes().len(), flags);
-        Self { stored: Some(request), ..empty }
+        Self { stored: Some(Box::new(request)), ..empty }
     }
 
     /// Whether the request comes from a predecessor's store. The kernel does not know it as resent.
     pub(crate) fn is_inherited(&self) -> bool {
-        self.stored.as_ref().is_some_and(StoredRequest::is_inherited)
+        self.stored.as_ref().is_some_and(|stored| stored.is_inherited())
     }
 
     pub(crate) fn set_pool_buffer(&mut self, buffer: PoolBuffer) {
