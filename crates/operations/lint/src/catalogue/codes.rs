@@ -31,7 +31,8 @@ codes! {
         "if DRBD 9 has run here, stop both nodes and convert the meta-data with `drbdadm create-md`";
     TakeoverLimit "takeover-limit" Warning "GFS2 can be taken over, but loses something that the kernel's offers"
         "Reported with `--takeover`. Lockstep's GFS2 is a FUSE file system. It needs a recent kernel for shared mappings, \
-         for sync(2) and to survive a crash, SELinux gives all its files one label, and its NFS file handles differ. Lint goes by the \
+         for sync(2) and to survive a crash, SELinux gives all its files one label, its NFS file handles differ, \
+         and libvirt does not take it for shared storage. Lint goes by the \
          kernel's version, and does not see what a vendor has backported."
         "check that no application depends on it, or keep the kernel's GFS2 on this node";
     FailoverTime "failover-time" Note "How long writes stop when a node dies"

@@ -1,5 +1,7 @@
 //! What a GFS2 mount loses in a takeover, because Lockstep serves it through FUSE.
 
+mod libvirt;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -32,6 +34,7 @@ pub fn check(system: &System, root: &Root, host: &Host, report: &mut Report) {
         }
     }
     check_exports(system, root, report);
+    libvirt::check(system, root, host, report);
 }
 
 fn is_gfs2(mount: &Mount) -> bool {

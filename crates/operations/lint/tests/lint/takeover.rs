@@ -345,6 +345,34 @@ fn enforcing_selinux_gives_a_warning_for_a_gfs2_without_a_context() {
 }
 
 #[test]
+fn libvirt_gives_a_warning_for_a_shared_gfs2_that_its_settings_do_not_list() {
+    let warns = |daemon: &str, fstab: &str, settings: &str| {
+        let (mut root, mut host) = site();
+        host.write(daemon, "");
+        root.write("etc/fstab", format!("/dev/sdb /srv/shared gfs2 {fstab} 0 0\n"));
+        root.write("etc/libvirt/qemu.conf", settings);
+        let report = lint::check_takeover(&root.path(""), &Host::at(&host.path("")));
+        report
+            .findings
+            .iter()
+            .any(|found| found.code == Code::TakeoverLimit && found.reason.contains("libvirt"))
+    };
+    for (settings, expected) in [
+        ("", true),
+        ("#shared_filesystems = [\n#  \"/srv/shared\"\n#]\n", true),
+        ("shared_filesystems = [ \"/srv/shared2\" ] # \"/srv/shared\"\nnvram = [ \"/srv/shared\" ]\n", true),
+        ("shared_filesystems = [\n  \"/a\",\n  \"/srv/shared/\"\n]\n", false),
+        ("shared_filesystems=['/srv/shared/images']\n", false),
+        ("shared_filesystems = [ \"/srv\" ]\n", false),
+    ] {
+        assert_eq!(warns("usr/sbin/libvirtd", "_netdev", settings), expected, "{settings}");
+    }
+    assert!(warns("usr/sbin/virtqemud", "_netdev", ""));
+    assert!(!warns("usr/sbin/libvirtd", "lockproto=lock_nolock", ""));
+    assert!(!warns("usr/sbin/sshd", "_netdev", ""));
+}
+
+#[test]
 fn an_nfs_export_of_a_gfs2_gives_a_warning() {
     let fstab = ("etc/fstab", "/dev/sdb /shared gfs2 _netdev 0 0\n/dev/sdc /shared/local xfs defaults 0 0\n");
     for export in [
