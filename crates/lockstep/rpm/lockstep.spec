@@ -9,9 +9,12 @@
 
 # The starts of the paths that `lockstep links` diverts, and of GlusterFS's own log rotation.
 %global helpers /sbin/mount.g /usr/sbin/mount.g /usr/sbin/mount.fuse.gfs2 /usr/sbin/mount.fuseblk.gfs2
+%global storage /sbin/drbd /usr/sbin/drbd /usr/sbin/gluster /usr/sbin/gfs2_ /usr/sbin/mkfs.gfs2 /usr/sbin/tunegfs2
 %global tools /usr/sbin/attrd_ /usr/sbin/cibadmin /usr/sbin/corosync- /usr/sbin/crm /usr/sbin/stonith_
+%global daemons /usr/sbin/cman_tool /usr/sbin/dlm_ /usr/sbin/sbd
 %global agents /usr/lib/ocf/resource.d/heartbeat /usr/lib/ocf/resource.d/linbit /usr/lib/ocf/resource.d/pacemaker
-%global watched %{helpers} %{tools} %{agents} /etc/logrotate.d/glusterfs
+%global originals %{helpers} %{storage} %{tools} %{daemons} %{agents}
+%global watched %{originals} /usr/lib/systemd/systemd-update-helper /etc/logrotate.d/glusterfs
 
 Name: lockstep
 Version: %{lockstep_version}
@@ -57,6 +60,7 @@ if [ -e /proc/self/exe ]; then
     /usr/bin/lockstep stop daemons
 fi
 /usr/bin/lockstep links disable all
+/usr/libexec/lockstep/keep-firewall-services
 rm -f /etc/systemd/system/*.wants/lockstep-*.service /etc/logrotate.d/lockstep-gluster
 
 %postun
@@ -68,7 +72,8 @@ fi
 /usr/libexec/lockstep/refresh
 
 %filetriggerpostun -- %{watched}
-[ ! -x /usr/libexec/lockstep/refresh ] || /usr/libexec/lockstep/refresh
+[ -x /usr/libexec/lockstep/refresh ] || exit 0
+/usr/libexec/lockstep/refresh
 
 %files
 %defattr(-,root,root,-)

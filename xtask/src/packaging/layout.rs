@@ -26,6 +26,8 @@ const COPIED: &[(&str, &str)] = &[
     ("crates/lockstep/agents/drbd", "usr/lib/lockstep/drbd/lib/ocf/resource.d/linbit/drbd"),
     ("crates/lockstep/agents/Filesystem", "usr/lib/lockstep/gfs2/lib/ocf/resource.d/heartbeat/Filesystem"),
     ("crates/lockstep/agents/controld", "usr/lib/lockstep/dlm/lib/ocf/resource.d/pacemaker/controld"),
+    ("crates/lockstep/scripts/unit-filter", "usr/lib/lockstep/unit-filter"),
+    ("crates/lockstep/scripts/keep-firewall-services", "usr/libexec/lockstep/keep-firewall-services"),
 ];
 
 /// Writes a package's files below `root`, including `own`, the sources and destinations that only it has.

@@ -6,12 +6,12 @@ use std::process::Command;
 
 use cluster_api::membership::Status;
 
-/// The endings of a tool's name, also while it is diverted.
-const SUFFIXES: [&str; 3] = ["", ".distrib", ".distrib-sbin"];
+/// The beginnings and endings of a tool's name, also while it is diverted.
+const AFFIXES: [(&str, &str); 4] = [("", ""), ("", ".distrib"), ("", ".distrib-sbin"), (".", ".distrib")];
 
 /// The original of `program`, if Corosync is running and the cluster daemon, if any, follows it.
 pub fn find(program: &str, status: Option<&Status>) -> Option<PathBuf> {
-    let mut paths = SUFFIXES.iter().map(|suffix| PathBuf::from(format!("/usr/sbin/{program}{suffix}")));
+    let mut paths = AFFIXES.iter().map(|(dot, end)| PathBuf::from(format!("/usr/sbin/{dot}{program}{end}")));
     let original = paths.find(|path| path.symlink_metadata().is_ok_and(|file| file.is_file()));
     original.filter(|_| status.is_none_or(|status| status.is_on_corosync) && is_corosync_running())
 }

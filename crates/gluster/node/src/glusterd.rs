@@ -132,6 +132,10 @@ pub fn glusterd(args: Vec<OsString>) -> ExitCode {
             return ExitCode::from(error.exit_code() as u8);
         }
     };
+    // GlusterFS's RPM runs this to regenerate the volfiles, which every start does, and waits for the exit.
+    if arguments.options.iter().any(|option| option.ends_with(".upgrade=on")) {
+        return ExitCode::SUCCESS;
+    }
     let outcome = Settings::read(&arguments.volfile, &arguments.options).and_then(|mut settings| {
         settings.tls =
             ManagementTls::read(&settings.tls_options, &settings.directory, arguments.secure_mgmt)?;

@@ -1,4 +1,4 @@
-//! Puts links in the place of programs whose callers, mount(8), pcs and Pacemaker, do not look in /usr/local.
+//! Puts links in the place of programs whose callers, such as mount(8), cron and Pacemaker, do not look in /usr/local.
 //!
 //! rpm has no diversions, and overwrites a link when it upgrades the original. The RPM's triggers then have
 //! [`add`] run again, so a file that is found in a link's place is always the newest original.
@@ -9,7 +9,9 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use crate::system::remove_if_present;
+pub use dpkg::manages_host as uses_dpkg;
+
+use crate::system::{hidden, is_present, remove_if_present};
 
 /// Whether `path` may belong to another package.
 pub fn is_needed(path: &Path) -> bool {
@@ -38,17 +40,16 @@ pub fn remove(path: &Path, is_linked: bool) -> anyhow::Result<()> {
     }
 }
 
-/// A file beside a program. Pacemaker does not list names that start with a dot as agents.
-fn hidden(path: &Path, suffix: &str) -> PathBuf {
-    path.with_file_name(format!(".{}.{suffix}", path.file_name().unwrap_or_default().display()))
+/// Whether another package's program is installed at `path`, or would be without a diversion.
+pub fn has_original(path: &Path) -> bool {
+    let diverted = dpkg::spellings(&path.to_string_lossy()).map(|(_, target)| PathBuf::from(target));
+    let mut places = diverted.into_iter().chain([original(path), path.to_owned()]);
+    places.any(|place| place.symlink_metadata().is_ok_and(|file| file.is_file()))
 }
 
+/// Pacemaker does not list names that start with a dot as agents.
 fn original(path: &Path) -> PathBuf {
     hidden(path, "distrib")
-}
-
-fn is_present(path: &Path) -> bool {
-    path.symlink_metadata().is_ok()
 }
 
 /// The name never disappears, because Pacemaker may run a monitor at any moment.

@@ -1,10 +1,8 @@
 //! `lockstep links`: makes the originals' command and unit names run Lockstep.
 //!
 //! The package keeps each product's files in a tree of its own. Enabling a product mirrors that tree in
-//! /usr/local, which shells, man(1) and systemd search first. The originals stay where they are: they call
-//! each other by absolute path, and `gluster hand-back` needs them. Only programs that are run by absolute
-//! path are diverted: the mount helpers, the resource agents that expect the kernel's drivers, and Pacemaker's
-//! tools for pcs.
+//! /usr/local, which shells, man(1) and systemd search first. Its programs are also diverted in /sbin, for
+//! callers that use an absolute path or a short `PATH`, and so are the resource agents that expect the kernel's drivers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -29,8 +27,14 @@ const PRIVATE: &str = "/usr/lib/lockstep";
 /// The file in which `lockstep links` records what it has created. It exists only while a product is enabled.
 const RECORD: &str = "/var/lib/lockstep/links.json";
 
-/// The product that displaces Pacemaker's own tools. It depends on `cluster`, and `enable all` leaves it out,
-/// because Pacemaker cannot be administered while it is enabled.
+/// Takes the place of the programs through which other packages' scripts start, stop, enable and disable units.
+const UNIT_FILTER: &str = "/usr/lib/lockstep/unit-filter";
+
+/// The programs that stay at their paths. GlusterFS's client and `gluster hand-back` need `glusterfsd`. crmsh and the
+/// fence agents work with Lockstep as they are.
+const NOT_DIVERTED: [&str; 4] = ["glusterfsd", "crm", "fence_openstack", "fence_external_sbd"];
+
+/// The subset of `cluster` that pcs calls. It depends on `cluster`, and `enable all` leaves it out.
 const PCS: &str = "pcs";
 
 /// The product that replaces `dlm_controld`.
@@ -38,15 +42,15 @@ const DLM: &str = "dlm";
 
 const GFS2: &str = "gfs2";
 
-/// The path of the kernel's `dlm_controld`, which is never diverted.
-const ORIGINAL_DLM_CONTROLD: &str = "/usr/sbin/dlm_controld";
+const DLM_CONTROLD: &str = "/sbin/dlm_controld";
 
 /// Make the originals' command and unit names run Lockstep, or undo that
 ///
 /// The package installs drbdadm, mount.gfs2, gluster, crm and the rest below /usr/lib/lockstep, where they disturb no
 /// other package. Enabling a product puts its programs, manual pages, completions and units into /usr/local and diverts
-/// its mount helpers in /sbin and its resource agents in /usr/lib/ocf. `dlm` is the lock manager alone, for use with
-/// Corosync and Pacemaker; `cluster` replaces those too. `pcs` diverts Pacemaker's tools. No service is started or stopped. Without a command, the products are listed.
+/// its programs in /sbin and its resource agents in /usr/lib/ocf. `dlm` is the lock manager alone, for use with
+/// Corosync and Pacemaker; `cluster` replaces those too, and includes `pcs`. No service is started or stopped. Without a
+/// command, the products are listed.
 #[derive(Parser)]
 #[command(name = "lockstep links", args_conflicts_with_subcommands = true)]
 struct Arguments {
@@ -104,7 +108,7 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
         .with_context(|| {
             format!("this command needs the Debian package or the RPM, which install {PRIVATE}")
         })?
-        .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
+        .filter_map(|entry| entry.ok().filter(|entry| entry.path().is_dir())?.file_name().into_string().ok())
         .collect();
     let Some(command) = arguments.command else { return list(&known, arguments.json) };
     require_root()?;
@@ -145,7 +149,7 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
     after.difference(&before).for_each(|product| println!("{product}: enabled"));
     before.difference(&after).for_each(|product| println!("{product}: disabled"));
     if let Some(warning) = dlm_mismatch(&before, &after)
-        && Path::new(ORIGINAL_DLM_CONTROLD).exists()
+        && diversion::has_original(Path::new(DLM_CONTROLD))
         && (daemons::has_process_named("dlm_controld") || lint::takeover::uses_dlm())
     {
         eprintln!("lockstep links: warning: {warning}");
@@ -193,7 +197,8 @@ fn list(known: &BTreeSet<String>, as_json: bool) -> anyhow::Result<()> {
             products.push(serde_json::json!({ "name": name, "enabled": enabled, "files": paths }));
         } else {
             let shown = paths.iter().filter(|path| !path.starts_with("/usr/local/share"));
-            let names = Vec::from_iter(shown.filter_map(|path| path.file_name()?.to_str())).join(" ");
+            let names = BTreeSet::from_iter(shown.filter_map(|path| path.file_name()?.to_str()));
+            let names = Vec::from_iter(names).join(" ");
             println!("{name:8} {:9} {names}", if enabled { "enabled" } else { "disabled" });
         }
     }
@@ -210,19 +215,33 @@ fn files<'a>(products: impl IntoIterator<Item = &'a String>) -> anyhow::Result<B
     for tree in products.into_iter().map(|product| Path::new(PRIVATE).join(product)) {
         for entry in WalkDir::new(&tree) {
             let source = entry?.into_path();
-            let relative = source.strip_prefix(&tree)?;
-            let is_diverted = tree.ends_with(PCS) || relative.to_string_lossy().starts_with("sbin/mount.");
-            let prefix = match is_diverted {
-                true => "/",
-                false if relative.starts_with("lib/ocf") => "/usr",
-                false => "/usr/local",
-            };
             if !source.is_dir() {
-                files.insert(Path::new(prefix).join(relative), source);
+                let paths = places(source.strip_prefix(&tree)?);
+                files.extend(paths.into_iter().map(|path| (path, source.clone())));
             }
         }
     }
     Ok(files)
+}
+
+/// The paths at which a file of a product's tree is installed.
+fn places(relative: &Path) -> Vec<PathBuf> {
+    let prefixes: &[&str] = match relative.to_string_lossy().strip_prefix("sbin/") {
+        Some(name) if name.starts_with("mount.") => &["/"],
+        Some(name) if !NOT_DIVERTED.contains(&name) => &["/", "/usr/local"],
+        None if relative.starts_with("lib/ocf") => &["/usr"],
+        _ => &["/usr/local"],
+    };
+    prefixes.iter().map(|prefix| Path::new(prefix).join(relative)).collect()
+}
+
+/// The installed programs that [`UNIT_FILTER`] wraps.
+fn unit_helpers() -> impl Iterator<Item = PathBuf> {
+    let helpers: &[&str] = match diversion::uses_dpkg() {
+        true => &["/usr/bin/deb-systemd-helper", "/usr/bin/deb-systemd-invoke"],
+        false => &["/usr/lib/systemd/systemd-update-helper"],
+    };
+    helpers.iter().map(PathBuf::from).filter(|path| diversion::has_original(path))
 }
 
 fn as_unit(path: &Path) -> Option<&str> {
@@ -247,7 +266,10 @@ impl Record {
     /// Makes `products` the enabled set, after checking for conflicts. Files are recorded before they are
     /// created, so an interrupted run can be repeated or undone.
     fn change_to(&mut self, products: &BTreeSet<String>) -> anyhow::Result<()> {
-        let sources = files(products)?;
+        let mut sources = files(products)?;
+        if sources.keys().any(|path| as_unit(path).is_some()) {
+            sources.extend(unit_helpers().map(|path| (path, PathBuf::from(UNIT_FILTER))));
+        }
         let wanted: BTreeSet<PathBuf> = sources.keys().cloned().collect();
         let (added, removed) = (&wanted - &self.files, &self.files - &wanted);
         check(&added, &removed)?;
@@ -338,6 +360,19 @@ fn replace(path: &Path, content: &[u8]) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn programs_are_also_diverted_unless_the_original_is_needed() {
+        for (relative, expected) in [
+            ("sbin/drbdadm", &["/sbin/drbdadm", "/usr/local/sbin/drbdadm"][..]),
+            ("sbin/mount.gfs2", &["/sbin/mount.gfs2"]),
+            ("sbin/glusterfsd", &["/usr/local/sbin/glusterfsd"]),
+            ("bin/nova", &["/usr/local/bin/nova"]),
+            ("lib/ocf/resource.d/linbit/drbd", &["/usr/lib/ocf/resource.d/linbit/drbd"]),
+        ] {
+            assert_eq!(places(Path::new(relative)), Vec::from_iter(expected.iter().map(Path::new)));
+        }
+    }
 
     #[test]
     fn switching_only_gfs2_or_only_the_lock_manager_gives_a_warning() {

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -38,6 +38,16 @@ pub fn output(program: &str, args: &[&str]) -> anyhow::Result<String> {
         anyhow::bail!("{}", stderr.trim());
     }
     Ok(String::from_utf8_lossy(&finished.stdout).trim().to_owned())
+}
+
+/// The path `.NAME.SUFFIX` beside `path`.
+pub fn hidden(path: &Path, suffix: &str) -> PathBuf {
+    path.with_file_name(format!(".{}.{suffix}", path.file_name().unwrap_or_default().display()))
+}
+
+/// Whether `path` exists, if only as a dangling link.
+pub fn is_present(path: &Path) -> bool {
+    path.symlink_metadata().is_ok()
 }
 
 pub fn remove_if_present(path: &Path) -> anyhow::Result<()> {

@@ -4,15 +4,21 @@
 //! the other between releases. So both are diverted, to different files.
 
 use std::path::Path;
+use std::sync::LazyLock;
 
 use crate::system::output;
+
+/// The files that packages install as /sbin/NAME. A search reads the lists of all packages, so there is only one.
+static OWNED_IN_SBIN: LazyLock<String> =
+    LazyLock::new(|| output("dpkg-query", &["--search", "/sbin/*"]).unwrap_or_default());
 
 /// Whether dpkg manages this host's files. Other distributions offer dpkg too, for building packages.
 pub fn manages_host() -> bool {
     Path::new("/etc/debian_version").exists()
 }
 
-fn spellings(path: &str) -> [(String, String); 2] {
+/// Both names of /sbin/NAME, each with the file to which it is diverted.
+pub fn spellings(path: &str) -> [(String, String); 2] {
     [
         (format!("/usr{path}"), format!("/usr{path}.distrib")),
         (path.to_owned(), format!("{path}.distrib-sbin")),
@@ -27,7 +33,7 @@ fn divert(action: &str, (path, target): &(String, String)) -> anyhow::Result<()>
 pub fn add(path: &str) -> anyhow::Result<()> {
     let mut spellings = spellings(path);
     // The first diversion renames the file, and dpkg will look for it by its owner's spelling.
-    if Path::new(path).exists() && output("dpkg-query", &["--search", path]).is_ok() {
+    if Path::new(path).exists() && OWNED_IN_SBIN.lines().any(|line| line.ends_with(&format!(": {path}"))) {
         spellings.reverse();
     }
     spellings.iter().try_for_each(|spelling| divert("--add", spelling))
