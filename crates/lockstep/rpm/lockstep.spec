@@ -45,6 +45,7 @@ if [ "$1" = 1 ]; then
 fi
 
 %posttrans
+/usr/bin/lockstep guard end $PPID || exit
 # Only now are the files of the previous version gone.
 /usr/libexec/lockstep/refresh < /dev/null || exit
 if [ -e /proc/self/exe ] && ! /usr/bin/lockstep upgrade --check > /dev/null; then
@@ -59,6 +60,7 @@ if [ -e /proc/self/exe ]; then
     # This fails, and the package stays, while a file system depends on a daemon.
     /usr/bin/lockstep stop daemons
 fi
+/usr/bin/lockstep guard end $PPID
 /usr/bin/lockstep links disable all
 /usr/libexec/lockstep/keep-firewall-services
 rm -f /etc/systemd/system/*.wants/lockstep-*.service /etc/logrotate.d/lockstep-gluster
@@ -71,8 +73,12 @@ fi
 %filetriggerin -- %{watched}
 /usr/libexec/lockstep/refresh
 
+%filetriggerun -- %{originals}
+/usr/bin/lockstep guard begin $PPID
+
 %filetriggerpostun -- %{watched}
 [ -x /usr/libexec/lockstep/refresh ] || exit 0
+/usr/bin/lockstep guard end $PPID < /dev/null
 /usr/libexec/lockstep/refresh
 
 %files

@@ -100,6 +100,7 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Lab, "nova", lab::nova, lab::nova_command_line).linked("bin"),
     row(Group::Lab, "lab", lab::lab, lab::lab_command_line),
     row(Group::Lab, "bench", siege::bench, siege::command_line),
+    row(Group::Helper, "guard", installation::guard::main, installation::guard::command_line),
     row(Group::Helper, "ocf", crate::agents::ocf, crate::agents::command_line),
     row(Group::Helper, "fence_openstack", cluster_tools::fence_openstack, cluster_tools::fence_openstack_command_line).linked("sbin"),
     row(Group::Helper, "fence_external_sbd", cluster_sbd::fence_external_sbd, cluster_sbd::agent_command_line).linked("sbin"),

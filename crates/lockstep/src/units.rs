@@ -16,6 +16,7 @@ pub const UNITS: &[(&str, &str)] = &[
     ("lockstep-mounts.service", include_str!("../units/lockstep-mounts.service")),
     ("lockstep-drbd.service", include_str!("../units/lockstep-drbd.service")),
     ("lockstep-drbd-logins.service", include_str!("../units/lockstep-drbd-logins.service")),
+    ("lockstep-guard.service", include_str!("../units/lockstep-guard.service")),
     ("lockstep-hooks.service", include_str!("../units/lockstep-hooks.service")),
     ("lockstep-metrics.service", include_str!("../units/lockstep-metrics.service")),
     ("lockstep-resources.service", include_str!("../units/lockstep-resources.service")),

@@ -18,6 +18,8 @@ const STAGE: &str = "release/run `cargo xtask package` instead";
 const COPIED: &[(&str, &str)] = &[
     ("CHANGELOG.md", "usr/share/doc/lockstep/changelog"),
     ("crates/lockstep/debian/needrestart.conf", "etc/needrestart/conf.d/lockstep.conf"),
+    ("crates/lockstep/debian/dpkg.cfg", "etc/dpkg/dpkg.cfg.d/lockstep"),
+    ("crates/lockstep/debian/dpkg-hook", "usr/libexec/lockstep/dpkg-hook"),
     ("crates/lockstep/debian/lintian-overrides", "usr/share/lintian/overrides/lockstep"),
     (layout::LOGROTATE, "etc/logrotate.d/00-lockstep"),
 ];

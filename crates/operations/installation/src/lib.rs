@@ -1,8 +1,9 @@
-//! The life cycle of an installation: claiming the originals' names, upgrading running daemons, and stopping them in
-//! order. docs/install.md and docs/upgrade.md describe it for administrators.
+//! The life cycle of an installation: claiming the originals' names, keeping the configuration when their packages go,
+//! backing it up, upgrading running daemons, and stopping them in order. docs/install.md, docs/backup.md and
+//! docs/upgrade.md describe it for administrators.
 //!
-//! [`links`], [`upgrade`] and [`stop`] each implement the `lockstep` command of that name. The administrator, the
-//! package's scripts and the systemd units run them; there is no daemon.
+//! Each public module implements the `lockstep` command of its name. The administrator, the package's scripts and the
+//! systemd units run them; there is no daemon.
 //!
 //! *Invariants:* `links` records what it creates, and removes nothing else. `upgrade` restarts a daemon only if
 //! applications see no more than a pause, and reports the others.
@@ -11,6 +12,7 @@
 
 mod daemons;
 mod diversion;
+pub mod guard;
 pub mod links;
 mod mounts;
 pub mod stop;

@@ -244,6 +244,11 @@ fn unit_helpers() -> impl Iterator<Item = PathBuf> {
     helpers.iter().map(PathBuf::from).filter(|path| diversion::has_original(path))
 }
 
+/// The names of the enabled products.
+pub(crate) fn enabled() -> anyhow::Result<BTreeSet<String>> {
+    Ok(Record::load()?.products)
+}
+
 fn as_unit(path: &Path) -> Option<&str> {
     path.file_name()?.to_str().filter(|name| name.ends_with(".service"))
 }
