@@ -95,6 +95,7 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Gluster, "mount-health", gluster_mount::mount_health, gluster_mount::mount_health_command_line),
     row(Group::Installation, "links", installation::links::main, installation::links::command_line),
     row(Group::Installation, "tls", tls_admin::main, tls_admin::command_line),
+    row(Group::Installation, "backup", installation::backup::main, installation::backup::command_line),
     row(Group::Installation, "upgrade", installation::upgrade::main, installation::upgrade::command_line),
     row(Group::Installation, "stop", installation::stop::main, installation::stop::command_line),
     row(Group::Lab, "nova", lab::nova, lab::nova_command_line).linked("bin"),

@@ -10,6 +10,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod backup;
 mod daemons;
 mod diversion;
 pub mod guard;
