@@ -1,15 +1,30 @@
 //! Installing the package next to Debian's drbd-utils, glusterfs, gfs2-utils, corosync and pacemaker.
 
+mod backup;
+mod boot;
+mod purge;
+
 use std::collections::BTreeSet;
 
 use crate::site::{EXAMPLES, INSTALL, Server, Site};
 
-/// A script that builds a .deb from the installed glusterfs-client. That package owns the one file that
-/// Lockstep's package has to divert with dpkg.
-const REPACK: &str = "mkdir -p /tmp/client/DEBIAN; cd /tmp/client
-    dpkg --status glusterfs-client | grep -E '^(Package|Version|Architecture|Maintainer|Description):' > DEBIAN/control
-    for f in $(dpkg --listfiles glusterfs-client); do if [ -f $f ]; then mkdir -p .${f%/*}; cp -a $f .$f; fi; done
-    dpkg-deb -Znone --build . /root/client.deb";
+/// Defines `repack PACKAGE...`, which builds /root/PACKAGE.deb from each installed package, with its scripts.
+const REPACK: &str = r#"repack() { for p; do
+        mkdir -p /tmp/$p/DEBIAN; cd /tmp/$p
+        dpkg --status $p | grep -E '^(Package|Version|Architecture|Maintainer|Description):' > DEBIAN/control
+        for f in /var/lib/dpkg/info/$p.{conffiles,preinst,postinst,prerm,postrm}; do test ! -e $f || cp $f DEBIAN/${f##*.}; done
+        for f in $(dpkg --listfiles $p); do if [ -f $f ]; then mkdir -p .${f%/*}; cp -a $f .$f; fi; done
+        dpkg-deb -Znone --build . /root/$p.deb
+    done; }"#;
+
+/// Makes a server a node of the example's cluster and a GlusterFS server, on Lockstep.
+fn take_over() -> String {
+    format!(
+        "{INSTALL}; cp -r {EXAMPLES}/gfs2/etc/{{hosts,corosync}} /etc
+        rm -f /var/lib/pacemaker/cib/* /etc/corosync/authkey; (umask 077; seq 100 > /etc/corosync/authkey)
+        lockstep links enable drbd gfs2 gluster cluster"
+    )
+}
 
 #[test]
 fn the_package_leaves_the_originals_alone_and_goes_without_a_trace() {
@@ -18,7 +33,7 @@ fn the_package_leaves_the_originals_alone_and_goes_without_a_trace() {
     }
     let site = Site::boot("deb-originals", &["alpha"], &[]);
     let alpha = site.server("alpha");
-    alpha.run(REPACK);
+    alpha.run(&format!("{REPACK}; repack glusterfs-client"));
     alpha.run(
         "systemctl start glusterd; gluster volume create v alpha:/run/brick force; gluster volume start v",
     );
@@ -37,6 +52,7 @@ fn the_package_leaves_the_originals_alone_and_goes_without_a_trace() {
     let changed = Vec::from_iter(files_before.symmetric_difference(&files_after));
     assert!(changed.is_empty(), "{changed:#?}");
     assert_eq!(alpha.run("dpkg --verify glusterfs-client; dpkg-divert --list lockstep"), "");
+    firewall(&alpha);
 }
 
 /// Lists the path, type and link target of every file on `server` in the directories that installing
@@ -47,6 +63,17 @@ pub fn files(server: &Server<'_>) -> BTreeSet<String> {
             /usr/local/lib/systemd /usr/share/{man/man?,bash-completion} /var/lib/lockstep \
             -not -path '/etc/rc?.d/*' -not -name '*.wants' -printf '%p %y %l\\n'";
     server.run(list).lines().map(str::to_owned).collect()
+}
+
+fn firewall(server: &Server<'_>) {
+    server.run(&format!(
+        "{INSTALL}; mkdir -p /etc/firewalld/zones
+        echo '<zone><service name=\"lockstep-drbd\"/></zone>' > /etc/firewalld/zones/storage.xml; dpkg --purge lockstep"
+    ));
+    assert_eq!(
+        server.run("grep -l 7788 /etc/firewalld/services/*; ls /etc/firewalld/services | wc -l"),
+        "/etc/firewalld/services/lockstep-drbd.xml\n1\n"
+    );
 }
 
 fn contents(server: &Server<'_>) {
@@ -75,7 +102,7 @@ fn refusals(server: &Server<'_>) {
 }
 
 fn links(server: &Server<'_>) {
-    let are_ours = "for p in drbdadm gluster mkfs.gfs2 crm nova /sbin/mount.{gfs2,glusterfs}; do
+    let are_ours = "for p in drbdadm gluster mkfs.gfs2 crm nova /sbin/{mount.gfs2,mount.glusterfs,drbdadm,glusterd,dlm_tool,cibadmin}; do
             test $(which $p) -ef /usr/bin/lockstep
         done";
     server.run(&format!(
@@ -91,11 +118,12 @@ fn links(server: &Server<'_>) {
     );
     server.run(
         "lockstep links enable pcs; test /usr/sbin/cibadmin -ef /usr/bin/lockstep
-        lockstep links disable pcs; test ! -L /usr/sbin/cibadmin",
+        lockstep links disable pcs; test /usr/sbin/cibadmin -ef /usr/bin/lockstep; test ! -L /usr/sbin/glusterfsd
+        lockstep links disable cluster; test ! -L /usr/sbin/cibadmin; lockstep links enable cluster",
     );
     // The reverse order: install the upstream package second.
     server.run(&format!(
-        "dpkg --remove --force-depends glusterfs-client; dpkg --install /root/client.deb; {are_ours}"
+        "dpkg --remove --force-depends glusterfs-client; dpkg --install /root/glusterfs-client.deb; {are_ours}"
     ));
 
     let brick = "cat /proc/$(cat /run/gluster/vols/v/*.pid)/cmdline";

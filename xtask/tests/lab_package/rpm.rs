@@ -56,6 +56,7 @@ fn the_rpm_is_installed_upgraded_and_removed() {
     assert!(changed.is_empty(), "{changed:#?}");
 
     originals_come_and_go(&alpha);
+    an_originals_scripts_change_nothing(&alpha);
 }
 
 fn upgrade(alpha: &Server<'_>) {
@@ -97,4 +98,26 @@ fn originals_come_and_go(alpha: &Server<'_>) {
     assert_eq!(run("find /usr/sbin /usr/lib/ocf -name '.*.distrib'"), "");
     run(&format!("bash stand-in fuse 1 /sbin/mount.glusterfs; rpm --install fuse.rpm; {are_ours}"));
     assert_eq!(run("rpm --erase lockstep > /dev/null; rpm --verify fuse; /sbin/mount.glusterfs"), "fuse 1\n");
+}
+
+/// The stand-in owns and runs what GlusterFS's RPM does.
+fn an_originals_scripts_change_nothing(alpha: &Server<'_>) {
+    let helper = "/usr/lib/systemd/systemd-update-helper";
+    alpha.run(&format!(
+        r#"printf '#!/bin/sh\nshift; systemctl disable --now "$@"\n' > {helper}; chmod +x {helper}
+        systemd-run --unit other sleep infinity; rpm --install 1.rpm
+        export FILES='%ghost /var/lib/glusterd/glusterd.info
+%post
+glusterd --xlator-option "*.upgrade=on" -N
+%preun
+systemctl stop glusterd
+{helper} remove-system-units glusterd other.service'
+        lockstep links enable gluster; bash stand-in server 1 /usr/sbin/glusterd; timeout 60 rpm --install server.rpm
+        systemctl enable --now glusterd"#
+    ));
+    let state = "systemctl show glusterd -p MainPID -p UnitFileState; cat /var/lib/glusterd/glusterd.info";
+    let before = alpha.run(state);
+    alpha.run("rpm --erase server; ! systemctl is-active other");
+    assert_eq!(alpha.run(state), before);
+    alpha.run("test /usr/sbin/glusterd -ef /usr/bin/lockstep; systemctl stop glusterd");
 }
