@@ -84,6 +84,7 @@ fn examine_root(root: &Root, is_local: bool, takeover_on: Option<&Host>, report:
     report.about(Product::Dlm, |report| checks::dlm_controld::check(&system, root, report));
     if let Some(host) = takeover_on {
         report.about(Product::Gfs2, |report| checks::gfs2_limits::check(&system, root, host, report));
+        report.about(Product::Cluster, |report| checks::programs::check_own_agents(&system, host, report));
         report.about(Product::Drbd, |report| checks::drbd::version_9(&system, report));
     }
     runbook::check_history(root, report);

@@ -72,6 +72,23 @@ pub fn check(system: &System, copy: Option<&Root>, host: &Host, report: &mut Rep
     });
 }
 
+/// Reports the programs that Lockstep's own agents run and `host` lacks. The packages do not depend on them.
+pub fn check_own_agents(system: &System, host: &Host, report: &mut Report) {
+    for Primitive { id, class, provider, agent, at, .. } in system.cib.iter().flat_map(|cib| &cib.primitives)
+    {
+        let program = match (class.as_str(), provider.as_str(), agent.as_str()) {
+            ("stonith", _, "fence_openstack") => "curl",
+            ("ocf", "lockstep", "IPaddr2") => "ip",
+            _ => continue,
+        };
+        if PROGRAM_DIRECTORIES.iter().all(|directory| host.lacks_program(&format!("{directory}/{program}"))) {
+            let reason =
+                format!("{program}, which Lockstep's {agent} runs for {id}, is not installed on this host");
+            report.add(Code::ProgramMissing, at, reason);
+        }
+    }
+}
+
 /// The paths at which systemd would look for a unit, or for the template of an instance.
 fn unit_paths(name: &str) -> impl Iterator<Item = String> {
     let (stem, suffix) = match name.rsplit_once('.') {

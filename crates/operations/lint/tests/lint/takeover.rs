@@ -78,6 +78,20 @@ fn each_missing_requirement_refuses_its_products() {
 }
 
 #[test]
+fn a_program_that_one_of_our_agents_runs_is_required() {
+    for (agent, program) in [("stonith:fence_openstack", "curl"), ("ocf:lockstep:IPaddr2", "ip")] {
+        let (root, mut host) = site();
+        root.replace("crm.conf", "ocf:heartbeat:pgsql", agent);
+        let verdicts = refused(&root, &host);
+        assert!(matches!(&verdicts[..], [only] if only.contains(&format!(": {program}, "))), "{verdicts:?}");
+        let path = format!("usr/bin/{program}");
+        host.write(&path, "");
+        std::fs::set_permissions(host.path(&path), PermissionsExt::from_mode(0o755)).unwrap();
+        assert_eq!(refused(&root, &host), [""; 0]);
+    }
+}
+
+#[test]
 fn what_is_not_served_is_a_note_and_refuses_a_takeover() {
     for (file, old, new, product, reason) in [
         ("drbd.conf", "handlers", "options { quorum majority; } handlers", "drbd", "quorum"),
