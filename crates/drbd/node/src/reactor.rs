@@ -288,12 +288,12 @@ impl Reactor {
         let mut ended = std::mem::take(&mut self.finished);
         self.events.clear();
         match &mut self.uring {
-            Some(uring) => {
+            Some(uring) if !uring.is_idle() => {
                 if uring.wait(self.epoll.as_fd(), timeout, &mut ended)? {
                     self.poll(Duration::ZERO)?;
                 }
             }
-            None => self.poll(timeout.unwrap_or(TIMEOUT_MAX).min(TIMEOUT_MAX))?,
+            _ => self.poll(timeout.unwrap_or(TIMEOUT_MAX).min(TIMEOUT_MAX))?,
         }
         if self.events.iter().any(|event| event.data.u64() == THREADS_KEY) {
             // Reset the eventfd before draining the channel, so that a later result wakes the reactor again.

@@ -104,3 +104,23 @@ fn wait_returns_on_readiness_or_timeout() {
         assert!(matches!(completions[..], [Completion::Ready(7)]), "{completions:?}");
     }
 }
+
+/// The kernel counts a wait in the ring as I/O wait, which monitoring takes for a saturated disk.
+#[test]
+fn without_disk_operations_the_thread_does_not_wait_in_the_ring() {
+    let mut ring = Reactor::new().unwrap();
+    let disk = Rc::new(Disk::new(tempfile::tempfile().unwrap().into()));
+    assert_eq!(run(&mut ring, &disk, vec![DiskOp::Flush]), [Ok(None)]);
+    let file = format!("/proc/self/task/{}/syscall", rustix::thread::gettid().as_raw_nonzero());
+    let observer = std::thread::spawn(move || {
+        let sample = |_| {
+            std::thread::sleep(Duration::from_millis(5));
+            std::fs::read_to_string(&file).unwrap().split(' ').next().unwrap().parse::<libc::c_long>().ok()
+        };
+        (0..).filter_map(sample).take(10).collect::<Vec<_>>()
+    });
+    while !observer.is_finished() {
+        ring.wait(Some(Duration::from_millis(20)), &mut Vec::new()).unwrap();
+    }
+    assert!(!observer.join().unwrap().contains(&libc::SYS_io_uring_enter));
+}

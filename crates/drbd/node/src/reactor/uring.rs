@@ -1,4 +1,4 @@
-//! Disk transfers through io_uring. The ring also polls the epoll instance, so the thread waits in one place.
+//! Disk transfers through io_uring. While there are any, the ring also polls the epoll instance, so the thread waits in one place.
 
 use std::collections::VecDeque;
 use std::io;
@@ -27,6 +27,8 @@ pub struct Uring {
     uring: IoUring,
     fixed_buffers: FixedBuffers,
     backlog: VecDeque<squeue::Entry>,
+    /// The transfers and commands that are queued or submitted.
+    unfinished: usize,
     queued_write_bytes: usize,
     is_watching: bool,
 }
@@ -41,7 +43,14 @@ impl Uring {
         // A system call filter may allow io_uring_setup(2) and refuse io_uring_enter(2).
         uring.submit()?;
         let fixed_buffers = FixedBuffers::new(&uring.submitter());
-        Ok(Self { uring, fixed_buffers, backlog: VecDeque::new(), queued_write_bytes: 0, is_watching: false })
+        Ok(Self {
+            uring,
+            fixed_buffers,
+            backlog: VecDeque::new(),
+            unfinished: 0,
+            queued_write_bytes: 0,
+            is_watching: false,
+        })
     }
 
     /// Queues a read, write or flush of `file` for io_uring. `file` must stay open until `wait` returns the
@@ -73,6 +82,13 @@ impl Uring {
     /// Queues a command. Whatever it refers to must stay valid until `wait` returns the result under `index`.
     pub fn queue(&mut self, index: usize, sqe: squeue::Entry) {
         self.backlog.push_back(sqe.user_data(index as u64));
+        self.unfinished += 1;
+    }
+
+    /// Whether no result is to come. The thread should then wait elsewhere, because the kernel counts a wait in the
+    /// ring as I/O wait.
+    pub fn is_idle(&self) -> bool {
+        self.unfinished == 0
     }
 
     fn refill(&mut self) {
@@ -130,6 +146,7 @@ impl Uring {
             } else {
                 let result =
                     usize::try_from(cqe.result()).map_err(|_| io::Error::from_raw_os_error(-cqe.result()));
+                self.unfinished -= 1;
                 finished.push((cqe.user_data() as usize, result));
             }
         }
