@@ -36,7 +36,8 @@ pub fn install(server: &Server) -> Result<()> {
         let directory = Path::new("/usr/local").join(directory);
         mkdir(&directory)?;
         link(&directory.join(name))?;
-        if name.starts_with("mount.") {
+        // mount(8) and DRBD's scripts use absolute paths.
+        if name.starts_with("mount.") || ["drbdadm", "drbdsetup", "drbdmeta"].contains(&name) {
             link(&Path::new("/sbin").join(name))?;
         }
         if let Ok(agents) = directory.strip_prefix("/usr/local/lib/ocf") {
