@@ -44,7 +44,11 @@ fn exit(site: &Site, link: &Arc<Link>, result: Result<(), String>) {
     if let Err(why) = &result
         && !link.may_be_evicted()
     {
-        site.fail(link, why);
+        if why.starts_with("cannot mount") && why.contains("does not answer on TCP port") {
+            site.notify(Notice::Unreachable(Arc::clone(link), why.clone()));
+        } else {
+            site.fail(link, why);
+        }
     }
     site.notify(Notice::Exits(Arc::clone(link), result.is_ok()));
 }

@@ -53,7 +53,11 @@ impl World {
                 Notice::Exits(link, is_clean) if !link.is_killed() => {
                     self.end_mount(link.initiator.node, is_clean);
                 }
-                Notice::Answered(..) | Notice::HungUp(_) | Notice::Exits(..) => {}
+                // Packet loss can defeat every TCP handshake within the time limit, while enough heartbeats arrive.
+                Notice::Unreachable(link, why) if !self.rack.loses_packets() => {
+                    self.workload.site.fail(&link, &why)
+                }
+                Notice::Answered(..) | Notice::HungUp(_) | Notice::Exits(..) | Notice::Unreachable(..) => {}
                 Notice::Fault(why) => self.fault = self.fault.take().or(Some(why)),
             }
         }

@@ -23,6 +23,8 @@ pub enum Notice {
     HungUp(Lifeline),
     /// The mount's process exits, after a clean unmount if the flag is set.
     Exits(Arc<Link>, bool),
+    /// The mount was refused, with this message, because the lock manager could not connect to a member in time.
+    Unreachable(Arc<Link>, String),
     Fault(String),
 }
 

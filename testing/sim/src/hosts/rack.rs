@@ -174,6 +174,10 @@ impl Rack {
         self.add_lock_client(at, server).then_some(client)
     }
 
+    pub fn loses_packets(&self) -> bool {
+        self.wires.with(|wires| wires.network.loss_percent > 0)
+    }
+
     pub(super) fn pair(&self, at: usize) -> [Arc<dyn Socket>; 2] {
         self.wires
             .with(|wires| wires.pair([(address(at, 0), 0).into(); 2]))
