@@ -207,6 +207,21 @@ pub const NEEDS: &[Need] = &[
         crates: &[],
     },
     Need {
+        what: "interop-hosts",
+        packages: &[
+            "mmdebstrap",
+            "debian-archive-keyring",
+            "e2fsprogs",
+            "kmod",
+            "iproute2",
+            "qemu-utils",
+            "openssh-client",
+            "ansible-core",
+        ],
+        includes: &["package"],
+        crates: &[],
+    },
+    Need {
         what: "bench",
         packages: &[
             "fio",

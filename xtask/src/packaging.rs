@@ -9,9 +9,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use clap::ValueEnum;
+use clap::{Parser, ValueEnum};
 
-use crate::workspace::Workspace;
+use crate::workspace::{Profile, Workspace};
 
 #[derive(Clone, Copy, Eq, PartialEq, ValueEnum)]
 enum Format {
@@ -67,6 +67,22 @@ impl Options {
 
 fn names_directory(path: &Path) -> bool {
     path.is_dir() || path.to_string_lossy().ends_with('/')
+}
+
+/// Builds the Debian package of a release build for the guests of `interop hosts`, and returns its path.
+pub fn for_guests(workspace: &Workspace) -> anyhow::Result<PathBuf> {
+    #[derive(Parser)]
+    struct Defaults {
+        #[command(flatten)]
+        options: Options,
+    }
+
+    let package = workspace.target_dir().join("hosts.deb");
+    let binary = workspace.build_programs(&["lockstep"], Profile::Release)?.join("lockstep");
+    // Emulated guests unpack gzip much faster than xz.
+    let options = Options { output: Some(package.clone()), fast: true, ..Defaults::parse_from([""]).options };
+    run(workspace, &binary, &options)?;
+    Ok(package)
 }
 
 /// Packages `binary`, and prints the path of each package.

@@ -5,16 +5,18 @@ use std::process::Command;
 
 use anyhow::ensure;
 
-use crate::process;
 use crate::release::RELEASES;
-use crate::setup;
 use crate::workspace::{Profile, Workspace};
+use crate::{packaging, process, setup};
 
 /// The name of the interop test suite for upgrades from earlier releases. `cargo xtask test` leaves it out,
 /// because it builds every release.
 const RELEASE: &str = "release";
 
-/// The test suites of `cargo xtask interop` except `release`, each with the `cargo xtask setup` argument that
+/// The suite of whole operating systems. `cargo xtask test` leaves it out, because it takes hours.
+const HOSTS: &str = "hosts";
+
+/// The test suites of `cargo xtask interop` except `release` and `hosts`, each with the `cargo xtask setup` argument that
 /// installs what it needs.
 pub const INTEROP: &[(&str, &str)] = &[
     ("drbdmeta", "interop-drbdmeta"),
@@ -99,6 +101,12 @@ pub struct InteropOptions {
     /// For the suite `fstests`: the time limit of each test [default: 900]
     #[arg(long, value_name = "SECONDS", requires = "built")]
     time_limit: Option<u64>,
+    /// For the suite `hosts`: install this Debian package, instead of building one
+    #[arg(long, value_name = "FILE")]
+    package: Option<PathBuf>,
+    /// For the suite `hosts`: keep the guests of a failure running, and print how to log in
+    #[arg(long)]
+    hold: bool,
     /// Run one share of the scenarios; 1/2 and 2/2 can run in parallel
     #[arg(long, value_name = "PART/PARTS", default_value = "1/1")]
     partition: String,
@@ -112,6 +120,14 @@ pub fn interop(workspace: &Workspace, name: Option<&str>, options: &InteropOptio
         is_release || (options.old.is_none() && !options.write_fixtures),
         "--old and --write-fixtures are options of `interop {RELEASE}`"
     );
+    let is_hosts = name == Some(HOSTS);
+    ensure!(
+        is_hosts || (options.package.is_none() && !options.hold),
+        "--package and --hold are options of `interop {HOSTS}`"
+    );
+    if is_hosts && !options.list {
+        return hosts(workspace, options);
+    }
     if is_release && !options.list {
         return releases(workspace, options);
     }
@@ -121,6 +137,15 @@ pub fn interop(workspace: &Workspace, name: Option<&str>, options: &InteropOptio
         setup::quietly(what)?;
     }
     process::succeeds(&mut scenarios(workspace, name, options)?)
+}
+
+/// Runs the suite `hosts` with the package that `--package` names, or else with one of a release build.
+fn hosts(workspace: &Workspace, options: &InteropOptions) -> anyhow::Result<bool> {
+    ensure!(!options.quick, "`interop {HOSTS}` has no quick selection: use --only");
+    setup::quietly("interop-hosts")?;
+    let package = options.package.clone().map_or_else(|| packaging::for_guests(workspace), Ok)?;
+    let mut interop = scenarios(workspace, Some(HOSTS), options)?;
+    process::succeeds(interop.arg("--package").arg(package).args(options.hold.then_some("--hold")))
 }
 
 /// Runs the upgrade test suite `release` once for each earlier Lockstep release, or only for the executable

@@ -8,7 +8,7 @@ use clap::{Parser, Subcommand};
 use history::{Event, Work};
 use interop::scenario::{Partition, Selection};
 use interop::suites::gfs2_mixed::{self, Implementation};
-use interop::suites::{SUITES, fstests};
+use interop::suites::{SUITES, fstests, hosts};
 use interop::uml;
 
 #[derive(Parser)]
@@ -56,6 +56,8 @@ struct Cli {
     all_nodes: Option<Implementation>,
     #[command(flatten)]
     fstests: fstests::Options,
+    #[command(flatten)]
+    hosts: hosts::Options,
     /// Run only this share of the scenarios; 1/3, 2/3 and 3/3 can run in parallel
     #[arg(long, value_name = "PART/PARTS", default_value = "1/1")]
     partition: Partition,
@@ -139,6 +141,7 @@ fn main() -> ExitCode {
         from,
         all_nodes,
         fstests,
+        hosts,
         partition,
         ..
     } = cli;
@@ -158,6 +161,10 @@ fn main() -> ExitCode {
         eprintln!("interop: --built is an option of the suite `fstests`");
         return ExitCode::from(2);
     }
+    if hosts.package.is_some() && suite.name != "hosts" {
+        eprintln!("interop: --package is an option of the suite `hosts`");
+        return ExitCode::from(2);
+    }
     let seeds = seeds.map(|count| from..from.saturating_add(count));
     let selection = Selection {
         quick,
@@ -172,6 +179,7 @@ fn main() -> ExitCode {
         seeds,
         all_nodes,
         fstests,
+        hosts,
         partition,
     };
     match (suite.run)(&selection) {

@@ -17,13 +17,23 @@ const INSTALL_TIME_MAX: Duration = Duration::from_secs(1200);
 
 const MEMORY: &str = "1G";
 
+/// Cargo's target directory.
+pub(crate) fn build_directory() -> anyhow::Result<PathBuf> {
+    Ok(std::env::current_exe()?.ancestors().nth(2).context("the build directory")?.to_owned())
+}
+
 fn directory() -> anyhow::Result<PathBuf> {
-    Ok(std::env::current_exe()?.ancestors().nth(2).context("the build directory")?.join("guest"))
+    Ok(build_directory()?.join("guest"))
 }
 
 /// The guest's kernel, which exists after [`install`].
 pub(crate) fn kernel() -> anyhow::Result<PathBuf> {
     Ok(directory()?.join("vmlinuz"))
+}
+
+/// A file that [`install`] writes last.
+pub(crate) fn stamp() -> anyhow::Result<PathBuf> {
+    Ok(directory()?.join("installed-by"))
 }
 
 /// Downloads the guest unless it is there. Call it before entering a private network.
@@ -32,7 +42,7 @@ pub fn install() -> anyhow::Result<()> {
     fs::create_dir_all(&directory)?;
     let lock = File::open(&directory)?;
     lock.lock()?;
-    let stamp = directory.join("installed-by");
+    let stamp = stamp()?;
     if fs::read_to_string(&stamp).is_ok_and(|script| script == INSTALL_SCRIPT) {
         return Ok(());
     }
@@ -45,6 +55,18 @@ pub fn install() -> anyhow::Result<()> {
     Ok(fs::write(stamp, INSTALL_SCRIPT)?)
 }
 
+/// The start of every QEMU command line: an emulated machine without devices.
+pub(crate) fn emulator() -> anyhow::Result<String> {
+    let root = directory()?.join("root");
+    let root = root.display();
+    let libraries = format!("{root}/usr/lib/x86_64-linux-gnu");
+    Ok(format!(
+        "{libraries}/ld-linux-x86-64.so.2 --library-path {libraries} {root}/usr/bin/qemu-system-x86_64
+         -L {root}/usr/share/qemu -L {root}/usr/share/seabios
+         -accel tcg -cpu Westmere -nodefaults -no-user-config -display none"
+    ))
+}
+
 /// The command line of a guest whose first serial line is standard input and output.
 pub(crate) fn command_line(
     parameters: &[String],
@@ -55,11 +77,9 @@ pub(crate) fn command_line(
 ) -> anyhow::Result<Vec<String>> {
     let guest = directory()?;
     let (guest, shared_dir, disk) = (guest.display(), shared_dir.display(), disk.display());
-    let libraries = format!("{guest}/root/usr/lib/x86_64-linux-gnu");
+    let emulator = emulator()?;
     let options = format!(
-        "{libraries}/ld-linux-x86-64.so.2 --library-path {libraries} {guest}/root/usr/bin/qemu-system-x86_64
-         -L {guest}/root/usr/share/qemu -L {guest}/root/usr/share/seabios
-         -accel tcg -cpu Westmere -m {MEMORY} -nodefaults -no-user-config -display none -no-reboot
+        "{emulator} -m {MEMORY} -no-reboot
          -serial stdio -chardev file,id=console,path={shared_dir}/console,append=on -serial chardev:console
          -virtfs local,path=/,mount_tag=root,security_model=none,readonly=on,multidevs=remap
          -virtfs local,path={shared_dir},mount_tag=mailbox,security_model=none

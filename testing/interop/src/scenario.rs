@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 
 use crate::lockstep;
 use crate::subprocess;
-use crate::suites::fstests;
 use crate::suites::gfs2_mixed::Implementation;
+use crate::suites::{fstests, hosts};
 
 /// One test, which runs on its suite's shared context `C`.
 pub struct Scenario<C> {
@@ -117,6 +117,8 @@ pub struct Selection {
     pub all_nodes: Option<Implementation>,
     /// The options of the suite `fstests`.
     pub fstests: fstests::Options,
+    /// The options of the suite `hosts`.
+    pub hosts: hosts::Options,
     /// This process's share of the selected scenarios.
     pub partition: Partition,
 }
@@ -302,6 +304,7 @@ mod tests {
                 seeds: None,
                 all_nodes: None,
                 fstests: Default::default(),
+                hosts: Default::default(),
                 partition: "1/1".parse().unwrap(),
             };
             assert_eq!(run(&scenarios, &selection, || Ok(())).unwrap(), expected, "--only {only}");

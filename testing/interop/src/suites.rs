@@ -17,6 +17,7 @@ mod gluster_gfapi;
 pub mod gluster_servers;
 mod gluster_tests;
 mod gluster_tls;
+pub mod hosts;
 mod locks;
 mod nbd;
 pub mod release;
@@ -139,6 +140,11 @@ pub const SUITES: &[Suite] = &[
         name: "ublk",
         against: "the kernel's ublk in QEMU, with the kernel's DRBD as peer",
         run: ublk::run,
+    },
+    Suite {
+        name: "hosts",
+        against: "whole Debian 12 and 13 systems in QEMU, with the package installed beside the originals",
+        run: hosts::run,
     },
     Suite {
         name: "release",

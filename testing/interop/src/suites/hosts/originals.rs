@@ -1,0 +1,85 @@
+//! Life beside the originals' packages, which are installed but not in use.
+
+use anyhow::ensure;
+
+use super::guest::Guest;
+use super::machine::Name;
+use super::products::{self, IDENTITY};
+use super::site::Site;
+
+const PACKAGES: &str = "$(awk '$1 == \"Package:\" { print $2 }' /srv/updates/Packages)";
+
+/// Runs `script` on alpha, and checks that no daemon was stopped or started, and no unit enabled or disabled.
+fn changes_nothing(site: &Site, script: &str) -> anyhow::Result<()> {
+    let state = format!(
+        "{IDENTITY}; pgrep -l 'pacemaker|corosync|dlm_controld' || true; systemctl is-enabled drbd corosync glusterd; lockstep links"
+    );
+    let alpha = site.guest(Name::Alpha);
+    let before = alpha.run(&state)?;
+    let output = alpha.run(&format!("export DEBIAN_FRONTEND=noninteractive; {script}"))?;
+    let after = alpha.run(&state)?;
+    ensure!(after == before, "`{script}` has changed\n{before}\nto\n{after}\n{output}");
+    products::verify(site)
+}
+
+/// Checks that the configuration is whole, which only a start of all daemons shows.
+fn starts_again(site: &Site) -> anyhow::Result<()> {
+    site.all("sync -f /")?;
+    site.each(Guest::cut_power)?;
+    site.each(Guest::power_on)?;
+    site.wait_until_healthy()?;
+    products::verify(site)
+}
+
+pub fn unattended_upgrade(site: &Site) -> anyhow::Result<()> {
+    changes_nothing(
+        site,
+        r#"echo 'Unattended-Upgrade::Origins-Pattern { "site=*"; }; Unattended-Upgrade::MinimalSteps "false";
+        Dpkg::Options { "--force-confold"; };' > /etc/apt/apt.conf.d/99updates
+        apt-get -q update; NEEDRESTART_SUSPEND=1 unattended-upgrade
+        dpkg-query -W corosync drbd-utils glusterfs-server | grep -c +update | grep -x 3"#,
+    )
+}
+
+/// An update of the C library outdates every process.
+pub fn needrestart(site: &Site) -> anyhow::Result<()> {
+    changes_nothing(
+        site,
+        "library=$(realpath /lib/x86_64-linux-gnu/libc.so.6); cp -p $library $library.new; mv $library.new $library
+        systemd-run -q --wait --pipe needrestart -l -r a 2>&1 | grep cron.service",
+    )
+}
+
+pub fn purge(site: &Site) -> anyhow::Result<()> {
+    let purge = format!("NEEDRESTART_SUSPEND=1 apt-get -qy purge {PACKAGES}");
+    changes_nothing(site, &purge)?;
+    // Otherwise bravo could hand alpha what it has lost.
+    site.guest(Name::Bravo).run(&format!("DEBIAN_FRONTEND=noninteractive {purge}"))?;
+    starts_again(site)
+}
+
+/// bravo loses all its configuration and state, and rejoins from its backup.
+pub fn backup(site: &Site) -> anyhow::Result<()> {
+    let bravo = site.guest(Name::Bravo);
+    bravo.run(
+        "lockstep backup create /root/bravo.tar.gz
+        lockstep stop mounts; systemctl stop corosync drbd glusterd; lockstep stop bricks
+        rm -r /etc/corosync /etc/drbd.* /var/lib/{corosync,glusterd,pacemaker}
+        lockstep backup restore /root/bravo.tar.gz",
+    )?;
+    bravo.reboot()?;
+    products::verify(site)
+}
+
+pub fn absolute_paths(site: &Site) -> anyhow::Result<()> {
+    let alpha = site.guest(Name::Alpha);
+    alpha.run(
+        "echo '* * * * * root (/sbin/drbdadm role r1; /usr/sbin/gluster volume list; /usr/sbin/crm_node -n) > /run/seen 2>&1' > /etc/cron.d/probe
+        /etc/ha.d/resource.d/drbddisk r1 status | grep ^running
+        /usr/sbin/corosync-quorumtool -s | grep 'Quorate: *Yes'",
+    )?;
+    alpha.wait("grep -x alpha /run/seen")?;
+    alpha.expect("cat /run/seen", "Primary/Secondary\ndata\nalpha")?;
+    alpha.run("systemctl stop load-drbd; umount /srv/mirror; /sbin/drbdadm secondary r1")?;
+    alpha.expect("lockstep drbdadm role r1", "Secondary/Secondary")
+}
