@@ -36,6 +36,7 @@ enum CommandLine {
     /// Stop the daemon; refused while a resource is configured
     Stop,
     /// Admit logins while the boot waits for DRBD, and offer at the console to end the wait
+    #[command(hide = true)]
     AdmitLogins,
     #[command(hide = true)]
     Worker,
