@@ -30,8 +30,8 @@ codes! {
          automatic promotion. Handlers for DRBD 9, such as crm-fence-peer.9.sh, do not work."
         "if DRBD 9 has run here, stop both nodes and convert the meta-data with `drbdadm create-md`";
     TakeoverLimit "takeover-limit" Warning "GFS2 can be taken over, but loses something that the kernel's offers"
-        "Reported with `--takeover`. Lockstep's GFS2 is a FUSE file system. It needs a recent kernel for shared mappings, \
-         for sync(2) and to survive a crash, SELinux gives all its files one label, its NFS file handles differ, \
+        "Reported with `--takeover`. Lockstep's GFS2 is a FUSE file system. It needs a recent kernel for shared mappings \
+         and for sync(2), SELinux gives all its files one label, its NFS file handles differ, \
          and libvirt does not take it for shared storage. Lint goes by the \
          kernel's version, and does not see what a vendor has backported."
         "check that no application depends on it, or keep the kernel's GFS2 on this node";
