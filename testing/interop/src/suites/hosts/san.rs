@@ -84,7 +84,7 @@ pub fn rolling_reboot(site: &Site) -> anyhow::Result<()> {
         node.reboot()?;
         node.expect_orderly_shutdown()?;
         verify(site)?;
-        node.expect("stonith_admin --history '*' | grep -Ec 'reboot|off' || true", "0")?;
+        node.expect("stonith_admin --history '*' | awk '/reboot|off/'", "")?;
     }
     site.wait_until_healthy()
 }
