@@ -1,6 +1,7 @@
 //! The reconciler: makes this server's store files, volfiles and processes follow the committed
 //! configuration, and notifies clients of changed volfiles.
 
+mod absent_brick;
 mod starter;
 
 use std::collections::HashSet;

@@ -1,4 +1,5 @@
-//! Starts this server's bricks. An empty brick is delayed until its replicas have marked it for healing.
+//! Starts this server's bricks. An empty brick is delayed until its replicas have marked it for healing,
+//! and an absent one until its file system is mounted.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use gluster_api::{Brick, Implementation, Volume, VolumeState};
 use gluster_engine::pool::Change;
 use uuid::Uuid;
 
+use super::absent_brick::AbsentBrick;
 use crate::glusterd::brick_supervisor::BrickSupervisor;
 use crate::glusterd::consensus::Committed;
 use crate::glusterd::local_server::LocalServer;
@@ -16,7 +18,7 @@ use crate::glusterd::new_bricks::HealMarker;
 use crate::glusterd::processes::Processes;
 use crate::glusterd::{brick_path, replicas};
 
-/// The interval between attempts to mark an empty brick for healing.
+/// The interval between attempts to start a delayed brick.
 const RETRY: Duration = Duration::from_secs(3);
 
 /// Whether the brick's replica set starts for the first time, in which case all its bricks are expected to be
@@ -35,6 +37,8 @@ pub struct BrickStarter {
     bricks: Arc<BrickSupervisor>,
     /// The empty bricks, each with its volume's id, that their replicas have yet to mark for healing.
     waiting: Vec<(Uuid, Brick)>,
+    /// The bricks whose directory lacked the volume's id.
+    absent: Vec<(Uuid, Brick, AbsentBrick)>,
 }
 
 impl BrickStarter {
@@ -44,7 +48,7 @@ impl BrickStarter {
         marker: Arc<HealMarker>,
         bricks: Arc<BrickSupervisor>,
     ) -> Self {
-        Self { local, processes, marker, bricks, waiting: Vec::default() }
+        Self { local, processes, marker, bricks, waiting: Vec::default(), absent: Vec::default() }
     }
 
     /// Starts this server's bricks of a volume that are not running. `old` is the volume before `changes`.
@@ -60,24 +64,35 @@ impl BrickStarter {
         // Start empty bricks last, because marking them needs the others.
         bricks.sort_by_cached_key(|brick| replicas::is_blank(Path::new(&brick.path)));
         self.waiting.retain(|(id, _)| *id != volume.id);
+        self.absent.retain(|(id, ..)| *id != volume.id);
         for brick in bricks {
-            if let Err(error) = brick_path::require_mark(&brick.path, volume.id, force) {
-                tracing::error!("brick {brick} cannot be started: {error}");
-            } else if !is_first_start(old, volume, brick)
-                && let Err(error) = self.marker.mark_if_empty(volume, brick)
-            {
-                tracing::warn!("brick {brick} is empty, and waits for a replica: {error:#}");
-                self.waiting.push((volume.id, brick.clone()));
-            } else {
-                self.start_or_log(volume, brick);
+            let watch = AbsentBrick::watch(Path::new(&brick.path));
+            let marked = brick_path::require_mark(&brick.path, volume.id, force);
+            if marked.is_err() || !brick_path::is_marked(&brick.path, volume.id) {
+                self.absent.push((volume.id, brick.clone(), watch));
+            }
+            match marked {
+                Err(error) => tracing::error!("brick {brick} cannot be started: {error}"),
+                Ok(()) if is_first_start(old, volume, brick) => self.start_or_log(volume, brick),
+                Ok(()) => self.start_or_wait(volume, brick),
             }
         }
     }
 
-    /// Waits for the pool's next configuration. Meanwhile, retries starting the empty bricks that their
-    /// replicas have not yet marked for healing. Returns `None` when the channel is closed.
+    fn start_or_wait(&mut self, volume: &Volume, brick: &Brick) {
+        match self.marker.mark_if_empty(volume, brick) {
+            Ok(()) => self.start_or_log(volume, brick),
+            Err(error) => {
+                tracing::warn!("brick {brick} is empty, and waits for a replica: {error:#}");
+                self.waiting.push((volume.id, brick.clone()));
+            }
+        }
+    }
+
+    /// Waits for the pool's next configuration. Meanwhile, retries starting the delayed bricks.
+    /// Returns `None` when the channel is closed.
     pub fn next_configuration(&mut self, committed: &Receiver<Committed>) -> Option<Committed> {
-        while !self.waiting.is_empty() {
+        while !self.waiting.is_empty() || !self.absent.is_empty() {
             match committed.recv_timeout(RETRY) {
                 Err(RecvTimeoutError::Timeout) => self.retry(),
                 received => return received.ok(),
@@ -89,6 +104,12 @@ impl BrickStarter {
     fn retry(&mut self) {
         let pool = self.local.pool();
         let mut waiting = std::mem::take(&mut self.waiting);
+        self.absent.retain_mut(|(id, brick, watch)| {
+            let has_appeared = watch.has_moved() && brick_path::is_marked(&brick.path, *id);
+            waiting.extend(has_appeared.then(|| (*id, brick.clone())));
+            !has_appeared
+                && pool.volumes.iter().any(|volume| volume.id == *id && volume.bricks.contains(brick))
+        });
         waiting.retain(|(id, brick)| {
             let is_wanted = |volume: &&Volume| {
                 volume.id == *id
