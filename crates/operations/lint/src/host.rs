@@ -4,6 +4,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+const SELINUX_MODE: &str = "/sys/fs/selinux/enforce";
+
 /// A Linux version: major and minor.
 pub type Kernel = (u32, u32);
 
@@ -37,8 +39,12 @@ impl Host {
         Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
     }
 
+    pub(crate) fn has_selinux(&self) -> bool {
+        self.path(SELINUX_MODE).exists()
+    }
+
     pub(crate) fn is_selinux_enforcing(&self) -> bool {
-        fs::read_to_string(self.path("/sys/fs/selinux/enforce")).is_ok_and(|mode| mode.trim() == "1")
+        fs::read_to_string(self.path(SELINUX_MODE)).is_ok_and(|mode| mode.trim() == "1")
     }
 
     /// Whether a path is known not to exist. A path that the caller may not examine counts as present.

@@ -24,14 +24,7 @@ pub fn check(system: &System, root: &Root, host: &Host, report: &mut Report) {
     for mount in system.mounts.iter().filter(|mount| is_gfs2(mount)) {
         check_kernel(mount, host, report);
         check_sync(mount, host, report);
-        if host.is_selinux_enforcing() && mount.option("context").is_none() {
-            let reason = format!(
-                "SELinux is enforcing, and is expected to label all files in {} fusefs_t, which confined services may not use",
-                mount.directory
-            );
-            let mend = "set the service's boolean, such as virt_use_fusefs, and try it on one node: Lockstep is untested with SELinux";
-            report.add(Code::TakeoverLimit, &mount.at, reason).mend(mend);
-        }
+        check_labels(mount, host, report);
     }
     check_exports(system, root, report);
     libvirt::check(system, root, host, report);
@@ -54,6 +47,20 @@ fn check_kernel(mount: &Mount, host: &Host, report: &mut Report) {
     report
         .add(Code::TakeoverLimit, &mount.at, reason)
         .mend(format!("boot Linux {needed_major}.{needed_minor} or later"));
+}
+
+fn check_labels(mount: &Mount, host: &Host, report: &mut Report) {
+    let directory = &mount.directory;
+    if host.has_selinux() && mount.option("defcontext").is_some() {
+        let reason = format!("{directory} has defcontext=, which SELinux refuses on a FUSE mount");
+        report.add(Code::Unsupported, &mount.at, reason).mend("use context= instead");
+    } else if host.is_selinux_enforcing() && mount.option("context").is_none() {
+        let reason = format!(
+            "SELinux is enforcing, and labels all files in {directory} fusefs_t, which confined services may not use"
+        );
+        let mend = "mount with context=, or set the service's boolean, such as virt_use_fusefs";
+        report.add(Code::TakeoverLimit, &mount.at, reason).mend(mend);
+    }
 }
 
 fn check_sync(mount: &Mount, host: &Host, report: &mut Report) {

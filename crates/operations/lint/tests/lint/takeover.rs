@@ -359,6 +359,22 @@ fn enforcing_selinux_gives_a_warning_for_a_gfs2_without_a_context() {
 }
 
 #[test]
+fn defcontext_prevents_a_takeover_only_with_selinux() {
+    let (mut root, mut host) = site();
+    root.write(
+        "etc/fstab",
+        "/dev/sdb /shared gfs2 _netdev,defcontext=system_u:object_r:virt_image_t:s0 0 0\n",
+    );
+    let is_possible = |host: &std::path::Path| {
+        let report = lint::check_takeover(&root.path(""), &Host::at(host));
+        report.products.iter().any(|verdict| verdict.product == Product::Gfs2 && verdict.can_be_taken_over)
+    };
+    assert!(is_possible(&host.path("")));
+    host.write("sys/fs/selinux/enforce", "0");
+    assert!(!is_possible(&host.path("")));
+}
+
+#[test]
 fn libvirt_gives_a_warning_for_a_shared_gfs2_that_its_settings_do_not_list() {
     let warns = |daemon: &str, fstab: &str, settings: &str| {
         let (mut root, mut host) = site();
