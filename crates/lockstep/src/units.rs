@@ -47,4 +47,13 @@ mod tests {
         assert!(drbd.contains("Requires=lockstep-drbd.service\n"), "{drbd}");
         assert_eq!(text("sshd.service", Path::new("/x")), None);
     }
+
+    /// systemd stops a service when the OOM killer takes any of its processes, even a handler or an agent.
+    #[test]
+    fn a_daemon_that_is_protected_or_has_lasting_children_outlives_their_oom_kill() {
+        for (name, text) in UNITS {
+            let must_outlive = text.contains("\nOOMScoreAdjust=") || text.contains("\nKillMode=process");
+            assert!(!must_outlive || text.contains("\nOOMPolicy=continue\n"), "{name}");
+        }
+    }
 }
