@@ -96,6 +96,7 @@ const SCENARIOS: &[Scenario<Testbed>] = &[
     quick("discards-from-us", |t| replication::discards(t, Implementation::Ours)),
     scenario("two-primaries", replication::two_primaries),
     scenario("become-primary-on-both", replication::become_primary_on_both),
+    scenario("become-primary-after-a-slow-handler", replication::become_primary_after_a_slow_handler),
     scenario("conflicts-of-sectors-we-resolve", |t| conflicts::same_place(t, MIXED, Load::Sectors)),
     scenario("conflicts-of-sectors-kernel-resolves", |t| {
         conflicts::same_place(t, MIXED_REVERSED, Load::Sectors)

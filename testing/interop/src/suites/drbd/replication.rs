@@ -2,6 +2,7 @@
 
 use anyhow::{Context, ensure};
 
+use super::handlers;
 use super::setup::{MIXED, connected, in_sync, seat_of};
 use super::testbed::{Implementation, Testbed};
 use crate::drbd_node::DrbdNode;
@@ -132,6 +133,23 @@ pub fn become_primary_on_both(table: &mut Testbed) -> anyhow::Result<()> {
             "sed -i '2i\\  startup { become-primary-on both; }' /etc/drbd.d/r0.res; drbdadm sh-b-pri all",
         )?;
     }
+    for side in &mut nodes {
+        side.await_state("Connected Primary/Primary UpToDate/UpToDate")?;
+    }
+    for side in &mut nodes {
+        side.run("drbdadm secondary r0")?;
+    }
+    table.finish(nodes)
+}
+
+/// A sync target cannot be promoted until its handler has ended, which takes longer than the boot script's retries.
+pub fn become_primary_after_a_slow_handler(table: &mut Testbed) -> anyhow::Result<()> {
+    let config = ResourceConfig { net: "allow-two-primaries;", ..ResourceConfig::TUTORIAL };
+    let mut nodes = in_sync(table, MIXED, &config, Host::First)?;
+    handlers::add(&mut nodes[1], &[("before-resync-target", "sleep 10")])?;
+    nodes[1].run("sed -i '2i\\  startup { become-primary-on both; }' /etc/drbd.d/r0.res; drbdadm down r0")?;
+    nodes[0].run("dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 oflag=direct 2>/dev/null")?;
+    nodes[1].run("drbdadm up r0 && drbdadm wait-connect r0 && drbdadm sh-b-pri all")?;
     for side in &mut nodes {
         side.await_state("Connected Primary/Primary UpToDate/UpToDate")?;
     }

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use drbd_conf::model::{Config, Resource};
+use drbd_format::names::ConnectionState;
 
 use super::{Executor, not_configured, report};
 use crate::drbdadm::plan::Plan;
@@ -24,6 +25,9 @@ const PROMOTION_TRIES: u32 = 5;
 
 /// Pause between promotion attempts.
 const PROMOTION_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long a promotion at boot waits for a resync to start. Its handlers run first, and may take a snapshot.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How long a boot waits for missing backing devices. A node whose disk is dead starts that much later.
 const DISK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -160,15 +164,28 @@ impl Executor<'_> {
         }
     }
 
+    /// Whether the step promotes a volume that refuses it only until its resync has started.
+    fn meets_handshake(&mut self, step: &Step<'_>) -> bool {
+        const STATES: [ConnectionState; 3] =
+            [ConnectionState::WFReportParams, ConnectionState::WFBitMapT, ConnectionState::WFSyncUUID];
+        let Step::Primary(of, _) = step else { return false };
+        // If the daemon does not answer, the step reports it.
+        let found = self.status_of(*of).ok().flatten();
+        found.is_some_and(|(_, device)| STATES.contains(&device.connection))
+    }
+
     /// `sh-b-pri`: runs the promotion steps, with retries, and returns the exit status.
     pub(super) fn become_primary(&mut self, steps: &[Step<'_>]) -> u8 {
-        let mut status = 0;
+        let (mut status, began) = (0, Instant::now());
         for attempt in 0..PROMOTION_TRIES {
             if attempt > 0 {
                 thread::sleep(PROMOTION_PAUSE);
             }
             status = 0;
             for step in steps {
+                while self.meets_handshake(step) && began.elapsed() < HANDSHAKE_TIMEOUT {
+                    thread::sleep(POLL);
+                }
                 status = self.step(step);
                 if status != 0 {
                     break;
