@@ -38,6 +38,9 @@ enum CommandLine {
     /// Admit logins while the boot waits for DRBD, and offer at the console to end the wait
     #[command(hide = true)]
     AdmitLogins,
+    /// Write back and drop the page cache of the block device that is standard input
+    #[command(hide = true)]
+    DropCache,
     #[command(hide = true)]
     Worker,
     #[command(hide = true)]
@@ -75,15 +78,16 @@ pub fn daemon(args: Vec<OsString>) -> ExitCode {
         CommandLine::Worker => run_worker(),
         CommandLine::Upgrade => send_command(&Command::Upgrade),
         CommandLine::Stop => send_command(&Command::Shutdown),
-        CommandLine::AdmitLogins => match crate::boot::admit_logins() {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => {
-                eprintln!("lockstep drbd: {error}");
-                ExitCode::FAILURE
-            }
-        },
+        CommandLine::AdmitLogins => exit_status(crate::boot::admit_logins()),
+        CommandLine::DropCache => exit_status(block::drop_cache(io::stdin())),
         CommandLine::Helper { words } => handlers::helper(&words),
     }
+}
+
+fn exit_status(outcome: io::Result<()>) -> ExitCode {
+    outcome
+        .inspect_err(|error| eprintln!("lockstep drbd: {error}"))
+        .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 fn socket_path() -> PathBuf {

@@ -1,5 +1,6 @@
 //! The frontends of a minor: its block device and its NBD socket. They serve requests only while the minor is Primary.
 
+mod close_watch;
 mod kind;
 mod loop_device;
 mod standby;
@@ -10,7 +11,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use front::nbd::{Export, NbdServer, listen};
-use front::{Access, Frontend, LoopDevice, LoopError};
+use front::{Access, Frontend, LoopError};
 use nbd::socket_beside;
 pub use ublk::Geometry;
 
@@ -18,6 +19,7 @@ use crate::device_names::{DEV, DeviceNames};
 use crate::handover::{HandoverStore, InheritedDevice, InheritedFrontends};
 use crate::resource_thread::{Resizer, ServiceMode, ThreadCommand, ThreadHandle, apply_size};
 pub use kind::DeviceKind;
+use loop_device::WatchedLoop;
 pub use standby::StandbyDevice;
 
 /// What the DRBD daemon needs to create and serve the block device and the NBD socket of one minor, and to
@@ -136,7 +138,7 @@ pub struct Frontends {
 
 #[derive(Debug)]
 enum BlockDevice {
-    Loop(LoopDevice),
+    Loop(WatchedLoop),
     Ublk(ublk::Device),
 }
 
@@ -221,9 +223,10 @@ impl Frontends {
 
     fn release_device(self, minor: u32) -> Result<(), CloseError> {
         match self.device {
-            BlockDevice::Loop(device) => device.release_and_reserve().map_err(|error| {
-                let frontends = Box::new(Self { device: BlockDevice::Loop(error.device) });
-                match error.why {
+            BlockDevice::Loop(device) => device.release().map_err(|refused| {
+                let (device, why) = *refused;
+                let frontends = Box::new(Self { device: BlockDevice::Loop(device) });
+                match why {
                     LoopError::Busy { .. } => CloseError::InUse(frontends),
                     why => CloseError::Failed(frontends, io::Error::other(why)),
                 }

@@ -17,4 +17,4 @@ mod topology;
 pub use buffer::{ALIGNMENT_BYTES, Buffer, HEADROOM_BYTES, PermanentMemory};
 pub use buffer_pool::PERMANENT_BUFFERS;
 pub use device::{Device, FileDevice};
-pub use topology::{Topology, is_read_only, set_read_only};
+pub use topology::{Topology, drop_cache, is_read_only, set_read_only};

@@ -78,7 +78,7 @@ pub(crate) fn discard(device: impl AsFd, offset: u64, len: u64) -> io::Result<()
 }
 
 /// Writes back and invalidates a block device's page cache.
-pub(crate) fn drop_cache(device: impl AsFd) -> io::Result<()> {
+pub fn drop_cache(device: impl AsFd) -> io::Result<()> {
     // SAFETY: BLKFLSBUF takes no argument.
     Ok(unsafe { rustix::ioctl::ioctl(device, NoArg::<BLKFLSBUF>::new()) }?)
 }

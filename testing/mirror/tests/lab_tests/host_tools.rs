@@ -1,4 +1,4 @@
-//! Tests how udev, df(1) and fuser(1) treat a Primary's device.
+//! Tests how udev, df(1), fuser(1) and dd(1) treat a Primary's device.
 
 use std::path::Path;
 
@@ -57,4 +57,30 @@ fn fuser_and_df_show_only_the_users_of_a_primary() {
     );
     let listed = run("mount /dev/drbd0 /mnt && df --output=source,target | grep drbd | xargs");
     assert_eq!(listed, "/dev/drbd0 /mnt\n");
+}
+
+#[test]
+fn closing_a_primary_writes_back_and_drops_its_page_cache() {
+    let test = "closing_a_primary_writes_back_and_drops_its_page_cache";
+    let Some(pair) = primary(test, "/bin/dd") else { return };
+    let run = |script: &str| pair.lab.inside("drbd0", &format!("disk=$(drbdadm sh-ll-dev r0); {script}"));
+    let write = |word: &str, to: &str| run(&format!("echo {word} | dd bs=4k conv=sync of={to}"));
+    // The kernel's own writeback starts only after 30 s.
+    let soon = |word: &str, from: &str| {
+        run(&format!(
+            "for _ in $(seq 100); do dd bs=4k count=1 if={from} | grep -qa {word} && exit; sleep 0.1; done; false"
+        ))
+    };
+    for (round, between) in
+        ["! drbdadm secondary r0 < /dev/drbd0", "lockstep drbd upgrade", "drbdadm secondary r0"]
+            .iter()
+            .enumerate()
+    {
+        write(&format!("own{round}"), "/dev/drbd0");
+        soon(&format!("own{round}"), "$disk iflag=direct");
+        soon(&format!("own{round}"), "/dev/drbd0");
+        write(&format!("peer{round}"), "$disk oflag=direct");
+        soon(&format!("peer{round}"), "/dev/drbd0");
+        run(between);
+    }
 }

@@ -4,12 +4,44 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use front::{Access, FuseFile, LoopDevice, LoopResizer};
+use front::{Access, FuseFile, LoopDevice, LoopError, LoopResizer};
 
+use super::close_watch::CloseWatch;
 use super::{FrontendContext, Geometry, device_number, mount_point};
 use crate::device_names::DeviceNames;
 use crate::handover::{InheritedFd, InheritedFuse};
 use crate::resource_thread::ServiceMode;
+
+/// A loop device whose page cache does not outlast its users.
+#[derive(Debug)]
+pub(super) struct WatchedLoop {
+    watch: Option<CloseWatch>,
+    device: LoopDevice,
+}
+
+impl WatchedLoop {
+    /// A failure to watch is only logged, because it must not prevent a failover.
+    fn new(device: LoopDevice) -> Self {
+        let watch = CloseWatch::start(device.node(), device.descriptor()).inspect_err(|error| {
+            tracing::warn!(node = %device.node().display(), %error, "closing the device will not write back its page cache");
+        });
+        Self { watch: watch.ok(), device }
+    }
+
+    pub(super) fn ignore_flush_errors(&mut self) {
+        self.device.ignore_flush_errors();
+    }
+
+    /// Like [`LoopDevice::release_and_reserve`].
+    pub(super) fn release(self) -> Result<(), Box<(Self, LoopError)>> {
+        let Self { watch, device } = self;
+        let released = match &watch {
+            Some(watch) => watch.release(|| device.release_and_reserve()),
+            None => device.release_and_reserve(),
+        };
+        released.map_err(|error| Box::new((Self { watch, device: error.device }, error.why)))
+    }
+}
 
 fn serve_file(context: &FrontendContext<'_>, file: FuseFile, service: ServiceMode) -> io::Result<()> {
     context.handover.store(&format!("fuse/{}", context.minor), &file.handover_record(), &file.descriptors());
@@ -24,7 +56,7 @@ pub(super) fn open(
     context: &FrontendContext<'_>,
     geometry: Geometry,
     names: &DeviceNames,
-) -> io::Result<LoopDevice> {
+) -> io::Result<WatchedLoop> {
     let FrontendContext { run, minor, handover, .. } = *context;
     let file =
         FuseFile::mount(&mount_point(run, minor), &names.device(), geometry.size_bytes, Access::ReadWrite)?;
@@ -40,7 +72,7 @@ pub(super) fn open(
         device.disable_discard();
     }
     follow_size(context, device.resizer(path));
-    Ok(device)
+    Ok(WatchedLoop::new(device))
 }
 
 /// Returns the device and its size in bytes. After an error, `device` must stay open until the FUSE session has
@@ -50,7 +82,7 @@ pub(super) fn resume(
     fuse: InheritedFuse,
     device: &InheritedFd,
     service: ServiceMode,
-) -> io::Result<(LoopDevice, u64)> {
+) -> io::Result<(WatchedLoop, u64)> {
     let file = FuseFile::resume(fuse.fds, &fuse.record)?;
     let (path, size_bytes) = (file.path(), file.size_bytes());
     // Serve the file first: even querying the loop device may send it a request.
@@ -60,7 +92,7 @@ pub(super) fn resume(
         device.ignore_flush_errors();
     }
     follow_size(context, device.resizer(path));
-    Ok((device, size_bytes))
+    Ok((WatchedLoop::new(device), size_bytes))
 }
 
 /// Unmounts the FUSE file that backed a DRBD minor's loop device. Retries for 2 s, because a loop device
