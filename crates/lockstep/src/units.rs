@@ -50,9 +50,9 @@ mod tests {
 
     /// systemd stops a service when the OOM killer takes any of its processes, even a handler or an agent.
     #[test]
-    fn a_daemon_that_is_protected_or_has_lasting_children_outlives_their_oom_kill() {
+    fn a_daemon_that_must_not_be_killed_outlives_the_oom_kill_of_a_child() {
         for (name, text) in UNITS {
-            let must_outlive = text.contains("\nOOMScoreAdjust=") || text.contains("\nKillMode=process");
+            let must_outlive = text.contains("\nOOMScoreAdjust=-1000") || text.contains("\nSendSIGKILL=no");
             assert!(!must_outlive || text.contains("\nOOMPolicy=continue\n"), "{name}");
         }
     }
