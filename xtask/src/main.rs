@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod arm64;
 mod bench;
 mod book;
 mod demo;
@@ -133,6 +134,9 @@ enum Command {
         options: packaging::Options,
         #[command(flatten)]
         binary: Binary,
+        /// Cross-build for arm64
+        #[arg(long, conflicts_with = "binary")]
+        arm64: bool,
     },
 }
 
@@ -185,8 +189,9 @@ fn run(command: Command) -> anyhow::Result<bool> {
         }
         Command::Bench(arguments) => bench::run(&workspace, &arguments),
         Command::Install { prefix, binary } => install::run(&workspace, &binary.path(&workspace)?, &prefix),
-        Command::Package { options, binary } => {
-            packaging::run(&workspace, &binary.path(&workspace)?, &options)
+        Command::Package { options, binary, arm64 } => {
+            let binary = if arm64 { arm64::build(&workspace) } else { binary.path(&workspace) };
+            packaging::run(&workspace, &binary?, &options)
         }
     }
 }

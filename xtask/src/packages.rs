@@ -218,7 +218,7 @@ pub const NEEDS: &[Need] = &[
             "openssh-client",
             "ansible-core",
         ],
-        includes: &["package"],
+        includes: &["package", "arm64"],
         crates: &[],
     },
     Need {
@@ -246,6 +246,17 @@ pub const NEEDS: &[Need] = &[
         packages: &["dpkg-dev", "binutils", "rpm"],
         includes: &["build"],
         crates: &[CARGO_DEB],
+    },
+    Need {
+        what: "arm64",
+        packages: &[
+            "gcc-aarch64-linux-gnu",
+            "libc6-dev-arm64-cross",
+            "qemu-user-static",
+            "debian-archive-keyring",
+        ],
+        includes: &["build"],
+        crates: &[],
     },
     Need {
         what: "monitoring",

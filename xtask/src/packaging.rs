@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use clap::{Parser, ValueEnum};
 
-use crate::workspace::{Profile, Workspace};
+use crate::workspace::Workspace;
 
 #[derive(Clone, Copy, Eq, PartialEq, ValueEnum)]
 enum Format {
@@ -69,19 +69,18 @@ fn names_directory(path: &Path) -> bool {
     path.is_dir() || path.to_string_lossy().ends_with('/')
 }
 
-/// Builds the Debian package of a release build for the guests of `interop hosts`, and returns its path.
-pub fn for_guests(workspace: &Workspace) -> anyhow::Result<PathBuf> {
+/// Builds the Debian package `name` of `binary` for the guests of `interop hosts`, and returns its path.
+pub fn for_guests(workspace: &Workspace, binary: &Path, name: &str) -> anyhow::Result<PathBuf> {
     #[derive(Parser)]
     struct Defaults {
         #[command(flatten)]
         options: Options,
     }
 
-    let package = workspace.target_dir().join("hosts.deb");
-    let binary = workspace.build_programs(&["lockstep"], Profile::Release)?.join("lockstep");
+    let package = workspace.target_dir().join(name);
     // Emulated guests unpack gzip much faster than xz.
     let options = Options { output: Some(package.clone()), fast: true, ..Defaults::parse_from([""]).options };
-    run(workspace, &binary, &options)?;
+    run(workspace, binary, &options)?;
     Ok(package)
 }
 

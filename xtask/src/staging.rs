@@ -3,12 +3,11 @@
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
 use walkdir::WalkDir;
 
-use crate::process;
+use crate::{arm64, process};
 
 /// The path of the binary, relative to the prefix.
 pub const BINARY: &str = "bin/lockstep";
@@ -80,7 +79,7 @@ pub fn files(repository: &Path, binary: &Path, prefix: &Path) -> anyhow::Result<
     let mut files = vec![(PathBuf::from(BINARY), Content::copy(binary)?)];
     let binary = binary.canonicalize()?;
     let print = |words: &[&str]| {
-        let (success, text) = process::output(Command::new(&binary).args(words))?;
+        let (success, text) = process::output(arm64::command(&binary)?.args(words))?;
         ensure!(success, "`{} {}` failed", binary.display(), words.join(" "));
         Ok(text)
     };

@@ -7,7 +7,7 @@ use anyhow::ensure;
 
 use crate::release::RELEASES;
 use crate::workspace::{Profile, Workspace};
-use crate::{packaging, process, setup};
+use crate::{arm64, packaging, process, setup};
 
 /// The name of the interop test suite for upgrades from earlier releases. `cargo xtask test` leaves it out,
 /// because it builds every release.
@@ -104,6 +104,12 @@ pub struct InteropOptions {
     /// For the suite `hosts`: install this Debian package, instead of building one
     #[arg(long, value_name = "FILE")]
     package: Option<PathBuf>,
+    /// For the suite `hosts`: the same for arm64 [default: none if --package is given]
+    #[arg(long, value_name = "FILE", requires = "package")]
+    arm64_package: Option<PathBuf>,
+    /// For the suite `hosts`: keep the stages in this directory, and reuse those that were built with the same package
+    #[arg(long, value_name = "DIR")]
+    stages: Option<PathBuf>,
     /// For the suite `hosts`: keep the guests of a failure running, and print how to log in
     #[arg(long)]
     hold: bool,
@@ -122,8 +128,8 @@ pub fn interop(workspace: &Workspace, name: Option<&str>, options: &InteropOptio
     );
     let is_hosts = name == Some(HOSTS);
     ensure!(
-        is_hosts || (options.package.is_none() && !options.hold),
-        "--package and --hold are options of `interop {HOSTS}`"
+        is_hosts || (options.package.is_none() && options.stages.is_none() && !options.hold),
+        "--package, --stages and --hold are options of `interop {HOSTS}`"
     );
     if is_hosts && !options.list {
         return hosts(workspace, options);
@@ -139,12 +145,23 @@ pub fn interop(workspace: &Workspace, name: Option<&str>, options: &InteropOptio
     process::succeeds(&mut scenarios(workspace, name, options)?)
 }
 
-/// Runs the suite `hosts` with the package that `--package` names, or else with one of a release build.
+/// Runs the suite `hosts` with the packages that the options name, or else with those of release builds.
 fn hosts(workspace: &Workspace, options: &InteropOptions) -> anyhow::Result<bool> {
     ensure!(!options.quick, "`interop {HOSTS}` has no quick selection: use --only");
     setup::quietly("interop-hosts")?;
-    let package = options.package.clone().map_or_else(|| packaging::for_guests(workspace), Ok)?;
+    let (package, arm64_package) = if let Some(package) = &options.package {
+        (package.clone(), options.arm64_package.clone())
+    } else {
+        let native = workspace.build_programs(&["lockstep"], Profile::Release)?.join("lockstep");
+        let foreign = packaging::for_guests(workspace, &arm64::build(workspace)?, "hosts-arm64.deb")?;
+        (packaging::for_guests(workspace, &native, "hosts.deb")?, Some(foreign))
+    };
     let mut interop = scenarios(workspace, Some(HOSTS), options)?;
+    for (option, path) in [("--arm64-package", &arm64_package), ("--stages", &options.stages)] {
+        if let Some(path) = path {
+            interop.arg(option).arg(path);
+        }
+    }
     process::succeeds(interop.arg("--package").arg(package).args(options.hold.then_some("--hold")))
 }
 

@@ -12,8 +12,8 @@ mod tests;
 
 use anyhow::ensure;
 
-use crate::setup;
 use crate::workspace::{Profile, Workspace};
+use crate::{arm64, setup};
 
 use background::Background;
 use phases::Phases;
@@ -28,6 +28,9 @@ pub struct Options {
     /// Run only this crate's tests; may be repeated
     #[arg(short, long = "package", value_name = "CRATE")]
     packages: Vec<String>,
+    /// Run only the tests of formats and protocols, built for arm64, under qemu-user
+    #[arg(long, conflicts_with_all = ["full", "packages", "no_setup"])]
+    arm64: bool,
     /// Do not install missing packages
     #[arg(long)]
     no_setup: bool,
@@ -43,6 +46,9 @@ enum Tier {
 /// Runs every phase of `cargo xtask test`, even after one has failed, so that one run reports all problems.
 /// Returns whether all passed.
 pub fn run(workspace: &Workspace, options: &Options) -> anyhow::Result<bool> {
+    if options.arm64 {
+        return arm64::test(workspace);
+    }
     for package in &options.packages {
         ensure!(
             workspace.member(package).is_some(),

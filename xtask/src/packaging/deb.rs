@@ -7,9 +7,9 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use super::{Options, layout};
-use crate::process;
 use crate::staging::Content;
 use crate::workspace::Workspace;
+use crate::{arm64, process};
 
 /// The staging directory, below the target directory, that `assets` in crates/lockstep/Cargo.toml refers to.
 const STAGE: &str = "release/run `cargo xtask package` instead";
@@ -32,10 +32,13 @@ pub fn build(workspace: &Workspace, binary: &Path, options: &Options) -> anyhow:
         "cargo-deb is missing: `cargo xtask setup package` installs it, and `--format rpm` does not need it"
     );
     let target = tempfile::tempdir()?;
-    stage(workspace.root(), binary, &target.path().join(STAGE), changelog(workspace, &options.revision)?)?;
+    let triple = arm64::is_foreign(binary)?.then_some(arm64::TARGET);
+    let root = target.path().join(triple.unwrap_or_default()).join(STAGE);
+    stage(workspace.root(), binary, &root, changelog(workspace, &options.revision)?)?;
     let mut cargo = process::cargo(workspace.root());
     cargo.env("CARGO_TARGET_DIR", target.path());
     cargo.args(["deb", "--locked", "--package", "lockstep", "--no-build", "--no-strip", "--compress-system"]);
+    cargo.args(triple.map(|triple| format!("--target={triple}")));
     cargo.args(["--deb-revision", &options.revision, "--output"]);
     cargo.arg(options.destination(&workspace.target_dir().join("debian/"))?);
     if options.fast {

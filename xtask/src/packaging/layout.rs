@@ -5,8 +5,8 @@ use std::process::Command;
 
 use anyhow::Context;
 
-use crate::process;
 use crate::staging::{self, BINARY, Content};
+use crate::{arm64, process};
 
 pub const LOGROTATE: &str = "crates/platform/logging/lockstep.logrotate";
 
@@ -48,7 +48,7 @@ pub fn stage(repository: &Path, binary: &Path, root: &Path, own: &[(&str, &str)]
         Content::copy(&repository.join(source))?.write(root, Path::new(target))?;
     }
     compress(&compressed)?;
-    process::run(Command::new("strip").arg("--remove-section=.comment").arg(usr.join(BINARY)))
+    process::run(arm64::strip(binary)?.arg("--remove-section=.comment").arg(usr.join(BINARY)))
 }
 
 /// Returns the path below /usr at which a package installs a file. A file without `lockstep` in its

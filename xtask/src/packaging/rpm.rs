@@ -7,9 +7,9 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use super::{Options, glibc, layout};
-use crate::process;
 use crate::staging::Content;
 use crate::workspace::Workspace;
+use crate::{arm64, process};
 
 /// The source and destination of the files that only the RPM has.
 const COPIED: &[(&str, &str)] = &[
@@ -44,6 +44,7 @@ pub fn build(workspace: &Workspace, binary: &Path, options: &Options) -> anyhow:
     rpmbuild
         .args(["-bb", "--quiet", "--nodeps"])
         .arg(workspace.root().join("crates/lockstep/rpm/lockstep.spec"));
+    rpmbuild.args(arm64::is_foreign(binary)?.then_some("--target=aarch64"));
     for definition in [
         format!("_topdir {}", top.path().display()),
         format!("_sourcedir {}", stage.display()),
