@@ -39,6 +39,7 @@ cp -a %{_sourcedir}/. %{buildroot}
 
 %post
 systemd-sysusers lockstep.conf || exit
+/usr/libexec/lockstep/policies load || echo "warning: Lockstep runs without its SELinux or AppArmor policy" >&2
 if [ "$1" = 1 ]; then
     echo "Lockstep has started nothing and replaced nothing. To use it as drbdadm, gluster, crm and so on:"
     echo "  lockstep links enable drbd gfs2 gluster cluster"
@@ -63,6 +64,7 @@ fi
 /usr/bin/lockstep guard end $PPID
 /usr/bin/lockstep links disable all
 /usr/libexec/lockstep/keep-firewall-services
+/usr/libexec/lockstep/policies unload || echo "warning: Lockstep's SELinux or AppArmor policy stays loaded" >&2
 rm -f /etc/systemd/system/*.wants/lockstep-*.service /etc/logrotate.d/lockstep-gluster
 
 %postun
@@ -98,6 +100,7 @@ fi
 /usr/share/bash-completion/completions/*
 /usr/share/fish/vendor_completions.d/*
 /usr/share/lockstep
+/usr/share/selinux/packages/lockstep.cil
 /usr/share/zsh/site-functions/*
 %doc /usr/share/doc/lockstep
 %doc /usr/share/man/man?/*

@@ -17,6 +17,7 @@ const STAGE: &str = "release/run `cargo xtask package` instead";
 /// The source and destination of the files that only the Debian package has.
 const COPIED: &[(&str, &str)] = &[
     ("CHANGELOG.md", "usr/share/doc/lockstep/changelog"),
+    ("crates/lockstep/policies/apparmor", "etc/apparmor.d/lockstep"),
     ("crates/lockstep/debian/needrestart.conf", "etc/needrestart/conf.d/lockstep.conf"),
     ("crates/lockstep/debian/dpkg.cfg", "etc/dpkg/dpkg.cfg.d/lockstep"),
     ("crates/lockstep/debian/dpkg-hook", "usr/libexec/lockstep/dpkg-hook"),

@@ -27,6 +27,8 @@ const COPIED: &[(&str, &str)] = &[
     ("crates/lockstep/agents/Filesystem", "usr/lib/lockstep/gfs2/lib/ocf/resource.d/heartbeat/Filesystem"),
     ("crates/lockstep/agents/controld", "usr/lib/lockstep/dlm/lib/ocf/resource.d/pacemaker/controld"),
     ("crates/lockstep/scripts/unit-filter", "usr/lib/lockstep/unit-filter"),
+    ("crates/lockstep/scripts/policies", "usr/libexec/lockstep/policies"),
+    ("crates/lockstep/policies/lockstep.cil", "usr/share/selinux/packages/lockstep.cil"),
     ("crates/lockstep/scripts/keep-firewall-services", "usr/libexec/lockstep/keep-firewall-services"),
 ];
 

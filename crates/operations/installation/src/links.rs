@@ -18,7 +18,7 @@ use os::atomic_file::{self, Durability};
 use serde::{Deserialize, Serialize};
 use walkdir::WalkDir;
 
-use crate::system::{has_systemd, remove_if_present, require_root, systemctl};
+use crate::system::{has_systemd, relabel, remove_if_present, require_root, systemctl};
 use crate::{daemons, diversion};
 
 /// The package's private directory, with one subdirectory for each product.
@@ -293,6 +293,7 @@ impl Record {
         self.directories = deepest_first.filter(|directory| fs::remove_dir(directory).is_err()).collect();
         self.files = wanted;
         self.save()?;
+        relabel(self.directories.iter().chain(&self.files))?;
         if has_systemd() {
             systemctl(&["daemon-reload"])?;
         }

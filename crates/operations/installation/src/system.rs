@@ -57,6 +57,15 @@ pub fn remove_if_present(path: &Path) -> anyhow::Result<()> {
     }
 }
 
+/// Gives new files the SELinux labels of their paths. With that of its directory, systemd refuses to start a unit.
+pub fn relabel<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> anyhow::Result<()> {
+    let paths = Vec::from_iter(paths.filter_map(|path| path.to_str()));
+    if !paths.is_empty() && Path::new("/sys/fs/selinux/enforce").exists() {
+        output("restorecon", &paths)?;
+    }
+    Ok(())
+}
+
 /// Runs systemctl(1) and returns its output.
 pub fn systemctl(args: &[&str]) -> anyhow::Result<String> {
     output("systemctl", args)

@@ -36,10 +36,13 @@ fn drop_unneeded(daemon: Daemon) -> io::Result<()> {
     let mut sets = thread::capabilities(None)?;
     if !daemon.runs_site_programs() {
         // Without CAP_SETPCAP the bounding set stays, but no_new_privs keeps it out of reach.
-        if sets.effective.contains(CapabilitySet::SETPCAP) {
+        let is_bounded = sets.effective.contains(CapabilitySet::SETPCAP);
+        if is_bounded {
             limit_bounding_set(kept)?;
         }
-        thread::set_no_new_privs(true)?;
+        if !(is_bounded && lets_hooks_leave_profile(daemon)) {
+            thread::set_no_new_privs(true)?;
+        }
     }
     if !daemon.runs_site_programs() || exec_restores_capabilities()? {
         sets.permitted &= kept;
@@ -47,6 +50,13 @@ fn drop_unneeded(daemon: Daemon) -> io::Result<()> {
     }
     sets.effective &= kept;
     Ok(thread::set_capabilities(None, sets)?)
+}
+
+/// glusterd's hook scripts run outside its AppArmor profile, which `no_new_privs` would forbid.
+fn lets_hooks_leave_profile(daemon: Daemon) -> bool {
+    daemon == Daemon::Glusterd
+        && std::fs::read("/proc/self/attr/current")
+            .is_ok_and(|label| label.starts_with(b"lockstep-glusterd "))
 }
 
 /// Whether a program that this process runs gets the whole bounding set: see capabilities(7).

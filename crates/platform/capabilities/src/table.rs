@@ -152,7 +152,8 @@ mod tests {
     fn the_manual_has_this_table() {
         let mut page = "# Capabilities\n\n<!-- Generated from crates/platform/capabilities/src/table.rs. -->\n\n\
                         Each daemon drops all others before it starts a thread. glusterd also keeps those of glusterfsd, which it starts.\n\
-                        All but the first two also reduce their bounding set, and set `no_new_privs`. An upgrade under a mount inherits that,\n\
+                        All but the first two also reduce their bounding set. They set `no_new_privs`, except glusterd under its AppArmor\n\
+                        profile. An upgrade under a mount inherits both,\n\
                         so a release that needs another capability needs a new mount. [Security](security.md#privileges) has the consequences.\n\n\
                         | Daemon | Keeps |\n|---|---|\n"
             .to_owned();
