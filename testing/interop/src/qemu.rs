@@ -57,13 +57,22 @@ pub fn install() -> anyhow::Result<()> {
 
 /// The start of every QEMU command line: an emulated machine without devices.
 pub(crate) fn emulator() -> anyhow::Result<String> {
+    emulator_of("x86_64 -cpu Westmere")
+}
+
+/// The same for arm64. This processor has no pointer authentication, which is slow to emulate.
+pub(crate) fn arm64_emulator() -> anyhow::Result<String> {
+    emulator_of("aarch64 -machine virt -cpu cortex-a72")
+}
+
+fn emulator_of(machine: &str) -> anyhow::Result<String> {
     let root = directory()?.join("root");
     let root = root.display();
     let libraries = format!("{root}/usr/lib/x86_64-linux-gnu");
     Ok(format!(
-        "{libraries}/ld-linux-x86-64.so.2 --library-path {libraries} {root}/usr/bin/qemu-system-x86_64
+        "{libraries}/ld-linux-x86-64.so.2 --library-path {libraries} {root}/usr/bin/qemu-system-{machine}
          -L {root}/usr/share/qemu -L {root}/usr/share/seabios
-         -accel tcg -cpu Westmere -nodefaults -no-user-config -display none"
+         -accel tcg -nodefaults -no-user-config -display none"
     ))
 }
 

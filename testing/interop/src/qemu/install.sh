@@ -14,7 +14,7 @@ apt() {
         -o Dir::Etc::SourceList="$state/sources.list" -o Dir::Etc::SourceParts=- -o APT::Sandbox::User=root "$@"
 }
 apt update
-apt install --download-only --no-install-recommends qemu-system-x86 busybox-static
+apt install --download-only --no-install-recommends qemu-system-x86 qemu-system-arm busybox-static
 kernel=$(apt install --simulate --no-install-recommends -t $SUITE-backports linux-image-amd64 |
     awk '$1 == "Inst" && $2 ~ /^linux-[a-z]+-[0-9]/ { print $2 }')
 (cd apt/archives && apt download $kernel)

@@ -62,6 +62,20 @@ pub fn volume_without_its_peers(site: &Site) -> anyhow::Result<()> {
     alpha.wait("systemctl start /srv/data; grep hello /srv/data/greeting").map(drop)
 }
 
+/// A brick's file system is `_netdev`, as on iSCSI, and so is mounted only after `glusterd` has started.
+pub fn late_brick(site: &Site) -> anyhow::Result<()> {
+    let alpha = site.guest(Name::Alpha);
+    alpha.run(
+        "lockstep links enable gluster; systemctl enable --now glusterd
+        mkfs.xfs -q /dev/vdb; mkdir /bricks; echo '/dev/vdb /bricks xfs _netdev,noauto 0 0' >> /etc/fstab; mount /bricks
+        gluster volume create data alpha:/bricks/data; gluster volume start data",
+    )?;
+    alpha.reboot()?;
+    alpha.wait("gluster volume status data | grep -E '^Brick .* N +N/A'")?;
+    alpha.run("mount /bricks")?;
+    alpha.wait("gluster volume status data | grep -E '^Brick .* Y +[0-9]+'").map(drop)
+}
+
 pub fn all_at_once(site: &Site) -> anyhow::Result<()> {
     products::ON_GFS2.progresses(site)?;
     site.each(Guest::cut_power)?;

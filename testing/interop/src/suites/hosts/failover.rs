@@ -42,7 +42,7 @@ END"
 
 static CLUSTER: Stage = Stage {
     name: "cluster",
-    start: Start::Installed(&Name::ALL),
+    start: Start::Installed(Name::THREE),
     build: |site| {
         let witness = cluster_configuration("device {\nmodel: net\nvotes: 1\nnet {\nhost: 10.0.0.4\n}\n}");
         site.all(&format!("{witness}\nlockstep links enable drbd cluster"))?;
@@ -179,16 +179,18 @@ pub static MACHINE: Stage = Stage {
     name: "machine",
     start: Start::Stage(&CLUSTER),
     build: |site| {
+        // udev must not see the group on the scratch device, or its late activation would find the copy.
         site.guest(Name::Alpha).run(
-            "truncate -s 64M /root/disk; disk=$(losetup --find --show /root/disk)
-            vgcreate guest $disk; lvcreate --activate n --zero n -L 32M -n root guest; udevadm settle
-            vgchange --activate n guest; losetup --detach $disk
+            "udevadm control --stop-exec-queue; truncate -s 64M /root/disk; disk=$(losetup --find --show /root/disk)
+            vgcreate guest $disk; lvcreate --activate n --zero n -L 32M -n root guest
+            losetup --detach $disk; udevadm control --start-exec-queue; udevadm settle
             dd if=/root/disk of=/dev/drbd0 bs=1M count=2 conv=fsync",
         )?;
         site.both(
             "cat > /etc/guest.xml << END
 <domain type='qemu'>
-  <name>guest</name><memory unit='MiB'>16</memory><os><type machine='microvm'>hvm</type></os>
+  <name>guest</name>
+  <memory unit='MiB'>16</memory><os><type machine='microvm'>hvm</type></os>
   <devices>
     <disk type='block'><driver name='qemu' type='raw' cache='none'/><source dev='/dev/drbd0'/><target dev='vda' bus='virtio'/>
       <address type='virtio-mmio'/></disk>

@@ -130,9 +130,10 @@ impl Guest {
 
     /// Checks the journal for what a wrong order of units causes: in the last shutdown, and in this boot.
     pub fn expect_orderly_shutdown(&self) -> anyhow::Result<()> {
-        const SYMPTOMS: &str = "ordering cycle|I/O error|Failed unmounting|timed out\\. (Killing|Terminating)|withdraw|Filesystem has been shut down";
+        const SYMPTOMS: &str = "ordering cycle|I.O error|Failed unmounting|timed out\\. (Killing|Terminating)|withdraw|Filesystem has been shut down";
+        // sudo logs this very command.
         self.expect(
-            &format!("(journalctl -b -1 -o cat; journalctl -b -o cat) | {{ grep -E '{SYMPTOMS}' || true; }}"),
+            &format!("(journalctl -b -1 -o cat; journalctl -b -o cat) | awk '/{SYMPTOMS}/ && !/COMMAND=/'"),
             "",
         )
     }

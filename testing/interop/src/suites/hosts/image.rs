@@ -17,22 +17,30 @@ const BUILD_TIME_MAX: Duration = Duration::from_secs(3600);
 pub enum Distribution {
     Debian12,
     Debian13,
+    /// A small image, without the originals.
+    Debian13Arm64,
 }
 
 impl Distribution {
+    /// Those on which every scenario runs.
     pub const ALL: [Self; 2] = [Self::Debian12, Self::Debian13];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Debian12 => "debian-12",
             Self::Debian13 => "debian-13",
+            Self::Debian13Arm64 => "debian-13-arm64",
         }
+    }
+
+    pub fn is_arm64(self) -> bool {
+        self == Self::Debian13Arm64
     }
 
     fn suite(self) -> &'static str {
         match self {
             Self::Debian12 => "bookworm",
-            Self::Debian13 => "trixie",
+            Self::Debian13 | Self::Debian13Arm64 => "trixie",
         }
     }
 
@@ -48,6 +56,7 @@ impl Distribution {
             eprintln!("building the image in {}", directory.display());
             let mut script = Command::new("sh");
             script.args(["-c", SCRIPT, "image.sh", self.suite(), key.trim()]).current_dir(directory);
+            script.arg(if self.is_arm64() { "arm64" } else { "amd64" });
             let finished = subprocess::finish(&mut script, BUILD_TIME_MAX)?;
             ensure!(finished.status == Some(0), "cannot build {}:\n{}", self.name(), finished.stderr);
             Ok(())

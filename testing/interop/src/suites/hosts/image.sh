@@ -1,12 +1,14 @@
-# Builds root.img, vmlinuz and initrd of the Debian release $1 in the current directory. $2 is the administrator's public key.
+# Builds root.img, vmlinuz and initrd of the Debian release $1 in the current directory. $2 is the administrator's public key,
+# and $3 the architecture.
 set -eu
 PATH=$PATH:/usr/sbin:/sbin
 SUITE=$1
+ARCHITECTURE=$3
 export KEY="$2"
 export ORIGINALS='corosync dlm-controld drbd-utils gfs2-utils glusterfs-cli glusterfs-client glusterfs-common glusterfs-server
     pacemaker pacemaker-cli-utils pacemaker-common pacemaker-resource-agents'
-SYSTEM='linux-image-amd64 initramfs-tools zstd systemd-sysv udev dbus libpam-systemd login openssh-server sudo cron kmod iproute2
-    nftables procps psmisc attr openssl python3 python3-apt needrestart unattended-upgrades logrotate fdisk'
+BASE="linux-image-$ARCHITECTURE initramfs-tools zstd systemd-sysv udev dbus libpam-systemd login openssh-server sudo kmod iproute2 procps"
+SYSTEM='cron nftables firewalld psmisc attr openssl python3 python3-apt needrestart unattended-upgrades logrotate fdisk'
 STORAGE='e2fsprogs xfsprogs lvm2 cryptsetup-bin open-iscsi multipath-tools sg3-utils targetcli-fb'
 SERVICES='nfs-kernel-server postgresql pcs libvirt-daemon-system libvirt-clients qemu-system-x86'
 SECURITY='apparmor selinux-policy-default policycoreutils selinux-utils'
@@ -14,6 +16,11 @@ case $SUITE in
 bookworm) AGENTS='resource-agents fence-agents' ;;
 *) AGENTS='resource-agents fence-agents-scsi' ;;
 esac
+PACKAGES="$BASE $SYSTEM $STORAGE $SERVICES $SECURITY $AGENTS $ORIGINALS"
+if [ "$ARCHITECTURE" = arm64 ]; then
+    PACKAGES=$BASE
+    ORIGINALS=
+fi
 
 cat >customize <<'END'
 set -eu
@@ -22,15 +29,15 @@ inside() { chroot . "$@"; }
 
 # A repository with the originals under a higher version number, for upgrades.
 mkdir srv/updates
-inside sh -c "cd /srv/updates && apt-get -q -o APT::Sandbox::User=root download $(echo $ORIGINALS)"
-for package in srv/updates/*.deb; do
+[ -z "$ORIGINALS" ] || inside sh -c "cd /srv/updates && apt-get -q -o APT::Sandbox::User=root download $(echo $ORIGINALS)"
+for package in $(find srv/updates -name '*.deb'); do
     dpkg-deb --raw-extract "$package" tmp/package
     sed -i -e '/^Version:/s/$/+update/' -e '/Depends:/s/(= /(>= /g' tmp/package/DEBIAN/control
     dpkg-deb -Zgzip -z1 --build tmp/package "$package"
     cat tmp/package/DEBIAN/control
     printf 'Filename: ./%s\nSize: %s\nSHA256: %s\n\n' "${package##*/}" "$(stat -c %s "$package")" "$(sha256sum <"$package" | cut -d' ' -f1)"
     rm -r tmp/package
-done | grep -v '^dpkg-deb' >srv/updates/Packages
+done | sed '/^dpkg-deb/d' >srv/updates/Packages
 rm -f etc/apt/sources.list.d/*
 echo 'deb [trusted=yes] file:/srv/updates ./' >etc/apt/sources.list
 
@@ -44,8 +51,8 @@ inside chown -R admin home/admin
 # The kernel's command line names the guest, and the last byte of its MAC address selects its IP addresses.
 rm -f etc/hostname etc/resolv.conf
 : >etc/machine-id
-printf '127.0.0.1 localhost\n10.0.0.2 alpha\n10.0.0.3 bravo\n10.0.0.4 charlie\n' >etc/hosts
-for host in 2 3 4; do
+printf '127.0.0.1 localhost\n10.0.0.2 alpha\n10.0.0.3 bravo\n10.0.0.4 charlie\n10.0.0.5 delta\n' >etc/hosts
+for host in 2 3 4 5; do
     printf '[Match]\nMACAddress=52:54:00:00:00:0%s\n[Network]\nAddress=10.0.0.%s/24\nAddress=10.0.1.%s/24\nLinkLocalAddressing=no\n' \
         $host $host $host >etc/systemd/network/$host.network
 done
@@ -60,6 +67,7 @@ for link in etc/systemd/system/*.wants/*; do
     esac
 done
 inside systemctl enable systemd-networkd systemd-networkd-wait-online
+[ -z "$ORIGINALS" ] || inside systemctl disable firewalld
 inside systemctl mask man-db.timer dpkg-db-backup.timer systemd-tmpfiles-clean.timer
 
 # update-initramfs was diverted, so that the initrd is built only once.
@@ -70,15 +78,28 @@ inside dpkg-divert --rename --remove /usr/sbin/update-initramfs
 inside update-initramfs -c -k "$(ls lib/modules)"
 END
 
+# The registration of the emulator ends with the mount.
+cat >bootstrap <<'END'
+set -eu
+if [ "$1" = --architectures=arm64 ]; then
+    mount -t binfmt_misc binfmt_misc /proc/sys/fs/binfmt_misc
+    [ -e /proc/sys/fs/binfmt_misc/qemu-aarch64 ] || cat /usr/lib/binfmt.d/qemu-aarch64.conf >/proc/sys/fs/binfmt_misc/register
+fi
+exec mmdebstrap "$@"
+END
+
 rm -rf root root.img
 # In its own mount namespace, nothing that mmdebstrap mounts is below `root` when that is deleted.
 unshare --mount --pid --fork --mount-proc --propagation private \
-    mmdebstrap --mode=root --variant=apt --include="$(echo $SYSTEM $STORAGE $SERVICES $SECURITY $AGENTS $ORIGINALS)" \
+    sh bootstrap --architectures="$ARCHITECTURE" --skip=check/qemu --mode=root --variant=apt --include="$(echo $PACKAGES)" \
     --aptopt='APT::Sandbox::User "root"' --dpkgopt=force-unsafe-io --dpkgopt='path-exclude=/usr/share/locale/*' \
     --essential-hook='chroot "$1" dpkg-divert --rename --local /usr/sbin/update-initramfs' \
     --essential-hook='ln -s /bin/true "$1/usr/sbin/update-initramfs"' \
     --customize-hook='sh customize "$1"' "$SUITE" root "deb http://deb.debian.org/debian $SUITE main"
+if [ -d root/etc/selinux/default ]; then
+    unshare --pid --fork --mount-proc=root/proc chroot root setfiles -m -F /etc/selinux/default/contexts/files/file_contexts /
+fi
 cp root/boot/vmlinuz-* vmlinuz
 cp root/boot/initrd.img-* initrd
 mke2fs -q -t ext4 -E lazy_itable_init=0,lazy_journal_init=0 -d root root.img 6G
-rm -rf root customize
+rm -rf root customize bootstrap

@@ -7,9 +7,8 @@ use std::process::{Child, Command, Stdio};
 use anyhow::Context;
 use tempfile::TempDir;
 
-use super::image::Distribution;
 use super::monitor::Monitor;
-use crate::qemu;
+use super::platform::Platform;
 use crate::subprocess::{output, words};
 
 /// A guest's name. It decides the addresses, which are those of the quick starts.
@@ -18,16 +17,20 @@ pub enum Name {
     Alpha = 2,
     Bravo = 3,
     Charlie = 4,
+    /// The only arm64 guest.
+    Delta = 5,
 }
 
 impl Name {
-    pub const ALL: [Self; 3] = [Self::Alpha, Self::Bravo, Self::Charlie];
+    pub const ALL: [Self; 4] = [Self::Alpha, Self::Bravo, Self::Charlie, Self::Delta];
+    pub const THREE: &[Self] = &[Self::Alpha, Self::Bravo, Self::Charlie];
 
     pub fn text(self) -> &'static str {
         match self {
             Self::Alpha => "alpha",
             Self::Bravo => "bravo",
             Self::Charlie => "charlie",
+            Self::Delta => "delta",
         }
     }
 
@@ -56,11 +59,6 @@ pub const HARDWARE: &str = "
     -virtfs local,path=given,mount_tag=given,security_model=none,readonly=on
     -device virtio-rng-pci -qmp unix:monitor,server=on,wait=off -S";
 
-/// An emulated processor does not speculate, and a server needs no graphics or radio. Without `quiet`, the serial
-/// console would take most of a boot.
-pub const KERNEL_PARAMETERS: &str = "root=/dev/vda rw console=ttyS0 quiet systemd.show_status=true mitigations=off \
-    no_timer_check tsc=reliable nosoftlockup init_on_alloc=0 systemd.mask=modprobe@drm.service modprobe.blacklist=cfg80211,floppy,ata_piix,ata_generic";
-
 const DISKS: [&str; 4] = ["vda", "vdb", "vdc", "vdd"];
 const BLANK_DISK_SIZE: &str = "8G";
 const MEMORY_MIB: u32 = 1024;
@@ -88,8 +86,9 @@ pub struct Machine {
 
 impl Machine {
     /// Starts QEMU with the processor paused. The tap device has the guest's name.
-    pub fn start(distribution: Distribution, name: Name, origin: Origin<'_>) -> anyhow::Result<Self> {
-        let (image, directory) = (distribution.directory()?, tempfile::tempdir()?);
+    pub fn start(platform: Platform, name: Name, origin: Origin<'_>) -> anyhow::Result<Self> {
+        let platform = platform.of(name);
+        let (image, directory) = (platform.distribution.directory()?, tempfile::tempdir()?);
         let files = directory.path();
         fs::create_dir(files.join("given"))?;
         match origin {
@@ -97,13 +96,13 @@ impl Machine {
             Origin::Snapshot(snapshot) | Origin::Disks(snapshot, _) => copy_files(snapshot, files)?,
         }
         let memory_mib = if let Origin::Disks(_, memory_mib) = origin { memory_mib } else { MEMORY_MIB };
-        let (emulator, host, tap) = (qemu::emulator()?, name as u8, name.text());
+        let (emulator, host, tap) = (platform.emulator()?, name as u8, name.text());
         let mut qemu = words(&format!(
             "{emulator} -m {memory_mib} {HARDWARE} -netdev tap,id=net,ifname={tap},script=no,downscript=no
              -device virtio-net-pci,netdev=net,mac=52:54:00:00:00:0{host},romfile="
         ));
         qemu.arg("-kernel").arg(image.join("vmlinuz")).arg("-initrd").arg(image.join("initrd"));
-        qemu.args(["-append", &format!("{KERNEL_PARAMETERS} systemd.hostname={tap}")]);
+        qemu.args(["-append", &format!("{} systemd.hostname={tap}", platform.kernel_parameters())]);
         if let Origin::Snapshot(snapshot) = origin {
             qemu.args(["-incoming", &format!("file:{}", snapshot.join(STATE).display())]);
         }

@@ -30,7 +30,7 @@ const CHOICES: [(&str, &str); 3] = [
 /// The failover pair with its witness, before the power cut.
 pub static FAILOVER: Stage = Stage {
     name: "failover",
-    start: Start::Installed(&Name::ALL),
+    start: Start::Installed(Name::THREE),
     build: |site| set_up(site, FAILOVER_PAGE),
 };
 
@@ -46,7 +46,7 @@ pub static GFS2: Stage = Stage {
 
 /// The three-replica volume, before the power cut.
 pub static VOLUME: Stage =
-    Stage { name: "volume", start: Start::Installed(&Name::ALL), build: |site| set_up(site, GLUSTER_PAGE) };
+    Stage { name: "volume", start: Start::Installed(Name::THREE), build: |site| set_up(site, GLUSTER_PAGE) };
 
 pub fn failover(site: &Site) -> anyhow::Result<()> {
     let output = try_it(site, FAILOVER_PAGE)?;

@@ -37,8 +37,12 @@ for mib in range(2 * {SMALL_MIB}):
 pub fn exhaust(site: &Site) -> anyhow::Result<()> {
     let alpha = site.guest(Name::Alpha);
     let before = alpha.run(IDENTITY)?;
+    // Agents are not protected from thrashing, and a node is fenced if one of them fails to stop in time.
+    alpha.run("crm configure op_defaults timeout=300s")?;
     alpha.run(
-        "systemd-run -q --wait -p OOMPolicy=kill bash -c 'while :; do dd if=/dev/zero bs=8M count=1 | sleep 999 & sleep 0.05; done' || true",
+        r#"systemd-run -q --wait -p OOMPolicy=kill python3 -S -c 'import os, time
+while os.fork(): time.sleep(0.1)
+memory = b"x" * (8 << 20); time.sleep(999)' || true"#,
     )?;
     alpha.run("grep '^oom_kill [1-9]' /proc/vmstat")?;
     let after = alpha.run(IDENTITY)?;

@@ -10,23 +10,24 @@ const LUN: &str = "/dev/mapper/mpatha";
 const LOADS: [Load; 2] =
     [Load::of_file("load", "/srv/shared/alpha"), Load::of_file("load", "/srv/shared/bravo")];
 
-pub static SAN: Stage = Stage { name: "san", start: Start::Installed(&Name::ALL), build };
+pub static SAN: Stage = Stage { name: "san", start: Start::Installed(Name::THREE), build };
 
 fn build(site: &Site) -> anyhow::Result<()> {
     site.guest(Name::Charlie).run(
         "targetcli << END
 /backstores/block create lun /dev/vdb
-/iscsi create iqn.2000-01.test:charlie
-/iscsi/iqn.2000-01.test:charlie/tpg1/luns create /backstores/block/lun
-/iscsi/iqn.2000-01.test:charlie/tpg1/acls create iqn.2000-01.test:alpha
-/iscsi/iqn.2000-01.test:charlie/tpg1/acls create iqn.2000-01.test:bravo
-END",
+/iscsi create iqn.2000-01.test.site:charlie
+/iscsi/iqn.2000-01.test.site:charlie/tpg1/luns create /backstores/block/lun
+/iscsi/iqn.2000-01.test.site:charlie/tpg1/acls create iqn.2000-01.test.site:alpha
+/iscsi/iqn.2000-01.test.site:charlie/tpg1/acls create iqn.2000-01.test.site:bravo
+END
+        ss -Hltn sport 3260 | grep LISTEN",
     )?;
     site.both(&format!(
         r#"{}
         lockstep links enable gfs2 cluster
         mkdir /srv/shared
-        echo InitiatorName=iqn.2000-01.test:$HOSTNAME > /etc/iscsi/initiatorname.iscsi
+        echo InitiatorName=iqn.2000-01.test.site:$HOSTNAME > /etc/iscsi/initiatorname.iscsi
         sed -i -e 's/^node.startup = manual/node.startup = automatic/' -e '/noop_out_timeout/s/5/20/' /etc/iscsi/iscsid.conf
         printf 'defaults {{\nuser_friendly_names yes\nfind_multipaths yes\nno_path_retry 30\n}}\n' > /etc/multipath.conf
         for portal in 10.0.0.4 10.0.1.4; do iscsiadm -m discovery -t sendtargets -p $portal; done
@@ -57,7 +58,10 @@ END"#
 
 /// Each node checks the other's records.
 fn verify(site: &Site) -> anyhow::Result<()> {
-    site.pair().into_iter().rev().zip(LOADS).try_for_each(|(reader, load)| load.verify(site, reader))
+    site.pair().into_iter().rev().zip(LOADS).try_for_each(|(reader, load)| {
+        reader.wait("mountpoint /srv/shared")?;
+        load.verify(site, reader)
+    })
 }
 
 /// Checks how many nodes the LUN admits.

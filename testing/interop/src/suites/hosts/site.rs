@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 
 use super::guest::Guest;
-use super::image::Distribution;
 use super::machine::{Machine, Name, Origin};
+use super::platform::Platform;
 use super::power_switch::PowerSwitch;
 
 pub struct Site {
@@ -18,13 +18,13 @@ pub struct Site {
 impl Site {
     /// Starts the guests together, and returns once each admits the administrator.
     pub fn start(
-        distribution: Distribution,
+        platform: Platform,
         origins: &[(Name, Origin<'_>)],
         switch: &PowerSwitch,
         package: &Path,
     ) -> anyhow::Result<Self> {
         let start = |&(name, origin): &(Name, Origin<'_>)| {
-            Ok(Guest::new(name, Machine::start(distribution, name, origin)?))
+            Ok(Guest::new(name, Machine::start(platform, name, origin)?))
         };
         let guests = origins.iter().map(start).collect::<anyhow::Result<Vec<_>>>()?;
         switch
@@ -42,7 +42,7 @@ impl Site {
         self.each(|guest| guest.machine().save(&directory.join(guest.name().text())))
     }
 
-    /// The Debian package under test, on the host.
+    /// The Debian package under test for the first guest, on the host.
     pub fn package(&self) -> &Path {
         &self.package
     }

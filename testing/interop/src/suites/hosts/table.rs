@@ -1,6 +1,6 @@
 //! The scenarios: each one's name, what it starts from, and what it does.
 
-use super::bed::Start::{Installed, Small, Stage};
+use super::bed::Start::{Enforcing, Installed, Small, Stage};
 use super::bed::{Action, Start};
 use super::disks::{FAIL, HANG};
 use super::failover::{DATABASE, DATABASE_STACK, MACHINE, MACHINE_STACK, NFS, NFS_STACK};
@@ -11,7 +11,10 @@ use super::products::PRODUCTS;
 use super::san::SAN;
 use super::volume::ANSIBLE;
 use super::workers::{CRASH, OOM_KILL};
-use super::{boot, devices, disks, manual, memory, originals, san, volume, workers};
+use super::{
+    arm64, boot, devices, disks, manual, memory, migration, originals, policies, removal, san, volume,
+    workers,
+};
 
 #[rustfmt::skip]
 pub static SCENARIOS: &[(&str, Start, Action)] = &[
@@ -25,6 +28,7 @@ pub static SCENARIOS: &[(&str, Start, Action)] = &[
     ("postgresql-rolling-reboot", Stage(&DATABASE), |site| DATABASE_STACK.rolling_reboot(site)),
     ("libvirt-power-cut", Stage(&MACHINE), |site| MACHINE_STACK.power_cut(site)),
     ("libvirt-rolling-reboot", Stage(&MACHINE), |site| MACHINE_STACK.rolling_reboot(site)),
+    ("libvirt-migration", Stage(&GFS2), migration::there_and_back),
     ("iscsi-power-cut", Stage(&SAN), san::power_cut),
     ("iscsi-rolling-reboot", Stage(&SAN), san::rolling_reboot),
     ("iscsi-lost-path", Stage(&SAN), san::lost_path),
@@ -35,6 +39,7 @@ pub static SCENARIOS: &[(&str, Start, Action)] = &[
     ("boot-mirror-alone", Installed(PAIR), boot::mirror_without_its_peer),
     ("boot-gfs2-alone", Stage(&GFS2), boot::gfs2_without_its_peer),
     ("boot-volume-alone", Stage(&VOLUME), boot::volume_without_its_peers),
+    ("boot-late-brick", Installed(&[Name::Alpha]), boot::late_brick),
     ("boot-all-at-once", Stage(&PRODUCTS), boot::all_at_once),
     ("reboot-all-at-once", Stage(&PRODUCTS), boot::reboot_all_at_once),
 
@@ -43,6 +48,7 @@ pub static SCENARIOS: &[(&str, Start, Action)] = &[
     ("originals-purge", Stage(&PRODUCTS), originals::purge),
     ("originals-absolute-paths", Stage(&PRODUCTS), originals::absolute_paths),
     ("backup-restored", Stage(&PRODUCTS), originals::backup),
+    ("package-removal", Installed(&[Name::Alpha]), removal::leaves_the_host_intact),
     ("device-tools", Installed(PAIR), devices::tools),
     ("device-without-configuration", Installed(PAIR), devices::without_configuration),
 
@@ -58,6 +64,15 @@ pub static SCENARIOS: &[(&str, Start, Action)] = &[
     ("disk-4k-gfs2", Installed(&[Name::Alpha]), disks::gfs2_on_large_sectors),
     ("disk-fails-drbd", Installed(PAIR), |site| disks::mirror(site, FAIL)),
     ("disk-hangs-drbd", Installed(PAIR), |site| disks::mirror(site, HANG)),
-    ("disk-fails-brick", Installed(&Name::ALL), |site| disks::brick(site, FAIL)),
-    ("disk-hangs-brick", Installed(&Name::ALL), |site| disks::brick(site, HANG)),
+    ("disk-fails-brick", Installed(Name::THREE), |site| disks::brick(site, FAIL)),
+    ("disk-hangs-brick", Installed(Name::THREE), |site| disks::brick(site, HANG)),
+
+    ("apparmor-profiles", Stage(&PRODUCTS), policies::apparmor),
+    ("selinux-domains", Enforcing(&Stage(&PRODUCTS)), policies::selinux),
+    ("selinux-reboot", Enforcing(&Stage(&PRODUCTS)), boot::reboot_all_at_once),
+    ("selinux-removal", Enforcing(&Installed(&[Name::Alpha])), removal::leaves_the_host_intact),
+    ("selinux-gfs2-labels", Enforcing(&Installed(&[Name::Alpha])), policies::gfs2_labels),
+
+    ("arm64-gluster", Installed(arm64::TRIO), arm64::gluster),
+    ("arm64-gfs2-on-drbd", Installed(&[Name::Bravo, Name::Delta]), arm64::gfs2_on_drbd),
 ];

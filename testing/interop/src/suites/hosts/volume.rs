@@ -34,7 +34,7 @@ const LOADS: [Load; 3] = [
     Load::of_file("load", "/data/charlie"),
 ];
 
-pub static ANSIBLE: Stage = Stage { name: "ansible", start: Start::Booted(&Name::ALL), build };
+pub static ANSIBLE: Stage = Stage { name: "ansible", start: Start::Booted(Name::THREE), build };
 
 fn build(site: &Site) -> anyhow::Result<()> {
     let home = tempfile::tempdir()?;
