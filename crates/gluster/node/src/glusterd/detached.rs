@@ -5,13 +5,42 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags};
 use rustix::process::{Pid, PidfdFlags, Signal};
 
 /// How long a process may take to exit after each signal.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a process may take to open its socket. It can be slow at a boot, when disks are cold and everything starts at
+/// once, and a second attempt would be no faster.
+const START_TIMEOUT: Duration = Duration::from_secs(100);
+
+/// Waits until `is_ready`, and leaves the child to a thread that reaps it. A child that is too slow is ended.
+///
+/// # Errors
+/// If the child exits or is too slow.
+pub fn await_start(mut child: Child, what: String, is_ready: impl Fn() -> bool) -> io::Result<()> {
+    let began = Instant::now();
+    let outcome = loop {
+        if is_ready() {
+            break Ok(());
+        }
+        if let Some(status) = child.try_wait()? {
+            return Err(io::Error::other(format!("exited with {status}")));
+        }
+        if began.elapsed() > START_TIMEOUT {
+            terminate(child.id());
+            break Err(io::Error::other(format!("did not start listening in {} s", START_TIMEOUT.as_secs())));
+        }
+        // The pauses grow, because each check takes processor time from the child.
+        std::thread::sleep((began.elapsed() / 10).clamp(Duration::from_millis(10), Duration::from_secs(1)));
+    };
+    // A process that waits for a hung disk outlasts SIGKILL.
+    reap(child, what);
+    outcome
+}
 
 /// Returns the pid and arguments of a pid file's process, if it is running. An argument must contain `word`,
 /// because pids are reused.
@@ -62,4 +91,23 @@ pub fn reap(mut child: Child, what: String) {
             observe::refresh();
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::await_start;
+
+    #[test]
+    fn a_start_ends_when_the_child_is_ready_or_has_exited() {
+        let top = tempfile::tempdir().unwrap();
+        let start = |script: &str| {
+            let child = Command::new("sh").args(["-c", script]).current_dir(top.path()).spawn().unwrap();
+            await_start(child, "child".into(), || top.path().join("ready").exists())
+                .map_err(|error| error.to_string())
+        };
+        assert_eq!(start("exit 3").unwrap_err(), "exited with exit status: 3");
+        assert_eq!(start("sleep 0.2; touch ready; sleep 1"), Ok(()));
+    }
 }

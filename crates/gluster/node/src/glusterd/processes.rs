@@ -16,17 +16,14 @@ use rustix::process::{Pid, Signal};
 use uuid::Uuid;
 
 use super::brick_ops;
-use super::detached::{find_process, reap, spawn_detached, terminate};
+use super::detached::{await_start, find_process, spawn_detached, terminate};
 use super::multiplexing::{self, Attached};
 use super::settings::{Settings, brick_volfile_id};
-
-/// How long a brick may take to start listening.
-const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a brick may take to leave a shared process.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The interval at which a starting or leaving brick is checked.
+/// The interval at which a leaving brick is checked.
 const POLL: Duration = Duration::from_millis(20);
 
 /// The path of GlusterFS's `glusterfsd` on Debian and Red Hat.
@@ -147,27 +144,14 @@ impl Processes {
             command.arg(self.own_socket(volume, brick));
         }
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        let mut child = spawn_detached(&mut command)?;
+        let child = spawn_detached(&mut command)?;
         let pid = child.id();
-        let until = Instant::now() + START_TIMEOUT;
-        while !is_listening(address) || is_shared && !multiplexing::is_locked(&pid_file) {
-            if let Some(status) = child.try_wait()? {
-                return Err(io::Error::other(format!(
-                    "glusterfsd exited with {status}: see {}",
-                    log_path.display()
-                )));
-            }
-            if Instant::now() > until {
-                terminate(pid);
-                let _ = child.wait();
-                return Err(io::Error::other(format!("glusterfsd did not start listening at {address}")));
-            }
-            std::thread::sleep(POLL);
-        }
+        let is_ready = || is_listening(address) && (!is_shared || multiplexing::is_locked(&pid_file));
+        await_start(child, format!("brick {brick}"), is_ready)
+            .map_err(|error| io::Error::other(format!("glusterfsd {error}: see {}", log_path.display())))?;
         if !is_shared {
             fs::write(&pid_file, format!("{pid}\n"))?;
         }
-        reap(child, format!("brick {brick}"));
         Ok(BrickProcess { pid, port, implementation, is_shared })
     }
 

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, io};
 
 use gluster_api::Volume;
@@ -19,18 +19,13 @@ use parking_lot::Mutex;
 use rustix::process::{Pid, Signal};
 
 use super::consensus::Consensus;
-use super::detached::{find_process, reap, spawn_detached, terminate};
+use super::detached::{await_start, find_process, spawn_detached, terminate};
 use super::local_server::LocalServer;
 use super::processes::Processes;
 use super::store_files::write_if_changed;
 
 /// The interval at which a dead daemon or crawl is restarted.
 const SUPERVISION_PERIOD: Duration = Duration::from_secs(2);
-
-/// How long the daemon may take to open its socket.
-const START_TIMEOUT: Duration = Duration::from_secs(10);
-
-const POLL: Duration = Duration::from_millis(20);
 
 /// Starts and stops the quota daemon and the crawls of this server's bricks.
 pub struct QuotaProcesses {
@@ -123,20 +118,10 @@ impl QuotaProcesses {
         let mut command = self.processes.subcommand("quotad");
         command.arg("--volfile").arg(volfile).arg("--pid-file").arg(&pid_file).arg("--log-file").arg(&log);
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let mut child = spawn_detached(&mut command)?;
-        let until = Instant::now() + START_TIMEOUT;
-        while self.daemon_pid() != Some(child.id()) || UnixStream::connect(QUOTAD_SOCKET).is_err() {
-            if child.try_wait()?.is_some() || Instant::now() > until {
-                child.kill()?;
-                return Err(io::Error::other(format!(
-                    "quotad ended with {}: see {}",
-                    child.wait()?,
-                    log.display()
-                )));
-            }
-            std::thread::sleep(POLL);
-        }
-        reap(child, "quota daemon".into());
-        Ok(())
+        let child = spawn_detached(&mut command)?;
+        let pid = child.id();
+        let is_ready = || self.daemon_pid() == Some(pid) && UnixStream::connect(QUOTAD_SOCKET).is_ok();
+        await_start(child, "quota daemon".into(), is_ready)
+            .map_err(|error| io::Error::other(format!("quotad {error}: see {}", log.display())))
     }
 }

@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, io};
 
 use gluster_api::{Refusal, Volume, VolumeState};
@@ -19,7 +19,7 @@ use gluster_format::dict::Dict;
 use parking_lot::Mutex;
 
 use super::brick_ops;
-use super::detached::{find_process, reap, spawn_detached, terminate};
+use super::detached::{await_start, find_process, spawn_detached, terminate};
 use super::local_server::LocalServer;
 use super::processes::Processes;
 
@@ -28,11 +28,6 @@ const FLAG: &str = "--all-volumes";
 
 /// The interval at which a dead daemon is restarted.
 const SUPERVISION_PERIOD: Duration = Duration::from_secs(2);
-
-/// How long the daemon may take to open its socket.
-const START_TIMEOUT: Duration = Duration::from_secs(10);
-
-const POLL: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Default)]
 struct Assignment {
@@ -186,18 +181,15 @@ impl SelfHealDaemon {
         command.arg("-l").arg(&log).arg("-S").arg(&socket);
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut child = spawn_detached(&mut command)?;
-        let (pid, until) = (child.id(), Instant::now() + START_TIMEOUT);
+        let pid = child.id();
         // The pid file comes first, so that a second daemon is never started.
-        let recorded = write_pid_file(&pid_file, pid);
-        while recorded.is_err() || UnixStream::connect(&socket).is_err() {
-            if recorded.is_err() || child.try_wait()?.is_some() || Instant::now() > until {
-                child.kill()?;
-                let ended = format!("glustershd ended with {}: see {}", child.wait()?, log.display());
-                return recorded.and(Err(io::Error::other(ended)));
-            }
-            std::thread::sleep(POLL);
+        if let Err(error) = write_pid_file(&pid_file, pid) {
+            child.kill()?;
+            child.wait()?;
+            return Err(error);
         }
-        reap(child, "self-heal daemon".into());
+        await_start(child, "self-heal daemon".into(), || UnixStream::connect(&socket).is_ok())
+            .map_err(|error| io::Error::other(format!("glustershd {error}: see {}", log.display())))?;
         Ok(pid)
     }
 
