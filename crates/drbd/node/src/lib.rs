@@ -22,6 +22,7 @@ mod handover;
 mod module_parameters;
 mod packet_decoder;
 mod peer_socket;
+mod priority;
 mod proc_file;
 mod reactor;
 mod registry;

@@ -153,6 +153,9 @@ impl ResourceThread {
         }
         let (ready, started) = channel();
         std::thread::Builder::new().name(format!("drbd-{name}")).spawn(move || {
+            if let Err(error) = crate::priority::raise() {
+                tracing::info!(%error, "a higher priority is not granted; load can delay answers to pings");
+            }
             // An io_uring must be created by the thread that submits to it.
             let worker =
                 Reactor::new().map(|reactor| Self::new(engine, reactor, commands, own, resync_groups));

@@ -46,6 +46,7 @@ impl Daemon {
                 (Set::MKNOD, "/dev/drbdN"),
                 (Set::CHOWN, "giving /dev/drbdN to the group disk"),
                 (Set::IPC_LOCK, "mlockall and io_uring"),
+                (Set::SYS_NICE, "a higher priority for answers to pings"),
                 MEMORY_PRESSURE,
                 (Set::NET_ADMIN, "sndbuf-size and rcvbuf-size above the system's limit"),
                 LOW_PORTS,
