@@ -68,7 +68,7 @@ enum Command {
         /// Suite; see `cargo xtask interop --list`
         name: Option<String>,
         #[command(flatten)]
-        options: suite::InteropOptions,
+        options: Box<suite::InteropOptions>,
     },
     /// Simulate several nodes of an engine with a seeded clock, network and disk
     Sim {
