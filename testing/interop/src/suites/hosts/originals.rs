@@ -9,16 +9,16 @@ use super::site::Site;
 
 const PACKAGES: &str = "$(awk '$1 == \"Package:\" { print $2 }' /srv/updates/Packages)";
 
-/// Runs `script` on alpha, and checks that no daemon was stopped or started, and no unit enabled or disabled.
-fn changes_nothing(site: &Site, script: &str) -> anyhow::Result<()> {
+/// Runs `action` on alpha, and checks that no daemon was stopped or started, and no unit enabled or disabled.
+fn changes_nothing(site: &Site, action: impl FnOnce(&Guest) -> anyhow::Result<String>) -> anyhow::Result<()> {
     let state = format!(
         "{IDENTITY}; pgrep -l 'pacemaker|corosync|dlm_controld' || true; systemctl is-enabled drbd corosync glusterd; lockstep links"
     );
     let alpha = site.guest(Name::Alpha);
     let before = alpha.run(&state)?;
-    let output = alpha.run(&format!("export DEBIAN_FRONTEND=noninteractive; {script}"))?;
+    let output = action(alpha)?;
     let after = alpha.run(&state)?;
-    ensure!(after == before, "`{script}` has changed\n{before}\nto\n{after}\n{output}");
+    ensure!(after == before, "daemons or units have changed from\n{before}\nto\n{after}\n{output}");
     products::verify(site)
 }
 
@@ -32,29 +32,37 @@ fn starts_again(site: &Site) -> anyhow::Result<()> {
 }
 
 pub fn unattended_upgrade(site: &Site) -> anyhow::Result<()> {
-    changes_nothing(
-        site,
-        r#"echo 'Unattended-Upgrade::Origins-Pattern { "site=*"; }; Unattended-Upgrade::MinimalSteps "false";
-        Dpkg::Options { "--force-confold"; };' > /etc/apt/apt.conf.d/99updates
-        apt-get -q update; NEEDRESTART_SUSPEND=1 unattended-upgrade
-        dpkg-query -W corosync drbd-utils glusterfs-server | grep -c +update | grep -x 3"#,
-    )
+    // Under emulation the upgrade takes longer than one command may, so each step has its own wait.
+    changes_nothing(site, |alpha| {
+        alpha.run(
+            r#"echo 'Unattended-Upgrade::Origins-Pattern { "site=*"; }; Unattended-Upgrade::MinimalSteps "false";
+            Dpkg::Options { "--force-confold"; };' > /etc/apt/apt.conf.d/99updates
+            apt-get -q update; systemd-run --unit=upgrade --remain-after-exit -E NEEDRESTART_SUSPEND=1 unattended-upgrade"#,
+        )?;
+        for step in ["unpacked", "installed"] {
+            for package in ["corosync", "drbd-utils", "glusterfs-server"] {
+                alpha.wait(&format!("grep 'status {step} {package}:.*+update' /var/log/dpkg.log"))?;
+            }
+        }
+        alpha.wait("systemctl show -P SubState upgrade | grep -x exited")
+    })
 }
 
 /// An update of the C library outdates every process.
 pub fn needrestart(site: &Site) -> anyhow::Result<()> {
-    changes_nothing(
-        site,
+    changes_nothing(site, |alpha| {
+        alpha.run(
         "library=$(realpath /lib/x86_64-linux-gnu/libc.so.6); cp -p $library $library.new; mv $library.new $library
         systemd-run -q --wait --pipe needrestart -l -r a 2>&1 | grep cron.service",
     )
+    })
 }
 
 pub fn purge(site: &Site) -> anyhow::Result<()> {
-    let purge = format!("NEEDRESTART_SUSPEND=1 apt-get -qy purge {PACKAGES}");
-    changes_nothing(site, &purge)?;
+    let purge = format!("DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 apt-get -qy purge {PACKAGES}");
+    changes_nothing(site, |alpha| alpha.run(&purge))?;
     // Otherwise bravo could hand alpha what it has lost.
-    site.guest(Name::Bravo).run(&format!("DEBIAN_FRONTEND=noninteractive {purge}"))?;
+    site.guest(Name::Bravo).run(&purge)?;
     starts_again(site)
 }
 
