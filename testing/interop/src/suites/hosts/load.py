@@ -2,6 +2,7 @@
 
 Record N is a block at OFFSET + 4096 N, and beside a regular file also the file PATH.d/N. `write` continues after the
 last whole record, and prints "ok PATH N" once one is synced. Any error ends it. `count` prints the number of whole records.
+It stops at $ENOUGH, because a reader that is slower than the writer would never reach the end.
 """
 import hashlib, itertools, mmap, os, stat, sys, time
 
@@ -51,7 +52,8 @@ def report(line):
 
 try:
     log = os.open(path, os.O_DIRECT | os.O_RDWR if is_device else os.O_RDWR | os.O_CREAT)
-    first = next(number for number in itertools.count() if not is_whole(number))
+    enough = int(os.environ.get("ENOUGH", -1))
+    first = next(number for number in itertools.count() if number == enough or not is_whole(number))
     if command == "count":
         report(first)
         sys.exit()

@@ -89,7 +89,7 @@ END"
     pub fn verify_by(self, site: &Site, reader: &Guest, script: &str) -> anyhow::Result<()> {
         self.progresses(site)?;
         let last = self.reports(site)?.acknowledged.pop_last().context("no record")?;
-        let count: u64 = reader.run(script)?.parse()?;
+        let count: u64 = reader.run(&format!("export ENOUGH={}\n{script}", last + 1))?.parse()?;
         ensure!(
             count > last,
             "{} lacks record {count} of {}; {last} was acknowledged",
