@@ -95,7 +95,7 @@ pub fn reap(mut child: Child, what: String) {
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
+    use std::process::{Command, Stdio};
 
     use super::await_start;
 
@@ -103,7 +103,9 @@ mod tests {
     fn a_start_ends_when_the_child_is_ready_or_has_exited() {
         let top = tempfile::tempdir().unwrap();
         let start = |script: &str| {
-            let child = Command::new("sh").args(["-c", script]).current_dir(top.path()).spawn().unwrap();
+            let mut shell = Command::new("sh");
+            shell.args(["-c", script]).current_dir(top.path()).stdout(Stdio::null()).stderr(Stdio::null());
+            let child = shell.spawn().unwrap();
             await_start(child, "child".into(), || top.path().join("ready").exists())
                 .map_err(|error| error.to_string())
         };
