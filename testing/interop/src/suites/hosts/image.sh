@@ -17,9 +17,14 @@ bookworm) AGENTS='resource-agents fence-agents' ;;
 *) AGENTS='resource-agents fence-agents-scsi' ;;
 esac
 PACKAGES="$BASE $SYSTEM $STORAGE $SERVICES $SECURITY $AGENTS $ORIGINALS"
+printf 'force-unsafe-io\npath-exclude=/usr/share/locale/*\n' >dpkg.cfg
 if [ "$ARCHITECTURE" = arm64 ]; then
     PACKAGES=$BASE
     ORIGINALS=
+    # depmod unpacks every module, several times and under emulation.
+    printf 'path-exclude=*/lib/modules/*/kernel/%s/*\n' drivers fs net sound >>dpkg.cfg
+    printf 'path-include=*/lib/modules/*/kernel/%s*\n' drivers/block/loop drivers/block/virtio drivers/char/hw_random/virtio \
+        drivers/net/virtio drivers/net/net_failover fs/9p fs/ext4 fs/jbd2 fs/mbcache fs/netfs net/9p/9pnet. net/9p/9pnet_virtio net/core >>dpkg.cfg
 fi
 
 cat >customize <<'END'
@@ -92,7 +97,7 @@ rm -rf root root.img
 # In its own mount namespace, nothing that mmdebstrap mounts is below `root` when that is deleted.
 unshare --mount --pid --fork --mount-proc --propagation private \
     sh bootstrap --architectures="$ARCHITECTURE" --skip=check/qemu --mode=root --variant=apt --include="$(echo $PACKAGES)" \
-    --aptopt='APT::Sandbox::User "root"' --dpkgopt=force-unsafe-io --dpkgopt='path-exclude=/usr/share/locale/*' \
+    --aptopt='APT::Sandbox::User "root"' --dpkgopt=dpkg.cfg \
     --essential-hook='chroot "$1" dpkg-divert --rename --local /usr/sbin/update-initramfs' \
     --essential-hook='ln -s /bin/true "$1/usr/sbin/update-initramfs"' \
     --customize-hook='sh customize "$1"' "$SUITE" root "deb http://deb.debian.org/debian $SUITE main"
@@ -102,4 +107,4 @@ fi
 cp root/boot/vmlinuz-* vmlinuz
 cp root/boot/initrd.img-* initrd
 mke2fs -q -t ext4 -E lazy_itable_init=0,lazy_journal_init=0 -d root root.img 6G
-rm -rf root customize bootstrap
+rm -rf root customize bootstrap dpkg.cfg

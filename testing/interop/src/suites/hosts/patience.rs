@@ -8,7 +8,8 @@ pub const LIMIT: Duration = Duration::from_secs(420);
 /// After this, a wait is reported once, because it may well fail.
 const USUAL: Duration = Duration::from_secs(120);
 
-const PAUSE_MAX: Duration = Duration::from_secs(3);
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// Repeats `attempt` until it succeeds. The pauses grow, because attempts take processor time from the guests.
 pub fn until<T>(what: &str, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
@@ -24,7 +25,7 @@ pub fn until<T>(what: &str, mut attempt: impl FnMut() -> anyhow::Result<T>) -> a
                 is_reported = true;
                 eprintln!("still waiting for {what}: {error:#}");
             }
-            Err(_) => std::thread::sleep((started.elapsed() / 2).clamp(PAUSE_MAX / 30, PAUSE_MAX)),
+            Err(_) => std::thread::sleep((started.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX)),
         }
     }
 }
