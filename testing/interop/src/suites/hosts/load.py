@@ -61,9 +61,11 @@ try:
         os.makedirs(directory, exist_ok=True)
         sync(os.path.dirname(path))
     for number in itertools.count(first):
+        began = time.monotonic()
         write(number)
         report(f"ok {path} {number}")
-        time.sleep(1)
+        # On a slow host the loads would otherwise take most of the processors from the guests that boot.
+        time.sleep(min(1 + 4 * (time.monotonic() - began), 4))
 except OSError as error:
     report(f"error {path} {error}")
     sys.exit(1)

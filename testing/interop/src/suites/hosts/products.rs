@@ -9,6 +9,7 @@ use super::{manual, mirror};
 pub const ON_DRBD: Load = Load::of_file("load-drbd", "/srv/mirror/load");
 pub const ON_GFS2: Load = Load::of_file("load-gfs2", "/srv/shared/load");
 pub const ON_GLUSTER: Load = Load::of_file("load-gluster", "/srv/data/load");
+pub const LOADS: [Load; 3] = [ON_DRBD, ON_GFS2, ON_GLUSTER];
 
 pub static PRODUCTS: Stage = Stage { name: "products", start: Start::Stage(&manual::GFS2), build };
 
@@ -29,7 +30,7 @@ fn build(site: &Site) -> anyhow::Result<()> {
         "echo 'alpha:/data /srv/data glusterfs _netdev,backup-volfile-servers=bravo 0 0' >> /etc/fstab
         systemctl daemon-reload; mount -a; sync -f /",
     )?;
-    [ON_DRBD, ON_GFS2, ON_GLUSTER].into_iter().try_for_each(|load| load.enable(alpha))?;
+    LOADS.into_iter().try_for_each(|load| load.enable(alpha))?;
     verify(site)
 }
 

@@ -7,7 +7,7 @@ use super::failover::{DATABASE, DATABASE_STACK, MACHINE, MACHINE_STACK, NFS, NFS
 use super::machine::Name;
 use super::manual::{FAILOVER, GFS2, PAIR, VOLUME};
 use super::memory::SMALL_MIB;
-use super::products::PRODUCTS;
+use super::products::{ON_DRBD, ON_GFS2, ON_GLUSTER, PRODUCTS};
 use super::san::SAN;
 use super::volume::ANSIBLE;
 use super::workers::{CRASH, OOM_KILL};
@@ -56,9 +56,9 @@ pub static SCENARIOS: &[(&str, Start, Action)] = &[
     ("workers-crash", Stage(&PRODUCTS), |site| workers::end(site, CRASH)),
     ("workers-oom-kill", Stage(&PRODUCTS), |site| workers::end(site, OOM_KILL)),
     ("memory-exhausted", Stage(&PRODUCTS), memory::exhaust),
-    ("memory-small-drbd", Small(&PRODUCTS, SMALL_MIB), |site| memory::write_through(site, "/srv/mirror")),
-    ("memory-small-gfs2", Small(&PRODUCTS, SMALL_MIB), |site| memory::write_through(site, "/srv/shared")),
-    ("memory-small-gluster", Small(&PRODUCTS, SMALL_MIB), |site| memory::write_through(site, "/srv/data")),
+    ("memory-small-drbd", Small(&PRODUCTS, SMALL_MIB), |site| memory::write_through(site, ON_DRBD)),
+    ("memory-small-gfs2", Small(&PRODUCTS, SMALL_MIB), |site| memory::write_through(site, ON_GFS2)),
+    ("memory-small-gluster", Small(&PRODUCTS, SMALL_MIB), |site| memory::write_through(site, ON_GLUSTER)),
 
     ("disk-4k-drbd", Installed(PAIR), disks::mirror_on_large_sectors),
     ("disk-4k-gfs2", Installed(&[Name::Alpha]), disks::gfs2_on_large_sectors),
