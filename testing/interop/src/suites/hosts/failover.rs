@@ -8,6 +8,7 @@ use super::bed::{Stage, Start};
 use super::guest::Guest;
 use super::load::Load;
 use super::machine::Name;
+use super::patience::until;
 use super::site::Site;
 use super::{manual, mirror};
 
@@ -212,8 +213,12 @@ primitive last systemd:load";
 fn active(site: &Site) -> anyhow::Result<&Guest> {
     let [alpha, bravo] = site.pair();
     let asked = if alpha.is_on() { alpha } else { bravo };
-    let name = asked.wait(r"crm_resource --locate --resource last | grep -oP 'is running on: \K\w+'")?;
-    Ok(site.guest(Name::parse(&name)?))
+    until("the service to run", || {
+        let name = asked.run(r"crm_resource --locate --resource last | grep -oP 'is running on: \K\w+'")?;
+        let node = site.guest(Name::parse(&name)?);
+        ensure!(node.is_on(), "the cluster has not noticed that {name} is off");
+        Ok(node)
+    })
 }
 
 impl Stack {
