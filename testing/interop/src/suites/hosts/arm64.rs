@@ -37,7 +37,7 @@ pub fn gluster(site: &Site) -> anyhow::Result<()> {
             expect(reader, &path, &write(writer, &path)?)?;
         }
     }
-    site.each(|guest| guest.expect("find /srv -type f | wc -l", "8"))
+    site.each(|guest| guest.expect("find /srv/{alpha,bravo,delta} -type f | wc -l", "8"))
 }
 
 /// delta and the kernel's DRBD and GFS2 on bravo take turns on one mirror.
