@@ -7,11 +7,12 @@ ARCHITECTURE=$3
 export KEY="$2"
 export ORIGINALS='corosync dlm-controld drbd-utils gfs2-utils glusterfs-cli glusterfs-client glusterfs-common glusterfs-server
     pacemaker pacemaker-cli-utils pacemaker-common pacemaker-resource-agents'
-BASE="linux-image-$ARCHITECTURE initramfs-tools zstd systemd-sysv udev dbus libpam-systemd login openssh-server sudo kmod iproute2 procps"
+BASE="linux-image-$ARCHITECTURE initramfs-tools zstd systemd-sysv udev dbus libpam-systemd login openssh-server sudo kmod iproute2
+    procps apparmor"
 SYSTEM='cron nftables firewalld psmisc attr openssl python3 python3-apt needrestart unattended-upgrades logrotate fdisk'
 STORAGE='e2fsprogs xfsprogs lvm2 cryptsetup-bin open-iscsi multipath-tools sg3-utils targetcli-fb'
 SERVICES='nfs-kernel-server postgresql pcs libvirt-daemon-system libvirt-clients qemu-system-x86'
-SECURITY='apparmor selinux-policy-default policycoreutils selinux-utils'
+SECURITY='selinux-policy-default policycoreutils selinux-utils'
 case $SUITE in
 bookworm) AGENTS='resource-agents fence-agents' ;;
 *) AGENTS='resource-agents fence-agents-scsi' ;;
