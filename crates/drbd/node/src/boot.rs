@@ -5,23 +5,17 @@
 //! waiting for their data.
 
 mod console;
-mod systemd;
 
 use std::io;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
+use supervisor::logins::{GRACE, USER_SESSIONS};
+use supervisor::systemd::{self, Jobs};
 
 use console::{Answer, Console};
-use systemd::Jobs;
 
 const DRBD: &str = "drbd.service";
-
-/// Removes /run/nologin.
-const USER_SESSIONS: &str = "systemd-user-sessions.service";
-
-/// A boot that DRBD delays by less than this keeps its order.
-const GRACE: Duration = Duration::from_secs(10);
 
 const POLL: Duration = Duration::from_millis(500);
 

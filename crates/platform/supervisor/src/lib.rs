@@ -7,10 +7,12 @@
 //! An upgrade replaces only the worker, so a new worker must stay compatible with the supervisors of earlier
 //! releases.
 
+pub mod logins;
 mod message;
 pub mod mount;
 mod slab;
 mod supervise;
+pub mod systemd;
 mod table;
 
 use std::io;

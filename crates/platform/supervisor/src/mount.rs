@@ -14,7 +14,7 @@ use fuse::{Negotiated, Operation, Server};
 use observe::{Kind, Subject, metric};
 use serde::{Deserialize, Serialize};
 
-use crate::{HandoverRecord, SupervisorError, WorkerExit};
+use crate::{HandoverRecord, SupervisorError, WorkerExit, logins, systemd};
 
 /// Exit status of mount(8): incorrect invocation.
 pub const USAGE_ERROR: u8 = 1;
@@ -118,8 +118,7 @@ pub fn daemon_command(directory: &Path) -> io::Result<Command> {
         && std::env::var_os("LOCKSTEP_RUN").is_none()
         && start.output().is_ok_and(|output| output.status.success());
     // A mount unit's cgroup already lasts as long as the mount.
-    let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    if !is_managed || cgroups.lines().any(|line| line.ends_with(".mount")) {
+    if !is_managed || systemd::runs_in_mount_unit() {
         return Ok(Command::new(program));
     }
     let mut command = Command::new("systemd-run");
@@ -151,7 +150,8 @@ pub fn memory_budget(bytes_max: u64, divisor: u64) -> u64 {
     bytes_max.min(memory.totalram * u64::from(memory.mem_unit) / divisor)
 }
 
-/// Starts a daemon and waits until it prints [`READY`]. Its progress lines are passed to `on_waiting`.
+/// Starts a daemon and waits until it prints [`READY`]. Its progress lines are passed to `on_waiting`. If the wait
+/// holds up a boot, logins are admitted meanwhile.
 ///
 /// # Errors
 /// An exit status for mount(8), and the reason.
@@ -160,6 +160,8 @@ pub fn launch(mut command: Command, on_waiting: impl Fn(&str)) -> Result<(), (u8
     // In its own session, the daemon gets no signals from the terminal.
     // SAFETY: setsid(2) is safe between fork and exec.
     unsafe { command.pre_exec(|| rustix::process::setsid().map(drop).map_err(Into::into)) };
+    let _watch =
+        systemd::runs_in_mount_unit().then(logins::Watch::start).transpose().map_err(start_failure)?;
     let mut daemon = command.spawn().map_err(start_failure)?;
     for line in BufReader::new(daemon.stdout.take().expect("stdout is piped")).lines() {
         let message = line.map_err(start_failure)?;

@@ -8,6 +8,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use signal_hook::consts::SIGUSR1;
 use signal_hook::iterator::Signals;
 use supervisor::mount::{WAITING_PREFIX, notify_helper};
+use supervisor::systemd;
 
 use crate::connections::BrickConnections;
 use crate::error::DaemonError;
@@ -106,10 +107,8 @@ fn has_helper_exited() -> bool {
 
 /// Whether the system makes this mount by itself, so that no administrator is there to repeat it.
 fn is_made_at_boot(request: &MountRequest) -> bool {
-    let read = |path| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
-    request.needs_network
-        || read("/proc/self/cgroup").lines().any(|line| line.ends_with(".mount"))
-        || is_listed(&read("/etc/fstab"), &request.directory)
+    let fstab = || String::from_utf8_lossy(&std::fs::read("/etc/fstab").unwrap_or_default()).into_owned();
+    request.needs_network || systemd::runs_in_mount_unit() || is_listed(&fstab(), &request.directory)
 }
 
 fn is_listed(fstab: &str, directory: &Path) -> bool {

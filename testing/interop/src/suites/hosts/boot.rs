@@ -58,8 +58,26 @@ pub fn volume_without_its_peers(site: &Site) -> anyhow::Result<()> {
     let alpha = boot_alone(site)?;
     log_in_at_the_console(alpha)?;
     site.each(Guest::power_on)?;
-    site.wait_until_healthy()?;
-    alpha.wait("systemctl start /srv/data; grep hello /srv/data/greeting").map(drop)
+    // The mount may have given up, as the original's does at once.
+    alpha.wait("systemctl start /srv/data; grep hello /srv/data/greeting")?;
+    site.wait_until_healthy()
+}
+
+/// A mount waits for its only server for longer than the suite does. Logins go ahead, and cron does not.
+pub fn client_without_its_server(site: &Site) -> anyhow::Result<()> {
+    site.all(
+        "lockstep links enable gluster; systemctl start glusterd
+        gluster volume create data alpha:/brick force; gluster volume start data; systemctl disable glusterd
+        echo 'alpha:/data /srv glusterfs _netdev,connect-timeout=3600,x-systemd.mount-timeout=0 0 0' >> /etc/fstab; sync",
+    )?;
+    let alpha = boot_alone(site)?;
+    log_in_at_the_console(alpha)?;
+    alpha.expect(
+        "for unit in srv.mount cron; do systemctl show -P ActiveState $unit; done",
+        "activating\ninactive",
+    )?;
+    alpha.run("systemctl start glusterd")?;
+    alpha.wait("systemctl is-active cron; mountpoint /srv; echo hello > /srv/greeting").map(drop)
 }
 
 /// A brick's file system is `_netdev`, as on iSCSI, and so is mounted only after `glusterd` has started.

@@ -39,6 +39,7 @@ pub static SCENARIOS: &[(&str, Start, Action)] = &[
     ("boot-mirror-alone", Installed(PAIR), boot::mirror_without_its_peer),
     ("boot-gfs2-alone", Stage(&GFS2), boot::gfs2_without_its_peer),
     ("boot-volume-alone", Stage(&VOLUME), boot::volume_without_its_peers),
+    ("boot-client-alone", Installed(&[Name::Alpha]), boot::client_without_its_server),
     ("boot-late-brick", Installed(&[Name::Alpha]), boot::late_brick),
     ("boot-all-at-once", Stage(&PRODUCTS), boot::all_at_once),
     ("reboot-all-at-once", Stage(&PRODUCTS), boot::reboot_all_at_once),

@@ -1,4 +1,4 @@
-//! The job queue of systemd, through systemctl(1).
+//! What systemd is doing, through systemctl(1).
 
 use std::io;
 use std::process::{Command, Stdio};
@@ -20,9 +20,17 @@ pub struct Jobs {
     table: String,
 }
 
+impl From<String> for Jobs {
+    fn from(table: String) -> Self {
+        Self { table }
+    }
+}
+
 impl Jobs {
+    /// # Errors
+    /// If systemctl fails.
     pub fn list() -> io::Result<Self> {
-        systemctl(&["list-jobs", "--no-legend", "--full"]).map(|table| Self { table })
+        systemctl(&["list-jobs", "--no-legend", "--full"]).map(Self::from)
     }
 
     fn starts(&self) -> impl Iterator<Item = (&str, &str)> {
@@ -44,11 +52,22 @@ impl Jobs {
 }
 
 /// Runs the unit's start job now, and waits for it. The order in which units stop does not change.
+///
+/// # Errors
+/// If systemctl or the job fails.
 pub fn start_out_of_order(unit: &str) -> io::Result<()> {
     systemctl(&["start", "--job-mode=ignore-dependencies", "--", unit]).map(drop)
 }
 
+/// # Errors
+/// If systemctl fails.
 pub fn main_process(unit: &str) -> io::Result<Option<Pid>> {
     let number = systemctl(&["show", "--property=MainPID", "--value", unit])?;
     Ok(number.trim().parse().ok().and_then(Pid::from_raw))
+}
+
+/// Whether systemd has started this process for a mount unit, as it does for the lines of fstab.
+pub fn runs_in_mount_unit() -> bool {
+    let cgroups = std::fs::read("/proc/self/cgroup").unwrap_or_default();
+    cgroups.split(|&byte| byte == b'\n').any(|line| line.ends_with(b".mount"))
 }
