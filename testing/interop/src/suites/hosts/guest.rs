@@ -119,8 +119,10 @@ impl Guest {
 
     /// Reboots in an orderly way, and returns once the administrator can log in again.
     pub fn reboot(&self) -> anyhow::Result<()> {
-        let before =
-            self.run("cat /proc/sys/kernel/random/boot_id; systemd-run -q --on-active=1 systemctl reboot")?;
+        // From a unit, the command would run in the SELinux domain of Lockstep's daemons, and its denials would count.
+        let before = self.run(
+            "cat /proc/sys/kernel/random/boot_id; setsid -f sh -c 'sleep 1; systemctl reboot' < /dev/null &> /dev/null",
+        )?;
         until("the reboot", || {
             self.log_out()?;
             ensure!(self.run("cat /proc/sys/kernel/random/boot_id")? != before, "the old system still runs");
