@@ -25,8 +25,9 @@ const UNUSED_UNITS: [&str; 9] = [
     "ldconfig.service",
 ];
 
-/// Without auditd, denials go to the kernel's log, which must not drop any.
-const SELINUX_PARAMETERS: &str = "security=selinux enforcing=1 sysctl.kernel.printk_ratelimit=0";
+/// Without auditd, denials go to the kernel's log, which must not drop any. The generator, which no guest needs,
+/// fails under Debian 13's policy.
+const SELINUX_PARAMETERS: &str = "security=selinux enforcing=1 sysctl.kernel.printk_ratelimit=0 systemd.mask=systemd-network-generator.service";
 
 #[derive(Clone, Copy)]
 pub struct Platform {
