@@ -58,7 +58,7 @@ pub fn volume_without_its_peers(site: &Site) -> anyhow::Result<()> {
     let alpha = boot_alone(site)?;
     log_in_at_the_console(alpha)?;
     site.each(Guest::power_on)?;
-    // The mount may have given up, as the original's does at once.
+    // The mount may have given up, and the status is critical without it.
     alpha.wait("systemctl start /srv/data; grep hello /srv/data/greeting")?;
     site.wait_until_healthy()
 }
