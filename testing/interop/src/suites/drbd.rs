@@ -285,6 +285,8 @@ const SCENARIOS: &[Scenario<Testbed>] = &[
     scenario("histories-meet", |t| split_brain::common_history_only(t, MIXED)),
     scenario("resync-paused-by-kernel", |t| resync_commands::paused(t, Host::First)),
     scenario("resync-paused-by-us", |t| resync_commands::paused(t, Host::Second)),
+    scenario("sync-uuid-lost-by-kernel", |t| resync_commands::sync_uuid_lost(t, MIXED_REVERSED)),
+    scenario("sync-uuid-lost-by-us", |t| resync_commands::sync_uuid_lost(t, MIXED)),
     scenario("resync-after-at-kernel", |t| resync_after::takes_turns(t, Implementation::Kernel)),
     scenario("resync-after-at-us", |t| resync_after::takes_turns(t, Implementation::Ours)),
     scenario("kernel-invalidates-itself", |t| resync_commands::invalidated(t, Host::First, true)),

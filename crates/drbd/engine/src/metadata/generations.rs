@@ -53,9 +53,12 @@ impl Generations {
 
     /// Whether the bitmap UUID is the sync UUID of a resync from this node. The target may have finished that
     /// resync unnoticed and adopted this node's current UUID.
+    ///
+    /// A sync UUID has the lowest bit of its predecessor, until [`Self::rotate_during_resync`] flips that.
     pub fn counts_from_resync(&self) -> bool {
-        let (bitmap, history) = (self.0[BITMAP] & !1, self.0[HISTORY[0]] & !1);
-        bitmap != 0 && (history == JUST_CREATED || history.wrapping_add(NEW_BITMAP_OFFSET) & !1 == bitmap)
+        let (bitmap, history) = (self.0[BITMAP], self.0[HISTORY[0]]);
+        bitmap & !1 != 0
+            && (history & !1 == JUST_CREATED || history.wrapping_add(NEW_BITMAP_OFFSET) == bitmap)
     }
 
     /// Whether a node that continues without its peer must start a new generation. It need not if it has
@@ -71,10 +74,16 @@ impl Generations {
     /// `target` is the target's last known current UUID, or 0. It stays in the history; otherwise a target
     /// that never started the resync would look like one side of a split brain.
     pub fn rotate_during_resync(&mut self, random: u64, role: Role, target: u64) {
-        if target == 0 || self.0[3] & !1 != target & !1 {
-            self.0[3] = self.0[2];
-        }
-        self.0[2] = self.0[CURRENT];
+        let [current, bitmap, predecessor, oldest] = self.0;
+        self.0 = if target != 0 && oldest & !1 == target & !1 {
+            [current, bitmap, current, oldest]
+        } else if predecessor & !1 == JUST_CREATED {
+            [current, bitmap, current, predecessor]
+        } else {
+            // Only in this place does the predecessor spare a target that missed the sync UUID a full resync
+            // (rules 51 and 71).
+            [current, bitmap, predecessor ^ 1, current]
+        };
         self.set_current(random, role);
     }
 
@@ -372,11 +381,29 @@ mod tests {
     fn a_target_that_never_started_stays_in_the_history() {
         let (common, old) = (0x2222_0000_0000_1110, 0x3333_0000_0000_2220);
         let target = Generations([common, 0, old, JUST_CREATED]);
-        let mut source = Generations([0x1111_0000_0000_4440, common, old, JUST_CREATED]);
+        let mut source = Generations([0x1111_0000_0000_4440, 0x5555_0000_0000_3330, common, old]);
         for round in 1..5_u64 {
             source.begin_sync(0, target.current());
             source.rotate_during_resync(round << 56 | 0x6666_0000_0000, Role::Primary, target.current());
             assert_eq!(verdicts(source, target), (Verdict::SourceFull, Verdict::TargetFull), "after {round}");
+        }
+    }
+
+    #[test]
+    fn a_target_that_missed_the_sync_uuid_needs_no_full_resync() {
+        let (common, old) = (0x2222_0000_0000_1110, 0x3333_0000_0000_2220);
+        let target = Generations([common, 0, old, JUST_CREATED]);
+        // A source that has crashed does not know the target's UUID.
+        for (role_bit, known) in [(0, common), (1, common), (0, 0), (1, 0)] {
+            let mut source = Generations([0x1111_0000_0000_4440, common | role_bit, old, JUST_CREATED]);
+            for round in 1..5_u64 {
+                source.begin_sync(0, target.current());
+                assert!(source.needs_new_generation(), "{source:x?}");
+                source.rotate_during_resync(round << 56 | 0x6666_0000_0000, Role::Primary, known);
+                assert!(!source.needs_new_generation(), "{source:x?}");
+                assert_eq!(verdicts(source, target), (Verdict::Source, Verdict::Target), "after {round}");
+                assert_eq!(compare(&mut source, &mut as_packet(target), INPUT), (Verdict::Source, 71));
+            }
         }
     }
 

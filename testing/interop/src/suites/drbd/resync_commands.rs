@@ -3,7 +3,8 @@
 use anyhow::ensure;
 
 use super::setup::{MIXED, connected, in_sync};
-use super::testbed::Testbed;
+use super::testbed::{Implementation, Testbed};
+use super::verify::{clear_log, log};
 use crate::drbd_node::DrbdNode;
 use crate::tutorial::{Host, ResourceConfig};
 
@@ -26,6 +27,32 @@ pub fn paused(table: &mut Testbed, by: Host) -> anyhow::Result<()> {
     }
     nodes[0].run("drbdadm secondary r0")?;
     table.finish(nodes)
+}
+
+/// The target leaves a resync that has copied nothing, and returns with the UUIDs from before it, as after a crash.
+/// It must get only the changed blocks.
+pub fn sync_uuid_lost(table: &mut Testbed, implementations: [Implementation; 2]) -> anyhow::Result<()> {
+    let [mut source, mut target] = in_sync(table, implementations, &ResourceConfig::TUTORIAL, Host::First)?;
+    let write = |block: u32| {
+        format!("dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 seek={block} oflag=direct 2>/dev/null")
+    };
+    let drbdmeta = format!("drbdmeta --force 0 v08 {} internal", target.seat().disk());
+    let before = target.run(&format!("drbdadm down r0 && {drbdmeta} get-gi"))?;
+    source.await_state("WFConnection *")?;
+    source.run(&format!("{} && drbdadm pause-sync r0", write(50)))?;
+    target.run("drbdadm up r0")?;
+    target.await_state("PausedSyncT *")?;
+    target.run(&format!("drbdadm down r0 && {drbdmeta} set-gi {}", before.trim()))?;
+    source.await_state("WFConnection *")?;
+    source.run(&format!("{} && drbdadm resume-sync r0", write(60)))?;
+    clear_log(&mut target)?;
+    target.run("drbdadm up r0")?;
+    source.await_in_sync()?;
+    target.await_in_sync()?;
+    let output = log(&mut target)?;
+    ensure!(output.contains("by rule 51") && output.contains("(will sync 8 KB"), "{output}");
+    source.run("drbdadm secondary r0")?;
+    table.finish([source, target])
 }
 
 /// Invalidates `victim`, by `invalidate` there or `invalidate-remote` on its peer, and checks that the peer's
