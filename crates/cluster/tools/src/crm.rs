@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::CommandFactory;
-use cluster_manager_api::{Adjustment, Request};
+use cluster_manager_api::Adjustment;
 use jiff::Zoned;
 
 use crate::{CommandResult, manager};
@@ -74,7 +74,7 @@ fn adjust(adjustment: Adjustment) -> CommandResult {
             cluster_cib::adjust(cib, &adjustment, &nodes)
         })?);
     }
-    manager::call(&Request::Adjust(adjustment))?;
+    manager::adjust(adjustment)?;
     // The change is stored, but a held resource does not follow it.
     if let Ok(cib) = manager::status().and_then(|status| manager::cib(&status)) {
         manager::findings(&cluster_cib::read(&cib, &Zoned::now()))

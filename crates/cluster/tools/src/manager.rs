@@ -7,7 +7,7 @@ mod status_change;
 use std::time::{Duration, Instant};
 
 use cluster_cib::{EditError, Element, Reading, read, repair, validate_change, write_status};
-use cluster_manager_api::{Reply, Request, Status};
+use cluster_manager_api::{Adjustment, Reply, Request, Status};
 use jiff::Zoned;
 
 use crate::daemon::{RequestError, connect};
@@ -142,28 +142,38 @@ fn commit_live<T, E: From<RequestError>>(
     shown: Warnings,
     mut edit: impl FnMut(&mut Element) -> Result<T, E>,
 ) -> Result<T, E> {
+    let (result, warnings) = with_retries(|| {
+        let current = cib_with_status(&status()?)?;
+        let mut changed = current.clone();
+        match edit(&mut changed) {
+            Ok(result) => Ok((Ok(result), submit(&current, changed, shown)?)),
+            failed => Ok((failed, Vec::new())),
+        }
+    })?;
+    print_warnings(&warnings);
+    result
+}
+
+/// Has the coordinator change the CIB, and returns when every member has stored the result.
+///
+/// # Errors
+/// If the change is rejected.
+pub fn adjust(adjustment: Adjustment) -> Result<(), RequestError> {
+    let request = Request::Adjust(adjustment);
+    with_retries(|| call(&request)).map(drop)
+}
+
+fn with_retries<T>(mut attempt: impl FnMut() -> Result<T, RequestError>) -> Result<T, RequestError> {
     let began = Instant::now();
     let mut pause_ms: u64 = 10;
     loop {
-        let outcome = match status().and_then(|status| cib_with_status(&status)) {
-            Ok(current) => {
-                let mut changed = current.clone();
-                let result = edit(&mut changed)?;
-                submit(&current, changed, shown).map(|warnings| (result, warnings))
-            }
-            Err(why) => Err(why),
-        };
-        match outcome {
-            Ok((result, warnings)) => {
-                print_warnings(&warnings);
-                return Ok(result);
-            }
+        match attempt() {
             Err(why) if why.is_temporary() && began.elapsed() < RETRY_TIMEOUT => {
                 // A random pause keeps the same writers from colliding again.
                 std::thread::sleep(Duration::from_millis(fastrand::u64(..=pause_ms)));
                 pause_ms = (pause_ms * 2).min(RETRY_PAUSE_MAX_MS);
             }
-            Err(why) => return Err(why.into()),
+            outcome => return outcome,
         }
     }
 }

@@ -367,3 +367,26 @@ fn a_member_with_a_lockspace_stops_after_the_advised_command() {
     lab.wait_until(TIMEOUT, "b", &format!("! pgrep {DAEMON}"));
     await_condition(&lab, "a", "cluster-node-down", "b .nodeid 2. has left");
 }
+
+#[test]
+fn a_change_waits_for_the_write_lease_of_a_new_view() {
+    if !can_run("a_change_waits_for_the_write_lease_of_a_new_view") {
+        return;
+    }
+    let lab = boot("new-view", 2, "tiny");
+    // The lease follows the view by a heartbeat, which is a tenth of the token.
+    for server in ["a", "b"] {
+        lab.inside(server, "sed -i 's/token: .*/token: 10000/' /etc/corosync/corosync.conf");
+        cluster::daemon(&lab, server, "cluster daemon");
+    }
+    let when_online = |change: &str| {
+        lab.wait_until(TIMEOUT, "a", "crm status | grep 'Online:.*a b'");
+        lab.inside("a", change);
+    };
+    when_online("crm configure property stonith-enabled=false");
+    stop(&lab, "b");
+    lab.wait_until(TIMEOUT, "a", "crm status | grep OFFLINE");
+    cluster::daemon(&lab, "b", "cluster daemon");
+    when_online("crm node standby b");
+    lab.inside("b", "crm configure show | grep standby=on");
+}

@@ -82,6 +82,7 @@ struct Requester {
 struct Term<'a> {
     coordinator: &'a Coordinator,
     inbox: Sender<Event>,
+    began: Instant,
     membership: MembershipStatus,
     followers: BTreeMap<String, Follower>,
     controller: Controller,
@@ -129,6 +130,7 @@ impl Coordinator {
         let mut term = Term {
             coordinator: self,
             inbox,
+            began: Instant::now(),
             followers: names().map(|name| (name.clone(), Follower::default())).collect(),
             controller: Controller::new(self.node.own_name(), names().cloned()),
             lockspaces: LockspaceCoordinator::new(names().map(|name| self.id_of(name))),
@@ -265,6 +267,11 @@ impl Term<'_> {
             && *may_fence
             && *waits_for_fencing
             && absence_states.values().any(|absence| *absence < AbsenceState::Left)
+    }
+
+    /// Whether a view that lacks a write lease has the votes for one, and is so new that it may yet get it.
+    fn expects_lease(&self) -> bool {
+        self.membership.may_fence && self.began.elapsed() < self.coordinator.node.quorum_patience()
     }
 
     /// Whether the view lacks quorum for good, and `no-quorum-policy` lets it manage resources all the same.

@@ -154,7 +154,7 @@ impl Term<'_> {
         let is_repair = self.awaits_fencing()
             && self.membership.absence_states.values().any(|absence| *absence == AbsenceState::Lost);
         if !self.membership.has_write_lease && !is_repair {
-            return Err(Refusal::NoQuorum);
+            return Err(if self.expects_lease() { Refusal::Forming } else { Refusal::NoQuorum });
         }
         let [admin_epoch, current_epoch, _] = version(current);
         if current_epoch != epoch {
