@@ -14,13 +14,13 @@ use rustix::process::{Pid, PidfdFlags, Signal};
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a process may take to open its socket. It can be slow at a boot, when disks are cold and everything starts at
-/// once, and a second attempt would be no faster.
+/// once.
 const START_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// Waits until `is_ready`, and leaves the child to a thread that reaps it. A child that is too slow is ended.
 ///
 /// # Errors
-/// If the child exits or is too slow.
+/// If the child exits, or `TimedOut` if it is too slow.
 pub fn await_start(mut child: Child, what: String, is_ready: impl Fn() -> bool) -> io::Result<()> {
     let began = Instant::now();
     let outcome = loop {
@@ -32,7 +32,8 @@ pub fn await_start(mut child: Child, what: String, is_ready: impl Fn() -> bool) 
         }
         if began.elapsed() > START_TIMEOUT {
             terminate(child.id());
-            break Err(io::Error::other(format!("did not start listening in {} s", START_TIMEOUT.as_secs())));
+            let text = format!("did not start listening in {} s", START_TIMEOUT.as_secs());
+            break Err(io::Error::new(io::ErrorKind::TimedOut, text));
         }
         // The pauses grow, because each check takes processor time from the child.
         std::thread::sleep((began.elapsed() / 10).clamp(Duration::from_millis(10), Duration::from_secs(1)));

@@ -147,8 +147,9 @@ impl Processes {
         let child = spawn_detached(&mut command)?;
         let pid = child.id();
         let is_ready = || is_listening(address) && (!is_shared || multiplexing::is_locked(&pid_file));
-        await_start(child, format!("brick {brick}"), is_ready)
-            .map_err(|error| io::Error::other(format!("glusterfsd {error}: see {}", log_path.display())))?;
+        await_start(child, format!("brick {brick}"), is_ready).map_err(|error| {
+            io::Error::new(error.kind(), format!("glusterfsd {error}: see {}", log_path.display()))
+        })?;
         if !is_shared {
             fs::write(&pid_file, format!("{pid}\n"))?;
         }

@@ -1,6 +1,7 @@
 //! Starts this server's bricks. An empty brick is delayed until its replicas have marked it for healing,
-//! and an absent one until its file system is mounted.
+//! and an absent one until its file system is mounted. A start that takes too long is repeated.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -35,7 +36,8 @@ pub struct BrickStarter {
     processes: Arc<Processes>,
     marker: Arc<HealMarker>,
     bricks: Arc<BrickSupervisor>,
-    /// The empty bricks, each with its volume's id, that their replicas have yet to mark for healing.
+    /// The bricks to try again, each with its volume's id: slow ones, and empty ones that their replicas have yet to mark
+    /// for healing.
     waiting: Vec<(Uuid, Brick)>,
     /// The bricks whose directory lacked the volume's id.
     absent: Vec<(Uuid, Brick, AbsentBrick)>,
@@ -121,12 +123,15 @@ impl BrickStarter {
             let Some(volume) = pool.volumes.iter().find(is_wanted) else { return false };
             self.marker.mark_if_empty(volume, brick).map(|()| self.start_or_log(volume, brick)).is_err()
         });
-        self.waiting = waiting;
+        self.waiting.append(&mut waiting);
     }
 
-    fn start_or_log(&self, volume: &Volume, brick: &Brick) {
+    fn start_or_log(&mut self, volume: &Volume, brick: &Brick) {
         if let Err(error) = self.bricks.start(volume, brick, Implementation::Lockstep, None) {
             tracing::error!("brick {brick} cannot be started: {error}");
+            if error.kind() == io::ErrorKind::TimedOut {
+                self.waiting.push((volume.id, brick.clone()));
+            }
         }
     }
 }
