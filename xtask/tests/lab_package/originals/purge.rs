@@ -30,9 +30,13 @@ fn upgrading_and_purging_the_originals_changes_nothing() {
 
     alpha.run(&format!("{AS_APT}; dpkg --install $(printf '/root/%s.deb ' {UPGRADED})"));
     assert_eq!(state(), before);
-    // Nothing can rename a mount point, and the script that empties it fails.
+    // Nothing can rename a mount point, so its script must not run.
     alpha.run("mount --bind /var/lib/corosync /var/lib/corosync");
-    alpha.expect(&format!("{AS_APT}; dpkg --purge --force-depends corosync"), 1, &["busy"]);
+    alpha.expect(
+        &format!("{AS_APT}; dpkg --purge --force-depends corosync"),
+        2,
+        &["would empty the mount point"],
+    );
     alpha.run("umount /var/lib/corosync");
     assert_eq!(state(), before);
     alpha.run(&format!(
