@@ -44,6 +44,9 @@ const FILES: [(&str, &str); 16] = [
 /// Holds the copies at their paths below it. It exists from before the first change until after the last.
 const COPIES: &str = "var/lib/lockstep/guard";
 
+/// The extension of a copy that is not complete. A full disk or a crash leaves one behind.
+const PARTIAL: &str = "lockstep-new";
+
 pub struct Shelter {
     root: PathBuf,
     copies: PathBuf,
@@ -180,7 +183,9 @@ fn copy_missing(from: &Path, to: &Path) -> anyhow::Result<()> {
     if source.is_dir() {
         for entry in fs::read_dir(from).with_context(|| from.display().to_string())? {
             let name = entry?.file_name();
-            copy_missing(&from.join(&name), &to.join(&name))?;
+            if Path::new(&name).extension().is_none_or(|extension| extension != PARTIAL) {
+                copy_missing(&from.join(&name), &to.join(&name))?;
+            }
         }
     }
     Ok(())
@@ -195,7 +200,7 @@ fn copy_entry(from: &Path, source: &fs::Metadata, to: &Path) -> io::Result<()> {
         fs::set_permissions(to, source.permissions())?;
     } else if source.is_file() {
         let mut original = File::open(from)?;
-        let mut copy = AtomicFile::create(to, "lockstep-new", 0o600)?;
+        let mut copy = AtomicFile::create(to, PARTIAL, 0o600)?;
         io::copy(&mut original, copy.file())?;
         copy.file().set_permissions(source.permissions())?;
         copy.commit(Durability::Synced)?;
@@ -311,6 +316,16 @@ mod tests {
         let before = node.listing();
         let shelter = node.guard("drbd gluster cluster");
         node.purge();
+        shelter.close().unwrap();
+        assert_eq!(node.listing(), before);
+    }
+
+    #[test]
+    fn a_partial_copy_is_not_restored() {
+        let node = Node::new();
+        let before = node.listing();
+        let shelter = node.guard("drbd");
+        node.write(&format!("{COPIES}/etc/drbd.{PARTIAL}"), "fir");
         shelter.close().unwrap();
         assert_eq!(node.listing(), before);
     }
