@@ -17,6 +17,11 @@ pub fn leaves_the_host_intact(site: &Site) -> anyhow::Result<()> {
     ))?;
     alpha.run("NEEDRESTART_SUSPEND=1 apt-get -qy purge lockstep")?;
     alpha.expect(POLICIES, "0")?;
+    // Debian 13's SELinux policy denies the unit's own `firewall-cmd --state`, also on a host that never had Lockstep.
+    alpha.run(
+        r"mkdir /run/systemd/system/firewalld.service.d
+        printf '[Service]\nExecStartPost=\n' > /run/systemd/system/firewalld.service.d/start.conf; systemctl daemon-reload",
+    )?;
     alpha.wait("systemctl start firewalld; nft list ruleset | grep 'dport 7788-7799.*accept'")?;
     alpha.run(
         "dpkg --verify drbd-utils glusterfs-server glusterfs-cli glusterfs-client | awk '!/locale/ { print; exit 1 }'",
