@@ -71,8 +71,10 @@ fn cache() -> anyhow::Result<PathBuf> {
 /// The key with which the guests' administrator logs in.
 pub fn private_key() -> anyhow::Result<PathBuf> {
     let key = cache()?.join("key");
+    fs::create_dir_all(cache()?)?;
+    let lock = File::open(cache()?)?;
+    lock.lock()?;
     if !key.exists() {
-        fs::create_dir_all(cache()?)?;
         subprocess::output(
             Command::new("ssh-keygen").args(["-qt", "ed25519", "-N", "", "-C", "admin", "-f"]).arg(&key),
         )?;
