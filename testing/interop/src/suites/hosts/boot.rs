@@ -94,6 +94,20 @@ pub fn late_brick(site: &Site) -> anyhow::Result<()> {
     alpha.wait("gluster volume status data | grep -E '^Brick .* Y +[0-9]+'").map(drop)
 }
 
+/// A brick's disk stalls for longer than `glusterd` waits for a start.
+pub fn slow_brick(site: &Site) -> anyhow::Result<()> {
+    let alpha = site.guest(Name::Alpha);
+    alpha.run(
+        "lockstep links enable gluster; systemctl start glusterd; mkfs.xfs -q /dev/vdb; mount /dev/vdb /srv
+        gluster volume create data alpha:/srv/data; gluster volume start data
+        systemctl stop glusterd; lockstep stop bricks; fsfreeze --freeze /srv; systemctl start --no-block glusterd",
+    )?;
+    alpha.wait("grep -r 'did not start listening' /var/log/glusterfs")?;
+    alpha.run("fsfreeze --unfreeze /srv")?;
+    alpha.wait("gluster volume status data | grep -E '^Brick .* Y +[0-9]+'")?;
+    alpha.expect("pgrep -cf ^glusterfsd", "1")
+}
+
 pub fn all_at_once(site: &Site) -> anyhow::Result<()> {
     products::ON_GFS2.progresses(site)?;
     site.each(Guest::cut_power)?;

@@ -79,6 +79,38 @@ pub fn backup(site: &Site) -> anyhow::Result<()> {
     products::verify(site)
 }
 
+/// A backup and a purge are refused on a full disk, and so is the purge of a mount point. None changes the configuration.
+pub fn refusals(site: &Site) -> anyhow::Result<()> {
+    const FILES: &str =
+        "find /etc/{drbd*,glusterfs} /var/lib/{glusterd,lockstep} /root -printf '%p %y %s\\n' | sort";
+    const PURGE: &str = "dpkg --purge --force-depends glusterfs-common";
+    let alpha = site.guest(Name::Alpha);
+    alpha.run("lockstep links enable drbd gluster; systemctl start glusterd; gluster volume create data alpha:/brick force")?;
+    let before = alpha.run(FILES)?;
+    let refuse = |command: &str, reason: &str| {
+        let finished = alpha.attempt(command)?;
+        ensure!(
+            finished.status != Some(0) && finished.stderr.contains(reason),
+            "`{command}`: {}",
+            finished.stderr
+        );
+        alpha.wait("[ ! -e /var/lib/lockstep/guard ]")?;
+        alpha.expect(FILES, &before)
+    };
+    refuse("sync -f /; fallocate -l 8G /srv/filler || cat /dev/zero > /srv/rest", "No space left")?;
+    refuse("lockstep backup create /root/alpha.tar.gz", "No space left")?;
+    // With a few free blocks, the guard fails halfway.
+    for _ in 0..4 {
+        refuse(PURGE, "cannot protect the configuration")?;
+        alpha.run("truncate -s -12K /srv/filler; sync -f /")?;
+    }
+    alpha.run("rm /srv/filler; mount --bind /var/lib/glusterd /var/lib/glusterd")?;
+    refuse(PURGE, "would empty the mount point")?;
+    alpha.run("umount --lazy /var/lib/glusterd")?;
+    alpha.run(PURGE)?;
+    alpha.run("systemctl restart glusterd; gluster volume start data").map(drop)
+}
+
 pub fn absolute_paths(site: &Site) -> anyhow::Result<()> {
     let alpha = site.guest(Name::Alpha);
     alpha.run(

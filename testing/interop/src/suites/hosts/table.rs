@@ -41,6 +41,7 @@ pub static SCENARIOS: &[(&str, Start, Action)] = &[
     ("boot-volume-alone", Stage(&VOLUME), boot::volume_without_its_peers),
     ("boot-client-alone", Installed(&[Name::Alpha]), boot::client_without_its_server),
     ("boot-late-brick", Installed(&[Name::Alpha]), boot::late_brick),
+    ("boot-slow-brick", Installed(&[Name::Alpha]), boot::slow_brick),
     ("boot-all-at-once", Stage(&PRODUCTS), boot::all_at_once),
     ("reboot-all-at-once", Stage(&PRODUCTS), boot::reboot_all_at_once),
 
@@ -48,6 +49,7 @@ pub static SCENARIOS: &[(&str, Start, Action)] = &[
     ("originals-needrestart", Stage(&PRODUCTS), originals::needrestart),
     ("originals-purge", Stage(&PRODUCTS), originals::purge),
     ("originals-absolute-paths", Stage(&PRODUCTS), originals::absolute_paths),
+    ("originals-refused-purge", Installed(&[Name::Alpha]), originals::refusals),
     ("backup-restored", Stage(&PRODUCTS), originals::backup),
     ("package-removal", Installed(&[Name::Alpha]), removal::leaves_the_host_intact),
     ("device-tools", Installed(PAIR), devices::tools),
