@@ -44,6 +44,8 @@ pub fn sync_uuid_lost(table: &mut Testbed, implementations: [Implementation; 2])
     target.await_state("PausedSyncT *")?;
     target.run(&format!("drbdadm down r0 && {drbdmeta} set-gi {}", before.trim()))?;
     source.await_state("WFConnection *")?;
+    // This makes Lockstep start a new generation, as the restart of a worker does.
+    source.run("drbdadm secondary r0 && drbdadm primary r0")?;
     source.run(&format!("{} && drbdadm resume-sync r0", write(60)))?;
     clear_log(&mut target)?;
     target.run("drbdadm up r0")?;
