@@ -1,6 +1,7 @@
 //! Starts this server's bricks. An empty brick is delayed until its replicas have marked it for healing,
 //! and an absent one until its file system is mounted. A start that takes too long is repeated.
 
+use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -22,6 +23,9 @@ use crate::glusterd::{brick_path, replicas};
 /// The interval between attempts to start a delayed brick.
 const RETRY: Duration = Duration::from_secs(3);
 
+/// Each attempt holds up other changes, and on a hung disk it leaves a process that cannot exit.
+const SLOW_STARTS_MAX: u32 = 3;
+
 /// Whether the brick's replica set starts for the first time, in which case all its bricks are expected to be
 /// empty.
 fn is_first_start(old: Option<&Volume>, volume: &Volume, brick: &Brick) -> bool {
@@ -41,6 +45,8 @@ pub struct BrickStarter {
     waiting: Vec<(Uuid, Brick)>,
     /// The bricks whose directory lacked the volume's id.
     absent: Vec<(Uuid, Brick, AbsentBrick)>,
+    /// How many starts in a row have timed out, by the path of a brick that is tried again.
+    slow_starts: HashMap<String, u32>,
 }
 
 impl BrickStarter {
@@ -50,7 +56,15 @@ impl BrickStarter {
         marker: Arc<HealMarker>,
         bricks: Arc<BrickSupervisor>,
     ) -> Self {
-        Self { local, processes, marker, bricks, waiting: Vec::default(), absent: Vec::default() }
+        Self {
+            local,
+            processes,
+            marker,
+            bricks,
+            waiting: Vec::default(),
+            absent: Vec::default(),
+            slow_starts: HashMap::default(),
+        }
     }
 
     /// Starts this server's bricks of a volume that are not running. `old` is the volume before `changes`.
@@ -127,9 +141,11 @@ impl BrickStarter {
     }
 
     fn start_or_log(&mut self, volume: &Volume, brick: &Brick) {
+        let attempt = self.slow_starts.remove(&brick.path).unwrap_or_default() + 1;
         if let Err(error) = self.bricks.start(volume, brick, Implementation::Lockstep, None) {
             tracing::error!("brick {brick} cannot be started: {error}");
-            if error.kind() == io::ErrorKind::TimedOut {
+            if error.kind() == io::ErrorKind::TimedOut && attempt < SLOW_STARTS_MAX {
+                self.slow_starts.insert(brick.path.clone(), attempt);
                 self.waiting.push((volume.id, brick.clone()));
             }
         }
