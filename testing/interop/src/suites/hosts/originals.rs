@@ -106,6 +106,10 @@ pub fn refusals(site: &Site) -> anyhow::Result<()> {
     }
     alpha.run("rm /srv/filler; mount --bind /var/lib/glusterd /var/lib/glusterd")?;
     refuse(PURGE, "would empty the mount point")?;
+    alpha.run("echo glusterfs-common purge | dpkg --set-selections")?;
+    for pending in ["--purge --pending", "-Pa"] {
+        refuse(&format!("dpkg --force-depends {pending}"), "would empty the mount point")?;
+    }
     alpha.run("umount --lazy /var/lib/glusterd")?;
     alpha.run(PURGE)?;
     alpha.run("systemctl restart glusterd; gluster volume start data").map(drop)
