@@ -15,6 +15,7 @@ mod cluster_waits;
 mod faults;
 mod forward;
 mod gluster;
+mod gluster_hung_disk;
 mod gluster_network;
 mod gluster_pool;
 mod gluster_replicas;

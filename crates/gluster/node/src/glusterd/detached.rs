@@ -49,7 +49,17 @@ pub fn find_process(pid_file: &Path, word: &str) -> Option<(u32, Vec<String>)> {
     let pid = fs::read_to_string(pid_file).ok()?.trim().parse().ok()?;
     let arguments = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let arguments: Vec<String> = String::from_utf8_lossy(&arguments).split('\0').map(str::to_owned).collect();
-    arguments.iter().any(|argument| argument.contains(word)).then_some((pid, arguments))
+    (arguments.iter().any(|argument| argument.contains(word)) && !is_killed(pid)).then_some((pid, arguments))
+}
+
+/// Whether a process has been killed or has begun to exit. If its main thread waits for a hung disk, it keeps its command
+/// line and its file locks, but never runs again.
+fn is_killed(pid: u32) -> bool {
+    // When one thread exits the process, the others get SIGKILL too.
+    let has_kill = |mask: u64| mask >> (Signal::KILL.as_raw() - 1) & 1 == 1;
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let pending = status.lines().filter_map(|line| line.strip_prefix("SigPnd:"));
+    pending.filter_map(|mask| u64::from_str_radix(mask.trim(), 16).ok()).any(has_kill)
 }
 
 /// Terminates a process, with SIGKILL if necessary, and waits until it has exited and released its ports.
