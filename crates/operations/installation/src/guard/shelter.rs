@@ -321,6 +321,15 @@ mod tests {
     }
 
     #[test]
+    fn dpkgs_hook_checks_every_directory_for_a_mount_point() {
+        let hook = include_str!("../../../../lockstep/debian/dpkg-hook");
+        let list =
+            hook.lines().find_map(|line| line.strip_prefix("for owned in ")?.strip_suffix("; do")).unwrap();
+        let checked: Vec<_> = list.split(' ').map(|owned| owned.split_once(":/").unwrap().1).collect();
+        assert_eq!(checked, DIRECTORIES.map(|(_, directory)| directory));
+    }
+
+    #[test]
     fn a_partial_copy_is_not_restored() {
         let node = Node::new();
         let before = node.listing();
