@@ -35,14 +35,18 @@ pub(crate) use replay::replay;
 /// How long a deferring mount's change waits for others to be merged with. A recall waits about twice as long for the kernel anyway.
 const DELAY: Duration = Duration::from_millis(10);
 
+/// The same for any mount's writer that is faster than the bricks. Its writes would otherwise take a round trip for every
+/// two or three, and the processor time of those calls would slow it down.
+const STREAM_DELAY: Duration = Duration::from_millis(1);
+
 pub(crate) struct WriteBehind {
     volume: Arc<Volume>,
     admission: Arc<Admission>,
     store: Arc<dyn BufferStore>,
     spawner: Spawner,
     is_enabled: bool,
-    /// Changes of attributes are buffered too, and all changes linger. Otherwise a write is sent as soon as the earlier
-    /// ones are answered, like with upstream's `trickling-writes`, because the mount never learns of a syncfs(2).
+    /// Changes of attributes are buffered too, and all changes linger. Otherwise a write is sent at once unless
+    /// earlier ones are unanswered, like with upstream's `trickling-writes`, because the mount never learns of a syncfs(2).
     defers: bool,
     queues: Mutex<BTreeMap<Gfid, Queue>>,
     walks: Mutex<Walks>,
@@ -191,10 +195,11 @@ impl WriteBehind {
         let gfid = &inode.gfid;
         // The number of changes that have waited for the whole delay.
         let mut overdue: usize = 0;
+        let mut delay = self.defers.then_some(DELAY);
         loop {
             let due = self.with_queue(gfid, Queue::until_due).flatten();
-            if let Some(due) = due.filter(|_| self.defers && overdue == 0)
-                && let Either::Right(_) = select(due, self.volume.transport().sleep(DELAY)).await
+            if let Some((due, delay)) = due.zip(delay).filter(|_| overdue == 0)
+                && let Either::Right(_) = select(due, self.volume.transport().sleep(delay)).await
             {
                 overdue = self.with_queue(gfid, |queue| queue.len()).unwrap_or_default();
             }
@@ -221,6 +226,7 @@ impl WriteBehind {
                 }
                 return;
             }
+            delay.get_or_insert(STREAM_DELAY);
         }
     }
 }
