@@ -72,7 +72,7 @@ pub(crate) use deferred::Effect;
 pub(crate) use entry_ops::create_or_open;
 pub use healing::BrickPosition;
 pub use health::Health;
-pub(crate) use layering::{Expected, FileLock, Inspection};
+pub(crate) use layering::{Expected, FileLock, Inspection, Watch};
 pub use listing::{DirEntry, DirStream};
 pub(crate) use orphans::Presence;
 pub use quota::DirectoryQuota;

@@ -7,7 +7,7 @@
 //! | `c0 Rename d/a b` | an [`Action`] on a path, which is created instead if it is missing; with a final `&` the next step does not wait, with `!` it has to succeed |
 //! | `c0 Mkdir d + Write d/a` | several actions without a pause |
 //! | `c0 GetXattr #1` | an action on the inode that operation 1 has created, without a lookup |
-//! | `c0 Write a w0 t1 r s m` | writes block 0, truncates to one block, reads, syncs, changes the mode |
+//! | `c0 Write a w0 t1 r s d m` | writes block 0, truncates to one block, reads, calls fsync and fdatasync, changes the mode |
 //! | `c0 Write a p z1` | pauses for 200 ms with the file open; checks that block 1 holds zeros |
 //! | `c0 Write a l`, `c0 Write a L` | tries to lock the file, or waits for the lock; unlocks it if it is locked |
 //! | `change`, `commit` | the next command of the shape's change of bricks, or `remove-brick commit`, with files open |
@@ -283,6 +283,7 @@ impl Mount {
                     "w" => FileOp::Write(number(word) as u32),
                     "t" => FileOp::Truncate(number(word) as u32),
                     "s" => FileOp::Sync { data_only: false },
+                    "d" => FileOp::Sync { data_only: true },
                     "p" => FileOp::Pause,
                     "l" | "L" => FileOp::Lock(LockRequest { is_exclusive: true, waits: *word == "L" }),
                     "m" => FileOp::Metadata(Action::Chmod),

@@ -6,6 +6,7 @@ use gluster_format::iatt::{Iatt, replaces_mtime};
 use parking_lot::Mutex;
 
 use super::format::Geometry;
+use crate::volume::Watch;
 use crate::{Inode, LogicalTime};
 
 const TRACKED_MAX: usize = 65_536;
@@ -51,6 +52,8 @@ struct Fields {
     timer: Option<u64>,
     timers_started: u64,
     unsynced: Unsynced,
+    /// From just before the base file's last successful flush.
+    base_flush: Option<Watch>,
     /// The shards written since the last close, on which this client may hold an eager lock.
     written: BTreeSet<u64>,
     has_marker: bool,
@@ -210,6 +213,15 @@ impl FileState {
     pub(super) fn take_unsynced(&self) -> Unsynced {
         let fresh = Unsynced { is_tracked: true, ..Unsynced::default() };
         std::mem::replace(&mut self.fields.lock().unsynced, fresh)
+    }
+
+    /// Takes the record of the base file's last flush. Put it back with [`Self::note_base_flushed`].
+    pub(super) fn take_base_flush(&self) -> Option<Watch> {
+        self.fields.lock().base_flush.take()
+    }
+
+    pub(super) fn note_base_flushed(&self, watch: Option<Watch>) {
+        self.fields.lock().base_flush = watch;
     }
 
     pub(super) fn note_sync_failed(&self) {

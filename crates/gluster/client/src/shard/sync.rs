@@ -91,16 +91,34 @@ impl ShardedFile<'_> {
         }
     }
 
-    /// Flushes the base file, and the shards that this client has changed since its last fsync. The first fsync
+    /// Makes the base file durable, and the shards that this client has changed since its last fsync. The first fsync
     /// of a file that this process has not created flushes all shards.
     pub async fn fsync(&self, caller: &Caller<'_>, data_only: bool) -> Result<()> {
-        if !data_only {
-            self.store_delayed().await;
-        }
         let _turn = self.state.syncing.lock().await;
-        let (base, shards) =
-            join(self.sync_base(caller), self.sync_shards(self.state.take_unsynced(), data_only)).await;
+        let base = async {
+            if !data_only {
+                self.store_delayed().await;
+            }
+            self.sync_base_if_changed(caller).await
+        };
+        let (base, shards) = join(base, self.sync_shards(self.state.take_unsynced(), data_only)).await;
         base.and(shards.inspect_err(|_| self.state.note_sync_failed()))
+    }
+
+    /// Most writes to a disk image leave the base file alone. Another client's change counts too, because this client's
+    /// writes may depend on the size that it has stored.
+    async fn sync_base_if_changed(&self, caller: &Caller<'_>) -> Result<()> {
+        let layering = self.volume.layering();
+        let mut watch =
+            self.state.take_base_flush().filter(|watch| layering.is_unchanged(self.inode, *watch));
+        if watch.is_none() {
+            watch = layering.watch(self.inode);
+            self.sync_base(caller).await?;
+        } else if let Some(handle) = self.handle {
+            self.volume.descriptors().check_locks(handle).await?;
+        }
+        self.state.note_base_flushed(watch);
+        Ok(())
     }
 
     /// A replica that misses the flush is blamed for data only, but a power cut could also take its size. It is

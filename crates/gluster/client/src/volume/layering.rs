@@ -13,7 +13,7 @@ use super::lookup::ATTEMPTS_MAX;
 use crate::errno::{ensure, optional};
 use crate::inode::{Fds, Inode, RequestedXattrs};
 use crate::replicate::{HeldLocks, Loc, Lock, LookupResult};
-use crate::{Errno, Result};
+use crate::{Errno, LogicalTime, Result};
 
 /// The XATTROP operation that adds arrays of big-endian 64-bit numbers (`GF_XATTROP_ADD_ARRAY64`).
 const ADD_ARRAY64: u32 = 1;
@@ -62,7 +62,28 @@ pub(crate) struct FileLock<'a> {
     held: HeldLocks<'a>,
 }
 
+/// A moment at which this client had leases on a file, and no change of it in flight.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Watch {
+    at: usize,
+    epoch: u64,
+    since: LogicalTime,
+}
+
 impl Layering<'_> {
+    /// Returns `None` if leases would not reveal every later change of the file.
+    pub fn watch(self, inode: &Inode) -> Option<Watch> {
+        let watch =
+            Watch { at: inode.subvolume(), epoch: self.volume.transport.epoch(), since: LogicalTime::now() };
+        self.is_unchanged(inode, watch).then_some(watch)
+    }
+
+    /// Whether it is certain that no client has changed the file, and no brick has come or gone.
+    pub fn is_unchanged(self, inode: &Inode, Watch { at, epoch, since }: Watch) -> bool {
+        (at, epoch) == (inode.subvolume(), self.volume.transport.epoch())
+            && self.subvolumes[at].is_unchanged_since(&inode.gfid, since)
+    }
+
     /// Releases this client's eager lock on a file that it has written through anonymous descriptors.
     pub async fn finish_writes(self, inode: &Inode) {
         self.subvolumes[inode.subvolume()].finish_writes(inode).await;

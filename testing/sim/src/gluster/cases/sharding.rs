@@ -34,6 +34,26 @@ fn an_fsync_covers_the_shards_and_the_size() {
 }
 
 #[test]
+fn a_later_fdatasync_covers_what_has_changed_in_the_base_file() {
+    for replication in [Replication::Single, Replication::TwoAuto] {
+        for change in ["w0", "w2", "t1 w1"] {
+            let script = format!("c0 Write a w0 w1 s d d {change} d; power b0; power b1; c1 Read a !");
+            check(&sharded(2, replication), &script);
+        }
+    }
+}
+
+#[test]
+fn a_later_fdatasync_covers_the_size_that_another_client_has_stored() {
+    for replication in [Replication::Single, Replication::TwoAuto] {
+        check(
+            &sharded(2, replication),
+            "c0 Write a w1 s d d p r w2 d &; wait 100 &; c1 Write a w2; power b0; power b1; c1 Read a !",
+        );
+    }
+}
+
+#[test]
 fn the_size_follows_a_migrating_base_file() {
     check(
         &Shape { rebalance: Some(Rebalance::RemoveBrick), ..sharded(2, Replication::TwoAuto) },
