@@ -238,7 +238,7 @@ impl Index {
     pub fn after_xattrop(
         &self,
         gfid: &Gfid,
-        is_directory: bool,
+        is_directory: impl FnOnce() -> Result<bool>,
         values: &Dict<'_>,
         request_xdata: &Dict<'_>,
     ) -> Result<()> {
@@ -267,7 +267,7 @@ impl Index {
             self.remove(&entry_path(gfid, entry)?, AtFlags::empty())?;
         }
         let purges = request_xdata.number("glusterfs.xattrop-purge-index").is_some_and(|number| number != 0);
-        if purges && is_healed && is_directory {
+        if purges && is_healed && is_directory()? {
             self.remove_directory(&format!("{}/{name}", IndexKind::Entries.directory_name()))?;
         }
         Ok(())

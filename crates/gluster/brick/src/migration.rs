@@ -36,5 +36,10 @@ pub fn clear_write_protection(object: &Object, request_xdata: &Dict<'_>) {
 /// Whether the file is a DHT link file. The source of a migration also has the `linkto` xattr, but not the
 /// mode `---------T`.
 pub fn is_link_file(object: &Object) -> Result<bool> {
-    Ok(object.stat()?.st_mode & 0o7777 == 0o1000 && object.xattr(LINK_TO)?.is_some())
+    is_link_file_with(object, object.stat()?.st_mode)
+}
+
+/// The same for a file whose mode is known.
+pub fn is_link_file_with(object: &Object, mode: u32) -> Result<bool> {
+    Ok(mode & 0o7777 == 0o1000 && object.xattr(LINK_TO)?.is_some())
 }

@@ -19,7 +19,7 @@ use rustix::io::{Errno, Result};
 use crate::attributes::{self, TimeScope};
 use crate::client::Call;
 use crate::fd_table::OpenInodes;
-use crate::handle::{self, Directory, HandleTree};
+use crate::handle::{self, Directory, HandleTree, LINKS_OF_ONE_NAME, link_count};
 use crate::object::Object;
 use crate::policy::CurrentPolicy;
 use crate::striped_locks::StripedLocks;
@@ -62,6 +62,14 @@ impl Store {
             Err(Errno::NOENT) => self.open_inodes.object(gfid).ok_or(Errno::STALE),
             other => other,
         }
+    }
+
+    /// Like [`Self::inode`], but through a descriptor if a client has the file open, which saves a path walk in each
+    /// later system call.
+    pub fn open_or_named_inode(&self, gfid: &Gfid) -> Result<Object> {
+        // Self-heal may have given the gfid of a deleted file to another inode.
+        let is_named = |file: &Object| file.stat().is_ok_and(|stat| link_count(&stat) >= LINKS_OF_ONE_NAME);
+        self.open_inodes.object(gfid).filter(is_named).map_or_else(|| self.inode(gfid), Ok)
     }
 
     /// Resolves a client's file descriptor, or the gfid if the descriptor is anonymous.

@@ -26,7 +26,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Gfid, Malformed};
 
-use crate::keys::BEFORE_POST_OP;
+use crate::keys::{BEFORE_POST_OP, DIRTY};
 use crate::reply::RawReply;
 use cache::Cache;
 use locks::Locks;
@@ -175,7 +175,10 @@ impl Session {
             }
             (Effect::Changes, Request::FXattrOp(mark)) if self.deferred.len() < DEFERRED_MAX => {
                 let values = self.cache.add_to_dirty_mark(mark)?;
-                self.defer(caller, request, None)
+                // The other counters are only read, and nobody gets the brick's reply.
+                let mut mark = mark.clone();
+                mark.values.pairs.retain(|(key, _)| **key == *DIRTY.as_bytes());
+                self.defer(caller, &Request::FXattrOp(mark), None)
                     .map(|()| replies::success(Values { values, ..Values::default() }))
             }
             _ => None,

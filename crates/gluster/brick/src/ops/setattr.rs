@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use gluster_format::dict::Dict;
 use gluster_format::fop::{FSetAttr, PrePost, SetAttr};
 use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, brick};
@@ -47,9 +48,14 @@ impl SetAttrOps {
     }
 
     pub fn setattr(&self, call: &Call<'_>, request: &SetAttr<'_>) -> Outcome<PrePost> {
-        let object = self.store.inode(&request.gfid)?;
+        let object = self.store.open_or_named_inode(&request.gfid)?;
         let body = self.apply_setattr(call, &object, request.gfid, &request.attributes, request.valid)?;
-        let xdata = self.filler.xattr_fill(&object, request.gfid, &object.stat()?, &request.xdata);
+        // Only a directory has xattrs that are returned unasked.
+        let xdata = match request.xdata.pairs.is_empty() && !FileType::from_raw_mode(body.post.mode).is_dir()
+        {
+            true => Dict::default(),
+            false => self.filler.xattr_fill(&object, request.gfid, &object.stat()?, &request.xdata),
+        };
         Ok(Success::with_xdata(body, xdata))
     }
 
@@ -69,7 +75,8 @@ impl SetAttrOps {
         let pre = self.store.attributes(object, gfid)?;
         // An application's chmod would turn the link file left by a migration into a second data file. ESTALE
         // makes the client repeat its lookup.
-        if valid & MODE != 0 && call.caller.pid >= 0 && crate::migration::is_link_file(object)? {
+        if valid & MODE != 0 && call.caller.pid >= 0 && crate::migration::is_link_file_with(object, pre.mode)?
+        {
             return Err(rustix::io::Errno::STALE);
         }
         self.retention.setattr_with_retention(call, object, &pre, new, valid, |valid| {

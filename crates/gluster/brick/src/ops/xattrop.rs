@@ -94,7 +94,7 @@ impl CounterOps {
             }
         }
         if is_indexed {
-            let is_directory = FileType::from_raw_mode(object.stat()?.st_mode).is_dir();
+            let is_directory = || Ok(FileType::from_raw_mode(object.stat()?.st_mode).is_dir());
             self.index.after_xattrop(&gfid, is_directory, &values, request_xdata)?;
             drop(guard);
             if self.index.is_first_blame(changes, &values) {
