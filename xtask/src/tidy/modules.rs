@@ -13,7 +13,7 @@ const ORDERS: &[Order<'_>] = &[(
         "errno", "keys", "shard_names", "brick_set", "quorum", "state", "hash", "layout", "lock_ranges",
         "bursts", "graph", "dht_options",
         // Connections, and what the environment provides.
-        "reply", "session", "transport", "spawner", "buffer_store", "connection_snapshot",
+        "reply", "payload", "session", "transport", "spawner", "buffer_store", "connection_snapshot",
         // What replication and dispersal share.
         "inode", "lock_request", "healer_client", "heal_progress", "heal_queue", "name_decision",
         // The layers.

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
-use crate::{Errno, RawReply, Result, Transport};
+use crate::{Errno, Payload, RawReply, Result, Transport};
 
 /// The pid `GF_CLIENT_PID_SELF_HEALD`, for calls that create an inode. Upstream's bricks need it for their
 /// changelog, and to accept the requested gfid.
@@ -64,7 +64,7 @@ pub struct Brick {
 
 impl Endpoint for Brick {
     fn send(&self, caller: &Caller<'_>, request: Request<'_>) -> oneshot::Receiver<RawReply> {
-        self.transport.call(self.number, caller, &request, &[])
+        self.transport.call(self.number, caller, &request, &Payload::default())
     }
 }
 

@@ -9,6 +9,7 @@ use gluster_format::Gfid;
 use gluster_format::fop::Request;
 use gluster_format::rpc::Caller;
 
+use crate::payload::Payload;
 use crate::reply::RawReply;
 use crate::session::{CompoundPurpose, Session};
 
@@ -24,7 +25,7 @@ pub trait Transport: Send + Sync {
         brick: usize,
         caller: &Caller<'_>,
         request: &Request<'_>,
-        payload: &[u8],
+        payload: &Payload<'_>,
     ) -> oneshot::Receiver<RawReply>;
 
     /// Calls the closure with the leases and cached data of the connection to a brick, and the current time

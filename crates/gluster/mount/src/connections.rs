@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures_channel::oneshot;
-use gluster_client::{self as client, CompoundPurpose, RawReply, Session, Task, Transport};
+use gluster_client::{self as client, CompoundPurpose, Payload, RawReply, Session, Task, Transport};
 use gluster_format::fop::Request;
 use gluster_format::rpc::Caller;
 use gluster_format::volfile::Volume;
@@ -200,7 +200,7 @@ impl BrickConnections {
         brick: usize,
         caller: &Caller<'_>,
         purpose: CompoundPurpose<'_>,
-        payload: &[u8],
+        payload: &Payload<'_>,
     ) -> oneshot::Receiver<RawReply> {
         let stamped = self.restamp(caller, purpose);
         let caller: &Caller<'_> = stamped.as_ref().unwrap_or(caller);
@@ -360,7 +360,7 @@ impl Transport for BrickConnections {
         brick: usize,
         caller: &Caller<'_>,
         request: &Request<'_>,
-        payload: &[u8],
+        payload: &Payload<'_>,
     ) -> oneshot::Receiver<RawReply> {
         self.send(brick, caller, CompoundPurpose::Request(request), payload)
     }
@@ -379,7 +379,7 @@ impl Transport for BrickConnections {
         caller: &Caller<'_>,
         purpose: CompoundPurpose<'_>,
     ) -> oneshot::Receiver<RawReply> {
-        self.send(brick, caller, purpose, &[])
+        self.send(brick, caller, purpose, &Payload::default())
     }
 
     fn connection(&self, brick: usize) -> Option<u32> {

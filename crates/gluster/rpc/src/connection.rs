@@ -16,8 +16,9 @@ use parking_lot::Mutex;
 
 use crate::admission::Admission;
 use crate::listener::KEEPALIVE_INTERVAL;
+use crate::outbox::Outbox;
 use crate::socket::{Progress, Socket};
-use crate::stream::{Inbox, Outbox};
+use crate::stream::Inbox;
 
 /// A client is disconnected when its unsent replies exceed this size.
 const OUTBOX_BYTES_MAX: usize = 32 << 20;

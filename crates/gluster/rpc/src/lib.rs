@@ -9,6 +9,7 @@ mod admission;
 pub mod client;
 mod connection;
 mod listener;
+mod outbox;
 mod programs;
 mod retransmission;
 mod server;
@@ -26,11 +27,12 @@ use gluster_format::xdr::Reader;
 pub use connection::Connection;
 pub use listener::{LISTEN_BACKLOG, Listener};
 pub use logging::LogLimit;
+pub use outbox::Outbox;
 pub use programs::ProgramTable;
 pub use retransmission::limit_backoff;
 pub use server::Server;
 pub use socket::{Progress, Socket};
-pub use stream::{Inbox, Outbox};
+pub use stream::Inbox;
 pub use tls_config::{SECURE_ACCESS, TLS_OPTION_PREFIX, TlsConfig, secure_access};
 
 /// The application behind a [`Server`]: it executes calls and tracks clients.

@@ -1,6 +1,6 @@
-//! Receive and send buffers for RPC records on a non-blocking socket.
+//! The receive buffer for RPC records on a non-blocking socket.
 
-use std::io::{self, PipeReader, Read};
+use std::io;
 
 use gluster_format::Malformed;
 use gluster_format::record::{self, MARK_BYTES};
@@ -98,125 +98,6 @@ impl Inbox {
             record::decode_mark(*mark, 0).map_or(true, |(length, _)| self.bytes.len() >= MARK_BYTES + length)
         })
     }
-}
-
-/// Queues the bytes of records that a non-blocking socket could not take yet.
-#[derive(Debug, Default)]
-pub struct Outbox {
-    bytes: Vec<u8>,
-    sent: usize,
-    /// Bytes that count as sent still wait in the TLS session.
-    has_ciphertext: bool,
-}
-
-impl Outbox {
-    /// The number of unsent bytes.
-    pub fn len(&self) -> usize {
-        self.bytes.len() - self.sent
-    }
-
-    /// Whether the socket has taken everything.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0 && !self.has_ciphertext
-    }
-
-    /// Queues one record, the concatenation of `parts`, for the next [`Self::flush`].
-    pub fn queue(&mut self, parts: &[&[u8]]) {
-        self.queue_unsent(parts, 0);
-    }
-
-    /// Queues the records of an outbox that has sent nothing.
-    pub fn append(&mut self, later: Self) {
-        if self.bytes.is_empty() {
-            self.bytes = later.bytes;
-        } else {
-            self.compact();
-            self.bytes.extend(later.bytes);
-        }
-    }
-
-    fn compact(&mut self) {
-        if self.sent > self.len() {
-            self.bytes.drain(..std::mem::take(&mut self.sent));
-        }
-    }
-
-    fn queue_unsent(&mut self, parts: &[&[u8]], mut sent: usize) {
-        self.compact();
-        for part in [&mark(parts)[..]].iter().chain(parts) {
-            self.bytes.extend_from_slice(&part[sent.min(part.len())..]);
-            sent = sent.saturating_sub(part.len());
-        }
-    }
-
-    /// Sends the queued bytes and then a record of at most three parts. Queues whatever the socket does not
-    /// take.
-    ///
-    /// # Errors
-    /// Any socket error other than `EAGAIN`.
-    pub fn send(&mut self, socket: &Socket, parts: &[&[u8]]) -> io::Result<()> {
-        let part = |at: usize| parts.get(at).copied().unwrap_or_default();
-        let sent: usize;
-        (sent, self.has_ciphertext) =
-            socket.send([&self.bytes[self.sent..], &mark(parts), part(0), part(1), part(2)])?;
-        let of_waiting = sent.min(self.len());
-        self.advance(of_waiting);
-        self.queue_unsent(parts, sent - of_waiting);
-        Ok(())
-    }
-
-    /// Sends a record that ends with `length` bytes from a pipe. Only those that the socket does not take are copied.
-    pub(crate) fn send_spliced(
-        &mut self,
-        socket: &Socket,
-        [first, second]: [&[u8]; 2],
-        pipe: &PipeReader,
-        mut length: usize,
-    ) -> io::Result<()> {
-        // Otherwise the next writability event flushes the queue.
-        let may_send = self.is_empty();
-        self.compact();
-        self.bytes.extend([&record::mark(first.len() + second.len() + length), first, second].concat());
-        if may_send && !socket.is_encrypted() {
-            self.flush(socket)?;
-            if self.is_empty() {
-                length -= socket.splice(pipe, length)?;
-            }
-        }
-        self.bytes.reserve(length);
-        if pipe.take(length as u64).read_to_end(&mut self.bytes)? < length {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        if may_send { self.flush(socket) } else { Ok(()) }
-    }
-
-    /// Sends queued bytes until none are left or the socket is full.
-    ///
-    /// # Errors
-    /// Any socket error other than `EAGAIN`.
-    pub fn flush(&mut self, socket: &Socket) -> io::Result<()> {
-        // A TLS session also has output of its own, such as the rest of a handshake.
-        while self.sent < self.bytes.len() || socket.is_encrypted() {
-            let sent: usize;
-            (sent, self.has_ciphertext) = socket.send([&self.bytes[self.sent..]])?;
-            self.advance(sent);
-            if sent == 0 || socket.is_encrypted() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    fn advance(&mut self, sent: usize) {
-        self.sent += sent;
-        if self.sent == self.bytes.len() {
-            (self.bytes, self.sent) = (Vec::new(), 0);
-        }
-    }
-}
-
-fn mark(parts: &[&[u8]]) -> [u8; MARK_BYTES] {
-    record::mark(parts.iter().map(|part| part.len()).sum())
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_channel::oneshot;
 use gluster_brick::Upcall;
-use gluster_client::{CompoundPurpose, RawReply, Session, Task, Transport};
+use gluster_client::{CompoundPurpose, Payload, RawReply, Session, Task, Transport};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
 use gluster_format::handshake::RangeContention;
@@ -149,7 +149,7 @@ impl Transport for SimTransport {
         brick: usize,
         caller: &Caller<'_>,
         request: &Request<'_>,
-        payload: &[u8],
+        payload: &Payload<'_>,
     ) -> oneshot::Receiver<RawReply> {
         let mut world = self.world.lock();
         world.serial += 1;
@@ -161,7 +161,7 @@ impl Transport for SimTransport {
             drop(sender.send(answer));
             return receiver;
         }
-        let receiver = world.call(connection, caller, CompoundPurpose::Request(request), payload);
+        let receiver = world.call(connection, caller, CompoundPurpose::Request(request), payload.bytes());
         world.record_adoption(self.client, request);
         receiver
     }

@@ -9,7 +9,7 @@ use gluster_format::xdr::Xdr;
 use super::DisperseSet;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
-use crate::{Errno, RawReply, Result};
+use crate::{Errno, Payload, RawReply, Result};
 
 /// Errors that a sound brick gives for an inode that exists.
 const REFUSALS: [Errno; 4] = [Errno::NODATA, Errno::EXIST, Errno::PERM, Errno::ACCES];
@@ -143,7 +143,7 @@ impl DisperseSet {
         request: impl Fn(usize) -> Request<'r>,
     ) -> BoxFuture<'static, Answers> {
         let call = |(turn, brick): (usize, usize)| {
-            let payload: &[u8] = payloads.get(turn).map_or(&[], Vec::as_slice);
+            let payload = &Payload::new(payloads.get(turn).map_or(&[], Vec::as_slice));
             let send = || self.transport.call(self.numbers[brick], caller, &request(brick), payload);
             (brick, connected.is_still_connected(brick).then(send))
         };

@@ -15,7 +15,7 @@ use super::{Descriptors, DisperseSet};
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
-use crate::{Errno, RawReply, Result, Transport};
+use crate::{Errno, Payload, RawReply, Result, Transport};
 
 /// The flags for the bricks. A write goes to whole stripes at computed offsets, and may have to read them first.
 pub fn brick_flags(flags: OpenFlags) -> OpenFlags {
@@ -73,7 +73,7 @@ impl OpenFile {
     fn close(&self, number: usize, (connection, fd): (Option<u32>, i64)) {
         if connection == self.transport.connection(number) {
             let request = Request::Release(Release { gfid: self.gfid, fd, ..Release::default() });
-            drop(self.transport.call(number, &Caller::default(), &request, &[]));
+            drop(self.transport.call(number, &Caller::default(), &request, &Payload::default()));
         }
     }
 }

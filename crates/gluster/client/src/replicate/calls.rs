@@ -7,7 +7,7 @@ use gluster_format::rpc::Caller;
 use super::{Loc, Replicate, Replies};
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
-use crate::{Errno, RawReply};
+use crate::{Errno, Payload, RawReply};
 
 impl Replicate {
     /// Sends a request to each of the given bricks in parallel, and waits for all replies.
@@ -18,14 +18,16 @@ impl Replicate {
         payload: &[u8],
         request: impl Fn(usize) -> Request<'r>,
     ) -> Replies {
+        let payload = Payload::new(payload);
         let call = |replica: usize| {
             let request = request(replica);
             if self.delegations().lacks_delegation(replica, &request) {
                 return oneshot::channel().1;
             }
-            self.transport.call(self.bricks[replica].number, caller, &request, payload)
+            self.transport.call(self.bricks[replica].number, caller, &request, &payload)
         };
         let calls: Vec<_> = bricks.iter().map(|replica| (replica, call(replica))).collect();
+        drop(payload);
         let mut replies = Replies::default();
         for (replica, call) in calls {
             replies.all.push((replica, RawReply::receive(call).await));
@@ -56,7 +58,12 @@ impl Replicate {
     /// Sends a request to each of the given bricks and ignores the replies.
     pub fn send<'r>(&self, bricks: BrickSet, caller: &Caller<'_>, request: impl Fn(usize) -> Request<'r>) {
         for replica in bricks.iter() {
-            drop(self.transport.call(self.bricks[replica].number, caller, &request(replica), &[]));
+            drop(self.transport.call(
+                self.bricks[replica].number,
+                caller,
+                &request(replica),
+                &Payload::default(),
+            ));
         }
     }
 }

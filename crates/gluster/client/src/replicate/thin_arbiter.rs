@@ -20,7 +20,7 @@ use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::healer_client::{HealerClient, PENDING_INDEX};
 use crate::lock_request::LockStep;
-use crate::{Errno, RawReply, Result};
+use crate::{Errno, Payload, RawReply, Result};
 
 /// The lock domain in which clients hold a lock while they cache the verdict (`AFR_TA_DOM_NOTIFY`).
 const NOTIFY_DOMAIN: &str = "afr.ta.dom-notify";
@@ -57,7 +57,8 @@ struct ArbiterFile<'a> {
 
 impl ArbiterFile<'_> {
     async fn call(&self, request: Request<'_>) -> Result<RawReply> {
-        RawReply::receive(self.set.transport.call(self.number, &self.owner, &request, &[])).await
+        RawReply::receive(self.set.transport.call(self.number, &self.owner, &request, &Payload::default()))
+            .await
     }
 
     /// Adds to the counts, and returns the sums.
@@ -121,7 +122,12 @@ impl<'s> Arbitration<'s> {
                 let Created { attributes, fd, .. } = answer.body::<Created>()?;
                 let release =
                     Request::Release(Release { gfid: attributes.gfid, fd: fd as i64, ..Release::default() });
-                drop(self.set.transport.call(arbiter.number, &Caller::default(), &release, &[]));
+                drop(self.set.transport.call(
+                    arbiter.number,
+                    &Caller::default(),
+                    &release,
+                    &Payload::default(),
+                ));
             }
             found = client.lookup(ROOT, name).await;
         }

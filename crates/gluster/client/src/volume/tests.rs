@@ -7,6 +7,7 @@ use gluster_format::fop::Request;
 use parking_lot::Mutex;
 
 use super::*;
+use crate::payload::Payload;
 use crate::reply::RawReply;
 use crate::transport::Task;
 
@@ -15,7 +16,13 @@ use crate::transport::Task;
 struct RecordingTransport(Mutex<Vec<usize>>);
 
 impl Transport for RecordingTransport {
-    fn call(&self, brick: usize, _: &Caller<'_>, _: &Request<'_>, _: &[u8]) -> oneshot::Receiver<RawReply> {
+    fn call(
+        &self,
+        brick: usize,
+        _: &Caller<'_>,
+        _: &Request<'_>,
+        _: &Payload<'_>,
+    ) -> oneshot::Receiver<RawReply> {
         self.0.lock().push(brick);
         let (sender, receiver) = oneshot::channel();
         sender.send(RawReply { record: vec![0; 20], results: 0 }).unwrap();

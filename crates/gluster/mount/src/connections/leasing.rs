@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::{join_all, select};
-use gluster_client::{CompoundPurpose, LeaseCoverage, LogicalTime, Session};
+use gluster_client::{CompoundPurpose, LeaseCoverage, LogicalTime, Payload, Session};
 use gluster_format::Gfid;
 use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
@@ -78,7 +78,7 @@ impl BrickConnections {
             session.has_prelude()
         };
         if connection.with_session(end) == Some(true) {
-            drop(connection.call(&Caller::default(), CompoundPurpose::Renewal, &[]));
+            drop(connection.call(&Caller::default(), CompoundPurpose::Renewal, &Payload::default()));
         }
     }
 
@@ -131,8 +131,9 @@ impl BrickConnections {
     /// healing.
     pub async fn flush_deferred(&self) {
         let all = self.open_connections();
-        let calls =
-            all.iter().map(|connection| connection.call(&Caller::default(), CompoundPurpose::Renewal, &[]));
+        let calls = all.iter().map(|connection| {
+            connection.call(&Caller::default(), CompoundPurpose::Renewal, &Payload::default())
+        });
         select(join_all(calls), self.reactor.after(FLUSH_TIMEOUT)).await;
     }
 }

@@ -12,6 +12,7 @@ use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 
 use super::{ArbiterFile, NOTIFY_DOMAIN};
+use crate::Payload;
 use crate::brick_set::BrickSet;
 use crate::lock_request::LockStep;
 use crate::transport::Transport;
@@ -64,7 +65,12 @@ impl Verdict {
 impl Drop for Verdict {
     fn drop(&mut self) {
         if self.is_locked() {
-            drop(self.transport.call(self.number, &self.owner, &self.request(LockStep::Unlock), &[]));
+            drop(self.transport.call(
+                self.number,
+                &self.owner,
+                &self.request(LockStep::Unlock),
+                &Payload::default(),
+            ));
         }
     }
 }
