@@ -239,7 +239,9 @@ impl Handler {
         }
         let (mut admission, pending) = (self.gate.admit().await, PendingReply::new());
         let mut outcome = match request.operation {
-            Operation::Read(&read) => return self.read(call, &read, &pending, &mut admission).await,
+            Operation::Read(&read) => {
+                return Box::pin(self.read(call, &read, &pending, &mut admission)).await;
+            }
             Operation::Setlkw(args) => Box::pin(self.lock_or_wait(&request, args, &mut admission)).await,
             _ if request.unique.is_resent() => Box::pin(self.answer_resent(&request, &pending)).await,
             _ => self.dispatch(&request, &pending).await,
@@ -292,6 +294,15 @@ impl Handler {
         if let Some(answer) = self.dispatch_file_request(caller, request).await? {
             return Ok(answer);
         }
+        Box::pin(self.execute_on_inode(caller, request, pending)).await
+    }
+
+    async fn execute_on_inode(
+        &self,
+        caller: &Caller<'_>,
+        request: &Request<'_>,
+        pending: &PendingReply,
+    ) -> Outcome {
         let volume = &*self.volume().await;
         let inode = self.inode(volume, request.node).await?;
         let made = |(inode, found): (Arc<Inode>, Iatt)| Ok(Answer::Entry(self.entry(inode, &found)));
@@ -304,7 +315,9 @@ impl Handler {
                 inode.note_attributes(&found);
                 Ok(self.attributes(&found))
             }
-            Operation::Setattr(args) => self.set_attributes(caller, volume, &inode, args, pending).await,
+            Operation::Setattr(args) => {
+                Box::pin(self.set_attributes(caller, volume, &inode, args, pending)).await
+            }
             Operation::Readlink => {
                 Ok(Answer::Bytes(volume.read_link(caller, &inode).await.map_err(to_fuse_errno)?))
             }
@@ -372,4 +385,18 @@ impl Handler {
 
 fn done(outcome: Result<(), gluster_client::Errno>) -> Outcome {
     outcome.map(|()| Answer::Done).map_err(to_fuse_errno)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Handler;
+
+    /// Each level of `await` copies the future below it, whichever request it serves. Large ones must be boxed.
+    #[test]
+    fn the_future_of_a_request_is_small() {
+        fn bytes<A, B, F>(_: fn(A, B) -> F) -> usize {
+            size_of::<F>()
+        }
+        assert!(bytes(Handler::serve) <= 2560, "{} bytes", bytes(Handler::serve));
+    }
 }

@@ -112,7 +112,7 @@ impl Handler {
     ) -> Result<Option<Answer>, Errno> {
         let answer = match request.operation {
             Operation::Releasedir(args) => {
-                self.release_directory(args.fh).await;
+                Box::pin(self.release_directory(args.fh)).await;
                 Ok(Answer::Done)
             }
             Operation::Write(write, bytes) => {
@@ -127,14 +127,13 @@ impl Handler {
                 } else if write.flags & (libc::O_DIRECT | libc::O_DSYNC) as u32 == 0 {
                     file.volume.write_buffered(caller, &file.handle, write.offset, bytes).await
                 } else {
-                    file.volume.write(caller, &file.handle, write.offset, bytes).await
+                    Box::pin(file.volume.write(caller, &file.handle, write.offset, bytes)).await
                 };
                 let found = written.map_err(to_fuse_errno)?;
                 if write.write_flags & WRITE_KILL_SUIDGID != 0 {
                     let mode = found.mode;
-                    if self.drop_privileges(caller, &file.volume, &file.handle.inode, found).await?.mode
-                        != mode
-                    {
+                    let dropping = self.drop_privileges(caller, &file.volume, &file.handle.inode, found);
+                    if Box::pin(dropping).await?.mode != mode {
                         // After a direct write the kernel would still execute the file as set-ID, from its
                         // cached mode.
                         self.kernel.invalidate_attributes(request.node);
@@ -145,26 +144,26 @@ impl Handler {
             Operation::Flush(args) => {
                 let file = self.file(args.fh).await?;
                 let owner = Caller { lock_owner: owner(args.lock_owner), ..caller.clone() };
-                let flushed = file.volume.flush(&owner, &file.handle).await;
+                let flushed = Box::pin(file.volume.flush(&owner, &file.handle)).await;
                 self.record_locks(request.node, args.fh);
                 done(flushed)
             }
             Operation::Fsync(args) => {
                 let file = self.file(args.fh).await?;
-                done(file.volume.fsync(caller, &file.handle, args.fsync_flags & 1 != 0).await)
+                done(Box::pin(file.volume.fsync(caller, &file.handle, args.fsync_flags & 1 != 0)).await)
             }
             Operation::Release(args) => {
-                self.release(request.node, args.fh).await;
+                Box::pin(self.release(request.node, args.fh)).await;
                 Ok(Answer::Done)
             }
-            Operation::Fallocate(args) => self.allocate(caller, args).await,
+            Operation::Fallocate(args) => Box::pin(self.allocate(caller, args)).await,
             Operation::Lseek(args) if matches!(args.whence, SEEK_DATA | SEEK_HOLE) => {
                 let file = self.file(args.fh).await?;
                 let found = file.volume.seek(caller, &file.handle, args.offset, args.whence == SEEK_HOLE);
-                Ok(Answer::Offset(found.await.map_err(to_fuse_errno)?))
+                Ok(Answer::Offset(Box::pin(found).await.map_err(to_fuse_errno)?))
             }
-            Operation::Getlk(args) => self.lock(caller, request.node, args, LockCommand::Get).await,
-            Operation::Setlk(args) => self.lock(caller, request.node, args, LockCommand::Set).await,
+            Operation::Getlk(args) => Box::pin(self.lock(caller, request.node, args, LockCommand::Get)).await,
+            Operation::Setlk(args) => Box::pin(self.lock(caller, request.node, args, LockCommand::Set)).await,
             _ => return Ok(None),
         };
         answer.map(Some)
