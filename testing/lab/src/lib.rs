@@ -59,6 +59,12 @@ pub fn can_run(test: &str) -> bool {
     false
 }
 
+/// Before Linux 7.3, FUSE asks for a directory's attributes after each change of its names.
+pub fn has_parent_getattr() -> bool {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("Linux has a release");
+    release.split(|letter: char| !letter.is_ascii_digit()).map(|part| part.parse().unwrap_or(0)).lt([7, 3])
+}
+
 /// A lab with a unique name. Dropping it removes the lab and asserts that nothing is left behind.
 #[derive(Debug)]
 pub struct TestLab {

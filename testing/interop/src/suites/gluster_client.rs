@@ -1,5 +1,6 @@
 //! Tests our client against upstream's servers, ours and mixed replicas, and alongside upstream's client.
 
+mod costs;
 mod durability;
 mod healing;
 mod layouts;
@@ -90,6 +91,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
         CLIENTS
             .iter()
             .chain(mounting::SCENARIOS)
+            .chain(costs::SCENARIOS)
             .chain(settings::SCENARIOS)
             .chain(linearizable::SCENARIOS)
             .chain(workloads::SCENARIOS)

@@ -40,7 +40,7 @@ use volume::{Disk, Setup, Volume};
 pub use pool::Pool;
 pub use volume::Implementation;
 
-const NEEDS: &[Need] = &[
+pub(super) const NEEDS: &[Need] = &[
     Need::Root,
     Need::Path("/dev/fuse"),
     Need::Personality("glusterfsd"),

@@ -14,6 +14,7 @@ mod cluster_stop;
 mod cluster_waits;
 mod faults;
 mod forward;
+mod gfs2_costs;
 mod gluster;
 mod gluster_hung_disk;
 mod gluster_network;
