@@ -11,7 +11,7 @@ use crate::workspace::{Profile, Workspace};
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Benchmark: drbd, drbd-costs, uml, qemu, instructions, lab, cluster, scheduler, gfs2, gfs2-shared, gluster,
-    /// gluster-servers, gluster-memory, gluster-scale
+    /// gluster-servers, gluster-memory, gluster-scale, gluster-threads
     name: String,
     /// Also write the results to this file
     #[arg(long, value_name = "FILE")]
@@ -28,7 +28,7 @@ pub struct Arguments {
     /// gluster: links are as fast as this machine, as with `nova boot --no-limits`; the default
     #[arg(long, conflicts_with = "limit_mbit")]
     no_limits: bool,
-    /// gluster: the kinds of volume, with commas: replicated (the default), sharded, dispersed, tls
+    /// gluster: the kinds of volume, with commas: replicated (the default), sharded, virt, dispersed, tls
     #[arg(long, value_name = "KINDS")]
     volumes: Option<String>,
     /// gluster: compare with the GlusterFS packages that are unpacked here

@@ -4,6 +4,7 @@
 //! - `bench gluster-servers` compares both servers under the upstream client.
 //! - `bench gluster-memory` measures Lockstep's mount with a million files.
 //! - `bench gluster-scale` measures Lockstep with more servers, clients and files.
+//! - `bench gluster-threads` measures the processor time of Lockstep's threads.
 //!
 //! Each deployment is fresh, and by default has the tutorial's shape: four servers, replica 2. Deployments of the same
 //! implementation differ by 50 % or more, so every round has one of each. Disks are in memory and links are
@@ -15,6 +16,7 @@ mod layout;
 mod moosefs;
 mod scale;
 mod steps;
+mod threads;
 mod two_clients;
 
 use std::path::{Path, PathBuf};
@@ -88,6 +90,11 @@ pub fn with_two_clients(
 pub fn at_scale(effort: Effort) -> anyhow::Result<Report> {
     let _segment = enter()?;
     scale::run(effort)
+}
+
+pub fn by_thread(effort: Effort) -> anyhow::Result<Report> {
+    let _segment = enter()?;
+    threads::run(effort)
 }
 
 /// Measures the memory of Lockstep's mount while it creates and then lists a million empty files, and then fills

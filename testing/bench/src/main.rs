@@ -89,6 +89,8 @@ enum Benchmark {
     GlusterMemory,
     /// Measure how GlusterFS operations scale with servers, clients and the size of a directory
     GlusterScale,
+    /// Measure each GlusterFS thread's processor time per operation, and derive the ceilings on a large server
+    GlusterThreads,
     /// Measure server boot time, and compare the lab's store with plain loop devices
     Lab,
     /// Compare GFS2 with fuse2fs, ext4 and FUSE's overhead
@@ -162,6 +164,7 @@ fn main() -> ExitCode {
         }
         Benchmark::GlusterMemory => ("gluster-memory", &gluster::memory),
         Benchmark::GlusterScale => ("gluster-scale", &gluster::at_scale),
+        Benchmark::GlusterThreads => ("gluster-threads", &gluster::by_thread),
         Benchmark::Lab => ("lab", &store::run),
         Benchmark::Gfs2 => ("gfs2", &gfs2::run),
         Benchmark::Gfs2Shared => ("gfs2-shared", &gfs2_shared::run),

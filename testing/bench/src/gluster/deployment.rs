@@ -206,6 +206,16 @@ impl Deployment {
         Ok(self.sum_at_client(RESIDENT_KIB)? / 1024.0)
     }
 
+    /// Returns the processor time that the mount's threads with this name have used so far.
+    pub fn mount_threads_s(&self, name: &str) -> anyhow::Result<f64> {
+        Ok(self.sum_at_client(&thread_ns(name))? / 1e9)
+    }
+
+    /// Returns the same for all threads of all bricks.
+    pub fn brick_threads_s(&self) -> anyhow::Result<f64> {
+        Ok(self.sum(&thread_ns(".*"))? / 1e9)
+    }
+
     /// Runs the shell command `command` for each brick process of the benchmarked volume, and sums the
     /// numbers that it prints.
     fn sum(&self, command: &str) -> anyhow::Result<f64> {
@@ -223,6 +233,13 @@ pub fn seconds(pool: &Pool, script: &str) -> anyhow::Result<f64> {
         format!("cd /mnt/webData; b=$(date +%s%N)\n{{ {script}\n}} > /run/said\necho $(($(date +%s%N) - b))");
     let ns: f64 = pool.run_at_client(&timed)?.trim().parse().context("nanoseconds")?;
     Ok(ns / 1e9)
+}
+
+/// A command that prints the processor time of each thread of `$pid` whose name matches.
+fn thread_ns(name: &str) -> String {
+    format!(
+        "for comm in $(grep -lsx '{name}' /proc/$pid/task/*/comm); do cut -d ' ' -f 1 ${{comm%comm}}schedstat; done"
+    )
 }
 
 fn for_each(pids: &str, command: &str) -> String {

@@ -11,6 +11,8 @@ pub enum Layout {
     Replicated,
     /// The same with `features.shard`, and the default shards of 64 MiB
     Sharded,
+    /// The same with `group virt`, the options for the disks of virtual machines
+    Virt,
     /// One disperse set of 4+2 bricks
     Dispersed,
     /// Replicated, with TLS between the client and the bricks
@@ -33,6 +35,7 @@ impl Layout {
         match self {
             Self::Replicated | Self::Dispersed => Ok(Vec::new()),
             Self::Sharded => Ok(vec!["features.shard on".to_owned()]),
+            Self::Virt => Ok(vec!["group virt".to_owned()]),
             Self::Tls => {
                 let words = "req -new -x509 -newkey rsa:2048 -nodes -subj /CN=bench -keyout key -out pem";
                 let made = Command::new("openssl").args(words.split(' ')).current_dir(directory).output()?;

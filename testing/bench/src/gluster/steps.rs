@@ -79,6 +79,21 @@ pub const STEPS: &[Step] = &[
     step("4 KiB random write, an fsync each", (1.0, 4.0), Measure::Fio(WRITE_1, &["--fsync=1"]), "", ""),
     step("4 KiB random write, depth 16", (1.0, 4.0), Measure::Fio(WRITE_16, &[]), "", ""),
     step("4 KiB random read, depth 16", (1.0, 4.0), Measure::Fio(READ_16, &[]), "", ""),
+    // Each step of 5 MiB and 4 KiB leads to another block, and soon to another shard.
+    step(
+        "qemu-img: 4 KiB writes, a flush each",
+        (1.0, 2.0),
+        Measure::Rate(2000.0, "/s"),
+        "",
+        "qemu-img bench -q -f raw -t none -w -c 2000 -s 4k -S 5124k -d 1 --flush-interval=1 big || exit",
+    ),
+    step(
+        "qemu-img: 64 KiB, depth 16, flush 64",
+        (1.0, 2.0),
+        Measure::Rate(256.0, "MiB/s"),
+        "",
+        "qemu-img bench -q -f raw -t none -w -c 4096 -s 64k -d 16 --flush-interval=64 big || exit",
+    ),
     step(
         "create 1000 files of 4 KiB",
         (1.3, 12.0),

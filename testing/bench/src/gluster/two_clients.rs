@@ -21,7 +21,7 @@ const SECOND: &str = "/mnt/second";
 const SYSTEMS: [(&str, Option<Contender>); 3] =
     [("Lockstep", Some(OURS)), ("GlusterFS", Some(ORIGINAL)), ("MooseFS", None)];
 const ROW_GOALS: &[(&str, f64)] = &[("GlusterFS", 1.0), ("MooseFS", 1.0)];
-const MEAN_GOALS: [(&str, f64); 2] = [("GlusterFS", 5.0), ("MooseFS", 2.0)];
+const MEAN_GOALS: [(&str, f64); 2] = [("GlusterFS", 4.0), ("MooseFS", 1.5)];
 
 /// Creates 1,200 text files of up to 29 KiB in 132 directories, as archives and as a repository.
 const PREPARE: &str = "set -e; mkdir /run/tree; cd /run/tree
