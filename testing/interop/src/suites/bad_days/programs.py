@@ -234,7 +234,8 @@ class Sqlite(Program):
 
     @functools.cached_property
     def rows(self):
-        database = sqlite3.connect(f"{self.directory}/db")
+        # A client that lost power inside a transaction keeps its lock for up to a minute.
+        database = sqlite3.connect(f"{self.directory}/db", timeout=75)
         (integrity,) = database.execute("pragma integrity_check").fetchone()
         if integrity != "ok":
             raise Lost(f"the database is damaged: {integrity}")
