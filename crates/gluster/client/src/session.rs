@@ -175,7 +175,8 @@ impl Session {
             }
             (Effect::Changes, Request::FXattrOp(mark)) if self.deferred.len() < DEFERRED_MAX => {
                 let values = self.cache.add_to_dirty_mark(mark)?;
-                // The other counters are only read, and nobody gets the brick's reply.
+                // The mark only reads the pending counters, and the session discards the reply to a
+                // deferred call.
                 let mut mark = mark.clone();
                 mark.values.pairs.retain(|(key, _)| **key == *DIRTY.as_bytes());
                 self.defer(caller, &Request::FXattrOp(mark), None)
