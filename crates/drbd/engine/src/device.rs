@@ -7,6 +7,7 @@ use units::SectorRange;
 
 use crate::admin::fencing::DONT_CARE;
 use crate::event::Tag;
+use crate::metadata::activity_log::Extents;
 use crate::metadata::disk::{BLOCK_SECTORS, Disk};
 use crate::metadata::exposed::ExposedData;
 use crate::metadata::peer_disk::PeerDisk;
@@ -207,7 +208,7 @@ impl Device {
     }
 
     /// Releases one activity log reference to each of `extents`. Does nothing without a disk.
-    pub fn release_extents(&mut self, extents: &[u32], now: Instant) {
+    pub fn release_extents(&mut self, extents: Extents, now: Instant) {
         if let Some(disk) = &mut self.disk {
             disk.activity_log.release(extents, now);
         }

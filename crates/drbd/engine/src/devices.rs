@@ -106,7 +106,7 @@ impl Devices {
         for sent in lost {
             let Some(device) = self.get_mut(sent.volume) else { continue };
             device.set_out_of_sync(sent.range);
-            device.release_extents(&sent.extents, now);
+            device.release_extents(sent.extents, now);
         }
     }
 
@@ -114,7 +114,7 @@ impl Devices {
     pub fn release_extents(&mut self, writes: &[SentWrite], now: Instant) {
         for sent in writes {
             if let Some(device) = self.get_mut(sent.volume) {
-                device.release_extents(&sent.extents, now);
+                device.release_extents(sent.extents, now);
             }
         }
     }

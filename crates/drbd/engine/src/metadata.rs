@@ -1,5 +1,6 @@
 //! The on-disk metadata and its in-memory state: superblock, UUIDs, activity log and device size.
 
+mod active_set;
 pub mod activity_log;
 pub mod disk;
 pub mod exposed;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use units::SectorRange;
 
+use crate::metadata::activity_log::Extents;
 use crate::step::Step;
 
 /// A write that was sent to the peer and is not confirmed as durable.
@@ -16,7 +17,7 @@ pub struct SentWrite {
     pub volume: u16,
     pub range: SectorRange,
     /// The activity log extents that the write references. Empty without a local disk.
-    pub extents: Vec<u32>,
+    pub extents: Extents,
 }
 
 #[derive(Debug, Default)]
@@ -173,7 +174,7 @@ impl TransferLog {
     pub fn clear_extents(&mut self, volume: u16) {
         let epochs = self.closed.iter_mut().chain([&mut self.open]);
         for sent in epochs.flat_map(|e| &mut e.writes).filter(|w| w.volume == volume) {
-            sent.extents.clear();
+            sent.extents = Extents::default();
         }
     }
 
@@ -227,7 +228,8 @@ mod tests {
     use super::*;
 
     fn write(start: u64) -> SentWrite {
-        SentWrite { volume: 0, range: SectorRange::new(start, 8), extents: vec![0] }
+        let range = SectorRange::new(start, 8);
+        SentWrite { volume: 0, range, extents: Extents::of(range) }
     }
 
     #[test]

@@ -1,105 +1,124 @@
-//! The in-memory activity log: the 4 MiB extents that may differ between the disks if this node crashes.
+//! [`ActivityLog`]: the parts of the device that the metadata marks for a resync after a crash.
 //!
-//! An extent is active ("hot") while it has a slot. A write references its extents until it is durable on
-//! both disks. Only unreferenced extents are evicted, and the transaction that activates an extent is durable
-//! before the first write to it.
+//! A transaction of the on-disk log activates at most 64 extents, which would cost a discard a flush for every
+//! 256 MiB. So a discard of all that one bitmap page covers activates that page instead: the page is stored with all
+//! bits set, whatever the bitmap in memory has. Any version of DRBD then resyncs it after a crash.
 //!
-//! Upstream: `lru_cache`, drbd_actlog.c.
+//! Upstream: drbd_actlog.c, which has only extents.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
+use std::ops::Range;
 
-use drbd_format::activity_log::{CONTEXT_MAX, EXTENT_FREE, Kind, Transaction, UPDATES_MAX};
+use drbd_format::activity_log::{CONTEXT_MAX, EXTENT_SECTORS, Kind, Transaction};
+use units::SectorRange;
 
+use crate::metadata::active_set::ActiveSet;
 use crate::step::Step;
 use crate::time::Instant;
 
-#[derive(Clone, Copy, Debug)]
-struct Slot {
-    extent: u32,
-    references: u32,
-    /// The logical time at which this slot's last reference was released. It orders the idle slots for reuse.
-    idle_since: u64,
+/// The number of extents that one bitmap page covers.
+pub const PAGE_EXTENTS: u32 = 32;
+
+/// The active pages may cover this many times as much as `al-extents`, so that the next ones can be marked while the
+/// peer flushes the last.
+const PAGE_LOGS: u16 = 2;
+
+/// The size in which a write's place is recorded.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Unit {
+    /// 4 MiB, in the on-disk activity log.
+    #[default]
+    Extent,
+    /// 128 MiB, in the on-disk bitmap.
+    Page,
 }
 
-/// An extent that has been idle this long is dropped from the log, so that it is not needlessly resynced
-/// after a crash.
-const COLD_AFTER: Duration = Duration::from_secs(5);
+impl Unit {
+    pub const ALL: [Self; 2] = [Self::Extent, Self::Page];
 
-/// The minimum interval between two transactions that only drop idle extents.
-const COOLING_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A write counts as sequential if this many extents directly before its own are active.
-const SEQUENTIAL_EXTENTS_MIN: usize = 4;
-
-/// The activity log transaction that is being written, and the waiting writes that may start once it is
-/// durable.
-#[derive(Debug)]
-struct Planned<T> {
-    updates: Vec<(u16, u32)>,
-    admitted: Vec<T>,
+    pub fn sectors(self) -> u64 {
+        match self {
+            Self::Extent => EXTENT_SECTORS,
+            Self::Page => EXTENT_SECTORS * u64::from(PAGE_EXTENTS),
+        }
+    }
 }
 
-/// An activity log transaction that the caller must write.
-#[derive(Debug, PartialEq)]
-pub struct AlUpdate {
-    pub transaction: Transaction,
-    /// The extents that lose their slot. Their bitmap bits must be durable before the transaction is written.
-    pub evicted: Vec<u32>,
+/// The consecutive extents, or pages, that a write references. The default is none.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Extents {
+    unit: Unit,
+    first: u32,
+    end: u32,
 }
 
-/// An LRU set of active extents, with a queue of waiters of type `T` whose extents are not active yet.
-///
-/// At most one transaction is in flight: the caller gets it from `plan`, writes it, and then calls
-/// `committed`.
+impl Extents {
+    /// The extents that `range` touches.
+    pub fn of(range: SectorRange) -> Self {
+        Self::in_units(Unit::Extent, range)
+    }
+
+    /// The page that `range` fills, or else the extents that it touches.
+    pub fn coarsest(range: SectorRange) -> Self {
+        let page = Unit::Page.sectors();
+        let is_page = range.count == page && range.start.is_multiple_of(page);
+        Self::in_units(if is_page { Unit::Page } else { Unit::Extent }, range)
+    }
+
+    fn in_units(unit: Unit, range: SectorRange) -> Self {
+        let (first, end) = (range.start / unit.sectors(), range.end().div_ceil(unit.sectors()));
+        Self { unit, first: first as u32, end: end as u32 }
+    }
+
+    pub fn numbers(self) -> Range<u32> {
+        self.first..self.end
+    }
+
+    pub fn is_empty(self) -> bool {
+        self.first == self.end
+    }
+}
+
+/// The active extents and pages, with the waiters of type `T` that need more.
 #[derive(Debug)]
 pub struct ActivityLog<T> {
-    slots: Vec<Slot>,
-    by_extent: BTreeMap<u32, u16>,
-    free: Vec<u16>,
-    /// The unreferenced slots, least recently used first, each with the time at which it became idle.
-    idle: BTreeMap<u64, (u16, Instant)>,
-    clock: u64,
-    cooled_at: Instant,
+    /// Indexed by [`Unit`].
+    sets: [ActiveSet<T>; 2],
     next_number: u32,
     context_start: u16,
-    planned: Option<Planned<T>>,
-    waiting: VecDeque<(Vec<u32>, T)>,
 }
 
 impl<T> ActivityLog<T> {
     /// Creates an empty log with `slots` slots (`al-extents`). `next_number` is the number of the next
     /// transaction.
     pub fn new(slots: u16, next_number: u32) -> Self {
-        Self {
-            slots: vec![Slot { extent: EXTENT_FREE, references: 0, idle_since: 0 }; usize::from(slots)],
-            by_extent: BTreeMap::new(),
-            free: (0..slots).collect(),
-            idle: BTreeMap::new(),
-            clock: 0,
-            cooled_at: Instant(0),
-            next_number,
-            context_start: 0,
-            planned: None,
-            waiting: VecDeque::new(),
-        }
+        let pages = (slots / PAGE_EXTENTS as u16 * PAGE_LOGS).max(1);
+        Self { sets: [ActiveSet::new(slots), ActiveSet::new(pages)], next_number, context_start: 0 }
     }
 
-    fn transaction(&mut self, updates: Vec<(u16, u32)>) -> Transaction {
+    pub fn active(&self, unit: Unit) -> &ActiveSet<T> {
+        &self.sets[unit as usize]
+    }
+
+    pub fn active_mut(&mut self, unit: Unit) -> &mut ActiveSet<T> {
+        &mut self.sets[unit as usize]
+    }
+
+    /// Returns the next on-disk transaction, which records the planned `updates` of extents.
+    pub fn transaction(&mut self, updates: Vec<(u16, u32)>) -> Transaction {
         let start = usize::from(self.context_start);
-        let context: Vec<u32> =
-            self.slots[start..].iter().take(CONTEXT_MAX).map(|slot| slot.extent).collect();
+        let slots = self.active(Unit::Extent).slots();
+        let size = slots.len();
         let transaction = Transaction {
             number: self.next_number,
             kind: Kind::UPDATE,
             updates,
-            context_size: self.slots.len() as u16,
+            context_size: size as u16,
             context_start: self.context_start,
-            context,
+            context: slots.skip(start).take(CONTEXT_MAX).collect(),
         };
         self.next_number = self.next_number.wrapping_add(1);
         let next = start + CONTEXT_MAX;
-        self.context_start = if next < self.slots.len() { next as u16 } else { 0 };
+        self.context_start = if next < size { next as u16 } else { 0 };
         transaction
     }
 
@@ -109,333 +128,42 @@ impl<T> ActivityLog<T> {
         (0..blocks).map(|_| self.transaction(Vec::new())).collect()
     }
 
-    fn reference(&mut self, extent: u32) {
-        let slot = &mut self.slots[usize::from(self.by_extent[&extent])];
-        if slot.references == 0 {
-            self.idle.remove(&slot.idle_since);
-        }
-        slot.references += 1;
-    }
-
-    /// Takes a reference to each of `extents` and returns `waiter`, if all are active in the activity log.
-    /// Otherwise queues `waiter` until a transaction has activated them.
-    pub fn acquire(&mut self, extents: &[u32], waiter: T) -> Option<T> {
-        let all_hot = extents.iter().all(|e| self.by_extent.contains_key(e));
-        if all_hot && self.waiting.is_empty() && !self.being_written(extents) {
-            for &extent in extents {
-                self.reference(extent);
-            }
-            return Some(waiter);
-        }
-        self.waiting.push_back((extents.to_vec(), waiter));
-        None
-    }
-
-    /// Whether no extent is active.
-    pub fn is_empty(&self) -> bool {
-        self.by_extent.is_empty()
-    }
-
-    /// Returns the number of extents that writes currently reference.
-    pub fn referenced(&self) -> usize {
-        self.slots.len() - self.free.len() - self.idle.len()
-    }
-
-    fn being_written(&self, extents: &[u32]) -> bool {
-        self.planned.as_ref().is_some_and(|p| p.updates.iter().any(|(_, e)| extents.contains(e)))
-    }
-
-    /// Builds the activity log transaction that activates the extents of the oldest waiting writes. Returns
-    /// `None` if none waits, a transaction is in flight, or all slots are referenced. The device has
-    /// `device_extents` whole extents.
-    pub fn plan(&mut self, device_extents: u32, now: Instant) -> Option<AlUpdate> {
-        if self.planned.is_some() || self.waiting.is_empty() {
-            return None;
-        }
-        let mut updates: Vec<(u16, u32)> = Vec::new();
-        let mut evicted = Vec::new();
-        let mut admitted = Vec::new();
-        while let Some((extents, _)) = self.waiting.front() {
-            let cold: Vec<u32> =
-                extents.iter().copied().filter(|e| !self.by_extent.contains_key(e)).collect();
-            let hot_and_idle = extents
-                .iter()
-                .filter_map(|e| self.by_extent.get(e))
-                .filter(|&&slot| self.slots[usize::from(slot)].references == 0)
-                .count();
-            let available = self.free.len() + self.idle.len() - hot_and_idle;
-            if cold.len() > available || updates.len() + cold.len() > UPDATES_MAX {
-                break;
-            }
-            let (extents, waiter) = self.waiting.pop_front().expect("the queue has a first waiter");
-            for &extent in extents.iter().filter(|e| !cold.contains(e)) {
-                self.reference(extent);
-            }
-            for extent in cold {
-                updates.push((self.activate(extent, &mut evicted), extent));
-            }
-            admitted.push(waiter);
-        }
-        if admitted.is_empty() {
-            return None;
-        }
-        let ahead = self.extents_ahead(&updates, device_extents);
-        updates.extend(ahead.iter().map(|&extent| (self.activate(extent, &mut evicted), extent)));
-        self.release(&ahead, now);
-        let transaction = self.transaction(updates.clone());
-        self.planned = Some(Planned { updates, admitted });
-        Some(AlUpdate { transaction, evicted })
-    }
-
-    /// Gives `extent` a free or idle slot and one reference.
-    fn activate(&mut self, extent: u32, evicted: &mut Vec<u32>) -> u16 {
-        let slot = self.free.pop().unwrap_or_else(|| {
-            let (_, (slot, _)) = self.idle.pop_first().expect("enough idle slots were counted");
-            let old = self.slots[usize::from(slot)].extent;
-            self.by_extent.remove(&old);
-            evicted.push(old);
-            slot
-        });
-        self.by_extent.insert(extent, slot);
-        self.slots[usize::from(slot)] = Slot { extent, references: 1, idle_since: 0 };
-        slot
-    }
-
-    /// The extents that a sequential writer will need after the last of `updates`. Otherwise it would wait for a
-    /// flush after every 4 MiB. The window is as long as the run before it, so at most half of the run is in vain.
-    fn extents_ahead(&self, updates: &[(u16, u32)], device_extents: u32) -> Vec<u32> {
-        let Some(&(_, last)) = updates.last().filter(|_| self.waiting.is_empty()) else { return Vec::new() };
-        let is_active = |extent: &u32| self.by_extent.contains_key(extent);
-        let run: usize = (0..last).rev().take(UPDATES_MAX).take_while(is_active).count();
-        if run < SEQUENTIAL_EXTENTS_MIN {
-            return Vec::new();
-        }
-        let room = (UPDATES_MAX - updates.len()).min((self.free.len() + self.idle.len()) / 2);
-        // An extent that this transaction evicts may be among them. It then only moves to another slot.
-        (last + 1..device_extents).take(run.min(room)).take_while(|extent| !is_active(extent)).collect()
-    }
-
-    /// Builds an activity log transaction that drops the extents that have been idle for [`COLD_AFTER`], if
-    /// such a transaction is due.
-    pub fn plan_cooling(&mut self, now: Instant) -> Option<AlUpdate> {
-        if self.next_cooling()? > now {
-            return None;
-        }
-        let cold: Vec<(u64, u16)> = self
-            .idle
-            .iter()
-            .take_while(|(_, (_, since))| now.since(*since) >= COLD_AFTER)
-            .take(UPDATES_MAX)
-            .map(|(&key, &(slot, _))| (key, slot))
-            .collect();
-        let mut updates = Vec::new();
-        let mut evicted = Vec::new();
-        for (key, slot) in cold {
-            self.idle.remove(&key);
-            let old = std::mem::replace(&mut self.slots[usize::from(slot)].extent, EXTENT_FREE);
-            self.by_extent.remove(&old);
-            self.free.push(slot);
-            evicted.push(old);
-            updates.push((slot, EXTENT_FREE));
-        }
-        self.cooled_at = now;
-        let transaction = self.transaction(updates.clone());
-        self.planned = Some(Planned { updates, admitted: Vec::new() });
-        Some(AlUpdate { transaction, evicted })
-    }
-
-    /// Returns when idle extents should next be dropped from the activity log. Returns `None` while a
-    /// transaction is in flight or a write waits for one: both end with an event of their own, and a deadline
-    /// in the past would make the timer spin.
-    pub fn next_cooling(&self) -> Option<Instant> {
-        if self.planned.is_some() || !self.waiting.is_empty() {
-            return None;
-        }
-        let (_, (_, oldest)) = self.idle.first_key_value()?;
-        Some((*oldest + COLD_AFTER).max(self.cooled_at + COOLING_INTERVAL))
-    }
-
-    /// Records that the planned transaction is durable. Returns the admitted waiters, whose extents are now
-    /// referenced.
-    pub fn committed(&mut self) -> Vec<T> {
-        let Some(Planned { mut admitted, .. }) = self.planned.take() else { return Vec::new() };
-        // Writes that arrived during the transaction often need only its extents.
-        while let Some((extents, waiter)) = self
-            .waiting
-            .pop_front_if(|(extents, _)| extents.iter().all(|extent| self.by_extent.contains_key(extent)))
-        {
-            extents.into_iter().for_each(|extent| self.reference(extent));
-            admitted.push(waiter);
-        }
-        admitted
+    /// References `extents` and returns `waiter`, if all are active. Otherwise queues `waiter`.
+    pub fn acquire(&mut self, extents: Extents, waiter: T) -> Option<T> {
+        self.active_mut(extents.unit).acquire(extents.numbers(), waiter)
     }
 
     /// Releases one reference to each of `extents`.
-    pub fn release(&mut self, extents: &[u32], now: Instant) {
-        for extent in extents {
-            let index = self.by_extent[extent];
-            let slot = &mut self.slots[usize::from(index)];
-            assert!(slot.references > 0, "extent {extent} was not referenced");
-            slot.references -= 1;
-            if slot.references == 0 {
-                self.clock += 1;
-                slot.idle_since = self.clock;
-                self.idle.insert(self.clock, (index, now));
-            }
-        }
+    pub fn release(&mut self, extents: Extents, now: Instant) {
+        self.active_mut(extents.unit).release(extents.numbers(), now);
     }
 
-    /// Whether writes wait although no transaction is in flight, so that only releasing references can admit
-    /// them.
-    pub fn is_starving(&self) -> bool {
-        self.planned.is_none() && !self.waiting.is_empty()
+    /// Returns the number of extents that writes currently reference, singly or by their page.
+    pub fn referenced(&self) -> usize {
+        self.active(Unit::Extent).referenced() + self.active(Unit::Page).referenced() * PAGE_EXTENTS as usize
     }
 
-    /// Removes and returns all writes that wait for activity log extents, except those that the transaction
-    /// in flight admits.
-    pub fn withdraw(&mut self) -> Vec<T> {
-        std::mem::take(&mut self.waiting).into_iter().map(|(_, waiter)| waiter).collect()
+    /// Returns when idle extents or pages should next be dropped.
+    pub fn next_cooling(&self) -> Option<Instant> {
+        self.sets.iter().filter_map(ActiveSet::next_cooling).min()
     }
 
-    /// Returns the number of active extents and waiting writes.
+    /// Returns all waiters, because the disk is gone.
+    pub fn abandon(&mut self) -> Vec<T> {
+        self.sets.iter_mut().flat_map(|set| set.withdraw().into_iter().chain(set.committed())).collect()
+    }
+
+    /// Returns the number of active extents, active pages and waiting writes.
     pub fn entries(&self) -> usize {
-        self.by_extent.len() + self.waiting.len()
+        self.sets.iter().map(ActiveSet::entries).sum()
     }
 
-    /// Returns each extent once for every reference that a write holds or waits for.
+    /// Returns the number of each extent and page once for every reference that a write holds or waits for.
     pub fn claims(&self) -> impl Iterator<Item = u32> {
-        let slots = self.by_extent.values().map(|&index| &self.slots[usize::from(index)]);
-        let held = slots.flat_map(|slot| std::iter::repeat_n(slot.extent, slot.references as usize));
-        held.chain(self.waiting.iter().flat_map(|(extents, _)| extents).copied())
+        self.sets.iter().flat_map(ActiveSet::claims)
     }
 
     pub fn check_invariants(&self, step: Step) {
-        assert_eq!(
-            self.by_extent.len() + self.free.len(),
-            self.slots.len(),
-            "a slot is neither free nor active"
-        );
-        if !step.affords(self.by_extent.len()) {
-            return;
-        }
-        let mut idle = 0;
-        for (&extent, &index) in &self.by_extent {
-            let slot = &self.slots[usize::from(index)];
-            assert_eq!(slot.extent, extent, "an active extent has lost its slot");
-            idle += usize::from(slot.references == 0);
-        }
-        assert_eq!(idle, self.idle.len(), "an unreferenced slot cannot be evicted");
-        for &(index, _) in self.idle.values() {
-            assert_eq!(self.slots[usize::from(index)].references, 0, "a referenced slot can be evicted");
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn extents_become_hot_by_a_transaction_and_stay_so() {
-        let mut hot = ActivityLog::new(4, 7);
-        assert_eq!(hot.acquire(&[1], 'a'), None);
-        assert_eq!(hot.acquire(&[1, 2], 'b'), None);
-        let plan = hot.plan(1000, Instant(0)).expect("two wait");
-        assert_eq!(plan.transaction.number, 7);
-        assert_eq!(plan.transaction.updates, vec![(3, 1), (2, 2)], "slots from the last one down");
-        assert_eq!(plan.evicted, vec![]);
-        assert_eq!(hot.plan(1000, Instant(0)), None, "one transaction at a time");
-        assert_eq!(hot.committed(), vec!['a', 'b']);
-        assert_eq!(hot.acquire(&[2], 'c'), Some('c'), "hot: nothing to write");
-    }
-
-    #[test]
-    fn writes_to_the_extent_in_flight_share_its_transaction() {
-        let mut hot = ActivityLog::new(4, 0);
-        hot.acquire(&[1], 'a');
-        hot.plan(1000, Instant(0));
-        for (extent, write) in [(1, 'b'), (2, 'c'), (1, 'd')] {
-            assert_eq!(hot.acquire(&[extent], write), None);
-        }
-        assert_eq!(hot.committed(), ['a', 'b']);
-    }
-
-    /// Writes to each extent in turn, and returns the extents of each transaction.
-    fn transactions(extents: impl Iterator<Item = u32>) -> Vec<Vec<u32>> {
-        let (mut hot, mut all) = (ActivityLog::new(200, 0), Vec::new());
-        for extent in extents {
-            if hot.acquire(&[extent], ()).is_none() {
-                all.push(
-                    hot.plan(1000, Instant(0))
-                        .unwrap()
-                        .transaction
-                        .updates
-                        .iter()
-                        .map(|update| update.1)
-                        .collect(),
-                );
-                assert_eq!(hot.committed().len(), 1);
-            }
-            hot.release(&[extent], Instant(0));
-        }
-        assert_eq!(hot.referenced(), 0);
-        all
-    }
-
-    #[test]
-    fn only_a_sequential_writer_gets_extents_ahead_and_none_beyond_the_device() {
-        let sequential = transactions(0..1000);
-        assert_eq!(sequential.concat(), Vec::from_iter(0..1000));
-        assert!(sequential.len() < 25 && sequential.iter().all(|extents| extents.len() <= UPDATES_MAX));
-        assert!(transactions((0..1000).step_by(2)).iter().all(|extents| extents.len() == 1));
-    }
-
-    #[test]
-    fn an_extent_ahead_is_not_used_before_its_transaction_is_durable() {
-        let mut hot = ActivityLog::new(67, 0);
-        hot.acquire(&[0, 1, 2, 3, 4], 'a');
-        hot.plan(1000, Instant(0));
-        assert_eq!(hot.acquire(&[5], 'b'), None);
-        assert_eq!(hot.committed(), ['a', 'b']);
-    }
-
-    #[test]
-    fn idle_extents_are_dropped_after_a_while() {
-        let at = |s: u64| Instant(s * 1_000_000_000);
-        let mut hot = ActivityLog::new(4, 0);
-        hot.acquire(&[1], 'a');
-        hot.acquire(&[2], 'b');
-        hot.plan(1000, Instant(0));
-        hot.committed();
-        hot.release(&[1], at(1));
-        assert_eq!(hot.plan_cooling(at(5)), None, "not idle for long enough");
-        let plan = hot.plan_cooling(at(6)).expect("extent 1 is idle since 1");
-        hot.release(&[2], at(6));
-        assert_eq!(hot.next_cooling(), None, "a transaction is under way");
-        assert_eq!((plan.evicted, plan.transaction.updates), (vec![1], vec![(3, EXTENT_FREE)]));
-        assert_eq!(hot.acquire(&[1], 'c'), None, "cold");
-        assert_eq!(hot.committed(), vec![]);
-        assert_eq!(hot.next_cooling(), None, "a write waits");
-        assert_eq!(hot.plan(1000, Instant(0)).map(|p| p.transaction.updates), Some(vec![(3, 1)]));
-        hot.committed();
-        assert_eq!(hot.next_cooling(), Some(at(11)));
-    }
-
-    #[test]
-    fn only_unreferenced_extents_lose_their_slot_oldest_first() {
-        let mut hot = ActivityLog::new(2, 0);
-        hot.acquire(&[1], 'a');
-        hot.acquire(&[2], 'b');
-        hot.plan(1000, Instant(0));
-        hot.committed();
-        hot.acquire(&[3], 'c');
-        assert_eq!(hot.plan(1000, Instant(0)), None);
-        assert!(hot.is_starving(), "both slots are referenced");
-        hot.release(&[2], Instant(0));
-        hot.release(&[1], Instant(0));
-        let plan = hot.plan(1000, Instant(0)).expect("slots are idle now");
-        assert_eq!(plan.evicted, vec![2]);
-        assert_eq!(hot.committed(), vec!['c']);
-        assert_eq!(hot.acquire(&[1], 'd'), Some('d'));
+        self.sets.iter().for_each(|set| set.check_invariants(step));
     }
 }

@@ -1,83 +1,97 @@
 //! Writes the transactions of the activity log, and continues the writes that waited for them.
 
+use std::collections::BTreeSet;
+
+use drbd_api::status::Counters;
 use drbd_format::names::Role;
 
 use crate::event::{IoFault, MetaBlock, MetaStep};
 use crate::jobs::ActivityLogWriter;
-use crate::metadata::activity_log::AlUpdate;
+use crate::metadata::active_set::Change;
+use crate::metadata::activity_log::{PAGE_EXTENTS, Unit};
+use crate::metadata::disk::{BLOCK_SECTORS, Disk};
 use crate::request::disk_ops::DiskOpKind;
 
-/// The number of bitmap bits in one 4 KiB page.
-const PAGE_BITS: u64 = 4096 * 8;
-/// The number of bitmap bits that cover one activity log extent.
-const EXTENT_BITS: u64 = 1024;
+impl Disk {
+    /// The steps that record `change` in the on-disk activity log.
+    fn log_extents(&mut self, Change { updates, evicted }: Change, counters: &mut Counters) -> Vec<MetaStep> {
+        let mut steps = Vec::new();
+        if !evicted.is_empty() {
+            // The data and bitmap bits of evicted extents must be durable before the log drops them.
+            steps.push(MetaStep::Flush);
+            let mut pages: BTreeSet<u32> = evicted.iter().map(|extent| extent / PAGE_EXTENTS).collect();
+            pages.retain(|&page| self.bitmap.take_dirty(page.into()));
+            if !pages.is_empty() {
+                counters.bm_writes += pages.len() as u64;
+                steps.extend([MetaStep::Write(self.stored_pages(pages)), MetaStep::Flush]);
+            }
+        }
+        let transaction = self.activity_log.transaction(updates);
+        steps.extend([MetaStep::Write(vec![MetaBlock::ActivityLog(transaction)]), MetaStep::Flush]);
+        counters.al_writes += 1;
+        steps
+    }
+
+    /// The steps that record `change` in the on-disk bitmap.
+    fn mark_pages(&self, Change { updates, evicted }: Change, counters: &mut Counters) -> Vec<MetaStep> {
+        // The data of evicted pages must be durable before their bits are cleared.
+        let mut steps = Vec::from_iter((!evicted.is_empty()).then_some(MetaStep::Flush));
+        let pages = self.stored_pages(updates.into_iter().map(|(_, page)| page).chain(evicted).collect());
+        counters.bm_writes += pages.len() as u64;
+        steps.extend([MetaStep::Write(pages), MetaStep::Flush]);
+        steps
+    }
+}
 
 impl ActivityLogWriter<'_> {
-    /// Writes the next activity log transaction, if a write waits for one or idle extents have expired.
+    /// Writes the next transactions, if a write waits for one or idle extents have expired.
     pub(crate) fn write_if_due(&mut self, volume: u16) {
+        for unit in Unit::ALL {
+            self.write_unit_if_due(volume, unit);
+        }
+    }
+
+    fn write_unit_if_due(&mut self, volume: u16, unit: Unit) {
         let Self { devices, ctx, connection, .. } = self;
         let Some(device) = devices.get_mut(volume) else { return };
         let is_primary = device.state().role == Role::Primary;
         let Some(disk) = &mut device.disk else { return };
         // A promotion is answered only when the flag is durable, but a Primary's I/O continues through an attach.
-        if is_primary && disk.activity_log.is_starving() && !disk.would_apply_activity_log() {
+        if is_primary && disk.activity_log.active(unit).is_starving() && !disk.would_apply_activity_log() {
             return;
         }
-        let extents = (disk.bitmap.bits() / EXTENT_BITS) as u32;
-        let plan =
-            disk.activity_log.plan(extents, ctx.now).or_else(|| disk.activity_log.plan_cooling(ctx.now));
-        let Some(AlUpdate { transaction, evicted }) = plan else {
-            if disk.activity_log.is_starving() {
+        let whole = (disk.bitmap.bits() * BLOCK_SECTORS / unit.sectors()) as u32;
+        let active = disk.activity_log.active_mut(unit);
+        let Some(change) = active.plan(whole, ctx.now).or_else(|| active.plan_cooling(ctx.now)) else {
+            if active.is_starving() {
                 // Extents stay referenced until the peer confirms their epoch, so close the epoch.
                 connection.flush_epoch(ctx);
                 for sent in connection.transfer_log.take_unconfirmable_extents() {
                     if sent.volume == volume {
                         disk.bitmap.set_range(sent.range);
-                        disk.activity_log.release(&sent.extents, ctx.now);
+                        disk.activity_log.release(sent.extents, ctx.now);
                     }
                 }
             }
-            disk.has_unlogged_extents &= !disk.activity_log.is_empty();
+            disk.has_unlogged_extents &= !disk.activity_log.active(Unit::Extent).is_empty();
             return;
         };
-        if disk.is_al_disabled() {
-            disk.has_unlogged_extents = true;
-            for tag in disk.activity_log.committed() {
-                self.locks().extents_acquired(volume, tag);
+        let steps = match unit {
+            Unit::Extent if disk.is_al_disabled() => {
+                disk.has_unlogged_extents = true;
+                self.transaction_written(volume, unit, Ok(()));
+                return self.write_unit_if_due(volume, unit);
             }
-            return self.write_if_due(volume);
-        }
-        let mut steps = Vec::new();
-        if !evicted.is_empty() {
-            // The data and bitmap bits of evicted extents must be durable before the log drops them.
-            steps.push(MetaStep::Flush);
-            let mut pages: Vec<u64> =
-                evicted.iter().map(|&extent| u64::from(extent) * EXTENT_BITS / PAGE_BITS).collect();
-            pages.sort_unstable();
-            pages.dedup();
-            let blocks: Vec<MetaBlock> = pages
-                .into_iter()
-                .filter_map(|page| {
-                    let dirty = disk.bitmap.take_dirty(page);
-                    dirty.then(|| MetaBlock::BitmapPage { page: page as u32, bits: disk.bitmap.page(page) })
-                })
-                .collect();
-            if !blocks.is_empty() {
-                device.counters.bm_writes += blocks.len() as u64;
-                steps.push(MetaStep::Write(blocks));
-                steps.push(MetaStep::Flush);
-            }
-        }
-        steps.push(MetaStep::Write(vec![MetaBlock::ActivityLog(transaction)]));
-        steps.push(MetaStep::Flush);
-        device.counters.al_writes += 1;
-        device.meta_job(ctx, DiskOpKind::ActivityLog, steps);
+            Unit::Extent => disk.log_extents(change, &mut device.counters),
+            Unit::Page => disk.mark_pages(change, &mut device.counters),
+        };
+        device.meta_job(ctx, DiskOpKind::ActivityLog(unit), steps);
     }
 
-    /// Handles the completion of an activity log transaction, and continues the writes that waited for it.
-    pub(crate) fn transaction_written(&mut self, volume: u16, outcome: Result<(), IoFault>) {
+    /// Handles the completion of a transaction, and continues the writes that waited for it.
+    pub(crate) fn transaction_written(&mut self, volume: u16, unit: Unit, outcome: Result<(), IoFault>) {
         let Some(disk) = self.devices.get_mut(volume).and_then(|d| d.disk.as_mut()) else { return };
-        let admitted = disk.activity_log.committed();
+        let admitted = disk.activity_log.active_mut(unit).committed();
         if outcome.is_err() {
             self.disk_failures().disk_failed(volume);
         }

@@ -1,22 +1,38 @@
 //! Writes the superblock and the bitmap, and defers work until the superblock is durable.
 
-use drbd_format::bitmap::Bitmap;
+use std::collections::BTreeSet;
+
+use drbd_format::bitmap::Page;
 use drbd_format::meta::MetaFlags;
 
 use crate::context::Context;
 use crate::device::Device;
 use crate::devices::Devices;
 use crate::event::{Action, MetaBlock, MetaStep, Tag};
+use crate::metadata::activity_log::Unit;
+use crate::metadata::disk::Disk;
 use crate::metadata::waiters::{DurableWaiter, DurableWaiters, OnDurable};
 use crate::request::disk_ops::DiskOpKind;
 
-/// Returns the bitmap's dirty pages for writing, and marks them clean.
-pub(crate) fn take_dirty_pages(bitmap: &mut Bitmap) -> Vec<MetaBlock> {
-    let mut blocks = Vec::new();
-    while let Some(page) = bitmap.take_dirty_page() {
-        blocks.push(MetaBlock::BitmapPage { page: page as u32, bits: bitmap.page(page) });
+impl Disk {
+    /// Returns `pages` as the disk must have them: an active page has all bits set. Pages beyond the device, which may
+    /// have shrunk, are left out.
+    pub(super) fn stored_pages(&self, pages: BTreeSet<u32>) -> Vec<MetaBlock> {
+        let active = self.activity_log.active(Unit::Page);
+        let inside = pages.into_iter().filter(|&page| u64::from(page) < self.bitmap.pages());
+        let bits = |page: u32| {
+            if active.contains(page) { Page::uniform(true) } else { self.bitmap.page(page.into()) }
+        };
+        inside.map(|page| MetaBlock::BitmapPage { page, bits: bits(page) }).collect()
     }
-    blocks
+
+    /// Returns the bitmap's dirty pages for writing after a flush, and marks them clean. Idle pages stop being active,
+    /// so that a demotion or a detach leaves no bits that stand for nothing.
+    pub(super) fn take_dirty_pages(&mut self) -> Vec<MetaBlock> {
+        let mut pages = BTreeSet::from_iter(self.activity_log.active_mut(Unit::Page).evict_idle());
+        pages.extend(std::iter::from_fn(|| self.bitmap.take_dirty_page()).map(|page| page as u32));
+        self.stored_pages(pages)
+    }
 }
 
 impl Device {
@@ -54,7 +70,7 @@ impl Device {
     /// reach the disk before its block does.
     pub(crate) fn write_bitmap(&mut self, ctx: &mut Context, kind: DiskOpKind) -> Option<Tag> {
         let disk = self.disk.as_mut()?;
-        let pages = take_dirty_pages(&mut disk.bitmap);
+        let pages = disk.take_dirty_pages();
         if pages.is_empty() && matches!(kind, DiskOpKind::BitmapPages) {
             return None;
         }

@@ -14,7 +14,6 @@ use crate::admin::refusal::refused;
 use crate::device::Device;
 use crate::event::{CommandId, IoFault, Level, MetaBlock, MetaStep, Tag};
 use crate::jobs::Resizer;
-use crate::metadata::md_sync::take_dirty_pages;
 use crate::metadata::resize_state::{ResizeCause, ResizePlan, Resizing, flags};
 use crate::metadata::sizes::new_size;
 use crate::request::disk_ops::DiskOpKind;
@@ -79,7 +78,7 @@ impl Device {
         let ring = disk.activity_log.fresh_ring(plan.layout.al_size().blocks() as u32);
         self.counters.al_writes += ring.len() as u64;
         let ring = ring.into_iter().map(MetaBlock::ActivityLog).collect();
-        let pages = take_dirty_pages(&mut disk.bitmap);
+        let pages = disk.take_dirty_pages();
         self.counters.bm_writes += pages.len() as u64;
         disk.mark_dirty();
         let mut steps = vec![MetaStep::Flush];

@@ -56,7 +56,9 @@ impl Completions<'_> {
                     self.disk_failures().disk_failed(volume);
                 }
             }
-            DiskOpKind::ActivityLog => self.activity_log_writer().transaction_written(volume, outcome),
+            DiskOpKind::ActivityLog(unit) => {
+                self.activity_log_writer().transaction_written(volume, unit, outcome)
+            }
             DiskOpKind::SuperBlock(version) => self.superblock_written(volume, version, outcome),
             DiskOpKind::BitmapPages | DiskOpKind::FreshActivityLog => {
                 if outcome.is_err() {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use units::SectorRange;
 
 use crate::event::{Payload, Tag};
+use crate::metadata::activity_log::Unit;
 use crate::time::Instant;
 
 /// Identifies what a disk operation is for, so that its completion can be dispatched.
@@ -57,7 +58,7 @@ pub enum DiskOpKind {
     /// Flushes the unconfirmed writes of a lost connection.
     FinalFlush,
     /// Writes an activity log transaction.
-    ActivityLog,
+    ActivityLog(Unit),
     /// Writes the DRBD metadata superblock. The number identifies which in-memory version of it is being
     /// written.
     SuperBlock(u64),

@@ -1,11 +1,11 @@
 //! [`WriteFragment`]: the progress of an application write on both nodes.
 
 use drbd_api::admin::ReplicationProtocol;
-use drbd_format::activity_log::EXTENT_SECTORS;
 use drbd_format::names::DiskState as D;
 use units::SectorRange;
 
 use crate::event::{Action, IoFault, IoRequestId, Slice, Tag};
+use crate::metadata::activity_log::Extents;
 use crate::state::State;
 use crate::time::Instant;
 
@@ -69,12 +69,6 @@ impl WriteKind {
     }
 }
 
-/// Returns the activity log extents that `range` touches.
-pub(crate) fn extents_of(range: SectorRange) -> Vec<u32> {
-    let extent = |sector: u64| (sector / EXTENT_SECTORS) as u32;
-    (extent(range.start)..=extent(range.end() - 1)).collect()
-}
-
 /// Whether `inner` is non-empty and lies within `outer`.
 fn encloses(outer: SectorRange, inner: SectorRange) -> bool {
     let end = inner.start.checked_add(inner.count);
@@ -110,7 +104,7 @@ pub struct WriteFragment {
     range: SectorRange,
     kind: WriteKind,
     /// The activity log extents that the fragment references.
-    extents: Vec<u32>,
+    extents: Extents,
     /// This piece of an application write holds its activity log extents and the lock on its sector range,
     /// and was submitted.
     started: bool,
@@ -139,7 +133,7 @@ impl WriteFragment {
             request,
             range,
             kind,
-            extents: Vec::new(),
+            extents: Extents::default(),
             started: false,
             started_at: now,
             local: IoState::None,
@@ -173,21 +167,21 @@ impl WriteFragment {
 
     /// Records and returns the activity log extents that this piece of a write touches. The caller must
     /// acquire them in the activity log.
-    pub fn claim_extents(&mut self) -> &[u32] {
-        self.extents = extents_of(self.range);
-        &self.extents
+    pub fn claim_extents(&mut self) -> Extents {
+        self.extents = Extents::coarsest(self.range);
+        self.extents
     }
 
     /// Returns the activity log extents to release when this piece of a write finishes. There are none once
     /// it was sent to the peer, because the transfer log then owns them.
-    pub fn owned_extents(&self) -> &[u32] {
-        if self.epoch.is_some() { &[] } else { &self.extents }
+    pub fn owned_extents(&self) -> Extents {
+        if self.epoch.is_some() { Extents::default() } else { self.extents }
     }
 
     /// Returns the activity log extents to record in the transfer log with the packet that carries `piece` of
     /// this fragment. The last packet gets all extents, and the others none.
-    pub fn extents_for_packet(&self, piece: SectorRange) -> Vec<u32> {
-        if piece.end() == self.range.end() { self.extents.clone() } else { Vec::new() }
+    pub fn extents_for_packet(&self, piece: SectorRange) -> Extents {
+        if piece.end() == self.range.end() { self.extents } else { Extents::default() }
     }
 
     pub fn has_extents(&self) -> bool {
@@ -196,7 +190,7 @@ impl WriteFragment {
 
     /// Drops the extent references, because the disk and its activity log are gone.
     pub fn clear_extents(&mut self) {
-        self.extents.clear();
+        self.extents = Extents::default();
     }
 
     /// Marks this fragment of an application write as started, and returns whether it goes to the local disk.
@@ -353,8 +347,8 @@ impl WriteFragment {
 
     /// Returns the extents that the fragment itself references or waits for. One that is scheduled for a restart has
     /// released them.
-    pub fn claimed_extents(&self) -> &[u32] {
-        if self.needs_restart { &[] } else { self.owned_extents() }
+    pub fn claimed_extents(&self) -> Extents {
+        if self.needs_restart { Extents::default() } else { self.owned_extents() }
     }
 }
 

@@ -112,14 +112,13 @@ impl DiskFailures<'_> {
                 device.exposed.mark_overtaken();
             }
         }
-        let waiting = device.disk.as_mut().map(|disk| disk.activity_log.withdraw()).unwrap_or_default();
-        let admitted = device.disk.as_mut().map(|disk| disk.activity_log.committed()).unwrap_or_default();
+        let waiting = device.disk.as_mut().map(|disk| disk.activity_log.abandon()).unwrap_or_default();
         device.disk = None;
         device.set_fences(false);
         let state = device.state();
         self.transitions().apply(volume, State { disk: D::Diskless, ..state });
         self.ctx.out.push(Action::DropDisk { volume });
-        for tag in waiting.into_iter().chain(admitted) {
+        for tag in waiting {
             self.locks().extents_acquired(volume, tag);
         }
         self.writer().resume_parked_writes(volume);

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use units::SectorRange;
 
 use crate::event::{IoFault, Payload, Tag};
-use crate::request::fragment::{WriteKind, extents_of};
+use crate::metadata::activity_log::Extents;
+use crate::request::fragment::WriteKind;
 use crate::step::Step;
 use crate::time::Instant;
 
@@ -42,7 +43,7 @@ pub struct PeerWrite {
 pub struct PeerWriteProgress {
     pub write: PeerWrite,
     /// The activity log extents that the write references. Empty unless the peer is diskless.
-    pub extents: Vec<u32>,
+    pub extents: Extents,
     /// At least one local disk operation for this write from the peer has failed.
     pub failed: bool,
     /// The data of this write from the peer was submitted to the disk, not only the flush that precedes it.
@@ -93,7 +94,7 @@ pub struct PeerWrites {
 
 impl PeerWrites {
     pub fn insert(&mut self, tag: Tag, write: PeerWrite) {
-        let extents: Vec<u32> = Vec::new();
+        let extents = Extents::default();
         self.writes
             .insert(tag, PeerWriteProgress { write, extents, failed: false, written: false, steps_left: 0 });
     }
@@ -122,15 +123,15 @@ impl PeerWrites {
 
     /// Records and returns the activity log extents that the peer's write `tag` touches. The caller must
     /// acquire them in the activity log.
-    pub fn claim_extents(&mut self, tag: Tag) -> Option<&[u32]> {
+    pub fn claim_extents(&mut self, tag: Tag) -> Option<Extents> {
         let progress = self.writes.get_mut(&tag)?;
-        progress.extents = extents_of(progress.write.range);
-        Some(&progress.extents)
+        progress.extents = Extents::of(progress.write.range);
+        Some(progress.extents)
     }
 
     /// Drops all extent references, because the disk and its activity log are gone.
     pub fn clear_extents(&mut self) {
-        self.writes.values_mut().for_each(|progress| progress.extents.clear());
+        self.writes.values_mut().for_each(|progress| progress.extents = Extents::default());
     }
 
     /// Marks the peer's write `tag` as failed before it has reached the local disk.
@@ -253,8 +254,8 @@ impl PeerWrites {
         }
     }
 
-    pub fn claimed_extents(&self) -> impl Iterator<Item = &u32> {
-        self.writes.values().flat_map(|progress| &progress.extents)
+    pub fn claimed_extents(&self) -> impl Iterator<Item = Extents> {
+        self.writes.values().map(|progress| progress.extents)
     }
 
     /// Returns the number of disk operations that the writes wait for.

@@ -9,9 +9,10 @@ use crate::connection::protocol_version::{PROTOCOL_VOLUMES, REQUEST_BYTES_MAX};
 use crate::device::Device;
 use crate::event::{Action, IoFault, PacketData, Slice, Tag};
 use crate::jobs::PeerWriter;
+use crate::metadata::activity_log::Extents;
 use crate::metadata::waiters::OnDurable;
 use crate::request::disk_ops::DiskOpKind;
-use crate::request::fragment::{WriteKind, extents_of, subtract_ranges};
+use crate::request::fragment::{WriteKind, subtract_ranges};
 use crate::request::peer_requests::{NextStep, PeerWrite, PeerWriteProgress};
 use crate::request::range_locks::LockOwner;
 
@@ -77,7 +78,7 @@ impl PeerWriter<'_> {
         let Some(device) = devices.get_mut(volume) else { return };
         let is_peer_diskless = device.state().pdsk < D::Inconsistent;
         let slots = device.disk.as_ref().map_or(usize::MAX, |disk| disk.superblock.al_extents as usize);
-        if is_peer_diskless && extents_of(range).len() > slots {
+        if is_peer_diskless && Extents::of(range).numbers().len() > slots {
             if let Some(payload) = release {
                 ctx.out.push(Action::Release { payload });
             }
@@ -229,7 +230,7 @@ impl PeerWriter<'_> {
             return;
         };
         let outcome = if failed { Err(IoFault) } else { Ok(()) };
-        device.release_extents(&extents, self.ctx.now);
+        device.release_extents(extents, self.ctx.now);
         let Self { ctx, connection, .. } = self;
         if let Some(payload) = write.payload {
             ctx.out.push(Action::Release { payload });

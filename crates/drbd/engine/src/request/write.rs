@@ -12,6 +12,7 @@ use crate::connection::protocol_version::ID_SYNCER;
 use crate::connection::transfer_log::SentWrite;
 use crate::event::{Action, IoFault, IoRequestId, Payload, RequestError, Slice, Tag};
 use crate::jobs::Writer;
+use crate::metadata::activity_log::Extents;
 use crate::metadata::waiters::{DurableWaiter, OnDurable};
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::fragment::{IoState, WriteFragment, WriteKind};
@@ -136,7 +137,7 @@ impl Writer<'_> {
         } else if freezes {
             // Treat the write as if it had been in flight when the peer was lost.
             fragment.fail_remote(true);
-            suspension.freeze(SentWrite { volume, range, extents: Vec::new() });
+            suspension.freeze(SentWrite { volume, range, extents: Extents::default() });
         }
         if !is_local {
             // The range lock covers only the local disk. Holding it for the peer's answer could deadlock with a

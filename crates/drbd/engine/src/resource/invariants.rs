@@ -3,6 +3,7 @@
 //! Each owner of state checks its own invariants. This module adds those that span several owners.
 
 use crate::device::Device;
+use crate::metadata::activity_log::Extents;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::fragment::WriteFragment;
 use crate::resource::Resource;
@@ -81,10 +82,14 @@ impl Resource {
         }
         let unconfirmed = sent.writes().chain(frozen).filter(|write| write.volume == device.volume());
         let claimed = unconfirmed
-            .flat_map(|write| &write.extents)
-            .chain(device.requests.fragments().flat_map(WriteFragment::claimed_extents))
+            .map(|write| write.extents)
+            .chain(device.requests.fragments().map(WriteFragment::claimed_extents))
             .chain(device.peer_writes.claimed_extents());
         let logged = log.map_or((0, 0), |log| tally(log.claims()));
-        assert_eq!(logged, tally(claimed.copied()), "the activity log's references do not match the writes");
+        assert_eq!(
+            logged,
+            tally(claimed.flat_map(Extents::numbers)),
+            "the activity log's references do not match the writes"
+        );
     }
 }

@@ -13,6 +13,7 @@ use crate::connection::transfer_log::SentWrite;
 use crate::device::Device;
 use crate::event::{CommandId, RequestError, Tag};
 use crate::jobs::Suspender;
+use crate::metadata::activity_log::Extents;
 use crate::metadata::waiters::OnDurable;
 use crate::state::State;
 use crate::state::suspended::{Suspended, SuspendedIoPolicy, WriteLease};
@@ -94,7 +95,7 @@ impl Suspension {
     /// Drops the frozen writes' references to a volume's extents, because its disk and activity log are gone.
     pub fn clear_extents(&mut self, volume: u16) {
         for sent in self.frozen.iter_mut().filter(|sent| sent.volume == volume) {
-            sent.extents.clear();
+            sent.extents = Extents::default();
         }
     }
 

@@ -2,6 +2,8 @@
 
 mod attach;
 mod congestion;
+mod discards;
+mod durable;
 mod epochs;
 use crate::fresh_disk;
 mod handshake;

@@ -26,7 +26,7 @@ impl Page {
     pub(super) const BITS: u64 = PAGE_BYTES as u64 * 8;
 
     /// A page whose bits all equal `is_set`.
-    pub(super) fn uniform(is_set: bool) -> Self {
+    pub fn uniform(is_set: bool) -> Self {
         if is_set { FULL.clone() } else { CLEAR.clone() }
     }
 

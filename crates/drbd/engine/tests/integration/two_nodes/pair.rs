@@ -15,6 +15,7 @@ use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{Agreed, Packet};
 use units::SectorRange;
 
+use crate::two_nodes::durable::Durable;
 use crate::two_nodes::fresh_disk::fresh_disk;
 
 pub const DISK_BYTES: u64 = 9 << 20;
@@ -78,6 +79,8 @@ pub struct Pair {
     pub completed: Vec<(IoRequestId, bool)>,
     /// The node whose disk operations never complete.
     pub hung: Option<usize>,
+    /// What node 0 would find on its disk after a power cut.
+    pub durable: Durable,
 }
 
 impl Pair {
@@ -89,6 +92,16 @@ impl Pair {
     /// Creates two DRBD engines for a test and starts connecting them. Each has `volumes` volumes, whose
     /// minors equal their volume numbers.
     pub fn of(seed: u64, volumes: u16, options: &NetOptions) -> Self {
+        Self::with_disks(seed, volumes, options, || fresh_disk(DISK_BYTES), 7)
+    }
+
+    pub fn with_disks(
+        seed: u64,
+        volumes: u16,
+        options: &NetOptions,
+        disk: impl Fn() -> Box<FoundDisk>,
+        al_extents: u32,
+    ) -> Self {
         let node = |n: u64| {
             let mut stream = Rng(seed ^ (n << 32));
             let entropy = Box::new(move |bytes: &mut [u8]| bytes.fill_with(|| stream.next() as u8));
@@ -112,11 +125,12 @@ impl Pair {
             written: Vec::new(),
             completed: Vec::new(),
             hung: None,
+            durable: Durable::default(),
         };
         for n in 0..2 {
             for volume in 0..volumes {
-                let options = DiskOptions { al_extents: 7, ..DiskOptions::default() };
-                pair.command(n, AdminCommand::Attach { volume, disk: fresh_disk(DISK_BYTES), options });
+                let options = DiskOptions { al_extents, ..DiskOptions::default() };
+                pair.command(n, AdminCommand::Attach { volume, disk: disk(), options });
             }
             let address = |n: usize| SocketAddr::from(([127, 0, 0, 1], n as u16 + 1));
             let (local, peer) = (address(n), address(1 - n));
@@ -242,9 +256,13 @@ impl Pair {
     pub fn handle(&mut self, n: usize, event: Event) {
         let mut actions = Vec::new();
         let node = &mut self.nodes[n];
+        if let (0, Event::IoDone { tag, outcome: Ok(()) }) = (n, &event) {
+            self.durable.completed(*tag);
+        }
         node.engine.handle(self.now, event, &mut actions);
         assert!(actions.len() < ACTIONS_MAX, "{} actions in one turn", actions.len());
         for action in actions {
+            self.durable.issued(n, &action);
             match action {
                 Action::Write { tag, .. }
                 | Action::Read { tag, .. }
