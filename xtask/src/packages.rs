@@ -34,6 +34,8 @@ pub const NEEDS: &[Need] = &[
             "dbus",
             "init-system-helpers",
             "libfaketime",
+            "fio",
+            "python3",
         ],
         includes: &["build"],
         crates: &[],

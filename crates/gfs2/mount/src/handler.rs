@@ -8,6 +8,7 @@ mod locks;
 mod mapped;
 mod namespace;
 mod write;
+mod write_reply;
 mod xattr;
 
 use std::os::unix::ffi::OsStrExt;
@@ -39,6 +40,7 @@ use crate::mappings::Mappings;
 use crate::options::MountRequest;
 use crate::selinux::{Policy, SELINUXFS};
 use crate::sync_window;
+use crate::uncached_files::UncachedFiles;
 use crate::write_errors::WriteErrors;
 use durability::UNIQUE_HANDLE_MIN;
 use namespace::new_inode;
@@ -73,6 +75,7 @@ pub struct Handler {
     mappings: Arc<Mappings>,
     append_order: AppendOrder,
     direct_writes: Arc<DirectWrites>,
+    uncached_files: UncachedFiles,
     failed_writes: FailedWrites,
     write_errors: WriteErrors,
     /// Present if this node has SELinux.
@@ -95,8 +98,8 @@ pub struct Handler {
     is_shared: bool,
     /// The kernel may cache directory entries, because they never go stale or can be expired.
     caches_dentries: bool,
-    /// Large files ask for zero copy, which the kernel ignores unless it was negotiated.
-    wants_zero_copy: bool,
+    /// Large files then ask for zero copy, which the kernel ignores unless it was negotiated.
+    is_over_io_uring: bool,
     /// The number for the next FUSE file handle. It exceeds those of all previous workers.
     next_file_handle: AtomicU64,
 }
@@ -133,12 +136,13 @@ impl Handler {
             low_space,
             append_order: AppendOrder::default(),
             direct_writes: Arc::default(),
+            uncached_files: UncachedFiles::default(),
             failed_writes: FailedWrites::default(),
             write_errors: WriteErrors::default(),
             policy: Policy::open(SELINUXFS.as_ref()),
             lacks_syncfs: sync_window::is_needed(),
             traffic: Traffic::default(),
-            wants_zero_copy: request.over_io_uring,
+            is_over_io_uring: request.over_io_uring,
             notifier,
             flags,
             root,
@@ -227,8 +231,8 @@ impl Handler {
             return low_space.defer(call);
         }
         self.write_back_for(&request);
-        if let (Operation::Write(..), Some(shared)) = (request.operation, &self.shared) {
-            return self.write_shared(call, &shared.handover);
+        if let Operation::Write(..) = request.operation {
+            return self.answer_write(call);
         }
         if let (Operation::Interrupt(request), Some(dlm)) = (request.operation, self.dlm()) {
             // INTERRUPT needs no reply.
@@ -286,7 +290,7 @@ impl Handler {
             | Operation::Link { name, .. } => self.lookup(files, dir, name),
             Operation::Create(args, name) => {
                 let inode = files.lookup(dir, name.as_bytes()).map_err(errno_of)?;
-                self.open_created(files, &inode, args.flags, Caller::of(request))
+                self.open_created(files, &inode, args.flags, Caller::of(request)).map(Answer::Created)
             }
             _ => Ok(Answer::Done),
         }
@@ -347,7 +351,6 @@ impl Handler {
             Operation::Releasedir(_) => Ok(Answer::Done),
             Operation::Readdir(read) => self.list(files, ino, read, false),
             Operation::Readdirplus(read) => self.list(files, ino, read, true),
-            Operation::Write(write, bytes) => self.write(files, request, write, bytes),
             Operation::Setlk(args) => self.lock(ino, args, false, request),
             Operation::Setlkw(args) => self.lock(ino, args, true, request),
             Operation::Getlk(args) => self.test_lock(ino, args, request),

@@ -28,6 +28,7 @@ mod second_mount;
 mod selinux;
 mod start;
 mod sync_window;
+mod uncached_files;
 mod worker;
 mod write_errors;
 

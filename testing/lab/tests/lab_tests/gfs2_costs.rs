@@ -5,18 +5,23 @@ use testing_lab::{TestLab, can_run, has_parent_getattr};
 const FILES: u32 = 500;
 
 /// Each row has the work for the file `$f`, and the requests that it may take. The fraction allows for the loop around it.
-const BOUNDS: [(&str, f64); 2] = [("printf %4000s x > $f", 5.1), ("unlink $f", 2.1)];
+const BOUNDS: [(&str, f64); 2] = [("printf %4000s x > $f", 4.1), ("unlink $f", 2.1)];
+
+fn mounted(test: &str) -> TestLab {
+    let lab = TestLab::new(test);
+    lab.boot("a", &[]);
+    lab.nova(&["volume-create", "--display-name", "disk", "1"]);
+    lab.nova(&["volume-attach", "a", "disk", "/dev/xvdb"]);
+    lab.inside("a", "mkfs.gfs2 -O -q -p lock_nolock -J 16 /dev/xvdb && mount -t gfs2 /dev/xvdb /srv");
+    lab
+}
 
 #[test]
 fn small_files_on_gfs2_take_few_requests() {
     if !can_run("small_files_on_gfs2_take_few_requests") {
         return;
     }
-    let lab = TestLab::new("gfs2-costs");
-    lab.boot("a", &[]);
-    lab.nova(&["volume-create", "--display-name", "disk", "1"]);
-    lab.nova(&["volume-attach", "a", "disk", "/dev/xvdb"]);
-    lab.inside("a", "mkfs.gfs2 -O -q -p lock_nolock -J 16 /dev/xvdb && mount -t gfs2 /dev/xvdb /srv");
+    let lab = mounted("gfs2-costs");
     let requests = || -> f64 {
         let script =
             "lockstep metrics gfs2-mount | awk '/^lockstep_filesystem_operations_total/ { print $NF }'";
@@ -28,5 +33,35 @@ fn small_files_on_gfs2_take_few_requests() {
         let each = (requests() - before) / f64::from(FILES);
         assert!((1.0..=bound + f64::from(has_parent_getattr())).contains(&each), "{work}: {each} requests");
     }
+    lab.inside("a", "umount /srv");
+}
+
+/// One thread keeps reading a page, and another keeps storing to it, while the file's creator writes past the page cache.
+const RACE: &str = r"
+import mmap, os, threading
+writer = os.open('/srv/f', os.O_CREAT | os.O_WRONLY)
+os.write(writer, bytes(4096))
+other = os.open('/srv/f', os.O_RDWR)
+page, done = mmap.mmap(other, 4096), threading.Event()
+def read():
+    while not done.is_set(): os.pread(other, 8, 0)
+def store():
+    while not done.wait(0.0002): page[4000] = 1
+for work in read, store: threading.Thread(target=work, daemon=True).start()
+for number in range(1, 1500):
+    value = number.to_bytes(8, 'big')
+    os.pwrite(writer, value, 0)
+    assert os.pread(other, 8, 0) == page[:8] == value, number
+done.set()
+assert page[4000] == 1
+";
+
+#[test]
+fn readers_and_mappings_see_each_write_of_a_new_file() {
+    if !can_run("readers_and_mappings_see_each_write_of_a_new_file") {
+        return;
+    }
+    let lab = mounted("gfs2-uncached");
+    lab.inside("a", &format!("python3 - <<'END'{RACE}END"));
     lab.inside("a", "umount /srv");
 }

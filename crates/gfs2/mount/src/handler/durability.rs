@@ -11,6 +11,7 @@ use super::Handler;
 use super::mapped::OPENED_APPEND_ONLY;
 use super::write::is_writeback;
 use crate::caller::{Caller, uptime_ns};
+use crate::uncached_files::BYPASSES_CACHE;
 use crate::write_errors::Observer;
 
 /// Earlier releases gave all open files of a single-node mount a handle below this.
@@ -41,7 +42,8 @@ impl Handler {
     /// Fails if the disk has lost an overwrite of the file, and this open file has yet to learn that.
     fn check_file(&self, ino: u64, handle: u64) -> Result<(), Error> {
         let Some(failure) = self.fs.journal().last_write_failure(Some(ino)) else { return Ok(()) };
-        let (since, now) = (handle & !OPENED_APPEND_ONLY, self.next_file_handle.load(Relaxed));
+        let (since, now) =
+            (handle & !(OPENED_APPEND_ONLY | BYPASSES_CACHE), self.next_file_handle.load(Relaxed));
         self.report(
             Some(ino),
             failure,

@@ -13,6 +13,7 @@ use super::mapped::OPENED_APPEND_ONLY;
 use super::write::is_protected;
 use super::{Handler, Outcome, errno_of};
 use crate::caller::Caller;
+use crate::uncached_files::BYPASSES_CACHE;
 
 /// The `whence` values of lseek(2) that the kernel passes on.
 const SEEK_DATA: u32 = 3;
@@ -28,6 +29,7 @@ fn access_mode(flags: u32) -> i32 {
 impl Handler {
     /// Handles OPEN. Enforces the immutable and append-only flags, which the kernel does not know about.
     pub(super) fn open(&self, files: &FileRequest<'_>, ino: u64, flags: u32, caller: Caller) -> Outcome {
+        self.uncached_files.remove(ino);
         let inode = files.attributes(ino).map_err(errno_of)?;
         let writes = access_mode(flags) != libc::O_RDONLY;
         let only_appends = flags as i32 & (libc::O_APPEND | libc::O_TRUNC) == libc::O_APPEND;
@@ -46,7 +48,7 @@ impl Handler {
             opened.open_flags &= !FOPEN_KEEP_CACHE;
         }
         let is_large = inode.size >= ZERO_COPY_BYTES_MIN && !inode.flags.contains(Flags::JDATA);
-        if self.wants_zero_copy && !writes && is_large {
+        if self.is_over_io_uring && !writes && is_large {
             opened.open_flags |= FOPEN_IO_URING_ZERO_COPY;
         }
         Ok(Answer::Opened(opened))
@@ -90,6 +92,17 @@ impl Handler {
         Ok(opened)
     }
 
+    /// Makes a file that has just been created for writing only bypass the page cache. With io_uring, writes that wait
+    /// for an invalidation could occupy the queue of the reads that it waits for.
+    pub(super) fn bypass_cache(&self, ino: u64, flags: u32, opened: &mut OpenOut) {
+        let is_plain = access_mode(flags) == libc::O_WRONLY && flags as i32 & libc::O_DIRECT == 0;
+        if is_plain && !self.is_shared && self.low_space.is_none() && !self.is_over_io_uring {
+            self.uncached_files.created(ino);
+            opened.open_flags |= FOPEN_DIRECT_IO;
+            opened.fh |= BYPASSES_CACHE;
+        }
+    }
+
     pub(super) fn open_directory(&self, files: &FileRequest<'_>, ino: u64, flags: u32) -> Outcome {
         let open_flags = if self.is_shared {
             0
@@ -110,6 +123,7 @@ impl Handler {
         release: &ReleaseIn,
         request: &Request<'_>,
     ) -> Outcome {
+        self.uncached_files.remove(ino);
         match &self.low_space {
             Some(low_space) => low_space.closed(ino, release.fh),
             None if access_mode(release.flags) == libc::O_RDWR => self.mappings.released(ino),

@@ -93,7 +93,9 @@ impl Handler {
             made => made?,
         };
         self.mappings.created(inode.ino);
-        self.open_created(files, &inode, args.flags, Caller::of(request))
+        let mut created = self.open_created(files, &inode, args.flags, Caller::of(request))?;
+        self.bypass_cache(inode.ino, args.flags, &mut created.open);
+        Ok(Answer::Created(created))
     }
 
     pub(super) fn open_created(
@@ -102,12 +104,12 @@ impl Handler {
         inode: &Attributes,
         flags: u32,
         caller: Caller,
-    ) -> Outcome {
+    ) -> Result<CreateOut, Errno> {
         files.inc_lookup_count(inode.ino);
         // Opening may wait for other nodes, which makes the attributes uncacheable, so build the entry
         // afterwards.
         let open = self.open_reply(files, inode, flags, caller)?;
-        Ok(Answer::Created(CreateOut { entry: self.entry(files, inode), open }))
+        Ok(CreateOut { entry: self.entry(files, inode), open })
     }
 
     pub(super) fn unlink(

@@ -3,22 +3,19 @@
 //! The kernel knows nothing of the flags of chattr(1) and leaves set-ID bits to the daemon, so each of these requests
 //! enforces both.
 
-use std::sync::Arc;
-
 use fuse::abi::{
     FATTR_FH, FATTR_KILL_SUIDGID, FATTR_SIZE, FallocateIn, SetattrIn, WRITE_CACHE, WRITE_KILL_SUIDGID,
     WriteIn,
 };
-use fuse::{Answer, Call, Errno, Operation, Request};
-use gfs2_fs::{Attributes, Error, FileRequest, Flags, HandoverKey, HandoverStore, RequestContext, WriteMode};
+use fuse::{Errno, Request};
+use gfs2_fs::{Attributes, Error, FileRequest, Flags, HandoverStore, RequestContext, WriteMode};
 use logging::LogLimit;
 use rustix::thread::CapabilitySet;
 
-use super::{Handler, Outcome, errno_of, now};
+use super::{Handler, errno_of, now};
 use crate::append_order::{Part, Turn};
 use crate::caller::Caller;
 use crate::handover_table::HandoverTable;
-use crate::kernel_cache::spawn_notification;
 use crate::{attributes, privileges};
 
 /// The `FALLOC_FL_KEEP_SIZE` mode bit of fallocate(2): the file size does not change.
@@ -36,7 +33,7 @@ pub(super) fn is_writeback(write: &WriteIn) -> bool {
     write.write_flags & WRITE_CACHE != 0
 }
 
-fn is_append(write: &WriteIn) -> bool {
+pub(super) fn is_append(write: &WriteIn) -> bool {
     write.flags & libc::O_APPEND as u32 != 0
 }
 
@@ -53,15 +50,11 @@ fn log_lost_store(ino: u64, write: &WriteIn, errno: Errno) {
 }
 
 impl Handler {
-    /// Executes a WRITE on a single-node mount.
-    pub(super) fn write(
-        &self,
-        files: &FileRequest<'_>,
-        request: &Request<'_>,
-        write: &WriteIn,
-        bytes: &[u8],
-    ) -> Outcome {
-        let ino = self.ino(request.node);
+    /// Executes a WRITE on a single-node mount, and returns its offset.
+    pub(super) fn write(&self, request: &Request<'_>, write: &WriteIn, bytes: &[u8]) -> Result<u64, Errno> {
+        let (ino, caller) = (self.ino(request.node), Caller::of(request));
+        let files =
+            &self.fs.request_with(RequestContext { caller: Some(&caller), ..RequestContext::default() });
         let inode = files.attributes(ino).map_err(errno_of)?;
         // Otherwise the kernel's offset is used, in any order.
         let _turn = is_protected(&inode).then(|| self.await_earlier_parts(request, write));
@@ -78,66 +71,33 @@ impl Handler {
         if done.is_err() && write.offset < inode.size && (!is_writeback(write) || is_protected(&inode)) {
             self.discard_pages(ino, write.offset, write.size);
         }
-        self.finish_write(&inode, write, done).map(|()| Answer::Written(write.size)).map_err(errno_of)
+        self.finish_write(&inode, write, done).map(|()| write.offset).map_err(errno_of)
     }
 
-    /// Answers a WRITE request on a shared mount.
-    pub(super) fn write_shared(&self, call: Call, handover: &Arc<HandoverTable>) {
-        let request = call.request();
-        let Operation::Write(write, bytes) = request.operation else { return };
-        let (node, ino, number) = (request.node, self.ino(request.node), request.unique.number());
-        let track = |offset| {
-            let may_be_undone = !is_writeback(write)
-                && self.mappings.is_mappable(ino)
-                && self.fs.glocks().has_cached_pages(ino);
-            may_be_undone.then(|| self.direct_writes.add(number, ino, offset, bytes))
-        };
-        let unanswered = (!is_append(write)).then(|| track(write.offset)).flatten();
-        let content = match is_writeback(write) {
-            true => self.direct_writes.overlay(ino, write.offset, bytes),
-            false => bytes.into(),
-        };
-        let turn = self.await_earlier_parts(&request, write);
-        let written = self.write_once(&request, write, &content, handover).map_err(errno_of);
+    /// Executes a WRITE on a shared mount, and returns its offset.
+    pub(super) fn write_shared(
+        &self,
+        request: &Request<'_>,
+        write: &WriteIn,
+        bytes: &[u8],
+        handover: &HandoverTable,
+    ) -> Result<u64, Errno> {
+        let ino = self.ino(request.node);
+        let turn = self.await_earlier_parts(request, write);
+        let written = self.write_once(request, write, bytes, handover).map_err(errno_of);
         drop(turn);
         if let Err(errno) = written {
             log_lost_store(ino, write, errno);
         }
-        // A page may have been read since the first check.
-        let unanswered = unanswered.or_else(|| track(written.ok()?));
-        let (size, thread) = (write.size, request.pid);
         match written {
-            Err(Errno::PERM) if is_writeback(write) => self.discard_pages(ino, write.offset, size),
-            Err(_) if !is_writeback(write) => self.failed_writes.add((ino, thread)),
+            Err(Errno::PERM) if is_writeback(write) => self.discard_pages(ino, write.offset, write.size),
+            Err(_) if !is_writeback(write) => self.failed_writes.add((ino, request.pid)),
             Ok(_) if !is_writeback(write) => {
-                self.mappings.raise_size(ino, write.offset.saturating_add(size.into()));
+                self.mappings.raise_size(ino, write.offset.saturating_add(write.size.into()));
             }
             _ => {}
         }
-        match written {
-            Ok(offset) if !is_writeback(write) && self.fs.glocks().has_cached_pages(ino) => {
-                // The kernel invalidated this range before the write, but a reader may have cached it again.
-                // Invalidate in another thread, because that waits for reads which this thread may have to
-                // answer.
-                let (notifier, table) = (self.notifier.clone(), Arc::clone(handover));
-                let started = spawn_notification(move || {
-                    let _ = notifier.invalidate_inode(node, offset as i64, size.into());
-                    drop(unanswered);
-                    call.answer(Ok(Answer::Written(size)));
-                    table.remove(HandoverKey::Written(number));
-                });
-                if started.is_err() {
-                    // The dropped call has been answered with EIO.
-                    self.failed_writes.add((ino, thread));
-                    handover.remove(HandoverKey::Written(number));
-                }
-            }
-            written => {
-                drop(unanswered);
-                call.answer(written.map(|_| Answer::Written(size)));
-                handover.remove(HandoverKey::Written(number));
-            }
-        }
+        written
     }
 
     fn await_earlier_parts(&self, request: &Request<'_>, write: &WriteIn) -> Option<Turn<'_>> {
