@@ -39,6 +39,7 @@ mod admission;
 mod brick_set;
 mod buffer_store;
 mod bursts;
+mod claims;
 mod connection_snapshot;
 mod deferral;
 mod dht_options;

@@ -317,3 +317,23 @@ fn an_empty_brick_waits_for_its_replica() {
     await_healed(&lab, "b", 2);
     assert_eq!(lab.inside("b", "cat /bricks/v/d/f"), "kept\n");
 }
+
+#[test]
+fn overlapping_direct_writes_leave_the_replicas_equal() {
+    if !can_run("overlapping_direct_writes_leave_the_replicas_equal") {
+        return;
+    }
+    let lab = servers("overlaps", &["a"]);
+    gluster(&lab, "a", "volume create v replica 2 a:/bricks/1 a:/bricks/2 force");
+    gluster(&lab, "a", "volume start v");
+    let fio = "fio --name=f --size=256k --io_size=2m --bs=64k --rw=randwrite --norandommap --refill_buffers --direct=1";
+    lab.inside("a", "mount -t glusterfs a:/v /v");
+    for engine in ["--ioengine=libaio --iodepth=32", "--numjobs=8 --randrepeat=0"] {
+        let compare = "cmp /bricks/1/f /bricks/2/f";
+        lab.inside(
+            "a",
+            &format!("for _ in 1 2 3 4 5; do {fio} --filename=/v/f {engine} && {compare} || exit; done"),
+        );
+    }
+    lab.inside("a", "umount /v");
+}

@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use super::fragment::DATA;
 use super::health::Health;
-use super::journal::{Journal, overlap};
+use super::journal::Journal;
+use crate::claims::overlap;
 
 /// The state of a file under this client's lock, which no other client can change.
 #[derive(Default)]

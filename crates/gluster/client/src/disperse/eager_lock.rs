@@ -13,10 +13,11 @@ use gluster_format::Gfid;
 use parking_lot::Mutex;
 
 use super::DisperseSet;
-use super::claims::{Claim, Claims, EVERYTHING};
+use super::claims::EVERYTHING;
 use super::transaction::Transaction;
 use crate::Result;
 use crate::brick_set::BrickSet;
+use crate::claims::{Claim, Claims};
 
 /// What an operation does with its range of an inode.
 #[derive(Clone, Copy, Eq, PartialEq)]

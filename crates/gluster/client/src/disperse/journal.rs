@@ -10,6 +10,8 @@ use gluster_format::xdr::{Reader, Xdr};
 
 use crate::brick_set::BrickSet;
 
+use crate::claims::overlap;
+
 pub const JOURNAL: &str = "trusted.ec.journal";
 
 const FORMAT: u32 = 1;
@@ -45,10 +47,6 @@ pub struct Journal {
     extents: Vec<Extent>,
     /// Sorted, and neither overlapping nor adjacent.
     torn: Vec<Range<u64>>,
-}
-
-pub const fn overlap(a: &Range<u64>, b: &Range<u64>) -> bool {
-    a.start < b.end && b.start < a.end
 }
 
 impl Journal {

@@ -1,6 +1,7 @@
 //! Eager locking. After a write, the client keeps the data transaction (lock and dirty mark) open briefly,
 //! because more writes usually follow (`cluster.eager-lock`, `cluster.post-op-delay-secs`).
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use parking_lot::Mutex;
 use super::Replicate;
 use super::data_transaction::DataTransaction;
 use crate::Result;
+use crate::claims::{Claim, Claims};
 use crate::inode::{Fds, Inode};
 
 /// How long an idle data transaction stays open (`post-op-delay-secs`).
@@ -17,7 +19,10 @@ const POST_OP_DELAY: Duration = Duration::from_secs(1);
 
 /// Shares one data transaction among this client's writes to a file on one subvolume.
 #[derive(Default)]
-pub(super) struct EagerLock(Mutex<State>);
+pub(super) struct EagerLock {
+    state: Mutex<State>,
+    claims: Claims,
+}
 
 #[derive(Default)]
 struct State {
@@ -97,10 +102,16 @@ impl State {
 
 impl EagerLock {
     fn update<T>(&self, step: impl FnOnce(&mut State) -> T) -> T {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let outcome = step(&mut state);
         state.check_invariants();
         outcome
+    }
+
+    /// Waits for this client's earlier changes of these bytes. A brick executes calls in any order, so two that overlap
+    /// could leave the replicas different, with nothing to heal.
+    pub async fn claim(&self, bytes: Range<u64>) -> Claim {
+        self.claims.acquire(bytes, true).await
     }
 
     /// Joins the file's open data transaction, or begins one. The caller must [leave](Self::leave) it.

@@ -1,10 +1,12 @@
 //! The path of a write on a replica set: join the file's [eager lock](super::eager_lock), send the request
 //! within its [data transaction](super::data_transaction), and leave the lock for the next write.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Reply, Request};
+use gluster_format::open_flags::O_APPEND;
 use gluster_format::rpc::Caller;
 
 use super::eager_lock::EagerLock;
@@ -17,6 +19,19 @@ use crate::{Errno, Result};
 fn is_contended(replies: &Replies) -> bool {
     let decoded = replies.successes().filter_map(|(_, answer)| answer.decode::<Reply<'_, ()>>().ok());
     decoded.filter_map(|(reply, _)| reply.xdata.number(LOCK_COUNT)).any(|locks| locks > 1)
+}
+
+fn changed_bytes(request: &Request<'_>) -> Range<u64> {
+    let (offset, length): (u64, u64) = match request {
+        Request::Write(it) if it.flags.intersects(O_APPEND) => (0, u64::MAX),
+        Request::Write(it) => (it.offset, it.size.into()),
+        Request::Fallocate(it) => (it.offset, it.size),
+        Request::Discard(it) => (it.offset, it.size),
+        Request::ZeroFill(it) => (it.offset, it.size),
+        Request::Truncate(_) | Request::FTruncate(_) => (0, u64::MAX),
+        _ => (0, 0),
+    };
+    offset..offset.saturating_add(length)
 }
 
 impl Replicate {
@@ -57,11 +72,13 @@ impl Replicate {
         }
         self.healer().refuse_split_brain(inode).await?;
         let eager_lock = inode.eager_lock::<EagerLock>(self.index);
+        let claim = eager_lock.claim(changed_bytes(&request(0))).await;
         let transaction = eager_lock.join(self, inode, fds).await?;
         let outcome = match precondition() {
             Ok(()) => transaction.write(caller, payload, request).await,
             Err(errno) => Err(errno),
         };
+        drop(claim);
         let keeps_lock = outcome.as_ref().is_ok_and(|it| transaction.is_on_all(it) && !is_contended(it));
         eager_lock.leave(self, inode, !keeps_lock).await;
         outcome
