@@ -5,7 +5,10 @@
 
 use std::time::Duration;
 
-use fuse::abi::{CreateOut, FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, GETATTR_FH, READ_LOCKOWNER, ReadIn};
+use fuse::abi::{
+    CreateOut, FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FOPEN_PARALLEL_DIRECT_WRITES, GETATTR_FH, READ_LOCKOWNER,
+    ReadIn,
+};
 use fuse::{Answer, Operation, Request};
 use gluster_format::Gfid;
 
@@ -98,11 +101,19 @@ impl Handler {
         let is_write_only = flags & libc::O_ACCMODE == libc::O_WRONLY;
         let is_shared = !self.is_leased(pending, node).unwrap_or(!self.options.attribute_timeout.is_zero());
         let is_unsafe = is_shared || flags & libc::O_APPEND != 0;
-        let bypasses = self.options.direct_io || is_write_only || is_unsafe && self.can_map_uncached;
+        // Only with both flags does the kernel let several threads write to a file at once, as QEMU's do.
+        let is_parallel = flags & libc::O_DIRECT != 0 && self.can_map_uncached;
+        let bypasses =
+            self.options.direct_io || is_write_only || is_parallel || is_unsafe && self.can_map_uncached;
         // Only a read that reaches a brick updates the atime.
         let keeps =
             !is_shared && !self.has_unleased_pages(node, Duration::ZERO) && !self.connections.stamps_reads();
-        (if bypasses { FOPEN_DIRECT_IO } else { 0 }) | if keeps { FOPEN_KEEP_CACHE } else { 0 }
+        let modes = [
+            (bypasses, FOPEN_DIRECT_IO),
+            (is_parallel, FOPEN_PARALLEL_DIRECT_WRITES),
+            (keeps, FOPEN_KEEP_CACHE),
+        ];
+        modes.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).sum()
     }
 
     /// Handles FORGET: subtracts `times` from a node's lookup count.
