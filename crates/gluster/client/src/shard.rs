@@ -39,13 +39,23 @@ pub(crate) struct Sharding {
     spawner: Spawner,
     cache: Mutex<shards::ShardCache>,
     deleter: Mutex<deletion::Deleter>,
+    /// Held by the background task while it works.
+    deleting: futures_util::lock::Mutex<()>,
     quota: Mutex<Option<quota::QuotaState>>,
 }
 
 impl Sharding {
     pub fn new(volume: Arc<Volume>, options: ShardOptions, spawner: Spawner) -> Self {
         let cache = shards::ShardCache::new(options.cached_max).into();
-        Self { volume, options, spawner, cache, deleter: Mutex::default(), quota: Mutex::default() }
+        Self {
+            volume,
+            options,
+            spawner,
+            cache,
+            deleter: Mutex::default(),
+            deleting: ().into(),
+            quota: Mutex::default(),
+        }
     }
 
     pub fn state(&self) -> TranslatorState {

@@ -161,6 +161,7 @@ impl Runner {
             self.start_beside(client, async move |mount| {
                 switch(mount).await;
                 mount.volume().resume_buffering();
+                mount.volume().resume_deletions();
                 mount.gate.set_closed(false);
                 left.set(left.get() - 1);
             });

@@ -19,6 +19,10 @@ impl FileSystem {
         self.gate.resume();
     }
 
+    pub fn resume_deletions(&self) {
+        self.sharding.iter().for_each(|sharding| sharding.resume_deleter());
+    }
+
     /// Ends the transactions that this client keeps open on a file, before a graph switch or an upgrade.
     pub async fn release_eager_lock(&self, handle: &Handle) {
         self.settle(handle).await;
@@ -26,9 +30,12 @@ impl FileSystem {
     }
 
     /// Prepares for a change of bricks, while no operation runs: leaves nothing buffered and no transaction open, and
-    /// nothing open or locked on only some bricks. [`Self::resume_buffering`] undoes the first.
+    /// nothing open or locked on only some bricks. [`Self::resume_buffering`] and [`Self::resume_deletions`] end that.
     pub async fn quiesce(&self) {
         self.stop_buffering().await;
+        if let Some(sharding) = &self.sharding {
+            sharding.pause_deleter().await;
+        }
         for handle in self.volume.graph_switch().open_files() {
             self.release_eager_lock(&handle).await;
         }

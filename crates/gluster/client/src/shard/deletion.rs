@@ -18,7 +18,7 @@ use super::Sharding;
 use super::file::SizeLock;
 use super::format::{Damage, FILE_SIZE_MAX, Geometry, marker_name, shard_name};
 use super::state::FileState;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
 use crate::inode::{FILE, Inode, RequestedXattrs};
 use crate::keys::internal_xdata;
 use crate::shard_names::{BLOCK_SIZE_MIN, MARKER_DIRECTORY, SHARD_DIRECTORY};
@@ -63,6 +63,7 @@ enum Survivor<'a> {
 #[derive(Default)]
 pub(super) struct Deleter {
     is_started: bool,
+    is_paused: bool,
     wake: Option<oneshot::Sender<()>>,
     removals: BTreeMap<Gfid, Removal>,
 }
@@ -79,6 +80,25 @@ impl Sharding {
         self.start_deleter();
         // Dropping the sender completes the receiver.
         drop(self.deleter.lock().wake.take());
+    }
+
+    /// Waits until the background task has stopped. During a change of bricks it would blame one that is leaving, and
+    /// nothing could heal that.
+    pub async fn pause_deleter(&self) {
+        self.deleter.lock().is_paused = true;
+        drop(self.deleting.lock().await);
+    }
+
+    pub fn resume_deleter(&self) {
+        let deleter = &mut self.deleter.lock();
+        if std::mem::take(&mut deleter.is_paused) {
+            deleter.wake = None;
+        }
+    }
+
+    /// Fails with EAGAIN while the background task is to stop.
+    pub(super) fn check_unpaused(&self) -> Result<()> {
+        ensure(!self.deleter.lock().is_paused, Errno::AGAIN)
     }
 
     /// Has the background task examine the shards of `geometry`, even if the file has no marker.
@@ -173,6 +193,8 @@ impl Sharding {
 
     /// Acts on all markers and remembered removals. Returns whether none is left.
     async fn delete_all(self: &Arc<Self>) -> Result<bool> {
+        let _deleting = self.deleting.lock().await;
+        self.check_unpaused()?;
         let mut files: BTreeSet<Gfid> = self.deleter.lock().removals.keys().copied().collect();
         let directory = self.directory(MARKER_DIRECTORY, false).await?;
         let mut is_done = true;
@@ -185,6 +207,7 @@ impl Sharding {
             is_done &= self.volume.orphans().list_every_copy(directory.gfid, take).await.is_ok();
         }
         for file in files {
+            self.check_unpaused()?;
             let swept_in = self.deleter.lock().removals.get(&file).and_then(|it| it.swept_in);
             if swept_in == Some(self.volume.transport().epoch()) {
                 is_done = false;

@@ -250,6 +250,8 @@ impl Sharding {
             total.kept.clear();
             for batch in self.candidates(file, range.clone()).await?.rchunks(self.options.deletion_rate.get())
             {
+                // Only the background task removes shards without the size lock.
+                size_lock.map_or_else(|| self.check_unpaused(), |_| Ok(()))?;
                 let removals = batch.iter().map(|index| self.remove_shard(file, *index, size_lock));
                 for Removed { blocks, gone, kept } in all(join_all(removals).await)? {
                     total.blocks = total.blocks.saturating_add(blocks);

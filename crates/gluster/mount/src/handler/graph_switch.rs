@@ -32,6 +32,7 @@ impl Drop for Pause<'_> {
         if self.handler.files.entries().iter().all(|(_, file)| Arc::ptr_eq(&file.volume, &volume)) {
             volume.resume_buffering();
         }
+        volume.resume_deletions();
         self.handler.gate.open();
     }
 }

@@ -79,3 +79,12 @@ fn a_lock_stays_with_its_holder_while_another_client_waits() {
     }
     check(&changing(Single, RemoveReplicas(2)), &format!("{contend}; change"));
 }
+
+#[test]
+fn the_deletion_of_shards_blames_no_brick_that_is_leaving() {
+    let shape = Shape { shard_bytes: Some(4), ..changing(TwoAuto, RemoveReplicas(1)) };
+    check(
+        &shape,
+        "c0 Write a w1 w2; c0 Write b w1 w2; c0 Write c w1 w2; c0 Unlink a; c0 Unlink b; c0 Unlink c &; wait 3 &; change",
+    );
+}
