@@ -10,6 +10,8 @@ use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 
 use super::answers::{Answers, success};
+use super::claims::ATTRIBUTES;
+use super::eager_lock::Access;
 use super::target::Target;
 use super::{Descriptors, DisperseSet};
 use crate::brick_set::BrickSet;
@@ -182,17 +184,33 @@ impl Descriptors<'_> {
         let new_file = || self.new_file((open.gfid, open.flags), &self.set.snapshot(), []);
         let mut file = new_file();
         let (all, needed) = (self.set.all(), self.set.data_bricks());
-        let mut opened = self.open_on(&file, all, caller, flags).await.require(needed);
-        if opened == Err(Errno::ACCES) && open.flags & O_ACCMODE == O_WRONLY {
+        let mut answers = self.open_on(&file, all, caller, flags).await;
+        if answers.require(needed) == Err(Errno::ACCES) && open.flags & O_ACCMODE == O_WRONLY {
             // The caller may write but not read. Only this layer reads through the descriptors.
             self.open_on(&new_file(), all, caller, flags & !O_ACCMODE | O_WRONLY).await.require(needed)?;
             file = new_file();
-            opened = self.open_on(&file, all, &Caller::default(), flags).await.require(needed);
+            answers = self.open_on(&file, all, &Caller::default(), flags).await;
         }
-        opened?;
+        answers.require(needed)?;
+        Box::pin(self.refuse_if_removed(open.gfid, &answers)).await?;
         let fd = self.register(file, connection)?;
         self.truncate_if_asked(caller, open.gfid, fd, open.flags).await?;
         Ok(success(OpenedFd { fd }))
+    }
+
+    /// Fails with ESTALE if an unlink has overtaken an OPEN on so many good bricks that the file cannot be read. The
+    /// bricks that have opened it may include stale ones.
+    async fn refuse_if_removed(self, gfid: Gfid, answers: &Answers) -> Result<()> {
+        let absent = answers.failed_with(Errno::STALE).union(answers.failed_with(Errno::NOENT));
+        if absent.is_empty() {
+            return Ok(());
+        }
+        let good = match self.set.join(gfid, ATTRIBUTES, Access::Read).await {
+            Ok(transaction) => transaction.good(),
+            Err(errno) => return ensure(errno != Errno::STALE, errno),
+        };
+        let kept = good.difference(absent);
+        ensure(kept == good || kept.len() >= self.set.data_bricks(), Errno::STALE)
     }
 
     /// Applies `O_TRUNC` to a file that was just opened. Closes it on failure.
