@@ -70,7 +70,6 @@ use crate::{Errno, RawReply, Result, TranslatorState, Transport};
 use transaction::Transaction;
 
 pub(crate) use entries::REMOVED_DIRECTORY;
-pub(crate) use submission::Detach;
 
 /// The bricks of one disperse set, and this client's state for them. Bricks are addressed by their index in the
 /// set, which is also their row in the code.

@@ -42,6 +42,8 @@ mod bursts;
 mod claims;
 mod connection_snapshot;
 mod deferral;
+mod delegations;
+mod detach;
 mod dht_options;
 mod disperse;
 mod errno;

@@ -9,6 +9,7 @@ mod activity;
 mod cache;
 mod locks;
 mod names;
+mod packing;
 mod replies;
 mod sweep;
 #[cfg(test)]
@@ -326,14 +327,16 @@ impl Session {
         self.cache.next_page(directory, is_first)
     }
 
-    /// `None` if entries are missing from the cache, or the leases have expired.
+    /// The first `count` entries whose names follow `after`. `None` if any is missing from the cache, or the leases have
+    /// expired.
     pub fn listing(
         &mut self,
         now: Duration,
         caller: &Caller<'_>,
         directory: &Gfid,
+        (after, count): (&[u8], usize),
     ) -> Option<Vec<CachedDirEntry>> {
-        (now < self.valid_until).then(|| self.cache.listing(caller, directory))?
+        (now < self.valid_until).then(|| self.cache.listing(caller, directory, after, count))?
     }
 
     /// Resolves a name in a directory whose write delegation this client has.
@@ -343,7 +346,7 @@ impl Session {
 
     /// All names of a directory, if they are known.
     pub(crate) fn cached_names(&self, directory: &Gfid) -> Option<impl Iterator<Item = &[u8]>> {
-        Some(self.cache.names(directory)?.all()?.map(|(name, _)| name))
+        Some(self.cache.names(directory)?.all_after(b"")?.map(|(name, _)| name))
     }
 
     pub(crate) fn cached_facts(&mut self, gfid: &Gfid) -> Option<Facts<'_>> {

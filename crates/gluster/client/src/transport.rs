@@ -72,6 +72,11 @@ pub trait Transport: Send + Sync {
         128 << 10
     }
 
+    /// How many entries a listing takes from a lease cache at a time, which a simulation scales down.
+    fn listing_batch(&self) -> usize {
+        4096
+    }
+
     /// A counter that changes whenever any brick connects or disconnects.
     fn epoch(&self) -> u64;
 

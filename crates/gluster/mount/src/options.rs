@@ -134,7 +134,7 @@ impl MountRequest {
             needs_network: options.split(',').any(|option| option == "_netdev"),
             is_squash_exempt: false,
             is_dry,
-            cache_bytes: supervisor::mount::memory_budget(64 << 20, 16) as usize,
+            cache_bytes: supervisor::mount::memory_budget(80 << 20, 16) as usize,
             burst_length: None,
             copy_threads: std::thread::available_parallelism().map_or(0, |cores| (cores.get() - 1).min(4)),
             over_io_uring: false,

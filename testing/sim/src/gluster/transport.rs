@@ -192,6 +192,10 @@ impl Transport for SimTransport {
 
     /// The block size of data self-heal. It is so small in the simulation that the longest files take two
     /// blocks, and are healed concurrently with their writers.
+    fn listing_batch(&self) -> usize {
+        2
+    }
+
     fn heal_unit_bytes(&self) -> u64 {
         ((BLOCKS - 1) * NUMBER_BYTES).into()
     }

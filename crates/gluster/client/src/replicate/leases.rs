@@ -111,25 +111,40 @@ impl Leases<'_> {
         join_all(self.set.up().iter().map(prefetch)).await;
     }
 
-    /// Lists a directory from the session cache of a brick with good entries. Returns `None` if no such cache
-    /// is complete.
-    pub async fn cached_listing(self, caller: &Caller<'_>, directory: &Inode) -> Option<Vec<CachedDirEntry>> {
+    /// Lists the next batch of a directory, in the order of names, from the session cache of a brick with good entries.
+    /// `after` is empty for the first. Returns `None` if no such cache is complete.
+    pub async fn cached_listing(
+        self,
+        caller: &Caller<'_>,
+        directory: &Inode,
+        after: &[u8],
+    ) -> Option<Vec<CachedDirEntry>> {
         let members = self.set.readable(directory).await.ok()?.data;
-        for name in self.disputed_names(&directory.gfid, members) {
-            // The lookup heals the name. If it fails, the name is listed as one brick has it.
-            let _ = Box::pin(self.set.lookups().lookup(caller, Loc::Name(directory.gfid, &name))).await;
+        if after.is_empty() {
+            for name in self.disputed_names(&directory.gfid, members) {
+                // The lookup heals the name. If it fails, the name is listed as one brick has it.
+                let _ = Box::pin(self.set.lookups().lookup(caller, Loc::Name(directory.gfid, &name))).await;
+            }
         }
+        let batch = (after, self.set.transport.listing_batch());
         members.iter().find_map(|member| {
-            self.with_session(member, |session, now| session.listing(now, caller, &directory.gfid))
+            self.with_session(member, |session, now| session.listing(now, caller, &directory.gfid, batch))
         })
     }
 
     /// The names that only some of `members` list. Nothing blames a brick for what it has lost in a power cut.
     fn disputed_names(self, directory: &Gfid, members: BrickSet) -> BTreeSet<Vec<u8>> {
-        let copy = |session: &mut Session, _| Some(session.cached_names(directory)?.map(Vec::from).collect());
-        let lists: Vec<BTreeSet<Vec<u8>>> =
-            members.iter().filter_map(|it| self.with_session(it, copy)).collect();
-        let disputed = lists.windows(2).flat_map(|pair| pair[0].symmetric_difference(&pair[1]));
-        disputed.filter(|name| !name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes())).cloned().collect()
+        // A name has no zero byte, and one allocation for all takes a fraction of the memory.
+        let copy = |session: &mut Session, _| {
+            Some(session.cached_names(directory)?.flat_map(|name| name.iter().chain(&[0])).copied().collect())
+        };
+        let mut lists: Vec<Vec<u8>> = members.iter().filter_map(|it| self.with_session(it, copy)).collect();
+        lists.dedup();
+        let dispute = |pair: &[Vec<u8>]| -> Vec<Vec<u8>> {
+            let [own, theirs] = [0, 1].map(|at| BTreeSet::from_iter(pair[at].split(|byte| *byte == 0)));
+            own.symmetric_difference(&theirs).map(|name| name.to_vec()).collect()
+        };
+        let disputed = lists.windows(2).flat_map(dispute);
+        disputed.filter(|name| !name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes())).collect()
     }
 }

@@ -9,29 +9,38 @@ use gluster_format::fop::FXattrOp;
 use gluster_format::iatt::Iatt;
 use gluster_format::lease::{Facts, Grant, KERNEL_CACHE_MAX, Statement, Survey};
 use gluster_format::rpc::Caller;
-use gluster_format::xdr::{Reader, Xdr};
 use lru::LruCache;
 use rustc_hash::FxBuildHasher;
 
 use super::activity::{ActivityTable, LogicalTime, NameChanges};
 use super::names::{Names, is_plain_name};
+use super::packing::{Packed, Packer};
 use super::{InFlightCall, LeaseCoverage};
+use crate::detach::Detach;
 use crate::keys::DIRTY;
 use crate::layout::LINK;
 
 /// Estimated memory overhead of a lease. `DIRECTORY_BYTES` is that of a directory's name table.
-const LEASE_BYTES: usize = 160;
+const LEASE_BYTES: usize = 128;
 const DIRECTORY_BYTES: usize = 512;
 
 /// After this many misses in a directory, its first page is prefetched.
 const MISSES_BEFORE_PREFETCH: u32 = 5;
 const NAMES_PER_PREFETCH: u32 = 256;
+/// Further pages follow at this interval, and grow. Otherwise every create in a large directory would need a lookup.
+const MISSES_PER_PAGE: u32 = 64;
 /// This many misses without a pause are a walk through a tree, as by `git status`. A directory's first miss then
 /// prefetches a small page.
 const MISSES_OF_A_WALK: u32 = 16;
 const WALK_PAUSE_MAX: Duration = Duration::from_millis(100);
 const NAMES_PER_WALK: u32 = 16;
 const NAMES_PER_PAGE: u32 = 2048;
+
+/// The least memory that an entry takes with its lease.
+const ENTRY_BYTES_MIN: usize = 240;
+
+/// A larger directory would delay the start of its listing too long.
+const PREFETCHED_MAX: usize = 128 << 10;
 
 /// The lease on a larger file is kept until it is recalled, because the kernel's pages go with it.
 const CHEAP_BYTES_MAX: u64 = 1 << 20;
@@ -47,19 +56,14 @@ pub struct CachedDirEntry {
 #[derive(Debug, Default)]
 struct Lease {
     is_delegated: bool,
-    /// [`Facts`] in XDR, which is their most compact form.
-    facts: Option<Box<[u8]>>,
+    facts: Option<Packed>,
     names: Option<Box<Names>>,
 }
 
 impl Lease {
     fn bytes(&self) -> usize {
         let names = self.names.as_ref().map_or(0, |names| DIRECTORY_BYTES + names.bytes);
-        LEASE_BYTES + self.facts.as_ref().map_or(0, |facts| facts.len()) + names
-    }
-
-    fn facts(&self) -> Option<Facts<'_>> {
-        Facts::read(&mut Reader::new(self.facts.as_ref()?)).ok()
+        LEASE_BYTES + self.facts.as_ref().map_or(0, Packed::bytes) + names
     }
 
     fn names(&mut self) -> &mut Names {
@@ -67,16 +71,11 @@ impl Lease {
     }
 }
 
-fn encode_facts(facts: &Facts<'_>) -> Box<[u8]> {
-    let mut bytes = Vec::with_capacity(512);
-    facts.write(&mut bytes);
-    bytes.as_slice().into()
-}
-
 /// An LRU cache of attributes and directory entries under leases, with a memory limit.
 #[derive(Debug)]
 pub(super) struct Cache {
     leases: LruCache<Gfid, Lease, FxBuildHasher>,
+    packer: Packer,
     bytes: usize,
     pub bytes_max: usize,
     activity: ActivityTable,
@@ -95,6 +94,7 @@ impl Default for Cache {
     fn default() -> Self {
         Self {
             leases: LruCache::unbounded_with_hasher(FxBuildHasher),
+            packer: Packer::default(),
             bytes: 0,
             bytes_max: 16 << 20,
             activity: ActivityTable::default(),
@@ -125,14 +125,11 @@ impl Cache {
         self.leases.peek(gfid).is_some_and(|lease| lease.is_delegated)
     }
 
-    /// Returns the lease under which the inode is cached, unless this client has a change to the inode in
-    /// flight. Other clients may see such a change before its reply arrives here.
-    fn stable_lease(&mut self, gfid: &Gfid) -> Option<&Lease> {
-        self.leases.get(gfid).filter(|_| self.activity[gfid].changing == 0)
-    }
-
+    /// Returns `None` while this client has a change to the inode in flight. Other clients may see such a change
+    /// before its reply arrives here.
     pub fn facts(&mut self, gfid: &Gfid) -> Option<Facts<'_>> {
-        self.stable_lease(gfid)?.facts()
+        let lease = self.leases.get(gfid).filter(|_| self.activity[gfid].changing == 0)?;
+        self.packer.unpack(gfid, lease.facts.as_ref()?)
     }
 
     /// The inode's cached attributes and xattrs, unless the brick might refuse this caller because of an ACL.
@@ -173,14 +170,31 @@ impl Cache {
         self.check();
     }
 
-    pub fn listing(&mut self, caller: &Caller<'_>, directory: &Gfid) -> Option<Vec<CachedDirEntry>> {
+    pub fn listing(
+        &mut self,
+        caller: &Caller<'_>,
+        directory: &Gfid,
+        after: &[u8],
+        count: usize,
+    ) -> Option<Vec<CachedDirEntry>> {
         self.facts_for(caller, directory)?;
+        let Self { leases, packer, activity, .. } = self;
         let listed = |(name, gfid): (&[u8], Gfid)| {
-            let facts = self.leases.peek(&gfid).filter(|_| self.activity[&gfid].changing == 0)?.facts()?;
+            let lease = leases.peek(&gfid).filter(|_| activity[&gfid].changing == 0)?;
+            let facts = packer.unpack(&gfid, lease.facts.as_ref()?)?;
             let has_link = facts.xattrs.contains(LINK);
             Some(CachedDirEntry { name: name.to_vec(), has_link, attributes: facts.attributes })
         };
-        self.names(directory)?.all()?.map(listed).collect()
+        leases.peek(directory)?.names.as_ref()?.all_after(after)?.take(count).map(listed).collect()
+    }
+
+    /// Where the prefetch of a directory continues. `None` if it is complete, or would evict its own first entries.
+    fn next_offset(&self, names: &Names) -> Option<u64> {
+        names.next_offset().filter(|_| self.can_hold(names))
+    }
+
+    fn can_hold(&self, names: &Names) -> bool {
+        names.len() < PREFETCHED_MAX.min(self.bytes_max / ENTRY_BYTES_MIN)
     }
 
     pub fn next_page(&mut self, directory: &Gfid, is_first: bool) -> Option<Survey> {
@@ -188,12 +202,15 @@ impl Cache {
         let Some(names) = self.names(directory) else { return is_first.then(|| page(0)) };
         let is_unknown = |gfid: Gfid| self.leases.peek(&gfid).is_none_or(|lease| lease.facts.is_none());
         if is_first
-            && names.all().is_some_and(|all| all.map(|(_, gfid)| gfid).chain([*directory]).any(is_unknown))
+            && self.can_hold(names)
+            && names
+                .all_after(b"")
+                .is_some_and(|all| all.map(|(_, gfid)| gfid).chain([*directory]).any(is_unknown))
         {
             self.edit(directory, |lease| lease.names().restart_prefetch());
             return Some(page(0));
         }
-        names.next_offset().map(page)
+        self.next_offset(names).map(page)
     }
 
     /// Counts a lookup in `directory` that missed the cache. After enough misses, returns a request to
@@ -205,9 +222,10 @@ impl Cache {
         let names_max: u32 = match names.misses {
             1 if self.walk.0 > MISSES_OF_A_WALK => NAMES_PER_WALK,
             MISSES_BEFORE_PREFETCH => NAMES_PER_PREFETCH,
+            misses if misses.is_multiple_of(MISSES_PER_PAGE) => misses.min(NAMES_PER_PAGE),
             _ => return None,
         };
-        Some(Survey { directory: *directory, offset: names.next_offset()?, names_max })
+        Some(Survey { directory: *directory, offset: self.next_offset(names)?, names_max })
     }
 
     /// Applies an AFR pre-op or post-op to the cached dirty xattr, and returns the changelog counters that
@@ -215,8 +233,9 @@ impl Cache {
     /// client, which means that no other client can lock it.
     pub fn add_to_dirty_mark(&mut self, mark: &FXattrOp<'_>) -> Option<Dict<'static>> {
         const ADD: u32 = 0;
-        let lease = self.stable_lease(&mark.gfid).filter(|lease| lease.is_delegated)?;
-        let mut facts = lease.facts().filter(|_| mark.flags == ADD && mark.xdata.pairs.is_empty())?;
+        (self.is_delegated(&mark.gfid) && mark.flags == ADD && mark.xdata.pairs.is_empty()).then_some(())?;
+        let Facts { attributes, xattrs, has_other_xattrs } = self.facts(&mark.gfid)?;
+        let mut facts = Facts { attributes, xattrs: xattrs.detach(), has_other_xattrs };
         let mut sums = Dict::default();
         for (key, change) in &mark.values.pairs {
             let change = <[u8; 12]>::try_from(change.as_bytes()?).ok()?;
@@ -231,7 +250,7 @@ impl Cache {
             }
             sums.push(key.to_vec(), Value::Binary(sum.to_vec().into()));
         }
-        let facts = encode_facts(&facts);
+        let facts = self.packer.pack(&mark.gfid, facts);
         self.edit(&mark.gfid, |lease| lease.facts = Some(facts));
         self.activity[&mark.gfid].changed = LogicalTime::now();
         Some(sums)
@@ -323,9 +342,10 @@ impl Cache {
             self.bytes += LEASE_BYTES;
         }
         let facts = grant.facts.as_ref().filter(|_| is_steady && self.activity[gfid].is_quiet_since(sent));
+        let facts = facts.map(|facts| self.packer.pack(gfid, facts.clone()));
         self.edit(gfid, |lease| {
             lease.is_delegated |= grant.is_delegated;
-            lease.facts = facts.map(encode_facts).or(lease.facts.take());
+            lease.facts = facts.or(lease.facts.take());
         });
     }
 
@@ -361,8 +381,11 @@ impl Cache {
         self.names(directory).into_iter().flat_map(Names::inodes)
     }
 
-    pub fn is_cheap_to_refetch(&self, gfid: &Gfid) -> bool {
-        self.leases.peek(gfid).and_then(Lease::facts).is_some_and(|it| it.attributes.size <= CHEAP_BYTES_MAX)
+    pub fn is_cheap_to_refetch(&mut self, gfid: &Gfid) -> bool {
+        let packed = self.leases.peek(gfid).and_then(|lease| lease.facts.as_ref());
+        packed
+            .and_then(|packed| self.packer.unpack(gfid, packed))
+            .is_some_and(|it| it.attributes.size <= CHEAP_BYTES_MAX)
     }
 
     pub fn recall(&mut self, gfid: Gfid) -> bool {

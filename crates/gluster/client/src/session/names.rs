@@ -1,14 +1,12 @@
 //! The cached entries of a leased directory on one brick.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use gluster_format::lease::Page;
 use gluster_format::{Gfid, ROOT, brick};
 
-const NAME_BYTES: usize = 96;
-
-/// More would delay the start of a listing too long.
-const PREFETCHED_MAX: usize = 32 << 10;
+const NAME_BYTES: usize = 80;
 
 const NAME_BYTES_MAX: usize = 255;
 
@@ -81,18 +79,22 @@ impl Names {
         }
     }
 
-    /// Where prefetching continues. `None` if it is complete or at its limit.
+    /// Where prefetching continues. `None` if it is complete.
     pub fn next_offset(&self) -> Option<u64> {
-        (!self.is_complete && self.known.len() < PREFETCHED_MAX).then_some(self.prefetched)
+        (!self.is_complete).then_some(self.prefetched)
+    }
+
+    pub fn len(&self) -> usize {
+        self.known.len()
     }
 
     pub fn inodes(&self) -> impl DoubleEndedIterator<Item = Gfid> {
         self.known.values().flatten().copied()
     }
 
-    /// All entries sorted by name, if the cache is complete and small enough to list at once.
-    pub fn all(&self) -> Option<impl Iterator<Item = (&[u8], Gfid)>> {
-        let all = self.known.iter().filter_map(|(name, gfid)| Some((&**name, (*gfid)?)));
-        (self.is_complete && self.known.len() < 2 * PREFETCHED_MAX).then_some(all)
+    /// The entries whose names follow `after`, sorted, if the cache is complete.
+    pub fn all_after<'a>(&'a self, after: &[u8]) -> Option<impl Iterator<Item = (&'a [u8], Gfid)> + use<'a>> {
+        let rest = self.known.range::<[u8], _>((Bound::Excluded(after), Bound::Unbounded));
+        self.is_complete.then(|| rest.filter_map(|(name, gfid)| Some((&**name, (*gfid)?))))
     }
 }

@@ -131,3 +131,10 @@ fn forgotten_attributes_are_cached_again_by_the_next_reply() {
     session.receive_grant(sent);
     assert!(session.replies_locally(&stat()));
 }
+
+#[test]
+fn lookups_that_keep_missing_prefetch_growing_pages() {
+    let mut session = leased();
+    let pages = (0..200).filter_map(|_| session.cache.note_miss(NOW, &ROOT)).map(|page| page.names_max);
+    assert_eq!(Vec::from_iter(pages), [256, 64, 128, 192]);
+}

@@ -11,7 +11,8 @@ use gluster_format::rpc::Caller;
 
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::{ConnectionSnapshot, SetConnection};
-use crate::disperse::{Detach, DisperseSet};
+use crate::detach::Detach;
+use crate::disperse::DisperseSet;
 use crate::errno::ensure;
 use crate::healer_client::Endpoint;
 use crate::inode::{FILE, Fds, Readable, ReadableEpoch, RequestedXattrs, kind};

@@ -85,8 +85,10 @@ pub(super) struct Cursor {
     first: u64,
     batch: Vec<DirEntry>,
     dedup: ListingDedup,
-    /// The last batch came from a lease cache, and held all of its subvolume's entries.
-    was_whole: bool,
+    /// The last name that a lease cache has supplied for this subvolume, or nothing.
+    cached_up_to: Vec<u8>,
+    /// The last batch came from a lease cache, and ended its subvolume.
+    was_last: bool,
     wants_only_names: bool,
     /// Ignores `use-readdirp`, because stale link files do not matter to the reader.
     insists_on_names: bool,
@@ -214,6 +216,7 @@ impl Lister<'_> {
                 Err(errno) => return Err(errno),
             }
             (cursor.subvolume, cursor.offset, cursor.open) = (cursor.subvolume + 1, 0, None);
+            cursor.cached_up_to.clear();
             if self.volume.is_distributed()
                 && cursor.subvolume == self.subvolumes.len()
                 && cursor.dedup.start_second_pass()
@@ -250,21 +253,22 @@ impl Lister<'_> {
         cursor: &mut Cursor,
     ) -> Result<Option<Vec<DirEntry>>> {
         let at = cursor.subvolume;
-        if std::mem::take(&mut cursor.was_whole) {
+        if std::mem::take(&mut cursor.was_last) {
             return Ok(None);
         }
         let replicas = self.subvolumes[at].replicas();
         let Some(set) = replicas.filter(|_| cursor.open.is_none() && !self.lists_bare(cursor)) else {
             return self.fetch(caller, directory, cursor).await;
         };
-        if at == 0 {
+        if at == 0 && cursor.cached_up_to.is_empty() {
             let sets = self.volume.replica_sets();
             join_all(sets.map(|set| set.leases().prefetch_directory(caller, &directory.gfid))).await;
         }
-        let Some(all) = set.leases().cached_listing(caller, directory).await else {
+        let Some(all) = set.leases().cached_listing(caller, directory, &cursor.cached_up_to).await else {
             return self.fetch(caller, directory, cursor).await;
         };
-        cursor.was_whole = true;
+        cursor.was_last = all.len() < self.volume.transport.listing_batch();
+        all.last().inspect(|last| cursor.cached_up_to.clone_from(&last.name));
         let named = |CachedDirEntry { name, attributes, has_link }| DirEntry {
             name,
             kind: attributes.mode >> 12,
@@ -350,7 +354,9 @@ impl Lister<'_> {
             at,
             ..DirEntry::default()
         };
-        Ok(Some(entries.into_iter().map(named).collect()))
+        // The cache may have ended in the middle of the listing.
+        let rest = entries.into_iter().filter(|entry| *entry.name > *cursor.cached_up_to);
+        Ok(Some(rest.map(named).collect()))
     }
 
     /// Whether an entry belongs in a directory listing. Link files do not. A subdirectory is listed from the
