@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Effect, Footprint, Listing, OpenDir, ReadDir, Request};
-use gluster_format::lease::{Binding, Facts, Grant, Page, Statement, Survey, is_in_facts};
+use gluster_format::fop::{Effect, FXattrOp, Footprint, Listing, OpenDir, ReadDir, Request, XattrOp};
+use gluster_format::lease::{Binding, Facts, Grant, NO_FACTS_KEY, Page, Statement, Survey, is_in_facts};
 use gluster_format::{Gfid, brick, deferral};
 use rustix::fs::FileType;
 use rustix::io::{Errno, Result};
@@ -64,12 +64,15 @@ impl Statements {
             return statement;
         }
         // The client discards the facts of changes that overlap, as those of a batch do.
-        let is_overlapped = match incoming.request {
-            Request::Write(it) => self.leases.is_busy(&it.gfid),
+        let is_needless = match incoming.request {
+            Request::Write(it) => it.xdata.contains(NO_FACTS_KEY) || self.leases.is_busy(&it.gfid),
+            Request::XattrOp(XattrOp { xdata, .. }) | Request::FXattrOp(FXattrOp { xdata, .. }) => {
+                xdata.contains(NO_FACTS_KEY)
+            }
             Request::Unlink(it) => it.xdata.contains(deferral::KEY),
             _ => false,
         };
-        statement.grants.0.iter_mut().filter(|_| !is_overlapped).for_each(|grant| self.add_facts(grant));
+        statement.grants.0.iter_mut().filter(|_| !is_needless).for_each(|grant| self.add_facts(grant));
         statement.names.0.extend(reach.names().filter_map(|(directory, name)| {
             Some(Binding {
                 directory,

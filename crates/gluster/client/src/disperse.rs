@@ -62,10 +62,12 @@ use gluster_format::rpc::Caller;
 
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::delegations::Delegations;
 use crate::graph::DisperseOptions;
 use crate::heal_progress::CrawlProgress;
 use crate::heal_queue::HealQueue;
 use crate::healer_client::HealerClient;
+use crate::payload::SharedBytes;
 use crate::{Errno, RawReply, Result, TranslatorState, Transport};
 use transaction::Transaction;
 
@@ -84,6 +86,7 @@ pub(crate) struct DisperseSet {
     files: open_files::OpenFiles,
     directories: listing::OpenDirectories,
     session: session::Session,
+    delegations: Delegations,
     progress: CrawlProgress,
     torn_link_files: heal::TornLinkFiles,
     background: HealQueue,
@@ -147,6 +150,7 @@ impl DisperseSet {
             name: name.to_owned(),
             numbers: numbers.into(),
             options,
+            delegations: Delegations::new(&transport, numbers.to_vec()),
             transport,
             eager_locks: eager_lock::EagerLocks::default(),
             files: open_files::OpenFiles::default(),
@@ -157,6 +161,10 @@ impl DisperseSet {
             background: HealQueue::new(running_max, queued_max),
             heals_on_lookup: AtomicBool::new(false),
         }
+    }
+
+    pub const fn delegations(&self) -> &Delegations {
+        &self.delegations
     }
 
     const fn code(&self) -> &Code {
@@ -191,6 +199,10 @@ impl DisperseSet {
         self.code().encode(data, &bricks.iter().collect::<Vec<_>>())
     }
 
+    fn encode_shared(&self, bricks: BrickSet, data: &[u8]) -> Vec<SharedBytes> {
+        self.encode_for(bricks, data).into_iter().map(Arc::new).collect()
+    }
+
     fn all(&self) -> BrickSet {
         BrickSet::first(self.numbers.len())
     }
@@ -223,7 +235,7 @@ impl DisperseSet {
         self: &'a Arc<Self>,
         caller: &'a Caller<'static>,
         request: &'a Request<'a>,
-        payload: &'a [u8],
+        payload: &'a write::WriteData,
     ) -> BoxFuture<'a, Result<RawReply>> {
         match request {
             Request::Lookup(lookup) => Box::pin(self.lookups().lookup(caller, lookup)),

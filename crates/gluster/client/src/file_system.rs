@@ -20,6 +20,7 @@ use crate::quick_read::QuickRead;
 use crate::shard::{ShardedFile, Sharding};
 use crate::shard_names::SHARD_DIRECTORY;
 use crate::volume::DataTarget;
+use crate::write_behind::Layers;
 use crate::{
     DirEntry, DirStream, Errno, Graph, Handle, Health, Inode, ReadBytes, Resources, Result, SetAttributes,
     TranslatorState, Volume,
@@ -48,9 +49,8 @@ impl FileSystem {
         let shard = |options| Arc::new(Sharding::new(Arc::clone(&volume), options, spawner.clone()));
         let sharding = graph.shard.clone().map(shard);
         volume.healer().enable_background_heals();
-        // A delegation covers one copy of one inode, which neither shards nor fragments are.
-        let writes_behind = graph.writes_behind && !graph.is_sharded() && !graph.is_dispersed();
-        let gate = Gate::new(Arc::clone(&volume), writes_behind, resources);
+        let gate =
+            Gate::new(Layers::new(Arc::clone(&volume), sharding.clone()), graph.writes_behind, resources);
         let quick_read = (graph.prefetches_files && !graph.is_sharded())
             .then(|| QuickRead::new(Arc::clone(&volume), spawner.clone()));
         Self { volume, sharding, gate, quick_read }

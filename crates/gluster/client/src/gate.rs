@@ -15,23 +15,25 @@ use gluster_format::xdr::{Reader, Xdr};
 
 use crate::admission::{ALL, Admission, Exclusion};
 use crate::deferral::{Deferral, Record, pinned_by};
-use crate::write_behind::WriteBehind;
-use crate::{Buffer, Handle, Inode, Resources, Result, SetAttributes, Volume, WriteFailure, write_behind};
+use crate::write_behind::{Layers, WriteBehind};
+use crate::{Buffer, Handle, Inode, Resources, Result, SetAttributes, WriteFailure, write_behind};
 
 pub(crate) struct Gate {
-    volume: Arc<Volume>,
+    layers: Layers,
     admission: Arc<Admission>,
     deferral: Arc<Deferral>,
     write_behind: Arc<WriteBehind>,
 }
 
 impl Gate {
-    pub fn new(volume: Arc<Volume>, buffers: bool, resources: &Resources) -> Self {
+    pub fn new(layers: Layers, buffers: bool, resources: &Resources) -> Self {
         let admission = Arc::<Admission>::default();
+        // A deferred operation creates or removes one inode in one call.
+        let defers = buffers && layers.stores_whole_files();
         Self {
-            deferral: Deferral::new(Arc::clone(&volume), Arc::clone(&admission), buffers, resources),
-            write_behind: WriteBehind::new(Arc::clone(&volume), Arc::clone(&admission), buffers, resources),
-            volume,
+            deferral: Deferral::new(Arc::clone(layers.volume()), Arc::clone(&admission), defers, resources),
+            write_behind: WriteBehind::new(layers.clone(), Arc::clone(&admission), buffers, resources),
+            layers,
             admission,
         }
     }
@@ -80,7 +82,7 @@ impl Gate {
         self.admission.set_stopped(true);
         let files = self.write_behind.buffered_files().into_iter().map(|file| self.drain_writes(file));
         join(self.exclude(ALL), join_all(files)).await;
-        self.volume.delegations().end_all();
+        self.layers.volume().delegations().end_all();
     }
 
     pub fn resume(&self) {
@@ -89,7 +91,7 @@ impl Gate {
 
     pub async fn replay(&self, mut inherited: Vec<Box<dyn Buffer>>) -> Vec<Arc<WriteFailure>> {
         let records = Record::inherit(&mut inherited);
-        join(self.deferral.replay(records), write_behind::replay(&self.volume, inherited)).await.1
+        join(self.deferral.replay(records), write_behind::replay(&self.layers, inherited)).await.1
     }
 
     /// Flushes what close(2) must be able to report the loss of, and gives a writer's delegation up.
@@ -157,11 +159,11 @@ impl Gate {
         let was_deferring = self.deferral.is_pending(&ALL);
         let mut buffered = self.write_behind.buffered_files();
         loop {
-            let (inode, attributes) = Box::pin(self.volume.resolver().lookup(caller, parent, name)).await?;
+            let (inode, attributes) = Box::pin(self.layers.lookup(caller, parent, name)).await?;
             if was_deferring && inode.is_directory() {
                 let current = match self.attributes(inode.gfid).await {
                     Some(known) => known,
-                    None => Box::pin(self.volume.metadata().attributes(caller, &inode)).await?,
+                    None => Box::pin(self.layers.volume().metadata().attributes(caller, &inode)).await?,
                 };
                 return Ok((inode, current));
             }

@@ -23,7 +23,6 @@ mod state;
 mod thin_arbiter;
 mod transaction;
 mod write;
-mod write_delegations;
 
 use std::sync::{Arc, Weak};
 
@@ -31,6 +30,7 @@ use gluster_format::dict::{Dict, Value};
 
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::delegations::Delegations;
 use crate::graph::Subvolume;
 use crate::keys::DIRTY;
 use crate::quorum::Quorum;
@@ -69,7 +69,7 @@ pub(crate) struct Replicate {
     blames: readable::BlameCounter,
     missed_lookups: missed_lookups::MissedLookups,
     lock_pid: lock::LockPid,
-    pinned: write_delegations::PinnedInodes,
+    delegations: Delegations,
     self_heal: heal::HealState,
     read_policy: read_child::ReadPolicy,
     transport: Arc<dyn Transport>,
@@ -100,8 +100,6 @@ jobs! {
     pub(crate) arbitration: Arbitration,
     /// Answers questions from the leases and caches of all bricks' sessions.
     pub(crate) leases: Leases,
-    /// Requests, pins and returns an inode's write delegations on all bricks.
-    pub(crate) delegations: Delegations { leases: Leases<'a> },
 }
 
 impl Replicate {
@@ -117,6 +115,7 @@ impl Replicate {
         let brick =
             |(brick, key): (&usize, &String)| Brick { number: numbers[*brick], pending_key: key.clone() };
         let bricks: Vec<Brick> = subvolume.bricks.iter().zip(&subvolume.changelog_keys).map(brick).collect();
+        let delegations = Delegations::new(&transport, bricks.iter().map(|brick| brick.number).collect());
         let quorum = Quorum::of(options.get("quorum-type"), options.get("quorum-count"), bricks.len());
         let is_on = |option| options.flag(option) == Some(true);
         let mut lookup_xdata = Dict::default();
@@ -142,13 +141,17 @@ impl Replicate {
             blames: readable::BlameCounter::default(),
             missed_lookups: missed_lookups::MissedLookups::new(subvolume.bricks.len()),
             lock_pid: lock::LockPid::default(),
-            pinned: write_delegations::PinnedInodes::default(),
+            delegations,
             self_heal: heal::HealState::new(subvolume, transport.heal_unit_bytes(), this),
             read_policy: read_child::ReadPolicy::new(options, subvolume.bricks.len(), &*transport),
             transport,
             lookup_xdata,
             requested_xattrs: subvolume.requested_xattrs,
         }
+    }
+
+    pub const fn delegations(&self) -> &Delegations {
+        &self.delegations
     }
 
     /// Whether `name`, taken from a link file, refers to this subvolume.

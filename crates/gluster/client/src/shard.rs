@@ -12,6 +12,7 @@
 //!   that a truncation has left beyond it are empty, and a marker records them.
 //! - Shards within the size are deleted only when no brick has the base file, linked or open.
 
+mod buffering;
 mod deletion;
 mod file;
 mod format;
@@ -31,6 +32,7 @@ use parking_lot::Mutex;
 use crate::graph::ShardOptions;
 use crate::{Spawner, TranslatorState, Volume};
 
+pub(crate) use buffering::Blocks;
 pub(crate) use file::ShardedFile;
 
 pub(crate) struct Sharding {

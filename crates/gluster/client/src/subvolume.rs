@@ -15,8 +15,10 @@ use gluster_format::quota::Usage;
 
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::delegations::Delegations;
 use crate::disperse::{DisperseSet, REMOVED_DIRECTORY};
 use crate::replicate::Replicate;
+use crate::session::PinnedFile;
 use crate::{LogicalTime, TranslatorState, Transport, graph};
 use dispersed::{Dispersed, WHOLE};
 
@@ -55,13 +57,34 @@ impl Subvolume {
         Self::Dispersed(Dispersed::new(subvolume, set, transport))
     }
 
-    /// Gives access to what only replication has: leases, write delegations, split-brains and parked inodes.
+    /// Gives access to what only replication has: cached names, split-brains and parked inodes.
     pub const fn replicas(&self) -> Option<&Arc<Replicate>> {
         if let Self::Replicated(set) = self { Some(set) } else { None }
     }
 
     const fn disperse_set(&self) -> Option<&Arc<DisperseSet>> {
         if let Self::Dispersed(it) = self { Some(&it.set) } else { None }
+    }
+
+    pub fn delegations(&self) -> &Delegations {
+        with_set!(self, |set| set.delegations())
+    }
+
+    /// Pins a file's write delegations, unless the bricks differ. Returns the file as this subvolume shows it.
+    pub fn pin(&self, gfid: Gfid) -> Option<PinnedFile> {
+        self.delegations().pin(gfid, |mut copies| {
+            let size = |copy: &PinnedFile| copy.attributes.size;
+            let size: u64 = match self {
+                Self::Replicated(set) => {
+                    let mut sizes = set.data_bricks().iter().map(|member| size(&copies[member]));
+                    sizes.next().filter(|first| sizes.all(|other| other == *first))?
+                }
+                Self::Dispersed(it) => it.set.size_while_writing(&gfid)?,
+            };
+            let mut file = copies.swap_remove(0);
+            file.attributes.size = size;
+            copies.iter().all(|copy| copy.sharded_size == file.sharded_size).then_some(file)
+        })
     }
 
     pub fn name(&self) -> &str {

@@ -7,6 +7,7 @@
 //! - A buffered change reaches the bricks, or its loss is reported through the file's descriptors.
 
 mod change;
+mod layers;
 mod queue;
 mod replay;
 mod walks;
@@ -15,7 +16,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::{Either, select};
+use futures_util::stream::FuturesOrdered;
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::{O_APPEND, O_DIRECT, O_DSYNC};
@@ -23,13 +26,14 @@ use gluster_format::rpc::{CallTime, Caller};
 use parking_lot::Mutex;
 
 use crate::admission::Admission;
+use crate::delegations::Delegations;
 use crate::inode::SPECIAL_MODE_BITS;
-use crate::replicate::Replicate;
-use crate::{BufferStore, Handle, Inode, Resources, Result, SetAttributes, Spawner, Volume};
-use change::{Operation, Origin};
+use crate::{BufferStore, Errno, Handle, Inode, Resources, Result, SetAttributes, Spawner};
+use change::{Change, Operation, Origin};
 use queue::Queue;
 use walks::Walks;
 
+pub(crate) use layers::Layers;
 pub(crate) use replay::replay;
 
 /// How long a deferring mount's change waits for others to be merged with. A recall waits about twice as long for the kernel anyway.
@@ -39,8 +43,11 @@ const DELAY: Duration = Duration::from_millis(10);
 /// two or three, and the processor time of those calls would slow it down.
 const STREAM_DELAY: Duration = Duration::from_millis(1);
 
+/// The pause after a brick has refused a delegation because of the volume's options.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
+
 pub(crate) struct WriteBehind {
-    volume: Arc<Volume>,
+    layers: Layers,
     admission: Arc<Admission>,
     store: Arc<dyn BufferStore>,
     spawner: Spawner,
@@ -50,30 +57,29 @@ pub(crate) struct WriteBehind {
     defers: bool,
     queues: Mutex<BTreeMap<Gfid, Queue>>,
     walks: Mutex<Walks>,
+    /// Until this time no delegation is requested with a call of its own.
+    refused_until: Mutex<Duration>,
 }
 
 impl WriteBehind {
     pub fn new(
-        volume: Arc<Volume>,
+        layers: Layers,
         admission: Arc<Admission>,
         is_enabled: bool,
         resources: &Resources,
     ) -> Arc<Self> {
         let Resources { spawner, buffers: store, defers_after } = resources.clone();
         Arc::new(Self {
-            volume,
+            defers: defers_after.is_some() && layers.stores_whole_files(),
+            layers,
             admission,
             store,
             spawner,
             is_enabled,
-            defers: defers_after.is_some(),
             queues: Mutex::default(),
+            refused_until: Mutex::default(),
             walks: Walks::new(defers_after).into(),
         })
-    }
-
-    fn replicas(&self, inode: &Inode) -> Option<&Arc<Replicate>> {
-        self.volume.subvolumes()[inode.subvolume()].replicas()
     }
 
     fn with_queue<T>(&self, gfid: &Gfid, act: impl FnOnce(&mut Queue) -> T) -> Option<T> {
@@ -98,7 +104,7 @@ impl WriteBehind {
     /// Gives up the delegation of a flushed file that is being closed.
     pub fn end_writing(&self, handle: &Handle) {
         handle.writer.set_pid(None);
-        self.replicas(&handle.inode).inspect(|set| set.delegations().end_write_delegation(handle.inode.gfid));
+        self.layers.delegations(&handle.inode).end_write_delegation(handle.inode.gfid);
     }
 
     /// Buffers a write if possible, and returns the file's expected attributes. Otherwise the caller's own write
@@ -123,13 +129,34 @@ impl WriteBehind {
         // A brick ignores the offset on a descriptor with `O_APPEND`, and the write could not be repeated.
         let appends = handle.flags.intersects(O_APPEND);
         let origin = Origin { handle: (!appends).then(|| Arc::clone(handle)), ..self.origin(caller) };
-        let write =
-            |file: &Iatt| Some(Operation::Write { offset: if appends { file.size } else { offset }, bytes });
+        let write = |file: &Iatt| {
+            let offset = if appends { file.size } else { offset };
+            let range = offset..offset.saturating_add(bytes.len() as u64);
+            self.layers.is_covered(inode, file.size, &range).then_some(Operation::Write { offset, bytes })
+        };
         let expected = self.push(inode, origin, write);
         if expected.is_none() {
-            self.replicas(inode).inspect(|set| set.delegations().want_write_delegation(inode.gfid));
+            self.layers.delegations(inode).want_write_delegation(inode.gfid);
+            if self.layers.appends_to_shard(inode, offset) {
+                Box::pin(self.request_delegation(inode)).await;
+            }
         }
         Ok(expected)
+    }
+
+    /// Requests a file's write delegation with a call of its own, if the bricks are likely to grant it.
+    async fn request_delegation(&self, file: &Inode) {
+        let (s, nsec) = self.layers.volume().transport().now();
+        let (now, subvolume) = (Duration::new(s, nsec), self.layers.subvolume(file));
+        if now >= *self.refused_until.lock()
+            && self.admission.may_write_behind(&file.gfid)
+            && subvolume.delegations().is_uncontended(&file.gfid)
+            // A delegation would hide a dirty mark from self-heal.
+            && subvolume.replicas().is_none_or(|set| set.leases().is_healthy(&file.gfid))
+            && subvolume.delegations().request_delegation(file.gfid).await == Err(Errno::OPNOTSUPP)
+        {
+            *self.refused_until.lock() = now + REFUSAL_PAUSE;
+        }
     }
 
     /// Buffers a change of attributes by the process that is writing the file, which close(2) can tell of a failure,
@@ -156,7 +183,7 @@ impl WriteBehind {
     }
 
     fn origin(&self, caller: &Caller<'_>) -> Origin {
-        let (s, nsec) = self.volume.transport().now();
+        let (s, nsec) = self.layers.volume().transport().now();
         Origin { time: caller.time.or(Some(CallTime { s, nsec, changes: 0 })), ..Origin::default() }
     }
 
@@ -167,7 +194,7 @@ impl WriteBehind {
         origin: Origin,
         decide: impl FnOnce(&Iatt) -> Option<Operation<'a>>,
     ) -> Option<Iatt> {
-        let (gfid, replicas) = (inode.gfid, self.replicas(inode)?);
+        let (gfid, delegations) = (inode.gfid, self.layers.delegations(inode));
         let queues = &mut self.queues.lock();
         if !self.admission.may_write_behind(&gfid) {
             return None;
@@ -177,21 +204,23 @@ impl WriteBehind {
             queue.push(&*self.store, decide(file)?, origin).then(|| queue.attributes().clone())
         };
         if let Some(queue) = queues.get_mut(&gfid) {
-            return replicas.delegations().may_buffer_more(&gfid).then(|| push(queue))?;
+            return delegations.may_buffer_more(&gfid).then(|| push(queue))?;
         }
-        let mut queue = Queue::new(replicas.delegations().pin(gfid)?);
+        let mut queue = Queue::new(self.layers.pin(inode)?);
         let Some(expected) = push(&mut queue) else {
-            replicas.delegations().unpin(&gfid);
+            delegations.unpin(&gfid);
             return None;
         };
         queues.insert(gfid, queue);
-        let (this, inode, replicas) = (Arc::clone(self), Arc::clone(inode), Arc::clone(replicas));
-        self.spawner.spawn(async move || this.flush(&inode, &replicas).await);
+        let (this, inode, at) = (Arc::clone(self), Arc::clone(inode), inode.subvolume());
+        self.spawner.spawn(async move || {
+            this.flush(&inode, this.layers.volume().subvolumes()[at].delegations()).await
+        });
         Some(expected)
     }
 
     /// Sends a file's changes until none is left, and then removes its queue.
-    async fn flush(&self, inode: &Arc<Inode>, replicas: &Replicate) {
+    async fn flush(&self, inode: &Arc<Inode>, delegations: &Delegations) {
         let gfid = &inode.gfid;
         // The number of changes that have waited for the whole delay.
         let mut overdue: usize = 0;
@@ -199,34 +228,66 @@ impl WriteBehind {
         loop {
             let due = self.with_queue(gfid, Queue::until_due).flatten();
             if let Some((due, delay)) = due.zip(delay).filter(|_| overdue == 0)
-                && let Either::Right(_) = select(due, self.volume.transport().sleep(delay)).await
+                && let Either::Right(_) = select(due, self.layers.volume().transport().sleep(delay)).await
             {
                 overdue = self.with_queue(gfid, |queue| queue.len()).unwrap_or_default();
             }
-            let mut batch = self.with_queue(gfid, Queue::take_batch).unwrap_or_default();
+            let batch = self.with_queue(gfid, Queue::take_batch).unwrap_or_default();
             overdue = overdue.saturating_sub(batch.len());
-            let outcome = change::apply(&self.volume, inode, &batch).await;
+            let outcome = self.send(inode, batch).await;
             let queues = &mut self.queues.lock();
             let queue = queues.get_mut(gfid).expect("only this task removes the queue");
-            match outcome {
-                Ok(()) => queue.finish_batch(batch),
-                Err(errno) => {
-                    batch.extend(queue.take_all());
-                    if let Some(failure) = change::give_up(errno, batch) {
-                        inode.handles().iter().for_each(|handle| failure.report_to(handle));
-                        failure.release();
-                    }
+            if let Err((errno, mut failed)) = outcome {
+                failed.extend(queue.take_all());
+                if let Some(failure) = change::give_up(errno, failed) {
+                    inode.handles().iter().for_each(|handle| failure.report_to(handle));
+                    failure.release();
                 }
             }
             if queue.is_empty() {
                 queues.remove(gfid);
-                replicas.delegations().unpin(gfid);
+                delegations.unpin(gfid);
                 if inode.handles().iter().all(|handle| handle.writer.pid().is_none()) {
-                    replicas.delegations().end_write_delegation(*gfid);
+                    delegations.end_write_delegation(*gfid);
                 }
                 return;
             }
             delay.get_or_insert(STREAM_DELAY);
         }
+    }
+
+    /// Sends a batch, and the large writes that can follow it, until none is in flight. After a failure, returns its
+    /// changes and the later ones that were sent.
+    async fn send(
+        &self,
+        inode: &Arc<Inode>,
+        first: Vec<Change>,
+    ) -> std::result::Result<(), (Errno, Vec<Change>)> {
+        let apply = async |batch: Vec<Change>| (change::apply(&self.layers, inode, &batch).await, batch);
+        let mut in_flight = FuturesOrdered::from_iter([apply(first)]);
+        let pipelines = self.layers.can_pipeline();
+        while !in_flight.is_empty() {
+            let oldest = match self
+                .with_queue(&inode.gfid, |queue| pipelines.then(|| queue.take_follower()))
+                .flatten()
+            {
+                Some(Ok(follower)) => {
+                    in_flight.push_back(apply(vec![follower]));
+                    continue;
+                }
+                Some(Err(arrival)) => match select(in_flight.next(), arrival).await {
+                    Either::Left((oldest, _)) => oldest,
+                    Either::Right(_) => continue,
+                },
+                None => in_flight.next().await,
+            };
+            let (outcome, mut batch) = oldest.expect("a batch is in flight");
+            if let Err(errno) = outcome {
+                batch.extend(in_flight.map(|(_, later)| later).concat().await);
+                return Err((errno, batch));
+            }
+            self.with_queue(&inode.gfid, |queue| queue.finish_batch(batch));
+        }
+        Ok(())
     }
 }

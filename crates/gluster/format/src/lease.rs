@@ -41,6 +41,9 @@ pub const FIRST_CHOSEN_FD: i64 = 1 << 32;
 /// The prefix of the xattrs that hold a sharded file's block size and file size.
 pub const SHARD_XATTR_PREFIX: &str = "trusted.glusterfs.shard.";
 
+/// In the xdata of a WRITE or an XATTROP: the client has no use for the inode's [`Facts`]. A brick may send them anyway.
+pub const NO_FACTS_KEY: &str = "lockstep.no-facts";
+
 /// Whether [`Facts::xattrs`] includes the xattr of this name. It includes those of AFR, DHT and sharding.
 pub fn is_in_facts(xattr: &[u8]) -> bool {
     ["trusted.afr.", "trusted.glusterfs.dht", SHARD_XATTR_PREFIX]

@@ -59,8 +59,7 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     }
     connections.set_timestamp_mode(volfile.times());
     let (buffers, inherited) = WriteBuffers::open(&mut store).map_err(DaemonError::Supervisor)?;
-    // A lease covers one brick's copy of a file, and a fragment is not a copy.
-    if request.cache_bytes > 0 && !volfile.graph().is_dispersed() {
+    if request.cache_bytes > 0 {
         let pending = inherited.iter().filter(|buffer| buffer.failure().is_none());
         connections.enable_leases(
             request.cache_bytes,

@@ -15,7 +15,7 @@ const SEGMENTS_PER_SEND: usize = 8;
 enum Segment {
     Own(Vec<u8>),
     /// Data that other outboxes may be sending too.
-    Shared(Arc<[u8]>),
+    Shared(Arc<Vec<u8>>),
 }
 
 impl Segment {
@@ -57,7 +57,7 @@ impl Outbox {
     }
 
     /// Like [`Self::queue`], but keeps a reference to `payload` instead of copying it.
-    pub fn queue_shared(&mut self, header: &[u8], payload: Arc<[u8]>) {
+    pub fn queue_shared(&mut self, header: &[u8], payload: Arc<Vec<u8>>) {
         self.copy_in(&mark(&[header, &payload]));
         self.copy_in(header);
         self.unsent += payload.len();
@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn a_shared_payload_is_referenced_until_it_is_sent() {
         let ((socket, _far), mut outbox) = (connect(), Outbox::default());
-        let payload: Arc<[u8]> = Arc::new([7; 100]);
+        let payload: Arc<Vec<u8>> = Arc::new(vec![7; 100]);
         outbox.queue_shared(b"header", Arc::clone(&payload));
         assert_eq!((outbox.len(), Arc::strong_count(&payload)), (110, 2));
         outbox.flush(&socket).unwrap();

@@ -83,7 +83,7 @@ pub fn volume(subvolumes: usize, replication: Replication) -> Shape {
 /// Runs a script under all checks. Bricks offer leases if `timing` is odd. Also returns whether all the faults that
 /// the script schedules were triggered.
 pub fn run(shape: &Shape, script: &str, timing: u64, is_traced: bool) -> (Outcome, bool) {
-    let leasing: u64 = if timing.is_multiple_of(2) || shape.is_dispersed() { 0 } else { u64::MAX };
+    let leasing: u64 = if timing.is_multiple_of(2) { 0 } else { u64::MAX };
     let world = SharedWorld::new(Shape { leasing, ..shape.clone() }, timing, is_traced);
     let mut is_complete = false;
     let outcome = simulate(&world, |runner| {

@@ -153,7 +153,7 @@ impl Shape {
             fault_period: rng.pick(&[6, 12, 25]) * if rebalance.is_some() { 4 } else { 1 },
             outage: rng.pick(&[2 * MS, 15 * MS, 60 * MS]),
             heals_early: replication != Single && rng.chance(50),
-            shard_bytes: sharding.chance(30).then(|| sharding.pick(&[4, 4, 6, 8])),
+            shard_bytes: sharding.chance(30).then(|| sharding.pick(&[4, 4, 6, 7, 8])),
             shards_late: sharding.chance(15),
             block_bytes: NUMBER_BYTES,
             locks_eagerly: true,
@@ -167,7 +167,7 @@ impl Shape {
         let dispersal = &mut Rng::new(seed, 4);
         if dispersal.chance(30) {
             shape.dispersed(dispersal)
-        } else if shape.buffers_writes() && dispersal.chance(40) {
+        } else if shape.buffers_writes() && shape.shard_bytes.is_none() && dispersal.chance(40) {
             shape.hasty(dispersal)
         } else {
             shape
@@ -195,7 +195,6 @@ impl Shape {
         Self {
             replication: Replication::Dispersed(data, redundancy),
             subvolumes: self.subvolumes.min(2),
-            leasing: 0,
             // Every change goes to more bricks.
             fault_period: self.fault_period * data as u64 / 2,
             heals_early: rng.chance(50),
@@ -244,7 +243,7 @@ impl Shape {
 
     /// Whether mounts can get write delegations.
     pub const fn buffers_writes(&self) -> bool {
-        self.writes_behind && self.leasing != 0 && self.shard_bytes.is_none()
+        self.writes_behind && self.leasing != 0
     }
 
     pub const fn healer(&self) -> usize {

@@ -2,13 +2,16 @@
 
 use futures_channel::oneshot::Receiver;
 use futures_util::future::BoxFuture;
-use gluster_format::fop::{Reply, Request};
+use gluster_format::dict::Value;
+use gluster_format::fop::{FXattrOp, Reply, Request, Write, XattrOp};
+use gluster_format::lease::NO_FACTS_KEY;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::Xdr;
 
 use super::DisperseSet;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::payload::SharedBytes;
 use crate::{Errno, Payload, RawReply, Result};
 
 /// Errors that a sound brick gives for an inode that exists.
@@ -133,19 +136,36 @@ impl DisperseSet {
         self.send_with(connected, bricks, caller, &[], request)
     }
 
+    /// Spares a brick the reading of a fragment's attributes after each call, while its file has buffered writes. Only
+    /// their start needs any.
+    fn without_facts<'r>(&self, mut request: Request<'r>) -> Request<'r> {
+        if let Request::Write(Write { gfid, xdata, .. })
+        | Request::XattrOp(XattrOp { gfid, xdata, .. })
+        | Request::FXattrOp(FXattrOp { gfid, xdata, .. }) = &mut request
+            && self.delegations.is_confined(gfid)
+        {
+            xdata.push(NO_FACTS_KEY.as_bytes(), Value::Int(1));
+        }
+        request
+    }
+
     /// Like [`Self::send`], with a payload for each of `bricks` in order.
     pub(super) fn send_with<'r>(
         &self,
         connected: &ConnectionSnapshot,
         bricks: BrickSet,
         caller: &Caller<'_>,
-        payloads: &[Vec<u8>],
+        payloads: &[SharedBytes],
         request: impl Fn(usize) -> Request<'r>,
     ) -> BoxFuture<'static, Answers> {
         let call = |(turn, brick): (usize, usize)| {
-            let payload = &Payload::new(payloads.get(turn).map_or(&[], Vec::as_slice));
-            let send = || self.transport.call(self.numbers[brick], caller, &request(brick), payload);
-            (brick, connected.is_still_connected(brick).then(send))
+            let payload = &payloads.get(turn).map(Payload::shared).unwrap_or_default();
+            let request = connected.is_still_connected(brick).then(|| self.without_facts(request(brick)));
+            let request = request.filter(|request| !self.delegations.lacks_delegation(brick, request));
+            (
+                brick,
+                request.map(|request| self.transport.call(self.numbers[brick], caller, &request, payload)),
+            )
         };
         let calls: Vec<(usize, Option<Receiver<RawReply>>)> = bricks.iter().enumerate().map(call).collect();
         Box::pin(async move {

@@ -198,6 +198,15 @@ impl DisperseSet {
         self.eager_lock(gfid).is_some_and(|lock| lock.is_held.load(Relaxed))
     }
 
+    /// A file's size, if this client is writing it and every brick has a good fragment.
+    pub fn size_while_writing(&self, gfid: &Gfid) -> Option<u64> {
+        let transaction = self.eager_lock(gfid)?.current.try_lock()?.clone()?;
+        let is_sound = transaction.is_usable(Access::Write)
+            && transaction.good() == self.all()
+            && transaction.contents().is_sound();
+        is_sound.then(|| transaction.size())
+    }
+
     /// Ends this client's transaction on an inode, if it has one.
     pub async fn end_transaction(&self, gfid: Gfid) {
         if let Some(lock) = self.eager_lock(&gfid) {

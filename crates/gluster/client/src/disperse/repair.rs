@@ -66,7 +66,8 @@ impl StripeRepair<'_> {
             Request::Write(Write { gfid, fd, offset: first * CHUNK_BYTES as u64, size, ..Write::default() })
         };
         let (connected, one) = (self.transaction.connected(), BrickSet::one(brick));
-        let answers = self.set.send_with(connected, one, &healer_caller(), &[bytes.to_vec()], request).await;
+        let answers =
+            self.set.send_with(connected, one, &healer_caller(), &[bytes.to_vec().into()], request).await;
         answers.decoded::<Reply<'_, ()>>().iter().any(|(_, reply)| reply.result as u32 == size)
     }
 

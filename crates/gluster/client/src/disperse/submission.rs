@@ -28,7 +28,7 @@ impl DisperseSet {
         }
         let (lock_owner, groups) = (caller.lock_owner.clone().detach(), caller.groups.clone());
         let caller = Caller { lock_owner, groups, ..*caller };
-        let (set, payload) = (Arc::clone(self), payload.to_vec());
+        let (set, payload) = (Arc::clone(self), self.write_data(&request, payload));
         let mut task = Box::pin(async move {
             let failure =
                 |Errno(errno)| RawReply::encode(&Reply::<()> { result: -1, errno, ..Reply::default() });

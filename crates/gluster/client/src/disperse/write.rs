@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::Arc;
 
 use gluster_erasure::CHUNK_BYTES;
 use gluster_format::Gfid;
@@ -19,6 +20,7 @@ use super::transaction::Change;
 use super::{DisperseSet, FileIo, StripeWriter};
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
+use crate::payload::SharedBytes;
 use crate::{Errno, RawReply, Result};
 
 /// The descriptor, credentials and options of a write's requests to the bricks.
@@ -29,6 +31,13 @@ pub struct WriteContext<'a> {
     pub xdata: &'a Dict<'a>,
 }
 
+/// A write's data, in a form that outlives the caller.
+pub enum WriteData {
+    Bytes(Vec<u8>),
+    /// Each brick's fragment of whole stripes. Encoding them takes the place of a copy, and needs no lock.
+    Fragments(Vec<SharedBytes>),
+}
+
 /// The number and the former data of each stripe that a write changes in part.
 type OldStripes = Vec<(u64, Vec<u8>)>;
 
@@ -37,15 +46,14 @@ impl FileIo<'_> {
         self,
         caller: &Caller<'_>,
         write: &Write<'_>,
-        payload: &[u8],
+        data: &WriteData,
     ) -> Result<RawReply> {
-        let bytes = payload.get(..write.size as usize).ok_or(Errno::INVAL)?;
         let target = self.set.target_of(write.gfid, write.fd)?;
         let flags = write.flags | target.flags();
         let end = write.offset.saturating_add(write.size.into());
         let mut in_place = None;
         if !flags.intersects(O_APPEND) {
-            let stripes = self.set.stripes_of(write.offset..end + u64::from(bytes.is_empty()));
+            let stripes = self.set.stripes_of(write.offset..end + u64::from(write.size == 0));
             in_place = Some(self.set.join(write.gfid, stripes, Access::Write).await?);
         }
         let transaction = match in_place.filter(|transaction| end <= transaction.size()) {
@@ -57,8 +65,19 @@ impl FileIo<'_> {
         let end = super::resize::checked_end(offset, write.size.into())?;
         let writer =
             WriteContext { target: &target, caller, flags: write.flags & !O_APPEND, xdata: &write.xdata };
-        let reply = transaction.writer().write_bytes(&writer, offset, bytes).await?;
-        if end > size && !bytes.is_empty() {
+        let reply = match data {
+            WriteData::Bytes(bytes) => {
+                let bytes = bytes.get(..write.size as usize).ok_or(Errno::INVAL)?;
+                transaction.writer().write_bytes(&writer, offset, bytes).await?
+            }
+            WriteData::Fragments(all) => {
+                let select =
+                    |members: BrickSet| members.iter().map(|brick| Arc::clone(&all[brick])).collect();
+                let stripes = transaction.writer().begin_write(offset..end).await?;
+                transaction.writer().write_stripes(&writer, &stripes, select, &Vec::new()).await?
+            }
+        };
+        if end > size && write.size > 0 {
             transaction.writer().store_size(end).await?;
             if flags.intersects(O_DSYNC) {
                 transaction.flush_file(&Dict::ABSENT).await?;
@@ -85,6 +104,21 @@ impl FileIo<'_> {
 }
 
 impl DisperseSet {
+    pub(super) fn write_data(&self, request: &Request<'_>, payload: &[u8]) -> WriteData {
+        let is_whole = |write: &Write<'_>| {
+            let flags = self.target_of(write.gfid, write.fd).map(|target| target.flags() | write.flags);
+            write.size as usize == payload.len()
+                && [write.offset, write.size.into()].iter().all(|at| at.is_multiple_of(self.stripe_bytes()))
+                && flags.is_ok_and(|flags| !flags.intersects(O_APPEND))
+        };
+        match request {
+            Request::Write(write) if write.size > 0 && is_whole(write) => {
+                WriteData::Fragments(self.encode_shared(self.all(), payload))
+            }
+            _ => WriteData::Bytes(payload.to_vec()),
+        }
+    }
+
     /// Converts a brick's reply to a change of a file, given the file's size before and after.
     pub(super) fn sized_reply(
         &self,
@@ -107,12 +141,9 @@ impl StripeWriter<'_> {
         offset: u64,
         bytes: &[u8],
     ) -> Result<RawReply> {
-        self.transaction.require_readable().await?;
-        let (size, end) = (self.transaction.size(), offset + bytes.len() as u64);
-        let stripes: Range<u64> = if bytes.is_empty() { 0..0 } else { self.set.stripes_of(offset..end) };
-        if stripes.end - stripes.start > EXTENT_STRIPES_MAX {
-            return Err(Errno::INVAL);
-        }
+        let end = offset + bytes.len() as u64;
+        let stripes = self.begin_write(offset..end).await?;
+        let size = self.transaction.size();
         let mut old = Vec::new();
         let edges = [stripes.clone().next(), (stripes.start + 1..stripes.end).next_back()];
         for stripe in edges.into_iter().flatten() {
@@ -122,13 +153,20 @@ impl StripeWriter<'_> {
             }
         }
         let data = self.complete_stripes(&stripes, &old, offset, bytes);
-        self.transaction.contents().tail.take_if(|(cached, _)| stripes.contains(cached));
-        let reply = self.write_stripes(writer, &stripes, &data, &old).await?;
+        let encode = |members: BrickSet| self.set.encode_shared(members, &data);
+        let reply = self.write_stripes(writer, &stripes, encode, &old).await?;
         if end >= size && !bytes.is_empty() && !end.is_multiple_of(self.set.stripe_bytes()) {
             let last = data[data.len() - self.set.stripe_bytes() as usize..].to_vec();
             self.transaction.contents().tail = Some((stripes.end - 1, last));
         }
         Ok(reply)
+    }
+
+    /// Returns the stripes that hold `bytes`, if they can be written.
+    async fn begin_write(self, bytes: Range<u64>) -> Result<Range<u64>> {
+        self.transaction.require_readable().await?;
+        let stripes: Range<u64> = if bytes.is_empty() { 0..0 } else { self.set.stripes_of(bytes) };
+        ensure(stripes.end - stripes.start <= EXTENT_STRIPES_MAX, Errno::INVAL).map(|()| stripes)
     }
 
     /// Pads `bytes` to whole stripes, with old data or zeros.
@@ -155,11 +193,12 @@ impl StripeWriter<'_> {
         self,
         writer: &WriteContext<'_>,
         stripes: &Range<u64>,
-        data: &[u8],
+        encode: impl FnOnce(BrickSet) -> Vec<SharedBytes>,
         old: &OldStripes,
     ) -> Result<RawReply> {
+        self.transaction.contents().tail.take_if(|(cached, _)| stripes.contains(cached));
         let members = self.transaction.prepare(Change::Data).await?;
-        let fragments = self.set.encode_for(members, data);
+        let fragments = encode(members);
         let overwritten = self.transaction.within_file(stripes);
         let extents = self.extents(&overwritten, members, &fragments, old);
         let (offset, length) = (stripes.start * CHUNK_BYTES as u64, fragments[0].len());
@@ -205,10 +244,10 @@ impl StripeWriter<'_> {
         self,
         overwritten: &Range<u64>,
         members: BrickSet,
-        fragments: &[Vec<u8>],
+        fragments: &[SharedBytes],
         old: &OldStripes,
     ) -> Vec<Extent> {
-        let checksums = |fragments: &[Vec<u8>], bytes: Range<usize>| -> Vec<u32> {
+        let checksums = |fragments: &[SharedBytes], bytes: Range<usize>| -> Vec<u32> {
             let mut sums: Vec<u32> = vec![0; self.set.numbers.len()];
             for (brick, it) in members.iter().zip(fragments) {
                 sums[brick] = crc32c::crc32c(&it[bytes.clone()]);
@@ -227,7 +266,7 @@ impl StripeWriter<'_> {
             old: old
                 .iter()
                 .find(|(stripe, _)| *stripe == pair[0])
-                .map(|(_, data)| checksums(&self.set.encode_for(members, data), 0..CHUNK_BYTES)),
+                .map(|(_, data)| checksums(&self.set.encode_shared(members, data), 0..CHUNK_BYTES)),
         };
         bounds.windows(2).map(extent).collect()
     }

@@ -25,10 +25,7 @@ impl FileSystem {
         if parent.gfid == gluster_format::ROOT && name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes()) {
             return Err(Errno::PERM);
         }
-        match &self.sharding {
-            Some(sharding) => Box::pin(sharding.lookup(caller, parent, name)).await,
-            None => self.gate.lookup(caller, parent, name).await.inspect(|(_, found)| self.note_seen(found)),
-        }
+        self.gate.lookup(caller, parent, name).await.inspect(|(_, found)| self.note_seen(found))
     }
 
     /// Creates and opens a regular file. Without `O_EXCL`, opens an existing one.

@@ -33,12 +33,12 @@ impl Leases<'_> {
     }
 
     /// Whether all bricks are connected with leases, and their sessions pass `check`.
-    pub(super) fn all_sessions(self, check: impl Fn(&mut Session, Duration) -> bool) -> bool {
+    fn all_sessions(self, check: impl Fn(&mut Session, Duration) -> bool) -> bool {
         let passes = |member| self.with_session(member, |it, now| Some(check(it, now))) == Some(true);
         self.set.all().iter().all(passes)
     }
 
-    pub(super) fn for_each_session(self, mut act: impl FnMut(&mut Session, Duration)) {
+    fn for_each_session(self, mut act: impl FnMut(&mut Session, Duration)) {
         self.set.bricks.iter().for_each(|brick| self.set.transport.with_session(brick.number, &mut act));
     }
 

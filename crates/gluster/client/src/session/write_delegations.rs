@@ -9,7 +9,7 @@ use gluster_format::fop::{Lease, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::lease::Deferred;
 use gluster_format::rpc::Caller;
-use gluster_format::{Gfid, write_delegation};
+use gluster_format::{Gfid, shard, write_delegation};
 
 use super::{LeaseCoverage, LogicalTime, Session};
 use crate::layout::LINK;
@@ -17,6 +17,13 @@ use crate::reply::RawReply;
 
 /// An unused write delegation is given up after twice this time, because other clients would wait for it if this one died.
 const IDLE_MAX: Duration = Duration::from_secs(1);
+
+/// A brick's copy or fragment of a file, when its delegation was pinned.
+pub(crate) struct PinnedFile {
+    pub attributes: Iatt,
+    /// The size of the whole file, if this is the base file of a sharded one.
+    pub sharded_size: Option<u64>,
+}
 
 #[derive(Debug, Default)]
 struct Delegation {
@@ -141,13 +148,16 @@ impl Session {
             && self.cache.is_delegated(gfid)
     }
 
-    /// Pins the delegation of a file that needs no healing, and returns its attributes.
-    pub(crate) fn pin(&mut self, now: Duration, gfid: &Gfid) -> Option<Iatt> {
+    /// Pins the delegation of a file that needs no healing, and returns what the brick has.
+    pub(crate) fn pin(&mut self, now: Duration, gfid: &Gfid) -> Option<PinnedFile> {
         self.may_buffer(now, gfid).then_some(())?;
         // A change may have to wait for the end of a migration, which would wait for the delegation.
-        let attributes = self.cache.facts(gfid).filter(|facts| !facts.xattrs.contains(LINK))?.attributes;
+        let facts = self.cache.facts(gfid).filter(|facts| !facts.xattrs.contains(LINK))?;
+        let counters = facts.xattrs.get(shard::FILE_SIZE).and_then(Value::as_bytes);
+        let sharded_size = counters.and_then(<[u8]>::first_chunk).copied().map(u64::from_be_bytes);
+        let file = PinnedFile { attributes: facts.attributes, sharded_size };
         self.pin_granted(now, gfid);
-        Some(attributes)
+        Some(file)
     }
 
     /// Whether the file has buffered changes that this brick's delegation protects.

@@ -268,6 +268,19 @@ impl ShardedFile<'_> {
         Ok(written)
     }
 
+    /// Applies a write that was [buffered](super::buffering). Beyond the first block it takes the size lock even if an
+    /// earlier attempt has raised the size, because only that shows that the base file's delegation has lasted.
+    pub async fn write_buffered(&self, caller: &Caller<'_>, offset: u64, bytes: &[u8]) -> Result<()> {
+        let (range, contents) = (range_at(offset, bytes.len() as u64)?, Contents::Bytes(bytes));
+        if range.is_empty() {
+            return Ok(());
+        }
+        if range.end <= self.hint.block_size {
+            return self.put(caller, range, contents).await.map(drop);
+        }
+        self.extend_and_unlock(caller, self.lock().await?, &range, contents).await.map(drop)
+    }
+
     /// Completes an append that a dead process had begun. Returns false if none of it is part of the file.
     /// `offset` is the size that the writer saw.
     pub async fn finish_append(&self, offset: u64, bytes: &[u8]) -> Result<bool> {

@@ -1,6 +1,5 @@
 //! A mount's write delegations on all subvolumes, and their recovery after a disconnect.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_format::Gfid;
@@ -9,7 +8,7 @@ use gluster_format::write_delegation::GRACE_MIN;
 use parking_lot::Mutex;
 
 use super::Health;
-use crate::replicate::Replicate;
+use crate::delegations::Delegations;
 use crate::subvolume::Subvolume;
 use crate::{Errno, Inode, Result, Transport};
 
@@ -28,31 +27,30 @@ pub struct WriteDelegations<'v> {
 }
 
 impl<'v> WriteDelegations<'v> {
-    fn replica_sets(self) -> impl Iterator<Item = &'v Arc<Replicate>> {
-        self.subvolumes.iter().filter_map(Subvolume::replicas)
+    fn sets(self) -> impl Iterator<Item = &'v Delegations> {
+        self.subvolumes.iter().map(Subvolume::delegations)
     }
 
     /// The inodes whose write delegations a new connection to `brick` must reclaim.
     pub fn pinned_on(self, brick: usize) -> Vec<Gfid> {
-        let sets = self.replica_sets().filter(|set| set.brick_numbers().contains(&brick));
-        sets.flat_map(|set| set.delegations().pinned()).collect()
+        self.sets().flat_map(|set| set.pinned_on(brick)).collect()
     }
 
     pub(crate) fn end(self, gfid: Gfid) {
-        self.replica_sets().for_each(|set| set.delegations().end_write_delegation(gfid));
+        self.sets().for_each(|set| set.end_write_delegation(gfid));
     }
 
     /// Replays a dead process's changes to `inodes`, only on the bricks that have let this one reclaim the delegations.
     pub(crate) async fn confined<T>(self, inodes: &[Gfid], replay: impl Future<Output = T>) -> T {
-        self.replica_sets().for_each(|set| inodes.iter().for_each(|gfid| set.delegations().confine(*gfid)));
+        self.sets().for_each(|set| inodes.iter().for_each(|gfid| set.confine(*gfid)));
         let outcome = replay.await;
-        self.replica_sets().for_each(|set| inodes.iter().for_each(|gfid| set.delegations().unpin(gfid)));
+        self.sets().for_each(|set| inodes.iter().for_each(|gfid| set.unpin(gfid)));
         outcome
     }
 
     /// Gives up all that are not pinned, so that no other client waits for them after this one has gone.
     pub(crate) fn end_all(self) {
-        self.replica_sets().for_each(|set| set.delegations().end_write_delegations());
+        self.sets().for_each(|set| set.end_write_delegations());
     }
 
     /// Heals a file that has buffered changes, after any background heal of this mount.

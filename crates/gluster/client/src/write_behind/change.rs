@@ -10,8 +10,12 @@ use gluster_format::write_delegation::{BufferHeader, Timestamp};
 use gluster_format::xdr::{Reader, Xdr};
 use uuid::Uuid;
 
-use crate::volume::DataChange;
-use crate::{Buffer, Errno, Handle, Inode, Result, SetAttributes, Volume, WriteFailure};
+use super::Layers;
+use crate::claims::overlap;
+use crate::{Buffer, Errno, Handle, Inode, Result, SetAttributes, WriteFailure};
+
+/// A smaller write gains more by waiting to be merged.
+const PIPELINED_BYTES_MIN: u64 = 512 << 10;
 
 /// What an application has asked for.
 #[derive(Clone, Copy)]
@@ -34,6 +38,32 @@ pub(super) struct Origin {
     pub handle: Option<Arc<Handle>>,
     /// The write lies within the file.
     pub is_overwrite: bool,
+}
+
+/// What decides whether two changes can be in flight together.
+#[derive(Clone, Debug)]
+pub(super) struct Extent {
+    /// `None` for a change of attributes.
+    bytes: Option<Range<u64>>,
+    is_overwrite: bool,
+}
+
+impl Extent {
+    /// Whether the two changes can be in one batch. Writes that extend the file cannot, so that a failure leaves no hole.
+    pub fn can_accompany(&self, other: &Self) -> bool {
+        match (&self.bytes, &other.bytes) {
+            (None, None) => true,
+            (Some(own), Some(theirs)) => self.is_overwrite && other.is_overwrite && !overlap(own, theirs),
+            _ => false,
+        }
+    }
+
+    /// Whether this change is worth sending before `earlier` is answered. Otherwise the network would be idle while the
+    /// bricks write a large one, and the bricks while it is transferred.
+    pub fn can_follow(&self, earlier: &Self) -> bool {
+        let both = self.bytes.as_ref().zip(earlier.bytes.as_ref());
+        both.is_some_and(|(own, theirs)| own.end - own.start >= PIPELINED_BYTES_MIN && !overlap(own, theirs))
+    }
 }
 
 pub(super) struct Change {
@@ -102,18 +132,8 @@ impl Change {
         is_merged
     }
 
-    /// Whether the two changes can be in one batch. Writes that extend the file go one at a time, so that an
-    /// interruption leaves no hole.
-    pub fn can_accompany(&self, other: &Self) -> bool {
-        match (self.range(), other.range()) {
-            (None, None) => true,
-            (Some(own), Some(theirs)) => {
-                self.origin.is_overwrite
-                    && other.origin.is_overwrite
-                    && (own.end <= theirs.start || theirs.end <= own.start)
-            }
-            _ => false,
-        }
+    pub fn extent(&self) -> Extent {
+        Extent { bytes: self.range(), is_overwrite: self.origin.is_overwrite }
     }
 
     /// The kernel has checked the permissions, so the change is made as root.
@@ -129,11 +149,12 @@ impl Change {
 }
 
 /// Sends a batch to the bricks, waiting for those that are briefly away.
-pub(super) async fn apply(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<()> {
-    let attempt = async || match send(volume, inode, batch).await {
+pub(super) async fn apply(layers: &Layers, inode: &Arc<Inode>, batch: &[Change]) -> Result<()> {
+    let volume = layers.volume();
+    let attempt = async || match send(layers, inode, batch).await {
         // Interrupted attempts can leave every brick blamed, and the delegation keeps the self-heal daemon away.
         Err(Errno::IO) if Box::pin(volume.delegations().heal(inode)).await.is_ok() => {
-            Box::pin(send(volume, inode, batch)).await
+            Box::pin(send(layers, inode, batch)).await
         }
         outcome => outcome,
     };
@@ -141,15 +162,16 @@ pub(super) async fn apply(volume: &Volume, inode: &Arc<Inode>, batch: &[Change])
 }
 
 /// Sends a batch's writes in parallel, or its attributes in one call.
-async fn send(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<()> {
+async fn send(layers: &Layers, inode: &Arc<Inode>, batch: &[Change]) -> Result<()> {
     if let Some(last) = batch.last().filter(|last| last.range().is_none()) {
         let merged = batch.iter().fold(SetAttributes::default(), |all, it| it.attributes_after(all));
-        return Box::pin(volume.metadata().set_attributes(&last.caller(), inode, &merged)).await.map(drop);
+        return Box::pin(layers.volume().metadata().set_attributes(&last.caller(), inode, &merged))
+            .await
+            .map(drop);
     }
     let write = async |(change, offset): (&Change, u64)| {
-        let data = DataChange::Write { offset, bytes: change.data() };
         let target = (inode, change.origin.handle.as_deref());
-        volume.writer().apply(&change.caller(), target, data).await.map(drop)
+        layers.write(&change.caller(), target, offset, change.data()).await
     };
     join_all(batch.iter().filter_map(|it| Some(write((it, it.header.offset?))))).await.into_iter().collect()
 }

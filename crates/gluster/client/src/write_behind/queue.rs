@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use futures_channel::oneshot;
 use gluster_format::iatt::Iatt;
 
-use super::change::{Change, Operation, Origin};
+use super::change::{Change, Extent, Operation, Origin};
 use crate::buffer_store::BufferStore;
 
 /// A file is flushed without delay once it has this much data, or this many changes.
@@ -13,7 +13,7 @@ const AGGREGATE_BYTES: usize = 128 << 10;
 const AGGREGATE_CHANGES: usize = 8;
 
 /// A writer waits while its file has this much data, or this many changes that are not being sent yet.
-const WINDOW_BYTES: usize = 2 << 20;
+const WINDOW_BYTES: usize = 3 << 20;
 const WINDOW_CHANGES: usize = 16;
 
 /// The size to which writes are merged while the bricks are behind.
@@ -24,13 +24,17 @@ pub(super) struct Queue {
     /// The file's attributes as the changes will leave them, except for the block count and implicit times.
     attributes: Iatt,
     changes: VecDeque<Change>,
-    /// The data of `changes` and of the batch in flight.
+    /// The changes that are being sent, oldest first.
+    in_flight: VecDeque<Extent>,
+    /// The data of `changes` and of those in flight.
     bytes: usize,
     sequence: u64,
     /// An operation waits for the queue to become empty, so nothing may be added.
     is_closed: bool,
     /// Dropped to end the delay before a flush.
     flusher: Option<oneshot::Sender<()>>,
+    /// Dropped when a change can follow those in flight.
+    follower: Option<oneshot::Sender<()>>,
     /// Dropped when a batch has been flushed.
     waiters: Vec<oneshot::Sender<()>>,
 }
@@ -79,6 +83,9 @@ impl Queue {
         if self.is_due() {
             self.flusher = None;
         }
+        if self.has_follower() {
+            self.follower = None;
+        }
         self.check();
         true
     }
@@ -124,23 +131,46 @@ impl Queue {
         receiver
     }
 
-    /// Takes the oldest changes that can be sent together.
+    /// Takes the oldest changes that can be sent together. None may be in flight.
     pub fn take_batch(&mut self) -> Vec<Change> {
         let mut batch: Vec<Change> = Vec::new();
-        while let Some(next) = self.changes.pop_front_if(|next| batch.iter().all(|it| it.can_accompany(next)))
+        while let Some(next) =
+            self.changes.pop_front_if(|next| self.in_flight.iter().all(|it| it.can_accompany(&next.extent())))
         {
+            self.in_flight.push_back(next.extent());
             batch.push(next);
         }
         self.check();
         batch
     }
 
+    fn has_follower(&self) -> bool {
+        self.changes.front().is_some_and(|next| self.in_flight.iter().all(|it| next.extent().can_follow(it)))
+    }
+
+    /// Takes a change that can be sent although others are in flight. Otherwise returns a receiver that completes
+    /// when there may be one.
+    pub fn take_follower(&mut self) -> Result<Change, oneshot::Receiver<()>> {
+        if let Some(next) = self.has_follower().then(|| self.changes.pop_front()).flatten() {
+            self.in_flight.push_back(next.extent());
+            return Ok(next);
+        }
+        let (sender, receiver) = oneshot::channel::<()>();
+        self.follower = Some(sender);
+        Err(receiver)
+    }
+
+    /// Ends the oldest batch in flight.
     pub fn finish_batch(&mut self, batch: Vec<Change>) {
+        self.in_flight.drain(..batch.len());
         for change in batch {
             self.bytes -= change.data().len();
             change.into_buffer().discard();
         }
-        debug_assert_eq!(self.bytes, self.waiting_bytes(), "only one batch is in flight");
+        debug_assert!(
+            !self.in_flight.is_empty() || self.bytes == self.waiting_bytes(),
+            "data is counted twice"
+        );
         self.waiters.clear();
     }
 

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use gluster_format::Gfid;
 
-use super::change;
 use super::change::Change;
-use crate::{Buffer, Result, Volume, WriteFailure};
+use super::{Layers, change};
+use crate::{Buffer, Result, WriteFailure};
 
 /// Returns the failures that applications have yet to learn of, including those of the dead process.
-pub(crate) async fn replay(volume: &Volume, inherited: Vec<Box<dyn Buffer>>) -> Vec<Arc<WriteFailure>> {
+pub(crate) async fn replay(layers: &Layers, inherited: Vec<Box<dyn Buffer>>) -> Vec<Arc<WriteFailure>> {
     let mut changes: Vec<Change> = inherited.into_iter().filter_map(Change::inherit).collect();
     changes.sort_by_key(Change::position);
     let mut failures: Vec<Arc<WriteFailure>> = Vec::new();
@@ -27,19 +27,21 @@ pub(crate) async fn replay(volume: &Volume, inherited: Vec<Box<dyn Buffer>>) -> 
     }
     let replay_file = async |(gfid, mut changes): (Gfid, VecDeque<Change>)| {
         tracing::info!(gfid = %uuid::Uuid::from_bytes(gfid), "replaying {} buffered changes", changes.len());
-        let outcome = volume.delegations().confined(&[gfid], apply_all(volume, gfid, &mut changes)).await;
+        let outcome =
+            layers.volume().delegations().confined(&[gfid], apply_all(layers, gfid, &mut changes)).await;
         change::give_up(outcome.err()?, changes.into())
     };
     failures.extend(join_all(files.into_iter().map(&replay_file)).await.into_iter().flatten());
     failures
 }
 
-async fn apply_all(volume: &Volume, gfid: Gfid, changes: &mut VecDeque<Change>) -> Result<()> {
+async fn apply_all(layers: &Layers, gfid: Gfid, changes: &mut VecDeque<Change>) -> Result<()> {
+    let volume = layers.volume();
     let inode = volume.delegations().outlast_outage(async || volume.resolver().resolve(gfid).await).await?;
     while let Some(oldest) = changes.front() {
-        change::apply(volume, &inode, std::slice::from_ref(oldest)).await?;
+        change::apply(layers, &inode, std::slice::from_ref(oldest)).await?;
         changes.drain(..1).for_each(|done| done.into_buffer().discard());
     }
-    volume.layering().finish_writes(&inode).await;
+    layers.finish_writes(&inode).await;
     Ok(())
 }

@@ -11,7 +11,6 @@ use gluster_format::iatt::Iatt;
 use rustc_hash::FxHashMap;
 
 use super::WriteBehind;
-use crate::Errno;
 use crate::bursts::Bursts;
 use crate::inode::{FILE, kind};
 
@@ -19,9 +18,6 @@ const LISTED_MAX: usize = 16 << 10;
 
 /// How many files ahead are delegated.
 const WINDOW: usize = 64;
-
-/// The pause after a brick has refused because of the volume's options.
-const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
 
 pub(super) struct Walks {
     bursts: Bursts,
@@ -32,7 +28,6 @@ pub(super) struct Walks {
     positions: FxHashMap<Gfid, usize>,
     last_changed: usize,
     requested: Range<usize>,
-    paused_until: Duration,
 }
 
 impl Walks {
@@ -44,7 +39,6 @@ impl Walks {
             positions: FxHashMap::default(),
             last_changed: 0,
             requested: 0..0,
-            paused_until: Duration::ZERO,
         }
     }
 
@@ -83,23 +77,15 @@ impl WriteBehind {
 
     /// Counts a change of a file's attributes, and returns whether it is part of a walk.
     pub(super) fn follow_walk(self: &Arc<Self>, pid: i32, changed: &Gfid) -> bool {
-        let (s, nsec) = self.volume.transport().now();
+        let (s, nsec) = self.layers.volume().transport().now();
         let (now, walks) = (Duration::new(s, nsec), &mut self.walks.lock());
-        if !walks.bursts.note_change(pid, now) || now < walks.paused_until {
+        if !walks.bursts.note_change(pid, now) || now < *self.refused_until.lock() {
             return false;
         }
-        for file in walks.following(changed).iter().filter_map(|gfid| self.volume.cached_inode(gfid)) {
+        for file in walks.following(changed).iter().filter_map(|gfid| self.layers.volume().cached_inode(gfid))
+        {
             let this = Arc::clone(self);
-            self.spawner.spawn(async move || {
-                if let Some(replicas) = this.replicas(&file) && this.admission.may_write_behind(&file.gfid)
-                    && replicas.delegations().is_uncontended(&file.gfid)
-                    // A delegation would hide a dirty mark from self-heal.
-                    && replicas.leases().is_healthy(&file.gfid)
-                    && replicas.delegations().request_delegation(file.gfid).await == Err(Errno::OPNOTSUPP)
-                {
-                    this.walks.lock().paused_until = now + REFUSAL_PAUSE;
-                }
-            });
+            self.spawner.spawn(async move || this.request_delegation(&file).await);
         }
         true
     }

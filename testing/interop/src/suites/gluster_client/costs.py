@@ -30,6 +30,12 @@ def stream(numbers):
     for _ in numbers: os.write(fd, block)
     os.fsync(fd), os.close(fd)
 
+def log(numbers):
+    """Appends beyond the first 64 MiB, and so to a shard if the file has any."""
+    fd = os.open(f'{name}/file', os.O_WRONLY | os.O_APPEND)
+    for _ in numbers: os.write(fd, bytes(512))
+    os.close(fd)
+
 def overwrite(numbers, sync=lambda fd: None):
     """Writes beyond the first 64 MiB, and so into a shard if the file has any."""
     fd, block = os.open(f'{name}/file', os.O_RDWR | os.O_DIRECT), mmap.mmap(-1, 4 * KIB)
@@ -48,7 +54,7 @@ def counts():
 if step == 'prepare':
     os.mkdir(name)
     if name == 'unlink': create(range(200))
-    if name.startswith('overwrite'):
+    if name.startswith(('overwrite', 'log')):
         with open(f'{name}/file', 'wb') as file: file.seek(64 * MIB), file.write(bytes(MIB))
     # A delayed post-op must not count as part of the work.
     time.sleep(2.5)

@@ -64,8 +64,13 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("write-behind-outlasts-a-stopped-daemon", false, |_| stopped_writer()),
     scenario("write-behind-of-a-stopped-daemon-is-cleared", false, |_| cleared_writer()),
     scenario("defaults-wait-for-the-bricks", false, |_| check(Lockstep, "changes_have_reached_the_bricks")),
-    scenario("leases-returned-in-bulk", false, |_| check(Lockstep, "leases_are_returned_in_bulk")),
+    scenario("leases-returned-in-bulk", true, |_| check(Lockstep, "leases_are_returned_in_bulk")),
     scenario("leases-and-prefetched-files", false, |_| check(Lockstep, "prefetched_files_follow_changes")),
+    scenario("leases-cover-a-large-directory", true, |_| check(Lockstep, "large_directories")),
+    scenario("write-behind-streams-replicated", true, |_| streams("replica 2", 2, "features.shard off")),
+    scenario("write-behind-streams-sharded", true, |_| streams("replica 2", 4, SHARDS)),
+    scenario("write-behind-streams-dispersed", true, |_| streams("disperse 3", 3, "features.shard off")),
+    scenario("write-behind-streams-sharded-dispersed", false, |_| streams("disperse 3", 3, SHARDS)),
     scenario("write-behind-merges", false, |_| merged_writes()),
     scenario("write-behind-is-visible", false, |_| check(Lockstep, "buffered_changes_are_visible")),
     scenario("write-behind-outlives-the-daemon", false, |_| check(Lockstep, "buffers_outlive_the_daemon")),
@@ -101,10 +106,16 @@ const CHECKS: &str = concat!(
 /// Starts a pool with the 2 x 2 volume `v` on its first two servers, and a client whose mount(8) calls our
 /// helper.
 pub fn start_pool(servers: &[Implementation]) -> anyhow::Result<Pool> {
+    start_volume(servers, "replica 2", 4)
+}
+
+fn start_volume(servers: &[Implementation], geometry: &str, bricks: usize) -> anyhow::Result<Pool> {
     let pool = Pool::joined(servers)?;
-    pool.run(0, &format!("gluster --mode=script volume create v replica 2 {} {} force", pair(0), pair(1)))?;
+    let pairs = format!("{} {}", pair(0), pair(1));
+    let paths = Vec::from_iter(pairs.split(' ').take(bricks)).join(" ");
+    pool.run(0, &format!("gluster --mode=script volume create v {geometry} {paths} force"))?;
     pool.run(0, "gluster volume start v")?;
-    pool.wait_for(0, "[ $(gluster volume status v | grep -c '^Brick.* Y ') = 4 ]")?;
+    pool.wait_for(0, &format!("[ $(gluster volume status v | grep -c '^Brick.* Y ') = {bricks} ]"))?;
     pool.run_at_client(&format!(
         "set -e; mkdir -p /run/sbin/upper /run/sbin/work
         mount -t overlay -o lowerdir=/sbin,upperdir=/run/sbin/upper,workdir=/run/sbin/work sbin /sbin
@@ -125,6 +136,15 @@ pub fn call(pool: &Pool, function: &str) -> anyhow::Result<()> {
     pool.run_at_client(&format!("python3 /run/checks.py {function}"))
         .map(|stdout| print!("{stdout}"))
         .with_context(|| logs(pool))
+}
+
+const SHARDS: &str = "features.shard on features.shard-block-size 4MB";
+
+fn streams(geometry: &str, bricks: usize, options: &str) -> anyhow::Result<()> {
+    let pool = start_volume(&[Lockstep; 2], geometry, bricks)?;
+    // GlusterFS's client is to ask the bricks each time.
+    pool.run(0, &format!("gluster --mode=script volume set v {options} stat-prefetch off quick-read off"))?;
+    call(&pool, "streams_outlive_the_daemon")
 }
 
 fn check(servers: Implementation, function: &str) -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
 //! Scripts for write-behind and prefetching, whose preconditions few seeds meet.
 
-use super::Replication::{self, Arbiter, Single, Three, TwoAuto};
+use super::Replication::{self, Arbiter, Dispersed, Single, Three, TwoAuto};
 use super::distribution::growing;
 use super::{Shape, check, volume};
 
@@ -49,4 +49,30 @@ fn a_buffered_chmod_does_not_wait_for_a_migration_that_waits_for_it() {
         &Shape { writes_behind: true, ..growing(Single) },
         "c0 Write a w0; remount; c3 rebalance &; until c3>b0 RemoveXattr #1 &; stall c3 b1 &; c0 Write a w0 w1 m",
     );
+}
+
+/// Block 1 reaches into the first shard, and block 2 lies within it.
+fn sharded(replication: Replication) -> Shape {
+    Shape { shard_bytes: Some(7), ..buffering(replication) }
+}
+
+#[test]
+fn appends_to_a_shard_precede_another_clients_changes() {
+    check_appends(&sharded(Three));
+}
+
+#[test]
+fn appends_to_fragments_precede_another_clients_changes() {
+    check_appends(&buffering(Dispersed(2, 1)));
+}
+
+#[test]
+fn appends_to_a_dispersed_shard_precede_another_clients_changes() {
+    check_appends(&sharded(Dispersed(2, 1)));
+}
+
+fn check_appends(shape: &Shape) {
+    check(shape, "c0 Write a t0 w0 w1 w2 p &; wait 12 &; c1 Write a r w2 r");
+    check(shape, "c0 Write a t0 w0 w1 w2 p &; wait 12 &; kill c0 &; c1 Write a r w2 r");
+    check(shape, "c0 Write a t0 w0 w1 w2 p &; wait 12 &; c1 Rename a b; c1 Read b");
 }

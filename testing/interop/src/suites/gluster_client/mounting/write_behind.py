@@ -87,5 +87,39 @@ def leases_are_returned_in_bulk():
     a, b = mount('a'), mount('b')
     names = leased_files(a, b, 400)
     calls = calls_of(b, lambda: sh(f'rm -r {a}/d'))
-    assert calls < 200 and not any((b / name).exists() for name in names), calls
+    assert calls < 80 and not any((b / name).exists() for name in names), calls
 
+
+def streams_outlive_the_daemon():
+    """Small and large appends, beyond the first shard if there are any. Each kind of client reads them at once."""
+    a, readers = mount('a'), [mount('b'), mount_real('real')]
+    for size, count in (700, 600), (1 << 20, 12):
+        fd, expected = os.open(a / str(size), os.O_WRONLY | os.O_CREAT), bytearray(os.urandom(5 << 20))
+        os.write(fd, expected)
+        for kills in True, False, True:
+            # A file that was read by others is not leased again at once.
+            time.sleep(1.5)
+            worker, data = daemon(a), os.urandom(size * count)
+            for at in range(0, len(data), size): assert os.write(fd, data[at:at + size]) == size
+            if kills: os.kill(worker, signal.SIGKILL)
+            expected += data
+            for reader in readers: assert (reader / str(size)).read_bytes() == expected, (size, kills, reader)
+        os.close(fd)
+    assert 'replaying' in log(a)
+
+def large_directories():
+    """5,000 names are to this cache what 100,000 are to the default one."""
+    def costs(count):
+        a = mount(f'{count}', 'cache-size=4')
+        (a / str(count)).mkdir()
+        names = [f'{a}/{count}/{number}' for number in range(count)]
+        each = lambda work: calls_of(a, lambda: list(map(work, names))) / count
+        create = each(lambda name: os.close(os.open(name, os.O_CREAT | os.O_EXCL)))
+        sh(f'umount {a}; sleep 2'), mount(f'{count}', 'cache-size=4')
+        listed = lambda: [entry.stat().st_size for entry in os.scandir(a / str(count))]
+        found = create, calls_of(a, listed) / count, each(lambda name: os.rename(name, name + 'r'))
+        assert len(listed()) == count
+        return *found, each(lambda name: os.unlink(name + 'r'))
+    small, large = costs(500), costs(5000)
+    print('calls to create, list, rename and unlink:', [f'{cost:.2f}' for cost in small + large])
+    assert all(cost < other + 0.3 for cost, other in zip(large, small))
