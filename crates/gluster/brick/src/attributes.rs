@@ -72,13 +72,8 @@ pub fn times(object: &Object) -> Result<Option<Times>> {
     Ok(object.xattr(brick::MDATA)?.and_then(|bytes| brick::decode_mdata(&bytes).ok()))
 }
 
-/// Reads an inode's `iatt`, preferring the times in `trusted.glusterfs.mdata`.
-pub fn read_iatt(object: &Object, gfid: Gfid) -> Result<Iatt> {
-    Ok(iatt(Some(gfid), &object.stat()?, times(object)?.as_ref()))
-}
-
 /// Sets the inode's atime, mtime and ctime, as far as the RPC header's time flags select them, to the
-/// client's timestamp. Returns the new attributes. An earlier call does not undo a later one, because calls
+/// client's timestamp. Returns the earlier times and the new attributes. An earlier call does not undo a later one, because calls
 /// from different clients can arrive in any order.
 pub fn touch(
     object: &Object,
@@ -86,13 +81,18 @@ pub fn touch(
     call: Option<CallTime>,
     scope: TimeScope,
     inode_locks: &StripedLocks,
-) -> Result<Iatt> {
+) -> Result<(Option<Times>, Iatt)> {
+    let unchanged = || {
+        let times = times(object)?;
+        let attributes = iatt(Some(gfid), &object.stat()?, times.as_ref());
+        Ok((times, attributes))
+    };
     let changes = call.map_or(0, |call| match scope {
         TimeScope::Inode => call.changes,
         TimeScope::Parent => call.changes >> 3,
     });
     let Some(call) = call.filter(|_| changes & (CTIME | MTIME | ATIME) != 0) else {
-        return read_iatt(object, gfid);
+        return unchanged();
     };
     let now = (call.s as i64, call.nsec);
     let _guard = inode_locks.lock(&gfid);
@@ -115,11 +115,11 @@ pub fn touch(
     if old.as_ref() != Some(&new) {
         match object.set_xattr(brick::MDATA, &brick::encode_mdata(&new), XattrFlags::empty()) {
             // The operation itself has taken effect, and may be the unlink that frees a full disk.
-            Err(Errno::NOSPC) => return read_iatt(object, gfid),
+            Err(Errno::NOSPC) => return unchanged(),
             stored => stored?,
         }
     }
-    Ok(iatt(Some(gfid), &object.stat()?, Some(&new)))
+    Ok((old, iatt(Some(gfid), &object.stat()?, Some(&new))))
 }
 
 /// The times of a new inode: atime, mtime and ctime are all the given instant.

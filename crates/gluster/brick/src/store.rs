@@ -126,16 +126,16 @@ impl Store {
         Ok(attributes::iatt(Some(gfid), &object.stat()?, self.times(object)?.as_ref()))
     }
 
-    /// Advances the times that `time` selects, and returns the new attributes.
+    /// Advances the times that `time` selects, and returns the earlier ones with the new attributes.
     pub fn touch_at(
         &self,
         time: Option<CallTime>,
         object: &Object,
         gfid: Gfid,
         scope: TimeScope,
-    ) -> Result<Iatt> {
+    ) -> Result<(Option<Times>, Iatt)> {
         if !self.policy.get().stores_times {
-            return self.attributes(object, gfid);
+            return Ok((None, self.attributes(object, gfid)?));
         }
         attributes::touch(object, gfid, time, scope, &self.inode_locks)
     }

@@ -6,15 +6,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gluster_format::Gfid;
+use gluster_format::fop::PrePost;
 use gluster_format::handshake::CacheInvalidation;
 use gluster_format::iatt::{Iatt, OldIatt};
 use gluster_format::program::Callback;
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
+use rustix::fs::Stat;
 use rustix::io::Result;
 use uuid::Uuid;
 
-use crate::attributes::TimeScope;
+use crate::attributes::{self, TimeScope};
 use crate::callback::Upcall;
 use crate::client::{Call, ClientId};
 use crate::object::Object;
@@ -164,7 +166,20 @@ impl ClientCaches {
     /// returns the new attributes.
     pub fn touch(&self, call: &Call<'_>, object: &Object, gfid: Gfid, scope: TimeScope) -> Result<Iatt> {
         self.record_access(call.client.id, gfid);
-        self.store.touch_at(call.caller.time, object, gfid, scope)
+        Ok(self.store.touch_at(call.caller.time, object, gfid, scope)?.1)
+    }
+
+    /// Like [`Self::touch`], after a change of an inode that was `before`. This spares a second read of its times.
+    pub fn touch_changed(
+        &self,
+        call: &Call<'_>,
+        object: &Object,
+        gfid: Gfid,
+        before: &Stat,
+    ) -> Result<PrePost> {
+        self.record_access(call.client.id, gfid);
+        let (times, post) = self.store.touch_at(call.caller.time, object, gfid, TimeScope::Inode)?;
+        Ok(PrePost { pre: attributes::iatt(Some(gfid), before, times.as_ref()), post })
     }
 
     /// Updates the atime on open if the client asks for it (`ctime.noatime off`).

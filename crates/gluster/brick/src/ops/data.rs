@@ -144,7 +144,7 @@ impl DataOps {
         let object = Object::Open(Arc::clone(&fd));
         let _write_guard = self.write_locks.lock_if_needed(&request.gfid, &request.xdata);
         migration::check_write_protection(&object, &request.xdata)?;
-        let pre = self.store.attributes(&object, request.gfid)?;
+        let before = object.stat()?;
         let mut written = 0;
         while written < bytes.len() {
             let (rest, offset) = (&bytes[written..], request.offset + written as u64);
@@ -155,6 +155,7 @@ impl DataOps {
                 Ok(length) => length,
             };
         }
+        let PrePost { pre, post } = self.caches.touch_changed(call, &object, request.gfid, &before)?;
         let mut xdata = Dict::default();
         for (key, _) in &request.xdata.pairs {
             match &**key {
@@ -170,7 +171,6 @@ impl DataOps {
                 _ => {}
             }
         }
-        let post = self.caches.touch(call, &object, request.gfid, TimeScope::Inode)?;
         fd.note_append(pre.size.max(request.offset)..post.size);
         self.caches.invalidate_others(call.client.id, request.gfid, UP_WRITE_FLAGS, &post, &[]);
         Ok(Success::with_xdata(PrePost { pre, post }, xdata).with_op_ret(written))
@@ -185,9 +185,9 @@ impl DataOps {
         gfid: Gfid,
         change: impl FnOnce() -> rustix::io::Result<()>,
     ) -> Outcome<PrePost> {
-        let pre = self.store.attributes(object, gfid)?;
+        let before = object.stat()?;
         change()?;
-        let post = self.caches.touch(call, object, gfid, TimeScope::Inode)?;
+        let PrePost { pre, post } = self.caches.touch_changed(call, object, gfid, &before)?;
         self.caches.invalidate_others(call.client.id, gfid, UP_WRITE_FLAGS, &post, &[]);
         Ok(PrePost { pre, post }.into())
     }
@@ -268,7 +268,7 @@ impl DataOps {
         // The source gets only a new atime, and the target only a new mtime and ctime.
         let touched = |object: &Object, gfid, changes: u32| {
             let time = call.caller.time.map(|time| CallTime { changes: time.changes & changes, ..time });
-            self.store.touch_at(time, object, gfid, TimeScope::Inode)
+            self.store.touch_at(time, object, gfid, TimeScope::Inode).map(|(_, post)| post)
         };
         let body = Linked {
             attributes: touched(&from.object(), request.gfid, ATIME)?,
