@@ -1,5 +1,5 @@
-# Our client is killed while it writes. Every acknowledged record survives, and the file is healed.
-create
+# Our client is killed while it writes, with its supervisor. Every record that the bricks have acknowledged survives, and the file is healed.
+create performance.write-behind off
 for round in $(seq 8); do
     "$lockstep" mount.glusterfs --daemon $host:/v /mnt/ours >/dev/null &
     client=$!
