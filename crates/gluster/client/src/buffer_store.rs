@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::{Errno, Spawner};
 
 /// What the successive graphs of one mount share.
@@ -23,6 +25,9 @@ pub trait BufferStore: Send + Sync {
 /// [`Self::discard`] is left to the next process.
 pub trait Buffer: Send + Sync {
     fn bytes(&self) -> &[u8];
+
+    /// The present bytes. They stay readable after [`Self::discard`], which delays the buffer's reuse.
+    fn share(&self) -> Bytes;
 
     /// Appends both parts. Returns false, and appends nothing, if they do not fit.
     fn append(&mut self, parts: [&[u8]; 2]) -> bool;

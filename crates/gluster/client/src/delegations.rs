@@ -64,8 +64,7 @@ impl Delegations {
             return Ok(());
         }
         let (request, root, payload) = (delegation_request(gfid), Caller::default(), Payload::default());
-        let call =
-            |number: &usize| RawReply::receive(self.transport.call(*number, &root, &request, &payload));
+        let call = |number: &usize| RawReply::receive(self.transport.call(*number, &root, &request, payload));
         join_all(self.numbers.iter().map(call)).await.into_iter().try_for_each(|reply| reply.map(drop))
     }
 

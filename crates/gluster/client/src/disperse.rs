@@ -53,6 +53,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use gluster_erasure::{CHUNK_BYTES, Code};
 use gluster_format::Gfid;
@@ -67,7 +68,6 @@ use crate::graph::DisperseOptions;
 use crate::heal_progress::CrawlProgress;
 use crate::heal_queue::HealQueue;
 use crate::healer_client::HealerClient;
-use crate::payload::SharedBytes;
 use crate::{Errno, RawReply, Result, TranslatorState, Transport};
 use transaction::Transaction;
 
@@ -199,8 +199,8 @@ impl DisperseSet {
         self.code().encode(data, &bricks.iter().collect::<Vec<_>>())
     }
 
-    fn encode_shared(&self, bricks: BrickSet, data: &[u8]) -> Vec<SharedBytes> {
-        self.encode_for(bricks, data).into_iter().map(Arc::new).collect()
+    fn encode_shared(&self, bricks: BrickSet, data: &[u8]) -> Vec<Bytes> {
+        self.encode_for(bricks, data).into_iter().map(Bytes::from).collect()
     }
 
     fn all(&self) -> BrickSet {

@@ -64,7 +64,7 @@ pub struct Brick {
 
 impl Endpoint for Brick {
     fn send(&self, caller: &Caller<'_>, request: Request<'_>) -> oneshot::Receiver<RawReply> {
-        self.transport.call(self.number, caller, &request, &Payload::default())
+        self.transport.call(self.number, caller, &request, Payload::default())
     }
 }
 

@@ -1,33 +1,72 @@
 //! The data that follows a request.
 
-use std::sync::{Arc, OnceLock};
+use std::ops::{Deref, Range};
 
-/// A vector, so that one can be shared without a copy.
-pub type SharedBytes = Arc<Vec<u8>>;
+use bytes::Bytes;
 
-/// The data of one or more calls. However many connections have to queue it, it is copied only once.
-#[derive(Debug, Default)]
+/// The data of a call, with the buffer that it is part of if connections can keep that until they have sent it.
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Payload<'a> {
     bytes: &'a [u8],
-    copy: OnceLock<SharedBytes>,
+    buffer: Option<&'a Bytes>,
 }
 
 impl<'a> Payload<'a> {
-    pub const fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, copy: OnceLock::new() }
+    /// `bytes` must lie within `buffer`.
+    pub const fn within(bytes: &'a [u8], buffer: Option<&'a Bytes>) -> Self {
+        Self { bytes, buffer }
     }
 
-    /// Data that is never copied.
-    pub fn shared(bytes: &'a SharedBytes) -> Self {
-        Self { bytes, copy: Arc::clone(bytes).into() }
-    }
-
-    pub const fn bytes(&self) -> &'a [u8] {
+    pub const fn bytes(self) -> &'a [u8] {
         self.bytes
     }
 
-    /// The bytes in a buffer that can outlive the call.
-    pub fn share(&self) -> SharedBytes {
-        Arc::clone(self.copy.get_or_init(|| Arc::new(self.bytes.into())))
+    #[must_use]
+    pub fn part(self, range: Range<usize>) -> Self {
+        Self { bytes: &self.bytes[range], ..self }
+    }
+
+    /// The data in a form that can outlive the call. It is copied only if it has no buffer.
+    pub fn share(self) -> Bytes {
+        self.buffer.map_or_else(|| Bytes::copy_from_slice(self.bytes), |buffer| buffer.slice_ref(self.bytes))
+    }
+}
+
+impl Deref for Payload<'_> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        self.bytes
+    }
+}
+
+impl<'a> From<&'a Bytes> for Payload<'a> {
+    fn from(buffer: &'a Bytes) -> Self {
+        Self::within(buffer, Some(buffer))
+    }
+}
+
+impl<'a> From<&'a [u8]> for Payload<'a> {
+    fn from(bytes: &'a [u8]) -> Self {
+        Self::within(bytes, None)
+    }
+}
+
+impl<'a> From<&'a [u8; 0]> for Payload<'a> {
+    fn from(_: &'a [u8; 0]) -> Self {
+        Self::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_of_a_buffer_is_shared_without_a_copy() {
+        let buffer = Bytes::from(b"abcdef".to_vec());
+        let shared = Payload::from(&buffer).part(1..5).part(1..3).share();
+        assert_eq!((&*shared, shared.as_ptr()), (&b"cd"[..], buffer[2..].as_ptr()));
+        assert_eq!(Payload::from(&buffer[..]).part(2..4).share(), shared);
     }
 }

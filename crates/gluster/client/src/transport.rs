@@ -25,7 +25,7 @@ pub trait Transport: Send + Sync {
         brick: usize,
         caller: &Caller<'_>,
         request: &Request<'_>,
-        payload: &Payload<'_>,
+        payload: Payload<'_>,
     ) -> oneshot::Receiver<RawReply>;
 
     /// Calls the closure with the leases and cached data of the connection to a brick, and the current time

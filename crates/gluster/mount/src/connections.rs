@@ -200,7 +200,7 @@ impl BrickConnections {
         brick: usize,
         caller: &Caller<'_>,
         purpose: CompoundPurpose<'_>,
-        payload: &Payload<'_>,
+        payload: Payload<'_>,
     ) -> oneshot::Receiver<RawReply> {
         let stamped = self.restamp(caller, purpose);
         let caller: &Caller<'_> = stamped.as_ref().unwrap_or(caller);
@@ -360,7 +360,7 @@ impl Transport for BrickConnections {
         brick: usize,
         caller: &Caller<'_>,
         request: &Request<'_>,
-        payload: &Payload<'_>,
+        payload: Payload<'_>,
     ) -> oneshot::Receiver<RawReply> {
         self.send(brick, caller, CompoundPurpose::Request(request), payload)
     }
@@ -379,7 +379,7 @@ impl Transport for BrickConnections {
         caller: &Caller<'_>,
         purpose: CompoundPurpose<'_>,
     ) -> oneshot::Receiver<RawReply> {
-        self.send(brick, caller, purpose, &Payload::default())
+        self.send(brick, caller, purpose, Payload::default())
     }
 
     fn connection(&self, brick: usize) -> Option<u32> {

@@ -66,7 +66,8 @@ impl Mount {
         }
     }
 
-    fn task(&self, call: Call) -> impl Future<Output = ()> + use<> {
+    fn task(&self, mut call: Call) -> impl Future<Output = ()> + use<> {
+        call.share_data();
         identity::serving(call.request().unique, Box::pin(Arc::clone(&self.handler).serve(call)))
     }
 

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use gluster_client::{Buffer, BufferStore, Errno};
 use supervisor::{Slab, SlabBuffer};
 
@@ -49,6 +50,10 @@ impl SharedBuffer {
 impl Buffer for SharedBuffer {
     fn bytes(&self) -> &[u8] {
         self.0.bytes()
+    }
+
+    fn share(&self) -> Bytes {
+        Bytes::from_owner(self.0.share())
     }
 
     fn append(&mut self, parts: [&[u8]; 2]) -> bool {

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 use std::io::{self, PipeReader, Read};
-use std::sync::Arc;
 
+use bytes::Bytes;
 use gluster_format::record::{self, MARK_BYTES};
 
 use crate::socket::Socket;
@@ -15,7 +15,7 @@ const SEGMENTS_PER_SEND: usize = 8;
 enum Segment {
     Own(Vec<u8>),
     /// Data that other outboxes may be sending too.
-    Shared(Arc<Vec<u8>>),
+    Shared(Bytes),
 }
 
 impl Segment {
@@ -57,7 +57,7 @@ impl Outbox {
     }
 
     /// Like [`Self::queue`], but keeps a reference to `payload` instead of copying it.
-    pub fn queue_shared(&mut self, header: &[u8], payload: Arc<Vec<u8>>) {
+    pub fn queue_shared(&mut self, header: &[u8], payload: Bytes) {
         self.copy_in(&mark(&[header, &payload]));
         self.copy_in(header);
         self.unsent += payload.len();
@@ -223,11 +223,11 @@ mod tests {
     #[test]
     fn a_shared_payload_is_referenced_until_it_is_sent() {
         let ((socket, _far), mut outbox) = (connect(), Outbox::default());
-        let payload: Arc<Vec<u8>> = Arc::new(vec![7; 100]);
-        outbox.queue_shared(b"header", Arc::clone(&payload));
-        assert_eq!((outbox.len(), Arc::strong_count(&payload)), (110, 2));
+        let payload = Bytes::from(vec![7; 100]);
+        outbox.queue_shared(b"header", payload.clone());
+        assert_eq!((outbox.len(), payload.is_unique()), (110, false));
         outbox.flush(&socket).unwrap();
-        assert_eq!((outbox.len(), Arc::strong_count(&payload)), (0, 1));
+        assert_eq!((outbox.len(), payload.is_unique()), (0, true));
     }
 
     #[test]

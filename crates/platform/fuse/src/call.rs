@@ -68,6 +68,14 @@ impl Call {
         request
     }
 
+    /// Lets the data of a WRITE be kept beyond the reply without a copy, unless io_uring or a successor needs its memory.
+    pub fn share_data(&mut self) {
+        let is_write = matches!(self.request().operation, Operation::Write(..));
+        if let (true, Some(message), ReplyChannel::Device(_)) = (is_write, &mut self.message, &self.channel) {
+            message.share();
+        }
+    }
+
     fn message(&self) -> &Message {
         self.message.as_ref().expect("answering consumes the call")
     }

@@ -68,6 +68,8 @@ pub enum Malformed {
 /// A decoded request that borrows from its [`Message`](crate::Message).
 #[derive(Debug)]
 pub struct Request<'a> {
+    /// The memory that the request's data lies in, if [`Call::share_data`](crate::Call::share_data) has taken effect.
+    pub buffer: Option<&'a bytes::Bytes>,
     /// The id that the reply must carry.
     pub unique: Unique,
     /// The raw opcode (see `abi::opcode`) from which `operation` was decoded.
@@ -207,7 +209,7 @@ impl<'a> Request<'a> {
         let extensions = arguments.extensions(header.total_extlen, flags)?;
         let operation = arguments.operation(flags)?;
         let InHeader { opcode, unique, nodeid: node, uid, gid, pid, .. } = *header;
-        Ok(Self { unique: Unique(unique), opcode, node, uid, gid, pid, operation, extensions })
+        Ok(Self { buffer: None, unique: Unique(unique), opcode, node, uid, gid, pid, operation, extensions })
     }
 }
 

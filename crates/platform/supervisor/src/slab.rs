@@ -27,7 +27,7 @@ pub struct Slab {
     free: Mutex<Vec<usize>>,
 }
 
-// SAFETY: the slab owns its mapping, and each part of it is reached only through one `SlabBuffer`.
+// SAFETY: the slab owns its mapping, and only one `SlabBuffer` changes each part, beyond the bytes that it has shared.
 unsafe impl Send for Slab {}
 // SAFETY: as above.
 unsafe impl Sync for Slab {}
@@ -51,9 +51,8 @@ impl Slab {
         let base: *mut u8 =
             unsafe { mmap(std::ptr::null_mut(), bytes, access, MapFlags::SHARED, &file, 0)? }.cast();
         let slab = Arc::new(Self { base, count, stride, free: Mutex::default() });
-        let (unused, left): (Vec<SlabBuffer>, Vec<SlabBuffer>) = (0..count)
-            .map(|index| SlabBuffer { slab: Arc::clone(&slab), index })
-            .partition(|it| it.bytes().is_empty());
+        let (unused, left): (Vec<SlabBuffer>, Vec<SlabBuffer>) =
+            (0..count).map(|index| SlabBuffer::new(&slab, index)).partition(|it| it.bytes().is_empty());
         unused.into_iter().for_each(SlabBuffer::free);
         Ok((slab, left))
     }
@@ -69,7 +68,8 @@ impl Slab {
 
     /// Takes an empty buffer, unless all are in use.
     pub fn allocate(self: &Arc<Self>) -> Option<SlabBuffer> {
-        Some(SlabBuffer { index: self.unused().pop()?, slab: Arc::clone(self) })
+        let index = self.unused().pop()?;
+        Some(SlabBuffer::new(self, index))
     }
 }
 
@@ -80,14 +80,14 @@ impl Drop for Slab {
     }
 }
 
-/// One buffer of a [`Slab`]. Dropping it leaves its contents to the next worker.
+/// The memory of one buffer. It can be allocated again once it is empty and nothing refers to it.
 #[derive(Debug)]
-pub struct SlabBuffer {
+struct Place {
     slab: Arc<Slab>,
     index: usize,
 }
 
-impl SlabBuffer {
+impl Place {
     fn header(&self) -> &Header {
         // SAFETY: the index is within the mapping, and the stride keeps the header aligned.
         unsafe { &*self.slab.base.add(self.index * self.slab.stride).cast() }
@@ -97,39 +97,83 @@ impl SlabBuffer {
         self.slab.base.wrapping_add(self.index * self.slab.stride + size_of::<Header>())
     }
 
-    pub fn bytes(&self) -> &[u8] {
-        let length = (self.header().length.load(Acquire) as usize).min(self.slab.capacity());
-        // SAFETY: the range lies within this buffer, which changes only through `&mut self`.
+    fn length(&self) -> usize {
+        (self.header().length.load(Acquire) as usize).min(self.slab.capacity())
+    }
+
+    /// `length` must be an earlier result of [`Self::length`].
+    fn prefix(&self, length: usize) -> &[u8] {
+        // SAFETY: the range lies within this buffer, and appended bytes never change while the place is referenced.
         unsafe { std::slice::from_raw_parts(self.data(), length) }
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        if self.length() == 0 {
+            self.slab.unused().push(self.index);
+        }
+    }
+}
+
+/// One buffer of a [`Slab`]. Dropping it leaves its contents to the next worker.
+#[derive(Debug)]
+pub struct SlabBuffer(Arc<Place>);
+
+/// The bytes that a [`SlabBuffer`] had at one time.
+struct SharedPrefix {
+    place: Arc<Place>,
+    length: usize,
+}
+
+impl AsRef<[u8]> for SharedPrefix {
+    fn as_ref(&self) -> &[u8] {
+        self.place.prefix(self.length)
+    }
+}
+
+impl SlabBuffer {
+    fn new(slab: &Arc<Slab>, index: usize) -> Self {
+        Self(Arc::new(Place { slab: Arc::clone(slab), index }))
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        self.0.prefix(self.0.length())
+    }
+
+    /// The present bytes, which stay readable after [`Self::free`].
+    pub fn share(&self) -> impl AsRef<[u8]> + Send + use<> {
+        SharedPrefix { place: Arc::clone(&self.0), length: self.0.length() }
     }
 
     /// Appends all of `parts`, or nothing if they do not fit or the process is killed.
     pub fn append(&mut self, parts: &[&[u8]]) -> bool {
-        let mut length = self.bytes().len();
-        // SAFETY: the range is this buffer's, and `&mut self` excludes other references to it.
-        let all = unsafe { std::slice::from_raw_parts_mut(self.data(), self.slab.capacity()) };
+        let (place, start) = (&self.0, self.0.length());
+        // SAFETY: the range is the unused rest of this buffer, which only `&mut self` reaches.
+        let rest =
+            unsafe { std::slice::from_raw_parts_mut(place.data().add(start), place.slab.capacity() - start) };
+        let mut added: usize = 0;
         for part in parts {
-            let Some(room) = all[length..].get_mut(..part.len()) else { return false };
+            let Some(room) = rest[added..].get_mut(..part.len()) else { return false };
             room.copy_from_slice(part);
-            length += part.len();
+            added += part.len();
         }
-        self.header().length.store(length as u32, Release);
+        place.header().length.store((start + added) as u32, Release);
         true
     }
 
     /// A number for the worker's own use. It starts as 0.
     pub fn tag(&self) -> u32 {
-        self.header().tag.load(Acquire)
+        self.0.header().tag.load(Acquire)
     }
 
     pub fn set_tag(&mut self, tag: u32) {
-        self.header().tag.store(tag, Release);
+        self.0.header().tag.store(tag, Release);
     }
 
     pub fn free(mut self) {
-        self.header().length.store(0, Release);
+        self.0.header().length.store(0, Release);
         self.set_tag(0);
-        self.slab.unused().push(self.index);
     }
 }
 
@@ -155,6 +199,21 @@ mod tests {
         assert!(Slab::open(fd.try_clone().unwrap(), 1, 64).is_err());
         let (slab, left) = Slab::open(fd, 2, 64).unwrap();
         assert_eq!(left.iter().map(|it| (it.bytes(), it.tag())).collect::<Vec<_>>(), [(&b"abc"[..], 5)]);
-        assert_eq!([(); 2].map(|()| slab.allocate().map(|it| it.tag())), [Some(0), None]);
+        assert_eq!([(); 2].map(|()| slab.allocate()).map(|it| it.map(|it| it.tag())), [Some(0), None]);
+    }
+
+    #[test]
+    fn a_shared_buffer_is_freed_at_once_but_reused_later() {
+        let fd = memfd_create("test", MemfdFlags::CLOEXEC).unwrap();
+        let (slab, _) = Slab::open(fd.try_clone().unwrap(), 1, 64).unwrap();
+        let mut buffer = slab.allocate().unwrap();
+        assert!(buffer.append(&[b"ab"]));
+        let shared = buffer.share();
+        assert!(buffer.append(&[b"c"]));
+        buffer.free();
+        assert!(Slab::open(fd, 1, 64).unwrap().1.is_empty() && slab.allocate().is_none());
+        assert_eq!(shared.as_ref(), b"ab");
+        drop(shared);
+        assert!(slab.allocate().is_some());
     }
 }

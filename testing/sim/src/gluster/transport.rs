@@ -149,7 +149,7 @@ impl Transport for SimTransport {
         brick: usize,
         caller: &Caller<'_>,
         request: &Request<'_>,
-        payload: &Payload<'_>,
+        payload: Payload<'_>,
     ) -> oneshot::Receiver<RawReply> {
         let mut world = self.world.lock();
         world.serial += 1;

@@ -407,7 +407,9 @@ impl Mount {
                 writes.extend((0..=at).map(|at| (Key::Covers(file.id(), at), Value::Is(1))));
                 let block_bytes = self.world().shape.block_bytes;
                 self.record(writes, async |own| {
-                    volume.write_buffered(caller, handle, offset(at), &contents(own, block_bytes)).await
+                    volume
+                        .write_buffered(caller, handle, offset(at), contents(own, block_bytes)[..].into())
+                        .await
                 })
                 .await
                 .map(|(write, _)| unconfirmed.push(write))

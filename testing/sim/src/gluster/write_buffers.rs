@@ -128,6 +128,10 @@ impl Buffer for SimBuffer {
         &self.bytes
     }
 
+    fn share(&self) -> bytes::Bytes {
+        self.bytes.clone().into()
+    }
+
     fn append(&mut self, parts: [&[u8]; 2]) -> bool {
         let world = &mut self.world.lock();
         let operation = world.creator.expect("an application's operation is running");

@@ -1,5 +1,6 @@
 //! Sends a request to several bricks of a disperse set, and compares their answers.
 
+use bytes::Bytes;
 use futures_channel::oneshot::Receiver;
 use futures_util::future::BoxFuture;
 use gluster_format::dict::Value;
@@ -11,7 +12,6 @@ use gluster_format::xdr::Xdr;
 use super::DisperseSet;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
-use crate::payload::SharedBytes;
 use crate::{Errno, Payload, RawReply, Result};
 
 /// Errors that a sound brick gives for an inode that exists.
@@ -155,11 +155,11 @@ impl DisperseSet {
         connected: &ConnectionSnapshot,
         bricks: BrickSet,
         caller: &Caller<'_>,
-        payloads: &[SharedBytes],
+        payloads: &[Bytes],
         request: impl Fn(usize) -> Request<'r>,
     ) -> BoxFuture<'static, Answers> {
         let call = |(turn, brick): (usize, usize)| {
-            let payload = &payloads.get(turn).map(Payload::shared).unwrap_or_default();
+            let payload = payloads.get(turn).map(Payload::from).unwrap_or_default();
             let request = connected.is_still_connected(brick).then(|| self.without_facts(request(brick)));
             let request = request.filter(|request| !self.delegations.lacks_delegation(brick, request));
             (

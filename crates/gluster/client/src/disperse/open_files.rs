@@ -75,7 +75,7 @@ impl OpenFile {
     fn close(&self, number: usize, (connection, fd): (Option<u32>, i64)) {
         if connection == self.transport.connection(number) {
             let request = Request::Release(Release { gfid: self.gfid, fd, ..Release::default() });
-            drop(self.transport.call(number, &Caller::default(), &request, &Payload::default()));
+            drop(self.transport.call(number, &Caller::default(), &request, Payload::default()));
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
-use std::sync::Arc;
 
+use bytes::Bytes;
 use gluster_erasure::CHUNK_BYTES;
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
@@ -20,7 +20,6 @@ use super::transaction::Change;
 use super::{DisperseSet, FileIo, StripeWriter};
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
-use crate::payload::SharedBytes;
 use crate::{Errno, RawReply, Result};
 
 /// The descriptor, credentials and options of a write's requests to the bricks.
@@ -35,7 +34,7 @@ pub struct WriteContext<'a> {
 pub enum WriteData {
     Bytes(Vec<u8>),
     /// Each brick's fragment of whole stripes. Encoding them takes the place of a copy, and needs no lock.
-    Fragments(Vec<SharedBytes>),
+    Fragments(Vec<Bytes>),
 }
 
 /// The number and the former data of each stripe that a write changes in part.
@@ -71,8 +70,7 @@ impl FileIo<'_> {
                 transaction.writer().write_bytes(&writer, offset, bytes).await?
             }
             WriteData::Fragments(all) => {
-                let select =
-                    |members: BrickSet| members.iter().map(|brick| Arc::clone(&all[brick])).collect();
+                let select = |members: BrickSet| members.iter().map(|brick| all[brick].clone()).collect();
                 let stripes = transaction.writer().begin_write(offset..end).await?;
                 transaction.writer().write_stripes(&writer, &stripes, select, &Vec::new()).await?
             }
@@ -193,7 +191,7 @@ impl StripeWriter<'_> {
         self,
         writer: &WriteContext<'_>,
         stripes: &Range<u64>,
-        encode: impl FnOnce(BrickSet) -> Vec<SharedBytes>,
+        encode: impl FnOnce(BrickSet) -> Vec<Bytes>,
         old: &OldStripes,
     ) -> Result<RawReply> {
         self.transaction.contents().tail.take_if(|(cached, _)| stripes.contains(cached));
@@ -244,10 +242,10 @@ impl StripeWriter<'_> {
         self,
         overwritten: &Range<u64>,
         members: BrickSet,
-        fragments: &[SharedBytes],
+        fragments: &[Bytes],
         old: &OldStripes,
     ) -> Vec<Extent> {
-        let checksums = |fragments: &[SharedBytes], bytes: Range<usize>| -> Vec<u32> {
+        let checksums = |fragments: &[Bytes], bytes: Range<usize>| -> Vec<u32> {
             let mut sums: Vec<u32> = vec![0; self.set.numbers.len()];
             for (brick, it) in members.iter().zip(fragments) {
                 sums[brick] = crc32c::crc32c(&it[bytes.clone()]);

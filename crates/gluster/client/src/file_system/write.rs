@@ -9,7 +9,7 @@ use gluster_format::rpc::Caller;
 
 use super::FileSystem;
 use crate::volume::{DataChange, DataTarget};
-use crate::{Allocation, Handle, Inode, Result};
+use crate::{Allocation, Handle, Inode, Payload, Result};
 
 impl FileSystem {
     /// Like [`Self::write`], but may return before the bricks have the data, and with the error of an earlier write. The
@@ -19,9 +19,9 @@ impl FileSystem {
         caller: &Caller<'_>,
         handle: &Arc<Handle>,
         offset: u64,
-        bytes: &[u8],
+        bytes: Payload<'_>,
     ) -> Result<Iatt> {
-        match self.gate.write(caller, handle, offset, bytes).await? {
+        match self.gate.write(caller, handle, offset, &bytes).await? {
             Some(expected) => Ok(expected),
             None => Box::pin(self.write(caller, handle, offset, bytes)).await,
         }
@@ -32,7 +32,7 @@ impl FileSystem {
         caller: &Caller<'_>,
         handle: &Handle,
         offset: u64,
-        bytes: &[u8],
+        bytes: Payload<'_>,
     ) -> Result<Iatt> {
         let _exclusion = self.gate.exclude(handle.inode.gfid).await;
         handle.writer.check_write()?;
@@ -48,7 +48,7 @@ impl FileSystem {
         caller: &Caller<'_>,
         handle: &Handle,
         offset: u64,
-        bytes: &[u8],
+        bytes: Payload<'_>,
     ) -> Result<Iatt> {
         handle.writer.check_write()?;
         self.volume.descriptors().check_locks(handle).await?;

@@ -15,19 +15,18 @@ impl Replicate {
         &self,
         bricks: BrickSet,
         caller: &Caller<'_>,
-        payload: &[u8],
+        payload: impl Into<Payload<'_>>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Replies {
-        let payload = Payload::new(payload);
+        let payload = payload.into();
         let call = |replica: usize| {
             let request = request(replica);
             if self.delegations().lacks_delegation(replica, &request) {
                 return oneshot::channel().1;
             }
-            self.transport.call(self.bricks[replica].number, caller, &request, &payload)
+            self.transport.call(self.bricks[replica].number, caller, &request, payload)
         };
         let calls: Vec<_> = bricks.iter().map(|replica| (replica, call(replica))).collect();
-        drop(payload);
         let mut replies = Replies::default();
         for (replica, call) in calls {
             replies.all.push((replica, RawReply::receive(call).await));
@@ -42,7 +41,7 @@ impl Replicate {
         connected: &ConnectionSnapshot,
         bricks: BrickSet,
         caller: &Caller<'_>,
-        payload: &[u8],
+        payload: impl Into<Payload<'_>>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Replies {
         let lasting = connected.still_connected();
@@ -62,7 +61,7 @@ impl Replicate {
                 self.bricks[replica].number,
                 caller,
                 &request(replica),
-                &Payload::default(),
+                Payload::default(),
             ));
         }
     }

@@ -15,7 +15,7 @@ use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
 use crate::inode::Fds;
 use crate::keys::BEFORE_POST_OP;
-use crate::{Errno, Result};
+use crate::{Errno, Payload, Result};
 
 /// An open data transaction on one file. It holds the whole-file lock and has set the dirty mark; concurrent
 /// writes share it.
@@ -139,7 +139,7 @@ impl DataTransaction {
     pub(super) async fn write<'r>(
         &self,
         caller: &Caller<'_>,
-        payload: &[u8],
+        payload: Payload<'_>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies> {
         let before = self.progress.lock().await.changes;
@@ -147,7 +147,7 @@ impl DataTransaction {
         if let Some(errno) = replies.common_error() {
             return Err(errno);
         }
-        self.set.fail_short_writes(&mut replies, Some(&self.connected), caller, payload, &request).await;
+        self.set.fail_short_writes(&mut replies, Some(&self.connected), caller, &payload, &request).await;
         let progress = &mut *self.progress.lock().await;
         if progress.is_torn || self.blame_failed_bricks(progress, replies.succeeded()).await.is_err() {
             progress.is_torn = true;
@@ -159,7 +159,7 @@ impl DataTransaction {
             Request::Write(write) if write.flags.intersects(O_DSYNC) => {}
             request => {
                 progress.changes += 1;
-                if matches!(request, Request::Write(_)) && !is_append(&replies, payload) {
+                if matches!(request, Request::Write(_)) && !is_append(&replies, &payload) {
                     progress.overwritten = progress.changes;
                 }
             }

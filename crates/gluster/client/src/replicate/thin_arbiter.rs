@@ -57,7 +57,7 @@ struct ArbiterFile<'a> {
 
 impl ArbiterFile<'_> {
     async fn call(&self, request: Request<'_>) -> Result<RawReply> {
-        RawReply::receive(self.set.transport.call(self.number, &self.owner, &request, &Payload::default()))
+        RawReply::receive(self.set.transport.call(self.number, &self.owner, &request, Payload::default()))
             .await
     }
 
@@ -126,7 +126,7 @@ impl<'s> Arbitration<'s> {
                     arbiter.number,
                     &Caller::default(),
                     &release,
-                    &Payload::default(),
+                    Payload::default(),
                 ));
             }
             found = client.lookup(ROOT, name).await;

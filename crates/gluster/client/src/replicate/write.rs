@@ -13,7 +13,7 @@ use super::eager_lock::EagerLock;
 use super::{Replicate, Replies};
 use crate::inode::{Fds, Inode};
 use crate::keys::{LOCK_COUNT, LOCKS_IN_DOMAIN};
-use crate::{Errno, Result};
+use crate::{Errno, Payload, Result};
 
 /// Whether another client is waiting for the file's lock.
 fn is_contended(replies: &Replies) -> bool {
@@ -41,7 +41,7 @@ impl Replicate {
         self: &Arc<Self>,
         (inode, fds): (&Arc<Inode>, &Fds),
         caller: &Caller<'_>,
-        payload: &[u8],
+        payload: Payload<'_>,
         precondition: impl Fn() -> Result<()>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies> {
@@ -61,13 +61,13 @@ impl Replicate {
         self: &Arc<Self>,
         (inode, fds): (&Arc<Inode>, &Fds),
         caller: &Caller<'_>,
-        payload: &[u8],
+        payload: Payload<'_>,
         precondition: impl Fn() -> Result<()>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies> {
         if self.bricks.len() == 1 {
             let mut replies = self.call(self.all(), caller, payload, &request).await;
-            self.fail_short_writes(&mut replies, None, caller, payload, request).await;
+            self.fail_short_writes(&mut replies, None, caller, &payload, request).await;
             return if replies.succeeded().is_empty() { Err(replies.error()) } else { Ok(replies) };
         }
         self.healer().refuse_split_brain(inode).await?;

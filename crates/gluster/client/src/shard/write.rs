@@ -14,7 +14,7 @@ use super::format::{FILE_SIZE_MAX, Geometry, Piece, indices, pieces};
 use super::shards::{BlockOperation, PARALLEL_MAX, all};
 use crate::shard_names::SHARD_DIRECTORY;
 use crate::volume::{ChangeOptions, DataChange, DataTarget, FileLock};
-use crate::{Allocation, Errno, Result, Volume};
+use crate::{Allocation, Errno, Payload, Result, Volume};
 
 /// How far past the expected offset to search for an interrupted append, since other clients may have appended
 /// first.
@@ -81,7 +81,7 @@ pub(super) enum Changed {
 /// What is put into a byte range.
 #[derive(Clone, Copy)]
 enum Contents<'a> {
-    Bytes(&'a [u8]),
+    Bytes(Payload<'a>),
     Space(Allocation),
 }
 
@@ -90,7 +90,7 @@ impl<'a> Contents<'a> {
         let Piece { offset, length, position, .. } = piece;
         match self {
             Self::Bytes(all) => {
-                DataChange::Write { offset, bytes: &all[position as usize..][..length as usize] }
+                DataChange::Write { offset, bytes: all.part(position as usize..(position + length) as usize) }
             }
             Self::Space(what) => DataChange::Allocate { what, offset, size: length },
         }
@@ -244,7 +244,7 @@ impl ShardedFile<'_> {
         Box::pin(finish).await
     }
 
-    async fn append(&self, caller: &Caller<'_>, bytes: &[u8]) -> Result<Iatt> {
+    async fn append(&self, caller: &Caller<'_>, bytes: Payload<'_>) -> Result<Iatt> {
         let locked = self.lock().await?;
         match range_at(locked.base.geometry.size, bytes.len() as u64) {
             Ok(range) => self.extend_and_unlock(caller, locked, &range, Contents::Bytes(bytes)).await,
@@ -252,7 +252,7 @@ impl ShardedFile<'_> {
         }
     }
 
-    pub async fn write(&self, caller: &Caller<'_>, offset: u64, bytes: &[u8]) -> Result<Iatt> {
+    pub async fn write(&self, caller: &Caller<'_>, offset: u64, bytes: Payload<'_>) -> Result<Iatt> {
         let flags = self.handle.map_or(OpenFlags::NONE, crate::Handle::open_flags);
         let written = if bytes.is_empty() {
             Box::pin(self.attributes()).await?
@@ -270,7 +270,7 @@ impl ShardedFile<'_> {
 
     /// Applies a write that was [buffered](super::buffering). Beyond the first block it takes the size lock even if an
     /// earlier attempt has raised the size, because only that shows that the base file's delegation has lasted.
-    pub async fn write_buffered(&self, caller: &Caller<'_>, offset: u64, bytes: &[u8]) -> Result<()> {
+    pub async fn write_buffered(&self, caller: &Caller<'_>, offset: u64, bytes: Payload<'_>) -> Result<()> {
         let (range, contents) = (range_at(offset, bytes.len() as u64)?, Contents::Bytes(bytes));
         if range.is_empty() {
             return Ok(());
@@ -297,7 +297,7 @@ impl ShardedFile<'_> {
         };
         // Writing it again also brings the size to the replicas that it has not reached.
         let range = range_at(offset + position as u64, bytes.len() as u64)?;
-        reader.put(root, range, Contents::Bytes(bytes)).await.map(|_| true)
+        reader.put(root, range, Contents::Bytes(bytes.into())).await.map(|_| true)
     }
 
     /// Allocates a range that goes beyond the end of the file, and keeps the size. Fails with EOPNOTSUPP if it also

@@ -16,7 +16,7 @@ use crate::healer_client::{Endpoint, HEALER_PID};
 use crate::inode::{Fds, Readable};
 use crate::lock_request::LockStep;
 use crate::replicate::{HeldLocks, Loc, Lock, LookupResult, Replies, Transaction, TransactionType};
-use crate::{Errno, Handle, Inode, RawReply, Result};
+use crate::{Errno, Handle, Inode, Payload, RawReply, Result};
 
 impl Subvolume {
     /// Calls `members` directly, outside any transaction of DHT's.
@@ -107,7 +107,7 @@ impl Subvolume {
         &self,
         file: (&Arc<Inode>, &Fds),
         caller: &Caller<'_>,
-        payload: &[u8],
+        payload: Payload<'_>,
         precondition: impl Fn() -> Result<()>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<RawReply> {
@@ -116,7 +116,7 @@ impl Subvolume {
                 set.write(file, caller, payload, precondition, request).await?.into_best(BrickSet::NONE)
             }
             Self::Dispersed(it) => {
-                it.call_until_steady(caller, payload, || precondition().map(|()| request(0))).await
+                it.call_until_steady(caller, &payload, || precondition().map(|()| request(0))).await
             }
         }
     }

@@ -21,7 +21,7 @@ impl Transport for RecordingTransport {
         brick: usize,
         _: &Caller<'_>,
         _: &Request<'_>,
-        _: &Payload<'_>,
+        _: Payload<'_>,
     ) -> oneshot::Receiver<RawReply> {
         self.0.lock().push(brick);
         let (sender, receiver) = oneshot::channel();

@@ -13,9 +13,9 @@ use gluster_format::rpc::{CallTime, Caller};
 use super::migration::PHASE_ONE_BITS;
 use super::read::DataTarget;
 use super::{CTIME, FileLock, FileWriter, MTIME};
-use crate::Result;
 use crate::inode::{Fds, Handle, Inode};
 use crate::replicate::Loc;
+use crate::{Payload, Result};
 
 /// The xdata key that makes a brick serialize writes to a file, so that each reply shows only the effect of
 /// its own write (`GLUSTERFS_WRITE_UPDATE_ATOMIC`).
@@ -26,7 +26,7 @@ const ATOMIC_UPDATE_KEY: &str = "glusterfs.write-update-atomic";
 pub(crate) enum DataChange<'a> {
     Write {
         offset: u64,
-        bytes: &'a [u8],
+        bytes: Payload<'a>,
     },
     Truncate(u64),
     /// [`Allocation::ZeroRange`] ignores `keeps_size` here.
@@ -74,7 +74,7 @@ impl FileWriter<'_> {
         caller: &Caller<'_>,
         handle: &Handle,
         offset: u64,
-        bytes: &[u8],
+        bytes: Payload<'_>,
     ) -> Result<Iatt> {
         let (s, nsec) = self.volume.transport.now();
         let time = handle.write_time(CallTime { s, nsec, changes: 0 });
@@ -153,10 +153,10 @@ impl FileWriter<'_> {
             }
         };
         let stamped = self.volume.with_own_timestamp(caller, CTIME | MTIME);
-        let (caller, payload): (&Caller<'_>, &[u8]) = match change {
+        let (caller, payload): (&Caller<'_>, Payload<'_>) = match change {
             DataChange::Write { bytes, .. } => (&stamped, bytes),
-            DataChange::Sync { .. } => (caller, &[]),
-            _ => (&stamped, &[]),
+            DataChange::Sync { .. } => (caller, Payload::default()),
+            _ => (&stamped, Payload::default()),
         };
         self.modify_data(caller, (inode, handle), payload, lock, request).await
     }
@@ -167,7 +167,7 @@ impl FileWriter<'_> {
         self,
         caller: &Caller<'_>,
         (inode, handle): DataTarget<'_>,
-        payload: &[u8],
+        payload: Payload<'_>,
         lock: Option<&FileLock<'_>>,
         request: impl Fn(usize, i64) -> Request<'r>,
     ) -> Result<PrePost> {

@@ -171,7 +171,8 @@ async fn send(layers: &Layers, inode: &Arc<Inode>, batch: &[Change]) -> Result<(
     }
     let write = async |(change, offset): (&Change, u64)| {
         let target = (inode, change.origin.handle.as_deref());
-        layers.write(&change.caller(), target, offset, change.data()).await
+        let data = change.buffer.share().slice(change.header_bytes..);
+        layers.write(&change.caller(), target, offset, (&data).into()).await
     };
     join_all(batch.iter().filter_map(|it| Some(write((it, it.header.offset?))))).await.into_iter().collect()
 }

@@ -10,7 +10,7 @@ use crate::delegations::Delegations;
 use crate::shard::{Blocks, Sharding};
 use crate::subvolume::Subvolume;
 use crate::volume::{DataChange, DataTarget};
-use crate::{Inode, Result, Volume};
+use crate::{Inode, Payload, Result, Volume};
 
 #[derive(Clone)]
 pub(crate) struct Layers {
@@ -88,7 +88,7 @@ impl Layers {
         caller: &Caller<'_>,
         target: DataTarget<'_>,
         offset: u64,
-        bytes: &[u8],
+        bytes: Payload<'_>,
     ) -> Result<()> {
         if let Some(sharding) = &self.sharding
             && let Some(file) = sharding.file(target).await?

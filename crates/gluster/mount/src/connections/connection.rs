@@ -139,7 +139,7 @@ impl Connection {
         self: &Arc<Self>,
         caller: &Caller<'_>,
         purpose: CompoundPurpose<'_>,
-        payload: &Payload<'_>,
+        payload: Payload<'_>,
     ) -> oneshot::Receiver<RawReply> {
         let state = &mut *self.state.lock();
         if let (Some(session), CompoundPurpose::Request(request)) = (&mut state.session, purpose)
@@ -160,7 +160,7 @@ impl Connection {
         state: &mut State,
         caller: &Caller<'_>,
         purpose: CompoundPurpose<'_>,
-        payload: &Payload<'_>,
+        payload: Payload<'_>,
     ) -> oneshot::Receiver<RawReply> {
         let (sender, receiver) = oneshot::channel();
         let xid = state.xid.wrapping_add(1).max(1);
@@ -194,12 +194,12 @@ impl Connection {
         let mut bytes = Vec::new();
         Call { xid: 0, procedure, caller: None }.write(&mut bytes);
         arguments.write(&mut bytes);
-        self.write(state, &bytes, &Payload::default());
+        self.write(state, &bytes, Payload::default());
     }
 
-    fn write(self: &Arc<Self>, state: &mut State, bytes: &[u8], payload: &Payload<'_>) {
+    fn write(self: &Arc<Self>, state: &mut State, bytes: &[u8], payload: Payload<'_>) {
         let was_empty = state.outbox.is_empty();
-        let length = payload.bytes().len();
+        let length = payload.len();
         if length <= BATCHED_BYTES_MAX {
             state.outbox.queue(&[bytes, payload.bytes()]);
         } else if state.is_copying || self.copiers.takes(length) {
@@ -294,7 +294,7 @@ impl Connection {
 
     fn return_leases(self: &Arc<Self>, inodes: &[Gfid]) {
         self.with_session(|session| inodes.iter().for_each(|gfid| session.return_lease(*gfid)));
-        drop(self.call(&Caller::default(), CompoundPurpose::Renewal, &Payload::default()));
+        drop(self.call(&Caller::default(), CompoundPurpose::Renewal, Payload::default()));
     }
 
     /// Runs the periodic work of a brick connection until it fails, and returns the failure. It renews the
@@ -341,12 +341,7 @@ impl Connection {
                 .as_ref()
                 .is_some_and(|session| is_left && session.has_prelude() || is_due && !session.is_idle())
             {
-                drop(self.send(
-                    &mut state,
-                    &Caller::default(),
-                    CompoundPurpose::Renewal,
-                    &Payload::default(),
-                ));
+                drop(self.send(&mut state, &Caller::default(), CompoundPurpose::Renewal, Payload::default()));
                 renewed_at = Instant::now();
             }
         }

@@ -78,7 +78,7 @@ impl BrickConnections {
             session.has_prelude()
         };
         if connection.with_session(end) == Some(true) {
-            drop(connection.call(&Caller::default(), CompoundPurpose::Renewal, &Payload::default()));
+            drop(connection.call(&Caller::default(), CompoundPurpose::Renewal, Payload::default()));
         }
     }
 
@@ -132,7 +132,7 @@ impl BrickConnections {
     pub async fn flush_deferred(&self) {
         let all = self.open_connections();
         let calls = all.iter().map(|connection| {
-            connection.call(&Caller::default(), CompoundPurpose::Renewal, &Payload::default())
+            connection.call(&Caller::default(), CompoundPurpose::Renewal, Payload::default())
         });
         select(join_all(calls), self.reactor.after(FLUSH_TIMEOUT)).await;
     }

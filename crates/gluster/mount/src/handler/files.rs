@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use fuse::abi::{CreateOut, FOPEN_DIRECT_IO, FallocateIn, OpenOut, ReadIn, WRITE_CACHE, WRITE_KILL_SUIDGID};
 use fuse::{Answer, Call, Errno, Operation, Request, Unique};
-use gluster_client::{Allocation, FileSystem, Handle, ReadBytes};
+use gluster_client::{Allocation, FileSystem, Handle, Payload, ReadBytes};
 use gluster_format::Gfid;
 use gluster_format::fop::LockCommand;
 use gluster_format::iatt::Iatt;
@@ -118,6 +118,7 @@ impl Handler {
             Operation::Write(write, bytes) => {
                 let file = self.file(write.fh).await?;
                 file.volume.prepare_write(&file.handle).await.map_err(to_fuse_errno)?;
+                let bytes = Payload::within(bytes, request.buffer);
                 // The kernel cuts the last mapped page off at the end of the file.
                 let is_cut_off = write.write_flags & WRITE_CACHE != 0
                     && !bytes.len().is_multiple_of(rustix::param::page_size());

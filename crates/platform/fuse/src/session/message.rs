@@ -1,6 +1,7 @@
 //! The buffer of one received request.
 
 use block::Buffer;
+use bytes::Bytes;
 
 use super::WRITE_HEADROOM_BYTES;
 use crate::abi::{InitFlags, opcode};
@@ -23,6 +24,17 @@ pub struct Message {
     pooled: Option<PoolBuffer>,
     /// If the session stores its requests, the request is here instead of in `buffer`.
     stored: Option<Box<StoredRequest>>,
+    /// After [`Self::share`], the request is here instead of in `buffer`.
+    shared: Option<Bytes>,
+}
+
+/// The owner of a shared request's memory.
+struct SharedMessage(Message);
+
+impl AsRef<[u8]> for SharedMessage {
+    fn as_ref(&self) -> &[u8] {
+        self.0.bytes()
+    }
 }
 
 /// Keeps a request for a successor. Drop it only after the reply has been sent.
@@ -33,7 +45,7 @@ pub struct Receipt {
 
 impl Message {
     pub(crate) fn new(buffer: Buffer, headroom: usize, len: usize, flags: InitFlags) -> Self {
-        Self { buffer, headroom, len, flags, pooled: None, stored: None }
+        Self { buffer, headroom, len, flags, pooled: None, stored: None, shared: None }
     }
 
     pub(crate) fn stored(request: StoredRequest, flags: InitFlags) -> Self {
@@ -55,9 +67,19 @@ impl Message {
     }
 
     fn bytes(&self) -> &[u8] {
-        match &self.stored {
-            Some(stored) => stored.bytes(),
-            None => &self.buffer.with_headroom(self.headroom)[..self.len],
+        match (&self.stored, &self.shared) {
+            (Some(stored), _) => stored.bytes(),
+            (None, Some(shared)) => shared,
+            (None, None) => &self.buffer.with_headroom(self.headroom)[..self.len],
+        }
+    }
+
+    /// Lets the request's memory outlive its reply. A stored request cannot, because a successor would execute it again.
+    pub(crate) fn share(&mut self) {
+        if self.stored.is_none() && self.shared.is_none() {
+            let empty = Self::new(Buffer::new(0), self.headroom, self.len, self.flags);
+            let whole = std::mem::replace(self, empty);
+            self.shared = Some(Bytes::from_owner(SharedMessage(whole)));
         }
     }
 
@@ -66,7 +88,8 @@ impl Message {
     /// # Errors
     /// If it is malformed. Its [`unique`](Self::unique) can still be answered with EIO.
     pub fn request(&self) -> Result<Request<'_>, Malformed> {
-        let mut request = Request::parse(self.bytes(), self.flags)?;
+        let mut request =
+            Request { buffer: self.shared.as_ref(), ..Request::parse(self.bytes(), self.flags)? };
         if let (Operation::Write(write, data), Some(pooled)) = (&mut request.operation, &self.pooled) {
             let missing = Malformed::Length { opcode: request.opcode, len: write.size, have: pooled.len() };
             *data = pooled.get(..data.len()).ok_or(missing)?;

@@ -69,7 +69,7 @@ impl Drop for Verdict {
                 self.number,
                 &self.owner,
                 &self.request(LockStep::Unlock),
-                &Payload::default(),
+                Payload::default(),
             ));
         }
     }
