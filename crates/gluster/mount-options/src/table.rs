@@ -144,7 +144,8 @@ pub static TABLE: Table<Setting> = Table::new(&[
     ),
     Row::implemented(
         "copy-threads=NUMBER",
-        "Threads for large reads and writes (default: one less than the processors, at most 4)",
+        "Threads for large reads and writes; three or more also take small transfers under load (default: one less \
+         than the processors, at most 4)",
         |value| own(Setting::CopyThreads(value.parse().map_err(|_| "a number from 0 to 255")?)),
     ),
     Row::implemented(

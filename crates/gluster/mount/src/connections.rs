@@ -5,6 +5,7 @@ mod connection;
 mod handshake;
 mod leasing;
 mod liveness;
+mod reception;
 mod report;
 mod silence;
 mod times;
@@ -24,7 +25,6 @@ use gluster_format::{Gfid, ping_timeout};
 use gluster_rpc::TlsConfig;
 use parking_lot::{Mutex, RwLock};
 
-use crate::copiers::Copiers;
 use crate::reactor::Reactor;
 use connection::Connection;
 pub use connection::uptime;
@@ -54,7 +54,6 @@ pub struct BrickConnections {
     /// switches.
     links: RwLock<Vec<Arc<BrickLink>>>,
     pub reactor: Arc<Reactor>,
-    copiers: OnceLock<Copiers>,
     /// The state for lease-based caching of names and attributes. It is set only if this mount asks the
     /// bricks for leases when it connects.
     leasing: OnceLock<Arc<Leasing>>,
@@ -149,7 +148,6 @@ impl BrickConnections {
         let links = Arc::new(Self {
             links: RwLock::default(),
             reactor: Reactor::start()?,
-            copiers: OnceLock::new(),
             leasing: OnceLock::new(),
             subdirectory: OnceLock::new(),
             volume_id: OnceLock::new(),
@@ -164,18 +162,6 @@ impl BrickConnections {
         });
         liveness::monitor(Arc::downgrade(&links))?;
         Ok(links)
-    }
-
-    /// Starts threads for the large transfers of future connections.
-    ///
-    /// # Errors
-    /// If a thread cannot be created.
-    pub fn start_copiers(&self, count: usize) -> io::Result<()> {
-        Copiers::start(count).map(|copiers| drop(self.copiers.set(copiers)))
-    }
-
-    pub fn copiers(&self) -> Copiers {
-        self.copiers.get().cloned().unwrap_or_default()
     }
 
     /// Makes all later calls ask for exemption from `root-squash` and `all-squash`.

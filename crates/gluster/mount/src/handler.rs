@@ -31,6 +31,7 @@ use std::time::Duration;
 use async_lock::{RwLock, RwLockReadGuard};
 use fuse::abi::{AttrOut, InitFlags, OpenOut};
 use fuse::{Answer, Call, Errno, Operation, Pruning, Request, Server};
+use futures_channel::oneshot;
 use gluster_client::{DirStream, FileSystem, Handle, Inode, WriteFailure};
 use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::OpenFlags;
@@ -169,7 +170,7 @@ impl Handler {
         let has_ring = server.negotiated().flags.contains(InitFlags::OVER_IO_URING);
         Ok(Self {
             // Only the reactor can commit a reply to the ring.
-            copiers: if has_ring { Copiers::default() } else { connections.copiers() },
+            copiers: if has_ring { Copiers::default() } else { connections.reactor.copiers() },
             is_distributed: volume.is_distributed().into(),
             current: RwLock::new(volume),
             hold: Hold::default(),
@@ -266,7 +267,24 @@ impl Handler {
             Some(directory) if outcome.is_err() => Ok(directory),
             _ => self.with_timeouts(&pending, &request, outcome),
         };
-        call.answer(outcome);
+        // A recall and an upgrade must wait until the kernel has the reply.
+        if let Some(sent) = self.answer(call, outcome) {
+            let _ = sent.await;
+        }
+    }
+
+    /// Returns a receiver that completes when the reply has been sent, unless that has happened.
+    fn answer(&self, call: Call, outcome: Outcome) -> Option<oneshot::Receiver<()>> {
+        if !self.copiers.take_all() {
+            call.answer(outcome);
+            return None;
+        }
+        let (sender, sent) = oneshot::channel();
+        self.copiers.run_soon(0, move || {
+            call.answer(outcome);
+            drop(sender);
+        });
+        Some(sent)
     }
 
     async fn dispatch(&self, request: &Request<'_>, pending: &PendingReply) -> Outcome {

@@ -1,14 +1,17 @@
-//! The mount's executor: one thread that reads FUSE requests and brick replies, and polls all tasks.
+//! The mount's executor: one thread that acts on FUSE requests and brick replies, and polls all tasks.
 //!
-//! Waking another thread costs more than most requests do, so only large transfers leave this one (`copiers`).
-//! Tasks must not block.
+//! Waking another thread costs more than most requests do, so this one also makes the system calls, unless `copiers`
+//! take them. Tasks must not block.
+
+mod load;
+mod watches;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::sync::Arc;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
@@ -18,9 +21,12 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use gluster_client::Task;
 use parking_lot::Mutex;
-use rustc_hash::FxHashMap;
-use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
+use rustix::event::epoll::{self, Event};
 use rustix::event::{EventfdFlags, Timespec, eventfd};
+
+use crate::copiers::Copiers;
+use load::Load;
+use watches::Watches;
 
 /// How long to busy-poll after an event. An application's next request, or a nearby brick's reply, often
 /// arrives faster than a sleeping CPU wakes up.
@@ -36,8 +42,16 @@ pub type Start<'a> = &'a mut dyn FnMut(LocalBoxFuture<'static, ()>);
 
 /// A descriptor that the reactor watches with epoll.
 pub trait Source: AsFd + Send + Sync {
-    /// Called on the event loop's thread when this descriptor is readable, or writable if
-    /// `Reactor::watch_writable` asked for that. `start` spawns a task on that thread.
+    /// Whether input arrives through [`Self::receive`].
+    fn can_receive_ahead(&self) -> bool {
+        true
+    }
+
+    /// Reads a bounded amount of input and queues it, on any thread. Called when the descriptor is readable, or
+    /// writable if `Reactor::watch_writable` asked for that.
+    fn receive(&self) {}
+
+    /// Acts on the input after each [`Self::receive`], on the reactor's thread. `start` spawns a task there.
     fn ready(self: Arc<Self>, start: Start<'_>);
 
     /// Called after [`Reactor::flush_soon`] once all tasks are idle, to send what they have queued in one
@@ -48,9 +62,10 @@ pub trait Source: AsFd + Send + Sync {
 /// The sources, tasks and timers that any thread may register with the reactor.
 #[derive(Default)]
 struct Registrations {
-    sources: FxHashMap<u64, Arc<dyn Source>>,
     to_flush: Vec<Arc<dyn Source>>,
     to_poll: Vec<Arc<dyn Source>>,
+    /// The sources from which a copier has received.
+    received: Vec<Arc<dyn Source>>,
     spawned: Vec<Task>,
     timers: BTreeMap<Instant, Vec<oneshot::Sender<()>>>,
 }
@@ -58,7 +73,8 @@ struct Registrations {
 /// The handle to the reactor thread. Any thread may use it to watch a descriptor, spawn a task or set a
 /// timer.
 pub struct Reactor {
-    epoll: OwnedFd,
+    watches: Watches,
+    copiers: OnceLock<Copiers>,
     /// An eventfd that wakes the reactor from `epoll_wait`.
     wakeup: OwnedFd,
     has_work: AtomicBool,
@@ -73,8 +89,9 @@ impl Wake for Reactor {
     }
 }
 
-fn key(fd: &(impl AsFd + ?Sized)) -> EventData {
-    EventData::new_u64(fd.as_fd().as_raw_fd() as u64)
+fn poll(source: Arc<dyn Source>, start: Start<'_>) {
+    source.receive();
+    source.ready(start);
 }
 
 impl Reactor {
@@ -83,16 +100,29 @@ impl Reactor {
     /// # Errors
     /// If epoll, the eventfd or the thread cannot be created.
     pub fn start() -> io::Result<Arc<Self>> {
-        let (epoll, wakeup) = (epoll::create(CreateFlags::CLOEXEC)?, eventfd(0, EventfdFlags::CLOEXEC)?);
-        epoll::add(&epoll, &wakeup, key(&wakeup), EventFlags::IN | EventFlags::ET)?;
-        let (has_work, is_asleep, has_ended, registrations) = Default::default();
-        let reactor = Arc::new(Self { epoll, wakeup, has_work, is_asleep, has_ended, registrations });
+        let wakeup = eventfd(0, EventfdFlags::CLOEXEC)?;
+        let watches = Watches::new(&wakeup)?;
+        let (copiers, has_work, is_asleep, has_ended, registrations) = Default::default();
+        let reactor =
+            Arc::new(Self { watches, copiers, wakeup, has_work, is_asleep, has_ended, registrations });
         let running = Arc::clone(&reactor);
         std::thread::Builder::new()
             .name("reactor".to_owned())
             .stack_size(16 << 20)
             .spawn(move || running.run())?;
         Ok(reactor)
+    }
+
+    /// Starts threads for the transfers of future sources.
+    ///
+    /// # Errors
+    /// If a thread cannot be created.
+    pub fn start_copiers(&self, count: usize) -> io::Result<()> {
+        Copiers::start(count).map(|copiers| drop(self.copiers.set(copiers)))
+    }
+
+    pub fn copiers(&self) -> Copiers {
+        self.copiers.get().cloned().unwrap_or_default()
     }
 
     /// Makes the reactor thread exit, which drops all tasks.
@@ -112,24 +142,17 @@ impl Reactor {
     /// # Errors
     /// If epoll refuses the descriptor.
     pub fn watch(&self, source: Arc<dyn Source>) -> io::Result<()> {
-        let mut registrations = self.registrations.lock();
-        epoll::add(&self.epoll, source.as_fd(), key(&*source), EventFlags::IN)?;
-        registrations.sources.insert(key(&*source).u64(), source);
-        Ok(())
+        self.watches.add(source)
     }
 
     /// Sets whether the event loop calls `Source::ready` when the descriptor `source` is writable, in
     /// addition to when it is readable.
     pub fn watch_writable(&self, source: &impl Source, is_wanted: bool) {
-        let flags = if is_wanted { EventFlags::IN | EventFlags::OUT } else { EventFlags::IN };
-        // This fails only if the source is no longer watched.
-        let _ = epoll::modify(&self.epoll, source, key(source), flags);
+        self.watches.set_wants_writable(source, is_wanted);
     }
 
     pub fn unwatch(&self, source: &impl Source) {
-        let _ = epoll::delete(&self.epoll, source);
-        let removed = self.registrations.lock().sources.remove(&key(source).u64());
-        drop(removed);
+        self.watches.remove(source);
     }
 
     /// Makes the event loop call [`Source::flush`] once, when all tasks are idle, so that what they have
@@ -139,7 +162,7 @@ impl Reactor {
         self.notify();
     }
 
-    /// Makes the event loop call [`Source::ready`] once, even if the descriptor of `source` is not readable.
+    /// Makes the event loop poll `source` once, even if its descriptor is not readable.
     pub fn poll_soon(&self, source: Arc<dyn Source>) {
         self.registrations.lock().to_poll.push(source);
         self.notify();
@@ -161,7 +184,8 @@ impl Reactor {
     fn run(self: &Arc<Self>) {
         let (mut tasks, mut events) = (FuturesUnordered::new(), Vec::with_capacity(64));
         let waker = Waker::from(Arc::clone(self));
-        let mut spins_from = Instant::now();
+        let [mut spins_from, mut turn_began] = [Instant::now(); 2];
+        let mut load = Load::new(turn_began);
         while !self.has_ended.load(SeqCst) {
             self.has_work.store(false, SeqCst);
             let mut registrations = self.registrations.lock();
@@ -172,17 +196,37 @@ impl Reactor {
             tasks.extend(registrations.spawned.drain(..).map(|task| task as LocalBoxFuture<'static, ()>));
             let next_timer = registrations.timers.first_key_value().map(|(due, _)| *due);
             let to_poll = std::mem::take(&mut registrations.to_poll);
+            let received = std::mem::take(&mut registrations.received);
             drop(registrations);
-            to_poll.into_iter().for_each(|source| source.ready(&mut |task| tasks.push(task)));
+            received.into_iter().for_each(|source| source.ready(&mut |task| tasks.push(task)));
+            to_poll.into_iter().for_each(|source| poll(source, &mut |task| tasks.push(task)));
             while let Poll::Ready(Some(())) = tasks.poll_next_unpin(&mut Context::from_waker(&waker)) {}
             let to_flush = std::mem::take(&mut self.registrations.lock().to_flush);
             to_flush.into_iter().for_each(Source::flush);
+            self.copiers.get().inspect(|copiers| copiers.submit());
+            load.record_turn(turn_began, Instant::now());
             self.wait(&mut events, next_timer, &mut spins_from);
-            for event in events.drain(..) {
-                let source = self.registrations.lock().sources.get(&{ event.data }.u64()).cloned();
-                source.into_iter().for_each(|source| source.ready(&mut |task| tasks.push(task)));
+            turn_began = Instant::now();
+            self.copiers.get().inspect(|copiers| copiers.set_overloaded(load.is_overloaded(turn_began)));
+            for source in events.drain(..).filter_map(|event| self.watches.source_of(event)) {
+                match self.copiers.get().filter(|copiers| copiers.take_all() && source.can_receive_ahead()) {
+                    Some(copiers) => self.receive_on(copiers, source),
+                    None => poll(source, &mut |task| tasks.push(task)),
+                }
             }
         }
+    }
+
+    /// A source's input stays bounded, because each turn acts on it before it starts another copier.
+    fn receive_on(self: &Arc<Self>, copiers: &Copiers, source: Arc<dyn Source>) {
+        self.watches.set_paused(&*source, true);
+        let this = Arc::clone(self);
+        copiers.run(move || {
+            source.receive();
+            this.registrations.lock().received.push(Arc::clone(&source));
+            this.watches.set_paused(&*source, false);
+            this.notify();
+        });
     }
 
     /// Waits for an event, new work or the deadline `until`. Busy-polls briefly first, unless `spins_from` is
@@ -190,11 +234,13 @@ impl Reactor {
     fn wait(&self, events: &mut Vec<Event>, until: Option<Instant>, spins_from: &mut Instant) {
         let mut has_events = |timeout: Option<Duration>| {
             let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
-            epoll::wait(&self.epoll, rustix::buffer::spare_capacity(events), timeout.as_ref())
+            epoll::wait(&self.watches, rustix::buffer::spare_capacity(events), timeout.as_ref())
                 .is_ok_and(|count| count > 0)
         };
         let begun = Instant::now();
-        while begun >= *spins_from && begun.elapsed() < SPIN || self.has_work.load(SeqCst) {
+        // Copiers deliver in batches, and need the processors more.
+        let may_spin = !self.copiers.get().is_some_and(Copiers::take_all);
+        while may_spin && begun >= *spins_from && begun.elapsed() < SPIN || self.has_work.load(SeqCst) {
             if has_events(Some(Duration::ZERO)) || self.has_work.load(SeqCst) {
                 return;
             }

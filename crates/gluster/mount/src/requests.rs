@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::task::Poll;
 
-use fuse::{Call, Ring, Server};
+use fuse::{Call, Operation, Ring, Server};
 use futures_util::FutureExt;
 use gluster_client::BackgroundTasks;
 use parking_lot::Mutex;
@@ -19,6 +19,9 @@ use crate::reactor::{Reactor, Source, Start};
 /// bricks together.
 const BATCH_MAX: usize = 32;
 
+/// A batch also ends at this much data, which is then still in the processor's cache when it is sent.
+const BATCH_BYTES_MAX: usize = 2 << 20;
+
 struct Mount {
     handler: Arc<Handler>,
     /// Started with the first request, because only a source can give the reactor a task that is not `Send`.
@@ -27,10 +30,25 @@ struct Mount {
     ended: Sender<io::Result<()>>,
 }
 
-/// The requests that arrive through a [`Server`]'s /dev/fuse, or through a [`Ring`].
+/// The reader of /dev/fuse.
+struct Device {
+    server: Mutex<Server>,
+    /// It has its own lock, so that the reactor never waits for a copier's read.
+    received: Mutex<Received>,
+}
+
+#[derive(Default)]
+struct Received {
+    calls: Vec<Call>,
+    /// Requests of a predecessor remain, for which the descriptor is not readable.
+    has_backlog: bool,
+    end: Option<io::Result<()>>,
+}
+
+/// The requests that arrive through a [`Device`] or a [`Ring`].
 struct Requests<T> {
     descriptor: OwnedFd,
-    channel: Mutex<T>,
+    channel: T,
     mount: Arc<Mount>,
 }
 
@@ -53,7 +71,8 @@ pub fn serve(
     }
     server.stop_blocking()?;
     let descriptor = fuse::raise_descriptor(server.session().as_fd().try_clone_to_owned()?);
-    let source: Arc<dyn Source> = Arc::new(Requests { descriptor, channel: Mutex::new(server), mount });
+    let channel = Device { server: server.into(), received: Mutex::default() };
+    let source: Arc<dyn Source> = Arc::new(Requests { descriptor, channel, mount });
     reactor.watch(Arc::clone(&source))?;
     reactor.poll_soon(source);
     end.recv().map_err(io::Error::other)?
@@ -83,30 +102,51 @@ impl<T> AsFd for Requests<T> {
     }
 }
 
-impl Source for Requests<Server> {
-    fn ready(self: Arc<Self>, start: Start<'_>) {
-        self.mount.start_background(start);
-        let mut server = self.channel.lock();
+impl Source for Requests<Device> {
+    fn receive(&self) {
+        let (mut server, mut bytes) = (self.channel.server.lock(), 0);
         for _ in 0..BATCH_MAX {
             match server.try_next() {
-                Ok(Poll::Ready(Some(call))) => start(Box::pin(self.mount.task(call))),
+                Ok(Poll::Ready(Some(call))) => {
+                    if let Operation::Write(_, data) = call.request().operation {
+                        bytes += data.len();
+                    }
+                    self.channel.received.lock().calls.push(call);
+                }
                 Ok(Poll::Pending) => return,
-                end => return self.mount.end(&*self, end.map(drop)),
+                end => return self.channel.received.lock().end = Some(end.map(drop)),
+            }
+            if bytes >= BATCH_BYTES_MAX {
+                break;
             }
         }
-        if server.session().has_backlog() {
+        let has_backlog = server.session().has_backlog();
+        self.channel.received.lock().has_backlog = has_backlog;
+    }
+
+    fn ready(self: Arc<Self>, start: Start<'_>) {
+        self.mount.start_background(start);
+        let Received { calls, has_backlog, end } = std::mem::take(&mut *self.channel.received.lock());
+        calls.into_iter().for_each(|call| start(Box::pin(self.mount.task(call))));
+        if let Some(outcome) = end {
+            self.mount.end(&*self, outcome);
+        } else if has_backlog {
             self.mount.reactor.poll_soon(Arc::clone(&self) as _);
         }
     }
 }
 
-impl Requests<Ring> {
+impl Requests<Mutex<Ring>> {
     fn submit_soon(self: &Arc<Self>) {
         self.mount.reactor.flush_soon(Arc::clone(self) as _);
     }
 }
 
-impl Source for Requests<Ring> {
+impl Source for Requests<Mutex<Ring>> {
+    fn can_receive_ahead(&self) -> bool {
+        false
+    }
+
     fn ready(self: Arc<Self>, start: Start<'_>) {
         self.mount.start_background(start);
         let received = self.channel.lock().receive(|call| {

@@ -13,7 +13,8 @@ use crate::Effort;
 use crate::figure::{Figure, Goal};
 use crate::report::Report;
 
-const CORES: f64 = 32.0;
+/// The default of `copy-threads` on a large server.
+const COPIERS: u8 = 4;
 const LINK_BYTES_PER_S: f64 = 25e9 / 8.0;
 const REPLICAS: f64 = 2.0;
 const KIB: f64 = 1024.0;
@@ -94,10 +95,9 @@ impl Times {
         })
     }
 
-    /// The operations per second that the mount's one reactor, the client's cores and its link allow, if these are the
-    /// times of one operation.
-    fn ceiling(self, link_bytes: f64) -> f64 {
-        (1.0 / self.reactor).min(CORES / (self.reactor + self.copiers)).min(LINK_BYTES_PER_S / link_bytes)
+    /// The operations per second that the mount's one reactor and its copiers allow, if these are the times of one operation.
+    fn ceiling(self) -> f64 {
+        (1.0 / self.reactor).min(f64::from(COPIERS) / self.copiers)
     }
 }
 
@@ -105,6 +105,10 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
     let mut rounds: Vec<Vec<Times>> = Vec::new();
     for _ in 0..effort.rounds {
         let deployment = Deployment::start(OURS, Layout::Replicated, BRICKS_IN_MEMORY)?;
+        deployment.pool().run_at_client(&format!(
+            "umount /mnt/webData && {} mount.glusterfs gluster-00-servers:/webData /mnt/webData -o copy-threads={COPIERS}",
+            interop::program_under_test().display()
+        ))?;
         let measure = |workload: &Workload| measure(&deployment, workload).context(workload.what);
         rounds.push(WORKLOADS.iter().map(measure).collect::<anyhow::Result<_>>()?);
     }
@@ -119,8 +123,14 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
             figure("reactor", "us", None, &|times| times.reactor * 1e6),
             figure("copiers", "us", None, &|times| times.copiers * 1e6),
             figure("bricks", "us", None, &|times| times.bricks * 1e6),
-            figure("ceiling", "/s", Some(Goal::AtLeast(workload.goal.round())), &|times| {
-                times.ceiling(workload.link_bytes)
+            figure(
+                "ceiling of the threads",
+                "/s",
+                Some(Goal::AtLeast(workload.goal.round())),
+                &Times::ceiling,
+            ),
+            figure("ceiling with the link", "/s", None, &|times| {
+                times.ceiling().min(LINK_BYTES_PER_S / workload.link_bytes)
             }),
         ]
     });
@@ -141,15 +151,11 @@ fn measure(deployment: &Deployment, workload: &Workload) -> anyhow::Result<Times
 
 #[cfg(test)]
 mod tests {
-    use super::{MIB, Times};
+    use super::Times;
 
     #[test]
-    fn the_ceiling_is_that_of_the_scarcest_resource() {
-        let ceiling = |reactor, copiers, link_bytes| {
-            Times { reactor, copiers, bricks: 1.0 }.ceiling(link_bytes).round()
-        };
-        assert_eq!(ceiling(1e-3, 1e-3, 0.0), 1000.0);
-        assert_eq!(ceiling(1e-3, 63e-3, 0.0), 500.0);
-        assert_eq!(ceiling(1e-4, 1e-3, 2.0 * MIB), 1490.0);
+    fn the_ceiling_is_that_of_the_busiest_kind_of_thread() {
+        let ceiling = |reactor, copiers| Times { reactor, copiers, bricks: 1.0 }.ceiling().round();
+        assert_eq!([ceiling(1e-3, 1e-3), ceiling(1e-3, 8e-3), ceiling(1e-3, 0.0)], [1000.0, 500.0, 1000.0]);
     }
 }

@@ -15,11 +15,12 @@ use gluster_format::rpc::{Call, Caller, Message};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Gfid, ping_timeout};
 use gluster_rpc::client::protocol_error;
-use gluster_rpc::{Inbox, Outbox, Socket};
+use gluster_rpc::{Outbox, Socket};
 use parking_lot::{Condvar, Mutex};
 use rustc_hash::FxHashMap;
 
 use super::liveness::Liveness;
+use super::reception::Reception;
 use super::silence::{PING_AFTER, Silence, Verdict};
 use super::{CurrentVolume, Leasing};
 use crate::copiers::Copiers;
@@ -34,10 +35,11 @@ pub fn uptime() -> Duration {
     os::clock::boottime()
 }
 
-/// A client's established connection to a brick. The event loop thread does its socket I/O, and a thread
+/// A client's established connection to a brick. The reactor and the copiers do its socket I/O, and a thread
 /// dedicated to this brick sends its pings and lease renewals in [`Self::run_timers`].
 pub struct Connection {
     socket: Socket,
+    reception: Reception,
     reactor: Arc<Reactor>,
     copiers: Copiers,
     volume: CurrentVolume,
@@ -52,7 +54,6 @@ pub struct Connection {
 #[derive(Default)]
 struct State {
     session: Option<Session>,
-    inbox: Inbox,
     outbox: Outbox,
     /// The socket's send buffer is full, so the reactor watches it for writability.
     is_congested: bool,
@@ -68,6 +69,8 @@ struct State {
     /// connection's timer thread sends them.
     is_lingering: bool,
     failure: Option<io::Error>,
+    /// Replies that are still queued are dropped, because they cannot be decoded without the session.
+    is_broken: bool,
     has_ended: bool,
 }
 
@@ -91,18 +94,19 @@ impl Connection {
     /// `leasing` only if the brick has agreed to grant caching leases.
     pub fn start(
         stream: tls::Stream,
-        (reactor, copiers): (&Arc<Reactor>, Copiers),
+        reactor: &Arc<Reactor>,
         volume: &CurrentVolume,
         leasing: Option<(Arc<Leasing>, Session)>,
         first_ping_timeout_s: Option<u32>,
     ) -> io::Result<Arc<Self>> {
         let (socket, inbox) = Socket::from_stream(stream)?;
         let (leasing, session): (Option<Arc<Leasing>>, Option<Session>) = leasing.unzip();
-        let state = Mutex::new(State { session, inbox, ..State::default() });
+        let state = Mutex::new(State { session, ..State::default() });
         let connection = Arc::new(Self {
             socket,
+            reception: Reception::new(inbox),
             reactor: Arc::clone(reactor),
-            copiers,
+            copiers: reactor.copiers(),
             volume: Arc::clone(volume),
             leasing,
             first_ping_timeout_s,
@@ -202,7 +206,7 @@ impl Connection {
         let length = payload.len();
         if length <= BATCHED_BYTES_MAX {
             state.outbox.queue(&[bytes, payload.bytes()]);
-        } else if state.is_copying || self.copiers.takes(length) {
+        } else if state.is_copying || self.copiers.take(length) {
             state.outbox.queue_shared(bytes, payload.share());
         } else if let Err(why) = state.outbox.send(&self.socket, &[bytes, payload.bytes()]) {
             return self.fail(state, why);
@@ -213,7 +217,7 @@ impl Connection {
     }
 
     fn drain(self: &Arc<Self>, state: &mut State) {
-        if !state.is_copying && self.copiers.takes(state.outbox.len()) {
+        if !state.is_copying && !state.outbox.is_empty() && self.copiers.take(state.outbox.len()) {
             state.is_copying = true;
             let (this, outbox) = (Arc::clone(self), std::mem::take(&mut state.outbox));
             self.copiers.run(move || this.copy(outbox));
@@ -235,9 +239,16 @@ impl Connection {
 
     /// Sends as much as the socket takes, without the connection's lock. The reactor is woken for the rest.
     fn copy(&self, mut outbox: Outbox) {
-        let sent = outbox.flush(&self.socket);
-        let state = &mut self.state.lock();
-        outbox.append(std::mem::take(&mut state.outbox));
+        let (mut state, sent) = loop {
+            let sent = outbox.flush(&self.socket);
+            let mut state = self.state.lock();
+            let is_full = !outbox.is_empty();
+            outbox.append(std::mem::take(&mut state.outbox));
+            if sent.is_err() || is_full || outbox.is_empty() {
+                break (state, sent);
+            }
+        };
+        let state = &mut *state;
         (state.outbox, state.is_copying) = (outbox, false);
         match sent {
             Ok(()) => self.watch_congestion(state),
@@ -248,18 +259,19 @@ impl Connection {
     /// Marks the connection as failed and drops its leases, which the brick may have revoked already. Waiting
     /// calls are cancelled later by [`Self::close`], after the disconnect has been recorded.
     fn fail(&self, state: &mut State, why: io::Error) {
-        state.session = None;
+        (state.session, state.is_broken) = (None, true);
         state.failure.get_or_insert(why);
         self.socket.shutdown();
         self.reactor.unwatch(self);
         self.wakeup.notify_one();
     }
 
-    /// Reads from the socket, delivers replies to their callers, and collects the upcalls.
-    fn read(&self, state: &mut State, upcalls: &mut Upcalls) -> io::Result<()> {
-        state.inbox.receive(&self.socket)?;
+    /// Delivers the received replies to their callers, and collects the upcalls.
+    fn deliver(&self, state: &mut State, upcalls: &mut Upcalls) -> io::Result<()> {
         state.has_received = true;
-        while let Some(record) = state.inbox.take_record(&mut Vec::new()).map_err(protocol_error)? {
+        let is_broken = state.is_broken;
+        for record in self.reception.take().into_iter().filter(|_| !is_broken) {
+            let record = record?;
             let mut reader = Reader::new(&record);
             match (Message::read(&mut reader).map_err(protocol_error)?, &mut state.session) {
                 (Message::Reply(reply), session) => {
@@ -357,12 +369,16 @@ impl Connection {
 }
 
 impl Source for Connection {
+    fn receive(&self) {
+        self.reception.receive(&self.socket);
+    }
+
     fn ready(self: Arc<Self>, _start: Start<'_>) {
         let (mut state, mut upcalls) = (self.state.lock(), Upcalls::default());
         if state.is_congested {
             self.drain(&mut state);
         }
-        if let Err(why) = self.read(&mut state, &mut upcalls) {
+        if let Err(why) = self.deliver(&mut state, &mut upcalls) {
             self.fail(&mut state, why);
         }
         drop(state);

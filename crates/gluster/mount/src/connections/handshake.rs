@@ -123,7 +123,7 @@ impl BrickConnections {
         let session = |revision: i64| Session::new(revision).with_reclaimed(&reclaims(&reply_dict));
         Connection::start(
             stream,
-            (&self.reactor, self.copiers()),
+            &self.reactor,
             &self.volume,
             self.leasing.get().cloned().zip(reply_dict.number(FEATURE_KEY).map(session)),
             (is_mount && reply_dict.contains(ping_timeout::FEATURE_KEY)).then_some(ping_timeout_s),

@@ -96,9 +96,9 @@ impl Handler {
             // A hold began during the read and dropped the kernel's pages. Do not fill them again.
             _ if self.is_on_hold() => call.answer(Err(Errno::IO)),
             // The pages stay locked until they are filled, so no invalidation can overtake the reply.
-            Ok(read) if self.copiers.takes(read.bytes().len()) => {
-                self.copiers.run(move || call.answer_bytes(&[IoSlice::new(read.bytes())]))
-            }
+            Ok(read) if self.copiers.take(read.bytes().len()) => self
+                .copiers
+                .run_soon(read.bytes().len(), move || call.answer_bytes(&[IoSlice::new(read.bytes())])),
             Ok(read) => call.answer_bytes(&[IoSlice::new(read.bytes())]),
             Err(errno) => call.answer(Err(errno)),
         }
