@@ -78,7 +78,7 @@ impl Copiers {
     }
 
     pub fn run(&self, job: impl FnOnce() + Send + 'static) {
-        self.pool().jobs.send(Box::new(job)).ok().expect("the threads are running");
+        self.pool().jobs.send(Box::new(job)).expect("the threads are running");
     }
 
     /// Like [`Self::run`], but a small job waits for others, until the reactor has polled its tasks.

@@ -52,6 +52,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("daemon-upgraded", false, |_| check(Lockstep, "upgraded")),
     scenario("daemon-killed-under-load", false, |_| check(GlusterFs, "resent")),
     scenario("daemon-killed-under-load-on-ours", false, |_| check(Lockstep, "resent")),
+    scenario("daemon-killed-with-busy-copiers", true, |_| check(Lockstep, "copiers_take_all")),
     scenario("daemon-drops-kernel-caches", false, |_| check(Lockstep, "caches_are_dropped")),
     scenario("daemon-keeps-contended-locks", false, |_| check(Lockstep, "grace_period")),
     scenario("daemon-reports-a-lost-lock", false, |_| check(GlusterFs, "lost_lock")),

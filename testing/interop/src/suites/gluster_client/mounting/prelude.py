@@ -1,5 +1,5 @@
 # Shared by the checks of the mount. They run on the client of a pool that has the volume `v`.
-import errno, fcntl, glob, mmap, multiprocessing, os, random, signal, subprocess, sys, tempfile, threading, time
+import errno, fcntl, glob, itertools, mmap, multiprocessing, os, random, signal, subprocess, sys, tempfile, threading, time
 from pathlib import Path
 
 SERVER = 'gluster-00-servers'
