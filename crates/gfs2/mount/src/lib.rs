@@ -17,6 +17,7 @@ mod failed_writes;
 mod handler;
 mod handover_table;
 mod kernel_cache;
+mod lent_pages;
 mod low_space;
 mod mappings;
 mod namespace;

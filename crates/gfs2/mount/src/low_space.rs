@@ -130,7 +130,9 @@ impl LowSpace {
     pub fn defer(&self, call: Call) {
         let deferred = self.deferred.lock();
         // Without the thread, the mount has ended, and dropping the request fails it.
-        let _ = deferred.as_ref().map(|deferred| deferred.send(call));
+        if let Some(deferred) = deferred.as_ref() {
+            drop(deferred.send(call));
+        }
     }
 
     /// Closes the channel of deferred GETATTR requests, which ends the thread that answers them.

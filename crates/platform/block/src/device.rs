@@ -65,6 +65,11 @@ pub trait Device: Send + Sync {
         None
     }
 
+    /// A descriptor to which the caller may write this range itself, in place of `write_through`.
+    fn direct_descriptor_for(&self, _offset: u64, _len: usize) -> Option<BorrowedFd<'_>> {
+        None
+    }
+
     /// Hints that this range will be read soon.
     fn will_read(&self, offset: u64, len: u64) {
         let _ = (offset, len);
@@ -240,6 +245,10 @@ fn is_aligned(bytes: &[u8], offset: u64, sector_bytes: usize) -> bool {
         && offset.is_multiple_of(sector_bytes as u64)
 }
 
+fn is_whole_pages(offset: u64, len: usize) -> bool {
+    offset.is_multiple_of(ALIGNMENT_BYTES as u64) && len.is_multiple_of(ALIGNMENT_BYTES)
+}
+
 /// Reopens `file` with `O_DIRECT`, if that is supported.
 fn reopen_direct(file: &File) -> Option<File> {
     let mode = rustix::fs::fcntl_getfl(file).ok()? & OFlags::RWMODE;
@@ -260,9 +269,13 @@ impl Device for FileDevice {
     }
 
     fn descriptor_for(&self, offset: u64, len: usize) -> Option<BorrowedFd<'_>> {
-        let is_whole = offset.is_multiple_of(ALIGNMENT_BYTES as u64) && len.is_multiple_of(ALIGNMENT_BYTES);
-        let is_direct = self.shared_sector_bytes.is_some() || is_whole && len >= DIRECT_BYTES_MIN;
+        let is_direct =
+            self.shared_sector_bytes.is_some() || is_whole_pages(offset, len) && len >= DIRECT_BYTES_MIN;
         Some(self.direct.as_ref().filter(|_| is_direct).unwrap_or(&self.file).as_fd())
+    }
+
+    fn direct_descriptor_for(&self, offset: u64, len: usize) -> Option<BorrowedFd<'_>> {
+        self.direct.as_ref().filter(|_| is_whole_pages(offset, len)).map(File::as_fd)
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {

@@ -4,6 +4,7 @@ use std::io::IoSlice;
 use std::sync::Arc;
 
 use block::Buffer;
+use parking_lot::MutexGuard;
 use rustix::io::Errno;
 
 use crate::abi::{UNIQUE_RESEND, opcode};
@@ -73,6 +74,14 @@ impl Call {
         let is_write = matches!(self.request().operation, Operation::Write(..));
         if let (true, Some(message), ReplyChannel::Device(_)) = (is_write, &mut self.message, &self.channel) {
             message.share();
+        }
+    }
+
+    /// The data of a large WRITE to a file with `FOPEN_IO_URING_ZERO_COPY`. The request's own data is then empty.
+    pub fn lent_data(&self) -> Option<MutexGuard<'_, Pages>> {
+        match &self.channel {
+            ReplyChannel::Ring(slot) if self.message().lends_data() => slot.pages(self.message()),
+            _ => None,
         }
     }
 

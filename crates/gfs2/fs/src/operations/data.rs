@@ -17,6 +17,7 @@ use crate::inode::file::{FileData, ReadSegment, SIZE_MAX, Seek};
 use crate::inode::io_lock::WHOLE_FILE;
 use crate::quota::charge::QuotaRecords;
 use crate::transaction::data_write::WriteMode;
+use crate::transaction::payload::Payload;
 
 /// Maximum number of pointer blocks that one transaction processes when freeing a file. Halved until it fits
 /// the journal.
@@ -121,19 +122,31 @@ impl FileRequest<'_> {
     /// # Errors
     /// ENOSPC, EDQUOT, EFBIG or EPERM, in which case nothing was written. After EIO, any part may have been.
     pub fn write(&self, ino: u64, offset: u64, payload: &[u8]) -> Result<(), Error> {
-        self.write_in_mode(ino, offset, payload, WriteMode::Cached)
+        self.write_in_mode(ino, offset, payload.into(), WriteMode::Cached)
     }
 
     /// Like `write`. With `WriteMode::Direct`, data that replaces committed data is on the disk when this returns.
-    pub fn write_in_mode(&self, ino: u64, offset: u64, payload: &[u8], mode: WriteMode) -> Result<(), Error> {
-        if payload.is_empty() {
+    pub fn write_in_mode(
+        &self,
+        ino: u64,
+        offset: u64,
+        payload: Payload<'_>,
+        mode: WriteMode,
+    ) -> Result<(), Error> {
+        if payload.len() == 0 {
             return Ok(());
         }
         let _guard = self.lock_blocks_for_write(ino, &self.blocks_of(offset, payload.len()))?;
         self.write_locked(ino, offset, payload, mode)
     }
 
-    fn write_locked(&self, ino: u64, offset: u64, payload: &[u8], mode: WriteMode) -> Result<(), Error> {
+    fn write_locked(
+        &self,
+        ino: u64,
+        offset: u64,
+        payload: Payload<'_>,
+        mode: WriteMode,
+    ) -> Result<(), Error> {
         self.prepare_extension(ino, offset)?;
         self.runner.run_with(payload, mode, |tx| FileData::new(tx, ino).plan_write(offset, payload))
     }
@@ -166,7 +179,7 @@ impl FileRequest<'_> {
         }
         let begun = HandoverKey::WriteOffset(request);
         let written = match offset.or_else(|| handover.get(begun)) {
-            Some(offset) => self.write_in_mode(ino, offset, payload, mode).map(|()| offset),
+            Some(offset) => self.write_in_mode(ino, offset, payload.into(), mode).map(|()| offset),
             None => self.append_reporting(ino, payload, |offset| handover.set(begun, offset)),
         };
         if let Ok(offset) = written {
@@ -181,7 +194,7 @@ impl FileRequest<'_> {
         let _guard = self.lock_inode_for_write(ino)?;
         let end = self.attributes(ino)?.size;
         report(end);
-        self.write_locked(ino, end, payload, WriteMode::Cached).map(|()| end)
+        self.write_locked(ino, end, payload.into(), WriteMode::Cached).map(|()| end)
     }
 
     /// The number of bytes that the owner of an inode can still allocate, within the free space and the quotas.

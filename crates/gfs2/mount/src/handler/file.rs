@@ -47,10 +47,6 @@ impl Handler {
         if drops_cache {
             opened.open_flags &= !FOPEN_KEEP_CACHE;
         }
-        let is_large = inode.size >= ZERO_COPY_BYTES_MIN && !inode.flags.contains(Flags::JDATA);
-        if self.is_over_io_uring && !writes && is_large {
-            opened.open_flags |= FOPEN_IO_URING_ZERO_COPY;
-        }
         Ok(Answer::Opened(opened))
     }
 
@@ -88,6 +84,11 @@ impl Handler {
         };
         if access == libc::O_RDWR && self.mappings.opened(inode, caller.is_hidden()) {
             opened.open_flags &= !FOPEN_KEEP_CACHE;
+        }
+        // A file that is opened for writing alone, or for direct I/O, may yet become large.
+        let may_be_large = inode.size >= ZERO_COPY_BYTES_MIN || access == libc::O_WRONLY || is_direct;
+        if self.is_over_io_uring && may_be_large && !inode.flags.contains(Flags::JDATA) {
+            opened.open_flags |= FOPEN_IO_URING_ZERO_COPY;
         }
         Ok(opened)
     }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use fuse::{Answer, Call, Operation};
-use gfs2_fs::{HandoverKey, HandoverStore};
+use gfs2_fs::{HandoverKey, HandoverStore, Payload};
 
 use super::Handler;
 use super::write::{is_append, is_writeback};
 use crate::kernel_cache::spawn_notification;
+use crate::lent_pages::LentPages;
 
 impl Handler {
     pub(super) fn answer_write(&self, call: Call) {
@@ -30,9 +31,13 @@ impl Handler {
             false => bytes.into(),
         };
         let handover = self.shared.as_ref().map(|shared| Arc::clone(&shared.handover));
-        let written = match &handover {
-            Some(handover) => self.write_shared(&request, write, &content, handover),
-            None => self.write(&request, write, &content),
+        // Only an io_uring mount lends data. It is not shared, and no write bypasses its page cache.
+        let written = match (&handover, call.lent_data()) {
+            (Some(handover), _) => self.write_shared(&request, write, &content, handover),
+            (None, Some(pages)) => {
+                self.write(&request, write, Payload::Lent(&LentPages::new(pages, size as usize)))
+            }
+            (None, None) => self.write(&request, write, Payload::Memory(&content)),
         };
         // A page may have been read since the first check.
         let unanswered = unanswered.or_else(|| track(written.ok()?));

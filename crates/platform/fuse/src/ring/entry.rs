@@ -42,6 +42,9 @@ struct Headers {
 /// `FUSE_URING_ENT_ZERO_COPY`, in the flags of [`EntryInOut`].
 const LENDS_PAGES: u64 = 1;
 
+/// The data of a smaller WRITE is copied at once, because a file system is likely to need it in memory.
+const LENT_WRITE_BYTES_MIN: usize = 256 << 10;
+
 /// Passes the reply to a FUSE request back to the thread that fetched the request through io_uring.
 pub struct Slot {
     deliver: Box<dyn Fn(Reply) + Send + Sync>,
@@ -65,9 +68,9 @@ pub(super) struct Reply {
 }
 
 impl Slot {
-    /// The pages that the READ `message` has lent. Every other READ of a zero-copy queue has a buffer of the pool.
+    /// The pages that `message` has lent. Every other READ of a zero-copy queue has a buffer of the pool.
     pub fn pages(&self, message: &Message) -> Option<MutexGuard<'_, Pages>> {
-        self.pages.as_deref().filter(|_| !message.is_pooled()).map(locked)
+        self.pages.as_deref().filter(|_| !message.is_pooled() || message.lends_data()).map(locked)
     }
 
     /// Replies with data that is already in the payload of the request's own `message`. `outcome` is the number of
@@ -165,8 +168,8 @@ impl Entry {
         // SAFETY: the kernel has filled it, and does not touch it before the next command.
         let taken = unsafe { self.headers.read() };
         let mut message = message(&taken, self.payload.take()?, negotiated);
-        if let Some(pool) = self.pool {
-            attach_pool(&mut message, &taken, pool);
+        if let Some((pool, pages)) = self.pool.zip(self.slot.pages.as_deref()) {
+            attach_pool(&mut message, &taken, pool, pages);
         }
         self.unique = message.unique().map_or(0, |unique| unique.0);
         Call::new(message, ReplyChannel::Ring(Arc::clone(&self.slot)))
@@ -218,15 +221,22 @@ pub(super) fn has_request(result: i32) -> io::Result<bool> {
 }
 
 /// Leaves file data in the pool, and copies any other payload, which is short, behind its headers.
-fn attach_pool(message: &mut Message, taken: &Headers, pool: Pool) {
+fn attach_pool(message: &mut Message, taken: &Headers, pool: Pool, pages: &Mutex<Pages>) {
     let EntryInOut { flags, pool_offset, payload_bytes, .. } = taken.entry;
     let code = InHeader::read_from_prefix(&taken.in_out).map_or(0, |(header, _)| header.opcode);
-    // SAFETY: a request has a buffer if it has a payload, or is a READ that lends no pages.
+    // SAFETY: a request has a buffer if it or its reply has a payload, unless it is a READ that lends its pages.
     let buffer = |len: usize| unsafe { pool.buffer(pool_offset, len) };
     match (code, flags & LENDS_PAGES != 0) {
         (opcode::READ, true) => {}
-        // A WRITE that lends its pages fails, because its data is missing.
-        (_, true) => message.set_pool_buffer(buffer(0)),
+        (opcode::WRITE, true) if payload_bytes as usize >= LENT_WRITE_BYTES_MIN => {
+            message.set_pool_buffer(buffer(usize::MAX));
+            message.leave_data_lent();
+        }
+        (_, true) => {
+            let is_copied = locked(pages).copy_to(&mut buffer(payload_bytes as usize)).is_ok();
+            // Without its data, the request fails.
+            message.set_pool_buffer(buffer(if is_copied { usize::MAX } else { 0 }));
+        }
         (opcode::READ | opcode::WRITE, false) => message.set_pool_buffer(buffer(usize::MAX)),
         (_, false) => copy_prefix(&buffer(payload_bytes as usize), message.payload_mut(usize::MAX)),
     }

@@ -1,8 +1,8 @@
-//! Fills the pages that a READ lends to the server. The kernel registers them as buffer 0 of the ring that fetched
+//! The pages that a READ or WRITE lends to the server. The kernel registers them as buffer 0 of the ring that fetched
 //! the request, and only io_uring operations can reach them.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, PipeReader, PipeWriter, Read};
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
@@ -13,11 +13,13 @@ use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::execute;
 
-/// The ring of one queue entry, with the pages of its current READ.
+/// The ring of one queue entry, with the pages of its current request.
 pub struct Pages {
     ring: IoUring<squeue::Entry128>,
     /// The parts of the reply that are in the pages already.
     filled: Vec<Range<usize>>,
+    /// Brings the data of a WRITE into memory. It is empty between requests.
+    pipe: Option<(PipeReader, PipeWriter)>,
 }
 
 impl Pages {
@@ -26,7 +28,7 @@ impl Pages {
         if is_zero_copy {
             ring.submitter().register_buffers_sparse(1)?;
         }
-        Ok(Self { ring, filled: Vec::new() })
+        Ok(Self { ring, filled: Vec::new(), pipe: None })
     }
 
     /// Runs the command that fetches the next request, and returns its result.
@@ -57,6 +59,46 @@ impl Pages {
                 Ok(())
             }
         }
+    }
+
+    /// Writes as much of the bytes `part` of a WRITE as `file` takes at once, and returns how many that is.
+    fn write_some(&mut self, file: BorrowedFd<'_>, offset: u64, part: Range<usize>) -> io::Result<usize> {
+        let at: *const u8 = std::ptr::without_provenance(part.start);
+        let write = opcode::WriteFixed::new(Fd(file.as_raw_fd()), at, part.len() as u32, 0);
+        // SAFETY: the write does not touch this process's memory.
+        match unsafe { execute(&mut self.ring, &write.offset(offset).build().into()) }? {
+            error @ ..0 => Err(io::Error::from_raw_os_error(-error)),
+            0 => Err(io::ErrorKind::WriteZero.into()),
+            bytes => Ok(bytes as usize),
+        }
+    }
+
+    /// Writes the bytes `part` of a WRITE to `file` at `offset`.
+    ///
+    /// # Errors
+    /// From the write, of which any part may have happened: EINVAL if `file` has `O_DIRECT` and the application's
+    /// buffer is not aligned.
+    pub fn write(&mut self, file: BorrowedFd<'_>, offset: u64, part: Range<usize>) -> io::Result<()> {
+        let wanted = part.len();
+        let is_whole = self.write_some(file, offset, part)? == wanted;
+        if is_whole { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
+    }
+
+    /// Copies the start of a WRITE's data.
+    ///
+    /// # Errors
+    /// If memory or descriptors have run out.
+    pub fn copy_to(&mut self, into: &mut [u8]) -> io::Result<()> {
+        // A write to a memfd would be left to another thread of the kernel.
+        let (mut reader, writer) = self.pipe.take().map_or_else(io::pipe, Ok)?;
+        let mut done: usize = 0;
+        while done < into.len() {
+            let bytes = self.write_some(writer.as_fd(), u64::MAX, done..into.len())?;
+            reader.read_exact(&mut into[done..done + bytes])?;
+            done += bytes;
+        }
+        self.pipe = Some((reader, writer));
+        Ok(())
     }
 
     /// Copies all parts of `reply` that [`Self::read`] has not filled. The pages would otherwise expose old memory.

@@ -22,6 +22,8 @@ pub struct Message {
     flags: InitFlags,
     /// On a zero-copy queue, the data of a READ or WRITE is here instead of in `buffer`.
     pooled: Option<PoolBuffer>,
+    /// The data of a WRITE is only in the pages that it has lent.
+    lends_data: bool,
     /// If the session stores its requests, the request is here instead of in `buffer`.
     stored: Option<Box<StoredRequest>>,
     /// After [`Self::share`], the request is here instead of in `buffer`.
@@ -45,7 +47,7 @@ pub struct Receipt {
 
 impl Message {
     pub(crate) fn new(buffer: Buffer, headroom: usize, len: usize, flags: InitFlags) -> Self {
-        Self { buffer, headroom, len, flags, pooled: None, stored: None, shared: None }
+        Self { buffer, headroom, len, flags, pooled: None, lends_data: false, stored: None, shared: None }
     }
 
     pub(crate) fn stored(request: StoredRequest, flags: InitFlags) -> Self {
@@ -60,6 +62,14 @@ impl Message {
 
     pub(crate) fn set_pool_buffer(&mut self, buffer: PoolBuffer) {
         self.pooled = Some(buffer);
+    }
+
+    pub(crate) fn leave_data_lent(&mut self) {
+        self.lends_data = true;
+    }
+
+    pub(crate) fn lends_data(&self) -> bool {
+        self.lends_data
     }
 
     pub(crate) fn is_pooled(&self) -> bool {
@@ -92,7 +102,7 @@ impl Message {
             Request { buffer: self.shared.as_ref(), ..Request::parse(self.bytes(), self.flags)? };
         if let (Operation::Write(write, data), Some(pooled)) = (&mut request.operation, &self.pooled) {
             let missing = Malformed::Length { opcode: request.opcode, len: write.size, have: pooled.len() };
-            *data = pooled.get(..data.len()).ok_or(missing)?;
+            *data = if self.lends_data { &[] } else { pooled.get(..data.len()).ok_or(missing)? };
         }
         Ok(request)
     }
