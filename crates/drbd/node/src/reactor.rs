@@ -208,7 +208,7 @@ impl Reactor {
 
     fn issue(&mut self, index: usize) {
         if let (Entry::ZeroCopy { disk, read, .. }, Some(uring)) = (&self.entries[index], &mut self.uring) {
-            return uring.queue(index, read.command(disk.as_fd(), index as u16));
+            return uring.queue_on_pages(index, read.command(disk.as_fd(), index as u16));
         }
         let Entry::Disk { disk, op, done_bytes, .. } = &mut self.entries[index] else { return };
         let ended = || {

@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
 
 use block::Buffer;
-use io_uring::{IoUring, opcode, squeue, types};
+use io_uring::{EnterFlags, IoUring, opcode, squeue, types};
 
 use super::CallResult;
 use super::disk::Transfer;
@@ -31,6 +31,9 @@ pub struct Uring {
     unfinished: usize,
     queued_write_bytes: usize,
     is_watching: bool,
+    /// The kernel may release a ublk request's pages after the last result, and only when this thread waits in the ring.
+    /// Until then, that request does not end.
+    has_borrowed_pages: bool,
 }
 
 impl Uring {
@@ -50,6 +53,7 @@ impl Uring {
             unfinished: 0,
             queued_write_bytes: 0,
             is_watching: false,
+            has_borrowed_pages: false,
         })
     }
 
@@ -80,15 +84,37 @@ impl Uring {
     }
 
     /// Queues a command. Whatever it refers to must stay valid until `wait` returns the result under `index`.
-    pub fn queue(&mut self, index: usize, sqe: squeue::Entry) {
+    fn queue(&mut self, index: usize, sqe: squeue::Entry) {
         self.backlog.push_back(sqe.user_data(index as u64));
         self.unfinished += 1;
     }
 
-    /// Whether no result is to come. The thread should then wait elsewhere, because the kernel counts a wait in the
+    /// Queues a command that uses the pages of a ublk request. They must stay valid until `wait` returns the result
+    /// under `index`.
+    pub fn queue_on_pages(&mut self, index: usize, sqe: squeue::Entry) {
+        self.has_borrowed_pages = true;
+        self.queue(index, sqe);
+    }
+
+    /// Whether nothing is to come. The thread should then wait elsewhere, because the kernel counts a wait in the
     /// ring as I/O wait.
     pub fn is_idle(&self) -> bool {
-        self.unfinished == 0
+        self.unfinished == 0 && !self.has_borrowed_pages
+    }
+
+    /// Submits the queued entries, and waits for a completion.
+    fn enter(&mut self, timeout: Option<Duration>) -> io::Result<usize> {
+        let timespec = timeout.map(types::Timespec::from);
+        let args = match &timespec {
+            Some(timespec) => types::SubmitArgs::new().timespec(timespec),
+            None => types::SubmitArgs::new(),
+        };
+        let mut flags = EnterFlags::GETEVENTS | EnterFlags::EXT_ARG;
+        // Every kernel that lends pages has this flag.
+        flags.set(EnterFlags::NO_IOWAIT, self.unfinished == 0 && self.has_borrowed_pages);
+        let queued = self.uring.submission().len() as u32;
+        // SAFETY: `EXT_ARG` announces the type of `args`.
+        unsafe { self.uring.submitter().enter(queued, 1, flags.bits(), Some(&args)) }
     }
 
     fn refill(&mut self) {
@@ -125,15 +151,7 @@ impl Uring {
         }
         self.refill();
         let immediately = !self.backlog.is_empty() || !self.uring.completion().is_empty();
-        let timespec = timeout.map(types::Timespec::from);
-        let outcome = if immediately {
-            self.uring.submit()
-        } else if let Some(timespec) = &timespec {
-            let args = types::SubmitArgs::new().timespec(timespec);
-            self.uring.submitter().submit_with_args(1, &args)
-        } else {
-            self.uring.submit_and_wait(1)
-        };
+        let outcome = if immediately { self.uring.submit() } else { self.enter(timeout) };
         if let Err(error) = outcome {
             let expected = [Some(libc::ETIME), Some(libc::EINTR), Some(libc::EBUSY), Some(libc::EAGAIN)];
             if !expected.contains(&error.raw_os_error()) {
