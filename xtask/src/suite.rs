@@ -39,6 +39,7 @@ pub const INTEROP: &[(&str, &str)] = &[
     ("scheduler", "interop-cluster"),
     ("sbd", "interop-sbd"),
     ("drbd", "interop-drbd"),
+    ("drbd-ublk", "interop-ublk"),
     ("ublk", "interop-ublk"),
 ];
 

@@ -137,6 +137,11 @@ pub const SUITES: &[Suite] = &[
     },
     Suite { name: "drbd", against: "the kernel's DRBD in User Mode Linux, as peer", run: drbd::run },
     Suite {
+        name: "drbd-ublk",
+        against: "the same peer, with Lockstep on ublk in QEMU, and power cuts",
+        run: drbd::run_on_ublk,
+    },
+    Suite {
         name: "ublk",
         against: "the kernel's ublk in QEMU, with the kernel's DRBD as peer",
         run: ublk::run,

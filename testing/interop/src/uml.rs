@@ -6,6 +6,7 @@ mod node;
 mod segment;
 
 pub use guest::{GUEST_VARIABLE, MAILBOX, guest_main};
+pub(crate) use machine::tap;
 pub use machine::{Emulator, Machine};
 pub use node::Node;
 pub use segment::Segment;

@@ -13,6 +13,7 @@ mod io_errors;
 mod load;
 mod loop_disks;
 mod meta_forms;
+mod power_cuts;
 mod proc_text;
 mod protocols;
 mod reconnect;
@@ -27,9 +28,11 @@ mod suspend;
 mod takeover;
 mod testbed;
 mod timeouts;
+mod ublk_node;
 mod verify;
 mod volumes;
 
+use crate::qemu;
 use crate::scenario::{self, Need, Scenario, Selection};
 use crate::tutorial::{Host, ResourceConfig};
 use crate::uml::{KERNEL, Segment};
@@ -37,9 +40,10 @@ use crate::uml::{KERNEL, Segment};
 use after_split_brain::{NO_PRIMARY, ONE_PRIMARY, TWO_PRIMARIES};
 use conflicts::Load;
 use meta_forms::{EXTERNAL, Form, STRIPED};
+use power_cuts::Victim;
 use reconnect::{Loss, PLAIN, migrate_disk};
 use setup::{KERNELS, MIXED, MIXED_REVERSED, OURS};
-use testbed::{Implementation, Testbed};
+use testbed::{Frontend, Implementation, Testbed};
 
 const NEEDS: &[Need] = &[
     Need::Personality("drbdadm"),
@@ -385,11 +389,29 @@ const SCENARIOS: &[Scenario<Testbed>] = &[
     scenario("live-takeover-of-two-volumes", volumes::takeover),
 ];
 
+/// These need guests, because a container loses nothing with its power.
+const POWER_CUTS: &[Scenario<Testbed>] = &[
+    scenario("power-cuts-of-our-primary", |t| power_cuts::under_load(t, Victim::OurPrimary)),
+    scenario("power-cuts-of-our-secondary", |t| power_cuts::under_load(t, Victim::OurSecondary)),
+    scenario("power-cuts-of-both", |t| power_cuts::under_load(t, Victim::Both)),
+];
+
 /// Runs the selected DRBD interoperability scenarios, or only lists them. Running them needs root.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     if selection.list || !rustix::process::geteuid().is_root() {
         return scenario::run(SCENARIOS, selection, || anyhow::bail!("not root"));
     }
     let segment = Segment::enter()?;
-    scenario::run(SCENARIOS, selection, || Testbed::new(segment))
+    scenario::run(SCENARIOS, selection, || Testbed::new(segment, Frontend::Loop))
+}
+
+/// Like [`run`], with Lockstep's nodes on ublk.
+pub fn run_on_ublk(selection: &Selection) -> anyhow::Result<bool> {
+    let scenarios = SCENARIOS.iter().chain(POWER_CUTS);
+    if selection.list || !rustix::process::geteuid().is_root() {
+        return scenario::run(scenarios, selection, || anyhow::bail!("not root"));
+    }
+    qemu::install()?;
+    let segment = Segment::enter()?;
+    scenario::run(scenarios, selection, || Testbed::new(segment, Frontend::Ublk))
 }

@@ -192,7 +192,8 @@ impl Drop for Machine {
     }
 }
 
-fn tap(name: &str) -> String {
+/// The name of the port on the bridge that belongs to the machine `name`.
+pub fn tap(name: &str) -> String {
     format!("t-{name}")
 }
 

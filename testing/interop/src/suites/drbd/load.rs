@@ -75,6 +75,11 @@ impl Writes {
         self.take()
     }
 
+    /// Like [`Self::record_crash`], after both nodes have lost power. Only flushed writes must survive that.
+    pub fn record_outage(&mut self) -> anyhow::Result<()> {
+        self.take().map(|()| self.ledger.forget_unflushed())
+    }
+
     /// Returns the number of lines in the running workload's log, one for each acknowledged request.
     pub fn log_lines(&self) -> anyhow::Result<usize> {
         Ok(fs::read_to_string(&self.log).context("the writer's log")?.lines().count())

@@ -150,8 +150,11 @@ pub fn large_sectors(
         node.await_in_sync()?;
     }
     // The kernel considers only its local disk's sector size.
-    let expected =
-        if primary == large || matches!(nodes[primary as usize], PairNode::Ours(_)) { "4096" } else { "512" };
+    let expected = if primary == large || nodes[primary as usize].implementation() == Implementation::Ours {
+        "4096"
+    } else {
+        "512"
+    };
     let sector_bytes = nodes[primary as usize].run("blockdev --getss /dev/drbd0")?;
     ensure!(sector_bytes.trim() == expected, "the device has sectors of {sector_bytes}, not {expected}");
     nodes[primary as usize].run(

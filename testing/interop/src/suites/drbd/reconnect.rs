@@ -6,7 +6,6 @@ use super::load::Writes;
 use super::setup::{MIXED, UP, in_sync, seat_of};
 use super::testbed::{Implementation, PairNode, Testbed};
 use crate::drbd_node::DrbdNode;
-use crate::lockstep_node;
 use crate::tutorial::{Host, ResourceConfig};
 
 /// A resync of this size counts as a full sync. It is three quarters of the disk, and the workload writes
@@ -82,18 +81,17 @@ pub fn under_load(table: &mut Testbed, primary: Implementation, loss: Loss) -> a
     let config = ResourceConfig { net: "timeout 20; ping-timeout 5;", ..ResourceConfig::TUTORIAL };
     let mut nodes = in_sync(table, MIXED, &config, seat)?;
     let mut writes = Writes::default();
-    let cable = lockstep_node::bridge_port(seat_of(Implementation::Ours));
     writes.start(&mut nodes[seat as usize])?;
     for _ in 0..3 {
         match loss {
             Loss::Disconnect => nodes[seat.other() as usize].run("drbdadm disconnect r0").map(drop)?,
-            Loss::Cable => table.segment().set_cable(&cable, false)?,
+            Loss::Cable => table.set_cable(seat_of(Implementation::Ours), false)?,
             Loss::Mute(maker) => set_mute(&mut nodes, seat_of(maker), true)?,
         }
         nodes[seat as usize].await_state("WFConnection Primary/Unknown UpToDate/*")?;
         match loss {
             Loss::Disconnect => nodes[seat.other() as usize].run("drbdadm connect r0").map(drop)?,
-            Loss::Cable => table.segment().set_cable(&cable, true)?,
+            Loss::Cable => table.set_cable(seat_of(Implementation::Ours), true)?,
             Loss::Mute(maker) => set_mute(&mut nodes, seat_of(maker), false)?,
         }
         for side in &mut nodes {
@@ -156,7 +154,7 @@ pub fn secondary_dies(table: &mut Testbed, dying: Implementation) -> anyhow::Res
 }
 
 /// Reorders the two test nodes so that the one on the host `seat` comes first.
-fn ordered(nodes: [PairNode; 2], seat: Host) -> [PairNode; 2] {
+pub fn ordered(nodes: [PairNode; 2], seat: Host) -> [PairNode; 2] {
     let [first, second] = nodes;
     match seat {
         Host::First => [first, second],

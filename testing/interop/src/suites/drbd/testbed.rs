@@ -8,12 +8,13 @@ use std::process::Command;
 use anyhow::{Context, bail, ensure};
 use tempfile::TempDir;
 
+use super::ublk_node::UblkNode;
 use crate::drbd_node::DrbdNode;
-use crate::lockstep_node::LockstepNode;
+use crate::lockstep_node::{self, LockstepNode};
 use crate::loop_device::LoopDevice;
 use crate::subprocess::{Finished, output};
 use crate::tutorial::{DISK_BYTES, Host, ResourceConfig, USABLE_BYTES};
-use crate::uml::{Node, Segment};
+use crate::uml::{self, Node, Segment};
 
 /// The DRBD implementation that a node runs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -33,41 +34,64 @@ impl Implementation {
     }
 }
 
+/// What Lockstep's nodes make /dev/drbdN from.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Frontend {
+    /// They run in containers.
+    Loop,
+    /// They run in QEMU.
+    Ublk,
+}
+
 /// A running node of either implementation.
 pub enum PairNode {
     Kernel(Node),
-    Ours(LockstepNode),
+    Container(LockstepNode),
+    Ublk(UblkNode),
 }
 
 impl PairNode {
+    pub fn implementation(&self) -> Implementation {
+        if matches!(self, Self::Kernel(_)) { Implementation::Kernel } else { Implementation::Ours }
+    }
+
+    /// Prepares a guest for another scenario, with a zeroed disk. Returns `None` if anything is still in use.
+    fn emptied(mut self) -> Option<Self> {
+        if let Self::Ublk(node) = &mut self {
+            node.reset().ok()?;
+        }
+        let script = "for i in $(seq 20); do blkdiscard -z /dev/ubda 2>&1 && exit 0; sleep 0.1; done; exit 1";
+        self.run(script).is_ok().then_some(self)
+    }
+
+    fn view(&self) -> &dyn DrbdNode {
+        match self {
+            Self::Kernel(node) => node,
+            Self::Container(node) => node,
+            Self::Ublk(node) => node,
+        }
+    }
+
     fn side(&mut self) -> &mut dyn DrbdNode {
         match self {
             Self::Kernel(node) => node,
-            Self::Ours(ours) => ours,
+            Self::Container(node) => node,
+            Self::Ublk(node) => node,
         }
     }
 }
 
 impl DrbdNode for PairNode {
     fn seat(&self) -> Host {
-        match self {
-            Self::Kernel(node) => node.seat(),
-            Self::Ours(ours) => ours.seat(),
-        }
+        self.view().seat()
     }
 
     fn shared_dir(&self) -> &Path {
-        match self {
-            Self::Kernel(node) => node.shared_dir(),
-            Self::Ours(ours) => ours.shared_dir(),
-        }
+        self.view().shared_dir()
     }
 
     fn shared_dir_inside(&self) -> String {
-        match self {
-            Self::Kernel(node) => node.shared_dir_inside(),
-            Self::Ours(ours) => ours.shared_dir_inside(),
-        }
+        self.view().shared_dir_inside()
     }
 
     fn limit_protocol(&mut self, version: Option<u32>) {
@@ -80,11 +104,11 @@ impl DrbdNode for PairNode {
 }
 
 /// The fixture that all DRBD interoperability tests share: the test network, the nodes' disk images, and
-/// booted User Mode Linux nodes that are kept for reuse.
+/// booted guests that are kept for reuse.
 pub struct Testbed {
-    /// Booted User Mode Linux nodes with the kernel's DRBD that no test is using. They are kept for reuse,
-    /// because booting takes seconds.
-    idle: Vec<Node>,
+    frontend: Frontend,
+    /// The guests that no scenario is using. They are kept, because booting takes seconds.
+    idle: Vec<PairNode>,
     /// The network that connects the test nodes. It is declared after the idle nodes, so that it is dropped
     /// after them.
     segment: Segment,
@@ -92,13 +116,22 @@ pub struct Testbed {
 }
 
 impl Testbed {
-    pub fn new(segment: Segment) -> anyhow::Result<Self> {
-        Ok(Self { idle: Vec::new(), segment, scratch_dir: tempfile::tempdir()? })
+    pub fn new(segment: Segment, frontend: Frontend) -> anyhow::Result<Self> {
+        Ok(Self { frontend, idle: Vec::new(), segment, scratch_dir: tempfile::tempdir()? })
     }
 
     /// Returns the network segment that connects the nodes.
     pub fn segment(&self) -> &Segment {
         &self.segment
+    }
+
+    /// Plugs in or pulls the network cable of the Lockstep node on the host `seat`.
+    pub fn set_cable(&self, seat: Host, is_plugged: bool) -> anyhow::Result<()> {
+        match (self.frontend, is_plugged) {
+            (Frontend::Loop, _) => self.segment.set_cable(&lockstep_node::bridge_port(seat), is_plugged),
+            (Frontend::Ublk, true) => self.segment.reconnect(&uml::tap(seat.name())),
+            (Frontend::Ublk, false) => self.segment.isolate(&uml::tap(seat.name())),
+        }
     }
 
     /// Returns the path of the disk image of the test host `seat`.
@@ -120,9 +153,9 @@ impl Testbed {
     ) -> anyhow::Result<PairNode> {
         let idle = self.idle.iter().position(|node| node.seat() == seat).map(|at| self.idle.swap_remove(at));
         // Stop an idle node that cannot be reused before its disk goes to another node.
-        let empty = idle.filter(|_| implementation == Implementation::Kernel).and_then(emptied);
+        let empty = idle.filter(|node| node.implementation() == implementation).and_then(PairNode::emptied);
         let mut member = match empty {
-            Some(node) => PairNode::Kernel(node),
+            Some(node) => node,
             None => {
                 File::create(self.disk(seat))?.set_len(DISK_BYTES)?;
                 self.take_over(seat, implementation)?
@@ -136,14 +169,17 @@ impl Testbed {
     pub fn take_over(&mut self, seat: Host, implementation: Implementation) -> anyhow::Result<PairNode> {
         self.idle.retain(|node| node.seat() != seat);
         let (disk, directory) = (self.disk(seat), self.shelf(seat));
-        match implementation {
-            Implementation::Kernel => {
+        match (implementation, self.frontend) {
+            (Implementation::Kernel, _) => {
                 let mut node = Node::boot(&self.segment, seat, &directory, &disk)?;
                 node.run(&format!("ip -6 addr add {}/64 dev vec0 nodad", seat.address_v6()))?;
                 Ok(PairNode::Kernel(node))
             }
-            Implementation::Ours => {
-                LockstepNode::start(&self.segment, seat, &directory, &disk).map(PairNode::Ours)
+            (Implementation::Ours, Frontend::Loop) => {
+                LockstepNode::start(&self.segment, seat, &directory, &disk).map(PairNode::Container)
+            }
+            (Implementation::Ours, Frontend::Ublk) => {
+                UblkNode::boot(&self.segment, seat, &directory, &disk).map(PairNode::Ublk)
             }
         }
     }
@@ -155,12 +191,12 @@ impl Testbed {
         self.compare_generations()
     }
 
-    /// Takes the resource down on both nodes, and keeps kernel nodes for the next scenario.
+    /// Takes the resource down on both nodes, and keeps guests for the next scenario.
     pub fn shut_down(&mut self, nodes: [PairNode; 2]) -> anyhow::Result<()> {
         for mut member in nodes {
             member.run("drbdadm down r0; sync")?;
-            if let PairNode::Kernel(node) = member {
-                self.idle.push(node);
+            if !matches!(member, PairNode::Container(_)) {
+                self.idle.push(member);
             }
         }
         Ok(())
@@ -205,10 +241,4 @@ impl Testbed {
         ensure!(sides.iter().all(|side| side.get(1).is_some_and(none)), "bitmap generations {sides:?}");
         Ok(())
     }
-}
-
-/// Zeroes a kernel node's disk for reuse. Returns `None` if the disk is still busy.
-fn emptied(mut node: Node) -> Option<Node> {
-    let script = "for i in $(seq 20); do blkdiscard -z /dev/ubda 2>&1 && exit 0; sleep 0.1; done; exit 1";
-    node.run(script).is_ok().then_some(node)
 }

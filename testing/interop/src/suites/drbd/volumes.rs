@@ -7,7 +7,6 @@ use super::reconnect::{FULL_SYNC_KIB, announced_kib};
 use super::setup::{KERNELS, MIXED, UP};
 use super::testbed::{Implementation, PairNode, Testbed};
 use crate::drbd_node::DrbdNode;
-use crate::lockstep_node;
 use crate::tutorial::{DISK_BYTES, Host, ResourceConfig, USABLE_BYTES};
 
 /// The size of each volume's backing device: half of the node's disk.
@@ -98,8 +97,7 @@ fn compare(table: &Testbed, writes: &[Writes; 2]) -> anyhow::Result<()> {
 /// own Primary. Then repeats that with the roles swapped.
 pub fn roles(table: &mut Testbed, implementations: [Implementation; 2]) -> anyhow::Result<()> {
     let mut nodes = connected(table, implementations, &BOTH)?;
-    let cable =
-        lockstep_node::bridge_port(Host::ALL[usize::from(implementations[1] == Implementation::Ours)]);
+    let ours = Host::ALL[usize::from(implementations[1] == Implementation::Ours)];
     for (volume, node) in nodes.iter_mut().enumerate() {
         node.run(&format!("drbdadm primary --force r0/{volume}"))?;
     }
@@ -110,13 +108,13 @@ pub fn roles(table: &mut Testbed, implementations: [Implementation; 2]) -> anyho
             await_in_sync(&mut nodes, volume, primary(volume))?;
             writes.start(&mut nodes[primary(volume)])?;
         }
-        table.segment().set_cable(&cable, false)?;
+        table.set_cable(ours, false)?;
         for volume in 0..2 {
             let object = format!("r0/{volume}");
             nodes[primary(volume)].await_state_of(&object, "WFConnection Primary/Unknown UpToDate/*")?;
             nodes[1 - primary(volume)].await_state_of(&object, "WFConnection Secondary/Unknown *")?;
         }
-        table.segment().set_cable(&cable, true)?;
+        table.set_cable(ours, true)?;
         for (volume, writes) in writes.iter_mut().enumerate() {
             await_in_sync(&mut nodes, volume, primary(volume))?;
             writes.stop(&mut nodes[primary(volume)])?;
