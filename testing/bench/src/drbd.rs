@@ -64,7 +64,7 @@ const RATIOS: &[Ratio] = &[
 /// The target for the latency that replication adds to a write at depth 1, beyond one round trip.
 const ADDED_US_MAX: f64 = 60.0;
 /// The target for the resync rate, as a fraction of the rate of a plain copy.
-const SYNC_MIN: f64 = 0.8;
+const SYNC_MIN: f64 = 0.9;
 const IDLE_PERCENT_MAX: f64 = 1.0;
 const RESIDENT_MIB_MAX: f64 = 64.0;
 

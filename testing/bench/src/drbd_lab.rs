@@ -77,12 +77,13 @@ impl DrbdLab {
         self.0.ssh(server)
     }
 
-    /// Measures the rate of a full resync of `r0`.
+    /// Measures the rate of a full resync of `r0`. The server takes the time, because polling from outside would
+    /// compete with the resync for the processors.
     pub fn sync_mib_per_s(&self) -> anyhow::Result<f64> {
-        let begun = Instant::now();
-        self.0.sh("drbd1", "drbdadm invalidate r0")?;
-        self.await_state("r0", "Connected", "UpToDate/UpToDate")?;
-        let seconds = begun.elapsed().as_secs_f64();
+        let script = "set -e; begun=$(date +%s%N); drbdadm invalidate r0
+            until drbdsetup wait-sync 0 && [ $(drbdsetup dstate 0) = UpToDate/UpToDate ]; do :; done
+            echo $(($(date +%s%N) - begun))";
+        let seconds = self.0.sh("drbd1", script)?.trim().parse::<f64>().context("nanoseconds")? / 1e9;
         let bytes: f64 =
             self.0.sh("drbd0", "blockdev --getsize64 /dev/drbd0")?.trim().parse().context("a size")?;
         Ok(bytes / f64::from(1 << 20) / seconds)
