@@ -62,7 +62,7 @@ pub const NEEDS: &[Need] = &[
     },
     Need {
         what: "interop-ublk",
-        packages: &["debian-archive-keyring", "fio", "procps", "gfs2-utils", "udev"],
+        packages: &["debian-archive-keyring", "dmsetup", "fio", "procps", "gfs2-utils", "udev"],
         includes: &["interop-drbd"],
         crates: &[],
     },

@@ -1,24 +1,16 @@
 //! Resets this machine. In a container that means the container only, because the kernel is not its own.
 
-use std::os::unix::fs::MetadataExt;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
+use os::host::owns_kernel;
 use rustix::system::{RebootCommand, reboot};
-
-/// `PROC_PID_INIT_INO` of the kernel.
-const INITIAL_PID_NAMESPACE: u64 = 0xEFFF_FFFC;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Reset {
     Reboot,
     PowerOff,
     Crashdump,
-}
-
-/// Whether this process is certainly not in a container, so that sysrq and watchdogs reset no machine but its own.
-pub fn owns_kernel() -> bool {
-    std::fs::metadata("/proc/self/ns/pid").is_ok_and(|namespace| namespace.ino() == INITIAL_PID_NAMESPACE)
 }
 
 /// Writes dirty pages back, which saves the log. Storage that waits for the cluster would never finish that.

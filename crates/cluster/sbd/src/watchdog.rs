@@ -9,7 +9,6 @@ use std::time::Duration;
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
 
 use crate::format::seconds;
-use crate::machine;
 
 /// From linux/watchdog.h.
 const WDIOC_SETTIMEOUT: Opcode = opcode::read_write::<i32>(b'W', 6);
@@ -48,7 +47,7 @@ impl Watchdog {
     /// With `sets_timeout`, asks the driver for `timeout_s`. In a container, a regular file stands in for the device.
     pub fn arm(path: &Path, timeout_s: u32, sets_timeout: bool) -> Result<Self, WatchdogError> {
         let kind = path.metadata().map_err(WatchdogError::Open)?.file_type();
-        match (machine::owns_kernel(), kind.is_char_device(), kind.is_file()) {
+        match (os::host::owns_kernel(), kind.is_char_device(), kind.is_file()) {
             (true, true, _) | (false, _, true) => {}
             (false, true, _) => return Err(WatchdogError::InContainer),
             _ => return Err(WatchdogError::NotAWatchdog),

@@ -28,6 +28,7 @@ pub use standby::StandbyDevice;
 pub struct FrontendContext<'a> {
     /// The DRBD daemon's runtime directory, which holds a directory for each minor with a block device.
     pub run: &'a Path,
+    pub kind: DeviceKind,
     pub minor: u32,
     /// The minor's volume number within its resource.
     pub volume: u16,
@@ -160,21 +161,21 @@ impl Frontends {
     /// If the block device cannot be set up; nothing of it is left.
     pub fn open(
         context: &FrontendContext<'_>,
-        kind: DeviceKind,
         geometry: Geometry,
         names: &DeviceNames,
         standby: Option<StandbyDevice>,
     ) -> io::Result<Self> {
-        let FrontendContext { run, minor, .. } = *context;
+        let FrontendContext { run, kind, minor, .. } = *context;
         let open_device = || {
             if let Some(standby) = standby {
                 return standby.promote(context, names).map(BlockDevice::Ublk);
             }
             std::fs::create_dir_all(mount_point(run, minor))?;
             context.write_udev_properties(names)?;
-            match kind.or_fallback() {
-                DeviceKind::Loop => loop_device::open(context, geometry, names).map(BlockDevice::Loop),
-                DeviceKind::Ublk => ublk_device::open(context, geometry).map(BlockDevice::Ublk),
+            if kind.promotes_to_ublk() {
+                ublk_device::open(context, geometry).map(BlockDevice::Ublk)
+            } else {
+                loop_device::open(context, geometry, names).map(BlockDevice::Loop)
             }
         };
         let device = open_device().inspect_err(|_| context.abandon_device())?;

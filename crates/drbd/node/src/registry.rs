@@ -258,7 +258,14 @@ impl Registry {
         minor: u32,
         volume: u16,
     ) -> FrontendContext<'a> {
-        FrontendContext { run: &self.run, minor, volume, thread, handover: &self.handover }
+        FrontendContext {
+            run: &self.run,
+            kind: self.device_kind,
+            minor,
+            volume,
+            thread,
+            handover: &self.handover,
+        }
     }
 
     fn execute_on_minor(&self, minor: u32, what: impl FnOnce(u16) -> AdminCommand) -> Outcome {

@@ -61,7 +61,10 @@ pub const TOPICS: &[Topic] = &[
 const VARIABLES: &[(&str, &str)] = &[
     ("LOCKSTEP_ERA", "With `2013`, tools print the formats of DRBD 8.3 and of that year's crm and gluster."),
     ("LOCKSTEP_HOLDER", "Internal: the descriptor through which a worker reaches its supervisor."),
-    ("LOCKSTEP_DRBD_FRONTEND", "What the DRBD daemon makes /dev/drbdN from: loop (the default) or ublk."),
+    (
+        "LOCKSTEP_DRBD_FRONTEND",
+        "What the DRBD daemon makes /dev/drbdN from: loop or ublk. The default is ublk where the kernel has it.",
+    ),
     ("LOCKSTEP_LAB", "The lab that `nova` and `lockstep lab` use; the same as `--lab`."),
     ("LOCKSTEP_LOG", "The daemons' log level: error, warn, info (the default), debug or trace."),
     ("LOCKSTEP_LOG_FORMAT", "The format of log files: text (the default) or json."),

@@ -8,6 +8,8 @@ const VARIABLE: &str = "LOCKSTEP_DRBD_FRONTEND";
 /// What /dev/drbdN is made from.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum DeviceKind {
+    /// ublk where the kernel has it, and otherwise a loop device.
+    Automatic,
     Loop,
     Ublk,
 }
@@ -16,12 +18,15 @@ impl DeviceKind {
     /// # Errors
     /// If `LOCKSTEP_DRBD_FRONTEND` names no kind.
     pub fn from_environment() -> io::Result<Self> {
+        // A ublk device outlives a container, and its requests would then wait for a daemon that never starts.
         Self::named(&std::env::var_os(VARIABLE).unwrap_or_default())
+            .map(|kind| if kind == Self::Automatic && !os::host::owns_kernel() { Self::Loop } else { kind })
     }
 
     fn named(name: &OsStr) -> io::Result<Self> {
         match name.to_str() {
-            Some("" | "loop") => Ok(Self::Loop),
+            Some("") => Ok(Self::Automatic),
+            Some("loop") => Ok(Self::Loop),
             Some("ublk") => Ok(Self::Ublk),
             _ => Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
@@ -30,20 +35,25 @@ impl DeviceKind {
         }
     }
 
-    /// Whether a Secondary has a device too.
-    pub fn has_standby(self) -> bool {
-        self == Self::Ublk && ublk::check_support().is_ok()
+    /// A forced detach cannot end a read whose pages a hung disk has, so zero copy must be asked for.
+    pub(super) fn allows_zero_copy(self) -> bool {
+        self == Self::Ublk
     }
 
-    /// Falls back to a loop device, because a failover must also succeed on a kernel without ublk.
-    pub(super) fn or_fallback(self) -> Self {
-        if self == Self::Ublk
-            && let Err(error) = ublk::check_support()
-        {
-            tracing::warn!(%error, "ublk is not available; using a loop device");
-            return Self::Loop;
-        }
-        self
+    /// Whether a Secondary has a device too.
+    pub fn has_standby(self) -> bool {
+        self != Self::Loop && ublk::check_support().is_ok()
+    }
+
+    /// Whether a promotion makes a ublk device. It falls back to a loop device even if ublk was asked for, because a
+    /// failover must also succeed on a kernel without it.
+    pub(super) fn promotes_to_ublk(self) -> bool {
+        let warn = |error: &io::Error| {
+            if self == Self::Ublk {
+                tracing::warn!(%error, "ublk is not available; using a loop device");
+            }
+        };
+        self != Self::Loop && ublk::check_support().inspect_err(warn).is_ok()
     }
 }
 
@@ -53,7 +63,7 @@ mod tests {
 
     #[test]
     fn an_unknown_kind_is_refused_by_name() {
-        assert_eq!(DeviceKind::named("".as_ref()).unwrap(), DeviceKind::Loop);
+        assert_eq!(DeviceKind::named("".as_ref()).unwrap(), DeviceKind::Automatic);
         let error = DeviceKind::named("ublock".as_ref()).unwrap_err().to_string();
         assert_eq!(error, "LOCKSTEP_DRBD_FRONTEND is \"ublock\"; expected loop or ublk");
     }

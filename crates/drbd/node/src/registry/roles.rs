@@ -91,9 +91,8 @@ impl Registry {
         if config.standby.get(&minor).is_some_and(|standby| !standby.fits(geometry)) {
             self.remove_standby(thread, config, minor);
         }
-        let frontends =
-            Frontends::open(&context, self.device_kind, geometry, &names, config.standby.remove(&minor))
-                .map_err(|error| OpenError::Frontends { minor, error })?;
+        let frontends = Frontends::open(&context, geometry, &names, config.standby.remove(&minor))
+            .map_err(|error| OpenError::Frontends { minor, error })?;
         config.frontends.insert(minor, frontends);
         Ok(())
     }

@@ -1,6 +1,6 @@
 # The steps of the suite `ublk` on Lockstep's node. A scenario begins and ends with r0 as Primary.
 set -eux
-export PATH=/run/ours:$PATH LOCKSTEP_DRBD_FRONTEND=ublk
+export PATH=/run/ours:$PATH
 LOG=/var/log/lockstep/drbd.log
 trap '[ $? = 0 ] || { tail -n 15 $LOG; dmesg | tail -n 10; }' EXIT
 
@@ -50,6 +50,16 @@ rejoin() {
     drbdadm primary r0
 }
 
+# Takes the resource down, and starts another daemon with the given value of LOCKSTEP_DRBD_FRONTEND.
+rejoin_with() {
+    drbdadm down r0
+    pkill -f '[d]rbd daemon' || true
+    await '! pgrep -f "[d]rbd (daemon|worker)"'
+    LOCKSTEP_DRBD_FRONTEND=$1 drbdadm up r0
+    in_sync
+    drbdadm primary r0
+}
+
 settle() {
     in_sync
     sync /dev/drbd0
@@ -78,6 +88,8 @@ mib_copied() {
 zero_copy() {
     head -c 8M /dev/urandom >/tmp/data
     dd if=/tmp/data of=/dev/drbd0 bs=1M oflag=direct
+    [ "$(set -e; mib_copied bs=1M)" = 8 ]
+    rejoin_with ublk
     [ "$(set -e; mib_copied bs=1M)" = 0 ]
     [ "$(set -e; mib_copied bs=32k)" = 8 ]
     drbdsetup disk-options 0 --disk-timeout=600
@@ -94,6 +106,43 @@ zero_copy() {
     drbdadm detach --force r0
     wait $!
     await 'drbdadm attach r0'
+    in_sync
+    rejoin_with ''
+}
+
+# Each read is followed by an idle daemon, which must still release its pages.
+zero_copy_reads_end() {
+    rejoin_with ublk
+    for _ in $(seq 20); do
+        rm -f /tmp/read
+        (dd if=/dev/drbd0 of=/dev/null bs=1M iflag=direct status=none && touch /tmp/read) &
+        await '[ -e /tmp/read ]'
+    done
+    rejoin_with ''
+}
+
+# A forced detach sends a read that waits for the disk to the peer.
+hung_disk() {
+    disk=$(drbdadm sh-ll-dev r0)
+    drbdadm down r0
+    modprobe dm-mod
+    export DM_DISABLE_UDEV=1
+    await 'dmsetup create hung --table "0 $(blockdev --getsz /dev/ubda) linear /dev/ubda 0"'
+    ln -sfn mapper/hung "$disk"
+    rejoin
+    dmsetup suspend --nolockfs hung
+    rm -f /tmp/read
+    (dd if=/dev/drbd0 of=/dev/null bs=1M count=1 iflag=direct && touch /tmp/read) &
+    await "[ \$(awk '{ print \$1 }' /sys/block/$(kernel_name)/inflight) -gt 0 ]"
+    drbdadm detach --force r0
+    await '[ -e /tmp/read ]'
+    dmsetup resume hung
+    await 'drbdadm attach r0'
+    in_sync
+    drbdadm down r0
+    await 'dmsetup remove hung'
+    ln -sfn ubda "$disk"
+    rejoin
 }
 
 roles() {
@@ -254,20 +303,58 @@ gfs2() {
     umount /mnt
 }
 
+# The MiB that a process has copied with system calls.
+mib_of() { awk '/^[rw]char/ { sum += $2 } END { print int(sum / 1048576) }' "/proc/$1/io"; }
+
+gfs2_zero_copy() {
+    echo Y >/sys/module/fuse/parameters/enable_uring
+    rejoin_with ublk
+    lockstep mkfs.gfs2 -O -p lock_nolock -J 8 /dev/drbd0
+    lockstep mount.gfs2 /dev/drbd0 /mnt -o io_uring
+    head -c 16M /dev/urandom >/tmp/data
+    mount_worker=$(pgrep -f 'gfs2 --[w]orker')
+    before=$(mib_of "$mount_worker")
+    dd if=/tmp/data of=/mnt/data bs=1M oflag=direct conv=fsync
+    # The DRBD worker copies writes, so that both disks get the same bytes.
+    before=$((before + $(mib_of "$(worker)")))
+    dd if=/mnt/data bs=1M iflag=direct | cmp - /tmp/data
+    [ $(($(mib_of "$mount_worker") + $(mib_of "$(worker)") - before)) -le 2 ]
+    umount /mnt
+    drbdadm secondary r0
+    drbdadm primary r0
+    fsck.gfs2 -n /dev/drbd0
+    mount -i -t gfs2 /dev/drbd0 /mnt
+    cmp /tmp/data /mnt/data
+    umount /mnt
+    rejoin_with ''
+}
+
 udev() {
     udevadm test "/sys/block/$(kernel_name)" 2>&1 | grep 'SYSTEMD_ALIAS=/dev/drbd0 /dev/drbd/by-res/r0'
     udevadm test "/sys/block/$(kernel_name)" 2>&1 | grep 'UDEV_DISABLE_PERSISTENT_STORAGE_RULES_FLAG=1'
 }
 
 fallback() {
-    drbdadm down r0
+    rejoin_with loop
+    kernel_name | grep ^loop
     await 'rmmod ublk_drv'
-    rejoin
+    rejoin_with ublk
     kernel_name | grep ^loop
     grep 'ublk is not available.*ublk_drv' $LOG
-    write_block
-    drbdadm secondary r0
+    : >$LOG
+    rejoin_with ''
+    kernel_name | grep ^loop
+    fails grep 'ublk is not available' $LOG
+
+    # A loop device outlasts an upgrade, and ends with the demotion.
     modprobe ublk_drv
+    exec 3<>/dev/drbd0
+    lockstep drbd upgrade 3<&-
+    dd if=/dev/urandom bs=4k count=1 conv=fsync >&3
+    exec 3<&-
+    in_sync
+    drbdadm secondary r0
+    refuses_io
     drbdadm primary r0
 }
 
