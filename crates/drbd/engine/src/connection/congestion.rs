@@ -14,6 +14,7 @@ use crate::connection::Connection;
 use crate::device::Device;
 use crate::event::Level;
 use crate::jobs::Congestion;
+use crate::metadata::activity_log::Unit;
 use crate::resync::catch_up::CatchUpStep;
 use crate::state::State;
 use crate::verify::run::is_verifying;
@@ -34,7 +35,9 @@ impl Device {
         if fill != 0 && connection.transfer_log.sectors_of(self.volume()) >= fill {
             return Some("fill");
         }
-        let extents = self.disk.as_ref().map_or(0, |disk| disk.activity_log.referenced());
+        // Pages do not count, because a discard of one is a single small packet.
+        let extents =
+            self.disk.as_ref().map_or(0, |disk| disk.activity_log.active(Unit::Extent).referenced());
         (extents >= options.congestion_extents as usize).then_some("extents")
     }
 }

@@ -113,6 +113,11 @@ impl<T> ActiveSet<T> {
         None
     }
 
+    /// Takes another reference to each of `extents`, which the caller has acquired.
+    pub fn retain(&mut self, extents: Range<u32>) {
+        extents.for_each(|extent| self.reference(extent));
+    }
+
     /// Whether no extent is active.
     pub fn is_empty(&self) -> bool {
         self.by_extent.is_empty()

@@ -133,14 +133,14 @@ impl<T> ActivityLog<T> {
         self.active_mut(extents.unit).acquire(extents.numbers(), waiter)
     }
 
+    /// Takes another reference to each of `extents`, which the caller has acquired.
+    pub fn retain(&mut self, extents: Extents) {
+        self.active_mut(extents.unit).retain(extents.numbers());
+    }
+
     /// Releases one reference to each of `extents`.
     pub fn release(&mut self, extents: Extents, now: Instant) {
         self.active_mut(extents.unit).release(extents.numbers(), now);
-    }
-
-    /// Returns the number of extents that writes currently reference, singly or by their page.
-    pub fn referenced(&self) -> usize {
-        self.active(Unit::Extent).referenced() + self.active(Unit::Page).referenced() * PAGE_EXTENTS as usize
     }
 
     /// Returns when idle extents or pages should next be dropped.

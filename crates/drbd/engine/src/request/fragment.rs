@@ -97,7 +97,8 @@ pub(crate) fn subtract_ranges(range: SectorRange, others: &[SectorRange]) -> Vec
 /// writes have one fragment.
 ///
 /// Invariant: each activity log reference is released exactly once. The fragment owns its references until it
-/// is sent; from then on they belong to its epoch in the transfer log.
+/// is sent; from then on they belong to its epoch in the transfer log. The local disk's operation has references of
+/// its own, because the peer may confirm the epoch first.
 #[derive(Debug)]
 pub struct WriteFragment {
     request: IoRequestId,
@@ -182,6 +183,11 @@ impl WriteFragment {
     /// this fragment. The last packet gets all extents, and the others none.
     pub fn extents_for_packet(&self, piece: SectorRange) -> Extents {
         if piece.end() == self.range.end() { self.extents } else { Extents::default() }
+    }
+
+    /// Returns the activity log extents that the local disk's operation references while it runs.
+    pub fn extents_at_disk(&self) -> Extents {
+        if self.local == IoState::Pending { self.extents } else { Extents::default() }
     }
 
     pub fn has_extents(&self) -> bool {

@@ -109,6 +109,9 @@ impl Writer<'_> {
         let data = payload.map(|payload| Slice { payload, offset: 0, len: range.bytes() as u32 });
         let is_local = fragment.start(ctx.now, usable);
         if is_local {
+            if let Some(disk) = &mut device.disk {
+                disk.activity_log.retain(fragment.extents_at_disk());
+            }
             device.disk_ops.start(tag, DiskOpKind::Fragment);
             device.counters.disk_written_kib += range.bytes() / 1024;
             device.load.record(range);
@@ -151,8 +154,9 @@ impl Writer<'_> {
     pub(super) fn fragment_written(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         let Some(device) = self.devices.get_mut(volume) else { return };
         let Some(fragment) = device.requests.fragment_mut(tag) else { return };
+        let (range, extents) = (fragment.range(), fragment.extents_at_disk());
         fragment.local_done(outcome);
-        let range = fragment.range();
+        device.release_extents(extents, self.ctx.now);
         if outcome.is_err() {
             self.disk_failures().data_io_failed(volume, range);
         }

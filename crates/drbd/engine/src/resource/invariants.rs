@@ -84,6 +84,7 @@ impl Resource {
         let claimed = unconfirmed
             .map(|write| write.extents)
             .chain(device.requests.fragments().map(WriteFragment::claimed_extents))
+            .chain(device.requests.fragments().map(WriteFragment::extents_at_disk))
             .chain(device.peer_writes.claimed_extents());
         let logged = log.map_or((0, 0), |log| tally(log.claims()));
         assert_eq!(

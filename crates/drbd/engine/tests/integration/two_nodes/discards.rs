@@ -97,3 +97,20 @@ fn the_marks_leave_the_disk_with_a_demotion_or_when_idle() {
         assert_eq!(pair.durable.bitmap().count(), 0);
     }
 }
+
+#[test]
+fn a_discard_stays_marked_while_the_local_disk_is_slower_than_the_peer() {
+    for sectors in [8, GIB] {
+        let mut pair = large_pair(1, 4, 1237);
+        let request = discard(&mut pair, 0, sectors);
+        pair.stalls_discards = true;
+        let end = pair.now() + std::time::Duration::from_secs(8);
+        while pair.now() < end {
+            let n = pair.rng.below(2);
+            pair.step(n);
+            assert_eq!(pair.durable.lost_in_a_crash(), None);
+        }
+        pair.stalls_discards = false;
+        pair.until_holds(|pair| pair.completed.contains(&(request, true)));
+    }
+}

@@ -44,6 +44,10 @@ impl Durable {
         }
     }
 
+    pub fn is_running(&self, discard: Tag) -> bool {
+        self.running.contains_key(&discard)
+    }
+
     pub fn completed(&mut self, tag: Tag) {
         self.unflushed.extend(self.running.remove(&tag));
         let Some(at) = self.jobs.iter().position(|job| job.0 == tag) else { return };

@@ -79,6 +79,8 @@ pub struct Pair {
     pub completed: Vec<(IoRequestId, bool)>,
     /// The node whose disk operations never complete.
     pub hung: Option<usize>,
+    /// Node 0's disk completes everything but discards.
+    pub stalls_discards: bool,
     /// What node 0 would find on its disk after a power cut.
     pub durable: Durable,
 }
@@ -125,6 +127,7 @@ impl Pair {
             written: Vec::new(),
             completed: Vec::new(),
             hung: None,
+            stalls_discards: false,
             durable: Durable::default(),
         };
         for n in 0..2 {
@@ -327,12 +330,14 @@ impl Pair {
     /// completions may be reordered, but packets stay in order.
     pub fn step(&mut self, n: usize) {
         self.advance(1);
-        let hung = self.hung == Some(n);
+        let is_stalled = |tag: &Tag| {
+            self.hung == Some(n) || n == 0 && self.stalls_discards && self.durable.is_running(*tag)
+        };
         let due = self.nodes[n]
             .due
             .iter()
             .enumerate()
-            .filter(|(_, due)| !(hung && matches!(due, PendingEvent::Io(_))));
+            .filter(|(_, due)| !matches!(due, PendingEvent::Io(tag) if is_stalled(tag)));
         let first = due.clone().next().map(|(i, _)| i);
         let io: Vec<usize> = due
             .filter(|(i, due)| {
