@@ -45,6 +45,11 @@ impl Delegations {
         self.numbers.iter().for_each(|number| self.transport.with_session(*number, &mut act));
     }
 
+    /// Whether a connected brick grants leases, and so may have given a delegation to another client.
+    pub fn are_offered(&self) -> bool {
+        self.numbers.iter().any(|number| self.with_session(*number, |_, _| ()).is_some())
+    }
+
     /// Makes the next write to the file request a write delegation from each brick.
     pub fn want_write_delegation(&self, gfid: Gfid) {
         self.for_each_session(|session, now| session.want_write_delegation(now, gfid));

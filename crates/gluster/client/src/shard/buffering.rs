@@ -1,10 +1,11 @@
 //! The writes to a sharded file that may be buffered, although only its base file has a write delegation.
 //!
 //! Another client needs the base file to reach the first block, and the size lock to reach anything beyond the size.
-//! It can overwrite the rest of a shard without either.
+//! It can overwrite the rest of a shard without either, but must first [read the size](ShardedFile::needs_size_first).
 
 use std::ops::Range;
 
+use super::ShardedFile;
 use super::state::{FileState, Storage};
 use crate::Inode;
 
@@ -37,6 +38,14 @@ impl Blocks {
     pub fn may_buffer(self, size: u64, bytes: &Range<u64>) -> bool {
         let adds_shard = bytes.end.max(size) / self.0 > size / self.0;
         !adds_shard && (bytes.end <= self.0 || bytes.start == size)
+    }
+}
+
+impl ShardedFile<'_> {
+    /// Whether an access that ends at `end` must wait for the base file's size. The size that was last seen may be from
+    /// before a truncation, and then covers appends that another client still buffers.
+    pub(super) fn needs_size_first(&self, end: u64) -> bool {
+        end > self.hint.block_size && self.volume.layering().may_be_delegated(self.inode)
     }
 }
 

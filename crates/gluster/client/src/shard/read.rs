@@ -56,6 +56,9 @@ impl ShardedFile<'_> {
     pub async fn read(&self, caller: &Caller<'_>, offset: u64, size: u32) -> Result<ReadBytes> {
         let end = offset.saturating_add(size.into());
         let (mut before, mut attempts): (u64, usize) = (self.hint.size, 1);
+        if offset < before && self.needs_size_first(end) {
+            before = Box::pin(self.base()).await?.geometry.size;
+        }
         loop {
             let wanted = end.min(before).saturating_sub(offset);
             // A piece is not cut at the end of the file, so that direct I/O stays aligned.

@@ -218,7 +218,13 @@ impl ShardedFile<'_> {
         let needs_order = matches!(contents, Contents::Space(_)) && self.has_quota().await;
         if range.end <= self.hint.agreed_size && !needs_order {
             let fill = self.fill(caller, &range, |piece| BlockChange::if_present(contents.of(piece)));
-            let (changed, base) = join(fill, self.base()).await;
+            let (changed, base) = if self.needs_size_first(range.end) {
+                let base = self.base().await?;
+                let is_within = range.end <= base.geometry.agreed_size;
+                (if is_within { fill.await } else { Ok(Changed::Nothing) }, Ok(base))
+            } else {
+                join(fill, self.base()).await
+            };
             self.start_timer();
             self.release_if_contended().await;
             let (changed, base) = (changed?, base?);

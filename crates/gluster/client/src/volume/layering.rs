@@ -84,6 +84,11 @@ impl Layering<'_> {
             && self.subvolumes[at].is_unchanged_since(&inode.gfid, since)
     }
 
+    /// Whether another client can have buffered changes of the file, which [`Self::inspect`] would wait for.
+    pub fn may_be_delegated(self, inode: &Inode) -> bool {
+        self.subvolumes[inode.subvolume()].delegations().are_offered()
+    }
+
     /// Releases this client's eager lock on a file that it has written through anonymous descriptors.
     pub async fn finish_writes(self, inode: &Inode) {
         self.subvolumes[inode.subvolume()].finish_writes(inode).await;

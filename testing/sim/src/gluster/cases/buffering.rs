@@ -76,3 +76,14 @@ fn check_appends(shape: &Shape) {
     check(shape, "c0 Write a t0 w0 w1 w2 p &; wait 12 &; kill c0 &; c1 Write a r w2 r");
     check(shape, "c0 Write a t0 w0 w1 w2 p &; wait 12 &; c1 Rename a b; c1 Read b");
 }
+
+#[test]
+fn a_size_from_before_a_truncation_does_not_hide_appends_to_a_shard() {
+    for access in ["r", "w2"] {
+        let script = format!(
+            "c1 Write a w0 w1 w2 s r p {access} p p p p r &; wait 100 &; c0 Write a t2 w2 t2 w2 p p p p r &
+             until c0>b0 Write &; until c0>b0 Truncate &; until c0>b0 XattrOp &; stall c0 b0"
+        );
+        check(&sharded(Single), &script);
+    }
+}
