@@ -49,9 +49,7 @@ impl Fetched {
 impl DisperseSet {
     /// Converts a brick's attributes of a regular file to those of the file with this `size`.
     pub(super) fn file_attributes(&self, of_fragment: Iatt, size: u64) -> Iatt {
-        // The reply to a truncation precedes the cutting of the fragments.
-        let blocks = of_fragment.blocks.min(self.fragment_bytes(size).div_ceil(512));
-        Iatt { size, blocks: blocks.saturating_mul(self.data_bricks() as u64), ..of_fragment }
+        Iatt { size, blocks: of_fragment.blocks.saturating_mul(self.data_bricks() as u64), ..of_fragment }
     }
 
     /// The bricks of `among` in the order in which `read-policy` prefers them.

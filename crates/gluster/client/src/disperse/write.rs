@@ -124,7 +124,11 @@ impl DisperseSet {
         result: i32,
         [pre, post]: [u64; 2],
     ) -> Result<RawReply> {
-        let (Reply { xdata, body, .. }, _) = reply.decode::<Reply<'_, PrePost>>()?;
+        let (Reply { xdata, mut body, .. }, _) = reply.decode::<Reply<'_, PrePost>>()?;
+        if post < pre {
+            // The brick has answered before its fragment was cut.
+            body.post.blocks = body.post.blocks.min(self.fragment_bytes(post).div_ceil(512));
+        }
         let body =
             PrePost { pre: self.file_attributes(body.pre, pre), post: self.file_attributes(body.post, post) };
         Ok(RawReply::encode(&Reply { result, errno: 0, xdata, body }))
