@@ -2,6 +2,7 @@
 
 mod admission;
 mod attributes;
+mod cached_reads;
 mod closing;
 mod commands;
 mod credentials;
@@ -136,6 +137,7 @@ pub struct Handler {
     /// The FUSE node IDs of files that may have cached pages which no lease recall will drop, each with the
     /// file's size at its last read if known.
     unleased_pages: Mutex<rustc_hash::FxHashMap<u64, Option<u64>>>,
+    cached_reads: cached_reads::CachedReads,
     options: Options,
     introspection: Introspection,
     retries: Mutex<StatRetries>,
@@ -191,6 +193,7 @@ impl Handler {
             can_restart: !has_ring,
             can_map_uncached: server.negotiated().flags.contains(InitFlags::DIRECT_IO_ALLOW_MMAP),
             unleased_pages: Mutex::default(),
+            cached_reads: cached_reads::CachedReads::default(),
             options,
             introspection: Introspection::new(request),
             retries: Mutex::default(),

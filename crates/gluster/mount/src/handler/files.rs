@@ -74,6 +74,7 @@ impl Handler {
         pending: &PendingReply,
         admission: &mut Admission<'_>,
     ) {
+        self.cached_reads.read_begins(call.request().node, read.read_flags);
         let caller = self.caller(&call.request());
         let done = loop {
             let done = match self.file(read.fh).await {

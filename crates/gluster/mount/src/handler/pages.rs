@@ -78,6 +78,11 @@ impl Handler {
                 self.unleased_pages.lock().insert(request.node, None);
                 self.kernel.invalidate_attributes(request.node);
             }
+            (Ok(_), Operation::Write(args, ..))
+                if self.cached_reads.write_ends(request.node, args.write_flags) =>
+            {
+                self.unleased_pages.lock().insert(request.node, None);
+            }
             // read(2) sends GETATTR with a file handle; stat(2) sends it without.
             (Ok(Answer::Attr(out)), Operation::Getattr(args)) if args.getattr_flags & GETATTR_FH != 0 => {
                 let (node, size) = (request.node, out.attr.size);
@@ -121,6 +126,7 @@ impl Handler {
         self.nodes.forget(node, times);
         if self.nodes.gfid(node).is_none() {
             self.unleased_pages.lock().remove(&node);
+            self.cached_reads.forget(node);
             self.kernel.forget(node);
         }
     }
