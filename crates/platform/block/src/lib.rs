@@ -12,6 +12,7 @@ mod buffer_pool;
 mod device;
 pub mod loop_ioctl;
 pub mod mountinfo;
+mod page_cache;
 mod topology;
 
 pub use buffer::{ALIGNMENT_BYTES, Buffer, HEADROOM_BYTES, PermanentMemory};

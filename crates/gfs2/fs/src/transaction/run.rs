@@ -290,8 +290,9 @@ impl<'a> Runner<'a> {
         let (Payload::Lent(data), WriteSource::Payload { range, .. }) = (payload, &write.source) else {
             return false;
         };
-        let disk = self.state.device.direct_descriptor_for(write.offset, range.len());
-        disk.is_some_and(|disk| data.write_to(disk, write.offset, range.clone()))
+        self.state
+            .device
+            .write_with(write.offset, range.len(), &|disk| data.write_to(disk, write.offset, range.clone()))
     }
 
     /// Withdraws unless the write was an overwrite: new blocks already belong to the file, and their stale contents must
