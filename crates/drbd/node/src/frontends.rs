@@ -166,19 +166,24 @@ impl Frontends {
         standby: Option<StandbyDevice>,
     ) -> io::Result<Self> {
         let FrontendContext { run, kind, minor, .. } = *context;
-        let open_device = || {
-            if let Some(standby) = standby {
-                return standby.promote(context, names).map(BlockDevice::Ublk);
-            }
+        let prepare = || {
             std::fs::create_dir_all(mount_point(run, minor))?;
-            context.write_udev_properties(names)?;
-            if kind.promotes_to_ublk() {
-                ublk_device::open(context, geometry).map(BlockDevice::Ublk)
-            } else {
-                loop_device::open(context, geometry, names).map(BlockDevice::Loop)
+            context.write_udev_properties(names)
+        };
+        let abandon = |_: &io::Error| context.abandon_device();
+        let ublk = match standby {
+            Some(standby) => Some(standby.promote(context, names)),
+            None => {
+                kind.promotes_to_ublk().then(|| prepare().and_then(|()| ublk_device::open(context, geometry)))
             }
         };
-        let device = open_device().inspect_err(|_| context.abandon_device())?;
+        let warn = |error: &io::Error| tracing::warn!(minor, %error, "cannot set up the ublk device; using a loop device");
+        let device = match ublk.and_then(|opened| opened.inspect_err(warn).inspect_err(abandon).ok()) {
+            Some(device) => BlockDevice::Ublk(device),
+            None => BlockDevice::Loop(
+                prepare().and_then(|()| loop_device::open(context, geometry, names)).inspect_err(abandon)?,
+            ),
+        };
         context.serve_nbd(listen(&nbd_path(run, minor)), geometry, ServiceMode::Normal);
         Ok(Self { device })
     }

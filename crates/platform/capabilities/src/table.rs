@@ -42,7 +42,7 @@ impl Daemon {
         match self {
             Self::Drbd => &[
                 FILES,
-                (Set::SYS_ADMIN, "FUSE mounts and loop devices"),
+                (Set::SYS_ADMIN, "FUSE mounts, loop devices and ublk devices"),
                 (Set::MKNOD, "/dev/drbdN"),
                 (Set::CHOWN, "giving /dev/drbdN to the group disk"),
                 (Set::IPC_LOCK, "mlockall and io_uring"),

@@ -355,6 +355,16 @@ fallback() {
     in_sync
     drbdadm secondary r0
     refuses_io
+
+    # A promotion also succeeds if the kernel has ublk, but the device cannot be set up.
+    drbdadm down r0
+    mkdir /run/lockstep/drbd/drbd0.ublk
+    rejoin
+    kernel_name | grep ^loop
+    write_block
+    grep 'cannot set up the ublk device' $LOG
+    rmdir /run/lockstep/drbd/drbd0.ublk
+    drbdadm secondary r0
     drbdadm primary r0
 }
 
