@@ -41,7 +41,8 @@ mod tests {
     fn a_unit_names_the_program_and_the_units_it_needs() {
         for (name, _) in UNITS {
             let text = text(name, Path::new("/opt/bin/lockstep")).expect("its text");
-            assert!(text.contains("=/opt/bin/lockstep ") && !text.contains('@'), "{name}:\n{text}");
+            let has_placeholder = text.replace("modprobe@", "").contains('@');
+            assert!(text.contains("=/opt/bin/lockstep ") && !has_placeholder, "{name}:\n{text}");
         }
         let drbd = text("drbd.service", Path::new("/x")).expect("its text");
         assert!(drbd.contains("Requires=lockstep-drbd.service\n"), "{drbd}");
