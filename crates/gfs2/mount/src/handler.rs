@@ -29,6 +29,7 @@ use supervisor::mount::Traffic;
 
 use crate::append_order::AppendOrder;
 use crate::attributes::{self, CACHE_TIMEOUT, attr, decode_device};
+use crate::cached_reads::CachedReads;
 use crate::caller::{Caller, uptime_ns};
 use crate::dentry_names::DentryNames;
 use crate::direct_writes::DirectWrites;
@@ -76,6 +77,7 @@ pub struct Handler {
     append_order: AppendOrder,
     direct_writes: Arc<DirectWrites>,
     uncached_files: UncachedFiles,
+    cached_reads: CachedReads,
     failed_writes: FailedWrites,
     write_errors: WriteErrors,
     /// Present if this node has SELinux.
@@ -137,6 +139,7 @@ impl Handler {
             append_order: AppendOrder::default(),
             direct_writes: Arc::default(),
             uncached_files: UncachedFiles::default(),
+            cached_reads: CachedReads::default(),
             failed_writes: FailedWrites::default(),
             write_errors: WriteErrors::default(),
             policy: Policy::open(SELINUXFS.as_ref()),
@@ -400,6 +403,7 @@ impl Handler {
 
     fn forget(&self, ino: u64, times: u64) {
         self.mappings.forgotten(ino);
+        self.cached_reads.forgotten(ino);
         self.fs.unlinked().forget(ino, times);
     }
 

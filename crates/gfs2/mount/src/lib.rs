@@ -9,6 +9,7 @@
 mod admin;
 mod append_order;
 mod attributes;
+mod cached_reads;
 mod caller;
 mod dentry_names;
 mod direct_writes;

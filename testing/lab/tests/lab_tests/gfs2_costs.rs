@@ -65,3 +65,34 @@ fn readers_and_mappings_see_each_write_of_a_new_file() {
     lab.inside("a", &format!("python3 - <<'END'{RACE}END"));
     lab.inside("a", "umount /srv");
 }
+
+/// A thread keeps reading a file through the page cache, while it is overwritten with asynchronous direct I/O.
+const DIRECT_RACE: &str = r"
+import ctypes as c, ctypes.util, mmap, os, struct, threading
+SIZE, WRITE = 512 << 10, 1
+aio, context, event = c.CDLL(ctypes.util.find_library('aio')), c.c_void_p(), c.create_string_buffer(32)
+assert aio.io_setup(1, c.byref(context)) == 0
+writer = os.open('/srv/f', os.O_CREAT | os.O_RDWR | os.O_DIRECT)
+data, reader, done = mmap.mmap(-1, SIZE), os.open('/srv/f', os.O_RDONLY), threading.Event()
+address = c.addressof(c.c_char.from_buffer(data))
+request = c.create_string_buffer(struct.pack('16xH2xIQQ24x', WRITE, writer, address, SIZE))
+def read():
+    while not done.is_set(): os.pread(reader, SIZE, 0)
+threading.Thread(target=read, daemon=True).start()
+for number in range(250):
+    data[:] = bytes([number]) * SIZE
+    assert aio.io_submit(context, c.c_long(1), c.byref(c.pointer(request))) == 1
+    assert aio.io_getevents(context, c.c_long(1), c.c_long(1), event, None) == 1
+    assert os.pread(reader, SIZE, 0) == data[:], number
+done.set()
+";
+
+#[test]
+fn readers_see_each_asynchronous_direct_write() {
+    if !can_run("readers_see_each_asynchronous_direct_write") {
+        return;
+    }
+    let lab = mounted("gfs2-direct");
+    lab.inside("a", &format!("python3 - <<'END'{DIRECT_RACE}END"));
+    lab.inside("a", "umount /srv");
+}

@@ -93,11 +93,16 @@ impl Handler {
         Ok(opened)
     }
 
-    /// Makes a file that has just been created for writing only bypass the page cache. With io_uring, writes that wait
-    /// for an invalidation could occupy the queue of the reads that it waits for.
+    /// Whether a write to a single-node mount may wait for the kernel to drop its pages. With io_uring, such writes
+    /// could occupy the queue of the reads that the kernel waits for.
+    fn can_drop_written_pages(&self) -> bool {
+        !self.is_shared && self.low_space.is_none() && !self.is_over_io_uring
+    }
+
+    /// Makes a file that has just been created for writing only bypass the page cache.
     pub(super) fn bypass_cache(&self, ino: u64, flags: u32, opened: &mut OpenOut) {
         let is_plain = access_mode(flags) == libc::O_WRONLY && flags as i32 & libc::O_DIRECT == 0;
-        if is_plain && !self.is_shared && self.low_space.is_none() && !self.is_over_io_uring {
+        if is_plain && self.can_drop_written_pages() {
             self.uncached_files.created(ino);
             opened.open_flags |= FOPEN_DIRECT_IO;
             opened.fh |= BYPASSES_CACHE;
@@ -151,6 +156,9 @@ impl Handler {
         let (ino, caller) = (self.ino(call.request().node), Caller::of(&call.request()));
         // Direct reads carry a lock owner; reads that fill the page cache do not.
         let fills_cache = read.read_flags & READ_LOCKOWNER == 0;
+        if fills_cache && self.can_drop_written_pages() {
+            self.cached_reads.add(ino);
+        }
         let fills_shared_cache = fills_cache && self.is_shared;
         let context = RequestContext { id: None, caller: Some(&caller), protects_reply: fills_shared_cache };
         let files = self.fs.request_with(context);

@@ -37,7 +37,7 @@ pub(super) fn is_append(write: &WriteIn) -> bool {
     write.flags & libc::O_APPEND as u32 != 0
 }
 
-fn mode_of(write: &WriteIn) -> WriteMode {
+pub(super) fn mode_of(write: &WriteIn) -> WriteMode {
     if write.flags & libc::O_DIRECT as u32 == 0 { WriteMode::Cached } else { WriteMode::Direct }
 }
 

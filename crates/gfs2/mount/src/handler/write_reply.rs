@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use fuse::{Answer, Call, Operation};
-use gfs2_fs::{HandoverKey, HandoverStore, Payload};
+use gfs2_fs::{HandoverKey, HandoverStore, Payload, WriteMode};
 
 use super::Handler;
-use super::write::{is_append, is_writeback};
+use super::write::{is_append, is_writeback, mode_of};
 use crate::kernel_cache::spawn_notification;
 use crate::lent_pages::LentPages;
 
@@ -19,6 +19,7 @@ impl Handler {
         let may_leave_stale_pages = || match self.is_shared {
             _ if is_writeback(write) => false,
             true => self.fs.glocks().has_cached_pages(ino),
+            false if mode_of(write) == WriteMode::Direct && self.cached_reads.contains(ino) => true,
             false => self.uncached_files.may_be_stale(ino, write.fh),
         };
         let track = |offset| {
