@@ -87,6 +87,7 @@ impl Resource {
             || self.devices.iter().map(Device::peer_buffer_bytes).sum::<u64>() < buffers_bytes;
         requests < PEER_REQUESTS_MAX
             && fits
+            && !self.devices.iter().any(|d| d.verify.running().is_some_and(|verify| verify.is_busy()))
             && self.connection.send_queues.peer_reads_replies(&self.connection.sockets, buffers_bytes)
             && !self.devices.is_deferring_packets(&self.connection)
     }

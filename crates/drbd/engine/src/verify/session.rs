@@ -16,6 +16,10 @@ use crate::time::Instant;
 /// The maximum number of sectors that an online verify has under comparison at a time, which is 8 MiB.
 const IN_FLIGHT_SECTORS_MAX: u64 = 16 << 10;
 
+/// The source takes no further digests while it compares this many blocks. Each digest is a few bytes, so one read of
+/// the socket could otherwise start thousands of disk reads, and delay the answer to a ping.
+const COMPARISONS_MAX: usize = 128;
+
 /// The online verify of one device. Code outside `verify` can neither start, advance nor end it.
 #[derive(Debug)]
 pub struct VerifyState {
@@ -132,6 +136,8 @@ pub struct Verify {
     position: u64,
     /// Source: the blocks in flight, by their first sector.
     requests: BTreeMap<u64, VerifyRequest>,
+    /// The number of `requests` that have a step.
+    comparisons: usize,
     /// On the source of an online verify: the next block to request, while it waits for overlapping
     /// application writes to finish.
     waiting: Option<(Tag, SectorRange)>,
@@ -153,6 +159,7 @@ impl Verify {
             differs: None,
             position: from,
             requests: BTreeMap::new(),
+            comparisons: 0,
             waiting: None,
             controller: ResyncController::new(now),
             ending: Ending::NotYet,
@@ -176,6 +183,11 @@ impl Verify {
     /// whose result has not been sent yet.
     pub fn pending_requests(&self) -> usize {
         self.requests.len()
+    }
+
+    /// On the source: whether further digests should wait for the local disk.
+    pub fn is_busy(&self) -> bool {
+        self.comparisons >= COMPARISONS_MAX
     }
 
     /// On the target of an online verify: returns the number of blocks whose digest was sent and whose
@@ -281,7 +293,7 @@ impl Verify {
     /// Source: removes a pending request that the target could not serve, and returns its range.
     pub fn refusal_received(&mut self, sector: u64) -> Option<SectorRange> {
         self.requests.get(&sector).filter(|request| request.digest.is_none())?;
-        let range = self.requests.remove(&sector)?.range;
+        let range = self.remove_request(sector)?.range;
         self.controller.record_reply(range.count);
         Some(range)
     }
@@ -291,7 +303,7 @@ impl Verify {
     pub fn begin_read(&mut self, ctx: &mut Context, sector: u64) -> Option<(Tag, SectorRange)> {
         let request = self.requests.get_mut(&sector)?;
         let tag = ctx.tag();
-        request.step = Some(tag);
+        self.comparisons += usize::from(request.step.replace(tag).is_none());
         Some((tag, request.range))
     }
 
@@ -313,7 +325,13 @@ impl Verify {
     /// On the verify source: removes a request whose result was sent. The caller must release its range in
     /// the resync gate.
     pub fn result_sent(&mut self, sector: u64) {
-        self.requests.remove(&sector);
+        self.remove_request(sector);
+    }
+
+    fn remove_request(&mut self, sector: u64) -> Option<VerifyRequest> {
+        self.requests
+            .remove(&sector)
+            .inspect(|request| self.comparisons -= usize::from(request.step.is_some()))
     }
 
     /// On the verify source: returns whether to wait, to send the closing ping, or to finish. The ping is

@@ -174,6 +174,7 @@ impl Packet {
                 | Self::RsThinReq(_)
                 | Self::CsumRsRequest(_)
                 | Self::OvRequest(_)
+                | Self::OvReply(_)
         )
     }
 }

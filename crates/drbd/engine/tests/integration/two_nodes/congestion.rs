@@ -132,3 +132,15 @@ fn a_peer_catches_up_after_a_resync_that_was_broken_off() {
         pair.until((C::Connected, D::UpToDate, D::UpToDate));
     }
 }
+
+#[test]
+fn a_verify_takes_no_more_digests_while_its_disk_is_behind() {
+    let mut pair = Pair::in_sync(1);
+    let verify = AdminCommand::Verify { volume: 0, start_sector: None, stop_sector: None };
+    assert_eq!(pair.run_command(0, verify), 0);
+    pair.hung = Some(0);
+    pair.until_holds(|pair| !pair.nodes[0].engine.wants_data());
+    pair.hung = None;
+    pair.until_holds(|pair| pair.nodes[0].engine.wants_data());
+    pair.until_logged("Online verify done");
+}
