@@ -1,6 +1,6 @@
 //! The files of a single-node mount that have been read into the kernel's page cache.
 //!
-//! The kernel drops the pages of an asynchronous direct write only before it sends the request. A reader can cache the
+//! Linux 6.18 drops the pages of an asynchronous direct write only before it sends the request. A reader can cache the
 //! old data again, so the daemon must drop them afterwards.
 
 use parking_lot::Mutex;
