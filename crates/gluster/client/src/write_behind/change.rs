@@ -61,8 +61,8 @@ impl Extent {
     /// Whether this change is worth sending before `earlier` is answered. Otherwise the network would be idle while the
     /// bricks write a large one, and the bricks while it is transferred.
     pub fn can_follow(&self, earlier: &Self) -> bool {
-        let both = self.bytes.as_ref().zip(earlier.bytes.as_ref());
-        both.is_some_and(|(own, theirs)| own.end - own.start >= PIPELINED_BYTES_MIN && !overlap(own, theirs))
+        self.bytes.as_ref().is_some_and(|own| own.end - own.start >= PIPELINED_BYTES_MIN)
+            && self.can_accompany(earlier)
     }
 }
 
@@ -188,4 +188,17 @@ pub(super) fn give_up(errno: Errno, changes: Vec<Change>) -> Option<Arc<WriteFai
     let record = buffers.pop();
     buffers.into_iter().for_each(Buffer::discard);
     Some(WriteFailure::new(gfid, errno, record))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_write_follows_another_only_if_a_failure_leaves_no_hole() {
+        let mib = |at: u64, is_overwrite| Extent { bytes: Some(at << 20..(at + 1) << 20), is_overwrite };
+        assert!(mib(1, true).can_follow(&mib(0, true)));
+        assert!(!mib(1, false).can_follow(&mib(0, false)));
+        assert!(!mib(0, true).can_follow(&mib(0, true)));
+    }
 }
