@@ -17,7 +17,7 @@ use gluster_format::{Gfid, ROOT};
 use crate::admission::ALL;
 use crate::gate::Gate;
 use crate::quick_read::QuickRead;
-use crate::shard::{ShardedFile, Sharding};
+use crate::shard::{Blocks, ShardedFile, Sharding};
 use crate::shard_names::SHARD_DIRECTORY;
 use crate::volume::DataTarget;
 use crate::write_behind::Layers;
@@ -161,6 +161,18 @@ impl FileSystem {
             Some(sharded) => Box::pin(sharded.attributes()).await,
             None => self.volume.metadata().attributes(caller, inode).await,
         }
+    }
+
+    /// A file's attributes without waiting for its buffered writes, so the times and the block count may be outdated.
+    /// Returns `None` for a file with shards, which its own lease does not cover.
+    pub async fn estimate_attributes(&self, caller: &Caller<'_>, inode: &Arc<Inode>) -> Result<Option<Iatt>> {
+        let found = match self.gate.buffered_attributes(&inode.gfid) {
+            Some(expected) => expected,
+            None => self.attributes(caller, inode).await?,
+        };
+        let is_whole =
+            self.sharding.is_none() || Blocks::of(inode).is_some_and(|it| it.fits_first(found.size));
+        Ok(is_whole.then_some(found))
     }
 
     pub async fn set_attributes(

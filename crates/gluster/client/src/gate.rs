@@ -107,6 +107,11 @@ impl Gate {
         self.write_behind.is_buffered(file)
     }
 
+    /// A file's attributes as its buffered changes will leave them, if it has any.
+    pub fn buffered_attributes(&self, file: &Gfid) -> Option<Iatt> {
+        self.write_behind.attributes(file)
+    }
+
     /// Remembers the order in which applications see files, to request their delegations ahead.
     pub fn note_seen(&self, attributes: &Iatt) {
         self.write_behind.note_seen(attributes);

@@ -90,6 +90,10 @@ impl WriteBehind {
         self.queues.lock().contains_key(gfid)
     }
 
+    pub fn attributes(&self, gfid: &Gfid) -> Option<Iatt> {
+        self.with_queue(gfid, |queue| queue.attributes().clone())
+    }
+
     pub fn buffered_files(&self) -> Vec<Gfid> {
         self.queues.lock().keys().copied().collect()
     }

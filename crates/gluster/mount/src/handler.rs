@@ -14,6 +14,7 @@ mod introspection;
 mod listing;
 mod locks;
 mod meta_requests;
+mod own_writes;
 mod pages;
 mod positions;
 mod removed_directories;
@@ -138,6 +139,7 @@ pub struct Handler {
     /// file's size at its last read if known.
     unleased_pages: Mutex<rustc_hash::FxHashMap<u64, Option<u64>>>,
     cached_reads: cached_reads::CachedReads,
+    own_writes: own_writes::OwnWrites,
     options: Options,
     introspection: Introspection,
     retries: Mutex<StatRetries>,
@@ -194,6 +196,7 @@ impl Handler {
             can_map_uncached: server.negotiated().flags.contains(InitFlags::DIRECT_IO_ALLOW_MMAP),
             unleased_pages: Mutex::default(),
             cached_reads: cached_reads::CachedReads::default(),
+            own_writes: own_writes::OwnWrites::default(),
             options,
             introspection: Introspection::new(request),
             retries: Mutex::default(),
@@ -331,7 +334,13 @@ impl Handler {
             Operation::Lookup(name) => {
                 made(attributes::lookup(caller, volume, &inode, name.as_bytes()).await?)
             }
-            Operation::Getattr(_) => {
+            Operation::Getattr(args) => {
+                if let Some(checked) = self.checked_mtime(request.node, args)
+                    && let Some(answer) =
+                        Box::pin(self.withhold_mtime(caller, volume, &inode, checked, pending)).await?
+                {
+                    return Ok(answer);
+                }
                 let found = volume.attributes(caller, &inode).await.map_err(to_fuse_errno)?;
                 inode.note_attributes(&found);
                 Ok(self.attributes(&found))

@@ -51,6 +51,11 @@ impl PendingReply {
     pub fn mark_as_estimate(&self) {
         self.is_estimate.set(true);
     }
+
+    /// When the request began, unless the reply is an estimate.
+    pub fn exact_since(&self) -> Option<LogicalTime> {
+        (!self.is_estimate.get()).then_some(self.since)
+    }
 }
 
 impl Drop for PendingReply {

@@ -32,6 +32,10 @@ impl Blocks {
         matches!(storage, Some(Storage::Sharded(it)) if it.size == offset && offset >= it.block_size)
     }
 
+    pub const fn fits_first(self, size: u64) -> bool {
+        size <= self.0
+    }
+
     /// Whether a write of `bytes` to a file of `size` bytes may be buffered.
     ///
     /// One that reaches a new shard may not. It waits for renames of the file, which would wait for the delegation.

@@ -3,16 +3,22 @@
 //! The kernel's own check, by size and mtime, is not enough: writers stamp a write before they wait for the lock, and bricks keep
 //! the latest stamp, so the last write may leave the mtime as it was.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use fuse::abi::{
-    CreateOut, FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FOPEN_PARALLEL_DIRECT_WRITES, GETATTR_FH, READ_LOCKOWNER,
-    ReadIn,
+    CreateOut, FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FOPEN_PARALLEL_DIRECT_WRITES, GETATTR_FH, GetattrIn,
+    READ_LOCKOWNER, ReadIn,
 };
-use fuse::{Answer, Operation, Request};
+use fuse::{Answer, Errno, Operation, Request};
+use gluster_client::{FileSystem, Inode};
 use gluster_format::Gfid;
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
 
-use super::{Handler, Outcome};
+use super::own_writes::Checked;
+use super::{Handler, Outcome, to_fuse_errno};
+use crate::connections::uptime;
 use crate::kernel_cache::PendingReply;
 
 impl Handler {
@@ -58,6 +64,31 @@ impl Handler {
         self.kernel.timeout(&self.connections, pending, node, None).unwrap_or(self.options.attribute_timeout)
     }
 
+    /// The mtime that keeps the pages of `node`, if this GETATTR precedes a read and follows this mount's own write.
+    pub(super) fn checked_mtime(&self, node: u64, args: &GetattrIn) -> Option<Checked> {
+        (args.getattr_flags & GETATTR_FH != 0).then(|| self.own_writes.begin_read(node))?
+    }
+
+    /// Answers such a GETATTR without waiting for buffered writes, if no other client can have changed the file.
+    pub(super) async fn withhold_mtime(
+        &self,
+        caller: &Caller<'_>,
+        volume: &FileSystem,
+        inode: &Arc<Inode>,
+        Checked { mtime: (s, mtime_nsec), since }: Checked,
+        pending: &PendingReply,
+    ) -> Result<Option<Answer>, Errno> {
+        let is_leased =
+            || self.connections.leased_until(&inode.gfid, since).is_some_and(|until| until > uptime());
+        if !is_leased() {
+            return Ok(None);
+        }
+        let found = volume.estimate_attributes(caller, inode).await.map_err(to_fuse_errno)?;
+        let Some(found) = found.filter(|_| is_leased()) else { return Ok(None) };
+        pending.mark_as_estimate();
+        Ok(Some(self.attributes(&Iatt { mtime: s as i64, mtime_nsec, ..found })))
+    }
+
     /// Keeps the page cache coherent for files without a lease. Sets the caching flags in an OPEN or CREATE
     /// reply, and drops such a file's cached pages at the GETATTR that precedes a read.
     pub(super) async fn check_pages(
@@ -78,14 +109,20 @@ impl Handler {
                 self.unleased_pages.lock().insert(request.node, None);
                 self.kernel.invalidate_attributes(request.node);
             }
-            (Ok(_), Operation::Write(args, ..))
-                if self.cached_reads.write_ends(request.node, args.write_flags) =>
-            {
-                self.unleased_pages.lock().insert(request.node, None);
+            (Ok(_), Operation::Write(args, ..)) => {
+                let end = args.offset.saturating_add(args.size.into());
+                self.own_writes.write_ends(request.node, args.write_flags, end);
+                if self.cached_reads.write_ends(request.node, args.write_flags) {
+                    self.unleased_pages.lock().insert(request.node, None);
+                }
             }
+            (_, Operation::Release(_)) => self.own_writes.forget(request.node),
             // read(2) sends GETATTR with a file handle; stat(2) sends it without.
             (Ok(Answer::Attr(out)), Operation::Getattr(args)) if args.getattr_flags & GETATTR_FH != 0 => {
                 let (node, size) = (request.node, out.attr.size);
+                if let Some(since) = pending.exact_since() {
+                    self.own_writes.note_checked(node, &out.attr, since);
+                }
                 self.has_unleased_pages(node, self.options.attribute_timeout);
                 let before = match self.is_leased(pending, node) {
                     Some(false) => self.unleased_pages.lock().insert(node, Some(size)),

@@ -36,6 +36,11 @@ def log(numbers):
     for _ in numbers: os.write(fd, bytes(512))
     os.close(fd)
 
+def read_back(numbers):
+    fd = os.open(f'{name}/file', os.O_RDWR | os.O_CREAT)
+    for number in numbers: os.write(fd, bytes(4 * KIB)), os.pread(fd, 4 * KIB, number * 4 * KIB)
+    os.close(fd)
+
 def overwrite(numbers, sync=lambda fd: None):
     """Writes beyond the first 64 MiB, and so into a shard if the file has any."""
     fd, block = os.open(f'{name}/file', os.O_RDWR | os.O_DIRECT), mmap.mmap(-1, 4 * KIB)

@@ -49,3 +49,23 @@ def unfinished_change():
         while not shows(b / name): pass
         assert shows(a / name), name
         finish(changer)
+
+def own_writes():
+    """A file's pages outlast the mount's own writes, but not another client's. stat(2) always has the true mtime."""
+    a, b, page = mount('a'), mount('b'), 4096
+    fd = os.open(a / 'f', os.O_RDWR | os.O_CREAT)
+    os.write(fd, bytes(256 * page)), os.pread(fd, 256 * page, 0)
+    before = counts(a)['requests']
+    for number in range(100):
+        os.pwrite(fd, b'a' * page, number * page)
+        assert os.pread(fd, page, (255 - number) * page) == bytes(page)
+    assert counts(a)['requests'] - before < 350, 'the pages were read again'
+    for letter in b'bcdefg':
+        began, text = time.time(), bytes([letter])
+        os.pwrite(fd, text, 0), os.pread(fd, 1, page)
+        assert os.fstat(fd).st_mtime >= began - 0.02
+        os.pwrite(fd, text, 0), os.pread(fd, 1, page), os.pwrite(fd, text, 0)
+        with open(b / 'f', 'r+b') as other: other.seek(page), other.write(text)
+        assert os.pread(fd, 1, page) == text
+        # By then the file is leased again.
+        time.sleep(letter % 2 * 2)
