@@ -90,7 +90,7 @@ const SCENARIOS: &[Scenario<TempDir>] = &[
     Scenario {
         name: "over-io-uring",
         quick: true,
-        needs: RINGS,
+        needs: &[Need::All(RINGS), Need::Program("python3"), Need::Program("qemu-img")],
         run: |scratch| script(scratch, include_str!("gfs2_tools/io_uring.sh")),
     },
     Scenario {

@@ -93,16 +93,16 @@ impl Handler {
         Ok(opened)
     }
 
-    /// Whether a write to a single-node mount may wait for the kernel to drop its pages. With io_uring, such writes
-    /// could occupy the queue of the reads that the kernel waits for.
+    /// Whether this is a single-node mount that drops the pages which a write has bypassed.
     fn can_drop_written_pages(&self) -> bool {
-        !self.is_shared && self.low_space.is_none() && !self.is_over_io_uring
+        !self.is_shared && self.low_space.is_none()
     }
 
-    /// Makes a file that has just been created for writing only bypass the page cache.
+    /// Makes a file that has just been created for writing only bypass the page cache. With io_uring, its writes could
+    /// occupy the queue of the reads that dropping their pages waits for.
     pub(super) fn bypass_cache(&self, ino: u64, flags: u32, opened: &mut OpenOut) {
         let is_plain = access_mode(flags) == libc::O_WRONLY && flags as i32 & libc::O_DIRECT == 0;
-        if is_plain && self.can_drop_written_pages() {
+        if is_plain && self.can_drop_written_pages() && !self.is_over_io_uring {
             self.uncached_files.created(ino);
             opened.open_flags |= FOPEN_DIRECT_IO;
             opened.fh |= BYPASSES_CACHE;

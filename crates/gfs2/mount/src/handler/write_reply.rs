@@ -1,14 +1,19 @@
 //! Answers a WRITE, once the kernel's page cache has nothing older than it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use fuse::{Answer, Call, Operation};
 use gfs2_fs::{HandoverKey, HandoverStore, Payload, WriteMode};
 
 use super::Handler;
 use super::write::{is_append, is_writeback, mode_of};
-use crate::kernel_cache::spawn_notification;
+use crate::kernel_cache::{notify_within, spawn_notification};
 use crate::lent_pages::LentPages;
+
+/// Writes that wait for an invalidation can occupy the io_uring queue of the read that it waits for. They are then answered,
+/// and the invalidation follows that read.
+const RING_WAIT_MAX: Duration = Duration::from_millis(250);
 
 impl Handler {
     pub(super) fn answer_write(&self, call: Call) {
@@ -52,8 +57,13 @@ impl Handler {
         // A reader may have cached this range since the write began. Invalidate in another thread, because that waits for
         // reads which this thread may have to answer.
         let notifier = self.notifier.clone();
+        let invalidate = move || drop(notifier.invalidate_inode(node, offset as i64, size.into()));
+        if self.is_over_io_uring {
+            // Without a thread the call is dropped, and so answered with EIO.
+            return notify_within(RING_WAIT_MAX, invalidate).map_or((), |_| answer());
+        }
         let started = spawn_notification(move || {
-            let _ = notifier.invalidate_inode(node, offset as i64, size.into());
+            invalidate();
             answer();
         });
         if let (Err(_), Some(shared)) = (started, &self.shared) {

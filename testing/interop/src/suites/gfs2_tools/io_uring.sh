@@ -15,6 +15,21 @@ for worker in $(seq 20); do
     ) &
 done
 wait
+# Cached reads see each asynchronous direct write. More such writes than a queue has entries do not block the reads for good.
+python3 - "$3/direct" <<'END'
+import os, subprocess, sys, threading
+SIZE, path, done = 2 << 20, sys.argv[1], threading.Event()
+with open(path, 'wb') as file: file.write(bytes(SIZE))
+reader = os.open(path, os.O_RDONLY)
+def read():
+    while not done.is_set(): os.pread(reader, SIZE, 0)
+threading.Thread(target=read, daemon=True).start()
+for number, depth in enumerate([1] * 60 + [32] * 3):
+    words = f'qemu-img bench -q -f raw -t none -i native -w -s {SIZE // depth} -c {depth} -d {depth} --pattern {number}'
+    subprocess.run([*words.split(), path], check=True, stdout=subprocess.DEVNULL, timeout=30)
+    assert depth > 1 or os.pread(reader, SIZE, 0) == bytes([number]) * SIZE, number
+done.set()
+END
 echo 3 > /proc/sys/vm/drop_caches
 for worker in $(seq 20); do test "$(cat "$3/$worker/"? "$3/$worker/"?? | sort -n | tail -1)" = 49; cksum < "$3/$worker/large"; done > "$3/sums"
 sync -f "$3"; before_death=$(cat "$3/sums")
