@@ -164,7 +164,7 @@ impl FileSystem {
     }
 
     /// A file's attributes without waiting for its buffered writes, so the times and the block count may be outdated.
-    /// Returns `None` for a file with shards, which its own lease does not cover.
+    /// Returns `None` for a file with shards, which its own lease does not cover, and after a buffered write has failed.
     pub async fn estimate_attributes(&self, caller: &Caller<'_>, inode: &Arc<Inode>) -> Result<Option<Iatt>> {
         let found = match self.gate.buffered_attributes(&inode.gfid) {
             Some(expected) => expected,
@@ -172,7 +172,8 @@ impl FileSystem {
         };
         let is_whole =
             self.sharding.is_none() || Blocks::of(inode).is_some_and(|it| it.fits_first(found.size));
-        Ok(is_whole.then_some(found))
+        let has_failed = inode.handles().iter().any(|handle| handle.writer.check_close().is_err());
+        Ok((is_whole && !has_failed).then_some(found))
     }
 
     pub async fn set_attributes(

@@ -244,6 +244,7 @@ impl Handler {
         if matches!(request.operation, Operation::Fsync(_)) {
             Box::pin(self.await_commit()).await;
         }
+        self.own_writes.request_begins(&request);
         let (mut admission, pending) = (self.gate.admit().await, PendingReply::new());
         let mut outcome = match request.operation {
             Operation::Read(&read) => {

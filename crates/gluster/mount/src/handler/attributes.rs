@@ -80,7 +80,9 @@ pub(super) async fn lookup(
 impl Handler {
     pub(super) fn entry(&self, inode: Arc<Inode>, found: &Iatt) -> EntryOut {
         inode.note_attributes(found);
-        EntryOut { nodeid: self.nodes.register(inode), attr: self.attr(found), ..EntryOut::default() }
+        let nodeid = self.nodes.register(inode);
+        self.own_writes.note_revealed(nodeid);
+        EntryOut { nodeid, attr: self.attr(found), ..EntryOut::default() }
     }
 
     pub(super) fn attr(&self, found: &Iatt) -> Attr {

@@ -110,8 +110,7 @@ impl Handler {
                 self.kernel.invalidate_attributes(request.node);
             }
             (Ok(_), Operation::Write(args, ..)) => {
-                let end = args.offset.saturating_add(args.size.into());
-                self.own_writes.write_ends(request.node, args.write_flags, end);
+                self.own_writes.write_ends(request.node, args);
                 if self.cached_reads.write_ends(request.node, args.write_flags) {
                     self.unleased_pages.lock().insert(request.node, None);
                 }
@@ -133,6 +132,7 @@ impl Handler {
                     let _ = self.kernel.drop_pages(node, size).await;
                 }
             }
+            (Ok(Answer::Attr(_)), _) => self.own_writes.note_revealed(request.node),
             _ => {}
         }
     }

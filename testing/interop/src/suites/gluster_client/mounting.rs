@@ -62,6 +62,9 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("leases-and-an-unfinished-change", false, |_| check(Lockstep, "unfinished_change")),
     scenario("leases-and-an-open-reader", false, |_| check(Lockstep, "open_reader")),
     scenario("leases-and-own-writes", false, |_| check(Lockstep, "own_writes")),
+    scenario("leases-and-own-writes-beside-a-reader", false, |_| {
+        check(Lockstep, "own_writes_beside_a_reader")
+    }),
     scenario("leases-of-a-stopped-daemon-end", false, |_| check(Lockstep, "stopped_holder")),
     scenario("write-behind-outlasts-a-stopped-daemon", false, |_| stopped_writer()),
     scenario("write-behind-of-a-stopped-daemon-is-cleared", false, |_| cleared_writer()),

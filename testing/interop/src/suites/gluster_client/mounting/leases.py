@@ -69,3 +69,17 @@ def own_writes():
         assert os.pread(fd, 1, page) == text
         # By then the file is leased again.
         time.sleep(letter % 2 * 2)
+
+def own_writes_beside_a_reader():
+    """A writer reads what it has written, although another thread makes the kernel drop that page and read it again."""
+    a, stop = mount('a'), multiprocessing.Event()
+    fd = os.open(a / 'f', os.O_RDWR | os.O_CREAT | os.O_DSYNC)
+    os.write(fd, bytes(1 << 20))
+    def disturb():
+        while not stop.is_set(): os.fstat(fd), os.pread(fd, 4096, 0)
+    others = [spawn(disturb) for _ in range(2)]
+    for number in range(3000):
+        page = number.to_bytes(4, 'big') * 1024
+        os.pwrite(fd, page, 0)
+        assert os.pread(fd, 4096, 0) == page, number
+    stop.set(), finish(*others)
