@@ -32,9 +32,13 @@ impl Race {
 
     /// Returns how many times better Lockstep's median is than that of the benchmarked implementation `name`.
     pub fn ratio(&self, name: &str) -> f64 {
-        let ours = self.entrants.first().map_or(f64::NAN, |(ours, _)| self.median(ours));
-        let other = self.median(name);
-        if self.is_rate { ours / other } else { other / ours }
+        self.entrants.first().map_or(f64::NAN, |(ours, _)| self.ratio_of(ours, name))
+    }
+
+    /// Returns how many times better the median of `one` is than that of `other`.
+    pub fn ratio_of(&self, one: &str, other: &str) -> f64 {
+        let (one, other) = (self.median(one), self.median(other));
+        if self.is_rate { one / other } else { other / one }
     }
 }
 

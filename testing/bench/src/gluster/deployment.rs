@@ -216,6 +216,15 @@ impl Deployment {
         Ok(self.sum(&thread_ns(".*"))? / 1e9)
     }
 
+    /// Replaces the mount by one of Lockstep's with these options.
+    pub fn remount_ours(&self, options: &str) -> anyhow::Result<()> {
+        let program = interop::program_under_test();
+        let mount = format!("{} mount.glusterfs gluster-00-servers:/webData", program.display());
+        self.pool
+            .run_at_client(&format!("umount /mnt/webData && {mount} /mnt/webData -o {options}"))
+            .map(drop)
+    }
+
     /// Runs the shell command `command` for each brick process of the benchmarked volume, and sums the
     /// numbers that it prints.
     fn sum(&self, command: &str) -> anyhow::Result<f64> {

@@ -105,10 +105,7 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
     let mut rounds: Vec<Vec<Times>> = Vec::new();
     for _ in 0..effort.rounds {
         let deployment = Deployment::start(OURS, Layout::Replicated, BRICKS_IN_MEMORY)?;
-        deployment.pool().run_at_client(&format!(
-            "umount /mnt/webData && {} mount.glusterfs gluster-00-servers:/webData /mnt/webData -o copy-threads={COPIERS}",
-            interop::program_under_test().display()
-        ))?;
+        deployment.remount_ours(&format!("copy-threads={COPIERS}"))?;
         let measure = |workload: &Workload| measure(&deployment, workload).context(workload.what);
         rounds.push(WORKLOADS.iter().map(measure).collect::<anyhow::Result<_>>()?);
     }

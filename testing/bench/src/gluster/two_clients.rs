@@ -2,7 +2,7 @@
 //!
 //! Each workload starts as soon as the previous one has ended, so it meets that one's caches and leases.
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use interop::suites::gluster_servers::Pool;
 
 use super::delay::Delay;
@@ -18,10 +18,27 @@ use crate::report::Report;
 const FIRST: &str = "/mnt/webData";
 const SECOND: &str = "/mnt/second";
 
-const SYSTEMS: [(&str, Option<Contender>); 3] =
-    [("Lockstep", Some(OURS)), ("GlusterFS", Some(ORIGINAL)), ("MooseFS", None)];
+#[derive(Clone, Copy)]
+enum System {
+    Volume(Contender),
+    /// Lockstep with `-o defer-entries`.
+    Deferring,
+    MooseFs,
+}
+
+const SYSTEMS: [(&str, System); 4] = [
+    ("Lockstep", System::Volume(OURS)),
+    ("defer-entries", System::Deferring),
+    ("GlusterFS", System::Volume(ORIGINAL)),
+    ("MooseFS", System::MooseFs),
+];
 const ROW_GOALS: &[(&str, f64)] = &[("GlusterFS", 1.0), ("MooseFS", 1.0)];
-const MEAN_GOALS: [(&str, f64); 2] = [("GlusterFS", 4.0), ("MooseFS", 1.5)];
+const MEAN_GOALS: [(&str, &str, f64); 4] = [
+    ("Lockstep", "GlusterFS", 4.0),
+    ("Lockstep", "MooseFS", 1.5),
+    ("defer-entries", "GlusterFS", 5.0),
+    ("defer-entries", "MooseFS", 2.0),
+];
 
 /// Creates 1,200 text files of up to 29 KiB in 132 directories, as archives and as a repository.
 const PREPARE: &str = "set -e; mkdir /run/tree; cd /run/tree
@@ -82,16 +99,17 @@ pub fn run(effort: Effort, delay: Option<&Delay>) -> anyhow::Result<Report> {
     for round in 0..effort.rounds {
         // Each round starts with another system.
         for system in (round..round + SYSTEMS.len()).map(|turn| turn % SYSTEMS.len()) {
-            let (name, contender) = SYSTEMS[system];
-            let values = deploy_and_measure(contender, effort, delay).context(name)?;
+            let (name, kind) = SYSTEMS[system];
+            let values = deploy_and_measure(kind, effort, delay).context(name)?;
             eprintln!("round {} {name}: {values:.0?}", round + 1);
             races.iter_mut().zip(values).for_each(|(race, value)| race.entrants[system].1.push(value));
         }
     }
-    let mean = |(peer, goal): (&str, f64)| {
-        let logarithm = races.iter().map(|race| race.ratio(peer).ln()).sum::<f64>() / races.len() as f64;
+    let mean = |(ours, peer, goal): (&str, &str, f64)| {
+        let logarithm =
+            races.iter().map(|race| race.ratio_of(ours, peer).ln()).sum::<f64>() / races.len() as f64;
         Figure::once(
-            format!("geometric mean against {peer}"),
+            format!("geometric mean of {ours} against {peer}"),
             logarithm.exp(),
             "times",
             Some(Goal::AtLeast(goal)),
@@ -100,15 +118,19 @@ pub fn run(effort: Effort, delay: Option<&Delay>) -> anyhow::Result<Report> {
     Ok(Report { figures: MEAN_GOALS.map(mean).into(), races, ..Report::new(effort.seconds) })
 }
 
-fn deploy_and_measure(
-    contender: Option<Contender>,
-    effort: Effort,
-    delay: Option<&Delay>,
-) -> anyhow::Result<Vec<f64>> {
-    let Some(contender @ Contender::Volume { client, .. }) = contender else {
-        return measure(&moosefs::deploy(Layout::Replicated.servers(), &[FIRST, SECOND])?, effort, delay);
+fn deploy_and_measure(system: System, effort: Effort, delay: Option<&Delay>) -> anyhow::Result<Vec<f64>> {
+    let contender = match system {
+        System::Volume(contender) => contender,
+        System::Deferring => OURS,
+        System::MooseFs => {
+            return measure(&moosefs::deploy(Layout::Replicated.servers(), &[FIRST, SECOND])?, effort, delay);
+        }
     };
+    let Contender::Volume { client, .. } = contender else { bail!("only a volume has two clients") };
     let deployment = Deployment::start(contender, Layout::Replicated, "")?;
+    if matches!(system, System::Deferring) {
+        deployment.remount_ours("defer-entries")?;
+    }
     deployment.pool().mount_at("webData", SECOND, client)?;
     measure(deployment.pool(), effort, delay)
 }
