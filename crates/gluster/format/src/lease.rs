@@ -41,12 +41,15 @@ pub const FIRST_CHOSEN_FD: i64 = 1 << 32;
 /// The prefix of the xattrs that hold a sharded file's block size and file size.
 pub const SHARD_XATTR_PREFIX: &str = "trusted.glusterfs.shard.";
 
+/// The prefix of the xattrs that hold the state of a dispersed inode.
+pub const DISPERSE_XATTR_PREFIX: &str = "trusted.ec.";
+
 /// In the xdata of a WRITE or an XATTROP: the client has no use for the inode's [`Facts`]. A brick may send them anyway.
 pub const NO_FACTS_KEY: &str = "lockstep.no-facts";
 
-/// Whether [`Facts::xattrs`] includes the xattr of this name. It includes those of AFR, DHT and sharding.
+/// Whether [`Facts::xattrs`] includes the xattr of this name. It includes those of AFR, DHT, sharding and dispersal.
 pub fn is_in_facts(xattr: &[u8]) -> bool {
-    ["trusted.afr.", "trusted.glusterfs.dht", SHARD_XATTR_PREFIX]
+    ["trusted.afr.", "trusted.glusterfs.dht", SHARD_XATTR_PREFIX, DISPERSE_XATTR_PREFIX]
         .iter()
         .any(|it| xattr.starts_with(it.as_bytes()))
 }
@@ -86,8 +89,7 @@ structures! {
     /// An inode's state as LOOKUP, STAT and GETXATTR would report it.
     Facts<'a> {
         attributes: Iatt,
-        /// The inode's AFR and DHT xattrs, such as changelogs and layouts. [`is_in_facts`] defines the exact
-        /// set.
+        /// The inode's internal xattrs, such as changelogs and layouts. [`is_in_facts`] defines the exact set.
         xattrs: Dict<'a>,
         /// The inode has xattrs other than GlusterFS's internal ones.
         has_other_xattrs: bool,

@@ -8,7 +8,7 @@ use super::journal::{JOURNAL, Journal};
 use crate::inode::{FILE, kind};
 use crate::keys::{LOCK_COUNT, LOCKS_IN_DOMAIN};
 
-pub const PREFIX: &str = "trusted.ec.";
+pub const PREFIX: &str = gluster_format::lease::DISPERSE_XATTR_PREFIX;
 /// The parameters of the code, on regular files.
 pub const CONFIG: &str = "trusted.ec.config";
 /// The size of a regular file. Its fragments are padded to whole chunks.

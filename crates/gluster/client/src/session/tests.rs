@@ -2,7 +2,8 @@
 //! one does not.
 
 use gluster_format::ROOT;
-use gluster_format::fop::{EntryLk, EntryLockCommand, Open, SetAttr, Stat, Unlink};
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{EntryLk, EntryLockCommand, Lookup, Open, SetAttr, Stat, Unlink};
 use gluster_format::lease::{Facts, Grant, KERNEL_CACHE_MAX};
 
 use super::*;
@@ -27,7 +28,11 @@ impl Session {
     }
 
     fn receive_grant(&mut self, sent: InFlightCall) {
-        let grant = Grant { gfid: ROOT, is_leased: true, is_delegated: true, facts: Some(Facts::default()) };
+        self.receive_facts(sent, Facts::default());
+    }
+
+    fn receive_facts(&mut self, sent: InFlightCall, facts: Facts<'_>) {
+        let grant = Grant { gfid: ROOT, is_leased: true, is_delegated: true, facts: Some(facts) };
         let record =
             Statement { grants: Listing(vec![grant]), ..Statement::default() }.encode_with_reply(&[0; 8]);
         self.receive(NOW, sent, RawReply { record, results: 0 }).unwrap();
@@ -137,4 +142,23 @@ fn lookups_that_keep_missing_prefetch_growing_pages() {
     let mut session = leased();
     let pages = (0..200).filter_map(|_| session.cache.note_miss(NOW, &ROOT)).map(|page| page.names_max);
     assert_eq!(Vec::from_iter(pages), [256, 64, 128, 192]);
+}
+
+#[test]
+fn a_dispersed_inode_is_looked_up_locally_only_outside_transactions() {
+    let keys = ["trusted.ec.dirty", "trusted.ec.journal", crate::keys::LOCKS_IN_DOMAIN];
+    let xdata = Dict::from_iter(keys.map(|key| (key.as_bytes(), Value::Uint(0))));
+    let lookup = Request::Lookup(Lookup { gfid: ROOT, xdata, ..Lookup::default() });
+    for (stored, has_other_xattrs, is_local) in [
+        (Some((keys[0], 0)), false, true),
+        (Some((keys[0], 1)), false, false),
+        (Some((keys[1], 1)), false, false),
+        (None, true, false),
+    ] {
+        let mark = |(key, byte): (&'static str, u8)| (key.as_bytes(), Value::Binary(vec![byte; 16].into()));
+        let mut session = Session::default();
+        let (sent, xattrs) = (session.send_request(&stat()), Dict::from_iter(stored.map(mark)));
+        session.receive_facts(sent, Facts { xattrs, has_other_xattrs, ..Facts::default() });
+        assert_eq!(session.replies_locally(&lookup), is_local, "{stored:?}");
+    }
 }
