@@ -112,7 +112,7 @@ pub const NEEDS: &[Need] = &[
     },
     Need {
         what: "interop-gfs2-tools",
-        packages: &["gfs2-utils", "mount"],
+        packages: &["gfs2-utils", "mount", "python3", "qemu-utils"],
         includes: &["build"],
         crates: &[],
     },
