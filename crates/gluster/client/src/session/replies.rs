@@ -44,7 +44,7 @@ pub(super) fn from_cache(cache: &mut Cache, caller: &Caller<'_>, request: &Reque
     }
 }
 
-fn has_dispersal_key(xattrs: &Dict<'_>) -> bool {
+pub(super) fn has_dispersal_key(xattrs: &Dict<'_>) -> bool {
     xattrs.pairs.iter().any(|(key, _)| key.starts_with(DISPERSE_XATTR_PREFIX.as_bytes()))
 }
 

@@ -162,3 +162,18 @@ fn a_dispersed_inode_is_looked_up_locally_only_outside_transactions() {
         assert_eq!(session.replies_locally(&lookup), is_local, "{stored:?}");
     }
 }
+
+#[test]
+fn the_brick_checks_a_users_open_of_a_fragment() {
+    let open = Request::Open(Open { gfid: ROOT, ..Open::default() });
+    for (key, uid, is_local) in
+        [("trusted.ec.size", 0, true), ("trusted.ec.size", 9, false), ("trusted.afr.dirty", 9, true)]
+    {
+        let xattrs = Dict::from_iter([(key.as_bytes(), Value::Binary(vec![0; 8].into()))]);
+        let mut session = Session::default();
+        let sent = session.send_request(&stat());
+        session.receive_facts(sent, Facts { xattrs, ..Facts::default() });
+        let caller = Caller { uid, ..Caller::default() };
+        assert_eq!(session.try_reply_locally(NOW, &caller, &open).is_some(), is_local, "{key} as {uid}");
+    }
+}
