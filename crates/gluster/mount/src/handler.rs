@@ -15,6 +15,7 @@ mod listing;
 mod locks;
 mod meta_requests;
 mod own_writes;
+mod page_drops;
 mod pages;
 mod positions;
 mod removed_directories;
@@ -140,6 +141,7 @@ pub struct Handler {
     unleased_pages: Mutex<rustc_hash::FxHashMap<u64, Option<u64>>>,
     cached_reads: cached_reads::CachedReads,
     own_writes: own_writes::OwnWrites,
+    page_drops: page_drops::PageDrops,
     options: Options,
     introspection: Introspection,
     retries: Mutex<StatRetries>,
@@ -197,6 +199,7 @@ impl Handler {
             unleased_pages: Mutex::default(),
             cached_reads: cached_reads::CachedReads::default(),
             own_writes: own_writes::OwnWrites::default(),
+            page_drops: page_drops::PageDrops::default(),
             options,
             introspection: Introspection::new(request),
             retries: Mutex::default(),

@@ -52,7 +52,7 @@ impl Handler {
         if self.kernel.take_outdated_pages(&self.connections, node, interval) {
             self.unleased_pages.lock().entry(node).or_default();
         }
-        self.unleased_pages.lock().contains_key(&node)
+        self.page_drops.is_running(node) || self.unleased_pages.lock().contains_key(&node)
     }
 
     /// How long the kernel may cache the attributes of the FUSE inode `node`. Zero while its page cache holds
@@ -113,6 +113,8 @@ impl Handler {
                 self.own_writes.write_ends(request.node, args);
                 if self.cached_reads.write_ends(request.node, args.write_flags) {
                     self.unleased_pages.lock().insert(request.node, None);
+                    // After an asynchronous write the next read might not ask for them.
+                    self.kernel.invalidate_attributes(request.node);
                 }
             }
             (_, Operation::Release(_)) => self.own_writes.forget(request.node),
@@ -129,8 +131,9 @@ impl Handler {
                 };
                 // On a new size the kernel drops the pages itself, and a notification would make it ignore this answer.
                 if before.is_some_and(|before| before.is_none_or(|before| before == size)) {
-                    let _ = self.kernel.drop_pages(node, size).await;
+                    self.page_drops.begin(node, self.kernel.drop_pages(node, size));
                 }
+                self.page_drops.finish(node).await;
             }
             (Ok(Answer::Attr(_)), _) => self.own_writes.note_revealed(request.node),
             _ => {}
