@@ -16,6 +16,12 @@ fn mounted(test: &str) -> TestLab {
     lab
 }
 
+fn run_python(test: &str, script: &str) {
+    let lab = mounted(test);
+    lab.inside("a", &format!("python3 - <<'END'{script}END"));
+    lab.inside("a", "umount /srv");
+}
+
 #[test]
 fn small_files_on_gfs2_take_few_requests() {
     if !can_run("small_files_on_gfs2_take_few_requests") {
@@ -61,9 +67,7 @@ fn readers_and_mappings_see_each_write_of_a_new_file() {
     if !can_run("readers_and_mappings_see_each_write_of_a_new_file") {
         return;
     }
-    let lab = mounted("gfs2-uncached");
-    lab.inside("a", &format!("python3 - <<'END'{RACE}END"));
-    lab.inside("a", "umount /srv");
+    run_python("gfs2-uncached", RACE);
 }
 
 /// A thread keeps reading a file through the page cache, while it is overwritten with asynchronous direct I/O.
@@ -92,7 +96,5 @@ fn readers_see_each_asynchronous_direct_write() {
     if !can_run("readers_see_each_asynchronous_direct_write") {
         return;
     }
-    let lab = mounted("gfs2-direct");
-    lab.inside("a", &format!("python3 - <<'END'{DIRECT_RACE}END"));
-    lab.inside("a", "umount /srv");
+    run_python("gfs2-direct", DIRECT_RACE);
 }
