@@ -50,6 +50,7 @@ impl CompoundCalls {
     }
 
     pub fn serve(&self, call: &Call<'_>, xid: u32, arguments: &[u8]) -> (Response, Option<CompoundError>) {
+        self.leases.note_renewal(call.client.id);
         let (mut answer, mut parked) = (Response::default(), Vec::new());
         let outcome = self.compound(call, xid, Reader::new(arguments), &mut answer, &mut parked);
         answer.unblocked.extend(self.pipeline.resume(parked));
@@ -82,8 +83,6 @@ impl CompoundCalls {
             let incoming = Incoming { call, xid, request, payload: from.rest(), is_compound: true };
             (own, statement) = self.pipeline.serve(&incoming);
             self.statistics.record(request, &own, started.elapsed());
-        } else {
-            self.leases.note_renewal(call.client.id);
         }
         if let Some(page) = compound.survey.filter(|_| own.reply.is_some()) {
             // A call cannot wait without a request.

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use gluster_format::fop::{Effect, Footprint, Request};
 use gluster_format::lease::{Grant, Statement};
+use gluster_format::program::Callback;
 use gluster_format::{Gfid, quota};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
@@ -89,6 +90,13 @@ impl Leases {
     /// Takes the recalls that have not been sent yet.
     pub fn take_upcalls(&self) -> Vec<Upcall> {
         self.table().take_upcalls()
+    }
+
+    /// Records that the recalls among `upcalls` have been sent, and returns the calls to retry.
+    pub fn note_sent(&self, upcalls: &[Upcall]) -> Vec<ParkedCall> {
+        let recalls = upcalls.iter().filter(|upcall| upcall.procedure == Callback::RecallLease);
+        let recalled = recalls.filter_map(|upcall| Some((upcall.client, *upcall.arguments.first_chunk()?)));
+        recalled.flat_map(|(client, gfid)| self.table().note_recall_sent(client, gfid)).collect()
     }
 
     pub fn is_busy(&self, gfid: &Gfid) -> bool {

@@ -66,6 +66,9 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
         check(Lockstep, "own_writes_beside_a_reader")
     }),
     scenario("leases-of-a-stopped-daemon-end", false, |_| check(Lockstep, "stopped_holder")),
+    scenario("leases-of-a-stopped-daemon-end-together", false, |_| {
+        check(Lockstep, "stopped_holder_of_a_tree")
+    }),
     scenario("write-behind-outlasts-a-stopped-daemon", false, |_| stopped_writer()),
     scenario("write-behind-of-a-stopped-daemon-is-cleared", false, |_| cleared_writer()),
     scenario("defaults-wait-for-the-bricks", false, |_| check(Lockstep, "changes_have_reached_the_bricks")),

@@ -6,7 +6,8 @@
 //! | was changing it, and so may hold locks that it has granted itself | its ping timeout | the lease is revoked |
 //! | has a write delegation | its ping timeout | others may read; changes wait for as long as the connection lives |
 //!
-//! The connection always stays, and with it the holder's POSIX locks and buffered changes.
+//! The connection always stays, and with it the holder's POSIX locks and buffered changes. Once a holder has let a
+//! lease be revoked, the waits for its others count from when it was last heard, so that they do not add up.
 //!
 //! *Invariant:* no change is executed under a lock that a client has granted itself on a revoked delegation. The
 //! client's changes of the inode wait until it returns the lease, and it is disconnected if it then announces a lock.
@@ -59,11 +60,13 @@ pub(super) struct Recall {
     since: Duration,
     /// The holder has stopped trusting its cache, but was changing the inode.
     is_extended: bool,
+    /// The holder gets the recall before any reply that could renew its leases.
+    is_sent: bool,
 }
 
 impl Recall {
     pub const fn new(now: Duration) -> Self {
-        Self { since: now, is_extended: false }
+        Self { since: now, is_extended: false, is_sent: false }
     }
 
     pub const fn since(&self) -> Duration {
@@ -80,7 +83,7 @@ impl LeaseTable {
         self.usage.entry(client).or_default().contact.ping_timeout = timeout;
     }
 
-    /// Records a call that only renews the client's leases.
+    /// Records a call whose reply renews the client's leases.
     pub fn note_renewal(&mut self, client: ClientId) {
         self.usage.entry(client).or_default().contact.note_call(self.now);
     }
@@ -94,19 +97,38 @@ impl LeaseTable {
         self.revoked.get(&(client, *gfid)) == Some(&true)
     }
 
+    fn has_revoked_leases(&self, client: ClientId) -> bool {
+        self.revoked.range((client, [0; 16])..=(client, [u8::MAX; 16])).next().is_some()
+    }
+
+    fn is_due(&self, client: ClientId, gfid: &Gfid) -> bool {
+        let Some(recall) = self.recalls.get(&(client, *gfid)) else { return false };
+        let contact = self.contact(client);
+        let is_stalled = recall.is_sent && self.has_revoked_leases(client);
+        let since = if is_stalled { recall.since.min(contact.heard_at) } else { recall.since };
+        let timeout = if recall.is_extended { contact.timeout() } else { RECALL_TIMEOUT };
+        self.writer(gfid).is_none() && self.now > since + timeout
+    }
+
+    /// Records that a recall is on the holder's connection. Returns the calls that need not wait for the answer.
+    pub fn note_recall_sent(&mut self, client: ClientId, gfid: Gfid) -> Vec<ParkedCall> {
+        self.recalls.entry((client, gfid)).and_modify(|recall| recall.is_sent = true);
+        self.expire_if_due(client, gfid)
+    }
+
     /// Ends the waits for holders that have not answered in time, and returns the calls to retry.
     pub fn expire_recalls(&mut self) -> Vec<ParkedCall> {
-        let is_due = |client: ClientId, recall: &Recall| {
-            let timeout = if recall.is_extended { self.contact(client).timeout() } else { RECALL_TIMEOUT };
-            self.now > recall.since + timeout
-        };
-        let due: Vec<(ClientId, Gfid)> = self
-            .recalls
-            .iter()
-            .filter(|((client, gfid), recall)| self.writer(gfid).is_none() && is_due(*client, recall))
-            .map(|(key, _)| *key)
-            .collect();
-        due.into_iter().flat_map(|(client, gfid)| self.expire_recall(client, gfid)).collect()
+        let recalled: Vec<(ClientId, Gfid)> = self.recalls.keys().copied().collect();
+        recalled.into_iter().flat_map(|(client, gfid)| self.expire_if_due(client, gfid)).collect()
+    }
+
+    fn expire_if_due(&mut self, client: ClientId, gfid: Gfid) -> Vec<ParkedCall> {
+        let mut parked = Vec::new();
+        // An extension may be over as soon as it begins.
+        while self.is_due(client, &gfid) {
+            parked.extend(self.expire_recall(client, gfid));
+        }
+        parked
     }
 
     fn expire_recall(&mut self, client: ClientId, gfid: Gfid) -> Vec<ParkedCall> {
@@ -175,6 +197,40 @@ mod tests {
                 timeout + ping_timeout::RESUME_MARGIN + TICK
             );
         }
+    }
+
+    /// The holder has further leases, on `[2; 16]` and `[3; 16]`, and has not answered the recall of the root's.
+    fn stalled() -> LeaseTable {
+        let mut table = changed_by_the_holder();
+        table.grant(HOLDER, [2; 16], true);
+        table.grant(HOLDER, [3; 16], true);
+        table.begin_operation(HOLDER, &[[3; 16]]);
+        table.end_operation(HOLDER, &[[3; 16]]);
+        time_until_a_change_may_proceed(&mut table);
+        table
+    }
+
+    #[test]
+    fn a_stalled_holder_loses_further_leases_as_soon_as_their_recalls_are_sent() {
+        let mut table = stalled();
+        for gfid in [[2; 16], [3; 16]] {
+            assert!(table.recall(OTHER, gfid, Effect::Changes));
+            table.expire_recalls();
+            assert!(table.recall(OTHER, gfid, Effect::Changes), "a renewal could overtake the recall");
+            table.note_recall_sent(HOLDER, gfid);
+            assert!(!table.recall(OTHER, gfid, Effect::Changes));
+        }
+    }
+
+    #[test]
+    fn a_holder_that_is_heard_again_gets_the_whole_timeout() {
+        let mut table = stalled();
+        table.recall(OTHER, [2; 16], Effect::Changes);
+        table.note_renewal(HOLDER);
+        table.note_recall_sent(HOLDER, [2; 16]);
+        table.advance(RECALL_TIMEOUT);
+        table.expire_recalls();
+        assert!(table.recall(OTHER, [2; 16], Effect::Changes));
     }
 
     #[test]

@@ -29,6 +29,23 @@ def stopped_holder():
     locked.write(b'f')
     assert (b / 'g').read_text() == 'few' and 'no connection' not in log(a), log(a)
 
+def stopped_holder_of_a_tree():
+    """The waits for its leases do not add up, and it sees every change when it resumes."""
+    import threading
+    a, b = mount('a'), mount('b')
+    names = leased_files(b, a, 100)
+    assert {(a / name).read_text() for name in names} == {'old'}
+    kept = [open(a / name, 'rb', 0) for name in names[:10]]
+    def change():
+        # A child process would wait for the frozen mount when it closes those files.
+        work = lambda: [(b / name).write_text('new') for name in names[:10]] + [(b / name).unlink() for name in names[10:]]
+        changes = threading.Thread(target=work)
+        changes.start(), changes.join(40)
+        assert not changes.is_alive()
+    frozen(a, change)
+    assert {file.read() for file in kept} == {b'new'} and not any((a / name).exists() for name in names[10:])
+    assert 'no connection' not in log(a), log(a)
+
 def appender(path):
     """Returns a descriptor whose file has the write delegation."""
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
