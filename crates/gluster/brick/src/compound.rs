@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use gluster_format::fop::{Effect, OpenedFd, Reply, Request, Stat};
-use gluster_format::lease::{Compound, Deferred, Statement};
+use gluster_format::lease::{Compound, Deferred, Statement, TREE_REMOVAL_KEY};
 use gluster_format::xdr::{Reader, Xdr};
 use rustix::io::Errno;
 
@@ -110,6 +110,10 @@ impl CompoundCalls {
     ) -> Result<(), CompoundError> {
         let (caller, request, _) = deferred.unpack()?;
         if let Request::Lease(lease) = &request {
+            if lease.xdata.contains(TREE_REMOVAL_KEY) {
+                self.leases.recall_tree(client.id, lease.gfid);
+                return Ok(());
+            }
             return self.leases.claim_or_end_delegation(client.id, lease).map_err(CompoundError::Deferred);
         }
         if self.leases.is_revoked_lock(client.id, &request) {

@@ -87,6 +87,10 @@ impl Leases {
         self.table().recall_all();
     }
 
+    pub fn recall_tree(&self, client: ClientId, directory: Gfid) {
+        self.table().recall_tree(client, directory);
+    }
+
     /// Takes the recalls that have not been sent yet.
     pub fn take_upcalls(&self) -> Vec<Upcall> {
         self.table().take_upcalls()

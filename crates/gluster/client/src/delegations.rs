@@ -133,8 +133,18 @@ impl Delegations {
 
     pub fn unpin(&self, gfid: &Gfid) {
         self.pinned.lock().remove(gfid);
+        self.send_at_once_if(|session| session.unpin(gfid));
+    }
+
+    /// Has the bricks recall other clients' leases and delegations on a tree, without waiting for that.
+    pub fn announce_tree_removal(&self, top: Gfid) {
+        self.send_at_once_if(|session| session.announce_tree_removal(top));
+    }
+
+    /// Sends what `prepare` has added to a session's next call, if it returns true.
+    fn send_at_once_if(&self, prepare: impl Fn(&mut Session) -> bool) {
         for &number in &self.numbers {
-            if self.with_session(number, |session, _| session.unpin(gfid)) == Some(true) {
+            if self.with_session(number, |session, _| prepare(session)) == Some(true) {
                 drop(self.transport.call_session(number, &Caller::default(), CompoundPurpose::Renewal));
             }
         }

@@ -13,12 +13,14 @@ use gluster_format::lease::SHARD_XATTR_PREFIX;
 use gluster_format::open_flags::OpenFlags;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
+use parking_lot::Mutex;
 
 use crate::admission::ALL;
 use crate::gate::Gate;
 use crate::quick_read::QuickRead;
 use crate::shard::{Blocks, ShardedFile, Sharding};
 use crate::shard_names::SHARD_DIRECTORY;
+use crate::tree_removals::TreeRemovals;
 use crate::volume::DataTarget;
 use crate::write_behind::Layers;
 use crate::{
@@ -39,6 +41,7 @@ pub struct FileSystem {
     sharding: Option<Arc<Sharding>>,
     gate: Gate,
     quick_read: Option<QuickRead>,
+    tree_removals: Mutex<TreeRemovals>,
 }
 
 // The sharding layer's futures are boxed, so that they do not enlarge those of an unsharded volume.
@@ -53,7 +56,7 @@ impl FileSystem {
             Gate::new(Layers::new(Arc::clone(&volume), sharding.clone()), graph.writes_behind, resources);
         let quick_read = (graph.prefetches_files && !graph.is_sharded())
             .then(|| QuickRead::new(Arc::clone(&volume), spawner.clone()));
-        Self { volume, sharding, gate, quick_read }
+        Self { volume, sharding, gate, quick_read, tree_removals: Mutex::default() }
     }
 
     pub fn sharding_state(&self) -> Option<TranslatorState> {
@@ -295,6 +298,9 @@ impl FileSystem {
         number: u64,
         mut take: impl FnMut(u64, &DirEntry) -> bool,
     ) -> Result<bool> {
+        if number == 0 {
+            self.note_listing(caller, listing.directory());
+        }
         self.gate.drain_deferred(listing.directory()).await;
         let note = |number: u64, entry: &DirEntry| {
             if entry.is_leased {

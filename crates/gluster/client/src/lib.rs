@@ -72,6 +72,7 @@ mod spawner;
 mod state;
 mod subvolume;
 mod transport;
+mod tree_removals;
 mod volume;
 mod write_behind;
 

@@ -18,9 +18,11 @@ mod write_delegations;
 
 use std::time::Duration;
 
-use gluster_format::fop::{Effect, Listing, OpenedFd, PrePost, Request, Values};
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Effect, Lease, Listing, OpenedFd, PrePost, Request, Values};
 use gluster_format::lease::{
-    Compound, Deferred, FIRST_CHOSEN_FD, FLUSH_ON_REUSE_KEY, Facts, Statement, Survey, TERM,
+    Compound, Deferred, FIRST_CHOSEN_FD, FLUSH_ON_REUSE_KEY, Facts, Recall, Statement, Survey, TERM,
+    TREE_REMOVAL_KEY,
 };
 use gluster_format::open_flags::O_ACCMODE;
 use gluster_format::rpc::Caller;
@@ -278,11 +280,18 @@ impl Session {
         self.cache.forget_facts(directory);
     }
 
-    /// Handles a brick's recall of the lease on `gfid`, and returns the leases to give back. Call
-    /// [`Session::return_lease`] for each as soon as no other cache, such as the kernel's, relies on it.
-    pub fn recall(&mut self, now: Duration, gfid: Gfid) -> Vec<Gfid> {
-        let others = self.sweep.note_recall(now, &gfid);
-        let mut ended: Vec<Gfid> = Vec::from_iter(self.end_lease(gfid));
+    /// Makes the next call tell the brick that this client is removing a tree. Returns false if the brick is too old.
+    pub(crate) fn announce_tree_removal(&mut self, gfid: Gfid) -> bool {
+        let xdata = Dict::from_iter([(TREE_REMOVAL_KEY.as_bytes(), Value::Int(1))]);
+        let request = Request::Lease(Lease { gfid, xdata, ..Lease::default() });
+        self.revision >= 3 && self.defer(&Caller::default(), &request, None).is_some()
+    }
+
+    /// Handles a brick's recall, and returns the leases to give back. Call [`Session::return_lease`] for each as
+    /// soon as no other cache, such as the kernel's, relies on it.
+    pub fn recall(&mut self, now: Duration, recall: Recall) -> Vec<Gfid> {
+        let others = self.sweep.note_recall(now, recall);
+        let mut ended: Vec<Gfid> = Vec::from_iter(self.end_lease(recall.gfid()));
         while others > 0
             && ended.len() <= others
             && let Some(next) = self.sweep.pop()

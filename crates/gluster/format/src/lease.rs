@@ -1,7 +1,7 @@
 //! Leases and compound calls: Lockstep's extension of the brick protocol (docs/dev/gluster-leases.md).
 //!
 //! A connection uses the extension only if both SETVOLUME and its reply carry [`FEATURE_KEY`]. A brick
-//! recalls a lease with the `RecallLease` callback, whose only argument is then the gfid.
+//! recalls a lease with the `RecallLease` callback, whose argument is then a [`Recall`].
 
 use std::time::Duration;
 
@@ -17,10 +17,13 @@ use crate::{Gfid, Malformed};
 pub const FEATURE_KEY: &str = "lockstep.leases.v1";
 
 /// The value of [`FEATURE_KEY`] in a brick's reply. Release 0.1.0 sends 1, and its clients ignore the value.
-pub const REVISION: i64 = 2;
+pub const REVISION: i64 = 3;
 
 /// The xdata key of an RMDIR that the brick must make durable before the name is used again. Since revision 2.
 pub const FLUSH_ON_REUSE_KEY: &str = "lockstep.flush-on-reuse";
+
+/// The xdata key of a deferred LEASE that announces the removal of a directory with everything below it. Since revision 3.
+pub const TREE_REMOVAL_KEY: &str = "lockstep.tree-removal";
 
 /// Program (from RFC 5531's range for local use), version and procedure of a [`Compound`].
 pub const COMPOUND: (u32, u32, u32) = (0x2c4b_5350, 1, 1);
@@ -99,6 +102,34 @@ structures! {
     /// One page of directory entries that a brick returns for a prefetch. `next` is the offset of the
     /// following page, or `None` at the end of the directory.
     Page<'a> { directory: Gfid, offset: u64, names: Listing<Binding<'a>>, next: Option<u64>, }
+}
+
+/// Which leases a brick asks for.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Recall {
+    Inode(Gfid),
+    /// A directory's, and those below it that the holder can spare. Earlier clients read only the gfid.
+    Tree(Gfid),
+}
+
+impl Recall {
+    pub const fn gfid(self) -> Gfid {
+        let (Self::Inode(gfid) | Self::Tree(gfid)) = self;
+        gfid
+    }
+}
+
+impl<'a> Xdr<'a> for Recall {
+    fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let gfid = Gfid::read(from)?;
+        Ok(if !from.rest().is_empty() && bool::read(from)? { Self::Tree(gfid) } else { Self::Inode(gfid) })
+    }
+    fn write(&self, to: &mut Vec<u8>) {
+        self.gfid().write(to);
+        if matches!(self, Self::Tree(_)) {
+            true.write(to);
+        }
+    }
 }
 
 impl Compound<'_> {

@@ -87,7 +87,7 @@ pub type Invalidated = Arc<dyn Fn(&[Gfid]) + Send + Sync>;
 #[derive(Default)]
 struct Invalidation {
     entries: Vec<CachedEntry>,
-    /// The nodes whose pages must go, each after the inode that they were read from.
+    /// The nodes whose pages must go, each after the inode that they were read from, in the order of the inodes.
     pages: Vec<(Gfid, u64)>,
 }
 
@@ -299,9 +299,10 @@ impl KernelCache {
                 return then(&inodes);
             }
             // A blocked notification must not leave the pages of the other inodes in place. The entries have timed out.
+            let mut rest = work.pages.iter().copied().peekable();
             for gfid in inodes {
-                let pages: Vec<(Gfid, u64)> =
-                    work.pages.iter().filter(|(source, _)| *source == gfid).copied().collect();
+                let pages =
+                    Vec::from_iter(std::iter::from_fn(|| rest.next_if(|(source, _)| *source == gfid)));
                 kernel.start(
                     vec![gfid],
                     Invalidation { pages, ..Invalidation::default() },

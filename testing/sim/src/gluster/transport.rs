@@ -9,6 +9,7 @@ use gluster_client::{CompoundPurpose, Payload, RawReply, Session, Task, Transpor
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
 use gluster_format::handshake::RangeContention;
+use gluster_format::lease::Recall;
 use gluster_format::program::Callback;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
@@ -118,8 +119,8 @@ impl World {
         if let (Callback::RecallLease, Some(session)) =
             (notice.procedure, &mut self.connections[connection].session)
         {
-            let gfid = Gfid::read(&mut Reader::new(&notice.arguments)).expect("a gfid");
-            for gfid in session.recall(Duration::from_nanos(self.now), gfid) {
+            let recall = Recall::read(&mut Reader::new(&notice.arguments)).expect("a recall");
+            for gfid in session.recall(Duration::from_nanos(self.now), recall) {
                 // The kernel has to drop its caches first.
                 let delay = self.rng.below(MS / 2);
                 self.schedule_in(delay, Event::ReturnLease(connection, gfid));

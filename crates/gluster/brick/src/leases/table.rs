@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use gluster_format::Gfid;
 use gluster_format::fop::Effect;
-use gluster_format::lease::{Grant, KERNEL_CACHE_MAX};
+use gluster_format::lease::{Grant, KERNEL_CACHE_MAX, Recall};
+use gluster_format::program::Callback;
 
 use super::TICK;
 use crate::callback::Upcall;
 use crate::client::ClientId;
 use crate::incoming::ParkedCall;
-use recalls::{Contact, Recall};
+use recalls::{Contact, PendingRecall};
 use writers::Writer;
 
 pub use writers::RECOVERY;
@@ -83,7 +84,7 @@ pub struct LeaseTable {
     /// The leased inodes that their lease holder has recently changed, each with that client and the time.
     /// The client's kernel shows the old state until the modifying system call returns.
     lagging: HashMap<Gfid, (ClientId, Duration)>,
-    recalls: BTreeMap<(ClientId, Gfid), Recall>,
+    recalls: BTreeMap<(ClientId, Gfid), PendingRecall>,
     /// The leases that have ended without their holder's knowledge, and whether each was a delegation.
     revoked: BTreeMap<(ClientId, Gfid), bool>,
     /// The clients that the server has yet to disconnect.
@@ -118,20 +119,17 @@ impl LeaseTable {
             Effect::Reads => writer == Some(holder.client),
         };
         let is_new = !self.holders.get(&gfid).into_iter().flatten().any(|holder| holder.is_recalled);
-        let holders = self.holders.get_mut(&gfid).into_iter().flatten();
-        let mut is_held = false;
-        for holder in holders.filter(|holder| holder.client != client && conflicts(holder)) {
-            is_held = true;
-            if !std::mem::replace(&mut holder.is_recalled, true) {
-                self.recalls.insert((holder.client, gfid), Recall::new(self.now));
-                self.upcalls.push(Recall::upcall(holder.client, &gfid));
-            }
-        }
+        let is_held =
+            self.recall_from(Recall::Inode(gfid), |holder| holder.client != client && conflicts(holder));
         if is_held {
             self.contend(client, gfid, is_new.into());
-            self.check_inode(&gfid);
         }
         is_held
+    }
+
+    /// Recalls other clients' leases on a directory, and asks for those below it.
+    pub fn recall_tree(&mut self, client: ClientId, directory: Gfid) {
+        self.recall_from(Recall::Tree(directory), |holder| holder.client != client);
     }
 
     pub fn recall_all(&mut self) {
@@ -140,12 +138,21 @@ impl LeaseTable {
     }
 
     fn recall_from_all(&mut self, gfid: Gfid) {
-        for holder in self.holders.get_mut(&gfid).into_iter().flatten().filter(|it| !it.is_recalled) {
-            holder.is_recalled = true;
-            self.recalls.insert((holder.client, gfid), Recall::new(self.now));
-            self.upcalls.push(Recall::upcall(holder.client, &gfid));
+        self.recall_from(Recall::Inode(gfid), |_| true);
+    }
+
+    /// Returns whether any holder `is_meant`. One that has yet to answer an earlier recall gets none.
+    fn recall_from(&mut self, recall: Recall, is_meant: impl Fn(&Holder) -> bool) -> bool {
+        let (gfid, mut is_held) = (recall.gfid(), false);
+        for holder in self.holders.get_mut(&gfid).into_iter().flatten().filter(|holder| is_meant(holder)) {
+            is_held = true;
+            if !std::mem::replace(&mut holder.is_recalled, true) {
+                self.recalls.insert((holder.client, gfid), PendingRecall::new(self.now));
+                self.upcalls.push(Upcall::new(holder.client, Callback::RecallLease, &recall));
+            }
         }
         self.check_inode(&gfid);
+        is_held
     }
 
     fn contend(&mut self, last_client: ClientId, gfid: Gfid, new_recalls: u32) {
@@ -357,6 +364,15 @@ mod tests {
         assert!(table.recall(C, ROOT, Effect::Changes));
         assert_eq!(recalled_clients(&mut table), [B]);
         assert!(!table.grant(B, ROOT, true).is_leased);
+    }
+
+    #[test]
+    fn a_tree_is_recalled_from_the_other_holders_of_its_top() {
+        let mut table = LeaseTable::default();
+        assert!([A, B].map(|client| table.grant(client, ROOT, true)).iter().all(|grant| grant.is_leased));
+        table.recall_tree(A, ROOT);
+        assert_eq!(table.take_upcalls(), [Upcall::new(B, Callback::RecallLease, &Recall::Tree(ROOT))]);
+        assert!(table.recall(A, ROOT, Effect::Changes) && table.take_upcalls().is_empty());
     }
 
     #[test]

@@ -107,7 +107,7 @@ impl Leases {
         ))
     }
 
-    /// Executes a deferred LEASE.
+    /// Executes a deferred LEASE that concerns a write delegation.
     pub fn claim_or_end_delegation(&self, client: ClientId, request: &Lease<'_>) -> Result<()> {
         let table = &mut self.table();
         if !request.xdata.contains(write_delegation::KEY) {

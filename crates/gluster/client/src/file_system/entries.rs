@@ -1,7 +1,9 @@
 //! The operations of a [`FileSystem`] on names.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use gluster_format::Gfid;
 use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
 use gluster_format::dict::Dict;
 use gluster_format::iatt::Iatt;
@@ -66,6 +68,7 @@ impl FileSystem {
 
     /// Removes the name of a non-directory. Shards are deleted in the background.
     pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<()> {
+        self.note_removal(caller, parent);
         self.gate.drain_named(caller, &[(parent, name)]).await;
         if self.gate.deferral().unlink(caller, (parent.gfid, name)).await.is_some() {
             return Ok(());
@@ -142,12 +145,30 @@ impl FileSystem {
     }
 
     pub async fn rmdir(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<()> {
+        self.note_removal(caller, parent);
         if self.gate.deferral().rmdir(caller, (parent.gfid, name)).await.is_some() {
             return Ok(());
         }
         // Another client may give the name to any directory meanwhile.
         let _exclusion = self.gate.exclude(ALL).await;
         Box::pin(self.volume.remover().rmdir(caller, parent, name)).await
+    }
+
+    fn now(&self) -> Duration {
+        let (s, nsec) = self.volume.transport().now();
+        Duration::new(s, nsec)
+    }
+
+    pub(super) fn note_listing(&self, caller: &Caller<'_>, directory: Gfid) {
+        let parent = self.volume.cached_inode(&directory).and_then(|inode| Some(inode.name()?.0));
+        self.tree_removals.lock().note_listing(caller.pid, self.now(), parent, directory);
+    }
+
+    fn note_removal(&self, caller: &Caller<'_>, parent: &Inode) {
+        let top = self.tree_removals.lock().note_removal(caller.pid, self.now(), parent.gfid);
+        if let Some(top) = top {
+            self.volume.subvolumes().iter().for_each(|set| set.delegations().announce_tree_removal(top));
+        }
     }
 
     pub async fn sync_directory(&self, directory: &Inode) -> Result<()> {

@@ -68,7 +68,7 @@ fn a_lock_goes_to_a_brick_that_has_not_answered_lately() {
 fn a_grant_that_its_recall_has_overtaken_is_void() {
     let (mut session, since) = (Session::default(), LogicalTime::now());
     let sent = session.send_request(&stat());
-    assert_eq!(session.recall(NOW, ROOT), [ROOT]);
+    assert_eq!(session.recall(NOW, Recall::Inode(ROOT)), [ROOT]);
     session.return_lease(ROOT);
     session.receive_grant(sent);
     assert!(!session.replies_locally(&stat()));
@@ -105,7 +105,7 @@ fn a_lock_that_was_granted_here_goes_to_the_brick_with_the_lease() {
     let mut session = leased();
     assert!(session.replies_locally(&lock(EntryLockCommand::TryLock)));
     assert!(!session.replies_locally(&lock(EntryLockCommand::TryLock)), "the brick decides conflicts");
-    session.recall(NOW, ROOT);
+    session.recall(NOW, Recall::Inode(ROOT));
     session.return_lease(ROOT);
     let mut bytes = Vec::new();
     session.send(NOW, &Caller::default(), CompoundPurpose::Renewal, &mut bytes);
@@ -175,5 +175,13 @@ fn the_brick_checks_a_users_open_of_a_fragment() {
         session.receive_facts(sent, Facts { xattrs, ..Facts::default() });
         let caller = Caller { uid, ..Caller::default() };
         assert_eq!(session.try_reply_locally(NOW, &caller, &open).is_some(), is_local, "{key} as {uid}");
+    }
+}
+
+#[test]
+fn a_tree_removal_is_announced_only_to_a_brick_that_knows_of_it() {
+    for (revision, is_announced) in [(2, false), (3, true)] {
+        let mut session = Session::new(revision);
+        assert_eq!([session.announce_tree_removal(ROOT), session.has_prelude()], [is_announced; 2]);
     }
 }

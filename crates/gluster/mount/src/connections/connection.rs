@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures_channel::oneshot;
 use gluster_client::{CompoundPurpose, InFlightCall, Payload, RawReply, Session};
 use gluster_format::handshake::RangeContention;
-use gluster_format::lease::COMPOUND;
+use gluster_format::lease::{COMPOUND, Recall};
 use gluster_format::program::{CALLBACK, Callback, DUMP, Dump, FOP};
 use gluster_format::rpc::{Call, Caller, Message};
 use gluster_format::xdr::{Reader, Xdr};
@@ -288,8 +288,8 @@ impl Connection {
                 (Message::Call(call), Some(session))
                     if call.procedure == (CALLBACK.0, CALLBACK.1, Callback::RecallLease as u32) =>
                 {
-                    let gfid = Gfid::read(&mut reader).map_err(protocol_error)?;
-                    upcalls.recalled.extend(session.recall(uptime(), gfid));
+                    let recall = Recall::read(&mut reader).map_err(protocol_error)?;
+                    upcalls.recalled.extend(session.recall(uptime(), recall));
                 }
                 (Message::Call(call), _)
                     if call.procedure == (CALLBACK.0, CALLBACK.1, Callback::InodeLockContention as u32) =>

@@ -73,6 +73,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("write-behind-of-a-stopped-daemon-is-cleared", false, |_| cleared_writer()),
     scenario("defaults-wait-for-the-bricks", false, |_| check(Lockstep, "changes_have_reached_the_bricks")),
     scenario("leases-returned-in-bulk", true, |_| check(Lockstep, "leases_are_returned_in_bulk")),
+    scenario("costs-of-removing-a-cached-tree", false, |_| check(Lockstep, "a_tree_takes_one_recall")),
     scenario("leases-and-prefetched-files", false, |_| check(Lockstep, "prefetched_files_follow_changes")),
     scenario("leases-cover-a-large-directory", true, |_| check(Lockstep, "large_directories")),
     scenario("write-behind-streams-replicated", true, |_| streams("replica 2", 2, "features.shard off")),

@@ -15,11 +15,9 @@
 use std::time::Duration;
 
 use gluster_format::lease::RECALL_TIMEOUT;
-use gluster_format::program::Callback;
 use gluster_format::{Gfid, ping_timeout};
 
 use super::LeaseTable;
-use crate::callback::Upcall;
 use crate::client::ClientId;
 use crate::incoming::ParkedCall;
 
@@ -56,7 +54,7 @@ impl Contact {
 }
 
 #[derive(Debug)]
-pub(super) struct Recall {
+pub(super) struct PendingRecall {
     since: Duration,
     /// The holder has stopped trusting its cache, but was changing the inode.
     is_extended: bool,
@@ -64,17 +62,13 @@ pub(super) struct Recall {
     is_sent: bool,
 }
 
-impl Recall {
+impl PendingRecall {
     pub const fn new(now: Duration) -> Self {
         Self { since: now, is_extended: false, is_sent: false }
     }
 
     pub const fn since(&self) -> Duration {
         self.since
-    }
-
-    pub fn upcall(holder: ClientId, gfid: &Gfid) -> Upcall {
-        Upcall::new(holder, Callback::RecallLease, gfid)
     }
 }
 

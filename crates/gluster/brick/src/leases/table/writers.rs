@@ -11,7 +11,7 @@ use gluster_format::lease::RECALL_TIMEOUT;
 use gluster_format::write_delegation::{DELEGATIONS_MAX, GRACE_MIN, RESTART_GRACE};
 use uuid::Uuid;
 
-use super::recalls::Recall;
+use super::recalls::PendingRecall;
 use super::{Holder, LEASES_MAX, LeaseTable};
 use crate::client::ClientId;
 use crate::incoming::ParkedCall;
@@ -110,7 +110,7 @@ impl LeaseTable {
         let client = writer.client;
         self.writers.insert(gfid, writer);
         self.holders.insert(gfid, vec![Holder { is_delegate: true, is_recalled, ..Holder::new(client) }]);
-        self.recalls.extend(is_recalled.then_some(((client, gfid), Recall::new(self.now))));
+        self.recalls.extend(is_recalled.then_some(((client, gfid), PendingRecall::new(self.now))));
         let usage = self.usage.entry(client).or_default();
         usage.leases += 1;
         usage.contact.note_call(self.now);
@@ -134,7 +134,7 @@ impl LeaseTable {
         if self.writer(gfid) == Some(client) {
             self.writers.remove(gfid);
             // A writer that has just resumed still needs time to return the lease.
-            self.recalls.entry((client, *gfid)).and_modify(|recall| *recall = Recall::new(self.now));
+            self.recalls.entry((client, *gfid)).and_modify(|recall| *recall = PendingRecall::new(self.now));
             self.check_inode(gfid);
         }
     }

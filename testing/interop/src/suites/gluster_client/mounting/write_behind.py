@@ -84,11 +84,28 @@ def prefetched_files_follow_changes():
     assert (read(names[14:16]), read(names[16:])) == ({'new'}, {'old'})
 
 def leases_are_returned_in_bulk():
+    """The remover lists nothing, and so announces no tree."""
     a, b = mount('a'), mount('b')
     names = leased_files(a, b, 400)
-    calls = calls_of(b, lambda: sh(f'rm -r {a}/d'))
+    calls = calls_of(b, lambda: [(a / name).unlink() for name in names])
     assert calls < 80 and not any((b / name).exists() for name in names), calls
 
+def a_tree_takes_one_recall():
+    """The holder answers each of the four bricks once, and keeps what it has cached beside the tree."""
+    import shutil
+    a, b = mount('a'), mount('b')
+    kept = leased_files(a, b, 10)
+    for remove in lambda top: sh(f'rm -r {top}'), shutil.rmtree, lambda top: sh(f'find {top} -delete'):
+        names = [f'p/tree/{x}/{y}/{z}' for x in range(4) for y in range(4) for z in range(8)]
+        for name in names: (a / name).parent.mkdir(parents=True, exist_ok=True), (a / name).write_text('old')
+        time.sleep(2)
+        sh(f'tar cf - -C {b} p d | wc -c')
+        time.sleep(0.1)
+        recalls = calls_of(b, lambda: remove(a / 'p/tree'))
+        print(recalls, 'recalls')
+        # The last rmdir changes the parent, and the first unlink's recall may overtake the tree's on its two bricks.
+        assert recalls <= 4 + 4 + 2 and not any((b / name).exists() for name in names), recalls
+        assert calls_of(b, lambda: [(b / name).stat() for name in kept]) == 0
 
 def streams_outlive_the_daemon():
     """Small and large appends, beyond the first shard if there are any. Each kind of client reads them at once."""
