@@ -17,6 +17,7 @@
 
 mod answers;
 mod brick_lock;
+pub(crate) mod caching;
 mod claims;
 mod contents;
 mod eager_lock;

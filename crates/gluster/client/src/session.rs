@@ -171,9 +171,7 @@ impl Session {
                 if (!open.flags.intersects(O_ACCMODE) || self.cache.is_delegated(&gfid))
                     && !self.cache.is_removing_unknown_inode() =>
             {
-                // A disperse set opens for reading too, which the kernel has not checked.
-                let facts = self.cache.facts_for(caller, &gfid)?;
-                (caller.uid == 0 || !replies::has_dispersal_key(&facts.xattrs)).then_some(())?;
+                replies::usable(self.cache.facts_for(caller, &gfid), caller, request)?;
                 self.opened += 1;
                 let fd = FIRST_CHOSEN_FD + self.opened;
                 self.defer(caller, request, Some(fd)).map(|()| replies::success(OpenedFd { fd }))
