@@ -80,13 +80,6 @@ impl Brick {
         self.compound_calls.serve(call, xid, arguments)
     }
 
-    /// Tells the brick that a response's upcalls are on their connections, ahead of any later reply. Returns the replies
-    /// to the calls that have waited only for that, and further upcalls.
-    pub fn note_sent(&self, upcalls: &[Upcall]) -> Response {
-        let unblocked = self.pipeline.resume(self.leases.note_sent(upcalls));
-        Response { unblocked, upcalls: self.leases.take_upcalls(), ..Response::default() }
-    }
-
     /// Waits up to `timeout` for requests that need reports on inodes of the whole volume, gets those from `ask`,
     /// executes them and passes their replies to `send`. The server must call this in a loop, on a thread of its own.
     pub fn serve_quota_waiters(

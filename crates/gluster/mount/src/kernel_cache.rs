@@ -32,6 +32,9 @@ use page_sources::PageSources;
 /// process runs again, which cannot be observed; an earlier notification would be lost.
 const REPLY_GRACE: Duration = Duration::from_millis(20);
 
+/// An invalidation that blocks is repeated in this many parts. Each takes two threads.
+const PARTS_MAX: usize = 64;
+
 /// Records when the handling of a FUSE request began and when its reply was sent, to decide whether leases
 /// allow the kernel to cache the reply. The reply counts as sent when this is dropped.
 pub struct PendingReply {
@@ -300,11 +303,11 @@ impl KernelCache {
             }
             // A blocked notification must not leave the pages of the other inodes in place. The entries have timed out.
             let mut rest = work.pages.iter().copied().peekable();
-            for gfid in inodes {
+            for part in inodes.chunks(inodes.len().div_ceil(PARTS_MAX)) {
                 let pages =
-                    Vec::from_iter(std::iter::from_fn(|| rest.next_if(|(source, _)| *source == gfid)));
+                    Vec::from_iter(std::iter::from_fn(|| rest.next_if(|(source, _)| part.contains(source))));
                 kernel.start(
-                    vec![gfid],
+                    part.to_vec(),
                     Invalidation { pages, ..Invalidation::default() },
                     Arc::clone(&then),
                 );

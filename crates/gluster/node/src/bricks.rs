@@ -201,11 +201,11 @@ impl BrickService {
     }
 
     /// Sends upcalls, which have no reply. Drops those for disconnected clients.
-    fn send_upcalls(&self, upcalls: &[Upcall]) {
+    fn send_upcalls(&self, upcalls: Vec<Upcall>) {
         let Some(server) = self.server.get().and_then(Weak::upgrade) else { return };
         for Upcall { client, procedure, arguments } in upcalls {
             if let Some(connection) = server.connection(client.0) {
-                connection.notify(*procedure, arguments);
+                connection.notify(procedure, &arguments);
             }
         }
     }
@@ -239,7 +239,7 @@ impl BrickService {
         let answer = brick.serve(&origin, call.xid, &request, from.rest());
         brick.record_call(&request, &answer, started.elapsed());
         tracing::trace!("{request:?}: {answer:?}");
-        self.deliver(brick, answer)
+        self.deliver(answer)
     }
 
     fn serve_compound(&self, connection: &Connection<Session>, call: &Call<'_>, arguments: &[u8]) -> Outcome {
@@ -253,19 +253,13 @@ impl BrickService {
             client: &session.client,
         };
         let (answer, failure) = brick.serve_compound(&origin, call.xid, arguments);
-        let outcome = self.deliver(brick, answer);
+        let outcome = self.deliver(answer);
         failure.map_or(outcome, |reason| Outcome::ProtocolViolation(reason.to_string()))
     }
 
-    fn deliver(&self, brick: &Brick, answer: gluster_brick::Response) -> Outcome {
+    fn deliver(&self, answer: gluster_brick::Response) -> Outcome {
         self.send_unblocked(answer.unblocked);
-        let mut upcalls = answer.upcalls;
-        while !upcalls.is_empty() {
-            self.send_upcalls(&upcalls);
-            let resumed = brick.note_sent(&upcalls);
-            self.send_unblocked(resumed.unblocked);
-            upcalls = resumed.upcalls;
-        }
+        self.send_upcalls(answer.upcalls);
         answer.reply.map_or(Outcome::Later, |reply| match answer.payload {
             Payload::Bytes(bytes) => Outcome::Reply(reply, bytes),
             Payload::Pages(pipe, length) => Outcome::Spliced(reply, pipe, length),

@@ -389,7 +389,7 @@ impl World {
             );
         }
         self.maybe_inject_fault(connection, changes);
-        self.notify_and_resume(brick, answer.upcalls);
+        self.notify(answer.upcalls);
         if let Some(reply) = answer.reply {
             let reply = answer.payload.append_to(reply).expect("a simulated disk has no pipes");
             self.deliver_to_client(connection, Event::Reply(connection, message.xid, reply));
@@ -401,16 +401,6 @@ impl World {
         for notice in notices {
             let to = notice.client.0 as usize;
             self.deliver_to_client(to, Event::Notice(to, notice));
-        }
-    }
-
-    fn notify_and_resume(&mut self, brick: usize, mut notices: Vec<Upcall>) {
-        while !notices.is_empty() {
-            self.notify(notices.clone());
-            let resumed =
-                self.servers[brick].brick.as_ref().map(|it| it.note_sent(&notices)).unwrap_or_default();
-            self.grant(resumed.unblocked);
-            notices = resumed.upcalls;
         }
     }
 

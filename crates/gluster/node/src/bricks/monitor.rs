@@ -47,7 +47,7 @@ fn run_lease_clock(server: &Weak<Server<BrickService>>, number: usize) {
         std::thread::sleep(gluster_brick::TICK);
         let (Some(brick), Some(server)) = (brick(server, number), server.upgrade()) else { return };
         let (upcalls, evicted) = brick.tick();
-        server.service.send_upcalls(&upcalls);
+        server.service.send_upcalls(upcalls);
         for connection in evicted.into_iter().filter_map(|client| server.connection(client.0)) {
             tracing::warn!(
                 "disconnecting client {} at {:?}: `clear-locks` has discarded its buffered changes",
@@ -76,7 +76,7 @@ fn serve_quota_waiters(server: &Weak<Server<BrickService>>, number: usize) {
     while let Some(brick) = brick(server, number) {
         let send = |response: Response| {
             if let Some(server) = server.upgrade() {
-                server.service.deliver(&brick, response);
+                server.service.deliver(response);
             }
         };
         // A detached brick stays open until this returns.
