@@ -69,6 +69,13 @@ impl Brick {
         answer
     }
 
+    /// Must precede each [`Self::serve_compound`]. Returns upcalls that the client must get before the reply to this or
+    /// any later call.
+    #[must_use]
+    pub fn renew_leases(&self, client: &Client) -> Vec<Upcall> {
+        self.leases.note_renewal(client.id)
+    }
+
     /// Executes a compound call and counts its parts in the statistics. The response's unblocked replies and
     /// upcalls must always be sent. If an error is also returned, the client must be disconnected.
     pub fn serve_compound(

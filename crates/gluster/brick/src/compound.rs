@@ -50,7 +50,6 @@ impl CompoundCalls {
     }
 
     pub fn serve(&self, call: &Call<'_>, xid: u32, arguments: &[u8]) -> (Response, Option<CompoundError>) {
-        self.leases.note_renewal(call.client.id);
         let (mut answer, mut parked) = (Response::default(), Vec::new());
         let outcome = self.compound(call, xid, Reader::new(arguments), &mut answer, &mut parked);
         answer.unblocked.extend(self.pipeline.resume(parked));

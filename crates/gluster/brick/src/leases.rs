@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use gluster_format::fop::{Effect, Footprint, Request};
 use gluster_format::lease::{Grant, Statement};
-use gluster_format::program::Callback;
 use gluster_format::{Gfid, quota};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
@@ -96,13 +95,6 @@ impl Leases {
         self.table().take_upcalls()
     }
 
-    /// Records that the recalls among `upcalls` have been sent, and returns the calls to retry.
-    pub fn note_sent(&self, upcalls: &[Upcall]) -> Vec<ParkedCall> {
-        let recalls = upcalls.iter().filter(|upcall| upcall.procedure == Callback::RecallLease);
-        let recalled = recalls.filter_map(|upcall| Some((upcall.client, *upcall.arguments.first_chunk()?)));
-        recalled.flat_map(|(client, gfid)| self.table().note_recall_sent(client, gfid)).collect()
-    }
-
     pub fn is_busy(&self, gfid: &Gfid) -> bool {
         self.table().is_busy(gfid)
     }
@@ -138,8 +130,8 @@ impl Leases {
         self.table().set_ping_timeout(client, timeout);
     }
 
-    pub fn note_renewal(&self, client: ClientId) {
-        self.table().note_renewal(client);
+    pub fn note_renewal(&self, client: ClientId) -> Vec<Upcall> {
+        self.table().note_renewal(client)
     }
 
     /// Ends a client's leases on these inodes, and returns the calls to retry.

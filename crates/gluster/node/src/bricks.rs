@@ -67,6 +67,8 @@ pub struct Session {
     op_version: OnceLock<i64>,
     pending: PendingCalls,
     ping_timeout: PingTimeout,
+    /// Keeps one call's reply from overtaking the recalls that another call has yet to send.
+    renewing: parking_lot::Mutex<()>,
 }
 
 /// The brick that a client connection selected with SETVOLUME, and what that handshake established about the
@@ -252,6 +254,10 @@ impl BrickService {
             caller: call.caller.as_ref().unwrap_or(&default_caller),
             client: &session.client,
         };
+        {
+            let _order = session.renewing.lock();
+            self.send_upcalls(brick.renew_leases(&session.client));
+        }
         let (answer, failure) = brick.serve_compound(&origin, call.xid, arguments);
         let outcome = self.deliver(answer);
         failure.map_or(outcome, |reason| Outcome::ProtocolViolation(reason.to_string()))
@@ -286,6 +292,7 @@ impl Service for BrickService {
             op_version: OnceLock::new(),
             pending: PendingCalls::default(),
             ping_timeout: PingTimeout::default(),
+            renewing: parking_lot::Mutex::default(),
         }
     }
 

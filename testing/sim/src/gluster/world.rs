@@ -342,6 +342,7 @@ impl World {
         let before = disk.changes();
         let call = Call { caller: &message.caller, client: peer };
         let mut fills_landfill = false;
+        let withheld = if message.procedure.is_none() { served.renew_leases(peer) } else { Vec::new() };
         let (answer, broken) = match message.procedure {
             Some(procedure) => {
                 let mut from = Reader::new(&message.arguments);
@@ -355,6 +356,7 @@ impl World {
         let (client, brick) = (*client, *brick);
         let line = || format!("c{client}>b{brick} {}", trace::format_call(message, answer.reply.as_deref()));
         self.note(line);
+        self.notify(withheld);
         let is_justified = match broken {
             Some(CompoundError::Revoked) => self.silent_for > 0,
             // The write that a deferred dirty mark announces must not run without it.

@@ -64,6 +64,8 @@ struct Usage {
     leases: usize,
     parked_bytes: usize,
     contact: Contact,
+    /// The leases that were revoked without a recall.
+    withheld_recalls: Vec<Gfid>,
 }
 
 /// All leases of a brick. Its clock moves only in [`LeaseTable::advance`].
@@ -144,6 +146,7 @@ impl LeaseTable {
     /// Returns whether any holder `is_meant`. One that has yet to answer an earlier recall gets none.
     fn recall_from(&mut self, recall: Recall, is_meant: impl Fn(&Holder) -> bool) -> bool {
         let (gfid, mut is_held) = (recall.gfid(), false);
+        self.revoke_from_silent(gfid, &is_meant);
         for holder in self.holders.get_mut(&gfid).into_iter().flatten().filter(|holder| is_meant(holder)) {
             is_held = true;
             if !std::mem::replace(&mut holder.is_recalled, true) {
@@ -282,21 +285,29 @@ impl LeaseTable {
         if self.revoked.remove(&(client, gfid)).is_some() {
             return self.unpark(&gfid);
         }
-        let Some(holders) = self.holders.get_mut(&gfid) else { return Vec::new() };
-        let Some(at) = holders.iter().position(|holder| holder.client == client) else { return Vec::new() };
-        holders.remove(at);
-        if holders.is_empty() {
-            self.holders.remove(&gfid);
-            self.lagging.remove(&gfid);
-            self.writers.remove(&gfid);
+        if !self.remove_holder(client, &gfid) {
+            return Vec::new();
         }
-        self.usage.entry(client).and_modify(|usage| usage.leases = usage.leases.saturating_sub(1));
         if let Some(recall) = self.recalls.remove(&(client, gfid)) {
             // Slow recalls are too far apart to add up, but must not be repeated.
             let is_slow = self.now > recall.since() + TICK;
             self.contend(client, gfid, if is_slow { CONTENDED_RECALLS } else { 0 });
         }
         self.unpark(&gfid)
+    }
+
+    /// Returns whether the client had a lease.
+    fn remove_holder(&mut self, client: ClientId, gfid: &Gfid) -> bool {
+        let Some(holders) = self.holders.get_mut(gfid) else { return false };
+        let Some(at) = holders.iter().position(|holder| holder.client == client) else { return false };
+        holders.remove(at);
+        if holders.is_empty() {
+            self.holders.remove(gfid);
+            self.lagging.remove(gfid);
+            self.writers.remove(gfid);
+        }
+        self.usage.entry(client).and_modify(|usage| usage.leases = usage.leases.saturating_sub(1));
+        true
     }
 
     fn unpark(&mut self, gfid: &Gfid) -> Vec<ParkedCall> {

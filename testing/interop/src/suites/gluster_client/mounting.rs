@@ -67,7 +67,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     }),
     scenario("leases-of-a-stopped-daemon-end", false, |_| check(Lockstep, "stopped_holder")),
     scenario("leases-of-a-stopped-daemon-end-together", false, |_| {
-        check(Lockstep, "stopped_holder_of_a_tree")
+        call(&pool_with_a_short_timeout()?, "stopped_holder_of_a_tree")
     }),
     scenario("write-behind-outlasts-a-stopped-daemon", false, |_| stopped_writer()),
     scenario("write-behind-of-a-stopped-daemon-is-cleared", false, |_| cleared_writer()),

@@ -6,18 +6,22 @@
 //! | was changing it, and so may hold locks that it has granted itself | its ping timeout | the lease is revoked |
 //! | has a write delegation | its ping timeout | others may read; changes wait for as long as the connection lives |
 //!
-//! The connection always stays, and with it the holder's POSIX locks and buffered changes. Once a holder has let a
-//! lease be revoked, the waits for its others count from when it was last heard, so that they do not add up.
+//! The connection always stays, and with it the holder's POSIX locks and buffered changes.
+//!
+//! So that these waits do not add up, a holder that has been silent for its ping timeout loses a lease at once. It gets the
+//! recall when it is heard again, because TCP gives up on a connection whose reader lets the window fill.
 //!
 //! *Invariant:* no change is executed under a lock that a client has granted itself on a revoked delegation. The
 //! client's changes of the inode wait until it returns the lease, and it is disconnected if it then announces a lock.
 
 use std::time::Duration;
 
-use gluster_format::lease::RECALL_TIMEOUT;
+use gluster_format::lease::{RECALL_TIMEOUT, Recall};
+use gluster_format::program::Callback;
 use gluster_format::{Gfid, ping_timeout};
 
-use super::LeaseTable;
+use super::{Holder, LeaseTable};
+use crate::callback::Upcall;
 use crate::client::ClientId;
 use crate::incoming::ParkedCall;
 
@@ -58,13 +62,11 @@ pub(super) struct PendingRecall {
     since: Duration,
     /// The holder has stopped trusting its cache, but was changing the inode.
     is_extended: bool,
-    /// The holder gets the recall before any reply that could renew its leases.
-    is_sent: bool,
 }
 
 impl PendingRecall {
     pub const fn new(now: Duration) -> Self {
-        Self { since: now, is_extended: false, is_sent: false }
+        Self { since: now, is_extended: false }
     }
 
     pub const fn since(&self) -> Duration {
@@ -77,9 +79,27 @@ impl LeaseTable {
         self.usage.entry(client).or_default().contact.ping_timeout = timeout;
     }
 
-    /// Records a call whose reply renews the client's leases.
-    pub fn note_renewal(&mut self, client: ClientId) {
-        self.usage.entry(client).or_default().contact.note_call(self.now);
+    /// Records a call whose reply renews the client's leases. Returns the recalls that must precede that reply.
+    pub fn note_renewal(&mut self, client: ClientId) -> Vec<Upcall> {
+        let usage = self.usage.entry(client).or_default();
+        usage.contact.note_call(self.now);
+        let recall = |gfid| Upcall::new(client, Callback::RecallLease, &Recall::Inode(gfid));
+        std::mem::take(&mut usage.withheld_recalls).into_iter().map(recall).collect()
+    }
+
+    /// Revokes the leases on an inode of those holders that are meant, and have been silent for too long.
+    pub(super) fn revoke_from_silent(&mut self, gfid: Gfid, is_meant: impl Fn(&Holder) -> bool) {
+        let is_silent = |holder: &&Holder| {
+            is_meant(holder) && !holder.is_recalled && self.now > self.contact(holder.client).deadline()
+        };
+        let holders = self.holders.get(&gfid).filter(|_| self.writer(&gfid).is_none()).into_iter().flatten();
+        let silent =
+            Vec::from_iter(holders.filter(is_silent).map(|holder| (holder.client, holder.is_delegate)));
+        for (client, is_delegate) in silent {
+            self.remove_holder(client, &gfid);
+            self.revoked.insert((client, gfid), is_delegate);
+            self.usage.entry(client).or_default().withheld_recalls.push(gfid);
+        }
     }
 
     pub(super) fn contact(&self, client: ClientId) -> Contact {
@@ -91,38 +111,19 @@ impl LeaseTable {
         self.revoked.get(&(client, *gfid)) == Some(&true)
     }
 
-    fn has_revoked_leases(&self, client: ClientId) -> bool {
-        self.revoked.range((client, [0; 16])..=(client, [u8::MAX; 16])).next().is_some()
-    }
-
-    fn is_due(&self, client: ClientId, gfid: &Gfid) -> bool {
-        let Some(recall) = self.recalls.get(&(client, *gfid)) else { return false };
-        let contact = self.contact(client);
-        let is_stalled = recall.is_sent && self.has_revoked_leases(client);
-        let since = if is_stalled { recall.since.min(contact.heard_at) } else { recall.since };
-        let timeout = if recall.is_extended { contact.timeout() } else { RECALL_TIMEOUT };
-        self.writer(gfid).is_none() && self.now > since + timeout
-    }
-
-    /// Records that a recall is on the holder's connection. Returns the calls that need not wait for the answer.
-    pub fn note_recall_sent(&mut self, client: ClientId, gfid: Gfid) -> Vec<ParkedCall> {
-        self.recalls.entry((client, gfid)).and_modify(|recall| recall.is_sent = true);
-        self.expire_if_due(client, gfid)
-    }
-
     /// Ends the waits for holders that have not answered in time, and returns the calls to retry.
     pub fn expire_recalls(&mut self) -> Vec<ParkedCall> {
-        let recalled: Vec<(ClientId, Gfid)> = self.recalls.keys().copied().collect();
-        recalled.into_iter().flat_map(|(client, gfid)| self.expire_if_due(client, gfid)).collect()
-    }
-
-    fn expire_if_due(&mut self, client: ClientId, gfid: Gfid) -> Vec<ParkedCall> {
-        let mut parked = Vec::new();
-        // An extension may be over as soon as it begins.
-        while self.is_due(client, &gfid) {
-            parked.extend(self.expire_recall(client, gfid));
-        }
-        parked
+        let is_due = |client: ClientId, recall: &PendingRecall| {
+            let timeout = if recall.is_extended { self.contact(client).timeout() } else { RECALL_TIMEOUT };
+            self.now > recall.since + timeout
+        };
+        let due: Vec<(ClientId, Gfid)> = self
+            .recalls
+            .iter()
+            .filter(|((client, gfid), recall)| self.writer(gfid).is_none() && is_due(*client, recall))
+            .map(|(key, _)| *key)
+            .collect();
+        due.into_iter().flat_map(|(client, gfid)| self.expire_recall(client, gfid)).collect()
     }
 
     fn expire_recall(&mut self, client: ClientId, gfid: Gfid) -> Vec<ParkedCall> {
@@ -193,38 +194,21 @@ mod tests {
         }
     }
 
-    /// The holder has further leases, on `[2; 16]` and `[3; 16]`, and has not answered the recall of the root's.
-    fn stalled() -> LeaseTable {
+    #[test]
+    fn a_holder_that_is_silent_for_its_ping_timeout_is_not_waited_for_and_is_told_when_it_returns() {
         let mut table = changed_by_the_holder();
-        table.grant(HOLDER, [2; 16], true);
-        table.grant(HOLDER, [3; 16], true);
-        table.begin_operation(HOLDER, &[[3; 16]]);
-        table.end_operation(HOLDER, &[[3; 16]]);
-        time_until_a_change_may_proceed(&mut table);
-        table
+        table.advance(table.contact(HOLDER).timeout() + TICK);
+        assert_eq!(time_until_a_change_may_proceed(&mut table), Duration::ZERO);
+        assert!(table.take_upcalls().is_empty() && table.is_revoked_delegate(HOLDER, &ROOT));
+        assert_eq!(table.note_renewal(HOLDER), [Upcall::new(HOLDER, Callback::RecallLease, &ROOT)]);
+        assert!(table.note_renewal(HOLDER).is_empty());
     }
 
     #[test]
-    fn a_stalled_holder_loses_further_leases_as_soon_as_their_recalls_are_sent() {
-        let mut table = stalled();
-        for gfid in [[2; 16], [3; 16]] {
-            assert!(table.recall(OTHER, gfid, Effect::Changes));
-            table.expire_recalls();
-            assert!(table.recall(OTHER, gfid, Effect::Changes), "a renewal could overtake the recall");
-            table.note_recall_sent(HOLDER, gfid);
-            assert!(!table.recall(OTHER, gfid, Effect::Changes));
-        }
-    }
-
-    #[test]
-    fn a_holder_that_is_heard_again_gets_the_whole_timeout() {
-        let mut table = stalled();
-        table.recall(OTHER, [2; 16], Effect::Changes);
-        table.note_renewal(HOLDER);
-        table.note_recall_sent(HOLDER, [2; 16]);
-        table.advance(RECALL_TIMEOUT);
-        table.expire_recalls();
-        assert!(table.recall(OTHER, [2; 16], Effect::Changes));
+    fn a_shorter_silence_leaves_the_holder_time_to_answer() {
+        let mut table = changed_by_the_holder();
+        table.advance(table.contact(HOLDER).timeout());
+        assert!(time_until_a_change_may_proceed(&mut table) > RECALL_TIMEOUT);
     }
 
     #[test]

@@ -30,21 +30,23 @@ def stopped_holder():
     assert (b / 'g').read_text() == 'few' and 'no connection' not in log(a), log(a)
 
 def stopped_holder_of_a_tree():
-    """The waits for its leases do not add up, and it sees every change when it resumes."""
+    """With a ping timeout of 10 s, the waits for its leases end after that time. It keeps its connections, although the
+    recalls would fill their windows, and sees every change when it resumes."""
     import threading
     a, b = mount('a'), mount('b')
-    names = leased_files(b, a, 100)
-    assert {(a / name).read_text() for name in names} == {'old'}
+    names = leased_files(b, a, 8000)
     kept = [open(a / name, 'rb', 0) for name in names[:10]]
+    assert {file.read() for file in kept} == {b'old'}
     def change():
         # A child process would wait for the frozen mount when it closes those files.
         work = lambda: [(b / name).write_text('new') for name in names[:10]] + [(b / name).unlink() for name in names[10:]]
         changes = threading.Thread(target=work)
-        changes.start(), changes.join(40)
+        changes.start(), changes.join(120)
         assert not changes.is_alive()
+        time.sleep(16)
     frozen(a, change)
-    assert {file.read() for file in kept} == {b'new'} and not any((a / name).exists() for name in names[10:])
-    assert 'no connection' not in log(a), log(a)
+    assert {os.pread(file.fileno(), 9, 0) for file in kept} == {b'new'} and sorted(os.listdir(a / 'd')) == sorted(name[2:] for name in names[:10])
+    assert not any((a / name).exists() for name in names[10:]) and 'no connection' not in log(a), log(a)
 
 def appender(path):
     """Returns a descriptor whose file has the write delegation."""
