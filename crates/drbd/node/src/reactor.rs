@@ -208,7 +208,7 @@ impl Reactor {
 
     fn issue(&mut self, index: usize) {
         if let (Entry::ZeroCopy { disk, read, .. }, Some(uring)) = (&self.entries[index], &mut self.uring) {
-            return uring.queue_on_pages(index, read.command(disk.as_fd(), index as u16));
+            return uring.queue(index, read.command(disk.as_fd(), index as u16));
         }
         let Entry::Disk { disk, op, done_bytes, .. } = &mut self.entries[index] else { return };
         let ended = || {
@@ -288,7 +288,7 @@ impl Reactor {
         let mut ended = std::mem::take(&mut self.finished);
         self.events.clear();
         match &mut self.uring {
-            Some(uring) if !uring.is_idle() => {
+            Some(uring) if !uring.is_better_left() => {
                 if uring.wait(self.epoll.as_fd(), timeout, &mut ended)? {
                     self.poll(Duration::ZERO)?;
                 }

@@ -105,9 +105,9 @@ fn wait_returns_on_readiness_or_timeout() {
     }
 }
 
-/// The kernel counts a wait in the ring as I/O wait, which monitoring takes for a saturated disk.
+/// By default the kernel counts a wait in the ring as I/O wait, which monitoring takes for a saturated disk.
 #[test]
-fn without_disk_operations_the_thread_does_not_wait_in_the_ring() {
+fn without_disk_operations_the_thread_is_not_in_io_wait() {
     let mut ring = Reactor::new().unwrap();
     let disk = Rc::new(Disk::new(tempfile::tempfile().unwrap().into()));
     assert_eq!(run(&mut ring, &disk, vec![DiskOp::Flush]), [Ok(None)]);
@@ -115,12 +115,16 @@ fn without_disk_operations_the_thread_does_not_wait_in_the_ring() {
     let observer = std::thread::spawn(move || {
         let sample = |_| {
             std::thread::sleep(Duration::from_millis(5));
-            std::fs::read_to_string(&file).unwrap().split(' ').next().unwrap().parse::<libc::c_long>().ok()
+            let call = std::fs::read_to_string(&file).unwrap();
+            let words = Vec::from_iter(call.split(' '));
+            let flags = || u32::from_str_radix(&words[4][2..], 16).unwrap();
+            let is_in_ring = words[0].parse::<libc::c_long>().ok()? == libc::SYS_io_uring_enter;
+            Some(is_in_ring && flags() & io_uring::EnterFlags::NO_IOWAIT.bits() == 0)
         };
         (0..).filter_map(sample).take(10).collect::<Vec<_>>()
     });
     while !observer.is_finished() {
         ring.wait(Some(Duration::from_millis(20)), &mut Vec::new()).unwrap();
     }
-    assert!(!observer.join().unwrap().contains(&libc::SYS_io_uring_enter));
+    assert!(!observer.join().unwrap().contains(&true));
 }

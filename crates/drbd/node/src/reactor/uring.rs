@@ -1,4 +1,4 @@
-//! Disk transfers through io_uring. While there are any, the ring also polls the epoll instance, so the thread waits in one place.
+//! Disk transfers through io_uring. The ring also polls the epoll instance, so the thread waits in one place.
 
 use std::collections::VecDeque;
 use std::io;
@@ -31,9 +31,6 @@ pub struct Uring {
     unfinished: usize,
     queued_write_bytes: usize,
     is_watching: bool,
-    /// The kernel may release a ublk request's pages after the last result, and only when this thread waits in the ring.
-    /// Until then, that request does not end.
-    has_borrowed_pages: bool,
 }
 
 impl Uring {
@@ -53,7 +50,6 @@ impl Uring {
             unfinished: 0,
             queued_write_bytes: 0,
             is_watching: false,
-            has_borrowed_pages: false,
         })
     }
 
@@ -84,22 +80,16 @@ impl Uring {
     }
 
     /// Queues a command. Whatever it refers to must stay valid until `wait` returns the result under `index`.
-    fn queue(&mut self, index: usize, sqe: squeue::Entry) {
+    pub fn queue(&mut self, index: usize, sqe: squeue::Entry) {
         self.backlog.push_back(sqe.user_data(index as u64));
         self.unfinished += 1;
     }
 
-    /// Queues a command that uses the pages of a ublk request. They must stay valid until `wait` returns the result
-    /// under `index`.
-    pub fn queue_on_pages(&mut self, index: usize, sqe: squeue::Entry) {
-        self.has_borrowed_pages = true;
-        self.queue(index, sqe);
-    }
-
-    /// Whether nothing is to come. The thread should then wait elsewhere, because the kernel counts a wait in the
-    /// ring as I/O wait.
-    pub fn is_idle(&self) -> bool {
-        self.unfinished == 0 && !self.has_borrowed_pages
+    /// Whether the thread should wait elsewhere: nothing is to come, and before Linux 6.15 a wait in the ring counts as
+    /// I/O wait. Each move costs a needless wake-up. A kernel that lends a ublk request's pages is newer, which matters
+    /// because it releases them only while this thread waits in the ring.
+    pub fn is_better_left(&self) -> bool {
+        self.unfinished == 0 && !self.uring.params().is_feature_no_iowait()
     }
 
     /// Submits the queued entries, and waits for a completion.
@@ -110,8 +100,7 @@ impl Uring {
             None => types::SubmitArgs::new(),
         };
         let mut flags = EnterFlags::GETEVENTS | EnterFlags::EXT_ARG;
-        // Every kernel that lends pages has this flag.
-        flags.set(EnterFlags::NO_IOWAIT, self.unfinished == 0 && self.has_borrowed_pages);
+        flags.set(EnterFlags::NO_IOWAIT, self.unfinished == 0);
         let queued = self.uring.submission().len() as u32;
         // SAFETY: `EXT_ARG` announces the type of `args`.
         unsafe { self.uring.submitter().enter(queued, 1, flags.bits(), Some(&args)) }
