@@ -47,8 +47,10 @@ prepare_server() {
 }
 
 start_cluster() {
-    rm -rf /etc/corosync /var/lib/corosync /var/lib/pacemaker /var/lib/lockstep
-    mkdir -p /etc/corosync /var/lib/corosync
+    # The host may be running labs in these.
+    for directory in /etc/corosync /var/lib/{corosync,pacemaker,lockstep}; do
+        mount --mkdir -t tmpfs -o mode=755 state $directory
+    done
     cat >/etc/corosync/corosync.conf <<END
 totem {
     version: 2

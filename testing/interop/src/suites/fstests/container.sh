@@ -25,8 +25,10 @@ mount --bind -o ro $root/proc/sys $root/proc/sys
 mount -t sysfs -o ro sysfs $root/sys
 
 # A loop device that is detached while it is open lasts until it is closed, here by the end of init.
+truncate -s 4G /run/test
+# generic/312 needs 5 GiB.
+truncate -s 6G /run/scratch
 for disk in test scratch; do
-    truncate -s 4G /run/$disk
     device=$(losetup --find --show /run/$disk)
     exec {descriptor}<"$device"
     losetup --detach "$device"
