@@ -18,7 +18,7 @@ const ORDERS: &[Order<'_>] = &[(
         "inode", "delegations", "lock_request", "healer_client", "heal_progress", "heal_queue", "name_decision",
         // The layers.
         "replicate", "disperse", "subvolume", "volume", "shard", "quick_read",
-        "admission", "write_behind", "deferral", "gate", "file_system",
+        "admission", "write_behind", "deferral", "gate", "tree_removals", "file_system",
     ],
 )];
 

@@ -17,7 +17,6 @@
 
 mod answers;
 mod brick_lock;
-pub(crate) mod caching;
 mod claims;
 mod contents;
 mod eager_lock;

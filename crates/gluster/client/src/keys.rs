@@ -6,6 +6,10 @@ use gluster_format::dict::{Dict, Value};
 /// transaction.
 pub(crate) const DIRTY: &str = "trusted.afr.dirty";
 
+/// The xattrs that show a transaction on a dispersed inode, unless they are zeros.
+pub(crate) const DISPERSE_DIRTY: &str = "trusted.ec.dirty";
+pub(crate) const DISPERSE_JOURNAL: &str = "trusted.ec.journal";
+
 /// The xdata key of the internal FSYNC that precedes a post-op (upstream sends it too). No application waits
 /// for that FSYNC, so a lease session may defer it along with the post-op.
 pub(crate) const BEFORE_POST_OP: &str = "batch-fsync";

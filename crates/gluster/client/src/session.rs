@@ -7,6 +7,7 @@
 
 mod activity;
 mod cache;
+mod fragments;
 mod locks;
 mod names;
 mod packing;

@@ -16,7 +16,7 @@ pub const SIZE: &str = "trusted.ec.size";
 /// Two counters, indexed by [`DATA`] and [`METADATA`].
 pub const VERSION: &str = "trusted.ec.version";
 /// Two counters of unfinished transactions. The brick keeps the inode in its index while one is not zero.
-pub const DIRTY: &str = "trusted.ec.dirty";
+pub const DIRTY: &str = crate::keys::DISPERSE_DIRTY;
 
 /// The counter for a file's contents or a directory's entries.
 pub const DATA: usize = 0;

@@ -12,7 +12,7 @@ use crate::brick_set::BrickSet;
 
 use crate::claims::overlap;
 
-pub const JOURNAL: &str = "trusted.ec.journal";
+pub const JOURNAL: &str = crate::keys::DISPERSE_JOURNAL;
 
 const FORMAT: u32 = 1;
 

@@ -8,7 +8,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::xdr::Xdr;
 
 use super::cache::Cache;
-use crate::disperse::caching;
+use super::fragments;
 use crate::{Errno, RawReply};
 
 /// Prefixes of application xattrs, which a brick stores but never synthesizes.
@@ -28,7 +28,7 @@ pub(super) fn usable<'a>(
     caller: &Caller<'_>,
     request: &Request<'_>,
 ) -> Option<Facts<'a>> {
-    facts.filter(|facts| !caching::needs_brick(caller, request, &facts.xattrs))
+    facts.filter(|facts| !fragments::needs_brick(caller, request, &facts.xattrs))
 }
 
 pub(super) fn from_cache(cache: &mut Cache, caller: &Caller<'_>, request: &Request<'_>) -> Option<RawReply> {
@@ -56,8 +56,9 @@ pub(super) fn from_cache(cache: &mut Cache, caller: &Caller<'_>, request: &Reque
 
 /// The inode that a lookup finds. `Some(None)` means that there is none, and `None` that the brick must be asked.
 fn resolve(cache: &mut Cache, caller: &Caller<'_>, request: &Lookup<'_>) -> Option<Option<Gfid>> {
-    let is_known =
-        |key: &[u8]| is_in_facts(key) && !key.contains(&b'*') || caching::is_dispensable(&request.xdata, key);
+    let is_known = |key: &[u8]| {
+        is_in_facts(key) && !key.contains(&b'*') || fragments::is_dispensable(&request.xdata, key)
+    };
     request.xdata.pairs.iter().all(|(key, _)| is_known(key)).then_some(())?;
     if request.name.is_empty() {
         Some(Some(request.gfid))
