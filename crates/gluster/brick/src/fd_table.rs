@@ -247,6 +247,16 @@ impl FdTable {
         self.all().get(number).cloned().flatten().ok_or(Errno::BADF)
     }
 
+    /// Like [`Self::get`], but also fails if the number now belongs to another file than `gfid`, as it may for a call that
+    /// has waited. GlusterFS's client may leave the gfid out, and names a mounted subdirectory as the root.
+    pub fn get_for(&self, number: i64, gfid: &Gfid) -> Result<Arc<OpenFile>> {
+        let file = self.get(number)?;
+        let is_meant = file.gfid == *gfid
+            || *gfid == Gfid::default()
+            || *gfid == gluster_format::ROOT && file.is_directory;
+        if is_meant { Ok(file) } else { Err(Errno::BADF) }
+    }
+
     /// Removes an open file from this client's descriptor table and returns it. `number` is either the
     /// descriptor number that the brick assigned, or one that the client chose for a deferred OPEN.
     pub fn remove(&self, number: i64, opened: &OpenInodes) -> Result<Arc<OpenFile>> {
@@ -270,5 +280,24 @@ impl FdTable {
     pub fn clear(&self, opened: &OpenInodes) -> Vec<Arc<OpenFile>> {
         let files = std::mem::take(&mut *self.all());
         files.into_iter().flatten().inspect(|file| opened.remove(file)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Policy;
+    use crate::test_brick::TestBrick;
+
+    #[test]
+    fn a_late_call_does_not_reach_the_next_file_with_its_number() {
+        let test = "a_late_call_does_not_reach_the_next_file_with_its_number";
+        let Some(brick) = TestBrick::new(test, Policy::default()) else { return };
+        let closed = brick.create("closed");
+        assert_eq!(brick.release(closed), Ok(0));
+        let next = brick.create("next");
+        assert_eq!((next.fd, brick.write(next, b"own")), (closed.fd, Ok(3)));
+        assert_eq!([brick.write(closed, b"late"), brick.truncate(closed)], [Err(Errno::BADF); 2]);
+        assert_eq!(brick.content("next"), b"own");
     }
 }

@@ -77,7 +77,7 @@ impl Store {
         if fd == gluster_format::fop::ANONYMOUS_FD {
             return self.inode(gfid);
         }
-        call.client.fd_table.get(fd).map(|file| file.object())
+        call.client.fd_table.get_for(fd, gfid).map(|file| file.object())
     }
 
     /// Resolves the parent directory for an entry operation. Rejects invalid names (EINVAL) and `.glusterfs`

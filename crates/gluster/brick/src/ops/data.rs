@@ -109,7 +109,7 @@ impl DataOps {
         if fd == fop::ANONYMOUS_FD {
             return self.store.inode(gfid)?.pin()?.open(flags);
         }
-        call.client.fd_table.get(fd).map(|file| Arc::clone(&file.fd))
+        call.client.fd_table.get_for(fd, gfid).map(|file| Arc::clone(&file.fd))
     }
 
     /// Handles READ. Returns the reply and the data that follows it on the wire.

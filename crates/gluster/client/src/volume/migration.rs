@@ -137,6 +137,8 @@ impl Migrations<'_> {
             let outcome = act(at).await;
             let may_be_elsewhere = match &outcome {
                 Ok((_, seen)) => seen.as_ref().is_some_and(|seen| is_link(seen) || is_phase_one(seen)),
+                // Another operation has moved the descriptors while the brick held this one up.
+                Err(Errno::BADF) if inode.subvolume() != at => continue,
                 Err(errno) => matches!(*errno, Errno::NOENT | Errno::STALE),
             };
             if !may_be_elsewhere || !Box::pin(self.has_migrated(inode, at)).await? {

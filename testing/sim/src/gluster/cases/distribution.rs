@@ -362,3 +362,12 @@ fn the_recovery_of_a_switch_does_not_lose_a_lock() {
         );
     }
 }
+
+#[test]
+fn a_write_that_a_migration_holds_up_outlasts_the_move_of_its_descriptor() {
+    check(
+        &Shape { leasing: 0, ..growing(Single) },
+        "c0 Write a w0; remount; c0 Stat a; c3 rebalance &; until hold-writes 1 &; c0 Write a w0 &
+         until c3>b0 FTruncate &; wait 15 &; c0 Unlink a",
+    );
+}
