@@ -10,7 +10,7 @@ use gluster_format::Gfid;
 use gluster_format::deferral::Header;
 use gluster_format::xdr::{Reader, Xdr};
 
-use super::history::{Id, id};
+use super::history::{Id, Key, id};
 use super::transport::SimTransport;
 use super::world::{SharedWorld, World};
 
@@ -166,8 +166,12 @@ impl Buffer for SimBuffer {
         let is_removed =
             !is_entry && matches!(errno, Errno::NOENT | Errno::STALE) && world.history.is_condemned(file);
         let lacks_space = !is_entry && errno == Errno::NOSPC && world.had_full_disk;
+        // The write itself may have reached too few bricks before the set lost its quorum.
+        let is_torn = errno == Errno::IO
+            && world.disturbed.len() > world.shape.redundancy()
+            && world.unconfirmed.iter().any(|key| matches!(key, Key::Block(other, _) if *other == file));
         assert!(
-            is_exposed || is_removed || lacks_space,
+            is_exposed || is_removed || lacks_space || is_torn,
             "c{client} loses a buffered change of #{file}: {errno:?}"
         );
         let end = world.horizon(client);
