@@ -21,6 +21,7 @@ mod membership;
 mod mount;
 mod replicas;
 mod runner;
+mod scoping;
 mod script;
 mod shape;
 mod shards;

@@ -42,6 +42,7 @@ pub struct FileSystem {
     gate: Gate,
     quick_read: Option<QuickRead>,
     tree_removals: Mutex<TreeRemovals>,
+    keeps_to_scopes: bool,
 }
 
 // The sharding layer's futures are boxed, so that they do not enlarge those of an unsharded volume.
@@ -56,7 +57,16 @@ impl FileSystem {
             Gate::new(Layers::new(Arc::clone(&volume), sharding.clone()), graph.writes_behind, resources);
         let quick_read = (graph.prefetches_files && !graph.is_sharded())
             .then(|| QuickRead::new(Arc::clone(&volume), spawner.clone()));
-        Self { volume, sharding, gate, quick_read, tree_removals: Mutex::default() }
+        let keeps_to_scopes =
+            resources.defers_after.is_none() && volume.subvolumes().iter().all(|set| !set.hides_bricks());
+        Self { volume, sharding, gate, quick_read, tree_removals: Mutex::default(), keeps_to_scopes }
+    }
+
+    /// Whether lookup, create, mkdir, unlink, and operations on an inode's data and attributes, may run as a
+    /// [`ScopedTask`](crate::ScopedTask) that begins with their directory or file. Deferral and dispersal order
+    /// operations across inodes.
+    pub const fn keeps_to_scopes(&self) -> bool {
+        self.keeps_to_scopes
     }
 
     pub fn sharding_state(&self) -> Option<TranslatorState> {

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_executor::LocalSpawner;
 use gluster_client::{
     Errno, FileSystem, Graph, Handle, Inode, Resources, Spawner, Transport, Volume, WriteFailure,
 };
@@ -21,6 +22,7 @@ use parking_lot::MutexGuard;
 use super::blocks::{BLOCKS, writer};
 use super::gate::Gate;
 use super::history::{Id, Key, NOTHING, Value, View, id};
+use super::scoping::RequestThreads;
 use super::transport::SimTransport;
 use super::world::World;
 
@@ -53,6 +55,7 @@ pub type Fd = u32;
 
 pub struct Mount {
     transport: SimTransport,
+    threads: RequestThreads,
     volume: RefCell<Rc<FileSystem>>,
     distribution: RefCell<Arc<Volume>>,
     subvolumes: Cell<usize>,
@@ -81,12 +84,13 @@ fn file_system(transport: &SimTransport, graph: &Graph, spawner: &Spawner) -> (R
 }
 
 impl Mount {
-    pub fn new(transport: SimTransport, graph: &Graph, spawner: &Spawner) -> Self {
+    pub fn new(transport: SimTransport, graph: &Graph, spawner: &Spawner, local: LocalSpawner) -> Self {
         let (volume, distribution) = file_system(&transport, graph, spawner);
         Self {
             volume: volume.into(),
             distribution: distribution.into(),
             subvolumes: graph.subvolumes.len().into(),
+            threads: RequestThreads { transport: transport.clone(), spawner: local },
             transport,
             gate: Gate::default(),
             files: RefCell::default(),
@@ -104,6 +108,13 @@ impl Mount {
     /// The layers below the gate, which daemons and brick connections call.
     pub fn distribution(&self) -> Arc<Volume> {
         self.distribution.borrow().clone()
+    }
+
+    /// Runs a request of a kind that a mount may give to its request threads.
+    pub async fn request<T>(&self, inode: &Inode, request: impl Future<Output = T>) -> T {
+        let spreads = self.world().shape.spreads_requests && self.volume().keeps_to_scopes();
+        let request = Box::pin(request);
+        if spreads { self.threads.run(inode.gfid, request).await } else { request.await }
     }
 
     pub fn subvolumes(&self) -> usize {
@@ -298,7 +309,10 @@ impl Mount {
     pub async fn lookup(&self, parent: &Found, name: char) -> Result<Option<Found>, Errno> {
         let at = self.now();
         let (key, view, epoch) = (Key::Name(parent.id(), name), View::since(at), self.transport.epoch());
-        match self.volume().lookup(&self.caller, &parent.inode, &[name as u8]).await {
+        match self
+            .request(&parent.inode, self.volume().lookup(&self.caller, &parent.inode, &[name as u8]))
+            .await
+        {
             Ok((inode, attributes)) => {
                 self.observe("lookup", key, view, id(&inode.gfid));
                 self.observe_attributes("lookup", &inode, view, &attributes);
@@ -349,7 +363,8 @@ impl Mount {
 
     pub async fn stat(&self, found: &Found) -> Result<(), Errno> {
         let view = self.view(found);
-        let attributes = self.volume().attributes(&self.caller, &found.inode).await?;
+        let attributes =
+            self.request(&found.inode, self.volume().attributes(&self.caller, &found.inode)).await?;
         self.observe_attributes("stat", &found.inode, view(), &attributes);
         self.get_xattrs(found).await
     }
@@ -372,7 +387,9 @@ impl Mount {
         let view = self.view(found);
         let block_bytes = self.world().shape.block_bytes;
         let bytes = (blocks.end - blocks.start) * block_bytes;
-        let read = self.volume().read(&self.caller, handle, self.offset(blocks.start), bytes).await?;
+        let read = self
+            .request(&found.inode, self.volume().read(&self.caller, handle, self.offset(blocks.start), bytes))
+            .await?;
         for (nth, at) in (0..).zip(blocks) {
             self.observe("read", Key::Block(found.id(), at), view(), writer(read.bytes(), nth, block_bytes));
         }
@@ -381,9 +398,11 @@ impl Mount {
 
     /// Makes a simulated application open, read and close a file.
     pub async fn cat(&self, found: &Found) -> Result<(), Errno> {
-        let handle = self.volume().open(&self.caller, Arc::clone(&found.inode), O_RDONLY).await?;
+        let handle = self
+            .request(&found.inode, self.volume().open(&self.caller, Arc::clone(&found.inode), O_RDONLY))
+            .await?;
         let read = self.read(found, &handle).await;
-        self.volume().release(&handle).await;
+        self.request(&found.inode, self.volume().release(&handle)).await;
         read
     }
 

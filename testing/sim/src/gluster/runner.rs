@@ -70,11 +70,11 @@ impl Runner {
 
     fn process(&self, client: usize) -> Process {
         let (spawner, background) = Spawner::new();
-        let mount = Mount::new(SimTransport { world: self.world.clone(), client }, &self.graph, &spawner);
-        let mount = Rc::new(mount);
+        let (pool, transport) = (LocalPool::new(), SimTransport { world: self.world.clone(), client });
+        let mount = Rc::new(Mount::new(transport, &self.graph, &spawner, pool.spawner()));
         let successor = Rc::clone(&mount);
         let replayed = async move { successor.replay().await }.boxed_local().shared();
-        let process = Process { pool: LocalPool::new(), mount, spawner, jobs: Rc::default(), replayed };
+        let process = Process { pool, mount, spawner, jobs: Rc::default(), replayed };
         process.spawn(background.run());
         process.spawn(process.replayed.clone());
         process
@@ -178,6 +178,7 @@ impl Runner {
                 SimTransport { world: self.world.clone(), client },
                 &self.graph,
                 &process.spawner,
+                process.pool.spawner(),
             ));
         }
     }

@@ -76,6 +76,7 @@ pub fn volume(subvolumes: usize, replication: Replication) -> Shape {
         is_hasty: false,
         change: None,
         takes_locks: false,
+        spreads_requests: false,
         ..Shape::new(0)
     }
 }

@@ -96,6 +96,8 @@ pub struct Shape {
     pub change: Option<BrickChange>,
     /// Applications lock the files that they have open.
     pub takes_locks: bool,
+    /// Mounts use their request threads, if the volume allows it.
+    pub spreads_requests: bool,
 }
 
 impl Shape {
@@ -163,6 +165,7 @@ impl Shape {
             is_hasty: false,
             change: None,
             takes_locks: false,
+            spreads_requests: Rng::new(seed, 8).chance(70),
         };
         let dispersal = &mut Rng::new(seed, 4);
         if dispersal.chance(30) {

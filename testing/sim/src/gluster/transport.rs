@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_channel::oneshot;
 use gluster_brick::Upcall;
-use gluster_client::{CompoundPurpose, Payload, RawReply, Session, Task, Transport};
+use gluster_client::{CompoundPurpose, Payload, RawReply, Scope, Session, Task, Transport};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
 use gluster_format::handshake::RangeContention;
@@ -17,6 +17,7 @@ use gluster_format::xdr::{Reader, Xdr};
 use super::blocks::{BLOCKS, NUMBER_BYTES};
 use super::history::{ID_BYTES, Key, id};
 use super::mount::MODE;
+use super::scoping::ParkedReply;
 use super::world::{Connection, Effect, Event, Message, SharedWorld, TO_BRICK, World};
 use super::{MS, S, trace};
 
@@ -68,7 +69,7 @@ impl World {
         };
         arguments.extend(payload);
         self.serial += 1;
-        waiting.push((self.serial, sender, sent));
+        waiting.push((self.serial, sender, sent, Scope::current()));
         let caller = Caller { lock_owner: caller.lock_owner.to_vec().into(), groups: Vec::new(), ..*caller };
         self.send(
             connection,
@@ -96,9 +97,16 @@ impl World {
     }
 
     pub fn receive(&mut self, connection: usize, xid: u32, record: Vec<u8>) {
+        match self.connections[connection].waiting.iter().find(|(other, ..)| *other == xid) {
+            Some(&(.., Some(scope))) => self.park(connection, ParkedReply { xid, scope, record }),
+            _ => self.apply_reply(connection, xid, record),
+        }
+    }
+
+    pub fn apply_reply(&mut self, connection: usize, xid: u32, record: Vec<u8>) {
         let Connection { client, waiting, session, .. } = &mut self.connections[connection];
         let Some(at) = waiting.iter().position(|(other, ..)| *other == xid) else { return };
-        let (_, sender, sent) = waiting.remove(at);
+        let (_, sender, sent, _) = waiting.remove(at);
         let mut answer = RawReply { record, results: 0 };
         if let Some((session, sent)) = session.as_mut().zip(sent) {
             answer = session.receive(Duration::from_nanos(self.now), sent, answer).expect("a statement");
@@ -157,6 +165,7 @@ impl Transport for SimTransport {
         // A destructor may call while the first panic unwinds.
         assert!(world.serial < SERIAL_MAX || std::thread::panicking(), "calls go on for ever");
         let Some(connection) = world.links[self.client].to[brick] else { return oneshot::channel().1 };
+        world.interleave(connection);
         if let Some(answer) = world.answer_from_session(connection, caller, request) {
             let (sender, receiver) = oneshot::channel();
             drop(sender.send(answer));
@@ -169,9 +178,9 @@ impl Transport for SimTransport {
 
     fn with_session(&self, brick: usize, look: &mut dyn FnMut(&mut Session, Duration)) {
         let world = &mut *self.world.lock();
-        if let Some(connection) = world.links[self.client].to[brick]
-            && let Some(session) = &mut world.connections[connection].session
-        {
+        let Some(connection) = world.links[self.client].to[brick] else { return };
+        world.interleave(connection);
+        if let Some(session) = &mut world.connections[connection].session {
             look(session, Duration::from_nanos(world.now));
         }
     }

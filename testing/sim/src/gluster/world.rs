@@ -12,19 +12,20 @@ use futures_channel::oneshot;
 use gluster_brick::{
     Brick, BrickConfig, Call, Client, ClientId, CompoundError, PendingReply, Policy, TICK, Upcall,
 };
-use gluster_client::{InFlightCall, RawReply, Session, Task, Volume};
+use gluster_client::{InFlightCall, RawReply, Scope, Session, Task, Volume};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
-use gluster_format::lease::REVISION;
+use gluster_format::lease::{Compound, REVISION};
 use gluster_format::program::Fop;
 use gluster_format::rpc::Caller;
-use gluster_format::xdr::Reader;
+use gluster_format::xdr::{Reader, Xdr};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::disk::{Disk, Space};
 use super::faults::FaultTrigger;
 use super::history::{History, Id, Key};
 use super::locks::HeldLocks;
+use super::scoping::ParkedReply;
 use super::shape::{Shape, VOLUME_ID};
 use super::write_buffers::WriteBuffers;
 use super::{MS, trace};
@@ -41,10 +42,22 @@ pub struct Message {
     pub caller: Caller<'static>,
 }
 
+impl Message {
+    /// The file operation, also of a compound call.
+    fn request(&self) -> Option<Request<'_>> {
+        let mut from = Reader::new(&self.arguments);
+        let procedure =
+            self.procedure.or_else(|| Compound::read(&mut from).expect("as written").procedure)?;
+        Some(Request::read(procedure, &mut from).expect("as written"))
+    }
+}
+
 /// A scheduled event. An unnamed `usize` is a connection number.
 pub enum Event {
     Call(usize, Message),
     Reply(usize, u32, Vec<u8>),
+    /// The caller's thread applies the reply with this xid.
+    Unpark(usize, u32),
     Notice(usize, Upcall),
     /// The client returns a recalled lease.
     ReturnLease(usize, Gfid),
@@ -94,7 +107,8 @@ pub struct Connection {
     pub brick: usize,
     /// The brick's end of the connection; `None` once the brick has closed it.
     pub peer: Option<Client>,
-    pub waiting: Vec<(u32, oneshot::Sender<RawReply>, Option<InFlightCall>)>,
+    pub waiting: Vec<(u32, oneshot::Sender<RawReply>, Option<InFlightCall>, Option<Scope>)>,
+    pub parked: Vec<ParkedReply>,
     /// The simulated client's state for the caching leases that it holds through this connection, if it
     /// negotiated leases with the brick.
     pub session: Option<Session>,
@@ -299,6 +313,7 @@ impl World {
         match event {
             Event::Call(connection, message) => self.serve(connection, &message),
             Event::Reply(connection, xid, record) => self.receive(connection, xid, record),
+            Event::Unpark(connection, xid) => self.unpark(connection, |reply| reply.xid == xid),
             Event::Notice(connection, notice) => self.receive_upcall(connection, &notice),
             Event::ReturnLease(connection, gfid) => self.renew(connection, |session| {
                 session.return_lease(gfid);
@@ -376,8 +391,7 @@ impl World {
         (self.trace_hash, self.now, connection, message.arguments.len(), changes.end).hash(&mut hasher);
         (self.trace_hash, self.calls) = (hasher.finish(), self.calls + 1);
         let may_be_torn = (self.had_fault || self.had_full_disk) && self.shape.is_dispersed();
-        if let Some(procedure) = message.procedure.filter(|_| may_be_torn) {
-            let request = Request::read(procedure, &mut Reader::new(&message.arguments)).expect("as written");
+        if let Some(request) = may_be_torn.then(|| message.request()).flatten() {
             self.note_unconfirmed_stripes(client, brick, &request);
         }
         if let Some(mut trigger) = self.fault_trigger.take() {
@@ -505,6 +519,7 @@ impl World {
             brick,
             peer: Some(peer),
             waiting: Vec::new(),
+            parked: Vec::new(),
             session,
             is_lingering: false,
             is_powerless: false,

@@ -11,6 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::write_failure::WriterState;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::Inode;
+use crate::scope;
 
 /// The bricks' descriptors for an open file, by replica index. `ANONYMOUS_FD` marks a brick where it is not
 /// open.
@@ -150,6 +151,7 @@ impl Handle {
     }
 
     fn opened(&self) -> MutexGuard<'_, HandleState> {
+        scope::check(&self.inode.gfid);
         self.opened.lock()
     }
 

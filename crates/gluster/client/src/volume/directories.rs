@@ -12,11 +12,11 @@ use gluster_format::rpc::Caller;
 
 use super::entry_ops::is_directory;
 use super::lookup::is_complete;
-use super::{Directories, as_directory, merge};
+use super::{DEPTH_MAX, Directories, as_directory, merge};
 use crate::keys::internal_xdata;
 use crate::layout::{LAYOUT, Layout, UNCOMMITTED};
 use crate::replicate::{Loc, Lock, LookupResult};
-use crate::{Errno, Inode, Result};
+use crate::{Errno, Inode, Result, scope};
 
 impl Directories<'_> {
     /// Looks up a directory on all subvolumes, and heals missing copies and layout holes. Fails with EAGAIN
@@ -27,6 +27,7 @@ impl Directories<'_> {
         place: Loc<'_>,
         gfid: Gfid,
     ) -> Result<(Arc<Inode>, Iatt)> {
+        scope::include(gfid).await;
         let read_s = self.volume.transport.now().0;
         let found = self.volume.renamer().lookup_after_renames(caller, place).await?;
         self.complete(caller, place, gfid, (found, read_s)).await
@@ -45,6 +46,7 @@ impl Directories<'_> {
         gfid: Gfid,
         (found, read_s): (Vec<Result<LookupResult>>, u64),
     ) -> Result<(Arc<Inode>, Iatt)> {
+        scope::include(gfid).await;
         if gfid == gluster_format::ROOT {
             self.volume.commit_hash.update_from_root(&found);
         }
@@ -184,7 +186,7 @@ impl Directories<'_> {
     async fn heal_path(self, caller: &Caller<'_>, gfid: Gfid) -> Result<()> {
         let mut path = Vec::new();
         let mut at = self.volume.inodes.find(&gfid);
-        while let Some(directory) = at {
+        while let Some(directory) = at.filter(|_| path.len() < DEPTH_MAX) {
             let Some((parent, name)) = directory.name() else { break };
             path.push((parent, name, directory.gfid));
             at = self.volume.inodes.find(&parent);

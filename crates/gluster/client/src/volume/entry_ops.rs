@@ -17,7 +17,7 @@ use crate::errno::optional;
 use crate::inode::{DIRECTORY, FILE, Fds, Handle, Inode, SYMBOLIC_LINK, kind};
 use crate::layout::{LAYOUT, Layout};
 use crate::replicate::{Loc, Replies, Transaction};
-use crate::{Errno, Result};
+use crate::{Errno, Result, scope};
 
 const GFID_REQUEST_KEY: &str = "gfid-req";
 /// The xdata key that makes a brick compare the parent's layout with the one in the request, and refuse if
@@ -182,6 +182,7 @@ impl<'v> Creator<'v> {
                 _ => hashed,
             };
             let gfid = self.volume.transport.new_gfid();
+            scope::include(gfid).await;
             let mut xdata = if is_checked { Self::create_xdata(&layout, at, gfid) } else { gfid_xdata(gfid) };
             xdata.pairs.extend_from_slice(&extra.pairs);
             let change = self.creating_transaction(at, (parent.gfid, name), (gfid, kind)).await;
