@@ -149,6 +149,12 @@ pub static TABLE: Table<Setting> = Table::new(&[
         |value| own(Setting::CopyThreads(value.parse().map_err(|_| "a number from 0 to 255")?)),
     ),
     Row::implemented(
+        "request-threads=NUMBER",
+        "Threads that share the requests on different files under load (default: half the processors if there are \
+         eight or more, at most 16)",
+        |value| own(Setting::RequestThreads(value.parse().map_err(|_| "a number from 0 to 255")?)),
+    ),
+    Row::implemented(
         "io_uring",
         "Use FUSE over io_uring; the mount then does not survive its daemon. Needs \
          /sys/module/fuse/parameters/enable_uring",

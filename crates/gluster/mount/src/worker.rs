@@ -53,7 +53,10 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     let held_text = store.held_volfile().map_err(DaemonError::Supervisor)?;
     let connections = BrickConnections::new(&request.volume).map_err(DaemonError::Threads)?;
     connections.keep_volume();
-    connections.reactor.start_copiers(request.copy_threads).map_err(DaemonError::Threads)?;
+    connections
+        .reactor
+        .start_threads(request.copy_threads, request.request_threads)
+        .map_err(DaemonError::Threads)?;
     if request.is_squash_exempt {
         connections.exempt_from_squashing();
     }

@@ -1,5 +1,7 @@
-//! One connection to a brick, from SETVOLUME until it closes. It sends calls and receives replies and lease
-//! recalls, on a non-blocking socket.
+//! One connection to a brick, from SETVOLUME until it closes. It sends calls on a non-blocking socket, and runs the
+//! connection's timers.
+
+mod replies;
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -7,14 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_channel::oneshot;
-use gluster_client::{CompoundPurpose, InFlightCall, Payload, RawReply, Session};
-use gluster_format::handshake::RangeContention;
-use gluster_format::lease::{COMPOUND, Recall};
-use gluster_format::program::{CALLBACK, Callback, DUMP, Dump, FOP};
-use gluster_format::rpc::{Call, Caller, Message};
-use gluster_format::xdr::{Reader, Xdr};
-use gluster_format::{Gfid, ping_timeout};
-use gluster_rpc::client::protocol_error;
+use gluster_client::{CompoundPurpose, Payload, RawReply, Session};
+use gluster_format::lease::COMPOUND;
+use gluster_format::ping_timeout;
+use gluster_format::program::{DUMP, Dump, FOP};
+use gluster_format::rpc::{Call, Caller};
+use gluster_format::xdr::Xdr;
 use gluster_rpc::{Outbox, Socket};
 use parking_lot::{Condvar, Mutex};
 use rustc_hash::FxHashMap;
@@ -25,6 +25,7 @@ use super::silence::{PING_AFTER, Silence, Verdict};
 use super::{CurrentVolume, Leasing};
 use crate::copiers::Copiers;
 use crate::reactor::{Reactor, Source, Start};
+use replies::Waiter;
 
 /// A call's payload up to this size is copied to the brick connection's send queue, so that it can be sent
 /// together with other calls.
@@ -57,9 +58,9 @@ struct State {
     outbox: Outbox,
     /// The socket's send buffer is full, so the reactor watches it for writability.
     is_congested: bool,
-    /// A copier is sending the calls that precede those in `outbox`.
+    /// Another thread is sending the calls that precede those in `outbox`.
     is_copying: bool,
-    waiting: FxHashMap<u32, (oneshot::Sender<RawReply>, Option<InFlightCall>)>,
+    waiting: FxHashMap<u32, Waiter>,
     xid: u32,
     /// The number of RPC calls to the brick that have carried a file request, including requests that were
     /// held back to travel with a later call.
@@ -74,13 +75,12 @@ struct State {
     has_ended: bool,
 }
 
-/// The upcalls of one read, which are acted on after the connection's lock is released.
-#[derive(Default)]
-struct Upcalls {
-    /// The inodes whose leases are recalled.
-    recalled: Vec<Gfid>,
-    /// The inodes and domains of the locks that another client waits for.
-    contended: Vec<(Gfid, Vec<u8>)>,
+impl State {
+    /// Takes the queued calls, to send them without the lock, unless another thread is doing that.
+    fn begin_copy(&mut self) -> Option<Outbox> {
+        (!self.outbox.is_empty() && !std::mem::replace(&mut self.is_copying, true))
+            .then(|| std::mem::take(&mut self.outbox))
+    }
 }
 
 impl AsFd for Connection {
@@ -188,7 +188,7 @@ impl Connection {
             (None, _) => return receiver,
         };
         (state.xid, state.calls) = (xid, state.calls + u64::from(!is_bare));
-        state.waiting.insert(xid, (sender, sent));
+        state.waiting.insert(xid, Waiter::new(sender, sent));
         self.write(state, &bytes, payload);
         receiver
     }
@@ -217,10 +217,11 @@ impl Connection {
     }
 
     fn drain(self: &Arc<Self>, state: &mut State) {
-        if !state.is_copying && !state.outbox.is_empty() && self.copiers.take(state.outbox.len()) {
-            state.is_copying = true;
-            let (this, outbox) = (Arc::clone(self), std::mem::take(&mut state.outbox));
-            self.copiers.run(move || this.copy(outbox));
+        if self.copiers.take(state.outbox.len())
+            && let Some(outbox) = state.begin_copy()
+        {
+            let this = Arc::clone(self);
+            self.copiers.run(move || this.copy_until_idle(outbox));
         }
         if !state.is_copying
             && let Err(why) = state.outbox.flush(&self.socket)
@@ -237,22 +238,25 @@ impl Connection {
         }
     }
 
-    /// Sends as much as the socket takes, without the connection's lock. The reactor is woken for the rest.
-    fn copy(&self, mut outbox: Outbox) {
-        let (mut state, sent) = loop {
-            let sent = outbox.flush(&self.socket);
-            let mut state = self.state.lock();
-            let is_full = !outbox.is_empty();
-            outbox.append(std::mem::take(&mut state.outbox));
-            if sent.is_err() || is_full || outbox.is_empty() {
-                break (state, sent);
-            }
-        };
-        let state = &mut *state;
+    /// Sends as much as the socket takes, without the connection's lock. The reactor is woken for the rest. Returns
+    /// true if the caller must instead see to calls that were queued meanwhile.
+    fn copy(&self, mut outbox: Outbox) -> bool {
+        let sent = outbox.flush(&self.socket);
+        let (state, is_full) = (&mut *self.state.lock(), !outbox.is_empty());
+        outbox.append(std::mem::take(&mut state.outbox));
         (state.outbox, state.is_copying) = (outbox, false);
         match sent {
+            Ok(()) if !is_full && !state.outbox.is_empty() => return true,
             Ok(()) => self.watch_congestion(state),
             Err(why) => self.fail(state, why),
+        }
+        false
+    }
+
+    fn copy_until_idle(&self, outbox: Outbox) {
+        let mut next = Some(outbox);
+        while next.is_some_and(|outbox| self.copy(outbox)) {
+            next = self.state.lock().begin_copy();
         }
     }
 
@@ -264,49 +268,6 @@ impl Connection {
         self.socket.shutdown();
         self.reactor.unwatch(self);
         self.wakeup.notify_one();
-    }
-
-    /// Delivers the received replies to their callers, and collects the upcalls.
-    fn deliver(&self, state: &mut State, upcalls: &mut Upcalls) -> io::Result<()> {
-        state.has_received = true;
-        let is_broken = state.is_broken;
-        for record in self.reception.take().into_iter().filter(|_| !is_broken) {
-            let record = record?;
-            let mut reader = Reader::new(&record);
-            match (Message::read(&mut reader).map_err(protocol_error)?, &mut state.session) {
-                (Message::Reply(reply), session) => {
-                    let Some((waiter, sent)) = state.waiting.remove(&reply.xid) else { continue };
-                    let mut answer = RawReply { results: record.len() - reader.rest().len(), record };
-                    if let Some((session, sent)) = session.as_mut().zip(sent) {
-                        answer = session.receive(uptime(), sent, answer).map_err(protocol_error)?;
-                    }
-                    // An RPC-level rejection cancels the call, like a lost reply.
-                    if reply.outcome.is_ok() {
-                        let _ = waiter.send(answer);
-                    }
-                }
-                (Message::Call(call), Some(session))
-                    if call.procedure == (CALLBACK.0, CALLBACK.1, Callback::RecallLease as u32) =>
-                {
-                    let recall = Recall::read(&mut reader).map_err(protocol_error)?;
-                    upcalls.recalled.extend(session.recall(uptime(), recall));
-                }
-                (Message::Call(call), _)
-                    if call.procedure == (CALLBACK.0, CALLBACK.1, Callback::InodeLockContention as u32) =>
-                {
-                    let RangeContention { gfid, domain, .. } =
-                        RangeContention::read(&mut reader).map_err(protocol_error)?;
-                    upcalls.contended.push((gfid, domain.into_owned()));
-                }
-                (Message::Call(_), _) => {}
-            }
-        }
-        Ok(())
-    }
-
-    fn return_leases(self: &Arc<Self>, inodes: &[Gfid]) {
-        self.with_session(|session| inodes.iter().for_each(|gfid| session.return_lease(*gfid)));
-        drop(self.call(&Caller::default(), CompoundPurpose::Renewal, Payload::default()));
     }
 
     /// Runs the periodic work of a brick connection until it fails, and returns the failure. It renews the
@@ -374,24 +335,24 @@ impl Source for Connection {
     }
 
     fn ready(self: Arc<Self>, _start: Start<'_>) {
-        let (mut state, mut upcalls) = (self.state.lock(), Upcalls::default());
+        let mut state = self.state.lock();
+        state.has_received = true;
         if state.is_congested {
             self.drain(&mut state);
         }
-        if let Err(why) = self.deliver(&mut state, &mut upcalls) {
-            self.fail(&mut state, why);
-        }
         drop(state);
-        for (gfid, domain) in upcalls.contended {
-            let volume = self.volume.lock().upgrade();
-            volume.inspect(|volume| volume.yield_lock(&gfid, &domain));
-        }
-        if let Some(leasing) = self.leasing.clone().filter(|_| !upcalls.recalled.is_empty()) {
-            leasing.invalidate(upcalls.recalled, Arc::new(move |inodes| self.return_leases(inodes)));
-        }
+        self.dispatch(self.reception.take());
     }
 
     fn flush(self: Arc<Self>) {
-        self.drain(&mut self.state.lock());
+        let mut state = self.state.lock();
+        let own = (!self.copiers.take(state.outbox.len())).then(|| state.begin_copy());
+        let Some(outbox) = own.flatten() else { return self.drain(&mut state) };
+        // Other threads would wait for the session during the system call.
+        drop(state);
+        if self.copy(outbox) {
+            // They could keep this thread sending for ever.
+            self.reactor.flush_next_turn(Arc::clone(&self) as _);
+        }
     }
 }

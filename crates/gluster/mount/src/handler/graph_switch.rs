@@ -100,6 +100,7 @@ impl Handler {
         let mut current = self.lock_graph().await;
         let before = std::mem::replace(&mut *current, Arc::clone(volume));
         self.is_distributed.store(volume.is_distributed(), Relaxed);
+        self.keeps_to_scopes.store(volume.keeps_to_scopes(), Relaxed);
         self.shrinking.note_graph_switch(Instant::now());
         self.nodes.switch_graph(|inode| volume.adopt(&before, inode));
         drop(current);
