@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use block::Buffer;
 use io_uring::{EnterFlags, IoUring, opcode, squeue, types};
@@ -22,6 +22,9 @@ const WATCH: u64 = u64::MAX;
 /// Copying this much to a socket takes far longer than a system call.
 const LARGE_BYTES: usize = 128 << 10;
 
+/// How long the thread stays in the ring after its last transfer, if an idle wait there counts as I/O wait.
+const LINGER: Duration = Duration::from_millis(2);
+
 /// An io_uring that only its creating thread may submit to.
 pub struct Uring {
     uring: IoUring,
@@ -31,6 +34,8 @@ pub struct Uring {
     unfinished: usize,
     queued_write_bytes: usize,
     is_watching: bool,
+    /// When the last transfer finished. `None` from Linux 6.15, which can wait without counting it as I/O wait.
+    active_at: Option<Instant>,
 }
 
 impl Uring {
@@ -44,6 +49,7 @@ impl Uring {
         uring.submit()?;
         let fixed_buffers = FixedBuffers::new(&uring.submitter());
         Ok(Self {
+            active_at: (!uring.params().is_feature_no_iowait()).then(Instant::now),
             uring,
             fixed_buffers,
             backlog: VecDeque::new(),
@@ -85,22 +91,24 @@ impl Uring {
         self.unfinished += 1;
     }
 
-    /// Whether the thread should wait elsewhere: nothing is to come, and before Linux 6.15 a wait in the ring counts as
-    /// I/O wait. Each move costs a needless wake-up. A kernel that lends a ublk request's pages is newer, which matters
+    /// Whether the thread should wait elsewhere, because it is idle and a wait in the ring counts as I/O wait. Each move
+    /// costs a needless wake-up, so it does not happen between the requests of a stream. A kernel that lends a ublk request's pages is newer, which matters
     /// because it releases them only while this thread waits in the ring.
     pub fn is_better_left(&self) -> bool {
-        self.unfinished == 0 && !self.uring.params().is_feature_no_iowait()
+        self.unfinished == 0 && self.active_at.is_some_and(|at| at.elapsed() >= LINGER)
     }
 
     /// Submits the queued entries, and waits for a completion.
     fn enter(&mut self, timeout: Option<Duration>) -> io::Result<usize> {
+        let lingers = self.unfinished == 0 && self.active_at.is_some();
+        let timeout = timeout.into_iter().chain(lingers.then_some(LINGER)).min();
         let timespec = timeout.map(types::Timespec::from);
         let args = match &timespec {
             Some(timespec) => types::SubmitArgs::new().timespec(timespec),
             None => types::SubmitArgs::new(),
         };
         let mut flags = EnterFlags::GETEVENTS | EnterFlags::EXT_ARG;
-        flags.set(EnterFlags::NO_IOWAIT, self.unfinished == 0);
+        flags.set(EnterFlags::NO_IOWAIT, self.unfinished == 0 && !lingers);
         let queued = self.uring.submission().len() as u32;
         // SAFETY: `EXT_ARG` announces the type of `args`.
         unsafe { self.uring.submitter().enter(queued, 1, flags.bits(), Some(&args)) }
@@ -154,9 +162,36 @@ impl Uring {
                 let result =
                     usize::try_from(cqe.result()).map_err(|_| io::Error::from_raw_os_error(-cqe.result()));
                 self.unfinished -= 1;
+                self.active_at = self.active_at.map(|_| Instant::now());
                 finished.push((cqe.user_data() as usize, result));
             }
         }
         Ok(!self.is_watching)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::AsFd;
+
+    use rustix::event::epoll;
+
+    use super::*;
+
+    #[test]
+    fn on_an_old_kernel_an_idle_wait_in_the_ring_ends_by_itself() {
+        let Ok(uring) = Uring::new() else {
+            return println!("skip on_an_old_kernel_an_idle_wait_in_the_ring_ends_by_itself: no io_uring");
+        };
+        let long_ago = Instant::now() - LINGER;
+        let (mut uring, mut finished) = (Uring { active_at: Some(long_ago), ..uring }, Vec::new());
+        let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).unwrap();
+        assert!(uring.is_better_left());
+        uring.queue(0, opcode::Nop::new().build());
+        assert!(!uring.is_better_left());
+        uring.wait(epoll.as_fd(), None, &mut finished).unwrap();
+        assert!(finished.len() == 1 && uring.active_at > Some(long_ago + LINGER));
+        assert!(!uring.wait(epoll.as_fd(), None, &mut finished).unwrap());
+        assert!(uring.is_better_left());
     }
 }
