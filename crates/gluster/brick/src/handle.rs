@@ -112,6 +112,19 @@ impl HandleTree {
         Ok(directory)
     }
 
+    /// The gfids that have a handle and this [`brick::short_id`]. More than one are very rare.
+    pub fn with_short_id(&self, id: u64) -> Result<Vec<Gfid>> {
+        const MATCHES_MAX: usize = 16;
+        let gfid = |name: &[u8]| uuid::Uuid::try_parse_ascii(name).ok().map(uuid::Uuid::into_bytes);
+        let directory = match self.root.fd.open_directory(brick::handle_directory(id).as_bytes()) {
+            Err(Errno::NOENT) => return Ok(Vec::new()),
+            opened => opened?,
+        };
+        let names =
+            directory.names(|name| gfid(name).is_some_and(|it| brick::short_id(&it) == id), MATCHES_MAX)?;
+        Ok(names.iter().filter_map(|name| gfid(name)).collect())
+    }
+
     /// Reads a directory's parent gfid and name from its handle.
     pub fn location(&self, gfid: &Gfid) -> Result<Location> {
         self.read_handle(&brick::handle(gfid))

@@ -124,6 +124,18 @@ impl FileSystem {
         self.volume.resolver().resolve(gfid).await
     }
 
+    /// Like [`Self::resolve`], by a part of the gfid, and only for an inode that has a name below `top` on Lockstep's bricks.
+    pub async fn resolve_short_id(&self, id: u64, top: Gfid) -> Result<Arc<Inode>> {
+        self.gate.drain_deferred(ALL).await;
+        let inode = self.volume.resolver().resolve_short_id(id).await?;
+        self.volume.resolver().confirm_below(inode.gfid, top).await.map(|()| inode)
+    }
+
+    pub async fn parent(&self, directory: Gfid) -> Result<Arc<Inode>> {
+        self.gate.drain_deferred(ALL).await;
+        self.volume.resolver().parent(directory).await
+    }
+
     /// The volume's capacity and free space, or those of the quota on the directory `inode`.
     pub async fn statfs(&self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs> {
         self.gate.drain_deferred(ALL).await;

@@ -112,7 +112,7 @@ impl<E: Endpoint> HealerClient<E> {
         RawReply::receive(self.0.send(&Caller { pid, ..Caller::default() }, request)).await
     }
 
-    async fn xattr(&self, gfid: Gfid, key: &str) -> Result<Vec<u8>> {
+    pub async fn xattr(&self, gfid: Gfid, key: &str) -> Result<Vec<u8>> {
         let (name_bytes, name) = (key.len() as u32, key.as_bytes().into());
         let request = GetXattr { gfid, name_bytes, name, ..GetXattr::default() };
         let answer = self.call(Request::GetXattr(request)).await?;

@@ -9,6 +9,7 @@ mod directory_renames;
 mod directory_xattrs;
 mod disk_usage;
 mod entry_ops;
+mod file_handles;
 mod graph_switch;
 mod healing;
 mod health;

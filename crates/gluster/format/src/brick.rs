@@ -54,6 +54,29 @@ pub fn handle(gfid: &Gfid) -> String {
     format!("{INTERNAL_DIR}/{}/{}/{name}", &name[..2], &name[2..4])
 }
 
+/// Eight bytes of a gfid, which fit into a FUSE node ID: the two that select the directory of its handle, and the last six.
+pub const fn short_id(gfid: &Gfid) -> u64 {
+    let [a, b, .., c, d, e, f, g, h] = *gfid;
+    u64::from_be_bytes([a, b, c, d, e, f, g, h])
+}
+
+/// The prefix of the virtual xattrs with which Lockstep's bricks list the gfids that have a [`short_id`].
+const SHORT_ID_PREFIX: &str = "lockstep.gfids.";
+
+pub fn short_id_key(id: u64) -> String {
+    format!("{SHORT_ID_PREFIX}{id:016x}")
+}
+
+pub fn parse_short_id_key(key: &[u8]) -> Option<u64> {
+    u64::from_str_radix(str::from_utf8(key).ok()?.strip_prefix(SHORT_ID_PREFIX)?, 16).ok()
+}
+
+/// The directory of the handles of the gfids with this [`short_id`].
+pub fn handle_directory(id: u64) -> String {
+    let [a, b, ..] = id.to_be_bytes();
+    format!("{INTERNAL_DIR}/{a:02x}/{b:02x}")
+}
+
 /// Target of the symbolic link that is a directory's gfid handle: the directory's name under its parent's
 /// handle.
 pub fn directory_target(parent: &Gfid, name: &[u8]) -> Vec<u8> {

@@ -6,6 +6,7 @@ mod cached_reads;
 mod closing;
 mod commands;
 mod credentials;
+mod file_handles;
 mod files;
 mod gfid_access;
 mod graph_switch;
@@ -50,7 +51,7 @@ use crate::groups::GroupCache;
 use crate::handover::HandoverStore;
 use crate::kernel_cache::{KernelCache, PendingReply};
 use crate::meta;
-use crate::nodes::{HandleTable, Nodes};
+use crate::nodes::{HandleTable, Nodes, Numbering};
 use crate::options::MountRequest;
 use closing::Closing;
 pub use graph_switch::Pause;
@@ -166,9 +167,11 @@ impl Handler {
         store: &mut HandoverStore,
     ) -> std::io::Result<Self> {
         let options = request.options;
+        let is_exportable = server.negotiated().flags.contains(InitFlags::EXPORT_SUPPORT);
         let nodes = Arc::new(Nodes::new(
             store.table("nodes")?,
             Pruning::start(options.inodes_max, server.notifier())?,
+            if is_exportable { Numbering::Exportable } else { Numbering::ByInodeNumber },
         ));
         let kernel = Arc::new(KernelCache::new(server, Arc::clone(&nodes)));
         connections.set_kernel_cache(&kernel);
@@ -255,6 +258,10 @@ impl Handler {
         let mut outcome = match request.operation {
             Operation::Read(&read) => {
                 return Box::pin(self.read(call, &read, &pending, &mut admission)).await;
+            }
+            _ if file_handles::is_for_file_handle(&request) => {
+                let outcome = Box::pin(self.look_up_file_handle(&request)).await;
+                return call.answer(outcome);
             }
             Operation::Setlkw(args) => Box::pin(self.lock_or_wait(&request, args, &mut admission)).await,
             _ if request.unique.is_resent() => Box::pin(self.answer_resent(&request, &pending)).await,

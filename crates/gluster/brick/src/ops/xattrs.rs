@@ -290,6 +290,12 @@ impl XattrOps {
         if let Some(sought) = name.strip_prefix(REAL_NAME) {
             return self.real_name(call, gfid, sought);
         }
+        // A client that is confined to a subdirectory names that as the root.
+        if let Some(id) =
+            brick::parse_short_id_key(name).filter(|_| call.caller.pid < 0 && gfid == gluster_format::ROOT)
+        {
+            return Ok(Value::Binary(self.store.tree().with_short_id(id)?.into_flattened().into()));
+        }
         if name == NODE_UUID {
             return self.store.config().server.map(|id| Value::text(id.to_string())).ok_or(Errno::NODATA);
         }

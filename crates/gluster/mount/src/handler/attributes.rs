@@ -80,9 +80,14 @@ pub(super) async fn lookup(
 impl Handler {
     pub(super) fn entry(&self, inode: Arc<Inode>, found: &Iatt) -> EntryOut {
         inode.note_attributes(found);
-        let nodeid = self.nodes.register(inode);
+        let (gfid, nodeid) = (inode.gfid, self.nodes.register(inode));
         self.own_writes.note_revealed(nodeid);
-        EntryOut { nodeid, attr: self.attr(found), ..EntryOut::default() }
+        EntryOut {
+            nodeid,
+            generation: self.nodes.generation(nodeid, &gfid),
+            attr: self.attr(found),
+            ..EntryOut::default()
+        }
     }
 
     pub(super) fn attr(&self, found: &Iatt) -> Attr {

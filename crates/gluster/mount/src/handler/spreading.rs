@@ -36,6 +36,7 @@ impl Handler {
             && self.keeps_to_scopes.load(Relaxed)
             && !request.unique.is_resent()
             && !self.is_gfid_access(request)
+            && !super::file_handles::is_for_file_handle(request)
     }
 
     /// The scope with which a request on `node` begins.

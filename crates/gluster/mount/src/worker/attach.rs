@@ -62,6 +62,7 @@ fn init_options(request: &MountRequest) -> InitOptions {
         InitFlags::ASYNC_READ,
         InitFlags::ASYNC_DIO,
         InitFlags::AUTO_INVAL_DATA,
+        InitFlags::EXPORT_SUPPORT,
         InitFlags::PARALLEL_DIROPS,
         InitFlags::HAS_EXPIRE_ONLY,
         InitFlags::CACHE_SYMLINKS,
