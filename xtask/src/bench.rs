@@ -28,7 +28,7 @@ pub struct Arguments {
     /// gluster: links are as fast as this machine, as with `nova boot --no-limits`; the default
     #[arg(long, conflicts_with = "limit_mbit")]
     no_limits: bool,
-    /// gluster: the kinds of volume, with commas: replicated (the default), sharded, virt, dispersed, tls
+    /// gluster: the kinds of volume, with commas: replicated (the default), sharded, virt, dispersed, tls, quota
     #[arg(long, value_name = "KINDS")]
     volumes: Option<String>,
     /// gluster: compare with the GlusterFS packages that are unpacked here

@@ -25,7 +25,7 @@ use crate::locks::{Cleared, Locks, Selection};
 use crate::pipeline::Pipeline;
 use crate::policy::{CurrentPolicy, Policy};
 use crate::prelude::CompoundError;
-use crate::quota::QuotaReport;
+use crate::quota::{Backlog, QuotaReport};
 use crate::response::{PendingReply, Response};
 use crate::space::Space;
 use crate::statistics::Statistics;
@@ -47,6 +47,7 @@ pub struct Brick {
     index: Arc<Index>,
     locks: Arc<Locks>,
     leases: Arc<Leases>,
+    quota_backlog: Arc<Backlog>,
     space: Arc<Space>,
     trash: Arc<Trash>,
     statistics: Arc<Statistics>,
@@ -55,6 +56,12 @@ pub struct Brick {
     pipeline: Arc<Pipeline>,
     debugging: Arc<Debugging>,
     compound_calls: CompoundCalls,
+}
+
+impl Drop for Brick {
+    fn drop(&mut self) {
+        self.settle_quota();
+    }
 }
 
 impl Brick {
@@ -96,6 +103,12 @@ impl Brick {
         send: impl FnMut(Response),
     ) {
         self.pipeline.serve_quota_waiters(timeout, ask, send);
+    }
+
+    /// Carries recent changes of usage up to the root. The server must call this at every [`TICK`](crate::TICK), and before
+    /// it exits without dropping the brick.
+    pub fn settle_quota(&self) {
+        self.quota_backlog.settle();
     }
 
     /// Advances the lease clock by [`TICK`](crate::TICK). Returns the upcalls to send, and the clients to disconnect because an
@@ -227,8 +240,10 @@ impl Brick {
                 SetupError::System("cannot create or rename the trash directory", path, errno)
             })?;
         }
-        let recalls =
-            !policy.allows_leases() || self.policy.get().allows_deferral() && !policy.allows_deferral();
+        let ends = |allows: fn(&Policy) -> bool| allows(&self.policy.get()) && !allows(&policy);
+        let recalls = !policy.allows_leases()
+            || ends(Policy::allows_deferral)
+            || ends(Policy::allows_requested_delegations);
         self.policy.replace(policy);
         if recalls {
             self.leases.recall_all();

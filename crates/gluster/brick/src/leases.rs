@@ -55,6 +55,11 @@ pub struct Leases {
     recorded_mounts: Mutex<BTreeSet<u64>>,
 }
 
+/// Such a request must not wait for a holder, which may itself be waiting for its answer. It shows nothing to applications.
+fn is_from_quotad(request: &Request<'_>) -> bool {
+    matches!(request, Request::Lookup(lookup) if lookup.name.is_empty() && lookup.xdata.contains(quota::SIZE))
+}
+
 impl Leases {
     pub fn new(
         store: &Arc<Store>,
@@ -203,10 +208,7 @@ impl Leases {
             return None;
         }
         let inodes = match incoming.request {
-            // The holder may itself be waiting for the answer of `quotad`, which shows nothing to applications.
-            Request::Lookup(lookup) if lookup.name.is_empty() && lookup.xdata.contains(quota::SIZE) => {
-                return None;
-            }
+            request if is_from_quotad(request) => return None,
             Request::ReadDir(listing) | Request::ReadDirP(listing) => vec![listing.gfid],
             request => {
                 let reach = request.footprint().filter(|reach| reach.effect == Effect::Inspects)?;

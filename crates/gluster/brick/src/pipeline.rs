@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gluster_format::Gfid;
 use gluster_format::fop::{Request, Write};
 use gluster_format::lease::Statement;
+use gluster_format::{Gfid, write_delegation};
 use rustix::io::{Errno, Result};
 
 use crate::client::{Call, Client};
@@ -80,15 +80,24 @@ impl Pipeline {
         if !policy.quota.is_enforced {
             return self.gate.serve(incoming);
         }
-        let response = match (
-            self.limits.judge(&policy.quota, incoming.call, incoming.request, fresh),
-            incoming.request,
-        ) {
-            (Verdict::Shorten(size), Request::Write(write)) => {
-                let request = Request::Write(Write { size, ..write.clone() });
-                return self.gate.serve(&Incoming { request: &request, ..*incoming });
+        let verdict = self.limits.judge(&policy.quota, incoming.call, incoming.request, fresh);
+        let tight = self.limits.take_tight();
+        if !tight.is_empty() {
+            // A limit must stop the write that exceeds it.
+            self.leases.recall_writers_of(|file| self.limits.is_below(file, &tight));
+        }
+        let serve_unbuffered = |write: &Write<'_>, size: u32| {
+            let mut write = Write { size, ..write.clone() };
+            write.xdata.pairs.retain(|(key, _)| **key != *write_delegation::KEY.as_bytes());
+            self.gate.serve(&Incoming { request: &Request::Write(write), ..*incoming })
+        };
+        let response = match (verdict, incoming.request) {
+            (Verdict::AllowNearLimit, Request::Write(write)) => return serve_unbuffered(write, write.size),
+            (Verdict::Shorten(size), Request::Write(write)) => return serve_unbuffered(write, size),
+            (Verdict::AllowNearLimit, request @ Request::Lease(_)) => error_response(request, Errno::AGAIN),
+            (Verdict::Allow | Verdict::AllowNearLimit | Verdict::Shorten(_), _) => {
+                return self.gate.serve(incoming);
             }
-            (Verdict::Allow | Verdict::Shorten(_), _) => return self.gate.serve(incoming),
             (Verdict::Reject(errno), request) => error_response(request, errno),
             (Verdict::Ask(directories), _) => self.quota_waiters.add(incoming, directories),
         };

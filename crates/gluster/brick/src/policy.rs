@@ -135,9 +135,14 @@ impl Policy {
 
     /// Whether a mount can predict the result of an entry operation.
     pub(crate) fn allows_deferral(&self) -> bool {
+        self.allows_requested_delegations() && !self.quota.is_enforced
+    }
+
+    /// Whether a mount can predict the result of a change of a file, as long as no limit is near.
+    pub(crate) fn allows_requested_delegations(&self) -> bool {
         self.allows_leases()
             && self.stores_times
-            && !(self.quota.is_enforced || self.is_read_only || self.is_worm)
+            && !(self.is_read_only || self.is_worm)
             && [self.file_modes, self.directory_modes] == [Modes::default(); 2]
     }
 

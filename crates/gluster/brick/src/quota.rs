@@ -3,6 +3,7 @@
 
 mod accounting;
 mod audit;
+mod backlog;
 mod ledger;
 mod limits;
 #[cfg(test)]
@@ -12,6 +13,7 @@ mod warnings;
 mod xattrs;
 
 pub use accounting::Accounting;
+pub use backlog::Backlog;
 pub use ledger::Ledger;
 pub use limits::{Limits, QuotaReport, Verdict, VolumeUsage};
 pub use waiting::WaitQueue;

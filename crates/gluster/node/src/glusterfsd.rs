@@ -191,6 +191,7 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
         tracing::debug!("standard error stays open: {error}");
     }
     server.run(if arguments.brick_mux { SHARED_THREADS } else { THREADS });
+    server.service.finish();
     tracing::info!("exiting");
     Ok(())
 }

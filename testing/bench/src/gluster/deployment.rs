@@ -93,6 +93,9 @@ impl Deployment {
             pool.run(0, &format!("gluster --mode=script volume set webData {option}"))?;
         }
         pool.run(0, "gluster volume start webData")?;
+        for words in layout.quota_commands() {
+            pool.run(0, &format!("gluster --mode=script volume quota webData {words}"))?;
+        }
         pool.mount("webData", client)?;
         Ok(Self { pool, contender, server_count, _files: files })
     }

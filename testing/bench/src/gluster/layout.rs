@@ -17,6 +17,8 @@ pub enum Layout {
     Dispersed,
     /// Replicated, with TLS between the client and the bricks
     Tls,
+    /// Replicated, with a quota on the root that is never reached
+    Quota,
 }
 
 impl Layout {
@@ -30,10 +32,15 @@ impl Layout {
         if matches!(self, Self::Dispersed) { "disperse 6 redundancy 2" } else { "replica 2" }
     }
 
+    /// The arguments of one `volume quota` each, for the started volume.
+    pub const fn quota_commands(self) -> &'static [&'static str] {
+        if matches!(self, Self::Quota) { &["enable", "limit-usage / 1TB"] } else { &[] }
+    }
+
     /// The arguments of one `volume set` each. Files that they name are created in `directory`.
     pub fn options(self, directory: &Path) -> anyhow::Result<Vec<String>> {
         match self {
-            Self::Replicated | Self::Dispersed => Ok(Vec::new()),
+            Self::Replicated | Self::Dispersed | Self::Quota => Ok(Vec::new()),
             Self::Sharded => Ok(vec!["features.shard on".to_owned()]),
             Self::Virt => Ok(vec!["group virt".to_owned()]),
             Self::Tls => {

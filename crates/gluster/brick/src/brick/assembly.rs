@@ -22,7 +22,7 @@ use crate::ops::{
 };
 use crate::pipeline::Pipeline;
 use crate::policy::{CurrentPolicy, Policy};
-use crate::quota::{Accounting, Ledger, Limits, QuotaXattrs, Warnings};
+use crate::quota::{Accounting, Backlog, Ledger, Limits, QuotaXattrs, Warnings};
 use crate::removed_directories::RemovedDirectories;
 use crate::retention::Retention;
 use crate::space::Space;
@@ -74,8 +74,9 @@ impl Brick {
 
         let warnings = Arc::new(Warnings::new(&store));
         let ledger = Arc::new(Ledger::new(&store, &warnings));
-        let accounting = Arc::new(Accounting::new(&store, &policy, &ledger, &warnings));
-        let quota_xattrs = Arc::new(QuotaXattrs::new(&policy, &ledger));
+        let quota_backlog = Arc::new(Backlog::new(&policy, &ledger, &warnings));
+        let accounting = Arc::new(Accounting::new(&store, &policy, &ledger, &quota_backlog, &warnings));
+        let quota_xattrs = Arc::new(QuotaXattrs::new(&policy, &ledger, &quota_backlog));
         let limits = Arc::new(Limits::new(&store, &policy, &warnings));
 
         let filler = Arc::new(XdataFiller::new(&store, &quota_xattrs));
@@ -133,6 +134,7 @@ impl Brick {
             index,
             locks,
             leases,
+            quota_backlog,
             space,
             trash,
             statistics,

@@ -52,6 +52,12 @@ impl Leases {
         }
     }
 
+    /// Makes the mounts flush the files for which `is_meant` holds. It is called without the table's lock.
+    pub fn recall_writers_of(&self, is_meant: impl Fn(&Gfid) -> bool) {
+        let written = self.table().written();
+        written.into_iter().filter(is_meant).for_each(|gfid| self.table().recall_writer(gfid));
+    }
+
     /// Suspends a request that would nearly fill the disk at once, until the changes that mounts have acknowledged are
     /// on it.
     pub fn leave_room_for_writers(&self, incoming: &Incoming<'_>) -> Option<Response> {
@@ -74,8 +80,6 @@ impl Leases {
     ) -> Outcome<PrePost> {
         if let Ok(done) = &mut outcome
             && request.xdata.contains(write_delegation::KEY)
-            // A limit must stop the write that exceeds it.
-            && !self.policy.get().quota.is_enforced
             && self.delegate_writes(call.client.id, request.gfid)
         {
             done.xdata.push(write_delegation::KEY.as_bytes(), Value::Int(1));
@@ -89,15 +93,16 @@ impl Leases {
         mount.inspect(|mount| self.record_writing_mount(*mount)).is_some()
     }
 
-    /// Grants the write delegation that a LEASE requests. Fails with EOPNOTSUPP if the volume's options rule that out for all.
+    /// Grants the write delegation that a LEASE requests. Fails with EOPNOTSUPP if the volume's options rule that out for all such inodes.
     pub fn delegate(&self, call: &Call<'_>, gfid: Gfid) -> Outcome<LeaseOf> {
-        if !self.policy.get().allows_deferral() {
+        let (policy, object) = (self.policy.get(), self.store.inode(&gfid)?);
+        let is_directory = FileType::from_raw_mode(object.stat()?.st_mode).is_dir();
+        if !policy.allows_requested_delegations() || is_directory && !policy.allows_deferral() {
             return Err(Errno::OPNOTSUPP.into());
         }
-        let object = self.store.inode(&gfid)?;
         // The mount cannot predict the permissions in such a directory.
-        let has_acl = FileType::from_raw_mode(object.stat()?.st_mode).is_dir()
-            && object.xattr_names()?.iter().any(|name| name.starts_with("system.posix_acl_"));
+        let has_acl =
+            is_directory && object.xattr_names()?.iter().any(|name| name.starts_with("system.posix_acl_"));
         if has_acl || !self.delegate_writes(call.client.id, gfid) {
             return Err(Errno::AGAIN.into());
         }
@@ -131,6 +136,7 @@ impl Leases {
             table.has_other_writers(incoming.call.client.id).then_some(())?;
         }
         let inodes: Vec<Gfid> = match incoming.request {
+            request if super::is_from_quotad(request) => return None,
             Request::Fsync(it) | Request::FsyncDir(it) => vec![it.gfid],
             Request::ReadDir(it) | Request::ReadDirP(it) => vec![it.gfid],
             Request::OpenDir(it) => vec![it.gfid],

@@ -60,7 +60,12 @@ impl XdataFiller {
         let mut reply_xdata = Dict::default();
         let kind = FileType::from_raw_mode(stat.st_mode);
         if kind.is_dir() {
-            self.quota_xattrs.add_quota_xattrs(object, &mut reply_xdata);
+            self.quota_xattrs.add_quota_xattrs(
+                object,
+                gfid,
+                request_xdata.contains(quota::SIZE),
+                &mut reply_xdata,
+            );
         }
         if request_xdata.pairs.is_empty() {
             return reply_xdata;

@@ -251,7 +251,9 @@ impl XattrOps {
                     values.push(name.into_bytes(), Value::Binary(value.into()));
                 }
             }
-            self.quota_xattrs.add_quota_xattrs(object, &mut values);
+            if self.store.directory(&gfid).is_ok() {
+                self.quota_xattrs.add_quota_xattrs(object, gfid, false, &mut values);
+            }
             size = values.pairs.iter().map(|(name, _)| name.len() + 1).sum();
         } else {
             let value = self.xattr_value(call, object, gfid, name)?;
@@ -306,7 +308,7 @@ impl XattrOps {
             name
         };
         let value =
-            if is_private(call, name) { None } else { self.quota_xattrs.client_xattr(object, name)? };
+            if is_private(call, name) { None } else { self.quota_xattrs.client_xattr(object, gfid, name)? };
         value.map(|value| Value::Binary(value.into())).ok_or(Errno::NODATA)
     }
 

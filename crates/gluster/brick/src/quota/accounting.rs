@@ -7,8 +7,9 @@ use gluster_format::fop::Request;
 use gluster_format::open_flags::O_TRUNC;
 use gluster_format::{Gfid, brick, shard};
 use rustix::fs::XattrFlags;
-use rustix::io::{Errno, Result};
+use rustix::io::Result;
 
+use super::backlog::Backlog;
 use super::ledger::{self, Ledger, LedgerGuard, is_directory};
 use super::warnings::Warnings;
 use crate::disk::Fd;
@@ -34,6 +35,7 @@ pub struct Accounting {
     store: Arc<Store>,
     policy: Arc<CurrentPolicy>,
     ledger: Arc<Ledger>,
+    backlog: Arc<Backlog>,
     warnings: Arc<Warnings>,
 }
 
@@ -42,12 +44,14 @@ impl Accounting {
         store: &Arc<Store>,
         policy: &Arc<CurrentPolicy>,
         ledger: &Arc<Ledger>,
+        backlog: &Arc<Backlog>,
         warnings: &Arc<Warnings>,
     ) -> Self {
         Self {
             store: Arc::clone(store),
             policy: Arc::clone(policy),
             ledger: Arc::clone(ledger),
+            backlog: Arc::clone(backlog),
             warnings: Arc::clone(warnings),
         }
     }
@@ -73,7 +77,7 @@ impl Accounting {
             Request::MkNod(r) => self.account_name(&r.parent, &r.name),
             Request::MkDir(r) => self.account_name(&r.parent, &r.name),
             Request::SymLink(r) => self.account_name(&r.parent, &r.name),
-            request => resized_file(request).into_iter().for_each(|gfid| self.account_inode(&gfid)),
+            request => self.backlog.add(resized_file(request)),
         }
         response
     }
@@ -90,29 +94,24 @@ impl Accounting {
         let mut names: Vec<(Gfid, &[u8])> =
             request.footprint().iter().flat_map(|reach| reach.names()).collect();
         names.dedup();
-        let ledger = self.ledger.lock(policy.quota.version);
+        let moving = matches!(request, Request::Rename(_)).then(|| self.backlog.begin_move());
+        let ledger = self.ledger.lock(policy.quota.version, names.iter().map(|(parent, _)| *parent));
         let detach = |&(parent, name): &(Gfid, &[u8])| {
-            self.logged(
+            self.warnings.logged(
                 &parent,
                 self.store.parent(&parent, name).and_then(|at| self.detach(&ledger, policy, &at, name)),
             )
         };
         let detached: Vec<Detached> = names.iter().filter_map(detach).collect();
         let response = execute();
+        let mut unsettled = Vec::from_iter(detached.iter().filter_map(|inode| inode.linked));
         for (parent, name) in &names {
             let attached =
                 self.store.parent(parent, name).and_then(|at| self.attach(&ledger, policy, &at, name, true));
-            self.logged(parent, attached);
-        }
-        if policy.quota.is_accounted {
-            for gfid in detached.iter().filter_map(|inode| inode.linked) {
-                self.logged(&gfid, self.settle_inode(&ledger, &gfid));
-            }
-            for (parent, _) in &names {
-                self.logged(parent, ledger.propagate(*parent));
-            }
+            unsettled.extend(self.warnings.logged(parent, attached).flatten().into_iter().chain([*parent]));
         }
         drop(ledger);
+        self.backlog.add_after(moving, unsettled);
         response
     }
 
@@ -136,7 +135,7 @@ impl Accounting {
     }
 
     /// Enters the inode behind a name in the accounts of `parent`. `is_new` says that its `trusted.pgfid` xattr
-    /// does not include this name yet.
+    /// does not include this name yet. Returns the inode if it is a directory, which has yet to be settled.
     fn attach(
         &self,
         ledger: &LedgerGuard<'_>,
@@ -144,8 +143,8 @@ impl Accounting {
         parent: &Directory,
         name: &[u8],
         is_new: bool,
-    ) -> Result<()> {
-        let (object, Some(gfid)) = self.store.tree().entry(parent, name)? else { return Ok(()) };
+    ) -> Result<Option<Gfid>> {
+        let (object, Some(gfid)) = self.store.tree().entry(parent, name)? else { return Ok(None) };
         let is_file = !is_directory(&object.stat()?);
         if is_file && policy.counts_parents && (is_new || ledger::name_count(&object, &parent.gfid)? == 0) {
             ledger.count_name(&object, &parent.gfid, 1)?;
@@ -156,11 +155,9 @@ impl Accounting {
             }
         }
         match (policy.quota.is_accounted, is_file) {
-            (false, _) => Ok(()),
-            (true, true) => ledger.settle_file(&object, parent),
-            (true, false) => ledger
-                .settle_directory(&Directory { gfid, fd: parent.fd.open_directory(name)? }, parent)
-                .map(drop),
+            (false, _) => Ok(None),
+            (true, true) => ledger.settle_file(&object, parent).map(|_| None),
+            (true, false) => ledger.attach_directory(&object, gfid, parent).map(|_| Some(gfid)),
         }
     }
 
@@ -180,11 +177,12 @@ impl Accounting {
             if !lacks_parent && (!is_accounted || ledger::is_settled(&object, &stat, &[*parent], version)?) {
                 return Ok(());
             }
-            let ledger = self.ledger.lock(version);
-            self.attach(&ledger, &policy, &directory, name, false)?;
-            if is_accounted { ledger.propagate(*parent) } else { Ok(()) }
+            let attached =
+                self.attach(&self.ledger.lock(version, [*parent]), &policy, &directory, name, false)?;
+            self.backlog.add(attached.into_iter().chain([*parent]));
+            Ok(())
         };
-        self.logged(parent, self.store.parent(parent, name).and_then(account));
+        self.warnings.logged(parent, self.store.parent(parent, name).and_then(account));
     }
 
     /// Accounts for an entry of a listing. As in upstream, only a lookup records the parent of a link file.
@@ -194,50 +192,11 @@ impl Accounting {
         }
     }
 
-    /// Accounts for an inode that was changed or looked up by its gfid.
+    /// Accounts for an inode that was looked up by its gfid.
     pub fn account_inode(&self, gfid: &Gfid) {
-        let policy = self.policy.get();
-        if !policy.quota.is_accounted {
-            return;
+        if self.policy.get().quota.is_accounted {
+            self.backlog.add([*gfid]);
         }
-        let account = |object: Object| -> Result<()> {
-            let stat = object.stat()?;
-            if ledger::is_settled(
-                &object,
-                &stat,
-                &self.store.parents(&object, gfid, &stat)?,
-                policy.quota.version,
-            )? {
-                return Ok(());
-            }
-            self.settle_inode(&self.ledger.lock(policy.quota.version), gfid)
-        };
-        self.logged(gfid, self.store.tree().object(gfid).and_then(account));
-    }
-
-    fn settle_inode(&self, ledger: &LedgerGuard<'_>, gfid: &Gfid) -> Result<()> {
-        let object = self.store.tree().object(gfid)?;
-        let stat = object.stat()?;
-        if is_directory(&stat) {
-            return ledger.propagate(*gfid);
-        }
-        for parent in self.store.parents(&object, gfid, &stat)? {
-            ledger.settle_file(&object, &*self.store.directory(&parent)?)?;
-            ledger.propagate(parent)?;
-        }
-        Ok(())
-    }
-
-    /// Logs a failure, unless it only means that the request named nothing that exists.
-    fn logged<T>(&self, gfid: &Gfid, result: Result<T>) -> Option<T> {
-        match result {
-            Err(
-                Errno::NOENT | Errno::STALE | Errno::NOTDIR | Errno::INVAL | Errno::PERM | Errno::NAMETOOLONG,
-            ) => {}
-            Err(errno) => self.warnings.warn(gfid, format_args!("cannot update the usage: {errno}")),
-            Ok(_) => {}
-        }
-        result.ok()
     }
 }
 

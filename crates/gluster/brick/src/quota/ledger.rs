@@ -1,7 +1,7 @@
 //! The xattrs that record usage.
 //!
 //! Invariant: unless a directory is marked dirty, its size is itself plus the contributions that its entries record
-//! for it. A contribution may lag behind the inode's usage, for example after a crash. A lookup then updates it.
+//! for it. A contribution lags behind the inode's usage until the backlog is settled or, after a crash, until a lookup.
 //!
 //! A sharded file counts with all its blocks where its base file is, so shards and markers contribute nothing.
 
@@ -11,55 +11,83 @@ use std::sync::Arc;
 
 use gluster_format::quota::{self, Usage};
 use gluster_format::{Gfid, ROOT, brick, shard};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 use rustix::fs::{FileType, Stat, XattrFlags};
 use rustix::io::{Errno, Result};
 
 use super::audit::Audit;
 use super::warnings::Warnings;
 use crate::attributes;
-use crate::handle::{DEPTH_MAX, Directory, LINKS_OF_ONE_NAME, is_valid_name, link_count};
+use crate::handle::{Directory, LINKS_OF_ONE_NAME, is_valid_name, link_count};
 use crate::migration::is_link_file;
 use crate::object::Object;
 use crate::store::Store;
+use crate::striped_locks::StripedLocks;
 
 /// The xattr that marks a fragment of a dispersed file, and has the numbers of bricks and of redundant ones.
 pub const FRAGMENT_CONFIG: &str = "trusted.ec.config";
 
-const EMPTY_DIRECTORY: Usage = Usage { bytes: 0, files: 0, directories: 1 };
+pub const EMPTY_DIRECTORY: Usage = Usage { bytes: 0, files: 0, directories: 1 };
 
-/// Guards the usage and `trusted.pgfid` xattrs, and the names that they depend on. There is one per brick, because
-/// nearly every change reaches the root.
+/// Guards each directory's size and names, and its entries' contributions and `trusted.pgfid` xattrs for it.
 #[derive(Debug)]
 pub struct Ledger {
     store: Arc<Store>,
     warnings: Arc<Warnings>,
-    mutex: Mutex<()>,
+    directories: StripedLocks,
 }
 
 impl Ledger {
     pub fn new(store: &Arc<Store>, warnings: &Arc<Warnings>) -> Self {
-        Self { store: Arc::clone(store), warnings: Arc::clone(warnings), mutex: Mutex::default() }
+        Self {
+            store: Arc::clone(store),
+            warnings: Arc::clone(warnings),
+            directories: StripedLocks::default(),
+        }
     }
 
-    pub fn lock(&self, version: u32) -> LedgerGuard<'_> {
+    /// A thread may have only one guard at a time.
+    pub fn lock(&self, version: u32, directories: impl IntoIterator<Item = Gfid>) -> LedgerGuard<'_> {
         LedgerGuard {
-            store: &self.store,
             warnings: &self.warnings,
             version,
             audit: Audit::default(),
-            _guard: self.mutex.lock(),
+            _guards: self.directories.lock_all(directories.into_iter()),
         }
+    }
+
+    /// Makes an inode's contributions equal to its usage. Returns the directories whose size has changed.
+    pub fn settle(&self, version: u32, gfid: &Gfid) -> Result<Vec<Gfid>> {
+        let object = self.store.tree().object(gfid)?;
+        let stat = object.stat()?;
+        let parents = || self.store.parents(&object, gfid, &object.stat()?);
+        if *gfid == ROOT {
+            self.lock(version, [ROOT]).size(&*self.store.directory(gfid)?)?;
+        }
+        let settle_in = |parent: Gfid| -> Result<bool> {
+            let ledger = self.lock(version, is_directory(&stat).then_some(*gfid).into_iter().chain([parent]));
+            // A change of its names meanwhile has entered it where it is now.
+            if !parents()?.contains(&parent) {
+                return Ok(false);
+            }
+            let parent = self.store.directory(&parent)?;
+            if !is_directory(&stat) {
+                return ledger.settle_file(&object, &parent);
+            }
+            let directory = self.store.directory(gfid)?;
+            ledger.enter_directory(&directory.object(), *gfid, ledger.size(&directory)?, &parent)
+        };
+        let has_changed = |parent: &Gfid| self.warnings.logged(gfid, settle_in(*parent)) == Some(true);
+        Ok(parents()?.into_iter().filter(has_changed).collect())
     }
 }
 
-/// The right to change what the [`Ledger`] guards.
+/// The right to change what the [`Ledger`] guards of some directories.
 pub struct LedgerGuard<'a> {
-    store: &'a Store,
     warnings: &'a Warnings,
     version: u32,
     audit: Audit,
-    _guard: MutexGuard<'a, ()>,
+    _guards: Vec<MutexGuard<'a, ()>>,
 }
 
 impl LedgerGuard<'_> {
@@ -73,36 +101,31 @@ impl LedgerGuard<'_> {
         }
     }
 
-    /// Makes a file's contribution to `parent` equal to its usage.
-    pub fn settle_file(&self, file: &Object, parent: &Directory) -> Result<()> {
+    /// Makes a file's contribution to `parent` equal to its usage. Returns whether they differed.
+    pub fn settle_file(&self, file: &Object, parent: &Directory) -> Result<bool> {
         let usage = file_usage(file, &file.stat()?)?.filter(|_| !shard::is_internal_directory(parent.gfid));
-        self.contribute(file, parent, usage.map(|usage| usage.encode(false))).map(drop)
+        self.contribute(file, parent, usage.map(|usage| usage.encode(false)))
     }
 
-    /// Makes a directory's contribution to `parent` equal to its size. Returns whether they differed.
-    pub fn settle_directory(&self, directory: &Directory, parent: &Directory) -> Result<bool> {
-        let usage = contribution_of(directory.gfid, self.size(directory)?);
-        self.contribute(&directory.object(), parent, Some(usage.encode(true)))
+    /// Enters a directory that is not locked in `parent`, with the size that it has stored. It must then be settled.
+    pub fn attach_directory(&self, directory: &Object, gfid: Gfid, parent: &Directory) -> Result<bool> {
+        let size = stored_size(directory, self.version)?.unwrap_or(EMPTY_DIRECTORY);
+        self.enter_directory(directory, gfid, size, parent)
+    }
+
+    fn enter_directory(
+        &self,
+        directory: &Object,
+        gfid: Gfid,
+        size: Usage,
+        parent: &Directory,
+    ) -> Result<bool> {
+        self.contribute(directory, parent, Some(contribution_of(gfid, size).encode(true)))
     }
 
     /// Removes an inode's contribution from `parent`.
     pub fn withdraw(&self, object: &Object, parent: &Directory) -> Result<()> {
         self.contribute(object, parent, None).map(drop)
-    }
-
-    /// Carries a change of a directory's size up to the root.
-    pub fn propagate(&self, mut gfid: Gfid) -> Result<()> {
-        for _ in 0..DEPTH_MAX {
-            let directory = self.store.directory(&gfid)?;
-            if gfid == ROOT {
-                return self.size(&directory).map(drop);
-            }
-            gfid = self.store.tree().location(&gfid)?.parent;
-            if !self.settle_directory(&directory, &*self.store.directory(&gfid)?)? {
-                return Ok(());
-            }
-        }
-        Err(Errno::LOOP)
     }
 
     /// Replaces an inode's contribution and adjusts the size of `parent`. Returns whether anything changed.
@@ -254,9 +277,13 @@ pub fn is_directory(stat: &Stat) -> bool {
 
 /// A directory's size, unless it is dirty, missing, damaged, or from before inodes were counted.
 fn clean_size(directory: &Object, version: u32) -> Result<Option<Usage>> {
+    let size = stored_size(directory, version)?;
+    Ok(if is_dirty(directory)? { None } else { size })
+}
+
+fn stored_size(directory: &Object, version: u32) -> Result<Option<Usage>> {
     let stored = directory.xattr(&quota::versioned(quota::SIZE, version))?;
-    let size = stored.and_then(|value| Usage::decode(&value).ok());
-    Ok(if is_dirty(directory)? { None } else { size.filter(|size| size.directories > 0) })
+    Ok(stored.and_then(|value| Usage::decode(&value).ok()).filter(|size| size.directories > 0))
 }
 
 fn is_dirty(directory: &Object) -> Result<bool> {

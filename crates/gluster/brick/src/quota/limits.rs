@@ -10,7 +10,7 @@ use std::time::Instant;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Request, StatFs, StatFsOf, Write};
 use gluster_format::quota::{self, Limit, Usage};
-use gluster_format::{Gfid, ROOT, shard};
+use gluster_format::{Gfid, ROOT, shard, write_delegation};
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{OFlags, SeekFrom};
@@ -27,6 +27,13 @@ use crate::store::Store;
 
 /// The number of inodes whose report is cached.
 const CACHED_MAX: NonZeroUsize = NonZeroUsize::new(16 << 10).expect("the constant is nonzero");
+
+/// A report is renewed once this brick has admitted this share of the room that it showed, because other bricks do the same.
+const SHARE_PER_REPORT: i64 = 8;
+const BYTES_PER_REPORT_MIN: i64 = 1 << 20;
+
+/// With less room, mounts must not buffer writes. It is several times what one mount can buffer.
+const AMPLE_BYTES: i64 = 64 << 20;
 
 /// What a fragment holds of each stripe.
 const FRAGMENT_CHUNK_BYTES: u32 = 512;
@@ -50,6 +57,8 @@ pub type VolumeUsage = HashMap<Gfid, Result<QuotaReport>>;
 #[derive(Debug)]
 pub enum Verdict {
     Allow,
+    /// The request fits, but one that a mount has already acknowledged might not.
+    AllowNearLimit,
     /// Only this many bytes of a WRITE fit.
     Shorten(u32),
     Reject(Errno),
@@ -61,6 +70,10 @@ pub enum Verdict {
 struct Cached {
     report: QuotaReport,
     reported_at: Instant,
+    /// The bytes that have been admitted below the directory since.
+    admitted: i64,
+    /// A request has come near the directory's limit since.
+    is_tight: bool,
     alerted_at: Option<Instant>,
 }
 
@@ -82,7 +95,21 @@ impl UsageCache {
     fn record(&self, gfid: Gfid, report: QuotaReport) {
         let mut all = self.all();
         let alerted_at = all.get(&gfid).and_then(|cached| cached.alerted_at);
-        all.put(gfid, Cached { report, reported_at: Instant::now(), alerted_at });
+        all.put(
+            gfid,
+            Cached { report, reported_at: Instant::now(), admitted: 0, is_tight: false, alerted_at },
+        );
+    }
+
+    /// Returns whether that is news since the last report.
+    fn note_tight(&self, gfid: &Gfid) -> bool {
+        self.all().get_mut(gfid).is_none_or(|cached| !std::mem::replace(&mut cached.is_tight, true))
+    }
+
+    fn admit(&self, gfid: &Gfid, bytes: i64) {
+        if let Some(cached) = self.all().get_mut(gfid) {
+            cached.admitted = cached.admitted.saturating_add(bytes);
+        }
     }
 }
 
@@ -112,11 +139,24 @@ struct Demand {
     moved: Option<Gfid>,
     /// For a shard, its base file. The directories above that grow too.
     base: Option<Gfid>,
-    /// The request is a write that may be cut short. A client would not add such a part to a sharded file's block count.
+    /// The request is a write that may be cut short. A client would not add such a part to a sharded file's block count,
+    /// and would take part of a fragment for a full disk.
     is_divisible: bool,
+    /// For a fragment, the number of other bricks that get as much of the file's data.
+    other_data_bricks: u8,
+    /// The request is never refused, but shows that a mount buffers the file's writes or wants to.
+    is_advisory: bool,
 }
 
 impl Demand {
+    fn volume_bytes(&self) -> i64 {
+        self.bytes.saturating_mul(i64::from(self.other_data_bricks) + 1)
+    }
+
+    fn leaves_ample(&self, room: i64) -> bool {
+        self.volume_bytes() < room.saturating_sub(AMPLE_BYTES)
+    }
+
     fn exceeds_soft_limit(&self, limited: &Limited, usage: Usage) -> bool {
         limited.bytes.is_some_and(|bounds| usage.bytes.saturating_add(self.bytes) > bounds.soft)
             || self.adds_object && limited.objects.is_some_and(|bounds| objects(usage) >= bounds.soft)
@@ -130,6 +170,8 @@ pub struct Limits {
     policy: Arc<CurrentPolicy>,
     warnings: Arc<Warnings>,
     cache: UsageCache,
+    /// The directories for [`Self::take_tight`].
+    tight: Mutex<Vec<Gfid>>,
 }
 
 impl Limits {
@@ -139,6 +181,7 @@ impl Limits {
             policy: Arc::clone(policy),
             warnings: Arc::clone(warnings),
             cache: UsageCache::default(),
+            tight: Mutex::default(),
         }
     }
 
@@ -174,13 +217,29 @@ impl Limits {
         if call.caller.pid < 0 {
             return Verdict::Allow;
         }
-        let verdict = self.demand(request).and_then(|demand| self.check(policy, request, demand, fresh));
+        let verdict = self.demand(request).and_then(|demand| {
+            let is_advisory = demand.is_advisory;
+            match self.check(policy, request, demand, fresh) {
+                Err(_) | Ok(Verdict::Shorten(_)) if is_advisory => Ok(Verdict::AllowNearLimit),
+                verdict => verdict,
+            }
+        });
         match verdict {
             Ok(verdict) => verdict,
             // The file is unlinked, or the request is about to fail with its own error.
             Err(Errno::NOENT | Errno::STALE | Errno::NOTDIR) => Verdict::Allow,
             Err(errno) => Verdict::Reject(errno),
         }
+    }
+
+    /// Takes the directories whose limits have come near. No write below them should be buffered.
+    pub fn take_tight(&self) -> Vec<Gfid> {
+        std::mem::take(&mut self.tight.lock())
+    }
+
+    pub fn is_below(&self, file: &Gfid, directories: &[Gfid]) -> bool {
+        let above = self.parents_of(file).and_then(|parents| self.ancestry(parents));
+        above.is_ok_and(|above| directories.iter().any(|directory| above.contains(directory)))
     }
 
     fn check(
@@ -228,14 +287,20 @@ impl Limits {
                 return Err(Errno::DQUOT);
             }
             let Some(bounds) = limited.bytes else { continue };
-            room = room.min(bounds.hard.saturating_sub(usage.bytes));
+            let own_room = bounds.hard.saturating_sub(usage.bytes);
+            if !demand.leaves_ample(own_room) && self.cache.note_tight(&limited.gfid) {
+                self.tight.lock().push(limited.gfid);
+            }
+            room = room.min(own_room);
             if room <= 0 {
                 return Err(Errno::DQUOT);
             }
             self.alert(policy, &limited.gfid, bounds.soft, usage.bytes, demand.bytes);
         }
+        limited.iter().for_each(|limited| self.cache.admit(&limited.gfid, demand.volume_bytes()));
         match request {
-            _ if demand.bytes < room => Ok(Verdict::Allow),
+            _ if demand.leaves_ample(room) => Ok(Verdict::Allow),
+            _ if demand.bytes < room => Ok(Verdict::AllowNearLimit),
             Request::Write(_) if demand.is_divisible || demand.bytes == room => {
                 Ok(Verdict::Shorten(room as u32))
             }
@@ -259,11 +324,13 @@ impl Limits {
     }
 
     fn cached_usage(&self, policy: &QuotaPolicy, limited: &Limited, demand: &Demand) -> Option<Usage> {
-        let (usage, reported_at) =
-            self.cache.all().get(&limited.gfid).map(|it| (it.report.usage, it.reported_at))?;
+        let (usage, reported_at, admitted) =
+            self.cache.all().get(&limited.gfid).map(|it| (it.report.usage, it.reported_at, it.admitted))?;
         let is_close = demand.exceeds_soft_limit(limited, usage);
         let timeout = if is_close { policy.hard_timeout } else { policy.soft_timeout };
-        (reported_at.elapsed() < timeout).then_some(usage)
+        let room = limited.bytes.map_or(i64::MAX, |bounds| bounds.hard.saturating_sub(usage.bytes));
+        let has_share = admitted < (room / SHARE_PER_REPORT).max(BYTES_PER_REPORT_MIN);
+        (has_share && reported_at.elapsed() < timeout).then_some(usage)
     }
 
     /// Logs that a directory crosses its soft limit, or is still above it. The wording is upstream's, for the sake
@@ -302,6 +369,8 @@ impl Limits {
             Ok(Demand { directories, bytes: bytes as i64, adds_object: true, ..Demand::default() })
         };
         let data = |gfid: &Gfid, bytes: u64| self.demand_of_data(gfid, bytes);
+        let advisory = |gfid: &Gfid, bytes: u64| Ok(Demand { is_advisory: true, ..data(gfid, bytes)? });
+        let wants_delegation = |xdata: &Dict<'_>| xdata.contains(write_delegation::KEY);
         match request {
             // A shard is judged when it is written, and a removal must be able to leave a marker.
             Request::MkNod(r) if shard::is_internal_directory(r.parent) => Ok(Demand::default()),
@@ -312,8 +381,17 @@ impl Limits {
             Request::MkNod(r) if !r.xdata.contains(INTERNAL_FOP) => entry(&r.parent, 0),
             Request::MkDir(r) if !heals_directory(&r.xdata) => entry(&r.parent, 0),
             Request::SymLink(r) => entry(&r.parent, r.target.len()),
-            Request::Write(r) if self.rewrites_one_stripe(r)? => Ok(Demand::default()),
+            Request::Write(r) if self.rewrites_one_stripe(r)? => match wants_delegation(&r.xdata) {
+                true => advisory(&r.gfid, 0),
+                false => Ok(Demand::default()),
+            },
             Request::Write(r) => data(&r.gfid, r.size.into()),
+            Request::Lease(r) if wants_delegation(&r.xdata) && self.store.directory(&r.gfid).is_err() => {
+                advisory(&r.gfid, 0)
+            }
+            // The delegation of a sharded file is on the bricks of its base file, which see only that it grows.
+            Request::XattrOp(r) if let Some(bytes) = growth(&r.values) => advisory(&r.gfid, bytes),
+            Request::FXattrOp(r) if let Some(bytes) = growth(&r.values) => advisory(&r.gfid, bytes),
             Request::Fallocate(r) => data(&r.gfid, r.size),
             Request::ZeroFill(r) => data(&r.gfid, r.size),
             Request::CopyFileRange(r) => data(&r.to_gfid, r.size.into()),
@@ -364,7 +442,10 @@ impl Limits {
             directories: self.ancestry(parents)?,
             bytes: i64::try_from(bytes).unwrap_or(i64::MAX),
             base,
-            is_divisible: base.is_none() && object.xattr(shard::FILE_SIZE)?.is_none(),
+            other_data_bricks: data_bricks(&object)? - 1,
+            is_divisible: base.is_none()
+                && object.xattr(shard::FILE_SIZE)?.is_none()
+                && object.xattr(FRAGMENT_CONFIG)?.is_none(),
             ..Demand::default()
         })
     }
@@ -453,6 +534,12 @@ impl Limits {
         disk.bavail = disk.bfree;
         Success::with_xdata(disk, Dict::from_iter([(quota::DEEM_STATFS.as_bytes(), Value::Int(1))]))
     }
+}
+
+/// The bytes that an XATTROP adds to the size of a sharded file, if it adds any.
+fn growth(values: &Dict<'_>) -> Option<u64> {
+    let size = i64::from_be_bytes(*values.get(shard::FILE_SIZE)?.as_bytes()?.first_chunk()?);
+    u64::try_from(size).ok().filter(|bytes| *bytes > 0)
 }
 
 fn objects(usage: Usage) -> i64 {

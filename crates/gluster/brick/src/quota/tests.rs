@@ -1,4 +1,5 @@
-use std::cell::Cell;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use gluster_format::dict::{Dict, Value};
@@ -29,7 +30,7 @@ const VERSION: u32 = 3;
 struct Site {
     brick: Brick,
     client: Client,
-    questions: Cell<usize>,
+    questions: AtomicUsize,
     _directory: TempDir,
 }
 
@@ -59,7 +60,7 @@ impl Site {
         is_root(test).then(|| {
             let directory = tempfile::tempdir().expect("a temporary directory");
             let brick = Brick::open(options(&directory), policy(Duration::ZERO)).expect("a brick");
-            Self { brick, client: Client::new(ClientId(1)), questions: Cell::new(0), _directory: directory }
+            Self { brick, client: Client::new(ClientId(1)), questions: 0.into(), _directory: directory }
         })
     }
 
@@ -78,7 +79,7 @@ impl Site {
 
     fn call(&self, pid: i32, request: &Request<'_>, payload: &[u8]) -> Result<i32> {
         let ask = |gfid: &Gfid| {
-            self.questions.set(self.questions.get() + 1);
+            self.questions.fetch_add(1, SeqCst);
             let object = self.object(gfid);
             Ok(QuotaReport {
                 usage: self.size(gfid),
@@ -148,6 +149,7 @@ impl Site {
     }
 
     fn size(&self, gfid: &Gfid) -> Usage {
+        self.brick.settle_quota();
         let value = self.object(gfid).xattr(&quota::versioned(quota::SIZE, VERSION));
         value.expect("a readable xattr").map_or_else(Usage::default, |v| Usage::decode(&v).expect("a size"))
     }
@@ -255,11 +257,11 @@ fn usage_is_cached_until_the_soft_limit() -> Result<()> {
     let Some(site) = Site::new("usage_is_cached_until_the_soft_limit") else { return Ok(()) };
     site.brick.set_policy(policy(Duration::from_secs(600))).expect("a policy");
     let file = site.file(ROOT, "f", 512)?;
-    assert_eq!(site.questions.get(), 0);
+    assert_eq!(site.questions.load(SeqCst), 0);
     site.limit(ROOT, quota::LIMIT, 10_000)?;
     for (bytes, questions) in [(512, 1), (512, 1), (8000, 2)] {
         site.write(1, file, 0, bytes)?;
-        assert_eq!(site.questions.get(), questions);
+        assert_eq!(site.questions.load(SeqCst), questions);
     }
     Ok(())
 }
@@ -355,5 +357,65 @@ fn shards_count_and_are_limited_where_their_base_file_is() -> Result<()> {
     assert_eq!(site.size(&ROOT), usage(4096, 1, 4));
     site.unlink(b, "f")?;
     assert_eq!(site.size(&ROOT), usage(0, 0, 4));
+    Ok(())
+}
+
+#[test]
+fn a_writer_cannot_outrun_a_cached_report() -> Result<()> {
+    let Some(site) = Site::new("a_writer_cannot_outrun_a_cached_report") else { return Ok(()) };
+    site.brick.set_policy(policy(Duration::from_secs(600))).expect("a policy");
+    site.limit(ROOT, quota::LIMIT, 16 << 20)?;
+    let file = site.file(ROOT, "f", 0)?;
+    let written = (0..256).take_while(|at| site.write(1, file, at << 18, 1 << 18) == Ok(1 << 18)).count();
+    assert_eq!(written, 64);
+    assert!(site.questions.load(SeqCst) < 32);
+    Ok(())
+}
+
+#[test]
+fn a_request_leaves_the_ancestors_to_the_next_reader() -> Result<()> {
+    let Some(site) = Site::new("a_request_leaves_the_ancestors_to_the_next_reader") else { return Ok(()) };
+    let a = site.mkdir(ROOT, "a")?;
+    let before = site.size(&ROOT).encode(true);
+    site.file(a, "f", 512)?;
+    let stored = || site.object(&ROOT).xattr(&quota::versioned(quota::SIZE, VERSION));
+    assert_eq!(stored()?, Some(before));
+    let xdata = Dict::from_iter([(quota::SIZE.as_bytes(), Value::Uint(1))]);
+    site.call(1, &Request::Lookup(Lookup { gfid: ROOT, xdata, ..Lookup::default() }), &[])?;
+    assert_eq!(stored()?, Some(usage(512, 1, 2).encode(true)));
+    Ok(())
+}
+
+#[test]
+fn sizes_add_up_after_concurrent_moves_and_writes() -> Result<()> {
+    let Some(site) = &Site::new("sizes_add_up_after_concurrent_moves_and_writes") else { return Ok(()) };
+    const ROUNDS: u64 = 300;
+    let tops = [site.mkdir(ROOT, "a")?, site.mkdir(ROOT, "b")?];
+    let moving = site.mkdir(tops[0], "moving")?;
+    let (inner, file) = (site.file(moving, "inner", 0)?, site.file(tops[0], "file", 0)?);
+    let shuttle = |name| {
+        let mut moves = (0..ROUNDS as usize).map(|round| (tops[round % 2], tops[1 - round % 2]));
+        moves.try_for_each(|(from, to)| site.rename((from, name), (to, name)).map(drop))
+    };
+    let grow = |gfid| (0..ROUNDS).try_for_each(|round| site.write(1, gfid, round * 512, 512).map(drop));
+    let churn = || {
+        (0..ROUNDS)
+            .try_for_each(|_| site.file(moving, "brief", 512).and(site.unlink(moving, "brief")).map(drop))
+    };
+    std::thread::scope(|threads| {
+        let all = [
+            threads.spawn(|| shuttle("moving")),
+            threads.spawn(|| shuttle("file")),
+            threads.spawn(|| grow(inner).and(grow(file))),
+            threads.spawn(churn),
+        ];
+        while !all.iter().all(|thread| thread.is_finished()) {
+            site.brick.settle_quota();
+        }
+        all.into_iter().try_for_each(|thread| thread.join().expect("no panic"))
+    })?;
+    let bytes = 2 * 512 * ROUNDS as i64;
+    assert_eq!(tops.map(|top| site.size(&top)), [usage(bytes, 2, 2), usage(0, 0, 1)]);
+    assert_eq!(site.size(&ROOT), usage(bytes, 2, 4));
     Ok(())
 }

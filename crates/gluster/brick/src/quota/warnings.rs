@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use gluster_format::Gfid;
 use parking_lot::Mutex;
+use rustix::io::{Errno, Result};
 use uuid::Uuid;
 
 use crate::store::Store;
@@ -37,5 +38,17 @@ impl Warnings {
             self.store.config().directory.display(),
             path.escape_ascii()
         );
+    }
+
+    /// Logs a failure, unless it only means that the request named nothing that exists.
+    pub fn logged<T>(&self, gfid: &Gfid, result: Result<T>) -> Option<T> {
+        match result {
+            Err(
+                Errno::NOENT | Errno::STALE | Errno::NOTDIR | Errno::INVAL | Errno::PERM | Errno::NAMETOOLONG,
+            ) => {}
+            Err(errno) => self.warn(gfid, format_args!("cannot update the usage: {errno}")),
+            Ok(_) => {}
+        }
+        result.ok()
     }
 }

@@ -4,11 +4,13 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::quota::{self, Limit};
 use rustix::io::{Errno, Result};
 
-use super::ledger::Ledger;
+use super::backlog::Backlog;
+use super::ledger::{EMPTY_DIRECTORY, Ledger};
 use crate::client::Call;
 use crate::object::Object;
 use crate::policy::CurrentPolicy;
@@ -22,11 +24,12 @@ pub fn is_bookkeeping(name: &str) -> bool {
 pub struct QuotaXattrs {
     policy: Arc<CurrentPolicy>,
     ledger: Arc<Ledger>,
+    backlog: Arc<Backlog>,
 }
 
 impl QuotaXattrs {
-    pub fn new(policy: &Arc<CurrentPolicy>, ledger: &Arc<Ledger>) -> Self {
-        Self { policy: Arc::clone(policy), ledger: Arc::clone(ledger) }
+    pub fn new(policy: &Arc<CurrentPolicy>, ledger: &Arc<Ledger>, backlog: &Arc<Backlog>) -> Self {
+        Self { policy: Arc::clone(policy), ledger: Arc::clone(ledger), backlog: Arc::clone(backlog) }
     }
 
     /// The name under which the brick stores the xattr that a client calls `name`.
@@ -38,19 +41,39 @@ impl QuotaXattrs {
     }
 
     /// Reads an xattr by the name that clients use.
-    pub fn client_xattr(&self, object: &Object, name: &str) -> Result<Option<Vec<u8>>> {
+    pub fn client_xattr(&self, object: &Object, gfid: Gfid, name: &str) -> Result<Option<Vec<u8>>> {
+        if name == quota::SIZE {
+            self.backlog.settle();
+        }
+        self.read(object, gfid, name)
+    }
+
+    fn read(&self, object: &Object, gfid: Gfid, name: &str) -> Result<Option<Vec<u8>>> {
         // While a name changes, its inode is missing from the parent's size.
-        let _ledger = (name == quota::SIZE).then(|| self.ledger.lock(self.policy.get().quota.version));
+        let _ledger =
+            (name == quota::SIZE).then(|| self.ledger.lock(self.policy.get().quota.version, [gfid]));
         object.xattr(&self.stored_name(name))
     }
 
     /// Adds a directory's size and limits to a reply. DHT expects them unasked, and copies the limits to new bricks.
-    pub fn add_quota_xattrs(&self, directory: &Object, reply: &mut Dict<'static>) {
+    /// The size may lag unless it `is_requested`.
+    pub fn add_quota_xattrs(
+        &self,
+        directory: &Object,
+        gfid: Gfid,
+        is_requested: bool,
+        reply: &mut Dict<'static>,
+    ) {
         if !self.policy.get().quota.is_accounted {
             return;
         }
+        if is_requested {
+            self.backlog.settle();
+        }
         for name in quota::PUBLIC {
-            if let Ok(Some(value)) = self.client_xattr(directory, name) {
+            // GlusterFS's client takes a brick of a disperse set for bad if only its reply lacks a new directory's size.
+            let initial = || (name == quota::SIZE && !is_requested).then(|| EMPTY_DIRECTORY.encode(true));
+            if let Ok(Some(value)) = self.read(directory, gfid, name).map(|value| value.or_else(initial)) {
                 reply.push(name.as_bytes(), Value::Binary(value.into()));
             }
         }

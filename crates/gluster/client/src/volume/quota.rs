@@ -1,7 +1,7 @@
 //! Directory quota. Each brick counts its own files and has a copy of every limit. The client adds up the
 //! subvolumes' usage and sets the limits; the bricks enforce them.
 
-use futures_util::future::{join, join_all};
+use futures_util::future::join_all;
 use gluster_format::dict::Value;
 use gluster_format::fop::{Lookup, PrePost, Reply, Request};
 use gluster_format::iatt::Iatt;
@@ -9,6 +9,7 @@ use gluster_format::quota::{Limit, Usage};
 use gluster_format::{Gfid, ROOT, quota};
 
 use super::Quota;
+use super::entry_ops::is_directory;
 use super::subvolume_inode::dht_caller;
 use crate::brick_set::BrickSet;
 use crate::errno::{ensure, optional};
@@ -97,13 +98,17 @@ impl Quota<'_> {
     }
 
     async fn subvolume_quota(self, at: usize, gfid: Gfid) -> Result<DirectoryQuota> {
-        let bricks = self.brick_quotas(at, gfid);
+        let mut bricks = self.brick_quotas(at, gfid).await;
         if self.subvolumes[at].hides_bricks() {
-            let found = merge_set(bricks.await)?;
+            let found = merge_set(bricks)?;
             let usage = found.usage.map(|usage| self.subvolumes[at].whole_usage(usage));
             return Ok(DirectoryQuota { usage, ..found });
         }
-        let (mut bricks, found) = join(bricks, self.volume.inode_on(at, gfid).lookup()).await;
+        // An ordinary lookup of a file would wait for its buffered writes, which may be waiting for this answer.
+        if !bricks.iter().flatten().any(|it| is_directory(&it.attributes)) {
+            return merge_set(bricks);
+        }
+        let found = self.volume.inode_on(at, gfid).lookup().await;
         // A replica that has missed deletions still counts the deleted files.
         let current = found.map_or(BrickSet::NONE, |found| found.readable.data);
         if current.iter().any(|replica| bricks[replica].is_ok()) {

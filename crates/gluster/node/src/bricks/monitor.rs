@@ -25,6 +25,11 @@ impl BrickService {
             .for_each(|number| Self::start_brick_monitors(server, number));
     }
 
+    /// Finishes what the monitors would do next, before the process exits.
+    pub fn finish(&self) {
+        self.bricks.iter().filter_map(|slot| slot.brick()).for_each(|brick| brick.settle_quota());
+    }
+
     pub(super) fn start_brick_monitors(server: &Arc<Server<Self>>, number: usize) {
         let (space, health) = (Arc::downgrade(server), Arc::downgrade(server));
         let (leases, quota) = (Arc::downgrade(server), Arc::downgrade(server));
@@ -67,6 +72,7 @@ fn run_periodic_io(server: &Weak<Server<BrickService>>, number: usize) {
         let (Some(brick), Some(server)) = (brick(server, number), server.upgrade()) else { return };
         server.service.send_unblocked(brick.expire_leases());
         server.service.send_unblocked(brick.retry_locked_io());
+        brick.settle_quota();
         statistics.update(&brick);
     }
 }

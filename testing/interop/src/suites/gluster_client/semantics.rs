@@ -16,6 +16,7 @@ const CHECKS: &str = concat!(
     include_str!("semantics/boot.py"),
     include_str!("semantics/users.py"),
     include_str!("semantics/quota.py"),
+    include_str!("semantics/file_handles.py"),
     "globals()[sys.argv[1].removesuffix('-on-theirs').replace('-', '_')]()"
 );
 
@@ -43,4 +44,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = checks![
     ("removed-open-directories", Lockstep),
     ("removed-open-directories-on-theirs", GlusterFs),
     ("quota-counts-shards", Lockstep),
+    ("quota-allows-write-behind", Lockstep),
+    ("file-handles-outlast-mounts", Lockstep),
+    ("file-handles-stay-in-a-subdirectory", Lockstep),
 ];

@@ -142,9 +142,19 @@ impl LeaseTable {
     /// Recalls all write delegations, and grants none for a moment. Returns an inode whose writer is still awaited.
     pub fn recall_writers(&mut self) -> Option<Gfid> {
         self.writers_refused_until = self.now + REFUSAL_PAUSE;
-        let written: Vec<Gfid> = self.writers.keys().copied().collect();
+        let written = self.written();
         written.iter().for_each(|gfid| self.recall_from_all(*gfid));
         written.into_iter().find(|gfid| self.awaited_writer(gfid).is_some())
+    }
+
+    pub fn written(&self) -> Vec<Gfid> {
+        self.writers.keys().copied().collect()
+    }
+
+    pub fn recall_writer(&mut self, gfid: Gfid) {
+        if self.writers.contains_key(&gfid) {
+            self.recall_from_all(gfid);
+        }
     }
 
     /// Ends all write delegations of the inode's writer, if it has stalled, and has it disconnected. Its buffered changes

@@ -1,4 +1,26 @@
-# Directory quota on sharded volumes.
+# Directory quota with buffered writes, and on sharded volumes.
+
+def quota_allows_write_behind():
+    """With the default timeouts, writes are buffered while there is room, and the write that exceeds the limit fails itself."""
+    for kind, place in each_volume():
+        (place / 'tenant').mkdir()
+        for words in 'enable', 'limit-usage /tenant 102MB': volume(f'quota {kind} {words}')
+        fd = os.open(place / 'tenant/file', os.O_WRONLY | os.O_CREAT)
+        def calls_of_a_stream():
+            before = counts(place)['calls']
+            for _ in range(1024): os.write(fd, bytes(512))
+            return counts(place)['calls'] - before
+        # The crawls of quota and self-heal contend for the file at first.
+        assert any(calls_of_a_stream() < 1024 for _ in range(20))
+        log = os.open(place / 'tenant/log', os.O_WRONLY | os.O_CREAT)
+        for _ in range(4): os.write(log, b'early')
+        failure = next(filter(None, (error(os.write, fd, pattern(MIB)) for _ in range(200))), None)
+        # Either call may fail, but not close(2) after a write that has succeeded.
+        error(os.write, log, pattern(MIB)), error(os.write, log, pattern(MIB)), os.close(log)
+        accepted = os.lseek(fd, 0, os.SEEK_CUR) / MIB
+        os.close(fd)
+        stored = (place / 'tenant/file').stat().st_size / MIB
+        assert failure == errno.EDQUOT and 100 <= accepted <= stored <= 106, (failure, accepted, stored)
 
 def quota_counts_shards():
     for kind, place in each_volume(['sharded', 'dispersed']):
