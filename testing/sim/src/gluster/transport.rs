@@ -18,7 +18,7 @@ use super::blocks::{BLOCKS, NUMBER_BYTES};
 use super::history::{ID_BYTES, Key, id};
 use super::mount::MODE;
 use super::scoping::ParkedReply;
-use super::world::{Connection, Effect, Event, Message, SharedWorld, TO_BRICK, World};
+use super::world::{Connection, Effect, Event, Message, SharedWorld, TO_BRICK, Waiter, World};
 use super::{MS, S, trace};
 
 /// A simulation run that makes more requests than this is assumed to be stuck in a loop.
@@ -69,7 +69,7 @@ impl World {
         };
         arguments.extend(payload);
         self.serial += 1;
-        waiting.push((self.serial, sender, sent, Scope::current()));
+        waiting.push(Waiter { xid: self.serial, sender, sent, scope: Scope::current() });
         let caller = Caller { lock_owner: caller.lock_owner.to_vec().into(), groups: Vec::new(), ..*caller };
         self.send(
             connection,
@@ -97,16 +97,16 @@ impl World {
     }
 
     pub fn receive(&mut self, connection: usize, xid: u32, record: Vec<u8>) {
-        match self.connections[connection].waiting.iter().find(|(other, ..)| *other == xid) {
-            Some(&(.., Some(scope))) => self.park(connection, ParkedReply { xid, scope, record }),
-            _ => self.apply_reply(connection, xid, record),
+        match self.connections[connection].waiting.iter().find(|it| it.xid == xid).and_then(|it| it.scope) {
+            Some(scope) => self.park(connection, ParkedReply { xid, scope, record }),
+            None => self.apply_reply(connection, xid, record),
         }
     }
 
     pub fn apply_reply(&mut self, connection: usize, xid: u32, record: Vec<u8>) {
         let Connection { client, waiting, session, .. } = &mut self.connections[connection];
-        let Some(at) = waiting.iter().position(|(other, ..)| *other == xid) else { return };
-        let (_, sender, sent, _) = waiting.remove(at);
+        let Some(at) = waiting.iter().position(|it| it.xid == xid) else { return };
+        let Waiter { sender, sent, .. } = waiting.remove(at);
         let mut answer = RawReply { record, results: 0 };
         if let Some((session, sent)) = session.as_mut().zip(sent) {
             answer = session.receive(Duration::from_nanos(self.now), sent, answer).expect("a statement");

@@ -102,12 +102,21 @@ pub enum Effect {
     Restarted,
 }
 
+/// A call that awaits its reply.
+pub struct Waiter {
+    pub xid: u32,
+    pub sender: oneshot::Sender<RawReply>,
+    pub sent: Option<InFlightCall>,
+    /// That of the caller, if it runs on a request thread.
+    pub scope: Option<Scope>,
+}
+
 pub struct Connection {
     pub client: usize,
     pub brick: usize,
     /// The brick's end of the connection; `None` once the brick has closed it.
     pub peer: Option<Client>,
-    pub waiting: Vec<(u32, oneshot::Sender<RawReply>, Option<InFlightCall>, Option<Scope>)>,
+    pub waiting: Vec<Waiter>,
     pub parked: Vec<ParkedReply>,
     /// The simulated client's state for the caching leases that it holds through this connection, if it
     /// negotiated leases with the brick.

@@ -178,7 +178,10 @@ mod tests {
         let (step, (sender, ended)) = (Arc::new(step), channel());
         for (key, &inode) in (0..).zip(inodes) {
             let (step, sender) = (Arc::clone(&step), sender.clone());
-            let task = async move { sender.send(step()).unwrap() };
+            let task = async move {
+                step();
+                sender.send(()).unwrap();
+            };
             threads.spawn(key, move || ScopedTask::new(Scope::of([inode; 16]), task.boxed_local()));
         }
         threads.submit();
