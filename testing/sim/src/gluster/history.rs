@@ -285,6 +285,11 @@ impl History {
         running.for_each(|operation| operation.is_disturbed = true);
     }
 
+    /// Records that a lost connection has interrupted the flush of an operation that was acknowledged from memory.
+    pub fn disturb_flush(&mut self, id: Id) {
+        self.operations[id as usize - 1].is_disturbed = true;
+    }
+
     /// Whether a client has lost a connection, or has died, during a write to `key`.
     pub fn has_interrupted_write(&self, key: Key) -> bool {
         self.writes(key).any(|(operation, _)| operation.is_disturbed)

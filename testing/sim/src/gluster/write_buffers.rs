@@ -174,6 +174,7 @@ impl Buffer for SimBuffer {
             is_exposed || is_removed || lacks_space || is_torn,
             "c{client} loses a buffered change of #{file}: {errno:?}"
         );
+        operations.iter().filter(|_| is_torn).for_each(|id| world.history.disturb_flush(*id));
         let end = world.horizon(client);
         operations.into_iter().for_each(|id| world.history.end(id, end, false));
     }
