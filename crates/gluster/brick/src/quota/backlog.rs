@@ -1,6 +1,6 @@
 //! Carries changes of usage up to the root in batches, so that a request locks no directory but its own.
 //!
-//! *Invariant:* whoever asks for a size sees every change that was answered before. A crash loses the backlog, as with
+//! *Invariant:* a size that a client requests includes every change that the brick has answered. A crash loses the backlog, as with
 //! upstream, and a lookup of each inode then makes up for it.
 
 use std::collections::BTreeSet;
