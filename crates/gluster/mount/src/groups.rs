@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rustix::thread::CapabilitySet;
 
 /// The sender of a FUSE request. `pid` is 0 for a process outside the mount's PID namespace.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -48,6 +49,14 @@ impl GroupCache {
         known.insert(process, (Instant::now(), groups.clone()));
         Some(groups)
     }
+}
+
+/// Whether the process `pid` has `CAP_SYS_ADMIN`.
+pub fn is_administrator(pid: u32) -> bool {
+    let effective = status(&pid.to_string()).and_then(|status| {
+        u64::from_str_radix(status.lines().find_map(|line| line.strip_prefix("CapEff:"))?.trim(), 16).ok()
+    });
+    effective.is_some_and(|bits| CapabilitySet::from_bits_retain(bits).contains(CapabilitySet::SYS_ADMIN))
 }
 
 fn status(process: &str) -> Option<String> {

@@ -342,6 +342,15 @@ impl Handler {
         pending: &PendingReply,
     ) -> Outcome {
         let volume = &*self.volume().await;
+        // A new worker needs the bricks to find an inode, and the health report must not.
+        if let Operation::Getxattr(args, name) = request.operation
+            && name == crate::health::XATTR
+        {
+            return xattrs::sized(
+                crate::health::of(volume.health(), &self.findings()).into_bytes(),
+                args.size,
+            );
+        }
         let inode = self.inode(volume, request.node).await?;
         let made = |(inode, found): (Arc<Inode>, Iatt)| Ok(Answer::Entry(self.entry(inode, &found)));
         match request.operation {

@@ -59,9 +59,6 @@ impl Handler {
             {
                 Err(Errno::OPNOTSUPP)
             }
-            Operation::Getxattr(args, name) if name == crate::health::XATTR => {
-                sized(crate::health::of(volume.health(), &self.findings()).into_bytes(), args.size)
-            }
             Operation::Getxattr(args, name) if name == GFID => sized(inode.gfid.to_vec(), args.size),
             Operation::Getxattr(args, name) if name == GFID_AS_TEXT => {
                 sized(uuid::Uuid::from_bytes(inode.gfid).to_string().into_bytes(), args.size)
