@@ -93,6 +93,7 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Gluster, "mount.glusterfs", gluster_mount::mount, gluster_mount::command_line).linked("sbin"),
     row(Group::Gluster, "glusterfs", gluster_mount::glusterfs, gluster_mount::glusterfs_command_line),
     row(Group::Gluster, "mount-health", gluster_mount::mount_health, gluster_mount::mount_health_command_line),
+    row(Group::Gluster, "csi", gluster_csi::csi, gluster_csi::command_line),
     row(Group::Installation, "links", installation::links::main, installation::links::command_line),
     row(Group::Installation, "tls", tls_admin::main, tls_admin::command_line),
     row(Group::Installation, "backup", installation::backup::main, installation::backup::command_line),

@@ -128,10 +128,19 @@ impl Probe {
     }
 }
 
-fn query(directory: &Path) -> String {
+/// Why the mount that contains `directory` cannot serve its volume, or `None` if it can. No brick is called.
+///
+/// # Errors
+/// ENOTCONN if the mount's daemon is gone.
+pub fn degradation(directory: &Path) -> Result<Option<String>, Errno> {
     let mut value = vec![0; VALUE_BYTES_MAX];
-    match rustix::fs::getxattr(directory, XATTR, &mut value[..]) {
-        Ok(bytes) => String::from_utf8_lossy(&value[..bytes]).into_owned(),
+    let bytes = rustix::fs::getxattr(directory, XATTR, &mut value[..])?;
+    Ok(Some(String::from_utf8_lossy(&value[..bytes]).into_owned()).filter(|verdict| verdict != HEALTHY))
+}
+
+fn query(directory: &Path) -> String {
+    match degradation(directory) {
+        Ok(verdict) => verdict.unwrap_or_else(|| HEALTHY.to_owned()),
         Err(Errno::NODATA | Errno::OPNOTSUPP) => {
             format!("degraded: Lockstep has no volume mounted on {}", directory.display())
         }

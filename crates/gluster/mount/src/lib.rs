@@ -11,6 +11,7 @@
 
 mod connections;
 mod copiers;
+pub mod directories;
 mod error;
 mod glfsheal;
 mod glusterfs;
@@ -44,12 +45,12 @@ mod write_buffers;
 pub use glfsheal::{command_line as glfsheal_command_line, glfsheal};
 pub use glusterfs::{command_line as glusterfs_command_line, glusterfs};
 pub use glustershd::{command_line as glustershd_command_line, glustershd};
-pub use health::{command_line as mount_health_command_line, mount_health};
+pub use health::{command_line as mount_health_command_line, degradation, mount_health};
 pub use options::command_line;
 pub use quota::{command_line as quota_command_line, quota};
 pub use quotad::{command_line as quotad_command_line, quotad};
 pub use rebalance::{command_line as rebalance_command_line, rebalance};
-pub use start::mount;
+pub use start::{UpgradeError, mount, upgrade};
 
 /// Names this process `glusterfs`, so that `pgrep` and `killall` find it as they find upstream's.
 fn use_upstream_process_name() {

@@ -124,7 +124,7 @@ pub fn run_supervisor(request: &MountRequest, base: &Path, words: &[String]) -> 
 
 /// Why `--upgrade` cannot replace a mount's daemon. The caller adds the mount point to the message.
 #[derive(Debug, thiserror::Error)]
-enum UpgradeError {
+pub enum UpgradeError {
     #[error("{0}")]
     Open(io::Error),
     #[error("no GlusterFS volume is mounted there")]
@@ -141,7 +141,10 @@ enum UpgradeError {
 
 /// Makes the GlusterFS mount at `directory` replace the process that serves its FUSE requests with one that
 /// runs the currently installed program.
-fn upgrade(directory: &Path) -> Result<(), UpgradeError> {
+///
+/// # Errors
+/// If that is not a restartable mount of Lockstep.
+pub fn upgrade(directory: &Path) -> Result<(), UpgradeError> {
     let root = File::open(directory).map_err(UpgradeError::Open)?;
     if !is_mounted(directory) {
         return Err(UpgradeError::NotMounted);

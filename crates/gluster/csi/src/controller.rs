@@ -1,0 +1,134 @@
+//! The Controller service.
+
+mod claim;
+mod parameters;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use gluster_mount::directories::{VolumeClient, VolumeError};
+use parking_lot::Mutex;
+use tonic::{Code, Status};
+
+use crate::access::{APPLY_FS_GROUP, Access, Attributes, refuse_secrets};
+use crate::errors::{missing, require};
+use crate::grpc::Methods;
+use crate::messages::{
+    Capabilities, Confirmed, CreateVolumeRequest, CreateVolumeResponse, DeleteVolumeRequest, Empty,
+    ExpandRequest, ExpandResponse, ValidateRequest, ValidateResponse, Volume,
+};
+use crate::pending::Pending;
+use crate::pools::Pools;
+use crate::volume_id::VolumeId;
+use claim::Claim;
+use parameters::{Parameters, Size};
+
+const CREATE_DELETE_VOLUME: i32 = 1;
+const EXPAND_VOLUME: i32 = 9;
+const SINGLE_NODE_MULTI_WRITER: i32 = 13;
+
+struct Controller {
+    pools: Pools,
+    /// By the ID of a volume's root. A volume that does not exist has no entry.
+    clients: Mutex<HashMap<String, Arc<VolumeClient>>>,
+    pending: Pending,
+}
+
+pub fn add(methods: &mut Methods, pools: Pools) {
+    let controller = &Arc::new(Controller { pools, clients: Mutex::default(), pending: Pending::default() });
+    methods.add_of(controller, "/csi.v1.Controller/CreateVolume", Controller::create);
+    methods.add_of(controller, "/csi.v1.Controller/DeleteVolume", Controller::delete);
+    methods.add_of(controller, "/csi.v1.Controller/ControllerExpandVolume", Controller::expand);
+    methods.add_of(controller, "/csi.v1.Controller/ValidateVolumeCapabilities", Controller::validate);
+    methods.add("/csi.v1.Controller/ControllerGetCapabilities", |Empty {}| {
+        Ok(Capabilities::of_services(&[CREATE_DELETE_VOLUME, EXPAND_VOLUME, SINGLE_NODE_MULTI_WRITER]))
+    });
+}
+
+/// No volume can have an ID that is malformed.
+fn parse_id(text: &str) -> Result<VolumeId, Status> {
+    require("volume ID", !text.is_empty())?;
+    VolumeId::parse(text).map_err(Status::not_found)
+}
+
+impl Controller {
+    fn claim<'a>(&self, id: &'a VolumeId) -> Result<Claim<'a>, Status> {
+        let (servers, volume) = (self.pools.servers(id.pool())?, id.whole_volume().to_string());
+        let connect = || Arc::new(VolumeClient::new(servers.hosts(), id.volume()));
+        let client = Arc::clone(self.clients.lock().entry(volume.clone()).or_insert_with(connect));
+        client.root().map(|root| Claim::new(root, id)).map_err(|why| {
+            let code = match why {
+                VolumeError::Unknown => {
+                    self.clients.lock().remove(&volume);
+                    Code::NotFound
+                }
+                VolumeError::Refused(_) => Code::PermissionDenied,
+                VolumeError::Unsupported(_) => Code::FailedPrecondition,
+                VolumeError::Unavailable(_) => Code::Unavailable,
+            };
+            Status::new(code, format!("{}: {why}", servers.source(id.volume())))
+        })
+    }
+
+    fn create(&self, request: CreateVolumeRequest) -> Result<CreateVolumeResponse, Status> {
+        require("name", !request.name.is_empty())?;
+        require("volume capabilities", !request.volume_capabilities.is_empty())?;
+        request.volume_capabilities.iter().try_for_each(|capability| Access::demand(capability).map(drop))?;
+        refuse_secrets(&request.secrets)?;
+        let unsupported = [
+            (request.volume_content_source.is_some(), "a dataSource, such as a snapshot or another claim"),
+            (request.accessibility_requirements.is_some(), "a topology: every node can mount it"),
+            (!request.mutable_parameters.is_empty(), "a VolumeAttributesClass"),
+        ];
+        if let Some((_, what)) = unsupported.iter().find(|(is_given, _)| *is_given) {
+            return Err(Status::invalid_argument(format!("a claim of this driver cannot have {what}")));
+        }
+        let size = Size::read(request.capacity_range.unwrap_or_default())?;
+        let parameters = Parameters::read(&request.name, &request.parameters)
+            .map_err(|why| Status::invalid_argument(format!("StorageClass: {why}")))?;
+        let volume_id = parameters.id.to_string();
+        let _turn = self.pending.begin(volume_id.clone())?;
+        // For this call, NOT_FOUND would mean that the dataSource is missing.
+        let claim = self.claim(&parameters.id).map_err(|status| match status.code() {
+            Code::NotFound => Status::invalid_argument(status.message()),
+            _ => status,
+        })?;
+        let capacity_bytes = claim.create(&parameters, size)?;
+        let volume_context = [(APPLY_FS_GROUP.to_owned(), true.to_string())].into();
+        Ok(CreateVolumeResponse { volume: Some(Volume { capacity_bytes, volume_id, volume_context }) })
+    }
+
+    fn delete(&self, request: DeleteVolumeRequest) -> Result<Empty, Status> {
+        refuse_secrets(&request.secrets)?;
+        let deleted = parse_id(&request.volume_id).and_then(|id| {
+            let _turn = self.pending.begin(id.to_string())?;
+            self.claim(&id)?.delete()
+        });
+        match deleted {
+            Err(status) if status.code() != Code::NotFound => Err(status),
+            _ => Ok(Empty {}),
+        }
+    }
+
+    fn expand(&self, request: ExpandRequest) -> Result<ExpandResponse, Status> {
+        let size = Size::read(request.capacity_range.ok_or_else(|| missing("capacity range"))?)?;
+        require("size", size.bytes() > 0)?;
+        refuse_secrets(&request.secrets)?;
+        let id = parse_id(&request.volume_id)?;
+        let _turn = self.pending.begin(id.to_string())?;
+        Ok(ExpandResponse { capacity_bytes: self.claim(&id)?.expand(size)? })
+    }
+
+    fn validate(&self, request: ValidateRequest) -> Result<ValidateResponse, Status> {
+        let ValidateRequest { volume_id, volume_context, volume_capabilities, secrets } = request;
+        require("volume capabilities", !volume_capabilities.is_empty())?;
+        refuse_secrets(&secrets)?;
+        let mut objection = Attributes::read(&volume_context).err();
+        for capability in &volume_capabilities {
+            objection = objection.or(Access::read(capability)?.err());
+        }
+        self.claim(&parse_id(&volume_id)?)?.existing()?;
+        let confirmed = objection.is_none().then_some(Confirmed { volume_context, volume_capabilities });
+        Ok(ValidateResponse { confirmed, message: objection.unwrap_or_default() })
+    }
+}

@@ -1,0 +1,159 @@
+//! The Node service.
+
+mod daemon;
+mod daemon_files;
+mod ownership;
+mod shared_mounts;
+mod state_directory;
+mod target;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::io::Errno;
+use tonic::Status;
+
+use crate::access::{Access, Attributes, refuse_secrets};
+use crate::errors::{failed, missing, require};
+use crate::grpc::Methods;
+use crate::messages::{
+    Capabilities, Empty, NodeInfo, PublishRequest, PublishedVolume, VolumeCondition, VolumeStats,
+    VolumeUsage, unit,
+};
+use crate::pending::Pending;
+use crate::pools::Pools;
+use crate::volume_id::VolumeId;
+pub use daemon::{MountArguments, mount};
+use shared_mounts::SharedMounts;
+use state_directory::StateDirectory;
+use target::Target;
+
+const GET_VOLUME_STATS: i32 = 2;
+const VOLUME_CONDITION: i32 = 4;
+const SINGLE_NODE_MULTI_WRITER: i32 = 5;
+const VOLUME_MOUNT_GROUP: i32 = 6;
+
+/// How often the daemons' settings are copied, and failed upgrades and unmounts are repeated.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+struct Node {
+    pools: Pools,
+    mounts: SharedMounts,
+    pending: Pending,
+}
+
+/// Takes over the state directory and the mounts in it, and adds the service.
+pub fn add(methods: &mut Methods, pools: Pools, name: &str, state: &Path) -> io::Result<()> {
+    let state = StateDirectory::new(state);
+    let mounts = SharedMounts::take_over(state.clone())?;
+    daemon_files::copy_settings(&state.daemon_files())?;
+    daemon_files::install_program(&state.daemon_files(), || mounts.mark_outdated())?;
+    let node = &Arc::new(Node { pools, mounts, pending: Pending::default() });
+    // A mount that hangs must not delay a new certificate.
+    repeat("settings", move || daemon_files::copy_settings(&state.daemon_files()))?;
+    let kept = Arc::clone(node);
+    repeat("upkeep", move || kept.mounts.unmount_unused().and(kept.mounts.upgrade_outdated()))?;
+
+    methods.add_of(node, "/csi.v1.Node/NodePublishVolume", Node::publish);
+    methods.add_of(node, "/csi.v1.Node/NodeUnpublishVolume", Node::unpublish);
+    methods.add_of(node, "/csi.v1.Node/NodeGetVolumeStats", Node::stats);
+    let info = NodeInfo { node_id: name.to_owned() };
+    methods.add("/csi.v1.Node/NodeGetInfo", move |Empty {}| Ok(info.clone()));
+    methods.add("/csi.v1.Node/NodeGetCapabilities", |Empty {}| {
+        Ok(Capabilities::of_services(&[
+            GET_VOLUME_STATS,
+            VOLUME_CONDITION,
+            SINGLE_NODE_MULTI_WRITER,
+            VOLUME_MOUNT_GROUP,
+        ]))
+    });
+    Ok(())
+}
+
+/// Runs `task` now and then every [`UPKEEP_INTERVAL`], and logs each new error.
+fn repeat(name: &str, task: impl Fn() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+    let run = move || {
+        let mut last = None;
+        loop {
+            let failure = task().err().map(|why| why.to_string());
+            if let Some(why) = failure.as_ref().filter(|_| failure != last) {
+                tracing::error!("{why}");
+            }
+            last = failure;
+            std::thread::sleep(UPKEEP_INTERVAL);
+        }
+    };
+    std::thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
+}
+
+impl Node {
+    fn publish(&self, request: PublishRequest) -> Result<Empty, Status> {
+        require("volume ID", !request.volume_id.is_empty())?;
+        let target = Target::new(&request.target_path)?;
+        let access =
+            Access::demand(request.volume_capability.as_ref().ok_or_else(|| missing("volume capability"))?)?;
+        refuse_secrets(&request.secrets)?;
+        let attributes = Attributes::read(&request.volume_context).map_err(Status::invalid_argument)?;
+        let id = VolumeId::parse(&request.volume_id).map_err(Status::not_found)?;
+        let servers = self.pools.servers(id.pool())?;
+        let _turn = self.pending.begin(target.to_string())?;
+
+        let (top, below) =
+            if attributes.mounts_directory { (id.clone(), &[][..]) } else { (id.whole_volume(), id.names()) };
+        let shared = self.mounts.hold(servers, &top, &access.options(request.readonly))?;
+        let place = shared.place(below);
+        if target.shows(&place, &id)? {
+            return Ok(Empty {});
+        }
+        let _sole_turn = access.is_exclusive().then(|| self.pending.begin(id.to_string())).transpose()?;
+        if access.is_exclusive() && shared.is_published(&place).map_err(failed("cannot list the mounts"))? {
+            return Err(Status::failed_precondition(format!(
+                "{id} is ReadWriteOncePod, and another pod has it mounted"
+            )));
+        }
+        let directory = shared.open(below).map_err(|errno| match errno {
+            Errno::NOENT => Status::not_found(format!(
+                "{id} does not exist: create the directory, or correct volumeHandle"
+            )),
+            Errno::LOOP => Status::failed_precondition(format!(
+                "{id} contains a symbolic link: name the directory itself"
+            )),
+            errno => failed(format_args!("cannot look up {id}"))(errno),
+        })?;
+        if let Some(group) = access.group().filter(|_| attributes.applies_fs_group && !shared.is_read_only())
+        {
+            ownership::give_to_group(&directory, group)
+                .map_err(failed(format_args!("cannot apply fsGroup to {id}")))?;
+        }
+        target.bind(&directory).map_err(failed(format_args!("cannot mount {id} on {target}")))?;
+        tracing::info!("mounted {id} on {target}");
+        Ok(Empty {})
+    }
+
+    fn unpublish(&self, request: PublishedVolume) -> Result<Empty, Status> {
+        require("volume ID", !request.volume_id.is_empty())?;
+        let target = Target::new(&request.path)?;
+        let _turn = self.pending.begin(target.to_string())?;
+        target.remove().map_err(failed(format_args!("cannot unmount {target}")))?;
+        tracing::info!("unmounted {} from {target}", request.volume_id);
+        Ok(Empty {})
+    }
+
+    fn stats(&self, request: PublishedVolume) -> Result<VolumeStats, Status> {
+        require("volume ID", !request.volume_id.is_empty())?;
+        require("volume path", !request.path.is_empty())?;
+        let absent =
+            || Status::not_found(format!("{} is not mounted on {}", request.volume_id, request.path));
+        let target = Target::new(&request.path).map_err(|_| absent())?;
+        target.mount().map_err(failed("cannot list the mounts"))?.ok_or_else(absent)?;
+        let _turn = self.pending.begin(format!("the usage of {target}"))?;
+        let (usage, abnormal, message) = match target.usage() {
+            Ok(usage) => (usage, false, "healthy".to_owned()),
+            // The kubelet drops a condition that comes without usage.
+            Err(why) => (vec![VolumeUsage { unit: unit::BYTES, ..VolumeUsage::default() }], true, why),
+        };
+        Ok(VolumeStats { usage, volume_condition: Some(VolumeCondition { abnormal, message }) })
+    }
+}

@@ -1,0 +1,226 @@
+//! The mounts from which claims are bound: one for each volume and set of options.
+
+use std::collections::HashMap;
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::PermissionsExt;
+use std::process::{Command, Stdio};
+
+use block::mountinfo::{self, Mount};
+use parking_lot::Mutex;
+use rustix::fs::{Mode, OFlags, ResolveFlags};
+use rustix::io::Errno;
+use tonic::{Code, Status};
+
+use super::state_directory::{MountDirectory, StateDirectory};
+use super::target::{Place, detach, is_dead, volume_on};
+use crate::errors::{about, failed};
+use crate::pools::Servers;
+use crate::volume_id::VolumeId;
+
+/// How much of a volume's name is in its mount's.
+const NAME_BYTES_MAX: usize = 32;
+
+/// *Invariant:* a mount stays while a call holds it or a claim is bound from it.
+pub struct SharedMounts {
+    state: StateDirectory,
+    /// The flock that keeps a second plug-in out of the state directory.
+    _lock: File,
+    /// The number of calls that hold each mount, by name.
+    holders: Mutex<HashMap<String, usize>>,
+}
+
+struct Hold<'a> {
+    mounts: &'a SharedMounts,
+    name: String,
+}
+
+/// A shared mount that a call holds.
+pub struct SharedMount<'a> {
+    _hold: Hold<'a>,
+    mount: Mount,
+}
+
+impl Drop for Hold<'_> {
+    fn drop(&mut self) {
+        let mut holders = self.mounts.holders.lock();
+        holders.entry(self.name.clone()).and_modify(|count| *count -= 1);
+        holders.retain(|_, count| *count > 0);
+    }
+}
+
+impl SharedMounts {
+    /// Waits until the previous plug-in has ended.
+    pub fn take_over(state: StateDirectory) -> io::Result<Self> {
+        let lock = || {
+            fs::create_dir_all(state.mounts())?;
+            fs::set_permissions(state.path(), Permissions::from_mode(0o700))?;
+            let lock = File::open(state.path())?;
+            if lock.try_lock().is_err() {
+                tracing::warn!("waiting for the other plug-in that uses {}", state.path().display());
+                lock.lock()?;
+            }
+            Ok::<_, io::Error>(lock)
+        };
+        Ok(Self { _lock: lock().map_err(about(state.path().display()))?, state, holders: Mutex::default() })
+    }
+
+    fn hold_named(&self, name: String) -> Hold<'_> {
+        *self.holders.lock().entry(name.clone()).or_default() += 1;
+        Hold { mounts: self, name }
+    }
+
+    /// Mounts the directory `top` unless it is mounted with these options.
+    pub fn hold(&self, servers: &Servers, top: &VolumeId, options: &str) -> Result<SharedMount<'_>, Status> {
+        let name =
+            format!("{:.NAME_BYTES_MAX$}-{}", top.volume(), crate::digest(&format!("{top}\0{options}")));
+        let hold = self.hold_named(name);
+        let directory = self.state.mount(&hold.name);
+        let unusable = || failed::<io::Error>(format!("cannot use {}", directory.path().display()));
+        let lock = lock(&directory).map_err(unusable())?;
+        let point = directory.mount_point();
+        if volume_on(&point).map_err(unusable())?.is_some() && is_dead(&point) {
+            tracing::warn!(
+                "the daemon of {} has ended; its pods must be deleted to mount again",
+                point.display()
+            );
+            detach(&point).map_err(unusable())?;
+        }
+        if volume_on(&point).map_err(unusable())?.is_none() {
+            self.start(&hold.name, &servers.source(&top.path()), options, lock)?;
+        }
+        let mount = volume_on(&point).map_err(unusable())?.ok_or_else(|| {
+            Status::failed_precondition(format!(
+                "the node's mount on {} does not reach the plug-in: its volume needs `mountPropagation: Bidirectional`",
+                point.display()
+            ))
+        })?;
+        Ok(SharedMount { _hold: hold, mount })
+    }
+
+    /// The process that mounts outlives a killed plug-in, and keeps the next one waiting by holding `lock`.
+    fn start(&self, name: &str, source: &str, options: &str, lock: File) -> Result<(), Status> {
+        let run = || {
+            let mut command = Command::new(std::env::current_exe()?);
+            command.args(["csi", "mount", "--"]).arg(self.state.path()).args([name, source, options]);
+            command.stdin(lock).stdout(Stdio::null()).output()
+        };
+        let output = run().map_err(failed(format_args!("cannot mount {source}")))?;
+        if output.status.success() {
+            tracing::info!("mounted {source} as {name}");
+            return Ok(());
+        }
+        let message = String::from_utf8_lossy(&output.stderr);
+        let code = match &message {
+            text if text.contains("has no volume") => Code::NotFound,
+            text if text.contains("Authentication failed") => Code::PermissionDenied,
+            _ => Code::Unavailable,
+        };
+        Err(Status::new(code, format!("cannot mount the volume ({}): {}", output.status, message.trim())))
+    }
+
+    fn names(&self) -> io::Result<Vec<String>> {
+        let entries = fs::read_dir(self.state.mounts())?;
+        entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+    }
+
+    /// A daemon ends when the last container has let go of its mount.
+    pub fn unmount_unused(&self) -> io::Result<()> {
+        let holders = self.holders.lock();
+        for name in self.names()?.iter().filter(|name| !holders.contains_key(*name)) {
+            let directory = self.state.mount(name);
+            let lock = File::open(directory.path())?;
+            match lock.try_lock() {
+                Err(TryLockError::WouldBlock) => continue,
+                locked => locked?,
+            }
+            if let Some(shared) = volume_on(&directory.mount_point())?
+                && bound_from(&shared)?.next().is_some()
+            {
+                continue;
+            }
+            remove(&directory)
+                .map_err(about(format_args!("cannot remove {}", directory.path().display())))?;
+        }
+        Ok(())
+    }
+
+    pub fn mark_outdated(&self) -> io::Result<()> {
+        self.names()?.iter().try_for_each(|name| fs::write(self.state.mount(name).outdated_mark(), ""))
+    }
+
+    /// Replaces the workers that run an earlier program. Their pods only pause.
+    pub fn upgrade_outdated(&self) -> io::Result<()> {
+        let upgrade = |name: &String| {
+            let (_hold, directory) = (self.hold_named(name.clone()), self.state.mount(name));
+            if !directory.outdated_mark().exists() {
+                return Ok(());
+            }
+            // A mount that a killed plug-in has begun must be complete first.
+            drop(lock(&directory)?);
+            let point = directory.mount_point();
+            if volume_on(&point)?.is_some() && !is_dead(&point) {
+                gluster_mount::upgrade(&point)
+                    .map_err(|why| io::Error::other(format!("cannot upgrade {name}: {why}")))?;
+                tracing::info!("upgraded {name}");
+            }
+            fs::remove_file(directory.outdated_mark())
+        };
+        self.names()?.iter().map(upgrade).fold(Ok(()), Result::and)
+    }
+}
+
+/// Creates a mount's directory if necessary, and waits for its flock.
+fn lock(directory: &MountDirectory) -> io::Result<File> {
+    fs::create_dir_all(directory.path())?;
+    let lock = File::open(directory.path())?;
+    lock.lock()?;
+    // Unlike `create_dir_all`, this does not look at a mount that is there.
+    match fs::create_dir(directory.mount_point()) {
+        Err(why) if why.kind() != io::ErrorKind::AlreadyExists => Err(why),
+        _ => Ok(lock),
+    }
+}
+
+/// Never removes recursively, because a volume may be mounted below.
+fn remove(directory: &MountDirectory) -> io::Result<()> {
+    detach(&directory.mount_point())?;
+    let removals = [fs::remove_dir(directory.mount_point()), fs::remove_file(directory.outdated_mark())];
+    let is_failure = |why: &io::Error| why.kind() != io::ErrorKind::NotFound;
+    removals
+        .into_iter()
+        .filter_map(Result::err)
+        .find(is_failure)
+        .map_or_else(|| fs::remove_dir(directory.path()), Err)
+}
+
+/// The bind mounts of a shared mount's directories.
+fn bound_from(shared: &Mount) -> io::Result<impl Iterator<Item = Mount>> {
+    Ok(mountinfo::own()?
+        .into_iter()
+        .filter(|mount| mount.device == shared.device && mount.point != shared.point))
+}
+
+impl SharedMount<'_> {
+    /// The directory that `names` lead to.
+    pub fn place(&self, names: &[String]) -> Place {
+        Place { device: self.mount.device, root: format!("/{}", names.join("/")) }
+    }
+
+    pub fn is_published(&self, place: &Place) -> io::Result<bool> {
+        Ok(bound_from(&self.mount)?.any(|mount| Place::of(&mount) == *place))
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.mount.options.split(',').any(|option| option == "ro")
+    }
+
+    /// Opens the directory that `names` lead to. A symbolic link, which a pod could have made, gives ELOOP.
+    pub fn open(&self, names: &[String]) -> Result<OwnedFd, Errno> {
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let root = rustix::fs::open(&self.mount.point, flags, Mode::empty())?;
+        let resolution = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
+        rustix::fs::openat2(root, format!("./{}", names.join("/")), flags, Mode::empty(), resolution)
+    }
+}

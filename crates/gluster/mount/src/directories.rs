@@ -1,0 +1,155 @@
+//! A client without a mount, which creates directories, limits them and removes them.
+
+mod directory;
+mod executor;
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use gluster_client::{Buffer, BufferStore, FileSystem, Resources, Spawner, Volume};
+use parking_lot::Mutex;
+
+use crate::connections::BrickConnections;
+use crate::error::DaemonError;
+use crate::management::{PORT, Server as Glusterd};
+use crate::volfile::{Overrides, Volfile};
+pub use directory::Directory;
+use executor::Executor;
+
+/// How long a call waits for bricks that may have just come back. It spans several attempts to connect.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const RECONNECT_POLL: Duration = Duration::from_millis(20);
+
+/// Why a volume cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum VolumeError {
+    /// Every server has answered that it has no such volume.
+    #[error("the volume does not exist: `gluster volume list` shows the names")]
+    Unknown,
+    #[error("the servers refuse this client ({0})")]
+    Refused(String),
+    #[error("{0}")]
+    Unsupported(String),
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// The connections to one volume. Any number of threads may use them.
+pub struct VolumeClient {
+    volume: String,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// The server that answered last comes first, so that a dead one delays only one call.
+    servers: Vec<String>,
+    /// The volfile, and the graph that was built from it.
+    current: Option<(String, Arc<Graph>)>,
+}
+
+/// The client for one version of the volfile.
+struct Graph {
+    connections: Arc<BrickConnections>,
+    volume: Arc<Volume>,
+    file_system: FileSystem,
+    executor: Executor,
+}
+
+impl Drop for Graph {
+    fn drop(&mut self) {
+        self.connections.disconnect_all_except(&[]);
+    }
+}
+
+/// This client writes no file data.
+struct NoBuffers;
+
+impl BufferStore for NoBuffers {
+    fn allocate(&self, _: usize) -> Option<Box<dyn Buffer>> {
+        None
+    }
+}
+
+impl VolumeClient {
+    pub fn new(servers: &[String], volume: &str) -> Self {
+        Self { volume: volume.to_owned(), state: State { servers: servers.to_vec(), current: None }.into() }
+    }
+
+    /// The volume's root, as the current volfile describes it.
+    ///
+    /// # Errors
+    /// Also unless every subvolume is available, because a name on a missing one would seem not to exist.
+    pub fn root(&self) -> Result<Directory, VolumeError> {
+        let graph = self.graph()?;
+        let (health, deadline) = (graph.volume.health(), Instant::now() + RECONNECT_TIMEOUT);
+        while !health.unavailable_subvolumes().is_empty() && Instant::now() < deadline {
+            std::thread::sleep(RECONNECT_POLL);
+        }
+        let missing = health.unavailable_subvolumes().join(", ");
+        if missing.is_empty() {
+            let unreadable = |why| VolumeError::Unavailable(format!("cannot look up its root: {why}"));
+            return Directory::root(graph).map_err(unreadable);
+        }
+        let bricks = graph.connections.describe_disconnected();
+        Err(match graph.connections.is_refused() {
+            true => VolumeError::Refused(bricks),
+            false => {
+                VolumeError::Unavailable(format!("too few bricks of {missing} are reachable ({bricks})"))
+            }
+        })
+    }
+
+    fn graph(&self) -> Result<Arc<Graph>, VolumeError> {
+        let text = self.fetch_volfile()?;
+        let mut state = self.state.lock();
+        if let Some((_, graph)) = state.current.as_ref().filter(|(known, _)| *known == text) {
+            return Ok(Arc::clone(graph));
+        }
+        let graph = Arc::new(Graph::build(&self.volume, &text).map_err(|why| match why {
+            DaemonError::Unsupported(_) => VolumeError::Unsupported(why.to_string()),
+            _ => VolumeError::Unavailable(why.to_string()),
+        })?);
+        state.current = Some((text, Arc::clone(&graph)));
+        Ok(graph)
+    }
+
+    fn fetch_volfile(&self) -> Result<String, VolumeError> {
+        let servers = self.state.lock().servers.clone();
+        let mut failures: Vec<(String, io::Error)> = Vec::new();
+        let mut denials = 0;
+        for server in servers {
+            match Glusterd::connect(&server, PORT, None).map(|mut it| it.volfile(&self.volume)) {
+                Ok(Ok(text)) => {
+                    self.state.lock().servers.sort_by_key(|other| *other != server);
+                    return Ok(text);
+                }
+                Ok(Err(why)) if why.kind() == io::ErrorKind::NotFound => {
+                    denials += 1;
+                    failures.push((server, why));
+                }
+                Ok(Err(why)) | Err(why) => failures.push((server, why)),
+            }
+        }
+        if denials == failures.len() {
+            return Err(VolumeError::Unknown);
+        }
+        let is_refused = failures.iter().any(|(_, why)| why.kind() == io::ErrorKind::PermissionDenied);
+        let all = DaemonError::NoVolfileServer(failures).to_string();
+        Err(if is_refused { VolumeError::Refused(all) } else { VolumeError::Unavailable(all) })
+    }
+}
+
+impl Graph {
+    fn build(name: &str, text: &str) -> Result<Self, DaemonError> {
+        let volfile = Volfile::read(text, &Overrides::default())?;
+        let (spawner, background) = Spawner::new();
+        let executor = Executor::start(background).map_err(DaemonError::Threads)?;
+        let connections = BrickConnections::new(name).map_err(DaemonError::Threads)?;
+        connections.set_timestamp_mode(volfile.times());
+        let (volume, _) = volfile.build(&connections)?;
+        let resources = Resources { spawner, buffers: Arc::new(NoBuffers), defers_after: None };
+        let file_system = FileSystem::new(volfile.graph(), Arc::clone(&volume), &resources);
+        Ok(Self { connections, volume, file_system, executor })
+    }
+}

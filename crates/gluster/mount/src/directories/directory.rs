@@ -1,0 +1,202 @@
+//! The operations on one directory. All of them act as root, and block.
+
+use std::io;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use gluster_client::{Errno, Inode, SetAttributes};
+use gluster_format::quota::{LIMIT, Limit};
+use gluster_format::rpc::Caller;
+
+use super::Graph;
+
+/// The soft percentage that selects `default-soft-limit`.
+const DEFAULT_SOFT_LIMIT: i64 = -1;
+
+/// A removal goes no deeper, so that a tree's depth does not decide how much memory is used.
+const DEPTH_MAX: usize = 64;
+
+/// The names that a removal reads at once, and how many files it unlinks in parallel.
+const BATCH: usize = 512;
+const PARALLELISM: usize = 16;
+
+#[derive(Clone)]
+pub struct Directory {
+    graph: Arc<Graph>,
+    inode: Arc<Inode>,
+}
+
+fn absent_as_none<T>(result: Result<T, Errno>) -> Result<Option<T>, Errno> {
+    match result {
+        Err(Errno::NOENT | Errno::NODATA) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+impl Graph {
+    fn run<T>(&self, operation: impl Future<Output = Result<T, Errno>>) -> io::Result<T> {
+        self.executor.run(operation).map_err(|errno| io::Error::from_raw_os_error(errno.0))
+    }
+}
+
+impl Directory {
+    pub(super) fn root(graph: Arc<Graph>) -> io::Result<Self> {
+        let inode = graph.run(graph.file_system.root(&Caller::default()))?;
+        Ok(Self { graph, inode })
+    }
+
+    /// Looks up a subdirectory. Any other kind of file, a symbolic link included, gives ENOTDIR.
+    pub fn child(&self, name: &[u8]) -> io::Result<Option<Self>> {
+        self.graph.run(async {
+            match absent_as_none(self.graph.file_system.lookup(&Caller::default(), &self.inode, name).await)?
+            {
+                Some((inode, _)) if !inode.is_directory() => Err(Errno::NOTDIR),
+                found => Ok(found.map(|(inode, _)| Self { graph: Arc::clone(&self.graph), inode })),
+            }
+        })
+    }
+
+    /// Like [`Self::child`], but creates a missing subdirectory with `mode`.
+    pub fn child_or_new(&self, name: &[u8], mode: u32) -> io::Result<Self> {
+        if let Some(existing) = self.child(name)? {
+            return Ok(existing);
+        }
+        match self.graph.run(self.graph.file_system.mkdir(&Caller::default(), &self.inode, name, (mode, 0))) {
+            Ok((inode, _)) => Ok(Self { graph: Arc::clone(&self.graph), inode }),
+            Err(why) if why.kind() == io::ErrorKind::AlreadyExists => self.child(name)?.ok_or(why),
+            Err(why) => Err(why),
+        }
+    }
+
+    /// Removes an empty subdirectory, if it exists.
+    pub fn remove_child(&self, name: &[u8]) -> io::Result<()> {
+        let caller = Caller::default();
+        let removal =
+            async { absent_as_none(self.graph.file_system.rmdir(&caller, &self.inode, name).await) };
+        self.graph.run(removal).map(drop)
+    }
+
+    /// The permission bits.
+    pub fn mode(&self) -> io::Result<u32> {
+        Ok(self.graph.run(self.graph.file_system.attributes(&Caller::default(), &self.inode))?.mode & 0o7777)
+    }
+
+    pub fn set_mode(&self, mode: u32) -> io::Result<()> {
+        let changes = SetAttributes { mode: Some(mode), ..SetAttributes::default() };
+        self.graph
+            .run(self.graph.file_system.set_attributes(&Caller::default(), &self.inode, &changes))
+            .map(drop)
+    }
+
+    pub fn xattr(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        let (caller, name) = (Caller::default(), name.as_bytes());
+        let read = async { absent_as_none(self.graph.file_system.xattrs(&caller, &self.inode, name).await) };
+        Ok(self.graph.run(read)?.into_iter().flatten().find(|(key, _)| key == name).map(|(_, value)| value))
+    }
+
+    pub fn set_xattr(&self, name: &str, value: &[u8]) -> io::Result<()> {
+        let (caller, name) = (Caller::default(), name.as_bytes());
+        self.graph.run(self.graph.file_system.set_xattr(&caller, &self.inode, name, Some(value), 0))
+    }
+
+    /// Whether the volume has quota enabled.
+    pub fn has_quota(&self) -> bool {
+        self.graph.executor.run(self.graph.volume.quota().is_counted())
+    }
+
+    /// The hard limit of the directory's quota.
+    pub fn limit_bytes(&self) -> io::Result<Option<i64>> {
+        let found = self.graph.run(self.graph.volume.quota().directory(self.inode.gfid))?;
+        Ok(found.limit(LIMIT).map(|limit| limit.hard))
+    }
+
+    /// Sets the hard limit, and keeps the soft limit's percentage.
+    pub fn set_limit_bytes(&self, hard: i64) -> io::Result<()> {
+        let (quota, gfid) = (self.graph.volume.quota(), self.inode.gfid);
+        self.graph.run(async {
+            let old = quota.directory(gfid).await?.limit(LIMIT);
+            let soft_percent = old.map_or(DEFAULT_SOFT_LIMIT, |limit| limit.soft_percent);
+            quota.set_limit(gfid, LIMIT, Some(Limit { hard, soft_percent })).await
+        })
+    }
+
+    /// The size that df(1) shows here.
+    pub fn size_bytes(&self) -> io::Result<u64> {
+        let found = self.graph.run(self.graph.file_system.statfs(&Caller::default(), &self.inode))?;
+        Ok(found.blocks.saturating_mul(found.frsize))
+    }
+
+    /// Makes the directory's names and attributes durable.
+    pub fn sync(&self) -> io::Result<()> {
+        self.graph.run(self.graph.file_system.sync_directory(&self.inode))
+    }
+
+    /// Removes everything below the directory.
+    pub fn clear(&self) -> io::Result<()> {
+        self.clear_within(self, 0)
+    }
+
+    /// What is too deep moves up to `top`, whose next listing has it.
+    fn clear_within(&self, top: &Self, depth: usize) -> io::Result<()> {
+        loop {
+            let names = self.graph.run(self.first_names())?;
+            if names.is_empty() {
+                return Ok(());
+            }
+            let (subdirectories, removed) = self.graph.run(self.unlink_files(&names))?;
+            let mut progress = removed;
+            for name in subdirectories {
+                let Some(child) = self.child(name)? else { continue };
+                if depth < DEPTH_MAX {
+                    child.clear_within(top, depth + 1)?;
+                    self.remove_child(name)?;
+                } else {
+                    let unique = uuid::Uuid::from_bytes(child.inode.gfid).to_string();
+                    let (old, new) = ((&*self.inode, name), (&*top.inode, unique.as_bytes()));
+                    self.graph.run(self.graph.file_system.rename(&Caller::default(), old, new))?;
+                }
+                progress += 1;
+            }
+            // A name that is listed and cannot be found would be listed forever.
+            if progress == 0 {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Up to [`BATCH`] names, each with whether it is a directory's.
+    async fn first_names(&self) -> Result<Vec<(Vec<u8>, bool)>, Errno> {
+        let (file_system, caller) = (&self.graph.file_system, Caller::default());
+        let listing = file_system.open_dir(Arc::clone(&self.inode))?;
+        let mut names = Vec::new();
+        let mut has_more = Ok(true);
+        while has_more == Ok(true) && names.len() < BATCH {
+            let read = file_system.read_dir(&caller, &listing, names.len() as u64, |_, entry| {
+                names.push((entry.name.clone(), entry.kind == u32::from(libc::DT_DIR)));
+                names.len() < BATCH
+            });
+            has_more = read.await;
+        }
+        file_system.close_dir(&listing).await;
+        has_more.map(|_| names)
+    }
+
+    /// Returns the names of the subdirectories, and the number of files removed.
+    async fn unlink_files<'n>(&self, names: &'n [(Vec<u8>, bool)]) -> Result<(Vec<&'n [u8]>, usize), Errno> {
+        let (file_system, caller) = (&self.graph.file_system, Caller::default());
+        let unlink = async |(name, is_directory): &'n (Vec<u8>, bool)| match is_directory {
+            true => (&name[..], Err(Errno::ISDIR)),
+            false => (&name[..], file_system.unlink(&caller, &self.inode, name).await),
+        };
+        // All calls are awaited, because one that is dropped would keep its locks.
+        let outcomes: Vec<_> = stream::iter(names).map(&unlink).buffer_unordered(PARALLELISM).collect().await;
+        let (mut subdirectories, mut removed) = (Vec::new(), 0);
+        for (name, outcome) in outcomes {
+            match outcome {
+                Err(Errno::ISDIR) => subdirectories.push(name),
+                outcome => removed += usize::from(absent_as_none(outcome)?.is_some()),
+            }
+        }
+        Ok((subdirectories, removed))
+    }
+}
