@@ -128,7 +128,7 @@ enum Command {
         #[command(flatten)]
         binary: Binary,
     },
-    /// Build the Debian package and the RPM
+    /// Build the Debian package, the RPM, and the CSI driver's image and Helm chart
     Package {
         #[command(flatten)]
         options: packaging::Options,

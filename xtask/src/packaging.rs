@@ -1,7 +1,8 @@
-//! `cargo xtask package`: builds the Debian package and the RPM from one binary.
+//! `cargo xtask package`: builds the Debian package, the RPM and the CSI driver's image from one binary.
 
 mod deb;
 mod glibc;
+mod image;
 mod layout;
 mod rpm;
 
@@ -17,15 +18,17 @@ use crate::workspace::Workspace;
 enum Format {
     Deb,
     Rpm,
+    /// The CSI driver's container image, and its Helm chart
+    Oci,
 }
 
 /// The options of `cargo xtask package`.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Build only this package [default: both, or the one that --output names]
+    /// Build only this package [default: all, or the one that --output names]
     #[arg(long)]
     format: Option<Format>,
-    /// The file or directory to write [default: target/debian/ and target/rpm/]
+    /// The file or directory to write [default: target/debian/, target/rpm/ and target/oci/]
     #[arg(long, value_name = "PATH")]
     output: Option<PathBuf>,
     /// The Debian revision and the RPM's release, after the version
@@ -42,7 +45,7 @@ pub struct Options {
 impl Options {
     fn formats(&self) -> anyhow::Result<Vec<Format>> {
         let Some(file) = self.output.as_deref().filter(|path| !names_directory(path)) else {
-            return Ok(self.format.map_or(vec![Format::Deb, Format::Rpm], |format| vec![format]));
+            return Ok(self.format.map_or(Format::value_variants().to_vec(), |format| vec![format]));
         };
         let named: Option<Format> =
             file.extension().and_then(|extension| Format::from_str(extension.to_str()?, false).ok());
@@ -92,6 +95,7 @@ pub fn run(workspace: &Workspace, binary: &Path, options: &Options) -> anyhow::R
         match format {
             Format::Deb => deb::build(workspace, binary, options)?,
             Format::Rpm => rpm::build(workspace, binary, options)?,
+            Format::Oci => image::build(workspace, binary, options)?,
         }
     }
     Ok(true)
