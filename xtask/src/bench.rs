@@ -11,7 +11,7 @@ use crate::workspace::{Profile, Workspace};
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Benchmark: drbd, drbd-costs, uml, qemu, instructions, lab, cluster, scheduler, gfs2, gfs2-shared, gluster,
-    /// gluster-servers, gluster-memory, gluster-scale, gluster-threads
+    /// gluster-servers, gluster-memory, gluster-scale, gluster-threads, csi
     name: String,
     /// Also write the results to this file
     #[arg(long, value_name = "FILE")]

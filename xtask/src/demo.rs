@@ -1,6 +1,6 @@
 //! `cargo xtask demo`: runs a part of the tutorial in a new lab, cuts one server's power, and shows the recovery.
 //!
-//! `demo migrate` needs kernel nodes, which a lab does not have, so the `interop` program runs it.
+//! The `interop` program runs `demo migrate` and `demo kubernetes`, because it has their kernel nodes and their cluster.
 //! The demo uses the same build as the tests.
 
 mod console;
@@ -53,6 +53,8 @@ pub enum Demo {
     Gluster,
     /// Three servers move from the kernel's GFS2 to Lockstep and back, one at a time, under load
     Migrate,
+    /// Web pods share a volume under load, while a server loses power and the CSI driver is upgraded
+    Kubernetes,
 }
 
 /// Runs `cargo xtask demo`. Prints the reason and returns false if the demo cannot run on this machine, is
@@ -67,18 +69,22 @@ pub fn run(workspace: &Workspace, demo: Demo, keep: bool) -> anyhow::Result<bool
         Demo::Mirror => run_in_lab(workspace, Plot::Mirror, keep),
         Demo::Gfs2 => run_in_lab(workspace, Plot::Gfs2, keep),
         Demo::Gluster => run_in_lab(workspace, Plot::Gluster, keep),
-        Demo::Migrate if keep => anyhow::bail!("`demo migrate` has no --keep: its servers end with it"),
-        Demo::Migrate => migrate(workspace),
+        Demo::Migrate | Demo::Kubernetes if keep => {
+            anyhow::bail!("this demo has no --keep: its servers end with it")
+        }
+        Demo::Migrate => run_in_interop(workspace, "interop-gfs2-mixed", "migrate"),
+        Demo::Kubernetes => run_in_interop(workspace, "interop-kubernetes", "web-pods"),
     }
 }
 
-fn migrate(workspace: &Workspace) -> anyhow::Result<bool> {
-    if !setup::quietly("interop-gfs2-mixed")? {
+fn run_in_interop(workspace: &Workspace, needs: &'static str, demo: &str) -> anyhow::Result<bool> {
+    if !setup::quietly(needs)? {
         println!("The demo needs the packages above.");
         return Ok(false);
     }
     let programs = workspace.build_programs(&["interop", "lockstep"], Profile::Dev)?;
-    process::succeeds(Command::new(programs.join("interop")).arg("migrate"))
+    let lockstep = std::env::var_os("LOCKSTEP").unwrap_or_else(|| programs.join("lockstep").into());
+    process::succeeds(Command::new(programs.join("interop")).env("LOCKSTEP", lockstep).arg(demo))
 }
 
 /// Builds the setup that `plot` selects in containers, and shows it recovering from a power cut.

@@ -179,6 +179,13 @@ pub const NEEDS: &[Need] = &[
         includes: &["gluster"],
         crates: &[],
     },
+    // The suite unpacks Kubernetes, etcd and containerd itself. Installed, they would start services on this machine.
+    Need {
+        what: "interop-kubernetes",
+        packages: &["binutils", "curl", "libseccomp2"],
+        includes: &["lab", "gluster"],
+        crates: &[],
+    },
     Need {
         what: "interop-fstests",
         packages: &[

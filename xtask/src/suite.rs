@@ -32,6 +32,7 @@ pub const INTEROP: &[(&str, &str)] = &[
     ("gluster-gfapi", "gluster"),
     ("gluster-tls", "gluster"),
     ("gluster-tests", "interop-gluster-tests"),
+    ("kubernetes", "interop-kubernetes"),
     ("fstests", "interop-fstests"),
     ("bad-days", "interop-bad-days"),
     ("locks", "interop-locks"),
@@ -102,6 +103,9 @@ pub struct InteropOptions {
     /// For the suite `fstests`: the time limit of each test [default: 900]
     #[arg(long, value_name = "SECONDS", requires = "built")]
     time_limit: Option<u64>,
+    /// For the suite `kubernetes`: a directory with csi-sanity, csi-provisioner and csi-resizer
+    #[arg(long, value_name = "DIR")]
+    csi_programs: Option<PathBuf>,
     /// For the suite `hosts`: install this Debian package, instead of building one
     #[arg(long, value_name = "FILE")]
     package: Option<PathBuf>,
@@ -233,6 +237,9 @@ fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions
     }
     if let Some(implementation) = all_nodes {
         interop.args(["--all-nodes", implementation]);
+    }
+    if let Some(programs) = &options.csi_programs {
+        interop.arg("--csi-programs").arg(programs);
     }
     if let Some(tree) = &options.built {
         interop.arg("--built").arg(tree);

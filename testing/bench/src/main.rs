@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod claims;
 mod cluster;
 mod comparison;
 mod contender;
@@ -91,6 +92,8 @@ enum Benchmark {
     GlusterScale,
     /// Measure each GlusterFS thread's processor time per operation, and derive the ceilings on a large server
     GlusterThreads,
+    /// Measure the CSI driver with 1,000 claims, on Lockstep's servers and on GlusterFS's
+    Csi,
     /// Measure server boot time, and compare the lab's store with plain loop devices
     Lab,
     /// Compare GFS2 with fuse2fs, ext4 and FUSE's overhead
@@ -165,6 +168,7 @@ fn main() -> ExitCode {
         Benchmark::GlusterMemory => ("gluster-memory", &gluster::memory),
         Benchmark::GlusterScale => ("gluster-scale", &gluster::at_scale),
         Benchmark::GlusterThreads => ("gluster-threads", &gluster::by_thread),
+        Benchmark::Csi => ("csi", &claims::run),
         Benchmark::Lab => ("lab", &store::run),
         Benchmark::Gfs2 => ("gfs2", &gfs2::run),
         Benchmark::Gfs2Shared => ("gfs2-shared", &gfs2_shared::run),

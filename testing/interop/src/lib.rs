@@ -18,6 +18,7 @@ pub mod loop_device;
 pub mod qemu;
 mod relay;
 pub mod scenario;
+mod site;
 mod subprocess;
 pub mod suites;
 pub mod tutorial;

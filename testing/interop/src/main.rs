@@ -8,7 +8,7 @@ use clap::{Parser, Subcommand};
 use history::{Event, Work};
 use interop::scenario::{Partition, Selection};
 use interop::suites::gfs2_mixed::{self, Implementation};
-use interop::suites::{SUITES, fstests, hosts};
+use interop::suites::{SUITES, fstests, hosts, kubernetes};
 use interop::uml;
 
 #[derive(Parser)]
@@ -56,6 +56,9 @@ struct Cli {
     all_nodes: Option<Implementation>,
     #[command(flatten)]
     fstests: fstests::Options,
+    /// For `kubernetes`: a directory with csi-sanity, csi-provisioner and csi-resizer
+    #[arg(long, value_name = "DIR")]
+    csi_programs: Option<PathBuf>,
     #[command(flatten)]
     hosts: hosts::Options,
     /// Run only this share of the scenarios; 1/3, 2/3 and 3/3 can run in parallel
@@ -80,6 +83,8 @@ enum Program {
     FileLock(interop::file_lock::FileLock),
     /// Show the rolling migration of `gfs2-mixed`, for `cargo xtask demo migrate`
     Migrate,
+    /// Show web pods on a volume through a power cut and an upgrade, for `cargo xtask demo kubernetes`
+    WebPods,
     /// Read disk images with the kernel's GFS2
     KernelReader,
     /// Act as a node of a lockspace of the kernel's DLM
@@ -105,6 +110,7 @@ fn main() -> ExitCode {
             Program::Work(work) => work.run(print_event).map_err(Into::into),
             Program::FileLock(lock) => lock.run(),
             Program::Migrate => gfs2_mixed::demonstrate(),
+            Program::WebPods => kubernetes::demonstrate(),
             Program::KernelReader => interop::kernel_reader::serve(),
             Program::KernelLocks(nodes) => nodes.serve(),
         };
@@ -141,6 +147,7 @@ fn main() -> ExitCode {
         from,
         all_nodes,
         fstests,
+        csi_programs,
         hosts,
         partition,
         ..
@@ -161,6 +168,10 @@ fn main() -> ExitCode {
         eprintln!("interop: --built is an option of the suite `fstests`");
         return ExitCode::from(2);
     }
+    if csi_programs.is_some() && suite.name != "kubernetes" {
+        eprintln!("interop: --csi-programs is an option of the suite `kubernetes`");
+        return ExitCode::from(2);
+    }
     if hosts.package.is_some() && suite.name != "hosts" {
         eprintln!("interop: --package is an option of the suite `hosts`");
         return ExitCode::from(2);
@@ -179,6 +190,7 @@ fn main() -> ExitCode {
         seeds,
         all_nodes,
         fstests,
+        csi_programs,
         hosts,
         partition,
     };

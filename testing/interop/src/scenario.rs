@@ -117,6 +117,8 @@ pub struct Selection {
     pub all_nodes: Option<Implementation>,
     /// The options of the suite `fstests`.
     pub fstests: fstests::Options,
+    /// The directory with csi-sanity and the sidecars, for the suite `kubernetes`.
+    pub csi_programs: Option<PathBuf>,
     /// The options of the suite `hosts`.
     pub hosts: hosts::Options,
     /// This process's share of the selected scenarios.
@@ -304,6 +306,7 @@ mod tests {
                 seeds: None,
                 all_nodes: None,
                 fstests: Default::default(),
+                csi_programs: None,
                 hosts: Default::default(),
                 partition: "1/1".parse().unwrap(),
             };

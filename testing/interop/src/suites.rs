@@ -18,6 +18,7 @@ pub mod gluster_servers;
 mod gluster_tests;
 mod gluster_tls;
 pub mod hosts;
+pub mod kubernetes;
 mod locks;
 mod nbd;
 pub mod release;
@@ -84,6 +85,11 @@ pub const SUITES: &[Suite] = &[
         name: "gluster-tests",
         against: "GlusterFS's own test scripts, on GlusterFS and on Lockstep (`--source DIR`)",
         run: gluster_tests::run,
+    },
+    Suite {
+        name: "kubernetes",
+        against: "Kubernetes with two nodes, csi-sanity and the CSI sidecars (`--csi-programs DIR`)",
+        run: kubernetes::run,
     },
     Suite {
         name: "gfs2",

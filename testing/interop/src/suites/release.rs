@@ -5,7 +5,6 @@ mod cluster;
 mod drbd;
 mod gfs2;
 mod gluster;
-mod site;
 pub mod stored;
 mod version;
 mod writer;

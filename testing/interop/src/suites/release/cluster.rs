@@ -5,9 +5,9 @@ use std::path::Path;
 use testing_lab::cluster::{self, Witness};
 
 use super::drbd::{self, PAIR};
-use super::site::{Init, OTHER, Server, Site};
 use super::version::Version;
 use super::writer::{self, Acknowledged};
+use crate::site::{Init, OTHER, Server, Site};
 
 pub const SERVERS: &[&str] = &["a", "b", "w"];
 

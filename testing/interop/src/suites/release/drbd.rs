@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use super::site::{Init, OTHER, Server, Site};
 use super::writer::{self, Acknowledged};
+use crate::site::{Init, OTHER, Server, Site};
 
 pub const PAIR: &[&str] = &["a", "b"];
 

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use super::cluster::{self, SERVERS};
 use super::drbd::{self, PAIR};
-use super::site::{Init, OTHER, Server, Site};
 use super::version::Version;
 use super::writer::{self, Acknowledged};
+use crate::site::{Init, OTHER, Server, Site};
 
 pub const SHARED: &str = "/srv/shared";
 

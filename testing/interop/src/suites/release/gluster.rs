@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use super::drbd::upgrade_under_supervisors;
-use super::site::{Init, OTHER, Server, Site};
 use super::version::Version;
 use super::writer::{self, Acknowledged};
+use crate::site::{Init, OTHER, Server, Site};
 
 pub const SERVERS: &[&str] = &["a", "b", "c"];
 

@@ -13,7 +13,7 @@ mod volumes;
 
 use std::path::{Path, PathBuf};
 
-use super::site::{Init, Server, Site};
+use crate::site::{Init, Server, Site};
 
 pub use cluster::{CIB_UNSUPPORTED, CLUSTER};
 pub use drbd::DRBD;

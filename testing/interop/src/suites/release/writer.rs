@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::site::{Server, Site};
+use crate::site::{Server, Site};
 
 /// The path on a lab server of the test script that keeps writing records and notes which were acknowledged.
 pub const PROGRAM: &str = "/root/writer.py";

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::super::cluster::{self, SERVERS};
-use super::super::site::{Server, Site};
 use super::{Kind, RECORDED, assert_recorded, crash, record};
+use crate::site::{Server, Site};
 
 const PATHS: &str = "etc/corosync var/lib/corosync var/lib/pacemaker";
 

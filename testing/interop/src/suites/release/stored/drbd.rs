@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::super::drbd::{self, PAIR};
-use super::super::site::Site;
 use super::{Kind, assert_recorded, crash, record, record_disk, restore_disk};
+use crate::site::Site;
 
 /// An upgrade test fixture: two DRBD disks, one of them with a dirty bitmap and an active extent in its
 /// activity log.

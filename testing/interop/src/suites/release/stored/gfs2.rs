@@ -4,8 +4,8 @@ use std::path::Path;
 
 use super::super::cluster::SERVERS;
 use super::super::gfs2::{self, SHARED};
-use super::super::site::Site;
 use super::{FILL, Kind, assert_tree, crash, record_disk, record_tree, restore_disk};
+use crate::site::Site;
 
 /// An upgrade test fixture: a GFS2 whose last changes are only in its journal.
 pub const GFS2: Kind = Kind { name: "gfs2", servers: &["a"], paths: "", write, check };

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::super::gluster::{self, CREATE, SERVERS, assert_agreement, await_bricks, await_heal, mount};
-use super::super::site::Site;
 use super::{FILL, Kind, assert_recorded, assert_tree, crash, record, record_tree};
+use crate::site::Site;
 
 pub const PATHS: &str = "var/lib/glusterd bricks";
 

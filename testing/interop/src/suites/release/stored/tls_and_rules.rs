@@ -5,9 +5,9 @@ use std::path::Path;
 
 use super::super::cluster::{self, SERVERS};
 use super::super::drbd::PAIR;
-use super::super::site::Site;
 use super::cluster::{CONFIGURATION, SLEEP, await_services};
 use super::{Kind, assert_recorded, crash, record};
+use crate::site::Site;
 
 /// An upgrade test fixture: a cluster that requires TLS, and whose placement depends on rules.
 pub const TLS_AND_RULES: Kind = Kind {

@@ -42,9 +42,11 @@ pub enum Init {
     Tiny,
     /// The test container boots with systemd, for tests that involve Lockstep's unit files.
     Systemd,
+    /// Like `Tiny`, with the originals' commands in place of Lockstep's.
+    Originals,
 }
 
-/// The lab servers (containers that stand in for machines) of one release test. They share a network, with
+/// The lab servers (containers that stand in for machines) of one test. They share a network, with
 /// addresses from 10.1.0.2 and each other's names in /etc/hosts.
 pub struct Site {
     lab: TestLab,
@@ -55,15 +57,21 @@ impl Site {
     /// Boots lab servers (containers that stand in for machines) with these names and the executable under
     /// test.
     pub fn boot(names: &'static [&'static str], init: Init) -> Self {
-        let lab = TestLab::new("release");
+        Self::boot_each("release", names, |_| init)
+    }
+
+    /// Like [`Self::boot`], in a lab that is named after `test`, and with an init for each name.
+    pub fn boot_each(test: &str, names: &'static [&'static str], init: impl Fn(&str) -> Init) -> Self {
+        let lab = TestLab::new(test);
         lab.nova(&["network-create", "net", "10.1.0.0/24"]);
-        let init = match init {
-            Init::Tiny => "tiny",
-            Init::Systemd => "systemd",
-        };
         for name in names {
+            let (init, image) = match init(name) {
+                Init::Tiny => ("tiny", "This system"),
+                Init::Systemd => ("systemd", "This system"),
+                Init::Originals => ("tiny", "Originals"),
+            };
             let boot = "boot --flavor 4 --no-public --no-service-net --nic net-id=net --init";
-            lab.nova(&Vec::from_iter(boot.split(' ').chain([init, "--image", "This system", name])));
+            lab.nova(&Vec::from_iter(boot.split(' ').chain([init, "--image", image, name])));
         }
         let hosts: String = (2..).zip(names).map(|(host, name)| format!("10.1.0.{host} {name}\n")).collect();
         let site = Self { lab, names };
@@ -116,7 +124,7 @@ impl Drop for Site {
     }
 }
 
-/// One lab server (a container that stands in for a machine) in a release test.
+/// One lab server (a container that stands in for a machine) of a [`Site`].
 #[derive(Clone, Copy)]
 pub struct Server<'a> {
     lab: &'a TestLab,
@@ -128,7 +136,7 @@ impl Server<'_> {
         self.name
     }
 
-    fn command(&self, script: &str) -> Command {
+    pub fn command(&self, script: &str) -> Command {
         let strict = format!("exec bash -eo pipefail -c '{}'", script.replace('\'', r"'\''"));
         self.lab.command("nova", &["ssh", self.name, &strict])
     }
