@@ -1,6 +1,7 @@
 //! The connections to a volume's bricks. The reactor does their I/O; one thread per brick connects and
 //! reconnects.
 
+mod connecting;
 mod connection;
 mod handshake;
 mod leasing;
@@ -26,6 +27,7 @@ use gluster_rpc::TlsConfig;
 use parking_lot::{Mutex, RwLock};
 
 use crate::reactor::Reactor;
+use connecting::Connecting;
 use connection::Connection;
 pub use connection::uptime;
 use leasing::Leasing;
@@ -37,9 +39,6 @@ pub const REFUSAL: &str = "Authentication failed";
 
 /// The pid in all calls of a mount with `no-root-squash` (`GF_CLIENT_PID_NO_ROOT_SQUASH`).
 const NO_ROOT_SQUASH_PID: i32 = -4;
-
-/// How long a graph switch waits for newly added bricks, which `glusterd` announces before they listen.
-const BRICK_START_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The default delay between attempts to connect to a brick.
 const RETRY: Duration = Duration::from_millis(500);
@@ -200,12 +199,11 @@ impl BrickConnections {
         self.links.read().clone()
     }
 
-    /// Starts connecting to those `bricks` that are new, and waits until each has been tried once. Returns
-    /// the bricks' transport numbers.
+    /// Starts connecting to those `bricks` that are new.
     ///
     /// # Errors
     /// If a thread cannot be started or a socket option cannot be set.
-    pub fn connect(self: &Arc<Self>, bricks: &[Volume]) -> io::Result<Vec<usize>> {
+    pub fn connect(self: &Arc<Self>, bricks: &[Volume]) -> io::Result<Connecting<'_>> {
         let mut numbers = Vec::with_capacity(bricks.len());
         let (known, begun) = (self.all().len(), Instant::now());
         for brick in bricks {
@@ -237,17 +235,7 @@ impl BrickConnections {
                 thread.spawn(move || links.maintain(&link))?;
             }
         }
-        let is_starting = |number| {
-            known > 0
-                && number >= known
-                && self.connection(number).is_none()
-                && begun.elapsed() < BRICK_START_TIMEOUT
-        };
-        while numbers.iter().any(|&number| !self.link(number).was_tried.load(Acquire) || is_starting(number))
-        {
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        Ok(numbers)
+        Ok(Connecting { connections: self, numbers, known, begun })
     }
 
     /// Registers the current graph, for reopening files and for failover decisions.

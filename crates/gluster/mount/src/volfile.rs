@@ -181,6 +181,15 @@ impl Volfile {
         &self,
         connections: &Arc<BrickConnections>,
     ) -> Result<(Arc<Volume>, Vec<usize>), DaemonError> {
+        self.connect(connections, |_| false)
+    }
+
+    /// `suffices` says whether the volume can be used before all its bricks have been tried.
+    fn connect(
+        &self,
+        connections: &Arc<BrickConnections>,
+        suffices: fn(&Volume) -> bool,
+    ) -> Result<(Arc<Volume>, Vec<usize>), DaemonError> {
         for found in self.findings.0.iter().filter(|found| found.risk == Risk::Degraded) {
             tracing::warn!("the volume is served without a setting: {found}");
         }
@@ -190,9 +199,13 @@ impl Volfile {
             // cannot reach.
             subvolume.replicate.options.retain(|(key, _)| key != "use-anonymous-inode");
         }
-        let bricks = connections.connect(&graph.bricks).map_err(DaemonError::Threads)?;
-        let volume =
-            Arc::new(Volume::new(&graph, &bricks, Arc::clone(connections) as Arc<dyn client::Transport>));
+        let connecting = connections.connect(&graph.bricks).map_err(DaemonError::Threads)?;
+        let volume = Arc::new(Volume::new(
+            &graph,
+            connecting.numbers(),
+            Arc::clone(connections) as Arc<dyn client::Transport>,
+        ));
+        let bricks = connecting.wait(|| suffices(&volume));
         connections.set_volume(&volume);
         Ok((volume, bricks))
     }
@@ -210,7 +223,9 @@ impl Volfile {
             let reason = "the bricks allow this client only a subdirectory, which does not contain /.shard";
             return Err(Findings::refusal("features.shard", reason).into());
         }
-        let (volume, bricks) = self.build(connections)?;
+        // Applications are waiting for a worker that takes over, also while a server is down.
+        let (volume, bricks) =
+            self.connect(connections, |volume| volume.health().unavailable_subvolumes().is_empty())?;
         Ok((Arc::new(FileSystem::new(&self.graph, volume, resources)), bricks))
     }
 }
