@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// Setting this xattr on a directory removes it with everything below it.
-const REMOVE_TREE: &[u8] = b"glusterfs.dht.nuke";
+pub const REMOVE_TREE: &[u8] = b"glusterfs.dht.nuke";
 
 /// A volume as applications see it, whether or not it is sharded. Every operation passes the gate before it reaches
 /// sharding or the [`Volume`].

@@ -81,7 +81,7 @@ use errno::Result;
 
 pub use buffer_store::{Buffer, BufferStore, Resources};
 pub use errno::Errno;
-pub use file_system::FileSystem;
+pub use file_system::{FileSystem, REMOVE_TREE};
 pub use gate::inodes_to_reclaim;
 pub use graph::{Graph, Unsupported};
 pub use heal_progress::CrawlStats;

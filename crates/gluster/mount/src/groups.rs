@@ -51,12 +51,12 @@ impl GroupCache {
     }
 }
 
-/// Whether the process `pid` has `CAP_SYS_ADMIN`.
-pub fn is_administrator(pid: u32) -> bool {
+/// Whether /proc shows that the process `pid` lacks `CAP_SYS_ADMIN`, as root in a container does.
+pub fn is_confined(pid: u32) -> bool {
     let effective = status(&pid.to_string()).and_then(|status| {
         u64::from_str_radix(status.lines().find_map(|line| line.strip_prefix("CapEff:"))?.trim(), 16).ok()
     });
-    effective.is_some_and(|bits| CapabilitySet::from_bits_retain(bits).contains(CapabilitySet::SYS_ADMIN))
+    effective.is_some_and(|bits| !CapabilitySet::from_bits_retain(bits).contains(CapabilitySet::SYS_ADMIN))
 }
 
 fn status(process: &str) -> Option<String> {

@@ -8,7 +8,7 @@ use gluster_client::{Buffer, Handle, WriteFailure};
 use gluster_format::open_flags::OpenFlags;
 
 use super::{Handler, Open, to_fuse_errno};
-use crate::groups::is_administrator;
+use crate::groups::is_confined;
 
 /// The ioctl(2) on a mount's directory that replaces its daemon. It returns when the successor serves requests.
 pub const UPGRADE: u32 = rustix::ioctl::opcode::none(b'L', 0xe0);
@@ -80,7 +80,7 @@ impl Handler {
     pub(super) async fn upgrade(&self, call: Call) {
         let request = call.request();
         // Root in a container that has one directory of the mount must not hold up the users of the others.
-        if request.uid != 0 || request.node != fuse::abi::ROOT_ID && !is_administrator(request.pid) {
+        if request.uid != 0 || request.node != fuse::abi::ROOT_ID && is_confined(request.pid) {
             return call.answer(Err(Errno::PERM));
         }
         if request.unique.is_resent() {

@@ -3,10 +3,11 @@
 use std::os::unix::ffi::OsStrExt;
 
 use fuse::{Answer, Errno, Operation};
-use gluster_client::{FileSystem, Inode};
+use gluster_client::{FileSystem, Inode, REMOVE_TREE};
 use gluster_format::rpc::Caller;
 
 use super::{Handler, Outcome, done, to_fuse_errno};
+use crate::groups::is_confined;
 
 /// A virtual xattr that reports the number of FUSE requests, of calls on the current brick connections, and
 /// of blocked lock requests.
@@ -80,6 +81,12 @@ impl Handler {
                 let found = volume.xattrs(caller, inode, b"").await.map_err(to_fuse_errno)?;
                 let names = found.into_iter().map(|(name, _)| name).filter(|name| !self.hides(name));
                 sized(names.flat_map(|name| name.into_iter().chain([0])).collect(), args.size)
+            }
+            // It would remove even the directory that is the root of a container's mount.
+            Operation::Setxattr { name, .. }
+                if name.as_bytes() == REMOVE_TREE && is_confined(caller.pid as u32) =>
+            {
+                Err(Errno::PERM)
             }
             Operation::Setxattr { name, value, flags, .. } => {
                 let outcome = volume.set_xattr(caller, inode, name.as_bytes(), Some(value), flags).await;
