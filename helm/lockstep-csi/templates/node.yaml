@@ -8,8 +8,8 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels: {{- include "lockstep.labels" . | nindent 4 }}
 spec:
-  # An update stops at the first node on which the new plug-in does not stay up.
-  minReadySeconds: 5
+  # An update stops at the first node on which the new plug-in does not stay up, or cannot upgrade a mount.
+  minReadySeconds: 12
   selector:
     matchLabels: {{- include "lockstep.labels" . | nindent 6 }}
       app.kubernetes.io/component: node
@@ -37,6 +37,12 @@ spec:
           env:
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
           securityContext: {privileged: true, readOnlyRootFilesystem: true}
+          readinessProbe:
+            exec: {command: [lockstep, csi, upgraded, --state-directory, {{ quote $state }}]}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            # The first probe can come before the plug-in has looked at the mounts.
+            failureThreshold: 1
           terminationMessagePolicy: FallbackToLogsOnError
           resources: {{ toJson .Values.node.resources }}
           volumeMounts:
@@ -44,6 +50,7 @@ spec:
             - {name: registry, mountPath: /registry}
             - {name: pods, mountPath: "{{ $kubelet }}/pods", mountPropagation: Bidirectional}
             - {name: state, mountPath: {{ quote $state }}, mountPropagation: Bidirectional}
+            - {name: logs, mountPath: /var/log/glusterfs}
             - {name: status, mountPath: /run/lockstep/observe}
             {{- include "lockstep.tlsMounts" . | indent 12 }}
       volumes:
@@ -51,5 +58,6 @@ spec:
         - {name: registry, hostPath: {path: "{{ $kubelet }}/plugins_registry", type: Directory}}
         - {name: pods, hostPath: {path: "{{ $kubelet }}/pods", type: Directory}}
         - {name: state, hostPath: {path: {{ quote $state }}, type: DirectoryOrCreate}}
+        - {name: logs, hostPath: {path: /var/log/glusterfs, type: DirectoryOrCreate}}
         - {name: status, hostPath: {path: /run/lockstep/observe, type: DirectoryOrCreate}}
         {{- include "lockstep.tlsVolumes" . | indent 8 }}

@@ -124,6 +124,11 @@ impl Image {
         Ok(Self { files, architecture, entrypoint })
     }
 
+    /// Adds a further program as `/usr/bin/NAME`, with its libraries.
+    pub fn add_program(&mut self, program: &Path, name: &str) -> anyhow::Result<()> {
+        programs::add(&mut self.files, program, &format!("/usr/bin/{name}")).map(drop)
+    }
+
     /// The architecture's name in Debian and in Go.
     pub const fn architecture(&self) -> &'static str {
         self.architecture

@@ -23,6 +23,7 @@ const DEFAULT_INTEROP: &[(&str, &str)] = &[
     ("gluster-client", "both-clients-at-once"),
     ("gluster-disperse", "fragments-2+1-on-theirs"),
     ("gluster-tls", "both-clients-on-our-servers"),
+    ("kubernetes", "statuses,outages"),
     ("locks", ""),
     ("cluster", "cables-pulled"),
     ("scheduler", ""),

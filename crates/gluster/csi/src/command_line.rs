@@ -16,6 +16,7 @@ use crate::pools::{Pools, Servers};
 use crate::{controller, identity, node, registration};
 
 const USAGE_ERROR: u8 = 2;
+const STATE_DIRECTORY: &str = "/var/lib/lockstep-csi";
 
 /// Serve GlusterFS volumes to Kubernetes, as a CSI driver
 ///
@@ -39,11 +40,17 @@ enum Plugin {
         #[arg(long, value_name = "NAME")]
         node_id: String,
         /// The directory for the mounts and their program; it must have this path on the node too
-        #[arg(long, value_name = "DIR", default_value = "/var/lib/lockstep-csi")]
+        #[arg(long, value_name = "DIR", default_value = STATE_DIRECTORY)]
         state_directory: PathBuf,
         /// Register with the kubelet through this directory; the endpoint must have its path on the node too
         #[arg(long, value_name = "DIR")]
         plugins_registry: Option<PathBuf>,
+    },
+    /// Exit with 1 while a mount of this node runs an earlier program; the node plug-in's readiness probe
+    Upgraded {
+        /// The node plug-in's state directory
+        #[arg(long, value_name = "DIR", default_value = STATE_DIRECTORY)]
+        state_directory: PathBuf,
     },
     #[command(hide = true)]
     Mount(node::MountArguments),
@@ -98,6 +105,9 @@ fn run(plugin: Plugin) -> io::Result<ExitCode> {
     let mut methods = Methods::default();
     let sockets = match plugin {
         Plugin::Mount(arguments) => return Ok(ExitCode::from(u8::from(!node::mount(&arguments)?.success()))),
+        Plugin::Upgraded { state_directory } => {
+            return node::check_upgraded(&state_directory).map(|()| ExitCode::SUCCESS);
+        }
         Plugin::Controller(common) => {
             capabilities::restrict(capabilities::Daemon::GlusterClient);
             let pools = common.start(&mut methods)?;

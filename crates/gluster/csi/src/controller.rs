@@ -2,6 +2,7 @@
 
 mod claim;
 mod parameters;
+mod record;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -88,9 +89,9 @@ impl Controller {
             .map_err(|why| Status::invalid_argument(format!("StorageClass: {why}")))?;
         let volume_id = parameters.id.to_string();
         let _turn = self.pending.begin(volume_id.clone())?;
-        // For this call, NOT_FOUND would mean that the dataSource is missing.
+        // For this call, NOT_FOUND would mean that the dataSource is missing, and INVALID_ARGUMENT would slow the retries.
         let claim = self.claim(&parameters.id).map_err(|status| match status.code() {
-            Code::NotFound => Status::invalid_argument(status.message()),
+            Code::NotFound => Status::failed_precondition(status.message()),
             _ => status,
         })?;
         let capacity_bytes = claim.create(&parameters, size)?;
@@ -101,12 +102,19 @@ impl Controller {
     fn delete(&self, request: DeleteVolumeRequest) -> Result<Empty, Status> {
         refuse_secrets(&request.secrets)?;
         let deleted = parse_id(&request.volume_id).and_then(|id| {
+            // Only a PersistentVolume that was copied or written by hand spells an ID differently, as with a label.
+            if id.to_string() != request.volume_id {
+                return Err(claim::not_ours(&request.volume_id));
+            }
             let _turn = self.pending.begin(id.to_string())?;
             self.claim(&id)?.delete()
         });
         match deleted {
-            Err(status) if status.code() != Code::NotFound => Err(status),
-            _ => Ok(Empty {}),
+            Err(status) if status.code() == Code::NotFound => {
+                tracing::warn!("there is nothing to delete of {}: {}", request.volume_id, status.message());
+                Ok(Empty {})
+            }
+            deleted => deleted.map(|()| Empty {}),
         }
     }
 
@@ -127,7 +135,7 @@ impl Controller {
         for capability in &volume_capabilities {
             objection = objection.or(Access::read(capability)?.err());
         }
-        self.claim(&parse_id(&volume_id)?)?.existing()?;
+        self.claim(&parse_id(&volume_id)?)?.confirm_existence()?;
         let confirmed = objection.is_none().then_some(Confirmed { volume_context, volume_capabilities });
         Ok(ValidateResponse { confirmed, message: objection.unwrap_or_default() })
     }

@@ -2,6 +2,7 @@
 
 mod daemon;
 mod daemon_files;
+mod logs;
 mod ownership;
 mod shared_mounts;
 mod state_directory;
@@ -12,10 +13,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::io::Errno;
 use tonic::Status;
 
-use crate::access::{Access, Attributes, refuse_secrets};
+use crate::access::{APPLY_FS_GROUP, Access, Attributes, refuse_secrets};
 use crate::errors::{failed, missing, require};
 use crate::grpc::Methods;
 use crate::messages::{
@@ -49,10 +49,17 @@ pub fn add(methods: &mut Methods, pools: Pools, name: &str, state: &Path) -> io:
     let state = StateDirectory::new(state);
     let mounts = SharedMounts::take_over(state.clone())?;
     daemon_files::copy_settings(&state.daemon_files())?;
-    daemon_files::install_program(&state.daemon_files(), || mounts.mark_outdated())?;
+    mounts.unmount_unused()?;
+    match daemon_files::later_release(&state.daemon_files()) {
+        // A worker can take over only from its own release or an earlier one.
+        Some(release) if mounts.has_any()? => {
+            tracing::warn!("this node's mounts keep running release {release}")
+        }
+        _ => daemon_files::install_program(&state.daemon_files(), || mounts.mark_outdated())?,
+    }
     let node = &Arc::new(Node { pools, mounts, pending: Pending::default() });
     // A mount that hangs must not delay a new certificate.
-    repeat("settings", move || daemon_files::copy_settings(&state.daemon_files()))?;
+    repeat("settings", move || daemon_files::copy_settings(&state.daemon_files()).and(logs::rotate()))?;
     let kept = Arc::clone(node);
     repeat("upkeep", move || kept.mounts.unmount_unused().and(kept.mounts.upgrade_outdated()))?;
 
@@ -70,6 +77,19 @@ pub fn add(methods: &mut Methods, pools: Pools, name: &str, state: &Path) -> io:
         ]))
     });
     Ok(())
+}
+
+/// Fails while a mount's worker has not been replaced by the current program. That halts a rolling update.
+pub fn check_upgraded(state: &Path) -> io::Result<()> {
+    let state = StateDirectory::new(state);
+    let mut outdated = state.mount_names()?;
+    outdated.retain(|name| state.mount(name).outdated_mark().exists());
+    match outdated.is_empty() {
+        true => Ok(()),
+        false => {
+            Err(io::Error::other(format!("not upgraded yet: {}; see the plug-in's log", outdated.join(", "))))
+        }
+    }
 }
 
 /// Runs `task` now and then every [`UPKEEP_INTERVAL`], and logs each new error.
@@ -98,6 +118,7 @@ impl Node {
         let attributes = Attributes::read(&request.volume_context).map_err(Status::invalid_argument)?;
         let id = VolumeId::parse(&request.volume_id).map_err(Status::not_found)?;
         let servers = self.pools.servers(id.pool())?;
+        target.check_parent()?;
         let _turn = self.pending.begin(target.to_string())?;
 
         let (top, below) =
@@ -113,19 +134,14 @@ impl Node {
                 "{id} is ReadWriteOncePod, and another pod has it mounted"
             )));
         }
-        let directory = shared.open(below).map_err(|errno| match errno {
-            Errno::NOENT => Status::not_found(format!(
-                "{id} does not exist: create the directory, or correct volumeHandle"
-            )),
-            Errno::LOOP => Status::failed_precondition(format!(
-                "{id} contains a symbolic link: name the directory itself"
-            )),
-            errno => failed(format_args!("cannot look up {id}"))(errno),
-        })?;
-        if let Some(group) = access.group().filter(|_| attributes.applies_fs_group && !shared.is_read_only())
-        {
-            ownership::give_to_group(&directory, group)
-                .map_err(failed(format_args!("cannot apply fsGroup to {id}")))?;
+        let directory = shared.open(below, &id, servers)?;
+        match access.group().filter(|_| !shared.is_read_only()) {
+            Some(group) if attributes.applies_fs_group => ownership::give_to_group(&directory, group)
+                .map_err(failed(format_args!("cannot apply fsGroup to {id}")))?,
+            Some(group) => {
+                tracing::info!("{id} is not given to the fsGroup {group}, because it lacks {APPLY_FS_GROUP}")
+            }
+            None => {}
         }
         target.bind(&directory).map_err(failed(format_args!("cannot mount {id} on {target}")))?;
         tracing::info!("mounted {id} on {target}");

@@ -38,6 +38,12 @@ impl Servers {
         &self.0
     }
 
+    /// Whether the `source` of a mount names one of these servers. If not, it may be of another pool.
+    pub fn has_one_of(&self, source: &str) -> bool {
+        Source::parse(source)
+            .is_some_and(|source| self.0.iter().any(|host| source.servers.contains(&host.as_str())))
+    }
+
     /// The source argument of `mount.glusterfs` for `path`, which begins with a volume's name.
     pub fn source(&self, path: &str) -> String {
         let bracketed = |host: &String| if host.contains(':') { format!("[{host}]") } else { host.clone() };
@@ -80,6 +86,15 @@ mod tests {
         let source = |text| Servers::parse(text).ok().map(|servers| servers.source("v/d"));
         assert_eq!(source("a,10.0.0.2,[fd00::3],fd00::4").unwrap(), "a,10.0.0.2,[fd00::3],[fd00::4]:/v/d");
         assert_eq!(["", "a b", "a:24007", "a:/v", "-o"].map(source), [const { None }; 5]);
+    }
+
+    #[test]
+    fn a_mount_with_no_known_server_may_be_of_another_pool() {
+        let servers = Servers::parse("b,fd00::3").unwrap();
+        assert_eq!(
+            ["a,b:/v", "[fd00::3]:/v/d", "a,bb:/v"].map(|source| servers.has_one_of(source)),
+            [true, true, false]
+        );
     }
 
     #[test]

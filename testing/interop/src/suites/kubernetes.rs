@@ -130,11 +130,6 @@ pub(super) fn run(selection: &Selection) -> anyhow::Result<bool> {
     scenario::run(&Vec::from_iter(tables.into_iter().flat_map(rows)), selection, || Ok(context))
 }
 
-/// The scenario `claims-on-lockstep`, for the default tests.
-pub fn check_claims() {
-    calls::claims(Pool::Lockstep);
-}
-
 /// Runs `cargo xtask demo kubernetes`.
 pub fn demonstrate() -> anyhow::Result<()> {
     if let Some(missing) = CLUSTER.missing() {

@@ -16,6 +16,7 @@ use rustix::mount::{self, MountFlags, MountPropagationFlags, MoveMountFlags, Ope
 use rustix::thread::{self, UnshareFlags};
 
 use super::daemon_files::PROGRAM;
+use super::logs::{self, DIRECTORY as LOGS};
 use super::state_directory::StateDirectory;
 use crate::errors::about;
 
@@ -23,7 +24,6 @@ use crate::errors::about;
 const NAMESPACES: [&str; 5] = ["cgroup", "ipc", "net", "uts", "mnt"];
 
 const CGROUP: &str = "lockstep-csi";
-const LOGS: &str = "/var/log/glusterfs";
 
 /// The daemons' status sockets, which `lockstep status` reads on the node and in the plug-in's pod.
 const SOCKETS: &str = "/run/lockstep/observe";
@@ -59,7 +59,7 @@ pub fn mount(arguments: &MountArguments) -> io::Result<ExitStatus> {
     enter_root(&state.daemon_files(), directory.path()).map_err(about("cannot build the daemon's root"))?;
     let mut command = Command::new(Path::new("/usr").join(PROGRAM));
     command.arg("mount.glusterfs").arg(source).arg(directory.mount_point());
-    command.arg("-o").arg(format!("log-file={LOGS}/csi-{name}.log,{options}"));
+    command.arg("-o").arg(format!("log-file={},{options}", logs::path(name)));
     command.env_clear().stdin(Stdio::null()).status().map_err(about("cannot run mount.glusterfs"))
 }
 
@@ -88,7 +88,7 @@ fn join_node(state: &Path) -> io::Result<()> {
 }
 
 fn leave_cgroups() -> io::Result<()> {
-    for hierarchy in mountinfo::own()?.iter().filter(|mount| mount.root == "/") {
+    for hierarchy in mountinfo::own()?.iter().filter(|mount| mount.point.starts_with("/sys/fs/cgroup")) {
         let cgroup = match hierarchy.kind.as_str() {
             // A new cpuset would have no processors.
             "cgroup" => PathBuf::from(&hierarchy.point),

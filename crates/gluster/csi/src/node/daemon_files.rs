@@ -15,6 +15,9 @@ use crate::errors::about;
 /// The program's path below `/usr`.
 pub const PROGRAM: &str = "bin/lockstep";
 
+/// The file below `/usr` with the program's version.
+const RELEASE: &str = "release";
+
 /// The files that a daemon reads again for each connection.
 const SETTINGS: [&str; 6] = [
     "etc/hosts",
@@ -52,6 +55,14 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
+/// The version of the program in `files`, if it is later than this one.
+pub fn later_release(files: &Path) -> Option<String> {
+    let numbers =
+        |version: &str| Vec::from_iter(version.split(['.', '-']).map_while(|part| part.parse::<u32>().ok()));
+    let installed = fs::read_to_string(files.join("usr").join(RELEASE)).ok();
+    installed.filter(|version| numbers(version) > numbers(env!("CARGO_PKG_VERSION")))
+}
+
 /// Puts this program and its libraries into `files`, unless they are there. Calls `before_change` if they are not.
 ///
 /// They are exchanged in one step, because a worker may be restarted at any time. Nothing is synced: after a power cut
@@ -71,6 +82,7 @@ pub fn install_program(files: &Path, before_change: impl FnOnce() -> io::Result<
             copy.parent().map_or(Ok(()), fs::create_dir_all)?;
             fs::copy(source, copy)?;
         }
+        fs::write(next.join(RELEASE), env!("CARGO_PKG_VERSION"))?;
         fs::create_dir_all(&current)?;
         before_change()?;
         rustix::fs::renameat_with(CWD, &next, CWD, &current, RenameFlags::EXCHANGE)?;
@@ -129,7 +141,11 @@ mod tests {
         let files = tempfile::tempdir().unwrap();
         let changes = || {
             let mut has_changed = false;
-            install_program(files.path(), || Ok(has_changed = true)).unwrap();
+            let note = || {
+                has_changed = true;
+                Ok(())
+            };
+            install_program(files.path(), note).unwrap();
             has_changed
         };
         assert_eq!([changes(), changes()], [true, false]);
@@ -140,5 +156,8 @@ mod tests {
             .set_len(1 << 16)
             .unwrap();
         assert_eq!([changes(), changes()], [true, false]);
+        assert_eq!(later_release(files.path()), None);
+        fs::write(files.path().join("usr").join(RELEASE), "0.100.0").unwrap();
+        assert_eq!(later_release(files.path()).unwrap(), "0.100.0");
     }
 }

@@ -57,6 +57,10 @@ fn give_contents(directory: &OwnedFd, group: u32, depth: usize) -> io::Result<()
         let inode = rustix::fs::openat(directory, entry.file_name(), flags, Mode::empty());
         match inode.map_err(io::Error::from).and_then(|inode| give(&inode, group, depth + 1)) {
             Err(why) if matches!(Errno::from_io_error(&why), Some(Errno::NOENT | Errno::STALE)) => {}
+            // One file in split brain, or too deep down, must not keep every pod from starting.
+            Err(why) if Errno::from_io_error(&why).is_none_or(|errno| errno == Errno::IO) => {
+                tracing::warn!("fsGroup is not applied to {:?}: {why}", entry.file_name());
+            }
             given => given?,
         }
     }

@@ -5,11 +5,12 @@ use std::fs::{self, File, Permissions, TryLockError};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use block::mountinfo::{self, Mount};
 use parking_lot::Mutex;
-use rustix::fs::{Mode, OFlags, ResolveFlags};
+use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use tonic::{Code, Status};
 
@@ -88,7 +89,7 @@ impl SharedMounts {
             detach(&point).map_err(unusable())?;
         }
         if volume_on(&point).map_err(unusable())?.is_none() {
-            self.start(&hold.name, &servers.source(&top.path()), options, lock)?;
+            self.start(&hold.name, servers, top, options, lock)?;
         }
         let mount = volume_on(&point).map_err(unusable())?.ok_or_else(|| {
             Status::failed_precondition(format!(
@@ -100,7 +101,15 @@ impl SharedMounts {
     }
 
     /// The process that mounts outlives a killed plug-in, and keeps the next one waiting by holding `lock`.
-    fn start(&self, name: &str, source: &str, options: &str, lock: File) -> Result<(), Status> {
+    fn start(
+        &self,
+        name: &str,
+        servers: &Servers,
+        top: &VolumeId,
+        options: &str,
+        lock: File,
+    ) -> Result<(), Status> {
+        let source = &servers.source(&top.path());
         let run = || {
             let mut command = Command::new(std::env::current_exe()?);
             command.args(["csi", "mount", "--"]).arg(self.state.path()).args([name, source, options]);
@@ -112,23 +121,23 @@ impl SharedMounts {
             return Ok(());
         }
         let message = String::from_utf8_lossy(&output.stderr);
+        let denials = message.matches("send its volfile: No such file or directory").count();
         let code = match &message {
-            text if text.contains("has no volume") => Code::NotFound,
+            _ if denials >= servers.hosts().len() => Code::NotFound,
             text if text.contains("Authentication failed") => Code::PermissionDenied,
             _ => Code::Unavailable,
         };
         Err(Status::new(code, format!("cannot mount the volume ({}): {}", output.status, message.trim())))
     }
 
-    fn names(&self) -> io::Result<Vec<String>> {
-        let entries = fs::read_dir(self.state.mounts())?;
-        entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+    pub fn has_any(&self) -> io::Result<bool> {
+        Ok(!self.state.mount_names()?.is_empty())
     }
 
     /// A daemon ends when the last container has let go of its mount.
     pub fn unmount_unused(&self) -> io::Result<()> {
         let holders = self.holders.lock();
-        for name in self.names()?.iter().filter(|name| !holders.contains_key(*name)) {
+        for name in self.state.mount_names()?.iter().filter(|name| !holders.contains_key(*name)) {
             let directory = self.state.mount(name);
             let lock = File::open(directory.path())?;
             match lock.try_lock() {
@@ -147,7 +156,10 @@ impl SharedMounts {
     }
 
     pub fn mark_outdated(&self) -> io::Result<()> {
-        self.names()?.iter().try_for_each(|name| fs::write(self.state.mount(name).outdated_mark(), ""))
+        self.state
+            .mount_names()?
+            .iter()
+            .try_for_each(|name| fs::write(self.state.mount(name).outdated_mark(), ""))
     }
 
     /// Replaces the workers that run an earlier program. Their pods only pause.
@@ -160,14 +172,15 @@ impl SharedMounts {
             // A mount that a killed plug-in has begun must be complete first.
             drop(lock(&directory)?);
             let point = directory.mount_point();
-            if volume_on(&point)?.is_some() && !is_dead(&point) {
+            // The mark of a dead mount stays, because the upgrade may be what has ended it.
+            if volume_on(&point)?.is_some() {
                 gluster_mount::upgrade(&point)
                     .map_err(|why| io::Error::other(format!("cannot upgrade {name}: {why}")))?;
                 tracing::info!("upgraded {name}");
             }
             fs::remove_file(directory.outdated_mark())
         };
-        self.names()?.iter().map(upgrade).fold(Ok(()), Result::and)
+        self.state.mount_names()?.iter().map(upgrade).fold(Ok(()), Result::and)
     }
 }
 
@@ -216,11 +229,31 @@ impl SharedMount<'_> {
         self.mount.options.split(',').any(|option| option == "ro")
     }
 
-    /// Opens the directory that `names` lead to. A symbolic link, which a pod could have made, gives ELOOP.
-    pub fn open(&self, names: &[String]) -> Result<OwnedFd, Errno> {
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let root = rustix::fs::open(&self.mount.point, flags, Mode::empty())?;
-        let resolution = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
-        rustix::fs::openat2(root, format!("./{}", names.join("/")), flags, Mode::empty(), resolution)
+    /// Opens the directory `id`, to which `names` lead, for a new bind mount.
+    pub fn open(&self, names: &[String], id: &VolumeId, servers: &Servers) -> Result<OwnedFd, Status> {
+        let source = &self.mount.source;
+        if !servers.has_one_of(source) {
+            return Err(Status::failed_precondition(format!(
+                "other pods on this node still use {source}, none of whose servers the driver has now: drain the node"
+            )));
+        }
+        // After a failed lookup, the kernel would unmount whatever other pods have mounted below that name.
+        let point = Path::new(&self.mount.point);
+        if let Some(why) = gluster_mount::degradation(point).map_err(failed(source))? {
+            return Err(Status::unavailable(format!("{source} is {why}")));
+        }
+        // A pod could have made a symbolic link on the way.
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let step = |parent: OwnedFd, name: &String| rustix::fs::openat(parent, name, flags, Mode::empty());
+        let root = rustix::fs::open(point, flags, Mode::empty());
+        root.and_then(|root| names.iter().try_fold(root, step)).map_err(|errno| match errno {
+            Errno::NOENT => Status::not_found(format!(
+                "{id} does not exist: create the directory, or correct volumeHandle"
+            )),
+            Errno::NOTDIR => {
+                Status::failed_precondition(format!("{id} leads through a file or a symbolic link"))
+            }
+            errno => failed(format_args!("cannot look up {id}"))(errno),
+        })
     }
 }

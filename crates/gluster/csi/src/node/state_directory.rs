@@ -2,6 +2,7 @@
 //!
 //! The daemons of an earlier release run from it, so it must stay as it is.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 #[derive(Clone)]
@@ -26,6 +27,11 @@ impl StateDirectory {
 
     pub fn mounts(&self) -> PathBuf {
         self.0.join("mounts")
+    }
+
+    pub fn mount_names(&self) -> io::Result<Vec<String>> {
+        let entries = std::fs::read_dir(self.mounts())?;
+        entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
     }
 
     pub fn mount(&self, name: &str) -> MountDirectory {

@@ -64,6 +64,17 @@ impl Target {
         Ok(Self(parent.canonicalize().unwrap_or_else(|_| parent.to_owned()).join(name)))
     }
 
+    /// The kubelet has created the parent. If that is not visible, a mount here would not reach the pod, which would then
+    /// write to the node's disk.
+    pub fn check_parent(&self) -> Result<(), Status> {
+        if self.0.parent().is_some_and(Path::is_dir) {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!(
+            "the plug-in does not see the parent of {self}: set the chart's `node.kubeletDirectory` to the kubelet's --root-dir"
+        )))
+    }
+
     pub fn mount(&self) -> io::Result<Option<Mount>> {
         volume_on(&self.0)
     }
@@ -84,7 +95,9 @@ impl Target {
 
     /// The bind mount takes its flags, such as `ro`, from the mount of `directory`, so it never exists without them.
     pub fn bind(&self, directory: &OwnedFd) -> io::Result<()> {
-        std::fs::create_dir_all(&self.0)?;
+        if !self.0.exists() {
+            std::fs::create_dir(&self.0)?;
+        }
         Ok(mount_bind(format!("/proc/self/fd/{}", directory.as_raw_fd()), &self.0)?)
     }
 

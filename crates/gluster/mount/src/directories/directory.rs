@@ -76,11 +76,6 @@ impl Directory {
         self.graph.run(removal).map(drop)
     }
 
-    /// The permission bits.
-    pub fn mode(&self) -> io::Result<u32> {
-        Ok(self.graph.run(self.graph.file_system.attributes(&Caller::default(), &self.inode))?.mode & 0o7777)
-    }
-
     pub fn set_mode(&self, mode: u32) -> io::Result<()> {
         let changes = SetAttributes { mode: Some(mode), ..SetAttributes::default() };
         self.graph

@@ -12,6 +12,11 @@ use super::plugins::{MIB, Plugins, Pool, capability, creation, map, publication}
 
 pub const QUOTA: &str = "quota @ enable";
 
+/// A command that lists the claims and their records in the bricks or mounts `roots`.
+pub fn list_claims(roots: &str) -> String {
+    format!("find {roots}/claims -mindepth 1 ! -name .lockstep-records")
+}
+
 #[track_caller]
 pub fn refused<T: Debug>(outcome: Result<T, Status>, code: Code, text: &str) {
     let status = outcome.expect_err(text);
@@ -35,7 +40,7 @@ pub fn sanity(pool: Pool, program: &Path) {
         report.lines().find(|line| line.starts_with("SUCCESS!")).expect("csi-sanity has a summary")
     );
     plugins.await_clean_node();
-    assert_eq!(plugins.pool().run("ls -A /var/lib/lockstep/data-0/claims"), "");
+    assert_eq!(plugins.pool().run(&list_claims("/var/lib/lockstep/data-0")), "");
 }
 
 /// The whole life of claims, on each kind of volume.
@@ -56,6 +61,27 @@ pub fn claims(pool: Pool) {
     }
     plugins.pool().wait("test -z \"$(find /var/lib/lockstep/shards-0/.shard -type f)\"");
     plugins.await_clean_node();
+    new_bricks(&plugins);
+}
+
+/// A claim keeps its limit and can be deleted after the volume has moved to another brick.
+fn new_bricks(plugins: &Plugins) {
+    plugins.add_volume("moved", "", 1, &[QUOTA]);
+    let id = plugins.create(creation("moved", "a", 8 * MIB)).unwrap().volume_id;
+    plugins.publish(publication(&id, "a")).unwrap();
+    plugins.node().run("echo kept > /mnt/a/file");
+    let (pool, removal) =
+        (plugins.pool(), "gluster --mode=script volume remove-brick moved pool:/var/lib/lockstep/moved-0");
+    pool.run(&format!(
+        "gluster volume add-brick moved pool:/var/lib/lockstep/moved-1 force; {removal} start"
+    ));
+    pool.wait_for(&format!("{removal} status"), &["completed"]);
+    pool.run(&format!("{removal} commit"));
+    plugins.node().wait("grep -x kept /mnt/a/file; test $(df --output=size -m /mnt/a | tail -n 1) = 8");
+    plugins.unpublish("a").unwrap();
+    assert_eq!(plugins.create(creation("moved", "a", 8 * MIB)).unwrap().capacity_bytes, 8 * MIB);
+    plugins.delete(&id).unwrap();
+    assert_eq!(pool.run(&list_claims("/var/lib/lockstep/moved-1")), "");
 }
 
 fn limits_and_isolation(plugins: &Plugins) {
@@ -97,6 +123,9 @@ fn limits_and_isolation(plugins: &Plugins) {
     // Root in a container has no CAP_SYS_ADMIN.
     let upgrade = "setpriv --bounding-set -sys_admin mount.glusterfs --upgrade /mnt/second 2>&1";
     node.prints(32, upgrade, &["Operation not permitted"]);
+    let nuke = "setpriv --bounding-set -sys_admin setfattr -n glusterfs.dht.nuke -v 1 /mnt/second 2>&1";
+    node.prints(1, nuke, &["Operation not permitted"]);
+    refused(plugins.delete(&format!("{}#copy", first.volume_id)), Code::FailedPrecondition, "Retain");
 
     let fill = "dd if=/dev/zero of=/mnt/first/large bs=1M count=24 oflag=sync 2>&1";
     node.prints(1, fill, &["Disk quota exceeded"]);
@@ -190,7 +219,7 @@ pub fn statuses() {
     let invalid = Code::InvalidArgument;
     for (request, code, text) in [
         (with(&[]), invalid, "`volume` is missing"),
-        (with(&[("volume", "dta")]), invalid, "pool:/dta: the volume does not exist"),
+        (with(&[("volume", "dta")]), Code::FailedPrecondition, "pool:/dta: the volume does not exist"),
         (with(&[("volume", "data"), ("resturl", "x")]), invalid, "`resturl` is unknown"),
         (with(&[("volume", "data"), ("pool", "far")]), invalid, "no pool `far`"),
         (with(&[("volume", "data"), ("pool", "dead")]), Code::Unavailable, "10.1.0.3: Connection refused"),
@@ -224,6 +253,7 @@ pub fn statuses() {
         (publication("dta", "b"), Code::NotFound, "has no volume `dta`"),
         (publication("pool:/data", "b"), Code::NotFound, "[POOL:]VOLUME"),
         (publication("dead:data", "b"), Code::Unavailable, "Connection refused"),
+        (publication(&id, "elsewhere/b"), Code::FailedPrecondition, "kubeletDirectory"),
         (PublishRequest { target_path: "b".into(), ..good() }, invalid, "no absolute path"),
         (
             PublishRequest { volume_context: map(&[("server", "x")]), ..good() },

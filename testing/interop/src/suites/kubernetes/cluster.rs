@@ -18,7 +18,7 @@ const SIDECAR_IMAGES: &str = "--set controller.provisionerImage=localhost/csi-pr
 
 const LOGS: &str =
     "kubectl get pods,pvc -o wide | head -n 40; kubectl get events --sort-by lastTimestamp | tail -n 25
-    kubectl logs -l app.kubernetes.io/name=lockstep-csi --all-containers --prefix --tail 15";
+    kubectl logs -l scenario --prefix --tail 5; kubectl logs -l app.kubernetes.io/name=lockstep-csi --all-containers --prefix --tail 15";
 
 pub struct Cluster {
     site: Site,
@@ -88,13 +88,22 @@ impl Cluster {
     }
 
     pub fn await_driver(&self, release: &str) {
-        self.control().run(&format!("kubectl rollout status --timeout 110s daemonset/{release}-node"));
+        let counts = "{.status.observedGeneration} {.status.updatedNumberScheduled} {.status.numberReady}";
+        let get = format!("kubectl get daemonset {release}-node -o");
+        self.control().wait(&format!(
+            "test \"$({get} 'jsonpath={counts}')\" = \"$({get} 'jsonpath={{.metadata.generation}}') 2 2\""
+        ));
     }
 
-    /// Upgrades the driver to an image with another program, and waits until the mounts of each node run that.
-    pub fn upgrade_driver(&self) {
+    /// Upgrades the chart to an image with another program, and returns its tag.
+    pub fn begin_upgrade(&self) -> &'static str {
         let tag = ["next", "last"][self.upgrades.replace(self.upgrades.get() + 1) % 2];
         self.control().run(&format!("helm upgrade lockstep {CHART} --reuse-values --set image.tag={tag}"));
+        tag
+    }
+
+    /// Waits until the mounts of each node run the program of the image `tag`.
+    pub fn await_upgrade(&self, tag: &str) {
         self.await_driver("lockstep");
         let programs = "for pid in $(pgrep -f 'mount[.]glusterfs --worker'); do tail -c 4 /proc/$pid/exe; echo; done | uniq";
         NODES.iter().for_each(|node| self.server(node).wait(&format!("test \"$({programs})\" = {tag}")));
@@ -137,7 +146,11 @@ impl Cluster {
 
     #[track_caller]
     pub fn await_pods(&self, pods: &str) {
-        self.control().run(&format!("kubectl wait --timeout 110s --for condition=Ready {pods}"));
+        let phases = format!("kubectl get --no-headers {pods}");
+        self.control().wait(&format!(
+            "{phases} | awk '$3 != \"Running\" && $3 != \"Error\" {{ waits = 1 }} END {{ exit waits }}'"
+        ));
+        self.control().run(&format!("kubectl wait --timeout 20s --for condition=Ready {pods}"));
     }
 
     /// Runs a script in a pod, asserts its exit status, and returns its output with its errors.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use gluster_csi::messages::{MountVolume, PublishRequest, mode};
 use tonic::{Code, Status};
 
-use super::calls::{QUOTA, refused};
+use super::calls::{QUOTA, list_claims, refused};
 use super::plugins::{MIB, Plugins, Pool, capability, creation, publication};
 
 const ROUNDS: usize = 12;
@@ -78,7 +78,7 @@ pub fn killed_plugins() {
             it.await_clean_node();
         }),
         ("delete", &|it| it.delete(id), &|it| {
-            assert_eq!(it.pool().run("find /var/lib/lockstep/data-?/claims -mindepth 1"), "");
+            assert_eq!(it.pool().run(&list_claims("/var/lib/lockstep/data-?")), "");
         }),
     ];
     let durations = steps.map(|(_, call, check)| {
@@ -112,7 +112,9 @@ pub fn outages() {
     plugins.add_volume("data", "", 2, &[QUOTA]);
     let id = plugins.create(creation("data", "a", 8 * MIB)).unwrap().volume_id;
     plugins.publish(publication(&id, "a")).unwrap();
-    node.run("echo kept > /mnt/a/file; sync /mnt/a/file");
+    node.run(
+        "echo kept > /mnt/a/file; sync /mnt/a/file; mkdir /mnt/a/nested; mount -t tmpfs nested /mnt/a/nested",
+    );
     let condition = || plugins.stats("a").unwrap().volume_condition.unwrap();
 
     pool.run("gluster --mode=script volume stop data");
@@ -123,7 +125,8 @@ pub fn outages() {
     assert!(down.abnormal && down.message.contains("too few bricks"), "{down:?}");
     refused(plugins.delete(&id), Code::Unavailable, "too few bricks");
     refused(plugins.create(creation("data", "b", MIB)), Code::Unavailable, "too few bricks");
-    refused(plugins.publish(publication("data/claims/b", "b")), Code::Unavailable, "not connected");
+    refused(plugins.publish(publication("data/claims/b", "b")), Code::Unavailable, "too few bricks");
+    node.run("grep '^nested /mnt/a/nested ' /proc/mounts");
     pool.run("gluster volume start data; gluster volume add-brick data pool:/var/lib/lockstep/data-2 force");
     node.wait("grep -x kept /mnt/a/file; lockstep mount-health /mnt/a");
     assert!(!condition().abnormal);

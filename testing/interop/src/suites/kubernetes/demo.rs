@@ -12,6 +12,9 @@ const LOAD: &str = r"until test -e /run/stop; do
         sleep 0.05
     done > /run/requests";
 
+/// An attempt to connect to the dead server takes longer.
+const PAUSE_S_MAX: f64 = 9.0;
+
 pub fn web_pods(cluster: &Cluster) {
     let (control, begun) = (cluster.control(), Instant::now());
     let tell = |text: &str| println!("{:5.1} s  {text}", begun.elapsed().as_secs_f64());
@@ -21,6 +24,7 @@ pub fn web_pods(cluster: &Cluster) {
         let (all, failed) =
             (log.lines().count(), log.lines().filter(|line| !line.starts_with("200 ")).count());
         tell(&format!("  {all} requests so far, {failed} failed; the slowest took {slowest:.2} s."));
+        assert!(slowest < PAUSE_S_MAX);
         assert!(all > 0 && failed == 0, "{}", control.run("grep -v ^200 /run/requests | head"));
     };
     let check = || assert_writing(cluster, "editor", "bravo", "/mnt/www/editor.log");
@@ -44,7 +48,7 @@ pub fn web_pods(cluster: &Cluster) {
     tell(
         "While it is down, `helm upgrade` replaces the driver on both nodes, and the daemons of their mounts.",
     );
-    cluster.upgrade_driver();
+    cluster.await_upgrade(cluster.begin_upgrade());
     check();
     tally();
     tell("alpha comes back, and gets what it has missed.");

@@ -1,5 +1,7 @@
 //! Pods on existing directories, while the plug-in and their node restart. These scenarios need no sidecars.
 
+use std::time::Duration;
+
 use serde_json::json;
 
 use super::cluster::{Cluster, NODES};
@@ -100,7 +102,18 @@ pub fn plugin_restarts(cluster: &Cluster) {
         cluster.install_driver();
     });
     assert_eq!(workers(), before, "a restart with the same program has replaced a worker");
-    replaced(&|| cluster.upgrade_driver());
+    replaced(&|| {
+        // A worker that cannot be replaced must keep the update from reaching the second node.
+        on_nodes("pkill -STOP -f 'mount[.]glusterfs --worker'");
+        let tag = cluster.begin_upgrade();
+        std::thread::sleep(Duration::from_secs(20));
+        let updated = cluster
+            .control()
+            .run("kubectl get daemonset lockstep-node -o 'jsonpath={.status.updatedNumberScheduled}'");
+        on_nodes("pkill -CONT -f 'mount[.]glusterfs --worker'");
+        assert_eq!(updated, "1");
+        cluster.await_upgrade(tag);
+    });
     // The new worker starts from the node's copy, long after the container that mounted the volume is gone.
     on_nodes("pkill -KILL -f 'mount[.]glusterfs --worker'");
     check();

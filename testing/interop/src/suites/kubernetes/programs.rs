@@ -48,6 +48,7 @@ pub fn write_images(directory: &Path, programs: &Path, sidecars: &[PathBuf]) -> 
     {
         tools.files().add_link(format!("/usr/bin/{name}"), "busybox");
     }
+    tools.add_program(Path::new("/usr/bin/flock"), "flock")?;
     write(&tools, "localhost/busybox", "1")?;
     let mut driver = Image::of_program(&lockstep::path(), "lockstep", &["csi"])?;
     write(&driver, REPOSITORY, VERSION)?;

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use serde_json::json;
 
+use super::calls::list_claims;
 use super::cluster::Cluster;
 use super::manifests::{DRIVER, claim, idle_pod};
 use super::plugins::MEMORY;
@@ -60,7 +61,7 @@ pub fn claims(cluster: &Cluster) {
     await_metric(cluster, "health_status_abnormal", "0");
     assert_eq!(cluster.exec("first", 0, "cat /web/file"), "shared\n");
     cluster.clean();
-    assert_eq!(alpha.run("ls -A /mnt/claims"), "");
+    assert_eq!(alpha.run(&list_claims("/mnt")), "");
 }
 
 /// Prints how long claims take in the cluster. `bench csi` measures the driver's share.
@@ -100,5 +101,5 @@ pub fn thousand_claims(cluster: &Cluster) {
         control.wait(&format!("sleep 2; test $(kubectl get pv | wc -l) -le {left}"));
     }
     cluster.clean();
-    assert_eq!(cluster.server("alpha").run("ls -A /mnt/claims"), "");
+    assert_eq!(cluster.server("alpha").run(&list_claims("/mnt")), "");
 }

@@ -35,7 +35,6 @@ evictionHard: {memory.available: 1Mi}
 failSwapOn: false
 featureGates: {CSIVolumeHealth: true, KubeletInUserNamespace: true}
 imageGCHighThresholdPercent: 100
-localStorageCapacityIsolation: false
 makeIPTablesUtilChains: false
 resolvConf: ""
 syncFrequency: 5s
