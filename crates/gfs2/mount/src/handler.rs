@@ -314,6 +314,7 @@ impl Handler {
             Operation::Getattr(_) => self.attributes(files, &files.attributes(ino).map_err(errno_of)?),
             Operation::Setattr(args) => {
                 let inode = self.set_attributes(files, ino, args, Caller::of(request)).map_err(errno_of)?;
+                self.sync_for_nfsd(request).map_err(errno_of)?;
                 self.attributes(files, &inode)
             }
             Operation::Readlink => {
@@ -362,7 +363,8 @@ impl Handler {
                 dlm.release_plocks_of_owner(ino, flush.lock_owner).map(|()| Answer::Done)
             }
             Operation::Fallocate(args) => {
-                self.allocate(files, ino, args, Caller::of(request)).map(|()| Answer::Done).map_err(errno_of)
+                self.allocate(files, ino, args, Caller::of(request)).map_err(errno_of)?;
+                self.sync_for_nfsd(request).map(|()| Answer::Done).map_err(errno_of)
             }
             Operation::Lseek(args) => self.seek(files, ino, args),
             Operation::Bmap(args) => self.map_block(files, ino, args),

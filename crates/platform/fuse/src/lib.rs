@@ -82,6 +82,7 @@ mod call;
 mod device;
 mod directory;
 mod mount;
+mod nfsd;
 mod notifier;
 mod pruning;
 mod request;

@@ -93,6 +93,13 @@ impl Handler {
         self.flags().intersects(MountFlags::SYNCHRONOUS | MountFlags::DIRSYNC)
             || matches!(request.operation, Operation::Setxattr { .. } | Operation::Removexattr(_))
                 && has_flag()
+            || request.is_from_nfsd()
+    }
+
+    /// Ends a change of an inode by the kernel's NFS server, which acknowledges it as durable. That server asks a file
+    /// system to commit each change of metadata, but FUSE does not pass the call on.
+    pub(super) fn sync_for_nfsd(&self, request: &Request<'_>) -> Result<(), Error> {
+        if request.is_from_nfsd() { self.fs.journal().sync() } else { Ok(()) }
     }
 
     /// A checkpoint can keep the next commit waiting for many seconds. Where syncfs(2) relies on frequent commits, a
