@@ -315,7 +315,8 @@ impl Volume {
 
     /// Handles a brick's notice that another client wants this client's INODELK in `domain`.
     pub fn yield_lock(&self, gfid: &Gfid, domain: &[u8]) {
-        self.subvolumes.iter().for_each(|subvolume| subvolume.yield_lock(gfid, domain));
+        let inode = self.inodes.find(gfid);
+        self.subvolumes.iter().for_each(|subvolume| subvolume.yield_lock(gfid, inode.as_ref(), domain));
     }
 
     /// The inode of a listed entry, unless that needs a lookup.

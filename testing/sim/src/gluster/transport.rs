@@ -117,8 +117,7 @@ impl World {
     pub fn receive_upcall(&mut self, connection: usize, notice: &Upcall) {
         // A pool can switch these notices off.
         if notice.procedure == Callback::InodeLockContention
-            && self.shape.is_dispersed()
-            && self.rng.chance(90)
+            && if self.shape.is_dispersed() { self.rng.chance(90) } else { connection.is_multiple_of(2) }
         {
             let RangeContention { gfid, domain, .. } =
                 RangeContention::read(&mut Reader::new(&notice.arguments)).expect("a notice");

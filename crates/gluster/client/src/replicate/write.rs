@@ -13,7 +13,7 @@ use super::eager_lock::EagerLock;
 use super::{Replicate, Replies};
 use crate::inode::{Fds, Inode};
 use crate::keys::{LOCK_COUNT, LOCKS_IN_DOMAIN};
-use crate::{Errno, Payload, Result};
+use crate::{Errno, Payload, Result, scope};
 
 /// Whether another client is waiting for the file's lock.
 fn is_contended(replies: &Replies) -> bool {
@@ -95,6 +95,16 @@ impl Replicate {
     /// Called on flush and fsync, so that the application then finds no lock of this client on the file.
     pub async fn release_eager_lock(&self, inode: &Inode) {
         inode.eager_lock::<EagerLock>(self.index).release().await;
+    }
+
+    /// Handles a brick's notice that another client wants a lock in `domain`. Only a write's reply would tell otherwise,
+    /// so clients that write in turns would each wait for the other's idle second.
+    pub fn yield_eager_lock(self: &Arc<Self>, inode: &Arc<Inode>, domain: &[u8]) {
+        if domain == self.name.as_bytes() {
+            let (set, file) = (Arc::clone(self), Arc::clone(inode));
+            let release = async move { set.release_eager_lock(&file).await };
+            scope::spawn_for(inode.gfid, || release, |release| self.transport.spawn(Box::pin(release())));
+        }
     }
 
     /// Releases the eager lock if it was taken through `fds`, so that they can be closed.

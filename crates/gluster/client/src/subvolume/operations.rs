@@ -246,9 +246,12 @@ impl Subvolume {
     }
 
     /// Handles a brick's notice that another client wants this client's INODELK in `domain`.
-    pub fn yield_lock(&self, gfid: &Gfid, domain: &[u8]) {
+    pub fn yield_lock(&self, gfid: &Gfid, inode: Option<&Arc<Inode>>, domain: &[u8]) {
         match self {
-            Self::Replicated(set) => set.arbitration().yield_verdict(domain),
+            Self::Replicated(set) => {
+                set.arbitration().yield_verdict(domain);
+                inode.inspect(|inode| set.yield_eager_lock(inode, domain));
+            }
             Self::Dispersed(it) => it.set.yield_lock(gfid, domain),
         }
     }
