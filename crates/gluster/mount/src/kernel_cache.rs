@@ -209,21 +209,36 @@ impl KernelCache {
         let _ = self.notifier.invalidate_inode(node, -1, 0);
     }
 
+    /// Raises a file's cached size in the background. The receiver completes when that is done.
+    pub fn extend(self: &Arc<Self>, node: u64, size: u64) -> oneshot::Receiver<()> {
+        self.notify_in_background(move |notifier| _ = notifier.extend(node, size))
+    }
+
     /// Drops a file's cached pages in the background, and tells the kernel its size. The receiver completes
     /// when that is done.
     pub fn drop_pages(self: &Arc<Self>, node: u64, size: u64) -> oneshot::Receiver<()> {
-        let (kernel, (dropped, completion)) = (Arc::clone(self), oneshot::channel());
+        self.notify_in_background(move |notifier| {
+            // The kernel ignores the size in a reply that a notification has overtaken.
+            let _ = notifier.extend(node, size);
+            let _ = notifier.invalidate_inode(node, 0, 0);
+        })
+    }
+
+    fn notify_in_background(
+        self: &Arc<Self>,
+        notify: impl FnOnce(&Notifier<Arc<Device>>) + Send + 'static,
+    ) -> oneshot::Receiver<()> {
+        let (kernel, (notified, completion)) = (Arc::clone(self), oneshot::channel());
         // A second thread waits for the result, because a notifying thread has no descriptor with which to
         // wake the reactor.
         run_in(&self.waiters, move || {
             let (done, wait) = channel();
             kernel.spawn_notifier(move |kernel| {
-                // The kernel ignores the size in a reply that a notification has overtaken.
-                let _ = kernel.notifier.extend(node, size);
-                let _ = done.send(kernel.notifier.invalidate_inode(node, 0, 0));
+                notify(&kernel.notifier);
+                let _ = done.send(());
             });
             let _ = wait.recv();
-            let _ = dropped.send(());
+            let _ = notified.send(());
         });
         completion
     }

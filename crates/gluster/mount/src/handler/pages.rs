@@ -125,10 +125,15 @@ impl Handler {
                     self.own_writes.note_checked(node, &out.attr, since);
                 }
                 self.has_unleased_pages(node, self.options.attribute_timeout);
-                let before = match self.is_leased(pending, node) {
-                    Some(false) => self.unleased_pages.lock().insert(node, Some(size)),
-                    _ => self.unleased_pages.lock().remove(&node),
+                let lacks_lease = self.is_leased(pending, node) == Some(false);
+                let before = match lacks_lease {
+                    true => self.unleased_pages.lock().insert(node, Some(size)),
+                    false => self.unleased_pages.lock().remove(&node),
                 };
+                // After a recall during this request the kernel ignores the answer, and would read up to the old size.
+                if lacks_lease && before.is_none() {
+                    let _ = self.kernel.extend(node, size).await;
+                }
                 // On a new size the kernel drops the pages itself, and a notification would make it ignore this answer.
                 if before.is_some_and(|before| before.is_none_or(|before| before == size)) {
                     self.page_drops.begin(node, self.kernel.drop_pages(node, size));
