@@ -59,6 +59,10 @@ pub enum Setting {
     OomScore(i16),
     /// `io_uring`: receive FUSE requests through io_uring.
     OverIoUring,
+    /// `localflocks`: keep flock(2) and fcntl(2) locks local to this mount.
+    LocalLocks,
+    /// `stable-offsets`: list directories with offsets that hold on every mount.
+    StableOffsets,
     /// `partial-listings`: whether a listing that lacks a subvolume ends without an error.
     PartialListings(bool),
     /// `server-port=`: the port of glusterd.

@@ -184,6 +184,17 @@ pub static TABLE: Table<Setting> = Table::new(&[
          Programs then take those files for deleted: rsync --delete removes them from its copy",
         |value| own(Setting::PartialListings(switch(value)?)),
     ),
+    Row::implemented(
+        "localflocks",
+        "Keep flock(2) and fcntl(2) locks local to this mount, so that an NFS server's successor can grant them again",
+        |_| own(Setting::LocalLocks),
+    ),
+    Row::implemented(
+        "stable-offsets",
+        "List directories with 64-bit offsets that hold after changes and on every mount, as NFS-Ganesha needs. \
+         The first entry then waits for the whole directory. The kernel's NFS server always gets such offsets",
+        |_| own(Setting::StableOffsets),
+    ),
     Row::implemented("enable-ino32", "Show 32-bit inode numbers, which are not unique", |_| {
         own(Setting::Ino32)
     }),

@@ -23,7 +23,9 @@ mod removed_directories;
 mod resent;
 mod restart;
 mod shrinking;
+mod sorted_names;
 mod spreading;
+mod stable_listing;
 mod stat_retries;
 mod timeouts;
 mod xattrs;
@@ -61,6 +63,7 @@ use locks::{LockRecords, Waiters};
 use positions::Positions;
 pub use restart::UPGRADE;
 use shrinking::Shrinking;
+use sorted_names::RecentParts;
 use stat_retries::StatRetries;
 
 type Outcome = Result<Answer, Errno>;
@@ -93,6 +96,10 @@ pub struct Options {
     pub lists_attributes: bool,
     /// `partial-listings`: a listing that lacks a subvolume ends without an error.
     pub allows_partial_listings: bool,
+    /// `stable-offsets`: every listing has offsets that hold on all mounts, not only those of the kernel's NFS server.
+    pub has_stable_offsets: bool,
+    /// `localflocks`: the kernel keeps file locks to itself, so they end with this node.
+    pub has_local_locks: bool,
     /// `lru-limit`: the number of unused inodes that the kernel may cache; 0 for no limit.
     pub inodes_max: usize,
 }
@@ -125,6 +132,7 @@ pub struct Handler {
     files: HandleTable<Open<Arc<Handle>>>,
     directories: HandleTable<Open<DirStream>>,
     positions: Mutex<Positions>,
+    recent_parts: Mutex<RecentParts>,
     locks: Mutex<LockRecords>,
     waiters: Mutex<Waiters>,
     closing: Closing,
@@ -194,6 +202,7 @@ impl Handler {
             files: HandleTable::new(store.table("files")?),
             directories: HandleTable::new(store.table("directories")?),
             positions: Positions::new(store.table("positions")?).into(),
+            recent_parts: Mutex::default(),
             locks: LockRecords::new(store.table("locks")?).into(),
             waiters: Mutex::default(),
             closing: Closing::default(),
@@ -260,7 +269,7 @@ impl Handler {
                 return Box::pin(self.read(call, &read, &pending, &mut admission)).await;
             }
             _ if file_handles::is_for_file_handle(&request) => {
-                let outcome = Box::pin(self.look_up_file_handle(&request)).await;
+                let outcome = Box::pin(self.look_up_file_handle(&request, &mut admission)).await;
                 return call.answer(outcome);
             }
             Operation::Setlkw(args) => Box::pin(self.lock_or_wait(&request, args, &mut admission)).await,
@@ -278,6 +287,9 @@ impl Handler {
             // The inode is gone, but its name may refer to a new one. ESTALE makes the kernel look it up
             // again.
             outcome = Err(Errno::STALE);
+        }
+        if matches!(outcome, Err(Errno::NOTCONN)) && file_handles::is_repeated_by_nfs_client(&request) {
+            outcome = Err(Errno::TIMEDOUT);
         }
         if let Some(attr) = self.retries.lock().observe(&request, &outcome) {
             return call.answer(Ok(Answer::Attr(AttrOut::new(attr, Duration::ZERO))));
@@ -420,6 +432,11 @@ impl Handler {
                 let opened = Open { volume: Arc::clone(volume), handle: self.open_directory(volume, inode)? };
                 let fh = self.directories.add(request.unique, request.node, args.flags, opened);
                 Ok(Answer::Opened(OpenOut { fh, ..OpenOut::default() }))
+            }
+            Operation::Readdir(read) | Operation::Readdirplus(read)
+                if self.needs_stable_offsets(request, read) =>
+            {
+                Box::pin(self.list_stably(caller, volume, &inode, request, read)).await
             }
             Operation::Readdir(read) => self.list(caller, volume, (request.node, read), None).await,
             Operation::Readdirplus(read) => {

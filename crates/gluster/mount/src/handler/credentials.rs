@@ -6,7 +6,7 @@
 
 use std::os::unix::ffi::OsStrExt;
 
-use fuse::abi::{FATTR_GID, FATTR_MODE, SetattrIn};
+use fuse::abi::{FATTR_GID, FATTR_MODE, FATTR_SIZE, SetattrIn};
 use fuse::{Errno, Operation, Request};
 use gluster_client::{FileSystem, Inode};
 use gluster_format::iatt::Iatt;
@@ -65,6 +65,26 @@ fn required_group(uid: u32, inode: &Iatt, acl: Option<&[u8]>, needed: u32) -> Op
     })
 }
 
+/// Whether an NFS server grants `uid` the `needed` access that an inode's mode denies. Its client may have opened the
+/// file before the mode was set, and must read a program to run it.
+const fn is_granted_by_nfs(uid: u32, inode: &Iatt, needed: u32) -> bool {
+    if uid == inode.uid {
+        return inode.mode >> 6 & needed != needed;
+    }
+    let only_executable = inode.mode & !(inode.mode >> 2) & (SEARCH << 3 | SEARCH);
+    needed == READ && only_executable != 0
+}
+
+/// Whether a request opens or truncates a file for a user other than root.
+const fn is_users_access(request: &Request<'_>) -> bool {
+    request.uid != 0
+        && match request.operation {
+            Operation::Open(_) => true,
+            Operation::Setattr(args) => args.valid & FATTR_SIZE != 0,
+            _ => false,
+        }
+}
+
 /// The nodes on which the kernel has checked a request, each with the permissions that it needed.
 fn checked_permissions(request: &Request<'_>) -> Vec<(u64, u32)> {
     let own = |needed| (request.node, needed);
@@ -103,7 +123,10 @@ impl Handler {
             None if hides_refusal(request) => Box::pin(self.infer_groups(request)).await?,
             None => Vec::new(),
         };
-        let caller = with_groups(request, groups);
+        let mut caller = with_groups(request, groups);
+        if is_users_access(request) && request.is_from_nfsd() && Box::pin(self.is_exempt(request)).await? {
+            caller.uid = 0;
+        }
         let outcome = self.execute(&caller, request, pending).await;
         if request.uid == 0 || !matches!(outcome, Err(Errno::ACCESS | Errno::PERM)) {
             return outcome;
@@ -118,6 +141,16 @@ impl Handler {
             if fuller == caller { outcome } else { self.execute(&fuller, request, pending).await }
         };
         Box::pin(repeat).await
+    }
+
+    /// Whether the bricks would refuse a request that the kernel's NFS server has permitted by its own rules.
+    async fn is_exempt(&self, request: &Request<'_>) -> Result<bool, Errno> {
+        let volume = &*self.volume().await;
+        let inode = self.inode(volume, request.node).await?;
+        let found = volume.attributes(&Caller::default(), &inode).await.map_err(super::to_fuse_errno)?;
+        Ok(checked_permissions(request)
+            .iter()
+            .any(|(_, needed)| is_granted_by_nfs(request.uid, &found, *needed)))
     }
 
     /// The groups that the caller must have, given that the kernel has permitted the request.
@@ -172,6 +205,15 @@ impl Handler {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nfs_exempts_only_the_owner_and_the_reader_of_a_program() {
+        let grants =
+            |uid, mode, needed| is_granted_by_nfs(uid, &Iatt { uid: 1, mode, ..Iatt::default() }, needed);
+        assert!(grants(1, 0o444, WRITE) && grants(1, 0o200, READ | WRITE) && grants(2, 0o711, READ));
+        assert!(!grants(1, 0o644, WRITE) && !grants(2, 0o755, READ), "the bricks permit these");
+        assert!(!grants(2, 0o444, WRITE) && !grants(2, 0o700, READ) && !grants(2, 0o711, READ | WRITE));
+    }
 
     #[test]
     fn a_group_is_inferred_only_if_nothing_else_admits_the_caller() {

@@ -13,16 +13,23 @@ use super::{Handler, Open, Outcome, to_fuse_errno};
 use crate::kernel_cache::PendingReply;
 
 /// The entries at the first two offsets of every directory.
-const DOTS: [&str; 2] = [".", ".."];
+pub(super) const DOTS: [&str; 2] = [".", ".."];
 
 /// The inode number of an entry whose inode is not known (`FUSE_UNKNOWN_INO`).
 const UNKNOWN_INO: u64 = 0xffff_ffff;
 
 /// How often one request starts the listing again after it has lost a brick.
-const RESTARTS_MAX: usize = 2;
+pub(super) const RESTARTS_MAX: usize = 2;
 
 /// The extra context of a READDIRPLUS: the pending reply, and the directory's node ID and inode.
 type Plus<'a> = (&'a PendingReply, u64, &'a Inode);
+
+/// Those of `.` and `..` that follow an offset.
+pub(super) fn dots_after(offset: u64) -> impl Iterator<Item = Entry<'static>> {
+    let (ino, kind) = (UNKNOWN_INO, libc::DT_DIR.into());
+    let dots = DOTS.into_iter().zip(1..).filter(move |(_, next_offset)| *next_offset > offset);
+    dots.map(move |(name, next_offset)| Entry { ino, next_offset, kind, name: OsStr::new(name) })
+}
 
 impl Handler {
     pub(super) fn open_directory(&self, volume: &FileSystem, inode: Arc<Inode>) -> Result<DirStream, Errno> {
@@ -74,7 +81,6 @@ impl Handler {
         let (mut out, mut restarts) = (Directory::new(read.size), 0);
         loop {
             match self.fill(caller, volume, (node, read), plus, &mut out).await {
-                Ok(()) => break,
                 // The next request meets the error again.
                 Err(_) if !out.as_bytes().is_empty() => break,
                 // Another replica has the entries, or the subvolume has returned.
@@ -84,17 +90,29 @@ impl Handler {
                     restarts += 1;
                     Box::pin(self.reopen_directory(volume, node, read.fh)).await?;
                 }
-                Err(Errno::NOTCONN)
-                    if self.options.allows_partial_listings && volume.health().has_available_subvolume() =>
-                {
-                    break;
-                }
-                // readdir(3) would take ENOENT for the end of the directory.
-                Err(Errno::NOENT) => return Err(Errno::STALE),
-                Err(errno) => return Err(errno),
+                outcome => break self.end_listing(volume, outcome)?,
             }
         }
         Ok(Answer::Bytes(out.into_bytes()))
+    }
+
+    /// What the reader of a directory learns of a listing's outcome.
+    pub(super) fn end_listing(&self, volume: &FileSystem, outcome: Result<(), Errno>) -> Result<(), Errno> {
+        match outcome {
+            Err(Errno::NOTCONN)
+                if self.options.allows_partial_listings && volume.health().has_available_subvolume() =>
+            {
+                Ok(())
+            }
+            // readdir(3) would take ENOENT for the end of the directory.
+            Err(Errno::NOENT) => Err(Errno::STALE),
+            outcome => outcome,
+        }
+    }
+
+    /// A file that was put on a brick has no gfid until its first lookup, and readdir(3) skips inode 0.
+    pub(super) fn listed_ino(&self, named: &DirEntry) -> u64 {
+        Some(self.ino(&named.attributes.gfid)).filter(|ino| *ino != 0).unwrap_or(UNKNOWN_INO)
     }
 
     /// Adds entries to `out` until it is full or the directory ends.
@@ -110,10 +128,7 @@ impl Handler {
         let mut push = |entry: &Entry<'_>, known: &EntryOut| {
             if plus.is_some() { out.push_plus(known, entry) } else { out.push(entry) }
         };
-        let mut has_room = DOTS.iter().zip(1..).skip(read.offset as usize).all(|(name, next_offset)| {
-            let (ino, kind) = (UNKNOWN_INO, libc::DT_DIR.into());
-            push(&Entry { ino, next_offset, kind, name: OsStr::new(name) }, &EntryOut::default())
-        });
+        let mut has_room = dots_after(read.offset).all(|dot| push(&dot, &EntryOut::default()));
         let start = read.offset.saturating_sub(DOTS.len() as u64);
         let resumed = self.positions.lock().seek(read.fh, start);
         let mut index = start - resumed.base;
@@ -131,9 +146,7 @@ impl Handler {
                 Some(plus) => self.entry_of(caller, volume, plus, &named).await.unwrap_or_default(),
                 None => EntryOut::default(),
             };
-            // A file that was put on a brick has no gfid until its first lookup, and readdir(3) skips inode 0.
-            let ino = Some(self.ino(&named.attributes.gfid)).filter(|ino| *ino != 0).unwrap_or(UNKNOWN_INO);
-            let next_offset = DOTS.len() as u64 + position + 1;
+            let (ino, next_offset) = (self.listed_ino(&named), DOTS.len() as u64 + position + 1);
             has_room = push(
                 &Entry { ino, next_offset, kind: named.kind, name: OsStr::from_bytes(&named.name) },
                 &known,

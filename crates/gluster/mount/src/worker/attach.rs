@@ -58,6 +58,11 @@ fn init_options(request: &MountRequest) -> InitOptions {
         if options.has_capabilities { InitFlags::default() } else { InitFlags::HANDLE_KILLPRIV_V2 };
     let acl = if options.has_acl { InitFlags::POSIX_ACL } else { InitFlags::default() };
     let listing = if options.lists_attributes { InitFlags::DO_READDIRPLUS } else { InitFlags::default() };
+    let locks = if options.has_local_locks {
+        InitFlags::default()
+    } else {
+        InitFlags::POSIX_LOCKS.or(InitFlags::FLOCK_LOCKS)
+    };
     let flags = [
         InitFlags::ASYNC_READ,
         InitFlags::ASYNC_DIO,
@@ -66,14 +71,13 @@ fn init_options(request: &MountRequest) -> InitOptions {
         InitFlags::PARALLEL_DIROPS,
         InitFlags::HAS_EXPIRE_ONLY,
         InitFlags::CACHE_SYMLINKS,
-        InitFlags::POSIX_LOCKS,
-        InitFlags::FLOCK_LOCKS,
         InitFlags::DONT_MASK,
         InitFlags::HAS_RESEND,
         InitFlags::HAS_IOCTL_DIR,
         InitFlags::DIRECT_IO_ALLOW_MMAP,
         acl,
         listing,
+        locks,
         privileges,
         if request.over_io_uring { InitFlags::OVER_IO_URING } else { InitFlags::default() },
     ];

@@ -45,6 +45,8 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = checks![
     ("removed-open-directories-on-theirs", GlusterFs),
     ("quota-counts-shards", Lockstep),
     ("quota-allows-write-behind", Lockstep),
+    ("writers-take-turns", Lockstep),
     ("file-handles-outlast-mounts", Lockstep),
+    ("file-handles-outlast-outages", Lockstep),
     ("file-handles-stay-in-a-subdirectory", Lockstep),
 ];

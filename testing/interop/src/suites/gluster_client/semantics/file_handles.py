@@ -43,6 +43,18 @@ def file_handles_outlast_mounts():
         (place / 'other/kept').unlink()
         until(lambda: error(use_handle, second, kept, os.fstat) == errno.ESTALE, 5)
 
+def file_handles_outlast_outages():
+    """An NFS client gives a file up after ESTALE. ENOMEM is the only other error that the kernel passes on."""
+    for kind, place in each_volume(['distributed', 'dispersed']):
+        names = [str(number) for number in range(20)]
+        for name in names: (place / name).write_text(name)
+        handles = [handle_of(place / name) for name in names]
+        second = mount_volume(kind, '-second')
+        kill_bricks(kind, last_subvolume(kind), place, second)
+        assert {error(use_handle, second, handle, os.fstat) for handle in handles} == {None, errno.ENOMEM}
+        restart_bricks(kind, place, second)
+        assert [use_handle(second, handle, lambda fd: os.read(fd, 9).decode()) for handle in handles] == names
+
 def file_handles_stay_in_a_subdirectory():
     for kind, place in each_volume(['replicated']):
         (place / 'inside/below').mkdir(parents=True), (place / 'outside').mkdir()

@@ -132,3 +132,16 @@ def removed_open_directories():
         assert os.stat('.').st_nlink == 0 and os.listdir('.') == []
         os.chdir('/')
 
+
+def writers_take_turns():
+    """A mount gives up the lock that it keeps after a write as soon as another wants it, not after an idle second."""
+    for kind, place in each_volume(['replicated', 'dispersed']):
+        files = [os.open(top / 'file', os.O_CREAT | os.O_RDWR) for top in (place, mount_volume(kind, '-second'))]
+        durations = []
+        for turn in range(21):
+            begun = time.monotonic()
+            assert os.pread(files[turn % 2], 1, 0) == (bytes([turn - 1]) if turn else b'')
+            os.pwrite(files[turn % 2], bytes([turn]), 0)
+            durations.append(time.monotonic() - begun)
+        assert sorted(durations)[10] < 0.5, durations
+        for file in files: os.close(file)
