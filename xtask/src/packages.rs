@@ -210,6 +210,13 @@ pub const NEEDS: &[Need] = &[
         includes: &["gluster", "interop-gfs2"],
         crates: &[],
     },
+    // The suite downloads the NFS and SMB servers itself. Installed, they would listen on this machine's networks.
+    Need {
+        what: "interop-exports",
+        packages: &["user-mode-linux", "kmod", "resource-agents", "curl", "psmisc", "attr", "acl"],
+        includes: &["originals"],
+        crates: &[],
+    },
     Need {
         what: "interop-release",
         packages: &["git", "python3", "attr", "curl", "gfs2-utils"],

@@ -35,6 +35,7 @@ pub const INTEROP: &[(&str, &str)] = &[
     ("kubernetes", "interop-kubernetes"),
     ("fstests", "interop-fstests"),
     ("bad-days", "interop-bad-days"),
+    ("exports", "interop-exports"),
     ("locks", "interop-locks"),
     ("cluster", "interop-cluster"),
     ("scheduler", "interop-cluster"),

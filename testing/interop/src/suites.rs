@@ -4,6 +4,7 @@ mod bad_days;
 mod cluster;
 mod drbd;
 mod drbdmeta;
+mod exports;
 pub mod fstests;
 mod gfs2;
 mod gfs2_kernels;
@@ -120,6 +121,11 @@ pub const SUITES: &[Suite] = &[
         name: "bad-days",
         against: "GlusterFS and the kernel's GFS2 under the same faults: no success is lost only with Lockstep",
         run: bad_days::run,
+    },
+    Suite {
+        name: "exports",
+        against: "the kernel's NFS server and client, NFS-Ganesha, Samba and CTDB, on GFS2 and on volumes",
+        run: exports::run,
     },
     Suite {
         name: "locks",

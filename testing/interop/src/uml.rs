@@ -5,7 +5,7 @@ mod machine;
 mod node;
 mod segment;
 
-pub use guest::{GUEST_VARIABLE, MAILBOX, guest_main};
+pub use guest::{GUEST_VARIABLE, INIT_SCRIPT, MAILBOX, guest_main};
 pub(crate) use machine::tap;
 pub use machine::{Emulator, Machine};
 pub use node::Node;

@@ -4,6 +4,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufRead, BufReader, Write};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -20,6 +21,9 @@ pub const GUEST_VARIABLE: &str = "lockstep_guest";
 /// The mount point, inside a User Mode Linux node, of the directory shared with the host. Scripts arrive in
 /// its subdirectory `in`, and their output goes to `out`.
 pub const MAILBOX: &str = "/mailbox";
+
+/// A shell script in the shared directory. If it is there at boot, it becomes process 1, and can start an init system.
+pub const INIT_SCRIPT: &str = "init";
 
 /// The kernel modules that every node loads.
 const MODULES: &[&str] = &["drbd", "loop"];
@@ -85,10 +89,14 @@ fn run(name: &str) -> anyhow::Result<()> {
         output(&mut words("mknod /dev/drbd0 b 147 0"))?;
     }
     output(&mut words("stty -F /dev/ttyS0 raw -echo"))?;
+    let init_script = Path::new(MAILBOX).join(INIT_SCRIPT);
     // SAFETY: no other thread is running.
     match unsafe { libc::fork() } {
         -1 => Err(std::io::Error::last_os_error()).context("starting the server of scripts"),
         0 => serve(),
+        _ if init_script.exists() => {
+            Err(Command::new("sh").arg(init_script).exec()).context("the init script")
+        }
         server => reap_until(server),
     }
 }

@@ -8,6 +8,8 @@ unit=${1%.service}.service
 if [ -n "$_SKIP_SYSTEMD_NATIVE" ] || ! systemctl -q cat "$unit" >/dev/null 2>&1; then
     exec /usr/sbin/update-rc.d "$@"
 fi
+# A package masks the unit of an init script that systemd must not run.
+[ "$2" = defaults ] && [ "$(systemctl is-enabled "$unit")" = masked ] && exit
 case $2 in
 enable | defaults | defaults-disabled) word=enable ;;
 disable | remove) word=disable ;;

@@ -122,6 +122,9 @@ fn the_documented_examples_are_clean() {
         "examples/gfs2",
         "examples/gluster",
         "examples/mirror",
+        "examples/nfs",
+        "examples/ganesha",
+        "examples/smb",
     ] {
         assert_clean(&lint::check(&top.join(example)));
     }

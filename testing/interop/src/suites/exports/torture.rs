@@ -1,0 +1,54 @@
+//! The SMB2 tests of smbtorture, on the example's share. GlusterFS's own servers and mount are the reference.
+
+use std::collections::BTreeSet;
+use std::sync::OnceLock;
+
+use anyhow::{anyhow, ensure};
+
+use super::site::{CLIENT, Site, Storage};
+use super::smb;
+
+/// The tests that have passed, and the number of those that have failed or were skipped.
+struct Results {
+    passed: BTreeSet<String>,
+    others: usize,
+}
+
+fn run(name: &str, storage: Storage, image: &str) -> anyhow::Result<Results> {
+    let site = Site::new(name, storage)?;
+    let _cloud = site.lab().cloud();
+    smb::start(&site, storage, image)?;
+    let mut results = Results { passed: BTreeSet::new(), others: 0 };
+    for group in site.run(CLIENT, "torture_groups")?.lines() {
+        site.run("alpha", "empty_share")?;
+        for line in site.run(CLIENT, &format!("torture {group}"))?.lines() {
+            match line.strip_prefix("success: ") {
+                Some(test) => drop(results.passed.insert(format!("{group}/{test}"))),
+                None => results.others += 1,
+            }
+        }
+    }
+    Ok(results)
+}
+
+pub fn compare(storage: Storage) -> anyhow::Result<String> {
+    static REFERENCE: OnceLock<anyhow::Result<Results>> = OnceLock::new();
+    // The tests mostly wait, so both sides run at once.
+    let (ours, theirs) = std::thread::scope(|scope| {
+        let theirs = scope.spawn(|| REFERENCE.get_or_init(|| run("theirs", Storage::Volume, "Originals")));
+        (run("ours", storage, "This system"), theirs.join())
+    });
+    let theirs = theirs.map_err(|_| anyhow!("the run on GlusterFS panicked"))?;
+    let (ours, theirs) = (ours?, theirs.as_ref().map_err(|error| anyhow!("on GlusterFS: {error:#}"))?);
+    let counts = format!(
+        "{} tests pass and {} do not; on GlusterFS {} and {}",
+        ours.passed.len(),
+        ours.others,
+        theirs.passed.len(),
+        theirs.others
+    );
+    ensure!(theirs.passed.len() > theirs.others, "the reference is broken: {counts}");
+    let missing = Vec::from_iter(theirs.passed.difference(&ours.passed).map(String::as_str));
+    ensure!(missing.is_empty(), "{counts}. These pass only on GlusterFS:\n{}", missing.join("\n"));
+    Ok(counts)
+}
