@@ -20,14 +20,14 @@ fn pair(test: &str) -> Site {
     site
 }
 
-fn playbook<'a>(site: &'a Site, example: &str) -> Playbook<'a> {
+pub fn playbook<'a>(site: &'a Site, example: &str) -> Playbook<'a> {
     let playbook = Playbook::new(site, example);
     playbook.set("all", "lockstep_package", site.package("deb").to_str().unwrap());
     playbook
 }
 
 #[track_caller]
-fn changes_nothing(site: &Site, playbook: &Playbook<'_>, names: &[&'static str]) {
+pub fn changes_nothing(site: &Site, playbook: &Playbook<'_>, names: &[&'static str]) {
     let state = || names.iter().map(|name| site.server(name).run(STATE)).collect::<String>();
     let before = state();
     assert_eq!(playbook.run(), vec![0; names.len()]);

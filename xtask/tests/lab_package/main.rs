@@ -1,6 +1,7 @@
 //! The ways to install the binary under test, in lab servers that systemd runs.
 
 mod ansible;
+mod ansible_exports;
 mod cluster;
 mod dlm_service;
 mod elsewhere;

@@ -25,3 +25,8 @@ lockstep_volume_replicas: 2
 lockstep_volume_options: {}
 lockstep_volume_mount: /{{ lockstep_volume }}
 lockstep_nginx_server_name: ""
+
+lockstep_nfs_address: ""
+lockstep_nfs_clients: []
+lockstep_smb_addresses: []
+lockstep_smb_realtime: true

@@ -31,8 +31,10 @@ def merged_options(wanted: str, entries: list) -> str:
 
 def main():
     required = {"required": True}
+    # Options without which the mount must not be used.
+    needs = {"type": "list", "elements": "str", "default": []}
     module = AnsibleModule(
-        dict(path=required, source=required, file_system=required, options={"default": "defaults"}),
+        dict(path=required, source=required, file_system=required, options={"default": "defaults"}, needs=needs),
         supports_check_mode=True,
     )
     path, source = os.path.normpath(module.params["path"]), module.params["source"]
@@ -47,7 +49,10 @@ def main():
     is_mounted = module.run_command(findmnt + ["--source", source])[0] == 0
     if not is_mounted and (module.run_command(findmnt)[0] == 0 or os.path.isfile(path) or any(Path(path).glob("*"))):
         module.fail_json(msg=f"A mount would hide what is in {path}: move that away, or choose another mount point.")
-    options = merged_options(module.params["options"], entries)
+    lacking = [name for name in module.params["needs"] if name not in merged_options("defaults", entries).split(",")]
+    if is_mounted and lacking:
+        module.fail_json(msg=f"{path} is mounted without {','.join(lacking)}: unmount it, and run the role again.")
+    options = merged_options(",".join([module.params["options"], *module.params["needs"]]), entries)
     entry = f"{source} {path} {module.params['file_system']} {options} 0 0"
     wanted = [entry if line in entries else line for line in lines] if entries else lines + [entry]
     if not module.check_mode:

@@ -40,3 +40,11 @@
     - name: Serve the volume
       ansible.builtin.include_tasks: nginx.yml
       when: not ansible_check_mode and _lockstep_has_nginx
+
+    - name: Export by NFS
+      ansible.builtin.include_tasks: nfs.yml
+      when: not ansible_check_mode and _lockstep_has_nfs
+
+    - name: Share by SMB
+      ansible.builtin.include_tasks: smb.yml
+      when: not ansible_check_mode and _lockstep_has_smb

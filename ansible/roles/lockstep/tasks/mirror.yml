@@ -89,3 +89,4 @@
         source: "{{ _lockstep_device }}"
         file_system: "{{ lockstep_mirror_file_system }}"
         options: noatime,_netdev,x-systemd.device-timeout=0
+        needs: "{{ _lockstep_mirror_needs }}"

@@ -5,7 +5,9 @@
     addresses: "{{ [lockstep_address, lockstep_client_address] if _lockstep_products else [] }}"
     files: >-
       {{ (_lockstep_mirror_files | map(attribute='path') | list if _lockstep_is_mirror else [])
-         + ([_lockstep_nginx_file] if _lockstep_has_nginx else []) }}
+         + ([_lockstep_nginx_file] if _lockstep_has_nginx else [])
+         + (_lockstep_nfs_files | map(attribute='path') | list if _lockstep_has_nfs else [])
+         + (_lockstep_smb_files | map(attribute='path') | reject('eq', '/etc/ctdb/nodes') | list if _lockstep_has_smb else []) }}
     marker: "{{ _lockstep_marker }}"
     has_package: "{{ lockstep_package != '' }}"
     has_tls: "{{ _lockstep_has_tls }}"
@@ -38,9 +40,10 @@
     path: "{{ item[0] }}"
     source: "{{ item[1] }}"
     file_system: "{{ item[2] }}"
+    needs: "{{ item[3] | default([]) }}"
   loop: >-
-    {{ ([[lockstep_mirror_mount, _lockstep_device, lockstep_mirror_file_system]] if _lockstep_is_mirror else [])
+    {{ ([[lockstep_mirror_mount, _lockstep_device, lockstep_mirror_file_system, _lockstep_mirror_needs]] if _lockstep_is_mirror else [])
        + ([[lockstep_brick_mount, 'UUID=' ~ _lockstep_brick_disk.uuid, lockstep_brick_file_system]] if _lockstep_is_brick else [])
-       + ([[lockstep_volume_mount, _lockstep_volume_source, 'glusterfs']] if _lockstep_is_client else []) }}
+       + ([[lockstep_volume_mount, _lockstep_volume_source, 'glusterfs', _lockstep_volume_needs]] if _lockstep_is_client else []) }}
   check_mode: true
   changed_when: false

@@ -17,6 +17,7 @@
         {{ [lockstep_mirror_file_system, lockstep_mirror_resource, lockstep_mirror_minor, lockstep_mirror_port,
             lockstep_cluster_name, _lockstep_has_tls] | join(' ') }}
       volume: "{{ lockstep_volume }} {{ _lockstep_has_tls }}"
+      exports: "{{ _lockstep_export_mount }} {{ lockstep_nfs_address }} {{ lockstep_nfs_clients }} {{ lockstep_smb_addresses }}"
 
 - name: Refuse wrong variables
   ansible.builtin.assert:

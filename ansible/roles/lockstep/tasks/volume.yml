@@ -64,4 +64,5 @@
     source: "{{ _lockstep_volume_source }}"
     file_system: glusterfs
     options: _netdev,backup-volfile-servers={{ _lockstep_brick_nodes[1:] | map(attribute='pool_name') | join(':') }}
+    needs: "{{ _lockstep_volume_needs }}"
   when: _lockstep_is_client

@@ -32,3 +32,21 @@ _lockstep_mirror_files: >-
 _lockstep_nginx_file: /etc/nginx/conf.d/lockstep.conf
 _lockstep_has_nginx: "{{ _lockstep_is_client and lockstep_nginx_server_name != '' }}"
 _lockstep_volume_source: "{{ _lockstep_brick_nodes[0].pool_name }}:/{{ lockstep_volume }}"
+
+_lockstep_has_nfs: "{{ lockstep_nfs_address != '' }}"
+_lockstep_has_smb: "{{ lockstep_smb_addresses | length > 0 }}"
+_lockstep_export_hosts: "{{ _lockstep_mirrors if _lockstep_is_mirror else _lockstep_clients }}"
+_lockstep_export_nodes: "{{ _lockstep_export_hosts | map('extract', hostvars, '_lockstep_node') | list }}"
+_lockstep_export_mount: "{{ lockstep_mirror_mount if _lockstep_is_mirror else lockstep_volume_mount }}"
+_lockstep_mirror_needs: "{{ ['localflocks', 'dirsync'] if _lockstep_has_nfs else [] }}"
+_lockstep_volume_needs: "{{ ['acl'] if _lockstep_has_smb else [] }}"
+_lockstep_nfs_files:
+  - {template: ganesha.conf.j2, path: /etc/ganesha/ganesha.conf}
+  - {template: needs_mount.conf.j2, path: /etc/systemd/system/nfs-ganesha.service.d/lockstep.conf}
+  - {template: nfs.crm.j2, path: /etc/corosync/nfs.crm}
+_lockstep_smb_files:
+  - {template: smb.conf.j2, path: /etc/samba/smb.conf}
+  - {template: ctdb.conf.j2, path: /etc/ctdb/ctdb.conf}
+  - {template: ctdb_addresses.j2, path: /etc/ctdb/public_addresses}
+  - {template: ctdb_nodes.j2, path: /etc/ctdb/nodes}
+  - {template: needs_mount.conf.j2, path: /etc/systemd/system/ctdb.service.d/lockstep.conf}
