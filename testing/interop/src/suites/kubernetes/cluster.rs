@@ -98,6 +98,9 @@ impl Cluster {
     /// Upgrades the chart to an image with another program, and returns its tag.
     pub fn begin_upgrade(&self) -> &'static str {
         let tag = ["next", "last"][self.upgrades.replace(self.upgrades.get() + 1) % 2];
+        // Pods that have been ready for less than `minReadySeconds` would all be replaced at once.
+        self.control()
+            .run("kubectl wait --for 'jsonpath={.status.numberAvailable}=2' daemonset/lockstep-node");
         self.control().run(&format!("helm upgrade lockstep {CHART} --reuse-values --set image.tag={tag}"));
         tag
     }

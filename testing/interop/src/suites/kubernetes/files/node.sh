@@ -10,6 +10,8 @@ for setting in kernel/panic kernel/panic_on_oops kernel/keys/root_maxkeys kernel
     test -e $copy || { cat /proc/sys/$setting > $copy; mount --bind $copy /proc/sys/$setting; }
 done
 ln -sf null /dev/kmsg
+# The kubelet exits if it starts before containerd listens.
+until ctr version > /dev/null 2>&1; do sleep 0.2; done
 END
 install -D /dev/stdin /etc/containerd/config.toml << END
 version = 2
