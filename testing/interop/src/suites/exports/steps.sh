@@ -336,7 +336,9 @@ create_share() {
     install -d -o writer $SHARED/share
 }
 
+# Some tests crash smbd while it holds a lock. Its record would deny oplocks to the next file with that inode number.
 empty_share() {
+    ctdb wipedb brlock.tdb
     find $SHARED/share -mindepth 1 -delete
 }
 

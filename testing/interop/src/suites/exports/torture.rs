@@ -8,6 +8,14 @@ use anyhow::{anyhow, ensure};
 use super::site::{CLIENT, Site, Storage};
 use super::smb;
 
+/// These require that an empty file has no blocks. GFS2, the kernel's too, counts its inode and its extended attributes.
+const NEVER_ON_GFS2: [&str; 4] = [
+    "durable-open/delete_on_close1",
+    "durable-open/file-position",
+    "multichannel/leases.test1",
+    "multichannel/oplocks.test1",
+];
+
 /// The tests that have passed, and the number of those that have failed or were skipped.
 struct Results {
     passed: BTreeSet<String>,
@@ -48,7 +56,8 @@ pub fn compare(storage: Storage) -> anyhow::Result<String> {
         theirs.others
     );
     ensure!(theirs.passed.len() > theirs.others, "the reference is broken: {counts}");
-    let missing = Vec::from_iter(theirs.passed.difference(&ours.passed).map(String::as_str));
+    let mut missing = Vec::from_iter(theirs.passed.difference(&ours.passed).map(String::as_str));
+    missing.retain(|test| storage != Storage::Gfs2 || !NEVER_ON_GFS2.contains(test));
     ensure!(missing.is_empty(), "{counts}. These pass only on GlusterFS:\n{}", missing.join("\n"));
     Ok(counts)
 }
