@@ -12,6 +12,8 @@ pub enum OpenError {
     /// The device has no valid GFS2 superblock of a supported format.
     #[error("the device has no valid GFS2 superblock: {0}")]
     NotGfs2(Malformed),
+    #[error("fsck.gfs2 is repairing it, or was interrupted; run that to its end")]
+    UnderRepair,
     /// The device is smaller than the file system.
     #[error("the device is too small: it has {has} blocks, but the file system needs {needs}")]
     TooShort {

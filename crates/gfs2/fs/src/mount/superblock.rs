@@ -32,5 +32,6 @@ pub(crate) fn read_superblock(device: &dyn Device) -> Result<Superblock, OpenErr
         return Err(OpenError::NotGfs2(Malformed::new("superblock", "place", "beyond the end", "64 KiB")));
     }
     device.read_at(&mut bytes, SUPERBLOCK_OFFSET).map_err(Error::from)?;
-    Superblock::read(&bytes).map_err(OpenError::NotGfs2)
+    let superblock = Superblock::read(&bytes).map_err(OpenError::NotGfs2)?;
+    if superblock.lock_proto().starts_with("fsck_") { Err(OpenError::UnderRepair) } else { Ok(superblock) }
 }
