@@ -2,7 +2,7 @@
 
 /// A run of a file's blocks that is contiguous on disk, or is a hole.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Extent {
+pub struct Extent {
     /// The first block's number within the file.
     pub logical: u64,
     /// The first block's disk address, or `None` for a hole.

@@ -12,7 +12,7 @@ use crate::inode::extent::Extent;
 
 /// The location of one journal on the device. Positions within it are journal block numbers.
 #[derive(Clone, Debug)]
-pub(crate) struct Journal {
+pub struct Journal {
     pub jid: u32,
     pub dinode: u64,
     pub blocks: u32,
@@ -29,7 +29,7 @@ const LENGTH_BYTES: std::ops::RangeInclusive<u64> = 8 << 20..=1 << 30;
 
 /// The reason why a journal cannot be read or replayed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum JournalError {
+pub enum JournalError {
     #[error("journal {jid}: {damage}")]
     Corrupt { jid: u32, damage: Corruption },
     #[error("journal {jid}: {source}")]
@@ -38,7 +38,7 @@ pub(crate) enum JournalError {
 
 /// The counts of blocks found, replayed and revoked during a replay, for the log.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ReplayStats {
+pub struct ReplayStats {
     pub found: u32,
     pub replayed: u32,
     pub revokes: usize,

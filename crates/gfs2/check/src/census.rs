@@ -1,0 +1,217 @@
+//! One pass over all inodes, in the order of the disk. Each claims its blocks, and is repaired as far as that takes no new block.
+
+use std::collections::{BTreeMap, HashSet};
+
+use gfs2_format::dinode::{DINODE_BYTES, Flags};
+use gfs2_format::resource_group::BlockState;
+use gfs2_format::{BlockKind, HEADER_BYTES, Inum};
+use zerocopy::big_endian::U64;
+
+use crate::block_map::pointers_mut;
+use crate::directory::{self, DIRECTORY};
+use crate::draft::{Draft, Stage};
+use crate::error::Result;
+use crate::inode::Inode;
+use crate::ledger::{Ledger, Link};
+use crate::report::Report;
+use crate::space::{Claim, Space};
+use crate::xattrs::{Pointer, Xattrs};
+
+/// The number of inodes that the device is asked for ahead of their use.
+const BATCH_INODES: usize = 2048;
+/// Reading this many blocks between two inodes costs less than another request.
+const GAP_BLOCKS_MAX: u64 = 8;
+const READ_BYTES_MAX: usize = 128 << 10;
+
+pub(crate) struct Census {
+    /// The address of each directory and of its `..`, in ascending order.
+    pub directories: Vec<(u64, u64)>,
+    /// The directories that must be rebuilt, each with the reason. They have claimed no blocks for their names.
+    pub damaged: BTreeMap<u64, String>,
+    /// The pointers to blocks that had been claimed before, each with its inode.
+    pub shared: Vec<(u64, Pointer)>,
+    pub ledger: Ledger,
+}
+
+/// `tops` are the directories that have no entry.
+pub(crate) fn take(
+    draft: &Draft<'_>,
+    report: &Report<'_>,
+    space: &mut Space,
+    tops: impl Iterator<Item = Inum>,
+    allows_trusted: bool,
+) -> Result<Census> {
+    space.forget_claims();
+    let mut ledger = Ledger::new(space.blocks().end);
+    tops.for_each(|inum| ledger.add_entry(Link { inum, kind: DIRECTORY, parent: Some(inum) }));
+    let census = Census { directories: Vec::new(), damaged: BTreeMap::new(), shared: Vec::new(), ledger };
+    let mut pass = Pass { draft, report, space, allows_trusted, census };
+    let mut buffer = vec![0; READ_BYTES_MAX];
+    let mut batch = pass.request_batch(0);
+    while let Some(last) = batch.last() {
+        report.progress("Checking the inodes", batch[0], pass.space.blocks().end)?;
+        let next = pass.request_batch(last + 1);
+        let runs = batch.chunk_by(|one, next| one + 1 == *next);
+        for run in runs.flat_map(|run| run.chunks(READ_BYTES_MAX / draft.block_bytes())) {
+            let blocks = &mut buffer[..run.len() * draft.block_bytes()];
+            draft.read_into(run[0], blocks)?;
+            blocks
+                .chunks_mut(draft.block_bytes())
+                .zip(run)
+                .try_for_each(|(block, addr)| pass.visit(block, *addr))?;
+        }
+        batch = next;
+    }
+    Ok(pass.census)
+}
+
+struct Pass<'a> {
+    draft: &'a Draft<'a>,
+    report: &'a Report<'a>,
+    space: &'a mut Space,
+    allows_trusted: bool,
+    census: Census,
+}
+
+/// The walk over one inode's block map.
+#[derive(Default)]
+struct Walk {
+    inode: u64,
+    blocks: u64,
+    bad_pointers: u64,
+    indirect: HashSet<u64>,
+}
+
+impl Pass<'_> {
+    fn request_batch(&self, from: u64) -> Vec<u64> {
+        let batch = Vec::from_iter(self.space.marked_as(BlockState::Dinode, from).take(BATCH_INODES));
+        for span in batch.chunk_by(|one, next| next - one <= GAP_BLOCKS_MAX) {
+            self.draft.will_read(span[0]..span[span.len() - 1] + 1);
+        }
+        batch
+    }
+
+    fn visit(&mut self, block: &mut [u8], addr: u64) -> Result {
+        let recognized = Inode::recognize(block, addr, self.draft.geometry());
+        let Some(mut inode) =
+            recognized.filter(|_| self.space.claim(addr, BlockState::Dinode) == Claim::Granted)
+        else {
+            self.space.mark(addr, BlockState::Used);
+            return Ok(());
+        };
+        let shared_before = self.census.shared.len();
+        let mut walk = Walk { inode: addr, blocks: 1, ..Walk::default() };
+        let xattrs = Xattrs { draft: self.draft, space: self.space, allows_trusted: self.allows_trusted };
+        xattrs.check(&mut inode)?.into_iter().for_each(|pointer| _ = self.claim(&mut walk, pointer));
+        if inode.dinode().is_directory() {
+            self.visit_directory(&mut inode, &mut walk)?;
+        } else {
+            self.visit_file(&mut inode, &mut walk)?;
+        }
+        // What lies below a shared block is counted once that has been copied.
+        if self.census.shared.len() == shared_before && !self.census.damaged.contains_key(&addr) {
+            inode.correct("di_blocks", |dinode| &mut dinode.blocks, walk.blocks.into());
+        }
+        let goals = self.draft.blocks().start..self.space.blocks().end;
+        if !inode.has_flag(Flags::SYSTEM) && !goals.contains(&inode.dinode().goal_meta.get()) {
+            inode.correct("di_goal_meta", |dinode| &mut dinode.goal_meta, addr.into());
+        }
+        inode.save(self.draft, self.report)
+    }
+
+    /// Returns whether the block is this pointer's alone.
+    fn claim(&mut self, walk: &mut Walk, pointer: Pointer) -> bool {
+        walk.blocks += 1;
+        let is_granted = self.space.claim(pointer.target, BlockState::Used) == Claim::Granted;
+        if !is_granted {
+            self.census.shared.push((walk.inode, pointer));
+        }
+        is_granted
+    }
+
+    fn visit_file(&mut self, inode: &mut Inode<&mut [u8]>, walk: &mut Walk) -> Result {
+        let link = Link { inum: inode.inum(), kind: inode.kind(), parent: None };
+        self.census.ledger.add_inode(link, inode.dinode().nlink.get());
+        if let Some(below) = inode.dinode().height.get().checked_sub(1) {
+            self.walk(walk, (walk.inode, DINODE_BYTES), inode.body_mut(), below)?;
+        }
+        if walk.bad_pointers > 0 {
+            inode.note(format!("{} block pointers are bad; the file gets holes there", walk.bad_pointers));
+        }
+        Ok(())
+    }
+
+    /// Follows the pointers that start at a byte of a block, with `below` levels of indirect blocks below them. Returns
+    /// whether it has cleared any.
+    fn walk(
+        &mut self,
+        walk: &mut Walk,
+        (holder, start): (u64, usize),
+        area: &mut [u8],
+        below: u16,
+    ) -> Result<bool> {
+        let mut is_changed = false;
+        for (index, stored) in
+            pointers_mut(area).iter_mut().enumerate().filter(|(_, stored)| **stored != U64::ZERO)
+        {
+            let pointer = Pointer { holder, offset: start + index * size_of::<U64>(), target: stored.get() };
+            let is_good = match (self.space.marked(pointer.target), below) {
+                (None, _) => false,
+                (Some(BlockState::Dinode), 0) if Inode::read(self.draft, pointer.target)?.is_some() => false,
+                (Some(_), 0) => {
+                    self.claim(walk, pointer);
+                    true
+                }
+                (Some(_), _) => self.walk_indirect(walk, pointer, below - 1)?,
+            };
+            if !is_good {
+                (*stored, is_changed) = (U64::ZERO, true);
+                walk.bad_pointers += 1;
+            }
+        }
+        Ok(is_changed)
+    }
+
+    /// Returns whether the pointer leads to an indirect block that the inode does not have yet.
+    fn walk_indirect(&mut self, walk: &mut Walk, pointer: Pointer, below: u16) -> Result<bool> {
+        let mut block = self.draft.read(pointer.target)?;
+        if BlockKind::of(&block) != Some(BlockKind::Indirect) || !walk.indirect.insert(pointer.target) {
+            return Ok(false);
+        }
+        if self.claim(walk, pointer)
+            && self.walk(walk, (pointer.target, HEADER_BYTES), &mut block[HEADER_BYTES..], below)?
+        {
+            self.draft.write(Stage::InPlace, pointer.target, &block)?;
+        }
+        Ok(true)
+    }
+
+    fn visit_directory(&mut self, inode: &mut Inode<&mut [u8]>, walk: &mut Walk) -> Result {
+        let (own, ledger, mut links) = (inode.inum(), &mut self.census.ledger, 2_u32);
+        let layout = directory::read(self.draft, inode, &[], |entry| {
+            let parent = (entry.target.kind == DIRECTORY).then_some(own);
+            ledger.add_entry(Link { inum: entry.target.inum, kind: entry.target.kind, parent });
+            links = links.saturating_add(parent.is_some().into());
+        })?;
+        ledger.add_inode(Link { inum: own, kind: DIRECTORY, parent: layout.parent }, 1);
+        self.census.directories.push((inode.addr(), layout.parent.map_or(0, |parent| parent.addr.get())));
+        match layout.fault.or_else(|| self.claim_all(&layout.blocks)) {
+            Some(fault) => _ = self.census.damaged.insert(inode.addr(), fault),
+            None => {
+                walk.blocks += layout.blocks.len() as u64;
+                inode.correct("di_nlink", |dinode| &mut dinode.nlink, links.into());
+                return Ok(());
+            }
+        }
+        inode.dinode_mut().blocks.set(walk.blocks);
+        inode.write(self.draft, Stage::InPlace)
+    }
+
+    /// Claims all blocks, or none and says why.
+    fn claim_all(&mut self, blocks: &[u64]) -> Option<String> {
+        let refused =
+            blocks.iter().position(|addr| self.space.claim(*addr, BlockState::Used) != Claim::Granted)?;
+        blocks[..refused].iter().for_each(|addr| self.space.release(*addr));
+        Some(format!("block {} is not its own", blocks[refused]))
+    }
+}

@@ -1,0 +1,127 @@
+//! Replays the dirty journals, and clears those that are damaged.
+
+use gfs2_format::log::{LogHeader, UNMOUNT, USERSPACE};
+use gfs2_fs::{Extent, Journal, JournalError};
+
+use crate::block_map::BlockMap;
+use crate::draft::{Draft, Stage};
+use crate::error::{Error, Result};
+use crate::inode::Inode;
+use crate::report::{FindingKind, Report};
+
+const READ_BYTES_MAX: u64 = 128 << 10;
+
+/// Higher sequence numbers could overflow.
+const SEQUENCE_MAX: u64 = 1 << 63;
+
+/// What is left to do to a journal once its blocks are known to be its own.
+pub(crate) enum Ending {
+    Clean(LogHeader),
+    /// It needs an unmount header after this one.
+    Replayed(LogHeader),
+    /// All its blocks become unmount headers, with sequence numbers above this one.
+    Damaged(u64),
+}
+
+/// Maps a journal whose size is valid.
+fn open(draft: &Draft<'_>, jid: u32, inode: &Inode) -> Result<Option<Journal>> {
+    let (size, block) = (inode.dinode().size.get(), draft.geometry().block);
+    let content = BlockMap::read(draft, inode, size >> block.shift())?.content;
+    let extents = content.chunk_by(|one, next| *one != 0 && one + 1 == *next).scan(0, |logical, run| {
+        let (physical, blocks) = (Some(run[0]).filter(|addr| *addr != 0), run.len() as u64);
+        Some(Extent { logical: std::mem::replace(logical, *logical + blocks), physical, blocks })
+    });
+    Ok(Journal::new(jid, inode.addr(), size, block, &Vec::from_iter(extents)).ok())
+}
+
+/// Returns the newest log header, and whether the sequence numbers rise all the way around to it.
+fn survey(draft: &Draft<'_>, report: &Report<'_>, journal: &Journal) -> Result<(Option<LogHeader>, bool)> {
+    let (shift, blocks) = (draft.geometry().block.shift(), u64::from(journal.blocks));
+    let (mut head, mut descents): (Option<LogHeader>, u32) = (None, 0);
+    let (mut ends, mut at): (Option<(u64, u64)>, u32) = (None, 0);
+    let mut buffer = vec![0; READ_BYTES_MAX as usize];
+    while at < journal.blocks {
+        report.progress("Checking the journals", at.into(), blocks)?;
+        for (offset, len) in
+            journal.byte_ranges(at.into(), (READ_BYTES_MAX >> shift).min(blocks - u64::from(at)))
+        {
+            draft.read_into(offset >> shift, &mut buffer[..len])?;
+            for block in buffer[..len].chunks(draft.block_bytes()) {
+                if let Ok(header) = LogHeader::read(block, at) {
+                    let sequence = header.sequence.get();
+                    descents += u32::from(ends.is_some_and(|(_, last)| sequence <= last));
+                    ends = Some((ends.map_or(sequence, |(first, _)| first), sequence));
+                    head = head.filter(|head| head.sequence > sequence).or(Some(header));
+                }
+                at += 1;
+            }
+        }
+    }
+    // The step from the last header to the first closes the ring.
+    descents += u32::from(ends.is_some_and(|(first, last)| first <= last));
+    Ok((head.filter(|head| head.sequence < SEQUENCE_MAX), descents == 1))
+}
+
+/// Replays a journal in the draft if it is dirty.
+pub(crate) fn recover(draft: &Draft<'_>, report: &Report<'_>, jid: u32, inode: &Inode) -> Result<Ending> {
+    let Some(journal) = open(draft, jid, inode)? else { return Ok(Ending::Damaged(0)) };
+    let (Some(head), is_ordered) = survey(draft, report, &journal)? else {
+        report.damage(format_args!("journal{jid}: it has no valid log header; clearing it"));
+        return Ok(Ending::Damaged(0));
+    };
+    let is_dirty = head.flags.get() & UNMOUNT == 0;
+    if is_dirty {
+        report.found(FindingKind::DirtyJournal, format_args!("journal{jid}: it is dirty; replaying it"));
+        match journal.replay(&draft.in_stage(Stage::Replay), &head) {
+            Ok(_) => {}
+            Err(JournalError::Corrupt { damage, .. }) => {
+                report.damage(format_args!(
+                    "journal{jid}: {damage}; clearing it, so the latest changes are lost"
+                ));
+                return Ok(Ending::Damaged(head.sequence.get()));
+            }
+            Err(JournalError::Disk { source, .. }) => return Err(cause(source)),
+        }
+    }
+    if !is_ordered {
+        report.damage(format_args!("journal{jid}: its log headers are out of order; clearing it"));
+        return Ok(Ending::Damaged(head.sequence.get()));
+    }
+    Ok(if is_dirty { Ending::Replayed(head) } else { Ending::Clean(head) })
+}
+
+/// The draft's own error, which it has wrapped as a device.
+fn cause(error: std::io::Error) -> Error {
+    error.downcast().unwrap_or_else(Error::Scratch)
+}
+
+/// Block `index` of a clean journal whose last block is its head.
+pub(crate) fn clean_block(draft: &Draft<'_>, journal: u64, base: u64, index: u64, addr: u64) -> Vec<u8> {
+    LogHeader::new(0, base + index + 1, UNMOUNT | USERSPACE, 0, index as u32, addr, journal)
+        .into_block(draft.block_bytes())
+}
+
+/// Makes a journal clean, and returns the address of the block that a mount writes first. A new one has no `ending`.
+pub(crate) fn finish(draft: &Draft<'_>, jid: u32, inode: &Inode, ending: Option<&Ending>) -> Result<u64> {
+    let journal = open(draft, jid, inode)?.ok_or(Error::Endless)?;
+    let head = match ending {
+        None => None,
+        Some(Ending::Clean(head)) => Some(*head),
+        Some(Ending::Replayed(head)) => match journal.mark_clean(&draft.in_stage(Stage::Recovered), head) {
+            Ok(head) => Some(head),
+            Err(JournalError::Disk { source, .. }) => return Err(cause(source)),
+            Err(JournalError::Corrupt { .. }) => return Err(Error::Endless),
+        },
+        Some(Ending::Damaged(base)) => {
+            for (index, addr) in (0..journal.blocks).map(|index| (index, journal.address(index))) {
+                draft.write(
+                    Stage::Recovered,
+                    addr,
+                    &clean_block(draft, inode.addr(), *base, index.into(), addr),
+                )?;
+            }
+            None
+        }
+    };
+    Ok(journal.address(head.map_or(0, |head| (head.block.get() + 1) % journal.blocks)))
+}

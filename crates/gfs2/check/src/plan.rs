@@ -1,0 +1,46 @@
+//! The repairs that a check has found necessary, ready to be written.
+
+use crate::draft::{Draft, Stage};
+use crate::error::{Error, Result};
+
+pub struct Plan<'a> {
+    draft: Draft<'a>,
+    findings: u64,
+    next_log_blocks: Vec<u64>,
+}
+
+impl<'a> Plan<'a> {
+    pub(crate) fn new(draft: Draft<'a>, findings: u64, next_log_blocks: Vec<u64>) -> Self {
+        Self { draft, findings, next_log_blocks }
+    }
+
+    /// The number of findings. Without any, the plan changes nothing.
+    pub fn findings(&self) -> u64 {
+        self.findings
+    }
+
+    pub(crate) fn draft(&self) -> &Draft<'a> {
+        &self.draft
+    }
+
+    /// The block of each journal that a mount would write first.
+    pub(crate) fn next_log_blocks(&self) -> &[u64] {
+        &self.next_log_blocks
+    }
+
+    /// Writes the repairs to the device that was checked.
+    ///
+    /// # Errors
+    /// If a write fails. No node then mounts the file system until another run has finished the repair.
+    pub fn write(&self) -> Result {
+        let (device, versions) = (self.draft.device(), self.draft.versions());
+        for stage in Stage::ALL {
+            for version in versions.iter().filter(|(_, of)| *of == stage) {
+                let block = self.draft.version(*version)?;
+                device.write_at(&block, self.draft.offset(version.0)).map_err(Error::Write)?;
+            }
+            device.flush().map_err(Error::Write)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,178 @@
+//! The checker on damaged images. `cargo xtask interop gfs2-fsck` has the originals judge it.
+
+use std::cell::RefCell;
+use std::io::Cursor;
+use std::sync::LazyLock;
+
+use block::Device;
+use gfs2_check::undo::{self, UndoError};
+use gfs2_check::{Error, Finding, Observer, Plan};
+use gfs2_format::SUPERBLOCK_OFFSET;
+use gfs2_format::dinode::DINODE_BYTES;
+use gfs2_format::directory::{find, replace};
+use gfs2_fs::{FileSystem, FileType, NewInode, OpenError, Options, Timestamp};
+use gfs2_images::{Disk, Image, Inventory, Recipe, Targets};
+use gfs2_tools::reader::Reader;
+
+const SMALL: Recipe = Recipe { block_bytes: 1024, ..Recipe::PLAIN };
+static PLAIN: LazyLock<Image> = LazyLock::new(|| Recipe::PLAIN.make().unwrap());
+
+#[derive(Default)]
+struct Findings(RefCell<Vec<String>>);
+
+impl Observer for Findings {
+    fn found(&self, finding: Finding) {
+        self.0.borrow_mut().push(finding.text);
+    }
+}
+
+fn try_plan(disk: &Disk) -> (Result<Plan<'_>, Error>, Vec<String>) {
+    let findings = Findings::default();
+    let mut plan = None;
+    let writes =
+        disk.record(|| plan = Some(gfs2_check::check(disk, &findings, Timestamp { s: 1 << 30, ns: 0 })));
+    assert!(writes.concat().is_empty(), "a check has written");
+    (plan.unwrap(), findings.0.take())
+}
+
+#[track_caller]
+fn plan<'a>(disk: &'a Disk, context: &str) -> Plan<'a> {
+    let (plan, findings) = try_plan(disk);
+    plan.unwrap_or_else(|why| panic!("{context}: {why}\n{findings:#?}"))
+}
+
+#[track_caller]
+fn repair(disk: &Disk, context: &str) -> Inventory {
+    plan(disk, context).write().unwrap();
+    assert_eq!(try_plan(disk).1, [""; 0], "{context}");
+    Inventory::of(disk)
+}
+
+fn seeds(count: u64) -> std::ops::Range<u64> {
+    0..count * std::env::var("FSCK_SEEDS_FACTOR").map_or(1, |factor| factor.parse().unwrap())
+}
+
+/// Cuts the power within each repair, at a random flush and with a random half of the writes that precede it.
+fn survives_damage_and_power_cuts(recipe: Recipe, count: u64) {
+    let image = recipe.make().unwrap();
+    let (targets, all) = (Targets::of(&image.unmounted).unwrap(), Inventory::of(&image.unmounted));
+    assert_eq!(try_plan(&image.unmounted).1, [""; 0]);
+    assert_eq!(all.survivors_in(&repair(&image.disk.copy(), "undamaged")), all.survivors_in(&all));
+    for seed in seeds(count) {
+        let (disk, mut rng) = (image.disk.copy(), fastrand::Rng::with_seed(seed));
+        let context = format!("seed {seed}: {:?}", targets.damage(&disk, seed).unwrap());
+        let (cut, repairs) = (disk.copy(), plan(&disk, &context));
+        let mut epochs = disk.record(|| repairs.write().unwrap());
+        assert_eq!(try_plan(&disk).1, [""; 0], "{context}");
+        epochs.retain(|writes| !writes.is_empty());
+        let Some(last) = rng.choice(0..epochs.len()) else { continue };
+        epochs[last].retain(|_| rng.bool());
+        epochs[..=last].concat().iter().for_each(|(offset, bytes)| cut.write_at(bytes, *offset).unwrap());
+        if (1..epochs.len() - 1).contains(&last) {
+            let mounted =
+                FileSystem::open(Box::new(cut.copy()), &Options { is_nolock: true, ..Options::default() });
+            assert!(matches!(mounted.err(), Some(OpenError::UnderRepair)), "{context}");
+        }
+        let (whole, resumed) =
+            (all.survivors_in(&Inventory::of(&disk)), all.survivors_in(&repair(&cut, &context)));
+        assert!(
+            resumed.intact >= whole.intact,
+            "{context}: {resumed:?} after a cut at flush {last}, {whole:?} without"
+        );
+    }
+}
+
+#[test]
+fn large_blocks() {
+    survives_damage_and_power_cuts(Recipe { journals: 2, ..Recipe::PLAIN }, 25);
+}
+
+#[test]
+fn small_blocks_and_a_dirty_journal() {
+    survives_damage_and_power_cuts(Recipe { is_dirty: true, ..SMALL }, 15);
+}
+
+#[test]
+fn a_full_disk() {
+    survives_damage_and_power_cuts(Recipe { is_full: true, ..Recipe::PLAIN }, 15);
+}
+
+fn zero(disk: &Disk, blocks: std::ops::Range<u64>) {
+    disk.write_at(&vec![0; blocks.clone().count() * 4096], blocks.start * 4096).unwrap();
+}
+
+#[test]
+fn a_wiped_start_of_the_disk_costs_no_file() {
+    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    zero(&disk, 0..Reader::new(&disk).unwrap().system_file("quota").unwrap().addr + 1);
+    assert_eq!(all.survivors_in(&repair(&disk, "")), all.survivors_in(&all));
+}
+
+#[test]
+fn a_lost_directory_leaves_its_files_in_lost_and_found() {
+    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let addr = |path: &str| Reader::new(&disk).unwrap().path(path).unwrap().addr;
+    let (lost, below) = (addr("early/level0"), addr("early/level0/level1"));
+    zero(&disk, lost..lost + 1);
+    // The directory and its empty file are gone.
+    assert_eq!(all.survivors_in(&repair(&disk, "")).intact, all.survivors_in(&all).intact - 2);
+    addr(&format!("lost+found/lost_dir_{below}/level2/file1"));
+}
+
+#[test]
+fn a_cycle_of_directories_gets_a_path_again() {
+    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let reader = Reader::new(&PLAIN.disk).unwrap();
+    let point = |directory: &str, name: &[u8], target: &str| {
+        let (mut directory, target) = (reader.path(directory).unwrap(), reader.path(target).unwrap().dinode);
+        let at = find(&directory.body, name, gfs2_format::disk_hash(name)).unwrap().unwrap().0.offset;
+        replace(&mut directory.body, at, target.num, target.file_type().unwrap().dirent_kind());
+        disk.write_at(&directory.body, directory.addr * 4096 + DINODE_BYTES as u64).unwrap();
+    };
+    point("early", b"level0", "early/level0/level1/file1");
+    point("early/level0/level1", b"file1", "early/level0");
+    point("early/level0", b"..", "early/level0/level1");
+    assert!(try_plan(&disk).1.concat().contains("closes a cycle"));
+    assert_eq!(all.survivors_in(&repair(&disk, "")).intact, all.survivors_in(&all).intact);
+}
+
+#[test]
+fn a_short_device_and_a_later_format_are_refused() {
+    let (short, later, mut start) = (Disk::new(64 << 20), PLAIN.disk.copy(), vec![0; 64 << 20]);
+    later.read_at(&mut start, 0).and_then(|()| short.write_at(&start, 0)).unwrap();
+    assert!(matches!(try_plan(&short).0.err(), Some(Error::ShortDevice { .. })));
+    later.write_at(&1803_u32.to_be_bytes(), SUPERBLOCK_OFFSET + 24).unwrap();
+    assert!(matches!(try_plan(&later).0.err(), Some(Error::LaterFormat(1803))));
+    assert!(matches!(try_plan(&Disk::new(1 << 20)).0.err(), Some(Error::NotGfs2)));
+}
+
+#[test]
+fn an_undo_file_restores_only_the_disk_that_it_was_made_for() {
+    let (disk, mut file) = (PLAIN.disk.copy(), Vec::new());
+    let lost = Reader::new(&disk).unwrap().path("late/many").unwrap().addr;
+    zero(&disk, lost..lost + 1);
+    let (damaged, repairs) = (disk.copy(), plan(&disk, ""));
+    undo::save(&repairs, &mut file).unwrap();
+    repairs.write().unwrap();
+    let (repaired, restore) =
+        (disk.copy(), |file: &[u8], disk: &Disk| undo::restore(Cursor::new(file), disk, false));
+
+    let mut flipped = file.clone();
+    flipped[file.len() / 2] ^= 1;
+    for bad in [&flipped[..], &file[..file.len() - 1], &[&file[..], b"more"].concat()] {
+        assert!(matches!(restore(bad, &disk), Err(UndoError::Damaged)));
+    }
+    assert!(disk.has_content_of(&repaired));
+
+    let fs = FileSystem::open(Box::new(repaired.clone()), &Options::default()).unwrap();
+    fs.request()
+        .create(fs.root().unwrap(), b"new", &NewInode { mode: FileType::Fifo as u32, ..NewInode::default() })
+        .unwrap();
+    fs.journal().sync().unwrap();
+    assert!(matches!(restore(&file, &repaired.copy()), Err(UndoError::Changed(_))));
+
+    for _ in 0..2 {
+        restore(&file, &disk).unwrap();
+        assert!(disk.has_content_of(&damaged));
+    }
+}
