@@ -9,7 +9,7 @@
 
 # The starts of the paths that `lockstep links` diverts, and of GlusterFS's own log rotation.
 %global helpers /sbin/mount.g /usr/sbin/mount.g /usr/sbin/mount.fuse.gfs2 /usr/sbin/mount.fuseblk.gfs2
-%global storage /sbin/drbd /usr/sbin/drbd /usr/sbin/gluster /usr/sbin/gfs2_ /usr/sbin/mkfs.gfs2 /usr/sbin/tunegfs2
+%global storage /sbin/drbd /usr/sbin/drbd /usr/sbin/gluster /usr/sbin/gfs2_ /usr/sbin/fsck.gfs2 /usr/sbin/mkfs.gfs2 /usr/sbin/tunegfs2
 %global tools /usr/sbin/attrd_ /usr/sbin/cibadmin /usr/sbin/corosync- /usr/sbin/crm /usr/sbin/stonith_
 %global daemons /usr/sbin/cman_tool /usr/sbin/dlm_ /usr/sbin/sbd
 %global agents /usr/lib/ocf/resource.d/heartbeat /usr/lib/ocf/resource.d/linbit /usr/lib/ocf/resource.d/pacemaker
@@ -25,7 +25,7 @@ Requires: coreutils, systemd, util-linux
 Requires(post): systemd
 Requires(preun): coreutils, systemd
 Recommends: iproute, logrotate, procps-ng, psmisc
-Suggests: curl, gfs2-utils, resource-agents
+Suggests: curl, resource-agents
 
 %description
 Lockstep implements DRBD 8.4, GFS2, GlusterFS and a Corosync/Pacemaker cluster

@@ -131,8 +131,12 @@ fn run(options: Options) -> ExitCode {
 /// Returns the command whose symlink this program was invoked through.
 fn by_file_name(called_as: &Path) -> Option<&'static Personality> {
     let name = called_as.file_name()?.to_str()?;
-    // gfs2-utils installs this link to /usr/sbin/mkfs.gfs2, which `lockstep links` diverts.
-    let name = if name == "gfs2_mkfs" { "mkfs.gfs2" } else { name };
+    // gfs2-utils installs these as links to programs that `lockstep links` diverts.
+    let name = match name {
+        "gfs2_mkfs" => "mkfs.gfs2",
+        "gfs2_fsck" => "fsck.gfs2",
+        name => name,
+    };
     personality::find(name).filter(|p| p.runs_through_link())
 }
 

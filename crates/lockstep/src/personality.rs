@@ -83,6 +83,7 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Helper, "dlm_stonith", cluster_node::dlm_stonith, cluster_node::dlm_stonith_command_line),
     row(Group::Cluster, "dlm_tool", cluster_tools::dlm_tool, cluster_tools::dlm_tool_command_line).linked("sbin"),
     row(Group::Gfs2, "mkfs.gfs2", gfs2_tools::mkfs_gfs2, gfs2_tools::mkfs_gfs2_command_line).linked("sbin"),
+    row(Group::Gfs2, "fsck.gfs2", gfs2_tools::fsck_gfs2, gfs2_tools::fsck_gfs2_command_line).linked("sbin"),
     row(Group::Gfs2, "mount.gfs2", gfs2_mount::mount, gfs2_mount::command_line).linked("sbin"),
     row(Group::Gfs2, "tunegfs2", gfs2_tools::tunegfs2, gfs2_tools::tunegfs2_command_line).linked("sbin"),
     row(Group::Gfs2, "gfs2_grow", gfs2_tools::gfs2_grow, gfs2_tools::gfs2_grow_command_line).linked("sbin"),

@@ -1,14 +1,16 @@
-//! The GFS2 command-line tools: `lockstep gfs2`, and `mkfs.gfs2`, `tunegfs2`, `gfs2_grow` and `gfs2_jadd`
-//! with the options, output and exit statuses of gfs2-utils 3.5.
+//! The GFS2 command-line tools: `lockstep gfs2`, and `mkfs.gfs2`, `fsck.gfs2`, `tunegfs2`, `gfs2_grow` and `gfs2_jadd`
+//! with the options and exit statuses of gfs2-utils 3.5. All but `fsck.gfs2` have its output too.
 //!
-//! `mkfs.gfs2`, `tunegfs2` and `lockstep gfs2 show` access the device directly. The other commands send
+//! `mkfs.gfs2`, `fsck.gfs2`, `tunegfs2` and `lockstep gfs2 show` access the device directly. The other commands send
 //! requests to the control socket of a mount's daemon.
 
 #![forbid(unsafe_code)]
 
 mod accounts;
 mod command;
+mod contents;
 mod error;
+mod fsck;
 mod getopt;
 mod grow;
 mod jadd;
@@ -16,6 +18,7 @@ mod lock_table;
 pub mod make;
 mod mkfs;
 mod mounted;
+mod other_nodes;
 mod quota;
 pub mod reader;
 mod show;
@@ -24,6 +27,7 @@ mod tune;
 mod upgrade;
 
 pub use command::{command_line as gfs2_command_line, gfs2};
+pub use fsck::{command_line as fsck_gfs2_command_line, fsck_gfs2};
 pub use grow::{command_line as gfs2_grow_command_line, gfs2_grow};
 pub use jadd::{command_line as gfs2_jadd_command_line, gfs2_jadd};
 pub use mkfs::{command_line as mkfs_gfs2_command_line, mkfs_gfs2};

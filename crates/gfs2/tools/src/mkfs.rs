@@ -1,11 +1,7 @@
 //! `mkfs.gfs2`, with the options, output and exit statuses of gfs2-utils 3.5.
 
-mod contents;
 mod extended;
-mod journals;
-mod live_lock;
 mod options;
-mod other_nodes;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -20,7 +16,9 @@ use block::{Device, FileDevice, Topology};
 use gfs2_format::BlockSize;
 use gfs2_format::rgrp_plan::{PlanError, Stripe};
 
+use crate::contents;
 use crate::make::{Image, JOURNAL_MIB_MIN, LayoutError, NewFileSystem, default_journal_mib};
+use crate::other_nodes::{self, Use};
 use crate::stripe;
 pub use options::{Options, command_line};
 
@@ -85,7 +83,7 @@ fn make(options: &Options) -> Result<(), Exit> {
     if options.is_verbose {
         report::groups(&image);
     }
-    other_nodes::check(&device, path)?;
+    ensure_unused(&device, path)?;
     warn(path).map_err(|error| Exit::device(path, &error))?;
     if !options.skips_confirmation && !confirm() {
         return Err(Exit::Failed(String::new(), Exit::REFUSED));
@@ -100,6 +98,23 @@ fn make(options: &Options) -> Result<(), Exit> {
     progress.done();
     if !options.is_quiet {
         report::results(options, &wanted, &image, device.size_bytes());
+    }
+    Ok(())
+}
+
+/// Fails if the file system on `device` is mounted elsewhere, as far as that can be known, and warns if it may be.
+fn ensure_unused(device: &FileDevice, path: &Path) -> Result<(), Exit> {
+    let name = path.display();
+    match other_nodes::find_use(device, path) {
+        Use::Mounted { why, unless } => {
+            let text =
+                format!("{name}: {why}. Unmount it there first. If {unless}, run `wipefs --all {name}`.\n");
+            return Err(Exit::Failed(text, Exit::DEVICE));
+        }
+        Use::Dirty(journal) => eprintln!(
+            "Warning: {journal} on {name} is not clean. A node has crashed, or still has the file system mounted."
+        ),
+        Use::None => {}
     }
     Ok(())
 }

@@ -1,8 +1,11 @@
-//! Keeps `mkfs.gfs2` from overwriting a file system that another node has mounted. (gfs2-utils checks only this node.)
+//! Keeps `mkfs.gfs2` and `fsck.gfs2` from a file system that another node has mounted. (gfs2-utils checks only this node.)
 //!
 //! Only the lock manager can prove a mount. A journal proves nothing by itself: a crash leaves it dirty, and a mount
 //! that has not written leaves it clean. Nor does a Primary peer, because both nodes are usually promoted before the
 //! file system is made.
+
+mod journals;
+mod live_lock;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -11,49 +14,49 @@ use block::FileDevice;
 use gfs2_format::Superblock;
 use zerocopy::IntoBytes;
 
-use super::live_lock::{self, LiveLock};
-use super::{Exit, journals};
 use crate::reader::Reader;
+use live_lock::LiveLock;
 
-/// Fails if the file system on `device` is mounted elsewhere, as far as that can be known, and warns if it may be.
-pub fn check(device: &FileDevice, path: &Path) -> Result<(), Exit> {
-    let Ok(reader) = Reader::new(device) else { return Ok(()) };
+/// What is known of other nodes' use of a device.
+pub enum Use {
+    None,
+    /// This journal is dirty, and nothing says whether its node is alive.
+    Dirty(String),
+    Mounted {
+        why: String,
+        /// The case in which the evidence misleads.
+        unless: &'static str,
+    },
+}
+
+pub fn find_use(device: &FileDevice, path: &Path) -> Use {
+    let Ok(reader) = Reader::new(device) else { return Use::None };
     if !device.is_block_device() || Superblock::read(reader.superblock.as_bytes()).is_err() {
-        return Ok(());
+        return Use::None;
     }
-    let (name, table) = (path.display(), reader.superblock.lock_table());
-    let refuse = |why: String, otherwise: &str| {
-        let text =
-            format!("{name}: {why}. Unmount it there first. If {otherwise}, run `wipefs --all {name}`.\n");
-        Err(Exit::Failed(text, Exit::DEVICE))
-    };
+    let table = reader.superblock.lock_table();
     let is_shared = reader.superblock.lock_proto() == "lock_dlm";
     match if is_shared { live_lock::probe(&table) } else { LiveLock::Unknown } {
-        LiveLock::Free => return Ok(()),
-        LiveLock::Held => {
-            return refuse(
-                format!("the file system {table} is mounted in the cluster"),
-                "this device is a copy of it",
-            );
-        }
-        LiveLock::Refused(why) => {
-            return refuse(
-                format!("another node seems to have {table} mounted; its lockspace cannot be joined: {why}"),
-                "no node has this device mounted",
-            );
-        }
-        LiveLock::Unknown => {}
+        LiveLock::Free => Use::None,
+        LiveLock::Held => Use::Mounted {
+            why: format!("the file system {table} is mounted in the cluster"),
+            unless: "this device is a copy of it",
+        },
+        LiveLock::Refused(why) => Use::Mounted {
+            why: format!("another node seems to have {table} mounted; its lockspace cannot be joined: {why}"),
+            unless: "no node has this device mounted",
+        },
+        LiveLock::Unknown => match journals::first_dirty(&reader) {
+            None => Use::None,
+            Some(journal) if is_peer_primary(path) => Use::Mounted {
+                why: format!(
+                    "{journal} is in use and the DRBD peer is Primary, so the peer seems to have it mounted"
+                ),
+                unless: "a crash has left the journal in that state",
+            },
+            Some(journal) => Use::Dirty(journal),
+        },
     }
-    let Some(journal) = journals::first_dirty(&reader) else { return Ok(()) };
-    if is_peer_primary(path) {
-        let why =
-            format!("{journal} is in use and the DRBD peer is Primary, so the peer seems to have it mounted");
-        return refuse(why, "a crash has left the journal in that state");
-    }
-    eprintln!(
-        "Warning: {journal} on {name} is not clean. A node has crashed, or still has the file system mounted."
-    );
-    Ok(())
 }
 
 /// Whether `path` is a device of Lockstep's DRBD or the kernel's, and its peer is Primary.

@@ -6,7 +6,7 @@ use gfs2_fs::QuotaMode;
 use gfs2_tools::reader::{Inode, Reader};
 
 use super::cells::{self, CELLS};
-use super::fsck::{self, Damage, Expectations};
+use super::fsck::{self, Damage};
 use super::history::{CallId, History, Object, Tag};
 use super::image::ImageDevice;
 use super::plan::Plan;
@@ -15,15 +15,17 @@ use super::site::Site;
 /// Checks that a snapshot of the frozen disk would need no recovery.
 pub fn check_frozen(site: &Site) -> Result<(), Damage> {
     let device = ImageDevice::new(site.disk.with(|disk| disk.image().clone()));
-    fsck::check_journals(&Reader::new(&device)?)
+    fsck::check_journals(&device)
 }
 
 /// Checks the structure of the unmounted disk, and has the oracle check its names and data.
 pub fn check(site: &Site) -> Result<(), Damage> {
     let device = ImageDevice::new(site.disk.with(|disk| disk.image().clone()));
     let reader = Reader::new(&device)?;
-    let has_quotas = site.plan.options.quota != QuotaMode::Off;
-    fsck::check(&reader, Expectations { has_quotas, leaked_blocks_max: site.progress().interrupted_grows })?;
+    fsck::check(&device, site.progress().interrupted_grows)?;
+    if site.plan.options.quota != QuotaMode::Off {
+        fsck::check_quotas(&reader)?;
+    }
     site.history.with(|history| {
         // No mount is healthy any more, so it does not matter to which one the call belongs.
         let call = history.begin(0);

@@ -1,16 +1,19 @@
-//! Checks an unmounted file system as fsck.gfs2 does. It shares only the on-disk structures with `gfs2-fs`.
+//! Checks an unmounted file system with the checker of `fsck.gfs2`, and its quotas, which that leaves alone.
 
-mod counters;
-mod inodes;
-
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use gfs2_format::BlockKind;
-use gfs2_format::dinode::Dinode;
-use gfs2_format::log::{LogHeader, UNMOUNT};
-use gfs2_tools::reader::{Inode, ReadError, Reader};
+use block::Device;
+use gfs2_check::{Finding, FindingKind, Observer};
+use gfs2_format::HEADER_BYTES;
+use gfs2_format::dinode::{Dinode, Timestamp};
+use gfs2_format::quota::{Quota, QuotaChange, QuotaId};
+use gfs2_tools::reader::{ReadError, Reader};
+use zerocopy::FromBytes;
 
-/// A description of the first inconsistency found.
+use super::template::{QUOTA_BASE, USERS};
+
+/// A description of the inconsistencies found.
 #[derive(Debug)]
 pub struct Damage(pub String);
 
@@ -20,73 +23,83 @@ impl From<ReadError> for Damage {
     }
 }
 
-type Checked<T = ()> = Result<T, Damage>;
+#[derive(Default)]
+struct Findings(RefCell<Vec<Finding>>);
 
-fn expect_equal<T: PartialEq + std::fmt::Debug>(block: u64, field: &str, recorded: T, counted: T) -> Checked {
-    if recorded == counted {
-        return Ok(());
+impl Observer for Findings {
+    fn found(&self, finding: Finding) {
+        self.0.borrow_mut().push(finding);
     }
-    Err(Damage(format!("block {block}: {field} is {recorded:?}, but should be {counted:?}")))
 }
 
-/// What a run's mount options and faults leave to expect.
-#[derive(Clone, Copy, Debug)]
-pub struct Expectations {
-    /// Every mount has accounted quotas.
-    pub has_quotas: bool,
-    /// How many blocks may be allocated without an owner. An interrupted `gfs2_grow` can leak one.
-    pub leaked_blocks_max: u64,
+impl Findings {
+    fn judge(self, failure: Option<gfs2_check::Error>, mut leaked_blocks_max: u64) -> Result<(), Damage> {
+        let mut findings = self.0.into_inner();
+        findings.retain(|finding| match finding.kind {
+            FindingKind::UnmergedStatfs => false,
+            FindingKind::Leak(blocks) => {
+                leaked_blocks_max.checked_sub(blocks).map(|rest| leaked_blocks_max = rest).is_none()
+            }
+            FindingKind::DirtyJournal | FindingKind::Damage => true,
+        });
+        let texts = Vec::from_iter(
+            findings.into_iter().map(|finding| finding.text).chain(failure.map(|why| why.to_string())),
+        );
+        if texts.is_empty() { Ok(()) } else { Err(Damage(texts.join("\n"))) }
+    }
 }
 
-/// The blocks and inodes that can be reached from the superblock.
-struct Census<'a> {
-    reader: &'a Reader<'a>,
-    /// For each block, the address of the dinode that owns it, or 0.
-    owners: Vec<u64>,
-    /// Each dinode, and the number of directory entries that point to it.
-    inodes: BTreeMap<u64, (Dinode, u32)>,
-}
-
-/// Checks the directory trees, block maps, bitmaps, counters and journals.
-pub fn check(reader: &Reader<'_>, expectations: Expectations) -> Checked {
-    check_journals(reader)?;
-    let mut census =
-        Census { reader, owners: vec![0; reader.device_blocks() as usize], inodes: BTreeMap::new() };
-    for top in [reader.superblock.root_dir, reader.superblock.master_dir] {
-        census.visit(top, top)?;
-    }
-    for (addr, (dinode, links)) in &census.inodes {
-        expect_equal(*addr, "di_nlink", dinode.nlink.get(), *links)?;
-    }
-    census.check_allocation(expectations.leaked_blocks_max)?;
-    if expectations.has_quotas { census.check_quotas() } else { Ok(()) }
+/// `leaked_blocks_max` blocks may be allocated without an owner. An interrupted `gfs2_grow` can leak one.
+pub fn check(device: &dyn Device, leaked_blocks_max: u64) -> Result<(), Damage> {
+    let findings = Findings::default();
+    let failure = gfs2_check::check(device, &findings, Timestamp::default()).err();
+    findings.judge(failure, leaked_blocks_max)
 }
 
 /// Checks that no journal needs recovery.
-pub fn check_journals(reader: &Reader<'_>) -> Checked {
-    let jindex = reader.system_file("jindex")?;
-    for (name, inum) in reader.names(&jindex)?.iter().filter(|(name, _)| name.starts_with("journal")) {
-        if find_head(reader, &reader.inode(inum.addr.get())?)?.flags.get() & UNMOUNT == 0 {
-            return Err(Damage(format!("{name} is dirty")));
+pub fn check_journals(device: &dyn Device) -> Result<(), Damage> {
+    let findings = Findings::default();
+    let failure = gfs2_check::is_clean(device, &findings).err();
+    findings.judge(failure, 0)
+}
+
+/// Compares each user's and group's blocks with the `quota` file plus the nodes' unsynced changes.
+pub fn check_quotas(reader: &Reader<'_>) -> Result<(), Damage> {
+    let mut changes: Vec<QuotaChange> = Vec::new();
+    for (name, inum) in reader.names(&reader.system_file("per_node")?)? {
+        if name.starts_with("quota_change") {
+            // The few IDs of the workload get records in the first block.
+            let block = reader.content(&reader.inode(inum.addr.get())?, 0)?;
+            let records = block[HEADER_BYTES..].chunks_exact(size_of::<QuotaChange>());
+            changes.extend(records.filter_map(|record| QuotaChange::read_from_bytes(record).ok()));
+        }
+    }
+    let (file, inodes) = (reader.system_file("quota")?, inodes(reader)?);
+    for id in USERS.into_iter().flat_map(|user| [QuotaId::User(user), QuotaId::Group(user)]) {
+        let record = reader.bytes(&file, id.offset(), size_of::<Quota>())?;
+        let synced = Quota::read_from_bytes(&record).map_or(0, |quota| quota.value.get());
+        let unsynced: i64 =
+            changes.iter().filter(|change| change.quota_id() == id).map(|change| change.change.get()).sum();
+        let owned = inodes
+            .values()
+            .filter(|dinode| id == QuotaId::User(dinode.uid.get()) || id == QuotaId::Group(dinode.gid.get()));
+        let (usage, blocks) =
+            (synced + unsynced - QUOTA_BASE as i64, owned.map(|dinode| dinode.blocks.get()).sum::<u64>());
+        if usage != blocks as i64 {
+            return Err(Damage(format!("the usage of {id:?} is {usage}, but should be {blocks}")));
         }
     }
     Ok(())
 }
 
-/// Returns a journal's newest log header, after which sequence numbers drop.
-fn find_head(reader: &Reader<'_>, journal: &Inode) -> Checked<LogHeader> {
-    let mut head: Option<LogHeader> = None;
-    for (index, addr) in reader.content_blocks(journal)? {
-        let block = reader.block(addr)?;
-        if BlockKind::of(&block) != Some(BlockKind::LogHeader) {
-            continue;
+/// All inodes below the root, by address.
+fn inodes(reader: &Reader<'_>) -> Result<BTreeMap<u64, Dinode>, Damage> {
+    let (mut inodes, mut pending) = (BTreeMap::new(), vec![reader.superblock.root_dir]);
+    while let Some(inum) = pending.pop() {
+        let inode = reader.inode(inum.addr.get())?;
+        if inodes.insert(inode.addr, inode.dinode).is_none() && inode.dinode.is_directory() {
+            pending.extend(reader.names(&inode)?.into_iter().map(|(_, inum)| inum));
         }
-        let header =
-            LogHeader::read(&block, index as u32).map_err(|why| Damage(format!("block {addr}: {why}")))?;
-        if head.is_some_and(|head| head.sequence.get() > header.sequence.get()) {
-            break;
-        }
-        head = Some(header);
     }
-    head.ok_or_else(|| Damage(format!("the journal at block {} has no log header", journal.addr)))
+    Ok(inodes)
 }

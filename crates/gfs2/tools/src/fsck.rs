@@ -1,0 +1,253 @@
+//! `fsck.gfs2`, with the options and exit statuses of gfs2-utils.
+//!
+//! It lists all findings before it changes anything, and so asks one question where upstream asks one for each.
+
+mod options;
+mod printer;
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use block::{Device, FileDevice};
+use gfs2_check::{Error, Plan, undo};
+use gfs2_format::dinode::Timestamp;
+use gfs2_format::{BlockKind, Superblock};
+use rustix::fs::OFlags;
+use rustix::io::Errno;
+use zerocopy::IntoBytes;
+
+use crate::other_nodes::{self, Use};
+use crate::reader::Reader;
+use crate::{contents, strerror};
+pub use options::command_line;
+use options::{Mode, Options};
+use printer::Printer;
+
+/// The exit statuses of fsck(8).
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Status {
+    Clean = 0,
+    Repaired = 1,
+    Unrepaired = 4,
+    Failed = 8,
+    Usage = 16,
+    Canceled = 32,
+}
+
+/// The exit status, and the text for standard error.
+type Failure = (Status, String);
+
+/// Runs `fsck.gfs2` with the arguments after the program name.
+pub fn fsck_gfs2(args: Vec<OsString>) -> ExitCode {
+    let words = Vec::from_iter(args.iter().map(|word| word.to_string_lossy().into_owned()));
+    log(&format!("started: {}", words.join(" ")));
+    let outcome = Options::parse(args).and_then(|options| {
+        let Some(options) = options else { return Ok(Status::Clean) };
+        run(&options)
+            .map_err(|(status, text)| (status, format!("fsck.gfs2: {}: {text}", options.device.display())))
+    });
+    let status = outcome.unwrap_or_else(|(status, text)| {
+        eprintln!("{text}");
+        status
+    });
+    log(&format!("exit: {}", status as u8));
+    ExitCode::from(status as u8)
+}
+
+/// Tells the system log, if there is one, so that a later failure can be related to a repair.
+fn log(text: &str) {
+    const USER_INFO: u8 = 14;
+    let message = format!("<{USER_INFO}>fsck.gfs2[{}]: {text}", std::process::id());
+    let _ = UnixDatagram::unbound().and_then(|socket| {
+        socket.set_nonblocking(true).and_then(|()| socket.send_to(message.as_bytes(), "/dev/log"))
+    });
+}
+
+fn failure(error: Error) -> Failure {
+    let status = match error {
+        Error::LaterFormat(_) => Status::Usage,
+        Error::Canceled => Status::Canceled,
+        _ => Status::Failed,
+    };
+    let is_untouched = !matches!(error, Error::Write(_));
+    (status, format!("{error}{}", if is_untouched { ". Nothing was changed" } else { "" }))
+}
+
+fn run(options: &Options) -> Result<Status, Failure> {
+    let device = open(&options.device, options.mode != Mode::No)?;
+    let printer = Printer::new(options.verbosity).map_err(|why| (Status::Failed, strerror(&why)))?;
+    if let Some(file) = &options.undo {
+        ensure_unused(&device, &options.device, &printer)?;
+        return restore(file, &device, options.is_forced, &printer);
+    }
+    ensure_not_reformatted(&device, &options.device)?;
+    if options.mode == Mode::Preen && !options.is_forced {
+        if gfs2_check::is_clean(&device, &printer.without_findings()).map_err(failure)? {
+            printer.say(format_args!("{}: clean.", options.device.display()));
+            return Ok(Status::Clean);
+        }
+        if !stored_superblock(&device).is_some_and(|stored| stored.lock_proto().ends_with("_nolock")) {
+            let text = "it is not clean, and another node may have it mounted. Unmount it on all nodes, and run fsck.gfs2 without -a or -p";
+            return Err((Status::Failed, text.to_owned()));
+        }
+    }
+    ensure_unused(&device, &options.device, &printer)?;
+    let undo_file = options.undo_file.as_deref().map(UndoFile::create).transpose()?;
+    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs());
+    let plan = gfs2_check::check(&device, &printer, Timestamp { s: seconds.cast_signed(), ns: 0 });
+    printer.end_progress();
+    let plan = plan.map_err(failure)?;
+    let status = if plan.findings() == 0 {
+        Status::Clean
+    } else if options.mode == Mode::No
+        || options.mode == Mode::Ask && !printer.confirm(plan.findings()).map_err(failure)?
+    {
+        printer
+            .warn(format_args!("Problems found: {}. Nothing was changed; -y repairs them.", plan.findings()));
+        Status::Unrepaired
+    } else {
+        // A node may have mounted it while the check ran or the question waited.
+        ensure_unused(&device, &options.device, &printer)?;
+        undo_file.map(|file| file.save(&plan)).transpose()?;
+        printer.say("Writing changes to disk");
+        plan.write().map_err(failure)?;
+        Status::Repaired
+    };
+    printer.say("fsck.gfs2 complete");
+    Ok(status)
+}
+
+/// `O_EXCL` fails on a block device that this node has mounted, and keeps it from being mounted.
+fn open(path: &Path, is_writable: bool) -> Result<FileDevice, Failure> {
+    let file = File::options()
+        .read(true)
+        .write(is_writable)
+        .custom_flags(OFlags::EXCL.bits().cast_signed())
+        .open(path);
+    let device = file.and_then(FileDevice::of).map_err(|error| match Errno::from_io_error(&error) {
+        Some(Errno::BUSY) => (Status::Usage, "the device is busy. Unmount it on all nodes".to_owned()),
+        _ => (Status::Usage, format!("unable to open the device: {}", strerror(&error))),
+    })?;
+    match loop_device_on(path) {
+        Some(name) if !device.is_block_device() => Err((
+            Status::Usage,
+            format!("it is the file of /dev/{name}. Unmount that, and detach it or check it instead"),
+        )),
+        _ => Ok(device),
+    }
+}
+
+fn loop_device_on(image: &Path) -> Option<String> {
+    let image = image.canonicalize().ok()?;
+    let has_it = |device: &std::fs::DirEntry| {
+        let file = std::fs::read_to_string(device.path().join("loop/backing_file"));
+        file.is_ok_and(|file| Path::new(file.trim_end_matches('\n')) == image)
+    };
+    let device = std::fs::read_dir("/sys/block").ok()?.flatten().find(has_it)?;
+    Some(device.file_name().to_string_lossy().into_owned())
+}
+
+fn stored_superblock(device: &dyn Device) -> Option<Superblock> {
+    let superblock = Reader::new(device).ok()?.superblock;
+    BlockKind::Superblock.check(superblock.as_bytes()).ok().map(|()| superblock)
+}
+
+/// A later mkfs leaves enough of a GFS2 for a repair, which would destroy the new file system.
+fn ensure_not_reformatted(device: &FileDevice, path: &Path) -> Result<(), Failure> {
+    if stored_superblock(device).is_some() {
+        return Ok(());
+    }
+    match contents::probe(path) {
+        Ok(None) => Ok(()),
+        Ok(Some(found)) if found.ends_with("(gfs2)") => Ok(()),
+        Ok(Some(found)) => {
+            let found = found.trim_end_matches('.');
+            Err((
+                Status::Failed,
+                format!("it has no GFS2 superblock. {found}. If that is wrong, remove it with wipefs(8)"),
+            ))
+        }
+        Err(why) => Err((
+            Status::Failed,
+            format!("it has no GFS2 superblock, and cannot be probed for another: {why}"),
+        )),
+    }
+}
+
+fn ensure_unused(device: &FileDevice, path: &Path, printer: &Printer) -> Result<(), Failure> {
+    match other_nodes::find_use(device, path) {
+        Use::Mounted { why, unless } => Err((
+            Status::Usage,
+            format!(
+                "{why}. Unmount it on all nodes first. If {unless}, stop the cluster and DRBD on the other nodes"
+            ),
+        )),
+        Use::Dirty(journal)
+            if stored_superblock(device).is_some_and(|stored| stored.lock_proto() == "lock_dlm") =>
+        {
+            printer.warn(format_args!(
+                "Warning: {journal} is dirty, and no lock manager runs here to tell whether another node has it mounted."
+            ));
+            Ok(())
+        }
+        Use::Dirty(_) | Use::None => Ok(()),
+    }
+}
+
+/// It is created before the check, so that a bad path costs no time, and removed unless it is saved.
+struct UndoFile<'a> {
+    path: &'a Path,
+    file: File,
+    is_saved: bool,
+}
+
+impl<'a> UndoFile<'a> {
+    fn create(path: &'a Path) -> Result<Self, Failure> {
+        let file = File::options().write(true).create_new(true).mode(0o600).open(path);
+        let failed = |why| {
+            (Status::Usage, format!("cannot create the undo file {}: {}", path.display(), strerror(&why)))
+        };
+        file.map(|file| Self { path, file, is_saved: false }).map_err(failed)
+    }
+
+    fn save(mut self, plan: &Plan<'_>) -> Result<(), Failure> {
+        let save = || {
+            let mut buffered = BufWriter::new(&self.file);
+            undo::save(plan, &mut buffered)?;
+            buffered.flush()?;
+            self.file.sync_all()?;
+            File::open(std::path::absolute(self.path)?.parent().unwrap_or(self.path))?.sync_all()
+        };
+        save().map_err(|why: io::Error| {
+            (
+                Status::Failed,
+                format!("cannot write {}: {}. Nothing was changed", self.path.display(), strerror(&why)),
+            )
+        })?;
+        self.is_saved = true;
+        Ok(())
+    }
+}
+
+impl Drop for UndoFile<'_> {
+    fn drop(&mut self) {
+        if !self.is_saved {
+            let _ = std::fs::remove_file(self.path);
+        }
+    }
+}
+
+fn restore(path: &Path, device: &FileDevice, is_forced: bool, printer: &Printer) -> Result<Status, Failure> {
+    let file = File::open(path)
+        .map_err(|why| (Status::Usage, format!("cannot open {}: {}", path.display(), strerror(&why))))?;
+    let blocks = undo::restore(BufReader::new(file), device, is_forced)
+        .map_err(|why| (Status::Failed, why.to_string()))?;
+    printer.say(format_args!("{blocks} blocks are as before the repair. The damage is back too."));
+    Ok(Status::Clean)
+}
