@@ -10,8 +10,8 @@ use crate::workspace::{Profile, Workspace};
 
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Benchmark: drbd, drbd-costs, uml, qemu, instructions, lab, cluster, scheduler, gfs2, gfs2-shared, gluster,
-    /// gluster-servers, gluster-memory, gluster-scale, gluster-threads, csi
+    /// Benchmark: drbd, drbd-costs, uml, qemu, instructions, lab, cluster, scheduler, gfs2, gfs2-shared, gfs2-fsck,
+    /// gluster, gluster-servers, gluster-memory, gluster-scale, gluster-threads, csi
     name: String,
     /// Also write the results to this file
     #[arg(long, value_name = "FILE")]
@@ -40,6 +40,9 @@ pub struct Arguments {
     /// With --two-clients: add this many microseconds to a round trip
     #[arg(long, value_name = "NUMBER", requires = "two_clients")]
     delay_us: Option<u32>,
+    /// gfs2-fsck: check this many files, instead of a million
+    #[arg(long, value_name = "NUMBER")]
+    files: Option<u64>,
 }
 
 /// Makes release builds of Lockstep and the benchmark program, and runs a benchmark.
@@ -55,6 +58,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<bool>
         gluster,
         two_clients,
         delay_us,
+        files,
     } = arguments;
     setup::quietly("bench")?;
     let programs = workspace.build_programs(&["lockstep", "bench"], Profile::Release)?;
@@ -63,7 +67,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<bool>
     if let Some(json) = json {
         bench.arg("--json").arg(json);
     }
-    let options: [Option<String>; 8] = [
+    let options: [Option<String>; 9] = [
         quick.then(|| "--quick".to_owned()),
         rounds.map(|count| format!("--rounds={count}")),
         limit_mbit.map(|mbit| format!("--limit-mbit={mbit}")),
@@ -72,6 +76,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<bool>
         gluster.as_ref().map(|packages| format!("--gluster={packages}")),
         two_clients.then(|| "--two-clients".to_owned()),
         delay_us.map(|delay| format!("--delay-us={delay}")),
+        files.map(|count| format!("--files={count}")),
     ];
     bench.args(options.into_iter().flatten());
     process::succeeds(&mut bench)

@@ -122,6 +122,7 @@ pub const NEEDS: &[Need] = &[
         includes: &["interop-gfs2", "interop-cluster"],
         crates: &[],
     },
+    Need { what: "interop-gfs2-fsck", packages: &["python3"], includes: &["interop-gfs2"], crates: &[] },
     Need {
         what: "interop-gfs2-kernels",
         packages: &["corosync", "dlm-controld"],

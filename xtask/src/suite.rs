@@ -22,6 +22,7 @@ pub const INTEROP: &[(&str, &str)] = &[
     ("drbdmeta", "interop-drbdmeta"),
     ("gfs2-tools", "interop-gfs2-tools"),
     ("gfs2", "interop-gfs2"),
+    ("gfs2-fsck", "interop-gfs2-fsck"),
     ("gfs2-shared", "interop-gfs2-tools"),
     ("gfs2-mixed", "interop-gfs2-mixed"),
     ("nbd", "interop-nbd"),
@@ -80,7 +81,7 @@ pub struct InteropOptions {
     /// For the suite `release`: regenerate the fixtures that hold each release's on-disk state
     #[arg(long, conflicts_with = "old")]
     write_fixtures: bool,
-    /// For the suites `scheduler` and `bad-days`: run this many seeds, instead of the fixed ones
+    /// For the suites `scheduler`, `bad-days` and `gfs2-fsck`: run this many seeds, instead of the fixed ones
     #[arg(long, value_name = "COUNT")]
     seeds: Option<u64>,
     /// The first of those seeds

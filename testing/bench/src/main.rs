@@ -15,6 +15,7 @@ mod drbd_lab;
 mod figure;
 mod fio;
 mod gfs2;
+mod gfs2_fsck;
 mod gfs2_shared;
 mod gluster;
 mod guest_pair;
@@ -98,6 +99,12 @@ enum Benchmark {
     Lab,
     /// Compare GFS2 with fuse2fs, ext4 and FUSE's overhead
     Gfs2,
+    /// Compare the time and memory of fsck.gfs2 with those of gfs2-utils 3.6.1
+    Gfs2Fsck {
+        /// The number of files, of which each takes 4 KiB in the directory for temporary files
+        #[arg(long, value_name = "NUMBER", default_value_t = 1_000_000)]
+        files: u64,
+    },
     /// Compare `lock_dlm` with `lock_nolock`, and measure two GFS2 nodes at once
     Gfs2Shared,
     /// Measure failover time and the cost of an idle cluster
@@ -171,6 +178,7 @@ fn main() -> ExitCode {
         Benchmark::Csi => ("csi", &claims::run),
         Benchmark::Lab => ("lab", &store::run),
         Benchmark::Gfs2 => ("gfs2", &gfs2::run),
+        Benchmark::Gfs2Fsck { files } => ("gfs2-fsck", &|effort| gfs2_fsck::run(effort, *files)),
         Benchmark::Gfs2Shared => ("gfs2-shared", &gfs2_shared::run),
         Benchmark::Cluster { token_ms, runs } => {
             ("cluster", &|effort| cluster::run(effort, *token_ms, *runs))

@@ -59,14 +59,23 @@ pub fn check(disk: &Path, allowed: &[&str]) -> anyhow::Result<()> {
 
 /// Like [`check`], and returns what fsck.gfs2 has printed.
 pub fn complaints(disk: &Path, allowed: &[&str]) -> anyhow::Result<String> {
+    let finished = subprocess::finish(Command::new("fsck.gfs2").arg("-n").arg(disk), TIME_MAX)?;
+    let (status, complaints) = (finished.status, unexpected_lines(&finished, allowed));
+    let is_fine = complaints.is_empty() && (status == Some(0) || !allowed.is_empty());
+    ensure!(is_fine, "fsck.gfs2 -n: status {status:?}:\n{}", complaints.join("\n"));
+    Ok(finished.stdout + &finished.stderr)
+}
+
+/// The first lines of a run that are neither about its progress nor contain a fragment in `allowed`.
+pub fn unexpected_lines<'a>(finished: &'a Finished, allowed: &[&str]) -> Vec<&'a str> {
     const SHOWN_MAX: usize = 20;
-    let mut fsck = Command::new("fsck.gfs2");
-    let Finished { status, stdout, stderr } = subprocess::finish(fsck.arg("-n").arg(disk), TIME_MAX)?;
     let is_known =
         |line: &&str| line.is_empty() || PASSES.iter().chain(allowed).any(|words| line.contains(words));
-    let complaints: Vec<&str> = stdout.lines().chain(stderr.lines()).filter(|line| !is_known(line)).collect();
-    let is_fine = complaints.is_empty() && (status == Some(0) || !allowed.is_empty());
-    let shown = complaints[..complaints.len().min(SHOWN_MAX)].join("\n");
-    ensure!(is_fine, "fsck.gfs2 -n: status {status:?}, {} lines:\n{shown}", complaints.len());
-    Ok(stdout + &stderr)
+    finished
+        .stdout
+        .lines()
+        .chain(finished.stderr.lines())
+        .filter(|line| !is_known(line))
+        .take(SHOWN_MAX)
+        .collect()
 }

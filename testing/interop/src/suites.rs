@@ -9,6 +9,7 @@ pub mod fstests;
 mod gfs2;
 mod gfs2_kernels;
 pub mod gfs2_mixed;
+pub mod gfs2_repair;
 pub mod gfs2_shared;
 mod gfs2_tools;
 mod gluster_bricks;
@@ -46,6 +47,11 @@ pub const SUITES: &[Suite] = &[
         name: "gfs2-tools",
         against: "mkfs.gfs2, tunegfs2 and fsck.gfs2 of gfs2-utils: the same output, and nothing to repair",
         run: gfs2_tools::run,
+    },
+    Suite {
+        name: "gfs2-fsck",
+        against: "fsck.gfs2 of gfs2-utils 3.6.1 and the kernel's GFS2, on damaged images",
+        run: gfs2_repair::run,
     },
     Suite {
         name: "nbd",

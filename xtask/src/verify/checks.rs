@@ -17,6 +17,7 @@ const DEFAULT_INTEROP: &[(&str, &str)] = &[
     ("drbdmeta", ""),
     ("drbd", "role-swap"),
     ("gfs2", "in-turns"),
+    ("gfs2-fsck", "command-line,blocks-4096"),
     ("gfs2-shared", "power-cut"),
     ("gfs2-mixed", "side-by-side"),
     ("gluster-servers", "ours-and-the-originals"),

@@ -201,7 +201,7 @@ fn gfs2_on_two_primaries_survives_restarts_and_a_power_cut() {
     alpha.run("pcs resource ban fs-clone alpha --wait=80");
     alpha.expect("mkfs.gfs2 -O -p lock_nolock /dev/drbd0", 1, &["shared:data is mounted in the cluster"]);
     alpha.run("pcs resource disable fs-clone --wait=80");
-    alpha.run("fsck.gfs2 -n /dev/drbd0");
+    alpha.run("$(dpkg-divert --truename /usr/sbin/fsck.gfs2) -n /dev/drbd0");
 }
 
 #[test]

@@ -99,6 +99,8 @@ fn remove(alpha: &Server<'_>) {
     );
     alpha.run("dpkg --remove lockstep");
     assert_eq!(alpha.run("pgrep -af '^(/usr/bin/lockstep|lockstep|gluster)' || test $? = 1"), "");
-    alpha.run("dpkg --purge lockstep; test ! -e /dev/drbd0; e2fsck -fn /dev/xvdb; fsck.gfs2 -n /dev/xvdc");
+    alpha.run(
+        "dpkg --purge lockstep; test ! -e /dev/drbd0; e2fsck -fn /dev/xvdb; /usr/sbin/fsck.gfs2 -n /dev/xvdc",
+    );
     assert_eq!(alpha.run(data), before);
 }

@@ -122,7 +122,7 @@ fn three_servers_share_a_file_system_and_survive_one() {
     lab.wait_until(TIMEOUT, "a", "echo last >> /clustered/log && ls /clustered >/dev/null");
     lab.inside("a", "umount /clustered");
     lab.wait_until(TIMEOUT, "a", "dlm_tool ls && ! dlm_tool ls g");
-    let output = lab.inside("a", "fsck.gfs2 -n /dev/shared 2>&1; echo status $?");
+    let output = lab.inside("a", "/usr/sbin/fsck.gfs2 -n /dev/shared 2>&1; echo status $?");
     assert!(output.contains("status 0"), "{output}");
 
     // The last of three nodes has no quorum: a mount waits for it, and reports that.
@@ -186,5 +186,5 @@ fn small_blocks_are_shared_unless_a_sector_holds_several() {
         lab.inside(server, "umount /clustered");
     }
     lab.wait_until(TIMEOUT, "a", "dlm_tool ls && ! dlm_tool ls g");
-    lab.inside("a", "fsck.gfs2 -n /dev/shared");
+    lab.inside("a", "/usr/sbin/fsck.gfs2 -n /dev/shared");
 }

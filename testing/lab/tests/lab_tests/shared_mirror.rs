@@ -225,6 +225,6 @@ fn two_servers_write_to_one_file_system_whatever_befalls_them() {
     site.wait_until_healthy();
     site.assert_nothing_lost();
     site.both("umount /clustered");
-    let output = lab.inside("drbd0", "fsck.gfs2 -n /dev/drbd0 2>&1; echo status $?");
+    let output = lab.inside("drbd0", "/usr/sbin/fsck.gfs2 -n /dev/drbd0 2>&1; echo status $?");
     assert!(output.contains("status 0"), "{output}");
 }

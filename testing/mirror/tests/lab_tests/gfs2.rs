@@ -52,7 +52,7 @@ fn gfs2_goes_with_the_role() {
     pair.await_any("drbd0", "alone", |found| found.starts_with("WFConnection"));
     lab.inside("drbd0", "drbdadm primary r0 && mount /clustered");
     holds("drbd0", &sums);
-    lab.inside("drbd0", "umount /clustered && fsck.gfs2 -nq /dev/drbd0");
+    lab.inside("drbd0", "umount /clustered && /usr/sbin/fsck.gfs2 -nq /dev/drbd0");
 }
 
 /// Upgrades the DRBD daemon and the GFS2 daemon in turn while files are being written.
@@ -78,7 +78,7 @@ fn gfs2_while_both_daemons_are_upgraded() {
          for i in $(seq 400); do test $(cat $i/file) = $i || exit 1; done"
     );
     lab.inside("drbd0", &words);
-    lab.inside("drbd0", "umount /clustered && fsck.gfs2 -nq /dev/drbd0");
+    lab.inside("drbd0", "umount /clustered && /usr/sbin/fsck.gfs2 -nq /dev/drbd0");
 }
 
 /// With DRBD in dual-primary mode, each node can mount GFS2 after the other has unmounted it, regardless of

@@ -67,7 +67,7 @@ e2fsck -fn /dev/drbd0
 mkfs.gfs2 -O -q -K -p lock_nolock -J 8 $2 16384
 mount -t gfs2 $2 /data
 restarts '[m]ount.gfs2 --worker' 'lockstep gfs2 upgrade /data'
-fsck.gfs2 -nq $2
+/usr/sbin/fsck.gfs2 -nq $2
 
 lockstep cluster keygen
 cat > /etc/corosync/corosync.conf <<'END'
@@ -91,7 +91,7 @@ until crm configure property stonith-enabled=false; do sleep 0.1; done
 crm -w configure primitive dlm ocf:pacemaker:controld params allow_stonith_disabled=true
 mount -t gfs2 $2 /data
 restarts '[m]ount.gfs2 --worker' 'lockstep gfs2 upgrade /data'
-fsck.gfs2 -nq $2
+/usr/sbin/fsck.gfs2 -nq $2
 
 mkfs.ext4 -qF -E nodiscard $2 256M
 mount $2 /bricks

@@ -67,7 +67,7 @@ fn set_up(alpha: &Server<'_>) {
     ));
     alpha.wait("crm configure property stonith-enabled=false cluster-name=kept");
     alpha.expect(
-        "/etc/ha.d/resource.d/drbddisk r0 status; /sbin/gfs2_mkfs --help",
+        "/etc/ha.d/resource.d/drbddisk r0 status; /sbin/gfs2_mkfs --help; /sbin/gfs2_fsck --help",
         0,
         &["running", "Usage: mkfs.gfs2"],
     );

@@ -48,5 +48,6 @@ cat >/usr/local/bin/sync <<'END'
 [ $# != 0 ] || set -- --file-system /mnt/test /mnt/scratch
 exec /bin/sync "$@"
 END
+rm -f /usr/local/sbin/fsck.gfs2
 printf '#!/bin/sh\nexec eatmydata /usr/sbin/fsck.gfs2 "$@"\n' >/usr/local/sbin/fsck.gfs2
 chmod +x /usr/local/bin/sync /usr/local/sbin/fsck.gfs2

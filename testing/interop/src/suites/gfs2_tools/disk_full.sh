@@ -21,6 +21,6 @@ for round in early late; do
     test "$size" -gt 50000000
 done
 umount "$3"
-fsck.gfs2 -n "$device" > "$image.said"
+/usr/sbin/fsck.gfs2 -n "$device" > "$image.said"
 "$1" mount.gfs2 "$device" "$3"
 test "$(stat -c %s "$3/before")" = 4194304

@@ -62,5 +62,5 @@ pub fn gfs2_on_drbd(site: &Site) -> anyhow::Result<()> {
         expect(reader, &path, &checksum)?;
     }
     delta.run(RELEASE)?;
-    bravo.run("drbdadm primary r0; fsck.gfs2 -n /dev/drbd0").map(drop)
+    bravo.run("drbdadm primary r0; $(dpkg-divert --truename /usr/sbin/fsck.gfs2) -n /dev/drbd0").map(drop)
 }

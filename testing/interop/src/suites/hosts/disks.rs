@@ -49,7 +49,9 @@ pub fn gfs2_on_large_sectors(site: &Site) -> anyhow::Result<()> {
         alpha.run(&format!("{mount} /dev/vdd /srv; systemctl start load"))?;
         LOAD.verify(site, alpha)?;
     }
-    alpha.run("systemctl stop load; umount /srv; fsck.gfs2 -n /dev/vdd").map(drop)
+    alpha
+        .run("systemctl stop load; umount /srv; $(dpkg-divert --truename /usr/sbin/fsck.gfs2) -n /dev/vdd")
+        .map(drop)
 }
 
 /// The Primary's disk suffers `fault`. It is detached, and the load goes on with the peer's.

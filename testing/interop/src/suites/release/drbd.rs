@@ -118,7 +118,7 @@ pub fn upgrade(old: &Path, current: &Path) {
         for directory in [EXT4, GFS2] {
             Acknowledged::of(&[a], directory).assert_in(to, directory);
         }
-        to.run(&format!("{unmount}; e2fsck -fn /dev/drbd0; fsck.gfs2 -n /dev/drbd1"));
+        to.run(&format!("{unmount}; e2fsck -fn /dev/drbd0; /usr/sbin/fsck.gfs2 -n /dev/drbd1"));
     }
     site.all("lockstep upgrade --check; drbdadm down all; test ! -L /dev/drbd/by-disk/xvdb1");
 }

@@ -71,7 +71,7 @@ fn unmount_and_check(nodes: [Server<'_>; 2]) {
         writer::stop(node);
         node.run(&format!("umount {SHARED}"));
     }
-    nodes[0].run("fsck.gfs2 -n /dev/drbd0");
+    nodes[0].run("/usr/sbin/fsck.gfs2 -n /dev/drbd0");
 }
 
 /// Tests a rolling upgrade of GFS2: upgrades and reboots each node in turn while both write. Each gets a

@@ -297,7 +297,7 @@ gfs2() {
     cp /usr/bin/fio /mnt
     fails drbdadm secondary r0
     umount /mnt
-    fsck.gfs2 -n /dev/drbd0
+    /usr/sbin/fsck.gfs2 -n /dev/drbd0
     mount -i -t gfs2 /dev/drbd0 /mnt
     cmp /usr/bin/fio /mnt/fio
     umount /mnt
@@ -322,7 +322,7 @@ gfs2_zero_copy() {
     umount /mnt
     drbdadm secondary r0
     drbdadm primary r0
-    fsck.gfs2 -n /dev/drbd0
+    /usr/sbin/fsck.gfs2 -n /dev/drbd0
     mount -i -t gfs2 /dev/drbd0 /mnt
     cmp /tmp/data /mnt/data
     umount /mnt

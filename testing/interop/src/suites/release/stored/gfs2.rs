@@ -38,7 +38,7 @@ fn check(site: &Site) {
     a.run(MOUNT);
     assert_eq!(a.run("cat /srv/gfs2/late"), "replayed\n");
     assert_tree(a, "/srv/gfs2");
-    a.run("echo new > /srv/gfs2/many/new; umount /srv/gfs2; fsck.gfs2 -n /dev/xvdb1");
+    a.run("echo new > /srv/gfs2/many/new; umount /srv/gfs2; /usr/sbin/fsck.gfs2 -n /dev/xvdb1");
 }
 
 fn write_shared(site: &Site, _old: &Path) {
@@ -65,5 +65,5 @@ fn check_shared(site: &Site) {
     b.run(&mount);
     assert_tree(b, SHARED);
     // fsck.gfs2 finds statfs changes that were merged twice, or not at all.
-    b.run(&format!("umount {SHARED}; fsck.gfs2 -n /dev/xvdb1"));
+    b.run(&format!("umount {SHARED}; /usr/sbin/fsck.gfs2 -n /dev/xvdb1"));
 }
