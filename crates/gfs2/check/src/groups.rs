@@ -29,11 +29,18 @@ pub(crate) fn read_index(draft: &Draft<'_>, rindex: &Inode) -> Result<Vec<Rindex
         true => rindex.body().to_vec(),
         false => {
             let map = BlockMap::read(draft, rindex, draft.geometry().blocks(size))?;
-            map.content.iter().map(|addr| draft.read(*addr)).collect::<Result<Vec<_>>>()?.concat()
+            // One hole shows that the size is wrong, however large that is.
+            let blocks = map.content.iter().rposition(|addr| *addr != 0).map_or(1, |last| last + 2);
+            map.content
+                .iter()
+                .take(blocks)
+                .map(|addr| draft.read(*addr))
+                .collect::<Result<Vec<_>>>()?
+                .concat()
         }
     };
     bytes.truncate(size as usize);
-    bytes.resize(size.next_multiple_of(ENTRY_BYTES) as usize, 0);
+    bytes.resize(bytes.len().next_multiple_of(ENTRY_BYTES as usize), 0);
     Ok(<[RindexEntry]>::ref_from_bytes(&bytes).expect("the length is that of whole entries").to_vec())
 }
 

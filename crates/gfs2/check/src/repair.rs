@@ -16,6 +16,7 @@ use crate::journal::{self, Ending};
 use crate::links::Links;
 use crate::plan::Plan;
 use crate::report::{Observer, Report};
+use crate::shared_blocks::Copier;
 use crate::space::Space;
 use crate::system::{Rebuilder, Role, System};
 use crate::{bitmaps, groups, statfs, superblock};
@@ -54,7 +55,7 @@ pub fn check<'a>(device: &'a dyn Device, observer: &dyn Observer, now: Timestamp
     let index =
         system.read(&draft, Role::Rindex)?.map_or(Ok(Vec::new()), |it| groups::read_index(&draft, &it))?;
     let space = bitmaps::read(&draft, &groups::locate(&draft, report, &index)?)?;
-    let mut repair = Repair { draft: &draft, report, space, system, now };
+    let mut repair = Repair { draft: &draft, report, space, system, copier: Copier::new(), now };
     repair.run_rounds(superblock.has_trusted_attributes())?;
     let next_log_blocks = repair.finish(&endings, superblock)?;
     Ok(Plan::new(draft, report.count(), next_log_blocks))
@@ -88,6 +89,7 @@ struct Repair<'a> {
     report: &'a Report<'a>,
     space: Space,
     system: System,
+    copier: Copier,
     now: Timestamp,
 }
 
@@ -118,7 +120,7 @@ impl Repair<'_> {
         }
         if !census.damaged.is_empty() || !census.shared.is_empty() {
             self.rebuild_directories(census, &strays)?;
-            return self.copy_shared_blocks(census).map(|()| true);
+            return self.copier.separate(draft, report, &mut self.space, &census.shared).map(|()| true);
         }
         Ok(self.rebuilder().repair_directories()?
             || Links::new(draft, report, &mut self.space, &self.system).repair(census, now)?
@@ -148,38 +150,9 @@ impl Repair<'_> {
             .try_for_each(|listing| listing.write(self.draft, &mut self.space, Stage::InPlace))
     }
 
-    /// Nothing says which of two pointers is the wrong one, so both keep the content.
-    fn copy_shared_blocks(&mut self, census: &Census) -> Result {
-        for shared in census.shared.chunk_by(|(one, _), (next, _)| one == next) {
-            let mut lost = 0;
-            for (_, pointer) in shared {
-                let copy = self.space.allocate_block().ok();
-                match copy {
-                    Some(addr) => self.draft.write(Stage::New, addr, &self.draft.read(pointer.target)?)?,
-                    None => lost += 1,
-                }
-                let mut holder = self.draft.read(pointer.holder)?;
-                holder[pointer.offset..][..size_of::<u64>()]
-                    .copy_from_slice(&copy.unwrap_or(0).to_be_bytes());
-                self.draft.write(Stage::InPlace, pointer.holder, &holder)?;
-            }
-            let ((inode, first), count) = (shared[0], shared.len());
-            let repair = if lost == 0 {
-                "copying them".to_owned()
-            } else {
-                format!("copying all but {lost}, for lack of space")
-            };
-            self.report.inode(
-                inode,
-                format_args!("{count} of its blocks, such as {}, have another owner too; {repair}. One of the two has wrong content", first.target),
-            );
-        }
-        Ok(())
-    }
-
     /// Returns the block of each journal that a mount writes first.
     fn finish(&self, endings: &HashMap<Inum, Ending>, superblock: Superblock) -> Result<Vec<u64>> {
-        let Self { draft, report, space, system, now } = self;
+        let Self { draft, report, space, system, now, .. } = self;
         let read = |role: Role| system.read(draft, role)?.ok_or(Error::Endless);
         let next_log_blocks = system.journal_ids().map(|jid| {
             let inode = read(Role::Journal(jid))?;

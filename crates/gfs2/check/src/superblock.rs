@@ -58,7 +58,7 @@ pub(crate) fn read(device: &dyn Device, report: &Report<'_>) -> Result<Superbloc
 }
 
 /// Neither the kernel nor Lockstep mounts a file system with such a protocol.
-fn guarded(protocol: &str) -> String {
+pub(crate) fn guarded(protocol: &str) -> String {
     protocol.replacen("lock_", "fsck_", 1)
 }
 

@@ -4,10 +4,11 @@
 
 mod options;
 mod printer;
+mod undo_file;
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, BufReader, BufWriter, Write};
+use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -15,7 +16,7 @@ use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use block::{Device, FileDevice};
-use gfs2_check::{Error, Plan, undo};
+use gfs2_check::{Error, Guarded, Plan};
 use gfs2_format::dinode::Timestamp;
 use gfs2_format::{BlockKind, Superblock};
 use rustix::fs::OFlags;
@@ -28,6 +29,7 @@ use crate::{contents, strerror};
 pub use options::command_line;
 use options::{Mode, Options};
 use printer::Printer;
+use undo_file::{UndoFile, restore};
 
 /// The exit statuses of fsck(8).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -98,29 +100,50 @@ fn run(options: &Options) -> Result<Status, Failure> {
         }
     }
     ensure_unused(&device, &options.device, &printer)?;
-    let undo_file = options.undo_file.as_deref().map(UndoFile::create).transpose()?;
-    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs());
-    let plan = gfs2_check::check(&device, &printer, Timestamp { s: seconds.cast_signed(), ns: 0 });
-    printer.end_progress();
-    let plan = plan.map_err(failure)?;
-    let status = if plan.findings() == 0 {
-        Status::Clean
-    } else if options.mode == Mode::No
-        || options.mode == Mode::Ask && !printer.confirm(plan.findings()).map_err(failure)?
-    {
-        printer
-            .warn(format_args!("Problems found: {}. Nothing was changed; -y repairs them.", plan.findings()));
-        Status::Unrepaired
-    } else {
-        // A node may have mounted it while the check ran or the question waited.
-        ensure_unused(&device, &options.device, &printer)?;
-        undo_file.map(|file| file.save(&plan)).transpose()?;
-        printer.say("Writing changes to disk");
-        plan.write().map_err(failure)?;
-        Status::Repaired
-    };
+    let status = match options.mode {
+        Mode::No => check(&device, &printer).map(|plan| decline(&plan, &printer)),
+        _ => repair(&device, options, &printer),
+    }?;
     printer.say("fsck.gfs2 complete");
     Ok(status)
+}
+
+fn check<'a>(device: &'a dyn Device, printer: &Printer) -> Result<Plan<'a>, Failure> {
+    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs());
+    let plan = gfs2_check::check(device, printer, Timestamp { s: seconds.cast_signed(), ns: 0 });
+    printer.end_progress();
+    plan.map_err(failure)
+}
+
+/// The status for a plan that is not written.
+fn decline(plan: &Plan<'_>, printer: &Printer) -> Status {
+    if plan.findings() == 0 {
+        return Status::Clean;
+    }
+    printer.warn(format_args!("Problems found: {}. Nothing was changed; -y repairs them.", plan.findings()));
+    Status::Unrepaired
+}
+
+fn repair(device: &FileDevice, options: &Options, printer: &Printer) -> Result<Status, Failure> {
+    let undo_file = options.undo_file.as_deref().map(UndoFile::create).transpose()?;
+    let unwritable = |why: io::Error| failure(Error::Write(why));
+    let device = Guarded::new(device).map_err(unwritable)?;
+    let prepared = check(&device, printer).and_then(|plan| {
+        let is_wanted = plan.findings() > 0
+            && (options.mode != Mode::Ask || printer.confirm(plan.findings()).map_err(failure)?);
+        undo_file.filter(|_| is_wanted).map(|file| file.save(&plan)).transpose()?;
+        Ok((plan, is_wanted))
+    });
+    match prepared {
+        Ok((plan, true)) => {
+            printer.say("Writing changes to disk");
+            plan.write().map(|()| Status::Repaired).map_err(failure)
+        }
+        unwritten => {
+            device.release().map_err(unwritable)?;
+            unwritten.map(|(plan, _)| decline(&plan, printer))
+        }
+    }
 }
 
 /// `O_EXCL` fails on a block device that this node has mounted, and keeps it from being mounted.
@@ -182,12 +205,9 @@ fn ensure_not_reformatted(device: &FileDevice, path: &Path) -> Result<(), Failur
 
 fn ensure_unused(device: &FileDevice, path: &Path, printer: &Printer) -> Result<(), Failure> {
     match other_nodes::find_use(device, path) {
-        Use::Mounted { why, unless } => Err((
-            Status::Usage,
-            format!(
-                "{why}. Unmount it on all nodes first. If {unless}, stop the cluster and DRBD on the other nodes"
-            ),
-        )),
+        Use::Mounted { why, unless, remedy } => {
+            Err((Status::Usage, format!("{why}. Unmount it on all nodes first. If {unless}, {remedy}")))
+        }
         Use::Dirty(journal)
             if stored_superblock(device).is_some_and(|stored| stored.lock_proto() == "lock_dlm") =>
         {
@@ -198,56 +218,4 @@ fn ensure_unused(device: &FileDevice, path: &Path, printer: &Printer) -> Result<
         }
         Use::Dirty(_) | Use::None => Ok(()),
     }
-}
-
-/// It is created before the check, so that a bad path costs no time, and removed unless it is saved.
-struct UndoFile<'a> {
-    path: &'a Path,
-    file: File,
-    is_saved: bool,
-}
-
-impl<'a> UndoFile<'a> {
-    fn create(path: &'a Path) -> Result<Self, Failure> {
-        let file = File::options().write(true).create_new(true).mode(0o600).open(path);
-        let failed = |why| {
-            (Status::Usage, format!("cannot create the undo file {}: {}", path.display(), strerror(&why)))
-        };
-        file.map(|file| Self { path, file, is_saved: false }).map_err(failed)
-    }
-
-    fn save(mut self, plan: &Plan<'_>) -> Result<(), Failure> {
-        let save = || {
-            let mut buffered = BufWriter::new(&self.file);
-            undo::save(plan, &mut buffered)?;
-            buffered.flush()?;
-            self.file.sync_all()?;
-            File::open(std::path::absolute(self.path)?.parent().unwrap_or(self.path))?.sync_all()
-        };
-        save().map_err(|why: io::Error| {
-            (
-                Status::Failed,
-                format!("cannot write {}: {}. Nothing was changed", self.path.display(), strerror(&why)),
-            )
-        })?;
-        self.is_saved = true;
-        Ok(())
-    }
-}
-
-impl Drop for UndoFile<'_> {
-    fn drop(&mut self) {
-        if !self.is_saved {
-            let _ = std::fs::remove_file(self.path);
-        }
-    }
-}
-
-fn restore(path: &Path, device: &FileDevice, is_forced: bool, printer: &Printer) -> Result<Status, Failure> {
-    let file = File::open(path)
-        .map_err(|why| (Status::Usage, format!("cannot open {}: {}", path.display(), strerror(&why))))?;
-    let blocks = undo::restore(BufReader::new(file), device, is_forced)
-        .map_err(|why| (Status::Failed, why.to_string()))?;
-    printer.say(format_args!("{blocks} blocks are as before the repair. The damage is back too."));
-    Ok(Status::Clean)
 }

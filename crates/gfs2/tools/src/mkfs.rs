@@ -106,7 +106,7 @@ fn make(options: &Options) -> Result<(), Exit> {
 fn ensure_unused(device: &FileDevice, path: &Path) -> Result<(), Exit> {
     let name = path.display();
     match other_nodes::find_use(device, path) {
-        Use::Mounted { why, unless } => {
+        Use::Mounted { why, unless, .. } => {
             let text =
                 format!("{name}: {why}. Unmount it there first. If {unless}, run `wipefs --all {name}`.\n");
             return Err(Exit::Failed(text, Exit::DEVICE));

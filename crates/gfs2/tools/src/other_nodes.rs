@@ -26,6 +26,8 @@ pub enum Use {
         why: String,
         /// The case in which the evidence misleads.
         unless: &'static str,
+        /// What then removes the evidence, and keeps the data.
+        remedy: &'static str,
     },
 }
 
@@ -41,10 +43,12 @@ pub fn find_use(device: &FileDevice, path: &Path) -> Use {
         LiveLock::Held => Use::Mounted {
             why: format!("the file system {table} is mounted in the cluster"),
             unless: "this device is a copy of it",
+            remedy: "run `tunegfs2 -o lockproto=lock_nolock` on the copy",
         },
         LiveLock::Refused(why) => Use::Mounted {
             why: format!("another node seems to have {table} mounted; its lockspace cannot be joined: {why}"),
             unless: "no node has this device mounted",
+            remedy: "stop the lock manager on this node",
         },
         LiveLock::Unknown => match journals::first_dirty(&reader) {
             None => Use::None,
@@ -53,6 +57,7 @@ pub fn find_use(device: &FileDevice, path: &Path) -> Use {
                     "{journal} is in use and the DRBD peer is Primary, so the peer seems to have it mounted"
                 ),
                 unless: "a crash has left the journal in that state",
+                remedy: "make the peer Secondary",
             },
             Some(journal) => Use::Dirty(journal),
         },

@@ -11,7 +11,12 @@ ends 4 'Repair them' image </dev/null
 ends 4 'Repair them' --undo-file undo image <<<n
 ends 16 'cannot create the undo file' -y --undo-file before image
 mkfifo silence
-timeout --preserve-status --signal INT 3 "$0" fsck.gfs2 image <>silence >out 2>&1 || test $? = 32
+: >out
+"$0" fsck.gfs2 image <>silence >out 2>&1 &
+until grep -q 'Repair them' out; do test -e /proc/$!; sleep 0.1; done
+"$0" tunegfs2 -l image | grep fsck_nolock
+kill $!
+wait $! && false || test $? = 32
 grep -q canceled out
 cmp image before
 

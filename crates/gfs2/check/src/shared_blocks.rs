@@ -1,0 +1,70 @@
+//! Separates inodes that share blocks. Nothing says which of two pointers is the wrong one, so both keep the content.
+
+use gfs2_format::{BlockKind, HEADER_BYTES};
+
+use crate::block_map::pointers;
+use crate::draft::{Draft, Stage};
+use crate::error::Result;
+use crate::report::Report;
+use crate::space::Space;
+use crate::xattrs::Pointer;
+
+/// How much one check copies. A single wrong pointer to an indirect block can share terabytes.
+const COPIED_BYTES_MAX: u64 = 1 << 30;
+
+pub(crate) struct Copier {
+    bytes_left: u64,
+}
+
+impl Copier {
+    pub fn new() -> Self {
+        Self { bytes_left: COPIED_BYTES_MAX }
+    }
+
+    /// Gives each pointer a copy of its block, or clears it. `shared` has each with its inode.
+    pub fn separate(
+        &mut self,
+        draft: &Draft<'_>,
+        report: &Report<'_>,
+        space: &mut Space,
+        shared: &[(u64, Pointer)],
+    ) -> Result {
+        // The blocks below a copied indirect block are the next round's to copy.
+        let mut promised_bytes = 0;
+        for of_inode in shared.chunk_by(|(one, _), (next, _)| one == next) {
+            let mut lost = 0;
+            for (_, pointer) in of_inode {
+                let block = draft.read(pointer.target)?;
+                let is_indirect = BlockKind::of(&block) == Some(BlockKind::Indirect);
+                let below =
+                    pointers(&block[HEADER_BYTES..]).iter().filter(|pointer| is_indirect && **pointer != 0);
+                let below_bytes = draft.offset(below.count() as u64);
+                let is_affordable = promised_bytes + below_bytes + block.len() as u64 <= self.bytes_left;
+                let copy = is_affordable.then(|| space.allocate_block().ok()).flatten();
+                match copy {
+                    Some(addr) => {
+                        draft.write(Stage::New, addr, &block)?;
+                        self.bytes_left -= block.len() as u64;
+                        promised_bytes += below_bytes;
+                    }
+                    None => lost += 1,
+                }
+                let mut holder = draft.read(pointer.holder)?;
+                holder[pointer.offset..][..size_of::<u64>()]
+                    .copy_from_slice(&copy.unwrap_or(0).to_be_bytes());
+                draft.write(Stage::InPlace, pointer.holder, &holder)?;
+            }
+            let ((inode, first), count) = (of_inode[0], of_inode.len());
+            let holes =
+                if lost == 0 { String::new() } else { format!(", but the file gets holes for {lost}") };
+            report.inode(
+                inode,
+                format_args!(
+                    "{count} of its blocks, such as {}, have another owner too; copying them{holes}. One of the two has wrong content",
+                    first.target
+                ),
+            );
+        }
+        Ok(())
+    }
+}
