@@ -67,6 +67,11 @@ impl DirStream {
         Self { hidden: Some(name), ..self }
     }
 
+    /// Whether a read at this number would list the directory anew, so that the number may stand for another entry.
+    pub async fn has_passed(&self, number: u64) -> bool {
+        number < self.cursor.lock().await.first
+    }
+
     /// Declares that the reader needs no attributes.
     #[must_use]
     pub fn names_only(mut self) -> Self {

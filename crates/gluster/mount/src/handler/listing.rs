@@ -130,7 +130,12 @@ impl Handler {
         };
         let mut has_room = dots_after(read.offset).all(|dot| push(&dot, &EntryOut::default()));
         let start = read.offset.saturating_sub(DOTS.len() as u64);
-        let resumed = self.positions.lock().seek(read.fh, start);
+        let mut resumed = self.positions.lock().seek(read.fh, start);
+        if listing.handle.has_passed(start - resumed.base).await {
+            let mut positions = self.positions.lock();
+            positions.restart(read.fh);
+            resumed = positions.seek(read.fh, start);
+        }
         let mut index = start - resumed.base;
         while has_room {
             let mut next = None;

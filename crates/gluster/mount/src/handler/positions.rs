@@ -1,4 +1,4 @@
-//! Lets a directory listing continue across a restart of the daemon, a graph switch or the loss of a brick.
+//! Lets a directory listing continue across a restart of the daemon, a graph switch, the loss of a brick or a seek back.
 //!
 //! It then lists from the start, perhaps from another replica and after names have changed, so an offset
 //! alone would skip or repeat names. Instead it omits the names that were delivered before the offset.

@@ -34,6 +34,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = checks![
     ("outage-listings", Lockstep),
     ("outage-listings-on-theirs", GlusterFs),
     ("listings-outlast-bricks", Lockstep),
+    ("listings-seek-back-after-removals", Lockstep),
     ("mount-waits-at-boot", Lockstep),
     ("mount-waits-at-boot-on-theirs", GlusterFs),
     ("groups-across-pid-namespaces", Lockstep),

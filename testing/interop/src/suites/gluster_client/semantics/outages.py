@@ -142,3 +142,21 @@ def listings_outlast_bricks():
         rest, failure = read_names(listing)
         assert (sorted([first] + rest), failure) == (sorted(names), None), (len(rest), failure)
 
+
+def listings_seek_back_after_removals():
+    """Like Samba, it uses a part of each batch, removes that, and seeks back to the rest."""
+    libc, buffer = ctypes.CDLL(None), ctypes.create_string_buffer(4096)
+    def read_batch(fd):
+        data = ctypes.string_at(buffer, libc.getdents64(fd, buffer, len(buffer)))
+        while data:
+            yield data[19:].split(b'\0')[0].decode(), int.from_bytes(data[8:16], sys.byteorder)
+            data = data[int.from_bytes(data[16:18], sys.byteorder):]
+    for kind, place in each_volume(['replicated', 'distributed']):
+        names, listed = fill(place / 'd', 300), []
+        fd = os.open(place / 'd', os.O_RDONLY)
+        while batch := list(read_batch(fd))[:3]:
+            for name in {name for name, _ in batch} - {'.', '..'}:
+                listed.append(name), os.unlink(name, dir_fd=fd)
+            os.lseek(fd, batch[-1][1], os.SEEK_SET)
+        os.close(fd)
+        assert sorted(listed) == sorted(names), len(listed)
