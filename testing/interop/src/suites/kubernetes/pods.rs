@@ -12,6 +12,12 @@ const PLUGIN_PODS: &str = "pod -l app.kubernetes.io/component=node";
 pub fn existing_directories(cluster: &Cluster) {
     let alpha = cluster.server("alpha");
     alpha.run("cd /mnt; mkdir -p site/public other; echo page > site/public/index; echo secret > other/file");
+    alpha.run("install -d -m 2770 -g 3000 /mnt/heketi");
+    let mut heketi = existing("heketi", "data/heketi");
+    heketi[0]["metadata"]["annotations"] = json!({"pv.beta.kubernetes.io/gid": "3000"});
+    let mut migrated = idle_pod("migrated", "node0", &["heketi"]);
+    migrated["spec"]["securityContext"] = json!({"runAsUser": 1000, "runAsGroup": 1000});
+    cluster.apply(&[&heketi[..], &[migrated]].concat());
     let mut tuned = existing("tuned", "data/site#tuned");
     tuned[0]["spec"]["mountOptions"] = json!(["noexec", "acl"]);
     cluster.apply(
@@ -25,7 +31,11 @@ pub fn existing_directories(cluster: &Cluster) {
     let mut below = idle_pod("below", "node1", &["site"]);
     below["spec"]["containers"][0]["volumeMounts"][0]["subPath"] = "public".into();
     cluster.apply(&[grouped, reader, below, idle_pod("typo", "node0", &["typo"])]);
-    cluster.await_pods("pod/grouped pod/reader pod/below");
+    cluster.await_pods("pod/grouped pod/reader pod/below pod/migrated");
+    assert_eq!(
+        cluster.exec("migrated", 0, "echo new > /heketi/file; stat -c %u:%g /heketi/file"),
+        "1000:3000\n"
+    );
 
     assert_eq!(
         cluster.exec("grouped", 0, "cat /whole/other/file; stat -c '%g %a' /site /site/public/index"),

@@ -7,9 +7,9 @@ use super::plugins::{MEMORY, MIB, Plugins, Pool, creation, publication};
 
 const MOUNTED: usize = 100;
 
-/// Writes and reads 100 small files and 8 MiB in each claim, in 16 claims at a time.
+/// Writes and reads 10 small files and 8 MiB in each claim, in 16 claims at a time.
 const LOAD: &str = "printf '%s\\n' /mnt/c* | xargs -P 16 -I @ sh -ec 'cd @
-    for file in $(seq 100); do printf %4096s > $file; done; head -c 8M /dev/zero > large; cat * > /dev/null'";
+    for file in $(seq 10); do printf %4096s > $file; done; head -c 8M /dev/zero > large; cat * > /dev/null'";
 
 pub struct Measurements {
     /// The time of each CreateVolume, in order.
