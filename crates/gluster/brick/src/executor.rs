@@ -59,7 +59,7 @@ impl Executor {
                 let arbitrated =
                     if policy.is_arbiter { self.arbiter.serve_as_arbiter(call, request) } else { None };
                 let dispatch = || self.handlers.dispatch(call, xid, request, payload);
-                arbitrated.unwrap_or_else(|| self.accounting.with_accounting(request, dispatch))
+                arbitrated.unwrap_or_else(|| self.accounting.with_accounting(call, request, dispatch))
             }
         };
         if policy.invalidation_timeout.is_some() {

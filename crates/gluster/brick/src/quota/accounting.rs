@@ -12,6 +12,7 @@ use rustix::io::Result;
 use super::backlog::Backlog;
 use super::ledger::{self, Ledger, LedgerGuard, is_directory};
 use super::warnings::Warnings;
+use crate::client::Call;
 use crate::disk::Fd;
 use crate::handle::{Directory, LINKS_OF_ONE_NAME, link_count};
 use crate::migration::is_link_file;
@@ -57,7 +58,12 @@ impl Accounting {
     }
 
     /// Executes a request by calling `execute`, and accounts for what it changed.
-    pub fn with_accounting(&self, request: &Request<'_>, execute: impl FnOnce() -> Response) -> Response {
+    pub fn with_accounting(
+        &self,
+        call: &Call<'_>,
+        request: &Request<'_>,
+        execute: impl FnOnce() -> Response,
+    ) -> Response {
         let policy = self.policy.get();
         if !policy.is_accounting() {
             return execute();
@@ -78,6 +84,10 @@ impl Accounting {
             Request::MkDir(r) => self.account_name(&r.parent, &r.name),
             Request::SymLink(r) => self.account_name(&r.parent, &r.name),
             request => self.backlog.add(resized_file(request)),
+        }
+        // A heal ends by setting the file's times. The sizes on the replicas' disks must agree once it has returned.
+        if call.caller.pid < 0 && matches!(request, Request::SetAttr(_)) {
+            self.backlog.settle();
         }
         response
     }
