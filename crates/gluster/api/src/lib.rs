@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod bitrot;
 mod geometry;
 mod protocol;
 pub mod quota;

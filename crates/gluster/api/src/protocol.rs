@@ -4,6 +4,7 @@
 use gluster_format::crawl::CrawlEvent;
 use serde::{Deserialize, Serialize};
 
+use crate::bitrot::{BitrotChange, ServerScrub};
 use crate::quota::{QuotaCommand, QuotaListing};
 use crate::rebalance::{NodeReport, RebalanceMode, RemovalStep};
 use crate::{
@@ -227,6 +228,16 @@ pub enum Request {
         volume: String,
         command: QuotaCommand,
     },
+    /// The `volume bitrot` commands that change options.
+    Bitrot {
+        volume: String,
+        change: BitrotChange,
+    },
+    /// `volume bitrot … scrub status`, or `scrub ondemand` if it `starts` a scrub.
+    Scrub {
+        volume: String,
+        starts: bool,
+    },
     /// Reads a table of one running brick (`volume status … mem`, `inode`, `fd` and `callpool`).
     BrickTable {
         volume: String,
@@ -307,6 +318,7 @@ pub enum Response {
     /// The recent self-heal crawls of each brick, in volume order.
     Crawls(Vec<(BrickSpec, Vec<CrawlEvent>)>),
     Quota(QuotaListing),
+    Scrubs(Vec<ServerScrub>),
     BrickTable(TableValues),
 }
 

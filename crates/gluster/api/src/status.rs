@@ -51,6 +51,9 @@ pub enum ProcessRole {
     Brick(BrickSpec),
     SelfHeal,
     Quota,
+    /// Only the CLI makes these two rows, because its earlier releases could not read them.
+    Signer,
+    Scrubber,
 }
 
 /// One row of `volume status`: a brick process or a daemon.

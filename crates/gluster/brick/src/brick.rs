@@ -1,17 +1,19 @@
 //! The interface between a brick and its server.
 
 mod assembly;
+mod scrubbing;
 mod status;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use gluster_format::fop::Request;
 use gluster_format::{Gfid, ROOT};
 use rustix::io::Errno;
 
+use crate::bitrot::Bitrot;
 use crate::callback::Upcall;
 use crate::client::{Call, Client, ClientId};
 use crate::compound::CompoundCalls;
@@ -33,6 +35,7 @@ use crate::store::{SetupError, Store};
 use crate::trash::Trash;
 use crate::{health, landfill};
 
+pub use scrubbing::BitrotCounts;
 pub use status::InodeCounts;
 
 /// This bit is set in the id of a placeholder client, which holds a disconnected mount's locks and files
@@ -55,6 +58,7 @@ pub struct Brick {
     locked_io: Arc<LockedIo>,
     pipeline: Arc<Pipeline>,
     debugging: Arc<Debugging>,
+    bitrot: Bitrot,
     compound_calls: CompoundCalls,
 }
 
@@ -244,12 +248,29 @@ impl Brick {
         let recalls = !policy.allows_leases()
             || ends(Policy::allows_deferral)
             || ends(Policy::allows_requested_delegations);
+        // Signatures count only while versions rise.
+        let has_bitrot = policy.bitrot.is_some();
+        if has_bitrot {
+            self.switch_versioning(true);
+        }
         self.policy.replace(policy);
+        if !has_bitrot {
+            self.switch_versioning(false);
+        }
         if recalls {
             self.leases.recall_all();
         }
         self.space.check_reserve();
         Ok(())
+    }
+
+    /// A failure, as on a full disk, must not keep the brick from serving its files.
+    fn switch_versioning(&self, is_on: bool) {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        if let Err(errno) = self.bitrot.versioning.switch(is_on, now) {
+            let brick = self.store.config().directory.display();
+            tracing::error!("{brick}: cannot record the switch of bitrot detection: {errno}");
+        }
     }
 
     /// Rereads the free space and records whether it has fallen to the reserve.

@@ -22,6 +22,7 @@ pub struct Client {
     pub(crate) fd_table: Arc<FdTable>,
     pub(crate) preludes: Arc<PreludeSequencer>,
     is_disconnected: Arc<AtomicBool>,
+    knows_damage: Arc<AtomicBool>,
     pub(crate) root: MountRoot,
 }
 
@@ -33,8 +34,18 @@ impl Client {
             fd_table: Arc::default(),
             preludes: Arc::default(),
             is_disconnected: Arc::default(),
+            knows_damage: Arc::default(),
             root: MountRoot::default(),
         }
+    }
+
+    /// Records that the client has sent [`KNOWS_DAMAGE`](gluster_format::bitrot::KNOWS_DAMAGE).
+    pub fn set_knows_damage(&self) {
+        self.knows_damage.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn knows_damage(&self) -> bool {
+        self.knows_damage.load(Ordering::Relaxed)
     }
 
     /// The opener of each of the client's descriptor numbers, or `None` for a free one.

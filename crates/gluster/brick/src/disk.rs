@@ -94,6 +94,8 @@ pub trait Descriptor: Any + Debug + Send + Sync {
     }
     /// A hint that the file has grown by this range.
     fn note_append(&self, _appended: Range<u64>) {}
+    /// A hint to drop the cached pages of this range, as `POSIX_FADV_DONTNEED`.
+    fn evict(&self, _range: Range<u64>) {}
     /// pwrite(2). Returns the number of bytes written.
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<usize>;
     /// copy_file_range(2). Returns the number of bytes copied.

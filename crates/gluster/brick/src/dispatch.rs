@@ -6,6 +6,7 @@ use gluster_format::fop::{INTERRUPT_LOCK, Request};
 use gluster_format::write_delegation;
 use rustix::io::Errno;
 
+use crate::bitrot::DamageGuard;
 use crate::client::Call;
 use crate::leases::Leases;
 use crate::ops::{
@@ -35,10 +36,15 @@ pub struct Handlers {
     pub space: Arc<Space>,
     pub limits: Arc<Limits>,
     pub leases: Arc<Leases>,
+    pub guard: Arc<DamageGuard>,
 }
 
 impl Handlers {
     pub fn dispatch(&self, call: &Call<'_>, xid: u32, request: &Request<'_>, payload: &[u8]) -> Response {
+        self.guard.execute(call, request, || self.handle(call, xid, request, payload))
+    }
+
+    fn handle(&self, call: &Call<'_>, xid: u32, request: &Request<'_>, payload: &[u8]) -> Response {
         if let Some(response) = self.deferred.serve_deferred(call, request) {
             return response;
         }
@@ -52,7 +58,7 @@ impl Handlers {
             }
             Request::Stat(r) => {
                 let outcome =
-                    call.client.root.present_as_root(self.lookups.stat(r), |body| &mut body.attributes);
+                    call.client.root.present_as_root(self.lookups.stat(call, r), |body| &mut body.attributes);
                 encode_reply(self.locking.with_lock_counts(outcome, &r.xdata, &r.gfid, None)).into()
             }
             Request::FStat(r) => {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use gluster_format::Gfid;
-use gluster_format::open_flags::OpenFlags;
+use gluster_format::open_flags::{O_RDWR, O_WRONLY, OpenFlags};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::{Errno, Result};
 use uuid::Uuid;
@@ -127,6 +127,12 @@ impl OpenInodes {
     /// The number of open descriptors on an inode, across all clients.
     pub fn count(&self, gfid: &Gfid) -> usize {
         self.state().by_gfid.get(gfid).map_or(0, Vec::len)
+    }
+
+    /// Whether a client has the file open for writing.
+    pub fn has_writer(&self, gfid: &Gfid) -> bool {
+        let is_writer = |file: &Arc<OpenFile>| file.opener.flags.intersects(O_WRONLY | O_RDWR);
+        self.state().by_gfid.get(gfid).is_some_and(|files| files.iter().any(is_writer))
     }
 
     /// Each open inode with its number of descriptors, ordered by gfid.

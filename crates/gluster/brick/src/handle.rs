@@ -79,7 +79,7 @@ impl HandleTree {
     }
 
     /// Refers to the handle itself, without resolving it.
-    fn handle(&self, gfid: &Gfid) -> Object {
+    pub fn handle(&self, gfid: &Gfid) -> Object {
         Object::At(Arc::clone(&self.root.fd), brick::handle(gfid).into_bytes())
     }
 

@@ -91,6 +91,11 @@ impl Leases {
         self.table().recall_all();
     }
 
+    /// Recalls the leases on an inode whose state has changed without a request.
+    pub fn recall_from_all(&self, gfid: Gfid) {
+        self.table().recall_from_all(gfid);
+    }
+
     pub fn recall_tree(&self, client: ClientId, directory: Gfid) {
         self.table().recall_tree(client, directory);
     }

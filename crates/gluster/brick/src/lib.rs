@@ -5,6 +5,7 @@
 //! server passes each decoded request to [`Brick::serve`], from any number of threads, and sends the reply
 //! and the upcalls that come back. It also calls [`Brick::tick`], [`Brick::expire_leases`] and
 //! [`Brick::retry_locked_io`] periodically and [`Brick::release_client`] after a disconnect, and runs [`Brick::serve_quota_waiters`] on a thread of its own.
+//! So it does with [`Brick::sign_files`], [`Brick::verify_files`] and [`Brick::scrub`].
 //!
 //! The process must run with umask 0, because clients send the mode and umask of each new file.
 //!
@@ -40,6 +41,7 @@ mod landfill;
 mod store;
 
 // Features.
+mod bitrot;
 mod debugging;
 mod held_files;
 mod leases;
@@ -72,7 +74,8 @@ mod brick;
 #[cfg(test)]
 mod test_brick;
 
-pub use brick::{Brick, InodeCounts};
+pub use bitrot::Pace;
+pub use brick::{BitrotCounts, Brick, InodeCounts};
 pub use callback::Upcall;
 pub use client::{Call, Client, ClientId};
 pub use fd_table::{OpenFileCount, Opener};
@@ -82,8 +85,8 @@ pub use locks::Locks;
 pub use parked::UNLINK_DIRECTORY;
 pub use payload::Payload;
 pub use policy::{
-    DebugPolicy, DelayPolicy, ErrorPolicy, Fault, MandatoryPolicy, Modes, Operations, Policy, QuotaPolicy,
-    Reserve, RetentionPolicy, TracePolicy, TrashPolicy,
+    BitrotPolicy, DebugPolicy, DelayPolicy, ErrorPolicy, Fault, MandatoryPolicy, Modes, Operations, Policy,
+    QuotaPolicy, Reserve, RetentionPolicy, TracePolicy, TrashPolicy,
 };
 pub use prelude::CompoundError;
 pub use quota::QuotaReport;

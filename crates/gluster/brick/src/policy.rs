@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::RwLock;
 
 pub use debugging::{DebugPolicy, DelayPolicy, ErrorPolicy, Fault, Operations, TracePolicy};
-pub use features::{MandatoryPolicy, QuotaPolicy, Reserve, RetentionPolicy, TrashPolicy};
+pub use features::{BitrotPolicy, MandatoryPolicy, QuotaPolicy, Reserve, RetentionPolicy, TrashPolicy};
 
 /// The parsed options of upstream's brick-side translators, with upstream's defaults.
 #[derive(Clone, Debug, PartialEq)]
@@ -60,6 +60,8 @@ pub struct Policy {
     pub retention: Option<RetentionPolicy>,
     /// `mandatory-locking` is `forced` or `optimal`.
     pub mandatory_locking: Option<MandatoryPolicy>,
+    /// `bitrot`: files are signed and scrubbed. Never set for an arbiter, which has no data.
+    pub bitrot: Option<BitrotPolicy>,
     pub debugging: DebugPolicy,
     /// `node-uuid-pathinfo`: `pathinfo` has the server's UUID in place of its name.
     pub names_server_by_uuid: bool,
@@ -92,6 +94,7 @@ impl Default for Policy {
             trash: None,
             retention: None,
             mandatory_locking: None,
+            bitrot: None,
             debugging: DebugPolicy::default(),
             names_server_by_uuid: false,
             statistics_interval: None,

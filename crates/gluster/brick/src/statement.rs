@@ -6,10 +6,11 @@ use std::sync::Arc;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Effect, FXattrOp, Footprint, Listing, OpenDir, ReadDir, Request, XattrOp};
 use gluster_format::lease::{Binding, Facts, Grant, NO_FACTS_KEY, Page, Statement, Survey, is_in_facts};
-use gluster_format::{Gfid, brick, deferral};
+use gluster_format::{Gfid, bitrot, brick, deferral};
 use rustix::fs::FileType;
 use rustix::io::{Errno, Result};
 
+use crate::bitrot::DamageGuard;
 use crate::client::Call;
 use crate::incoming::{Incoming, Prefetch};
 use crate::leases::Leases;
@@ -32,6 +33,7 @@ pub struct Statements {
     accounting: Arc<Accounting>,
     removed_directories: Arc<RemovedDirectories>,
     directories: Arc<DirectoryOps>,
+    guard: Arc<DamageGuard>,
 }
 
 impl Statements {
@@ -41,6 +43,7 @@ impl Statements {
         accounting: &Arc<Accounting>,
         removed_directories: &Arc<RemovedDirectories>,
         directories: &Arc<DirectoryOps>,
+        guard: &Arc<DamageGuard>,
     ) -> Self {
         Self {
             store: Arc::clone(store),
@@ -48,6 +51,7 @@ impl Statements {
             accounting: Arc::clone(accounting),
             removed_directories: Arc::clone(removed_directories),
             directories: Arc::clone(directories),
+            guard: Arc::clone(guard),
         }
     }
 
@@ -101,11 +105,11 @@ impl Statements {
     }
 
     /// Reads the attributes and xattrs of an inode that a client may cache while it holds a lease on it.
-    /// Returns `None` for an inode without a name or gfid handle, or with a pending heal, because
+    /// Returns `None` for an inode without a name or gfid handle, or with damage or a pending heal, because
     /// administrators repair those directly on the brick.
     fn facts(&self, object: &Object, gfid: Gfid) -> Result<Option<Facts<'static>>> {
         let attributes = self.store.attributes(object, gfid)?;
-        if attributes.nlink == 0 {
+        if attributes.nlink == 0 || self.guard.is_damaged(object) {
             return Ok(None);
         }
         let is_directory = FileType::from_raw_mode(attributes.mode).is_dir();
@@ -113,7 +117,7 @@ impl Statements {
         for name in object.xattr_names()? {
             if !is_in_facts(name.as_bytes()) {
                 // Only a directory has quota xattrs that clients can read.
-                let is_hidden = !is_directory && is_bookkeeping(&name);
+                let is_hidden = !is_directory && is_bookkeeping(&name) || name.starts_with(bitrot::PREFIX);
                 facts.has_other_xattrs |= !brick::is_identity(&name) && name != brick::MDATA && !is_hidden;
                 continue;
             }

@@ -60,6 +60,19 @@ impl TestBrick {
         Some(Self { brick, directory, client: Client::new(ClientId(1)), caller: Cell::new((7, b"")) })
     }
 
+    /// Restarts the brick.
+    pub fn reopen(self, policy: Policy) -> Self {
+        let Self { brick, directory, caller, .. } = self;
+        let config = brick.store().config().clone();
+        drop(brick);
+        Self {
+            brick: Brick::open(config, policy).unwrap(),
+            directory,
+            client: Client::new(ClientId(2)),
+            caller,
+        }
+    }
+
     pub fn send(&self, request: &Request<'_>, payload: &[u8]) -> Response {
         let (pid, lock_owner) = self.caller.get();
         let caller = Caller { pid, lock_owner: lock_owner.into(), ..Caller::default() };

@@ -7,12 +7,12 @@ use futures_channel::oneshot;
 use futures_util::future::join_all;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    Effect, Entry, EntryPlus, GetXattr, Listing, Lookup, OpenDir, OpenedFd, PrePost, ReadDir, Release,
-    Rename, Request, RmDir, Unlink, Values,
+    ANONYMOUS_FD, Effect, Entry, EntryPlus, FTruncate, GetXattr, Listing, Lookup, OpenDir, OpenedFd, PrePost,
+    ReadDir, Release, Rename, Request, RmDir, Unlink, Values,
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
-use gluster_format::{Gfid, ROOT};
+use gluster_format::{Gfid, ROOT, bitrot};
 use uuid::Uuid;
 
 use crate::brick_set::BrickSet;
@@ -92,6 +92,26 @@ impl HealerClient {
             parked.extend(names.into_iter().filter_map(with_gfid));
         }
         Ok(parked)
+    }
+
+    /// The files whose copies on this brick are damaged. GlusterFS's bricks list none.
+    pub async fn damaged_files(&self) -> Vec<Gfid> {
+        self.xattr(ROOT, bitrot::DAMAGED_FILES).await.unwrap_or_default().as_chunks().0.to_vec()
+    }
+
+    /// Makes the brick compare its copy with the signature. Fails with EIO if it is damaged, and with EINPROGRESS if the
+    /// result must be asked for later. Succeeds if the copy has no signature, or the brick cannot check it.
+    pub async fn verify(&self, gfid: Gfid) -> Result<()> {
+        match self.xattr(gfid, bitrot::VERIFY).await {
+            Ok(_) | Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(()),
+            Err(errno) => Err(errno),
+        }
+    }
+
+    /// Empties a damaged copy, after which the brick accepts data for it again.
+    pub async fn discard_damaged(&self, gfid: Gfid) -> Result<()> {
+        let xdata = Dict::from_iter([(bitrot::DISCARD.as_bytes(), Value::Int(1))]);
+        self.call(Request::FTruncate(FTruncate { gfid, fd: ANONYMOUS_FD, offset: 0, xdata })).await.map(drop)
     }
 
     pub async fn open_directory(&self, gfid: Gfid) -> Result<DirectoryReader> {

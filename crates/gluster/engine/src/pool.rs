@@ -1,5 +1,6 @@
 //! The configuration of a trusted storage pool: its peers and volumes.
 
+mod bitrot;
 mod bricks;
 mod change;
 mod create;
@@ -44,6 +45,9 @@ pub struct Pool {
     /// value, or GlusterFS would reject them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub op_version: Option<u32>,
+    /// The log has a change that Lockstep 0.2 cannot read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub excludes_second_release: bool,
 }
 
 /// A server in the pool.
@@ -86,6 +90,7 @@ impl Pool {
     /// and ignores file-level WORM and mandatory locking.
     pub fn excludes_first_release(&self) -> bool {
         self.release() == Release::V11
+            || self.excludes_second_release
             || self.volumes.iter().any(|volume| {
                 volume.is_dispersed()
                     || volume.quota.is_some()

@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod bitrot;
 pub mod brick;
 pub mod crawl;
 pub mod deferral;

@@ -11,6 +11,7 @@ mod hostile;
 mod monitor;
 mod quotad;
 mod report;
+mod scrubbing;
 mod slots;
 mod statistics_file;
 mod status;

@@ -54,6 +54,7 @@ mod replicas;
 mod report;
 mod resolve;
 mod roles;
+mod scrubbing;
 mod self_heal_daemon;
 mod server_quorum;
 mod servers;

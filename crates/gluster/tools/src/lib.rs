@@ -29,7 +29,7 @@ pub use command_line::command_line;
 use gluster_api::Request;
 pub use option_help::option_help;
 use session::{Cli, Failure, usage_error};
-use syntax::{GLOBAL, PEER, QUOTA, VOLUME};
+use syntax::{BITROT, GLOBAL, PEER, QUOTA, VOLUME};
 
 /// Runs before `gluster adopt` takes over a pool, and describes what prevents that on this host, if anything.
 pub type AdoptionCheck = fn() -> Option<String>;
@@ -82,9 +82,11 @@ fn print_result(outcome: Result<String, Failure>) -> u8 {
 fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
     match words {
         ["help"] => Ok(syntax::OVERVIEW.to_owned()),
-        ["help", ..] => Ok([("peer", PEER), ("volume", VOLUME), ("quota", QUOTA), ("global", GLOBAL)]
-            .map(|(about, patterns)| syntax::help(about, patterns))
-            .concat()),
+        ["help", ..] => {
+            Ok([("peer", PEER), ("volume", VOLUME), ("bitrot", BITROT), ("quota", QUOTA), ("global", GLOBAL)]
+                .map(|(about, patterns)| syntax::help(about, patterns))
+                .concat())
+        }
         ["peer", ..] => peer::command(gluster, words),
         ["pool", "list"] => peer::pool_list(gluster),
         ["volume", verb, rest @ ..] => volume::command(gluster, verb, rest),

@@ -7,6 +7,7 @@ use crate::session::Failure;
 /// The first lines of `gluster help`.
 pub const OVERVIEW: &str = " peer help                - display help for peer commands
  volume help              - display help for volume commands
+ volume bitrot help       - display help for volume bitrot commands
  volume quota help        - display help for volume quota commands
  global help              - list global commands
 
@@ -86,6 +87,28 @@ pub const VOLUME: &[(&str, &str)] = &[
     ),
 ];
 
+/// The usage and description of each bitrot command.
+pub const BITROT: &[(&str, &str)] = &[
+    (
+        "volume bitrot <VOLNAME> scrub {pause|resume|status|ondemand}",
+        "control scrubbing, or show what it has found",
+    ),
+    (
+        "volume bitrot <VOLNAME> scrub-frequency {hourly|daily|weekly|biweekly|monthly}",
+        "set the time between two scrubs",
+    ),
+    (
+        "volume bitrot <VOLNAME> scrub-throttle {lazy|normal|aggressive}",
+        "set the share of time that a scrub works",
+    ),
+    ("volume bitrot <VOLNAME> signer-threads <count>", "set the number of threads of GlusterFS's signer"),
+    (
+        "volume bitrot <VOLNAME> signing-time <time-in-secs>",
+        "set how long a closed file is unchanged before it is signed",
+    ),
+    ("volume bitrot <VOLNAME> {enable|disable}", "switch the signing and scrubbing of files"),
+];
+
 /// The usage and description of each quota command.
 pub const QUOTA: &[(&str, &str)] = &[
     ("volume inode-quota <VOLNAME> enable", "allow limits on the number of files and directories"),
@@ -134,7 +157,16 @@ const UNLISTED: &[(&str, &str)] = &[
     ("system:: getspec <VOLNAME>", ""),
     ("system:: uuid get", ""),
     ("system:: uuid reset", ""),
-    // The usage error of any `volume quota` command shows all of them.
+    // The usage error of any `volume bitrot` or `volume quota` command shows all of them.
+    (
+        "volume bitrot <VOLNAME> {enable|disable}\n\
+         volume bitrot <VOLNAME> signing-time <time-in-secs>\n\
+         volume bitrot <VOLNAME> signer-threads <count>\n\
+         volume bitrot <volname> scrub-throttle {lazy|normal|aggressive}\n\
+         volume bitrot <volname> scrub-frequency {hourly|daily|weekly|biweekly|monthly}\n\
+         volume bitrot <volname> scrub {pause|resume|status|ondemand}",
+        "",
+    ),
     (
         "volume quota <VOLNAME> {enable|disable|list [<path> ...]| list-objects [<path> ...] | remove <path>| \
          remove-objects <path> | default-soft-limit <percent>}\n\
@@ -147,7 +179,6 @@ const UNLISTED: &[(&str, &str)] = &[
 
 /// Commands of GlusterFS 10.3 that Lockstep lacks, each with the consequence.
 const MISSING: &[(&str, &str)] = &[
-    ("volume bitrot", "bricks do not detect bit rot"),
     ("volume geo-replication", "volumes cannot be replicated to another pool"),
     ("volume barrier", "bricks do not hold back calls for snapshots"),
     ("snapshot", "volumes have no snapshots"),
@@ -163,7 +194,7 @@ pub fn help(about: &str, patterns: &[(&str, &str)]) -> String {
 
 /// Returns the `gluster` commands that its help lists, as a tree of clap subcommands.
 pub fn commands() -> Vec<Command> {
-    let rows = [VOLUME, QUOTA, PEER, GLOBAL].concat();
+    let rows = [VOLUME, BITROT, QUOTA, PEER, GLOBAL].concat();
     subcommands(&rows, 0)
 }
 
@@ -201,7 +232,10 @@ fn operands(pattern: &'static str, skip: usize) -> impl Iterator<Item = Arg> {
 }
 
 fn all() -> impl Iterator<Item = &'static str> {
-    [VOLUME, QUOTA, PEER, GLOBAL, UNLISTED, MISSING].into_iter().flatten().map(|(pattern, _)| *pattern)
+    [VOLUME, BITROT, QUOTA, PEER, GLOBAL, UNLISTED, MISSING]
+        .into_iter()
+        .flatten()
+        .map(|(pattern, _)| *pattern)
 }
 
 /// The fixed words at the start of a pattern, which name the command.
@@ -287,9 +321,7 @@ mod tests {
             matches!(find(&words), Err(Failure::Refused(text)) if text.contains("is not a part of Lockstep"))
         };
         assert!(
-            refused("volume bitrot web enable")
-                && refused("snapshot create a web")
-                && refused("volume barrier")
+            refused("nfs-ganesha enable") && refused("snapshot create a web") && refused("volume barrier")
         );
         assert!(!refused("volume status") && !refused("system:: uuid get"));
     }

@@ -104,6 +104,8 @@ pub fn process(status: &ProcessStatus) -> String {
     match &status.role {
         ProcessRole::Brick(spec) => format!("Brick {spec}"),
         ProcessRole::SelfHeal => format!("Self-heal Daemon on {}", status.host),
+        ProcessRole::Signer => format!("Bitrot Daemon on {}", status.host),
+        ProcessRole::Scrubber => format!("Scrubber Daemon on {}", status.host),
         ProcessRole::Quota => format!("Quota Daemon on {}", status.host),
     }
 }

@@ -1,5 +1,6 @@
 //! The `gluster volume` commands.
 
+mod bitrot;
 mod brick_tables;
 mod healing;
 mod info;
@@ -40,6 +41,10 @@ pub fn command(gluster: &Cli, verb: &str, rest: &[&str]) -> Result<String, Failu
         ("quota", ["help", ..]) => Ok(syntax::help("quota", syntax::QUOTA)),
         ("quota", [name, verb, rest @ ..]) => quota::quota(gluster, name, verb, rest),
         ("inode-quota", [name, verb]) => quota::inode_quota(gluster, name, verb),
+        ("bitrot", ["help"]) => Ok(syntax::help("bitrot", syntax::BITROT)),
+        ("bitrot", [name, verb, value @ ..]) if value.len() < 2 => {
+            bitrot::bitrot(gluster, name, verb, value.first().copied())
+        }
         ("log", [name, "rotate"]) => rotate_log(gluster, name, None),
         ("log", [name, "rotate", brick]) => rotate_log(gluster, name, Some(brick)),
         ("statedump", [name, about @ ..]) => statedump(gluster, name, about),

@@ -184,6 +184,8 @@ pub fn process_fields(status: &ProcessStatus) -> Vec<Node> {
     let (host, path) = match &status.role {
         ProcessRole::Brick(spec) => (spec.host.as_str(), spec.path.as_str()),
         ProcessRole::SelfHeal => ("Self-heal Daemon", status.host.as_str()),
+        ProcessRole::Signer => ("Bitrot Daemon", status.host.as_str()),
+        ProcessRole::Scrubber => ("Scrubber Daemon", status.host.as_str()),
         ProcessRole::Quota => ("Quota Daemon", status.host.as_str()),
     };
     let port = match status.pid {

@@ -269,6 +269,10 @@ codes! {
         "List them with `gluster volume heal {name} info split-brain`, then choose, for example `gluster \
          volume heal {name} split-brain latest-mtime FILE`. \
          `gluster volume heal {name}` counts them again.";
+    VOLUME_DAMAGED_FILES: Critical "volume-damaged-files"
+        "A brick's copy of a file does not match its signature. If this lasts, no good copy is within reach."
+        "Start the volume's other bricks and its self-heal daemon. If that does not help, remove the file and \
+         restore it from a backup. `gluster volume bitrot {name} scrub status` lists the files.";
     VOLUME_NAMELESS_FILES: Warning "volume-nameless-files"
         "A rename was interrupted, and other files have taken both names. The file is kept on the bricks."
         "`gluster volume heal {name} info` shows its path below the brick's root. Copy it into a mount if it \

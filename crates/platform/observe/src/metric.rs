@@ -122,6 +122,24 @@ metrics! {
         "Space available to clients; by `brick`.";
     BRICK_PENDING_HEALS: Gauge "lockstep_brick_pending_heals"
         "Files whose changes another replica has missed, counted up to 100000; by `brick`.";
+    BITROT_DAMAGED_FILES: Gauge "lockstep_bitrot_damaged_files"
+        "Copies that do not match their signatures; by `brick`.";
+    BITROT_FOUND_FILES: Counter "lockstep_bitrot_found_files"
+        "Damaged copies found; by `brick`.";
+    BITROT_REPAIRED_FILES: Counter "lockstep_bitrot_repaired_files"
+        "Damaged copies handed to self-heal; by `brick`.";
+    BITROT_SIGNED_FILES: Counter "lockstep_bitrot_signed_files"
+        "Files signed; by `brick`.";
+    BITROT_UNSIGNED_FILES: Gauge "lockstep_bitrot_unsigned_files"
+        "Files that wait for a signature; by `brick`.";
+    SCRUB_RUNNING: Gauge "lockstep_scrub_running"
+        "1 during a scrub; by `brick`.";
+    SCRUB_FILES: Gauge "lockstep_scrub_files"
+        "Files checked by the running or last scrub; by `brick`.";
+    SCRUB_READ_BYTES: Counter "lockstep_scrub_read_bytes"
+        "Data read by scrubs; by `brick`.";
+    SCRUB_END_TIME: Gauge "lockstep_scrub_end_time_seconds"
+        "When the last scrub ended, or 0; by `brick`.";
     HEAL_FILES: Counter "lockstep_heal_files"
         "Files healed by this server.";
     HEAL_COPIED_BYTES: Counter "lockstep_heal_copied_bytes"

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::Brick;
 use crate::admission::Admission;
+use crate::bitrot::Bitrot;
 use crate::compound::CompoundCalls;
 use crate::debugging::Debugging;
 use crate::disk::{Fd, Local};
@@ -71,6 +72,8 @@ impl Brick {
         let mandatory = Arc::new(MandatoryLocking::new(&store, &policy, &locks, &locked_io));
         let held_files = Arc::new(HeldFiles::new(&locks, &locked_io));
         let leases = Arc::new(Leases::new(&store, &policy, &locks, &space));
+        let bitrot = Bitrot::new(&store, &policy, &leases);
+        let Bitrot { guard, reads, .. } = &bitrot;
 
         let warnings = Arc::new(Warnings::new(&store));
         let ledger = Arc::new(Ledger::new(&store, &warnings));
@@ -79,20 +82,26 @@ impl Brick {
         let quota_xattrs = Arc::new(QuotaXattrs::new(&policy, &ledger, &quota_backlog));
         let limits = Arc::new(Limits::new(&store, &policy, &warnings));
 
-        let filler = Arc::new(XdataFiller::new(&store, &quota_xattrs));
+        let filler = Arc::new(XdataFiller::new(&store, &quota_xattrs, reads));
         let create = Arc::new(CreateOps::new(&store, &policy, &index, &caches, &retention));
         let directories = Arc::new(DirectoryOps::new(&store, &index, &caches, &accounting, &leases, &filler));
         let locking = Arc::new(LockOps::new(&store, &policy, &index, &locks, &mandatory));
         let close = Arc::new(CloseOps::new(&store, &policy, &locks, &retention));
-        let statements =
-            Arc::new(Statements::new(&store, &leases, &accounting, &removed_directories, &directories));
+        let statements = Arc::new(Statements::new(
+            &store,
+            &leases,
+            &accounting,
+            &removed_directories,
+            &directories,
+            guard,
+        ));
         let admission = Admission::new(&policy, &space, &trash, &retention);
         let arbiter = Arbiter::new(&store, &leases, &locking);
         let handlers = Handlers {
-            lookups: LookupOps::new(&store, &policy, &index, &locks, &accounting, &filler),
-            deferred: DeferredOps::new(&store, &policy, &space, &leases, &create),
+            lookups: LookupOps::new(&store, &policy, &index, &locks, &accounting, &filler, guard),
+            deferred: DeferredOps::new(&store, &policy, &space, &leases, &create, guard),
             entries: EntryOps::new(&store, &policy, &index, &caches, &trash, &removed_directories),
-            data: DataOps::new(&store, &policy, &caches, &space, &leases),
+            data: DataOps::new(&store, &policy, &caches, &space, &leases, reads),
             setattr: SetAttrOps::new(&store, &policy, &caches, &retention, &filler),
             xattrs: XattrOps::new(&store, &policy, &index, &caches, &quota_xattrs, &filler),
             counters: CounterOps::new(&store, &policy, &index, &caches),
@@ -104,6 +113,7 @@ impl Brick {
             space: Arc::clone(&space),
             limits: Arc::clone(&limits),
             leases: Arc::clone(&leases),
+            guard: Arc::clone(guard),
         };
 
         let executor =
@@ -142,6 +152,7 @@ impl Brick {
             locked_io,
             pipeline,
             debugging,
+            bitrot,
             compound_calls,
         }
     }

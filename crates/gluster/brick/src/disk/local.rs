@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::io::PipeReader;
+use std::num::NonZeroU64;
 use std::ops::{ControlFlow, Range};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
@@ -206,6 +207,15 @@ impl Descriptor for Local {
         }
         bytes.truncate(size);
         Ok(bytes)
+    }
+
+    fn evict(&self, range: Range<u64>) {
+        let _ = fs::fadvise(
+            &self.fd,
+            range.start,
+            NonZeroU64::new(range.end - range.start),
+            fs::Advice::DontNeed,
+        );
     }
 
     fn splice(&self, mut offset: u64, size: usize) -> Option<(PipeReader, usize)> {

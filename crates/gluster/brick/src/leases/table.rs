@@ -139,7 +139,7 @@ impl LeaseTable {
         leased.into_iter().for_each(|gfid| self.recall_from_all(gfid));
     }
 
-    fn recall_from_all(&mut self, gfid: Gfid) {
+    pub fn recall_from_all(&mut self, gfid: Gfid) {
         self.recall_from(Recall::Inode(gfid), |_| true);
     }
 

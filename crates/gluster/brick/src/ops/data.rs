@@ -15,6 +15,7 @@ use rustix::io::Errno;
 
 use super::write_locks::WriteLocks;
 use crate::attributes::TimeScope;
+use crate::bitrot::CheckedReads;
 use crate::client::Call;
 use crate::credentials::CredentialsGuard;
 use crate::disk::{Fd, SyncScope};
@@ -46,6 +47,7 @@ pub struct DataOps {
     caches: Arc<ClientCaches>,
     space: Arc<Space>,
     leases: Arc<Leases>,
+    reads: Arc<CheckedReads>,
     write_locks: WriteLocks,
 }
 
@@ -56,6 +58,7 @@ impl DataOps {
         caches: &Arc<ClientCaches>,
         space: &Arc<Space>,
         leases: &Arc<Leases>,
+        reads: &Arc<CheckedReads>,
     ) -> Self {
         Self {
             store: Arc::clone(store),
@@ -63,6 +66,7 @@ impl DataOps {
             caches: Arc::clone(caches),
             space: Arc::clone(space),
             leases: Arc::clone(leases),
+            reads: Arc::clone(reads),
             write_locks: WriteLocks::default(),
         }
     }
@@ -121,10 +125,12 @@ impl DataOps {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::RDONLY)?;
         let size = request.size.min(READ_BYTES_MAX) as usize;
         // Spliced pages show later changes until the client has received them. Its lease delays those of other clients.
-        let splices = size >= SPLICED_BYTES_MIN && self.leases.is_held(call.client.id, &request.gfid);
+        let splices = size >= SPLICED_BYTES_MIN
+            && !self.reads.are_on()
+            && self.leases.is_held(call.client.id, &request.gfid);
         let payload = match splices.then(|| fd.splice(request.offset, size)).flatten() {
             Some((pipe, length)) => Payload::Pages(pipe, length),
-            None => Payload::Bytes(fd.read(request.offset, size)?),
+            None => Payload::Bytes(self.reads.read(&fd, &request.gfid, request.offset, size)?),
         };
         let length = payload.len();
         let attributes = self.caches.touch(call, &Object::Open(fd), request.gfid, TimeScope::Inode)?;
@@ -264,7 +270,12 @@ impl DataOps {
         let to = self.descriptor(call, request.to_fd, &request.to_gfid, OFlags::WRONLY)?;
         let object = Object::Open(Arc::clone(&to));
         let pre = self.store.attributes(&object, request.to_gfid)?;
-        let length = from.fd.copy(request.offset, &*to, request.to_offset, request.size as usize)?;
+        let mut size = request.size as usize;
+        if self.reads.are_on() {
+            size = size.min(READ_BYTES_MAX as usize);
+            self.reads.read(&from.fd, &from.gfid, request.offset, size)?;
+        }
+        let length = from.fd.copy(request.offset, &*to, request.to_offset, size)?;
         // The source gets only a new atime, and the target only a new mtime and ctime.
         let touched = |object: &Object, gfid, changes: u32| {
             let time = call.caller.time.map(|time| CallTime { changes: time.changes & changes, ..time });
@@ -299,7 +310,8 @@ impl DataOps {
     /// Handles RCHECKSUM, which data self-heal uses to skip ranges that are equal on two bricks.
     pub fn rchecksum(&self, call: &Call<'_>, request: &RChecksum<'_>) -> Outcome<Checksum<'static>> {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::RDONLY)?;
-        let bytes = fd.read(request.offset, request.size.min(READ_BYTES_MAX) as usize)?;
+        let bytes =
+            self.reads.read(&fd, &request.gfid, request.offset, request.size.min(READ_BYTES_MAX) as usize)?;
         let mut xdata = Dict::default();
         if request.xdata.contains("check-zero-filled") {
             let is_zero = bytes.iter().all(|&byte| byte == 0);

@@ -14,6 +14,7 @@ use rustix::fs::{AtFlags, Mode, OFlags, Timespec, Timestamps, XattrFlags};
 use rustix::io::{Errno, Result};
 
 use super::create::{CreateOps, OPEN_FILE_FLAGS, OpenedFile, set_name_xattrs, unnamed_file};
+use crate::bitrot::DamageGuard;
 use crate::client::Call;
 use crate::disk::{EMPTY_PATH, Fd};
 use crate::handle::Directory;
@@ -33,6 +34,7 @@ pub struct DeferredOps {
     space: Arc<Space>,
     leases: Arc<Leases>,
     create: Arc<CreateOps>,
+    guard: Arc<DamageGuard>,
 }
 
 impl DeferredOps {
@@ -42,6 +44,7 @@ impl DeferredOps {
         space: &Arc<Space>,
         leases: &Arc<Leases>,
         create: &Arc<CreateOps>,
+        guard: &Arc<DamageGuard>,
     ) -> Self {
         Self {
             store: Arc::clone(store),
@@ -49,6 +52,7 @@ impl DeferredOps {
             space: Arc::clone(space),
             leases: Arc::clone(leases),
             create: Arc::clone(create),
+            guard: Arc::clone(guard),
         }
     }
 
@@ -69,7 +73,9 @@ impl DeferredOps {
             self.leases.recall_writers_unless_ample();
         }
         let reply: Vec<u8> = match request {
-            Request::Create(it) => encode_reply(self.create_filled(call, it)),
+            Request::Create(it) => encode_reply(
+                self.guard.fill(gfid_request(xdata).unwrap_or(gfid), || self.create_filled(call, it)),
+            ),
             Request::MkDir(it) => encode_reply(self.ensure_directory(call, it, gfid)),
             _ => encode_reply(match self.store.resolve(parent, name) {
                 Ok(Some(found)) if found == gfid => return None,

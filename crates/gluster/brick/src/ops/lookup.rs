@@ -11,6 +11,7 @@ use rustix::io::{Errno, Result};
 
 use super::xattr_fill::XdataFiller;
 use crate::attributes;
+use crate::bitrot::DamageGuard;
 use crate::client::Call;
 use crate::credentials::CredentialsGuard;
 use crate::handle::{Directory, LINKS_OF_ONE_NAME, link_count};
@@ -31,6 +32,7 @@ pub struct LookupOps {
     locks: Arc<Locks>,
     accounting: Arc<Accounting>,
     filler: Arc<XdataFiller>,
+    guard: Arc<DamageGuard>,
 }
 
 impl LookupOps {
@@ -41,6 +43,7 @@ impl LookupOps {
         locks: &Arc<Locks>,
         accounting: &Arc<Accounting>,
         filler: &Arc<XdataFiller>,
+        guard: &Arc<DamageGuard>,
     ) -> Self {
         Self {
             store: Arc::clone(store),
@@ -49,6 +52,7 @@ impl LookupOps {
             locks: Arc::clone(locks),
             accounting: Arc::clone(accounting),
             filler: Arc::clone(filler),
+            guard: Arc::clone(guard),
         }
     }
 
@@ -82,7 +86,7 @@ impl LookupOps {
             }
             let times = self.store.times(&object)?;
             let inode = attributes::iatt(Some(gfid), &stat, times.as_ref());
-            let xdata = self.filler.xattr_fill(&object, gfid, &stat, &request.xdata);
+            let xdata = self.describe(call, &object, gfid, &stat, &request.xdata)?;
             return Ok(Success::with_xdata(PrePost { pre: inode, post: Iatt::default() }, xdata));
         }
         let directory = self.store.parent(&request.parent, &request.name)?;
@@ -118,7 +122,7 @@ impl LookupOps {
         if times.is_none() && self.policy.get().stores_times && self.locks.is_mount(call.client.id) {
             inode.flags |= LACKS_STORED_TIMES;
         }
-        let xdata = self.filler.xattr_fill(&object, gfid.unwrap_or_default(), &stat, &request.xdata);
+        let xdata = self.describe(call, &object, gfid.unwrap_or_default(), &stat, &request.xdata)?;
         Ok(Success::with_xdata(PrePost { pre: inode, post: parent }, xdata))
     }
 
@@ -183,24 +187,47 @@ impl LookupOps {
         }
     }
 
-    pub fn stat(&self, request: &Stat<'_>) -> Outcome<Attributes> {
-        self.stat_reply(&self.store.inode(&request.gfid)?, request.gfid, &request.xdata)
+    pub fn stat(&self, call: &Call<'_>, request: &Stat<'_>) -> Outcome<Attributes> {
+        self.stat_reply(call, &self.store.inode(&request.gfid)?, request.gfid, &request.xdata)
     }
 
     pub fn fstat(&self, call: &Call<'_>, request: &FStat<'_>) -> Outcome<Attributes> {
         self.stat_reply(
+            call,
             &self.store.inode_of_fd(call, request.fd, &request.gfid)?,
             request.gfid,
             &request.xdata,
         )
     }
 
-    fn stat_reply(&self, object: &Object, gfid: Gfid, request_xdata: &Dict<'_>) -> Outcome<Attributes> {
+    fn stat_reply(
+        &self,
+        call: &Call<'_>,
+        object: &Object,
+        gfid: Gfid,
+        request_xdata: &Dict<'_>,
+    ) -> Outcome<Attributes> {
         let stat = object.stat()?;
         let attributes = attributes::iatt(Some(gfid), &stat, self.store.times(object)?.as_ref());
         Ok(Success::with_xdata(
             Attributes { attributes },
-            self.filler.xattr_fill(object, gfid, &stat, request_xdata),
+            self.describe(call, object, gfid, &stat, request_xdata)?,
         ))
+    }
+
+    /// The xdata that accompanies an inode's attributes.
+    fn describe(
+        &self,
+        call: &Call<'_>,
+        object: &Object,
+        gfid: Gfid,
+        stat: &rustix::fs::Stat,
+        request_xdata: &Dict<'_>,
+    ) -> Result<Dict<'static>> {
+        let mut xdata = self.filler.xattr_fill(object, gfid, stat, request_xdata);
+        if FileType::from_raw_mode(stat.st_mode).is_file() {
+            self.guard.describe(call, object, &mut xdata)?;
+        }
+        Ok(xdata)
     }
 }

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::{Gfid, brick, quota};
+use gluster_format::{Gfid, bitrot, brick, quota};
 use rustix::fs::{FileType, Mode, OFlags, Stat};
 
+use crate::bitrot::CheckedReads;
+use crate::disk::Fd;
 use crate::migration;
 use crate::object::Object;
 use crate::quota::{QuotaXattrs, is_bookkeeping};
@@ -41,11 +43,12 @@ const UNLISTED: [&str; 3] = [brick::GFID, brick::VOLUME_ID, "security.selinux"];
 pub struct XdataFiller {
     store: Arc<Store>,
     quota_xattrs: Arc<QuotaXattrs>,
+    reads: Arc<CheckedReads>,
 }
 
 impl XdataFiller {
-    pub fn new(store: &Arc<Store>, quota_xattrs: &Arc<QuotaXattrs>) -> Self {
-        Self { store: Arc::clone(store), quota_xattrs: Arc::clone(quota_xattrs) }
+    pub fn new(store: &Arc<Store>, quota_xattrs: &Arc<QuotaXattrs>, reads: &Arc<CheckedReads>) -> Self {
+        Self { store: Arc::clone(store), quota_xattrs: Arc::clone(quota_xattrs), reads: Arc::clone(reads) }
     }
 
     /// Answers every xdata key that needs only the inode: xattrs by name or pattern, file content and
@@ -72,14 +75,15 @@ impl XdataFiller {
         }
         migration::clear_write_protection(object, request_xdata);
         let mut names = object.xattr_names().unwrap_or_default();
-        names.retain(|name| !is_bookkeeping(name));
+        names.retain(|name| !is_bookkeeping(name) && !name.starts_with(bitrot::PREFIX));
         for (key, argument) in &request_xdata.pairs {
             match &**key {
                 key if HANDLED_ELSEWHERE.contains(&key) => {}
                 CONTENT
                     if kind.is_file() && argument.as_number().is_some_and(|limit| limit >= stat.st_size) =>
                 {
-                    if let Ok(bytes) = content(object, stat.st_size as usize) {
+                    let read = |file: Fd| self.reads.read(&file, &gfid, 0, stat.st_size as usize);
+                    if let Ok(bytes) = open_to_read(object).and_then(read) {
                         reply_xdata.push(CONTENT, Value::Binary(bytes.into()));
                     }
                 }
@@ -141,11 +145,10 @@ fn matches(pattern: &str, name: &str) -> bool {
     }
 }
 
-fn content(object: &Object, bytes: usize) -> rustix::io::Result<Vec<u8>> {
-    let file = match object {
-        Object::Open(_) => object.pin()?.open(OFlags::RDONLY)?,
+fn open_to_read(object: &Object) -> rustix::io::Result<Fd> {
+    match object {
+        Object::Open(_) => object.pin()?.open(OFlags::RDONLY),
         // The name may have been replaced by a FIFO since the `stat`, so the open must not block.
-        Object::At(directory, path) => directory.open(path, OFlags::NONBLOCK, Mode::empty())?,
-    };
-    file.read(0, bytes)
+        Object::At(directory, path) => directory.open(path, OFlags::NONBLOCK, Mode::empty()),
+    }
 }

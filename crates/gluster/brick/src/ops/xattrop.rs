@@ -5,7 +5,7 @@ use std::sync::Arc;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{FXattrOp, Values, XattrOp};
 use gluster_format::iatt::Iatt;
-use gluster_format::{Gfid, brick};
+use gluster_format::{Gfid, bitrot, brick};
 use rustix::fs::{FileType, XattrFlags};
 use rustix::io::{Errno, Result};
 
@@ -124,9 +124,9 @@ impl CounterOps {
     }
 }
 
-/// Whether XATTROP may modify this xattr: any `trusted.*` xattr except those that identify the inode.
+/// Whether XATTROP may modify this xattr: any `trusted.*` xattr except those that identify or sign the inode.
 fn is_counter(name: &str) -> bool {
-    name.starts_with("trusted.") && !brick::is_identity(name)
+    name.starts_with("trusted.") && !brick::is_identity(name) && !name.starts_with(bitrot::PREFIX)
 }
 
 /// Applies an operation to one xattr and returns the new value (the old one for `GET_AND_SET`). A missing

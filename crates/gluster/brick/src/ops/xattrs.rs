@@ -5,7 +5,7 @@ use std::sync::Arc;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{FGetXattr, FRemoveXattr, FSetXattr, GetXattr, RemoveXattr, SetXattr, Values};
 use gluster_format::iatt::{Iatt, Times};
-use gluster_format::{Gfid, brick, quota};
+use gluster_format::{Gfid, bitrot, brick, quota};
 use rustix::fs::{OFlags, XattrFlags};
 use rustix::io::{Errno, Result};
 
@@ -139,6 +139,14 @@ impl XattrOps {
                 object.set_xattr(STORED_SELINUX_LABEL, value, flags)
             }
             key if PATHINFO.contains(&key.as_bytes()) => Err(Errno::ACCESS),
+            // A healer of an earlier release may copy them from a brick that does not hide them.
+            key if key.starts_with(bitrot::PREFIX) => {
+                if call.caller.pid < 0 {
+                    Ok(())
+                } else {
+                    Err(Errno::INVAL)
+                }
+            }
             key if key.starts_with(brick::GFID2PATH) => Err(Errno::OPNOTSUPP),
             key if quota::PUBLIC.contains(&key) => {
                 self.quota_xattrs.set_quota_xattr(object, key, value, flags)
@@ -198,7 +206,7 @@ impl XattrOps {
             if is_bulk { request_xdata.pairs.iter().map(|(key, _)| &key[..]).collect() } else { vec![name] };
         let names = names.into_iter().map(|name| std::str::from_utf8(name).map_err(|_| Errno::INVAL));
         let names = names.collect::<Result<Vec<&str>>>()?;
-        if names.iter().any(|name| brick::is_identity(name)) {
+        if names.iter().any(|name| brick::is_identity(name) || name.starts_with(bitrot::PREFIX)) {
             return Err(Errno::PERM.into());
         }
         let pre = self.store.attributes(object, gfid)?;
@@ -324,10 +332,12 @@ impl XattrOps {
     }
 }
 
-/// Whether an xattr is hidden from the caller. Identity xattrs always are, and `mdata` is visible only to
+/// Whether an xattr is hidden from the caller. Identity xattrs and signatures always are, and `mdata` is visible only to
 /// internal clients (negative pid).
 fn is_private(call: &Call<'_>, name: &str) -> bool {
-    brick::is_identity(name) || (call.caller.pid >= 0 && name == brick::MDATA)
+    brick::is_identity(name)
+        || name.starts_with(bitrot::PREFIX)
+        || (call.caller.pid >= 0 && name == brick::MDATA)
 }
 
 /// Builds the reply's xdata: the pre-op and post-op attributes. Upstream returns them unasked, and its client takes a

@@ -1,4 +1,4 @@
-//! The options of quota, the trash, retention, mandatory locking and the reserve.
+//! The options of quota, the trash, retention, mandatory locking, bitrot detection and the reserve.
 
 use std::time::Duration;
 
@@ -90,6 +90,29 @@ pub struct MandatoryPolicy {
     pub is_forced: bool,
     /// `enforce-mandatory-lock`: clients may switch the fencing of a file.
     pub allows_fencing: bool,
+}
+
+/// The options of `features/bit-rot`, with upstream's defaults.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct BitrotPolicy {
+    /// `expiry-time`: how long a closed file must be unchanged before it is signed.
+    pub signing_delay: Duration,
+    /// `scrub-freq`: the time between two scrubs.
+    pub scrub_interval: Duration,
+    /// `scrub-throttle`: how many times as long as it has worked the scrubber rests.
+    pub scrub_rest: u32,
+    pub is_scrub_paused: bool,
+}
+
+impl Default for BitrotPolicy {
+    fn default() -> Self {
+        Self {
+            signing_delay: Duration::from_secs(120),
+            scrub_interval: Duration::from_hours(14 * 24),
+            scrub_rest: 4,
+            is_scrub_paused: false,
+        }
+    }
 }
 
 /// The amount of disk space that clients may not use.

@@ -1,6 +1,7 @@
 //! What one brick stores about an inode: the `trusted.ec.*` xattrs beside its fragment.
 
 use gluster_erasure::{CHUNK_BYTES, Code};
+use gluster_format::bitrot::{DAMAGED, SIGNATURE};
 use gluster_format::dict::{Dict, Value};
 use gluster_format::iatt::Iatt;
 
@@ -53,8 +54,10 @@ pub struct Fragment {
     /// The file's size; zero for other types.
     pub size: u64,
     pub journal: Option<Journal>,
-    /// The name of an xattr that is malformed, or does not fit the volume.
+    /// The name of an xattr that is malformed, or does not fit the volume or the contents.
     pub damage: Option<&'static str>,
+    /// The contents do not match their signature, so the brick neither reads nor writes them.
+    pub is_quarantined: bool,
     /// The number of granted and waiting locks on the inode.
     pub locks: i64,
 }
@@ -78,6 +81,7 @@ impl Fragment {
         let journal = stored.and_then(|bytes| Journal::decode(bytes, bricks));
         let is_file = kind(attributes.mode) == FILE;
         let checks = [
+            (SIGNATURE, xdata.contains(DAMAGED)),
             (CONFIG, is_file && stored_config != config(code, bricks)),
             (SIZE, size > i64::MAX as u64),
             (JOURNAL, stored.is_some() && journal.is_none()),
@@ -90,6 +94,7 @@ impl Fragment {
             size: if is_file { size } else { 0 },
             journal,
             damage: damage.or(checks.into_iter().find(|(_, is_wrong)| *is_wrong).map(|(key, _)| key)),
+            is_quarantined: xdata.contains(DAMAGED),
             locks: xdata.number(LOCK_COUNT).unwrap_or_default(),
         }
     }

@@ -8,6 +8,7 @@ mod crawl;
 mod data;
 mod entries;
 
+use futures_util::future::join_all;
 use gluster_format::dict::Dict;
 use gluster_format::fop::LockKind;
 use gluster_format::{Gfid, ROOT};
@@ -166,7 +167,7 @@ impl Healer<'_> {
         let outcome = self.heal_exclusively(gfid, &lock).await;
         self.set.end_transaction(gfid).await;
         self.set.locker().unlock(&lock).await;
-        outcome
+        if outcome == Err(Errno::INPROGRESS) { Ok(HealOutcome::InUse) } else { outcome }
     }
 
     /// Takes the lock that excludes other healers. Two that collide both fail, so each retries after a random pause.
@@ -238,6 +239,9 @@ impl Healer<'_> {
         if found.sources(DATA).is_empty() || found.sources(METADATA).is_empty() {
             transaction.require_readable().await?;
         }
+        if !found.select(|it| it.is_quarantined).is_empty() {
+            self.verify_sources(transaction).await?;
+        }
         for (brick, fragment) in found.fragments(found.select(|it| it.damage.is_some())) {
             let what = format!("brick {brick} has an invalid {}", fragment.damage.unwrap_or_default());
             self.set.report(transaction.gfid(), found.sources(DATA), &what).await;
@@ -250,8 +254,25 @@ impl Healer<'_> {
                 let config = fragment::config(self.set.code(), self.set.numbers.len());
                 transaction.set_counters(brick, CONFIG, &[config]).await?;
             }
+            if fragment.is_quarantined {
+                transaction.heal_brick(brick, flush_version).await?;
+                self.set.brick(brick).discard_damaged(transaction.gfid()).await?;
+            }
         }
         Ok(())
+    }
+
+    /// Has the good fragments compared with their signatures, before a damaged one is given up for them. Fails with
+    /// EINPROGRESS until that is done, and with EAGAIN if it has found more damage.
+    async fn verify_sources(self, transaction: &Transaction) -> Result<()> {
+        let (gfid, sources) = (transaction.gfid(), transaction.require_readable().await?);
+        let verify = async |brick: usize| self.set.brick(brick).verify(gfid).await;
+        let verdicts = join_all(sources.iter().map(&verify)).await;
+        verdicts
+            .into_iter()
+            .try_for_each(|verdict| verdict.map_err(|errno| errno.replace(Errno::IO, Errno::AGAIN)))?;
+        // Once the fragment is discarded, only this mark leads a healer back to it.
+        self.mark_for_new_copy(gfid, transaction.found(), false).await
     }
 
     pub(super) async fn heal_metadata(self, gfid: Gfid) -> Result<()> {

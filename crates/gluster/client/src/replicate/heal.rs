@@ -7,6 +7,7 @@
 mod anonymous_dir;
 mod copies;
 mod crawl;
+mod damage;
 mod data;
 mod direction;
 mod entries;
@@ -175,9 +176,15 @@ impl Healer<'_> {
         if let Some(gone) = errors.first() {
             return if errors.len() == job.members.len() { Err(*gone) } else { Ok(HealOutcome::NameMissing) };
         }
-        let copies: Vec<BrickCopy> = replies.into_iter().map(Result::unwrap_or_default).collect();
+        let mut copies: Vec<BrickCopy> = replies.into_iter().map(Result::unwrap_or_default).collect();
         if differ(&copies, job.members, BrickCopy::kind) {
             return Err(Errno::IO);
+        }
+        if kinds[TransactionType::Data as usize] && copies.iter().any(|copy| copy.is_damaged) {
+            match Box::pin(job.data().discard_damaged()).await {
+                Err(Errno::INPROGRESS | Errno::AGAIN) => return Ok(HealOutcome::InUse),
+                discarded => copies = discarded?,
+            }
         }
         let mut counters = self.needed_heals(&copies, job.members);
         counters.retain(|counter| kinds[*counter as usize]);
@@ -248,7 +255,9 @@ impl Healer<'_> {
                 differ(copies, present.intersection(self.set.data_bricks()), |copies| copies.attributes.size)
             };
             match counter {
-                TransactionType::Data => is(FILE) && (is_marked || sizes_differ()),
+                TransactionType::Data => {
+                    is(FILE) && (is_marked || sizes_differ() || copies.iter().any(|it| it.is_damaged))
+                }
                 TransactionType::Metadata => {
                     is_marked
                         || differ(copies, present, BrickCopy::mode_and_owner)

@@ -1,6 +1,7 @@
 //! LOOKUP on all bricks of a replica set, and the handling of replies that disagree.
 
 use gluster_format::Gfid;
+use gluster_format::bitrot::DAMAGED;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Attributes, FStat, Lookup, PrePost, Reply, Request, RmDir};
 use gluster_format::iatt::Iatt;
@@ -107,6 +108,13 @@ enum LookupMismatch {
 
 fn bricks_of(replies: &LookupReplies<'_>) -> BrickSet {
     replies.iter().map(|(place, _)| *place).collect()
+}
+
+/// The copies of `among` that are not damaged. If all are, the file can still be listed and removed, and its bricks
+/// refuse to read it.
+fn intact_if_any(replies: &LookupReplies<'_>, among: BrickSet) -> BrickSet {
+    let intact = replies.iter().filter(|(at, reply)| among.contains(*at) && !reply.xdata.contains(DAMAGED));
+    Some(intact.map(|(at, _)| *at).collect::<BrickSet>()).filter(|it| !it.is_empty()).unwrap_or(among)
 }
 
 fn differ<K: PartialEq>(replies: &LookupReplies<'_>, among: BrickSet, key: impl Fn(&Iatt) -> K) -> bool {
@@ -358,7 +366,10 @@ impl Lookups<'_> {
                     .collect()
             }
             DIRECTORY => unblamed(TransactionType::Entry),
-            _ => Self::longest(replies, unblamed(TransactionType::Data).intersection(self.set.data_bricks())),
+            _ => {
+                let current = unblamed(TransactionType::Data).intersection(self.set.data_bricks());
+                Self::longest(replies, intact_if_any(replies, current))
+            }
         };
         let mut readable = Readable::new(data, unblamed(TransactionType::Metadata), epoch);
         self.set.healer().apply_heal_policy(gfid, mode, present, &mut readable);

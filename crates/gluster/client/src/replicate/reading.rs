@@ -8,7 +8,7 @@ use crate::brick_set::BrickSet;
 use crate::{Errno, Inode, RawReply, Result};
 
 impl Reader<'_> {
-    /// Sends a request to one brick with a good copy, and fails over to another if it disconnects. Also returns
+    /// Sends a request to one brick with a good copy, and fails over to another if it disconnects or cannot read it. Also returns
     /// the replica index of that brick.
     pub async fn read_from<'r>(
         self,
@@ -40,13 +40,15 @@ impl Reader<'_> {
             // No brick has a good copy: split-brain.
             return Err(Errno::IO);
         }
+        let mut error = Errno::NOTCONN;
         while let Some(replica) = self.read_child(&inode.gfid, members, readable) {
             let one = BrickSet::one(replica);
             match self.measured(replica, self.set.call(one, caller, &[], &request)).await.into_best(one) {
                 Err(Errno::NOTCONN) => members = members.difference(one),
+                Err(Errno::IO) => (members, error) = (members.difference(one), Errno::IO),
                 answer => return Ok((replica, answer?)),
             }
         }
-        Err(Errno::NOTCONN)
+        Err(error)
     }
 }

@@ -33,7 +33,6 @@ pub const SAME_TIMES: Support = NoEffect("features.ctime already gives all repli
 pub const SEND_GIDS: Support = NoEffect("it follows from server.manage-gids");
 
 // Parameters of an unsupported feature. They remain in the store after the feature is switched off.
-pub const FOR_BITROT: Support = NoEffect("it applies only with features.bitrot");
 pub const FOR_CHANGELOG: Support = NoEffect("it applies only with changelog.changelog or geo-replication");
 pub const FOR_CLOUDSYNC: Support = NoEffect("it applies only with features.cloudsync");
 pub const FOR_COMPRESSION: Support = NoEffect("it applies only with network.compression");
@@ -47,8 +46,6 @@ pub const FOR_SIMPLE_QUOTA: Support = NoEffect("it applies only with simple quot
 pub const FOR_SNAPSHOTS: Support = NoEffect("it applies only to snapshots");
 
 // Ignoring one of these corrupts data or weakens access control.
-pub const BITROT: Support =
-    Unsupported(Unsafe, "Lockstep does not detect bit rot, and would leave file signatures out of date");
 pub const CLOUDSYNC: Support = Unsupported(Unsafe, "Lockstep cannot fetch archived files");
 pub const COMPRESSION: Support = Unsupported(Unsafe, "Lockstep does not compress or decompress traffic");
 pub const GEO_REPLICATION: Support =

@@ -1,12 +1,13 @@
 //! The entries of the replicated log, and how each is applied to a pool.
 
+use gluster_api::bitrot::BitrotChange;
 use gluster_api::rebalance::{RebalanceMode, RemovalStep};
 use gluster_api::{HealFeature, Refusal, Volume, VolumeState};
 use gluster_conf::options::{OP_VERSION_11, Release};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{NewBrick, NewVolume, Peer, Pool, QuotaChange, invariants, tasks};
+use super::{NewBrick, NewVolume, Peer, Pool, QuotaChange, bitrot, invariants, tasks};
 
 /// A change to the pool's configuration. It already contains all random values and resolved names, so
 /// applying it is deterministic.
@@ -88,12 +89,21 @@ pub enum Change {
     },
     /// Switches or tunes a volume's quota, or records its limits (`volume quota`).
     Quota { volume: String, change: QuotaChange },
+    /// Switches or tunes a volume's bitrot detection (`volume bitrot`).
+    Bitrot { volume: String, change: BitrotChange },
     /// Raises the pool's op-version (`volume set all cluster.op-version`).
     RaiseOpVersion(u32),
     /// `gluster hand-back`: freezes the configuration.
     HandBack,
     /// `gluster adopt` on a pool that was handed back: allows changes again.
     Adopt,
+}
+
+impl Change {
+    /// Whether Lockstep 0.2 cannot read this change.
+    pub const fn is_after_second_release(&self) -> bool {
+        matches!(self, Self::Bitrot { .. })
+    }
 }
 
 impl Pool {
@@ -104,6 +114,7 @@ impl Pool {
     pub fn apply(&mut self, change: &Change) -> Result<(), Refusal> {
         let before = cfg!(debug_assertions).then(|| self.clone());
         let outcome = self.step(change);
+        self.excludes_second_release |= outcome.is_ok() && change.is_after_second_release();
         if let Some(before) = before {
             invariants::check_step(&before, change, outcome.is_err(), self);
         }
@@ -156,6 +167,9 @@ impl Pool {
             Change::RemoveBricks { volume, bricks, replicas, step, id } => self
                 .change_volume(volume, |volume| tasks::remove_bricks(volume, bricks, *replicas, *step, *id)),
             Change::Quota { volume, change } => self.change_quota(volume, change),
+            Change::Bitrot { volume, change } => {
+                self.change_volume(volume, |volume| bitrot::apply(volume, change))
+            }
             Change::ReplaceBrick { volume, old, new } => self.replace_brick(volume, old, new),
         }
     }

@@ -1,5 +1,6 @@
 //! Generates a brick's volfile.
 
+use gluster_api::bitrot::{FREQUENCY, SCRUB, SIGNING_TIME, THROTTLE};
 use gluster_api::{Brick, Volume};
 use gluster_conf::options::{self, DEBUG_POSITIONS, TABLE};
 
@@ -49,7 +50,15 @@ pub(super) fn graph<'a>(volume: &'a Volume, brick: &Brick, context: &BrickContex
         &[("changelog-brick", path), ("changelog-dir", &changelogs), ("changelog-notification", "off")],
     );
     let bitrot = options::value(set_options, "features.bitrot").unwrap_or("disable");
-    graph.add("features/bitrot-stub", &[("export", path), ("bitrot", bitrot)]);
+    let stub = graph.add("features/bitrot-stub", &[("export", path), ("bitrot", bitrot)]);
+    // Lockstep's bricks sign and scrub by themselves. GlusterFS's bricks ignore these options.
+    for (key, value) in set_options.iter().filter(|_| volume.has_bitrot()) {
+        if [FREQUENCY, SIGNING_TIME, THROTTLE].contains(&key.as_str())
+            || key == SCRUB && volume.is_scrub_paused()
+        {
+            set(stub, key.trim_start_matches("features."), value);
+        }
+    }
     if is_on("features.acl") {
         graph.add("features/access-control", &[]);
     }

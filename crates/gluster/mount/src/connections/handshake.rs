@@ -69,6 +69,7 @@ impl BrickConnections {
                 ("volfile-key", Value::text(&self.name)),
                 ("fops-version", Value::Int(i64::from(FOP.0))),
                 ("clnt-lk-version", Value::Int(1)),
+                (gluster_format::bitrot::KNOWS_DAMAGE, Value::Int(1)),
                 ("client-version", Value::text("10.3")),
                 ("opversion", Value::Int(gluster_conf::options::OP_VERSION_11.into())),
             ]

@@ -16,7 +16,7 @@ use gluster_format::xdr::{Reader, Xdr};
 use jiff::Timestamp;
 use rustix::io::Errno;
 
-use super::{BrickService, encode, status, throughput};
+use super::{BrickService, encode, scrubbing, status, throughput};
 use gluster_rpc::Outcome;
 
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +33,8 @@ enum BrickOpError {
     ThroughputTest,
     #[error("Invalid argument")]
     InvalidLocks,
+    #[error("bitrot detection is off")]
+    NoBitrot,
     #[error("{0:#}")]
     Attach(anyhow::Error),
 }
@@ -42,7 +44,7 @@ impl BrickOpError {
         match self {
             Self::UnknownBrick | Self::Offline => Errno::NOENT,
             Self::UnsupportedStatus => Errno::OPNOTSUPP,
-            Self::UnknownTopOp | Self::InvalidLocks | Self::Attach(_) => Errno::INVAL,
+            Self::UnknownTopOp | Self::InvalidLocks | Self::NoBitrot | Self::Attach(_) => Errno::INVAL,
             Self::ThroughputTest => Errno::IO,
         }
     }
@@ -56,6 +58,7 @@ impl BrickService {
             | Brick::Terminate
             | Brick::XlatorInfo
             | Brick::XlatorOp
+            | Brick::NodeBitrot
             | Brick::Status),
         ) = Brick::of(procedure)
         else {
@@ -90,6 +93,7 @@ impl BrickService {
                 (_, None) => Err(BrickOpError::Offline),
                 (_, Some(brick)) if operation == Brick::XlatorInfo => statistics(&brick, &input),
                 (_, Some(brick)) if operation == Brick::XlatorOp => self.clear_locks(&brick, &input),
+                (_, Some(brick)) if operation == Brick::NodeBitrot => scrub(&brick, &input),
                 (Some(what), _) if what & STATUS_CLIENTS != 0 => Ok(self.clients(number)),
                 (Some(what), _) if what & STATUS_MEMORY != 0 => Ok(status::memory()),
                 (Some(what), Some(brick)) if what & STATUS_INODES != 0 => Ok(status::inodes(&brick)),
@@ -153,6 +157,19 @@ impl BrickService {
         clients.push(&b"clientcount"[..], Value::Int(count));
         clients
     }
+}
+
+/// Reports the brick's scrubbing, after starting a scrub if asked to. The keys are Lockstep's own.
+fn scrub(brick: &gluster_brick::Brick, input: &Dict<'_>) -> Result<Dict<'static>, BrickOpError> {
+    if brick.policy().bitrot.is_some() && input.number("starts") == Some(1) {
+        brick.begin_scrub(scrubbing::now());
+    }
+    let names_max = usize::try_from(input.number("names").unwrap_or(0)).unwrap_or(0);
+    let report = brick.scrub_report(names_max).ok_or(BrickOpError::NoBitrot)?;
+    Ok(Dict::from_iter([(
+        &b"report"[..],
+        Value::Binary(serde_json::to_vec(&report).unwrap_or_default().into()),
+    )]))
 }
 
 /// Answers `volume profile` and `volume top` with the keys of upstream's io-stats.

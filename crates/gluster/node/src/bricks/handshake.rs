@@ -65,6 +65,9 @@ impl BrickService {
                 let id = self.bricks[binding.number].export.volume_id;
                 let id = (!id.is_nil()).then(|| ("volume-id", Value::text(id.to_string())));
                 let agreed = binding.has_leases.then_some((lease::FEATURE_KEY, Value::Int(lease::REVISION)));
+                if handshake.contains(gluster_format::bitrot::KNOWS_DAMAGE) {
+                    session.client.set_knows_damage();
+                }
                 let _ = session.binding.set(binding);
                 let _ = session.op_version.set(handshake.number("opversion").unwrap_or_default());
                 connection.identify();

@@ -11,6 +11,7 @@ use jiff::Timestamp;
 
 use super::BrickService;
 use super::quotad::Quotad;
+use super::scrubbing::ScrubbingThreads;
 use super::statistics_file::StatisticsFile;
 use gluster_rpc::Server;
 
@@ -66,9 +67,10 @@ fn run_lease_clock(server: &Weak<Server<BrickService>>, number: usize) {
 
 /// This can block on a disk, which must not delay the lease clock.
 fn run_periodic_io(server: &Weak<Server<BrickService>>, number: usize) {
-    let mut statistics = StatisticsFile::default();
+    let (mut statistics, mut scrubbing) = (StatisticsFile::default(), ScrubbingThreads::default());
     loop {
         std::thread::sleep(gluster_brick::TICK);
+        scrubbing.update(server, number);
         let (Some(brick), Some(server)) = (brick(server, number), server.upgrade()) else { return };
         server.service.send_unblocked(brick.expire_leases());
         server.service.send_unblocked(brick.retry_locked_io());

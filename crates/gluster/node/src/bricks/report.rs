@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_brick::Brick;
+use gluster_format::Gfid;
 use gluster_rpc::Server;
 use observe::text::count;
 use observe::{Kind, Program, Registration, Subject, condition, metric};
+use uuid::Uuid;
 
 use super::{BrickService, BrickSlot};
 
@@ -15,6 +17,9 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Bounds the time and memory spent on counting the heal index.
 const PENDING_HEALS_MAX: usize = 100_000;
+
+/// How many damaged files the condition names.
+const NAMED_MAX: usize = 5;
 
 impl BrickService {
     /// Registers the daemon with `lockstep status`, under the name of its first brick.
@@ -68,6 +73,7 @@ fn describe(brick: &Brick, name: &str, clients: usize) -> Subject {
         subject.measure_with(&metric::BRICK_FREE_BYTES, &labels, free);
         subject.measure_with(&metric::BRICK_SIZE_BYTES, &labels, size);
     }
+    describe_scrubbing(brick, name, &mut subject);
     let [total, _] = brick.profile(false);
     let busy_ns: f64 = total.calls.iter().map(|calls| calls.mean_ns * calls.count as f64).sum();
     for (metric, value) in [
@@ -82,4 +88,33 @@ fn describe(brick: &Brick, name: &str, clients: usize) -> Subject {
         subject.measure_with(metric, &labels, value);
     }
     subject
+}
+
+fn describe_scrubbing(brick: &Brick, name: &str, subject: &mut Subject) {
+    let Some(report) = brick.scrub_report(NAMED_MAX) else { return };
+    if report.damaged_count > 0 {
+        let label = |(gfid, path): &(Gfid, Option<String>)| match path {
+            Some(path) => path.escape_debug().to_string(),
+            None => format!("<gfid:{}>", Uuid::from_bytes(*gfid)),
+        };
+        let mut names: Vec<String> = report.damaged.iter().map(label).collect();
+        names.extend((report.damaged_count > NAMED_MAX as u64).then(|| "…".to_owned()));
+        let reason =
+            format!("{name} has {}: {}", count(report.damaged_count, "damaged file"), names.join(", "));
+        subject.raise_for(&condition::VOLUME_DAMAGED_FILES, name, reason);
+    }
+    let counts = brick.bitrot_counts();
+    for (metric, value) in [
+        (&metric::BITROT_DAMAGED_FILES, report.damaged_count),
+        (&metric::BITROT_FOUND_FILES, counts.damaged_files),
+        (&metric::BITROT_REPAIRED_FILES, counts.repaired_files),
+        (&metric::BITROT_SIGNED_FILES, counts.signed_files),
+        (&metric::BITROT_UNSIGNED_FILES, counts.unsigned_files),
+        (&metric::SCRUB_RUNNING, report.is_running.into()),
+        (&metric::SCRUB_FILES, report.scrubbed_files),
+        (&metric::SCRUB_READ_BYTES, counts.scrubbed_bytes),
+        (&metric::SCRUB_END_TIME, report.ended_s.unwrap_or(0)),
+    ] {
+        subject.measure_with(metric, &[("brick", name)], value);
+    }
 }

@@ -213,6 +213,7 @@ fn policy(volumes: &[Volume]) -> Result<Policy, VolfileError> {
         trash: trash(volumes)?,
         retention: features::retention(volumes)?,
         mandatory_locking: features::mandatory_locking(volumes)?,
+        bitrot: features::bitrot(volumes)?,
         debugging: features::debugging(volumes)?,
         names_server_by_uuid: is_on(POSIX, "node-uuid-pathinfo").unwrap_or(defaults.names_server_by_uuid),
         statistics_interval: Some(time("debug/io-stats", "ios-dump-interval", Duration::ZERO))

@@ -10,6 +10,7 @@ use std::time::Duration;
 use gluster_api::{
     BrickSpec, BrickStatistics, BrickTable, ClientStatus, StatisticsQuery, TableValues, TopFile, Volume,
 };
+use gluster_format::bitrot::ScrubReport;
 use gluster_format::crawl::HealOp;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::management::{BrickOp, BrickOpReply, STATUS_CLIENTS};
@@ -117,6 +118,18 @@ pub fn clear_locks(socket: &Path, brick: &BrickSpec, gfid: uuid::Uuid, locks: &s
     let output = call(socket, Brick::XlatorOp, &brick.path, &input)?;
     let output = Dict::deserialize(&output).map_err(protocol_error)?;
     Ok(String::from_utf8_lossy(output.text("lk-summary").unwrap_or_default()).into_owned())
+}
+
+/// Asks the Lockstep brick at `socket` about its scrubbing, with the names of up to `names_max` damaged files. It first
+/// `starts` a scrub if asked to.
+///
+/// # Errors
+/// If the brick does not reply, or rejects the request.
+pub fn scrub(socket: &Path, brick: &str, starts: bool, names_max: u32) -> io::Result<ScrubReport> {
+    let pairs = [(&b"starts"[..], Value::Int(starts.into())), (b"names", Value::Int(names_max.into()))];
+    let output = call(socket, Brick::NodeBitrot, brick, &Dict::from_iter(pairs))?;
+    let output = Dict::deserialize(&output).map_err(protocol_error)?;
+    Ok(serde_json::from_slice(output.get("report").and_then(Value::as_bytes).unwrap_or_default())?)
 }
 
 /// Queries the statistics of the brick whose process listens at `socket`.

@@ -172,6 +172,12 @@ impl Commands {
                 });
             }
             Request::Quota { volume, command } => return self.quota_admin.execute(&pool, &volume, command),
+            Request::Bitrot { volume, change } => {
+                self.proposer.propose(&pool, Change::Bitrot { volume, change })?
+            }
+            Request::Scrub { volume, starts } => {
+                return self.queries.scrubs(&pool, &volume, starts).map(Response::Scrubs);
+            }
             Request::Statedump { volume } => {
                 self.maintenance.signal(&pool, &volume, None, BrickSignal::Statedump)?
             }

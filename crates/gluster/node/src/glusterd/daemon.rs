@@ -65,6 +65,7 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     spawn("reconciler", move || jobs.reconciler.run(&committed_receiver, &hooks))?;
     spawn("rebalance", move || jobs.rebalance.supervise())?;
     spawn("quota", move || jobs.quota.supervise())?;
+    spawn("scrubbing", move || jobs.scrubbing.supervise())?;
     spawn("self-heal", move || jobs.self_heal.supervise())?;
     let _registration = observe::serve(observe::Program::Glusterd, "", move || jobs.reporter.report());
     spawn("peer-monitor", move || jobs.peer_monitor.run())?;

@@ -51,6 +51,7 @@ pub fn check_not_held(pool: &Pool, request: &Request) -> Result<(), Refusal> {
         }
         | Request::StartRebalance { volume, .. }
         | Request::SetHealing { volume, .. }
+        | Request::Bitrot { volume, .. }
         | Request::Profile { volume, .. } => (volume, Component::Clients),
         Request::Quota { volume, command } if *command != QuotaCommand::Disable => {
             (volume, Component::Clients)

@@ -34,6 +34,7 @@ use super::rebalancing::Rebalancing;
 use super::reconciler::{BrickStarter, Reconciler};
 use super::replicas::{Inspector, ReplicaSafety};
 use super::report::Reporter;
+use super::scrubbing::Scrubbing;
 use super::secret_path;
 use super::self_heal_daemon::SelfHealDaemon;
 use super::servers::Servers;
@@ -56,6 +57,7 @@ pub struct Jobs {
     pub rebalance: Arc<RebalanceProcesses>,
     pub self_heal: Arc<SelfHealDaemon>,
     pub quota: Arc<QuotaProcesses>,
+    pub scrubbing: Arc<Scrubbing>,
     pub bricks: Arc<BrickSupervisor>,
     pub identity: Arc<IdentityReset>,
 }
@@ -105,6 +107,7 @@ impl Jobs {
             rebalance,
             self_heal,
             quota,
+            scrubbing,
             bricks,
             ..
         } = own;
@@ -120,6 +123,7 @@ impl Jobs {
             rebalance,
             self_heal,
             quota,
+            scrubbing,
             bricks,
             identity,
         })
@@ -140,6 +144,7 @@ struct LocalJobs {
     rebalance: Arc<RebalanceProcesses>,
     self_heal: Arc<SelfHealDaemon>,
     quota: Arc<QuotaProcesses>,
+    scrubbing: Arc<Scrubbing>,
     volfiles: Arc<Volfiles>,
     store: Arc<StoreWriter>,
     multiplexer: Arc<Multiplexer>,
@@ -163,6 +168,7 @@ impl LocalJobs {
         let rebalance = Arc::new(RebalanceProcesses::new(local.clone(), processes.clone()));
         let self_heal = Arc::new(SelfHealDaemon::new(local.clone(), processes.clone()));
         let quota = Arc::new(QuotaProcesses::new(local.clone(), consensus.clone(), processes.clone()));
+        let scrubbing = Arc::new(Scrubbing::new(local.clone(), processes.clone(), self_heal.clone()));
         let volfiles = Arc::new(Volfiles::new(local.clone(), consensus.clone()));
         let store = Arc::new(StoreWriter::new(
             local.clone(),
@@ -195,6 +201,7 @@ impl LocalJobs {
             rebalance,
             self_heal,
             quota,
+            scrubbing,
             volfiles,
             store,
             multiplexer,
@@ -225,6 +232,7 @@ impl LocalJobs {
             multiplexer: self.multiplexer.clone(),
             inspector: self.inspector.clone(),
             bricks: self.bricks.clone(),
+            scrubbing: self.scrubbing.clone(),
             brick_access,
         })
     }

@@ -22,7 +22,7 @@ use super::store_writer::StoreWriter;
 use super::{holding, raft_log_path, store_files};
 
 /// The options that GlusterFS rejects in `volume set`, because it changes them with dedicated commands.
-/// Lockstep accepts switching one off while it holds a volume.
+/// Lockstep accepts switching one off, as earlier releases did for a volume that they held.
 const SWITCHED_ELSEWHERE: [&str; 3] = [QUOTA, INODE_QUOTA, "features.bitrot"];
 
 /// Whether `typed` names an option that is unsupported with some value.

@@ -18,6 +18,7 @@ use super::peers::{PeerReply, PeerRequest};
 use super::processes::Processes;
 use super::rebalance_processes::RebalanceProcesses;
 use super::replicas::{self, Inspector};
+use super::scrubbing::Scrubbing;
 use super::self_heal_daemon::SelfHealDaemon;
 use super::store_writer::StoreWriter;
 use super::watchers::Watchers;
@@ -41,6 +42,7 @@ pub struct PeerRequests {
     pub(super) multiplexer: Arc<Multiplexer>,
     pub(super) inspector: Arc<Inspector>,
     pub(super) bricks: Arc<BrickSupervisor>,
+    pub(super) scrubbing: Arc<Scrubbing>,
     pub(super) brick_access: BrickAccess,
 }
 
@@ -59,7 +61,9 @@ impl PeerRequests {
         let done =
             |outcome: Result<(), Refusal>| outcome.map_or_else(PeerReply::Refused, |()| PeerReply::Done);
         match request {
-            PeerRequest::Ping | PeerRequest::KnowsAllKeys => PeerReply::Done,
+            PeerRequest::Ping | PeerRequest::KnowsAllKeys | PeerRequest::IsAfterSecondRelease => {
+                PeerReply::Done
+            }
             PeerRequest::DownBricks => {
                 PeerReply::Bricks(self.peer_monitor.local_down_bricks(&self.local.pool()))
             }
@@ -106,6 +110,9 @@ impl PeerRequests {
             PeerRequest::Heal { volume, sets, is_full } => done(self.self_heal.heal(&volume, &sets, is_full)),
             PeerRequest::Crawls { volume } => {
                 self.self_heal.crawls(&volume).map_or_else(PeerReply::Refused, PeerReply::Crawls)
+            }
+            PeerRequest::Scrub { volume, starts } => {
+                self.scrubbing.report(&volume, starts).map_or_else(PeerReply::Refused, PeerReply::Scrub)
             }
             PeerRequest::NodeState { volume } => {
                 self.local.pool().volume(&volume).map_or_else(PeerReply::Refused, |volume| {

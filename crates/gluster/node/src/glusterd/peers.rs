@@ -143,6 +143,8 @@ pub enum PeerRequest {
     /// Asks whether the receiving server's Lockstep release knows GlusterFS 11 and dispersed volumes, and
     /// can reset unknown option keys. An earlier release does not reply.
     KnowsAllKeys,
+    /// Asks whether the release is later than 0.2. An earlier one does not reply.
+    IsAfterSecondRelease,
     /// Lists the bricks that should be running and are not.
     DownBricks,
     /// Creates and validates a brick's directory, and marks it with the volume id.
@@ -191,6 +193,8 @@ pub enum PeerRequest {
     },
     /// Lists the recent crawls of the self-heal daemon.
     Crawls { volume: String },
+    /// Reports the scrubbing of the volume's bricks, after starting a scrub if asked to.
+    Scrub { volume: String, starts: bool },
     /// Reports progress in the volume's rebalance or `remove-brick`.
     NodeState { volume: String },
     /// Checks that a decommissioned brick holds no more files.
@@ -264,6 +268,7 @@ pub enum PeerReply {
     /// The replying server's progress in the volume's rebalance or `remove-brick`.
     NodeState(gluster_api::rebalance::NodeState),
     BrickTable(TableValues),
+    Scrub(gluster_api::bitrot::ServerScrub),
     /// The statistics of the server's running bricks.
     Statistics(Vec<BrickStatistics>),
     /// The recent crawls of each brick of the volume. Empty for the bricks of other servers.

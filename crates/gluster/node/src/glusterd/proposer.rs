@@ -1,7 +1,8 @@
-//! Commits changes, and keeps from a server of Lockstep's first release those that it would misread.
+//! Commits changes, and keeps from a server of an earlier release those that it would misread.
 //!
 //! A pool for which [`Pool::excludes_first_release`] holds has no such server: a change that makes it so needs
-//! every server's confirmation, and so does a server that joins afterwards.
+//! every server's confirmation, and so does a server that joins afterwards. The same goes for
+//! [`Pool::excludes_second_release`].
 
 use std::sync::Arc;
 
@@ -26,9 +27,13 @@ impl Proposer {
         Self { local, consensus, servers }
     }
 
-    /// Returns one of `servers` that is down or runs the first release.
-    fn find_outdated(&self, servers: impl Iterator<Item = Uuid>) -> Option<Uuid> {
-        let mut replies = self.servers.request_all(servers, |_| PeerRequest::KnowsAllKeys).into_iter();
+    /// Returns one of `servers` that is down or does not know the `question`.
+    fn find_outdated(
+        &self,
+        servers: impl Iterator<Item = Uuid>,
+        question: fn() -> PeerRequest,
+    ) -> Option<Uuid> {
+        let mut replies = self.servers.request_all(servers, |_| question()).into_iter();
         replies.find(|(_, reply)| !matches!(reply, Ok(PeerReply::Done))).map(|(id, _)| id)
     }
 
@@ -36,9 +41,15 @@ impl Proposer {
     /// message.
     pub fn require_current_release(&self, pool: &Pool, action: &str) -> Result<(), Refusal> {
         if pool.excludes_first_release() {
-            return Ok(());
+            Ok(())
+        } else {
+            self.ask_all(pool, || PeerRequest::KnowsAllKeys, action)
         }
-        match self.find_outdated(pool.peers.iter().map(|peer| peer.id)).and_then(|id| pool.peer(id)) {
+    }
+
+    fn ask_all(&self, pool: &Pool, question: fn() -> PeerRequest, action: &str) -> Result<(), Refusal> {
+        match self.find_outdated(pool.peers.iter().map(|peer| peer.id), question).and_then(|id| pool.peer(id))
+        {
             None => Ok(()),
             Some(peer) => Refusal::new(format!(
                 "{action} only while all servers are up and run this release; {} does not",
@@ -55,6 +66,11 @@ impl Proposer {
         match change {
             // The commit explains what a pool that is not adopted yet needs.
             _ if !self.consensus.is_member() => Ok(()),
+            _ if after.excludes_second_release && !pool.excludes_second_release => self.ask_all(
+                pool,
+                || PeerRequest::IsAfterSecondRelease,
+                "this feature can be used for the first time",
+            ),
             Change::RaiseOpVersion(_) => self.require_current_release(pool, "the op-version can be raised"),
             Change::Create(new) if new.geometry.data_bricks().is_some() => {
                 self.require_current_release(pool, "the first dispersed volume can be created")
@@ -72,7 +88,16 @@ impl Proposer {
 
     /// Makes a server that has accepted an invitation a member, unless it could not read the pool.
     pub fn admit(&self, peer: Peer) -> Result<(), Refusal> {
-        if self.local.pool().excludes_first_release() && self.find_outdated([peer.id].into_iter()).is_some() {
+        let (pool, lacks) = (self.local.pool(), |question: fn() -> PeerRequest| {
+            self.find_outdated([peer.id].into_iter(), question).is_some()
+        });
+        if pool.excludes_second_release && lacks(|| PeerRequest::IsAfterSecondRelease) {
+            return Refusal::new(format!(
+                "{} runs Lockstep 0.2 or earlier, or has stopped answering: upgrade it first",
+                peer.name()
+            ));
+        }
+        if pool.excludes_first_release() && lacks(|| PeerRequest::KnowsAllKeys) {
             return Refusal::new(format!(
                 "{} runs a release of Lockstep without dispersed volumes, quota, thin arbiters and op-version 110000, or has stopped \
                  answering: upgrade it first",

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use gluster_api::bitrot::ServerScrub;
 use gluster_api::rebalance::{NodeReport, NodeState};
 use gluster_api::{
     BrickSpec, BrickStatistics, BrickTable, ProcessRole, ProcessStatus, Refusal, StatisticsQuery,
@@ -42,7 +43,7 @@ impl Queries {
                 let spec = spec.to_string();
                 volume.bricks.iter().position(|brick| brick.to_string() == spec).unwrap_or(usize::MAX - 1)
             }
-            ProcessRole::SelfHeal | ProcessRole::Quota => usize::MAX,
+            _ => usize::MAX,
         };
         all.sort_by_key(position);
         for process in &mut all {
@@ -125,6 +126,37 @@ impl Queries {
             collected.flatten().filter(|collected| is_wanted(&collected.brick)).collect();
         collected.sort_by_key(|collected| specs.iter().position(|spec| *spec == collected.brick));
         Ok(collected)
+    }
+
+    /// Collects the scrubbing of each server that has a brick, with this server first. The bricks first begin a scrub
+    /// if it `starts` one.
+    pub fn scrubs(&self, pool: &Pool, name: &str, starts: bool) -> Result<Vec<ServerScrub>, Refusal> {
+        let volume = pool.volume(name)?;
+        volume.require_bitrot()?;
+        if starts && volume.is_scrub_paused() {
+            return Refusal::new(format!("Scrub is paused for volume {name}"));
+        }
+        let mut servers: Vec<_> = volume.bricks.iter().map(|brick| brick.server).collect();
+        servers.sort_unstable_by_key(|server| (*server != self.local.id, *server));
+        servers.dedup();
+        let request = |_| PeerRequest::Scrub { volume: name.to_owned(), starts };
+        let scrub = |(server, reply)| {
+            let own = volume.bricks.iter().filter(|brick| brick.server == server);
+            let silent = |why: String| ServerScrub {
+                host: pool.peer(server).map_or("", |peer| peer.name()).to_owned(),
+                logs: String::new(),
+                bricks: own.map(|brick| (brick.path.clone(), Err(why.clone()))).collect(),
+            };
+            match reply {
+                Ok(PeerReply::Scrub(own)) if server == self.local.id => {
+                    ServerScrub { host: "localhost".into(), ..own }
+                }
+                Ok(PeerReply::Scrub(other)) => other,
+                Ok(PeerReply::Refused(refusal)) => silent(refusal.0),
+                _ => silent("its server is down, or runs an earlier release".into()),
+            }
+        };
+        Ok(self.servers.request_all(servers.into_iter(), request).into_iter().map(scrub).collect())
     }
 
     /// Collects the progress of the volume's rebalance or remove-brick from each reachable server that takes

@@ -22,6 +22,7 @@ pub fn required(request: &Request) -> Role {
         Start { force: false, .. }
         | Stop { force: false, .. }
         | Heal { .. }
+        | Scrub { starts: true, .. }
         | StartRebalance { .. }
         | RebalanceStatus { stops: true, .. }
         | Profile { .. }
@@ -31,6 +32,7 @@ pub fn required(request: &Request) -> Role {
         Volfile { .. }
         | Statistics { query: StatisticsQuery::Busiest { .. }, .. }
         | Quota { .. }
+        | Scrub { starts: false, .. }
         | Statedump { .. }
         | GetState { .. } => Role::Admin,
         Start { force: true, .. }
@@ -47,6 +49,7 @@ pub fn required(request: &Request) -> Role {
         | Set { .. }
         | Reset { .. }
         | SetHealing { .. }
+        | Bitrot { .. }
         | AddBricks { .. }
         | RemoveBricks { .. }
         | ReplaceBrick { .. }

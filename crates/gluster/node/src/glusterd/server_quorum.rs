@@ -104,6 +104,7 @@ fn changed_volume(request: &Request) -> Option<&str> {
         | Request::StartRebalance { volume, .. }
         | Request::SetHealing { volume, .. }
         | Request::Quota { volume, .. }
+        | Request::Bitrot { volume, .. }
         | Request::Profile { volume, .. } => Some(volume),
         _ => None,
     }

@@ -90,7 +90,15 @@ impl StateFile {
         }
         to += "\n[Services]\n";
         for (number, service) in (1..).zip(["bitd", "scrub", "quotad"]) {
-            let is_online = service == "quotad" && self.quota.daemon_pid().is_some();
+            let is_scrubbing = |volume: &Volume| {
+                volume.has_bitrot()
+                    && self.local.bricks(volume).any(|it| self.processes.brick(&volume.name, it).is_some())
+            };
+            let is_online = if service == "quotad" {
+                self.quota.daemon_pid().is_some()
+            } else {
+                pool.volumes.iter().any(is_scrubbing)
+            };
             let status = if is_online { "Online" } else { "Offline" };
             let _ = write!(to, "svc{number}.name: {service}\nsvc{number}.online_status: {status}\n\n");
         }

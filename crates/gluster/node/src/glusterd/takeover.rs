@@ -79,7 +79,7 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
         return Ok(None);
     }
     let op_version = op_version(settings)?;
-    Ok(Some(Pool { peers, volumes, options, options_version, is_handed_back: false, op_version }))
+    Ok(Some(Pool { peers, volumes, options, options_version, op_version, ..Pool::default() }))
 }
 
 /// A file in `peers`, with the server and its state, or the reason why it cannot be read.

@@ -2,6 +2,8 @@
 
 use std::io::ErrorKind;
 
+use gluster_api::bitrot;
+use gluster_api::quota::{INODE_QUOTA, QUOTA};
 use gluster_api::{Request, Volume};
 use gluster_conf::groups;
 use gluster_conf::options::{self, ValueType, VolumeOption};
@@ -98,7 +100,9 @@ pub fn reset(gluster: &Cli, name: &str, key: Option<&str>, force: bool) -> Resul
     let key = key.filter(|key| *key != "all").map(str::to_owned);
     // The switches of quota stay even with `force`, which only changes the message.
     let is_protected = |volume: &Volume| volume.name == name && volume.quota.is_some();
-    let output = if key.is_none() && !force && gluster.volumes()?.iter().any(is_protected) {
+    let volumes = if key.is_none() && !force { gluster.volumes()? } else { Vec::new() };
+    let scrubbed = volumes.iter().find(|volume| volume.name == name && volume.has_bitrot());
+    let output = if scrubbed.is_some() || volumes.iter().any(is_protected) {
         "All unprotected fields were reset. To reset the protected fields, use 'force'."
     } else {
         "reset volume successful"
@@ -110,7 +114,13 @@ pub fn reset(gluster: &Cli, name: &str, key: Option<&str>, force: bool) -> Resul
         output,
         refused: None,
     };
-    execute_and_format(gluster, &Request::Reset { volume: name.to_owned(), key }, &words)
+    let reset = |key| execute_and_format(gluster, &Request::Reset { volume: name.to_owned(), key }, &words);
+    let Some(volume) = scrubbed else { return reset(key) };
+    // A reset of all options would switch bitrot detection off.
+    let is_kept = |key: &str| bitrot::PROTECTED.contains(&key) || [QUOTA, INODE_QUOTA].contains(&key);
+    let mut keys = volume.options.iter().map(|(key, _)| key.as_str()).filter(|key| !is_kept(key));
+    let first = reset(Some(keys.next().unwrap_or(bitrot::SIGNER_THREADS).to_owned()))?;
+    keys.try_fold(first, |_, key| reset(Some(key.to_owned())))
 }
 
 #[cfg(test)]

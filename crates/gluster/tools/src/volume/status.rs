@@ -42,7 +42,7 @@ pub fn status(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
         _ => return Err(usage_error()),
     };
     let table = TABLES.iter().find(|(word, _)| about == Some(word)).map(|(_, table)| *table);
-    if let (Some(_), Some(daemon @ ("shd" | "quotad"))) = (table, only) {
+    if let (Some(_), Some(daemon @ ("shd" | "quotad" | "bitd" | "scrub"))) = (table, only) {
         return Err(Failure::Refused(format!(
             "Lockstep shows these tables only for bricks, not for {daemon}"
         )));
@@ -70,7 +70,11 @@ pub fn status(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
             if volume.state == VolumeState::Started {
                 shown.push((
                     volume.name.clone(),
-                    processes(gluster, &volume.name, about == StatusView::Clients)?,
+                    with_bitrot_rows(
+                        Some(volume),
+                        about,
+                        processes(gluster, &volume.name, about == StatusView::Clients)?,
+                    ),
                     task(gluster, &volume.name)?,
                 ));
             } else if !gluster.options.is_xml {
@@ -83,7 +87,7 @@ pub fn status(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
             let volume = volumes.iter().find(|volume| volume.name == name);
             let all =
                 volume.into_iter().flat_map(|volume| &volume.bricks).map(BrickSpec::from).collect::<Vec<_>>();
-            select_processes(volume, only, &all, processes)
+            select_processes(volume, only, &all, with_bitrot_rows(volume, about, processes))
         });
         match one {
             Ok(processes) => shown.push((name.to_owned(), processes, task(gluster, name)?)),
@@ -120,6 +124,27 @@ pub fn status(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
         };
     }
     Ok(output)
+}
+
+/// Adds the rows of GlusterFS's signer and scrubber. Each shows a brick of its server, since bricks do that work.
+fn with_bitrot_rows(
+    volume: Option<&Volume>,
+    about: StatusView,
+    mut rows: Vec<ProcessStatus>,
+) -> Vec<ProcessStatus> {
+    let is_shown = about == StatusView::Processes && volume.is_some_and(Volume::has_bitrot);
+    let mut bricks = rows.clone();
+    bricks.retain(|row| is_shown && matches!(row.role, ProcessRole::Brick(_)));
+    bricks.sort_by_key(|brick| (brick.host != "localhost", brick.server, brick.pid.is_none()));
+    bricks.dedup_by_key(|brick| brick.server);
+    for brick in bricks {
+        let row = |role| ProcessStatus { role, port: 0, disk: None, ..brick.clone() };
+        let is_own_daemon =
+            |it: &ProcessStatus| it.server == brick.server && !matches!(it.role, ProcessRole::Brick(_));
+        let at = rows.iter().rposition(is_own_daemon).map_or(rows.len(), |last| last + 1);
+        rows.splice(at..at, [ProcessRole::Signer, ProcessRole::Scrubber].map(row));
+    }
+    rows
 }
 
 /// Fetches a table from each running brick among `processes`.
@@ -176,6 +201,8 @@ fn select_processes(
         "quotad" if volume.has_quota() => processes.retain(|status| status.role == ProcessRole::Quota),
         "quotad" => return Err(Failure::Refused(format!("Volume {name} does not have quota enabled"))),
         "snapd" => return Err(Failure::Refused(format!("Volume {name} does not have uss enabled"))),
+        "bitd" if volume.has_bitrot() => processes.retain(|status| status.role == ProcessRole::Signer),
+        "scrub" if volume.has_bitrot() => processes.retain(|status| status.role == ProcessRole::Scrubber),
         "bitd" | "scrub" => {
             return Err(Failure::Refused(format!("Volume {name} does not have bitrot enabled")));
         }

@@ -46,7 +46,7 @@ fn each_unsupported_setting_is_noted_once() {
 fn commands_of_a_runbook_are_followed() {
     let mut root = Scratch::empty();
     let commands = "gluster volume create v a:/b\ngluster volume set v group virt\ngluster volume quota v enable\n\
-                    gluster volume bitrot v enable\n";
+                    gluster volume bitrot v enable\ngluster volume set v network.compression on\n";
     root.write("setup.sh", format!("#!/bin/sh\n{commands}"));
-    assert_eq!(unsupported(&root), ["volume v: features.bitrot=enable"]);
+    assert_eq!(unsupported(&root), ["volume v: network.compression=on"]);
 }

@@ -72,6 +72,9 @@ impl Crawler<'_> {
         // No index leads to a brick that was emptied by hand. A failure shows in the counters.
         let _ = self.heal_and_count(ROOT, false).await;
         let healer = &self.set.brick(brick);
+        for gfid in healer.damaged_files().await {
+            let _ = self.heal_and_count(gfid, false).await;
+        }
         let Some(mut reader) = healer.open_index(PENDING_INDEX).await? else { return Ok(()) };
         let index = reader.gfid();
         let busy: Mutex<Vec<Gfid>> = Mutex::default();

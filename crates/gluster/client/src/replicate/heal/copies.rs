@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{PrePost, Reply};
 use gluster_format::iatt::Iatt;
-use gluster_format::{brick, quota};
+use gluster_format::{bitrot, brick, quota};
 
 use super::{Healer, tombstones};
 use crate::brick_set::BrickSet;
@@ -32,6 +32,8 @@ pub(super) struct BrickCopy {
     /// brick for this.
     pub has_writer: bool,
     pub has_healer: bool,
+    /// The contents do not match their signature.
+    pub is_damaged: bool,
 }
 
 impl BrickCopy {
@@ -78,7 +80,8 @@ fn counts(changelog: Option<&Value<'_>>) -> [i32; 3] {
 
 /// Whether an xattr is specific to each brick, and therefore never healed (`afr_is_xattr_ignorable`).
 fn is_brick_local(name: &[u8]) -> bool {
-    const OWN: [&str; 4] = ["trusted.afr.", "security.selinux", quota::PREFIX, quota::PARENT_PREFIX];
+    const OWN: [&str; 5] =
+        ["trusted.afr.", bitrot::PREFIX, "security.selinux", quota::PREFIX, quota::PARENT_PREFIX];
     let is_limit = [quota::LIMIT, quota::LIMIT_OBJECTS].iter().any(|limit| name == limit.as_bytes());
     !is_limit && OWN.iter().any(|own| name.starts_with(own.as_bytes()))
 }
@@ -126,6 +129,7 @@ impl Healer<'_> {
         let tombstones = names.filter(|name| name.starts_with(tombstones::XATTR_PREFIX.as_bytes()));
         let is_locked = |domain| xdata.number(lock_count_key(domain)).is_some_and(|count| count > 0);
         Ok(BrickCopy {
+            is_damaged: xdata.contains(bitrot::DAMAGED),
             has_writer: is_locked(&self.set.name),
             has_healer: is_locked(&self.set.self_heal.domain),
             pending: self.set.bricks.iter().map(|brick| counts(xdata.get(&brick.pending_key))).collect(),

@@ -20,6 +20,9 @@ impl Crawler<'_> {
 
     async fn index_crawl(self, member: usize) -> Result<()> {
         self.index_blaming_root(member).await;
+        for gfid in self.set.brick(member).damaged_files().await {
+            self.tally(self.healer.heal(gfid, ALL_KINDS).await);
+        }
         // Directories first: a new file can be healed only once the sink has its name.
         for index_key in [ENTRY_CHANGES_INDEX, PENDING_INDEX, DIRTY_INDEX] {
             let Some(mut list) = self.set.brick(member).open_index(index_key).await? else { continue };

@@ -134,6 +134,8 @@ impl DataHeal<'_> {
     /// if there are no sinks.
     async fn plan(self) -> Result<Option<DataHealPlan>> {
         let copies = self.job.inspect().await?;
+        // A damaged copy can be neither source nor sink.
+        ensure(copies.iter().all(|copy| !copy.is_damaged), Errno::AGAIN)?;
         let sources = self.sources(&copies);
         let nearest = self.set.reader().nearest(sources.intersection(self.set.data_bricks()));
         let source = nearest.iter().next().ok_or(self.job.no_source())?;

@@ -1,16 +1,19 @@
-//! Reads the options of file-level WORM, mandatory locking and the debugging translators.
+//! Reads the options of file-level WORM, mandatory locking, bitrot detection and the debugging translators.
 
 use std::time::Duration;
 
 use gluster_brick::{
-    DebugPolicy, DelayPolicy, ErrorPolicy, Fault, MandatoryPolicy, Operations, RetentionPolicy, TracePolicy,
+    BitrotPolicy, DebugPolicy, DelayPolicy, ErrorPolicy, Fault, MandatoryPolicy, Operations, RetentionPolicy,
+    TracePolicy,
 };
 use gluster_conf::options::{boolean, seconds};
+use gluster_format::bitrot::{FREQUENCIES, THROTTLES};
 use gluster_format::volfile::Volume;
 use rustix::io::Errno;
 
 use super::{LOCKS, VolfileError, parsed, percent};
 
+const BITROT: &str = "features/bitrot-stub";
 const DELAY_GEN: &str = "debug/delay-gen";
 const ERROR_GEN: &str = "debug/error-gen";
 const TRACE: &str = "debug/trace";
@@ -66,6 +69,27 @@ pub fn mandatory_locking(volumes: &[Volume]) -> Result<Option<MandatoryPolicy>, 
     let allows_fencing = parsed(volumes, LOCKS, "enforce-mandatory-lock", boolean)? == Some(true);
     let mode = mode.filter(|mode| mode == "forced" || mode == "optimal");
     Ok(mode.map(|mode| MandatoryPolicy { is_forced: mode == "forced", allows_fencing }))
+}
+
+pub fn bitrot(volumes: &[Volume]) -> Result<Option<BitrotPolicy>, VolfileError> {
+    let has_data = volumes.iter().all(|volume| volume.kind != "features/arbiter");
+    if !has_data || parsed(volumes, BITROT, "bitrot", boolean)? != Some(true) {
+        return Ok(None);
+    }
+    // GlusterFS stores a value as it was typed, which may be abbreviated.
+    fn named<T: Copy>(table: &[(&str, T)], name: &str) -> Option<T> {
+        table.iter().find(|(known, _)| !name.is_empty() && known.starts_with(name)).map(|(_, value)| *value)
+    }
+    let delay = |value: &str| value.parse::<i64>().ok().map(|s| Duration::from_secs(s.max(0) as u64));
+    let defaults = BitrotPolicy::default();
+    Ok(Some(BitrotPolicy {
+        signing_delay: parsed(volumes, BITROT, "expiry-time", delay)?.unwrap_or(defaults.signing_delay),
+        scrub_interval: parsed(volumes, BITROT, "scrub-freq", |name| named(&FREQUENCIES, name))?
+            .unwrap_or(defaults.scrub_interval),
+        scrub_rest: parsed(volumes, BITROT, "scrub-throttle", |name| named(&THROTTLES, name))?
+            .unwrap_or(defaults.scrub_rest),
+        is_scrub_paused: parsed(volumes, BITROT, "scrub", |state| Some(state == "pause"))? == Some(true),
+    }))
 }
 
 pub fn debugging(volumes: &[Volume]) -> Result<DebugPolicy, VolfileError> {

@@ -14,7 +14,9 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::inspection::{EXAMPLES_MAX, disk_path, heal_index, shown_path, unlinked_files, unlinked_path};
+use super::inspection::{
+    EXAMPLES_MAX, damaged_files, disk_path, heal_index, is_damaged, shown_path, unlinked_files, unlinked_path,
+};
 use super::safety::Hazard;
 use super::{Replica, ReplicaSafety};
 use crate::glusterd::local_server::LocalServer;
@@ -34,7 +36,7 @@ const HEALING: u64 = 1 << 62;
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum Fragment {
     Absent,
-    /// An attribute is malformed or cannot be read.
+    /// An attribute is malformed or cannot be read, or the contents do not match their signature.
     Damaged,
     /// `trusted.ec.version`, which counts the changes of data and of metadata, and `trusted.ec.size`.
     Present([u64; 2], u64),
@@ -63,6 +65,7 @@ impl Fragment {
             }
         };
         match (numbers("trusted.ec.version"), numbers("trusted.ec.size")) {
+            _ if is_damaged(path) => Self::Damaged,
             (Ok(version), Ok([size, _])) => Self::Present(version, size),
             (Err(Errno::NOENT), _) => Self::Absent,
             _ => Self::Damaged,
@@ -70,10 +73,10 @@ impl Fragment {
     }
 }
 
-/// The lowest [`PAGE_MAX`] inodes above `after` that the brick at `root` has in its heal index, or open without a name.
+/// The lowest [`PAGE_MAX`] inodes above `after` that the brick at `root` has in its heal index or its quarantine, or open without a name.
 fn dirty_page(root: &Path, after: Uuid) -> io::Result<BTreeSet<Uuid>> {
     let mut page: BTreeSet<Uuid> = BTreeSet::new();
-    for gfid in heal_index(root)?.chain(unlinked_files(root)?) {
+    for gfid in heal_index(root)?.chain(unlinked_files(root)?).chain(damaged_files(root).map(Ok)) {
         page.extend(Some(gfid?).filter(|gfid| *gfid > after));
         if page.len() > PAGE_MAX {
             page.pop_last();

@@ -9,8 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use gluster_brick::UNLINK_DIRECTORY;
+use gluster_format::bitrot::{BAD_FILE, QUARANTINE};
 use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, GFID2PATH, INTERNAL_DIR, handle};
 use gluster_format::{Gfid, ROOT};
+use observe::text::count;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -35,6 +37,24 @@ pub struct PendingHeals {
     pub examples: Vec<String>,
 }
 
+impl PendingHeals {
+    fn add(&mut self, path: impl FnOnce() -> String) {
+        self.count += 1;
+        if self.examples.len() < EXAMPLES_MAX {
+            self.examples.push(path());
+        }
+    }
+
+    /// The number of files, with the examples.
+    pub fn describe(&self) -> String {
+        let (files, more) = (count(self.count, "file"), self.count > self.examples.len() as u64);
+        match &self.examples[..] {
+            [] => files,
+            paths => format!("{files} ({}{})", paths.join(", "), if more { ", ..." } else { "" }),
+        }
+    }
+}
+
 /// The heal state of one brick, as its server reads it directly from the brick's disk.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Inspection {
@@ -48,6 +68,9 @@ pub struct Inspection {
     pub is_unfilled: bool,
     /// The pending heals in this brick's changelogs, keyed by the id of the blamed brick.
     pub pending: BTreeMap<String, PendingHeals>,
+    /// The files whose copies on this brick do not match their signatures.
+    #[serde(default)]
+    pub damaged: PendingHeals,
 }
 
 impl Inspection {
@@ -61,6 +84,9 @@ impl Inspection {
             is_unfilled: blames(root, own) == Ok(true),
             ..Self::default()
         };
+        for gfid in damaged_files(root) {
+            found.damaged.add(|| shown_path(root, gfid.as_bytes()));
+        }
         if set.is_empty() {
             return Ok(found);
         }
@@ -91,12 +117,18 @@ impl Inspection {
     }
 
     fn add(&mut self, id: &str, path: impl FnOnce() -> String) {
-        let pending = self.pending.entry(id.to_owned()).or_default();
-        pending.count += 1;
-        if pending.examples.len() < EXAMPLES_MAX {
-            pending.examples.push(path());
-        }
+        self.pending.entry(id.to_owned()).or_default().add(path);
     }
+}
+
+pub(super) fn is_damaged(path: &Path) -> bool {
+    rustix::fs::lgetxattr(path, BAD_FILE, &mut [0_u8; 0]).is_ok()
+}
+
+/// Lists the copies that bitrot detection has marked, in no order.
+pub(super) fn damaged_files(root: &Path) -> impl Iterator<Item = Uuid> {
+    let listed = gfids_in(&root.join(QUARANTINE)).into_iter().flatten().map_while(Result::ok);
+    listed.filter(|gfid| is_damaged(&root.join(handle(gfid.as_bytes()))))
 }
 
 /// Lists the inodes in a brick's heal index, in no order.

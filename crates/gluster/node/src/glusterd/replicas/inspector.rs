@@ -87,8 +87,8 @@ impl Inspector {
             is_running: process.pid.is_some(),
             is_marked: process.pending_heals.is_some(),
             has_entries: process.pending_heals.is_some(),
-            is_unfilled: false,
             pending: blamed.map(|other| (other.id.clone(), pending.clone())).collect(),
+            ..Inspection::default()
         })
     }
 

@@ -1,7 +1,6 @@
 //! Decides whether a replica set can lose or gain bricks without losing an acknowledged write.
 
 use gluster_api::Brick;
-use observe::text::count;
 
 use super::Inspection;
 
@@ -67,13 +66,13 @@ impl Replica<'_> {
         let blames =
             witnesses().filter_map(|(by, found)| Some((by, found, found.pending.get(&self.brick.id)?)));
         if let Some((by, found, pending)) = blames.max_by_key(|(.., pending)| pending.count) {
-            let files = count(pending.count, "file");
-            let more = if pending.count > pending.examples.len() as u64 { ", ..." } else { "" };
-            let examples = match &pending.examples[..] {
-                [] => String::new(),
-                paths => format!(" ({}{more})", paths.join(", ")),
-            };
-            return Some((format!("lacks changes to {files}{examples} according to {by}"), found.is_running));
+            return Some((
+                format!("lacks changes to {} according to {by}", pending.describe()),
+                found.is_running,
+            ));
+        }
+        if let Some(own) = self.inspection().filter(|own| own.damaged.count > 0) {
+            return Some((format!("has damage in {}", own.damaged.describe()), true));
         }
         // No changelog blames a brick that was emptied by hand. A brick that clients emptied blames the
         // bricks that still have files.
@@ -170,7 +169,7 @@ mod tests {
     fn up(blamed: &[&str]) -> Inspection {
         let pending = |id: &&str| ((*id).to_owned(), PendingHeals { count: 2, examples: vec!["/f".into()] });
         let pending = blamed.iter().map(pending).collect();
-        Inspection { is_running: true, is_marked: true, has_entries: true, is_unfilled: false, pending }
+        Inspection { is_running: true, is_marked: true, has_entries: true, pending, ..Inspection::default() }
     }
 
     fn stopped(blamed: &[&str]) -> Inspection {
@@ -222,6 +221,12 @@ mod tests {
         assert!(first_leaves(&[Some(up(&["b"])), Some(up(&["a"]))], false).is_some(), "a split brain");
         let beside_an_arbiter = first_leaves(&[Some(up(&[])), None, Some(up(&[]))], true);
         assert_eq!(beside_an_arbiter.as_deref(), Some("b:/b cannot be reached"));
+        let rotten =
+            Inspection { damaged: PendingHeals { count: 1, examples: vec!["/f".into()] }, ..up(&[]) };
+        assert_eq!(
+            first_leaves(&[Some(up(&[])), Some(rotten)], false).as_deref(),
+            Some("b:/b has damage in 1 file (/f)")
+        );
         let wiped = Inspection { has_entries: false, ..up(&[]) };
         assert_eq!(
             first_leaves(&[Some(up(&[])), Some(wiped)], false).as_deref(),

@@ -1,0 +1,74 @@
+//! Turns damaged copies into empty sinks, which data heal then fills.
+//!
+//! *Invariant:* a damaged copy is discarded only after a copy with every acknowledged change has been compared with its
+//! signature, and after all bricks have recorded that the discarded one lacks everything.
+
+use super::{BrickCopy, DataHeal, blamed};
+use crate::brick_set::BrickSet;
+use crate::inode::FILE;
+use crate::lock_ranges::METADATA_START;
+use crate::replicate::TransactionType;
+use crate::{Errno, Result};
+
+impl DataHeal<'_> {
+    /// Returns the copies as they are afterwards. Fails with EBADMSG if there is no good copy, and with EINPROGRESS
+    /// while a brick is comparing one with its signature.
+    pub(super) async fn discard_damaged(self) -> Result<Vec<BrickCopy>> {
+        let job = self.job;
+        let copies = job.inspect().await?;
+        let source = self.verified_source(&copies).await?;
+        // The empty copy will be blamed for its metadata too, so another must have good metadata.
+        if !blamed(&copies, TransactionType::Metadata).is_empty() {
+            job.metadata().heal().await?;
+        }
+        let heal_lock = self.set.locker().contend(job.members, job.healers_lock()).await?;
+        let discard = job.with_lock(job.range_lock(METADATA_START, 0), Box::pin(self.discard_locked(source)));
+        let discarded = job.with_lock(job.range_lock(0, 0), discard).await;
+        self.set.locker().unlock(heal_lock);
+        discarded
+    }
+
+    /// The intact copies that no brick blames for data.
+    fn candidates(self, copies: &[BrickCopy]) -> BrickSet {
+        let current = self.job.members.difference(blamed(copies, TransactionType::Data));
+        current.intersection(self.set.data_bricks()).filter(|at| !copies[*at].is_damaged)
+    }
+
+    /// Checks all candidates, because data heal may choose any of them. One that turns out to be damaged is discarded
+    /// with the others.
+    async fn verified_source(self, copies: &[BrickCopy]) -> Result<usize> {
+        let (mut source, mut is_waiting) = (None, false);
+        for candidate in self.candidates(copies).iter() {
+            match self.set.brick(candidate).verify(self.job.gfid).await {
+                Ok(()) => source = source.or(Some(candidate)),
+                Err(Errno::INPROGRESS) => is_waiting = true,
+                Err(Errno::IO) => {}
+                Err(errno) => return Err(errno),
+            }
+        }
+        if is_waiting { Err(Errno::INPROGRESS) } else { source.ok_or(Errno::BADMSG) }
+    }
+
+    async fn discard_locked(self, source: usize) -> Result<Vec<BrickCopy>> {
+        let (job, copies) = (self.job, self.job.inspect().await?);
+        if !self.candidates(&copies).contains(source)
+            || blamed(&copies, TransactionType::Metadata).contains(source)
+        {
+            return Err(Errno::AGAIN);
+        }
+        let damaged = job.members.filter(|at| copies[*at].is_damaged);
+        // The damaged bricks come last, so that a brick never blames only itself.
+        for accuser in job.members.difference(damaged).iter().chain(damaged.iter()) {
+            for counter in self.set.transaction_types(FILE) {
+                let unblamed = damaged.filter(|sink| !copies[accuser].blames(*sink, *counter));
+                job.check_connections()?;
+                self.set.healer().add_blame(accuser, job.gfid, &[*counter], 1, unblamed).await?;
+            }
+        }
+        for sink in damaged.iter() {
+            job.check_connections()?;
+            self.set.brick(sink).discard_damaged(job.gfid).await?;
+        }
+        job.inspect().await
+    }
+}
