@@ -6,6 +6,7 @@
 //! operations. Then the faults stop, and the volume is healed and verified (`final_checks`).
 
 mod administrator;
+mod bitrot;
 mod blocks;
 #[cfg(test)]
 mod cases;

@@ -1,6 +1,7 @@
 //! Tests Lockstep's GlusterFS servers with the GlusterFS client: alone, mixed with GlusterFS's servers, and
 //! taking over from them.
 
+mod bitrot;
 pub(super) mod cases;
 mod commands;
 mod load;
@@ -187,7 +188,8 @@ const BRICKS: &[Scenario<GlusterContext>] = &[
 /// Runs the selected scenarios and returns whether none failed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     let scenarios = BRICKS.iter().chain(TRIALS).chain(CASES).chain(COMMANDS).chain(OF_SERVERS);
-    let scenarios = scenarios.chain(quota::SCENARIOS).chain(thin_arbiter::SCENARIOS).collect();
+    let scenarios =
+        scenarios.chain(bitrot::SCENARIOS).chain(quota::SCENARIOS).chain(thin_arbiter::SCENARIOS).collect();
     run_all(scenarios, selection, Volumes::of_servers)
 }
 

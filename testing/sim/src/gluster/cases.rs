@@ -1,6 +1,7 @@
 //! Regression scripts for bugs that seeds have found. Unlike a seed, a script survives code changes. Each runs with many timings, with
 //! and without leases, under all checks of the simulation. [`super::script`] documents the steps.
 
+mod bitrot;
 mod brick_changes;
 mod buffering;
 mod deferral;

@@ -126,6 +126,16 @@ impl Disk {
         self.lock().sync(None);
     }
 
+    /// Changes a file's contents on the medium. They must have been synced.
+    pub fn flip_bit(&self, file: Ino, rng: &mut Rng) {
+        let mut disk = self.lock();
+        let data = &disk.image.nodes[file].data;
+        let offset = rng.below(data.len() as u64) as usize;
+        let bytes = vec![data[offset] ^ 0x40];
+        disk.record(Change::Write { file, offset, bytes });
+        disk.sync(Some(file));
+    }
+
     /// Simulates a power failure: loses a random part of what was not synced.
     pub fn cut_power(&self, rng: &mut Rng) {
         let disk = &mut *self.lock();

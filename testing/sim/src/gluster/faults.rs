@@ -35,6 +35,8 @@ pub enum Fault {
     FullDisk,
     /// The network delivers nothing for less than `network.ping-timeout`, and no connection closes. That excuses no error.
     Silence,
+    /// A bit flips in one copy of a signed file.
+    Rot,
 }
 
 impl Fault {
@@ -68,6 +70,7 @@ impl World {
                     self.rng.pick(&[(client, None), (client, None), (client, brick), (None, brick)]);
                 self.silence(client, brick, time);
             }
+            Fault::Rot => self.rot(brick),
             Fault::Disconnect => self.disconnect(client, brick),
             Fault::KillClient
                 if self.shape.buffers_writes()

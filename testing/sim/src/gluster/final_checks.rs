@@ -16,6 +16,7 @@ const ROUNDS_MAX: u32 = 8;
 
 impl Runner {
     pub fn check_at_rest(&mut self) {
+        self.repair_damage();
         self.heal_marked(self.remaining_bricks());
         self.heal_unmarked();
         let has_shrunk = self.shape.rebalance.is_some()
@@ -60,6 +61,22 @@ impl Runner {
             self.check_redundancy(&second);
         }
         self.check_no_shard_leaked(bricks);
+    }
+
+    /// Scrubs all bricks. Index crawls must then repair every damaged copy.
+    fn repair_damage(&mut self) {
+        for brick in (0..self.remaining_bricks()).filter(|_| self.shape.has_bitrot).collect::<Vec<usize>>() {
+            self.world.lock().scrub(brick);
+            for round in 0.. {
+                if !self.world.lock().has_damaged_files(brick) {
+                    break;
+                }
+                assert!(round < ROUNDS_MAX, "the damage on b{brick} is never repaired");
+                self.shape
+                    .bricks_of(brick / self.shape.replicas())
+                    .for_each(|member| self.crawl(member, false));
+            }
+        }
     }
 
     /// The inodes that `heal info` shows as kept without a name.

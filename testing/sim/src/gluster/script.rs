@@ -13,6 +13,7 @@
 //! | `change`, `commit` | the next command of the shape's change of bricks, or `remove-brick commit`, with files open |
 //! | `silence c0 12` | nothing passes between the client and the bricks for 12 s, and no connection closes |
 //! | `fill b1`, `reserve b1` | a disk has no free space, or only its reserve, until `mend` |
+//! | `rot b1`, `scrub b1` | with bitrot detection, flips a bit in a file of the brick; scrubs the brick |
 //! | `c2 heal b0`, `c2 heal b0 full` | an index or full crawl |
 //! | `remount`, `c3 rebalance` | switches to the volfile with the added or removed subvolume; runs the rebalance |
 //! | `cut b1`, `cut b1 c0`, `mend` | all clients lose a brick, or one does; `mend` restores all connections |
@@ -77,6 +78,7 @@ pub fn volume(subvolumes: usize, replication: Replication) -> Shape {
         change: None,
         takes_locks: false,
         spreads_requests: false,
+        has_bitrot: false,
         ..Shape::new(0)
     }
 }
@@ -227,6 +229,8 @@ impl World {
                 None,
                 seconds.parse::<u64>().expect("a number") * 1000 * MS,
             ),
+            ["rot", brick] => self.rot(number(brick)),
+            ["scrub", brick] => self.scrub(number(brick)),
             ["fill", brick] => self.set_space(number(brick), Space::Exhausted),
             ["reserve", brick] => self.set_space(number(brick), Space::Reserve),
             ["cut", brick, ref only @ ..] => {

@@ -98,6 +98,8 @@ pub struct Shape {
     pub takes_locks: bool,
     /// Mounts use their request threads, if the volume allows it.
     pub spreads_requests: bool,
+    /// `features.bitrot` is on.
+    pub has_bitrot: bool,
 }
 
 impl Shape {
@@ -117,6 +119,15 @@ impl Shape {
             }
             25..35 => shape.faults = vec![Fault::Silence],
             _ => {}
+        }
+        let rng = &mut Rng::new(seed, 9);
+        shape.has_bitrot = rng.chance(20);
+        let keeps_its_bricks = shape.change.is_none() && shape.rebalance.is_none();
+        if shape.has_bitrot && shape.replicas() > 1 && keeps_its_bricks && rng.chance(70) {
+            // A write to a disperse set that has lost another brick too may leave too few fragments.
+            let is_dispersed = shape.is_dispersed();
+            shape.faults.retain(|fault| rng.chance(50) && (!is_dispersed || *fault == Fault::KillClient));
+            shape.faults.extend([Fault::Rot; 2]);
         }
         shape
     }
@@ -166,6 +177,7 @@ impl Shape {
             change: None,
             takes_locks: false,
             spreads_requests: Rng::new(seed, 8).chance(70),
+            has_bitrot: false,
         };
         let dispersal = &mut Rng::new(seed, 4);
         if dispersal.chance(30) {
@@ -350,6 +362,7 @@ impl fmt::Display for Shape {
         if self.is_dispersed() {
             write!(f, ", blocks of {}", self.block_bytes)?;
         }
+        f.write_str(if self.has_bitrot { ", bitrot" } else { "" })?;
         f.write_str(if self.leasing == 0 { "" } else { ", leases" })
     }
 }

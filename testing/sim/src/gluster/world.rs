@@ -201,6 +201,8 @@ pub struct World {
     pub uncreated: Vec<Id>,
     /// The blocks of dispersed files whose stripe a client has examined while too few fragments matched.
     pub unconfirmed: BTreeSet<Key>,
+    /// Each brick and inode in whose copy a bit has flipped.
+    pub rotten: Vec<(usize, Id)>,
     /// The pairs of simulated client and brick between which the network is cut.
     pub cuts: Vec<(usize, usize)>,
     pub fault_trigger: Option<FaultTrigger>,
@@ -254,6 +256,7 @@ impl SharedWorld {
             uncreated: Vec::new(),
             once_removed: Vec::new(),
             unconfirmed: BTreeSet::new(),
+            rotten: Vec::new(),
             cuts: Vec::new(),
             fault_trigger: None,
             is_traced,
@@ -420,6 +423,7 @@ impl World {
             self.deliver_to_client(connection, Event::Reply(connection, message.xid, reply));
         }
         self.grant(answer.unblocked);
+        self.maybe_sign_or_scrub(brick);
     }
 
     fn notify(&mut self, notices: Vec<Upcall>) {
@@ -489,8 +493,9 @@ impl World {
         };
         // Any other pause would depend on the host's clock.
         let contention_interval = Some(Duration::ZERO);
-        let policy =
-            Policy { is_arbiter: self.shape.is_arbiter(brick), contention_interval, ..Policy::default() };
+        let is_arbiter = self.shape.is_arbiter(brick);
+        let bitrot = (self.shape.has_bitrot && !is_arbiter).then_some(super::bitrot::POLICY);
+        let policy = Policy { is_arbiter, bitrot, contention_interval, ..Policy::default() };
         let server = &mut self.servers[brick];
         let served = Brick::open_on(server.disk.mount(), options, policy).expect("a brick starts");
         served.check_reserve();
@@ -521,6 +526,7 @@ impl World {
         }
         (links.to[brick], links.epoch) = (Some(number), links.epoch + 1);
         let peer = Client::new(ClientId(number as u64));
+        peer.set_knows_damage();
         let session =
             self.shape.has_leases(client, brick).then(|| self.start_session((client, brick), &peer, wanted));
         self.connections.push(Connection {

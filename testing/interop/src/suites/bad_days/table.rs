@@ -6,7 +6,7 @@ use super::programs::Program::{OpenCopy, Queue, Rename, Rsync, Sqlite, Syncfs, S
 use super::verdict::Finding;
 use super::volume::Change::{AddReplicas, AddSet, RemoveReplicas, RemoveSet, Replace, Reset};
 use super::volume::Fault::{Change, ClientOutage, ClientPowerCut, FrozenBrick, FrozenClient, FullDisk};
-use super::volume::Fault::{PoolPowerCut, ServerOutage, ServerPowerCut};
+use super::volume::Fault::{PoolPowerCut, Rot, ServerOutage, ServerPowerCut};
 use super::{Trial, gfs2, shared_limits, volume};
 
 /// One scenario.
@@ -57,6 +57,8 @@ const DISPERSED: Shape = Shape { kind: "disperse 3 redundancy 1", set_size: 3, .
 const SHARDED: Shape =
     Shape { options: &["features.shard on", "features.shard-block-size 4MB"], ..REPLICA_2 };
 
+const SIGNED: Shape = Shape { options: &[volume::SIGNS_AT_ONCE], ..REPLICA_3 };
+
 const COPIES: &[Program] = &[Tar, Cp, Rsync];
 const DATABASES: &[Program] = &[Git, Sqlite];
 const WRITERS: &[Program] = &[Appender, Image];
@@ -106,6 +108,10 @@ pub const DAYS: &[Day] = &[
     volume("server-power-cut-mixed", ServerPowerCut, MIXED, REPLICA_3),
     volume("pool-power-cut-one-brick", PoolPowerCut, SYNCED, ONE_BRICK),
     volume("pool-power-cut-replicas", PoolPowerCut, SYNCED, REPLICA_2),
+    volume("bitrot-server-power-cut", ServerPowerCut, MIXED, SIGNED),
+    volume("bitrot-pool-power-cut", PoolPowerCut, SYNCED, Shape { options: SIGNED.options, ..ONE_BRICK }),
+    volume("bitrot-full-disk", FullDisk, WRITERS, SIGNED),
+    volume("bitrot-on-one-replica", Rot, &[Tar, Sqlite, Image], SIGNED),
     volume("add-brick-distributed", Change(AddSet), MIXED, ONE_BRICK),
     volume("add-brick-replicated", Change(AddSet), MIXED, REPLICA_2),
     volume("remove-brick-distributed", Change(RemoveSet), MIXED_WITHOUT_LOCKS, DISTRIBUTED),

@@ -25,6 +25,18 @@ const LAST_GASP: Duration = Duration::from_secs(2);
 const MOUNT_PROCESSES: &str =
     "find /proc/[0-9]*/fd -lname /dev/fuse 2>/dev/null | cut -d/ -f3 | sort -u | xargs";
 
+/// The option with which a volume also gets bitrot detection.
+pub const SIGNS_AT_ONCE: &str = "features.expiry-time 1";
+
+const SIGNING_TIME: Duration = Duration::from_secs(10);
+const SCRUB_TIME: Duration = Duration::from_secs(20);
+
+/// Overwrites the first bytes of each signed file below the working directory. Fails if there is none.
+const ROT: &str = "signed=$(find . -name .glusterfs -prune -o -type f -size +0 -print0 |
+        xargs -0 getfattr -n trusted.bit-rot.signature 2>/dev/null | sed -n 's/^# file: //p' | head -300)
+    test -n \"$signed\"
+    echo \"$signed\" | while read -r f; do printf '#' | dd of=\"$f\" conv=notrunc status=none; done";
+
 /// Durations are in seconds.
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
@@ -44,6 +56,8 @@ pub enum Fault {
     ServerPowerCut,
     /// The server of all bricks loses power, and boots again.
     PoolPowerCut,
+    /// One brick's disk damages its signed files after the programs have ended, and a scrub follows.
+    Rot,
     Change(Change),
 }
 
@@ -93,6 +107,9 @@ pub fn run(
     fault: Fault,
 ) -> anyhow::Result<Outcome> {
     let mut pool = Pool::start(trial, shape, fault.servers())?;
+    if shape.options.contains(&SIGNS_AT_ONCE) {
+        pool.volume("bitrot v enable")?;
+    }
     let victim = trial.victim(shape.bricks());
     let both = [Client::Worker, Client::Rival];
     let programs = pool.start_programs(programs, &both)?;
@@ -137,6 +154,14 @@ pub fn run(
             hold(5)?;
             pool.power_on(&[server])?;
             pool.await_bricks(shape.bricks())?;
+        }
+        Fault::Rot => {
+            programs.stop(&both)?;
+            sleep(SIGNING_TIME);
+            pool.server_of(victim).run(&format!("cd {}; {ROT}", Pool::path(victim)))?;
+            pool.volume("bitrot v scrub ondemand")?;
+            sleep(SCRUB_TIME);
+            return pool.survey(&programs, 0);
         }
         Fault::Change(change) => change_bricks(&pool, &programs, shape, change, victim)?,
     }

@@ -67,7 +67,7 @@ macro_rules! commands {
 
 /// The test scenarios that compare `gluster` commands on Lockstep and on GlusterFS, and that can all reuse
 /// the same two pools.
-pub const COMMANDS: &[Scenario<GlusterContext>] = commands!["words" "create" "life" "set" "bricks" "rebalance" "looks" "disperse" "files" "locks" "quota" "trash" "thin-arbiter"];
+pub const COMMANDS: &[Scenario<GlusterContext>] = commands!["words" "create" "life" "set" "bricks" "rebalance" "looks" "disperse" "files" "locks" "quota" "bitrot" "trash" "thin-arbiter"];
 
 /// The test scenarios that compare `gluster` commands on Lockstep and on GlusterFS, and that need new pools
 /// because they probe or kill servers.

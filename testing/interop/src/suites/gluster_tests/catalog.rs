@@ -8,13 +8,12 @@ use anyhow::Context;
 use regex::RegexSet;
 
 /// The reasons to leave a script out, each with a pattern for the script's commands. The first match counts.
-const EXCLUSIONS: [(&str, &str); 6] = [
+const EXCLUSIONS: [(&str, &str); 5] = [
     ("geo-replication", r"geo-rep|glusterfind|(indexing|changelog(\.changelog)?) +(on|enable)"),
     (
         "snapshots",
         r"\bsnapshot +(create|config|list|status|info)|create_n?_?snapshot|snap_create|\buss +(on|enable)",
     ),
-    ("bitrot detection", r"\bbitrot\b"),
     (
         "the NFS server",
         r"mount_nfs|showmount|print-(exports|netgroups)|nfs\.rpc-auth|nfs\.disable +(off|false|no|0)",
@@ -67,11 +66,8 @@ mod tests {
 
     #[test]
     fn only_commands_exclude_a_script() {
-        assert_eq!(exclusion("# like bitrot\n. ../nfs.rc\nTEST $CLI volume set $V0 nfs.disable on\n"), None);
-        assert_eq!(
-            exclusion("build_tester a.c\nTEST $CLI volume bitrot $V0 enable\n"),
-            Some("bitrot detection")
-        );
+        assert_eq!(exclusion("# like geo-rep\n. ../nfs.rc\nTEST $CLI volume set $V0 nfs.disable on\n"), None);
+        assert_eq!(exclusion("build_tester a.c\nmount_nfs a b\n"), Some("the NFS server"));
         assert_eq!(exclusion("TEST $CC -o a a.c\n"), Some("a C compiler"));
     }
 }

@@ -46,6 +46,12 @@ if [ "$replaced" != nothing ]; then
     # GlusterFS's client is the same executable as its servers, under another name.
     cp --remove-destination /usr/sbin/glusterfsd /usr/sbin/glusterfs
     for name in gluster glusterd glusterfsd; do ln -sf lockstep /usr/sbin/$name; done
+    # The library waits for the signer and the scrubber by looking for their processes. Lockstep's bricks do that work.
+    cat >>/source/tests/volume.rc <<'RC'
+count_online() { ${CLI_1:-$CLI} volume status | grep "^$1 Daemon.* Y " | sort -u | wc -l; }
+get_bitd_count() { count_online Bitrot; }
+get_scrubd_count() { count_online Scrubber; }
+RC
 fi
 if [ "$replaced" = all ]; then
     for name in glusterfs mount.glusterfs; do ln -sf lockstep /usr/sbin/$name; done

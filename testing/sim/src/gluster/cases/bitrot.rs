@@ -1,0 +1,40 @@
+//! Scripts in which a bit flips in one copy of a file.
+
+use super::Replication::{self, Arbiter, Dispersed, Three, TwoAuto};
+use super::{Shape, check, volume};
+
+const KINDS: [Replication; 4] = [TwoAuto, Three, Arbiter, Dispersed(2, 1)];
+
+fn scrubbed(replication: Replication) -> Shape {
+    Shape { has_bitrot: true, ..volume(1, replication) }
+}
+
+#[test]
+fn one_damaged_copy_fails_no_call() {
+    for replication in KINDS {
+        check(
+            &scrubbed(replication),
+            "c0 Write a w0 w1 s; wait 3000; rot b1; c1 Read a!; c0 Write a w1 r!; c1 Read a!",
+        );
+    }
+}
+
+#[test]
+fn a_write_that_reaches_only_the_damaged_copy_leaves_the_other_one_good() {
+    check(
+        &scrubbed(TwoAuto),
+        "c0 Write a w0 w1 s; wait 3000; rot b0; cut b1; c0 Write a w0; mend; c1 Read a!",
+    );
+}
+
+#[test]
+fn a_repair_survives_a_crash_at_any_step() {
+    for replication in KINDS {
+        for fault in ["kill c2", "power b0"] {
+            let script = format!(
+                "c0 Write a w0 w1 s; wait 3000; rot b0; scrub b0; within 12: {fault}; c2 heal b0; c1 Read a"
+            );
+            check(&scrubbed(replication), &script);
+        }
+    }
+}
