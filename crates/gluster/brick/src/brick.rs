@@ -2,6 +2,7 @@
 
 mod assembly;
 mod scrubbing;
+mod snapshots;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ use crate::policy::{CurrentPolicy, Policy};
 use crate::prelude::CompoundError;
 use crate::quota::{Backlog, QuotaReport};
 use crate::response::{PendingReply, Response};
+use crate::snapshot::{Barrier, Captures};
 use crate::space::Space;
 use crate::statistics::Statistics;
 use crate::store::{SetupError, Store};
@@ -59,6 +61,8 @@ pub struct Brick {
     pipeline: Arc<Pipeline>,
     debugging: Arc<Debugging>,
     bitrot: Bitrot,
+    barrier: Arc<Barrier>,
+    captures: Arc<Captures>,
     compound_calls: CompoundCalls,
 }
 
@@ -127,11 +131,13 @@ impl Brick {
         self.pipeline.resume(self.leases.expire())
     }
 
-    /// Retries the I/O that waits for locks, and returns the replies. The server must call this at every
+    /// Retries the I/O that waits for locks or for an abandoned snapshot, and returns the replies. The server must call this at every
     /// [`TICK`](crate::TICK).
     pub fn retry_locked_io(&self) -> Vec<PendingReply> {
         self.held_files.age_held_files();
-        self.pipeline.retry(self.locked_io.take())
+        let mut replies = self.pipeline.resume(self.barrier.tick());
+        replies.extend(self.pipeline.retry(self.locked_io.take()));
+        replies
     }
 
     /// Sets how long the client may be silent before others stop waiting for its changes.
@@ -292,7 +298,8 @@ impl Brick {
     /// # Errors
     /// If an entry cannot be removed.
     pub fn clear_landfill(&self) -> Result<(), Errno> {
-        landfill::clear(self.store.tree())
+        // A snapshot may still need what is there.
+        landfill::clear(self.store.tree(), &|| self.captures.is_active())
     }
 
     #[cfg(test)]

@@ -16,6 +16,7 @@ use crate::ops::{
 use crate::outcome::encode_reply;
 use crate::quota::Limits;
 use crate::response::{Response, empty_response, error_response, read_response};
+use crate::snapshot::Captures;
 use crate::space::Space;
 use crate::upcall::ClientCaches;
 
@@ -37,6 +38,7 @@ pub struct Handlers {
     pub limits: Arc<Limits>,
     pub leases: Arc<Leases>,
     pub guard: Arc<DamageGuard>,
+    pub captures: Arc<Captures>,
 }
 
 impl Handlers {

@@ -53,6 +53,7 @@ impl Executor {
         let mut answer = match self.admission.rejection(call, request) {
             Some(errno) => error_response(request, errno),
             None => {
+                self.handlers.captures.before_request(request);
                 if let Some(trash) = &policy.trash {
                     self.trash.copy_into_trash(trash, call, request);
                 }

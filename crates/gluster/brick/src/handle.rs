@@ -309,7 +309,7 @@ impl HandleTree {
     }
 
     /// Calls `make` with the handle's path, creating the two fan-out directories if they are missing.
-    fn make_handle(&self, gfid: &Gfid, make: impl Fn(&str) -> Result<()>) -> Result<()> {
+    pub fn make_handle(&self, gfid: &Gfid, make: impl Fn(&str) -> Result<()>) -> Result<()> {
         let handle = brick::handle(gfid);
         match make(&handle) {
             Err(Errno::NOENT) => {

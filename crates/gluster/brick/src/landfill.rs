@@ -18,29 +18,47 @@ pub const LANDFILL_INTERVAL: std::time::Duration = std::time::Duration::from_sec
 /// How many names of one directory are held in memory while it is emptied.
 const BATCH: usize = 4096;
 
-pub fn clear(tree: &HandleTree) -> Result<()> {
-    clear_directory(tree, &tree.root.fd.open_directory(LANDFILL)?, None)
+/// Stops as soon as `is_needed` holds.
+pub fn clear(tree: &HandleTree, is_needed: &dyn Fn() -> bool) -> Result<()> {
+    match clear_directory(tree, &tree.root.fd.open_directory(LANDFILL)?, None, is_needed) {
+        Err(Errno::CANCELED) => Ok(()),
+        cleared => cleared,
+    }
 }
 
 /// Empties a directory recursively. `parent` is its gfid, if handles of its subdirectories can refer to
 /// it.
-fn clear_directory(tree: &HandleTree, directory: &Fd, parent: Option<Gfid>) -> Result<()> {
+fn clear_directory(
+    tree: &HandleTree,
+    directory: &Fd,
+    parent: Option<Gfid>,
+    is_needed: &dyn Fn() -> bool,
+) -> Result<()> {
     loop {
         let names = directory.names(|_| true, BATCH)?;
-        names.iter().try_for_each(|name| clear_entry(tree, directory, parent, name))?;
+        names.iter().try_for_each(|name| clear_entry(tree, directory, parent, name, is_needed))?;
         if names.len() < BATCH {
             return Ok(());
         }
     }
 }
 
-fn clear_entry(tree: &HandleTree, directory: &Fd, parent: Option<Gfid>, name: &[u8]) -> Result<()> {
+fn clear_entry(
+    tree: &HandleTree,
+    directory: &Fd,
+    parent: Option<Gfid>,
+    name: &[u8],
+    is_needed: &dyn Fn() -> bool,
+) -> Result<()> {
+    if is_needed() {
+        return Err(Errno::CANCELED);
+    }
     let object = Object::within(directory, name);
     let gfid = object.xattr(brick::GFID)?.and_then(|bytes| Gfid::try_from(bytes).ok());
     let stat = object.stat()?;
     // Self-heal may have recreated the gfid elsewhere. The handle then belongs to that copy.
     let has_handle = if FileType::from_raw_mode(stat.st_mode).is_dir() {
-        clear_directory(tree, &directory.open_directory(name)?, gfid)?;
+        clear_directory(tree, &directory.open_directory(name)?, gfid, is_needed)?;
         directory.unlink(name, AtFlags::REMOVEDIR)?;
         gfid.zip(parent).is_some_and(|(own, parent)| tree.points_to(&own, &parent, name))
     } else {

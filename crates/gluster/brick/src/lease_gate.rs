@@ -1,4 +1,4 @@
-//! Lets a request pass once no other client's lease, migration or mandatory lock conflicts with it, and grants the
+//! Lets a request pass once no snapshot, other client's lease, migration or mandatory lock conflicts with it, and grants the
 //! leases that its reply carries.
 
 use std::sync::Arc;
@@ -13,42 +13,25 @@ use crate::leases::Leases;
 use crate::mandatory::MandatoryLocking;
 use crate::removed_directories::RemovedDirectories;
 use crate::response::{Response, error_response};
+use crate::snapshot::Barrier;
 use crate::statement::Statements;
 use crate::store::Store;
 
 #[derive(Debug)]
 pub struct LeaseGate {
-    store: Arc<Store>,
-    leases: Arc<Leases>,
-    statements: Arc<Statements>,
-    held_files: Arc<HeldFiles>,
-    removed_directories: Arc<RemovedDirectories>,
-    mandatory: Arc<MandatoryLocking>,
-    executor: Arc<Executor>,
+    pub store: Arc<Store>,
+    pub barrier: Arc<Barrier>,
+    pub leases: Arc<Leases>,
+    pub statements: Arc<Statements>,
+    pub held_files: Arc<HeldFiles>,
+    pub removed_directories: Arc<RemovedDirectories>,
+    pub mandatory: Arc<MandatoryLocking>,
+    pub executor: Arc<Executor>,
 }
 
 impl LeaseGate {
-    pub fn new(
-        store: &Arc<Store>,
-        leases: &Arc<Leases>,
-        statements: &Arc<Statements>,
-        held_files: &Arc<HeldFiles>,
-        removed_directories: &Arc<RemovedDirectories>,
-        mandatory: &Arc<MandatoryLocking>,
-        executor: &Arc<Executor>,
-    ) -> Self {
-        Self {
-            store: Arc::clone(store),
-            leases: Arc::clone(leases),
-            statements: Arc::clone(statements),
-            held_files: Arc::clone(held_files),
-            removed_directories: Arc::clone(removed_directories),
-            mandatory: Arc::clone(mandatory),
-            executor: Arc::clone(executor),
-        }
-    }
-
     pub fn serve(&self, incoming: &Incoming<'_>) -> (Response, Statement<'static>) {
+        let Some(_passage) = self.barrier.enter(incoming) else { return Default::default() };
         if let Some(parked) = self
             .held_files
             .wait_for_migration(incoming)

@@ -51,6 +51,7 @@ mod mandatory;
 mod quota;
 mod removed_directories;
 mod retention;
+mod snapshot;
 mod space;
 mod statistics;
 mod trash;
@@ -91,5 +92,6 @@ pub use policy::{
 pub use prelude::CompoundError;
 pub use quota::QuotaReport;
 pub use response::{PendingReply, Response};
+pub use snapshot::SnapshotError;
 pub use statistics::{TopOp, TopScore};
 pub use store::{BrickConfig, SetupError};

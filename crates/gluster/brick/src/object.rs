@@ -106,6 +106,10 @@ impl Pinned {
         &*self.0
     }
 
+    pub fn into_fd(self) -> Fd {
+        self.0
+    }
+
     /// Opens a regular file or directory. Rejects other types: a symbolic link could lead out of the brick, a
     /// device would be the server's own, and opening a FIFO blocks.
     pub fn open(&self, flags: OFlags) -> Result<Fd> {

@@ -25,6 +25,7 @@ use crate::handle::{Directory, LINKS_OF_ONE_NAME, Location, is_valid_name, link_
 use crate::migration::is_link_file;
 use crate::object::Object;
 use crate::policy::{CurrentPolicy, TrashPolicy};
+use crate::snapshot::Captures;
 use crate::store::Store;
 
 const TRASH_GFID: Gfid = 5_u128.to_be_bytes();
@@ -82,11 +83,12 @@ impl TrashLink {
 pub struct Trash {
     store: Arc<Store>,
     policy: Arc<CurrentPolicy>,
+    captures: Arc<Captures>,
 }
 
 impl Trash {
-    pub fn new(store: &Arc<Store>, policy: &Arc<CurrentPolicy>) -> Self {
-        Self { store: Arc::clone(store), policy: Arc::clone(policy) }
+    pub fn new(store: &Arc<Store>, policy: &Arc<CurrentPolicy>, captures: &Arc<Captures>) -> Self {
+        Self { store: Arc::clone(store), policy: Arc::clone(policy), captures: Arc::clone(captures) }
     }
 
     /// Creates the trash directories, or renames the existing one to its configured name.
@@ -225,6 +227,7 @@ impl Trash {
                 let suffix = if version == 0 { String::new() } else { format!(".{version}") };
                 let name = [name, stamp.as_bytes(), suffix.as_bytes()].concat();
                 if directory.stat(&name).is_err() {
+                    self.captures.before_name_change(&directory, &name);
                     return make(&directory, &name).map(|()| TrashLink { directory, name });
                 }
             }
@@ -248,6 +251,7 @@ impl Trash {
         }
         for name in components(path) {
             original = original.open_directory(name)?;
+            self.captures.before_name_change(&mirror, name);
             let (directory, is_new) = ensure_directory(&mirror, name, Mode::RWXU)?;
             if is_new {
                 copy_permissions(&Object::Open(Arc::clone(&original)), &directory, 0o7777)?;

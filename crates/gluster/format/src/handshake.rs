@@ -23,6 +23,10 @@ pub const SUBDIRECTORY_KEY: &str = "subdir-mount";
 pub const MOUNT_ID_KEY: &str = "lockstep.mount-id";
 
 structures! {
+    /// Asks for the activated snapshots of the volume `volname` (`gf_getsnap_name_uuid_req`).
+    ListSnapshots<'a> { dict: Bytes<'a>, }
+    /// The dictionary has `snap-count`, and `snapname.N` and `snap-volname.N` from 1 on (`gf_getsnap_name_uuid_rsp`).
+    ListSnapshotsReply<'a> { result: i32, errno: i32, error: Bytes<'a>, dict: Bytes<'a>, }
     /// Asks which RPC programs a server offers (`gf_dump_req`).
     DumpRequest { gfs_id: u64, }
     /// One RPC program that a server offers (`gf_prog_detail`).

@@ -25,6 +25,7 @@ pub mod quota;
 pub mod record;
 pub mod rpc;
 pub mod shard;
+pub mod snapshot;
 pub mod statistics;
 pub mod store;
 pub mod volfile;

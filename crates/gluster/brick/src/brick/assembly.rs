@@ -26,6 +26,7 @@ use crate::policy::{CurrentPolicy, Policy};
 use crate::quota::{Accounting, Backlog, Ledger, Limits, QuotaXattrs, Warnings};
 use crate::removed_directories::RemovedDirectories;
 use crate::retention::Retention;
+use crate::snapshot::{Barrier, Captures};
 use crate::space::Space;
 use crate::statement::Statements;
 use crate::statistics::Statistics;
@@ -66,7 +67,8 @@ impl Brick {
         let locked_io = Arc::new(LockedIo::default());
         let caches = Arc::new(ClientCaches::new(&store, &policy, &statistics));
         let space = Arc::new(Space::new(&store, &policy));
-        let trash = Arc::new(Trash::new(&store, &policy));
+        let (barrier, captures) = (Arc::new(Barrier::default()), Arc::new(Captures::new(&store)));
+        let trash = Arc::new(Trash::new(&store, &policy, &captures));
         let retention = Arc::new(Retention::new(&store, &policy));
         let removed_directories = Arc::new(RemovedDirectories::new(&store));
         let mandatory = Arc::new(MandatoryLocking::new(&store, &policy, &locks, &locked_io));
@@ -114,19 +116,21 @@ impl Brick {
             limits: Arc::clone(&limits),
             leases: Arc::clone(&leases),
             guard: Arc::clone(guard),
+            captures: Arc::clone(&captures),
         };
 
         let executor =
             Arc::new(Executor::new(&policy, &trash, &accounting, &caches, admission, arbiter, handlers));
-        let gate = LeaseGate::new(
-            &store,
-            &leases,
-            &statements,
-            &held_files,
-            &removed_directories,
-            &mandatory,
-            &executor,
-        );
+        let gate = LeaseGate {
+            store: Arc::clone(&store),
+            barrier: Arc::clone(&barrier),
+            leases: Arc::clone(&leases),
+            statements: Arc::clone(&statements),
+            held_files: Arc::clone(&held_files),
+            removed_directories,
+            mandatory,
+            executor: Arc::clone(&executor),
+        };
         let pipeline = Arc::new(Pipeline::new(
             &policy,
             &limits,
@@ -153,6 +157,8 @@ impl Brick {
             pipeline,
             debugging,
             bitrot,
+            barrier,
+            captures,
             compound_calls,
         }
     }
