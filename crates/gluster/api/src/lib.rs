@@ -12,6 +12,7 @@ mod geometry;
 mod protocol;
 pub mod quota;
 pub mod rebalance;
+pub mod snapshot;
 mod statistics;
 mod status;
 mod volume;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::bitrot::{BitrotChange, ServerScrub};
 use crate::quota::{QuotaCommand, QuotaListing};
 use crate::rebalance::{NodeReport, RebalanceMode, RemovalStep};
+use crate::snapshot::{Schedule, Snapshot, SnapshotBrickStatus, SnapshotCommand};
 use crate::{
     Brick, BrickStatistics, BrickTable, Geometry, PeerStatus, ProcessStatus, Refusal, StatisticsQuery,
     TableValues, Volume,
@@ -238,6 +239,7 @@ pub enum Request {
         volume: String,
         starts: bool,
     },
+    Snapshot(SnapshotCommand),
     /// Reads a table of one running brick (`volume status … mem`, `inode`, `fd` and `callpool`).
     BrickTable {
         volume: String,
@@ -319,6 +321,8 @@ pub enum Response {
     Crawls(Vec<(BrickSpec, Vec<CrawlEvent>)>),
     Quota(QuotaListing),
     Scrubs(Vec<ServerScrub>),
+    Snapshots(Vec<Snapshot>, Vec<Schedule>),
+    SnapshotStatus(Vec<SnapshotBrickStatus>),
     BrickTable(TableValues),
 }
 

@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use crate::quota::{QUOTA, QuotaRecord};
 use crate::rebalance::Task;
+use crate::snapshot::LogicalVolume;
 use crate::{BrickSpec, Geometry, Refusal};
 
 /// Both options are on while a volume is profiled (`glusterd_is_profile_on`).
@@ -101,6 +102,9 @@ pub struct Brick {
     /// The `brick-id`, VOLUME-client-N. The other replicas' AFR changelog xattrs are named after it, so it
     /// never changes.
     pub id: String,
+    /// Set for the brick of a snapshot on LVM, and of a volume that was restored or cloned from one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub logical_volume: Option<Box<LogicalVolume>>,
 }
 
 impl std::fmt::Display for Brick {
@@ -193,6 +197,14 @@ impl Volume {
     /// GlusterFS.
     pub fn preserved_field(&self, key: &str) -> Option<&str> {
         self.preserved.iter().find(|(own, _)| own == key).map(|(_, value)| value.as_str())
+    }
+
+    /// The volume as users with the view role may see it. No tool needs the bricks' credentials.
+    pub fn without_secrets(&self) -> Self {
+        let mut volume = Self { user: String::new(), password: String::new(), ..self.clone() };
+        // The list of limits can be long, and `volume quota` has its own request.
+        volume.quota.iter_mut().for_each(|record| record.limits.clear());
+        volume
     }
 
     /// The [`volume_type`] of the volume's sets.

@@ -8,8 +8,10 @@ mod invariants;
 mod proposal;
 mod quota;
 mod set;
+mod snapshots;
 mod tasks;
 
+use gluster_api::snapshot::{Schedule, Snapshot};
 use gluster_api::{Refusal, Volume};
 use gluster_conf::findings::{self, Finding};
 use gluster_conf::options::{self, OP_VERSION_10, Release};
@@ -22,6 +24,7 @@ pub use change::Change;
 pub use create::{NewBrick, NewVolume};
 pub use quota::QuotaChange;
 pub use set::check_disperse_option;
+pub use snapshots::{Making, SnapshotChange, UnusedBricks};
 pub use tasks::latest_rebalance;
 
 /// The replicated configuration of a pool. It changes only through [`Pool::apply`], and is equal on all
@@ -48,6 +51,13 @@ pub struct Pool {
     /// The log has a change that Lockstep 0.2 cannot read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub excludes_second_release: bool,
+    /// The snapshots of all volumes, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub snapshots: Vec<Snapshot>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub schedules: Vec<Schedule>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unused_bricks: Vec<UnusedBricks>,
 }
 
 /// A server in the pool.

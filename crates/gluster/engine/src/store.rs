@@ -2,9 +2,11 @@
 //! can read every file written here.
 
 pub mod quota;
+mod snapshot;
 
 use gluster_api::quota::QuotaRecord;
 use gluster_api::rebalance::{RebalanceMode, Task};
+use gluster_api::snapshot::LogicalVolume;
 use gluster_api::{Brick, BrickSpec, Geometry, Refusal, Volume, VolumeState, volume_type};
 use gluster_conf::findings::Finding;
 use gluster_conf::options::{self, OP_VERSION_10, Release};
@@ -13,6 +15,7 @@ use gluster_format::store::StoreFile;
 use uuid::Uuid;
 
 use crate::pool::{Peer, Pool};
+pub use snapshot::{read_snapshot, served_volume, set_field, snapshot, snapshot_volume, writable_copy};
 
 /// The op-version that introduced dispersed volumes.
 const DISPERSE_OP_VERSION: u32 = 30_600;
@@ -92,7 +95,7 @@ pub fn volume(volume: &Volume, release: Release) -> StoreFile {
 /// The thin arbiter as the store describes it: a brick on no server.
 pub fn thin_arbiter_brick(volume: &Volume) -> Option<Brick> {
     let BrickSpec { host, path } = volume.thin_arbiter.clone()?;
-    Some(Brick { server: Uuid::nil(), host, path, id: volume.thin_arbiter_id(0) })
+    Some(Brick { server: Uuid::nil(), host, path, id: volume.thin_arbiter_id(0), logical_volume: None })
 }
 
 /// Generates `vols/VOLUME/info` as Lockstep's first release did. Servers compare this form at a takeover, so
@@ -237,7 +240,16 @@ pub fn brick(volume: &Volume, brick: &Brick, local: &LocalBrickInfo) -> StoreFil
     file.push("rdma.listen-port", 0);
     file.push("decommissioned", u8::from(volume.is_decommissioned(brick)));
     file.push("brick-id", &brick.id);
-    file.push("mount_dir", &local.mount_directory);
+    if let Some(LogicalVolume { device, file_system, mount_options, mount_directory }) =
+        brick.logical_volume.as_deref()
+    {
+        file.push("device_path", device);
+        file.push("mount_dir", mount_directory);
+        file.push("fs-type", file_system);
+        file.push("mnt-opts", mount_options);
+    } else {
+        file.push("mount_dir", &local.mount_directory);
+    }
     file.push("snap-status", 0);
     file.push("brick-fsid", local.file_system);
     file
@@ -301,6 +313,7 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
             host: value("hostname")?,
             path: value("path")?,
             id: value("brick-id")?,
+            logical_volume: read_logical_volume(file),
         });
     }
     let mut volume = Volume {
@@ -348,4 +361,14 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
             Some(Task { is_stopped: true, ..Task::new(&volume, volume.id, RebalanceMode::Force, leaving) });
     }
     Ok(volume)
+}
+
+fn read_logical_volume(file: &StoreFile) -> Option<Box<LogicalVolume>> {
+    let text = |key: &str| file.get(key).unwrap_or_default().to_owned();
+    Some(Box::new(LogicalVolume {
+        device: file.get("device_path").filter(|device| device.starts_with("/dev/"))?.to_owned(),
+        file_system: text("fs-type"),
+        mount_options: text("mnt-opts"),
+        mount_directory: text("mount_dir"),
+    }))
 }

@@ -11,7 +11,7 @@ use gluster_conf::options::{self, Default, Release, TABLE};
 use gluster_format::volfile::Volume as Node;
 
 pub use brick::{BrickContext, brick};
-pub use client::{client, quota_daemon, rebalance, self_heal};
+pub use client::{client, quota_daemon, rebalance, self_heal, snapshot_client};
 
 /// Selects which variant of a client volfile to generate.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

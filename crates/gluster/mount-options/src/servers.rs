@@ -21,7 +21,14 @@ impl<'a> Source<'a> {
         let servers: Vec<&str> =
             text[..colon].split(',').filter(|server| !server.is_empty()).map(bare).collect();
         let path = text[colon + 1..].trim_start_matches('/');
-        let (volume, subdirectory) = path.split_once('/').unwrap_or((path, ""));
+        // The volfile of a snapshot is named snaps/SNAPSHOT/VOLUME.
+        let slashes = if path.starts_with("snaps/") && path.trim_end_matches('/').matches('/').count() > 1 {
+            2
+        } else {
+            0
+        };
+        let end = path.match_indices('/').nth(slashes).map_or(path.len(), |(at, _)| at);
+        let (volume, subdirectory) = (&path[..end], path.get(end + 1..).unwrap_or_default());
         (!servers.is_empty() && !volume.is_empty()).then_some(Self { servers, volume, subdirectory })
     }
 }

@@ -1,21 +1,17 @@
 //! A client without a mount, which creates directories, limits them and removes them.
 
 mod directory;
-mod executor;
 
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use gluster_client::{Buffer, BufferStore, FileSystem, Resources, Spawner, Volume};
 use parking_lot::Mutex;
 
-use crate::connections::BrickConnections;
+use crate::blocking::Graph;
 use crate::error::DaemonError;
 use crate::management::{PORT, Server as Glusterd};
-use crate::volfile::{Overrides, Volfile};
 pub use directory::Directory;
-use executor::Executor;
 
 /// How long a call waits for bricks that may have just come back. It spans several attempts to connect.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,29 +42,6 @@ struct State {
     servers: Vec<String>,
     /// The volfile, and the graph that was built from it.
     current: Option<(String, Arc<Graph>)>,
-}
-
-/// The client for one version of the volfile.
-struct Graph {
-    connections: Arc<BrickConnections>,
-    volume: Arc<Volume>,
-    file_system: FileSystem,
-    executor: Executor,
-}
-
-impl Drop for Graph {
-    fn drop(&mut self) {
-        self.connections.disconnect_all_except(&[]);
-    }
-}
-
-/// This client writes no file data.
-struct NoBuffers;
-
-impl BufferStore for NoBuffers {
-    fn allocate(&self, _: usize) -> Option<Box<dyn Buffer>> {
-        None
-    }
 }
 
 impl VolumeClient {
@@ -106,7 +79,7 @@ impl VolumeClient {
         if let Some((_, graph)) = state.current.as_ref().filter(|(known, _)| *known == text) {
             return Ok(Arc::clone(graph));
         }
-        let graph = Arc::new(Graph::build(&self.volume, &text).map_err(|why| match why {
+        let graph = Arc::new(Graph::build(&self.volume, &text, None).map_err(|why| match why {
             DaemonError::Unsupported(_) => VolumeError::Unsupported(why.to_string()),
             _ => VolumeError::Unavailable(why.to_string()),
         })?);
@@ -137,19 +110,5 @@ impl VolumeClient {
         let is_refused = failures.iter().any(|(_, why)| why.kind() == io::ErrorKind::PermissionDenied);
         let all = DaemonError::NoVolfileServer(failures).to_string();
         Err(if is_refused { VolumeError::Refused(all) } else { VolumeError::Unavailable(all) })
-    }
-}
-
-impl Graph {
-    fn build(name: &str, text: &str) -> Result<Self, DaemonError> {
-        let volfile = Volfile::read(text, &Overrides::default())?;
-        let (spawner, background) = Spawner::new();
-        let executor = Executor::start(background).map_err(DaemonError::Threads)?;
-        let connections = BrickConnections::new(name).map_err(DaemonError::Threads)?;
-        connections.set_timestamp_mode(volfile.times());
-        let (volume, _) = volfile.build(&connections)?;
-        let resources = Resources { spawner, buffers: Arc::new(NoBuffers), defers_after: None };
-        let file_system = FileSystem::new(volfile.graph(), Arc::clone(&volume), &resources);
-        Ok(Self { connections, volume, file_system, executor })
     }
 }

@@ -23,6 +23,7 @@ mod removed_directories;
 mod resent;
 mod restart;
 mod shrinking;
+mod snapshot_requests;
 mod sorted_names;
 mod spreading;
 mod stable_listing;
@@ -55,6 +56,7 @@ use crate::kernel_cache::{KernelCache, PendingReply};
 use crate::meta;
 use crate::nodes::{HandleTable, Nodes, Numbering};
 use crate::options::MountRequest;
+use crate::snapshot_view::Clients;
 use closing::Closing;
 pub use graph_switch::Pause;
 use hold::Hold;
@@ -63,6 +65,7 @@ use locks::{LockRecords, Waiters};
 use positions::Positions;
 pub use restart::UPGRADE;
 use shrinking::Shrinking;
+use snapshot_requests::SnapshotRequests;
 use sorted_names::RecentParts;
 use stat_retries::StatRetries;
 
@@ -155,6 +158,7 @@ pub struct Handler {
     page_drops: page_drops::PageDrops,
     options: Options,
     introspection: Introspection,
+    snapshots: SnapshotRequests,
     retries: Mutex<StatRetries>,
     groups: GroupCache,
 }
@@ -217,6 +221,7 @@ impl Handler {
             page_drops: page_drops::PageDrops::default(),
             options,
             introspection: Introspection::new(request),
+            snapshots: SnapshotRequests::new(Clients::new(request, connections)),
             retries: Mutex::default(),
             groups: GroupCache::new(options.gid_timeout),
         })
@@ -253,6 +258,10 @@ impl Handler {
         }
         if meta::NODES.contains(&request.node) && !matches!(request.operation, Operation::BatchForget(_)) {
             let outcome = self.answer_meta(&request);
+            return call.answer(outcome);
+        }
+        if self.snapshots.is_meant(&request) {
+            let outcome = Box::pin(self.answer_snapshot_view(&request)).await;
             return call.answer(outcome);
         }
         if commands::is_command(&request) {

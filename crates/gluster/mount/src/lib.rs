@@ -9,6 +9,7 @@
 //!
 //! *Invariant:* requests run as tasks (`reactor`) that must not block, and no two run on one inode at the same time.
 
+mod blocking;
 mod connections;
 mod copiers;
 pub mod directories;
@@ -33,6 +34,7 @@ mod quotad;
 mod reactor;
 mod rebalance;
 mod requests;
+mod snapshot_view;
 mod start;
 mod statedump;
 

@@ -6,7 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::handshake::{GetSpec, GetSpecReply, PAUSE_KEY};
+use gluster_format::handshake::{GetSpec, GetSpecReply, ListSnapshots, ListSnapshotsReply, PAUSE_KEY};
 use gluster_format::program::{HANDSHAKE, Handshake};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_mount_options::Family;
@@ -84,6 +84,27 @@ impl Server {
     /// If `glusterd` does not reply, or refuses.
     pub fn volfile(&mut self, volume: &str) -> io::Result<String> {
         self.specification(volume, None).map(|specification| specification.text)
+    }
+
+    /// Lists the activated snapshots of a volume, each as its name and the name of its own volume.
+    ///
+    /// # Errors
+    /// If `glusterd` does not reply, or refuses.
+    pub fn snapshots(&mut self, volume: &str) -> io::Result<Vec<(String, String)>> {
+        let mut arguments = Vec::new();
+        let dict = Dict::from_iter([(&b"volname"[..], Value::text(volume))]).serialize();
+        ListSnapshots { dict: dict.into() }.write(&mut arguments);
+        let procedure = (HANDSHAKE.0, HANDSHAKE.1, Handshake::GetSnapshotInfo as u32);
+        let (answer, _) = call_among_callbacks(&mut self.stream, 1, procedure, &arguments)?;
+        let reply = ListSnapshotsReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;
+        if reply.result < 0 {
+            return Err(io::Error::from_raw_os_error(reply.errno.max(1)));
+        }
+        let dict = Dict::deserialize(&reply.dict).map_err(protocol_error)?;
+        let text = |key: &str, number: u32| {
+            Some(str::from_utf8(dict.text(format!("{key}.{number}"))?).ok()?.to_owned())
+        };
+        Ok((1..).map_while(|number| text("snapname", number).zip(text("snap-volname", number))).collect())
     }
 
     /// `is_paused` is `None` for a client that cannot pause.

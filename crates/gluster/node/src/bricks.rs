@@ -13,6 +13,7 @@ mod quotad;
 mod report;
 mod scrubbing;
 mod slots;
+mod snapshots;
 mod statistics_file;
 mod status;
 mod throughput;

@@ -60,6 +60,7 @@ mod server_quorum;
 mod servers;
 mod service;
 mod settings;
+mod snapshots;
 mod state_file;
 mod store_files;
 mod store_writer;

@@ -74,9 +74,6 @@ pub fn command_line() -> Command {
 /// The exit status after an unknown option.
 const OPTION_UNKNOWN: u8 = 255;
 
-/// The default of `--timeout`.
-const TIMEOUT: Duration = Duration::from_secs(120);
-
 /// The global options of the `gluster` CLI, such as `--xml`.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -91,7 +88,7 @@ pub struct Options {
     /// `--glusterd-sock`: the socket of `glusterd`, from which the control socket's path is derived.
     pub socket: PathBuf,
     /// `--timeout`: how long to wait for a response.
-    pub timeout: Duration,
+    pub timeout: Option<Duration>,
 }
 
 impl Options {
@@ -107,7 +104,7 @@ impl Options {
             is_forced: false,
             accepts_loss: false,
             socket: gluster_format::management::GLUSTERD_SOCKET.into(),
-            timeout: TIMEOUT,
+            timeout: None,
         };
         let mut rest = Vec::new();
         for word in words {
@@ -133,7 +130,7 @@ impl Options {
                 Some(Action::Timeout) => {
                     let seconds = value.parse().ok().filter(|seconds| *seconds > 0);
                     let refused = || Failure::Refused("timeout value should be a positive integer".into());
-                    options.timeout = Duration::from_secs(seconds.ok_or_else(refused)?);
+                    options.timeout = Some(Duration::from_secs(seconds.ok_or_else(refused)?));
                 }
                 Some(Action::Ignore) => {}
                 Some(Action::RemoteHost) => {

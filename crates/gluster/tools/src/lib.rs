@@ -14,6 +14,7 @@ mod names;
 mod option_help;
 mod peer;
 mod session;
+mod snapshot;
 mod syntax;
 mod tasks;
 pub mod text;
@@ -29,7 +30,7 @@ pub use command_line::command_line;
 use gluster_api::Request;
 pub use option_help::option_help;
 use session::{Cli, Failure, usage_error};
-use syntax::{BITROT, GLOBAL, PEER, QUOTA, VOLUME};
+use syntax::{BITROT, GLOBAL, PEER, QUOTA, SNAPSHOT, VOLUME};
 
 /// Runs before `gluster adopt` takes over a pool, and describes what prevents that on this host, if anything.
 pub type AdoptionCheck = fn() -> Option<String>;
@@ -82,14 +83,20 @@ fn print_result(outcome: Result<String, Failure>) -> u8 {
 fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
     match words {
         ["help"] => Ok(syntax::OVERVIEW.to_owned()),
-        ["help", ..] => {
-            Ok([("peer", PEER), ("volume", VOLUME), ("bitrot", BITROT), ("quota", QUOTA), ("global", GLOBAL)]
-                .map(|(about, patterns)| syntax::help(about, patterns))
-                .concat())
-        }
+        ["help", ..] => Ok([
+            ("peer", PEER),
+            ("volume", VOLUME),
+            ("bitrot", BITROT),
+            ("quota", QUOTA),
+            ("snapshot", SNAPSHOT),
+            ("global", GLOBAL),
+        ]
+        .map(|(about, patterns)| syntax::help(about, patterns))
+        .concat()),
         ["peer", ..] => peer::command(gluster, words),
         ["pool", "list"] => peer::pool_list(gluster),
         ["volume", verb, rest @ ..] => volume::command(gluster, verb, rest),
+        ["snapshot", verb, rest @ ..] => snapshot::command(gluster, verb, rest),
         ["global", "help", ..] => Ok(syntax::help("global", GLOBAL)),
         ["adopt" | "hand-back", ..] => handover::command(gluster, words),
         ["get-state", rest @ ..] => get_state(gluster, rest),

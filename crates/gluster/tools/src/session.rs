@@ -9,6 +9,10 @@ use gluster_api::{Refusal, Request, Response, Volume, control_socket};
 use crate::AdoptionCheck;
 use crate::command_line::Options;
 
+/// The defaults of `--timeout`.
+const TIMEOUT: Duration = Duration::from_secs(120);
+const LONG_TIMEOUT: Duration = Duration::from_hours(24);
+
 /// Why a command failed, and where its message goes.
 #[derive(Debug)]
 pub enum Failure {
@@ -42,6 +46,14 @@ impl Cli {
         Self { options, is_era_2013: crate::is_era_2013(), adoption_check }
     }
 
+    /// For a command whose time grows with the volume. `--timeout` still applies.
+    pub fn without_default_timeout(&self) -> Self {
+        Self {
+            options: Options { timeout: self.options.timeout.or(Some(LONG_TIMEOUT)), ..self.options.clone() },
+            ..*self
+        }
+    }
+
     /// Whether the checks on brick placement are skipped without `force`: with `--wignore`, and in 2013 mode.
     pub fn forces_bricks(&self) -> bool {
         self.options.is_forced || self.is_era_2013
@@ -61,7 +73,7 @@ impl Cli {
             other => Failure::Refused(other.to_string()),
         };
         let mut client = Client::connect(&path, Duration::from_secs(5)).map_err(failed)?;
-        let _ = client.set_answer_timeout(Some(self.options.timeout));
+        let _ = client.set_answer_timeout(Some(self.options.timeout.unwrap_or(TIMEOUT)));
         if self.options.accepts_loss {
             return client.call(&Request::AcceptingLoss(Box::new(request.clone()))).map_err(failed);
         }

@@ -9,6 +9,7 @@ pub const OVERVIEW: &str = " peer help                - display help for peer co
  volume help              - display help for volume commands
  volume bitrot help       - display help for volume bitrot commands
  volume quota help        - display help for volume quota commands
+ snapshot help            - display help for snapshot commands
  global help              - list global commands
 
 
@@ -128,6 +129,32 @@ pub const QUOTA: &[(&str, &str)] = &[
     ("volume quota <VOLNAME> {limit-usage <path> <size> [<percent>]}", "limit the space below a directory"),
 ];
 
+/// The usage and description of each snapshot command.
+pub const SNAPSHOT: &[(&str, &str)] = &[
+    ("snapshot activate <snapname> [force]", "start a snapshot's bricks, so that it can be read"),
+    ("snapshot clone <clonename> <snapname>", "make a new volume from a snapshot"),
+    (
+        "snapshot config [volname] ([snap-max-hard-limit <count>] [snap-max-soft-limit <percent>]) | ([auto-delete \
+         <enable|disable>])| ([activate-on-create <enable|disable>])",
+        "show or set the limits on snapshots",
+    ),
+    (
+        "snapshot create <snapname> <volname> [no-timestamp] [description <description>]",
+        "take a snapshot of a volume",
+    ),
+    ("snapshot deactivate <snapname>", "stop a snapshot's bricks"),
+    ("snapshot delete (all | snapname | volume <volname>)", "delete snapshots with their data"),
+    ("snapshot help", "list these commands"),
+    ("snapshot info [(snapname | volume <volname>)]", "describe snapshots"),
+    ("snapshot list [volname]", "list snapshots, oldest first"),
+    ("snapshot restore <snapname>", "replace a stopped volume with its snapshot"),
+    (
+        "snapshot schedule [<VOLNAME> [every <interval> keep <count> | off]]",
+        "show schedules, or take snapshots regularly and delete the oldest",
+    ),
+    ("snapshot status [(snapname | volume <volname>)]", "show the bricks of snapshots"),
+];
+
 /// The usage and description of each top-level command.
 pub const GLOBAL: &[(&str, &str)] = &[
     ("adopt [<BRICK>] [force]", "take over the pool, or one brick, from GlusterFS"),
@@ -180,8 +207,7 @@ const UNLISTED: &[(&str, &str)] = &[
 /// Commands of GlusterFS 10.3 that Lockstep lacks, each with the consequence.
 const MISSING: &[(&str, &str)] = &[
     ("volume geo-replication", "volumes cannot be replicated to another pool"),
-    ("volume barrier", "bricks do not hold back calls for snapshots"),
-    ("snapshot", "volumes have no snapshots"),
+    ("volume barrier", "bricks hold changes only during `snapshot create`"),
     ("nfs-ganesha", "volumes are not exported by NFS"),
 ];
 
@@ -194,7 +220,7 @@ pub fn help(about: &str, patterns: &[(&str, &str)]) -> String {
 
 /// Returns the `gluster` commands that its help lists, as a tree of clap subcommands.
 pub fn commands() -> Vec<Command> {
-    let rows = [VOLUME, BITROT, QUOTA, PEER, GLOBAL].concat();
+    let rows = [VOLUME, BITROT, QUOTA, SNAPSHOT, PEER, GLOBAL].concat();
     subcommands(&rows, 0)
 }
 
@@ -232,7 +258,7 @@ fn operands(pattern: &'static str, skip: usize) -> impl Iterator<Item = Arg> {
 }
 
 fn all() -> impl Iterator<Item = &'static str> {
-    [VOLUME, BITROT, QUOTA, PEER, GLOBAL, UNLISTED, MISSING]
+    [VOLUME, BITROT, QUOTA, SNAPSHOT, PEER, GLOBAL, UNLISTED, MISSING]
         .into_iter()
         .flatten()
         .map(|(pattern, _)| *pattern)
@@ -320,9 +346,7 @@ mod tests {
             let words: Vec<&str> = line.split(' ').collect();
             matches!(find(&words), Err(Failure::Refused(text)) if text.contains("is not a part of Lockstep"))
         };
-        assert!(
-            refused("nfs-ganesha enable") && refused("snapshot create a web") && refused("volume barrier")
-        );
+        assert!(refused("nfs-ganesha enable") && refused("volume barrier"));
         assert!(!refused("volume status") && !refused("system:: uuid get"));
     }
 }

@@ -31,14 +31,14 @@ fn count(volume: &Volume) -> String {
 }
 
 /// Formats `volume info` for one volume. The 2013 form omits the volume id and the default options.
-pub fn info(volume: &Volume, is_era_2013: bool) -> String {
+pub fn info(volume: &Volume, snapshots: usize, is_era_2013: bool) -> String {
     let mut text = format!(" \nVolume Name: {}\nType: {}\n", volume.name, volume.type_name());
     if !is_era_2013 {
         let _ = writeln!(text, "Volume ID: {}", volume.id);
     }
     let _ = writeln!(text, "Status: {}", volume.state);
     if !is_era_2013 {
-        text += "Snapshot Count: 0\n";
+        let _ = writeln!(text, "Snapshot Count: {snapshots}");
     }
     let _ = writeln!(text, "Number of Bricks: {}\nTransport-type: tcp\nBricks:", count(volume));
     for (index, brick) in volume.bricks.iter().enumerate() {

@@ -79,6 +79,11 @@ pub fn outcome(is_done: bool, text: &str, inside: Vec<Node>) -> String {
     if is_done { document(0, 0, text, inside) } else { document(-1, INTERNAL, text, inside) }
 }
 
+/// The output of a failed command, with its `opErrno` if it has one of its own.
+pub fn failure(errno: Option<u32>, text: &str) -> String {
+    document(-1, errno.unwrap_or(INTERNAL), text, Vec::new())
+}
+
 /// An XML document with `cliOp` and `output` elements, which reports failure if there is a refusal.
 pub fn operation_result(command: &str, output: &str, refusal: Option<&str>) -> String {
     let inside = vec![text("cliOp", command), text("output", output)];
@@ -94,9 +99,10 @@ pub fn volume_result(command: &'static str, volume: &Volume) -> String {
 }
 
 /// The XML output of `volume info`. If `is_of_one` is set, the user named one volume, and an empty list
-/// reports that it does not exist.
-pub fn info(volumes: &[&Volume], is_of_one: bool) -> String {
-    let mut nodes: Vec<Node> = volumes.iter().map(|volume| volume_info(volume)).collect();
+/// reports that it does not exist. Each volume comes with the number of its snapshots.
+pub fn info(volumes: &[(&Volume, usize)], is_of_one: bool) -> String {
+    let mut nodes: Vec<Node> =
+        volumes.iter().map(|(volume, snapshots)| volume_info(volume, *snapshots)).collect();
     nodes.push(text("count", volumes.len()));
     let inside = vec![group("volInfo", [group("volumes", nodes)])];
     if is_of_one && volumes.is_empty() {
@@ -105,7 +111,7 @@ pub fn info(volumes: &[&Volume], is_of_one: bool) -> String {
     done(inside)
 }
 
-fn volume_info(volume: &Volume) -> Node {
+fn volume_info(volume: &Volume, snapshots: usize) -> Node {
     /// The offset that upstream's `get_vol_type` adds for a volume of several sets.
     const DISTRIBUTED: u32 = 5;
     let has_sets = volume.is_redundant() && volume.subvolume_count() > 1;
@@ -128,7 +134,7 @@ fn volume_info(volume: &Volume) -> Node {
             text("id", volume.id),
             text("status", volume.state as u32),
             text("statusStr", volume.state),
-            text("snapshotCount", 0),
+            text("snapshotCount", snapshots),
             text("brickCount", volume.bricks.len()),
             text("distCount", volume.subvolume_count()),
             text("replicaCount", volume.geometry.replicas()),

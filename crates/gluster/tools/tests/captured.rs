@@ -26,6 +26,7 @@ fn volume() -> Volume {
         host: host(number),
         path: PATH.into(),
         id: format!("webData-client-{number}"),
+        logical_volume: None,
     });
     let mut options = default_options(true);
     options.insert(0, ("auth.allow".into(), "192.168.50.*".into()));
@@ -139,13 +140,13 @@ fn processes(healers: [(usize, u32); 4]) -> Vec<ProcessStatus> {
 
 #[test]
 fn volume_info() {
-    assert_eq!(text::info(&volume(), false), captured!("volume-info"));
-    assert_eq!(xml::info(&[&volume()], true), captured!("volume-info-xml"));
+    assert_eq!(text::info(&volume(), 0, false), captured!("volume-info"));
+    assert_eq!(xml::info(&[(&volume(), 0)], true), captured!("volume-info-xml"));
 }
 
 #[test]
 fn volume_info_of_2013() {
-    let output = text::info(&volume(), true);
+    let output = text::info(&volume(), 0, true);
     assert!(output.ends_with("Options Reconfigured:\nauth.allow: 192.168.50.*\n"), "{output}");
     assert!(!output.contains("Volume ID") && !output.contains("Snapshot"), "{output}");
 }

@@ -273,6 +273,9 @@ codes! {
         "A brick's copy of a file does not match its signature. If this lasts, no good copy is within reach."
         "Start the volume's other bricks and its self-heal daemon. If that does not help, remove the file and \
          restore it from a backup. `gluster volume bitrot {name} scrub status` lists the files.";
+    VOLUME_SNAPSHOT_OVERDUE: Warning "volume-snapshot-overdue"
+        "The volume has a schedule, but no recent snapshot."
+        "`gluster snapshot create NAME {name}` shows the reason. All bricks must be up, and the limit must leave room.";
     VOLUME_NAMELESS_FILES: Warning "volume-nameless-files"
         "A rename was interrupted, and other files have taken both names. The file is kept on the bricks."
         "`gluster volume heal {name} info` shows its path below the brick's root. Copy it into a mount if it \

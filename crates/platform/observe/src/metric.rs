@@ -122,6 +122,10 @@ metrics! {
         "Space available to clients; by `brick`.";
     BRICK_PENDING_HEALS: Gauge "lockstep_brick_pending_heals"
         "Files whose changes another replica has missed, counted up to 100000; by `brick`.";
+    VOLUME_SNAPSHOTS: Gauge "lockstep_volume_snapshots"
+        "Snapshots of the volume, if it has any or a schedule.";
+    VOLUME_SNAPSHOT_TIME: Gauge "lockstep_volume_snapshot_time_seconds"
+        "When the newest snapshot was taken, or 0.";
     BITROT_DAMAGED_FILES: Gauge "lockstep_bitrot_damaged_files"
         "Copies that do not match their signatures; by `brick`.";
     BITROT_FOUND_FILES: Counter "lockstep_bitrot_found_files"

@@ -88,7 +88,11 @@ impl Directories<'_> {
                     Box::pin(self.volume.namespace().with_name(hashed, (parent, name), async { Ok(()) }))
                         .await?;
                 }
-                (layout, attributes) = self.heal_layout(caller, gfid).await.map_err(replaced)?;
+                match self.heal_layout(caller, gfid).await {
+                    // A snapshot stays as it is, and names are then searched on all subvolumes.
+                    Err(Errno::ROFS) => {}
+                    healed => (layout, attributes) = healed.map_err(replaced)?,
+                }
             }
         }
         inode.set_layout(layout, read_s);

@@ -43,7 +43,8 @@ pub const FOR_PLACEMENT: Support = NoEffect("it applies only with cluster.switch
 pub const FOR_PROXY: Support = NoEffect("it applies only with config.gfproxyd");
 pub const FOR_REVOCATION: Support = NoEffect("it applies only with lock revocation");
 pub const FOR_SIMPLE_QUOTA: Support = NoEffect("it applies only with simple quota");
-pub const FOR_SNAPSHOTS: Support = NoEffect("it applies only to snapshots");
+pub const FOR_BARRIER: Support = NoEffect("it applies only with features.barrier");
+pub const FOR_GFAPI: Support = NoEffect("it applies only to Samba with libgfapi");
 
 // Ignoring one of these corrupts data or weakens access control.
 pub const CLOUDSYNC: Support = Unsupported(Unsafe, "Lockstep cannot fetch archived files");
@@ -55,7 +56,9 @@ pub const SIMPLE_QUOTA: Support =
     Unsupported(Unsafe, "Lockstep has only the quota of `gluster volume quota`, not simple quota");
 
 // A feature is missing, but data is safe.
-pub const BARRIER: Support = Unsupported(Degraded, "bricks cannot hold back replies for a snapshot");
+pub const ZFS: Support = Unsupported(Degraded, "Lockstep has no snapshots on ZFS");
+pub const BARRIER: Support =
+    Unsupported(Degraded, "bricks hold changes only during `gluster snapshot create`");
 pub const CHANGELOG: Support = Unsupported(Degraded, "bricks keep no journal of changes");
 pub const DEBUGGING: Support =
     Unsupported(Degraded, "Lockstep traces calls and injects faults only above a translator of a brick");
@@ -73,7 +76,6 @@ pub const SAMBA: Support = Unsupported(Degraded, "Lockstep does not run the hook
 pub const SERIALIZER: Support = Unsupported(Degraded, "bricks have no dentry serializer");
 pub const SHARED_STORAGE: Support =
     Unsupported(Degraded, "Lockstep does not create or mount gluster_shared_storage");
-pub const SNAPSHOTS: Support = Unsupported(Degraded, "Lockstep has no snapshots");
 pub const STATIC_AUTH: Support =
     Unsupported(Degraded, "bricks always disconnect a client that is no longer allowed");
 pub const TRANSPORT: Support = Unsupported(Degraded, "Lockstep serves only TCP");

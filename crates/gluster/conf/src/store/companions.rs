@@ -1,5 +1,5 @@
 //! The support classes of the other files in glusterd's working directory. Lockstep modifies only those
-//! of quota.
+//! of quota and snapshots.
 
 use support::Risk::Degraded;
 use support::Support::{self, Implemented, NoEffect, Unsupported};
@@ -26,7 +26,20 @@ const fn present(pattern: &'static str, support: Support) -> Companion {
 /// All known kinds of auxiliary files in glusterd's working directory, such as hook scripts.
 pub const COMPANIONS: &[Companion] = &[
     present("secure-access", Implemented),
-    present("snaps/*/info", class::SNAPSHOTS),
+    present("snaps/*/info", Implemented),
+    Companion {
+        pattern: "snaps/*/*/info",
+        support: class::ZFS,
+        is_in_use: |text| text.contains("snap_plugin=zfs"),
+    },
+    Companion {
+        pattern: "snaps/missed_snaps_list",
+        support: Unsupported(
+            Degraded,
+            "GlusterFS must first make up for the snapshot commands that a server has missed",
+        ),
+        is_in_use: |text| text.lines().any(|line| line.ends_with(":1")),
+    },
     // Only degraded here: the session's keys in the volume's `info` are what blocks the volume.
     present("geo-replication/*/gsyncd.conf", Unsupported(Degraded, "Lockstep has no geo-replication")),
     present("glusterfind/*/*/status", class::CHANGELOG),
@@ -39,7 +52,7 @@ pub const COMPANIONS: &[Companion] = &[
     present("groups/*", Implemented),
     present("vols/*/quota.conf", Implemented),
     present("vols/*/quota.cksum", Implemented),
-    present("vols/*/snapd.info", class::FOR_SNAPSHOTS),
+    present("vols/*/snapd.info", NoEffect("Lockstep's mounts need no snapshot daemon")),
     present("vols/*/marker.tstamp", class::FOR_CHANGELOG),
     present("vols/*/cksum", NoEffect("GlusterFS computes it again when it starts")),
 ];

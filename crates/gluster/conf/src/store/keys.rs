@@ -34,6 +34,7 @@ pub type KeyRow = (&'static str, Support, &'static [&'static str]);
 const FOR_GLUSTERFS: Support = NoEffect("it is kept for GlusterFS, and Lockstep does not need it");
 const QUOTA_VERSION: Support =
     NoEffect("it names the xattrs of quota, and only `volume quota enable` changes it");
+const OF_SNAPSHOTS: Support = NoEffect("only `gluster snapshot` uses and changes it");
 const FOR_TIERING: Support = NoEffect("it applies only to tiered volumes");
 const NO_RDMA: Support = NoEffect("GlusterFS 10 has no RDMA transport either");
 const ANY_PORT: Support = Unsupported(Unsafe, "Lockstep's glusterd answers clients on any source port");
@@ -64,10 +65,10 @@ const INFO: &[KeyRow] = &[
     ("client-op-version", FOR_GLUSTERFS, &[]),
     ("quota-version", QUOTA_VERSION, &[]),
     ("tier-enabled", FOR_TIERING, &[]),
-    ("parent_volname", class::FOR_SNAPSHOTS, &[]),
-    ("restored_from_snap*", class::FOR_SNAPSHOTS, &[]),
-    ("snap-max-hard-limit", class::FOR_SNAPSHOTS, &[]),
-    ("snap_plugin", class::FOR_SNAPSHOTS, &[]),
+    ("parent_volname", OF_SNAPSHOTS, &[]),
+    ("restored_from_snap*", OF_SNAPSHOTS, &[]),
+    ("snap-max-hard-limit", OF_SNAPSHOTS, &[]),
+    ("snap_plugin", OF_SNAPSHOTS, &[]),
     ("secondary*", class::GEO_REPLICATION, &[]),
     ("slave*", class::GEO_REPLICATION, &[]),
     ("caps", class::OBSOLETE, &[]),
@@ -84,13 +85,13 @@ const BRICK: &[KeyRow] = &[
     ("brick-id", Implemented, &[]),
     ("brick-fsid", Implemented, &[]),
     ("rdma.listen-port", NO_RDMA, &[]),
-    ("device_path", class::FOR_SNAPSHOTS, &[]),
-    ("fs-type", class::FOR_SNAPSHOTS, &[]),
-    ("mnt-opts", class::FOR_SNAPSHOTS, &[]),
-    ("mount_dir", class::FOR_SNAPSHOTS, &[]),
-    ("origin_path", class::FOR_SNAPSHOTS, &[]),
-    ("snap-status", class::FOR_SNAPSHOTS, &[]),
-    ("snap-type", class::FOR_SNAPSHOTS, &[]),
+    ("device_path", OF_SNAPSHOTS, &[]),
+    ("fs-type", OF_SNAPSHOTS, &[]),
+    ("mnt-opts", OF_SNAPSHOTS, &[]),
+    ("mount_dir", OF_SNAPSHOTS, &[]),
+    ("origin_path", OF_SNAPSHOTS, &[]),
+    ("snap-status", OF_SNAPSHOTS, &[]),
+    ("snap-type", OF_SNAPSHOTS, &[]),
     ("vg", class::OBSOLETE, &[]),
 ];
 
@@ -112,16 +113,13 @@ const NODE_STATE: &[KeyRow] = &[
     ("rb_*", class::OBSOLETE, &[]),
 ];
 
-const IDENTITY: &[KeyRow] = &[
-    ("UUID", Implemented, &[]),
-    ("operating-version", Implemented, &[]),
-    ("snap-max-*", class::FOR_SNAPSHOTS, &[]),
-];
+const IDENTITY: &[KeyRow] =
+    &[("UUID", Implemented, &[]), ("operating-version", Implemented, &[]), ("snap-max-*", OF_SNAPSHOTS, &[])];
 
 const OPTIONS: &[KeyRow] = &[
     ("global-option-version", Implemented, &[]),
-    ("auto-delete", class::FOR_SNAPSHOTS, &[]),
-    ("snap-*", class::FOR_SNAPSHOTS, &[]),
+    ("auto-delete", OF_SNAPSHOTS, &[]),
+    ("snap-*", OF_SNAPSHOTS, &[]),
     ("nfs-ganesha", class::GANESHA, &["off"]),
 ];
 
@@ -156,7 +154,7 @@ const DAEMON: &[KeyRow] = &[
     ("upgrade", NoEffect("volfiles are brought up to date at every start"), &[]),
     ("downgrade", NoEffect("volfiles are brought up to date at every start"), &[]),
     ("cluster-test-mode", class::LOGGING, &[]),
-    ("snap-brick-path", class::FOR_SNAPSHOTS, &[]),
+    ("snap-brick-path", NoEffect("GlusterFS 10 also mounts snapshots below the run directory"), &[]),
     ("run-with-valgrind", Unsupported(Degraded, "Lockstep does not start bricks under Valgrind"), &["off"]),
     ("mountbroker*", Unsupported(Degraded, "Lockstep has no geo-replication"), &[]),
     ("geo-replication-log-group", class::FOR_CHANGELOG, &[]),

@@ -7,7 +7,7 @@ use gluster_conf::options::{OP_VERSION_11, Release};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{NewBrick, NewVolume, Peer, Pool, QuotaChange, bitrot, invariants, tasks};
+use super::{NewBrick, NewVolume, Peer, Pool, QuotaChange, SnapshotChange, bitrot, invariants, tasks};
 
 /// A change to the pool's configuration. It already contains all random values and resolved names, so
 /// applying it is deterministic.
@@ -17,9 +17,14 @@ pub enum Change {
     /// Adds a server, or further names of a known one.
     AddPeer(Peer),
     /// Adds a host name or address to a peer.
-    NamePeer { peer: Uuid, name: String },
+    NamePeer {
+        peer: Uuid,
+        name: String,
+    },
     /// Removes a peer. Refused while it hosts bricks.
-    RemovePeer { peer: Uuid },
+    RemovePeer {
+        peer: Uuid,
+    },
     /// Adds a volume, which is not started yet, to the pool (`volume create`).
     Create(Box<NewVolume>),
     /// Marks the volume as started, after which each server starts its bricks (`volume start`).
@@ -35,7 +40,9 @@ pub enum Change {
         force: bool,
     },
     /// Removes the volume from the pool's configuration (`volume delete`).
-    Delete { volume: String },
+    Delete {
+        volume: String,
+    },
     /// Sets options of a volume, or pool-wide options (`volume set`).
     Set {
         /// A volume name, or `all` for the pool-wide options.
@@ -51,9 +58,16 @@ pub enum Change {
         key: Option<String>,
     },
     /// Turns a self-heal feature on or off (`volume heal … enable` and `disable`).
-    SetHealing { volume: String, what: HealFeature, is_on: bool },
+    SetHealing {
+        volume: String,
+        what: HealFeature,
+        is_on: bool,
+    },
     /// Turns profiling of the volume on or off (`volume profile … start` and `stop`).
-    Profile { volume: String, is_on: bool },
+    Profile {
+        volume: String,
+        is_on: bool,
+    },
     /// Adds bricks to a volume, either as new subvolumes or as further replicas (`volume add-brick`).
     AddBricks {
         volume: String,
@@ -73,9 +87,15 @@ pub enum Change {
         new: NewBrick,
     },
     /// Records a new rebalance task for the volume (`volume rebalance … start`).
-    StartRebalance { volume: String, id: Uuid, mode: RebalanceMode },
+    StartRebalance {
+        volume: String,
+        id: Uuid,
+        mode: RebalanceMode,
+    },
     /// Stops the volume's rebalance on all servers (`volume rebalance … stop`).
-    StopRebalance { volume: String },
+    StopRebalance {
+        volume: String,
+    },
     /// Applies one subcommand of `volume remove-brick`, such as `start` or `commit`.
     RemoveBricks {
         volume: String,
@@ -88,9 +108,16 @@ pub enum Change {
         id: Uuid,
     },
     /// Switches or tunes a volume's quota, or records its limits (`volume quota`).
-    Quota { volume: String, change: QuotaChange },
+    Quota {
+        volume: String,
+        change: QuotaChange,
+    },
     /// Switches or tunes a volume's bitrot detection (`volume bitrot`).
-    Bitrot { volume: String, change: BitrotChange },
+    Bitrot {
+        volume: String,
+        change: BitrotChange,
+    },
+    Snapshot(SnapshotChange),
     /// Raises the pool's op-version (`volume set all cluster.op-version`).
     RaiseOpVersion(u32),
     /// `gluster hand-back`: freezes the configuration.
@@ -102,7 +129,7 @@ pub enum Change {
 impl Change {
     /// Whether Lockstep 0.2 cannot read this change.
     pub const fn is_after_second_release(&self) -> bool {
-        matches!(self, Self::Bitrot { .. })
+        matches!(self, Self::Bitrot { .. } | Self::Snapshot(_))
     }
 }
 
@@ -170,6 +197,7 @@ impl Pool {
             Change::Bitrot { volume, change } => {
                 self.change_volume(volume, |volume| bitrot::apply(volume, change))
             }
+            Change::Snapshot(change) => self.change_snapshots(change),
             Change::ReplaceBrick { volume, old, new } => self.replace_brick(volume, old, new),
         }
     }
@@ -239,6 +267,13 @@ impl Pool {
                 peer.name()
             ));
         }
+        if self.snapshots.iter().flat_map(|it| &it.volume.bricks).any(|brick| brick.server == id) {
+            return Refusal::new(format!(
+                "{} is part of existing snapshot. Remove those snapshots before proceeding ",
+                peer.name()
+            ));
+        }
+        self.forget_unused_bricks(id, None);
         self.peers.retain(|peer| peer.id != id);
         Ok(())
     }
@@ -269,6 +304,13 @@ impl Pool {
                 "Volume {name} has been started.Volume needs to be stopped before deletion."
             ));
         }
+        if let count @ 1.. = self.snapshots_of(name).count() {
+            return Refusal::new(format!(
+                "Cannot delete Volume {name} ,as it has {count} snapshots. To delete the volume, first delete all the \
+                 snapshots under it."
+            ));
+        }
+        self.schedules.retain(|schedule| schedule.volume != name);
         self.volumes.retain(|volume| volume.name != name);
         Ok(())
     }

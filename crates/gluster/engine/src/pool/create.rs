@@ -62,7 +62,11 @@ impl Pool {
             if self.peer(brick.server).is_none() {
                 return Refusal::new(format!("Host {} is not in 'Peer in Cluster' state", brick.host));
             }
-            let known = self.volumes.iter().flat_map(|volume| &volume.bricks);
+            let known = self
+                .volumes
+                .iter()
+                .chain(self.snapshots.iter().map(|it| &it.volume))
+                .flat_map(|volume| &volume.bricks);
             let known = known.map(|brick| (brick.server, brick.path.as_str()));
             let before = new[..index].iter().map(|brick| (brick.server, brick.path.as_str()));
             let is_taken = known.chain(before).any(|(server, path)| {
@@ -127,6 +131,7 @@ impl NewBrick {
             host: self.host.clone(),
             path: self.path.clone(),
             id: format!("{volume}-client-{number}"),
+            logical_volume: None,
         }
     }
 }

@@ -31,6 +31,9 @@ impl Pool {
                 let volume = self.volume(volume)?;
                 options.iter().try_for_each(|(key, value)| check_option(volume, options::key(key)?, value))
             }
+            Change::HandBack if !self.unused_bricks.is_empty() => Refusal::new(
+                "A snapshot is being taken or removed. Try again when that has ended on all servers",
+            ),
             _ => Ok(()),
         }
     }
@@ -76,6 +79,17 @@ fn check_option(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> 
                     .any(|level| value.eq_ignore_ascii_case(level)) =>
         {
             Refusal::new(format!("{key} should be {{lazy|normal|aggressive}} or a number"))
+        }
+        ("features.snapshot-directory", _) => {
+            let is_plain =
+                |name: &str| name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
+            Refusal::new(match value.strip_prefix('.') {
+                _ if value.len() > 255 => format!("value of {key} exceedes 255 characters"),
+                _ if value.len() < 2 => format!("value of {key} too short, expects at least two characters"),
+                None => format!("{key} expects value starting with '.' "),
+                Some(name) if !is_plain(name) => format!("{key} expects value to contain only '0-9a-z-_'"),
+                Some(_) => return Ok(()),
+            })
         }
         (_, ValueType::Int(0.., _)) if value.starts_with('-') => {
             Refusal::new(format!("invalid number format \"{value}\" in option \"{}\"", option.name))

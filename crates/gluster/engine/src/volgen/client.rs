@@ -1,16 +1,28 @@
 //! Generates the volfiles of clients, including the self-heal daemon, the quota daemon and the rebalance process.
 
+use gluster_api::snapshot::Snapshot;
 use gluster_api::{BrickSpec, Geometry, Volume};
 use gluster_conf::options::{self, Release};
 
 use super::{Graph, Node, Trust, set, set_tls};
+use crate::store;
 
 /// Generates the volfile for mounts of a volume.
 pub fn client(volume: &Volume, trust: Trust, release: Release) -> String {
     graph(volume, trust, release).text()
 }
 
+/// Generates the volfile for mounts of a snapshot. Its translators keep the names that link files refer to.
+pub fn snapshot_client(snapshot: &Snapshot, trust: Trust, release: Release) -> String {
+    let volume = Volume { name: snapshot.origin.clone(), ..store::served_volume(snapshot) };
+    graph_with(&volume, trust, release, true).text()
+}
+
 pub(super) fn graph(volume: &Volume, trust: Trust, release: Release) -> Graph<'_> {
+    graph_with(volume, trust, release, false)
+}
+
+fn graph_with(volume: &Volume, trust: Trust, release: Release, is_snapshot: bool) -> Graph<'_> {
     let mut graph = Graph::new(volume);
     graph.add_protocol_clients(trust);
     graph.add_sets();
@@ -24,10 +36,16 @@ pub(super) fn graph(volume: &Volume, trust: Trust, release: Release) -> Graph<'_
     if is_on("features.ctime") {
         graph.add("features/utime", &[]);
     }
+    if is_snapshot {
+        graph.add("features/read-only", &[("read-only", "on")]);
+    }
     if is_on("network.compression") {
         graph.add("features/cdc", &[("mode", "client")]);
     }
     graph.add_performance();
+    if is_on("features.uss") {
+        graph.add_snapshot_view(trust);
+    }
     graph.add_as("debug/io-stats", &volume.name, &[]);
     let mut effective_options = volume.options.clone();
     if is_on("server.manage-gids") || release == Release::V10 {
@@ -120,30 +138,44 @@ impl Graph<'_> {
     /// Adds a `protocol/client` for each brick, and one for the thin arbiter after each set.
     fn add_protocol_clients(&mut self, trust: Trust) {
         let volume = self.volume;
-        let family = options::value(&volume.options, "transport.address-family");
         let clients = volume.sets().enumerate().flat_map(|(number, set)| {
             let thin_arbiter =
                 volume.thin_arbiter.clone().map(|brick| (volume.thin_arbiter_id(number), brick));
             set.iter().map(|brick| (brick.id.clone(), BrickSpec::from(brick))).chain(thin_arbiter)
         });
         for (name, brick) in clients {
-            let node = self.add_as("protocol/client", name, &[("ping-timeout", "42")]);
-            node.subvolumes.clear();
-            set(node, "remote-host", &brick.host);
-            set(node, "remote-subvolume", &brick.path);
-            set(node, "transport-type", "tcp");
-            if let Some(family) = family {
-                set(node, "transport.address-family", family);
-            }
-            if trust == Trust::Trusted {
-                set(node, "username", &volume.user);
-                set(node, "password", &volume.password);
-            }
-            if options::is_on(&volume.options, "client.ssl") {
-                set(node, "transport.socket.ssl-enabled", "true");
-            }
-            set_tls(node, volume);
+            self.add_protocol_client(name, Some(&brick.host), &brick.path, trust);
         }
+    }
+
+    /// Adds `features/snapview-client`, with a client for GlusterFS's snapshot daemon on the volfile server.
+    fn add_snapshot_view(&mut self, trust: Trust) {
+        let (name, below) = (&self.volume.name, self.nodes.last().map(|node| node.name.clone()));
+        self.add_protocol_client(format!("{name}-snapd-client"), None, &format!("snapd-{name}"), trust);
+        self.add("features/snapview-client", &[]).subvolumes.splice(0..0, below);
+    }
+
+    fn add_protocol_client(&mut self, name: String, host: Option<&str>, path: &str, trust: Trust) {
+        let volume = self.volume;
+        let family = options::value(&volume.options, "transport.address-family");
+        let node = self.add_as("protocol/client", name, &[("ping-timeout", "42")]);
+        node.subvolumes.clear();
+        if let Some(host) = host {
+            set(node, "remote-host", host);
+        }
+        set(node, "remote-subvolume", path);
+        set(node, "transport-type", "tcp");
+        if let Some(family) = family {
+            set(node, "transport.address-family", family);
+        }
+        if trust == Trust::Trusted {
+            set(node, "username", &volume.user);
+            set(node, "password", &volume.password);
+        }
+        if options::is_on(&volume.options, "client.ssl") {
+            set(node, "transport.socket.ssl-enabled", "true");
+        }
+        set_tls(node, volume);
     }
 
     /// Adds a `cluster/replicate` or a `cluster/disperse` for each set.

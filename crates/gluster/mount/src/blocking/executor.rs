@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 /// *Invariant:* only one operation is polled at a time, as on a mount's reactor.
 #[derive(Clone)]
-pub(super) struct Executor(Arc<Mutex<()>>);
+pub struct Executor(Arc<Mutex<()>>);
 
 impl Executor {
     /// Also runs `background`, until its last spawner is gone.

@@ -8,7 +8,7 @@ use gluster_client::{Errno, Inode, SetAttributes};
 use gluster_format::quota::{LIMIT, Limit};
 use gluster_format::rpc::Caller;
 
-use super::Graph;
+use crate::blocking::Graph;
 
 /// The soft percentage that selects `default-soft-limit`.
 const DEFAULT_SOFT_LIMIT: i64 = -1;
@@ -30,12 +30,6 @@ fn absent_as_none<T>(result: Result<T, Errno>) -> Result<Option<T>, Errno> {
     match result {
         Err(Errno::NOENT | Errno::NODATA) => Ok(None),
         result => result.map(Some),
-    }
-}
-
-impl Graph {
-    fn run<T>(&self, operation: impl Future<Output = Result<T, Errno>>) -> io::Result<T> {
-        self.executor.run(operation).map_err(|errno| io::Error::from_raw_os_error(errno.0))
     }
 }
 

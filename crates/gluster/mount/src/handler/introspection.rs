@@ -77,6 +77,10 @@ impl Introspection {
 impl Handler {
     /// Records the translators of the volfile that the mount serves from now on.
     pub fn set_translators(&self, translators: &[Translator]) {
+        if self.snapshots.follow(translators) {
+            // The kernel may have cached the absence of the name.
+            self.kernel.invalidate_metadata();
+        }
         let graphs: &mut VecDeque<(u64, Vec<Translator>)> = &mut self.introspection.graphs.lock();
         graphs.push_back((graphs.back().map_or(0, |(number, _)| number + 1), translators.to_vec()));
         graphs.drain(..graphs.len().saturating_sub(GRAPHS_MAX));

@@ -168,6 +168,9 @@ impl Handler {
 
     /// Handles FORGET: subtracts `times` from a node's lookup count.
     pub(super) fn forget(&self, node: u64, times: u64) {
+        if crate::snapshot_view::NODES.contains(&node) {
+            return self.snapshots.forget(node, times);
+        }
         self.nodes.forget(node, times);
         if self.nodes.gfid(node).is_none() {
             self.unleased_pages.lock().remove(&node);

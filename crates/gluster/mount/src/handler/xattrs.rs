@@ -29,7 +29,7 @@ const LABEL: &[u8] = b"security.selinux";
 impl Handler {
     /// Whether an xattr needs a mount option that is not set. It is then not listed, and cannot be read or
     /// set.
-    fn hides(&self, name: &[u8]) -> bool {
+    pub(super) fn hides(&self, name: &[u8]) -> bool {
         match name {
             CAPABILITY => !self.options.has_capabilities,
             LABEL => !self.options.has_labels,

@@ -12,6 +12,7 @@ use gluster_format::management::{
 };
 use gluster_format::program::Brick;
 use gluster_format::rpc::AcceptError;
+use gluster_format::snapshot;
 use gluster_format::xdr::{Reader, Xdr};
 use jiff::Timestamp;
 use rustix::io::Errno;
@@ -35,6 +36,8 @@ enum BrickOpError {
     InvalidLocks,
     #[error("bitrot detection is off")]
     NoBitrot,
+    #[error("Lockstep's bricks take snapshots only for Lockstep's glusterd")]
+    ForeignBarrier,
     #[error("{0:#}")]
     Attach(anyhow::Error),
 }
@@ -43,7 +46,7 @@ impl BrickOpError {
     const fn errno(&self) -> Errno {
         match self {
             Self::UnknownBrick | Self::Offline => Errno::NOENT,
-            Self::UnsupportedStatus => Errno::OPNOTSUPP,
+            Self::UnsupportedStatus | Self::ForeignBarrier => Errno::OPNOTSUPP,
             Self::UnknownTopOp | Self::InvalidLocks | Self::NoBitrot | Self::Attach(_) => Errno::INVAL,
             Self::ThroughputTest => Errno::IO,
         }
@@ -59,6 +62,7 @@ impl BrickService {
             | Brick::XlatorInfo
             | Brick::XlatorOp
             | Brick::NodeBitrot
+            | Brick::Barrier
             | Brick::Status),
         ) = Brick::of(procedure)
         else {
@@ -94,6 +98,16 @@ impl BrickService {
                 (_, Some(brick)) if operation == Brick::XlatorInfo => statistics(&brick, &input),
                 (_, Some(brick)) if operation == Brick::XlatorOp => self.clear_locks(&brick, &input),
                 (_, Some(brick)) if operation == Brick::NodeBitrot => scrub(&brick, &input),
+                (_, Some(brick)) if operation == Brick::Barrier => {
+                    let step = input.get(snapshot::KEY).and_then(Value::as_bytes).unwrap_or_default();
+                    serde_json::from_slice(step).map_err(|_| BrickOpError::ForeignBarrier).map(|step| {
+                        let reply = serde_json::to_vec(&self.snapshot_step(number, &brick, step));
+                        Dict::from_iter([(
+                            snapshot::KEY.as_bytes(),
+                            Value::Binary(reply.unwrap_or_default().into()),
+                        )])
+                    })
+                }
                 (Some(what), _) if what & STATUS_CLIENTS != 0 => Ok(self.clients(number)),
                 (Some(what), _) if what & STATUS_MEMORY != 0 => Ok(status::memory()),
                 (Some(what), Some(brick)) if what & STATUS_INODES != 0 => Ok(status::inodes(&brick)),

@@ -160,6 +160,7 @@ impl Adoption {
                     return Err(refusal);
                 }
             }
+            self.local.pool().check_proposal(&Change::HandBack)?;
             self.consensus.propose(Change::HandBack)?;
         }
         let pool = self.local.pool();

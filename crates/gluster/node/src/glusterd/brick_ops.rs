@@ -15,6 +15,7 @@ use gluster_format::crawl::HealOp;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::management::{BrickOp, BrickOpReply, STATUS_CLIENTS};
 use gluster_format::program::{self, Brick};
+use gluster_format::snapshot::{self, BrickReply, BrickRequest};
 use gluster_format::statistics::Period;
 use gluster_format::xdr::{Reader, Xdr};
 
@@ -130,6 +131,18 @@ pub fn scrub(socket: &Path, brick: &str, starts: bool, names_max: u32) -> io::Re
     let output = call(socket, Brick::NodeBitrot, brick, &Dict::from_iter(pairs))?;
     let output = Dict::deserialize(&output).map_err(protocol_error)?;
     Ok(serde_json::from_slice(output.get("report").and_then(Value::as_bytes).unwrap_or_default())?)
+}
+
+/// Executes a step of a snapshot on the Lockstep brick at `socket`.
+///
+/// # Errors
+/// If the brick does not reply, or rejects the request.
+pub fn snapshot(socket: &Path, brick: &str, request: &BrickRequest) -> io::Result<BrickReply> {
+    let input =
+        Dict::from_iter([(snapshot::KEY.as_bytes(), Value::Binary(serde_json::to_vec(request)?.into()))]);
+    let output = call(socket, Brick::Barrier, brick, &input)?;
+    let output = Dict::deserialize(&output).map_err(protocol_error)?;
+    Ok(serde_json::from_slice(output.get(snapshot::KEY).and_then(Value::as_bytes).unwrap_or_default())?)
 }
 
 /// Queries the statistics of the brick whose process listens at `socket`.

@@ -202,7 +202,8 @@ mod tests {
     fn a_file_in_the_place_of_an_internal_directory_is_named() {
         let root = tempfile::tempdir().expect("a temporary directory");
         let path = root.path().display().to_string();
-        let brick = Brick { server: Uuid::nil(), host: "a".into(), path, id: String::new() };
+        let brick =
+            Brick { server: Uuid::nil(), host: "a".into(), path, id: String::new(), logical_volume: None };
         std::fs::create_dir(root.path().join(".glusterfs")).expect("a directory");
         check_internal_directories(&brick).expect("the brick creates the missing ones");
         std::fs::write(root.path().join(".glusterfs/indices"), "").expect("a file");

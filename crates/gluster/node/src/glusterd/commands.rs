@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use gluster_api::{Geometry, Refusal, Request, Response};
+use gluster_api::{Geometry, Refusal, Request, Response, Volume};
 use gluster_engine::pool::Change;
 
 use super::adoption::Adoption;
@@ -22,6 +22,7 @@ use super::quota_admin::QuotaAdmin;
 use super::rebalancing::Rebalancing;
 use super::replicas::DataLoss;
 use super::servers::Servers;
+use super::snapshots::SnapshotAdmin;
 use super::state_file::StateFile;
 use super::volfiles::Volfiles;
 use super::volume_admin::VolumeAdmin;
@@ -44,6 +45,7 @@ pub struct Commands {
     pub(super) peer_admin: Arc<PeerAdmin>,
     pub(super) adoption: Adoption,
     pub(super) identity: Arc<IdentityReset>,
+    pub(super) snapshots: Arc<SnapshotAdmin>,
     pub(super) state_file: StateFile,
 }
 
@@ -92,14 +94,7 @@ impl Commands {
                 ));
             }
             Request::Volumes => {
-                let mut volumes = pool.volumes.clone();
-                // Users with the view role get this response, and no tool needs the bricks' credentials.
-                for volume in &mut volumes {
-                    volume.user.clear();
-                    volume.password.clear();
-                    // The list of limits can be long, and `volume quota` has its own request.
-                    volume.quota.iter_mut().for_each(|record| record.limits.clear());
-                }
+                let mut volumes: Vec<Volume> = pool.volumes.iter().map(Volume::without_secrets).collect();
                 volumes.sort_by(|a, b| a.name.cmp(&b.name));
                 return Ok(Response::Volumes(volumes));
             }
@@ -178,6 +173,7 @@ impl Commands {
             Request::Scrub { volume, starts } => {
                 return self.queries.scrubs(&pool, &volume, starts).map(Response::Scrubs);
             }
+            Request::Snapshot(command) => return self.snapshots.execute(command),
             Request::Statedump { volume } => {
                 self.maintenance.signal(&pool, &volume, None, BrickSignal::Statedump)?
             }

@@ -66,6 +66,9 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     spawn("rebalance", move || jobs.rebalance.supervise())?;
     spawn("quota", move || jobs.quota.supervise())?;
     spawn("scrubbing", move || jobs.scrubbing.supervise())?;
+    let scheduler = Arc::clone(&jobs.snapshots);
+    spawn("snapshot-schedule", move || scheduler.follow_schedules())?;
+    spawn("snapshot-removal", move || jobs.snapshots.remove_unused_bricks())?;
     spawn("self-heal", move || jobs.self_heal.supervise())?;
     let _registration = observe::serve(observe::Program::Glusterd, "", move || jobs.reporter.report());
     spawn("peer-monitor", move || jobs.peer_monitor.run())?;

@@ -39,6 +39,7 @@ use super::secret_path;
 use super::self_heal_daemon::SelfHealDaemon;
 use super::servers::Servers;
 use super::service::ManagementService;
+use super::snapshots::{Housekeeping, Participant, SnapshotAdmin, SnapshotServing};
 use super::state_file::StateFile;
 use super::store_writer::StoreWriter;
 use super::volfiles::Volfiles;
@@ -59,6 +60,7 @@ pub struct Jobs {
     pub quota: Arc<QuotaProcesses>,
     pub scrubbing: Arc<Scrubbing>,
     pub bricks: Arc<BrickSupervisor>,
+    pub snapshots: Arc<Housekeeping>,
     pub identity: Arc<IdentityReset>,
 }
 
@@ -78,7 +80,9 @@ impl Jobs {
             proposer.clone(),
         ));
         let identity = Arc::new(IdentityReset::new(own.local.clone(), own.consensus.clone()));
-        let commands = own.commands(servers, proposer, peer_admin.clone(), identity.clone());
+        let snapshots = own.snapshot_housekeeping(&servers, &proposer);
+        let commands =
+            own.commands(servers, proposer, peer_admin.clone(), identity.clone(), snapshots.admin.clone());
         let reconciler = own.reconciler();
         let reporter = Reporter::new(
             own.local.clone(),
@@ -96,6 +100,7 @@ impl Jobs {
             client: own.client.clone(),
             membership: own.membership.clone(),
             volfiles: own.volfiles.clone(),
+            snapshots: own.snapshot_serving.clone(),
             peer_requests,
             peer_admin,
         };
@@ -125,6 +130,7 @@ impl Jobs {
             quota,
             scrubbing,
             bricks,
+            snapshots,
             identity,
         })
     }
@@ -151,6 +157,8 @@ struct LocalJobs {
     inspector: Arc<Inspector>,
     marker: Arc<HealMarker>,
     bricks: Arc<BrickSupervisor>,
+    snapshot_serving: Arc<SnapshotServing>,
+    snapshot_participant: Arc<Participant>,
 }
 
 impl LocalJobs {
@@ -188,6 +196,13 @@ impl LocalJobs {
             multiplexer.clone(),
             marker.clone(),
         ));
+        let snapshot_serving = Arc::new(SnapshotServing::new(local.clone(), processes.clone()));
+        let snapshot_participant = Arc::new(Participant::new(
+            local.clone(),
+            processes.clone(),
+            watchers.clone(),
+            snapshot_serving.clone(),
+        ));
         Ok(Self {
             local,
             consensus,
@@ -208,6 +223,8 @@ impl LocalJobs {
             inspector,
             marker,
             bricks,
+            snapshot_serving,
+            snapshot_participant,
         })
     }
 
@@ -233,6 +250,7 @@ impl LocalJobs {
             inspector: self.inspector.clone(),
             bricks: self.bricks.clone(),
             scrubbing: self.scrubbing.clone(),
+            snapshots: self.snapshot_participant.clone(),
             brick_access,
         })
     }
@@ -258,8 +276,24 @@ impl LocalJobs {
             multiplexer: self.multiplexer.clone(),
             marker: self.marker.clone(),
             bricks: self.bricks.clone(),
+            snapshots: self.snapshot_serving.clone(),
             starter,
         }
+    }
+
+    fn snapshot_housekeeping(&self, servers: &Arc<Servers>, proposer: &Arc<Proposer>) -> Arc<Housekeeping> {
+        let (local, servers, proposer) = (self.local.clone(), servers.clone(), proposer.clone());
+        let (peer_monitor, participant) = (self.peer_monitor.clone(), self.snapshot_participant.clone());
+        let queries = Arc::new(Queries::new(local.clone(), servers.clone()));
+        let admin = SnapshotAdmin::new(
+            local.clone(),
+            servers.clone(),
+            proposer.clone(),
+            queries,
+            peer_monitor.clone(),
+            participant.clone(),
+        );
+        Arc::new(Housekeeping { local, servers, proposer, peer_monitor, participant, admin: Arc::new(admin) })
     }
 
     fn commands(
@@ -268,6 +302,7 @@ impl LocalJobs {
         proposer: Arc<Proposer>,
         peer_admin: Arc<PeerAdmin>,
         identity: Arc<IdentityReset>,
+        snapshots: Arc<SnapshotAdmin>,
     ) -> Commands {
         let local = &self.local;
         let queries = Arc::new(Queries::new(local.clone(), servers.clone()));
@@ -326,6 +361,7 @@ impl LocalJobs {
             peer_admin,
             adoption,
             identity,
+            snapshots,
             state_file,
         }
     }

@@ -156,6 +156,7 @@ mod tests {
             host: "a".into(),
             path: (*path).into(),
             id: format!("v-client{path}"),
+            logical_volume: None,
         };
         Volume {
             name: "v".into(),

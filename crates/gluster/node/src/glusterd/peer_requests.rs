@@ -20,6 +20,7 @@ use super::rebalance_processes::RebalanceProcesses;
 use super::replicas::{self, Inspector};
 use super::scrubbing::Scrubbing;
 use super::self_heal_daemon::SelfHealDaemon;
+use super::snapshots::{self, Participant};
 use super::store_writer::StoreWriter;
 use super::watchers::Watchers;
 
@@ -43,6 +44,7 @@ pub struct PeerRequests {
     pub(super) inspector: Arc<Inspector>,
     pub(super) bricks: Arc<BrickSupervisor>,
     pub(super) scrubbing: Arc<Scrubbing>,
+    pub(super) snapshots: Arc<Participant>,
     pub(super) brick_access: BrickAccess,
 }
 
@@ -82,7 +84,12 @@ impl PeerRequests {
             }
             PeerRequest::CheckBricks { volume } => {
                 self.await_volume(&volume);
+                // A restore may still have to stop the snapshot's bricks.
+                self.local.configuration.wait_until_reconciled();
                 done(self.local.pool().volume(&volume).and_then(|volume| {
+                    let ready =
+                        self.local.bricks(volume).try_for_each(|brick| snapshots::make_ready(volume, brick));
+                    ready.map_err(|error| Refusal(format!("{error:#}")))?;
                     brick_path::check_marks(volume, self.local.id)?;
                     self.local.bricks(volume).try_for_each(brick_path::check_internal_directories)
                 }))
@@ -113,6 +120,9 @@ impl PeerRequests {
             }
             PeerRequest::Scrub { volume, starts } => {
                 self.scrubbing.report(&volume, starts).map_or_else(PeerReply::Refused, PeerReply::Scrub)
+            }
+            PeerRequest::Snapshot(request) => {
+                self.snapshots.handle(request).map_or_else(PeerReply::Refused, PeerReply::Snapshot)
             }
             PeerRequest::NodeState { volume } => {
                 self.local.pool().volume(&volume).map_or_else(PeerReply::Refused, |volume| {
@@ -162,6 +172,7 @@ impl PeerRequests {
                 .switch(&volume, &path, implementation, force)
                 .map_or_else(PeerReply::Refused, |()| PeerReply::Done),
             PeerRequest::HandBack => {
+                self.local.configuration.wait_until_reconciled();
                 let pool = self.local.pool();
                 match self.store.write(&pool, &pool) {
                     Ok(()) if pool.is_handed_back => PeerReply::Done,

@@ -157,11 +157,19 @@ pub enum PeerRequest {
         force: bool,
     },
     /// Undoes `PrepareBrick` after the command has failed.
-    ForgetBrick { path: String, volume_id: Uuid },
+    ForgetBrick {
+        path: String,
+        volume_id: Uuid,
+    },
     /// Checks that the volume's brick directories exist and have its id.
-    CheckBricks { volume: String },
+    CheckBricks {
+        volume: String,
+    },
     /// Checks that the volume's bricks can rename their trash directories to `name`.
-    CheckTrashName { volume: String, name: String },
+    CheckTrashName {
+        volume: String,
+        name: String,
+    },
     /// Lists the volume's processes.
     Status {
         volume: String,
@@ -175,7 +183,11 @@ pub enum PeerRequest {
         query: StatisticsQuery,
     },
     /// Reads a table of the running brick with this path.
-    BrickTable { volume: String, path: String, table: BrickTable },
+    BrickTable {
+        volume: String,
+        path: String,
+        table: BrickTable,
+    },
     /// Sends `signal` to the volume's brick processes that run on the receiving server.
     Signal {
         volume: String,
@@ -192,23 +204,48 @@ pub enum PeerRequest {
         is_full: bool,
     },
     /// Lists the recent crawls of the self-heal daemon.
-    Crawls { volume: String },
+    Crawls {
+        volume: String,
+    },
     /// Reports the scrubbing of the volume's bricks, after starting a scrub if asked to.
-    Scrub { volume: String, starts: bool },
+    Scrub {
+        volume: String,
+        starts: bool,
+    },
+    Snapshot(super::snapshots::SnapshotRequest),
     /// Reports progress in the volume's rebalance or `remove-brick`.
-    NodeState { volume: String },
+    NodeState {
+        volume: String,
+    },
     /// Checks that a decommissioned brick holds no more files.
-    CheckDrained { volume: String, path: String },
+    CheckDrained {
+        volume: String,
+        path: String,
+    },
     /// Stops a brick's process, if it is running.
-    StopBrick { volume: String, path: String },
+    StopBrick {
+        volume: String,
+        path: String,
+    },
     /// Stops a brick's process while its removal is being checked. Refused if the process is not running.
-    FenceBrick { volume: String, path: String },
+    FenceBrick {
+        volume: String,
+        path: String,
+    },
     /// Restarts a brick after `FenceBrick`, when the removal is cancelled.
-    ResumeBrick { volume: String, path: String },
+    ResumeBrick {
+        volume: String,
+        path: String,
+    },
     /// Pauses the mounts that follow the volume on the receiving server, and waits until they confirm that.
-    PauseMounts { volume: String },
+    PauseMounts {
+        volume: String,
+    },
     /// Lets those mounts continue, once the receiving server has this version of the volume.
-    ResumeMounts { volume: String, version: u32 },
+    ResumeMounts {
+        volume: String,
+        version: u32,
+    },
     /// Reads a brick's heal state from its disk. The brick need not be in the configuration yet.
     InspectBrick {
         volume: String,
@@ -218,11 +255,24 @@ pub enum PeerRequest {
         set: Vec<String>,
     },
     /// Lists the lowest gfids above `after` in a brick's heal index.
-    DirtyInodes { volume: String, path: String, after: Uuid },
+    DirtyInodes {
+        volume: String,
+        path: String,
+        after: Uuid,
+    },
     /// Reads the versions of inodes from the disk of a brick of a dispersed volume.
-    Fragments { volume: String, path: String, gfids: Vec<Uuid> },
+    Fragments {
+        volume: String,
+        path: String,
+        gfids: Vec<Uuid>,
+    },
     /// Makes the brick with the path `brick` clear locks of the volume's file `path`.
-    ClearLocks { volume: String, brick: String, path: String, locks: String },
+    ClearLocks {
+        volume: String,
+        brick: String,
+        path: String,
+        locks: String,
+    },
     /// Checks that GlusterFS's `glusterd` would recognize the server's running bricks.
     CheckHandBack,
     /// Requests a copy of the Raft log, for a server that has lost its own.
@@ -269,6 +319,7 @@ pub enum PeerReply {
     NodeState(gluster_api::rebalance::NodeState),
     BrickTable(TableValues),
     Scrub(gluster_api::bitrot::ServerScrub),
+    Snapshot(super::snapshots::SnapshotReply),
     /// The statistics of the server's running bricks.
     Statistics(Vec<BrickStatistics>),
     /// The recent crawls of each brick of the volume. Empty for the bricks of other servers.

@@ -43,7 +43,7 @@ pub struct BrickProcess {
 }
 
 /// Manages this server's brick processes. All its state is in pid files.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Processes {
     settings: Settings,
     /// This executable, which also runs as `glusterfsd` and the other daemons.
@@ -59,6 +59,11 @@ fn port(arguments: &[String]) -> Option<u16> {
 impl Processes {
     pub fn new(settings: Settings) -> io::Result<Self> {
         Ok(Self { settings, program: std::env::current_exe()? })
+    }
+
+    /// Manages the processes whose files are where `settings` has them.
+    pub fn with_settings(&self, settings: Settings) -> Self {
+        Self { settings, program: self.program.clone() }
     }
 
     /// Finds a brick's running process, whether Lockstep's or GlusterFS's.

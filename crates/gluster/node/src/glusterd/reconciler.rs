@@ -23,6 +23,7 @@ use super::processes::Processes;
 use super::quota_processes::QuotaProcesses;
 use super::raft_transport::RaftTransport;
 use super::self_heal_daemon::SelfHealDaemon;
+use super::snapshots::SnapshotServing;
 use super::store_writer::StoreWriter;
 use super::volfiles::Volfiles;
 use super::watchers::Watchers;
@@ -53,6 +54,7 @@ pub struct Reconciler {
     pub(super) multiplexer: Arc<Multiplexer>,
     pub(super) marker: Arc<HealMarker>,
     pub(super) bricks: Arc<BrickSupervisor>,
+    pub(super) snapshots: Arc<SnapshotServing>,
     pub(super) starter: BrickStarter,
 }
 
@@ -76,6 +78,14 @@ impl Reconciler {
                     "cannot write the store in {}: {error}",
                     self.local.settings.directory.display()
                 );
+            }
+            // A release that knew no snapshots may have taken the pool over, and left GlusterFS's in the store.
+            if is_replicated
+                && pool.excludes_second_release
+                && !pool.is_handed_back
+                && (before.peers.is_empty() || before.snapshots != pool.snapshots)
+            {
+                self.snapshots.drop_obsolete(&pool);
             }
             for old in &before.volumes {
                 let new = pool.volumes.iter().find(|volume| volume.id == old.id);
@@ -115,6 +125,7 @@ impl Reconciler {
                     tracing::error!("brick {brick} cannot be started: {error}");
                 }
             }
+            self.snapshots.reconcile(&before, &pool, &changes, is_replicated);
             self.self_heal.reconcile(&pool);
             self.quota.reconcile(&pool);
             self.watchers.notify_changed(|key, is_local| self.volfiles.client_volfile(&pool, key, is_local));

@@ -161,6 +161,7 @@ impl ReplicaSafety {
                 host: new.host.clone(),
                 path: new.path.clone(),
                 id: String::new(),
+                logical_volume: None,
             };
             if matches!(self.inspector.request_inspection(volume, &brick, &[]), Ok(PeerReply::Inspection(found)) if found.has_entries)
             {

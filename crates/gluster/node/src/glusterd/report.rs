@@ -121,6 +121,7 @@ impl Reporter {
         }
         check_bricks(&mut subject, volume, servers);
         check_data_path(&mut subject, volume);
+        check_snapshots(&mut subject, volume, &self.local.pool());
         let needs_healer = |volume: &Volume| {
             volume.wants_self_heal()
                 && !volume.is_held(Component::Clients)
@@ -181,6 +182,30 @@ fn check_data_path(subject: &mut Subject, volume: &Volume) {
         subject.raise(
             &condition::VOLUME_IN_CLEAR,
             "file data is in the clear: server.ssl is off, and `lockstep tls` does not cover bricks",
+        );
+    }
+}
+
+fn check_snapshots(subject: &mut Subject, volume: &Volume, pool: &Pool) {
+    let Some(newest) = pool.snapshots_of(&volume.name).map(|it| it.created_s).max().or(pool
+        .schedules
+        .iter()
+        .any(|it| it.volume == volume.name)
+        .then_some(0))
+    else {
+        return;
+    };
+    subject.measure(&metric::VOLUME_SNAPSHOTS, pool.snapshots_of(&volume.name).count() as u64);
+    subject.measure(&metric::VOLUME_SNAPSHOT_TIME, newest.max(0) as u64);
+    let age_s = jiff::Timestamp::now().as_second().saturating_sub(newest);
+    let is_taken =
+        pool.unused_bricks.iter().flat_map(|it| &it.making).any(|making| making.source == volume.id);
+    if !is_taken
+        && pool.schedules.iter().any(|it| it.volume == volume.name && age_s > 2 * i64::from(it.interval_s))
+    {
+        subject.raise(
+            &condition::VOLUME_SNAPSHOT_OVERDUE,
+            "its schedule has not produced a snapshot for two intervals",
         );
     }
 }

@@ -2,6 +2,7 @@
 
 use control::Role;
 use gluster_api::rebalance::RemovalStep;
+use gluster_api::snapshot::SnapshotCommand;
 use gluster_api::{Request, StatisticsQuery};
 
 /// Returns the least privileged access role that a user needs for this request from the `gluster` CLI.
@@ -17,6 +18,7 @@ pub fn required(request: &Request) -> Role {
         | BrickTable { .. }
         | Task { .. }
         | Crawls { .. }
+        | Snapshot(SnapshotCommand::List | SnapshotCommand::Status { .. })
         | RebalanceStatus { stops: false, .. }
         | RemoveBricks { step: RemovalStep::Status, .. } => Role::View,
         Start { force: false, .. }
@@ -50,6 +52,7 @@ pub fn required(request: &Request) -> Role {
         | Reset { .. }
         | SetHealing { .. }
         | Bitrot { .. }
+        | Snapshot(_)
         | AddBricks { .. }
         | RemoveBricks { .. }
         | ReplaceBrick { .. }

@@ -5,8 +5,11 @@ mod peer_calls;
 
 use std::sync::{Arc, OnceLock};
 
+use gluster_api::VolumeState;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::handshake::{Done, GetSpec, GetSpecReply, PAUSE_KEY, PortByBrick, PortByBrickReply};
+use gluster_format::handshake::{
+    Done, GetSpec, GetSpecReply, ListSnapshots, ListSnapshotsReply, PAUSE_KEY, PortByBrick, PortByBrickReply,
+};
 use gluster_format::rpc::Call;
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Malformed, program};
@@ -23,6 +26,7 @@ use super::peer_requests::PeerRequests;
 use super::peers::{self, SessionAuth};
 use super::pool_secret::PoolSecret;
 use super::processes::Processes;
+use super::snapshots::SnapshotServing;
 use super::volfiles::{self, Volfiles};
 use super::watchers::Watchers;
 use super::{holding, local_user, resolve};
@@ -59,6 +63,7 @@ pub struct ManagementService {
     pub(super) client: Arc<PeerClient>,
     pub(super) membership: Arc<Membership>,
     pub(super) volfiles: Arc<Volfiles>,
+    pub(super) snapshots: Arc<SnapshotServing>,
     pub(super) peer_requests: Arc<PeerRequests>,
     pub(super) peer_admin: Arc<PeerAdmin>,
 }
@@ -134,6 +139,38 @@ impl ManagementService {
         })
     }
 
+    /// Handles GET_SNAPSHOT_INFO: lists a volume's activated snapshots.
+    fn list_snapshots(
+        &self,
+        connection: &Connection<Session>,
+        mut from: Reader<'_>,
+    ) -> Result<Outcome, Malformed> {
+        let request = ListSnapshots::read(&mut from)?;
+        let name =
+            String::from_utf8_lossy(Dict::deserialize(&request.dict)?.text("volname").unwrap_or_default())
+                .into_owned();
+        if !is_local(connection) && holding::withholds_volfiles(&self.local) {
+            return Ok(reply_with(&ListSnapshotsReply {
+                result: -1,
+                errno: EACCES,
+                ..ListSnapshotsReply::default()
+            }));
+        }
+        let (pool, mut dict, mut count) = (self.local.pool(), Dict::default(), 0);
+        for snapshot in pool.snapshots_of(&name).filter(|it| it.volume.state == VolumeState::Started) {
+            count += 1;
+            for (key, value) in [
+                ("snapname", &snapshot.name),
+                ("snap-id", &snapshot.id.to_string()),
+                ("snap-volname", &snapshot.volume.name),
+            ] {
+                dict.push(format!("{key}.{count}").into_bytes(), Value::text(value));
+            }
+        }
+        dict.push(&b"snap-count"[..], Value::Int(count));
+        Ok(reply_with(&ListSnapshotsReply { dict: dict.serialize().into(), ..ListSnapshotsReply::default() }))
+    }
+
     /// Handles PORTBYBRICK: returns the port of a running brick of this server.
     fn port_by_brick(&self, mut from: Reader<'_>) -> Result<Outcome, Malformed> {
         let path = String::from_utf8_lossy(&PortByBrick::read(&mut from)?.brick).into_owned();
@@ -142,10 +179,12 @@ impl ManagementService {
             pool.volumes.iter().flat_map(|volume| volume.bricks.iter().map(move |brick| (volume, brick)));
         let mut own = all.filter(|(_, brick)| brick.server == self.local.id && brick.path == path);
         let running = own.find_map(|(volume, brick)| self.processes.brick(&volume.name, brick));
-        Ok(reply_with(&match running {
-            Some(running) => PortByBrickReply { port: running.port.into(), ..PortByBrickReply::default() },
-            None => PortByBrickReply { result: -1, errno: ENOENT, ..PortByBrickReply::default() },
-        }))
+        Ok(reply_with(
+            &match running.map(|running| running.port).or_else(|| self.snapshots.port(&pool, &path)) {
+                Some(port) => PortByBrickReply { port: port.into(), ..PortByBrickReply::default() },
+                None => PortByBrickReply { result: -1, errno: ENOENT, ..PortByBrickReply::default() },
+            },
+        ))
     }
 }
 
@@ -168,6 +207,9 @@ impl Service for ManagementService {
             (program::HANDSHAKE, 2) => GetSpec::read(&mut from)
                 .map(|request| self.get_spec(connection, &request))
                 .map_err(|error| error.to_string()),
+            (program::HANDSHAKE, 7) => {
+                self.list_snapshots(connection, from).map_err(|error| error.to_string())
+            }
             // GlusterFS's bricks sign in with their port (`pmap_signin_rsp`). Their command lines already
             // show it.
             (program::PORTMAP, 4 | 5) if is_local(connection) => Ok(Outcome::Reply(vec![0; 8], Vec::new())),

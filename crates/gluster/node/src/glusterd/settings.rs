@@ -18,6 +18,8 @@ use super::resolve;
 pub struct Settings {
     /// `working-directory`: holds the store and the Raft log.
     pub directory: PathBuf,
+    /// The parent of the volumes' directories, relative to the working and the run directory. A snapshot has its own.
+    pub volumes: PathBuf,
     /// `run-directory`: holds pid files and sockets.
     pub run: PathBuf,
     /// `logging-directory`: holds the logs of `glusterd` and its child processes.
@@ -44,6 +46,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             directory: "/var/lib/glusterd".into(),
+            volumes: "vols".into(),
             run: "/var/run/gluster".into(),
             logs: "/var/log/glusterfs".into(),
             socket: gluster_format::management::GLUSTERD_SOCKET.into(),
@@ -133,7 +136,7 @@ impl Settings {
 
     /// The directory that holds a volume's store files and volfiles.
     pub fn volume_directory(&self, name: &str) -> PathBuf {
-        self.directory.join("vols").join(name)
+        self.directory.join(&self.volumes).join(name)
     }
 
     pub fn brick_volfile(&self, volume: &str, brick: &Brick) -> PathBuf {
@@ -146,13 +149,17 @@ impl Settings {
     }
 
     pub fn brick_pid(&self, volume: &str, brick: &Brick) -> PathBuf {
-        self.run.join("vols").join(volume).join(format!("{}-{}.pid", brick.host, flatten_path(&brick.path)))
+        self.run.join(&self.volumes).join(volume).join(format!(
+            "{}-{}.pid",
+            brick.host,
+            flatten_path(&brick.path)
+        ))
     }
 
     /// The path of a brick's management socket. It is a hash, to stay short however long the brick's path is
     /// (`glusterd_set_brick_socket_filepath`).
     pub fn brick_socket(&self, volume: &str, brick: &Brick) -> PathBuf {
-        let upstream_path = self.run.join("vols").join(volume).join(format!(
+        let upstream_path = self.run.join(&self.volumes).join(volume).join(format!(
             "run/{}-{}",
             brick.host,
             flatten_path(&brick.path)
@@ -203,6 +210,7 @@ mod tests {
             host: "vm".into(),
             path: "/run/b1".into(),
             id: "v-client-0".into(),
+            logical_volume: None,
         };
         let socket = Settings::default().brick_socket("v", &brick);
         assert_eq!(socket, Path::new("/var/run/gluster/3f61754045e032ec.socket"));

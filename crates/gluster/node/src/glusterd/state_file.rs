@@ -135,7 +135,7 @@ impl StateFile {
                 add("is_arbiter", &1);
             }
         }
-        add("snap_count", &0);
+        add("snap_count", &self.local.pool().snapshots_of(&volume.name).count());
         add("stripe_count", &1);
         add("replica_count", &volume.geometry.replicas());
         add("subvol_count", &volume.subvolume_count());

@@ -140,7 +140,7 @@ impl StoreWriter {
 }
 
 /// Writes `quota.conf` and `quota.cksum` into the volume's directory, or removes them if quota has been disabled.
-fn write_limits(directory: &Path, volume: &Volume) -> io::Result<()> {
+pub(super) fn write_limits(directory: &Path, volume: &Volume) -> io::Result<()> {
     let Some(record) = &volume.quota else { return Ok(()) };
     let (conf, checksum) = (directory.join("quota.conf"), directory.join("quota.cksum"));
     if !volume.has_quota() {

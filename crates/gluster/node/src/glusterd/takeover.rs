@@ -4,8 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use gluster_api::PEER_IN_CLUSTER;
 use gluster_api::quota::QuotaRecord;
+use gluster_api::snapshot::Snapshot;
+use gluster_api::{PEER_IN_CLUSTER, Volume};
 use gluster_conf::options::OP_VERSION_11;
 use gluster_engine::pool::{Peer, Pool};
 use gluster_engine::store;
@@ -14,6 +15,7 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::settings::Settings;
+use super::snapshots;
 use super::store_files::{read, write_atomically};
 
 /// Reads this server's UUID (`MYUUID`) from `glusterd.info`, or creates one.
@@ -43,24 +45,12 @@ pub fn identity(settings: &Settings) -> anyhow::Result<Uuid> {
 /// # Errors
 /// If the store cannot be read.
 pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
-    let files = |directory: &Path| -> Vec<_> {
-        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-        let mut paths: Vec<_> = entries.map(|entry| entry.path()).collect();
-        paths.sort();
-        paths
-    };
-    let mut volumes = Vec::new();
-    for directory in files(&settings.directory.join("vols")) {
-        let name = directory.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let bricks: Result<Vec<StoreFile>, _> =
-            files(&directory.join("bricks")).iter().map(|path| read(path)).collect();
-        let volume = store::read_volume(&name, &read(&directory.join("info"))?, &bricks?);
-        let mut volume = volume.with_context(|| settings.directory.display().to_string())?;
-        if let Some(record) = &mut volume.quota {
-            read_limits(&directory, record)?;
-        }
-        volumes.push(volume);
-    }
+    let volumes = files(&settings.directory.join("vols"));
+    let volumes: Vec<Volume> = volumes.iter().map(|it| read_volume(it)).collect::<Result<_, _>>()?;
+    let snapshots =
+        snapshots::stored_directories(settings).map(|directory| snapshots::read_stored(&directory));
+    let mut snapshots: Vec<Snapshot> = snapshots.collect::<Result<_, _>>()?;
+    snapshots.sort_by_cached_key(|snapshot| (snapshot.created_s, snapshot.name.clone()));
     let own = volumes.iter().flat_map(|volume| &volume.bricks).find(|brick| brick.server == id);
     let mut peers = vec![Peer { id, names: own.map(|brick| brick.host.clone()).into_iter().collect() }];
     let stored = peer_files(settings);
@@ -79,7 +69,40 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
         return Ok(None);
     }
     let op_version = op_version(settings)?;
-    Ok(Some(Pool { peers, volumes, options, options_version, op_version, ..Pool::default() }))
+    let has_copies =
+        volumes.iter().flat_map(|volume| &volume.bricks).any(|brick| brick.logical_volume.is_some());
+    let excludes_second_release = has_copies || !snapshots.is_empty();
+    Ok(Some(Pool {
+        peers,
+        volumes,
+        options,
+        options_version,
+        op_version,
+        excludes_second_release,
+        snapshots,
+        ..Pool::default()
+    }))
+}
+
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<PathBuf> =
+        fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+    paths.sort();
+    paths
+}
+
+/// Reads the volume that is stored in `directory`.
+pub fn read_volume(directory: &Path) -> anyhow::Result<Volume> {
+    let name = directory.file_name().unwrap_or_default().to_string_lossy();
+    let bricks: Result<Vec<StoreFile>, _> =
+        files(&directory.join("bricks")).iter().map(|path| read(path)).collect();
+    let volume = store::read_volume(&name, &read(&directory.join("info"))?, &bricks?);
+    let mut volume =
+        volume.with_context(|| directory.ancestors().nth(2).unwrap_or(directory).display().to_string())?;
+    if let Some(record) = &mut volume.quota {
+        read_limits(directory, record)?;
+    }
+    Ok(volume)
 }
 
 /// A file in `peers`, with the server and its state, or the reason why it cannot be read.
@@ -87,9 +110,7 @@ pub type PeerFile = (PathBuf, anyhow::Result<(Peer, u32)>);
 
 /// Reads the files in `peers`.
 pub fn peer_files(settings: &Settings) -> Vec<PeerFile> {
-    let entries = fs::read_dir(settings.directory.join("peers")).into_iter().flatten().flatten();
-    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
-    paths.sort();
+    let paths = files(&settings.directory.join("peers"));
     let parse = |path: &Path| anyhow::Ok(store::read_peer(&read(path)?)?);
     paths.into_iter().map(|path| (path.clone(), parse(&path))).collect()
 }
@@ -154,6 +175,7 @@ pub fn volumes_digest(pool: &Pool) -> [u8; 32] {
         lines.sort_unstable();
         digest.update(format!("{}\n{}\n", volume.name, lines.join("\n")));
     }
+    pool.snapshots.iter().for_each(|snapshot| digest.update(snapshot.id.as_bytes()));
     digest.finalize().into()
 }
 

@@ -53,6 +53,13 @@ impl Volfiles {
             let path = self.local.settings.volume_directory(name).join(format!("{name}-shd.vol"));
             return self.stored_or(volume, &path, || volgen::self_heal(volume));
         }
+        if let Some((name, volume)) = key.strip_prefix("snaps/").and_then(|rest| rest.split_once('/')) {
+            let snapshot = pool.snapshot(name).ok()?;
+            let is_meant =
+                [&snapshot.origin, &snapshot.volume.name].iter().any(|own| *own == mounted_volume(volume));
+            let trust = if is_local { Trust::Trusted } else { Trust::Untrusted };
+            return is_meant.then(|| volgen::snapshot_client(snapshot, trust, pool.release()));
+        }
         let name = mounted_volume(key);
         let volume = pool.volume(name).ok()?;
         let (trust, prefix) = if is_local { (Trust::Trusted, "trusted-") } else { (Trust::Untrusted, "") };

@@ -138,6 +138,12 @@ impl Watchers {
         }
     }
 
+    /// Pauses the volume's mounts for at most `limit`, and waits up to `patience` for them. `None` lets them continue.
+    pub fn pause_briefly(&self, name: &str, limit: Option<Duration>, patience: Duration) {
+        self.set_pause(name, limit.map(|limit| Instant::now() + limit.min(PAUSE_MAX)));
+        wait_until(patience, || limit.is_none() || self.running_mounts(name) == 0);
+    }
+
     /// Lets the volume's mounts continue, once this server has that `version` of it.
     pub fn resume_mounts(&self, local: &LocalServer, name: &str, version: u32) {
         wait_until(LAG_MAX, || local.pool().volume(name).ok().is_none_or(|volume| volume.version >= version));

@@ -1,10 +1,11 @@
 //! The read-only commands `volume list`, `volume info`, `volume get` and `volume set help`.
 
+use gluster_api::snapshot::{HARD_LIMIT, SOFT_LIMIT};
 use gluster_api::{Refusal, Request, Response, Volume};
 use gluster_conf::options::{self, Default, OP_VERSION, OP_VERSION_10, Release, ValueType};
 
 use crate::session::{Cli, Failure, unexpected_response};
-use crate::{text, xml};
+use crate::{snapshot, text, xml};
 
 /// `volume list`: prints the volumes' names.
 pub fn list(gluster: &Cli) -> Result<String, Failure> {
@@ -23,10 +24,13 @@ pub fn list(gluster: &Cli) -> Result<String, Failure> {
 /// `volume info`: prints the configuration of one volume, or of all if `name` is `None`.
 pub fn info(gluster: &Cli, name: Option<&str>) -> Result<String, Failure> {
     let mut volumes = gluster.volumes()?;
-    let of_all = global_options(gluster)?;
+    let mut of_all = global_options(gluster)?;
+    of_all.retain(|(key, _)| ![HARD_LIMIT, SOFT_LIMIT].contains(&key.as_str()));
     volumes.iter_mut().for_each(|volume| volume.options.extend_from_slice(&of_all));
-    let wanted: Vec<&Volume> =
-        volumes.iter().filter(|volume| name.is_none_or(|name| name == volume.name)).collect();
+    let origins = snapshot::origins(gluster);
+    let wanted = volumes.iter().filter(|volume| name.is_none_or(|name| name == volume.name));
+    let wanted: Vec<(&Volume, usize)> =
+        wanted.map(|it| (it, origins.iter().filter(|name| **name == it.name).count())).collect();
     if gluster.options.is_xml {
         return Ok(xml::info(&wanted, name.is_some()));
     }
@@ -36,7 +40,7 @@ pub fn info(gluster: &Cli, name: Option<&str>) -> Result<String, Failure> {
     if wanted.is_empty() {
         eprintln!("No volumes present");
     }
-    Ok(wanted.iter().map(|volume| text::info(volume, gluster.is_era_2013)).collect())
+    Ok(wanted.iter().map(|(volume, snapshots)| text::info(volume, *snapshots, gluster.is_era_2013)).collect())
 }
 
 /// Fetches the pool-wide options that are set.

@@ -18,7 +18,7 @@ use crate::glusterd::consensus::Committed;
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::new_bricks::HealMarker;
 use crate::glusterd::processes::Processes;
-use crate::glusterd::{brick_path, replicas};
+use crate::glusterd::{brick_path, replicas, snapshots};
 
 /// The interval between attempts to start a delayed brick.
 const RETRY: Duration = Duration::from_secs(3);
@@ -77,6 +77,10 @@ impl BrickStarter {
             .bricks(volume)
             .filter(|brick| self.processes.brick(&volume.name, brick).is_none())
             .collect();
+        bricks.retain(|brick| {
+            let ready = snapshots::make_ready(volume, brick);
+            ready.inspect_err(|error| tracing::error!("brick {brick} cannot be started: {error:#}")).is_ok()
+        });
         // Start empty bricks last, because marking them needs the others.
         bricks.sort_by_cached_key(|brick| replicas::is_blank(Path::new(&brick.path)));
         self.waiting.retain(|(id, _)| *id != volume.id);

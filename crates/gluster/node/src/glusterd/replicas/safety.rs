@@ -162,6 +162,7 @@ mod tests {
             host: name.into(),
             path: "/b".into(),
             id: name.into(),
+            logical_volume: None,
         })
     }
 

@@ -1,0 +1,131 @@
+//! Removes the bricks of deleted and abandoned snapshots, and follows the schedules.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use gluster_api::snapshot::{Schedule, Snapshot};
+use gluster_api::{Refusal, VolumeState};
+use gluster_engine::pool::{Change, Pool, SnapshotChange, UnusedBricks};
+use jiff::Timestamp;
+use uuid::Uuid;
+
+use super::admin::SnapshotAdmin;
+use super::participant::{Participant, SnapshotRequest};
+use crate::glusterd::local_server::LocalServer;
+use crate::glusterd::peer_monitor::PeerMonitor;
+use crate::glusterd::peers::{PeerReply, PeerRequest};
+use crate::glusterd::proposer::Proposer;
+use crate::glusterd::servers::Servers;
+
+const INTERVAL: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A copy is given up once its coordinator has not answered for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+
+pub struct Housekeeping {
+    pub(in crate::glusterd) local: Arc<LocalServer>,
+    pub(in crate::glusterd) servers: Arc<Servers>,
+    pub(in crate::glusterd) proposer: Arc<Proposer>,
+    pub(in crate::glusterd) peer_monitor: Arc<PeerMonitor>,
+    pub(in crate::glusterd) participant: Arc<Participant>,
+    pub(in crate::glusterd) admin: Arc<SnapshotAdmin>,
+}
+
+impl Housekeeping {
+    fn commit(&self, change: SnapshotChange) -> Result<(), Refusal> {
+        self.proposer.commit(Change::Snapshot(change))
+    }
+
+    /// Never returns.
+    pub fn remove_unused_bricks(&self) {
+        // When a coordinator last answered, or a removal last failed.
+        let (mut heard, mut failed) = (HashMap::<Uuid, Instant>::new(), HashMap::<Uuid, Instant>::new());
+        loop {
+            std::thread::sleep(INTERVAL);
+            let pool = self.local.pool();
+            heard.retain(|id, _| pool.unused_bricks.iter().any(|unused| unused.id == *id));
+            failed.retain(|_, at| at.elapsed() < RETRY_INTERVAL);
+            let is_own =
+                |unused: &&UnusedBricks| unused.bricks.iter().any(|brick| brick.server == self.local.id);
+            for unused in pool.unused_bricks.iter().filter(is_own) {
+                let id = unused.id;
+                if let Some(making) = &unused.making {
+                    if self.is_abandoned(making.coordinator, id, heard.entry(id).or_insert_with(Instant::now))
+                    {
+                        // Without a majority, the next round tries again.
+                        let _ = self.commit(SnapshotChange::Abandon { id });
+                    }
+                } else if !failed.contains_key(&id)
+                    && let Err(error) = self.remove(unused)
+                {
+                    tracing::warn!("cannot remove the bricks of a deleted snapshot: {error:#}");
+                    failed.insert(id, Instant::now());
+                }
+            }
+        }
+    }
+
+    fn is_abandoned(&self, coordinator: Uuid, id: Uuid, heard: &mut Instant) -> bool {
+        match self.servers.request(coordinator, PeerRequest::Snapshot(SnapshotRequest::IsCoordinating { id }))
+        {
+            Ok(PeerReply::Refused(_)) => return true,
+            Ok(_) => *heard = Instant::now(),
+            Err(_) => {}
+        }
+        heard.elapsed() > SILENCE_MAX
+    }
+
+    fn remove(&self, unused: &UnusedBricks) -> anyhow::Result<()> {
+        // The reconciler stops the processes.
+        self.local.configuration.wait_until_reconciled();
+        self.participant.remove(unused)?;
+        Ok(self.commit(SnapshotChange::Removed { id: unused.id, server: self.local.id })?)
+    }
+
+    /// Never returns.
+    pub fn follow_schedules(&self) {
+        let mut failed = HashMap::<String, Instant>::new();
+        loop {
+            std::thread::sleep(INTERVAL);
+            let pool = self.local.pool();
+            failed.retain(|_, at| at.elapsed() < RETRY_INTERVAL);
+            for schedule in
+                pool.schedules.iter().filter(|_| !pool.is_handed_back && self.is_first_server(&pool))
+            {
+                if !failed.contains_key(&schedule.volume)
+                    && let Err(refusal) = self.follow(schedule)
+                {
+                    tracing::warn!(
+                        "cannot take the scheduled snapshot of volume {}: {refusal}",
+                        schedule.volume
+                    );
+                    failed.insert(schedule.volume.clone(), Instant::now());
+                }
+            }
+        }
+    }
+
+    /// If two servers think so for a moment, only one of them can begin the copy.
+    fn is_first_server(&self, pool: &Pool) -> bool {
+        let mut earlier = pool.peers.iter().take_while(|peer| peer.id != self.local.id);
+        earlier.all(|peer| self.peer_monitor.down_bricks(peer.id).is_none())
+    }
+
+    fn follow(&self, schedule: &Schedule) -> Result<(), Refusal> {
+        let pool = self.local.pool();
+        let made: Vec<&Snapshot> =
+            pool.snapshots.iter().filter(|snapshot| schedule.has_made(snapshot)).collect();
+        if let Some(oldest) = made.first().filter(|_| made.len() > schedule.keep as usize) {
+            return self.commit(SnapshotChange::Delete { name: oldest.name.clone() });
+        }
+        let period = |second: i64| second.div_euclid(schedule.interval_s.max(1).into());
+        let is_due =
+            made.iter().all(|snapshot| period(snapshot.created_s) != period(Timestamp::now().as_second()));
+        if is_due && pool.volume(&schedule.volume)?.state == VolumeState::Started {
+            self.admin.create(&pool, &schedule.snapshot_name(), &schedule.volume, true, None)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,302 @@
+//! This server's part in the snapshot commands of any server.
+
+use std::collections::HashSet;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, bail};
+use gluster_api::snapshot::SnapshotBrickStatus;
+use gluster_api::{Brick, Implementation, Refusal, Volume};
+use gluster_engine::pool::{Pool, UnusedBricks};
+use gluster_format::snapshot::{BrickReply, BrickRequest, BrickStep};
+use parking_lot::{Mutex, RwLock};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::serving::SnapshotServing;
+use super::{copies, lvm, reflinks};
+use crate::glusterd::brick_ops;
+use crate::glusterd::local_server::LocalServer;
+use crate::glusterd::processes::Processes;
+use crate::glusterd::watchers::Watchers;
+
+/// How long to wait for this server to apply a change that the coordinator has applied.
+const LAG_MAX: Duration = Duration::from_secs(5);
+const LAG_POLL: Duration = Duration::from_millis(10);
+
+/// A mount that has not paused by then is passed over. Its synced writes are in the snapshot all the same.
+const MOUNT_PATIENCE: Duration = Duration::from_millis(400);
+
+/// `source` is the id of the volume that is copied, and `id` that of the copy.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SnapshotRequest {
+    /// Asks how this server's bricks can be copied.
+    Plan { source: Uuid, id: Uuid },
+    /// Does all that need not be done while writers wait.
+    Prepare { source: Uuid, id: Uuid },
+    /// Pauses the mounts for at most `limit`, or lets them continue.
+    PauseMounts { volume: String, limit: Option<Duration> },
+    /// Executes a step on each of this server's bricks, by their positions in the volume.
+    Step { source: Uuid, id: Uuid, steps: Vec<(usize, CopyStep)> },
+    /// Asks whether this server is still running the command that makes the copy.
+    IsCoordinating { id: Uuid },
+    /// Returns once this server has acted on the given version of a snapshot, with the state of its bricks.
+    Status { name: String, version: u32 },
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CopyStep {
+    OnBrick(BrickStep),
+    /// Fixes the copy's contents.
+    Cut,
+    /// Completes the copy once its contents are there. A clone has a pair of old and new brick ids for each brick.
+    Complete {
+        renamed_ids: Vec<(String, String)>,
+    },
+}
+
+/// The ways in which one brick can be copied.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct BrickPlan {
+    pub position: usize,
+    pub is_running: bool,
+    pub on_lvm: Option<Brick>,
+    /// The error is the reason against it.
+    pub with_reflinks: Result<Brick, String>,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SnapshotReply {
+    Done,
+    Plans(Vec<BrickPlan>),
+    /// In the order of the steps.
+    Steps(Vec<BrickReply>),
+    Status(Vec<SnapshotBrickStatus>),
+}
+
+/// A volume or an activated snapshot that is copied.
+struct Source {
+    volume: Volume,
+    processes: Processes,
+}
+
+impl Source {
+    fn socket(&self, brick: &Brick) -> PathBuf {
+        self.processes.brick_socket(&self.volume.name, brick)
+    }
+}
+
+pub struct Participant {
+    local: Arc<LocalServer>,
+    processes: Arc<Processes>,
+    watchers: Arc<Watchers>,
+    serving: Arc<SnapshotServing>,
+    /// The copies that this server coordinates.
+    coordinated: Mutex<HashSet<Uuid>>,
+    /// Held shared while a step may create something, so that a removal that follows misses nothing.
+    creating: RwLock<()>,
+}
+
+/// Tells the other servers that a copy is still being made, until it is dropped.
+pub struct Coordination<'a>(&'a Participant, Uuid);
+
+impl Drop for Coordination<'_> {
+    fn drop(&mut self) {
+        self.0.coordinated.lock().remove(&self.1);
+    }
+}
+
+impl Participant {
+    pub fn new(
+        local: Arc<LocalServer>,
+        processes: Arc<Processes>,
+        watchers: Arc<Watchers>,
+        serving: Arc<SnapshotServing>,
+    ) -> Self {
+        Self {
+            local,
+            processes,
+            watchers,
+            serving,
+            coordinated: Mutex::default(),
+            creating: RwLock::default(),
+        }
+    }
+
+    pub(super) fn coordinate(&self, id: Uuid) -> Coordination<'_> {
+        self.coordinated.lock().insert(id);
+        Coordination(self, id)
+    }
+
+    pub fn handle(&self, request: SnapshotRequest) -> Result<SnapshotReply, Refusal> {
+        self.execute(request).map_err(|error| Refusal(format!("{error:#}")))
+    }
+
+    fn execute(&self, request: SnapshotRequest) -> anyhow::Result<SnapshotReply> {
+        match request {
+            SnapshotRequest::Plan { source, id } => {
+                return Ok(SnapshotReply::Plans(self.plan(&self.source(source)?, id)));
+            }
+            SnapshotRequest::Prepare { source, id } => self.prepare(&self.source(source)?, id)?,
+            SnapshotRequest::PauseMounts { volume, limit } => {
+                self.watchers.pause_briefly(&volume, limit, MOUNT_PATIENCE)
+            }
+            SnapshotRequest::Step { source, id, steps } => {
+                return Ok(SnapshotReply::Steps(self.run_steps(&self.source(source)?, id, steps)));
+            }
+            SnapshotRequest::IsCoordinating { id } => {
+                anyhow::ensure!(self.coordinated.lock().contains(&id), "no")
+            }
+            SnapshotRequest::Status { name, version } => {
+                let snapshot = self.await_pool(|pool| {
+                    pool.snapshot(&name).ok().filter(|it| it.volume.version >= version).cloned()
+                })?;
+                self.local.configuration.wait_until_reconciled();
+                return Ok(SnapshotReply::Status(self.serving.status(&snapshot)));
+            }
+        }
+        Ok(SnapshotReply::Done)
+    }
+
+    fn await_pool<T>(&self, find: impl Fn(&Pool) -> Option<T>) -> anyhow::Result<T> {
+        let deadline = Instant::now() + LAG_MAX;
+        loop {
+            match find(&self.local.pool()) {
+                Some(found) => return Ok(found),
+                None if Instant::now() > deadline => {
+                    bail!("this server's configuration is behind, or has changed")
+                }
+                None => std::thread::sleep(LAG_POLL),
+            }
+        }
+    }
+
+    fn source(&self, id: Uuid) -> anyhow::Result<Source> {
+        self.await_pool(|pool| {
+            let of_snapshot = pool.snapshots.iter().find(|snapshot| snapshot.volume.id == id);
+            Some(match of_snapshot {
+                Some(snapshot) => {
+                    Source { volume: snapshot.volume.clone(), processes: self.serving.processes(snapshot) }
+                }
+                None => Source {
+                    volume: pool.volumes.iter().find(|volume| volume.id == id)?.clone(),
+                    processes: Processes::clone(&self.processes),
+                },
+            })
+        })
+    }
+
+    /// The bricks of a copy that is being made, in the order of the source's.
+    fn copies(&self, id: Uuid) -> anyhow::Result<Vec<Brick>> {
+        let found =
+            self.await_pool(|pool| pool.unused_bricks.iter().find(|unused| unused.id == id).cloned())?;
+        found.making.map(|_| found.bricks).context("the copy has been given up")
+    }
+
+    fn own_bricks<'a>(&self, volume: &'a Volume) -> impl Iterator<Item = (usize, &'a Brick)> {
+        volume.bricks.iter().enumerate().filter(|(_, brick)| brick.server == self.local.id)
+    }
+
+    fn plan(&self, source: &Source, id: Uuid) -> Vec<BrickPlan> {
+        let (id, run) = (id.simple(), &self.local.settings.run);
+        let run = std::fs::canonicalize(run).unwrap_or_else(|_| run.clone());
+        let plan = |(position, brick): (usize, &Brick)| {
+            let running = source.processes.brick(&source.volume.name, brick);
+            let on_lvm = lvm::plan(Path::new(&brick.path), &format!("{id}_{position}")).map(|copy| {
+                let point = run.join(format!("snaps/{id}/brick{}", position + 1));
+                let path = format!("{}{}", point.display(), copy.mount_directory.trim_end_matches('/'));
+                Brick { path, logical_volume: Some(Box::new(copy)), ..brick.clone() }
+            });
+            let with_reflinks =
+                reflinks::plan(Path::new(&brick.path), &format!("{id}_{position}")).map(|path| Brick {
+                    path: path.display().to_string(),
+                    logical_volume: None,
+                    ..brick.clone()
+                });
+            let is_foreign =
+                running.is_some_and(|running| running.implementation == Implementation::GlusterFs);
+            let foreign =
+                || Err(format!("it runs GlusterFS's program; `gluster adopt {brick}` changes that"));
+            BrickPlan {
+                position,
+                is_running: running.is_some(),
+                on_lvm: on_lvm.filter(|_| !is_foreign),
+                with_reflinks: if is_foreign { foreign() } else { with_reflinks },
+            }
+        };
+        self.own_bricks(&source.volume).map(plan).collect()
+    }
+
+    fn prepare(&self, source: &Source, id: Uuid) -> anyhow::Result<()> {
+        let _creating = self.creating.read();
+        for (brick, copy) in
+            source.volume.bricks.iter().zip(self.copies(id)?).filter(|(it, _)| it.server == self.local.id)
+        {
+            if copy.is_reflink_copy() {
+                reflinks::create(Path::new(&copy.path)).with_context(|| copy.path.clone())?;
+            }
+            // Both kinds of copy wait for dirty pages to be written.
+            rustix::fs::syncfs(File::open(&brick.path)?).with_context(|| brick.path.clone())?;
+        }
+        Ok(())
+    }
+
+    fn run_steps(&self, source: &Source, id: Uuid, steps: Vec<(usize, CopyStep)>) -> Vec<BrickReply> {
+        std::thread::scope(|scope| {
+            let start = |(position, step)| scope.spawn(move || self.run_step(source, id, position, step));
+            let threads: Vec<_> = steps.into_iter().map(start).collect();
+            let outcomes = threads
+                .into_iter()
+                .map(|it| it.join().unwrap_or_else(|_| Err(anyhow!("the thread panicked"))));
+            outcomes
+                .map(|outcome| outcome.unwrap_or_else(|error| BrickReply::Failed(format!("{error:#}"))))
+                .collect()
+        })
+    }
+
+    fn run_step(
+        &self,
+        source: &Source,
+        id: Uuid,
+        position: usize,
+        step: CopyStep,
+    ) -> anyhow::Result<BrickReply> {
+        let brick = self.own_bricks(&source.volume).find(|(own, _)| *own == position);
+        let brick = brick.context("the volume's bricks have changed")?.1;
+        let send = |step| {
+            anyhow::Ok(brick_ops::snapshot(&source.socket(brick), &brick.path, &BrickRequest { id, step })?)
+        };
+        let renamed_ids = match step {
+            CopyStep::OnBrick(step) => return send(step),
+            CopyStep::Cut => None,
+            CopyStep::Complete { renamed_ids } => Some(renamed_ids),
+        };
+        let _creating = self.creating.read();
+        let copy = self.copies(id)?.into_iter().nth(position).context("the volume's bricks have changed")?;
+        match (&renamed_ids, &copy.logical_volume) {
+            (None, None) => return send(BrickStep::Capture { target: copy.path }),
+            (None, Some(logical_volume)) => lvm::create(Path::new(&brick.path), logical_volume)?,
+            (Some(_), Some(logical_volume)) => lvm::relabel(logical_volume),
+            (Some(_), None) => match send(BrickStep::Progress)? {
+                BrickReply::Done => {}
+                unfinished => return Ok(unfinished),
+            },
+        }
+        if let Some(ids) = renamed_ids.filter(|ids| !ids.is_empty()) {
+            lvm::mount(&copy)?;
+            copies::rename_changelogs(Path::new(&copy.path), &ids)?;
+        }
+        Ok(BrickReply::Done)
+    }
+
+    /// Removes this server's bricks among `unused`, which no step may use any more.
+    pub(super) fn remove(&self, unused: &UnusedBricks) -> anyhow::Result<()> {
+        drop(self.creating.write());
+        unused.bricks.iter().filter(|brick| brick.server == self.local.id).try_for_each(copies::remove)
+    }
+}

@@ -1,0 +1,192 @@
+//! Makes this server's store files, mounts and brick processes follow the pool's snapshots.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Context;
+use gluster_api::snapshot::{Snapshot, SnapshotBrickStatus};
+use gluster_api::{Brick, Implementation, Volume, VolumeState};
+use gluster_engine::pool::{Change, Pool, SnapshotChange};
+use gluster_engine::store;
+use gluster_engine::volgen::{self, BrickContext, Trust};
+
+use super::{copies, lvm};
+use crate::glusterd::local_server::LocalServer;
+use crate::glusterd::processes::Processes;
+use crate::glusterd::settings::Settings;
+use crate::glusterd::{brick_path, store_files, store_writer, takeover};
+
+/// Where snapshots are stored in the working directory. GlusterFS does not look in the second place.
+const SHELVES: [&str; 2] = ["snaps", "lockstep/snaps"];
+
+fn subdirectories(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(|path| path.is_dir())
+}
+
+/// The directories of the snapshots in the store.
+pub fn stored_directories(settings: &Settings) -> impl Iterator<Item = PathBuf> {
+    SHELVES.iter().flat_map(|shelf| subdirectories(&settings.directory.join(shelf)))
+}
+
+/// Reads the snapshot that is stored in `directory`.
+pub fn read_stored(directory: &Path) -> anyhow::Result<Snapshot> {
+    let volume = subdirectories(directory).find(|path| path.join("info").exists());
+    let volume =
+        takeover::read_volume(&volume.with_context(|| format!("{} has no volume", directory.display()))?)?;
+    let name = directory.file_name().unwrap_or_default().to_string_lossy();
+    Ok(store::read_snapshot(&name, &store_files::read(&directory.join("info"))?, volume)?)
+}
+
+pub struct SnapshotServing {
+    local: Arc<LocalServer>,
+    processes: Arc<Processes>,
+}
+
+impl SnapshotServing {
+    pub fn new(local: Arc<LocalServer>, processes: Arc<Processes>) -> Self {
+        Self { local, processes }
+    }
+
+    /// The settings with which paths are those of the snapshot's volume.
+    fn settings(&self, snapshot: &Snapshot) -> Settings {
+        let shelf = Path::new(SHELVES[usize::from(snapshot.uses_reflinks())]);
+        Settings { volumes: shelf.join(&snapshot.name), ..self.local.settings.clone() }
+    }
+
+    pub fn processes(&self, snapshot: &Snapshot) -> Processes {
+        self.processes.with_settings(self.settings(snapshot))
+    }
+
+    /// The port of a snapshot's running brick at `path`.
+    pub fn port(&self, pool: &Pool, path: &str) -> Option<u16> {
+        pool.snapshots.iter().find_map(|snapshot| {
+            let brick = self.local.brick(&snapshot.volume, path).ok()?;
+            Some(self.processes(snapshot).brick(&snapshot.volume.name, brick)?.port)
+        })
+    }
+
+    pub fn status(&self, snapshot: &Snapshot) -> Vec<SnapshotBrickStatus> {
+        let describe = |brick: &Brick| SnapshotBrickStatus {
+            brick: brick.to_string(),
+            pid: self.processes(snapshot).brick(&snapshot.volume.name, brick).map(|running| running.pid),
+            logical_volume: brick.logical_volume.as_deref().and_then(lvm::status),
+        };
+        self.local.bricks(&snapshot.volume).map(describe).collect()
+    }
+
+    /// Stops and forgets the stored snapshots that the pool no longer has. Their bricks stay.
+    pub fn drop_obsolete(&self, pool: &Pool) {
+        for directory in stored_directories(&self.local.settings) {
+            let is_current = |snapshot: &Snapshot| {
+                self.settings(snapshot).volume_directory(&snapshot.volume.name).exists()
+                    && directory.ends_with(self.settings(snapshot).volumes)
+            };
+            if pool.snapshots.iter().any(is_current) {
+                continue;
+            }
+            if let Ok(old) = read_stored(&directory) {
+                self.stop(&old);
+                let _ = fs::remove_dir_all(self.local.settings.run.join(self.settings(&old).volumes));
+            }
+            let _ = fs::remove_dir_all(directory);
+        }
+    }
+
+    /// Acts on the snapshots that differ from those of `before`. Only an adopted pool's store is written.
+    pub fn reconcile(&self, before: &Pool, pool: &Pool, changes: &[Change], is_replicated: bool) {
+        for snapshot in pool.snapshots.iter().filter(|it| !before.snapshots.contains(it)) {
+            if is_replicated && let Err(error) = self.write(snapshot, pool) {
+                tracing::error!("cannot store snapshot {}: {error}", snapshot.name);
+            }
+            if snapshot.volume.state == VolumeState::Started {
+                self.start(snapshot);
+                continue;
+            }
+            self.stop(snapshot);
+            let deactivation = Change::Snapshot(SnapshotChange::Deactivate { name: snapshot.name.clone() });
+            for brick in self.local.bricks(&snapshot.volume).filter(|_| changes.contains(&deactivation)) {
+                if let Err(error) = lvm::unmount(brick) {
+                    tracing::info!("snapshot {}: {error:#}", snapshot.name);
+                }
+            }
+        }
+    }
+
+    fn stop(&self, snapshot: &Snapshot) {
+        let processes = self.processes(snapshot);
+        self.local
+            .bricks(&snapshot.volume)
+            .for_each(|brick| processes.stop_brick(&snapshot.volume.name, brick));
+    }
+
+    fn start(&self, snapshot: &Snapshot) {
+        let (volume, processes) = (&snapshot.volume, self.processes(snapshot));
+        for brick in self.local.bricks(volume).filter(|brick| processes.brick(&volume.name, brick).is_none())
+        {
+            let start = || {
+                copies::make_ready(volume, brick)?;
+                brick_path::require_mark(&brick.path, volume.id, false)?;
+                anyhow::Ok(processes.start_brick(
+                    &volume.name,
+                    brick,
+                    Implementation::Lockstep,
+                    None,
+                    false,
+                )?)
+            };
+            if let Err(error) = start() {
+                tracing::error!("brick {brick} cannot be started: {error:#}");
+            }
+        }
+    }
+
+    /// The snapshot's own `info` comes last, so that it implies the other files.
+    fn write(&self, snapshot: &Snapshot, pool: &Pool) -> io::Result<()> {
+        let (volume, settings, release) = (&snapshot.volume, self.settings(snapshot), pool.release());
+        let (name, directory) = (&volume.name, settings.volume_directory(&volume.name));
+        fs::create_dir_all(directory.join("bricks"))?;
+        store_writer::write_limits(&directory, volume)?;
+        for (prefix, trust) in [("", Trust::Untrusted), ("trusted-", Trust::Trusted)] {
+            let path = directory.join(format!("{prefix}{name}.tcp-fuse.vol"));
+            store_files::write_if_changed(&path, &volgen::snapshot_client(snapshot, trust, release))?;
+        }
+        let served: Volume = store::served_volume(snapshot);
+        let (working_directory, bind) =
+            (settings.directory.to_string_lossy(), settings.bind.map(|it| it.to_string()));
+        let context = BrickContext {
+            directory: &working_directory,
+            shared_bricks: 1,
+            bind_address: bind.as_deref(),
+            has_simple_quota: false,
+        };
+        for brick in &volume.bricks {
+            store_files::write_if_changed(
+                &settings.brick_volfile(name, brick),
+                &volgen::brick(&served, brick, &context),
+            )?;
+            let (path, real_path) = (settings.brick_store(name, brick), brick.path.clone());
+            if !path.exists() {
+                let local =
+                    store::LocalBrickInfo { real_path, mount_directory: "/".into(), ..Default::default() };
+                store_files::replace(&path, &store::brick(volume, brick, &local))?;
+            }
+        }
+        // GlusterFS does not start without this file.
+        if !directory.join("node_state.info").exists() {
+            store_files::write_atomically(
+                &directory.join("node_state.info"),
+                b"rebalance_status=0\n",
+                0o600,
+            )?;
+        }
+        store_files::replace(&directory.join("info"), &store::volume(volume, release))?;
+        store_files::replace(&directory.with_file_name("info"), &store::snapshot(snapshot))
+    }
+}
