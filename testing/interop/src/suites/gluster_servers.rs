@@ -12,6 +12,7 @@ mod pool;
 pub(super) mod posix;
 mod processes;
 mod quota;
+mod snapshots;
 mod takeover;
 mod thin_arbiter;
 mod trash;
@@ -188,8 +189,12 @@ const BRICKS: &[Scenario<GlusterContext>] = &[
 /// Runs the selected scenarios and returns whether none failed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     let scenarios = BRICKS.iter().chain(TRIALS).chain(CASES).chain(COMMANDS).chain(OF_SERVERS);
-    let scenarios =
-        scenarios.chain(bitrot::SCENARIOS).chain(quota::SCENARIOS).chain(thin_arbiter::SCENARIOS).collect();
+    let scenarios = scenarios
+        .chain(bitrot::SCENARIOS)
+        .chain(snapshots::SCENARIOS)
+        .chain(quota::SCENARIOS)
+        .chain(thin_arbiter::SCENARIOS)
+        .collect();
     run_all(scenarios, selection, Volumes::of_servers)
 }
 

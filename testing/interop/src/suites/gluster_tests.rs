@@ -100,6 +100,7 @@ fn judge(runner: &Runner, script: &Script, selection: &Selection) -> anyhow::Res
     let replaced = if selection.original_client { Replaced::Servers } else { Replaced::All };
     let ours = runner.run(&script.name, replaced)?;
     if (ours.fault.is_some() || !selection.quick)
+        && !script.needs_lvm
         && let Some(fault) = runner.run_on_original(&script.name)?.fault
     {
         return Ok((Verdict::FailsOnOriginal, format!("fails on GlusterFS: {fault}")));

@@ -40,7 +40,7 @@ fn start(
         0,
         &format!(
             "gluster volume create v {geometry} {} force && gluster volume set v features.expiry-time 1 &&
-             gluster volume start v && gluster volume bitrot v enable && gluster volume bitrot v scrub-throttle aggressive && sleep 4",
+             gluster volume start v",
             bricks(count)
         ),
     )?;
@@ -51,6 +51,11 @@ fn start(
         "cd /mnt/v; fill() {{ head -c $2 /dev/urandom >$1; }}; fill small 3k; fill medium 150k; fill large {large}
          sha256sum {FILES} >/run/sums"
     ))?;
+    // GlusterFS's signer misses files that are written while it connects.
+    pool.run(
+        0,
+        "sleep 2; gluster volume bitrot v enable && gluster volume bitrot v scrub-throttle aggressive",
+    )?;
     await_signatures(&pool, FILES).map(|()| pool)
 }
 

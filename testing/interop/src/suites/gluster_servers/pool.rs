@@ -245,7 +245,10 @@ impl Pool {
             ),
             Implementation::GlusterFs => String::new(),
         };
-        self.run(server, &format!("rm -f /run/bin/*; {programs}\nglusterd -p /run/glusterd.pid"))?;
+        self.run(server, &format!("rm -f /run/bin/*; {programs}\nglusterd -p /run/glusterd.pid"))
+            .with_context(|| {
+                self.run(server, "tail -40 /var/log/glusterfs/glusterd.log").unwrap_or_default()
+            })?;
         self.wait_for(server, "gluster pool list")
     }
 

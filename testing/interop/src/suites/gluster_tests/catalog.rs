@@ -8,12 +8,8 @@ use anyhow::Context;
 use regex::RegexSet;
 
 /// The reasons to leave a script out, each with a pattern for the script's commands. The first match counts.
-const EXCLUSIONS: [(&str, &str); 5] = [
+const EXCLUSIONS: [(&str, &str); 4] = [
     ("geo-replication", r"geo-rep|glusterfind|(indexing|changelog(\.changelog)?) +(on|enable)"),
-    (
-        "snapshots",
-        r"\bsnapshot +(create|config|list|status|info)|create_n?_?snapshot|snap_create|\buss +(on|enable)",
-    ),
     (
         "the NFS server",
         r"mount_nfs|showmount|print-(exports|netgroups)|nfs\.rpc-auth|nfs\.disable +(off|false|no|0)",
@@ -31,6 +27,8 @@ pub struct Script {
     pub name: String,
     /// The unsupported feature or the tool that the script needs, if it cannot run.
     pub exclusion: Option<&'static str>,
+    /// GlusterFS could run it only on a kernel with thin LVM. Lockstep gets reflinks instead.
+    pub needs_lvm: bool,
 }
 
 /// Returns all scripts of the source tree `source`, sorted by name.
@@ -46,7 +44,12 @@ pub fn scripts(source: &Path) -> anyhow::Result<Vec<Script>> {
             } else if path.extension().is_some_and(|extension| extension == "t") {
                 let text = fs::read(&path).with_context(|| path.display().to_string())?;
                 let name = path.strip_prefix(&top)?.display().to_string();
-                scripts.push(Script { name, exclusion: exclusion(&String::from_utf8_lossy(&text)) });
+                let text = String::from_utf8_lossy(&text);
+                scripts.push(Script {
+                    name,
+                    exclusion: exclusion(&text),
+                    needs_lvm: text.contains("setup_lvm") && text.contains("snap"),
+                });
             }
         }
     }

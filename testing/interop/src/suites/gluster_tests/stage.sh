@@ -51,6 +51,13 @@ if [ "$replaced" != nothing ]; then
 count_online() { ${CLI_1:-$CLI} volume status | grep "^$1 Daemon.* Y " | sort -u | wc -l; }
 get_bitd_count() { count_online Bitrot; }
 get_scrubd_count() { count_online Scrubber; }
+# It also waits for a connection to the snapshot daemon, which Lockstep's mounts do not need.
+snap_client_connected_status() { ls $M0/.snaps >/dev/null && echo 1; }
+RC
+    # Directories on XFS stand in for thin logical volumes.
+    cat >>/source/tests/snapshot.rc <<'RC'
+_setup_lvm() { :; }
+_cleanup_lvm() { :; }
 RC
 fi
 if [ "$replaced" = all ]; then
