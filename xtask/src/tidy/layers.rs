@@ -87,6 +87,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
             "gfs2-check",
             "gfs2-fs",
             "gluster-brick",
+            "gluster-geo",
             "gluster-mount-options",
             "mount-options",
             "supervisor",

@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 pub mod bitrot;
+pub mod geo;
 mod geometry;
 mod protocol;
 pub mod quota;

@@ -5,6 +5,7 @@ use gluster_format::crawl::CrawlEvent;
 use serde::{Deserialize, Serialize};
 
 use crate::bitrot::{BitrotChange, ServerScrub};
+use crate::geo::{GeoCommand, Progress, Session};
 use crate::quota::{QuotaCommand, QuotaListing};
 use crate::rebalance::{NodeReport, RebalanceMode, RemovalStep};
 use crate::snapshot::{Schedule, Snapshot, SnapshotBrickStatus, SnapshotCommand};
@@ -240,6 +241,7 @@ pub enum Request {
         starts: bool,
     },
     Snapshot(SnapshotCommand),
+    Geo(GeoCommand),
     /// Reads a table of one running brick (`volume status … mem`, `inode`, `fd` and `callpool`).
     BrickTable {
         volume: String,
@@ -322,6 +324,8 @@ pub enum Response {
     Quota(QuotaListing),
     Scrubs(Vec<ServerScrub>),
     Snapshots(Vec<Snapshot>, Vec<Schedule>),
+    /// A started session has no progress if its server does not answer.
+    Sessions(Vec<(Session, Option<Progress>)>),
     SnapshotStatus(Vec<SnapshotBrickStatus>),
     BrickTable(TableValues),
 }

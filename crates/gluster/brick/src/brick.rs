@@ -22,6 +22,7 @@ use crate::debugging::Debugging;
 use crate::held_files::HeldFiles;
 use crate::incoming::Incoming;
 use crate::index::Index;
+use crate::journal::Journal;
 use crate::leases::Leases;
 use crate::locked_io::LockedIo;
 use crate::locks::{Cleared, Locks, Selection};
@@ -63,12 +64,14 @@ pub struct Brick {
     bitrot: Bitrot,
     barrier: Arc<Barrier>,
     captures: Arc<Captures>,
+    journal: Arc<Journal>,
     compound_calls: CompoundCalls,
 }
 
 impl Drop for Brick {
     fn drop(&mut self) {
         self.settle_quota();
+        self.close_journal();
     }
 }
 
@@ -117,6 +120,16 @@ impl Brick {
     /// it exits without dropping the brick.
     pub fn settle_quota(&self) {
         self.quota_backlog.settle();
+    }
+
+    /// Writes the recent changes to the journal. The server must call this at every [`TICK`](crate::TICK).
+    pub fn flush_journal(&self) {
+        self.journal.flush();
+    }
+
+    /// Marks the journal as complete. No request may run any more.
+    pub fn close_journal(&self) {
+        self.journal.close();
     }
 
     /// Advances the lease clock by [`TICK`](crate::TICK). Returns the upcalls to send, and the clients to disconnect because an
@@ -250,6 +263,13 @@ impl Brick {
                 SetupError::System("cannot create or rename the trash directory", path, errno)
             })?;
         }
+        self.journal.switch(policy.keeps_journal).map_err(|errno| {
+            SetupError::System(
+                "cannot open the journal of geo-replication",
+                self.store.config().directory.clone(),
+                errno,
+            )
+        })?;
         let ends = |allows: fn(&Policy) -> bool| allows(&self.policy.get()) && !allows(&policy);
         let recalls = !policy.allows_leases()
             || ends(Policy::allows_deferral)

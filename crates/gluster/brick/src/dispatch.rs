@@ -8,6 +8,7 @@ use rustix::io::Errno;
 
 use crate::bitrot::DamageGuard;
 use crate::client::Call;
+use crate::journal::Journal;
 use crate::leases::Leases;
 use crate::ops::{
     CloseOps, CounterOps, CreateOps, DataOps, DeferredOps, DirectoryOps, EntryOps, LockOps, LookupOps,
@@ -39,6 +40,7 @@ pub struct Handlers {
     pub leases: Arc<Leases>,
     pub guard: Arc<DamageGuard>,
     pub captures: Arc<Captures>,
+    pub journal: Arc<Journal>,
 }
 
 impl Handlers {

@@ -60,7 +60,10 @@ impl Executor {
                 let arbitrated =
                     if policy.is_arbiter { self.arbiter.serve_as_arbiter(call, request) } else { None };
                 let dispatch = || self.handlers.dispatch(call, xid, request, payload);
-                arbitrated.unwrap_or_else(|| self.accounting.with_accounting(call, request, dispatch))
+                let answer =
+                    arbitrated.unwrap_or_else(|| self.accounting.with_accounting(call, request, dispatch));
+                self.handlers.journal.note(call, request);
+                answer
             }
         };
         if policy.invalidation_timeout.is_some() {

@@ -44,6 +44,7 @@ mod store;
 mod bitrot;
 mod debugging;
 mod held_files;
+mod journal;
 mod leases;
 mod locked_io;
 mod locks;

@@ -62,6 +62,8 @@ pub struct Policy {
     pub mandatory_locking: Option<MandatoryPolicy>,
     /// `bitrot`: files are signed and scrubbed. Never set for an arbiter, which has no data.
     pub bitrot: Option<BitrotPolicy>,
+    /// `xtime`, which is `geo-replication.indexing`: changes are noted in the journal.
+    pub keeps_journal: bool,
     pub debugging: DebugPolicy,
     /// `node-uuid-pathinfo`: `pathinfo` has the server's UUID in place of its name.
     pub names_server_by_uuid: bool,
@@ -95,6 +97,7 @@ impl Default for Policy {
             retention: None,
             mandatory_locking: None,
             bitrot: None,
+            keeps_journal: false,
             debugging: DebugPolicy::default(),
             names_server_by_uuid: false,
             statistics_interval: None,

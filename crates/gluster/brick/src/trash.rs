@@ -9,6 +9,7 @@ mod tests;
 use std::sync::Arc;
 
 use gluster_format::brick::INTERNAL_TRASH_GFID;
+use gluster_format::brick::TRASH_GFID;
 use gluster_format::fop::{ANONYMOUS_FD, Request};
 use gluster_format::open_flags::O_TRUNC;
 use gluster_format::{Gfid, ROOT, brick};
@@ -27,8 +28,6 @@ use crate::object::Object;
 use crate::policy::{CurrentPolicy, TrashPolicy};
 use crate::snapshot::Captures;
 use crate::store::Store;
-
-const TRASH_GFID: Gfid = 5_u128.to_be_bytes();
 
 /// The subdirectory for what self-heal and rebalance remove.
 const INTERNAL_NAME: &[u8] = b"internal_op";

@@ -3,6 +3,7 @@
 mod entries;
 mod lifecycle;
 mod locks;
+mod mirroring;
 mod write;
 
 use std::sync::Arc;

@@ -70,6 +70,7 @@ use rename::HashedEntry;
 
 pub use attributes::SetAttributes;
 pub(crate) use deferred::Effect;
+pub(crate) use entry_ops::GFID_REQUEST_KEY;
 pub(crate) use entry_ops::create_or_open;
 pub use healing::BrickPosition;
 pub use health::Health;

@@ -4,6 +4,7 @@ mod bitrot;
 mod bricks;
 mod change;
 mod create;
+mod geo;
 mod invariants;
 mod proposal;
 mod quota;
@@ -11,6 +12,7 @@ mod set;
 mod snapshots;
 mod tasks;
 
+use gluster_api::geo::Session;
 use gluster_api::snapshot::{Schedule, Snapshot};
 use gluster_api::{Refusal, Volume};
 use gluster_conf::findings::{self, Finding};
@@ -22,6 +24,7 @@ use uuid::Uuid;
 
 pub use change::Change;
 pub use create::{NewBrick, NewVolume};
+pub use geo::GeoChange;
 pub use quota::QuotaChange;
 pub use set::check_disperse_option;
 pub use snapshots::{Making, SnapshotChange, UnusedBricks};
@@ -58,6 +61,9 @@ pub struct Pool {
     pub schedules: Vec<Schedule>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unused_bricks: Vec<UnusedBricks>,
+    /// The geo-replication sessions of all volumes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sessions: Vec<Session>,
 }
 
 /// A server in the pool.

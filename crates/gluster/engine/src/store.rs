@@ -1,6 +1,7 @@
 //! Converts the pool to and from the store files of GlusterFS's `glusterd` (`glusterd-store.c`). GlusterFS
 //! can read every file written here.
 
+mod geo;
 pub mod quota;
 mod snapshot;
 
@@ -15,6 +16,7 @@ use gluster_format::store::StoreFile;
 use uuid::Uuid;
 
 use crate::pool::{Peer, Pool};
+pub use geo::{read_session_files, read_sessions, session_files, set_sessions};
 pub use snapshot::{read_snapshot, served_volume, set_field, snapshot, snapshot_volume, writable_copy};
 
 /// The op-version that introduced dispersed volumes.

@@ -47,6 +47,9 @@ pub const LINK_TO: &str = "trusted.glusterfs.dht.linkto";
 /// The directory of the trash that keeps what self-heal and rebalance remove.
 pub const INTERNAL_TRASH_GFID: Gfid = 6_u128.to_be_bytes();
 
+/// The gfid of the trash directory.
+pub const TRASH_GFID: Gfid = 5_u128.to_be_bytes();
+
 /// Path of an inode's gfid handle, relative to the brick's root. The handle is a hard link for a file and a
 /// symbolic link for a directory.
 pub fn handle(gfid: &Gfid) -> String {

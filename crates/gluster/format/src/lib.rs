@@ -14,6 +14,7 @@ pub mod dict;
 pub mod fop;
 pub mod handshake;
 pub mod iatt;
+pub mod journal;
 pub mod lease;
 pub mod lock_domain;
 mod malformed;

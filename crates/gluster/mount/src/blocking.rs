@@ -10,7 +10,7 @@ use gluster_client::{Buffer, BufferStore, Errno, FileSystem, Resources, Spawner,
 use crate::connections::BrickConnections;
 use crate::error::DaemonError;
 use crate::volfile::{Overrides, Volfile};
-use executor::Executor;
+pub use executor::Executor;
 
 /// The client for one version of a volfile.
 pub struct Graph {
@@ -38,11 +38,24 @@ impl BufferStore for NoBuffers {
 impl Graph {
     /// The bricks confine the client to `subdirectory`, if there is one.
     pub fn build(name: &str, text: &str, subdirectory: Option<&String>) -> Result<Self, DaemonError> {
+        let confine = |connections: &BrickConnections| {
+            _ = subdirectory.map(|path| connections.subdirectory.set(path.clone()))
+        };
+        Self::build_on(Executor::default(), name, text, confine)
+    }
+
+    /// Graphs that share an `executor` can be used in one operation. `prepare` runs before the first connection.
+    pub fn build_on(
+        executor: Executor,
+        name: &str,
+        text: &str,
+        prepare: impl FnOnce(&BrickConnections),
+    ) -> Result<Self, DaemonError> {
         let volfile = Volfile::read(text, &Overrides::default())?;
         let (spawner, background) = Spawner::new();
-        let executor = Executor::start(background).map_err(DaemonError::Threads)?;
+        executor.start(background).map_err(DaemonError::Threads)?;
         let connections = BrickConnections::new(name).map_err(DaemonError::Threads)?;
-        subdirectory.inspect(|path| _ = connections.subdirectory.set((*path).clone()));
+        prepare(&connections);
         connections.set_timestamp_mode(volfile.times());
         let (volume, _) = volfile.build(&connections)?;
         let resources = Resources { spawner, buffers: Arc::new(NoBuffers), defers_after: None };

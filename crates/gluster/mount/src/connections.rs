@@ -13,7 +13,7 @@ mod times;
 
 use std::io;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, AtomicU32, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -27,6 +27,7 @@ use gluster_rpc::TlsConfig;
 use parking_lot::{Mutex, RwLock};
 
 use crate::reactor::Reactor;
+use crate::tcp::Tunnel;
 use connecting::Connecting;
 use connection::Connection;
 pub use connection::uptime;
@@ -39,6 +40,9 @@ pub const REFUSAL: &str = "Authentication failed";
 
 /// The pid in all calls of a mount with `no-root-squash` (`GF_CLIENT_PID_NO_ROOT_SQUASH`).
 const NO_ROOT_SQUASH_PID: i32 = -4;
+
+/// `GF_CLIENT_PID_GSYNCD`.
+const GEO_REPLICATION_PID: i32 = -1;
 
 /// The default delay between attempts to connect to a brick.
 const RETRY: Duration = Duration::from_millis(500);
@@ -65,7 +69,12 @@ pub struct BrickConnections {
     /// Which calls to the bricks carry the client's timestamp (`features.ctime`): a [`TimestampMode`], stored
     /// as a number.
     times: AtomicU8,
-    is_squash_exempt: AtomicBool,
+    /// The negative pid that all calls carry, or 0.
+    internal_pid: AtomicI32,
+    /// Carries all connections, if the volume is at another site.
+    pub tunnel: OnceLock<Arc<dyn Tunnel>>,
+    /// The volume id that the first brick has reported, as text.
+    pub served_volume: OnceLock<Vec<u8>>,
     /// The volume's name, sent as `volfile-key`.
     name: String,
     /// The prefix of the `process-uuid` that identifies this process to all bricks.
@@ -152,7 +161,9 @@ impl BrickConnections {
             volume_id: OnceLock::new(),
             retry: OnceLock::new(),
             times: AtomicU8::new(TimestampMode::OfChanges as u8),
-            is_squash_exempt: AtomicBool::new(false),
+            internal_pid: AtomicI32::new(0),
+            tunnel: OnceLock::new(),
+            served_volume: OnceLock::new(),
             name: name.to_owned(),
             identity: format!("CTX_ID:{context}-GRAPH_ID:0-PID:{process}-HOST:{host}-PC_NAME:"),
             volume: Arc::default(),
@@ -165,7 +176,12 @@ impl BrickConnections {
 
     /// Makes all later calls ask for exemption from `root-squash` and `all-squash`.
     pub fn exempt_from_squashing(&self) {
-        self.is_squash_exempt.store(true, Relaxed);
+        self.internal_pid.store(NO_ROOT_SQUASH_PID, Relaxed);
+    }
+
+    /// Makes all later calls those of geo-replication, which may write to a read-only volume.
+    pub fn act_as_geo_replication(&self) {
+        self.internal_pid.store(GEO_REPLICATION_PID, Relaxed);
     }
 
     fn link(&self, brick: usize) -> Arc<BrickLink> {
@@ -189,8 +205,8 @@ impl BrickConnections {
     ) -> oneshot::Receiver<RawReply> {
         let stamped = self.restamp(caller, purpose);
         let caller: &Caller<'_> = stamped.as_ref().unwrap_or(caller);
-        let exempt = (self.is_squash_exempt.load(Relaxed) && caller.pid >= 0)
-            .then(|| Caller { pid: NO_ROOT_SQUASH_PID, ..caller.clone() });
+        let pid = self.internal_pid.load(Relaxed);
+        let exempt = (pid < 0 && caller.pid >= 0).then(|| Caller { pid, ..caller.clone() });
         let caller: &Caller<'_> = exempt.as_ref().unwrap_or(caller);
         self.current(brick).map_or_else(|| oneshot::channel().1, |to| to.call(caller, purpose, payload))
     }

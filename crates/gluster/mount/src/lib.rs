@@ -34,6 +34,7 @@ mod quotad;
 mod reactor;
 mod rebalance;
 mod requests;
+pub mod sites;
 mod snapshot_view;
 mod start;
 mod statedump;

@@ -78,6 +78,11 @@ impl Server {
         Ok(Self { host: host.to_owned(), stream: connect_glusterd(host, port, family)?, is_notified: false })
     }
 
+    /// Uses a connection that is open. `host` appears only in messages.
+    pub fn on(stream: tls::Stream, host: &str) -> Self {
+        Self { host: host.to_owned(), stream, is_notified: false }
+    }
+
     /// Fetches the volfile with the key `volume`.
     ///
     /// # Errors

@@ -51,16 +51,22 @@ fn is_brick(host: &str, family: Option<Family>) -> bool {
 }
 
 fn ask_port_map(host: &str, path: &str, family: Option<Family>) -> io::Result<u16> {
-    let mut stream = connect_glusterd(host, PORT, family)?;
+    match query(connect_glusterd(host, PORT, family)?, host, path) {
+        Err(why) if why.kind() == io::ErrorKind::InvalidData && is_brick(host, family) => Ok(PORT),
+        port => port,
+    }
+}
+
+/// Asks the `glusterd` at the other end of `stream` for a brick's port.
+///
+/// # Errors
+/// If it does not answer, or the brick is not running.
+pub fn query(mut stream: tls::Stream, host: &str, path: &str) -> io::Result<u16> {
     let mut arguments = Vec::new();
     PortByBrick { brick: path.as_bytes().into() }.write(&mut arguments);
     let procedure = (PORTMAP.0, PORTMAP.1, Portmap::PortByBrick as u32);
-    let answer = match with_tls_advice(&mut stream, MANAGEMENT_TLS_ADVICE, |stream| {
-        call(stream, 1, procedure, &arguments)
-    }) {
-        Err(why) if why.kind() == io::ErrorKind::InvalidData && is_brick(host, family) => return Ok(PORT),
-        answer => answer?,
-    };
+    let answer =
+        with_tls_advice(&mut stream, MANAGEMENT_TLS_ADVICE, |stream| call(stream, 1, procedure, &arguments))?;
     let reply = PortByBrickReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;
     let port = u16::try_from(reply.port).ok().filter(|port| reply.result >= 0 && *port != 0);
     port.ok_or_else(|| {

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
-use std::sync::{LazyLock, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use gluster_mount_options::Family;
@@ -30,6 +30,57 @@ pub fn connect_glusterd(host: &str, port: u16, family: Option<Family>) -> io::Re
         None => gluster_rpc::secure_access()?.is_some(),
     };
     connect(host, port, family, is_secure.then(|| &*DEFAULT_FILES))
+}
+
+/// Reaches the servers of another site, as if from one of them.
+pub trait Tunnel: Send + Sync {
+    /// Opens a socket that leads to `port` of `host`. A failure may show only when the socket is used.
+    ///
+    /// # Errors
+    /// If the tunnel cannot be started.
+    fn open(&self, host: &str, port: u16) -> io::Result<TcpStream>;
+}
+
+/// Like [`connect`], through a tunnel.
+///
+/// # Errors
+/// If the tunnel or TLS fails.
+pub fn connect_through(
+    tunnel: &dyn Tunnel,
+    host: &str,
+    port: u16,
+    tls: Option<&TlsConfig>,
+) -> io::Result<Stream> {
+    let context = tls.map(TlsConfig::context).transpose()?;
+    prepare(tunnel.open(host, port)?, context.as_ref())
+}
+
+/// Runs `call` on a new connection to a `glusterd` of another site, whose use of TLS need not be this host's.
+///
+/// # Errors
+/// That of the attempt without TLS.
+pub fn ask_through<T>(
+    tunnel: &dyn Tunnel,
+    host: &str,
+    port: u16,
+    call: impl Fn(Stream) -> io::Result<T>,
+) -> io::Result<T> {
+    call(connect_through(tunnel, host, port, None)?).or_else(|why| {
+        let is_closed = matches!(
+            why.kind(),
+            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::InvalidData
+        );
+        let secure = is_closed
+            .then(|| connect_through(tunnel, host, port, Some(&TlsConfig::default())).and_then(&call).ok());
+        secure.flatten().ok_or(why)
+    })
+}
+
+fn prepare(stream: TcpStream, context: Option<&Arc<tls::Context>>) -> io::Result<Stream> {
+    stream.set_nodelay(true)?;
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
+    stream.set_write_timeout(Some(IO_TIMEOUT))?;
+    Stream::new(stream, context)
 }
 
 /// Connects to the first address of `host` that accepts. Addresses of `family` are tried first.
@@ -90,12 +141,7 @@ fn connect_with(
     addresses.sort_by_key(|address| family != Some(if address.is_ipv4() { Family::V4 } else { Family::V6 }));
     for address in addresses {
         match open(address) {
-            Ok(stream) => {
-                stream.set_nodelay(true)?;
-                stream.set_read_timeout(Some(IO_TIMEOUT))?;
-                stream.set_write_timeout(Some(IO_TIMEOUT))?;
-                return Stream::new(stream, context.as_ref());
-            }
+            Ok(stream) => return prepare(stream, context.as_ref()),
             Err(why) => last = why,
         }
     }

@@ -21,6 +21,7 @@ mod daemon;
 mod detached;
 mod disks;
 mod generated_files;
+mod geo;
 mod healing;
 mod history;
 mod holding;

@@ -9,6 +9,7 @@
 mod bricks;
 mod command_line;
 mod dispersal;
+mod geo;
 mod handover;
 mod names;
 mod option_help;
@@ -95,11 +96,15 @@ fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
         .concat()),
         ["peer", ..] => peer::command(gluster, words),
         ["pool", "list"] => peer::pool_list(gluster),
+        ["volume", "geo-replication", rest @ ..] => geo::command(gluster, rest),
         ["volume", verb, rest @ ..] => volume::command(gluster, verb, rest),
         ["snapshot", verb, rest @ ..] => snapshot::command(gluster, verb, rest),
         ["global", "help", ..] => Ok(syntax::help("global", GLOBAL)),
         ["adopt" | "hand-back", ..] => handover::command(gluster, words),
         ["get-state", rest @ ..] => get_state(gluster, rest),
+        ["system::", rest @ ..] if matches!(rest, ["execute" | "copy", ..]) => {
+            geo::key_command(gluster, rest)
+        }
         ["system::", "getwd"] => Ok(request_text(gluster, &Request::WorkingDirectory)? + "\n"),
         ["system::", "getspec", name] => {
             request_text(gluster, &Request::Volfile { volume: (*name).to_owned() })

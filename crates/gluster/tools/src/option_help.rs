@@ -120,6 +120,7 @@ const HELP: &[(&str, &str)] = &[
     ("features.worm", "Make the whole volume write-once"),
     ("features.worm-file-level", "Make each new file write-once, and retain it for a time"),
     ("features.worm-files-deletable", "Allow the deletion of a file after its retention"),
+    ("geo-replication.indexing", "Bricks keep a journal of changes; switched by `volume geo-replication`"),
     (
         "locks.mandatory-locking",
         "Let all locks (`forced`) or marked locks (`optimal`) govern reads and writes",

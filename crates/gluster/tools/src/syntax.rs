@@ -31,6 +31,12 @@ pub const VOLUME: &[(&str, &str)] = &[
         "create a volume",
     ),
     ("volume delete <VOLNAME>", "delete a volume; the data on its bricks stays"),
+    (
+        "volume geo-replication [<VOLNAME>] [<SECONDARY-IP>::<SECONDARY-VOLNAME>] {create [ssh-port <n>] [no-verify | push-pem] \
+         [force] | start [force] | stop [force] | pause [force] | resume [force] | config [[!]<option> [<value>]] | status [detail] \
+         | delete [reset-sync-time]}",
+        "copy a volume's changes to a volume at another site",
+    ),
     ("volume get <VOLNAME|all> <key|all>", "show one option or all"),
     (
         "volume heal <VOLNAME> [enable | disable | full |statistics [heal-count [replica <HOSTNAME:BRICKNAME>]] |info [summary | \
@@ -180,6 +186,8 @@ const UNLISTED: &[(&str, &str)] = &[
     ("help", ""),
     ("quit", ""),
     ("exit", ""),
+    ("system:: copy file [<filename>]", ""),
+    ("system:: execute <command> [<args>]", ""),
     ("system:: getwd", ""),
     ("system:: getspec <VOLNAME>", ""),
     ("system:: uuid get", ""),
@@ -206,7 +214,6 @@ const UNLISTED: &[(&str, &str)] = &[
 
 /// Commands of GlusterFS 10.3 that Lockstep lacks, each with the consequence.
 const MISSING: &[(&str, &str)] = &[
-    ("volume geo-replication", "volumes cannot be replicated to another pool"),
     ("volume barrier", "bricks hold changes only during `snapshot create`"),
     ("nfs-ganesha", "volumes are not exported by NFS"),
 ];

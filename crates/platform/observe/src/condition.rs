@@ -276,6 +276,12 @@ codes! {
     VOLUME_SNAPSHOT_OVERDUE: Warning "volume-snapshot-overdue"
         "The volume has a schedule, but no recent snapshot."
         "`gluster snapshot create NAME {name}` shows the reason. All bricks must be up, and the limit must leave room.";
+    VOLUME_GEO_FAULTY: Warning "volume-geo-faulty"
+        "Geo-replication cannot reach a volume, or cannot copy some files. It keeps trying."
+        "Remove the cause that the reason names. `gluster volume geo-replication {name} status detail` shows the progress.";
+    VOLUME_GEO_LAGGING: Warning "volume-geo-lagging"
+        "A secondary lacks changes that are more than five minutes old."
+        "This is normal during the first copy. Otherwise check the link's speed, or raise the session's `sync-jobs`.";
     VOLUME_NAMELESS_FILES: Warning "volume-nameless-files"
         "A rename was interrupted, and other files have taken both names. The file is kept on the bricks."
         "`gluster volume heal {name} info` shows its path below the brick's root. Copy it into a mount if it \

@@ -126,6 +126,12 @@ metrics! {
         "Snapshots of the volume, if it has any or a schedule.";
     VOLUME_SNAPSHOT_TIME: Gauge "lockstep_volume_snapshot_time_seconds"
         "When the newest snapshot was taken, or 0.";
+    GEO_LAG: Gauge "lockstep_geo_lag_seconds"
+        "The age up to which changes may be missing; by `secondary`, from the server that runs the session.";
+    GEO_BACKLOG: Gauge "lockstep_geo_backlog_bytes"
+        "Unread records in the bricks' journals; by `secondary`.";
+    GEO_FAILURES: Gauge "lockstep_geo_failed_files"
+        "Names and files that could not be copied, and are tried again; by `secondary`.";
     BITROT_DAMAGED_FILES: Gauge "lockstep_bitrot_damaged_files"
         "Copies that do not match their signatures; by `brick`.";
     BITROT_FOUND_FILES: Counter "lockstep_bitrot_found_files"

@@ -12,6 +12,7 @@ use crate::dispatch::Handlers;
 use crate::executor::Executor;
 use crate::held_files::HeldFiles;
 use crate::index::Index;
+use crate::journal::Journal;
 use crate::lease_gate::LeaseGate;
 use crate::leases::Leases;
 use crate::locked_io::LockedIo;
@@ -68,6 +69,7 @@ impl Brick {
         let caches = Arc::new(ClientCaches::new(&store, &policy, &statistics));
         let space = Arc::new(Space::new(&store, &policy));
         let (barrier, captures) = (Arc::new(Barrier::default()), Arc::new(Captures::new(&store)));
+        let journal = Arc::new(Journal::new(&store));
         let trash = Arc::new(Trash::new(&store, &policy, &captures));
         let retention = Arc::new(Retention::new(&store, &policy));
         let removed_directories = Arc::new(RemovedDirectories::new(&store));
@@ -117,6 +119,7 @@ impl Brick {
             leases: Arc::clone(&leases),
             guard: Arc::clone(guard),
             captures: Arc::clone(&captures),
+            journal: Arc::clone(&journal),
         };
 
         let executor =
@@ -159,6 +162,7 @@ impl Brick {
             bitrot,
             barrier,
             captures,
+            journal,
             compound_calls,
         }
     }

@@ -126,7 +126,7 @@ impl FileSystem {
         umask: u32,
     ) -> Result<(Arc<Inode>, Iatt)> {
         let _exclusion = self.gate.exclude(parent.gfid).await;
-        Box::pin(self.volume.creator().symlink(caller, parent, name, target, umask)).await
+        Box::pin(self.volume.creator().symlink(caller, parent, name, target, umask, &Dict::default())).await
     }
 
     pub async fn mkdir(

@@ -19,7 +19,7 @@ use crate::layout::{LAYOUT, Layout};
 use crate::replicate::{Loc, Replies, Transaction};
 use crate::{Errno, Result, scope};
 
-const GFID_REQUEST_KEY: &str = "gfid-req";
+pub const GFID_REQUEST_KEY: &str = "gfid-req";
 /// The xdata key that makes a brick compare the parent's layout with the one in the request, and refuse if
 /// they differ.
 const PARENT_CHECK_KEY: &str = "glusterfs.preop.parent.key";
@@ -141,13 +141,13 @@ impl<'v> Creator<'v> {
         name: &'n [u8],
         target: &'n [u8],
         umask: u32,
+        extra: &Dict<'static>,
     ) -> Result<(Arc<Inode>, Iatt)> {
         let caller = &self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let request = |name: &'n [u8], xdata: &Dict<'static>| {
             let (parent, name, target) = (parent.gfid, name.into(), target.into());
             Request::SymLink(SymLink { parent, name, umask, target, xdata: xdata.clone() })
         };
-        let extra = &Dict::default();
         let made = self.create_entry(caller, parent, (name, SYMBOLIC_LINK), false, extra, request).await?;
         self.register_created(made)
     }
@@ -181,10 +181,15 @@ impl<'v> Creator<'v> {
                 _ if kind == FILE => self.volume.space().placement_of_new(&layout, hashed).await,
                 _ => hashed,
             };
-            let gfid = self.volume.transport.new_gfid();
+            let gfid = match extra.get(GFID_REQUEST_KEY) {
+                Some(Value::Gfid(wanted)) => *wanted,
+                _ => self.volume.transport.new_gfid(),
+            };
             scope::include(gfid).await;
             let mut xdata = if is_checked { Self::create_xdata(&layout, at, gfid) } else { gfid_xdata(gfid) };
-            xdata.pairs.extend_from_slice(&extra.pairs);
+            xdata
+                .pairs
+                .extend(extra.pairs.iter().filter(|(key, _)| **key != *GFID_REQUEST_KEY.as_bytes()).cloned());
             let change = self.creating_transaction(at, (parent.gfid, name), (gfid, kind)).await;
             let create = self.subvolumes[at].transact(caller, change, |_| request(name, &xdata));
             let (links, entry) =

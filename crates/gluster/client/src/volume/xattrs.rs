@@ -186,6 +186,25 @@ impl Metadata<'_> {
         {
             return Err(Errno::PERM);
         }
+        self.store_xattr(caller, inode, name, value, flags).await
+    }
+
+    /// Reads an xattr, also an internal one.
+    pub async fn stored_xattr(self, caller: &Caller<'_>, inode: &Inode, name: &[u8]) -> Result<Vec<u8>> {
+        let answer = self.read_xattrs(caller, inode, inode.subvolume(), name).await?;
+        let values = answer.body::<Values<'_>>()?.values;
+        values.get(name).and_then(Value::as_bytes).map(<[u8]>::to_vec).ok_or(Errno::NODATA)
+    }
+
+    /// Like [`Self::set_xattr`], also for an internal xattr.
+    pub async fn store_xattr(
+        self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        name: &[u8],
+        value: Option<&[u8]>,
+        flags: u32,
+    ) -> Result<()> {
         let caller = &self.volume.with_timestamp(caller, CTIME);
         let change = XattrChange { name, value, flags, is_repeated: false };
         if inode.is_directory() {

@@ -33,7 +33,8 @@ pub const SAME_TIMES: Support = NoEffect("features.ctime already gives all repli
 pub const SEND_GIDS: Support = NoEffect("it follows from server.manage-gids");
 
 // Parameters of an unsupported feature. They remain in the store after the feature is switched off.
-pub const FOR_CHANGELOG: Support = NoEffect("it applies only with changelog.changelog or geo-replication");
+pub const FOR_CHANGELOG: Support =
+    NoEffect("it applies only to the changelog and the geo-replication of GlusterFS's bricks");
 pub const FOR_CLOUDSYNC: Support = NoEffect("it applies only with features.cloudsync");
 pub const FOR_COMPRESSION: Support = NoEffect("it applies only with network.compression");
 pub const FOR_HALO: Support = NoEffect("it applies only with cluster.halo-enabled");
@@ -49,8 +50,6 @@ pub const FOR_GFAPI: Support = NoEffect("it applies only to Samba with libgfapi"
 // Ignoring one of these corrupts data or weakens access control.
 pub const CLOUDSYNC: Support = Unsupported(Unsafe, "Lockstep cannot fetch archived files");
 pub const COMPRESSION: Support = Unsupported(Unsafe, "Lockstep does not compress or decompress traffic");
-pub const GEO_REPLICATION: Support =
-    Unsupported(Unsafe, "Lockstep has no geo-replication, and the secondary would miss changes");
 pub const LAYOUT_NAME: Support = Unsupported(Unsafe, "Lockstep keeps layouts only in trusted.glusterfs.dht");
 pub const SIMPLE_QUOTA: Support =
     Unsupported(Unsafe, "Lockstep has only the quota of `gluster volume quota`, not simple quota");
@@ -59,7 +58,8 @@ pub const SIMPLE_QUOTA: Support =
 pub const ZFS: Support = Unsupported(Degraded, "Lockstep has no snapshots on ZFS");
 pub const BARRIER: Support =
     Unsupported(Degraded, "bricks hold changes only during `gluster snapshot create`");
-pub const CHANGELOG: Support = Unsupported(Degraded, "bricks keep no journal of changes");
+pub const CHANGELOG: Support =
+    Unsupported(Degraded, "bricks keep a journal only for Lockstep's geo-replication");
 pub const DEBUGGING: Support =
     Unsupported(Degraded, "Lockstep traces calls and injects faults only above a translator of a brick");
 pub const GANESHA: Support = Unsupported(Degraded, "Lockstep does not manage NFS-Ganesha exports");

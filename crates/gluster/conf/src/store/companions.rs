@@ -1,5 +1,5 @@
 //! The support classes of the other files in glusterd's working directory. Lockstep modifies only those
-//! of quota and snapshots.
+//! of quota, snapshots and geo-replication.
 
 use support::Risk::Degraded;
 use support::Support::{self, Implemented, NoEffect, Unsupported};
@@ -40,8 +40,7 @@ pub const COMPANIONS: &[Companion] = &[
         ),
         is_in_use: |text| text.lines().any(|line| line.ends_with(":1")),
     },
-    // Only degraded here: the session's keys in the volume's `info` are what blocks the volume.
-    present("geo-replication/*/gsyncd.conf", Unsupported(Degraded, "Lockstep has no geo-replication")),
+    present("geo-replication/*/gsyncd.conf", Implemented),
     present("glusterfind/*/*/status", class::CHANGELOG),
     present("hooks/1/*/*/S*", Implemented),
     Companion {

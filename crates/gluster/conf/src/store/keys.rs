@@ -35,6 +35,7 @@ const FOR_GLUSTERFS: Support = NoEffect("it is kept for GlusterFS, and Lockstep 
 const QUOTA_VERSION: Support =
     NoEffect("it names the xattrs of quota, and only `volume quota enable` changes it");
 const OF_SNAPSHOTS: Support = NoEffect("only `gluster snapshot` uses and changes it");
+const OF_SESSIONS: Support = NoEffect("only `gluster volume geo-replication` uses and changes it");
 const FOR_TIERING: Support = NoEffect("it applies only to tiered volumes");
 const NO_RDMA: Support = NoEffect("GlusterFS 10 has no RDMA transport either");
 const ANY_PORT: Support = Unsupported(Unsafe, "Lockstep's glusterd answers clients on any source port");
@@ -69,8 +70,8 @@ const INFO: &[KeyRow] = &[
     ("restored_from_snap*", OF_SNAPSHOTS, &[]),
     ("snap-max-hard-limit", OF_SNAPSHOTS, &[]),
     ("snap_plugin", OF_SNAPSHOTS, &[]),
-    ("secondary*", class::GEO_REPLICATION, &[]),
-    ("slave*", class::GEO_REPLICATION, &[]),
+    ("secondary*", OF_SESSIONS, &[]),
+    ("slave*", OF_SESSIONS, &[]),
     ("caps", class::OBSOLETE, &[]),
     ("port", class::OBSOLETE, &[]),
 ];
@@ -156,7 +157,14 @@ const DAEMON: &[KeyRow] = &[
     ("cluster-test-mode", class::LOGGING, &[]),
     ("snap-brick-path", NoEffect("GlusterFS 10 also mounts snapshots below the run directory"), &[]),
     ("run-with-valgrind", Unsupported(Degraded, "Lockstep does not start bricks under Valgrind"), &["off"]),
-    ("mountbroker*", Unsupported(Degraded, "Lockstep has no geo-replication"), &[]),
+    (
+        "mountbroker*",
+        Unsupported(
+            Degraded,
+            "Lockstep's geo-replication mounts nothing, and GlusterFS's cannot write to this pool",
+        ),
+        &[],
+    ),
     ("geo-replication-log-group", class::FOR_CHANGELOG, &[]),
     ("*", Unsupported(Degraded, "Lockstep does not know this option"), &[]),
 ];

@@ -7,7 +7,9 @@ use gluster_conf::options::{OP_VERSION_11, Release};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{NewBrick, NewVolume, Peer, Pool, QuotaChange, SnapshotChange, bitrot, invariants, tasks};
+use super::{
+    GeoChange, NewBrick, NewVolume, Peer, Pool, QuotaChange, SnapshotChange, bitrot, invariants, tasks,
+};
 
 /// A change to the pool's configuration. It already contains all random values and resolved names, so
 /// applying it is deterministic.
@@ -118,6 +120,7 @@ pub enum Change {
         change: BitrotChange,
     },
     Snapshot(SnapshotChange),
+    Geo(GeoChange),
     /// Raises the pool's op-version (`volume set all cluster.op-version`).
     RaiseOpVersion(u32),
     /// `gluster hand-back`: freezes the configuration.
@@ -129,7 +132,7 @@ pub enum Change {
 impl Change {
     /// Whether Lockstep 0.2 cannot read this change.
     pub const fn is_after_second_release(&self) -> bool {
-        matches!(self, Self::Bitrot { .. } | Self::Snapshot(_))
+        matches!(self, Self::Bitrot { .. } | Self::Snapshot(_) | Self::Geo(_))
     }
 }
 
@@ -197,6 +200,7 @@ impl Pool {
             Change::Bitrot { volume, change } => {
                 self.change_volume(volume, |volume| bitrot::apply(volume, change))
             }
+            Change::Geo(change) => self.change_sessions(change),
             Change::Snapshot(change) => self.change_snapshots(change),
             Change::ReplaceBrick { volume, old, new } => self.replace_brick(volume, old, new),
         }
@@ -310,6 +314,7 @@ impl Pool {
                  snapshots under it."
             ));
         }
+        self.sessions.retain(|session| session.primary != name);
         self.schedules.retain(|schedule| schedule.volume != name);
         self.volumes.retain(|volume| volume.name != name);
         Ok(())

@@ -1,6 +1,7 @@
 //! Checks of a change that run only before it is proposed. The first release accepted what they refuse, and
 //! its log must still replay.
 
+use gluster_api::geo::Session;
 use gluster_api::{Geometry, Refusal, Volume};
 use gluster_conf::options::{self, TABLE, ValueType, VolumeOption};
 
@@ -16,7 +17,19 @@ impl Pool {
     /// # Errors
     /// If GlusterFS would refuse it.
     pub fn check_proposal(&self, change: &Change) -> Result<(), Refusal> {
+        if !self.sessions.is_empty() {
+            let mut after = self.clone();
+            after.apply(change).and_then(|()| self.check_sessions_kept(&after))?;
+        }
         match change {
+            Change::Stop { volume, force: false } | Change::Delete { volume }
+                if self.sessions_of(volume).any(Session::is_active) =>
+            {
+                Refusal::new(format!(
+                    "geo-replication sessions are active for the volume {volume}.\nStop geo-replication sessions involved in this \
+                     volume. Use 'volume geo-replication status' command for more info."
+                ))
+            }
             Change::Create(new) => check_name_lengths(&new.name, &new.bricks),
             Change::ReplaceBrick { volume, new, .. } => check_name_lengths(volume, std::slice::from_ref(new)),
             Change::AddBricks { volume, replicas, bricks, force, .. } => {

@@ -1,5 +1,6 @@
 //! Applies `volume set`, `volume reset` and the other commands that change options.
 
+use gluster_api::geo::VOLUME_OPTIONS;
 use gluster_api::quota::{DEEM_STATFS, INODE_QUOTA, QUOTA};
 use gluster_api::{HealFeature, PROFILE_OPTIONS, Refusal, Volume, VolumeState, default_options};
 use gluster_conf::options::{self, MAX_OP_VERSION, OP_VERSION, TABLE, VolumeOption, is_global};
@@ -101,9 +102,13 @@ impl Pool {
             self.options_version += 1;
             return Ok(());
         }
+        let has_sessions = key.is_none() && self.sessions_of(name).next().is_some();
         self.change_volume(name, |volume| {
             // Only `volume quota` switches quota, unless Lockstep's first release took the volume over.
-            let is_protected = |own: &str| volume.quota.is_some() && [QUOTA, INODE_QUOTA].contains(&own);
+            let is_protected = |own: &str| {
+                volume.quota.is_some() && [QUOTA, INODE_QUOTA].contains(&own)
+                    || has_sessions && VOLUME_OPTIONS.contains(&own)
+            };
             volume.options.retain(|(own, _)| key.is_some_and(|key| own != key) || is_protected(own));
             // Upstream restores the default options, except `performance.client-io-threads`. Granular entry
             // heal is restored only before the first start, because later there can be missing names that it

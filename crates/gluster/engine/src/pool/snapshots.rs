@@ -224,7 +224,7 @@ impl Pool {
             Ok(())
         })?;
         self.snapshots.retain(|other| other.name != name);
-        Ok(())
+        self.recheck_after_restore(origin, snapshot.id)
     }
 
     fn switch_snapshot(&mut self, name: &str, is_on: bool, force: bool) -> Result<(), Refusal> {

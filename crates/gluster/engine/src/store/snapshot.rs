@@ -8,7 +8,7 @@ use gluster_conf::options::Release;
 use gluster_format::store::StoreFile;
 use uuid::Uuid;
 
-use super::{op_versions, preserved_fields, standard_fields};
+use super::{op_versions, preserved_fields, set_sessions, standard_fields};
 
 const PARENT: &str = "parent_volname";
 const RESTORED_FROM: &str = "restored_from_snap";
@@ -36,6 +36,7 @@ pub fn snapshot_volume(origin: &Volume, id: Uuid, bricks: Vec<Brick>, release: R
     let has_lvm = bricks.iter().any(|brick| brick.logical_volume.is_some());
     let (name, state) = (id.simple().to_string(), VolumeState::Stopped);
     let mut volume = Volume { name, id, bricks, state, version: 1, task: None, ..origin.clone() };
+    set_sessions(&mut volume, &[]);
     set_field(&mut volume, PARENT, &origin.name);
     set_field(&mut volume, RESTORED_FROM, Uuid::nil());
     if has_lvm && release == Release::V11 {
@@ -47,6 +48,7 @@ pub fn snapshot_volume(origin: &Volume, id: Uuid, bricks: Vec<Brick>, release: R
 /// What a restored or cloned volume takes from the snapshot.
 pub fn writable_copy(snapshot: &Snapshot) -> Volume {
     let mut volume = snapshot.volume.clone();
+    set_sessions(&mut volume, &[]);
     set_field(&mut volume, PARENT, "N/A");
     // This field makes GlusterFS mount the bricks' logical volumes.
     set_field(&mut volume, RESTORED_FROM, if snapshot.uses_reflinks() { Uuid::nil() } else { snapshot.id });

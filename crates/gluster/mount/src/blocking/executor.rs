@@ -7,18 +7,17 @@ use gluster_client::BackgroundTasks;
 use parking_lot::Mutex;
 
 /// *Invariant:* only one operation is polled at a time, as on a mount's reactor.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Executor(Arc<Mutex<()>>);
 
 impl Executor {
     /// Also runs `background`, until its last spawner is gone.
-    pub fn start(background: BackgroundTasks) -> io::Result<Self> {
-        let executor = Self(Arc::default());
-        let shared = executor.clone();
+    pub fn start(&self, background: BackgroundTasks) -> io::Result<()> {
+        let shared = self.clone();
         std::thread::Builder::new()
             .name("background".to_owned())
-            .spawn(move || shared.run(background.run()))?;
-        Ok(executor)
+            .spawn(move || shared.run(background.run()))
+            .map(drop)
     }
 
     pub fn run<T>(&self, operation: impl Future<Output = T>) -> T {

@@ -18,8 +18,9 @@ use gluster_rpc::client::{call, protocol_error};
 
 use super::connection::Connection;
 use super::{BrickConnections, BrickLink, REFUSAL};
-use crate::portmap::brick_port;
-use crate::tcp::{connect, connect_privileged, with_tls_advice};
+use crate::management::PORT;
+use crate::portmap;
+use crate::tcp::{ask_through, connect, connect_privileged, connect_through, with_tls_advice};
 
 const VOLUME_ID_KEY: &str = "volume-id";
 
@@ -50,14 +51,18 @@ impl BrickConnections {
         let get = |key: &str| link.translator.get(key).unwrap_or_default();
         let (host, path) = (get("remote-host"), get("remote-subvolume"));
         let family = Family::named(get("transport.address-family"));
-        let port = match get("remote-port").parse() {
-            Ok(port) => port,
-            Err(_) => brick_port(host, path, family)?,
+        let port = match (get("remote-port").parse(), self.tunnel.get()) {
+            (Ok(port), _) => port,
+            (Err(_), Some(tunnel)) => {
+                ask_through(&**tunnel, host, PORT, |stream| portmap::query(stream, host, path))?
+            }
+            (Err(_), None) => portmap::brick_port(host, path, family)?,
         };
         let tls = link.tls.lock().clone();
-        let mut stream = match boolean(get("client-bind-insecure")) {
-            Some(false) => connect_privileged(host, port, family, tls.as_deref())?,
-            _ => connect(host, port, family, tls.as_deref())?,
+        let mut stream = match (self.tunnel.get(), boolean(get("client-bind-insecure"))) {
+            (Some(tunnel), _) => connect_through(&**tunnel, host, port, tls.as_deref())?,
+            (None, Some(false)) => connect_privileged(host, port, family, tls.as_deref())?,
+            (None, _) => connect(host, port, family, tls.as_deref())?,
         };
         let peer = stream.socket().peer_addr()?.ip();
         link.is_local.store(peer.is_loopback() || peer == stream.socket().local_addr()?.ip(), Relaxed);
@@ -120,6 +125,10 @@ impl BrickConnections {
         if let Some((kept, id)) = volume_id.zip(reply_dict.text(VOLUME_ID_KEY)) {
             kept.get_or_init(|| id.to_vec());
         }
+        reply_dict
+            .text(VOLUME_ID_KEY)
+            .filter(|_| has_files)
+            .inspect(|id| _ = self.served_volume.set(id.to_vec()));
         link.liveness.attach(stream.socket())?;
         let session = |revision: i64| Session::new(revision).with_reclaimed(&reclaims(&reply_dict));
         Connection::start(

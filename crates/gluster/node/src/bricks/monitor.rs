@@ -28,7 +28,10 @@ impl BrickService {
 
     /// Finishes what the monitors would do next, before the process exits.
     pub fn finish(&self) {
-        self.bricks.iter().filter_map(|slot| slot.brick()).for_each(|brick| brick.settle_quota());
+        self.bricks.iter().filter_map(|slot| slot.brick()).for_each(|brick| {
+            brick.settle_quota();
+            brick.close_journal();
+        });
     }
 
     pub(super) fn start_brick_monitors(server: &Arc<Server<Self>>, number: usize) {
@@ -75,6 +78,7 @@ fn run_periodic_io(server: &Weak<Server<BrickService>>, number: usize) {
         server.service.send_unblocked(brick.expire_leases());
         server.service.send_unblocked(brick.retry_locked_io());
         brick.settle_quota();
+        brick.flush_journal();
         statistics.update(&brick);
     }
 }

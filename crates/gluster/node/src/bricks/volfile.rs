@@ -163,7 +163,9 @@ fn check_support(volumes: &[Volume], brick: &str) -> Result<(), VolfileError> {
     if let Some(setting) = found.iter().find(|setting| setting.risk == Risk::Unsafe) {
         return Err(VolfileError::Unsupported(setting.clone()));
     }
-    for setting in found {
+    // The journal takes the place of the changelog.
+    let has_journal = volumes.iter().any(|volume| volume.flag("xtime") == Some(true));
+    for setting in found.iter().filter(|it| !has_journal || !it.setting.starts_with("changelog.changelog=")) {
         tracing::warn!("brick {brick} ignores a setting: {setting}");
     }
     Ok(())
@@ -214,6 +216,7 @@ fn policy(volumes: &[Volume]) -> Result<Policy, VolfileError> {
         retention: features::retention(volumes)?,
         mandatory_locking: features::mandatory_locking(volumes)?,
         bitrot: features::bitrot(volumes)?,
+        keeps_journal: is_on("features/marker", "xtime").unwrap_or(false),
         debugging: features::debugging(volumes)?,
         names_server_by_uuid: is_on(POSIX, "node-uuid-pathinfo").unwrap_or(defaults.names_server_by_uuid),
         statistics_interval: Some(time("debug/io-stats", "ios-dump-interval", Duration::ZERO))

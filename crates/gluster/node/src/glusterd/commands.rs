@@ -10,6 +10,7 @@ use gluster_engine::pool::Change;
 use super::adoption::Adoption;
 use super::brick_access::BrickSignal;
 use super::brick_changes::{BrickChanges, Expansion};
+use super::geo::GeoAdmin;
 use super::healing::Healing;
 use super::identity::IdentityReset;
 use super::local_server::LocalServer;
@@ -46,6 +47,7 @@ pub struct Commands {
     pub(super) adoption: Adoption,
     pub(super) identity: Arc<IdentityReset>,
     pub(super) snapshots: Arc<SnapshotAdmin>,
+    pub(super) geo: GeoAdmin,
     pub(super) state_file: StateFile,
 }
 
@@ -174,6 +176,7 @@ impl Commands {
                 return self.queries.scrubs(&pool, &volume, starts).map(Response::Scrubs);
             }
             Request::Snapshot(command) => return self.snapshots.execute(command),
+            Request::Geo(command) => return self.geo.execute(command),
             Request::Statedump { volume } => {
                 self.maintenance.signal(&pool, &volume, None, BrickSignal::Statedump)?
             }

@@ -9,6 +9,7 @@ use super::brick_changes::BrickChanges;
 use super::brick_supervisor::BrickSupervisor;
 use super::commands::Commands;
 use super::consensus::{Committed, Consensus, Envelope, RaftHost};
+use super::geo::{GeoAdmin, GeoParticipant, GeoSupervisor};
 use super::healing::Healing;
 use super::identity::IdentityReset;
 use super::local_server::LocalServer;
@@ -61,6 +62,7 @@ pub struct Jobs {
     pub scrubbing: Arc<Scrubbing>,
     pub bricks: Arc<BrickSupervisor>,
     pub snapshots: Arc<Housekeeping>,
+    pub geo: Arc<GeoSupervisor>,
     pub identity: Arc<IdentityReset>,
 }
 
@@ -80,6 +82,14 @@ impl Jobs {
             proposer.clone(),
         ));
         let identity = Arc::new(IdentityReset::new(own.local.clone(), own.consensus.clone()));
+        let geo = Arc::new(GeoSupervisor {
+            local: own.local.clone(),
+            consensus: own.consensus.clone(),
+            peer_monitor: own.peer_monitor.clone(),
+            volfiles: own.volfiles.clone(),
+            servers: servers.clone(),
+            participant: own.geo.clone(),
+        });
         let snapshots = own.snapshot_housekeeping(&servers, &proposer);
         let commands =
             own.commands(servers, proposer, peer_admin.clone(), identity.clone(), snapshots.admin.clone());
@@ -90,6 +100,7 @@ impl Jobs {
             own.peer_monitor.clone(),
             own.rebalance.clone(),
             own.self_heal.clone(),
+            own.geo.clone(),
         );
         let service = ManagementService {
             local: own.local.clone(),
@@ -131,6 +142,7 @@ impl Jobs {
             scrubbing,
             bricks,
             snapshots,
+            geo,
             identity,
         })
     }
@@ -159,6 +171,7 @@ struct LocalJobs {
     bricks: Arc<BrickSupervisor>,
     snapshot_serving: Arc<SnapshotServing>,
     snapshot_participant: Arc<Participant>,
+    geo: Arc<GeoParticipant>,
 }
 
 impl LocalJobs {
@@ -196,6 +209,7 @@ impl LocalJobs {
             multiplexer.clone(),
             marker.clone(),
         ));
+        let geo = Arc::new(GeoParticipant::new(local.clone(), processes.clone()));
         let snapshot_serving = Arc::new(SnapshotServing::new(local.clone(), processes.clone()));
         let snapshot_participant = Arc::new(Participant::new(
             local.clone(),
@@ -225,6 +239,7 @@ impl LocalJobs {
             bricks,
             snapshot_serving,
             snapshot_participant,
+            geo,
         })
     }
 
@@ -251,6 +266,7 @@ impl LocalJobs {
             bricks: self.bricks.clone(),
             scrubbing: self.scrubbing.clone(),
             snapshots: self.snapshot_participant.clone(),
+            geo: self.geo.clone(),
             brick_access,
         })
     }
@@ -345,6 +361,12 @@ impl LocalJobs {
             self.quota.clone(),
             servers.clone(),
         );
+        let geo = GeoAdmin {
+            local: local.clone(),
+            volfiles: self.volfiles.clone(),
+            servers: servers.clone(),
+            proposer: proposer.clone(),
+        };
         Commands {
             local: local.clone(),
             volfiles: self.volfiles.clone(),
@@ -362,6 +384,7 @@ impl LocalJobs {
             adoption,
             identity,
             snapshots,
+            geo,
             state_file,
         }
     }

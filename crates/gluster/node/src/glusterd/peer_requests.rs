@@ -10,6 +10,7 @@ use super::brick_access::BrickAccess;
 use super::brick_path;
 use super::brick_supervisor::BrickSupervisor;
 use super::consensus::Consensus;
+use super::geo::GeoParticipant;
 use super::local_server::LocalServer;
 use super::membership::Membership;
 use super::multiplexing::Multiplexer;
@@ -45,6 +46,7 @@ pub struct PeerRequests {
     pub(super) bricks: Arc<BrickSupervisor>,
     pub(super) scrubbing: Arc<Scrubbing>,
     pub(super) snapshots: Arc<Participant>,
+    pub(super) geo: Arc<GeoParticipant>,
     pub(super) brick_access: BrickAccess,
 }
 
@@ -124,6 +126,9 @@ impl PeerRequests {
             PeerRequest::Snapshot(request) => {
                 self.snapshots.handle(request).map_or_else(PeerReply::Refused, PeerReply::Snapshot)
             }
+            PeerRequest::Geo(request) => {
+                self.geo.handle(request).map_or_else(PeerReply::Refused, PeerReply::Geo)
+            }
             PeerRequest::NodeState { volume } => {
                 self.local.pool().volume(&volume).map_or_else(PeerReply::Refused, |volume| {
                     PeerReply::NodeState(self.rebalance.node_state(volume))
@@ -145,7 +150,9 @@ impl PeerRequests {
                 .brick_access
                 .clear_locks(&volume, &brick, &path, &locks)
                 .map_or_else(PeerReply::Refused, PeerReply::Cleared),
-            PeerRequest::CheckHandBack => done(self.multiplexer.check_for_hand_back()),
+            PeerRequest::CheckHandBack => {
+                done(self.multiplexer.check_for_hand_back().and_then(|()| self.geo.check_for_hand_back()))
+            }
             PeerRequest::FenceBrick { volume, path } => done(self.bricks.set_fence(&volume, &path, true)),
             PeerRequest::ResumeBrick { volume, path } => done(self.bricks.set_fence(&volume, &path, false)),
             PeerRequest::PauseMounts { volume } => {

@@ -213,6 +213,7 @@ pub enum PeerRequest {
         starts: bool,
     },
     Snapshot(super::snapshots::SnapshotRequest),
+    Geo(super::geo::GeoRequest),
     /// Reports progress in the volume's rebalance or `remove-brick`.
     NodeState {
         volume: String,
@@ -320,6 +321,7 @@ pub enum PeerReply {
     BrickTable(TableValues),
     Scrub(gluster_api::bitrot::ServerScrub),
     Snapshot(super::snapshots::SnapshotReply),
+    Geo(super::geo::GeoReply),
     /// The statistics of the server's running bricks.
     Statistics(Vec<BrickStatistics>),
     /// The recent crawls of each brick of the volume. Empty for the bricks of other servers.

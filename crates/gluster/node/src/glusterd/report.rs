@@ -16,6 +16,7 @@ use tls::{Mode, NodeTls};
 use uuid::Uuid;
 
 use super::consensus::Consensus;
+use super::geo::GeoParticipant;
 use super::holding;
 use super::local_server::LocalServer;
 use super::peer_monitor::PeerMonitor;
@@ -32,6 +33,7 @@ pub struct Reporter {
     peer_monitor: Arc<PeerMonitor>,
     rebalance: Arc<RebalanceProcesses>,
     self_heal: Arc<SelfHealDaemon>,
+    geo: Arc<GeoParticipant>,
 }
 
 impl Reporter {
@@ -41,8 +43,9 @@ impl Reporter {
         peer_monitor: Arc<PeerMonitor>,
         rebalance: Arc<RebalanceProcesses>,
         self_heal: Arc<SelfHealDaemon>,
+        geo: Arc<GeoParticipant>,
     ) -> Self {
-        Self { local, consensus, peer_monitor, rebalance, self_heal }
+        Self { local, consensus, peer_monitor, rebalance, self_heal, geo }
     }
 
     /// Describes each volume and the pool. Uses cached results, so it never waits for another server.
@@ -122,6 +125,7 @@ impl Reporter {
         check_bricks(&mut subject, volume, servers);
         check_data_path(&mut subject, volume);
         check_snapshots(&mut subject, volume, &self.local.pool());
+        self.geo.describe(&mut subject, &self.local.pool(), &volume.name);
         let needs_healer = |volume: &Volume| {
             volume.wants_self_heal()
                 && !volume.is_held(Component::Clients)

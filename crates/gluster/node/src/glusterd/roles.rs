@@ -1,6 +1,7 @@
 //! Maps each CLI request to the role that it requires.
 
 use control::Role;
+use gluster_api::geo::GeoCommand;
 use gluster_api::rebalance::RemovalStep;
 use gluster_api::snapshot::SnapshotCommand;
 use gluster_api::{Request, StatisticsQuery};
@@ -18,6 +19,7 @@ pub fn required(request: &Request) -> Role {
         | BrickTable { .. }
         | Task { .. }
         | Crawls { .. }
+        | Geo(GeoCommand::Status)
         | Snapshot(SnapshotCommand::List | SnapshotCommand::Status { .. })
         | RebalanceStatus { stops: false, .. }
         | RemoveBricks { step: RemovalStep::Status, .. } => Role::View,
@@ -53,6 +55,7 @@ pub fn required(request: &Request) -> Role {
         | SetHealing { .. }
         | Bitrot { .. }
         | Snapshot(_)
+        | Geo(_)
         | AddBricks { .. }
         | RemoveBricks { .. }
         | ReplaceBrick { .. }

@@ -19,7 +19,7 @@ use super::processes::Processes;
 use super::quota_processes::QuotaProcesses;
 use super::rebalance_processes::RebalanceProcesses;
 use super::volfiles::Volfiles;
-use super::{disks, store_files};
+use super::{disks, geo, store_files};
 
 /// Writes the files in `glusterd`'s working directory, and tells the processes that read them.
 pub struct StoreWriter {
@@ -64,6 +64,7 @@ impl StoreWriter {
             )?;
         }
         store_files::replace(&self.local.settings.directory.join("options"), &store::options(pool))?;
+        geo::write_sessions(&self.local.settings, before, pool)?;
         self.generated.forget_removed();
         pool.volumes.iter().try_for_each(|volume| self.write_volume(volume, pool.release()))
     }

@@ -15,8 +15,8 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::settings::Settings;
-use super::snapshots;
 use super::store_files::{read, write_atomically};
+use super::{geo, snapshots};
 
 /// Reads this server's UUID (`MYUUID`) from `glusterd.info`, or creates one.
 pub fn identity(settings: &Settings) -> anyhow::Result<Uuid> {
@@ -69,9 +69,10 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
         return Ok(None);
     }
     let op_version = op_version(settings)?;
+    let sessions = geo::read_sessions(settings, &volumes)?;
     let has_copies =
         volumes.iter().flat_map(|volume| &volume.bricks).any(|brick| brick.logical_volume.is_some());
-    let excludes_second_release = has_copies || !snapshots.is_empty();
+    let excludes_second_release = has_copies || !snapshots.is_empty() || !sessions.is_empty();
     Ok(Some(Pool {
         peers,
         volumes,
@@ -80,6 +81,7 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
         op_version,
         excludes_second_release,
         snapshots,
+        sessions,
         ..Pool::default()
     }))
 }

@@ -1,0 +1,260 @@
+//! Geo-replication sessions, and the `volume geo-replication` commands.
+
+use gluster_conf::options;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::Refusal;
+
+/// The volume options that are on while a volume has a session. The first makes Lockstep's bricks keep their journal.
+pub const VOLUME_OPTIONS: [&str; 3] = [INDEXING, "geo-replication.ignore-pid-check", CHANGELOG];
+pub const INDEXING: &str = "geo-replication.indexing";
+pub const CHANGELOG: &str = "changelog.changelog";
+
+/// The time, in seconds since the Unix epoch, for which `status` tells whether all earlier changes have arrived.
+pub const CHECKPOINT: &str = "checkpoint";
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Switch,
+    Number(u64, u64),
+    Text,
+}
+
+/// The settings that Lockstep implements, with their defaults.
+const SETTINGS: [(&str, Kind, &str); 8] = [
+    (CHECKPOINT, Kind::Number(0, u32::MAX as u64), "0"),
+    ("ignore-deletes", Kind::Switch, "false"),
+    ("ssh-command", Kind::Text, "ssh"),
+    (
+        "ssh-options",
+        Kind::Text,
+        "-oPasswordAuthentication=no -oStrictHostKeyChecking=accept-new -i ${glusterd_workdir}/geo-replication/secret.pem",
+    ),
+    ("ssh-port", Kind::Number(1, 65_535), "22"),
+    ("sync-acls", Kind::Switch, "true"),
+    ("sync-jobs", Kind::Number(1, 100), "3"),
+    ("sync-xattrs", Kind::Switch, "true"),
+];
+
+/// The settings that only tune GlusterFS's programs. They are kept for a hand-back.
+const KEPT: &str = "access-mount changelog-archive-format changelog-batch-size changelog-log-file changelog-log-level \
+    change-detector change-interval cli-log-file cli-log-level connection-timeout gfid-conflict-resolution gluster-cli-options \
+    gluster-command gluster-command-dir gluster-log-file gluster-log-level gluster-params log-file log-level \
+    log-rsync-performance max-rsync-retries meta-volume-mnt remote-gsyncd replica-failover-interval rsync-command \
+    rsync-opt-existing rsync-opt-ignore-missing-args rsync-options rsync-ssh-options secondary-access-mount \
+    secondary-gluster-command-dir secondary-gluster-log-file secondary-gluster-log-level secondary-gluster-params \
+    secondary-log-file secondary-log-level secondary-timeout special-sync-mode ssh-options-tar sync-method tar-command \
+    use-meta-volume use-rsync-xattrs";
+
+/// Checks the name of a setting, and its value if there is one.
+///
+/// # Errors
+/// With GlusterFS's message.
+pub fn check_setting(key: &str, value: Option<&str>) -> Result<(), Refusal> {
+    let known = SETTINGS.iter().find(|(own, ..)| *own == key).map(|(_, kind, _)| *kind);
+    let kind = known.or(KEPT.split(' ').any(|own| own == key).then_some(Kind::Text));
+    let is_valid = |value: &&str| match kind {
+        Some(Kind::Switch) => options::boolean(value).is_some(),
+        Some(Kind::Number(least, most)) => value.parse().is_ok_and(|number| (least..=most).contains(&number)),
+        _ => !value.contains(char::is_control),
+    };
+    match value.filter(|value| !is_valid(value)) {
+        _ if kind.is_none() => Refusal::new("Invalid option"),
+        Some(value) => Refusal::new(format!("Invalid value({value}) for option {key}")),
+        None => Ok(()),
+    }
+}
+
+/// `[USER@]HOST::VOLUME`.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Secondary {
+    pub user: String,
+    pub host: String,
+    pub volume: String,
+}
+
+impl Secondary {
+    /// The parts become file names and arguments of ssh(1).
+    pub fn parse(text: &str) -> Option<Self> {
+        let (place, volume) = text.strip_prefix("ssh://").unwrap_or(text).rsplit_once("::")?;
+        let (user, host) = place.split_once('@').unwrap_or(("root", place));
+        let is_plain = |part: &str, others: &str| {
+            part.starts_with(|first| first != '-')
+                && part.chars().all(|it| it.is_ascii_alphanumeric() || others.contains(it))
+        };
+        (is_plain(user, "-_.") && is_plain(host, "-_.:") && is_plain(volume, "-_")).then(|| Self {
+            user: user.into(),
+            host: host.into(),
+            volume: volume.into(),
+        })
+    }
+}
+
+impl std::fmt::Display for Secondary {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if self.user != "root" {
+            write!(f, "{}@", self.user)?;
+        }
+        write!(f, "{}::{}", self.host, self.volume)
+    }
+}
+
+/// Its names are those in GlusterFS's `monitor.status`.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SessionState {
+    Created,
+    Started,
+    Paused,
+    Stopped,
+}
+
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Session {
+    /// Names the session's places in the bricks' journals. A new id makes it compare the volumes.
+    pub id: Uuid,
+    pub primary: String,
+    pub secondary: Secondary,
+    pub secondary_id: Uuid,
+    pub state: SessionState,
+    pub settings: Vec<(String, String)>,
+    /// The server that copies the changes.
+    pub owner: Option<Uuid>,
+    pub origin: SessionOrigin,
+}
+
+/// What was on the secondary when the session got its id.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SessionOrigin {
+    Empty,
+    /// Files of which the secondary may have the only copy.
+    Filled,
+    /// What GlusterFS had copied.
+    TakenOver,
+}
+
+impl Session {
+    /// The name of its directory in `glusterd`'s store.
+    pub fn name(&self) -> String {
+        format!("{}_{}_{}", self.primary, self.secondary.host, self.secondary.volume)
+    }
+
+    pub fn is_active(&self) -> bool {
+        matches!(self.state, SessionState::Started | SessionState::Paused)
+    }
+
+    /// The settings that are set, and the defaults of the other implemented ones.
+    pub fn all_settings(&self) -> impl Iterator<Item = (&str, &str)> {
+        let defaults = SETTINGS.iter().filter(|(key, ..)| self.settings.iter().all(|(own, _)| own != key));
+        self.settings
+            .iter()
+            .map(|(key, value)| (&**key, &**value))
+            .chain(defaults.map(|(key, _, value)| (*key, *value)))
+    }
+
+    pub fn setting(&self, key: &str) -> &str {
+        self.all_settings().find(|(own, _)| *own == key).map_or("", |(_, value)| value)
+    }
+
+    pub fn is_on(&self, key: &str) -> bool {
+        options::boolean(self.setting(key)) == Some(true)
+    }
+
+    pub fn checkpoint_s(&self) -> Option<u64> {
+        self.setting(CHECKPOINT).parse().ok().filter(|time| *time > 0)
+    }
+}
+
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SessionAction {
+    Start {
+        force: bool,
+    },
+    Stop {
+        force: bool,
+    },
+    Pause {
+        force: bool,
+    },
+    Resume {
+        force: bool,
+    },
+    /// `None` restores the default.
+    Configure {
+        key: String,
+        value: Option<String>,
+    },
+    Delete,
+}
+
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum GeoCommand {
+    Status,
+    Create {
+        primary: String,
+        secondary: Secondary,
+        ssh_port: Option<u16>,
+        pushes_keys: bool,
+        verifies: bool,
+        force: bool,
+    },
+    Act {
+        primary: String,
+        secondary: Secondary,
+        action: SessionAction,
+    },
+    /// `system:: execute gsec_create`: gives each server a key, and collects the public halves.
+    CreateKeys,
+    /// `system:: copy file`: copies a file of public keys, given relative to the working directory, to all servers.
+    CopyKeys {
+        file: String,
+    },
+    /// `system:: execute add_secret_pub`: lets those keys log in as `user` on all servers.
+    AuthorizeKeys {
+        user: String,
+        file: String,
+    },
+}
+
+/// What the server that runs a session reports.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Progress {
+    /// Why nothing is being copied.
+    pub fault: Option<String>,
+    /// The server of the secondary's site that is in use. `None` until both volumes have been reached.
+    pub gateway: Option<String>,
+    pub is_comparing: bool,
+    /// The positions of the bricks whose records are being read.
+    pub bricks: Vec<usize>,
+    /// All earlier changes have arrived.
+    pub synced_s: Option<u64>,
+    /// The time from which the lag counts.
+    pub behind_since_s: u64,
+    pub backlog_bytes: u64,
+    /// The names, the files' data and the attributes that are being worked on.
+    pub pending: [u64; 3],
+    pub failures: u64,
+    /// Describes one of them.
+    pub failure: Option<String>,
+    /// A checkpoint, and when it was completed.
+    pub checkpoint: Option<(u64, u64)>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Secondary;
+
+    #[test]
+    fn a_secondary_is_no_option_and_no_path() {
+        for text in ["host::v", "geo@fd00::1::v"] {
+            assert_eq!(Secondary::parse(text).unwrap().to_string(), text);
+        }
+        for text in ["-oProxyCommand=x::v", "a/b::v", "host::", "host:v", "@host::v", "host::v w"] {
+            assert_eq!(Secondary::parse(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,46 @@
+use gluster_format::ROOT;
+use gluster_format::fop::{Request, Write};
+use gluster_format::journal::{DIRECTORY, HEADER, Record, segment_name};
+
+use crate::Policy;
+use crate::test_brick::{File, TestBrick};
+
+fn policy() -> Policy {
+    Policy { keeps_journal: true, ..Policy::default() }
+}
+
+fn records(brick: &TestBrick, segment: u64) -> Vec<Record> {
+    brick.flush_journal();
+    let bytes = std::fs::read(brick.path_of(DIRECTORY).join(segment_name(segment))).unwrap();
+    let mut rest = bytes.strip_prefix(HEADER).unwrap();
+    std::iter::from_fn(|| Record::read(&mut rest).unwrap()).collect()
+}
+
+#[test]
+fn adjacent_writes_share_a_record_and_a_rebalance_has_none() {
+    let Some(brick) = TestBrick::new("adjacent_writes_share_a_record", policy()) else { return };
+    let file @ File { gfid, fd } = brick.create("file");
+    for offset in [0, 4, 8, 100] {
+        brick.call(&Request::Write(Write { gfid, fd, offset, size: 4, ..Write::default() })).unwrap();
+    }
+    brick.caller.set((-3, b""));
+    brick.truncate(file).unwrap();
+    assert_eq!(
+        records(&brick, 0),
+        [Record::Entry(ROOT, b"file".to_vec()), Record::Data(gfid, 0, 12), Record::Data(gfid, 100, 104)]
+    );
+}
+
+#[test]
+fn only_a_journal_that_was_not_closed_has_a_gap() {
+    let Some(brick) = TestBrick::new("only_a_journal_that_was_not_closed_has_a_gap", policy()) else {
+        return;
+    };
+    let brick = brick.reopen(policy());
+    assert_eq!(records(&brick, 1), []);
+    brick.close_journal();
+    std::fs::remove_file(brick.path_of(DIRECTORY).join("closed")).unwrap();
+    let brick = brick.reopen(policy());
+    assert_eq!(records(&brick, 2), [Record::Gap]);
+    assert!(!brick.reopen(Policy::default()).path_of(DIRECTORY).exists());
+}

@@ -1,0 +1,65 @@
+//! What geo-replication needs in order to make a volume equal to another one, below the shard translator.
+
+use std::sync::Arc;
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::FileSystem;
+use crate::shard_names::XATTRS;
+use crate::volume::GFID_REQUEST_KEY;
+use crate::{Errno, Inode, Result};
+
+const TYPE_MASK: u32 = 0o170_000;
+const DIRECTORY: u32 = 0o040_000;
+const SYMBOLIC_LINK: u32 = 0o120_000;
+
+impl FileSystem {
+    /// Creates an empty inode that has the gfid, type and device number of `model`, and no permissions. `target` is that
+    /// of a symbolic link. The volume must not have the gfid yet.
+    pub async fn create_like(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        model: &Iatt,
+        target: &[u8],
+    ) -> Result<Arc<Inode>> {
+        let creator = self.volume.creator();
+        let extra = Dict::from_iter([(GFID_REQUEST_KEY.as_bytes(), Value::Gfid(model.gfid))]);
+        let made = match model.mode & TYPE_MASK {
+            DIRECTORY => Box::pin(creator.mkdir(caller, parent, name, (0, 0), model.gfid)).await,
+            SYMBOLIC_LINK => Box::pin(creator.symlink(caller, parent, name, target, 0, &extra)).await,
+            kind => {
+                Box::pin(creator.mknod(caller, parent, name, model.device_number().into(), (kind, 0), &extra))
+                    .await
+            }
+        };
+        made.map(|(inode, _)| inode)
+    }
+
+    /// The xattrs that make a file the base of a sharded one. Applications cannot read them.
+    pub async fn shard_xattrs(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        let mut found = Vec::new();
+        for name in XATTRS.map(str::as_bytes) {
+            match self.volume.metadata().stored_xattr(caller, inode, name).await {
+                Ok(value) => found.push((name.to_vec(), value)),
+                Err(Errno::NODATA) => break,
+                Err(errno) => return Err(errno),
+            }
+        }
+        Ok(found)
+    }
+
+    /// Sets or removes an xattr that [`Self::xattrs`] or [`Self::shard_xattrs`] has returned.
+    pub async fn copy_xattr(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        name: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<()> {
+        self.volume.metadata().store_xattr(caller, inode, name, value, 0).await
+    }
+}

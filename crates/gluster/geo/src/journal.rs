@@ -1,0 +1,65 @@
+//! Reads the journal of a Lockstep brick.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::Path;
+
+use gluster_format::journal::{HEADER, Record, segment_name, segment_number};
+
+/// How much is read at once.
+const PAGE_BYTES: u64 = 32 << 10;
+
+/// A segment's number, and an offset in it.
+pub type Position = (u64, u64);
+
+/// The segments in order, each with its length.
+pub fn segments(directory: &Path) -> io::Result<Vec<Position>> {
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?.collect::<io::Result<Vec<_>>>()?,
+    };
+    let describe = |entry: &fs::DirEntry| {
+        Some((segment_number(entry.file_name().as_encoded_bytes())?, entry.metadata().ok()?.len()))
+    };
+    let mut all: Vec<Position> = entries.iter().filter_map(describe).collect();
+    all.sort_unstable();
+    Ok(all)
+}
+
+pub fn read_part(path: &Path, offset: u64, size: u64) -> io::Result<Vec<u8>> {
+    let (mut file, mut bytes) = (File::open(path)?, Vec::new());
+    file.seek(SeekFrom::Start(offset))?;
+    file.take(size).read_to_end(&mut bytes).map(|_| bytes)
+}
+
+/// Adds some records from `from` on. Returns where they end, and how many bytes follow. Whatever is missing or damaged
+/// becomes a gap.
+pub fn read(directory: &Path, from: Position, records: &mut Vec<Record>) -> io::Result<(Position, u64)> {
+    let all = segments(directory)?;
+    let Some(&end) = all.last() else { return Ok((from, 0)) };
+    let Some(&(number, length)) = all.iter().find(|(number, length)| *number == from.0 && *length >= from.1)
+    else {
+        // The comparison of the volumes covers all earlier records.
+        records.push(Record::Gap);
+        return Ok(((end.0, 0), end.1));
+    };
+    let bytes = read_part(&directory.join(segment_name(number)), from.1, PAGE_BYTES)?;
+    let mut rest = if from.1 == 0 { bytes.strip_prefix(HEADER).unwrap_or(&[0]) } else { &bytes[..] };
+    let is_damaged = loop {
+        match Record::read(&mut rest) {
+            Ok(Some(record)) => records.push(record),
+            Ok(None) => break false,
+            Err(_) => break true,
+        }
+    };
+    records.extend(is_damaged.then_some(Record::Gap));
+    let has_ended = is_damaged || from.1 + bytes.len() as u64 >= length;
+    let next = match (has_ended && number < end.0, is_damaged) {
+        // A record that was cut short is followed by a gap in the next segment.
+        (true, _) => (number + 1, 0),
+        (false, true) => (number, length),
+        (false, false) => (number, from.1 + (bytes.len() - rest.len()) as u64),
+    };
+    let left: u64 = all.iter().filter(|(number, _)| *number >= next.0).map(|(_, length)| length).sum();
+    Ok((next, if has_ended && number == end.0 { 0 } else { left.saturating_sub(next.1).max(1) }))
+}

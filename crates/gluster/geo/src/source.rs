@@ -1,0 +1,229 @@
+//! One session's place in the records of one brick. It is stored on the brick, so any server can continue.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use gluster_format::journal::{DIRECTORY, Record, segment_name};
+use os::atomic_file::{self, Durability};
+use rustix::fs::XattrFlags;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::{changelog, journal};
+
+const VERSION: u32 = 1;
+
+/// How old a change can be when a brick writes its record.
+const FLUSH_DELAY_S: u64 = 1;
+
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Cursor {
+    version: u32,
+    journal: journal::Position,
+    changelog: changelog::Position,
+    /// The records before this place do not cover all differences.
+    pub needs_crawl: bool,
+    /// Changes after this time may lack their records, if there is a gap.
+    pub synced_s: Option<u64>,
+    /// A comparison of the volumes has been completed, so all that is on the secondary has come from the primary.
+    pub has_compared: bool,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Page {
+    pub records: Vec<Record>,
+    /// The place after the records.
+    pub next: Cursor,
+    pub backlog_bytes: u64,
+    /// The time up to which all changes have been read, if there is no backlog.
+    pub read_until_s: u64,
+    /// Unless it is GlusterFS's, a running brick without a journal would lose changes.
+    pub has_journal: bool,
+}
+
+pub struct Source<'a> {
+    pub brick: &'a Path,
+    pub session: Uuid,
+    /// The ids of the primary and the secondary volume.
+    pub volumes: [Uuid; 2],
+    /// GlusterFS has run the session, so its mark on the brick counts.
+    pub is_taken_over: bool,
+    pub runs_glusterfs: bool,
+}
+
+fn cursor_path(brick: &Path, session: Uuid) -> PathBuf {
+    brick.join(DIRECTORY).join(format!("{session}.cursor"))
+}
+
+fn read_cursor(path: &Path) -> io::Result<Cursor> {
+    let cursor: Cursor = serde_json::from_slice(&fs::read(path)?)?;
+    if cursor.version == VERSION { Ok(cursor) } else { Err(io::ErrorKind::InvalidData.into()) }
+}
+
+impl Source<'_> {
+    /// The xattr of the brick's root in which GlusterFS keeps its place: seconds and nanoseconds, both big-endian.
+    fn mark_name(&self, kind: &str) -> String {
+        format!("trusted.glusterfs.{}.{}.{kind}", self.volumes[0], self.volumes[1])
+    }
+
+    fn mark(&self) -> Option<u64> {
+        let mut value = [0; 8];
+        let length = rustix::fs::getxattr(self.brick, self.mark_name("stime"), &mut value).ok()?;
+        let seconds = i32::from_be_bytes(*value.first_chunk()?);
+        u64::try_from(seconds)
+            .ok()
+            .filter(|seconds| length == value.len() && *seconds > 0 && self.is_taken_over)
+    }
+
+    /// The stored place, and whether that is a new one.
+    fn cursor(&self, now_s: u64) -> (Cursor, bool) {
+        let (stored, mark) = (read_cursor(&cursor_path(self.brick, self.session)), self.mark());
+        let new = Cursor { version: VERSION, changelog: (now_s, 0), ..Cursor::default() };
+        match (stored, mark) {
+            // GlusterFS has come further, after a hand-back.
+            (Ok(cursor), Some(mark))
+                if mark > cursor.changelog.0 && cursor.synced_s.is_none_or(|own| mark > own) =>
+            {
+                (Cursor { changelog: (mark, 0), ..cursor }, false)
+            }
+            (Ok(cursor), _) => (cursor, false),
+            (Err(error), Some(mark)) if error.kind() == io::ErrorKind::NotFound => {
+                (Cursor { changelog: (mark, 0), synced_s: Some(mark), ..new }, false)
+            }
+            (Err(_), _) => (new, true),
+        }
+    }
+
+    /// Reads the records after `from`, or else after the stored place.
+    ///
+    /// # Errors
+    /// If the brick's disk fails.
+    pub fn read(&self, from: Option<Cursor>, now_s: u64) -> io::Result<Page> {
+        let (mut next, is_new) = from.map_or_else(|| self.cursor(now_s), |cursor| (cursor, false));
+        let directory = self.brick.join(DIRECTORY);
+        let newest = journal::segments(&directory)?.last().map(|(number, _)| *number);
+        let mut records = Vec::new();
+        if is_new {
+            records.push(Record::Gap);
+            next.journal = (newest.unwrap_or(0), 0);
+        }
+        let (position, backlog_bytes) = journal::read(&directory, next.journal, &mut records)?;
+        let progress = changelog::read(self.brick, next.changelog, self.runs_glusterfs, &mut records)?;
+        (next.journal, next.changelog) = (position, progress.next);
+        Ok(Page {
+            records,
+            next,
+            backlog_bytes: backlog_bytes.saturating_add(progress.backlog_bytes),
+            read_until_s: progress.unread_since_s.unwrap_or(now_s).saturating_sub(FLUSH_DELAY_S),
+            has_journal: newest.is_some(),
+        })
+    }
+
+    /// Stores a place whose records have been applied, and removes the segments that all `sessions` have passed.
+    ///
+    /// # Errors
+    /// If the brick's disk fails or is full.
+    pub fn confirm(&self, cursor: &Cursor, sessions: &[Uuid]) -> io::Result<()> {
+        let directory = self.brick.join(DIRECTORY);
+        let places =
+            sessions.iter().map(|id| read_cursor(&cursor_path(self.brick, *id)).map_or(0, |it| it.journal.0));
+        let (oldest, segments) = (places.min().unwrap_or(0), journal::segments(&directory)?);
+        for (number, _) in segments.iter().rev().skip(1).filter(|(number, _)| *number < oldest) {
+            // The brick may have removed it.
+            let _ = fs::remove_file(directory.join(segment_name(*number)));
+        }
+        if !directory.exists() {
+            fs::create_dir(&directory)?;
+        }
+        atomic_file::replace(
+            &cursor_path(self.brick, self.session),
+            &serde_json::to_vec(cursor)?,
+            0o600,
+            Durability::Synced,
+        )?;
+        // GlusterFS continues here after a hand-back.
+        let Some(synced_s) = cursor.synced_s.filter(|_| !cursor.needs_crawl) else { return Ok(()) };
+        let value = [(synced_s as u32).to_be_bytes(), [0; 4]].concat();
+        let set =
+            |kind: &&str| rustix::fs::setxattr(self.brick, self.mark_name(kind), &value, XattrFlags::empty());
+        Ok(["stime", "entry_stime"].iter().try_for_each(set)?)
+    }
+
+    /// Whether GlusterFS would miss nothing if it continued the session.
+    pub fn is_ready_for_glusterfs(&self, now_s: u64) -> bool {
+        let ((cursor, is_new), mut records) = (self.cursor(now_s), Vec::new());
+        let rest = journal::read(&self.brick.join(DIRECTORY), cursor.journal, &mut records);
+        is_new || !cursor.needs_crawl && records.is_empty() && rest.is_ok_and(|(_, backlog)| backlog == 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gluster_format::journal::HEADER;
+
+    use super::*;
+
+    fn source(brick: &Path) -> Source<'_> {
+        Source {
+            brick,
+            session: Uuid::nil(),
+            volumes: [Uuid::nil(); 2],
+            is_taken_over: false,
+            runs_glusterfs: true,
+        }
+    }
+
+    fn write_segment(brick: &Path, number: u64, records: &[Record], tail: &[u8]) {
+        let mut bytes = HEADER.to_vec();
+        records.iter().for_each(|record| record.write(&mut bytes));
+        fs::create_dir_all(brick.join(DIRECTORY)).unwrap();
+        fs::write(brick.join(DIRECTORY).join(segment_name(number)), [&bytes, tail].concat()).unwrap();
+    }
+
+    fn drain(source: &Source<'_>) -> Vec<Record> {
+        let mut all = Vec::new();
+        loop {
+            let page = source.read(None, 1000).unwrap();
+            source.confirm(&page.next, &[source.session]).unwrap();
+            all.extend(page.records);
+            if page.backlog_bytes == 0 {
+                return all;
+            }
+        }
+    }
+
+    #[test]
+    fn records_come_once_and_whatever_is_lost_is_a_gap() {
+        let brick = tempfile::tempdir().unwrap();
+        let (brick, many) = (brick.path(), Vec::from_iter((0..5000).map(|at| Record::Data([1; 16], at, at))));
+        write_segment(brick, 0, &[], b"");
+        assert_eq!(drain(&source(brick)), [Record::Gap]);
+        write_segment(brick, 1, &many, b"D123");
+        assert_eq!(drain(&source(brick)), many);
+        assert_eq!(drain(&source(brick)), []);
+        write_segment(brick, 2, &many[..1], b"\0\0");
+        assert_eq!(drain(&source(brick)), [many[0].clone(), Record::Gap]);
+        write_segment(brick, 9, &many[..1], b"");
+        assert_eq!(drain(&source(brick)), [Record::Gap, many[0].clone()]);
+        assert_eq!(drain(&source(brick)), []);
+        assert_eq!(journal::segments(&brick.join(DIRECTORY)).unwrap().len(), 1);
+    }
+
+    #[test]
+    fn the_changelog_that_glusterfs_is_writing_waits() {
+        let brick = tempfile::tempdir().unwrap();
+        let (brick, id) = (brick.path(), Uuid::from_bytes([1; 16]));
+        let header = "GlusterFS Changelog | version: v1.2 | encoding : 2\n";
+        let day = brick.join(".glusterfs/changelogs/1970/01/01");
+        fs::create_dir_all(&day).unwrap();
+        fs::write(day.join("CHANGELOG.999"), format!("{header}M{id}\x0038\0")).unwrap();
+        fs::write(day.join("CHANGELOG.1001"), format!("{header}E{id}\x008\0{id}/old\0{id}/new\0")).unwrap();
+        fs::write(brick.join(".glusterfs/changelogs/CHANGELOG"), format!("{header}D{id}\0")).unwrap();
+        let entry = |name: &str| Record::Entry([1; 16], name.into());
+        assert_eq!(drain(&source(brick)), [Record::Gap, entry("old"), entry("new")]);
+        let stopped = Source { runs_glusterfs: false, ..source(brick) };
+        assert_eq!(drain(&stopped), [Record::Data([1; 16], 0, u64::MAX)]);
+        assert_eq!(drain(&stopped), []);
+    }
+}

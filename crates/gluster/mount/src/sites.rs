@@ -1,0 +1,128 @@
+//! The clients with which geo-replication reads a volume and writes to one at another site.
+
+use std::io;
+use std::sync::Arc;
+
+use gluster_client::FileSystem;
+use gluster_format::volfile::{self, Volume as Translator};
+use uuid::Uuid;
+
+use crate::blocking::{Executor, Graph};
+use crate::management::{PORT, Server as Glusterd};
+pub use crate::tcp::Tunnel;
+use crate::tcp::ask_through;
+
+const SHARD: &str = "features/shard";
+
+/// A connection to the `glusterd` at the other end of a tunnel.
+pub struct RemoteVolume {
+    glusterd: Glusterd,
+    name: String,
+}
+
+impl RemoteVolume {
+    /// # Errors
+    /// If the tunnel fails, or there is no such volume.
+    pub fn connect(tunnel: &dyn Tunnel, host: &str, name: &str) -> io::Result<Self> {
+        let open = |stream| {
+            let mut remote = Self { glusterd: Glusterd::on(stream, host), name: name.to_owned() };
+            remote.volfile().map(|_| remote)
+        };
+        // A `glusterd` with a bind address does not listen on the loopback interface.
+        ask_through(tunnel, "localhost", PORT, open).or_else(|why| match why.kind() {
+            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
+                ask_through(tunnel, host, PORT, open)
+            }
+            _ => Err(why),
+        })
+    }
+
+    /// # Errors
+    /// If the connection is lost, or the volume is gone.
+    pub fn volfile(&mut self) -> io::Result<String> {
+        self.glusterd.volfile(&self.name)
+    }
+}
+
+/// One volume, with its shards as ordinary files.
+pub struct Site {
+    graph: Graph,
+    pub volfile: String,
+    pub has_shards: bool,
+    pub hosts: Vec<String>,
+}
+
+impl Site {
+    fn connect(
+        executor: &Executor,
+        name: &str,
+        text: &str,
+        tunnel: Option<&Arc<dyn Tunnel>>,
+    ) -> io::Result<Self> {
+        let mut translators = volfile::parse(text).map_err(io::Error::other)?;
+        let has_shards = translators.iter().any(|node| node.kind == SHARD);
+        let hosts =
+            translators.iter().filter_map(|node| node.get("remote-host")).map(str::to_owned).collect();
+        // What lies above does not change what is stored, except for the times.
+        let top =
+            translators.iter().rposition(|node| node.kind.starts_with("cluster/")).map_or(0, |at| at + 1);
+        let times = translators.drain(top..).find(|node| node.kind == "features/utime");
+        let below: Vec<String> = translators.last().map(|node| node.name.clone()).into_iter().collect();
+        translators.extend(times.map(|node| Translator { subvolumes: below, ..node }));
+        let raw: String = translators.iter().map(ToString::to_string).collect();
+        let graph = Graph::build_on(executor.clone(), name, &raw, |connections| {
+            connections.act_as_geo_replication();
+            tunnel.inspect(|tunnel| _ = connections.tunnel.set(Arc::clone(tunnel)));
+        });
+        Ok(Self {
+            graph: graph.map_err(|why| io::Error::other(why.to_string()))?,
+            volfile: text.to_owned(),
+            has_shards,
+            hosts,
+        })
+    }
+
+    pub const fn file_system(&self) -> &FileSystem {
+        &self.graph.file_system
+    }
+
+    /// The id that the bricks report.
+    pub fn volume_id(&self) -> Option<Uuid> {
+        Uuid::try_parse_ascii(self.graph.connections.served_volume.get()?).ok()
+    }
+
+    /// Why the volume cannot be used as a whole, if so.
+    pub fn outage(&self) -> Option<String> {
+        let missing = self.graph.volume.health().unavailable_subvolumes().join(", ");
+        (!missing.is_empty()).then(|| {
+            format!(
+                "too few bricks of {missing} are reachable ({})",
+                self.graph.connections.describe_disconnected()
+            )
+        })
+    }
+}
+
+pub struct Sites {
+    pub primary: Site,
+    pub secondary: Site,
+}
+
+impl Sites {
+    /// Each volume is given as its name and its volfile.
+    ///
+    /// # Errors
+    /// If this client cannot serve a volfile.
+    pub fn connect(primary: [&str; 2], secondary: [&str; 2], tunnel: &Arc<dyn Tunnel>) -> io::Result<Self> {
+        let executor = Executor::default();
+        Ok(Self {
+            primary: Site::connect(&executor, primary[0], primary[1], None)?,
+            secondary: Site::connect(&executor, secondary[0], secondary[1], Some(tunnel))?,
+        })
+    }
+
+    /// Runs an operation on either volume or on both, and blocks.
+    pub fn run<T>(&self, operation: impl Future<Output = T>) -> T {
+        self.primary.graph.executor.run(operation)
+    }
+}

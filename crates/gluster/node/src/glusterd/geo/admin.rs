@@ -1,0 +1,201 @@
+//! Executes the commands of geo-replication.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use gluster_api::geo::{
+    GeoCommand, Progress, Secondary, Session, SessionAction, SessionOrigin, SessionState, check_setting,
+};
+use gluster_api::{Refusal, Response, VolumeState};
+use gluster_engine::pool::{Change, GeoChange, Pool};
+use gluster_geo::Survey;
+use uuid::Uuid;
+
+use super::link::Link;
+use super::participant::{GeoReply, GeoRequest};
+use super::{DIRECTORY, keys};
+use crate::glusterd::local_server::LocalServer;
+use crate::glusterd::peers::{PeerReply, PeerRequest};
+use crate::glusterd::proposer::Proposer;
+use crate::glusterd::servers::Servers;
+use crate::glusterd::store_files;
+use crate::glusterd::volfiles::Volfiles;
+
+/// How long `stop` and `pause` wait for the last write to the secondary.
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+const STOP_POLL: Duration = Duration::from_millis(50);
+
+pub struct GeoAdmin {
+    pub(in crate::glusterd) local: Arc<LocalServer>,
+    pub(in crate::glusterd) volfiles: Arc<Volfiles>,
+    pub(in crate::glusterd) servers: Arc<Servers>,
+    pub(in crate::glusterd) proposer: Arc<Proposer>,
+}
+
+impl GeoAdmin {
+    pub fn execute(&self, command: GeoCommand) -> Result<Response, Refusal> {
+        self.run(command).map_err(|error| Refusal(format!("{error:#}")))
+    }
+
+    fn run(&self, command: GeoCommand) -> anyhow::Result<Response> {
+        let (pool, directory) = (self.local.pool(), &self.local.settings.directory);
+        let mut remark = None;
+        match command {
+            GeoCommand::Status => {
+                return Ok(Response::Sessions(
+                    pool.sessions.iter().map(|it| (it.clone(), self.progress(it))).collect(),
+                ));
+            }
+            GeoCommand::Create { primary, secondary, ssh_port, pushes_keys, verifies, force } => {
+                let secondary = Secondary::parse(&secondary.to_string())
+                    .with_context(|| format!("{secondary} is not a valid secondary url."))?;
+                let settings =
+                    ssh_port.map(|port| ("ssh-port".to_owned(), port.to_string())).into_iter().collect();
+                let (id, state, origin) = (Uuid::new_v4(), SessionState::Created, SessionOrigin::Filled);
+                let session = Session {
+                    id,
+                    primary,
+                    secondary,
+                    secondary_id: Uuid::nil(),
+                    state,
+                    settings,
+                    owner: None,
+                    origin,
+                };
+                self.create(&pool, session, pushes_keys, verifies, force)?;
+            }
+            GeoCommand::Act { primary, secondary, action } => self.act(&pool, primary, secondary, action)?,
+            GeoCommand::CreateKeys => {
+                let key = |reply| if let GeoReply::Key(key) = reply { key } else { String::new() };
+                let all: String = self.ask_all(&pool, &GeoRequest::OwnKey)?.into_iter().map(key).collect();
+                let path = directory.join(DIRECTORY).join(keys::COMMON_FILE);
+                store_files::write_if_changed(&path, &all)?;
+                remark = Some(format!("Common secret pub file present at {}", path.display()));
+            }
+            GeoCommand::CopyKeys { file } => {
+                let keys = keys::read(&keys::path(directory, &file)?)?;
+                self.ask_all(&pool, &GeoRequest::StoreKeys { file, keys })?;
+            }
+            GeoCommand::AuthorizeKeys { user, file } => {
+                let keys = keys::read(&keys::path(directory, &file)?)?;
+                self.ask_all(&pool, &GeoRequest::AuthorizeKeys { user, keys })?;
+            }
+        }
+        Ok(Response::Done { remark })
+    }
+
+    fn ask_all(&self, pool: &Pool, request: &GeoRequest) -> anyhow::Result<Vec<GeoReply>> {
+        let replies = self
+            .servers
+            .request_all(pool.peers.iter().map(|peer| peer.id), |_| PeerRequest::Geo(request.clone()));
+        let name = |server: Uuid| {
+            pool.peer(server).map(|peer| peer.name()).filter(|it| !it.is_empty()).unwrap_or("localhost")
+        };
+        let check = |(server, reply)| match reply {
+            Ok(PeerReply::Geo(reply)) => Ok(reply),
+            Ok(PeerReply::Refused(why)) => Err(anyhow!("{}: {why}", name(server))),
+            _ => Err(anyhow!("{} is down, or runs an earlier release", name(server))),
+        };
+        replies.into_iter().map(check).collect()
+    }
+
+    fn progress(&self, session: &Session) -> Option<Progress> {
+        match self
+            .servers
+            .request(session.owner?, PeerRequest::Geo(GeoRequest::Progress { session: session.id }))
+        {
+            Ok(PeerReply::Geo(GeoReply::Progress(progress))) => progress,
+            _ => None,
+        }
+    }
+
+    fn act(
+        &self,
+        pool: &Pool,
+        primary: String,
+        secondary: Secondary,
+        action: SessionAction,
+    ) -> anyhow::Result<()> {
+        if let SessionAction::Configure { key, value } = &action {
+            check_setting(key, value.as_deref())?;
+        }
+        let ends = matches!(action, SessionAction::Stop { .. } | SessionAction::Pause { .. });
+        let before = pool
+            .sessions_of(&primary)
+            .find(|session| session.secondary == secondary)
+            .filter(|_| ends)
+            .cloned();
+        self.proposer.propose(
+            pool,
+            Change::Geo(GeoChange::Act { primary, secondary, action, server: self.local.id }),
+        )?;
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while before.as_ref().is_some_and(|session| self.progress(session).is_some()) {
+            ensure!(
+                Instant::now() < deadline,
+                "The session is ending, but its last requests to the secondary have not returned yet"
+            );
+            std::thread::sleep(STOP_POLL);
+        }
+        Ok(())
+    }
+
+    fn create(
+        &self,
+        pool: &Pool,
+        mut session: Session,
+        pushes_keys: bool,
+        verifies: bool,
+        force: bool,
+    ) -> anyhow::Result<()> {
+        let change =
+            |session: &Session| Change::Geo(GeoChange::Create { session: Box::new(session.clone()), force });
+        let existing = pool.sessions.iter().find(|old| old.name() == session.name());
+        session.secondary_id = existing.map_or(Uuid::nil(), |old| old.secondary_id);
+        session.settings.extend(
+            existing
+                .iter()
+                .flat_map(|old| old.settings.clone())
+                .filter(|(key, _)| key != "ssh-port" || session.settings.is_empty())
+                .collect::<Vec<_>>(),
+        );
+        self.proposer.check_readable_by_all(pool, &change(&session))?;
+        let (volume, directory) = (pool.volume(&session.primary)?, &self.local.settings.directory);
+        ensure!(
+            volume.state == VolumeState::Started,
+            "Volume {} needs to be started before geo-replication create",
+            volume.name
+        );
+        if pushes_keys {
+            keys::push(directory, &session)?;
+        }
+        let volfile =
+            self.volfiles.client_volfile(pool, &volume.name, true).context("the primary has no volfile")?;
+        let link = Link::open(&session, directory, &session.secondary.host, &volfile)
+            .context("Unable to fetch secondary volume details")?;
+        session.secondary_id =
+            link.sites.secondary.volume_id().context("the secondary's bricks do not report their volume")?;
+        ensure!(session.secondary_id != volume.id, "The primary and the secondary are the same volume");
+        let Survey { is_secondary_empty, needed_bytes, available_bytes } =
+            link.sites.run(link.volumes().survey()).map_err(|errno| {
+                anyhow!("cannot examine the volumes: {}", std::io::Error::from_raw_os_error(errno.0))
+            })?;
+        session.origin = if is_secondary_empty { SessionOrigin::Empty } else { SessionOrigin::Filled };
+        pool.clone().apply(&change(&session))?;
+        if verifies && !force && !is_secondary_empty {
+            bail!(
+                "{0} is not empty. Please delete existing files in {0} and retry, or use force to continue without deleting the existing files.",
+                session.secondary
+            );
+        }
+        ensure!(
+            force || !verifies || needed_bytes <= available_bytes,
+            "Total available size of primary is greater than available size of secondary"
+        );
+        if pushes_keys {
+            keys::make_read_only(&session)?;
+        }
+        Ok(self.proposer.commit(change(&session))?)
+    }
+}

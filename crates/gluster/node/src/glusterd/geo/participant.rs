@@ -1,0 +1,214 @@
+//! This server's part in the geo-replication of any server: its bricks' records, its keys and its sessions' progress.
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use gluster_api::geo::{Progress, Session, SessionOrigin};
+use gluster_api::{Brick, Implementation, Refusal, Volume};
+use gluster_engine::pool::Pool;
+use gluster_geo::{Cursor, Page, Source};
+use observe::{Subject, condition, metric};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{keys, now_s};
+use crate::glusterd::local_server::LocalServer;
+use crate::glusterd::processes::Processes;
+use crate::glusterd::{brick_path, store_files};
+
+/// A greater lag is a warning.
+const LAG_MAX_S: u64 = 300;
+
+/// Where to read a brick's records.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Place {
+    /// `None` for the stored one.
+    pub cursor: Option<Cursor>,
+    pub is_to_be_stored: bool,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum GeoRequest {
+    /// The places are given with the paths of their bricks.
+    Read {
+        session: Uuid,
+        places: Vec<(String, Place)>,
+    },
+    Progress {
+        session: Uuid,
+    },
+    OwnKey,
+    StoreKeys {
+        file: String,
+        keys: String,
+    },
+    AuthorizeKeys {
+        user: String,
+        keys: String,
+    },
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct BrickPage {
+    pub page: Page,
+    pub is_running: bool,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum GeoReply {
+    Done,
+    /// In the order of the places.
+    Pages(Vec<Result<BrickPage, String>>),
+    /// `None` if the session does not run here.
+    Progress(Option<Progress>),
+    Key(String),
+}
+
+pub struct GeoParticipant {
+    local: Arc<LocalServer>,
+    processes: Arc<Processes>,
+    /// Of the sessions that run on this server.
+    progress: Mutex<HashMap<Uuid, Progress>>,
+}
+
+impl GeoParticipant {
+    pub fn new(local: Arc<LocalServer>, processes: Arc<Processes>) -> Self {
+        Self { local, processes, progress: Mutex::default() }
+    }
+
+    pub(super) fn publish(&self, session: Uuid, progress: Option<Progress>) {
+        match progress {
+            Some(progress) => self.progress.lock().insert(session, progress),
+            None => self.progress.lock().remove(&session),
+        };
+    }
+
+    pub fn handle(&self, request: GeoRequest) -> Result<GeoReply, Refusal> {
+        self.execute(request).map_err(|error| Refusal(format!("{error:#}")))
+    }
+
+    fn execute(&self, request: GeoRequest) -> anyhow::Result<GeoReply> {
+        let directory = &self.local.settings.directory;
+        match request {
+            GeoRequest::Read { session, places } => {
+                let pool = self.local.pool();
+                let session = pool
+                    .sessions
+                    .iter()
+                    .find(|it| it.id == session)
+                    .context("this server does not know the session yet")?;
+                let read = |(path, place): (String, Place)| {
+                    self.read(&pool, session, &path, place).map_err(|error| format!("{error:#}"))
+                };
+                return Ok(GeoReply::Pages(places.into_iter().map(read).collect()));
+            }
+            GeoRequest::Progress { session } => {
+                return Ok(GeoReply::Progress(self.progress.lock().get(&session).cloned()));
+            }
+            GeoRequest::OwnKey => return keys::own_key(directory).map(GeoReply::Key),
+            GeoRequest::StoreKeys { file, keys } => {
+                let path = keys::path(directory, &file)?;
+                std::fs::create_dir_all(directory.join(super::DIRECTORY))?;
+                store_files::write_if_changed(&path, &keys)?;
+            }
+            GeoRequest::AuthorizeKeys { user, keys } => keys::authorize(&user, &keys)?,
+        }
+        Ok(GeoReply::Done)
+    }
+
+    fn implementation(&self, volume: &Volume, brick: &Brick) -> Option<Implementation> {
+        self.processes.brick(&volume.name, brick).map(|running| running.implementation)
+    }
+
+    fn source<'a>(
+        session: &Session,
+        volume: &Volume,
+        brick: &'a Brick,
+        running: Option<Implementation>,
+    ) -> Source<'a> {
+        Source {
+            brick: Path::new(&brick.path),
+            session: session.id,
+            volumes: [volume.id, session.secondary_id],
+            is_taken_over: session.origin == SessionOrigin::TakenOver,
+            runs_glusterfs: running == Some(Implementation::GlusterFs),
+        }
+    }
+
+    fn read(&self, pool: &Pool, session: &Session, path: &str, place: Place) -> anyhow::Result<BrickPage> {
+        let volume = pool.volume(&session.primary)?;
+        let brick = self.local.brick(volume, path)?;
+        ensure!(brick_path::is_marked(path, volume.id), "its disk is not mounted");
+        let running = self.implementation(volume, brick);
+        let source = Self::source(session, volume, brick, running);
+        let sessions: Vec<Uuid> = pool.sessions_of(&volume.name).map(|session| session.id).collect();
+        // An older place is safe, so a full disk need not stop the session.
+        if let Some(Err(error)) =
+            place.cursor.as_ref().filter(|_| place.is_to_be_stored).map(|it| source.confirm(it, &sessions))
+        {
+            tracing::debug!("brick {brick}: cannot store the place of geo-replication: {error}");
+        }
+        let page = source.read(place.cursor, now_s())?;
+        ensure!(
+            page.has_journal || running != Some(Implementation::Lockstep),
+            "it keeps no journal: its disk is full, or it runs an earlier release"
+        );
+        Ok(BrickPage { page, is_running: running.is_some() })
+    }
+
+    /// GlusterFS's geo-replication reads only the changelogs of its own bricks.
+    pub fn check_for_hand_back(&self) -> Result<(), Refusal> {
+        let pool = self.local.pool();
+        for session in &pool.sessions {
+            let volume = pool.volume(&session.primary)?;
+            for brick in self.local.bricks(volume) {
+                let running = self.implementation(volume, brick);
+                if running == Some(Implementation::Lockstep) {
+                    return Refusal::new(format!(
+                        "Volume {} has a geo-replication session: run 'gluster hand-back {brick}' first",
+                        volume.name
+                    ));
+                }
+                if !Self::source(session, volume, brick, running).is_ready_for_glusterfs(now_s()) {
+                    return Refusal::new(format!(
+                        "{} lacks changes of brick {brick} that GlusterFS would not find: let the session catch up, or delete it",
+                        session.secondary
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the volume's sessions that run on this server to its report.
+    pub fn describe(&self, subject: &mut Subject, pool: &Pool, volume: &str) {
+        for session in pool.sessions_of(volume) {
+            let Some(progress) = self.progress.lock().get(&session.id).cloned() else { continue };
+            let (name, lag_s) =
+                (session.secondary.to_string(), now_s().saturating_sub(progress.behind_since_s));
+            let labels = [("secondary", name.as_str())];
+            subject.set(&format!("geo_replication.{name}"), format!("{lag_s} s behind"));
+            subject.measure_with(&metric::GEO_LAG, &labels, lag_s);
+            subject.measure_with(&metric::GEO_BACKLOG, &labels, progress.backlog_bytes);
+            subject.measure_with(&metric::GEO_FAILURES, &labels, progress.failures);
+            if let Some(why) = progress.fault.or(progress.failure) {
+                subject.raise_for(
+                    &condition::VOLUME_GEO_FAULTY,
+                    &name,
+                    format!("{name} is {lag_s} s behind: {why}"),
+                );
+            } else if lag_s > LAG_MAX_S {
+                subject.raise_for(
+                    &condition::VOLUME_GEO_LAGGING,
+                    &name,
+                    format!("{name} is {lag_s} s behind"),
+                );
+            }
+        }
+    }
+}

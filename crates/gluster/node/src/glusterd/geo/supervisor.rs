@@ -1,0 +1,125 @@
+//! Runs the sessions that this server owns, and takes over those of a server that is down.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use gluster_api::geo::{Session, SessionState};
+use gluster_engine::pool::{Change, GeoChange, Pool};
+use rustix::process::{Pid, Signal};
+use uuid::Uuid;
+
+use super::participant::GeoParticipant;
+use super::worker::Worker;
+use crate::glusterd::consensus::Consensus;
+use crate::glusterd::detached::find_process;
+use crate::glusterd::local_server::LocalServer;
+use crate::glusterd::peer_monitor::PeerMonitor;
+use crate::glusterd::servers::Servers;
+use crate::glusterd::volfiles::Volfiles;
+
+const INTERVAL: Duration = Duration::from_millis(200);
+
+/// A server without a majority gives its sessions up well before another takes them.
+const ISOLATION_MAX: Duration = Duration::from_secs(5);
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+
+/// A removal recurses to the depth of the tree.
+const STACK_BYTES: usize = 128 << 20;
+
+pub struct GeoSupervisor {
+    pub(in crate::glusterd) local: Arc<LocalServer>,
+    pub(in crate::glusterd) consensus: Arc<Consensus>,
+    pub(in crate::glusterd) peer_monitor: Arc<PeerMonitor>,
+    pub(in crate::glusterd) volfiles: Arc<Volfiles>,
+    pub(in crate::glusterd) servers: Arc<Servers>,
+    pub(in crate::glusterd) participant: Arc<GeoParticipant>,
+}
+
+struct Running {
+    is_cancelled: Arc<AtomicBool>,
+    thread: JoinHandle<()>,
+    /// It was still running when the session had another owner.
+    has_overlapped: bool,
+}
+
+impl GeoSupervisor {
+    pub(super) fn is_reachable(&self, server: Uuid) -> bool {
+        server == self.local.id || self.peer_monitor.down_bricks(server).is_some()
+    }
+
+    /// Never returns.
+    pub fn supervise(self: Arc<Self>) {
+        let (mut running, mut heard) = (HashMap::<Uuid, Running>::new(), HashMap::<Uuid, Instant>::new());
+        let mut had_majority = Instant::now();
+        loop {
+            std::thread::sleep(INTERVAL);
+            let pool = self.local.pool();
+            if self.consensus.has_leader() {
+                had_majority = Instant::now();
+            }
+            let is_in_charge = self.consensus.is_member() && !pool.is_handed_back;
+            let may_run = is_in_charge && had_majority.elapsed() < ISOLATION_MAX;
+            let started: Vec<&Session> =
+                pool.sessions.iter().filter(|it| it.state == SessionState::Started).collect();
+            pool.sessions.iter().filter(|_| is_in_charge).for_each(|session| self.stop_original(session));
+            for (id, worker) in &mut running {
+                let owner =
+                    started.iter().find(|session| session.id == *id).and_then(|session| session.owner);
+                worker.is_cancelled.fetch_or(!may_run || owner != Some(self.local.id), Ordering::Relaxed);
+                worker.has_overlapped |=
+                    owner.is_some_and(|owner| owner != self.local.id) && !worker.thread.is_finished();
+            }
+            // Two workers may have overwritten each other's newer data.
+            let recheck = |id: Uuid| {
+                self.consensus.propose(Change::Geo(GeoChange::Recheck { id, new: Uuid::new_v4() })).is_ok()
+            };
+            running
+                .retain(|id, worker| !worker.thread.is_finished() || worker.has_overlapped && !recheck(*id));
+            heard.retain(|id, _| started.iter().any(|session| session.id == *id));
+            for session in started.into_iter().filter(|_| may_run && self.consensus.has_leader()) {
+                self.claim_if_orphaned(&pool, session, heard.entry(session.id).or_insert_with(Instant::now));
+                if session.owner == Some(self.local.id) && !running.contains_key(&session.id) {
+                    running.extend(self.start(session).map(|worker| (session.id, worker)));
+                }
+            }
+        }
+    }
+
+    fn claim_if_orphaned(&self, pool: &Pool, session: &Session, heard: &mut Instant) {
+        if session.owner.is_some_and(|owner| self.is_reachable(owner)) {
+            *heard = Instant::now();
+        }
+        let is_first =
+            pool.peers.iter().map(|peer| peer.id).find(|id| self.is_reachable(*id)) == Some(self.local.id);
+        if is_first && (session.owner.is_none() || heard.elapsed() > SILENCE_MAX) {
+            // The next round tries again.
+            let _ = self.consensus.propose(Change::Geo(GeoChange::Assign {
+                id: session.id,
+                from: session.owner,
+                to: self.local.id,
+            }));
+        }
+    }
+
+    /// The next round tries again if no thread can be started.
+    fn start(self: &Arc<Self>, session: &Session) -> Option<Running> {
+        let is_cancelled = Arc::new(AtomicBool::new(false));
+        let (supervisor, session, flag) = (Arc::clone(self), session.clone(), Arc::clone(&is_cancelled));
+        let builder = std::thread::Builder::new().name("geo-replication".into()).stack_size(STACK_BYTES);
+        let thread = builder.spawn(move || Worker::new(supervisor, session, flag).run()).ok()?;
+        Some(Running { is_cancelled, thread, has_overlapped: false })
+    }
+
+    /// Ends GlusterFS's monitor, and the workers in its process group. They resume from their marks, as after a crash.
+    fn stop_original(&self, session: &Session) {
+        let name =
+            format!("gsyncd-{}-{}-{}.pid", session.primary, session.secondary.host, session.secondary.volume);
+        let found = find_process(&self.local.settings.run.join(name), "gsyncd");
+        if let Some(monitor) = found.and_then(|(pid, _)| Pid::from_raw(pid as i32)) {
+            let _ = rustix::process::kill_process_group(monitor, Signal::KILL);
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Parses and runs `volume geo-replication`, and the `system::` commands for its keys.
+
+mod status;
+
+use gluster_api::geo::{CHECKPOINT, GeoCommand, Progress, Secondary, Session, SessionAction, check_setting};
+use gluster_api::{Refusal, Request, Response};
+use jiff::Timestamp;
+
+use crate::session::{Cli, Failure, unexpected_response, usage_error};
+use crate::syntax::expand_abbreviation;
+use crate::xml;
+
+const VERBS: [&str; 8] = ["create", "status", "start", "stop", "config", "delete", "pause", "resume"];
+
+fn sessions(gluster: &Cli) -> Result<Vec<(Session, Option<Progress>)>, Failure> {
+    match gluster.request(&Request::Geo(GeoCommand::Status))? {
+        Response::Sessions(sessions) => Ok(sessions),
+        _ => Err(unexpected_response()),
+    }
+}
+
+fn refuse(gluster: &Cli, refusal: &Refusal) -> Result<String, Failure> {
+    if gluster.options.is_xml {
+        return Ok(xml::message(false, &refusal.0));
+    }
+    eprintln!("{refusal}");
+    Err(Failure::Stdout("geo-replication command failed\n".into()))
+}
+
+/// `words` follow `volume geo-replication`.
+pub fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
+    let (primary, address, rest) = match *words {
+        [primary, address, ref rest @ ..] if address.contains([':', '/']) => {
+            (Some(primary), Some(address), rest)
+        }
+        [primary, ref rest @ ..] if !rest.is_empty() && *rest != ["detail"] => (Some(primary), None, rest),
+        _ => (None, None, words),
+    };
+    let parse = |text: &str| {
+        Secondary::parse(text).ok_or_else(|| Failure::Usage(format!("Invalid secondary url: {text}")))
+    };
+    let secondary = address.map(parse).transpose()?;
+    let (verb, rest) = rest
+        .split_first()
+        .and_then(|(verb, rest)| Some((expand_abbreviation(verb, VERBS)?, rest)))
+        .ok_or_else(usage_error)?;
+    if verb == "status" && matches!(rest, [] | ["detail"]) {
+        return status::command(gluster, primary, secondary.as_ref(), !rest.is_empty());
+    }
+    let (Some(name), Some(to)) = (primary, secondary) else { return Err(usage_error()) };
+    let (force, options) = rest.strip_suffix(&["force"]).map_or((false, rest), |options| (true, options));
+    let act = |action| GeoCommand::Act { primary: name.to_owned(), secondary: to.clone(), action };
+    let (command, doing) = match (verb, options) {
+        ("create", _) => (create(gluster, name, &to, options, force)?, "Creating"),
+        ("start", []) => (act(SessionAction::Start { force }), "Starting"),
+        ("stop", []) => (act(SessionAction::Stop { force }), "Stopping"),
+        ("pause", []) => (act(SessionAction::Pause { force }), "Pausing"),
+        ("resume", []) => (act(SessionAction::Resume { force }), "Resuming"),
+        // A new session always compares the volumes.
+        ("delete", [] | ["reset-sync-time"]) if !force => (act(SessionAction::Delete), "Deleting"),
+        ("config", _) => match setting_change(gluster, rest)? {
+            Some(action) => (act(action), ""),
+            None => return show_settings(gluster, name, &to, rest.first().map(|key| key.replace('_', "-"))),
+        },
+        _ => return Err(usage_error()),
+    };
+    Ok(match gluster.execute(&Request::Geo(command))? {
+        Err(refusal) => return refuse(gluster, &refusal),
+        Ok(_) if gluster.options.is_xml => xml::done(vec![xml::group(
+            "geoRep",
+            [xml::text("type", verb), xml::text("primary", name), xml::text("secondary", to)],
+        )]),
+        Ok(_) if doing.is_empty() => "geo-replication config updated successfully\n".into(),
+        Ok(_) => format!("{doing} geo-replication session between {name} & {to} has been successful\n"),
+    })
+}
+
+fn create(
+    gluster: &Cli,
+    primary: &str,
+    secondary: &Secondary,
+    words: &[&str],
+    force: bool,
+) -> Result<GeoCommand, Failure> {
+    let (ssh_port, words) = match words {
+        ["ssh-port", port, rest @ ..] => {
+            let invalid = || Failure::Usage(format!("ssh-port {port} is not a number from 1 to 65535"));
+            (Some(port.parse().ok().filter(|port| *port > 0).ok_or_else(invalid)?), rest)
+        }
+        _ => (None, words),
+    };
+    if !matches!(words, [] | ["push-pem" | "no-verify"]) {
+        return Err(usage_error());
+    }
+    let (pushes_keys, verifies) = (words == ["push-pem"], words != ["no-verify"]);
+    if force || !verifies {
+        gluster.confirm(&format!(
+            "Files of {secondary} that differ from the primary's will be overwritten, and those that the primary lacks moved to \
+             /.lockstep-geo-kept. Do you want to continue?"
+        ))?;
+    }
+    Ok(GeoCommand::Create {
+        primary: primary.into(),
+        secondary: secondary.clone(),
+        ssh_port,
+        pushes_keys,
+        verifies,
+        force,
+    })
+}
+
+/// `None` if the words only ask for settings.
+fn setting_change(gluster: &Cli, words: &[&str]) -> Result<Option<SessionAction>, Failure> {
+    let Some((key, values)) = words.split_first() else { return Ok(None) };
+    let key = key.replace('_', "-");
+    let value = match (key.strip_prefix('!'), values) {
+        (Some(key), []) => return Ok(Some(SessionAction::Configure { key: key.into(), value: None })),
+        (None, []) => return Ok(None),
+        (None, ["now"]) if key == CHECKPOINT => Timestamp::now().as_second().to_string(),
+        (None, _) => values.join(" "),
+        (Some(_), _) => return Err(usage_error()),
+    };
+    if key == "ignore-deletes" && value == "true" {
+        gluster.confirm("Files that are deleted from now on will stay on the secondary. Proceed")?;
+    }
+    Ok(Some(SessionAction::Configure { key, value: Some(value) }))
+}
+
+fn show_settings(
+    gluster: &Cli,
+    primary: &str,
+    secondary: &Secondary,
+    only: Option<String>,
+) -> Result<String, Failure> {
+    let all = sessions(gluster)?;
+    let Some((session, _)) = all.iter().find(|(it, _)| it.primary == primary && it.secondary == *secondary)
+    else {
+        return refuse(
+            gluster,
+            &Refusal(format!("Geo-replication session between {primary} and {secondary} does not exist.")),
+        );
+    };
+    if let Some(Err(refusal)) = only.as_deref().map(|key| check_setting(key, None)) {
+        return refuse(gluster, &refusal);
+    }
+    let mut settings: Vec<(&str, &str)> =
+        session.all_settings().filter(|(key, _)| only.as_deref().is_none_or(|only| only == *key)).collect();
+    settings.sort_unstable();
+    if gluster.options.is_xml {
+        let node = |(key, value): &(&str, &str)| {
+            xml::group("option", [xml::text("name", key), xml::text("value", value)])
+        };
+        return Ok(xml::done(vec![xml::group("geoRep", [xml::group("config", settings.iter().map(node))])]));
+    }
+    Ok(match only {
+        Some(key) => format!("{}\n", session.setting(&key)),
+        None => settings.iter().map(|(key, value)| format!("{}:{value}\n", key.replace('-', "_"))).collect(),
+    })
+}
+
+/// `words` follow `system::`.
+pub fn key_command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
+    let (command, done) = match *words {
+        ["execute", "gsec_create"] => (GeoCommand::CreateKeys, ""),
+        ["execute", "add_secret_pub", user, file] => (
+            GeoCommand::AuthorizeKeys { user: user.into(), file: file.into() },
+            "Command executed successfully.",
+        ),
+        ["execute", other, ..] if !["gsec_create", "add_secret_pub"].contains(&other) => {
+            return Err(Failure::Refused(format!("gsync peer_{other} command not found.")));
+        }
+        ["copy", "file", file] => (GeoCommand::CopyKeys { file: file.into() }, "Successfully copied file."),
+        _ => return Err(usage_error()),
+    };
+    match gluster.execute(&Request::Geo(command))? {
+        Ok(remark) => Ok(remark.unwrap_or_else(|| done.into()) + "\n"),
+        Err(refusal) => Err(Failure::Refused(refusal.0)),
+    }
+}
