@@ -24,6 +24,13 @@ storageClass:
   # pool, directory, mode and quota.
   parameters: {}
 
+snapshots:
+  # It needs Lockstep's servers, `user.csi-snapshots on` on the volume, and the cluster's snapshot controller with its CRDs.
+  enabled: false
+  className: lockstep
+  deletionPolicy: Delete
+  snapshotterImage: registry.k8s.io/sig-storage/csi-snapshotter:v8.4.0
+
 tls:
   # A Secret in this namespace, with tls.crt, tls.key and ca.crt.
   secretName: ""

@@ -1,5 +1,9 @@
 {{- if .Values.controller.enabled }}
-{{- $confined := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true -}}
+{{- $confined := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true }}
+{{- $sidecars := dict "provisioner" .Values.controller.provisionerImage "resizer" .Values.controller.resizerImage }}
+{{- if .Values.snapshots.enabled }}
+{{- $_ := set $sidecars "snapshotter" .Values.snapshots.snapshotterImage }}
+{{- end }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -27,6 +31,9 @@ spec:
           args:
             - controller
             - --endpoint=unix:///csi/csi.sock
+            {{- if .Values.snapshots.enabled }}
+            - --snapshots
+            {{- end }}
             {{- include "lockstep.arguments" . | nindent 12 }}
           # With client.bind-insecure off, a client must connect from a port below 1024.
           securityContext: {{ toJson (merge (dict "capabilities" (dict "drop" (list "ALL") "add" (list "NET_BIND_SERVICE"))) $confined) }}
@@ -35,7 +42,7 @@ spec:
           volumeMounts:
             - {name: socket, mountPath: /csi}
             {{- include "lockstep.tlsMounts" . | indent 12 }}
-        {{- range $name, $image := dict "provisioner" .Values.controller.provisionerImage "resizer" .Values.controller.resizerImage }}
+        {{- range $name, $image := $sidecars }}
         - name: {{ $name }}
           image: {{ quote $image }}
           args:

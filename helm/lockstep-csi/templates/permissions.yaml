@@ -1,7 +1,7 @@
 {{- if .Values.controller.enabled }}
 {{- $name := printf "%s-controller" .Release.Name }}
 {{- $clusterName := printf "%s-%s" .Release.Namespace $name -}}
-# What the provisioner and the resizer need. Neither plug-in uses the API.
+# What the sidecars need. Neither plug-in uses the API.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -21,6 +21,11 @@ rules:
   - {apiGroups: [""], resources: [nodes], verbs: [get, list, watch]}
   - {apiGroups: [""], resources: [events], verbs: [create, update, patch]}
   - {apiGroups: [storage.k8s.io], resources: [storageclasses, volumeattributesclasses], verbs: [get, list, watch]}
+  {{- if .Values.snapshots.enabled }}
+  - {apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshotclasses], verbs: [get, list, watch]}
+  - {apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshots, volumesnapshotcontents], verbs: [get, list, watch, update, patch]}
+  - {apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshotcontents/status], verbs: [update, patch]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

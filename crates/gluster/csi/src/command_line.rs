@@ -31,7 +31,13 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Plugin {
     /// Create, expand and delete claims; needs no privileges
-    Controller(Common),
+    Controller {
+        #[command(flatten)]
+        common: Common,
+        /// Also take and delete snapshots, which needs Lockstep's servers
+        #[arg(long)]
+        snapshots: bool,
+    },
     /// Mount claims on this node; the mounts outlive the plug-in and its container
     Node {
         #[command(flatten)]
@@ -108,10 +114,10 @@ fn run(plugin: Plugin) -> io::Result<ExitCode> {
         Plugin::Upgraded { state_directory } => {
             return node::check_upgraded(&state_directory).map(|()| ExitCode::SUCCESS);
         }
-        Plugin::Controller(common) => {
+        Plugin::Controller { common, snapshots } => {
             capabilities::restrict(capabilities::Daemon::GlusterClient);
             let pools = common.start(&mut methods)?;
-            controller::add(&mut methods, pools);
+            controller::add(&mut methods, pools, snapshots);
             vec![common.endpoint]
         }
         Plugin::Node { common, node_id, state_directory, plugins_registry } => {

@@ -3,11 +3,12 @@
 mod claim;
 mod parameters;
 mod record;
+mod snapshots;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use gluster_mount::directories::{VolumeClient, VolumeError};
+use gluster_mount::directories::{Directory, VolumeClient, VolumeError};
 use parking_lot::Mutex;
 use tonic::{Code, Status};
 
@@ -25,6 +26,7 @@ use claim::Claim;
 use parameters::{Parameters, Size};
 
 const CREATE_DELETE_VOLUME: i32 = 1;
+const CREATE_DELETE_SNAPSHOT: i32 = 5;
 const EXPAND_VOLUME: i32 = 9;
 const SINGLE_NODE_MULTI_WRITER: i32 = 13;
 
@@ -35,14 +37,20 @@ struct Controller {
     pending: Pending,
 }
 
-pub fn add(methods: &mut Methods, pools: Pools) {
+pub fn add(methods: &mut Methods, pools: Pools, offers_snapshots: bool) {
     let controller = &Arc::new(Controller { pools, clients: Mutex::default(), pending: Pending::default() });
     methods.add_of(controller, "/csi.v1.Controller/CreateVolume", Controller::create);
     methods.add_of(controller, "/csi.v1.Controller/DeleteVolume", Controller::delete);
     methods.add_of(controller, "/csi.v1.Controller/ControllerExpandVolume", Controller::expand);
     methods.add_of(controller, "/csi.v1.Controller/ValidateVolumeCapabilities", Controller::validate);
-    methods.add("/csi.v1.Controller/ControllerGetCapabilities", |Empty {}| {
-        Ok(Capabilities::of_services(&[CREATE_DELETE_VOLUME, EXPAND_VOLUME, SINGLE_NODE_MULTI_WRITER]))
+    let mut services = vec![CREATE_DELETE_VOLUME, EXPAND_VOLUME, SINGLE_NODE_MULTI_WRITER];
+    if offers_snapshots {
+        services.push(CREATE_DELETE_SNAPSHOT);
+        methods.add_of(controller, "/csi.v1.Controller/CreateSnapshot", Controller::create_snapshot);
+        methods.add_of(controller, "/csi.v1.Controller/DeleteSnapshot", Controller::delete_snapshot);
+    }
+    methods.add("/csi.v1.Controller/ControllerGetCapabilities", move |Empty {}| {
+        Ok(Capabilities::of_services(&services))
     });
 }
 
@@ -52,23 +60,33 @@ fn parse_id(text: &str) -> Result<VolumeId, Status> {
     VolumeId::parse(text).map_err(Status::not_found)
 }
 
+fn unusable(source: &str, why: &VolumeError) -> Status {
+    let code = match why {
+        VolumeError::Unknown => Code::NotFound,
+        VolumeError::Refused(_) => Code::PermissionDenied,
+        VolumeError::Unsupported(_) => Code::FailedPrecondition,
+        VolumeError::Unavailable(_) => Code::Unavailable,
+    };
+    Status::new(code, format!("{source}: {why}"))
+}
+
 impl Controller {
-    fn claim<'a>(&self, id: &'a VolumeId) -> Result<Claim<'a>, Status> {
+    /// The client and the root of the volume that `id` is in.
+    fn volume(&self, id: &VolumeId) -> Result<(Arc<VolumeClient>, Directory), Status> {
         let (servers, volume) = (self.pools.servers(id.pool())?, id.whole_volume().to_string());
         let connect = || Arc::new(VolumeClient::new(servers.hosts(), id.volume()));
         let client = Arc::clone(self.clients.lock().entry(volume.clone()).or_insert_with(connect));
-        client.root().map(|root| Claim::new(root, id)).map_err(|why| {
-            let code = match why {
-                VolumeError::Unknown => {
-                    self.clients.lock().remove(&volume);
-                    Code::NotFound
-                }
-                VolumeError::Refused(_) => Code::PermissionDenied,
-                VolumeError::Unsupported(_) => Code::FailedPrecondition,
-                VolumeError::Unavailable(_) => Code::Unavailable,
-            };
-            Status::new(code, format!("{}: {why}", servers.source(id.volume())))
-        })
+        let root = client.root().map_err(|why| {
+            if matches!(why, VolumeError::Unknown) {
+                self.clients.lock().remove(&volume);
+            }
+            unusable(&servers.source(id.volume()), &why)
+        })?;
+        Ok((client, root))
+    }
+
+    fn claim<'a>(&self, id: &'a VolumeId) -> Result<Claim<'a>, Status> {
+        self.volume(id).map(|(_, root)| Claim::new(root, id))
     }
 
     fn create(&self, request: CreateVolumeRequest) -> Result<CreateVolumeResponse, Status> {
@@ -76,8 +94,12 @@ impl Controller {
         require("volume capabilities", !request.volume_capabilities.is_empty())?;
         request.volume_capabilities.iter().try_for_each(|capability| Access::demand(capability).map(drop))?;
         refuse_secrets(&request.secrets)?;
+        let content_source = request.volume_content_source;
         let unsupported = [
-            (request.volume_content_source.is_some(), "a dataSource, such as a snapshot or another claim"),
+            (
+                content_source.as_ref().is_some_and(|it| it.snapshot.is_none()),
+                "a dataSource other than a snapshot",
+            ),
             (request.accessibility_requirements.is_some(), "a topology: every node can mount it"),
             (!request.mutable_parameters.is_empty(), "a VolumeAttributesClass"),
         ];
@@ -94,9 +116,14 @@ impl Controller {
             Code::NotFound => Status::failed_precondition(status.message()),
             _ => status,
         })?;
-        let capacity_bytes = claim.create(&parameters, size)?;
+        let snapshot =
+            content_source.as_ref().and_then(|it| it.snapshot.as_ref()).map(|it| it.snapshot_id.as_str());
+        let capacity_bytes =
+            claim.create(&parameters, size, snapshot, |snapshot| self.open_snapshot(snapshot))?;
         let volume_context = [(APPLY_FS_GROUP.to_owned(), true.to_string())].into();
-        Ok(CreateVolumeResponse { volume: Some(Volume { capacity_bytes, volume_id, volume_context }) })
+        Ok(CreateVolumeResponse {
+            volume: Some(Volume { capacity_bytes, volume_id, volume_context, content_source }),
+        })
     }
 
     fn delete(&self, request: DeleteVolumeRequest) -> Result<Empty, Status> {

@@ -101,6 +101,61 @@ pub struct Volume {
     pub volume_id: String,
     #[prost(btree_map = "string, string", tag = "3")]
     pub volume_context: Map,
+    #[prost(message, optional, tag = "4")]
+    pub content_source: Option<ContentSource>,
+}
+
+#[derive(Clone, Message, PartialEq)]
+pub struct ContentSource {
+    #[prost(message, optional, tag = "1")]
+    pub snapshot: Option<SnapshotReference>,
+}
+
+/// `VolumeContentSource.SnapshotSource`, which has no secrets, and the request of `DeleteSnapshot`.
+#[derive(Clone, Message, PartialEq)]
+pub struct SnapshotReference {
+    #[prost(string, tag = "1")]
+    pub snapshot_id: String,
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub secrets: Map,
+}
+
+#[derive(Clone, Message)]
+pub struct CreateSnapshotRequest {
+    #[prost(string, tag = "1")]
+    pub source_volume_id: String,
+    #[prost(string, tag = "2")]
+    pub name: String,
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub secrets: Map,
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub parameters: Map,
+}
+
+#[derive(Clone, Message)]
+pub struct CreateSnapshotResponse {
+    #[prost(message, optional, tag = "1")]
+    pub snapshot: Option<Snapshot>,
+}
+
+#[derive(Clone, Message, PartialEq)]
+pub struct Snapshot {
+    #[prost(int64, tag = "1")]
+    pub size_bytes: i64,
+    #[prost(string, tag = "2")]
+    pub snapshot_id: String,
+    #[prost(string, tag = "3")]
+    pub source_volume_id: String,
+    #[prost(message, optional, tag = "4")]
+    pub creation_time: Option<Timestamp>,
+    #[prost(bool, tag = "5")]
+    pub ready_to_use: bool,
+}
+
+#[derive(Clone, Message, PartialEq)]
+pub struct Timestamp {
+    #[prost(int64, tag = "1")]
+    pub seconds: i64,
 }
 
 #[derive(Clone, Message)]
@@ -116,7 +171,7 @@ pub struct CreateVolumeRequest {
     #[prost(btree_map = "string, string", tag = "5")]
     pub secrets: Map,
     #[prost(message, optional, tag = "6")]
-    pub volume_content_source: Option<Empty>,
+    pub volume_content_source: Option<ContentSource>,
     #[prost(message, optional, tag = "7")]
     pub accessibility_requirements: Option<Empty>,
     #[prost(btree_map = "string, string", tag = "8")]

@@ -27,6 +27,7 @@ pub mod record;
 pub mod rpc;
 pub mod shard;
 pub mod snapshot;
+pub mod snapshot_order;
 pub mod statistics;
 pub mod store;
 pub mod volfile;

@@ -1,6 +1,8 @@
-//! A client without a mount, which creates directories, limits them and removes them.
+//! A client without a mount, which creates directories, limits, copies and removes them.
 
+mod copying;
 mod directory;
+mod snapshots;
 
 use std::io;
 use std::sync::Arc;
@@ -44,6 +46,38 @@ struct State {
     current: Option<(String, Arc<Graph>)>,
 }
 
+fn build(volume: &str, volfile: &str) -> Result<Arc<Graph>, VolumeError> {
+    Graph::build(volume, volfile, None).map(Arc::new).map_err(|why| match why {
+        DaemonError::Unsupported(_) => VolumeError::Unsupported(why.to_string()),
+        _ => VolumeError::Unavailable(why.to_string()),
+    })
+}
+
+fn whole_root(graph: Arc<Graph>) -> Result<Directory, VolumeError> {
+    let (health, deadline) = (graph.volume.health(), Instant::now() + RECONNECT_TIMEOUT);
+    while !health.unavailable_subvolumes().is_empty() && Instant::now() < deadline {
+        std::thread::sleep(RECONNECT_POLL);
+    }
+    let missing = health.unavailable_subvolumes().join(", ");
+    if missing.is_empty() {
+        let unreadable = |why| VolumeError::Unavailable(format!("cannot look up its root: {why}"));
+        return Directory::root(graph).map_err(unreadable);
+    }
+    let bricks = graph.connections.describe_disconnected();
+    Err(match graph.connections.is_refused() {
+        true => VolumeError::Refused(bricks),
+        false => VolumeError::Unavailable(format!("too few bricks of {missing} are reachable ({bricks})")),
+    })
+}
+
+/// The root of the volume with this `volfile`, on connections of its own.
+///
+/// # Errors
+/// As for [`VolumeClient::root`].
+pub fn root_of(volume: &str, volfile: &str) -> Result<Directory, VolumeError> {
+    whole_root(build(volume, volfile)?)
+}
+
 impl VolumeClient {
     pub fn new(servers: &[String], volume: &str) -> Self {
         Self { volume: volume.to_owned(), state: State { servers: servers.to_vec(), current: None }.into() }
@@ -54,23 +88,7 @@ impl VolumeClient {
     /// # Errors
     /// Also unless every subvolume is available, because a name on a missing one would seem not to exist.
     pub fn root(&self) -> Result<Directory, VolumeError> {
-        let graph = self.graph()?;
-        let (health, deadline) = (graph.volume.health(), Instant::now() + RECONNECT_TIMEOUT);
-        while !health.unavailable_subvolumes().is_empty() && Instant::now() < deadline {
-            std::thread::sleep(RECONNECT_POLL);
-        }
-        let missing = health.unavailable_subvolumes().join(", ");
-        if missing.is_empty() {
-            let unreadable = |why| VolumeError::Unavailable(format!("cannot look up its root: {why}"));
-            return Directory::root(graph).map_err(unreadable);
-        }
-        let bricks = graph.connections.describe_disconnected();
-        Err(match graph.connections.is_refused() {
-            true => VolumeError::Refused(bricks),
-            false => {
-                VolumeError::Unavailable(format!("too few bricks of {missing} are reachable ({bricks})"))
-            }
-        })
+        whole_root(self.graph()?)
     }
 
     fn graph(&self) -> Result<Arc<Graph>, VolumeError> {
@@ -79,10 +97,7 @@ impl VolumeClient {
         if let Some((_, graph)) = state.current.as_ref().filter(|(known, _)| *known == text) {
             return Ok(Arc::clone(graph));
         }
-        let graph = Arc::new(Graph::build(&self.volume, &text, None).map_err(|why| match why {
-            DaemonError::Unsupported(_) => VolumeError::Unsupported(why.to_string()),
-            _ => VolumeError::Unavailable(why.to_string()),
-        })?);
+        let graph = build(&self.volume, &text)?;
         state.current = Some((text, Arc::clone(&graph)));
         Ok(graph)
     }

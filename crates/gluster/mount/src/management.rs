@@ -8,6 +8,7 @@ use std::time::Duration;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{GetSpec, GetSpecReply, ListSnapshots, ListSnapshotsReply, PAUSE_KEY};
 use gluster_format::program::{HANDSHAKE, Handshake};
+use gluster_format::snapshot_order::{self, Order, OrderReply};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_mount_options::Family;
 use gluster_rpc::client::{call_among_callbacks, protocol_error, receive};
@@ -110,6 +111,20 @@ impl Server {
             Some(str::from_utf8(dict.text(format!("{key}.{number}"))?).ok()?.to_owned())
         };
         Ok((1..).map_while(|number| text("snapname", number).zip(text("snap-volname", number))).collect())
+    }
+
+    /// Places an order, or asks how far it is.
+    ///
+    /// # Errors
+    /// If `glusterd` does not reply, or takes no orders.
+    pub fn order_snapshot(&mut self, order: &Order<'_>) -> io::Result<OrderReply<'static>> {
+        let mut arguments = Vec::new();
+        order.write(&mut arguments);
+        let procedure = (HANDSHAKE.0, HANDSHAKE.1, snapshot_order::PROCEDURE);
+        let (answer, _) = call_among_callbacks(&mut self.stream, 1, procedure, &arguments)?;
+        let OrderReply { state, message, created_s } =
+            OrderReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;
+        Ok(OrderReply { state, message: message.to_vec().into(), created_s })
     }
 
     /// `is_paused` is `None` for a client that cannot pause.

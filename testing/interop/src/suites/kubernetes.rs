@@ -13,6 +13,7 @@ mod pods;
 mod programs;
 mod provisioning;
 mod scale;
+mod snapshots;
 mod tls;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -33,6 +34,7 @@ const LAB: Need = Need::All(&[
     Need::Path("/dev/fuse"),
     Need::Path("/lib/systemd/systemd"),
     Need::Program("socat"),
+    Need::Program("mkfs.xfs"),
     Need::Program("setfattr"),
 ]);
 const ORIGINAL: Need = Need::All(&[LAB, Need::Path("/usr/sbin/glusterd")]);
@@ -83,6 +85,7 @@ const OWN: &[Scenario<Context>] = &[
     scenario!("claims-on-lockstep", true, LAB, |_| calls::claims(Pool::Lockstep)),
     scenario!("claims-on-glusterfs", true, ORIGINAL, |_| calls::claims(Pool::Original)),
     scenario!("statuses", true, LAB, |_| calls::statuses()),
+    scenario!("snapshots", true, LAB, |_| snapshots::claims()),
     scenario!("outages", true, LAB, |_| crashes::outages()),
     scenario!("killed-plugins", true, LAB, |_| crashes::killed_plugins()),
 ];

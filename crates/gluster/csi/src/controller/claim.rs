@@ -29,6 +29,13 @@ pub struct Claim<'a> {
     id: &'a VolumeId,
 }
 
+/// A claim in a snapshot.
+pub struct Contents {
+    directory: Directory,
+    /// 0 is unknown.
+    pub capacity_bytes: i64,
+}
+
 /// What exists of a claim.
 #[derive(Default)]
 struct Found {
@@ -69,6 +76,14 @@ impl<'a> Claim<'a> {
         self.find()?.directory.map(drop).ok_or_else(|| self.absent())
     }
 
+    pub fn contents(&self) -> Result<Contents, Status> {
+        let Found { directory, terms, .. } = self.find()?;
+        Ok(Contents {
+            directory: directory.ok_or_else(|| self.absent())?,
+            capacity_bytes: terms.map_or(0, |it| it.capacity_bytes),
+        })
+    }
+
     /// Claims may add up to more than the volume, but one that is larger by itself could never be filled.
     fn check_volume(&self, capacity_bytes: i64, needs_quota: bool) -> Result<(), Status> {
         let volume = self.id.volume();
@@ -88,8 +103,15 @@ impl<'a> Claim<'a> {
         Ok(())
     }
 
-    /// Returns the claim's capacity.
-    pub fn create(&self, parameters: &Parameters, size: Size) -> Result<i64, Status> {
+    /// Returns the claim's capacity. `open` is called only if the claim has yet to be filled from `snapshot_id`.
+    pub fn create(
+        &self,
+        parameters: &Parameters,
+        size: Size,
+        snapshot_id: Option<&str>,
+        open: impl FnOnce(&str) -> Result<Contents, Status>,
+    ) -> Result<i64, Status> {
+        let snapshot = snapshot_id.and_then(|id| u64::from_str_radix(&crate::digest(id)[..16], 16).ok());
         let (Parameters { mode, has_quota, .. }, id) = (parameters, self.id);
         match self.find()? {
             Found { directory: Some(_), record: None, .. } => {
@@ -97,7 +119,9 @@ impl<'a> Claim<'a> {
             }
             Found { directory: Some(_), record: Some(record), terms: Some(terms), .. } => {
                 let bytes = terms.capacity_bytes;
-                if !size.admits(bytes) || (terms.has_quota, terms.mode) != (*has_quota, *mode) {
+                if !size.admits(bytes)
+                    || (terms.has_quota, terms.mode, terms.snapshot) != (*has_quota, *mode, snapshot)
+                {
                     return Err(Status::already_exists(format!(
                         "{id} exists, with other parameters or another size ({bytes} bytes)"
                     )));
@@ -106,13 +130,33 @@ impl<'a> Claim<'a> {
                 record.store(terms).map(|()| bytes).map_err(failed(format_args!("cannot create {id}")))
             }
             leftovers => {
-                let terms = Terms { capacity_bytes: size.bytes(), has_quota: *has_quota, mode: *mode };
+                let terms =
+                    Terms { capacity_bytes: size.bytes(), has_quota: *has_quota, mode: *mode, snapshot };
+                let contents = snapshot_id.map(open).transpose()?;
+                if let Some(needed) = contents
+                    .as_ref()
+                    .map(|it| it.capacity_bytes)
+                    .filter(|it| (1..*it).contains(&terms.capacity_bytes))
+                {
+                    return Err(Status::out_of_range(format!(
+                        "the snapshot is of a claim of {needed} bytes: ask for as many"
+                    )));
+                }
+                // A copy that was interrupted begins again.
+                if contents.is_some() && leftovers.directory.is_some() {
+                    self.delete()?;
+                }
                 let needs_limit = terms.has_quota && terms.capacity_bytes > 0;
                 self.check_volume(terms.capacity_bytes, needs_limit)?;
                 // Terms without a directory are those of a claim whose deletion was interrupted.
                 let outdated = leftovers.record.filter(|_| leftovers.terms.is_some());
-                let made =
-                    outdated.map_or(Ok(()), Record::remove).and_then(|()| self.make(terms, needs_limit));
+                let made = outdated
+                    .map_or(Ok(()), Record::remove)
+                    .and_then(|()| self.make(terms, needs_limit, contents.as_ref()));
+                // Kubernetes does not delete a claim that it has given up.
+                if made.is_err() && contents.is_some() {
+                    self.delete()?;
+                }
                 made.map_err(failed(format_args!("cannot create {id}")))?;
                 tracing::info!(bytes = terms.capacity_bytes, "created {id}");
                 Ok(terms.capacity_bytes)
@@ -120,7 +164,7 @@ impl<'a> Claim<'a> {
         }
     }
 
-    fn make(&self, terms: Terms, needs_limit: bool) -> io::Result<()> {
+    fn make(&self, terms: Terms, needs_limit: bool, contents: Option<&Contents>) -> io::Result<()> {
         let (name, above) = self.id.names().split_last().ok_or(io::ErrorKind::AlreadyExists)?;
         let parent = above.iter().try_fold(self.root.clone(), |directory, name| {
             let child = directory.child_or_new(name.as_bytes(), PARENT_MODE)?;
@@ -133,6 +177,7 @@ impl<'a> Claim<'a> {
         }
         // mkdir drops the set-ID bits.
         directory.set_mode(terms.mode)?;
+        contents.map_or(Ok(()), |contents| contents.directory.copy_into(&directory))?;
         directory.sync()?;
         parent.sync()?;
         record.store(terms)

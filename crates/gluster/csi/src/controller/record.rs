@@ -20,6 +20,9 @@ pub struct Terms {
     pub capacity_bytes: i64,
     pub has_quota: bool,
     pub mode: u32,
+    /// A hash of the ID of the snapshot that it was filled from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<u64>,
 }
 
 #[derive(Deserialize, Serialize)]

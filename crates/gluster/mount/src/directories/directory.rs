@@ -22,11 +22,11 @@ const PARALLELISM: usize = 16;
 
 #[derive(Clone)]
 pub struct Directory {
-    graph: Arc<Graph>,
-    inode: Arc<Inode>,
+    pub(super) graph: Arc<Graph>,
+    pub(super) inode: Arc<Inode>,
 }
 
-fn absent_as_none<T>(result: Result<T, Errno>) -> Result<Option<T>, Errno> {
+pub(super) fn absent_as_none<T>(result: Result<T, Errno>) -> Result<Option<T>, Errno> {
     match result {
         Err(Errno::NOENT | Errno::NODATA) => Ok(None),
         result => result.map(Some),
@@ -68,6 +68,12 @@ impl Directory {
         let removal =
             async { absent_as_none(self.graph.file_system.rmdir(&caller, &self.inode, name).await) };
         self.graph.run(removal).map(drop)
+    }
+
+    pub fn owner(&self) -> io::Result<u32> {
+        self.graph
+            .run(self.graph.file_system.attributes(&Caller::default(), &self.inode))
+            .map(|found| found.uid)
     }
 
     pub fn set_mode(&self, mode: u32) -> io::Result<()> {

@@ -40,7 +40,7 @@ use super::secret_path;
 use super::self_heal_daemon::SelfHealDaemon;
 use super::servers::Servers;
 use super::service::ManagementService;
-use super::snapshots::{Housekeeping, Participant, SnapshotAdmin, SnapshotServing};
+use super::snapshots::{Housekeeping, Participant, SnapshotAdmin, SnapshotOrders, SnapshotServing};
 use super::state_file::StateFile;
 use super::store_writer::StoreWriter;
 use super::volfiles::Volfiles;
@@ -112,6 +112,11 @@ impl Jobs {
             membership: own.membership.clone(),
             volfiles: own.volfiles.clone(),
             snapshots: own.snapshot_serving.clone(),
+            snapshot_orders: Arc::new(SnapshotOrders::new(
+                own.local.clone(),
+                own.volfiles.clone(),
+                snapshots.admin.clone(),
+            )),
             peer_requests,
             peer_admin,
         };

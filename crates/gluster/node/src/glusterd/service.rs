@@ -11,6 +11,7 @@ use gluster_format::handshake::{
     Done, GetSpec, GetSpecReply, ListSnapshots, ListSnapshotsReply, PAUSE_KEY, PortByBrick, PortByBrickReply,
 };
 use gluster_format::rpc::Call;
+use gluster_format::snapshot_order::{self, Order};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Malformed, program};
 use gluster_rpc::{Connection, LogLimit, Outcome, ProgramTable, Service, TlsConfig};
@@ -26,7 +27,7 @@ use super::peer_requests::PeerRequests;
 use super::peers::{self, SessionAuth};
 use super::pool_secret::PoolSecret;
 use super::processes::Processes;
-use super::snapshots::SnapshotServing;
+use super::snapshots::{SnapshotOrders, SnapshotServing};
 use super::volfiles::{self, Volfiles};
 use super::watchers::Watchers;
 use super::{holding, local_user, resolve};
@@ -64,6 +65,7 @@ pub struct ManagementService {
     pub(super) membership: Arc<Membership>,
     pub(super) volfiles: Arc<Volfiles>,
     pub(super) snapshots: Arc<SnapshotServing>,
+    pub(super) snapshot_orders: Arc<SnapshotOrders>,
     pub(super) peer_requests: Arc<PeerRequests>,
     pub(super) peer_admin: Arc<PeerAdmin>,
 }
@@ -209,6 +211,11 @@ impl Service for ManagementService {
                 .map_err(|error| error.to_string()),
             (program::HANDSHAKE, 7) => {
                 self.list_snapshots(connection, from).map_err(|error| error.to_string())
+            }
+            (program::HANDSHAKE, snapshot_order::PROCEDURE) if !holding::withholds_volfiles(&self.local) => {
+                Order::read(&mut from)
+                    .map(|order| reply_with(&self.snapshot_orders.handle(&order)))
+                    .map_err(|error| error.to_string())
             }
             // GlusterFS's bricks sign in with their port (`pmap_signin_rsp`). Their command lines already
             // show it.

@@ -4,13 +4,14 @@ use std::fmt::Debug;
 use std::path::Path;
 
 use gluster_csi::messages::{
-    CreateVolumeRequest, Empty, MountVolume, PublishRequest, VolumeCapability, mode,
+    ContentSource, CreateVolumeRequest, Empty, MountVolume, PublishRequest, VolumeCapability, mode,
 };
 use tonic::{Code, Status};
 
 use super::plugins::{MIB, Plugins, Pool, capability, creation, map, publication};
 
 pub const QUOTA: &str = "quota @ enable";
+pub const SNAPSHOTS: &str = "set @ user.csi-snapshots on";
 
 /// A command that lists the claims and their records in the bricks or mounts `roots`.
 pub fn list_claims(roots: &str) -> String {
@@ -28,7 +29,8 @@ pub fn refused<T: Debug>(outcome: Result<T, Status>, code: Code, text: &str) {
 
 pub fn sanity(pool: Pool, program: &Path) {
     let plugins = Plugins::start(pool);
-    plugins.add_volume("data", "replica 3", 3, &[QUOTA]);
+    plugins.use_reflinks();
+    plugins.add_volume("data", "replica 3", 3, &[QUOTA, SNAPSHOTS]);
     plugins.node().upload(program, "install /dev/stdin /root/csi-sanity");
     let report = plugins.node().run(
         "echo 'volume: data' > /root/parameters
@@ -231,7 +233,11 @@ pub fn statuses() {
             "fsType `ext4`",
         ),
         (of(flagged("nfsvers=4")), invalid, "nfsvers"),
-        (CreateVolumeRequest { volume_content_source: Some(Empty {}), ..with(&[]) }, invalid, "dataSource"),
+        (
+            CreateVolumeRequest { volume_content_source: Some(ContentSource::default()), ..with(&[]) },
+            invalid,
+            "dataSource",
+        ),
         (CreateVolumeRequest { secrets: map(&[("key", "x")]), ..with(&[]) }, invalid, "tls.secretName"),
     ] {
         refused(plugins.create(request), code, text);

@@ -1,9 +1,9 @@
 //! Both plug-ins as services on a lab server, without Kubernetes, and a pool of one server.
 
 use gluster_csi::messages::{
-    CapacityRange, CreateVolumeRequest, CreateVolumeResponse, DeleteVolumeRequest, Empty, Enumerated,
-    ExpandRequest, ExpandResponse, Map, MountVolume, PublishRequest, PublishedVolume, Volume,
-    VolumeCapability, VolumeStats, mode,
+    CapacityRange, CreateSnapshotRequest, CreateSnapshotResponse, CreateVolumeRequest, CreateVolumeResponse,
+    DeleteVolumeRequest, Empty, Enumerated, ExpandRequest, ExpandResponse, Map, MountVolume, PublishRequest,
+    PublishedVolume, Snapshot, SnapshotReference, Volume, VolumeCapability, VolumeStats, mode,
 };
 use tonic::Status;
 
@@ -28,12 +28,17 @@ pub struct Plugins {
     controller: Client,
     node: Client,
     site: Site,
+    kind: Pool,
 }
 
 /// Starts a plug-in as a service, whose every process is killed when it stops.
-fn start(server: Server<'_>, plugin: &str) -> Client {
+fn start(server: Server<'_>, plugin: &str, pool: Pool) -> Client {
     let socket = format!("/run/{plugin}.sock");
-    let own = if plugin == "node" { "--node-id node" } else { "" };
+    let own = match (plugin, pool) {
+        ("node", _) => "--node-id node",
+        (_, Pool::Lockstep) => "--snapshots",
+        (_, Pool::Original) => "",
+    };
     server.run(&format!(
         "systemd-run --quiet --collect --unit csi-{plugin} --property KillSignal=KILL \
          lockstep csi {plugin} --endpoint unix://{socket} --servers pool --pool dead=10.1.0.3 {own}"
@@ -89,8 +94,9 @@ impl Plugins {
             (_, Pool::Original) => Init::Originals,
         });
         site.server("pool").run("glusterd");
-        let [controller, node] = ["controller", "node"].map(|plugin| start(site.server("node"), plugin));
-        Self { controller, node, site }
+        let [controller, node] =
+            ["controller", "node"].map(|plugin| start(site.server("node"), plugin, pool));
+        Self { controller, node, site, kind: pool }
     }
 
     pub fn pool(&self) -> Server<'_> {
@@ -111,10 +117,32 @@ impl Plugins {
         }
     }
 
+    /// Puts the bricks of later volumes on a file system that has reflinks.
+    pub fn use_reflinks(&self) {
+        self.pool().run("truncate -s 8G /var/lib/disk; mkfs.xfs -q /var/lib/disk; mkdir -p /var/lib/lockstep; mount -o loop /var/lib/disk /var/lib/lockstep");
+    }
+
+    pub fn take_snapshot(&self, claim: &str, name: &str) -> Result<Snapshot, Status> {
+        let request = CreateSnapshotRequest {
+            source_volume_id: claim.to_owned(),
+            name: name.to_owned(),
+            ..CreateSnapshotRequest::default()
+        };
+        self.controller
+            .call("Controller/CreateSnapshot", request)
+            .map(|reply: CreateSnapshotResponse| reply.snapshot.unwrap())
+    }
+
+    pub fn delete_snapshot(&self, id: &str) -> Result<(), Status> {
+        let request = SnapshotReference { snapshot_id: id.to_owned(), secrets: Map::new() };
+        self.controller.call("Controller/DeleteSnapshot", request).map(|Empty {}| ())
+    }
+
     /// Replaces both plug-ins, which may have been killed.
     pub fn restart(&mut self) {
         self.node().run("systemctl stop csi-controller csi-node 2> /dev/null || test $? = 5");
-        [self.controller, self.node] = ["controller", "node"].map(|plugin| start(self.node(), plugin));
+        [self.controller, self.node] =
+            ["controller", "node"].map(|plugin| start(self.node(), plugin, self.kind));
     }
 
     pub fn create(&self, request: CreateVolumeRequest) -> Result<Volume, Status> {
