@@ -21,7 +21,7 @@ use super::{
 
 const CROWD: usize = 10_000;
 
-/// The limits that docs/gluster-connections.md states.
+/// The limits that docs/dev/gluster-connections.md states.
 const GROWTH_MIB_MAX: u64 = 128;
 const WAITING_MAX: u64 = 512;
 
