@@ -89,7 +89,7 @@ impl Capture {
         self.failure.get().map_or(Ok(()), |error| Err(error.clone()))
     }
 
-    /// Puts an inode into the image, unless it is there or is new.
+    /// Puts an inode into the image, unless it is there.
     pub fn preserve(&self, gfid: &Gfid, inode: &Fd) -> Result<(), SnapshotError> {
         let _guard = self.inode_locks.lock(gfid);
         if self.changes.lock().inodes.contains(gfid) {
@@ -111,8 +111,8 @@ impl Capture {
         }
         match store.inode(gfid).and_then(|inode| inode.pin()) {
             Ok(inode) => self.preserve(gfid, &inode.into_fd())?,
-            // The inode is new, or the request is going to fail.
-            Err(Errno::STALE | Errno::NOENT) => {}
+            // It is new, or is a directory of a tree that waits in the landfill and has yet to be copied.
+            Err(Errno::STALE | Errno::NOENT) => return Ok(()),
             Err(errno) => return Err(errno.into()),
         }
         self.record(|changes| _ = changes.inodes.insert(*gfid))

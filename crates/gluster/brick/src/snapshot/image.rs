@@ -60,6 +60,8 @@ impl Image {
             target.mkdir(path.as_bytes(), Mode::from_raw_mode(0o600))?;
         }
         let image = Self { tree: HandleTree::new(target) };
+        // The handles of all directories lead through it.
+        image.tree.make_handle(&ROOT, |handle| image.root().symlink(handle.as_bytes(), b"../../.."))?;
         image.copy_attributes(source, &source.stat(EMPTY_PATH)?, image.root(), &ROOT)?;
         // Its xattrs say which signatures count.
         if let Ok(quarantine) = source.open_directory(QUARANTINE.as_bytes()) {

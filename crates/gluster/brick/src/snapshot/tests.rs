@@ -35,13 +35,15 @@ fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
             waiting.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
         }
         let is_handle = name.iter().nth(1).is_some_and(|part| part.len() == 2) && !found.is_dir();
-        if is_internal && (!is_handle || name == Path::new(&brick::handle(&ROOT))) {
+        if is_internal && !is_handle {
             continue;
         }
         let mut list = [0; 4096];
         let length = rustix::fs::llistxattr(&path, &mut list).unwrap();
-        if is_internal && length == 0 && !path.exists() {
-            // A forced removal can leave a directory's handle behind.
+        let mut gfid = [0; 16];
+        let _ = rustix::fs::getxattr(&path, brick::GFID, &mut gfid);
+        if is_internal && length == 0 && name != Path::new(&brick::handle(&gfid)) {
+            // A forced removal can leave a directory's handle behind, and another directory can get its name.
             continue;
         }
         let value = |key: &[u8]| {
