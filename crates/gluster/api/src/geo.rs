@@ -1,5 +1,7 @@
 //! Geo-replication sessions, and the `volume geo-replication` commands.
 
+pub mod rows;
+
 use gluster_conf::options;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

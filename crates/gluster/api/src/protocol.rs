@@ -254,6 +254,9 @@ pub enum Request {
         directory: Option<String>,
         /// The name of the file that `gluster get-state` writes. The default contains a timestamp.
         file: Option<String>,
+        /// Whether it lists the clients of this server's bricks.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_detail: bool,
     },
     /// `system:: getwd`: returns glusterd's working directory.
     WorkingDirectory,

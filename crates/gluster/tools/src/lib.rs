@@ -127,22 +127,23 @@ fn request_text(gluster: &Cli, request: &Request) -> Result<String, Failure> {
 /// `get-state`: has `glusterd` write its state to a file.
 fn get_state(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
     let words = words.strip_prefix(&["glusterd"]).unwrap_or(words);
+    let (words, has_detail) = match words.split_last() {
+        Some((&"detail", rest)) if rest.len() % 2 == 0 => (rest, true),
+        _ => (words, false),
+    };
     let (mut directory, mut file) = (None, None);
     for pair in words.chunks(2) {
         match pair {
             ["odir", path] => directory = Some((*path).to_owned()),
             ["file", name] => file = Some((*name).to_owned()),
             ["odir" | "file"] => return Err(usage_error()),
-            [more @ ("detail" | "volumeoptions")] => {
-                return Err(Failure::Refused(format!(
-                    "get-state … {more} is not a part of Lockstep: `gluster volume get VOLNAME all` has all options, and \
-                     `gluster volume status VOLNAME clients` lists the bricks' clients"
-                )));
+            ["volumeoptions"] => {
+                return Err(Failure::Refused("get-state … volumeoptions is not a part of Lockstep: `gluster volume get VOLNAME all` has all options".into()));
             }
             _ => return Err(Failure::Usage("glusterd is the only supported daemon.".into())),
         }
     }
-    match gluster.execute(&Request::GetState { directory, file })? {
+    match gluster.execute(&Request::GetState { directory, file, has_detail })? {
         Ok(path) => Ok(format!("glusterd state dumped to {}\n", path.unwrap_or_default())),
         Err(refusal) => Err(Failure::Refused(format!("Failed to get daemon state: {refusal}"))),
     }

@@ -131,6 +131,7 @@ impl Pool {
             (SessionAction::Resume { force: false }, Started) => {
                 return Refusal::new(format!("Geo-replication {between} is not Paused."));
             }
+            (SessionAction::Stop { .. }, SessionState::Created) => Stopped,
             (
                 SessionAction::Stop { force: false }
                 | SessionAction::Pause { .. }

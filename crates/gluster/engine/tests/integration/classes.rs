@@ -159,7 +159,7 @@ fn a_hold_reaches_only_what_would_ignore_the_setting() {
     assert_eq!(held(with("nfs.disable=off\nfeatures.leases=on")), [false; 2]);
     assert_eq!(held(with("features.shard=on\nserver.ssl=on\nclient.ssl=on")), [false; 2]);
     assert_eq!(held(with("cluster.dht-xattr-name=trusted.other")), [true, false]);
-    assert_eq!(held(with("secondary1=id:ssh://far::copy")), [true; 2]);
+    assert_eq!(held(with("secondary1=id:ssh://far::copy")), [false; 2]);
     assert_eq!(held(volume("type=2", "type=1")), [true; 2]);
 }
 

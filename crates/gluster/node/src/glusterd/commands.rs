@@ -24,7 +24,7 @@ use super::rebalancing::Rebalancing;
 use super::replicas::DataLoss;
 use super::servers::Servers;
 use super::snapshots::SnapshotAdmin;
-use super::state_file::StateFile;
+use super::state_file::{Activity, StateFile};
 use super::volfiles::Volfiles;
 use super::volume_admin::VolumeAdmin;
 use super::{history, holding, roles, server_quorum};
@@ -128,9 +128,20 @@ impl Commands {
                     .statistics(&pool, &volume, brick.as_ref(), query)
                     .map(Response::Statistics);
             }
-            Request::GetState { directory, file } => {
-                let path =
-                    self.state_file.write(&pool, directory.as_deref().map(Path::new), file.as_deref())?;
+            Request::GetState { directory, file, has_detail } => {
+                let processes = pool
+                    .volumes
+                    .iter()
+                    .filter(|_| has_detail)
+                    .flat_map(|volume| self.queries.processes_of(volume, true));
+                let activity =
+                    Activity { sessions: self.geo.sessions(&pool), processes: processes.collect() };
+                let path = self.state_file.write(
+                    &pool,
+                    &activity,
+                    directory.as_deref().map(Path::new),
+                    file.as_deref(),
+                )?;
                 return Ok(Response::Done { remark: Some(path.display().to_string()) });
             }
             Request::Create { volume, geometry, bricks, force } => {

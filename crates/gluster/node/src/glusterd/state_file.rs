@@ -4,9 +4,11 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use gluster_api::{Refusal, Volume, VolumeState};
+use gluster_api::geo::rows::{COLUMNS, rows};
+use gluster_api::geo::{Progress, Session};
+use gluster_api::{BrickSpec, ProcessRole, ProcessStatus, Refusal, Volume, VolumeState};
 use gluster_engine::pool::Pool;
-use jiff::Zoned;
+use jiff::{Timestamp, Zoned};
 
 use super::disks;
 use super::local_server::LocalServer;
@@ -15,6 +17,46 @@ use super::quota_processes::QuotaProcesses;
 use super::rebalance_processes::RebalanceProcesses;
 use super::self_heal_daemon::SelfHealDaemon;
 use super::servers::Servers;
+
+/// What other processes have reported.
+pub struct Activity {
+    pub sessions: Vec<(Session, Option<Progress>)>,
+    /// The bricks whose clients are to be listed.
+    pub processes: Vec<ProcessStatus>,
+}
+
+type Rows = Vec<(String, String)>;
+
+fn time(seconds: u64) -> String {
+    Timestamp::from_second(seconds.cast_signed()).unwrap_or_default().strftime("%F %T").to_string()
+}
+
+fn snapshot_state(pool: &Pool, volume: &Volume) -> Rows {
+    let mut all = Rows::new();
+    for (number, snapshot) in (1..).zip(pool.snapshots_of(&volume.name)) {
+        let known = [
+            ("name", snapshot.name.clone()),
+            ("id", snapshot.id.to_string()),
+            ("time", time(snapshot.created_s.cast_unsigned())),
+        ];
+        let description = snapshot.description.clone().map(|text| ("description", text));
+        let own = known.into_iter().chain(description).chain([("status", "in_use".into())]);
+        all.extend(own.map(|(key, value)| (format!("snapshot{number}.{key}"), value)));
+    }
+    all
+}
+
+fn session_state(activity: &Activity, volume: &Volume) -> Rows {
+    let own = activity.sessions.iter().filter(|(session, _)| session.primary == volume.name);
+    let pairs: Vec<_> =
+        own.flat_map(|(session, progress)| rows(session, progress.as_ref(), volume, time)).collect();
+    let mut all = vec![("gsync_count".to_owned(), pairs.len().to_string())];
+    for (number, row) in (1..).zip(pairs) {
+        let keys = COLUMNS.map(|(_, key)| if key.is_empty() { "primary_volume" } else { key });
+        all.extend(keys.into_iter().zip(row).map(|(key, value)| (format!("pair{number}.{key}"), value)));
+    }
+    all
+}
 
 pub struct StateFile {
     local: Arc<LocalServer>,
@@ -41,6 +83,7 @@ impl StateFile {
     pub fn write(
         &self,
         pool: &Pool,
+        activity: &Activity,
         directory: Option<&Path>,
         file: Option<&str>,
     ) -> Result<PathBuf, Refusal> {
@@ -53,12 +96,12 @@ impl StateFile {
             return Refusal::new(format!("Output directory {} does not exist.", directory.display()));
         }
         let path = directory.join(name);
-        std::fs::write(&path, self.state(pool))
+        std::fs::write(&path, self.state(pool, activity))
             .or_else(|error| Refusal::new(format!("{}: {error}", path.display())))?;
         Ok(path)
     }
 
-    fn state(&self, pool: &Pool) -> String {
+    fn state(&self, pool: &Pool, activity: &Activity) -> String {
         let mut to = format!(
             "[Global]\nMYUUID: {}\nop-version: {}\n\n[Global options]\n",
             self.local.id,
@@ -83,7 +126,7 @@ impl StateFile {
         }
         to += "\n[Volumes]\n";
         for (number, volume) in (1..).zip(&pool.volumes) {
-            for (key, value) in self.volume_state(volume) {
+            for (key, value) in self.volume_state(pool, volume, activity) {
                 let _ = writeln!(to, "Volume{number}.{key}: {value}");
             }
             to += "\n";
@@ -106,7 +149,7 @@ impl StateFile {
         to
     }
 
-    fn volume_state(&self, volume: &Volume) -> Vec<(String, String)> {
+    fn volume_state(&self, pool: &Pool, volume: &Volume, activity: &Activity) -> Rows {
         let mut rows = Vec::new();
         let mut add = |key: &str, value: &dyn ToString| rows.push((key.to_owned(), value.to_string()));
         add("name", &volume.name);
@@ -134,8 +177,20 @@ impl StateFile {
             if volume.is_arbiter(index) {
                 add("is_arbiter", &1);
             }
+            if let Some(process) =
+                activity.processes.iter().find(|it| it.role == ProcessRole::Brick(BrickSpec::from(brick)))
+            {
+                add("client_count", &process.clients.len());
+                for (number, client) in (1..).zip(&process.clients) {
+                    add(&format!("Client{number}.hostname"), &client.address);
+                    add(&format!("Client{number}.bytesread"), &client.bytes_read);
+                    add(&format!("Client{number}.byteswrite"), &client.bytes_written);
+                    add(&format!("Client{number}.opversion"), &client.op_version);
+                }
+            }
         }
-        add("snap_count", &self.local.pool().snapshots_of(&volume.name).count());
+        add("snap_count", &pool.snapshots_of(&volume.name).count());
+        snapshot_state(pool, volume).iter().for_each(|(key, value)| add(key, value));
         add("stripe_count", &1);
         add("replica_count", &volume.geometry.replicas());
         add("subvol_count", &volume.subvolume_count());
@@ -163,7 +218,7 @@ impl StateFile {
             add("shd_svc.online_status", &if is_online { "Online" } else { "Offline" });
             add("shd_svc.inited", &"True");
         }
-        add("gsync_count", &0);
+        session_state(activity, volume).iter().for_each(|(key, value)| add(key, value));
         for (key, value) in &volume.options {
             add(&format!("options.{key}"), value);
         }

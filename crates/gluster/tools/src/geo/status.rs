@@ -1,6 +1,7 @@
-//! `volume geo-replication … status`, with GlusterFS's row for each brick.
+//! `volume geo-replication … status`, as a table or as XML.
 
-use gluster_api::geo::{Progress, Secondary, Session, SessionState};
+use gluster_api::geo::rows::{COLUMNS, Row, rows};
+use gluster_api::geo::{Secondary, Session};
 use gluster_api::{Refusal, Volume};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -9,97 +10,12 @@ use super::{refuse, sessions};
 use crate::session::{Cli, Failure};
 use crate::xml;
 
-/// Each column's title and XML element.
-const COLUMNS: [(&str, &str); 16] = [
-    ("PRIMARY NODE", "primary_node"),
-    ("PRIMARY VOL", ""),
-    ("PRIMARY BRICK", "primary_brick"),
-    ("SECONDARY USER", "secondary_user"),
-    ("SECONDARY", "secondary"),
-    ("SECONDARY NODE", "secondary_node"),
-    ("STATUS", "status"),
-    ("CRAWL STATUS", "crawl_status"),
-    ("LAST_SYNCED", "last_synced"),
-    ("ENTRY", "entry"),
-    ("DATA", "data"),
-    ("META", "meta"),
-    ("FAILURES", "failures"),
-    ("CHECKPOINT TIME", "checkpoint_time"),
-    ("CHECKPOINT COMPLETED", "checkpoint_completed"),
-    ("CHECKPOINT COMPLETION TIME", "checkpoint_completion_time"),
-];
-
 /// The number of columns without `detail`.
 const BRIEF: usize = 9;
 
-/// A greater backlog counts as a history crawl.
-const HISTORY_BYTES: u64 = 1 << 20;
-
-const MISSING: &str = "N/A";
-
-type Row = Vec<String>;
-
-fn time(seconds: Option<u64>) -> String {
-    let time = seconds.and_then(|seconds| Timestamp::from_second(seconds.try_into().ok()?).ok());
-    time.map_or_else(
-        || MISSING.into(),
-        |time| time.to_zoned(TimeZone::system()).strftime("%F %T").to_string(),
-    )
-}
-
-/// The columns from CRAWL STATUS on. The counts are the whole session's, and appear only in its first active row.
-fn activity(session: &Session, progress: &Progress, has_counts: bool) -> Row {
-    let crawl = match progress {
-        Progress { is_comparing: true, .. } => "Hybrid Crawl",
-        Progress { backlog_bytes: HISTORY_BYTES.., .. } => "History Crawl",
-        _ => "Changelog Crawl",
-    };
-    let counts = progress
-        .pending
-        .into_iter()
-        .chain([progress.failures])
-        .map(|count| if has_counts { count } else { 0 }.to_string());
-    let checkpoint = session.checkpoint_s();
-    let completed = progress.checkpoint.filter(|(time, _)| Some(*time) == checkpoint).map(|(_, at)| at);
-    let word = checkpoint.map_or(MISSING, |_| if completed.is_some() { "Yes" } else { "No" });
-    [crawl.into(), time(progress.synced_s)]
-        .into_iter()
-        .chain(counts)
-        .chain([time(checkpoint), word.into(), time(completed)])
-        .collect()
-}
-
-fn rows(session: &Session, progress: Option<&Progress>, volume: &Volume) -> Vec<Row> {
-    let size = volume.geometry.set_size();
-    let row = |(at, brick): (usize, &gluster_api::Brick)| {
-        let progress = progress.filter(|_| session.state == SessionState::Started);
-        let status = match progress {
-            _ if session.state != SessionState::Started => format!("{:?}", session.state),
-            Some(Progress { fault: Some(_), .. }) => "Faulty".into(),
-            None | Some(Progress { gateway: None, .. }) => "Initializing...".into(),
-            Some(progress) if !progress.bricks.contains(&at) && !volume.is_arbiter(at) => "Offline".into(),
-            Some(progress)
-                if progress.bricks.iter().find(|other| *other / size == at / size) == Some(&at) =>
-            {
-                "Active".into()
-            }
-            Some(_) => "Passive".into(),
-        };
-        let node = progress.and_then(|it| it.gateway.as_deref()).unwrap_or(MISSING);
-        let (user, secondary) = (&session.secondary.user, session.secondary.to_string());
-        let mut row: Row = [&brick.host, &volume.name, &brick.path, user, &secondary, node, &status]
-            .map(str::to_owned)
-            .into();
-        row.extend(
-            progress
-                .filter(|_| status == "Active")
-                .into_iter()
-                .flat_map(|it| activity(session, it, at < size)),
-        );
-        row.resize(COLUMNS.len(), MISSING.into());
-        row
-    };
-    volume.bricks.iter().enumerate().map(row).collect()
+fn time(seconds: u64) -> String {
+    let time = Timestamp::from_second(seconds.cast_signed()).unwrap_or_default();
+    time.to_zoned(TimeZone::system()).strftime("%F %T").to_string()
 }
 
 fn table(rows: &[Row], count: usize) -> String {
@@ -156,7 +72,7 @@ pub fn command(
             {
                 eprintln!("{} to {}: {why}", volume.name, session.secondary);
             }
-            let rows = rows(session, progress.as_ref(), volume);
+            let rows = rows(session, progress.as_ref(), volume, time);
             lines.extend(rows.iter().cloned());
             own.push(session_node(session, rows, volume));
         }

@@ -42,11 +42,7 @@ impl GeoAdmin {
         let (pool, directory) = (self.local.pool(), &self.local.settings.directory);
         let mut remark = None;
         match command {
-            GeoCommand::Status => {
-                return Ok(Response::Sessions(
-                    pool.sessions.iter().map(|it| (it.clone(), self.progress(it))).collect(),
-                ));
-            }
+            GeoCommand::Status => return Ok(Response::Sessions(self.sessions(&pool))),
             GeoCommand::Create { primary, secondary, ssh_port, pushes_keys, verifies, force } => {
                 let secondary = Secondary::parse(&secondary.to_string())
                     .with_context(|| format!("{secondary} is not a valid secondary url."))?;
@@ -98,6 +94,10 @@ impl GeoAdmin {
             _ => Err(anyhow!("{} is down, or runs an earlier release", name(server))),
         };
         replies.into_iter().map(check).collect()
+    }
+
+    pub fn sessions(&self, pool: &Pool) -> Vec<(Session, Option<Progress>)> {
+        pool.sessions.iter().map(|it| (it.clone(), self.progress(it))).collect()
     }
 
     fn progress(&self, session: &Session) -> Option<Progress> {

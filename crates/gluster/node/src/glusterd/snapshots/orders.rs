@@ -59,7 +59,10 @@ impl Wish {
         match (own, relative) {
             (None, _) if !is_wanted => return Some(reply(state::DONE, "")),
             (None, Some(other)) => {
-                return Some(reply(state::NAME_IN_USE, format!("snapshot {} has another source", other.name)));
+                return Some(reply(
+                    state::NAME_IN_USE,
+                    format!("snapshot {} has another source", other.name),
+                ));
             }
             (Some(own), _) if *is_wanted && own.volume.state == VolumeState::Started => {
                 return Some(OrderReply {
