@@ -41,9 +41,12 @@ impl Node {
     }
 }
 
+/// A name and its value.
+type Xattr = (Vec<u8>, Vec<u8>);
+
 enum Opened {
     Snapshots(Vec<SnapshotName>),
-    Directory(Arc<Graph>, DirStream),
+    Directory(Arc<Graph>, Box<DirStream>),
     File(Arc<Graph>, Arc<Handle>),
 }
 
@@ -153,12 +156,7 @@ impl SnapshotView {
     }
 
     /// One xattr, or all if `name` is empty.
-    pub fn xattrs(
-        &self,
-        caller: &Caller<'_>,
-        id: u64,
-        name: &[u8],
-    ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
+    pub fn xattrs(&self, caller: &Caller<'_>, id: u64, name: &[u8]) -> Result<Vec<Xattr>, Errno> {
         let found = self.on_inode(&self.node(id)?, async |graph, inode| {
             graph.file_system.xattrs(caller, &inode, name).await
         })?;
@@ -169,7 +167,7 @@ impl SnapshotView {
     pub fn open(&self, caller: &Caller<'_>, id: u64) -> Result<u64, Errno> {
         let opened = self.on_inode(&self.node(id)?, async |graph, inode| {
             Ok(if inode.is_directory() {
-                Opened::Directory(Arc::clone(graph), graph.file_system.open_dir(inode)?)
+                Opened::Directory(Arc::clone(graph), Box::new(graph.file_system.open_dir(inode)?))
             } else {
                 Opened::File(
                     Arc::clone(graph),

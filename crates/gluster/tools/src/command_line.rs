@@ -137,6 +137,10 @@ impl Options {
                     let text = "--remote-host: glusterd takes commands on its own server only";
                     return Err(Failure::Refused(text.into()));
                 }
+                // A setting of geo-replication can have the options of another program as its value.
+                None if matches!(&rest[..], [_, noun, _, _, verb, _] if noun.starts_with("geo") && verb == "config") => {
+                    rest.push(word.clone())
+                }
                 Some(Action::Mode | Action::AcceptLoss) | None => {
                     return Err(unrecognized(&format!("unrecognized option --{option}"), OPTION_UNKNOWN));
                 }

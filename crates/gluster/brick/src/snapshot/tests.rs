@@ -55,7 +55,7 @@ fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
             list[..length].split(|it| *it == 0).filter(|it| !it.is_empty()).map(value).collect();
         let content = (found.is_file().then(|| fs::read(&path).unwrap()), fs::read_link(&path).ok());
         // The trash does not announce that it touches its directories.
-        let has_time = !is_internal && !(found.is_dir() && name.starts_with(".trashcan"));
+        let has_time = !(is_internal || found.is_dir() && name.starts_with(".trashcan"));
         let time = has_time.then(|| found.modified().unwrap());
         let links = (!found.is_dir()).then(|| found.nlink());
         all.insert(
