@@ -5,6 +5,7 @@ mod gfs2;
 mod host;
 mod pool;
 mod programs;
+mod safeguards;
 mod shared_limits;
 mod table;
 mod verdict;
@@ -33,6 +34,8 @@ const NEEDS: &[Need] = &[
 ];
 const VOLUME_NEEDS: &[Need] =
     &[Need::All(NEEDS), Need::Program("glusterd"), Need::Program("getfattr"), Need::Program("mkfs.ext4")];
+const SAFEGUARD_NEEDS: &[Need] =
+    &[Need::All(VOLUME_NEEDS), Need::Program("mkfs.xfs"), Need::Path("/usr/sbin/sshd")];
 const GFS2_NEEDS: &[Need] =
     &[Need::All(NEEDS), Need::Path(KERNEL), Need::Path("/dev/net/tun"), Need::Program("mkfs.gfs2")];
 
@@ -106,6 +109,7 @@ impl Listed for Day {
 
     fn needs(&self) -> &[Need] {
         match self.plan {
+            Plan::Volume { shape, .. } if shape.safeguard.is_some() => SAFEGUARD_NEEDS,
             Plan::Volume { .. } | Plan::SharedLimit(_) => VOLUME_NEEDS,
             Plan::Gfs2 { .. } => GFS2_NEEDS,
         }

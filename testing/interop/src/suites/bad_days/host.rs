@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 
 use super::programs::Programs;
+use super::safeguards::{SSH_SCRIPT, Safeguard};
 use super::{Side, Trial};
 use crate::container::Container;
 use crate::lockstep;
@@ -108,19 +109,26 @@ impl<'a> Host<'a> {
     }
 
     /// Boots with a disk at /srv, which is formatted the first time, and starts `glusterd`.
-    pub fn boot_as_server(&mut self) -> anyhow::Result<()> {
+    pub fn boot_as_server(&mut self, safeguard: Option<Safeguard>) -> anyhow::Result<()> {
         self.boot()?;
         let disk = self.disk();
+        // Without periodic commits, a power cut takes everything that was not synced, on both sides alike.
+        let (mkfs, format, options) = match safeguard {
+            Some(Safeguard::Snapshots) => ("mkfs.xfs", "-qK", "loop,nouuid"),
+            _ => (
+                "mkfs.ext4",
+                "-qF -m 0 -N 65536 -J size=32 -E nodiscard,lazy_journal_init",
+                "loop,noinit_itable,commit=600",
+            ),
+        };
         if !disk.exists() {
             File::create(&disk)?.set_len(DISK_BYTES)?;
-            let options = "-qF -m 0 -N 65536 -J size=32 -E nodiscard,lazy_journal_init";
-            output(Command::new("mkfs.ext4").args(options.split(' ')).arg(&disk))?;
+            output(Command::new(mkfs).args(format.split(' ')).arg(&disk))?;
         }
-        // Without periodic commits, a power cut takes everything that was not synced, on both sides alike.
-        self.run(&format!(
-            "mount -o loop,noinit_itable,commit=600 {} /srv; glusterd -p /run/glusterd.pid",
-            disk.display()
-        ))?;
+        if safeguard == Some(Safeguard::GeoReplication) {
+            self.run(&format!("shared={}/home\n{SSH_SCRIPT}", self.trial.directory.display()))?;
+        }
+        self.run(&format!("mount -o {options} {} /srv; glusterd -p /run/glusterd.pid", disk.display()))?;
         self.wait_for("gluster pool list")
     }
 

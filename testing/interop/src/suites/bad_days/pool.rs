@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use super::host::{Address, Host};
 use super::programs::{Client, Program, Programs};
+use super::safeguards::Safeguard;
 use super::verdict::Outcome;
 use super::{Side, Trial};
 
@@ -19,6 +20,7 @@ pub struct Shape {
     pub sets: usize,
     /// Arguments of `gluster volume set`. All other options keep their defaults.
     pub options: &'static [&'static str],
+    pub safeguard: Option<Safeguard>,
 }
 
 impl Shape {
@@ -31,6 +33,7 @@ impl Shape {
 /// added later continue that numbering.
 pub struct Pool<'a> {
     trial: &'a Trial<'a>,
+    shape: Shape,
     worker: Host<'a>,
     rival: Host<'a>,
     servers: Vec<Host<'a>>,
@@ -46,11 +49,12 @@ impl<'a> Pool<'a> {
         let host = |address| Host::new(trial, address, &hosts_file);
         let mut pool = Self {
             trial,
+            shape,
             worker: host(address("worker", 101)),
             rival: host(address("rival", 102)),
             servers: addresses.into_iter().map(host).collect(),
         };
-        pool.servers.iter_mut().try_for_each(Host::boot_as_server)?;
+        pool.servers.iter_mut().try_for_each(|server| server.boot_as_server(shape.safeguard))?;
         for server in &pool.servers[1..] {
             pool.servers[0].run(&format!("gluster peer probe {}", server.name()))?;
         }
@@ -61,11 +65,16 @@ impl<'a> Pool<'a> {
         }
         pool.volume("start v")?;
         pool.await_bricks(shape.bricks())?;
+        pool.safeguard().map_or(Ok(()), |safeguard| safeguard.begin(&pool))?;
         pool.worker.boot()?;
         pool.rival.boot()?;
-        pool.worker.run(&pool.mount_script(0))?;
-        pool.rival.run(&pool.mount_script(0))?;
+        pool.worker.run(&pool.mount_script("v", 0))?;
+        pool.rival.run(&pool.mount_script("v", 0))?;
         Ok(pool)
+    }
+
+    fn safeguard(&self) -> Option<Safeguard> {
+        self.shape.safeguard.filter(|_| !self.is_original())
     }
 
     pub fn client(&self, client: Client) -> &Host<'a> {
@@ -90,7 +99,7 @@ impl<'a> Pool<'a> {
     }
 
     pub fn power_on(&mut self, servers: &[usize]) -> anyhow::Result<()> {
-        servers.iter().try_for_each(|&server| self.servers[server].boot_as_server())?;
+        servers.iter().try_for_each(|&server| self.servers[server].boot_as_server(self.shape.safeguard))?;
         self.await_peers()
     }
 
@@ -116,9 +125,10 @@ impl<'a> Pool<'a> {
         self.servers[0].run(&format!("gluster --mode=script volume {words}"))
     }
 
+    /// A long name takes several lines, of which the last has the RDMA port and the state.
     pub fn await_bricks(&self, count: usize) -> anyhow::Result<()> {
         self.servers[0].wait_for(&format!(
-            "status=$(gluster volume status v); echo \"$status\"; test $(echo \"$status\" | grep -c '^Brick .* Y ') = {count}"
+            "status=$(gluster volume status v); echo \"$status\"; test $(echo \"$status\" | grep -c ' 0  *Y ') = {count}"
         ))
     }
 
@@ -156,14 +166,14 @@ impl<'a> Pool<'a> {
         Ok(self.server_of(brick).run(&script)?.trim().to_owned())
     }
 
-    /// A script that mounts the volume at `$top`, with the volfile of that server.
-    pub fn mount_script(&self, server: usize) -> String {
+    /// A script that mounts a volume at `$top`, with the volfile of that server.
+    pub fn mount_script(&self, volume: &str, server: usize) -> String {
         let mount = match self.trial.side {
             Side::Original => "mount -t glusterfs",
             Side::Lockstep => "mount.glusterfs",
         };
         format!(
-            "mkdir -p $top; {mount} {}:/v $top; mountpoint -q $top; ls $top >/dev/null",
+            "mkdir -p $top; {mount} {}:/{volume} $top; mountpoint -q $top; ls $top >/dev/null",
             self.servers[server].name()
         )
     }
@@ -185,7 +195,10 @@ impl<'a> Pool<'a> {
 
     /// Examines what is left through a new mount, which has nothing cached, with the volfile of that server.
     pub fn survey(&self, programs: &Programs, server: usize) -> anyhow::Result<Outcome> {
-        let script = format!("top=/mnt/survey; {}\n{}", self.mount_script(server), programs.survey_script());
+        let volume =
+            self.safeguard().map_or(Ok("v"), |safeguard| safeguard.recover(self, self.shape.bricks()))?;
+        let script =
+            format!("top=/mnt/survey; {}\n{}", self.mount_script(volume, server), programs.survey_script());
         programs.outcome(&self.rival.run(&script)?)
     }
 }

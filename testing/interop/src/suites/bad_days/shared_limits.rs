@@ -63,7 +63,8 @@ fn await_letter(pool: &Pool<'_>, brick: usize, file: &str, letter: char) -> anyh
 
 /// Compares the first block of `file` on two replicas, after self-heal has done all it can.
 fn compare_replicas(pool: &Pool<'_>, bricks: [usize; 2], file: &str) -> anyhow::Result<Finding> {
-    pool.client(Client::Rival).run(&format!("top=/mnt/survey; {}; cat $top/{file}", pool.mount_script(0)))?;
+    pool.client(Client::Rival)
+        .run(&format!("top=/mnt/survey; {}; cat $top/{file}", pool.mount_script("v", 0)))?;
     pool.await_heal(bricks.len())?;
     let letter = |brick| pool.server_of(brick).run(&format!("head -c 1 {}/{file}", Pool::path(brick)));
     let (first, second) = (letter(bricks[0])?, letter(bricks[1])?);
@@ -80,7 +81,7 @@ pub fn unsynced_block(trial: &Trial<'_>) -> anyhow::Result<Finding> {
     let worker = pool.client(Client::Worker);
     worker.run("head -c 8192 /dev/zero | tr '\\0' A | dd of=$top/file conv=fsync status=none")?;
     // Mounting again ends the transaction.
-    worker.run(&format!("umount $top; {}", pool.mount_script(0)))?;
+    worker.run(&format!("umount $top; {}", pool.mount_script("v", 0)))?;
     pool.await_heal(2)?;
     pool.server_of(0).run("sync --file-system /srv")?;
     worker.run(&format!("{}\nprintf B >/run/letters", start_overwriter("file")))?;
@@ -102,7 +103,7 @@ pub fn unsynced_files(trial: &Trial<'_>) -> anyhow::Result<Finding> {
     let mut pool = Pool::start(trial, REPLICA_3, 3)?;
     let victim = trial.victim(3);
     let each = |step: &str| format!("for n in $(seq {DIRECTORIES}); do {step}; done");
-    let remount = format!("umount $top; {}", pool.mount_script(0));
+    let remount = format!("umount $top; {}", pool.mount_script("v", 0));
     let worker = pool.client(Client::Worker);
     worker.run(&each("mkdir $top/$n; echo one >$top/$n/log; touch $top/$n/secret"))?;
     // Mounting again ends the transactions.
@@ -119,7 +120,7 @@ pub fn unsynced_files(trial: &Trial<'_>) -> anyhow::Result<Finding> {
     pool.await_heal(3)?;
     // A lookup by name would heal, so the files are found by listing their directories.
     let count = |test: &str| {
-        let script = format!("top=/mnt/survey; {}; {test} | wc -l; umount $top", pool.mount_script(0));
+        let script = format!("top=/mnt/survey; {}; {test} | wc -l; umount $top", pool.mount_script("v", 0));
         anyhow::Ok(pool.client(Client::Rival).run(&script)?.trim().parse::<usize>()?)
     };
     let kept = [
@@ -190,13 +191,13 @@ pub fn renumbered_set(trial: &Trial<'_>) -> anyhow::Result<Finding> {
     let remove = format!("remove-brick v {}", pool.bricks(0..2));
     pool.volume(&format!("{remove} start"))?;
     pool.await_migration(&remove)?;
-    worker.run(&format!("umount $top; {}", pool.mount_script(1)))?;
+    worker.run(&format!("umount $top; {}", pool.mount_script("v", 1)))?;
     worker.run("head -c 8192 /dev/zero | tr '\\0' A | dd of=$top/file conv=fsync status=none")?;
     worker.run(&format!("{}\nprintf B >/run/letters", start_overwriter("file")))?;
     (2..4).try_for_each(|brick| await_letter(&pool, brick, "file", 'B'))?;
     worker.lose_route_to(pool.server_of(1))?;
     pool.volume(&format!("{remove} commit"))?;
-    rival.run(&format!("umount $top; {}", pool.mount_script(0)))?;
+    rival.run(&format!("umount $top; {}", pool.mount_script("v", 0)))?;
 
     worker.lose_route_to(pool.server_of(3))?;
     worker.run("printf C >/run/letters")?;

@@ -3,6 +3,7 @@
 use super::pool::Shape;
 use super::programs::Program::{self, Appender, Chmod, Close, Cp, Fcntl, Flock, Fsync, Git, Image};
 use super::programs::Program::{OpenCopy, Queue, Rename, Rsync, Sqlite, Syncfs, SyncfsData, Tar};
+use super::safeguards::Safeguard::{self, GeoReplication, Snapshots};
 use super::verdict::Finding;
 use super::volume::Change::{AddReplicas, AddSet, RemoveReplicas, RemoveSet, Replace, Reset};
 use super::volume::Fault::{Change, ClientOutage, ClientPowerCut, FrozenBrick, FrozenClient, FullDisk};
@@ -47,7 +48,7 @@ const fn quick(day: Day) -> Day {
     Day { quick: true, ..day }
 }
 
-const ONE_BRICK: Shape = Shape { kind: "", set_size: 1, sets: 1, options: &[] };
+const ONE_BRICK: Shape = Shape { kind: "", set_size: 1, sets: 1, options: &[], safeguard: None };
 pub const DISTRIBUTED: Shape = Shape { sets: 3, ..ONE_BRICK };
 pub const REPLICA_2: Shape = Shape { kind: "replica 2", set_size: 2, ..ONE_BRICK };
 pub const REPLICA_3: Shape = Shape { kind: "replica 3", set_size: 3, ..ONE_BRICK };
@@ -58,6 +59,10 @@ const SHARDED: Shape =
     Shape { options: &["features.shard on", "features.shard-block-size 4MB"], ..REPLICA_2 };
 
 const SIGNED: Shape = Shape { options: &[volume::SIGNS_AT_ONCE], ..REPLICA_3 };
+
+const fn guarded(safeguard: Safeguard, shape: Shape) -> Shape {
+    Shape { safeguard: Some(safeguard), ..shape }
+}
 
 const COPIES: &[Program] = &[Tar, Cp, Rsync];
 const DATABASES: &[Program] = &[Git, Sqlite];
@@ -112,6 +117,14 @@ pub const DAYS: &[Day] = &[
     volume("bitrot-pool-power-cut", PoolPowerCut, SYNCED, Shape { options: SIGNED.options, ..ONE_BRICK }),
     volume("bitrot-full-disk", FullDisk, WRITERS, SIGNED),
     volume("bitrot-on-one-replica", Rot, &[Tar, Sqlite, Image], SIGNED),
+    volume("snapshots-server-power-cut", ServerPowerCut, MIXED, guarded(Snapshots, DISPERSED)),
+    volume("snapshots-pool-power-cut", PoolPowerCut, SYNCED, guarded(Snapshots, REPLICA_2)),
+    volume("snapshots-frozen-client", FrozenClient(20), WRITERS, guarded(Snapshots, SHARDED)),
+    volume("snapshots-full-disk", FullDisk, WRITERS, guarded(Snapshots, REPLICA_2)),
+    volume("geo-server-power-cut", ServerPowerCut, MIXED, guarded(GeoReplication, REPLICA_3)),
+    volume("geo-pool-power-cut", PoolPowerCut, SYNCED, guarded(GeoReplication, REPLICA_2)),
+    volume("geo-server-outage", ServerOutage(20), MIXED, guarded(GeoReplication, DISPERSED)),
+    volume("geo-full-disk", FullDisk, WRITERS, guarded(GeoReplication, REPLICA_2)),
     volume("add-brick-distributed", Change(AddSet), MIXED, ONE_BRICK),
     volume("add-brick-replicated", Change(AddSet), MIXED, REPLICA_2),
     volume("remove-brick-distributed", Change(RemoveSet), MIXED_WITHOUT_LOCKS, DISTRIBUTED),
