@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use support::{Risk, Support, Unsupported};
 use uuid::Uuid;
 
-use crate::geo::{CHANGELOG, INDEXING};
 use crate::quota::{QUOTA, QuotaRecord};
 use crate::rebalance::Task;
 use crate::snapshot::LogicalVolume;
@@ -253,9 +252,8 @@ impl Volume {
 
     /// The volume's settings that Lockstep does not support.
     pub fn findings(&self) -> Vec<Finding> {
-        // The journal takes the place of the changelog.
-        let has_journal = options::is_on(&self.options, INDEXING);
-        let options = self.options.iter().filter(|(key, _)| !has_journal || key != CHANGELOG);
+        let is_on = |key: &str| options::is_on(&self.options, key);
+        let options = self.options.iter().filter(|(key, _)| !findings::is_replaced(key, is_on));
         let mut found = findings::find(FileKind::Info, self.preserved.iter().chain(options));
         if self.has_quota() && self.quota.is_none() {
             let setting = UNCOUNTED_QUOTA.check(format_args!("{QUOTA}=on"));

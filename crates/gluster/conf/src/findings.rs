@@ -46,6 +46,12 @@ impl Finding {
     }
 }
 
+/// Whether another option of the volume gives this unsupported one its effect. Lockstep's journal of geo-replication takes
+/// the place of the changelog.
+pub fn is_replaced(key: &str, is_on: impl Fn(&str) -> bool) -> bool {
+    key == "changelog.changelog" && is_on("geo-replication.indexing")
+}
+
 /// Formats a list of unsupported settings, one per line.
 pub fn lines(findings: &[Finding]) -> String {
     findings.iter().map(|finding| finding.setting.to_string()).collect::<Vec<String>>().join("\n")

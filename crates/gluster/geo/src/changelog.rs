@@ -94,7 +94,14 @@ pub fn read(
 ) -> io::Result<Progress> {
     let directory = brick.join(DIRECTORY);
     let mut progress = Progress { next: from, backlog_bytes: 0, unread_since_s: None };
-    let Ok(active) = directory.join(ACTIVE).metadata() else { return Ok(progress) };
+    let Ok(active) = directory.join(ACTIVE).metadata() else {
+        let missing = || {
+            io::Error::other(format!(
+                "GlusterFS's brick has no changelog in {DIRECTORY}: reset changelog.changelog-dir"
+            ))
+        };
+        return if is_written { Err(missing()) } else { Ok(progress) };
+    };
     let closed_s = active.mtime().max(0) as u64 + 1;
     if !is_written && closed_s <= from.0 {
         return Ok(progress);

@@ -170,7 +170,7 @@ mod tests {
             session: Uuid::nil(),
             volumes: [Uuid::nil(); 2],
             is_taken_over: false,
-            runs_glusterfs: true,
+            runs_glusterfs: false,
         }
     }
 
@@ -214,6 +214,8 @@ mod tests {
     fn the_changelog_that_glusterfs_is_writing_waits() {
         let brick = tempfile::tempdir().unwrap();
         let (brick, id) = (brick.path(), Uuid::from_bytes([1; 16]));
+        let running = Source { runs_glusterfs: true, ..source(brick) };
+        assert!(running.read(None, 1000).is_err(), "changes would be missed without a changelog");
         let header = "GlusterFS Changelog | version: v1.2 | encoding : 2\n";
         let day = brick.join(".glusterfs/changelogs/1970/01/01");
         fs::create_dir_all(&day).unwrap();
@@ -221,8 +223,8 @@ mod tests {
         fs::write(day.join("CHANGELOG.1001"), format!("{header}E{id}\x008\0{id}/old\0{id}/new\0")).unwrap();
         fs::write(brick.join(".glusterfs/changelogs/CHANGELOG"), format!("{header}D{id}\0")).unwrap();
         let entry = |name: &str| Record::Entry([1; 16], name.into());
-        assert_eq!(drain(&source(brick)), [Record::Gap, entry("old"), entry("new")]);
-        let stopped = Source { runs_glusterfs: false, ..source(brick) };
+        assert_eq!(drain(&running), [Record::Gap, entry("old"), entry("new")]);
+        let stopped = source(brick);
         assert_eq!(drain(&stopped), [Record::Data([1; 16], 0, u64::MAX)]);
         assert_eq!(drain(&stopped), []);
     }

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use gluster_conf::findings::Finding;
+use gluster_conf::findings::{Finding, is_replaced};
 use gluster_conf::options::{boolean, is_global, seconds};
 use gluster_conf::store::{FileKind, path_in_name};
 
@@ -38,7 +38,13 @@ pub fn check(system: &System, report: &mut Report) {
 }
 
 fn unsupported(volume: &Volume, report: &mut Report) {
-    for (key, value) in &volume.settings {
+    let is_on = |key: &str| {
+        volume
+            .settings
+            .iter()
+            .any(|(own, value)| own == key && gluster_conf::options::boolean(&value.text) == Some(true))
+    };
+    for (key, value) in volume.settings.iter().filter(|(key, _)| !is_replaced(key, is_on)) {
         // Options of the whole pool are noted once, where they are read.
         if let Some(finding) = Finding::of(FileKind::Info, key, &value.text).filter(|_| !is_global(key)) {
             report.add(Code::Unsupported, &value.at, format!("volume {}: {}", volume.name, finding.setting));
