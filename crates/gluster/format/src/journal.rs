@@ -10,6 +10,9 @@ use crate::{Gfid, Malformed};
 /// Relative to the brick's root.
 pub const DIRECTORY: &str = ".glusterfs/lockstep-journal";
 
+/// The file that exists while the journal is complete and no brick process has it open.
+pub const CLOSED: &str = "closed";
+
 /// Ends with the format's version.
 pub const HEADER: &[u8; 8] = b"LSJRNL\0\x01";
 

@@ -4,9 +4,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use gluster_format::journal::{DIRECTORY, Record, segment_name};
+use gluster_format::journal::{CLOSED, DIRECTORY, Record, segment_name};
 use os::atomic_file::{self, Durability};
-use rustix::fs::XattrFlags;
+use rustix::fs::{CWD, RenameFlags, XattrFlags};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -134,7 +134,7 @@ impl Source<'_> {
             let _ = fs::remove_file(directory.join(segment_name(*number)));
         }
         if !directory.exists() {
-            fs::create_dir(&directory)?;
+            self.create_journal(&directory)?;
         }
         atomic_file::replace(
             &cursor_path(self.brick, self.session),
@@ -148,6 +148,17 @@ impl Source<'_> {
         let set =
             |kind: &&str| rustix::fs::setxattr(self.brick, self.mark_name(kind), &value, XattrFlags::empty());
         Ok(["stime", "entry_stime"].iter().try_for_each(set)?)
+    }
+
+    /// While GlusterFS's brick runs, its changelogs have all changes, so Lockstep's brick need not begin with a gap.
+    fn create_journal(&self, directory: &Path) -> io::Result<()> {
+        if !self.runs_glusterfs {
+            return fs::create_dir(directory);
+        }
+        let prepared = directory.with_extension("new");
+        fs::create_dir_all(&prepared)?;
+        fs::write(prepared.join(CLOSED), "")?;
+        Ok(rustix::fs::renameat_with(CWD, &prepared, CWD, directory, RenameFlags::NOREPLACE)?)
     }
 
     /// Whether GlusterFS would miss nothing if it continued the session.
@@ -224,6 +235,7 @@ mod tests {
         fs::write(brick.join(".glusterfs/changelogs/CHANGELOG"), format!("{header}D{id}\0")).unwrap();
         let entry = |name: &str| Record::Entry([1; 16], name.into());
         assert_eq!(drain(&running), [Record::Gap, entry("old"), entry("new")]);
+        assert!(brick.join(DIRECTORY).join(CLOSED).exists(), "a takeover of the brick needs no comparison");
         let stopped = source(brick);
         assert_eq!(drain(&stopped), [Record::Data([1; 16], 0, u64::MAX)]);
         assert_eq!(drain(&stopped), []);

@@ -1,13 +1,10 @@
 //! The files of a journal.
 
-use gluster_format::journal::{DIRECTORY, HEADER, Record, segment_name, segment_number};
+use gluster_format::journal::{CLOSED, DIRECTORY, HEADER, Record, segment_name, segment_number};
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::{Errno, Result};
 
 use crate::disk::{Fd, SyncScope};
-
-/// Exists while the journal is complete and no brick process has it open.
-const CLOSED: &[u8] = b"closed";
 
 const SEGMENT_BYTES: u64 = 4 << 20;
 
@@ -34,7 +31,7 @@ impl Segments {
     pub fn open(root: &Fd) -> Result<Self> {
         let mut has_gap = false;
         if let Some(directory) = unless_missing(root.open_directory(DIRECTORY.as_bytes()))? {
-            has_gap = unless_missing(directory.unlink(CLOSED, AtFlags::empty()))?.is_none();
+            has_gap = unless_missing(directory.unlink(CLOSED.as_bytes(), AtFlags::empty()))?.is_none();
             directory.sync(SyncScope::Inode)?;
         }
         Ok(Self { root: root.clone(), current: None, has_gap })
@@ -84,6 +81,8 @@ impl Segments {
             Err(errno) => return Err(errno),
         }
         let directory = self.root.open_directory(DIRECTORY.as_bytes())?;
+        // `glusterd` may have created the directory since it was opened.
+        unless_missing(directory.unlink(CLOSED.as_bytes(), AtFlags::empty()))?;
         let numbers: Vec<u64> =
             directory.names(|_| true, usize::MAX)?.iter().filter_map(|name| segment_number(name)).collect();
         let next = numbers.iter().max().map_or(0, |last| last.saturating_add(1));
@@ -101,7 +100,7 @@ impl Segments {
     pub fn close(self) -> Result<()> {
         self.current.filter(|_| !self.has_gap).ok_or(Errno::NOSPC)?.0.sync(SyncScope::Data)?;
         let directory = self.root.open_directory(DIRECTORY.as_bytes())?;
-        directory.open(CLOSED, OFlags::CREATE | OFlags::WRONLY, Mode::RUSR)?;
+        directory.open(CLOSED.as_bytes(), OFlags::CREATE | OFlags::WRONLY, Mode::RUSR)?;
         directory.sync(SyncScope::Inode)
     }
 }
