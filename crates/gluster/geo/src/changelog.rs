@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -53,6 +54,20 @@ fn collect(
         }
     }
     Ok(())
+}
+
+/// The marks from which GlusterFS can continue with its changelogs. From any other it crawls, and misses renames and deletions.
+pub fn history(brick: &Path) -> Option<Range<u64>> {
+    let text = |path: &Path, name: &str| {
+        let mut value = [0; 64];
+        let length = rustix::fs::getxattr(path, name, &mut value).ok()?;
+        Some(str::from_utf8(&value[..length]).ok()?.trim_end_matches('\0').to_owned())
+    };
+    let directory = brick.join(DIRECTORY).join("htime");
+    let first: u64 =
+        text(&directory, "trusted.glusterfs.current_htime")?.strip_prefix("HTIME.")?.parse().ok()?;
+    let last = text(&directory.join(format!("HTIME.{first}")), "trusted.glusterfs.htime")?;
+    Some(first..last.split_once(':')?.0.parse().ok()?)
 }
 
 fn gfid(text: &[u8]) -> Option<Gfid> {

@@ -71,14 +71,13 @@ impl Source<'_> {
         let mut value = [0; 8];
         let length = rustix::fs::getxattr(self.brick, self.mark_name("stime"), &mut value).ok()?;
         let seconds = i32::from_be_bytes(*value.first_chunk()?);
-        u64::try_from(seconds)
-            .ok()
-            .filter(|seconds| length == value.len() && *seconds > 0 && self.is_taken_over)
+        u64::try_from(seconds).ok().filter(|seconds| length == value.len() && *seconds > 0)
     }
 
     /// The stored place, and whether that is a new one.
     fn cursor(&self, now_s: u64) -> (Cursor, bool) {
-        let (stored, mark) = (read_cursor(&cursor_path(self.brick, self.session)), self.mark());
+        let (stored, mark) =
+            (read_cursor(&cursor_path(self.brick, self.session)), self.mark().filter(|_| self.is_taken_over));
         let new = Cursor { version: VERSION, changelog: (now_s, 0), ..Cursor::default() };
         match (stored, mark) {
             // GlusterFS has come further, after a hand-back.
@@ -144,10 +143,16 @@ impl Source<'_> {
         )?;
         // GlusterFS continues here after a hand-back.
         let Some(synced_s) = cursor.synced_s.filter(|_| !cursor.needs_crawl) else { return Ok(()) };
-        let value = [(synced_s as u32).to_be_bytes(), [0; 4]].concat();
-        let set =
-            |kind: &&str| rustix::fs::setxattr(self.brick, self.mark_name(kind), &value, XattrFlags::empty());
-        Ok(["stime", "entry_stime"].iter().try_for_each(set)?)
+        let set = |kind: &str, seconds: u64| {
+            let value = [(seconds as u32).to_be_bytes(), [0; 4]].concat();
+            rustix::fs::setxattr(self.brick, self.mark_name(kind), &value, XattrFlags::empty())
+        };
+        // It may copy contents again, but must not repeat changes of names.
+        set("entry_stime", synced_s)?;
+        Ok(set(
+            "stime",
+            changelog::history(self.brick).map_or(synced_s, |it| synced_s.min(it.end.saturating_sub(1))),
+        )?)
     }
 
     /// While GlusterFS's brick runs, its changelogs have all changes, so Lockstep's brick need not begin with a gap.
@@ -165,7 +170,13 @@ impl Source<'_> {
     pub fn is_ready_for_glusterfs(&self, now_s: u64) -> bool {
         let ((cursor, is_new), mut records) = (self.cursor(now_s), Vec::new());
         let rest = journal::read(&self.brick.join(DIRECTORY), cursor.journal, &mut records);
-        is_new || !cursor.needs_crawl && records.is_empty() && rest.is_ok_and(|(_, backlog)| backlog == 0)
+        let can_continue = changelog::history(self.brick)
+            .is_none_or(|it| self.mark().is_some_and(|mark| it.contains(&mark)));
+        is_new
+            || can_continue
+                && !cursor.needs_crawl
+                && records.is_empty()
+                && rest.is_ok_and(|(_, backlog)| backlog == 0)
     }
 }
 
