@@ -179,7 +179,17 @@ pub const NEEDS: &[Need] = &[
     },
     Need {
         what: "interop-gluster-tests",
-        packages: &["psmisc", "procps", "xfsprogs", "bc", "net-tools", "uuid-runtime", "yajl-tools"],
+        packages: &[
+            "psmisc",
+            "procps",
+            "xfsprogs",
+            "bc",
+            "net-tools",
+            "uuid-runtime",
+            "yajl-tools",
+            "openssh-server",
+            "rsync",
+        ],
         includes: &["gluster"],
         crates: &[],
     },

@@ -4,6 +4,7 @@
 mod bitrot;
 pub(super) mod cases;
 mod commands;
+mod geo;
 mod load;
 mod logical_volumes;
 mod management;
@@ -13,6 +14,7 @@ pub(super) mod posix;
 mod processes;
 mod quota;
 mod snapshots;
+mod ssh;
 mod takeover;
 mod thin_arbiter;
 mod trash;
@@ -192,6 +194,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     let scenarios = scenarios
         .chain(bitrot::SCENARIOS)
         .chain(snapshots::SCENARIOS)
+        .chain(geo::SCENARIOS)
         .chain(quota::SCENARIOS)
         .chain(thin_arbiter::SCENARIOS)
         .collect();

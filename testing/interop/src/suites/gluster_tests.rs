@@ -29,6 +29,7 @@ const NEEDS: Need = Need::All(&[
     Need::Program("ip"),
     Need::Program("mkfs.xfs"),
     Need::Program("killall"),
+    Need::Path("/usr/sbin/sshd"),
     Need::Program("getfattr"),
 ]);
 

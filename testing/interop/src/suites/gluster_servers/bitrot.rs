@@ -44,6 +44,11 @@ fn start(
             bricks(count)
         ),
     )?;
+    pool.run(0, "gluster volume bitrot v enable && gluster volume bitrot v scrub-throttle aggressive")?;
+    if matches!(servers, GlusterFs) {
+        // Its signer misses files that are written while it connects.
+        pool.wait_for(0, &format!("sleep 5; [ $(grep -c 'Completed crawling' /var/log/glusterfs/bitd.log) -ge {count} ] && sleep 5"))?;
+    }
     pool.mount("v", client)?;
     // GlusterFS signs about 128 KiB a second.
     let large = if matches!(servers, GlusterFs) { "200k" } else { "12M" };
@@ -51,11 +56,6 @@ fn start(
         "cd /mnt/v; fill() {{ head -c $2 /dev/urandom >$1; }}; fill small 3k; fill medium 150k; fill large {large}
          sha256sum {FILES} >/run/sums"
     ))?;
-    // GlusterFS's signer misses files that are written while it connects.
-    pool.run(
-        0,
-        "sleep 2; gluster volume bitrot v enable && gluster volume bitrot v scrub-throttle aggressive",
-    )?;
     await_signatures(&pool, FILES).map(|()| pool)
 }
 
@@ -177,7 +177,10 @@ fn there_and_back() -> anyhow::Result<()> {
     pool.run(0, "gluster volume heal v disable")?;
     damage(&pool, 0, "small")?;
     scrub_finds(&pool, 0, &["small"])?;
-    let listed = || pool.run(0, "gluster volume bitrot v scrub status | grep -vi 'number of\\|last'");
+    // GlusterFS sometimes does not answer.
+    let listed = || {
+        pool.run(0, "until timeout 10 gluster volume bitrot v scrub status >/run/status; do :; done; grep -vi 'number of\\|last' /run/status")
+    };
     let before = listed()?;
     damage(&pool, 0, "large")?;
     pool.stop_glusterd(0)?;
@@ -202,10 +205,8 @@ fn there_and_back() -> anyhow::Result<()> {
     pool.run(0, "gluster hand-back")?;
     pool.stop_glusterd(0)?;
     pool.start_glusterd(0, GlusterFs)?;
-    pool.wait_for(0, "gluster volume bitrot v scrub status | grep -q 'path: /small'")?;
+    pool.wait_for(0, "timeout 10 gluster volume bitrot v scrub status | grep -q 'path: /small'")?;
     scrub_finds(&pool, 0, &[]).context("GlusterFS's scrubber on intact files")?;
-    let scrubbed = pool.run(0, "gluster volume bitrot v scrub status")?;
-    scrub_finds(&pool, 1, &["medium", "small"])
-        .with_context(|| format!("by Lockstep's signatures:{scrubbed}"))?;
+    scrub_finds(&pool, 1, &["medium", "small"]).context("by Lockstep's signatures")?;
     check_contents(&pool, GlusterFs)
 }

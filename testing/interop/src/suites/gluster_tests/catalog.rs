@@ -9,7 +9,7 @@ use regex::RegexSet;
 
 /// The reasons to leave a script out, each with a pattern for the script's commands. The first match counts.
 const EXCLUSIONS: [(&str, &str); 4] = [
-    ("geo-replication", r"geo-rep|glusterfind|(indexing|changelog(\.changelog)?) +(on|enable)"),
+    ("GlusterFS's changelogs", r"glusterfind|(indexing|changelog(\.changelog)?) +(on|enable)"),
     (
         "the NFS server",
         r"mount_nfs|showmount|print-(exports|netgroups)|nfs\.rpc-auth|nfs\.disable +(off|false|no|0)",
@@ -58,7 +58,11 @@ pub fn scripts(source: &Path) -> anyhow::Result<Vec<Script>> {
 }
 
 fn exclusion(text: &str) -> Option<&'static str> {
-    let commands = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    // Unlike the other programs in C, the one that compares two trees needs none of GlusterFS's headers.
+    let is_geo = text.contains("/geo-rep.rc");
+    let is_command =
+        |line: &&str| !(line.trim_start().starts_with('#') || is_geo && line.contains("arequal-checksum.c"));
+    let commands = text.lines().filter(is_command);
     let first = commands.filter_map(|line| PATTERNS.matches(line).iter().next()).min()?;
     Some(EXCLUSIONS[first].0)
 }

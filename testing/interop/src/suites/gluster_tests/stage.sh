@@ -64,6 +64,15 @@ if [ "$replaced" = all ]; then
     for name in glusterfs mount.glusterfs; do ln -sf lockstep /usr/sbin/$name; done
 fi
 
+# Geo-replication needs root's passwordless login to this server.
+cat >>/source/tests/geo-rep.rc <<'RC'
+mkdir -p /run/sshd ~/.ssh
+ssh-keygen -q -t ed25519 -N '' -f /run/key
+cp /run/key.pub ~/.ssh/authorized_keys
+printf 'IdentityFile /run/key\nStrictHostKeyChecking no\n' >~/.ssh/config
+/usr/sbin/sshd -f /dev/null -h /run/key -o 'Subsystem=sftp internal-sftp'
+RC
+
 # What `configure` would have written.
 translators=$(echo /usr/lib*/{,*/}glusterfs/*/xlator | tr ' ' '\n' | grep -vF '*' | head -1)
 version=$(dirname "$translators")

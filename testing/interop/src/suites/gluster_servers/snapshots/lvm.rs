@@ -20,6 +20,9 @@ const SETUP: &str = "modprobe -a dm-thin-pool dm-snapshot fuse
     vgcreate -qy pool /dev/xvdg && lvcreate -qy -L 4G -T pool/thin
     for n in a b; do lvcreate -qy -V 1G -T pool/thin -n $n && mkfs.ext4 -q /dev/pool/$n && mount /dev/pool/$n /mnt/$n; done";
 
+/// Counts the logical volumes of snapshots.
+const COUNT: &str = "lvs --noheadings -o lv_name pool | grep -c _";
+
 /// What differs between two runs.
 const PLACEHOLDERS: [(&str, &str); 4] = [
     (r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", "ID"),
@@ -102,6 +105,7 @@ impl Server {
         ensure!(after == before, "GlusterFS:\n{before}Lockstep:\n{after}");
         self.expect("snaps/one/v", "one")?;
         self.run("for n in a b; do g adopt $h:/mnt/$n/data force; done; g snapshot delete three && g snapshot activate two")?;
+        self.run(&format!("until [ $({COUNT}) = 4 ]; do sleep 1; done"))?;
         ["four", "five"].iter().try_for_each(|name| take(self, name).map(drop))?;
         self.run("g snapshot clone c two && g volume start c && g volume stop v && g snapshot restore one && g volume start v")?;
         self.start(true, true)?;
@@ -116,11 +120,9 @@ impl Server {
         [("v", "one"), ("c", "two"), ("snaps/four/v", "four")]
             .iter()
             .try_for_each(|(volume, text)| self.expect(volume, text))?;
-        self.run("g volume stop v && g snapshot restore five && g volume start v && g snapshot delete all")?;
-        self.expect("v", "five")?;
-        let left = self.run("lvs --noheadings -o lv_name pool | grep -c _")?;
-        ensure!(left.trim() == "4", "the volume and the clone have 4 logical volumes, but there are {left}");
-        Ok(())
+        self.run("g volume stop v && g snapshot restore five && g volume start v")?;
+        self.run(&format!("before=$({COUNT}); g snapshot delete all && [ $({COUNT}) = $((before - 4)) ]"))?;
+        self.expect("v", "five")
     }
 }
 

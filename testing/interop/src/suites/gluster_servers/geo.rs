@@ -1,0 +1,241 @@
+//! Geo-replication: what arrives and how soon, faults, a failover, and a session that changes hands.
+
+mod sites;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+
+use super::volume::Implementation::{self, GlusterFs, Lockstep};
+use super::{GlusterContext, NEEDS};
+use crate::lockstep;
+use crate::scenario::{Need, Scenario};
+use crate::subprocess::{output, words};
+use sites::Sites;
+
+const fn scenario(
+    name: &'static str,
+    run: fn(&mut GlusterContext) -> anyhow::Result<()>,
+) -> Scenario<GlusterContext> {
+    Scenario {
+        name,
+        quick: false,
+        needs: &[Need::All(NEEDS), Need::Path("/usr/sbin/sshd"), Need::Program("rsync")],
+        run,
+    }
+}
+
+const SHARDS: &[&str] = &["features.shard on", "features.shard-block-size 4MB"];
+
+pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
+    scenario("geo-of-replicas", |_| arrives(Lockstep, "replica 3", &[])),
+    scenario("geo-of-fragments-to-the-original", |_| arrives(GlusterFs, "disperse 3 redundancy 1", &[])),
+    scenario("geo-of-shards-to-the-original", |_| arrives(GlusterFs, "replica 3 arbiter 1", SHARDS)),
+    scenario("geo-through-faults-of-replicas", |_| through_faults("replica 3", SHARDS)),
+    scenario("geo-through-faults-of-fragments", |_| through_faults("disperse 3 redundancy 1", &[])),
+    scenario("geo-failover-and-failback", |_| failover()),
+    scenario("geo-taken-over-and-handed-back", |_| there_and_back()),
+];
+
+const DELAY_MAX: Duration = Duration::from_secs(5);
+
+/// The size of the file `large`. Steps that need not copy it must send less than a quarter.
+const LARGE_BYTES: u64 = 32 << 20;
+
+fn change(sites: &Sites, script: &str) -> anyhow::Result<String> {
+    sites.pool().run_at_client(&format!("set -e; cd /mnt/v; {script}"))
+}
+
+fn fill(sites: &Sites) -> anyhow::Result<()> {
+    change(sites, &format!("mkdir -p x/y/z; head -c {LARGE_BYTES} /dev/urandom >x/large; for n in $(seq 30); do seq $n >x/y/$n; done")).map(drop)
+}
+
+/// Returns how many changes it has made.
+fn change_at_random(sites: &Sites, seed: u32, seconds: u32) -> anyhow::Result<u32> {
+    let script = format!("python3 - {seed} {seconds} <<'END'\n{}END", include_str!("geo/changes.py"));
+    Ok(change(sites, &script)?.trim().parse()?)
+}
+
+fn without_copying(sites: &Sites, step: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let before = sites.received_bytes()?;
+    step()?;
+    sites.check_arrival()?;
+    check_sent_since(sites, before)
+}
+
+fn check_sent_since(sites: &Sites, before: u64) -> anyhow::Result<()> {
+    let sent = sites.received_bytes()? - before;
+    println!("    {} KiB sent, beside a file of {} KiB", sent >> 10, LARGE_BYTES >> 10);
+    ensure!(sent < LARGE_BYTES / 4, "{sent} bytes were sent");
+    Ok(())
+}
+
+fn arrives(secondary: Implementation, geometry: &str, options: &[&str]) -> anyhow::Result<()> {
+    let sites = Sites::start(&[Lockstep; 3], secondary, geometry, options)?;
+    fill(&sites)?;
+    sites.begin()?;
+    sites.check_arrival().context("the first copy")?;
+    let script = "mv x/y y; mv x y/z/x; ln y/z/x/large link; mv y/z/x/large y/1; echo new | dd of=link bs=1 seek=20000000 conv=notrunc
+        truncate -s 200M sparse; echo end >>sparse; setfattr -n user.a -v b link; chown 5:6 y/2; chmod 4711 y/2; mkfifo pipe; ln -s y/3 symbolic";
+    without_copying(&sites, || change(&sites, script).map(drop)).context("renames and links")?;
+    let used: u64 = sites.pool().run(sites.secondary(), "du -s -B1 /srv | cut -f1")?.trim().parse()?;
+    ensure!(used < 2 * LARGE_BYTES, "the secondary has filled holes: it uses {used} bytes");
+    let mut longest = Duration::ZERO;
+    for number in 0..8 {
+        change(&sites, &format!("echo arrived >y/new{number}"))?;
+        let begun = Instant::now();
+        sites.pool().wait_for(sites.secondary(), &format!("grep -qs arrived /srv/b?/y/new{number}"))?;
+        longest = longest.max(begun.elapsed());
+    }
+    println!("    the slowest change arrived after {longest:.1?}");
+    ensure!(longest < DELAY_MAX, "a change took {longest:?}");
+    change_at_random(&sites, 1, 5)?;
+    sites.check_arrival().context("random changes")
+}
+
+fn through_faults(geometry: &str, options: &[&str]) -> anyhow::Result<()> {
+    let sites = Sites::start(&[Lockstep; 3], Lockstep, geometry, options)?;
+    let (pool, secondary) = (sites.pool(), sites.secondary());
+    sites.begin()?;
+    let outage = |seconds: u64| std::thread::sleep(Duration::from_secs(seconds));
+    let kill_bricks = |server: usize, volume: &str| {
+        pool.run(server, &format!("pkill -9 -x glusterfsd; sleep 4; gluster volume start {volume} force"))?;
+        pool.wait_for(server, &format!("! gluster volume status {volume} | grep '^Brick' | grep -q ' N '"))
+    };
+    let faults = || {
+        for (server, seconds) in [(0, 2), (1, 20), (2, 20)] {
+            kill_bricks(server, "v")?;
+            pool.run(server, "pkill -9 -x ssh; sleep 2; kill -9 $(cat /run/glusterd.pid)")?;
+            outage(seconds);
+            pool.start_glusterd(server, Lockstep)?;
+            kill_bricks(secondary, "s")?;
+            outage(4);
+        }
+        let link = |state: &str| {
+            output(&mut words(&format!("ip link set {} {state}", pool.port("gluster-03", "eth2"))))
+        };
+        link("down")?;
+        pool.run(0, "sleep 10")?;
+        let status = format!("{} status | grep -q 'is [0-9]* s behind'", lockstep::path().display());
+        pool.wait_for(
+            0,
+            &format!("for n in 0 1 2; do ssh gluster-0$n-servers \"{status}\" && exit; done; exit 1"),
+        )?;
+        link("up").map(drop)
+    };
+    let count = std::thread::scope(|scope| {
+        let load = scope.spawn(|| change_at_random(&sites, 2, 100));
+        faults()?;
+        load.join().ok().context("the load has panicked")?
+    })?;
+    println!("    {count} changes");
+    pool.run(0, "for _ in $(seq 30); do gluster volume heal v; sleep 2; gluster volume heal v info | grep -q 'entries: [^0]' || exit 0; done; gluster volume heal v info; exit 1")?;
+    sites.check_arrival()
+}
+
+/// Follows the manual.
+fn failover() -> anyhow::Result<()> {
+    let sites = Sites::start(&[Lockstep; 2], Lockstep, "replica 2", &[])?;
+    let (pool, secondary) = (sites.pool(), sites.secondary());
+    fill(&sites)?;
+    sites.begin()?;
+    sites.check_arrival()?;
+    sites.mount_secondary("/mnt/s")?;
+    pool.run_at_client("! touch /mnt/s/early")?;
+    sites.session("stop")?;
+    change(&sites, "echo only here >unsent")?;
+
+    pool.run(secondary, "gluster volume set s features.read-only off")?;
+    pool.run_at_client("set -e; sleep 2; cd /mnt/s; mv x/y y; rm y/1; echo more >>y/2; echo new >new")?;
+
+    let back = "gluster --mode=script volume geo-replication s gluster-00-servers::v";
+    let before = pool.run(0, "stat -c '%i %y' /srv/b?/x/large")?;
+    sites.session("delete")?;
+    pool.run(secondary, &format!("gluster system:: execute gsec_create && ! {back} create push-pem && {back} create push-pem force && {back} start"))?;
+    sites.await_checkpoint(secondary, back)?;
+    pool.run(
+        secondary,
+        &format!("gluster volume set s features.read-only on && {back} stop && {back} delete"),
+    )?;
+    pool.run(0, "gluster volume set v features.read-only off")?;
+    ensure!(pool.run(0, "stat -c '%i %y' /srv/b?/x/large")? == before, "the large file was replaced");
+    change(
+        &sites,
+        "sleep 2; grep -q 'only here' .lockstep-geo-kept/*-unsent; grep -q new new; rm -r .lockstep-geo-kept; echo again >>new",
+    )?;
+    without_copying(&sites, || sites.session("create force").and_then(|_| sites.session("start")).map(drop))
+}
+
+fn switch_bricks(sites: &Sites, verb: &str) -> anyhow::Result<()> {
+    for brick in ["00-servers:/srv/b0", "01-servers:/srv/b0", "00-servers:/srv/b1", "01-servers:/srv/b1"] {
+        sites.pool().run(0, &format!("gluster {verb} gluster-{brick} force"))?;
+        sites.pool().wait_for(
+            0,
+            &format!("gluster volume status v gluster-{brick} clients | grep -q ^192.168.50.100:"),
+        )?;
+        change(sites, &format!("date +%N >>x/y/1; touch $(mktemp -u x/{verb}XXXXXX)"))?;
+    }
+    Ok(())
+}
+
+fn switch_servers(sites: &Sites, to: Implementation) -> anyhow::Result<()> {
+    (0..2).try_for_each(|server| sites.pool().stop_glusterd(server))?;
+    (0..2).try_for_each(|server| sites.pool().start_glusterd(server, to))?;
+    if matches!(to, Lockstep) {
+        sites.pool().run(0, "gluster adopt")?;
+    }
+    (0..2).try_for_each(|server| {
+        sites.pool().wait_for(server, "[ $(gluster pool list | grep -c ' *Connected') = 2 ]")
+    })
+}
+
+fn there_and_back() -> anyhow::Result<()> {
+    let sites = Sites::start(&[GlusterFs; 2], GlusterFs, "replica 2", &[])?;
+    let pool = sites.pool();
+    sites.begin()?;
+    let log = || {
+        (0..2)
+            .flat_map(|server| {
+                pool.run(
+                    server,
+                    "grep -v 'Time Taken' /var/log/glusterfs/geo-replication/*/gsyncd.log | tail -n 40",
+                )
+            })
+            .collect::<String>()
+    };
+    pool.wait_for(0, &format!("sleep 10; [ $({} status | grep -c 'Changelog Crawl') = 2 ]", sites.command()))
+        .with_context(log)?;
+    // GlusterFS has lost one set's files when they came together with their directories.
+    change(&sites, "mkdir -p x/y/z")?;
+    sites.await_arrival().with_context(log).context("by GlusterFS")?;
+    fill(&sites)?;
+    sites.await_arrival().with_context(log).context("by GlusterFS")?;
+    // GlusterFS's mark lies before its last changelog, so either program applies that one again.
+    for _ in 0..2 {
+        change(&sites, "for n in $(seq 8); do date +%N >>tick$n; done")?;
+        sites.await_arrival().with_context(log).context("by GlusterFS")?;
+    }
+    let columns = || sites.session("status detail | grep -v '^ *$' | head -1 | tr -s ' '");
+    let original = columns()?;
+    without_copying(&sites, || {
+        change(&sites, "mv x/y/2 two; echo late >late")?;
+        switch_servers(&sites, Lockstep)?;
+        (0..2).try_for_each(|server| pool.wait_for(server, "! pgrep -f 'gsyncd.p[y]'"))?;
+        change(&sites, "mv x/large large; rm x/y/3").map(drop)
+    })
+    .context("from GlusterFS's bricks")?;
+    ensure!(columns()? == original, "GlusterFS: {original}Lockstep: {}", columns()?);
+    without_copying(&sites, || switch_bricks(&sites, "adopt")).context("from Lockstep's bricks")?;
+    ensure!(
+        pool.finish(0, "gluster hand-back")?.status != Some(0),
+        "GlusterFS was given bricks without changelogs"
+    );
+    let before = sites.received_bytes()?;
+    switch_bricks(&sites, "hand-back")?;
+    pool.wait_for(0, "gluster hand-back")?;
+    switch_servers(&sites, GlusterFs)?;
+    change(&sites, "mv late later; echo back >back")?;
+    // GlusterFS completes no checkpoint on an idle volume.
+    sites.await_arrival().with_context(log).context("by GlusterFS again")?;
+    check_sent_since(&sites, before)
+}
