@@ -14,6 +14,7 @@ mod delay;
 mod deployment;
 mod layout;
 mod moosefs;
+mod safeguards;
 mod scale;
 mod steps;
 mod threads;
@@ -85,6 +86,11 @@ pub fn with_two_clients(
     let segment = Segment::enter()?;
     selection.gluster.iter().try_for_each(|packages| version::replace(&segment, packages))?;
     two_clients::run(effort, delay_us.map(Delay::new).transpose()?.as_ref())
+}
+
+pub fn with_safeguards(effort: Effort) -> anyhow::Result<Report> {
+    let _segment = Segment::enter()?;
+    safeguards::run(effort)
 }
 
 pub fn at_scale(effort: Effort) -> anyhow::Result<Report> {

@@ -89,6 +89,8 @@ enum Benchmark {
     GlusterServers(gluster::Selection),
     /// Measure the GlusterFS mount's memory with a million files
     GlusterMemory,
+    /// Measure what bitrot detection, snapshots and geo-replication cost, and a snapshot of a million files
+    GlusterSafeguards,
     /// Measure how GlusterFS operations scale with servers, clients and the size of a directory
     GlusterScale,
     /// Measure each GlusterFS thread's processor time per operation, and derive the ceilings on a large server
@@ -173,6 +175,7 @@ fn main() -> ExitCode {
             ("gluster-servers", &|effort| gluster::servers(effort, selection))
         }
         Benchmark::GlusterMemory => ("gluster-memory", &gluster::memory),
+        Benchmark::GlusterSafeguards => ("gluster-safeguards", &gluster::with_safeguards),
         Benchmark::GlusterScale => ("gluster-scale", &gluster::at_scale),
         Benchmark::GlusterThreads => ("gluster-threads", &gluster::by_thread),
         Benchmark::Csi => ("csi", &claims::run),

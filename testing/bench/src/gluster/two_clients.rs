@@ -16,7 +16,7 @@ use crate::race::Race;
 use crate::report::Report;
 
 const FIRST: &str = "/mnt/webData";
-const SECOND: &str = "/mnt/second";
+pub const SECOND: &str = "/mnt/second";
 
 #[derive(Clone, Copy)]
 enum System {
@@ -83,19 +83,23 @@ const WORKLOADS: [(&str, Work); 11] = [
     ("4 KiB direct random read, depth 16", Work::Fio(READ_16)),
 ];
 
-pub fn run(effort: Effort, delay: Option<&Delay>) -> anyhow::Result<Report> {
+/// A race without results for each workload.
+pub fn races(names: &[&'static str], goals: &'static [(&'static str, f64)]) -> Vec<Race> {
     let row = |(what, work): &(&str, Work)| {
         let is_rate = matches!(work, Work::Fio(_));
-        let entrants: Vec<(&str, Vec<f64>)> = SYSTEMS.map(|(name, _)| (name, Vec::new())).into();
-        Race {
-            what: (*what).to_owned(),
-            unit: if is_rate { "/s" } else { "ms" },
-            is_rate,
-            entrants,
-            goals: ROW_GOALS,
-        }
+        let entrants: Vec<(&str, Vec<f64>)> = names.iter().map(|name| (*name, Vec::new())).collect();
+        Race { what: (*what).to_owned(), unit: if is_rate { "/s" } else { "ms" }, is_rate, entrants, goals }
     };
-    let mut races: Vec<Race> = WORKLOADS.iter().map(row).collect();
+    WORKLOADS.iter().map(row).collect()
+}
+
+pub fn mean(races: &[Race], ours: &str, peer: &str, goal: Option<Goal>) -> Figure {
+    let logarithm = races.iter().map(|race| race.ratio_of(ours, peer).ln()).sum::<f64>() / races.len() as f64;
+    Figure::once(format!("geometric mean of {ours} against {peer}"), logarithm.exp(), "times", goal)
+}
+
+pub fn run(effort: Effort, delay: Option<&Delay>) -> anyhow::Result<Report> {
+    let mut races = races(&SYSTEMS.map(|(name, _)| name), ROW_GOALS);
     for round in 0..effort.rounds {
         // Each round starts with another system.
         for system in (round..round + SYSTEMS.len()).map(|turn| turn % SYSTEMS.len()) {
@@ -105,17 +109,8 @@ pub fn run(effort: Effort, delay: Option<&Delay>) -> anyhow::Result<Report> {
             races.iter_mut().zip(values).for_each(|(race, value)| race.entrants[system].1.push(value));
         }
     }
-    let mean = |(ours, peer, goal): (&str, &str, f64)| {
-        let logarithm =
-            races.iter().map(|race| race.ratio_of(ours, peer).ln()).sum::<f64>() / races.len() as f64;
-        Figure::once(
-            format!("geometric mean of {ours} against {peer}"),
-            logarithm.exp(),
-            "times",
-            Some(Goal::AtLeast(goal)),
-        )
-    };
-    Ok(Report { figures: MEAN_GOALS.map(mean).into(), races, ..Report::new(effort.seconds) })
+    let figures = MEAN_GOALS.map(|(ours, peer, goal)| mean(&races, ours, peer, Some(Goal::AtLeast(goal))));
+    Ok(Report { figures: figures.into(), races, ..Report::new(effort.seconds) })
 }
 
 fn deploy_and_measure(system: System, effort: Effort, delay: Option<&Delay>) -> anyhow::Result<Vec<f64>> {
@@ -135,7 +130,7 @@ fn deploy_and_measure(system: System, effort: Effort, delay: Option<&Delay>) -> 
     measure(deployment.pool(), effort, delay)
 }
 
-fn measure(pool: &Pool, effort: Effort, delay: Option<&Delay>) -> anyhow::Result<Vec<f64>> {
+pub fn measure(pool: &Pool, effort: Effort, delay: Option<&Delay>) -> anyhow::Result<Vec<f64>> {
     effort.limit_mbit.map_or(Ok(()), |mbit| pool.limit_client(mbit))?;
     if let Some(delay) = delay {
         eprintln!("a round trip takes {} ms", delay.apply(pool)?);
