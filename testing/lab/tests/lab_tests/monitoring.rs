@@ -21,6 +21,12 @@ const RESOURCE: &str = r#"resource r0 {
     on b { address 10.1.0.3:7788; }
 }"#;
 
+/// Stands in for `ssh -W [HOST]:PORT`.
+const SSH: &str = r#"#!/bin/bash
+until [ "$1" = -W ]; do shift; done
+exec 3<>/dev/tcp/10.1.0.2/${2##*:}
+cat <&3 & cat >&3; kill $!"#;
+
 #[test]
 fn a_server_with_every_daemon_can_be_monitored() {
     if !can_run("a_server_with_every_daemon_can_be_monitored") {
@@ -36,7 +42,7 @@ fn a_server_with_every_daemon_can_be_monitored() {
     start_gluster(&lab);
 
     logs::check(&lab);
-    metrics::check(&lab);
+    with_safeguards(&lab, || metrics::check(&lab));
     lab.inside("b", "kill -CONT $(cat /run/gluster/vols/archive/*.pid)");
     watch::check(&lab);
     bundle::check(&lab);
@@ -84,4 +90,27 @@ fn start_gluster(lab: &TestLab) {
     );
     lab.inside("b", "kill -STOP $(cat /run/gluster/vols/archive/*.pid)");
     lab.inside("a", "gluster volume rebalance archive start");
+}
+
+/// Runs `check` beside a volume that has bitrot detection, a schedule of snapshots and geo-replication.
+fn with_safeguards(lab: &TestLab, check: impl FnOnce()) {
+    let session = "gluster --mode=script volume geo-replication docs 10.1.0.2::copy";
+    lab.inside("a", &format!("install /dev/stdin /usr/local/bin/ssh <<'END'\n{SSH}\nEND"));
+    lab.inside(
+        "a",
+        &format!(
+            "set -e; for name in docs copy; do gluster volume create $name 10.1.0.2:/bricks/$name force; gluster volume start $name; done
+             gluster volume bitrot docs enable; gluster snapshot schedule docs every 1h keep 1; {session} create; {session} start"
+        ),
+    );
+    lab.wait_until(TIMEOUT, "a", &format!("{session} status | grep 'Changelog Crawl'"));
+    check();
+    lab.inside(
+        "a",
+        &format!(
+            "set -e; {session} stop; {session} delete; gluster snapshot schedule docs off
+             gluster snapshot list docs | grep -q 'No snapshots' || gluster --mode=script snapshot delete volume docs
+             for name in docs copy; do for verb in stop delete; do gluster --mode=script volume $verb $name; done; done"
+        ),
+    );
 }
