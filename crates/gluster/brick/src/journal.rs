@@ -116,7 +116,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Must follow the request, so that whoever reads the record finds the change.
+    /// Must follow the request, so that the session that reads the record finds the change.
     pub fn note(&self, call: &Call<'_>, request: &Request<'_>) {
         if !self.is_on.load(Ordering::Acquire) || call.caller.pid == REBALANCE_PID {
             return;

@@ -169,7 +169,7 @@ impl Handler {
                 let offset = if seek.whence == libc::SEEK_HOLE as u32 { size } else { seek.offset };
                 Answer::Offset((seek.offset < size).then_some(offset).ok_or(Errno::NXIO)?)
             }
-            // Nobody can change the file, so a lock has nothing to exclude.
+            // A snapshot's file is read-only, so a lock has no writer to exclude.
             Operation::Setlk(_) | Operation::Setlkw(_) => Answer::Done,
             _ => return Err(Errno::ROFS),
         })

@@ -200,7 +200,7 @@ impl Copying {
             self.proposer.commit(Change::Snapshot(finish(id, bricks)))
         })();
         if outcome.is_err() {
-            // Whatever fails here, the servers see that nobody coordinates the copy, and remove it.
+            // If these requests fail too, each server finds the copy without a coordinator, and removes it.
             let _ = job.on_bricks(BrickStep::Cancel);
             let _ = self.proposer.commit(Change::Snapshot(SnapshotChange::Abandon { id }));
         }
