@@ -137,6 +137,27 @@ fn a_cycle_of_directories_gets_a_path_again() {
 }
 
 #[test]
+fn an_inode_whose_address_leads_to_another_of_its_generation_is_kept() {
+    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let reader = Reader::new(&PLAIN.disk).unwrap();
+    let [damaged, other] = ["early/level0", "early/level0/level1/file1"].map(|it| reader.path(it).unwrap());
+    let number = [damaged.dinode.num.formal_ino.get().to_be_bytes(), other.addr.to_be_bytes()].concat();
+    for addr in [damaged.addr, other.addr] {
+        disk.write_at(&number, addr * 4096 + 24).unwrap();
+    }
+    assert_eq!(all.survivors_in(&repair(&disk, "")), all.survivors_in(&all));
+}
+
+#[test]
+fn a_name_survives_the_loss_of_its_hash_and_length() {
+    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let directory = Reader::new(&PLAIN.disk).unwrap().path("early/level0").unwrap();
+    let at = find(&directory.body, b"level1", gfs2_format::disk_hash(b"level1")).unwrap().unwrap().0.offset;
+    disk.write_at(&[0xff; 6], directory.addr * 4096 + (DINODE_BYTES + at + 18) as u64).unwrap();
+    assert_eq!(all.survivors_in(&repair(&disk, "")), all.survivors_in(&all));
+}
+
+#[test]
 fn a_short_device_and_a_later_format_are_refused() {
     let (short, later, mut start) = (Disk::new(64 << 20), PLAIN.disk.copy(), vec![0; 64 << 20]);
     later.read_at(&mut start, 0).and_then(|()| short.write_at(&start, 0)).unwrap();

@@ -47,9 +47,12 @@ impl Inode {
         if stated.addr == addr {
             return Ok(Self::recognize(block, addr, draft.geometry()).filter(|_| stated == inum));
         }
-        if BlockKind::of(&block) != Some(BlockKind::Dinode)
-            || fields(&draft.read(stated.addr.get())?).num == stated
-        {
+        if BlockKind::of(&block) != Some(BlockKind::Dinode) {
+            return Ok(None);
+        }
+        // Generations are not unique, so a damaged address can lead to an inode with the same one.
+        let other = draft.read(stated.addr.get())?;
+        if fields(&other).num == stated && (stated.formal_ino != inum.formal_ino || other == block) {
             return Ok(None);
         }
         Dinode::mut_from_prefix(&mut block).expect("it has been read above").0.num = inum;

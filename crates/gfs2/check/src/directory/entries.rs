@@ -36,9 +36,12 @@ pub(super) fn parse<'a>(area: &'a [u8], fault: &mut Option<String>) -> Vec<Entry
         let is_inside = |name: &&[u8]| leads_on && dirent_size(name.len()) <= record;
         let confirmed = stated.filter(matches);
         let name = match confirmed {
-            None if !is_lost => {
-                (1..=NAME_BYTES_MAX).map_while(of_length).find(matches).or(stated.filter(is_inside))
-            }
+            None if !is_lost => (1..=NAME_BYTES_MAX)
+                .map_while(of_length)
+                .find(matches)
+                .or(stated.filter(is_inside))
+                // The padding, or else the high byte of the next entry's generation, is almost always zero.
+                .or_else(|| of_length(after.iter().position(|byte| *byte == 0)?)),
             confirmed => confirmed,
         };
         let entry =

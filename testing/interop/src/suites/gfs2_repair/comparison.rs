@@ -27,8 +27,18 @@ pub enum Source {
     Kernel(&'static str),
 }
 
+/// The exit status of both checkers for a format version that they do not know.
+const UNKNOWN_FORMAT: Option<i32> = Some(16);
+
+enum Outcome {
+    Consistent,
+    /// The damage has made the format version a plausible later one.
+    RefusedByBoth,
+}
+
 #[derive(Default)]
 struct Tally {
+    refused: usize,
     /// The seeds whose damage Lockstep has reported.
     repaired: usize,
     /// The seeds after which the original still finds errors in its own repair.
@@ -73,18 +83,22 @@ pub fn run(
     ensure!(undamaged.status == Some(0), "without damage: {undamaged:?}");
     let (seeds, mut failures) = (Vec::from_iter(seeds), Vec::new());
     for batch in seeds.chunks(BATCH) {
+        let mut mountable = Vec::new();
         for seed in batch {
             let disk = comparison.image.disk.copy();
             let damage = comparison.targets.damage(&disk, xxh64(name.as_bytes(), *seed))?;
-            failures.extend(
-                comparison.repair(&disk, *seed).err().map(|why| format!("{seed}: {damage:?}: {why:#}")),
-            );
+            match comparison.repair(&disk, *seed) {
+                Ok(Outcome::RefusedByBoth) => continue,
+                Ok(Outcome::Consistent) => {}
+                Err(why) => failures.push(format!("{seed}: {damage:?}: {why:#}")),
+            }
+            mountable.push(*seed);
         }
-        failures.extend(comparison.mount(batch)?);
+        failures.extend(comparison.mount(&mountable)?);
     }
-    let Tally { repaired, left_damaged, better, lost: [ours, theirs] } = comparison.tally;
+    let Tally { refused, repaired, left_damaged, better, lost: [ours, theirs] } = comparison.tally;
     let summary = format!(
-        "{} images, {repaired} repaired; {ours} files lost, by the original {theirs}; more are intact on {better}; \
+        "{} images, {repaired} repaired, {refused} refused by both; {ours} files lost, by the original {theirs}; more are intact on {better}; \
          the original has left {left_damaged} damaged",
         seeds.len()
     );
@@ -111,11 +125,17 @@ impl Comparison<'_> {
     }
 
     /// Leaves Lockstep's result in a file whose name is the seed.
-    fn repair(&mut self, disk: &Disk, seed: u64) -> anyhow::Result<()> {
+    fn repair(&mut self, disk: &Disk, seed: u64) -> anyhow::Result<Outcome> {
         let [ours, theirs] =
             [seed.to_string(), "image".to_owned()].map(|name| self.guest.shared_dir().join(name));
         disk.save(&ours)?;
         let repair = Fsck::of_lockstep(&lockstep::path()).run("-y", &ours)?;
+        if repair.status == UNKNOWN_FORMAT && self.original.repair("-y", disk, &theirs)? == UNKNOWN_FORMAT {
+            ensure!(Disk::load(&ours)?.has_content_of(disk), "a refusal has changed the disk");
+            fs::remove_file(ours)?;
+            self.tally.refused += 1;
+            return Ok(Outcome::RefusedByBoth);
+        }
         ensure!(matches!(repair.status, Some(0 | 1)), "{repair:?}");
         let findings = Vec::from_iter(repair.stdout.lines().take(10)).join("\n");
         let judgment = self.original.run("-n", &ours)?;
@@ -137,7 +157,7 @@ impl Comparison<'_> {
             kept.intact >= reference.intact && kept.at_their_paths >= reference.at_their_paths,
             "{kept:?}, but after the original {reference:?}\n{findings}"
         );
-        Ok(())
+        Ok(Outcome::Consistent)
     }
 
     /// Returns the kernel's failures, and removes the images.
