@@ -21,15 +21,17 @@ impl<'a> Source<'a> {
         let servers: Vec<&str> =
             text[..colon].split(',').filter(|server| !server.is_empty()).map(bare).collect();
         let path = text[colon + 1..].trim_start_matches('/');
-        // The volfile of a snapshot is named snaps/SNAPSHOT/VOLUME.
-        let slashes = if path.starts_with("snaps/") && path.trim_end_matches('/').matches('/').count() > 1 {
-            2
-        } else {
-            0
-        };
-        let end = path.match_indices('/').nth(slashes).map_or(path.len(), |(at, _)| at);
-        let (volume, subdirectory) = (&path[..end], path.get(end + 1..).unwrap_or_default());
+        let (volume, subdirectory) = path.split_once('/').unwrap_or((path, ""));
         (!servers.is_empty() && !volume.is_empty()).then_some(Self { servers, volume, subdirectory })
+    }
+
+    /// The other meaning of `SERVER:/snaps/SNAPSHOT/VOLUME[/SUBDIRECTORY]`, which takes precedence if the snapshot
+    /// exists: the name of the snapshot's volfile, and the subdirectory in it.
+    pub fn snapshot(&self) -> Option<(String, &'a str)> {
+        let mut parts = self.subdirectory.splitn(3, '/');
+        let (snapshot, volume) = (parts.next()?, parts.next()?);
+        (self.volume == "snaps" && !snapshot.is_empty() && !volume.is_empty())
+            .then(|| (format!("snaps/{snapshot}/{volume}"), parts.next().unwrap_or_default()))
     }
 }
 
@@ -85,6 +87,16 @@ mod tests {
         }
         for text in ["v", "a:", "a:/", ":/v", "/etc/a:b.vol"] {
             assert_eq!(Source::parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn snapshots() {
+        let snapshot = |text| Source::parse(text).unwrap().snapshot();
+        assert_eq!(snapshot("a:/snaps/s/v"), Some(("snaps/s/v".to_owned(), "")));
+        assert_eq!(snapshot("a:/snaps/s/v/d/e"), Some(("snaps/s/v".to_owned(), "d/e")));
+        for text in ["a:/snaps", "a:/snaps/s", "a:/snaps/s/", "a:/v/s/v"] {
+            assert_eq!(snapshot(text), None, "{text}");
         }
     }
 

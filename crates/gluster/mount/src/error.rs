@@ -64,6 +64,12 @@ pub enum DaemonError {
 }
 
 impl DaemonError {
+    /// Whether a volfile server has answered that it has no such volume.
+    pub fn is_unknown_volume(&self) -> bool {
+        matches!(self, Self::NoVolfileServer(failures)
+            if failures.iter().any(|(_, why)| why.kind() == io::ErrorKind::NotFound))
+    }
+
     /// For `map_err`: attaches `path` to an I/O error.
     pub fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |cause| Self::File { path: path.to_owned(), cause }

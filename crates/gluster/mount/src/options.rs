@@ -54,6 +54,8 @@ pub struct MountRequest {
     pub volume: String,
     /// The directory of the volume to mount as the root; empty for the whole volume.
     pub subdirectory: String,
+    /// `subdir-mount`, which applies if the source has no subdirectory.
+    pub subdirectory_option: String,
     pub directory: PathBuf,
     pub flags: MountFlags,
     /// The SELinux options to pass to mount(2).
@@ -113,6 +115,7 @@ impl MountRequest {
             secure_management: None,
             volume: volume.to_owned(),
             subdirectory: String::new(),
+            subdirectory_option: String::new(),
             directory: PathBuf::from(directory),
             flags: MountFlags::empty(),
             labels: Vec::new(),
@@ -159,11 +162,17 @@ impl MountRequest {
                 Err(mistake) => request.mistakes.push(mistake),
             }
         }
-        if !subdirectory.is_empty() {
-            subdirectory.clone_into(&mut request.subdirectory);
-        }
+        request.subdirectory =
+            if subdirectory.is_empty() { &request.subdirectory_option } else { subdirectory }.to_owned();
         request.options.has_capabilities |= request.options.has_labels;
         Ok(request)
+    }
+
+    /// The request for the snapshot that the source may mean.
+    pub fn for_snapshot(&self) -> Option<Self> {
+        let (volume, below) = Source::parse(&self.source)?.snapshot()?;
+        let subdirectory = if below.is_empty() { &self.subdirectory_option } else { below };
+        Some(Self { volume, subdirectory: subdirectory.to_owned(), ..self.clone() })
     }
 
     /// Resolves the mount point and the log file against the directory `base`, if they are relative paths.
@@ -218,7 +227,7 @@ impl MountRequest {
             Setting::SeLinux(is_on) => self.options.has_labels = is_on,
             Setting::ServerFamily(family) => self.family = Some(family),
             Setting::SquashExempt(is_on) => self.is_squash_exempt = is_on,
-            Setting::Subdirectory(path) => self.subdirectory = path,
+            Setting::Subdirectory(path) => self.subdirectory_option = path,
             Setting::TopTranslator(name) => self.overrides.top = Some(name),
             Setting::Translator(option) => self.overrides.options.push(option),
         }

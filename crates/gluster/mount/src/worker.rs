@@ -46,7 +46,8 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     let _ = BRICK_PORTS.set(store.table("ports").map_err(DaemonError::Supervisor)?.into());
     let mut wait = StartupWait::new(request, store.is_successor, &mut signals);
     let stored = store.volfile().map_err(DaemonError::Supervisor)?;
-    let text = stored.map_or_else(|| fetch_volfile(request, &mut wait), Ok)?;
+    let (request, text) = resolve_source(request, stored, &mut wait)?;
+    let request = &request;
     let read = if store.is_successor { Volfile::read_structure } else { Volfile::read };
     let volfile = read(&text, &request.overrides)?;
     store.save_volfile(&text).map_err(DaemonError::Supervisor)?;
@@ -178,6 +179,30 @@ fn connect<'a>(
     }
     let _ = connections.subdirectory.set(path);
     Ok((build()?, ""))
+}
+
+/// Decides whether the source means a snapshot or a subdirectory. Returns that request, and its volfile.
+fn resolve_source(
+    request: &MountRequest,
+    stored: Option<String>,
+    wait: &mut StartupWait<'_>,
+) -> Result<(MountRequest, String), DaemonError> {
+    match (request.for_snapshot(), stored) {
+        (None, Some(text)) => Ok((request.clone(), text)),
+        (None, None) => Ok((request.clone(), fetch_volfile(request, wait)?)),
+        (Some(snapshot), Some(text)) => {
+            // A client's top translator has the volume's name, and a snapshot's volume is named by a UUID.
+            let is_volume = text.lines().any(|line| line.split_whitespace().eq(["volume", &request.volume]));
+            Ok((if is_volume { request.clone() } else { snapshot }, text))
+        }
+        (Some(snapshot), None) => match fetch_volfile(&snapshot, wait) {
+            Ok(text) => Ok((snapshot, text)),
+            Err(why) if why.is_unknown_volume() => {
+                Ok((request.clone(), fetch_volfile(request, wait).or(Err(why))?))
+            }
+            Err(why) => Err(why),
+        },
+    }
 }
 
 /// Fetches the volfile from the first server that provides it, or reads it from the source path.

@@ -105,6 +105,7 @@ fn on_gluster(mount: &Mount, source: &Source<'_>, system: &System, report: &mut 
     let mut bricks = volumes.iter().flat_map(|volume| &volume.bricks);
     if bricks.any(|brick| is_local || is_same_host(&brick.host, server))
         && volumes.iter().all(|v| v.name != volume)
+        && source.snapshot().is_none()
     {
         let known = list(volumes.iter().map(|volume| &volume.name));
         let reason = format!("this mount will fail: {server} has no volume {volume}, only {known}");

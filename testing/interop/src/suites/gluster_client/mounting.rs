@@ -32,6 +32,8 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("mount-subdirectory-on-ours", false, |_| check(Lockstep, "subdirectory")),
     scenario("mount-subdirectory-allowed", false, |_| allowed_subdirectory(GlusterFs)),
     scenario("mount-subdirectory-allowed-on-ours", false, |_| allowed_subdirectory(Lockstep)),
+    scenario("mount-subdirectory-of-snaps", false, |_| subdirectory_of_snaps(GlusterFs)),
+    scenario("mount-subdirectory-of-snaps-on-ours", false, |_| subdirectory_of_snaps(Lockstep)),
     scenario("mount-read-only", false, |_| check(Lockstep, "read_only")),
     scenario("mount-sigterm", false, |_| check(Lockstep, "sigterm")),
     scenario("mount-introspection", false, |_| check(Lockstep, "introspection")),
@@ -285,6 +287,13 @@ fn link_files_differ(servers: Implementation) -> anyhow::Result<()> {
     }
     pool.mount("v", Lockstep)?;
     pool.run_at_client("set -e; for n in $(seq 100 163); do grep -qx $n /mnt/v/b$n; done").map(drop)
+}
+
+fn subdirectory_of_snaps(servers: Implementation) -> anyhow::Result<()> {
+    let pool = start_pool(&[servers; 2])?;
+    pool.run(0, &format!("gluster --mode=script volume create snaps replica 2 {} force", pair(2)))?;
+    pool.run(0, "gluster volume start snaps")?;
+    call(&pool, "subdirectory_of_snaps")
 }
 
 /// Checks that `auth.allow` can grant the client one subdirectory, and later revoke it.

@@ -70,6 +70,16 @@ def subdirectory():
     for below, why in ('none', 'No such file'), ('some/where/old', 'not a directory'):
         assert why in refused(f'mkdir -p /mnt/b; mount -t glusterfs {SERVER}:/v/{below} /mnt/b')[1]
 
+def subdirectory_of_snaps():
+    """The source has the form of a snapshot's."""
+    whole = mount('whole', source=f'{SERVER}:/snaps')
+    (whole / 'a/b/c').mkdir(parents=True)
+    a = mount('a', source=f'{SERVER}:/snaps/a/b')
+    assert os.listdir(a) == ['c']
+    kill(a)
+    (a / 'new').touch()
+    assert sorted(os.listdir(whole / 'a/b')) == ['c', 'new']
+
 def allowed_subdirectory():
     ours = lambda below: f'mkdir -p /mnt/b; mount -t glusterfs {SERVER}:/v{below} /mnt/b'
     # Bricks learn of an option a moment after the command has returned.
