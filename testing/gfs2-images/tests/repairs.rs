@@ -149,6 +149,15 @@ fn an_inode_whose_address_leads_to_another_of_its_generation_is_kept() {
 }
 
 #[test]
+fn an_inode_with_a_wrong_address_is_kept_without_its_directory() {
+    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let addr = |path: &str| Reader::new(&PLAIN.disk).unwrap().path(path).unwrap().addr;
+    zero(&disk, addr("early/level0")..addr("early/level0") + 1);
+    disk.write_at(&77_u64.to_be_bytes(), addr("early/level0/level1") * 4096 + 32).unwrap();
+    assert_eq!(all.survivors_in(&repair(&disk, "")).intact, all.survivors_in(&all).intact - 2);
+}
+
+#[test]
 fn a_name_survives_the_loss_of_its_hash_and_length() {
     let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
     let directory = Reader::new(&PLAIN.disk).unwrap().path("early/level0").unwrap();

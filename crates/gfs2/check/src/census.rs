@@ -30,6 +30,8 @@ pub(crate) struct Census {
     pub damaged: BTreeMap<u64, String>,
     /// The pointers to blocks that had been claimed before, each with its inode.
     pub shared: Vec<(u64, Pointer)>,
+    /// The blocks that were marked as inodes and have a dinode's header, but another address.
+    pub misplaced: Vec<u64>,
     pub ledger: Ledger,
 }
 
@@ -44,7 +46,13 @@ pub(crate) fn take(
     space.forget_claims();
     let mut ledger = Ledger::new(space.blocks().end);
     tops.for_each(|inum| ledger.add_entry(Link { inum, kind: DIRECTORY, parent: Some(inum) }));
-    let census = Census { directories: Vec::new(), damaged: BTreeMap::new(), shared: Vec::new(), ledger };
+    let census = Census {
+        directories: Vec::new(),
+        damaged: BTreeMap::new(),
+        shared: Vec::new(),
+        misplaced: Vec::new(),
+        ledger,
+    };
     let mut pass = Pass { draft, report, space, allows_trusted, census };
     let mut buffer = vec![0; READ_BYTES_MAX];
     let mut batch = pass.request_batch(0);
@@ -92,7 +100,9 @@ impl Pass<'_> {
     }
 
     fn visit(&mut self, block: &mut [u8], addr: u64) -> Result {
+        let has_header = BlockKind::of(block) == Some(BlockKind::Dinode);
         let recognized = Inode::recognize(block, addr, self.draft.geometry());
+        self.census.misplaced.extend((has_header && recognized.is_none()).then_some(addr));
         let Some(mut inode) =
             recognized.filter(|_| self.space.claim(addr, BlockState::Dinode) == Claim::Granted)
         else {

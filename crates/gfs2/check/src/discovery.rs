@@ -75,3 +75,20 @@ pub(crate) fn adopt_named(
     }
     Ok(has_adopted)
 }
+
+/// Adopts those of the `misplaced` inodes whose blocks no other inode has. Returns whether there were any.
+pub(crate) fn adopt_misplaced(
+    draft: &Draft<'_>,
+    report: &Report<'_>,
+    space: &mut Space,
+    misplaced: Vec<u64>,
+) -> Result<bool> {
+    let mut has_adopted = false;
+    for addr in misplaced {
+        if let Some(mut inode) = Inode::misplaced(draft, addr)?.filter(|_| !space.is_claimed(addr)) {
+            adopt(draft, report, space, &mut inode)?;
+            has_adopted = true;
+        }
+    }
+    Ok(has_adopted)
+}

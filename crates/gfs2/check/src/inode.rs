@@ -60,6 +60,15 @@ impl Inode {
         inode.iter_mut().for_each(|inode| inode.corrections.push(wrong("di_num.no_addr", stated.addr, addr)));
         Ok(inode)
     }
+
+    /// Reads an inode with a wrong address for which only the bitmap speaks, unless it may be the copy of another.
+    pub fn misplaced(draft: &Draft<'_>, addr: u64) -> Result<Option<Self>> {
+        let stated = fields(&draft.read(addr)?).num;
+        if fields(&draft.read(stated.addr.get())?).num == stated {
+            return Ok(None);
+        }
+        Self::named(draft, Inum::new(stated.formal_ino.get(), addr))
+    }
 }
 
 fn wrong(field: &str, found: impl std::fmt::Display, right: impl std::fmt::Display) -> String {

@@ -55,7 +55,8 @@ pub fn check<'a>(device: &'a dyn Device, observer: &dyn Observer, now: Timestamp
     let index =
         system.read(&draft, Role::Rindex)?.map_or(Ok(Vec::new()), |it| groups::read_index(&draft, &it))?;
     let space = bitmaps::read(&draft, &groups::locate(&draft, report, &index)?)?;
-    let mut repair = Repair { draft: &draft, report, space, system, copier: Copier::new(), now };
+    let mut repair =
+        Repair { draft: &draft, report, space, system, copier: Copier::new(), misplaced: Vec::new(), now };
     repair.run_rounds(superblock.has_trusted_attributes())?;
     let next_log_blocks = repair.finish(&endings, superblock)?;
     Ok(Plan::new(draft, report.count(), next_log_blocks))
@@ -90,6 +91,8 @@ struct Repair<'a> {
     space: Space,
     system: System,
     copier: Copier,
+    /// Only the first census finds these, because it takes their marks away.
+    misplaced: Vec<u64>,
     now: Timestamp,
 }
 
@@ -113,6 +116,7 @@ impl Repair<'_> {
     /// Each kind of repair relies on a census that has found none of the earlier kinds. Returns whether there was any.
     fn repair_first_fault(&mut self, census: &Census) -> Result<bool> {
         let Self { draft, report, now, .. } = *self;
+        self.misplaced.extend(&census.misplaced);
         let strays = Strays::find(draft, report, &self.space, census)?;
         let may_hide_inodes = !census.ledger.is_balanced() || !census.damaged.is_empty();
         if may_hide_inodes && discovery::adopt_named(draft, report, &mut self.space, census, &strays)? {
@@ -122,7 +126,8 @@ impl Repair<'_> {
             self.rebuild_directories(census, &strays)?;
             return self.copier.separate(draft, report, &mut self.space, &census.shared).map(|()| true);
         }
-        Ok(self.rebuilder().repair_directories()?
+        Ok(discovery::adopt_misplaced(draft, report, &mut self.space, std::mem::take(&mut self.misplaced))?
+            || self.rebuilder().repair_directories()?
             || Links::new(draft, report, &mut self.space, &self.system).repair(census, now)?
             || self.rebuilder().make_files()?)
     }

@@ -90,7 +90,12 @@ pub fn run(
             match comparison.repair(&disk, *seed) {
                 Ok(Outcome::RefusedByBoth) => continue,
                 Ok(Outcome::Consistent) => {}
-                Err(why) => failures.push(format!("{seed}: {damage:?}: {why:#}")),
+                Err(why) => {
+                    // The kernel fills an image differently each time, so its seed does not bring the damage back.
+                    let kept = std::env::temp_dir().join(format!("lockstep-gfs2-fsck-{name}-{seed}"));
+                    disk.save(&kept)?;
+                    failures.push(format!("{seed}, kept as {}: {damage:?}: {why:#}", kept.display()));
+                }
             }
             mountable.push(*seed);
         }
