@@ -62,7 +62,7 @@ impl Executor {
                 let dispatch = || self.handlers.dispatch(call, xid, request, payload);
                 let answer =
                     arbitrated.unwrap_or_else(|| self.accounting.with_accounting(call, request, dispatch));
-                self.handlers.journal.note(call, request);
+                self.handlers.journal.note(call, request, &answer);
                 answer
             }
         };

@@ -133,6 +133,10 @@ impl Index {
         index_kind.or_else(|| self.looked_up.lock().get(gfid).cloned())
     }
 
+    pub fn is_virtual(&self, gfid: &Gfid) -> bool {
+        self.path_of(gfid).is_some()
+    }
+
     pub fn is_dirty_index(&self, gfid: &Gfid) -> bool {
         self.gfids[IndexKind::Dirty as usize] == *gfid
     }

@@ -20,6 +20,8 @@ use parking_lot::Mutex;
 use rustix::io::Result;
 
 use crate::client::Call;
+use crate::index::Index;
+use crate::response::Response;
 use crate::store::Store;
 use segments::Segments;
 
@@ -84,6 +86,7 @@ fn inode_record(request: &Request<'_>) -> Option<Record> {
 #[derive(Debug)]
 pub struct Journal {
     store: Arc<Store>,
+    index: Arc<Index>,
     is_on: AtomicBool,
     pending: Mutex<Pending>,
     /// Locked before `pending`.
@@ -91,9 +94,10 @@ pub struct Journal {
 }
 
 impl Journal {
-    pub fn new(store: &Arc<Store>) -> Self {
+    pub fn new(store: &Arc<Store>, index: &Arc<Index>) -> Self {
         Self {
             store: Arc::clone(store),
+            index: Arc::clone(index),
             is_on: false.into(),
             pending: Mutex::default(),
             segments: Mutex::default(),
@@ -117,16 +121,22 @@ impl Journal {
     }
 
     /// Must follow the request, so that the session that reads the record finds the change.
-    pub fn note(&self, call: &Call<'_>, request: &Request<'_>) {
+    pub fn note(&self, call: &Call<'_>, request: &Request<'_>, response: &Response) {
         if !self.is_on.load(Ordering::Acquire) || call.caller.pid == REBALANCE_PID {
             return;
         }
         let Some(reach) = request.footprint().filter(|reach| reach.effect == Effect::Changes) else { return };
+        // Self-heal removes entries of the heal index, which a session would take for directories of the volume.
+        if reach.names().any(|(parent, _)| self.index.is_virtual(&parent)) {
+            return;
+        }
         let names = reach.names().filter(|(_, name)| name.len() <= u8::MAX.into());
+        // A session's own lookup can attempt a repair that fails, and would cause the next record for ever.
+        let inode = inode_record(request).filter(|_| !response.is_stale());
         let mut pending = self.pending.lock();
         names
             .map(|(parent, name)| Record::Entry(parent, name.to_vec()))
-            .chain(inode_record(request))
+            .chain(inode)
             .for_each(|it| pending.add(it));
     }
 

@@ -27,6 +27,15 @@ pub struct Response {
     pub upcalls: Vec<Upcall>,
 }
 
+impl Response {
+    /// Whether the request has failed because its inode does not exist.
+    pub fn is_stale(&self) -> bool {
+        // Every reply begins with the result and the errno.
+        let failure = [-1, Errno::STALE.raw_os_error()].map(i32::to_be_bytes);
+        self.reply.as_ref().is_some_and(|reply| reply.starts_with(failure.as_flattened()))
+    }
+}
+
 impl From<Vec<u8>> for Response {
     fn from(reply: Vec<u8>) -> Self {
         Self { reply: Some(reply), ..Self::default() }

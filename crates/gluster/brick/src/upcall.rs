@@ -10,6 +10,7 @@ use gluster_format::fop::PrePost;
 use gluster_format::handshake::CacheInvalidation;
 use gluster_format::iatt::{Iatt, OldIatt};
 use gluster_format::program::Callback;
+use gluster_format::rpc::ATIME;
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::Stat;
@@ -184,7 +185,8 @@ impl ClientCaches {
 
     /// Updates the atime on open if the client asks for it (`ctime.noatime off`).
     pub fn touch_on_open(&self, call: &Call<'_>, object: &Object, gfid: Gfid) -> Result<()> {
-        if call.caller.time.is_some_and(|time| time.changes != 0) {
+        // The opens that are steps of another operation carry that one's flags.
+        if call.caller.time.is_some_and(|time| time.changes == ATIME) {
             self.touch(call, object, gfid, TimeScope::Inode)?;
         }
         Ok(())

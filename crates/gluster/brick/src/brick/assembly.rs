@@ -69,7 +69,7 @@ impl Brick {
         let caches = Arc::new(ClientCaches::new(&store, &policy, &statistics));
         let space = Arc::new(Space::new(&store, &policy));
         let (barrier, captures) = (Arc::new(Barrier::default()), Arc::new(Captures::new(&store)));
-        let journal = Arc::new(Journal::new(&store));
+        let journal = Arc::new(Journal::new(&store, &index));
         let trash = Arc::new(Trash::new(&store, &policy, &captures));
         let retention = Arc::new(Retention::new(&store, &policy));
         let removed_directories = Arc::new(RemovedDirectories::new(&store));
