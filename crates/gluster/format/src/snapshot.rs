@@ -1,5 +1,7 @@
 //! The requests with which Lockstep's `glusterd` takes a snapshot of a brick. They travel as JSON in a brick op.
 
+pub mod cut;
+
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};

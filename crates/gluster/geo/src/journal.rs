@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use gluster_format::journal::{HEADER, Record, segment_name, segment_number};
 
@@ -12,8 +12,33 @@ const PAGE_BYTES: u64 = 32 << 10;
 /// A segment's number, and an offset in it.
 pub type Position = (u64, u64);
 
-/// The segments in order, each with its length.
-pub fn segments(directory: &Path) -> io::Result<Vec<Position>> {
+/// The files of a journal.
+pub trait Segments {
+    /// The numbers in order, each with its segment's length.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    fn list(&self) -> io::Result<Vec<Position>>;
+
+    /// Reads up to `size` bytes.
+    ///
+    /// # Errors
+    /// If the disk fails, or the segment is gone.
+    fn read(&self, from: Position, size: u64) -> io::Result<Vec<u8>>;
+}
+
+/// The journal's directory.
+impl Segments for PathBuf {
+    fn list(&self) -> io::Result<Vec<Position>> {
+        list_segments(self)
+    }
+
+    fn read(&self, (number, offset): Position, size: u64) -> io::Result<Vec<u8>> {
+        read_part(&self.join(segment_name(number)), offset, size)
+    }
+}
+
+fn list_segments(directory: &Path) -> io::Result<Vec<Position>> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?.collect::<io::Result<Vec<_>>>()?,
@@ -34,8 +59,12 @@ pub fn read_part(path: &Path, offset: u64, size: u64) -> io::Result<Vec<u8>> {
 
 /// Adds some records from `from` on. Returns where they end, and how many bytes follow. Whatever is missing or damaged
 /// becomes a gap.
-pub fn read(directory: &Path, from: Position, records: &mut Vec<Record>) -> io::Result<(Position, u64)> {
-    let all = segments(directory)?;
+pub fn read(
+    segments: &dyn Segments,
+    from: Position,
+    records: &mut Vec<Record>,
+) -> io::Result<(Position, u64)> {
+    let all = segments.list()?;
     let Some(&end) = all.last() else { return Ok((from, 0)) };
     let Some(&(number, length)) = all.iter().find(|(number, length)| *number == from.0 && *length >= from.1)
     else {
@@ -43,7 +72,7 @@ pub fn read(directory: &Path, from: Position, records: &mut Vec<Record>) -> io::
         records.push(Record::Gap);
         return Ok(((end.0, 0), end.1));
     };
-    let bytes = read_part(&directory.join(segment_name(number)), from.1, PAGE_BYTES)?;
+    let bytes = segments.read(from, PAGE_BYTES)?;
     let mut rest = if from.1 == 0 { bytes.strip_prefix(HEADER).unwrap_or(&[0]) } else { &bytes[..] };
     let is_damaged = loop {
         match Record::read(&mut rest) {

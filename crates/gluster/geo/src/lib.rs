@@ -1,8 +1,8 @@
 //! Geo-replication without its management.
 //!
-//! A [`Source`] reads one brick's records of what has changed. They are gathered in a [`Batch`], and a [`Mirror`] makes
+//! A [`Source`] reads one brick's records of what has changed. They are gathered in a [`Batch`], and a [`Replicator`] makes
 //! those names and inodes of the secondary what they are on the primary *now*. No operation is replayed, so order and
-//! repetition do not matter. Where records are missing, a [`Crawl`] supplies all names instead.
+//! repetition do not matter. Where records are missing, a crawl supplies all names instead.
 //!
 //! *Invariant:* an inode has the same gfid on both volumes, as with GlusterFS's geo-replication.
 
@@ -13,11 +13,13 @@ mod changelog;
 mod crawl;
 mod journal;
 mod mirror;
+mod replicator;
 mod source;
 mod survey;
 
 pub use batch::Batch;
-pub use crawl::Crawl;
-pub use mirror::{Comparison, Mirror, Options, Outcome, Volumes};
+pub use journal::Segments;
+pub use mirror::{Options, Volumes};
+pub use replicator::{Extras, Replicator, Round};
 pub use source::{Cursor, Page, Source};
 pub use survey::Survey;

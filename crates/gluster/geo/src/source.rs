@@ -10,7 +10,7 @@ use rustix::fs::{CWD, RenameFlags, XattrFlags};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{changelog, journal};
+use crate::{Segments, changelog, journal};
 
 const VERSION: u32 = 1;
 
@@ -40,6 +40,29 @@ pub struct Page {
     pub read_until_s: u64,
     /// Unless it is GlusterFS's, a running brick without a journal would lose changes.
     pub has_journal: bool,
+}
+
+impl Cursor {
+    fn new(now_s: u64) -> Self {
+        Self { version: VERSION, changelog: (now_s, 0), ..Self::default() }
+    }
+}
+
+impl Page {
+    /// Reads the records of Lockstep's brick after `from`. Without a place, they begin with a gap.
+    ///
+    /// # Errors
+    /// If the brick's disk fails.
+    pub fn of_journal(segments: &dyn Segments, from: Option<Cursor>, now_s: u64) -> io::Result<Self> {
+        let newest = segments.list()?.last().map(|(number, _)| *number);
+        let mut records = Vec::from_iter(from.is_none().then_some(Record::Gap));
+        let mut next =
+            from.unwrap_or_else(|| Cursor { journal: (newest.unwrap_or(0), 0), ..Cursor::new(now_s) });
+        let backlog_bytes;
+        (next.journal, backlog_bytes) = journal::read(segments, next.journal, &mut records)?;
+        let read_until_s = now_s.saturating_sub(FLUSH_DELAY_S);
+        Ok(Self { records, next, backlog_bytes, read_until_s, has_journal: newest.is_some() })
+    }
 }
 
 pub struct Source<'a> {
@@ -74,23 +97,20 @@ impl Source<'_> {
         u64::try_from(seconds).ok().filter(|seconds| length == value.len() && *seconds > 0)
     }
 
-    /// The stored place, and whether that is a new one.
-    fn cursor(&self, now_s: u64) -> (Cursor, bool) {
+    fn stored_cursor(&self) -> Option<Cursor> {
         let (stored, mark) =
             (read_cursor(&cursor_path(self.brick, self.session)), self.mark().filter(|_| self.is_taken_over));
-        let new = Cursor { version: VERSION, changelog: (now_s, 0), ..Cursor::default() };
         match (stored, mark) {
             // GlusterFS has come further, after a hand-back.
             (Ok(cursor), Some(mark))
                 if mark > cursor.changelog.0 && cursor.synced_s.is_none_or(|own| mark > own) =>
             {
-                (Cursor { changelog: (mark, 0), ..cursor }, false)
+                Some(Cursor { changelog: (mark, 0), ..cursor })
             }
-            (Ok(cursor), _) => (cursor, false),
             (Err(error), Some(mark)) if error.kind() == io::ErrorKind::NotFound => {
-                (Cursor { changelog: (mark, 0), synced_s: Some(mark), ..new }, false)
+                Some(Cursor { synced_s: Some(mark), ..Cursor::new(mark) })
             }
-            (Err(_), _) => (new, true),
+            (stored, _) => stored.ok(),
         }
     }
 
@@ -99,24 +119,14 @@ impl Source<'_> {
     /// # Errors
     /// If the brick's disk fails.
     pub fn read(&self, from: Option<Cursor>, now_s: u64) -> io::Result<Page> {
-        let (mut next, is_new) = from.map_or_else(|| self.cursor(now_s), |cursor| (cursor, false));
-        let directory = self.brick.join(DIRECTORY);
-        let newest = journal::segments(&directory)?.last().map(|(number, _)| *number);
-        let mut records = Vec::new();
-        if is_new {
-            records.push(Record::Gap);
-            next.journal = (newest.unwrap_or(0), 0);
-        }
-        let (position, backlog_bytes) = journal::read(&directory, next.journal, &mut records)?;
-        let progress = changelog::read(self.brick, next.changelog, self.runs_glusterfs, &mut records)?;
-        (next.journal, next.changelog) = (position, progress.next);
-        Ok(Page {
-            records,
-            next,
-            backlog_bytes: backlog_bytes.saturating_add(progress.backlog_bytes),
-            read_until_s: progress.unread_since_s.unwrap_or(now_s).saturating_sub(FLUSH_DELAY_S),
-            has_journal: newest.is_some(),
-        })
+        let mut page =
+            Page::of_journal(&self.brick.join(DIRECTORY), from.or_else(|| self.stored_cursor()), now_s)?;
+        let progress =
+            changelog::read(self.brick, page.next.changelog, self.runs_glusterfs, &mut page.records)?;
+        page.next.changelog = progress.next;
+        page.backlog_bytes = page.backlog_bytes.saturating_add(progress.backlog_bytes);
+        page.read_until_s = progress.unread_since_s.unwrap_or(now_s).saturating_sub(FLUSH_DELAY_S);
+        Ok(page)
     }
 
     /// Stores a place whose records have been applied, and removes the segments that all `sessions` have passed.
@@ -127,7 +137,7 @@ impl Source<'_> {
         let directory = self.brick.join(DIRECTORY);
         let places =
             sessions.iter().map(|id| read_cursor(&cursor_path(self.brick, *id)).map_or(0, |it| it.journal.0));
-        let (oldest, segments) = (places.min().unwrap_or(0), journal::segments(&directory)?);
+        let (oldest, segments) = (places.min().unwrap_or(0), directory.list()?);
         for (number, _) in segments.iter().rev().skip(1).filter(|(number, _)| *number < oldest) {
             // The brick may have removed it.
             let _ = fs::remove_file(directory.join(segment_name(*number)));
@@ -167,16 +177,16 @@ impl Source<'_> {
     }
 
     /// Whether GlusterFS would miss nothing if it continued the session.
-    pub fn is_ready_for_glusterfs(&self, now_s: u64) -> bool {
-        let ((cursor, is_new), mut records) = (self.cursor(now_s), Vec::new());
+    pub fn is_ready_for_glusterfs(&self) -> bool {
+        let Some(cursor) = self.stored_cursor() else { return true };
+        let mut records = Vec::new();
         let rest = journal::read(&self.brick.join(DIRECTORY), cursor.journal, &mut records);
         let can_continue = changelog::history(self.brick)
             .is_none_or(|it| self.mark().is_some_and(|mark| it.contains(&mark)));
-        is_new
-            || can_continue
-                && !cursor.needs_crawl
-                && records.is_empty()
-                && rest.is_ok_and(|(_, backlog)| backlog == 0)
+        can_continue
+            && !cursor.needs_crawl
+            && records.is_empty()
+            && rest.is_ok_and(|(_, backlog)| backlog == 0)
     }
 }
 
@@ -229,7 +239,7 @@ mod tests {
         write_segment(brick, 9, &many[..1], b"");
         assert_eq!(drain(&source(brick)), [Record::Gap, many[0].clone()]);
         assert_eq!(drain(&source(brick)), []);
-        assert_eq!(journal::segments(&brick.join(DIRECTORY)).unwrap().len(), 1);
+        assert_eq!(brick.join(DIRECTORY).list().unwrap().len(), 1);
     }
 
     #[test]

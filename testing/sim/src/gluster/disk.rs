@@ -40,6 +40,8 @@ struct Recording {
     /// The simulated disk's current contents, including changes that have not been synced.
     image: Image,
     space: Space,
+    /// Changes fail, and syncs have no effect.
+    is_detached: bool,
     journal: Vec<Change>,
     /// How many entries of the simulated disk's log of changes survive a power cut. Data writes among them
     /// are still lost if they have not been synced.
@@ -59,6 +61,9 @@ impl Recording {
             }
             _ => false,
         };
+        if self.is_detached {
+            return Err(rustix::io::Errno::IO);
+        }
         if needs_space && self.space == Space::Exhausted {
             return Err(rustix::io::Errno::NOSPC);
         }
@@ -77,6 +82,9 @@ impl Recording {
     /// Makes all metadata changes on the simulated disk durable, along with the data of the file `only`, or
     /// of all files if it is `None`.
     fn sync(&mut self, only: Option<Ino>) {
+        if self.is_detached {
+            return;
+        }
         self.committed = self.journal.len();
         self.unsynced.retain(|(file, _)| only.is_some_and(|only| only != *file));
     }
@@ -101,6 +109,13 @@ impl Disk {
     /// Calls `look` with the simulated disk's current contents, including unsynced changes.
     pub fn inspect<T>(&self, look: impl FnOnce(&Image) -> T) -> T {
         look(&self.lock().image)
+    }
+
+    /// Runs the destructors of a killed process, which must leave no trace.
+    pub fn detached(&self, destroy: impl FnOnce()) {
+        self.lock().is_detached = true;
+        destroy();
+        self.lock().is_detached = false;
     }
 
     pub fn set_space(&self, space: Space) {

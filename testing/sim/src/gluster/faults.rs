@@ -199,9 +199,8 @@ impl World {
     }
 
     pub fn kill_brick(&mut self, brick: usize) {
-        if self.servers[brick].brick.take().is_none() {
-            return;
-        }
+        let Some(process) = self.servers[brick].brick.take() else { return };
+        self.servers[brick].disk.detached(|| drop(process));
         self.note(|| format!("== b{brick} is killed"));
 
         // Leases rely on clients learning of this before the brick serves again.
@@ -229,6 +228,10 @@ impl World {
 
     pub fn cut_power(&mut self, brick: usize) {
         self.kill_brick(brick);
+        if brick >= self.shape.servers() {
+            self.note(|| format!("== b{brick} loses power"));
+            return self.servers[brick].disk.cut_power(&mut self.rng);
+        }
         self.once_removed.extend(self.removed(brick));
         let had = self.inodes(brick);
         let disk = &self.servers[brick].disk;

@@ -64,10 +64,10 @@ impl World {
         let has_journal = |image: &Image| {
             image.nodes.iter().any(|node| id_of(node) == Some(inode) && node.xattr(JOURNAL).is_some())
         };
-        let owners = self.servers.iter().filter_map(|server| {
+        let owners = self.servers[..self.shape.servers()].iter().filter_map(|server| {
             server.disk.inspect(|image| internal_files(image).find(|it| it.own == inode).map(|it| it.file))
         });
-        self.servers.iter().any(|server| server.disk.inspect(has_journal))
+        self.servers[..self.shape.servers()].iter().any(|server| server.disk.inspect(has_journal))
             && owners.chain([inode]).any(|file| self.may_be_torn(file, 0..BLOCKS))
     }
 }

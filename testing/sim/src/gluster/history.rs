@@ -69,7 +69,7 @@ pub enum Value {
     MovedTo(Key),
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Operation {
     id: Id,
     client: usize,
@@ -141,7 +141,7 @@ fn fixed_point(search: impl Fn(&mut Memo) -> Vec<Id>) -> Vec<Id> {
 
 /// The log of all simulated operations, from which the consistency checker computes the values that a read
 /// may return.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct History {
     operations: Vec<Operation>,
     is_distributed: bool,

@@ -37,7 +37,7 @@ impl HeldLocks {
 
 impl World {
     fn connections_to_file(&self, client: usize, file: Id) -> Vec<usize> {
-        let bricks = (0..self.servers.len()).filter(|brick| self.inodes(*brick).contains(&file));
+        let bricks = (0..self.shape.servers()).filter(|brick| self.inodes(*brick).contains(&file));
         bricks.filter_map(|brick| self.links[client].to[brick]).collect()
     }
 

@@ -93,7 +93,7 @@ impl Shape {
 
     pub fn is_arbiter(&self, brick: usize) -> bool {
         // On an arbiter volume, a brick that leaves is being replaced.
-        self.replication == Replication::Arbiter && brick % 3 == 2
+        self.replication == Replication::Arbiter && brick % 3 == 2 && brick < self.servers()
     }
 
     /// The options that set the quorum of a replica set that has `count` bricks at the moment.

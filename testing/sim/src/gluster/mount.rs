@@ -55,6 +55,7 @@ pub type Fd = u32;
 
 pub struct Mount {
     transport: SimTransport,
+    spawner: Spawner,
     threads: RequestThreads,
     volume: RefCell<Rc<FileSystem>>,
     distribution: RefCell<Arc<Volume>>,
@@ -69,14 +70,18 @@ pub struct Mount {
     pub seen: RefCell<BTreeMap<Key, Id>>,
 }
 
-fn file_system(transport: &SimTransport, graph: &Graph, spawner: &Spawner) -> (Rc<FileSystem>, Arc<Volume>) {
+fn connect(transport: &SimTransport, graph: &Graph) -> Arc<Volume> {
     let number = |brick: &volfile::Volume| brick.get("remote-subvolume")?.parse().ok();
     let bricks: Option<Vec<usize>> = graph.bricks.iter().map(number).collect();
-    let volume = Arc::new(Volume::new(graph, &bricks.expect("numbers"), Arc::new(transport.clone())));
+    Arc::new(Volume::new(graph, &bricks.expect("numbers"), Arc::new(transport.clone())))
+}
+
+fn file_system(transport: &SimTransport, graph: &Graph, spawner: &Spawner) -> (Rc<FileSystem>, Arc<Volume>) {
+    let volume = connect(transport, graph);
     let defers_after = {
         let world = &mut transport.world.lock();
         world.links[transport.client].volume = Arc::downgrade(&volume);
-        world.shape.defers_after
+        world.shape.defers_after.filter(|_| transport.client != world.shape.replicator())
     };
     let resources =
         Resources { spawner: spawner.clone(), buffers: Arc::new(transport.clone()), defers_after };
@@ -92,6 +97,7 @@ impl Mount {
             subvolumes: graph.subvolumes.len().into(),
             threads: RequestThreads { transport: transport.clone(), spawner: local },
             transport,
+            spawner: spawner.clone(),
             gate: Gate::default(),
             files: RefCell::default(),
             caller: Caller::default(),
@@ -103,6 +109,16 @@ impl Mount {
     /// The current graph. Neither it nor its inodes and handles may be kept across a sleep.
     pub fn volume(&self) -> Rc<FileSystem> {
         Rc::clone(&self.volume.borrow())
+    }
+
+    /// A client of another volume in the same process.
+    pub fn open_volume(&self, graph: &Graph) -> FileSystem {
+        let (spawner, buffers) = (self.spawner.clone(), Arc::new(self.transport.clone()));
+        FileSystem::new(
+            graph,
+            connect(&self.transport, graph),
+            &Resources { spawner, buffers, defers_after: None },
+        )
     }
 
     /// The layers below the gate, which daemons and brick connections call.

@@ -152,7 +152,7 @@ impl World {
             let directory = &image.nodes[image.nodes[ROOT].entry(name.as_bytes())?];
             directory.entry(uuid::Uuid::from_slice(gfid).ok()?.to_string().as_bytes())
         };
-        (0..self.servers.len())
+        (0..self.shape.servers())
             .any(|brick| !self.shape.is_arbiter(brick) && self.servers[brick].disk.inspect(keeps).is_some())
     }
 
@@ -182,7 +182,7 @@ impl World {
     /// Whether any brick has removed its copy of the inode, even if a power cut has undone that.
     pub fn has_lost_copy(&self, inode: Id) -> bool {
         self.once_removed.contains(&inode)
-            || (0..self.servers.len()).any(|brick| self.removed(brick).contains(&inode))
+            || (0..self.shape.servers()).any(|brick| self.removed(brick).contains(&inode))
     }
 
     /// The inodes that have a non-zero changelog on any brick.

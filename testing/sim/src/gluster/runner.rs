@@ -15,7 +15,7 @@ use super::shape::{Phase, Shape};
 use super::transport::SimTransport;
 use super::workload::Action;
 use super::world::{Effect, SharedWorld};
-use super::{MS, S};
+use super::{MS, S, geo};
 
 /// The simulated time, in nanoseconds, after which unfinished work on a simulated GlusterFS client counts as
 /// stuck.
@@ -56,6 +56,8 @@ pub struct Runner {
     pub world: SharedWorld,
     pub shape: Shape,
     graph: Graph,
+    /// The graph of geo-replication, in which shards are ordinary files.
+    lower_graph: Graph,
     processes: Vec<Option<Process>>,
 }
 
@@ -63,15 +65,20 @@ impl Runner {
     pub fn new(world: &SharedWorld) -> Self {
         let shape = world.lock().shape.clone();
         let graph = Graph::read(&shape.volfile(Phase::Before, 0)).expect("a volfile");
-        let mut stage = Self { world: world.clone(), shape, graph, processes: Vec::new() };
+        let lower_graph = Graph::read(&shape.lower_volfile(Phase::Before, 0)).expect("a volfile");
+        let mut stage = Self { world: world.clone(), shape, graph, lower_graph, processes: Vec::new() };
         stage.processes = (0..stage.shape.clients()).map(|client| Some(stage.process(client))).collect();
         stage
+    }
+
+    fn graph_of(&self, client: usize) -> &Graph {
+        if client == self.shape.replicator() { &self.lower_graph } else { &self.graph }
     }
 
     fn process(&self, client: usize) -> Process {
         let (spawner, background) = Spawner::new();
         let (pool, transport) = (LocalPool::new(), SimTransport { world: self.world.clone(), client });
-        let mount = Rc::new(Mount::new(transport, &self.graph, &spawner, pool.spawner()));
+        let mount = Rc::new(Mount::new(transport, self.graph_of(client), &spawner, pool.spawner()));
         let successor = Rc::clone(&mount);
         let replayed = async move { successor.replay().await }.boxed_local().shared();
         let process = Process { pool, mount, spawner, jobs: Rc::default(), replayed };
@@ -84,6 +91,7 @@ impl Runner {
         for member in (0..self.shape.subvolumes).flat_map(|subvolume| self.shape.members(subvolume, 0)) {
             self.world.lock().start_brick(member.brick);
         }
+        self.shape.secondary_bricks().for_each(|brick| self.world.lock().start_brick(brick));
         self.world.lock().tick_leases(0);
         self.wait(self.shape.outage);
         scenario(self);
@@ -99,6 +107,9 @@ impl Runner {
         self.world.lock().note(|| "== at rest".into());
 
         self.check_at_rest();
+        if self.shape.secondary.is_some() {
+            self.check_secondary();
+        }
     }
 
     fn await_buffers(&mut self) {
@@ -117,7 +128,11 @@ impl Runner {
         if self.shape.change.is_some() {
             self.change_bricks_meanwhile();
         }
+        let snapshot = self.shape.takes_snapshot.then(|| self.take_snapshot_meanwhile()).flatten();
         self.finish("the workload");
+        if let Some(snapshot) = snapshot.filter(|_| self.world.lock().rng.chance(70)) {
+            self.restore(snapshot);
+        }
     }
 
     /// Creates a few files in the simulated volume and makes them durable, before any fault is injected.
@@ -155,6 +170,7 @@ impl Runner {
     pub fn load_volfile(&mut self, phase: Phase) {
         let done = self.world.lock().commands_done;
         self.graph = Graph::read(&self.shape.volfile(phase, done)).expect("a volfile");
+        self.lower_graph = Graph::read(&self.shape.lower_volfile(phase, done)).expect("a volfile");
     }
 
     fn running(&self, client: usize) -> &Process {
@@ -173,13 +189,12 @@ impl Runner {
 
     /// Empties the caches of all clients, which must be idle.
     pub fn mount_again(&mut self) {
-        for (client, process) in self.processes.iter_mut().flatten().enumerate() {
-            process.mount = Rc::new(Mount::new(
-                SimTransport { world: self.world.clone(), client },
-                &self.graph,
-                &process.spawner,
-                process.pool.spawner(),
-            ));
+        for client in 0..self.processes.len() {
+            let Some(process) = &self.processes[client] else { continue };
+            let transport = SimTransport { world: self.world.clone(), client };
+            let mount =
+                Mount::new(transport, self.graph_of(client), &process.spawner, process.pool.spawner());
+            self.processes[client].as_mut().expect("the client runs").mount = Rc::new(mount);
         }
     }
 
@@ -187,6 +202,8 @@ impl Runner {
         let process = self.processes[client].as_ref().expect("the process has just started");
         if client < self.shape.mounts {
             (0..self.shape.programs).for_each(|_| process.start(Mount::work));
+        } else if client == self.shape.replicator() {
+            process.start(geo::replicate_meanwhile);
         } else if client == self.shape.rebalancer() {
             // Otherwise the administrator starts it.
             if self.shape.change.is_none() {

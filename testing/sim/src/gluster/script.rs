@@ -79,6 +79,8 @@ pub fn volume(subvolumes: usize, replication: Replication) -> Shape {
         takes_locks: false,
         spreads_requests: false,
         has_bitrot: false,
+        takes_snapshot: false,
+        secondary: None,
         ..Shape::new(0)
     }
 }

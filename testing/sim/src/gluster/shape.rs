@@ -9,6 +9,7 @@ use gluster_erasure::CHUNK_BYTES;
 use super::MS;
 use super::blocks::NUMBER_BYTES;
 use super::faults::Fault;
+use super::geo::Secondary;
 use super::membership::BrickChange;
 use super::workload::Action;
 use crate::rng::Rng;
@@ -100,6 +101,10 @@ pub struct Shape {
     pub spreads_requests: bool,
     /// `features.bitrot` is on.
     pub has_bitrot: bool,
+    /// The administrator takes a snapshot during the workload, and may restore it afterwards.
+    pub takes_snapshot: bool,
+    /// The volume that a geo-replication session writes to.
+    pub secondary: Option<Secondary>,
 }
 
 impl Shape {
@@ -128,6 +133,13 @@ impl Shape {
             let is_dispersed = shape.is_dispersed();
             shape.faults.retain(|fault| rng.chance(50) && (!is_dispersed || *fault == Fault::KillClient));
             shape.faults.extend([Fault::Rot; 2]);
+        }
+        let rng = &mut Rng::new(seed, 10);
+        match rng.below(100) {
+            _ if shape.has_bitrot || shape.change.is_some() => {}
+            0..15 => shape.takes_snapshot = shape.rebalance.is_none(),
+            15..30 => shape.secondary = Some(Secondary::pick(rng)),
+            _ => {}
         }
         shape
     }
@@ -178,6 +190,8 @@ impl Shape {
             takes_locks: false,
             spreads_requests: Rng::new(seed, 8).chance(70),
             has_bitrot: false,
+            takes_snapshot: false,
+            secondary: None,
         };
         let dispersal = &mut Rng::new(seed, 4);
         if dispersal.chance(30) {
@@ -266,6 +280,11 @@ impl Shape {
     }
 
     pub const fn clients(&self) -> usize {
+        self.replicator() + self.secondary.is_some() as usize
+    }
+
+    /// The client that runs geo-replication.
+    pub const fn replicator(&self) -> usize {
         self.rebalancer() + self.rebalance.is_some() as usize
     }
 
@@ -274,11 +293,11 @@ impl Shape {
     }
 
     pub const fn has_leases(&self, client: usize, brick: usize) -> bool {
-        client < self.mounts && self.leasing >> brick & 1 == 1
+        client < self.mounts && brick < self.servers() && self.leasing >> brick & 1 == 1
     }
 
-    /// The client volfile for `phase` after `done` commands of the change of bricks, as `glusterd` would generate it.
-    pub fn volfile(&self, phase: Phase, done: usize) -> String {
+    /// The part of [`Self::volfile`] up to the distribute translator.
+    pub fn lower_volfile(&self, phase: Phase, done: usize) -> String {
         let is_short = matches!(
             (self.rebalance, phase),
             (Some(Rebalance::AddBrick), Phase::Before) | (Some(Rebalance::RemoveBrick), Phase::After)
@@ -331,8 +350,12 @@ impl Shape {
         if (self.rebalance, phase) == (Some(Rebalance::RemoveBrick), Phase::During) {
             text += &format!(" option decommissioned-bricks {}\n", subvolumes[self.subvolumes - 1]);
         }
-        text += &format!(" subvolumes {}\nend-volume\n", subvolumes.join(" "));
-        let mut top = "v-dht";
+        text + &format!(" subvolumes {}\nend-volume\n", subvolumes.join(" "))
+    }
+
+    /// The client volfile for `phase` after `done` commands of the change of bricks, as `glusterd` would generate it.
+    pub fn volfile(&self, phase: Phase, done: usize) -> String {
+        let (mut text, mut top) = (self.lower_volfile(phase, done), "v-dht");
         if let Some(bytes) = self.shard_bytes.filter(|_| !self.shards_late || phase != Phase::Before) {
             text += &format!(
                 "volume v-shard\n type features/shard\n option shard-block-size {bytes}\n \
@@ -362,6 +385,8 @@ impl fmt::Display for Shape {
         if self.is_dispersed() {
             write!(f, ", blocks of {}", self.block_bytes)?;
         }
+        self.secondary.iter().try_for_each(|secondary| write!(f, ", {secondary:?}"))?;
+        f.write_str(if self.takes_snapshot { ", snapshot" } else { "" })?;
         f.write_str(if self.has_bitrot { ", bitrot" } else { "" })?;
         f.write_str(if self.leasing == 0 { "" } else { ", leases" })
     }

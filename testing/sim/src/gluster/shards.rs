@@ -65,7 +65,8 @@ impl World {
             let own = internal_files(image).filter(|it| it.file == file && it.index.is_some());
             own.map(|it| it.own).collect()
         };
-        let mut shards = self.servers.iter().flat_map(|server| server.disk.inspect(shards));
+        let mut shards =
+            self.servers[..self.shape.servers()].iter().flat_map(|server| server.disk.inspect(shards));
         shards.any(|shard| self.may_lack_source(shard) && self.unhealed().contains(&shard))
     }
 

@@ -55,7 +55,7 @@ impl World {
         payload: &[u8],
     ) -> oneshot::Receiver<RawReply> {
         let (sender, receiver) = oneshot::channel();
-        let Connection { session, waiting, .. } = &mut self.connections[connection];
+        let Connection { client, session, waiting, .. } = &mut self.connections[connection];
         let mut arguments = Vec::with_capacity(640);
         let (procedure, sent) = match (session, purpose) {
             (Some(session), _) => {
@@ -70,7 +70,9 @@ impl World {
         arguments.extend(payload);
         self.serial += 1;
         waiting.push(Waiter { xid: self.serial, sender, sent, scope: Scope::current() });
-        let caller = Caller { lock_owner: caller.lock_owner.to_vec().into(), groups: Vec::new(), ..*caller };
+        let pid = if *client == self.shape.replicator() { super::geo::PID } else { caller.pid };
+        let caller =
+            Caller { lock_owner: caller.lock_owner.to_vec().into(), groups: Vec::new(), pid, ..*caller };
         self.send(
             connection,
             TO_BRICK,
@@ -171,7 +173,9 @@ impl Transport for SimTransport {
             return receiver;
         }
         let receiver = world.call(connection, caller, CompoundPurpose::Request(request), payload.bytes());
-        world.record_adoption(self.client, request);
+        if brick < world.shape.servers() {
+            world.record_adoption(self.client, request);
+        }
         receiver
     }
 
@@ -221,7 +225,7 @@ impl Transport for SimTransport {
     fn sleep(&self, duration: Duration) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
         let mut world = self.world.lock();
-        if self.client == world.shape.rebalancer() {
+        if self.client == world.shape.rebalancer() && world.shape.rebalance.is_some() {
             world.rebalance_wakes_at = world.now + duration.as_nanos() as u64;
         }
         world.schedule_in(duration.as_nanos() as u64, Event::Timer { client: self.client, sender });

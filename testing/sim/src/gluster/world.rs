@@ -19,6 +19,7 @@ use gluster_format::lease::{Compound, REVISION};
 use gluster_format::program::Fop;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
+use gluster_geo::Cursor;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::disk::{Disk, Space};
@@ -135,7 +136,9 @@ const LANDFILL_INTERVAL: u64 = gluster_brick::LANDFILL_INTERVAL.as_millis() as u
 #[derive(Default)]
 pub struct Server {
     pub disk: Disk,
-    pub brick: Option<Brick>,
+    pub brick: Option<Arc<Brick>>,
+    /// The stored place of geo-replication in the brick's journal.
+    pub cursor: Option<Cursor>,
     /// The brick is not part of the volume at the moment, and does not start.
     pub is_stopped: bool,
 }
@@ -223,11 +226,11 @@ impl SharedWorld {
             now: 0,
             rng: Rng::new(seed, 2),
             queue: Queue::default(),
-            servers: (0..shape.servers()).map(|_| Server::default()).collect(),
+            servers: (0..shape.secondary_bricks().end).map(|_| Server::default()).collect(),
             connections: Vec::new(),
             links: vec![
                 Links {
-                    to: vec![None; shape.servers()],
+                    to: vec![None; shape.secondary_bricks().end],
                     epoch: 0,
                     is_alive: true,
                     volume: Weak::new()
@@ -402,7 +405,9 @@ impl World {
         let mut hasher = DefaultHasher::new();
         (self.trace_hash, self.now, connection, message.arguments.len(), changes.end).hash(&mut hasher);
         (self.trace_hash, self.calls) = (hasher.finish(), self.calls + 1);
-        let may_be_torn = (self.had_fault || self.had_full_disk) && self.shape.is_dispersed();
+        let may_be_torn = (self.had_fault || self.had_full_disk)
+            && self.shape.is_dispersed()
+            && brick < self.shape.servers();
         if let Some(request) = may_be_torn.then(|| message.request()).flatten() {
             self.note_unconfirmed_stripes(client, brick, &request);
         }
@@ -424,6 +429,7 @@ impl World {
         }
         self.grant(answer.unblocked);
         self.maybe_sign_or_scrub(brick);
+        self.maybe_flush_journal(brick);
     }
 
     fn notify(&mut self, notices: Vec<Upcall>) {
@@ -435,15 +441,15 @@ impl World {
 
     pub fn tick_leases(&mut self, count: u32) {
         for brick in 0..self.servers.len() {
-            let Some((notices, overdue)) = self.servers[brick].brick.as_ref().map(Brick::tick) else {
+            let Some((notices, overdue)) = self.servers[brick].brick.as_deref().map(Brick::tick) else {
                 continue;
             };
             assert!(overdue.is_empty(), "a lease of b{brick} is not returned");
             self.notify(notices);
             let unblocked: Option<Vec<PendingReply>> =
-                self.servers[brick].brick.as_ref().map(Brick::expire_leases);
+                self.servers[brick].brick.as_deref().map(Brick::expire_leases);
             self.grant(unblocked.unwrap_or_default());
-            let written = self.servers[brick].brick.as_ref().map(Brick::retry_locked_io);
+            let written = self.servers[brick].brick.as_deref().map(Brick::retry_locked_io);
             self.grant(written.unwrap_or_default());
         }
         if (TICK * count).as_nanos().is_multiple_of(Session::RENEWAL_INTERVAL.as_nanos()) {
@@ -462,7 +468,7 @@ impl World {
 
     /// Sends the simulated clients the replies to lock requests that had blocked and that a brick has now
     /// granted.
-    fn grant(&mut self, mut turns: Vec<PendingReply>) {
+    pub fn grant(&mut self, mut turns: Vec<PendingReply>) {
         // Sort for determinism: the brick keeps locks in hash tables.
         turns.sort_by_key(|ticket| ticket.xid);
         for PendingReply { client, xid, reply } in turns {
@@ -495,11 +501,12 @@ impl World {
         let contention_interval = Some(Duration::ZERO);
         let is_arbiter = self.shape.is_arbiter(brick);
         let bitrot = (self.shape.has_bitrot && !is_arbiter).then_some(super::bitrot::POLICY);
-        let policy = Policy { is_arbiter, bitrot, contention_interval, ..Policy::default() };
+        let keeps_journal = self.shape.secondary.is_some() && brick < self.shape.servers();
+        let policy = Policy { is_arbiter, bitrot, keeps_journal, contention_interval, ..Policy::default() };
         let server = &mut self.servers[brick];
         let served = Brick::open_on(server.disk.mount(), options, policy).expect("a brick starts");
         served.check_reserve();
-        server.brick = Some(served);
+        server.brick = Some(Arc::new(served));
         self.note(|| format!("== b{brick} boots"));
         for client in 0..self.links.len() {
             let delay = self.rng.below(self.shape.outage / 2);
@@ -517,7 +524,9 @@ impl World {
     }
 
     fn connect_reclaiming(&mut self, client: usize, brick: usize, wanted: &[Gfid]) {
-        if self.cuts.contains(&(client, brick)) {
+        if self.cuts.contains(&(client, brick))
+            || brick >= self.shape.servers() && client != self.shape.replicator()
+        {
             return;
         }
         let (links, number) = (&mut self.links[client], self.connections.len());
@@ -574,7 +583,7 @@ impl World {
         let Connection { client, brick, .. } = self.connections[connection];
         self.connections[connection].waiting.clear();
         self.connections[connection].session = None;
-        self.disturbed.insert(brick);
+        self.disturbed.extend((brick < self.shape.servers()).then_some(brick));
         self.history.disturb(client);
 
         self.links[client].to[brick] = None;

@@ -57,6 +57,11 @@ impl WriteBuffers {
             .collect()
     }
 
+    /// The operations that have been acknowledged from memory.
+    pub fn operations(&self) -> impl Iterator<Item = Id> {
+        self.stored.values().flat_map(|it| it.operations.iter().copied())
+    }
+
     pub fn note_power_cut(&mut self) {
         self.stored.values_mut().for_each(|it| it.is_exposed = true);
     }

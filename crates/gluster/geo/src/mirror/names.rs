@@ -4,15 +4,16 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use gluster_client::{Errno, FileSystem, Inode};
+use gluster_client::{Errno, FileSystem, Inode, SetAttributes};
 use gluster_format::brick::{INTERNAL_DIR, TRASH_GFID};
 use gluster_format::iatt::Iatt;
 use gluster_format::quota::ANCESTRY_PATH;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT, shard};
+use rustix::fs::FileType;
 
 use super::removal::RESERVED_PREFIX;
-use super::{Mirror, Outcome, Result};
+use super::{Mirror, Outcome, Result, Volumes};
 
 /// The inodes whose attributes and contents must be looked at afterwards.
 pub type Touched = RefCell<BTreeSet<Gfid>>;
@@ -222,15 +223,23 @@ impl Mirror<'_> {
                 secondary.rename(caller, (&old_parent, &old_name), (parent, name)).await
             }
             Some((file, _)) => secondary.link(caller, &file, parent, name).await.map(drop),
-            None => {
-                let is_link = rustix::fs::FileType::from_raw_mode(model.mode).is_symlink();
-                let target = if is_link {
-                    self.volumes.primary.read_link(caller, original).await?
-                } else {
-                    Vec::new()
-                };
-                secondary.create_like(caller, parent, name, model, &target).await.map(drop)
-            }
+            None => self.create(parent, name, original, model).await,
         }
+    }
+
+    async fn create(&self, parent: &Inode, name: &[u8], original: &Inode, model: &Iatt) -> Result<()> {
+        let (Volumes { primary, secondary }, caller) = (self.volumes, &Caller::default());
+        let is_link = FileType::from_raw_mode(model.mode).is_symlink();
+        // A brick's crash can leave an inode without a name, which keeps its gfid from being used again.
+        if let Some(remnant) = self.volumes.find(secondary, model.gfid).await?.filter(|it| !it.is_directory())
+        {
+            if !is_link {
+                let unfinished = SetAttributes { mode: Some(0), ..SetAttributes::default() };
+                secondary.set_attributes(caller, &remnant, &unfinished).await?;
+            }
+            return secondary.link(caller, &remnant, parent, name).await.map(drop);
+        }
+        let target = if is_link { primary.read_link(caller, original).await? } else { Vec::new() };
+        secondary.create_like(caller, parent, name, model, &target).await.map(drop)
     }
 }

@@ -3,7 +3,6 @@
 mod admin;
 mod copies;
 mod copying;
-mod cut;
 mod housekeeping;
 mod lvm;
 mod orders;

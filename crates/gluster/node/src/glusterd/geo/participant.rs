@@ -174,7 +174,7 @@ impl GeoParticipant {
                         volume.name
                     ));
                 }
-                if !Self::source(session, volume, brick, running).is_ready_for_glusterfs(now_s()) {
+                if !Self::source(session, volume, brick, running).is_ready_for_glusterfs() {
                     return Refusal::new(format!(
                         "{} lacks changes of brick {brick} that GlusterFS would not find: let the session catch up, or delete it",
                         session.secondary

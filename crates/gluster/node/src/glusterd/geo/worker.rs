@@ -1,7 +1,5 @@
 //! The thread that runs one session. Each round applies the new records, and then a part of a comparison if one is due.
 
-use std::cell::Cell;
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -10,8 +8,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use gluster_api::Volume;
 use gluster_api::geo::{Progress, Session, SessionOrigin};
 use gluster_client::Errno;
-use gluster_format::journal::Record;
-use gluster_geo::{Batch, Comparison, Crawl, Mirror, Options};
+use gluster_geo::{Batch, Extras, Options, Replicator, Round};
 use uuid::Uuid;
 
 use super::link::Link;
@@ -30,19 +27,6 @@ const FAILED_MAX: usize = 10_000;
 /// GlusterFS's `sync-jobs` counts processes that each have many files on their way.
 const FILES_PER_JOB: usize = 8;
 
-/// A comparison of the volumes that is under way.
-struct Scan {
-    crawl: Crawl,
-    comparison: Comparison,
-}
-
-#[derive(Clone, Copy, Eq, PartialEq)]
-enum Origin {
-    Records,
-    /// The names of a crawl, or earlier failures that may be such names.
-    Crawl,
-}
-
 pub struct Worker {
     supervisor: Arc<GeoSupervisor>,
     session: Session,
@@ -52,13 +36,8 @@ pub struct Worker {
     link: Option<Link>,
     /// The servers of the secondary's site. The first is tried next.
     gateways: Vec<String>,
-    scan: Option<Scan>,
-    /// The bricks whose stored wish for a crawl has been acted on.
-    scanned_for: HashSet<usize>,
-    has_compared: bool,
-    failed: Batch,
+    replicator: Replicator,
     retried: Instant,
-    has_parked: Cell<bool>,
 }
 
 fn describe(errno: Errno) -> String {
@@ -75,12 +54,8 @@ impl Worker {
             progress: Progress { behind_since_s: now_s(), ..Progress::default() },
             places: Places::default(),
             link: None,
-            scan: None,
-            scanned_for: HashSet::new(),
-            has_compared: false,
-            failed: Batch::default(),
+            replicator: Replicator::default(),
             retried: Instant::now(),
-            has_parked: Cell::new(true),
         }
     }
 
@@ -134,54 +109,39 @@ impl Worker {
             .client_volfile(&pool, &volume.name, true)
             .context("the primary has no volfile")?;
         self.connect(&volfile)?;
-        if self.retried.elapsed() > RETRY_INTERVAL && !self.failed.is_empty() {
-            let failed = std::mem::take(&mut self.failed);
+        self.progress.pending = batch.counts();
+        self.publish();
+        if self.retried.elapsed() > RETRY_INTERVAL && self.replicator.failures() > 0 {
             self.retried = Instant::now();
-            self.apply(failed, Origin::Crawl)?;
+            self.replicate(async |replicator, round| replicator.retry(round).await)?;
         }
         ensure!(
-            self.failed.len() <= FAILED_MAX,
+            self.replicator.failures() <= FAILED_MAX,
             "too many failures, such as {}",
             self.progress.failure.as_deref().unwrap_or_default()
         );
-        let is_idle = batch.is_empty()
-            && self.progress.backlog_bytes == 0
-            && self.scan.is_none()
-            && self.failed.is_empty();
-        self.apply(batch, Origin::Records)?;
-        let scanned = self.advance_scan();
+        let is_idle = batch.is_empty() && self.progress.backlog_bytes == 0 && self.replicator.is_settled();
+        self.replicate(async |replicator, round| replicator.apply(round, batch).await)?;
+        let compared = self.replicate(async |replicator, round| replicator.compare(round).await);
         self.confirm(pages);
-        let link = self.link.as_ref().context("the link is closed")?;
-        let cleared =
-            self.with_mirror(link, Origin::Records, |mirror| link.sites.run(mirror.clear_parking(is_idle)));
-        cleared.map_err(|errno| anyhow!("cannot clear .lockstep-geo-moving: {}", describe(errno)))?;
-        Ok(scanned? || self.progress.backlog_bytes > 0)
+        self.replicate(async |replicator, round| replicator.clear_parking(round, is_idle).await)
+            .context("cannot clear .lockstep-geo-moving")?;
+        Ok(compared.context("cannot compare the volumes")? || self.progress.backlog_bytes > 0)
     }
 
-    /// Gathers the pages' records, and begins a comparison if some are missing.
     fn take_in(&mut self, volume: &Volume, pages: &Pages) -> Batch {
-        let (mut batch, data_bricks) =
-            (Batch::default(), volume.geometry.data_bricks().map(|count| count as u64));
         let all = || pages.iter().enumerate().filter_map(|(at, read)| Some((at, &read.as_ref().ok()?.page)));
-        for (position, page) in all() {
-            self.has_compared |= page.next.has_compared;
-            let is_first_sight = self.scanned_for.insert(position);
-            if page.records.contains(&Record::Gap) || page.next.needs_crawl && is_first_sight {
-                let earlier = self.scan.take().and_then(|scan| scan.comparison.suspect_since_s());
-                let comparison = Comparison::new(earlier.into_iter().chain(page.next.synced_s).min());
-                self.scan = Some(Scan { crawl: Crawl::default(), comparison });
-            }
-            page.records.iter().for_each(|record| batch.add(record.clone(), data_bricks));
-        }
+        let batch = self.replicator.take_in(all(), volume.geometry.data_bricks().map(|count| count as u64));
         if self.progress.synced_s.is_none()
             && let Some(stored_s) = all().filter_map(|(_, page)| page.next.synced_s).max()
         {
             self.progress.behind_since_s = stored_s;
-            self.progress.synced_s =
-                (self.has_compared || self.session.origin == SessionOrigin::TakenOver).then_some(stored_s);
+            self.progress.synced_s = (self.replicator.has_compared()
+                || self.session.origin == SessionOrigin::TakenOver)
+                .then_some(stored_s);
         }
         self.progress.backlog_bytes = all().map(|(_, page)| page.backlog_bytes).fold(0, u64::saturating_add);
-        self.progress.is_comparing = self.scan.is_some();
+        self.progress.is_comparing = self.replicator.is_comparing();
         batch
     }
 
@@ -190,7 +150,7 @@ impl Worker {
             return Ok(());
         }
         (self.link, self.progress.gateway) = (None, None);
-        self.scan.iter_mut().for_each(|scan| scan.crawl.rewind());
+        self.replicator.rewind();
         let opened =
             Link::open(&self.session, &self.supervisor.local.settings.directory, &self.gateways[0], volfile);
         let link = opened.inspect_err(|_| self.gateways.rotate_left(1))?;
@@ -209,14 +169,13 @@ impl Worker {
         Ok(())
     }
 
-    fn with_mirror<T>(&self, link: &Link, origin: Origin, use_it: impl FnOnce(&Mirror<'_>) -> T) -> T {
-        let session = &self.session;
-        let keeps_extras = match session.origin {
-            SessionOrigin::Empty => false,
-            SessionOrigin::Filled => true,
-            SessionOrigin::TakenOver => origin == Origin::Crawl,
-        };
-        use_it(&Mirror {
+    /// Runs a step of the replicator on the link.
+    fn replicate<T>(
+        &mut self,
+        step: impl AsyncFnOnce(&mut Replicator, Round<'_>) -> Result<T, Errno>,
+    ) -> anyhow::Result<T> {
+        let (session, link) = (&self.session, self.link.as_ref().context("the link is closed")?);
+        let round = Round {
             volumes: link.volumes(),
             options: Options {
                 jobs: session.setting("sync-jobs").parse().unwrap_or(1_usize).clamp(1, 100) * FILES_PER_JOB,
@@ -225,61 +184,27 @@ impl Worker {
                 copies_acls: session.is_on("sync-acls"),
                 has_shards: link.sites.primary.has_shards,
             },
-            comparison: self.scan.as_ref().map(|scan| &scan.comparison),
-            keeps_extras: keeps_extras && !self.has_compared && self.scan.is_some(),
-            has_parked: &self.has_parked,
-            is_cancelled: &|| self.is_cancelled(),
-        })
-    }
-
-    fn apply(&mut self, batch: Batch, origin: Origin) -> anyhow::Result<()> {
-        let Some(link) = self.link.as_ref().filter(|_| !batch.is_empty()) else { return Ok(()) };
-        self.progress.pending = batch.counts();
-        self.publish();
-        let outcome = match self.with_mirror(link, origin, |mirror| link.sites.run(mirror.apply(&batch))) {
-            Ok(outcome) => outcome,
-            Err(errno) => {
-                // Records are read again, but may have moved directories that a crawl has yet to reach.
-                if origin == Origin::Crawl || self.scan.is_some() {
-                    self.failed.absorb(batch);
-                }
-                return Err(link.check_available().err().unwrap_or_else(|| anyhow!(describe(errno))));
-            }
+            extras: match session.origin {
+                SessionOrigin::Empty => Extras::Removed,
+                SessionOrigin::Filled => Extras::Kept,
+                SessionOrigin::TakenOver => Extras::KeptUnlessRecorded,
+            },
+            is_cancelled: &|| self.is_cancelled.load(Ordering::Relaxed),
         };
-        if let Some(scan) = &mut self.scan {
-            scan.crawl.extend(if origin == Origin::Crawl { outcome.directories } else { outcome.placed });
-        }
-        if let Some((gfid, errno)) = outcome.failure {
-            self.progress.failure = Some(format!("gfid {}: {}", Uuid::from_bytes(gfid), describe(errno)));
-        }
-        self.failed.absorb(outcome.failed);
-        Ok(())
-    }
-
-    /// Returns whether the crawl has more names.
-    fn advance_scan(&mut self) -> anyhow::Result<bool> {
-        let (Some(scan), Some(link)) = (&mut self.scan, &self.link) else { return Ok(false) };
-        let mut batch = Batch::default();
-        let listed = link
-            .sites
-            .run(scan.crawl.advance(link.volumes(), &mut batch))
-            .inspect_err(|_| scan.crawl.rewind());
-        self.apply(batch, Origin::Crawl)?;
-        listed.map_err(|errno| anyhow!("cannot list a directory: {}", describe(errno)))?;
-        let has_more = self.scan.as_ref().is_some_and(|scan| !scan.crawl.is_complete());
-        if !has_more && self.failed.is_empty() {
-            (self.scan, self.has_compared) = (None, true);
-        }
-        Ok(has_more)
+        let outcome = link.sites.run(step(&mut self.replicator, round));
+        self.progress.failure = (self.replicator.failure())
+            .map(|(gfid, errno)| format!("gfid {}: {}", Uuid::from_bytes(gfid), describe(errno)));
+        outcome.map_err(|errno| link.check_available().err().unwrap_or_else(|| anyhow!(describe(errno))))
     }
 
     /// Moves on past pages whose records have been applied, or are among the failures.
     fn confirm(&mut self, pages: Pages) {
-        let (progress, needs_crawl) = (&mut self.progress, self.scan.is_some() || !self.failed.is_empty());
-        (progress.failures, progress.is_comparing) = (self.failed.len() as u64, self.scan.is_some());
-        progress.failure.take_if(|_| self.failed.is_empty());
+        let (progress, replicator) = (&mut self.progress, &self.replicator);
+        (progress.failures, progress.is_comparing) =
+            (replicator.failures() as u64, replicator.is_comparing());
         let times = progress.bricks.iter().filter_map(|at| Some(pages[*at].as_ref().ok()?.page.read_until_s));
-        if let Some(synced_s) = times.min().filter(|_| !needs_crawl && progress.backlog_bytes == 0) {
+        if let Some(synced_s) = times.min().filter(|_| replicator.is_settled() && progress.backlog_bytes == 0)
+        {
             (progress.synced_s, progress.behind_since_s) = (Some(synced_s), synced_s);
             let reached = self.session.checkpoint_s().filter(|time| *time < synced_s);
             progress.checkpoint = reached.map(|time| {
@@ -288,13 +213,7 @@ impl Worker {
         }
         for (position, read) in pages.into_iter().enumerate().filter_map(|(at, read)| Some((at, read.ok()?)))
         {
-            let mut cursor = read.page.next;
-            // A brick that is down may have lost records of any time since it was last read.
-            if cursor.synced_s.is_none() || read.is_running && !needs_crawl && read.page.backlog_bytes == 0 {
-                cursor.synced_s = Some(read.page.read_until_s);
-            }
-            (cursor.needs_crawl, cursor.has_compared) = (needs_crawl, self.has_compared);
-            self.places.advance(position, cursor);
+            self.places.advance(position, replicator.place_after(read.page, read.is_running));
         }
     }
 }

@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 
 use gluster_api::{Brick, Refusal, Volume};
 use gluster_engine::pool::{Change, Making, SnapshotChange, UnusedBricks};
-use gluster_format::snapshot::{BrickReply, BrickStep};
+use gluster_format::snapshot::{BrickReply, BrickStep, cut};
 use uuid::Uuid;
 
-use super::cut;
 use super::participant::{BrickPlan, CopyStep, Participant, SnapshotReply, SnapshotRequest};
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peer_monitor::PeerMonitor;
