@@ -1,12 +1,11 @@
 //! Geo-replication sessions, and the `volume geo-replication` commands.
 
 pub mod rows;
+pub mod settings;
 
 use gluster_conf::options;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
-
-use crate::Refusal;
 
 /// The volume options that are on while a volume has a session. The first makes Lockstep's bricks keep their journal.
 pub const VOLUME_OPTIONS: [&str; 3] = [INDEXING, "geo-replication.ignore-pid-check", CHANGELOG];
@@ -15,58 +14,6 @@ pub const CHANGELOG: &str = "changelog.changelog";
 
 /// The time, in seconds since the Unix epoch, for which `status` tells whether all earlier changes have arrived.
 pub const CHECKPOINT: &str = "checkpoint";
-
-#[derive(Clone, Copy)]
-enum Kind {
-    Switch,
-    Number(u64, u64),
-    Text,
-}
-
-/// The settings that Lockstep implements, with their defaults.
-const SETTINGS: [(&str, Kind, &str); 8] = [
-    (CHECKPOINT, Kind::Number(0, u32::MAX as u64), "0"),
-    ("ignore-deletes", Kind::Switch, "false"),
-    ("ssh-command", Kind::Text, "ssh"),
-    (
-        "ssh-options",
-        Kind::Text,
-        "-oPasswordAuthentication=no -oStrictHostKeyChecking=accept-new -i ${glusterd_workdir}/geo-replication/secret.pem",
-    ),
-    ("ssh-port", Kind::Number(1, 65_535), "22"),
-    ("sync-acls", Kind::Switch, "true"),
-    ("sync-jobs", Kind::Number(1, 100), "3"),
-    ("sync-xattrs", Kind::Switch, "true"),
-];
-
-/// The settings that only tune GlusterFS's programs. They are kept for a hand-back.
-const KEPT: &str = "access-mount changelog-archive-format changelog-batch-size changelog-log-file changelog-log-level \
-    change-detector change-interval cli-log-file cli-log-level connection-timeout gfid-conflict-resolution gluster-cli-options \
-    gluster-command gluster-command-dir gluster-log-file gluster-log-level gluster-params log-file log-level \
-    log-rsync-performance max-rsync-retries meta-volume-mnt remote-gsyncd replica-failover-interval rsync-command \
-    rsync-opt-existing rsync-opt-ignore-missing-args rsync-options rsync-ssh-options secondary-access-mount \
-    secondary-gluster-command-dir secondary-gluster-log-file secondary-gluster-log-level secondary-gluster-params \
-    secondary-log-file secondary-log-level secondary-timeout special-sync-mode ssh-options-tar sync-method tar-command \
-    use-meta-volume use-rsync-xattrs";
-
-/// Checks the name of a setting, and its value if there is one.
-///
-/// # Errors
-/// With GlusterFS's message.
-pub fn check_setting(key: &str, value: Option<&str>) -> Result<(), Refusal> {
-    let known = SETTINGS.iter().find(|(own, ..)| *own == key).map(|(_, kind, _)| *kind);
-    let kind = known.or(KEPT.split(' ').any(|own| own == key).then_some(Kind::Text));
-    let is_valid = |value: &&str| match kind {
-        Some(Kind::Switch) => options::boolean(value).is_some(),
-        Some(Kind::Number(least, most)) => value.parse().is_ok_and(|number| (least..=most).contains(&number)),
-        _ => !value.contains(char::is_control),
-    };
-    match value.filter(|value| !is_valid(value)) {
-        _ if kind.is_none() => Refusal::new("Invalid option"),
-        Some(value) => Refusal::new(format!("Invalid value({value}) for option {key}")),
-        None => Ok(()),
-    }
-}
 
 /// `[USER@]HOST::VOLUME`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -149,15 +96,13 @@ impl Session {
 
     /// The settings that are set, and the defaults of the other implemented ones.
     pub fn all_settings(&self) -> impl Iterator<Item = (&str, &str)> {
-        let defaults = SETTINGS.iter().filter(|(key, ..)| self.settings.iter().all(|(own, _)| own != key));
-        self.settings
-            .iter()
-            .map(|(key, value)| (&**key, &**value))
-            .chain(defaults.map(|(key, _, value)| (*key, *value)))
+        let defaults =
+            settings::implemented().filter(|(key, _)| self.settings.iter().all(|(own, _)| own != key));
+        self.settings.iter().map(|(key, value)| (&**key, &**value)).chain(defaults)
     }
 
     pub fn setting(&self, key: &str) -> &str {
-        self.all_settings().find(|(own, _)| *own == key).map_or("", |(_, value)| value)
+        self.settings.iter().find(|(own, _)| own == key).map_or(settings::default(key), |(_, value)| value)
     }
 
     pub fn is_on(&self, key: &str) -> bool {

@@ -2,9 +2,11 @@
 
 mod status;
 
-use gluster_api::geo::{CHECKPOINT, GeoCommand, Progress, Secondary, Session, SessionAction, check_setting};
+use gluster_api::geo::{CHECKPOINT, GeoCommand, Progress, Secondary, Session, SessionAction, settings};
 use gluster_api::{Refusal, Request, Response};
 use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
 
 use crate::session::{Cli, Failure, unexpected_response, usage_error};
 use crate::syntax::expand_abbreviation;
@@ -19,12 +21,23 @@ fn sessions(gluster: &Cli) -> Result<Vec<(Session, Option<Progress>)>, Failure> 
     }
 }
 
+const FAILED: &str = "geo-replication command failed\n";
+
+/// GlusterFS's exit statuses for a pause or resumption in the wrong state, and for a value that gsyncd refuses.
+const WRONG_STATE: u8 = 255;
+const WRONG_VALUE: u8 = 3;
+
 fn refuse(gluster: &Cli, refusal: &Refusal) -> Result<String, Failure> {
     if gluster.options.is_xml {
         return Ok(xml::message(false, &refusal.0));
     }
     eprintln!("{refusal}");
-    Err(Failure::Stdout("geo-replication command failed\n".into()))
+    let status = match &refusal.0 {
+        text if text.ends_with("Paused.") => WRONG_STATE,
+        text if text.starts_with("geo-replication config-set failed") => WRONG_VALUE,
+        _ => 1,
+    };
+    Err(Failure::Exit(FAILED.into(), status))
 }
 
 /// `words` follow `volume geo-replication`.
@@ -37,7 +50,7 @@ pub fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
         _ => (None, None, words),
     };
     let parse = |text: &str| {
-        Secondary::parse(text).ok_or_else(|| Failure::Usage(format!("Invalid secondary url: {text}")))
+        Secondary::parse(text).ok_or_else(|| Failure::Refused(format!("Invalid secondary url: {text}")))
     };
     let secondary = address.map(parse).transpose()?;
     let (verb, rest) = rest
@@ -66,10 +79,9 @@ pub fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
     };
     Ok(match gluster.execute(&Request::Geo(command))? {
         Err(refusal) => return refuse(gluster, &refusal),
-        Ok(_) if gluster.options.is_xml => xml::done(vec![xml::group(
-            "geoRep",
-            [xml::text("type", verb), xml::text("primary", name), xml::text("secondary", to)],
-        )]),
+        Ok(_) if gluster.options.is_xml => {
+            xml::done(vec![xml::group("geoRep", [xml::text("primary", name), xml::text("secondary", to)])])
+        }
         Ok(_) if doing.is_empty() => "geo-replication config updated successfully\n".into(),
         Ok(_) => format!("{doing} geo-replication session between {name} & {to} has been successful\n"),
     })
@@ -84,8 +96,11 @@ fn create(
 ) -> Result<GeoCommand, Failure> {
     let (ssh_port, words) = match words {
         ["ssh-port", port, rest @ ..] => {
-            let invalid = || Failure::Usage(format!("ssh-port {port} is not a number from 1 to 65535"));
-            (Some(port.parse().ok().filter(|port| *port > 0).ok_or_else(invalid)?), rest)
+            let number: i64 = port
+                .parse()
+                .map_err(|_| Failure::Usage("Please enter an integer value for ssh_port ".into()))?;
+            let invalid = || Failure::Refused(format!("ssh-port {port} is not a number from 1 to 65535"));
+            (Some(number.try_into().ok().filter(|port| *port > 0).ok_or_else(invalid)?), rest)
         }
         _ => (None, words),
     };
@@ -117,6 +132,7 @@ fn setting_change(gluster: &Cli, words: &[&str]) -> Result<Option<SessionAction>
         (Some(key), []) => return Ok(Some(SessionAction::Configure { key: key.into(), value: None })),
         (None, []) => return Ok(None),
         (None, ["now"]) if key == CHECKPOINT => Timestamp::now().as_second().to_string(),
+        (None, _) if key == CHECKPOINT => checkpoint_time(&values.join(" "))?.as_second().to_string(),
         (None, _) => values.join(" "),
         (Some(_), _) => return Err(usage_error()),
     };
@@ -124,6 +140,15 @@ fn setting_change(gluster: &Cli, words: &[&str]) -> Result<Option<SessionAction>
         gluster.confirm("Files that are deleted from now on will stay on the secondary. Proceed")?;
     }
     Ok(Some(SessionAction::Configure { key, value: Some(value) }))
+}
+
+fn checkpoint_time(text: &str) -> Result<Timestamp, Failure> {
+    let time = DateTime::strptime("%Y-%m-%d %H:%M:%S", text).and_then(|it| it.to_zoned(TimeZone::system()));
+    time.map(|it| it.timestamp()).map_err(|_| {
+        Failure::Usage(
+            r#"Invalid Checkpoint label. Use format "Y-m-d H:M:S", Example: 2016-10-25 15:30:45"#.into(),
+        )
+    })
 }
 
 fn show_settings(
@@ -140,8 +165,8 @@ fn show_settings(
             &Refusal(format!("Geo-replication session between {primary} and {secondary} does not exist.")),
         );
     };
-    if let Some(Err(refusal)) = only.as_deref().map(|key| check_setting(key, None)) {
-        return refuse(gluster, &refusal);
+    if only.as_deref().is_some_and(|key| !settings::exists(key)) {
+        return refuse(gluster, &Refusal(settings::UNKNOWN.into()));
     }
     let mut settings: Vec<(&str, &str)> =
         session.all_settings().filter(|(key, _)| only.as_deref().is_none_or(|only| only == *key)).collect();

@@ -32,9 +32,9 @@ pub const VOLUME: &[(&str, &str)] = &[
     ),
     ("volume delete <VOLNAME>", "delete a volume; the data on its bricks stays"),
     (
-        "volume geo-replication [<VOLNAME>] [<SECONDARY-IP>::<SECONDARY-VOLNAME>] {create [ssh-port <n>] [no-verify | push-pem] \
-         [force] | start [force] | stop [force] | pause [force] | resume [force] | config [[!]<option> [<value>]] | status [detail] \
-         | delete [reset-sync-time]}",
+        "volume geo-replication [<PRIMARY-VOLNAME>] [<SECONDARY-IP>]::[<SECONDARY-VOLNAME>] {\\\n create [[ssh-port n] [[no-verify] \\\n \
+         | [push-pem]]] [force] \\\n | start [force] \\\n | stop [force] \\\n | pause [force] \\\n | resume [force] \\\n \
+         | config [[[\\!]<option>] [<value>]] \\\n | status [detail] \\\n | delete [reset-sync-time]} ",
         "copy a volume's changes to a volume at another site",
     ),
     ("volume get <VOLNAME|all> <key|all>", "show one option or all"),

@@ -51,8 +51,10 @@ impl Pool {
         Ok(())
     }
 
-    fn primary(&self, name: &str) -> Result<&Volume, Refusal> {
-        self.volume(name).map_err(|_| Refusal(format!("Volume name {name} does not exist")))
+    /// # Errors
+    /// With geo-replication's message, if there is no such volume.
+    pub fn primary(&self, name: &str) -> Result<&Volume, Refusal> {
+        self.volume(name).map_err(|_| Refusal(format!("Volume {name} does not exist")))
     }
 
     fn create_session(&mut self, new: &Session, force: bool) -> Result<(), Refusal> {
@@ -93,27 +95,17 @@ impl Pool {
         action: &SessionAction,
         server: Uuid,
     ) -> Result<(), Refusal> {
-        use SessionState::{Paused, Started, Stopped};
+        use SessionState::{Created, Paused, Started, Stopped};
         let is_started = self.primary(primary)?.state == VolumeState::Started;
         let Some(at) =
             self.sessions.iter().position(|it| it.primary == primary && it.secondary == *secondary)
         else {
-            return Refusal::new(match action {
-                SessionAction::Start { .. } => {
-                    format!(
-                        "Session between {primary} and {secondary} has not been created. Please create session and retry."
-                    )
-                }
-                _ => format!("Geo-replication session between {primary} and {secondary} does not exist."),
-            });
+            return Refusal::new(format!(
+                "Geo-replication session between {primary} and {secondary} does not exist."
+            ));
         };
         let session = &mut self.sessions[at];
         let between = format!("session between {primary} and {secondary}");
-        let not_running = || {
-            Refusal::new(format!(
-                "geo-replication session b/w {primary} & {secondary} is not running on this node."
-            ))
-        };
         session.state = match (action, session.state) {
             (SessionAction::Start { .. }, _) if !is_started => {
                 return Refusal::new(format!(
@@ -128,17 +120,13 @@ impl Pool {
             (SessionAction::Pause { force: false }, Paused) => {
                 return Refusal::new(format!("Geo-replication {between} already Paused."));
             }
-            (SessionAction::Resume { force: false }, Started) => {
+            (SessionAction::Resume { force: false }, Created | Started | Stopped) => {
                 return Refusal::new(format!("Geo-replication {between} is not Paused."));
             }
-            (SessionAction::Stop { .. }, SessionState::Created) => Stopped,
-            (
-                SessionAction::Stop { force: false }
-                | SessionAction::Pause { .. }
-                | SessionAction::Resume { .. },
-                _,
-            ) if !session.is_active() => {
-                return not_running();
+            (SessionAction::Pause { .. } | SessionAction::Resume { .. }, Created | Stopped) => {
+                return Refusal::new(format!(
+                    "geo-replication session b/w {primary} & {secondary} is not running on this node."
+                ));
             }
             (SessionAction::Start { .. } | SessionAction::Resume { .. }, state) => {
                 session.owner = session.owner.filter(|_| state == Started).or(Some(server));

@@ -1,6 +1,6 @@
 //! Converts geo-replication sessions to and from GlusterFS's store.
 
-use gluster_api::geo::{Secondary, Session, SessionOrigin, SessionState, VOLUME_OPTIONS};
+use gluster_api::geo::{Secondary, Session, SessionOrigin, SessionState, VOLUME_OPTIONS, settings};
 use gluster_api::{Refusal, Volume};
 use uuid::Uuid;
 
@@ -59,20 +59,38 @@ pub fn read_sessions(volume: &Volume) -> Result<Vec<Session>, Refusal> {
     fields.map(|(key, value)| read(value).ok_or_else(|| malformed(key))).collect()
 }
 
-/// Takes the state from `monitor.status`, and the settings from `gsyncd.conf`.
-pub fn read_session_files(session: &mut Session, status: &str, settings: &str) {
+/// Takes the state from `monitor.status`, and the settings from `gsyncd.conf`. A missing file is empty.
+///
+/// # Errors
+/// If either has what GlusterFS's gsyncd could not use.
+pub fn read_session_files(session: &mut Session, status: &str, conf: &str) -> Result<(), Refusal> {
+    let directory = format!("geo-replication/{}", session.name());
     session.state = match status.trim() {
+        "" | "Created" => SessionState::Created,
         "Started" => SessionState::Started,
         "Paused" => SessionState::Paused,
         "Stopped" => SessionState::Stopped,
-        _ => SessionState::Created,
+        other => {
+            return Refusal::new(format!(
+                "{directory}/monitor.status: `{}` is not Created, Started, Paused or Stopped",
+                other.escape_debug()
+            ));
+        }
     };
-    let pairs = settings
-        .lines()
-        .filter(|line| !line.starts_with(['#', ';', '[']))
-        .filter_map(|line| line.split_once('='));
-    let pairs = pairs.map(|(key, value)| (key.trim().replace('_', "-"), value.trim().to_owned()));
-    session.settings = pairs.filter(|(key, _)| key != MARK_PREFIX).collect();
+    for (line, number) in conf.lines().map(str::trim).zip(1..) {
+        if line.is_empty() || line.starts_with(['#', ';', '[']) {
+            continue;
+        }
+        let refusal = |why: &str| Refusal(format!("{directory}/gsyncd.conf:{number}: {why}"));
+        let (key, value) = line.split_once(['=', ':']).ok_or_else(|| refusal("expected NAME = VALUE"))?;
+        let (key, value) = (key.trim().to_ascii_lowercase().replace('_', "-"), value.trim());
+        if let Some(right) = settings::expectation(&key, value).filter(|_| settings::is_implemented(&key)) {
+            return Err(refusal(&right));
+        }
+        session.settings.retain(|(earlier, _)| *earlier != key);
+        session.settings.extend((key != MARK_PREFIX).then(|| (key, value.to_owned())));
+    }
+    Ok(())
 }
 
 /// Generates `monitor.status` and `gsyncd.conf`.
@@ -80,4 +98,39 @@ pub fn session_files(session: &Session, primary: &Volume) -> [String; 2] {
     let settings: String = session.settings.iter().map(|(key, value)| format!("{key} = {value}\n")).collect();
     let prefix = format!("trusted.glusterfs.{}.{}", primary.id, session.secondary_id);
     [format!("{:?}", session.state), format!("[vars]\n{MARK_PREFIX} = {prefix}\n{settings}\n")]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(status: &str, conf: &str) -> Result<Session, String> {
+        let mut session = Session {
+            id: Uuid::nil(),
+            primary: "v".into(),
+            secondary: Secondary::parse("far::s").unwrap(),
+            secondary_id: Uuid::nil(),
+            state: SessionState::Created,
+            settings: Vec::new(),
+            owner: None,
+            origin: SessionOrigin::TakenOver,
+        };
+        read_session_files(&mut session, status, conf).map(|()| session).map_err(|why| why.0)
+    }
+
+    #[test]
+    fn a_session_is_read_as_gsyncd_reads_it_or_refused() {
+        let session =
+            read("Paused\n", "[vars]\r\n  # a note\r\nIgnore_Deletes: true\r\nssh-port=2222\r\n").unwrap();
+        assert_eq!(session.state, SessionState::Paused);
+        assert!(session.is_on("ignore-deletes"));
+        assert_eq!(session.setting("ssh-port"), "2222");
+        for (status, conf, why) in [
+            ("Running", "", "monitor.status: `Running` is not Created"),
+            ("", "[vars]\nignore-deletes", "gsyncd.conf:2: expected NAME = VALUE"),
+            ("", "ignore-deletes = perhaps", "gsyncd.conf:1: ignore-deletes must be true or false"),
+        ] {
+            assert!(read(status, conf).unwrap_err().starts_with(&format!("geo-replication/v_far_s/{why}")));
+        }
+    }
 }

@@ -6,12 +6,18 @@ use gluster_api::{Refusal, Volume};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::{refuse, sessions};
+use super::{FAILED, refuse, sessions};
 use crate::session::{Cli, Failure};
 use crate::xml;
 
 /// The number of columns without `detail`.
 const BRIEF: usize = 9;
+
+/// The column that has a scheme unless the command names the secondary.
+const SECONDARY: usize = 4;
+
+/// The columns in the order of their XML elements, before and after the server's UUID.
+const ELEMENTS: [&[usize]; 2] = [&[0, 2, 3, 4, 5, 6, 7, 9, 10, 11, 12, 14], &[8, 13, 15]];
 
 fn time(seconds: u64) -> String {
     let time = Timestamp::from_second(seconds.cast_signed()).unwrap_or_default();
@@ -31,12 +37,8 @@ fn table(rows: &[Row], count: usize) -> String {
 
 fn session_node(session: &Session, rows: Vec<Row>, volume: &Volume) -> xml::Node {
     let pair = |(row, brick): (Row, &gluster_api::Brick)| {
-        let cells = COLUMNS
-            .iter()
-            .zip(row)
-            .filter(|((_, name), _)| !name.is_empty())
-            .map(|((_, name), cell)| xml::text(name, cell));
-        xml::group("pair", cells.chain([xml::text("primary_node_uuid", brick.server)]))
+        let [before, after] = ELEMENTS.map(|all| all.iter().map(|at| xml::text(COLUMNS[*at].1, &row[*at])));
+        xml::group("pair", before.chain([xml::text("primary_node_uuid", brick.server)]).chain(after))
     };
     let name = format!("{}:ssh://{}:{}", volume.bricks[0].server, session.secondary, session.secondary_id);
     xml::group(
@@ -56,7 +58,7 @@ pub fn command(
     let (all, mut volumes) = (sessions(gluster)?, gluster.volumes()?);
     volumes.retain(|volume| primary.is_none_or(|name| name == volume.name));
     if let Some(name) = primary.filter(|_| volumes.is_empty()) {
-        return refuse(gluster, &Refusal(format!("Volume name {name} does not exist")));
+        return refuse(gluster, &Refusal(format!("Volume {name} does not exist")));
     }
     let (mut lines, mut nodes) = (Vec::new(), Vec::new());
     for volume in &volumes {
@@ -72,7 +74,10 @@ pub fn command(
             {
                 eprintln!("{} to {}: {why}", volume.name, session.secondary);
             }
-            let rows = rows(session, progress.as_ref(), volume, time);
+            let mut rows = rows(session, progress.as_ref(), volume, time);
+            if secondary.is_none() {
+                rows.iter_mut().for_each(|row| row[SECONDARY].insert_str(0, "ssh://"));
+            }
             lines.extend(rows.iter().cloned());
             own.push(session_node(session, rows, volume));
         }
@@ -82,11 +87,12 @@ pub fn command(
             }),
         );
     }
-    match (primary, secondary) {
-        _ if gluster.options.is_xml => Ok(xml::done(vec![xml::group("geoRep", nodes)])),
-        _ if !lines.is_empty() => Ok(table(&lines, if has_detail { COLUMNS.len() } else { BRIEF })),
-        (Some(name), Some(to)) => Ok(format!("No active geo-replication sessions between {name} and {to}\n")),
-        (Some(name), None) => Ok(format!("No active geo-replication sessions for {name}\n")),
-        (None, _) => Ok("No active geo-replication sessions\n".into()),
-    }
+    let which = match (primary, secondary) {
+        _ if gluster.options.is_xml => return Ok(xml::done(vec![xml::group("geoRep", nodes)])),
+        _ if !lines.is_empty() => return Ok(table(&lines, if has_detail { COLUMNS.len() } else { BRIEF })),
+        (Some(name), Some(to)) => format!(" between {name} and {to}"),
+        (Some(name), None) => format!(" for {name}"),
+        (None, _) => String::new(),
+    };
+    Err(Failure::Stdout(format!("No active geo-replication sessions{which}\n{FAILED}")))
 }

@@ -17,7 +17,7 @@ use regex::{Captures, Regex};
 use super::pool::Pool;
 use super::volume::Implementation;
 use super::{GlusterContext, NEEDS, version};
-use crate::scenario::Scenario;
+use crate::scenario::{Need, Scenario};
 use crate::subprocess::Finished;
 
 /// The number of servers in each of the two compared test pools. Most scenarios leave the last server
@@ -83,6 +83,16 @@ pub const OF_SERVERS: &[Scenario<GlusterContext>] = &[
         quick: false,
         needs: NEEDS,
         run: |_| Pools::start(SERVERS)?.compare(include_str!("commands/dead.txt")),
+    },
+    Scenario {
+        name: "gluster-geo-commands",
+        quick: false,
+        needs: &[Need::All(NEEDS), Need::Path("/usr/sbin/sshd"), Need::Program("rsync")],
+        run: |_| {
+            let pools = Pools::start(1)?;
+            [&pools.ours, &pools.originals].iter().try_for_each(|pool| pool.start_sshd(1))?;
+            pools.compare(include_str!("commands/geo.txt"))
+        },
     },
     Scenario { name: "gluster-strangers", quick: false, needs: NEEDS, run: |_| mixed_pool_is_refused() },
 ];

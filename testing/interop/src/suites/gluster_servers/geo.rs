@@ -33,6 +33,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("geo-of-shards-to-the-original", |_| arrives(GlusterFs, "replica 3 arbiter 1", SHARDS)),
     scenario("geo-through-faults-of-replicas", |_| through_faults("replica 3", SHARDS)),
     scenario("geo-through-faults-of-fragments", |_| through_faults("disperse 3 redundancy 1", &[])),
+    scenario("geo-through-an-account-with-tls", |_| account_and_tls()),
     scenario("geo-failover-and-failback", |_| failover()),
     scenario("geo-taken-over-and-handed-back", |_| there_and_back()),
 ];
@@ -131,6 +132,49 @@ fn through_faults(geometry: &str, options: &[&str]) -> anyhow::Result<()> {
     println!("    {count} changes");
     pool.run(0, "for _ in $(seq 30); do gluster volume heal v; sleep 2; gluster volume heal v info | grep -q 'entries: [^0]' || exit 0; done; gluster volume heal v info; exit 1")?;
     sites.check_arrival()
+}
+
+/// The account is not root's, and only the secondary's bricks demand TLS.
+fn account_and_tls() -> anyhow::Result<()> {
+    const CERTIFICATE: &str =
+        "set -e; mount -t tmpfs ssl /etc/ssl; cd /etc/ssl; printf '%s' \"$pair\" >glusterfs.key
+        openssl x509 -in glusterfs.key | tee glusterfs.pem >glusterfs.ca";
+    let sites = Sites::start(&[Lockstep; 2], Lockstep, "replica 2", &[])?;
+    let (pool, secondary) = (sites.pool(), sites.secondary());
+    fill(&sites)?;
+    let pair = pool.run(
+        0,
+        "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=site -keyout /run/k -out /run/c 2>/dev/null; cat /run/k /run/c",
+    )?;
+    (0..=secondary)
+        .try_for_each(|server| pool.run(server, &format!("pair='{pair}'; {CERTIFICATE}")).map(drop))?;
+    let restart = |tls: &str| {
+        let words = format!("'stop s' 'set s server.ssl {tls}' 'set s client.ssl {tls}' 'start s'");
+        pool.run(
+            secondary,
+            &format!("for words in {words}; do gluster --mode=script volume $words || exit; done"),
+        )
+    };
+    restart("on")?;
+    pool.run(
+        secondary,
+        "echo 'geo:*:4000:4000::/run/geo:/bin/sh' >>/etc/passwd; mkdir /run/geo; chown 4000 /run/geo",
+    )?;
+    let keys = pool.run(0, "gluster system:: execute gsec_create >/dev/null; cat /var/lib/glusterd/geo-replication/common_secret.pem.pub")?;
+    pool.run(
+        secondary,
+        &format!(
+            "set -e; cd /var/lib/glusterd; mkdir -p geo-replication; echo '{keys}' >geo-replication/far.pub
+             gluster system:: execute add_secret_pub geo geo-replication/far.pub; gluster volume set s features.read-only on"
+        ),
+    )?;
+    let command = sites.command().replace(" gluster-", " geo@gluster-");
+    pool.run(0, &format!("{command} create && {command} start"))?;
+    sites.await_checkpoint(0, &command)?;
+    pool.run(secondary, "pgrep -u geo sshd")?;
+    pool.run(0, &format!("{command} stop"))?;
+    restart("off")?;
+    sites.compare()
 }
 
 /// Follows the manual.

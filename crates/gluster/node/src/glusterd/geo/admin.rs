@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use gluster_api::geo::{
-    GeoCommand, Progress, Secondary, Session, SessionAction, SessionOrigin, SessionState, check_setting,
+    GeoCommand, Progress, Secondary, Session, SessionAction, SessionOrigin, SessionState, settings,
 };
 use gluster_api::{Refusal, Response, VolumeState};
 use gluster_engine::pool::{Change, GeoChange, Pool};
@@ -118,7 +118,7 @@ impl GeoAdmin {
         action: SessionAction,
     ) -> anyhow::Result<()> {
         if let SessionAction::Configure { key, value } = &action {
-            check_setting(key, value.as_deref())?;
+            settings::check(&primary, &secondary, key, value.as_deref())?;
         }
         let ends = matches!(action, SessionAction::Stop { .. } | SessionAction::Pause { .. });
         let before = pool
@@ -161,7 +161,7 @@ impl GeoAdmin {
                 .collect::<Vec<_>>(),
         );
         self.proposer.check_readable_by_all(pool, &change(&session))?;
-        let (volume, directory) = (pool.volume(&session.primary)?, &self.local.settings.directory);
+        let (volume, directory) = (pool.primary(&session.primary)?, &self.local.settings.directory);
         ensure!(
             volume.state == VolumeState::Started,
             "Volume {} needs to be started before geo-replication create",

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use anyhow::Context;
 use gluster_api::Volume;
 use gluster_api::geo::Session;
 use gluster_engine::pool::Pool;
@@ -17,9 +18,11 @@ pub fn read_sessions(settings: &Settings, volumes: &[Volume]) -> anyhow::Result<
     let mut sessions = volumes.iter().map(store::read_sessions).collect::<Result<Vec<_>, _>>()?.concat();
     for session in &mut sessions {
         let directory = settings.directory.join(DIRECTORY).join(session.name());
-        let [status, settings] =
-            FILES.map(|name| store_files::text(&directory.join(name)).unwrap_or_default());
-        store::read_session_files(session, &status, &settings);
+        let [status, conf] = FILES.map(|name| match store_files::text(&directory.join(name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+            text => text.with_context(|| directory.join(name).display().to_string()),
+        });
+        store::read_session_files(session, &status?, &conf?)?;
     }
     Ok(sessions)
 }

@@ -24,19 +24,18 @@ const GSYNCD: [&str; 3] = [
 ];
 
 fn run(command: &mut Command, input: &str) -> anyhow::Result<String> {
-    let program = command.get_program().display().to_string();
     let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .context(program.clone())?;
+        .with_context(|| command.get_program().display().to_string())?;
     // A program that does not read has failed, and says why.
     let _ = child.stdin.take().map(|mut stdin| stdin.write_all(input.as_bytes()));
     let output = child.wait_with_output()?;
     let [stdout, stderr] =
         [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    ensure!(output.status.success(), "{program}: {}", (stderr + &stdout).trim());
+    ensure!(output.status.success(), "{}", (stderr + &stdout).trim());
     Ok(stdout)
 }
 
@@ -117,6 +116,13 @@ pub fn make_read_only(session: &Session) -> anyhow::Result<()> {
 
 fn log_in(session: &Session, script: &str, input: &str) -> anyhow::Result<()> {
     let (user, host) = (&session.secondary.user, &session.secondary.host);
+    ssh(session, "true", "")
+        .with_context(|| format!("push-pem needs a passwordless SSH login from root to {user}@{host}"))?;
+    ssh(session, script, input).with_context(|| format!("Unable to prepare the secondary on {host}"))
+}
+
+fn ssh(session: &Session, script: &str, input: &str) -> anyhow::Result<()> {
+    let (user, host) = (&session.secondary.user, &session.secondary.host);
     let mut ssh = Command::new("timeout");
     ssh.args([
         "50",
@@ -127,7 +133,5 @@ fn log_in(session: &Session, script: &str, input: &str) -> anyhow::Result<()> {
         "-oLogLevel=ERROR",
     ]);
     ssh.args(["-p", session.setting("ssh-port"), "-l", user, "--", host, script]);
-    run(&mut ssh, input)
-        .map(drop)
-        .with_context(|| format!("push-pem needs a passwordless SSH login from root to {user}@{host}"))
+    run(&mut ssh, input).map(drop)
 }
