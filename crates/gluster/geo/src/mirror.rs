@@ -47,10 +47,16 @@ impl Volumes<'_> {
     }
 
     pub(crate) async fn find(self, volume: &FileSystem, gfid: Gfid) -> Result<Option<Arc<Inode>>> {
-        self.if_present(async {
+        let search = async {
             if gfid == ROOT { volume.root(&Caller::default()).await } else { volume.resolve(gfid).await }
-        })
-        .await
+        };
+        match self.if_present(search).await? {
+            // The files in it would be dropped, or removed from the secondary.
+            None if std::ptr::eq(volume, self.primary) && volume.has_part_of_directory(gfid).await => {
+                Err(Errno::AGAIN)
+            }
+            found => Ok(found),
+        }
     }
 
     /// Like [`Self::find`], but not a deleted file that is still open.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
@@ -50,6 +51,12 @@ impl FileSystem {
             }
         }
         Ok(found)
+    }
+
+    /// Whether any subvolume has a directory with this gfid. One that an unfinished mkdir or rmdir has left on only some
+    /// cannot be resolved, until a lookup of its name has completed it.
+    pub async fn has_part_of_directory(&self, gfid: Gfid) -> bool {
+        self.volume.is_distributed() && self.volume.directories().is_anywhere(gfid).await
     }
 
     /// Sets or removes an xattr that [`Self::xattrs`] or [`Self::shard_xattrs`] has returned.

@@ -38,6 +38,11 @@ impl Directories<'_> {
         self.lookup(caller, Loc::Inode(gfid), gfid).await
     }
 
+    pub(crate) async fn is_anywhere(self, gfid: Gfid) -> bool {
+        let found = self.volume.lookup_on_all(&Caller::default(), Loc::Inode(gfid)).await;
+        found.iter().flatten().any(|it| is_directory(&it.attributes))
+    }
+
     /// Continues [`Self::lookup`] with the results of all subvolumes, which were requested at `read_s`.
     pub(super) async fn complete(
         self,

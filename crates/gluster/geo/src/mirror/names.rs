@@ -230,16 +230,17 @@ impl Mirror<'_> {
     async fn create(&self, parent: &Inode, name: &[u8], original: &Inode, model: &Iatt) -> Result<()> {
         let (Volumes { primary, secondary }, caller) = (self.volumes, &Caller::default());
         let is_link = FileType::from_raw_mode(model.mode).is_symlink();
-        // A brick's crash can leave an inode without a name, which keeps its gfid from being used again.
-        if let Some(remnant) = self.volumes.find(secondary, model.gfid).await?.filter(|it| !it.is_directory())
-        {
-            if !is_link {
-                let unfinished = SetAttributes { mode: Some(0), ..SetAttributes::default() };
-                secondary.set_attributes(caller, &remnant, &unfinished).await?;
-            }
-            return secondary.link(caller, &remnant, parent, name).await.map(drop);
-        }
         let target = if is_link { primary.read_link(caller, original).await? } else { Vec::new() };
-        secondary.create_like(caller, parent, name, model, &target).await.map(drop)
+        match secondary.create_like(caller, parent, name, model, &target).await {
+            Err(Errno::EXIST) if !original.is_directory() => {}
+            created => return created.map(drop),
+        }
+        // A brick's crash can leave an inode without a name, which keeps its gfid from being used again.
+        let remnant = self.volumes.find(secondary, model.gfid).await?.ok_or(Errno::EXIST)?;
+        if !is_link {
+            let unfinished = SetAttributes { mode: Some(0), ..SetAttributes::default() };
+            secondary.set_attributes(caller, &remnant, &unfinished).await?;
+        }
+        secondary.link(caller, &remnant, parent, name).await.map(drop)
     }
 }
