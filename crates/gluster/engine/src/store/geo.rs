@@ -77,7 +77,7 @@ pub fn read_session_files(session: &mut Session, status: &str, conf: &str) -> Re
             ));
         }
     };
-    for (line, number) in conf.lines().map(str::trim).zip(1..) {
+    for (line, number) in conf.replace("\r\n", "\n").split(['\n', '\r']).map(str::trim).zip(1..) {
         if line.is_empty() || line.starts_with(['#', ';', '[']) {
             continue;
         }
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn a_session_is_read_as_gsyncd_reads_it_or_refused() {
         let session =
-            read("Paused\n", "[vars]\r\n  # a note\r\nIgnore_Deletes: true\r\nssh-port=2222\r\n").unwrap();
+            read("Paused\n", "[vars]\r\n  # a note\rIgnore_Deletes: true\r\nssh-port=2222\r\n").unwrap();
         assert_eq!(session.state, SessionState::Paused);
         assert!(session.is_on("ignore-deletes"));
         assert_eq!(session.setting("ssh-port"), "2222");
