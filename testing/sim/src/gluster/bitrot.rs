@@ -6,7 +6,7 @@ use std::time::Duration;
 use gluster_brick::{BitrotPolicy, Brick};
 use gluster_format::bitrot::{BAD_FILE, SIGNATURE, Signature, VERSION, Version};
 
-use super::disk::{Image, Ino, Node};
+use super::disk::{Damage, Image, Ino, Node};
 use super::history::Id;
 use super::replicas::id_of;
 use super::world::World;
@@ -78,8 +78,8 @@ impl World {
         }
     }
 
-    /// Flips a bit in a file that is healthy and signed on all bricks of its set, and has never been hit.
-    pub fn rot(&mut self, brick: usize) {
+    /// Damages a file that is healthy and signed on all bricks of its set, and has never been hit.
+    pub fn rot(&mut self, brick: usize, how: Damage) {
         let set = self.shape.bricks_of(brick / self.shape.replicas());
         set.clone().for_each(|other| self.sign(other));
         let is_safe = |inode: Id| {
@@ -97,8 +97,8 @@ impl World {
         files.retain(|(_, inode)| is_safe(*inode));
         if !files.is_empty() {
             let (file, inode) = self.rng.pick(&files);
-            self.note(|| format!("== a bit of #{inode} flips on b{brick}"));
-            self.servers[brick].disk.flip_bit(file, &mut self.rng);
+            self.note(|| format!("== {how:?} in #{inode} on b{brick}"));
+            self.servers[brick].disk.damage(file, how, &mut self.rng);
             self.rotten.push((brick, inode));
         }
     }

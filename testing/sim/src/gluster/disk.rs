@@ -31,6 +31,13 @@ pub enum Space {
     Exhausted,
 }
 
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Damage {
+    FlippedBit,
+    /// One more byte at the end.
+    Growth,
+}
+
 /// A simulated file system. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Disk(Arc<Mutex<Recording>>);
@@ -142,11 +149,11 @@ impl Disk {
     }
 
     /// Changes a file's contents on the medium. They must have been synced.
-    pub fn flip_bit(&self, file: Ino, rng: &mut Rng) {
+    pub fn damage(&self, file: Ino, how: Damage, rng: &mut Rng) {
         let mut disk = self.lock();
         let data = &disk.image.nodes[file].data;
-        let offset = rng.below(data.len() as u64) as usize;
-        let bytes = vec![data[offset] ^ 0x40];
+        let offset = if how == Damage::Growth { data.len() } else { rng.below(data.len() as u64) as usize };
+        let bytes = vec![data.get(offset).unwrap_or(&0) ^ 0x40];
         disk.record(Change::Write { file, offset, bytes });
         disk.sync(Some(file));
     }

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use super::S;
-use super::disk::Space;
+use super::disk::{Damage, Space};
 use super::history::{Id, Key, View};
 use super::mount::DIRECTORIES;
 use super::world::{Connection, Effect, Event, TO_BRICK, TO_CLIENT, World};
@@ -70,7 +70,7 @@ impl World {
                     self.rng.pick(&[(client, None), (client, None), (client, brick), (None, brick)]);
                 self.silence(client, brick, time);
             }
-            Fault::Rot => self.rot(brick),
+            Fault::Rot => self.rot(brick, Damage::FlippedBit),
             Fault::Disconnect => self.disconnect(client, brick),
             Fault::KillClient
                 if self.shape.buffers_writes()

@@ -13,7 +13,7 @@
 //! | `change`, `commit` | the next command of the shape's change of bricks, or `remove-brick commit`, with files open |
 //! | `silence c0 12` | nothing passes between the client and the bricks for 12 s, and no connection closes |
 //! | `fill b1`, `reserve b1` | a disk has no free space, or only its reserve, until `mend` |
-//! | `rot b1`, `scrub b1` | with bitrot detection, flips a bit in a file of the brick; scrubs the brick |
+//! | `rot b1`, `grow b1`, `scrub b1` | with bitrot detection, flips a bit in a file of the brick, or appends a byte; scrubs the brick |
 //! | `c2 heal b0`, `c2 heal b0 full` | an index or full crawl |
 //! | `remount`, `c3 rebalance` | switches to the volfile with the added or removed subvolume; runs the rebalance |
 //! | `cut b1`, `cut b1 c0`, `mend` | all clients lose a brick, or one does; `mend` restores all connections |
@@ -37,7 +37,7 @@ use rustix::fs::AtFlags;
 use uuid::Uuid;
 
 use super::blocks::NUMBER_BYTES;
-use super::disk::Space;
+use super::disk::{Damage, Space};
 use super::faults::FaultTrigger;
 use super::locks::LockRequest;
 use super::mount::Mount;
@@ -231,7 +231,8 @@ impl World {
                 None,
                 seconds.parse::<u64>().expect("a number") * 1000 * MS,
             ),
-            ["rot", brick] => self.rot(number(brick)),
+            ["rot", brick] => self.rot(number(brick), Damage::FlippedBit),
+            ["grow", brick] => self.rot(number(brick), Damage::Growth),
             ["scrub", brick] => self.scrub(number(brick)),
             ["fill", brick] => self.set_space(number(brick), Space::Exhausted),
             ["reserve", brick] => self.set_space(number(brick), Space::Reserve),

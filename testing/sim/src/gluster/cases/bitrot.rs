@@ -28,6 +28,16 @@ fn a_write_that_reaches_only_the_damaged_copy_leaves_the_other_one_good() {
 }
 
 #[test]
+fn a_copy_that_has_grown_is_no_source() {
+    for replication in [TwoAuto, Three, Arbiter] {
+        check(
+            &scrubbed(replication),
+            "c0 Write a w0 w1 s; wait 3000; grow b1; c2 heal b0 full; scrub b1; c1 Read a!",
+        );
+    }
+}
+
+#[test]
 fn a_repair_survives_a_crash_at_any_step() {
     for replication in KINDS {
         for fault in ["kill c2", "power b0"] {

@@ -150,6 +150,13 @@ impl DataHeal<'_> {
         // Blame no other sink: a client that reaches only that brick would blame the source in turn and cause
         // a split-brain.
         plan.short = resized.difference(blamed(&plan.copies, TransactionType::Data));
+        if !plan.short.is_empty() {
+            // Damage may have made the source longer. The other copies would then lose their signatures.
+            let verified = self.set.brick(source).verify(gfid).await;
+            verified.map_err(|errno| {
+                errno.replace(Errno::IO, Errno::AGAIN).replace(Errno::INPROGRESS, Errno::AGAIN)
+            })?;
+        }
         self.job.blame_sinks(&mut plan.copies, TransactionType::Data, resized).await?;
         let request =
             |_| Request::FTruncate(FTruncate { gfid, fd: ANONYMOUS_FD, offset, ..FTruncate::default() });
