@@ -5,7 +5,7 @@
 //!
 //! *Invariant:* a damaged copy neither serves nor accepts data, until a healer discards it.
 
-mod block_sums;
+pub mod block_sums;
 mod changes;
 mod guard;
 mod handles;

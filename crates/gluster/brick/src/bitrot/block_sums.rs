@@ -20,6 +20,8 @@ const DIRECTORY: &str = ".glusterfs/lockstep-sums";
 /// The sums that are rewritten in one call.
 const BATCH_BYTES: usize = 64 << 10;
 
+const COPY_BYTES: usize = 1 << 30;
+
 fn directory(first_byte: u8) -> String {
     format!("{DIRECTORY}/{first_byte:02x}")
 }
@@ -75,6 +77,23 @@ pub fn remove(root: &Fd, gfid: &Gfid) {
     let _ = root.unlink(path(gfid).as_bytes(), AtFlags::empty());
 }
 
+pub fn are_kept(root: &Fd) -> bool {
+    root.stat(DIRECTORY.as_bytes()).is_ok()
+}
+
+/// Gives the copy of a brick at `to` a file's sums, if it has any.
+pub fn copy(root: &Fd, to: &Fd, gfid: &Gfid) -> Result<()> {
+    let sums = match root.open(path(gfid).as_bytes(), OFlags::RDONLY, Mode::empty()) {
+        Err(Errno::NOENT) => return Ok(()),
+        opened => opened?,
+    };
+    let mut writer = Writer::create(to, *gfid)?;
+    while let copied @ 1.. = sums.copy(writer.length, &*writer.draft, writer.length, COPY_BYTES)? {
+        writer.length += copied as u64;
+    }
+    writer.put_into_use()
+}
+
 /// The files whose gfid begins with `first_byte` and that have sums.
 pub fn owners(root: &Fd, first_byte: u8) -> Vec<Gfid> {
     let directory = root.open_directory(directory(first_byte).as_bytes());
@@ -124,6 +143,10 @@ impl Writer {
             }
             self.write(offset, &sums)?;
         }
+        self.put_into_use()
+    }
+
+    fn put_into_use(self) -> Result<()> {
         remove(&self.root, &self.gfid);
         self.draft.link(crate::disk::EMPTY_PATH, &*self.root, path(&self.gfid).as_bytes())
     }

@@ -154,6 +154,21 @@ fn a_large_file_is_verified_in_the_background() {
 }
 
 #[test]
+fn a_snapshot_has_the_sums_of_its_files() {
+    let Some(brick) = TestBrick::new("sums", on()) else { return };
+    let (file, id) = (closed(&brick, "f", &vec![7; 2 * BLOCK_BYTES]), uuid::Uuid::nil());
+    sign(&brick);
+    let target = tempfile::tempdir_in(brick.path_of("..")).unwrap();
+    let copy = crate::disk::Local::root(target.path()).unwrap();
+    brick.hold_changes(id, DELAY).and_then(|()| brick.begin_capture(id, copy.clone())).unwrap();
+    brick.copy_capture(&mut || go_on(0));
+    let digest = signature(&brick, "f").unwrap().digest;
+    let check =
+        |byte| super::block_sums::check(&copy, &file.gfid, &digest, 1, &vec![byte; BLOCK_BYTES], true);
+    assert_eq!([check(7), check(8)], [Some(true), Some(false)]);
+}
+
+#[test]
 fn a_damaged_copy_stays_as_it_is_until_a_healer_discards_it() {
     let Some(brick) = TestBrick::new("quarantine", on()) else { return };
     let [file, other] = ["f", "other"].map(|name| closed(&brick, name, b"contents"));

@@ -9,6 +9,7 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, Timespec, Timestamps, Xa
 use rustix::io::{Errno, Result};
 use uuid::Uuid;
 
+use crate::bitrot::block_sums;
 use crate::disk::{EMPTY_PATH, Fd, SyncScope};
 use crate::handle::{HandleTree, link_count};
 use crate::object::Object;
@@ -46,6 +47,8 @@ fn ignoring(errno: Errno, outcome: Result<()>) -> Result<()> {
 #[derive(Debug)]
 pub struct Image {
     tree: HandleTree,
+    /// The brick's root, if its files have sums.
+    sums: Option<Fd>,
 }
 
 impl Image {
@@ -59,7 +62,10 @@ impl Image {
         for path in [brick::INTERNAL_DIR, STAGING, ".glusterfs/indices", PENDING_INDEX, DIRTY_INDEX] {
             target.mkdir(path.as_bytes(), Mode::from_raw_mode(0o600))?;
         }
-        let image = Self { tree: HandleTree::new(target) };
+        let image = Self {
+            tree: HandleTree::new(target),
+            sums: block_sums::are_kept(source).then(|| source.clone()),
+        };
         // The handles of all directories lead through it.
         image.tree.make_handle(&ROOT, |handle| image.root().symlink(handle.as_bytes(), b"../../.."))?;
         image.copy_attributes(source, &source.stat(EMPTY_PATH)?, image.root(), &ROOT)?;
@@ -86,6 +92,10 @@ impl Image {
         let stat = source.stat(EMPTY_PATH)?;
         if !is_directory(&stat) {
             self.tree.make_handle(gfid, |handle| self.create(source, &stat, handle.as_bytes()))?;
+            if let Some(root) = self.sums.as_ref().filter(|_| stat.st_size >= block_sums::BLOCK_BYTES as i64)
+            {
+                block_sums::copy(root, self.root(), gfid)?;
+            }
             return self.fill(source, &stat, handle.as_bytes(), gfid);
         }
         if exists(&staged(gfid)) {
