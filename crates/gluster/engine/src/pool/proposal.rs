@@ -44,9 +44,13 @@ impl Pool {
                 let volume = self.volume(volume)?;
                 options.iter().try_for_each(|(key, value)| check_option(volume, options::key(key)?, value))
             }
-            Change::HandBack if !self.unused_bricks.is_empty() => Refusal::new(
-                "A snapshot is being taken or removed. Try again when that has ended on all servers",
-            ),
+            Change::HandBack
+                if let Some(brick) = self.unused_bricks.iter().flat_map(|it| &it.bricks).next() =>
+            {
+                Refusal::new(format!(
+                    "A snapshot is being taken or removed. Try again when that has ended on all servers, such as for {brick}"
+                ))
+            }
             _ => Ok(()),
         }
     }

@@ -196,6 +196,14 @@ impl Pool {
         }
     }
 
+    /// The snapshot that `auto-delete` would remove for another one of the volume.
+    pub fn displaced_snapshot<'a>(&'a self, volume: &'a str) -> Option<&'a Snapshot> {
+        let limit = Limits::of(&self.options, self.volume(volume).ok()).soft();
+        let is_full =
+            is_enabled(&self.options, AUTO_DELETE) && self.snapshots_of(volume).count() as u64 >= limit;
+        self.snapshots_of(volume).next().filter(|_| is_full)
+    }
+
     /// As in GlusterFS, a new snapshot displaces at most one.
     fn delete_beyond_soft_limit(&mut self, new: &Snapshot) {
         let limit = Limits::of(&self.options, self.volume(&new.origin).ok()).soft();

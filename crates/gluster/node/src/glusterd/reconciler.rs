@@ -79,9 +79,7 @@ impl Reconciler {
                     self.local.settings.directory.display()
                 );
             }
-            // A release that knew no snapshots may have taken the pool over, and left GlusterFS's in the store.
             if is_replicated
-                && pool.excludes_second_release
                 && !pool.is_handed_back
                 && (before.peers.is_empty() || before.snapshots != pool.snapshots)
             {

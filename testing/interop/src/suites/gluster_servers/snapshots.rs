@@ -231,16 +231,22 @@ fn interrupted() -> anyhow::Result<()> {
 
 fn on_schedule() -> anyhow::Result<()> {
     let pool = start("replica 3", "xfs", &[], Lockstep)?;
+    // An earlier release has left GlusterFS's snapshots in the store without knowing them.
+    pool.run(0, "mkdir -p /var/lib/glusterd/snaps/unknown/volume")?;
     snapshot(&pool, 0, "create manual v no-timestamp")?;
     let set = snapshot(&pool, 1, "schedule v every 2s keep 2")?;
     ensure!(set == "v: every 2s, keep 2\n", "{set}");
     pool.wait_for(0, "gluster snapshot list | grep scheduled-v_GMT >/run/first")?;
     pool.wait_for(0, "gluster snapshot list >/run/list; ! grep -qf /run/first /run/list && [ $(wc -l </run/list) = 3 ] && grep -qx manual /run/list")?;
-    pool.run(2, "pkill -f 'glusterfs[d] '")?;
+    pool.run(0, "ls -d /var/lib/glusterd/snaps/unknown")?;
+    snapshot(&pool, 0, "config v snap-max-hard-limit 4")?;
+    snapshot(&pool, 0, "config auto-delete enable")?;
     pool.wait_for(
         0,
         &format!("{} status | grep -q 'has not produced a snapshot'", lockstep::path().display()),
     )?;
+    pool.run(0, "gluster snapshot info manual; grep 'would remove the snapshot manual' /var/log/glusterfs/glusterd.log")?;
+    pool.run(2, "pkill -f 'glusterfs[d] '")?;
     snapshot(&pool, 1, "schedule v off")?;
     snapshot(&pool, 1, "delete volume v")?;
     await_no_copies(&pool)

@@ -72,7 +72,13 @@ impl Replica<'_> {
             ));
         }
         if let Some(own) = self.inspection().filter(|own| own.damaged.count > 0) {
-            return Some((format!("has damage in {}", own.damaged.describe()), true));
+            return Some((
+                format!(
+                    "has damage in {}, which is repaired only with bitrot detection on",
+                    own.damaged.describe()
+                ),
+                true,
+            ));
         }
         // No changelog blames a brick that was emptied by hand. A brick that clients emptied blames the
         // bricks that still have files.
@@ -226,7 +232,7 @@ mod tests {
             Inspection { damaged: PendingHeals { count: 1, examples: vec!["/f".into()] }, ..up(&[]) };
         assert_eq!(
             first_leaves(&[Some(up(&[])), Some(rotten)], false).as_deref(),
-            Some("b:/b has damage in 1 file (/f)")
+            Some("b:/b has damage in 1 file (/f), which is repaired only with bitrot detection on")
         );
         let wiped = Inspection { has_entries: false, ..up(&[]) };
         assert_eq!(

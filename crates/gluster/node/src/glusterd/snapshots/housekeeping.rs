@@ -21,6 +21,9 @@ use crate::glusterd::servers::Servers;
 const INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The disk may be gone for ever, and the record of its bricks prevents a hand-back.
+const REMOVALS_MAX: u32 = 10;
+
 /// A copy is given up once its coordinator has not answered for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
@@ -42,10 +45,13 @@ impl Housekeeping {
     pub fn remove_unused_bricks(&self) {
         // When a coordinator last answered, or a removal last failed.
         let (mut heard, mut failed) = (HashMap::<Uuid, Instant>::new(), HashMap::<Uuid, Instant>::new());
+        let mut attempts = HashMap::<Uuid, u32>::new();
         loop {
             std::thread::sleep(INTERVAL);
             let pool = self.local.pool();
-            heard.retain(|id, _| pool.unused_bricks.iter().any(|unused| unused.id == *id));
+            let is_recorded = |id: &Uuid| pool.unused_bricks.iter().any(|unused| unused.id == *id);
+            heard.retain(|id, _| is_recorded(id));
+            attempts.retain(|id, _| is_recorded(id));
             failed.retain(|_, at| at.elapsed() < RETRY_INTERVAL);
             let is_own =
                 |unused: &&UnusedBricks| unused.bricks.iter().any(|brick| brick.server == self.local.id);
@@ -58,7 +64,7 @@ impl Housekeeping {
                         let _ = self.commit(SnapshotChange::Abandon { id });
                     }
                 } else if !failed.contains_key(&id)
-                    && let Err(error) = self.remove(unused)
+                    && let Err(error) = self.remove(unused, attempts.entry(id).or_default())
                 {
                     tracing::warn!("cannot remove the bricks of a deleted snapshot: {error:#}");
                     failed.insert(id, Instant::now());
@@ -77,10 +83,16 @@ impl Housekeeping {
         heard.elapsed() > SILENCE_MAX
     }
 
-    fn remove(&self, unused: &UnusedBricks) -> anyhow::Result<()> {
+    fn remove(&self, unused: &UnusedBricks, attempts: &mut u32) -> anyhow::Result<()> {
         // The reconciler stops the processes.
         self.local.configuration.wait_until_reconciled();
-        self.participant.remove(unused)?;
+        *attempts += 1;
+        match self.participant.remove(unused) {
+            Err(error) if *attempts >= REMOVALS_MAX => {
+                tracing::error!("remove what is left of a deleted snapshot yourself: {error:#}")
+            }
+            removed => removed?,
+        }
         Ok(self.commit(SnapshotChange::Removed { id: unused.id, server: self.local.id })?)
     }
 
@@ -124,6 +136,10 @@ impl Housekeeping {
         let is_due =
             made.iter().all(|snapshot| period(snapshot.created_s) != period(Timestamp::now().as_second()));
         if is_due && pool.volume(&schedule.volume)?.state == VolumeState::Started {
+            if let Some(other) = pool.displaced_snapshot(&schedule.volume).filter(|it| !schedule.has_made(it))
+            {
+                return Refusal::new(format!("auto-delete would remove the snapshot {}", other.name));
+            }
             self.admin.create(&pool, &schedule.snapshot_name(), &schedule.volume, true, None)?;
         }
         Ok(())

@@ -297,6 +297,8 @@ impl Participant {
     /// Removes this server's bricks among `unused`, which no step may use any more.
     pub(super) fn remove(&self, unused: &UnusedBricks) -> anyhow::Result<()> {
         drop(self.creating.write());
-        unused.bricks.iter().filter(|brick| brick.server == self.local.id).try_for_each(copies::remove)
+        let own = unused.bricks.iter().filter(|brick| brick.server == self.local.id);
+        own.map(|brick| copies::remove(brick).with_context(|| format!("brick {brick}")))
+            .fold(Ok(()), Result::and)
     }
 }

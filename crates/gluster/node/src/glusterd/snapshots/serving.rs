@@ -21,6 +21,9 @@ use crate::glusterd::{brick_path, store_files, store_writer, takeover};
 /// Where snapshots are stored in the working directory. GlusterFS does not look in the second place.
 const SHELVES: [&str; 2] = ["snaps", "lockstep/snaps"];
 
+/// Marks the volume of a snapshot that the pool has known. Earlier releases left GlusterFS's snapshots in the store, unknown.
+const KNOWN: &str = "known-to-lockstep";
+
 fn subdirectories(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(directory)
         .into_iter()
@@ -91,6 +94,13 @@ impl SnapshotServing {
             if pool.snapshots.iter().any(is_current) {
                 continue;
             }
+            if !subdirectories(&directory).any(|volume| volume.join(KNOWN).exists()) {
+                tracing::warn!(
+                    "{} is a snapshot that the pool lacks. To manage it, hand the pool back and adopt it again",
+                    directory.display()
+                );
+                continue;
+            }
             if let Ok(old) = read_stored(&directory) {
                 self.stop(&old);
                 let _ = fs::remove_dir_all(self.local.settings.run.join(self.settings(&old).volumes));
@@ -152,6 +162,7 @@ impl SnapshotServing {
         let (volume, settings, release) = (&snapshot.volume, self.settings(snapshot), pool.release());
         let (name, directory) = (&volume.name, settings.volume_directory(&volume.name));
         fs::create_dir_all(directory.join("bricks"))?;
+        store_files::write_if_changed(&directory.join(KNOWN), "\n")?;
         store_writer::write_limits(&directory, volume)?;
         for (prefix, trust) in [("", Trust::Untrusted), ("trusted-", Trust::Trusted)] {
             let path = directory.join(format!("{prefix}{name}.tcp-fuse.vol"));
