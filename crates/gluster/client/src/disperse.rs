@@ -49,6 +49,7 @@ mod transaction;
 mod version;
 mod write;
 
+pub(crate) use lost_and_found::GFID as LOST_AND_FOUND;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -47,6 +47,9 @@ impl Volumes<'_> {
     }
 
     pub(crate) async fn find(self, volume: &FileSystem, gfid: Gfid) -> Result<Option<Arc<Inode>>> {
+        if volume.belongs_to_self_heal(gfid) {
+            return Ok(None);
+        }
         let search = async {
             if gfid == ROOT { volume.root(&Caller::default()).await } else { volume.resolve(gfid).await }
         };

@@ -41,7 +41,7 @@ enum Origin {
     Crawl,
 }
 
-/// A round calls [`Self::take_in`], [`Self::apply`] and, if that has succeeded, [`Self::place_after`] for each page.
+/// A round calls [`Self::take_in`], and ends if a page has a [`Self::first_place`]. Else it calls [`Self::apply`] and, if that has succeeded, [`Self::place_after`] for each page.
 pub struct Replicator {
     scan: Option<Scan>,
     /// The bricks whose stored wish for a crawl has been acted on.
@@ -150,6 +150,12 @@ impl Replicator {
     /// If a volume fails.
     pub async fn clear_parking(&self, round: Round<'_>, is_idle: bool) -> Result<(), Errno> {
         self.mirror(round, Origin::Records).clear_parking(is_idle).await
+    }
+
+    /// The place after a brick's first page, whose records the comparison covers. It must be stored before anything is
+    /// copied: its time tells which files the brick may have lost in a crash since.
+    pub fn first_place(&self, page: &Page) -> Option<Cursor> {
+        page.next.synced_s.is_none().then(|| self.place_after(page.clone(), false))
     }
 
     /// The place after a page whose records have been applied, or are among the failures.

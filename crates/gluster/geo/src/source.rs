@@ -243,6 +243,42 @@ mod tests {
     }
 
     #[test]
+    fn damaged_files_are_read_to_their_end() {
+        let id = Uuid::from_bytes([1; 16]);
+        for seed in 0..150 {
+            let (brick, rng) = (tempfile::tempdir().unwrap(), &mut fastrand::Rng::with_seed(seed));
+            let (brick, changelog) = (brick.path(), brick.path().join(".glusterfs/changelogs/CHANGELOG"));
+            write_segment(brick, 0, &[], b"");
+            drain(&source(brick));
+            write_segment(
+                brick,
+                0,
+                &[Record::Entry([1; 16], b"name".to_vec()), Record::Data([2; 16], 3, 4)],
+                b"",
+            );
+            fs::create_dir_all(changelog.parent().unwrap()).unwrap();
+            fs::write(
+                &changelog,
+                format!("GlusterFS Changelog | encoding : 2\nE{id}\x008\0{id}/old\0D{id}\0"),
+            )
+            .unwrap();
+            let files =
+                [changelog, brick.join(DIRECTORY).join(segment_name(0)), cursor_path(brick, Uuid::nil())];
+            let file = &files[rng.usize(..files.len())];
+            let mut bytes = fs::read(file).unwrap();
+            let at = rng.usize(..bytes.len());
+            match rng.u8(..3) {
+                0 => bytes.truncate(at),
+                1 => bytes[at..].fill(0),
+                _ => bytes[at] = rng.u8(..),
+            }
+            fs::write(file, bytes).unwrap();
+            drain(&source(brick));
+            assert!(drain(&source(brick)).iter().all(|record| *record == Record::Gap), "seed {seed}");
+        }
+    }
+
+    #[test]
     fn the_changelog_that_glusterfs_is_writing_waits() {
         let brick = tempfile::tempdir().unwrap();
         let (brick, id) = (brick.path(), Uuid::from_bytes([1; 16]));

@@ -113,7 +113,7 @@ struct Session<'a> {
 impl<'a> Session<'a> {
     fn new(mount: &'a Mount) -> Self {
         let shape = mount.world().shape.clone();
-        let secondary = mount.open_volume(&shape.secondary_graph());
+        let (secondary, _) = mount.open_volume(&shape.secondary_graph());
         Self { mount, secondary, replicator: Replicator::default(), places: vec![None; shape.bricks()] }
     }
 
@@ -124,7 +124,7 @@ impl<'a> Session<'a> {
         for (brick, place) in self.places.iter().enumerate() {
             let server = &mut world.servers[brick];
             if server.brick.is_some() || world.rng.chance(50) {
-                if place.is_some() && world.rng.chance(70) {
+                if place.is_some() && (server.cursor.is_none() || world.rng.chance(70)) {
                     server.cursor.clone_from(place);
                 }
                 let page =
@@ -141,6 +141,13 @@ impl<'a> Session<'a> {
             (self.read_pages(), self.mount.volume(), self.mount.world().shape.clone());
         let data_bricks = shape.is_dispersed().then(|| (shape.replicas() - shape.redundancy()) as u64);
         let batch = self.replicator.take_in(pages.iter().map(|(brick, page, _)| (*brick, page)), data_bricks);
+        let first_place =
+            |(brick, page, _): &(usize, Page, bool)| Some((*brick, self.replicator.first_place(page)?));
+        let first_places = Vec::from_iter(pages.iter().filter_map(first_place));
+        if !first_places.is_empty() {
+            first_places.into_iter().for_each(|(brick, cursor)| self.places[brick] = Some(cursor));
+            return Ok(false);
+        }
         let round = Round {
             volumes: Volumes { primary: &primary, secondary: &self.secondary },
             options: Options {

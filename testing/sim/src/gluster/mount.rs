@@ -112,12 +112,12 @@ impl Mount {
     }
 
     /// A client of another volume in the same process.
-    pub fn open_volume(&self, graph: &Graph) -> FileSystem {
+    pub fn open_volume(&self, graph: &Graph) -> (FileSystem, Arc<Volume>) {
         let (spawner, buffers) = (self.spawner.clone(), Arc::new(self.transport.clone()));
-        FileSystem::new(
-            graph,
-            connect(&self.transport, graph),
-            &Resources { spawner, buffers, defers_after: None },
+        let volume = connect(&self.transport, graph);
+        (
+            FileSystem::new(graph, Arc::clone(&volume), &Resources { spawner, buffers, defers_after: None }),
+            volume,
         )
     }
 

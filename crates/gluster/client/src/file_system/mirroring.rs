@@ -53,6 +53,11 @@ impl FileSystem {
         Ok(found)
     }
 
+    /// Whether this is a hidden directory in which self-heal keeps inodes. Only some subvolumes have it.
+    pub fn belongs_to_self_heal(&self, gfid: Gfid) -> bool {
+        self.volume.directories().belongs_to_self_heal(gfid)
+    }
+
     /// Whether any subvolume has a directory with this gfid. One that an unfinished mkdir or rmdir has left on only some
     /// cannot be resolved, until a lookup of its name has completed it.
     pub async fn has_part_of_directory(&self, gfid: Gfid) -> bool {

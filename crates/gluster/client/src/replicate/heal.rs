@@ -212,6 +212,10 @@ impl Healer<'_> {
         Box::pin(self.heal_kinds(&job, &counters)).await
     }
 
+    pub fn is_anonymous_directory(self, gfid: Gfid) -> bool {
+        self.set.self_heal.anonymous_dir.as_ref().is_some_and(|it| it.gfid == gfid)
+    }
+
     /// Heals an inode in every respect, whatever the options allow a mount.
     pub async fn heal_now(self, gfid: Gfid) -> Result<()> {
         self.heal(gfid, ALL_KINDS).await.map(drop)

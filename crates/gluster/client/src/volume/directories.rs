@@ -13,6 +13,7 @@ use gluster_format::rpc::Caller;
 use super::entry_ops::is_directory;
 use super::lookup::is_complete;
 use super::{DEPTH_MAX, Directories, as_directory, merge};
+use crate::disperse::LOST_AND_FOUND;
 use crate::keys::internal_xdata;
 use crate::layout::{LAYOUT, Layout, UNCOMMITTED};
 use crate::replicate::{Loc, Lock, LookupResult};
@@ -36,6 +37,11 @@ impl Directories<'_> {
     /// Like [`Self::lookup`], by gfid.
     pub(super) async fn lookup_gfid(self, caller: &Caller<'_>, gfid: Gfid) -> Result<(Arc<Inode>, Iatt)> {
         self.lookup(caller, Loc::Inode(gfid), gfid).await
+    }
+
+    pub(crate) fn belongs_to_self_heal(self, gfid: Gfid) -> bool {
+        gfid == LOST_AND_FOUND
+            || self.volume.replica_sets().any(|set| set.healer().is_anonymous_directory(gfid))
     }
 
     pub(crate) async fn is_anywhere(self, gfid: Gfid) -> bool {

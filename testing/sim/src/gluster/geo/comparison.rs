@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gluster_client::{Errno, FileSystem, Inode};
+use gluster_client::{BrickPosition, Errno, FileSystem, Inode};
 use gluster_format::open_flags::O_RDONLY;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, shard};
@@ -95,7 +95,21 @@ async fn catch_up(session: &mut Session<'_>) -> bool {
     false
 }
 
+/// Does the work of the secondary's self-heal daemon, and of an administrator after a power cut.
+async fn heal_secondary(mount: &Mount) {
+    let shape = mount.world().shape.clone();
+    let (_, volume) = mount.open_volume(&shape.secondary_graph());
+    let replicas = shape.secondary.map_or(0, |it| it.replicas);
+    for (is_full, replica) in
+        [false, false, true, false].into_iter().flat_map(|it| (0..replicas).map(move |at| (it, at)))
+    {
+        // The comparison finds what remains.
+        let _ = volume.healer().heal(BrickPosition { subvolume: 0, replica }, is_full).await;
+    }
+}
+
 async fn check(mount: &Mount) {
+    heal_secondary(mount).await;
     let mut session = Session::new(mount);
     // A lookup can heal a name, which is another change.
     let _ = tree(&mount.volume()).await;

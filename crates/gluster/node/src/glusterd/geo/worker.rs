@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::link::Link;
 use super::now_s;
+use super::participant::BrickPage;
 use super::reading::{self, Pages, Places};
 use super::supervisor::GeoSupervisor;
 
@@ -104,6 +105,14 @@ impl Worker {
             .read(&supervisor.servers, self.session.id, volume, |server| supervisor.is_reachable(server));
         let batch = self.take_in(volume, &pages);
         self.progress.bricks = reading::covering(volume, &pages)?;
+        let first_place = |(at, read): (usize, &Result<BrickPage, _>)| {
+            Some((at, self.replicator.first_place(&read.as_ref().ok()?.page)?))
+        };
+        let first_places = Vec::from_iter(pages.iter().enumerate().filter_map(first_place));
+        if !first_places.is_empty() {
+            first_places.into_iter().for_each(|(position, cursor)| self.places.advance(position, cursor));
+            return Ok(true);
+        }
         let volfile = supervisor
             .volfiles
             .client_volfile(&pool, &volume.name, true)
