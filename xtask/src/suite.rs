@@ -105,7 +105,7 @@ pub struct InteropOptions {
     /// For the suite `fstests`: the time limit of each test [default: 900]
     #[arg(long, value_name = "SECONDS", requires = "built")]
     time_limit: Option<u64>,
-    /// For the suite `kubernetes`: a directory with csi-sanity, csi-provisioner and csi-resizer
+    /// For the suite `kubernetes`: a directory with csi-sanity, the sidecars, and the snapshot controller with its CRDs
     #[arg(long, value_name = "DIR")]
     csi_programs: Option<PathBuf>,
     /// For the suite `hosts`: install this Debian package, instead of building one

@@ -56,7 +56,7 @@ struct Cli {
     all_nodes: Option<Implementation>,
     #[command(flatten)]
     fstests: fstests::Options,
-    /// For `kubernetes`: a directory with csi-sanity, csi-provisioner and csi-resizer
+    /// For `kubernetes`: a directory with csi-sanity, the sidecars, and the snapshot controller with its CRDs
     #[arg(long, value_name = "DIR")]
     csi_programs: Option<PathBuf>,
     #[command(flatten)]

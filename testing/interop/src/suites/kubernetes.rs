@@ -28,6 +28,10 @@ pub use scale::{Measurements, measure_claims};
 
 const SANITY: &str = "csi-sanity";
 const SIDECARS: [&str; 2] = ["csi-provisioner", "csi-resizer"];
+const SNAPSHOTTER: &str = "csi-snapshotter";
+
+/// What a cluster needs for snapshots, whatever its driver.
+const FOR_SNAPSHOTS: [&str; 2] = ["snapshot-controller", "snapshot-crds.yaml"];
 
 const LAB: Need = Need::All(&[
     Need::Root,
@@ -61,8 +65,9 @@ impl Context {
     }
 
     /// Runs a scenario in the shared cluster. After a failure the next one gets a new cluster.
-    fn in_cluster(&mut self, scenario: fn(&Cluster)) {
-        let sidecars: Option<Vec<PathBuf>> = SIDECARS.iter().map(|name| self.program(name)).collect();
+    fn in_cluster(&mut self, scenario: impl FnOnce(&Cluster)) {
+        let mut sidecars: Option<Vec<PathBuf>> = SIDECARS.iter().map(|name| self.program(name)).collect();
+        sidecars.iter_mut().for_each(|all| all.extend(self.program(SNAPSHOTTER)));
         let cluster = self.cluster.take().unwrap_or_else(|| Cluster::start(&sidecars.unwrap_or_default()));
         scenario(&cluster);
         self.cluster = Some(cluster);
@@ -108,14 +113,25 @@ const WITH_SIDECARS: &[Scenario<Context>] = &[
     scenario!("cluster-thousand-claims", false, CLUSTER, |it| it.in_cluster(provisioning::thousand_claims)),
 ];
 
+const WITH_SNAPSHOTTER: &[Scenario<Context>] = &[scenario!("cluster-snapshots", false, CLUSTER, |it| {
+    let [controller, definitions] =
+        FOR_SNAPSHOTS.map(|name| it.program(name).expect("the scenario is skipped without it"));
+    it.in_cluster(|cluster| provisioning::snapshots(cluster, &controller, &definitions))
+})];
+
 pub(super) fn run(selection: &Selection) -> anyhow::Result<bool> {
     const NO_SANITY: &[Need] = &[Need::Absent("no csi-sanity: give --csi-programs DIR")];
     const NO_SIDECARS: &[Need] =
         &[Need::Absent("no csi-provisioner and csi-resizer: give --csi-programs DIR")];
+    const NO_SNAPSHOTTER: &[Need] = &[Need::Absent(
+        "no csi-snapshotter, snapshot-controller and snapshot-crds.yaml: give --csi-programs DIR",
+    )];
     let csi_programs = selection.csi_programs.as_deref().map(std::path::absolute).transpose()?;
     let context = Context { csi_programs, cluster: None };
     let has_sanity = context.program(SANITY).is_some();
     let has_sidecars = SIDECARS.iter().all(|name| context.program(name).is_some());
+    let has_snapshotter = has_sidecars
+        && FOR_SNAPSHOTS.iter().chain([&SNAPSHOTTER]).all(|name| context.program(name).is_some());
     ensure!(
         context.csi_programs.is_none() || has_sanity || has_sidecars,
         "--csi-programs names a directory with neither {SANITY} nor both of {}",
@@ -126,6 +142,7 @@ pub(super) fn run(selection: &Selection) -> anyhow::Result<bool> {
         (WITH_SANITY, (!has_sanity).then_some(NO_SANITY)),
         (IN_CLUSTER, None),
         (WITH_SIDECARS, (!has_sidecars).then_some(NO_SIDECARS)),
+        (WITH_SNAPSHOTTER, (!has_snapshotter).then_some(NO_SNAPSHOTTER)),
     ];
     let rows = |(table, absent): (&'static [Scenario<Context>], Option<&'static [Need]>)| {
         table.iter().map(move |row| Scenario { needs: absent.unwrap_or(row.needs), ..*row })

@@ -63,7 +63,7 @@ impl Cluster {
         POOL.iter().for_each(|name| self.server(name).add_disk("/dev/xvdb", 900));
         self.site.on(
             &POOL,
-            "mkfs.ext4 -q -i 4096 /dev/xvdb1; mkdir /bricks; echo '/dev/xvdb1 /bricks ext4 defaults 0 0' >> /etc/fstab
+            "mkfs.xfs -q /dev/xvdb1; mkdir /bricks; echo '/dev/xvdb1 /bricks xfs defaults 0 0' >> /etc/fstab
             mount /bricks; systemctl enable --quiet --now glusterd",
         );
         self.server("alpha").run(
@@ -85,6 +85,12 @@ impl Cluster {
         };
         self.control().run(&format!("helm install {release} {CHART} {options} {controller}"));
         self.await_driver(release);
+    }
+
+    /// Upgrades the chart with other values.
+    pub fn configure(&self, values: &str) {
+        self.control().run(&format!("helm upgrade lockstep {CHART} --reuse-values --set {values}"));
+        self.control().run("kubectl rollout status --timeout 60s deployment/lockstep-controller");
     }
 
     pub fn await_driver(&self, release: &str) {

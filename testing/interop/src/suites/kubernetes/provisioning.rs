@@ -1,5 +1,6 @@
 //! Claims that the provisioner and the resizer request.
 
+use std::path::Path;
 use std::time::Instant;
 
 use serde_json::json;
@@ -62,6 +63,43 @@ pub fn claims(cluster: &Cluster) {
     assert_eq!(cluster.exec("first", 0, "cat /web/file"), "shared\n");
     cluster.clean();
     assert_eq!(alpha.run(&list_claims("/mnt")), "");
+}
+
+/// Follows the manual. `controller` and `definitions` are Kubernetes's snapshot controller and its CRDs.
+pub fn snapshots(cluster: &Cluster, controller: &Path, definitions: &Path) {
+    let (control, alpha) = (cluster.control(), cluster.server("alpha"));
+    control.upload(
+        definitions,
+        "exec > /dev/null; kubectl create -f -; kubectl wait --for condition=Established crd --all",
+    );
+    control.upload(
+        controller,
+        "install /dev/stdin /usr/local/bin/snapshot-controller
+        systemd-run --quiet /usr/local/bin/snapshot-controller --kubeconfig /root/.kube/config",
+    );
+    alpha.run("gluster volume set data user.csi-snapshots on");
+    cluster.configure("snapshots.enabled=true,snapshots.snapshotterImage=localhost/csi-snapshotter:1");
+    cluster.apply(&[claim("web", "lockstep", "10Mi"), idle_pod("first", "node0", &["web"])]);
+    cluster.await_pods("pod/first");
+    cluster.exec("first", 0, "echo before > /web/file; sync /web/file");
+    cluster.apply(&[json!({
+        "apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot", "metadata": {"name": "before"},
+        "spec": {"volumeSnapshotClassName": "lockstep", "source": {"persistentVolumeClaimName": "web"}},
+    })]);
+    control.wait("kubectl get volumesnapshot before -o 'jsonpath={.status.readyToUse}' | grep -x true");
+    cluster.exec("first", 0, "echo after > /web/file");
+
+    let mut restored = claim("restored", "lockstep", "10Mi");
+    restored["spec"]["dataSource"] =
+        json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": "before"});
+    cluster.apply(&[restored, idle_pod("second", "node1", &["web", "restored"])]);
+    cluster.await_pods("pod/second");
+    assert_eq!(cluster.exec("second", 0, "cat /restored/file /web/file"), "before\nafter\n");
+    control.run("kubectl delete --wait=false volumesnapshot before");
+    control.wait("test -z \"$(kubectl get volumesnapshot,volumesnapshotcontent -o name)\"");
+    assert_eq!(alpha.run("gluster snapshot list"), "No snapshots present\n");
+    cluster.clean();
+    cluster.configure("snapshots.enabled=false");
 }
 
 /// Prints how long claims take in the cluster. `bench csi` measures the driver's share.
