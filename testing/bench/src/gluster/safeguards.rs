@@ -23,7 +23,7 @@ const OFF: &str = "off";
 /// Each with the script that turns it on.
 const SAFEGUARDS: [(&str, &str); 4] = [
     (OFF, ""),
-    ("bitrot", "gluster volume bitrot webData enable"),
+    ("bitrot", "gluster volume bitrot webData enable && gluster volume bitrot webData signing-time 1"),
     ("snapshots", "gluster snapshot schedule webData every 5s keep 2"),
     (
         "geo",
@@ -55,8 +55,45 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
         }
     }
     let mean = |(name, _): &(&str, &str)| two_clients::mean(&races, name, OFF, None);
-    let figures = SAFEGUARDS[1..].iter().map(mean).chain(large_snapshot(effort)?).collect();
+    let figures =
+        SAFEGUARDS[1..].iter().map(mean).chain(signed_reads()?).chain(large_snapshot(effort)?).collect();
     Ok(Report { figures, races, ..Report::new(effort.seconds) })
+}
+
+/// Reads a file from the brick's page cache through a new mount, on a volume without and one with signatures.
+fn signed_reads() -> anyhow::Result<[Figure; 2]> {
+    const MIB: u32 = 512;
+    const READS: usize = 5;
+    let pool = Pool::joined(&[Implementation::Lockstep])?;
+    pool.run(0, &format!("{ON_XFS}; for v in plain signed; do gluster volume create $v gluster-00-servers:/srv/$v && gluster volume start $v; done"))?;
+    pool.run(0, "gluster volume bitrot signed enable && gluster volume bitrot signed signing-time 1")?;
+    let mut figures =
+        [("plain", "a read of a large file"), ("signed", "the same with its signature checked")].map(
+            |(volume, what)| {
+                (volume, Figure { what: what.into(), unit: "MiB/s", goal: None, values: Vec::new() })
+            },
+        );
+    for (volume, _) in &figures {
+        pool.mount(volume, Implementation::Lockstep)?;
+        pool.run_at_client(&format!(
+            "dd if=/dev/urandom of=/mnt/{volume}/file bs=1M count={MIB} conv=fsync && umount /mnt/{volume}"
+        ))?;
+    }
+    pool.wait_for(
+        0,
+        r"getfattr -n trusted.bit-rot.signature -e hex /srv/signed/file | grep -q '=0x.\{66\}'",
+    )?;
+    for _ in 0..READS {
+        for (volume, figure) in &mut figures {
+            pool.run(0, &format!("cat /srv/{volume}/file >/dev/null"))?;
+            pool.mount(volume, Implementation::Lockstep)?;
+            let begun = Instant::now();
+            pool.run_at_client(&format!("cat /mnt/{volume}/file >/dev/null"))?;
+            figure.values.push(f64::from(MIB) / begun.elapsed().as_secs_f64());
+            pool.run_at_client(&format!("umount /mnt/{volume}"))?;
+        }
+    }
+    Ok(figures.map(|(_, figure)| figure))
 }
 
 fn large_snapshot(effort: Effort) -> anyhow::Result<[Figure; 2]> {
