@@ -111,6 +111,12 @@ impl SnapshotServing {
 
     /// Acts on the snapshots that differ from those of `before`. Only an adopted pool's store is written.
     pub fn reconcile(&self, before: &Pool, pool: &Pool, changes: &[Change], is_replicated: bool) {
+        // An adoption changes no snapshot.
+        for snapshot in pool.snapshots.iter().filter(|it| is_replicated && before.snapshots.contains(it)) {
+            if let Err(error) = self.mark_known(snapshot) {
+                tracing::error!("cannot store snapshot {}: {error}", snapshot.name);
+            }
+        }
         for snapshot in pool.snapshots.iter().filter(|it| !before.snapshots.contains(it)) {
             if is_replicated && let Err(error) = self.write(snapshot, pool) {
                 tracing::error!("cannot store snapshot {}: {error}", snapshot.name);
@@ -127,6 +133,11 @@ impl SnapshotServing {
                 }
             }
         }
+    }
+
+    fn mark_known(&self, snapshot: &Snapshot) -> io::Result<()> {
+        let path = self.settings(snapshot).volume_directory(&snapshot.volume.name).join(KNOWN);
+        if path.exists() { Ok(()) } else { store_files::write_atomically(&path, b"", 0o600) }
     }
 
     fn stop(&self, snapshot: &Snapshot) {
@@ -162,7 +173,7 @@ impl SnapshotServing {
         let (volume, settings, release) = (&snapshot.volume, self.settings(snapshot), pool.release());
         let (name, directory) = (&volume.name, settings.volume_directory(&volume.name));
         fs::create_dir_all(directory.join("bricks"))?;
-        store_files::write_if_changed(&directory.join(KNOWN), "\n")?;
+        self.mark_known(snapshot)?;
         store_writer::write_limits(&directory, volume)?;
         for (prefix, trust) in [("", Trust::Untrusted), ("trusted-", Trust::Trusted)] {
             let path = directory.join(format!("{prefix}{name}.tcp-fuse.vol"));
