@@ -59,7 +59,7 @@ impl Runner {
         let is_lost = self.world.lock().rng.chance(10);
         let is_released = !is_lost && self.on_bricks(|_, brick| brick.release_changes(ID)).is_some();
         let Some((snapshot, trees)) = cut.filter(|_| is_released) else {
-            self.on_bricks(|_, brick| (Ok::<(), ()>(brick.cancel_capture(ID)), Vec::new()));
+            self.world.lock().servers.iter().flat_map(|it| &it.brick).for_each(|it| it.cancel_capture(ID));
             assert!(
                 is_lost || self.world.lock().had_fault || self.world.lock().silent_for > 0,
                 "the snapshot fails"
