@@ -8,9 +8,37 @@ use crate::Volumes;
 
 pub struct Survey {
     pub is_secondary_empty: bool,
-    /// The used space of the primary's bricks, and the free space of the secondary's.
-    pub needed_bytes: u64,
-    pub available_bytes: u64,
+    primary: Space,
+    secondary: Space,
+}
+
+/// What the primary may have free beyond the secondary. Volumes on one file system are measured at different moments.
+const TOLERANCE_BYTES: u64 = 100 << 20;
+
+/// The size of the file systems under a volume. Files outside the bricks count as used.
+#[derive(Clone, Copy)]
+struct Space {
+    total_bytes: u64,
+    free_bytes: u64,
+}
+
+impl Survey {
+    /// GlusterFS's messages for a secondary that could not take all that the primary can.
+    pub fn shortages(&self) -> Vec<&'static str> {
+        let (primary, secondary) = (self.primary, self.secondary);
+        let is_smaller = secondary.total_bytes < primary.total_bytes;
+        let is_fuller = secondary.free_bytes < primary.free_bytes.saturating_sub(TOLERANCE_BYTES);
+        let smaller = is_smaller.then_some("Total disk size of primary is greater than disk size of secondary.");
+        let fuller = is_fuller.then_some("Total available size of primary is greater than available size of secondary");
+        smaller.into_iter().chain(fuller).collect()
+    }
+}
+
+async fn space(volume: &FileSystem) -> Result<Space, Errno> {
+    let caller = Caller::default();
+    let found = volume.statfs(&caller, &*volume.root(&caller).await?).await?;
+    let bytes = |blocks: u64| blocks.saturating_mul(found.frsize);
+    Ok(Space { total_bytes: bytes(found.blocks), free_bytes: bytes(found.bfree) })
 }
 
 async fn is_empty(volume: &FileSystem) -> Result<bool, Errno> {
@@ -32,13 +60,28 @@ impl Volumes<'_> {
     /// # Errors
     /// If a volume fails.
     pub async fn survey(self) -> Result<Survey, Errno> {
-        let caller = Caller::default();
-        let space = async |volume: &FileSystem| volume.statfs(&caller, &*volume.root(&caller).await?).await;
         let (primary, secondary) = (space(self.primary).await?, space(self.secondary).await?);
-        Ok(Survey {
-            is_secondary_empty: is_empty(self.secondary).await?,
-            needed_bytes: primary.blocks.saturating_sub(primary.bfree).saturating_mul(primary.frsize),
-            available_bytes: secondary.bavail.saturating_mul(secondary.frsize),
-        })
+        Ok(Survey { is_secondary_empty: is_empty(self.secondary).await?, primary, secondary })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each volume is given as its size and its free space, in MiB.
+    fn shortages(primary: [u64; 2], secondary: [u64; 2]) -> Vec<&'static str> {
+        let [primary, secondary] =
+            [primary, secondary].map(|[total, free]| Space { total_bytes: total << 20, free_bytes: free << 20 });
+        let all = Survey { is_secondary_empty: true, primary, secondary }.shortages();
+        all.iter().map(|message| message.split(' ').nth(1).unwrap()).collect()
+    }
+
+    #[test]
+    fn the_secondary_needs_the_size_and_the_free_space_of_the_primary() {
+        assert_eq!(shortages([9000, 1000], [9000, 950]), [""; 0], "both on one file system that is nearly full");
+        assert_eq!(shortages([9000, 1000], [9000, 899]), ["available"]);
+        assert_eq!(shortages([9000, 1000], [8000, 8000]), ["disk"]);
+        assert_eq!(shortages([9000, 9000], [8000, 8000]), ["disk", "available"]);
     }
 }

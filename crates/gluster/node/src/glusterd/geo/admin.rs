@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, ensure};
 use gluster_api::geo::{
     GeoCommand, Progress, Secondary, Session, SessionAction, SessionOrigin, SessionState, settings,
 };
 use gluster_api::{Refusal, Response, VolumeState};
 use gluster_engine::pool::{Change, GeoChange, Pool};
-use gluster_geo::Survey;
 use uuid::Uuid;
 
 use super::link::Link;
@@ -177,22 +176,19 @@ impl GeoAdmin {
         session.secondary_id =
             link.sites.secondary.volume_id().context("the secondary's bricks do not report their volume")?;
         ensure!(session.secondary_id != volume.id, "The primary and the secondary are the same volume");
-        let Survey { is_secondary_empty, needed_bytes, available_bytes } =
-            link.sites.run(link.volumes().survey()).map_err(|errno| {
-                anyhow!("cannot examine the volumes: {}", std::io::Error::from_raw_os_error(errno.0))
-            })?;
-        session.origin = if is_secondary_empty { SessionOrigin::Empty } else { SessionOrigin::Filled };
+        let survey = link.sites.run(link.volumes().survey()).map_err(|errno| {
+            anyhow!("cannot examine the volumes: {}", std::io::Error::from_raw_os_error(errno.0))
+        })?;
+        session.origin = if survey.is_secondary_empty { SessionOrigin::Empty } else { SessionOrigin::Filled };
         pool.clone().apply(&change(&session))?;
-        if verifies && !force && !is_secondary_empty {
-            bail!(
+        let filled = (!survey.is_secondary_empty).then(|| {
+            format!(
                 "{0} is not empty. Please delete existing files in {0} and retry, or use force to continue without deleting the existing files.",
                 session.secondary
-            );
-        }
-        ensure!(
-            force || !verifies || needed_bytes <= available_bytes,
-            "Total available size of primary is greater than available size of secondary"
-        );
+            )
+        });
+        let objections = Vec::from_iter(survey.shortages().into_iter().chain(filled.as_deref()));
+        ensure!(force || !verifies || objections.is_empty(), "{}", objections.join("\n"));
         if pushes_keys {
             keys::make_read_only(&session)?;
         }
