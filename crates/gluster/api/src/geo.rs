@@ -71,6 +71,9 @@ pub struct Session {
     /// The server that copies the changes.
     pub owner: Option<Uuid>,
     pub origin: SessionOrigin,
+    /// The secondary has been seen to be read-only. If it is writable later, it has taken the primary's place.
+    #[serde(default)]
+    pub was_read_only: bool,
 }
 
 /// What was on the secondary when the session got its id.
@@ -85,6 +88,11 @@ pub enum SessionOrigin {
 }
 
 impl Session {
+    /// The names in an adopted gsyncd.conf that are no settings.
+    pub fn unknown_settings(&self) -> impl Iterator<Item = &str> {
+        self.settings.iter().map(|(key, _)| key.as_str()).filter(|key| !settings::exists(key))
+    }
+
     /// The name of its directory in `glusterd`'s store.
     pub fn name(&self) -> String {
         format!("{}_{}_{}", self.primary, self.secondary.host, self.secondary.volume)

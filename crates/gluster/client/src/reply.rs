@@ -34,7 +34,10 @@ impl RawReply {
     }
 
     /// Decodes `op_ret` and `op_errno`, with which every reply starts.
-    pub(crate) fn status(&self) -> Result<()> {
+    ///
+    /// # Errors
+    /// The brick's error, or EIO if the reply is too short.
+    pub fn status(&self) -> Result<()> {
         let mut from = Reader::new(&self.record[self.results..]);
         let mut next = || i32::read(&mut from).map_err(|_| Errno::IO);
         let (result, errno) = (next()?, next()?);

@@ -79,6 +79,7 @@ pub fn all() -> impl Iterator<Item = &'static VolumeOption> {
 pub fn support(key: &str, value: &str) -> Option<Support> {
     match key.strip_prefix(USER) {
         Some("smb" | "cifs") if boolean(value) == Some(true) => Some(class::SAMBA),
+        Some(name) if name.starts_with("xlator.") => Some(class::CUSTOM_TRANSLATOR),
         Some(_) => Some(Support::Implemented),
         None => all().find(|option| option.key == key).map(|option| option.support_of(value)),
     }

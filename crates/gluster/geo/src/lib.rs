@@ -20,6 +20,6 @@ mod survey;
 pub use batch::Batch;
 pub use journal::Segments;
 pub use mirror::{Options, Volumes};
-pub use replicator::{Extras, Replicator, Round};
+pub use replicator::{Applied, Extras, Replicator, Round};
 pub use source::{Cursor, Page, Source};
 pub use survey::Survey;

@@ -41,7 +41,18 @@ enum Origin {
     Crawl,
 }
 
-/// A round calls [`Self::take_in`], and ends if a page has a [`Self::first_place`]. Else it calls [`Self::apply`] and, if that has succeeded, [`Self::place_after`] for each page.
+/// The result of a round whose records have been applied, or are among the failures.
+pub struct Applied {
+    /// Nothing was left to do.
+    pub is_idle: bool,
+    /// Whether the comparison has more names. After an error, the next round lists the directory again.
+    pub compared: Result<bool, Errno>,
+    /// The removal of the inodes that have waited for their new names.
+    pub cleared: Result<(), Errno>,
+}
+
+/// A round calls [`Self::take_in`], and ends if there are [`Self::first_places`]. Else it calls [`Self::apply`] and, if
+/// that has succeeded, [`Self::place_after`] for each page.
 pub struct Replicator {
     scan: Option<Scan>,
     /// The bricks whose stored wish for a crawl has been acted on.
@@ -122,17 +133,24 @@ impl Replicator {
         self.mirror_batch(round, failed, Origin::Crawl).await
     }
 
-    /// # Errors
-    /// ENOTCONN or EINTR, after which the records must be read again.
-    pub async fn apply(&mut self, round: Round<'_>, batch: Batch) -> Result<(), Errno> {
-        self.mirror_batch(round, batch, Origin::Records).await
-    }
-
-    /// Does a part of the comparison, if one is due. Returns whether it has more names.
+    /// Applies the records, and then a part of the comparison if one is due. `has_backlog`: the bricks have more records.
     ///
     /// # Errors
-    /// If a directory cannot be listed. The next call repeats it.
-    pub async fn compare(&mut self, round: Round<'_>) -> Result<bool, Errno> {
+    /// ENOTCONN or EINTR, after which the records must be read again.
+    pub async fn apply(
+        &mut self,
+        round: Round<'_>,
+        batch: Batch,
+        has_backlog: bool,
+    ) -> Result<Applied, Errno> {
+        let is_idle = batch.is_empty() && !has_backlog && self.is_settled();
+        self.mirror_batch(round, batch, Origin::Records).await?;
+        let compared = self.compare(round).await;
+        let cleared = self.mirror(round, Origin::Records).clear_parking(is_idle).await;
+        Ok(Applied { is_idle, compared, cleared })
+    }
+
+    async fn compare(&mut self, round: Round<'_>) -> Result<bool, Errno> {
         let Some(scan) = &mut self.scan else { return Ok(false) };
         let mut batch = Batch::default();
         let listed = scan.crawl.advance(round.volumes, &mut batch).await.inspect_err(|_| scan.crawl.rewind());
@@ -144,18 +162,11 @@ impl Replicator {
         Ok(has_more)
     }
 
-    /// Removes the inodes that have waited for their new names. With `is_idle`, no record is outstanding.
-    ///
-    /// # Errors
-    /// If a volume fails.
-    pub async fn clear_parking(&self, round: Round<'_>, is_idle: bool) -> Result<(), Errno> {
-        self.mirror(round, Origin::Records).clear_parking(is_idle).await
-    }
-
-    /// The place after a brick's first page, whose records the comparison covers. It must be stored before anything is
-    /// copied: its time tells which files the brick may have lost in a crash since.
-    pub fn first_place(&self, page: &Page) -> Option<Cursor> {
-        page.next.synced_s.is_none().then(|| self.place_after(page.clone(), false))
+    /// The places after the bricks' first pages, whose records the comparison covers. They must be stored before anything
+    /// is copied: their times tell which files a brick may have lost in a crash since.
+    pub fn first_places<'a>(&self, pages: impl Iterator<Item = (usize, &'a Page)>) -> Vec<(usize, Cursor)> {
+        let first = pages.filter(|(_, page)| page.next.synced_s.is_none());
+        first.map(|(position, page)| (position, self.place_after(page.clone(), false))).collect()
     }
 
     /// The place after a page whose records have been applied, or are among the failures.

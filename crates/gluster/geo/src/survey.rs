@@ -28,8 +28,10 @@ impl Survey {
         let (primary, secondary) = (self.primary, self.secondary);
         let is_smaller = secondary.total_bytes < primary.total_bytes;
         let is_fuller = secondary.free_bytes < primary.free_bytes.saturating_sub(TOLERANCE_BYTES);
-        let smaller = is_smaller.then_some("Total disk size of primary is greater than disk size of secondary.");
-        let fuller = is_fuller.then_some("Total available size of primary is greater than available size of secondary");
+        let smaller =
+            is_smaller.then_some("Total disk size of primary is greater than disk size of secondary.");
+        let fuller = is_fuller
+            .then_some("Total available size of primary is greater than available size of secondary");
         smaller.into_iter().chain(fuller).collect()
     }
 }
@@ -71,15 +73,19 @@ mod tests {
 
     /// Each volume is given as its size and its free space, in MiB.
     fn shortages(primary: [u64; 2], secondary: [u64; 2]) -> Vec<&'static str> {
-        let [primary, secondary] =
-            [primary, secondary].map(|[total, free]| Space { total_bytes: total << 20, free_bytes: free << 20 });
+        let [primary, secondary] = [primary, secondary]
+            .map(|[total, free]| Space { total_bytes: total << 20, free_bytes: free << 20 });
         let all = Survey { is_secondary_empty: true, primary, secondary }.shortages();
         all.iter().map(|message| message.split(' ').nth(1).unwrap()).collect()
     }
 
     #[test]
     fn the_secondary_needs_the_size_and_the_free_space_of_the_primary() {
-        assert_eq!(shortages([9000, 1000], [9000, 950]), [""; 0], "both on one file system that is nearly full");
+        assert_eq!(
+            shortages([9000, 1000], [9000, 950]),
+            [""; 0],
+            "both on one file system that is nearly full"
+        );
         assert_eq!(shortages([9000, 1000], [9000, 899]), ["available"]);
         assert_eq!(shortages([9000, 1000], [8000, 8000]), ["disk"]);
         assert_eq!(shortages([9000, 9000], [8000, 8000]), ["disk", "available"]);

@@ -184,6 +184,12 @@ impl BrickConnections {
         self.internal_pid.store(GEO_REPLICATION_PID, Relaxed);
     }
 
+    /// Sends a request to every connected brick as an application's, even if other calls are an internal client's.
+    pub fn broadcast_as_application(&self, request: &Request<'_>) -> Vec<oneshot::Receiver<RawReply>> {
+        let (caller, purpose) = (Caller::default(), || CompoundPurpose::Request(request));
+        self.open_connections().iter().map(|to| to.call(&caller, purpose(), Payload::default())).collect()
+    }
+
     fn link(&self, brick: usize) -> Arc<BrickLink> {
         Arc::clone(&self.links.read()[brick])
     }

@@ -3,7 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use gluster_client::FileSystem;
+use gluster_client::{Errno, FileSystem, RawReply};
+use gluster_format::ROOT;
+use gluster_format::fop::{RemoveXattr, Request};
 use gluster_format::volfile::{self, Volume as Translator};
 use uuid::Uuid;
 
@@ -13,6 +15,8 @@ pub use crate::tcp::Tunnel;
 use crate::tcp::ask_through;
 
 const SHARD: &str = "features/shard";
+
+const ABSENT_XATTR: &[u8] = b"user.lockstep.never-set";
 
 /// A connection to the `glusterd` at the other end of a tunnel.
 pub struct RemoteVolume {
@@ -89,6 +93,20 @@ impl Site {
     /// The id that the bricks report.
     pub fn volume_id(&self) -> Option<Uuid> {
         Uuid::try_parse_ascii(self.graph.connections.served_volume.get()?).ok()
+    }
+
+    /// Whether the bricks reject applications' changes (`features.read-only`), or `None` if no reply tells. One brick
+    /// that accepts them is enough for `false`: the others may have missed a change of the option.
+    pub fn is_read_only(&self) -> Option<bool> {
+        let request = RemoveXattr { gfid: ROOT, name: ABSENT_XATTR.into(), ..RemoveXattr::default() };
+        let calls = self.graph.connections.broadcast_as_application(&Request::RemoveXattr(request));
+        let verdict = |reply: Result<RawReply, _>| match reply.map(|it| it.status()) {
+            Ok(Err(Errno::ROFS)) => Some(true),
+            // With `root-squash`, permissions fail the request first.
+            Ok(Ok(()) | Err(Errno::NODATA | Errno::ACCES | Errno::PERM)) => Some(false),
+            _ => None,
+        };
+        calls.into_iter().map(|call| self.graph.executor.run(call)).filter_map(verdict).min()
     }
 
     /// Why the volume cannot be used as a whole, if so.

@@ -140,10 +140,9 @@ impl<'a> Session<'a> {
         let (pages, primary, shape) =
             (self.read_pages(), self.mount.volume(), self.mount.world().shape.clone());
         let data_bricks = shape.is_dispersed().then(|| (shape.replicas() - shape.redundancy()) as u64);
-        let batch = self.replicator.take_in(pages.iter().map(|(brick, page, _)| (*brick, page)), data_bricks);
-        let first_place =
-            |(brick, page, _): &(usize, Page, bool)| Some((*brick, self.replicator.first_place(page)?));
-        let first_places = Vec::from_iter(pages.iter().filter_map(first_place));
+        let all = || pages.iter().map(|(brick, page, _)| (*brick, page));
+        let batch = self.replicator.take_in(all(), data_bricks);
+        let first_places = self.replicator.first_places(all());
         if !first_places.is_empty() {
             first_places.into_iter().for_each(|(brick, cursor)| self.places[brick] = Some(cursor));
             return Ok(false);
@@ -163,13 +162,11 @@ impl<'a> Session<'a> {
         self.mount.world().note(|| format!("== a round of geo-replication: {batch:?}"));
         self.replicator.retry(round).await?;
         let has_backlog = pages.iter().any(|(_, page, _)| page.backlog_bytes > 0);
-        let is_idle = batch.is_empty() && !has_backlog && self.replicator.is_settled();
-        self.replicator.apply(round, batch).await?;
-        let compared = self.replicator.compare(round).await;
+        let applied = self.replicator.apply(round, batch, has_backlog).await?;
         for (brick, page, is_running) in pages {
             self.places[brick] = Some(self.replicator.place_after(page, is_running));
         }
-        self.replicator.clear_parking(round, is_idle).await.and(compared).map(|_| is_idle)
+        applied.cleared.and(applied.compared).map(|_| applied.is_idle)
     }
 }
 

@@ -60,6 +60,7 @@ pub const BARRIER: Support =
     Unsupported(Degraded, "bricks hold changes only during `gluster snapshot create`");
 pub const CHANGELOG: Support =
     Unsupported(Degraded, "bricks keep a journal only for Lockstep's geo-replication");
+pub const CUSTOM_TRANSLATOR: Support = Unsupported(Degraded, "Lockstep cannot load translators");
 pub const DEBUGGING: Support =
     Unsupported(Degraded, "Lockstep traces calls and injects faults only above a translator of a brick");
 pub const GANESHA: Support = Unsupported(Degraded, "Lockstep does not manage NFS-Ganesha exports");

@@ -21,6 +21,8 @@ pub enum GeoChange {
     Assign { id: Uuid, from: Option<Uuid>, to: Uuid },
     /// Makes a session compare the volumes, by giving it a new id.
     Recheck { id: Uuid, new: Uuid },
+    /// Sets [`Session::was_read_only`].
+    NoteReadOnly { id: Uuid },
 }
 
 fn recheck(session: &mut Session, id: Uuid) {
@@ -46,6 +48,9 @@ impl Pool {
             }
             GeoChange::Recheck { id, new } => {
                 self.sessions.iter_mut().filter(|it| it.id == *id).for_each(|it| recheck(it, *new))
+            }
+            GeoChange::NoteReadOnly { id } => {
+                self.sessions.iter_mut().filter(|it| it.id == *id).for_each(|it| it.was_read_only = true)
             }
         }
         Ok(())
@@ -79,7 +84,11 @@ impl Pool {
                 ));
             }
             Some(old) if old.secondary_id == new.secondary_id => {
-                old.secondary = secondary.clone();
+                // A secondary that was in use has changes that no journal of the primary names.
+                if old.was_read_only && !new.was_read_only {
+                    recheck(old, new.id);
+                }
+                (old.secondary, old.was_read_only) = (secondary.clone(), new.was_read_only);
                 new.settings.iter().for_each(|(key, value)| replace(&mut old.settings, key, value));
             }
             Some(old) => *old = new.clone(),

@@ -50,6 +50,7 @@ pub fn read_sessions(volume: &Volume) -> Result<Vec<Session>, Refusal> {
             settings: Vec::new(),
             owner: None,
             origin,
+            was_read_only: false,
         })
     };
     let malformed = |key: &str| {
@@ -114,6 +115,7 @@ mod tests {
             settings: Vec::new(),
             owner: None,
             origin: SessionOrigin::TakenOver,
+            was_read_only: false,
         };
         read_session_files(&mut session, status, conf).map(|()| session).map_err(|why| why.0)
     }
@@ -125,6 +127,8 @@ mod tests {
         assert_eq!(session.state, SessionState::Paused);
         assert!(session.is_on("ignore-deletes"));
         assert_eq!(session.setting("ssh-port"), "2222");
+        let misspelt = read("", "ignore-delete = true\nrsync-options = -z").unwrap();
+        assert_eq!(Vec::from_iter(misspelt.unknown_settings()), ["ignore-delete"]);
         for (status, conf, why) in [
             ("Running", "", "monitor.status: `Running` is not Created"),
             ("", "[vars]\nignore-deletes", "gsyncd.conf:2: expected NAME = VALUE"),

@@ -177,6 +177,15 @@ fn an_older_log_with_an_unsupported_option_replays_and_can_be_repaired() {
 }
 
 #[test]
+fn a_custom_translator_is_refused_and_a_stored_one_is_reported() {
+    let set = |key: &str| gluster_conf::findings::check_set(&[(key.into(), "posix".into())]);
+    assert!(set("user.xlator.audit").unwrap_err().0.contains("cannot load translators"));
+    assert_eq!(set("user.xlators"), Ok(()));
+    let volume = with("user.xlator.audit=posix");
+    assert!(volume.findings().len() == 1 && !volume.is_held(Component::Bricks));
+}
+
+#[test]
 fn fields_that_lockstep_does_not_derive_survive() {
     for (old, new) in [
         ("quota-version=0", "quota-version=3"),

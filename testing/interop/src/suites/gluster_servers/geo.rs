@@ -35,6 +35,8 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("geo-through-faults-of-fragments", |_| through_faults("disperse 3 redundancy 1", &[])),
     scenario("geo-through-an-account-with-tls", |_| account_and_tls()),
     scenario("geo-failover-and-failback", |_| failover()),
+    scenario("geo-halts-after-a-failover", |_| halts_after_a_failover(Lockstep)),
+    scenario("geo-halts-after-a-failover-to-the-original", |_| halts_after_a_failover(GlusterFs)),
     scenario("geo-taken-over-and-handed-back", |_| there_and_back()),
 ];
 
@@ -208,6 +210,31 @@ fn failover() -> anyhow::Result<()> {
         "sleep 2; grep -q 'only here' .lockstep-geo-kept/*-unsent; grep -q new new; rm -r .lockstep-geo-kept; echo again >>new",
     )?;
     without_copying(&sites, || sites.session("create force").and_then(|_| sites.session("start")).map(drop))
+}
+
+/// The primary's site returns with unsent changes, after the secondary has taken its place.
+fn halts_after_a_failover(implementation: Implementation) -> anyhow::Result<()> {
+    let sites = Sites::start(&[Lockstep], implementation, "", &[])?;
+    let (pool, secondary) = (sites.pool(), sites.secondary());
+    change(&sites, "echo first >file")?;
+    sites.begin()?;
+    sites.check_arrival()?;
+    pool.stop_glusterd(0)?;
+    change(&sites, "echo unsent >file")?;
+    pool.run(secondary, "gluster volume set s features.read-only off")?;
+    sites.mount_secondary("/mnt/s")?;
+    pool.run_at_client(
+        "set -e; sleep 2; echo newest >/mnt/s/file; echo only there >/mnt/s/new; umount /mnt/s",
+    )?;
+
+    pool.start_glusterd(0, Lockstep)?;
+    pool.wait_for(0, &format!("{} status | grep -q 'no longer read-only'", lockstep::path().display()))?;
+    pool.run(secondary, "sleep 5; grep -q newest /srv/b?/file")?;
+
+    sites.session("create force")?;
+    sites.await_checkpoint(0, &sites.command())?;
+    let script = "grep -q unsent /srv/b?/file && grep -q 'only there' /srv/b?/.lockstep-geo-kept/*-new";
+    pool.run(secondary, script).map(drop)
 }
 
 fn switch_bricks(sites: &Sites, verb: &str) -> anyhow::Result<()> {

@@ -57,6 +57,7 @@ impl GeoAdmin {
                     settings,
                     owner: None,
                     origin,
+                    was_read_only: false,
                 };
                 self.create(&pool, session, pushes_keys, verifies, force)?;
             }
@@ -116,15 +117,14 @@ impl GeoAdmin {
         secondary: Secondary,
         action: SessionAction,
     ) -> anyhow::Result<()> {
-        if let SessionAction::Configure { key, value } = &action {
+        let session = pool.sessions_of(&primary).find(|session| session.secondary == secondary);
+        if let SessionAction::Configure { key, value } = &action
+            && (value.is_some() || !session.is_some_and(|it| it.unknown_settings().any(|own| own == key)))
+        {
             settings::check(&primary, &secondary, key, value.as_deref())?;
         }
         let ends = matches!(action, SessionAction::Stop { .. } | SessionAction::Pause { .. });
-        let before = pool
-            .sessions_of(&primary)
-            .find(|session| session.secondary == secondary)
-            .filter(|_| ends)
-            .cloned();
+        let before = session.filter(|_| ends).cloned();
         self.proposer.propose(
             pool,
             Change::Geo(GeoChange::Act { primary, secondary, action, server: self.local.id }),
@@ -189,6 +189,7 @@ impl GeoAdmin {
         });
         let objections = Vec::from_iter(survey.shortages().into_iter().chain(filled.as_deref()));
         ensure!(force || !verifies || objections.is_empty(), "{}", objections.join("\n"));
+        session.was_read_only = link.sites.secondary.is_read_only() == Some(true);
         if pushes_keys {
             keys::make_read_only(&session)?;
         }

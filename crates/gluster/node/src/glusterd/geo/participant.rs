@@ -9,6 +9,7 @@ use gluster_api::geo::{Progress, Session, SessionOrigin};
 use gluster_api::{Brick, Implementation, Refusal, Volume};
 use gluster_engine::pool::Pool;
 use gluster_geo::{Cursor, Page, Source};
+use observe::text::printable;
 use observe::{Subject, condition, metric};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -185,9 +186,16 @@ impl GeoParticipant {
         Ok(())
     }
 
-    /// Adds the volume's sessions that run on this server to its report.
+    /// Adds the volume's sessions to its report. Only the server that runs one knows its progress.
     pub fn describe(&self, subject: &mut Subject, pool: &Pool, volume: &str) {
         for session in pool.sessions_of(volume) {
+            for key in session.unknown_settings().map(printable) {
+                let reason = format!(
+                    "{key}: the session to {} does not know this setting, and only keeps it",
+                    session.secondary
+                );
+                subject.raise_for(&condition::SETTING_UNSUPPORTED, &key, reason);
+            }
             let Some(progress) = self.progress.lock().get(&session.id).cloned() else { continue };
             let (name, lag_s) =
                 (session.secondary.to_string(), now_s().saturating_sub(progress.behind_since_s));

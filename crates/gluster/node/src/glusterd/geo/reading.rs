@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use gluster_api::Volume;
-use gluster_geo::Cursor;
+use gluster_geo::{Cursor, Page};
 use uuid::Uuid;
 
 use super::participant::{BrickPage, GeoReply, GeoRequest, Place};
@@ -80,6 +80,11 @@ impl Places {
     pub fn advance(&mut self, position: usize, cursor: Cursor) {
         self.applied.insert(position, cursor);
     }
+}
+
+/// The pages that have been read, each with its brick's position.
+pub fn successful(pages: &Pages) -> impl Iterator<Item = (usize, &Page)> {
+    pages.iter().enumerate().filter_map(|(at, read)| Some((at, &read.as_ref().ok()?.page)))
 }
 
 /// The positions of the running bricks that store data and have been read.

@@ -8,12 +8,12 @@ use anyhow::{Context, anyhow, bail, ensure};
 use gluster_api::Volume;
 use gluster_api::geo::{Progress, Session, SessionOrigin};
 use gluster_client::Errno;
+use gluster_engine::pool::{Change, GeoChange};
 use gluster_geo::{Batch, Extras, Options, Replicator, Round};
 use uuid::Uuid;
 
 use super::link::Link;
 use super::now_s;
-use super::participant::BrickPage;
 use super::reading::{self, Pages, Places};
 use super::supervisor::GeoSupervisor;
 
@@ -105,10 +105,7 @@ impl Worker {
             .read(&supervisor.servers, self.session.id, volume, |server| supervisor.is_reachable(server));
         let batch = self.take_in(volume, &pages);
         self.progress.bricks = reading::covering(volume, &pages)?;
-        let first_place = |(at, read): (usize, &Result<BrickPage, _>)| {
-            Some((at, self.replicator.first_place(&read.as_ref().ok()?.page)?))
-        };
-        let first_places = Vec::from_iter(pages.iter().enumerate().filter_map(first_place));
+        let first_places = self.replicator.first_places(reading::successful(&pages));
         if !first_places.is_empty() {
             first_places.into_iter().for_each(|(position, cursor)| self.places.advance(position, cursor));
             return Ok(true);
@@ -118,6 +115,7 @@ impl Worker {
             .client_volfile(&pool, &volume.name, true)
             .context("the primary has no volfile")?;
         self.connect(&volfile)?;
+        self.check_no_failover()?;
         self.progress.pending = batch.counts();
         self.publish();
         if self.retried.elapsed() > RETRY_INTERVAL && self.replicator.failures() > 0 {
@@ -129,17 +127,18 @@ impl Worker {
             "too many failures, such as {}",
             self.progress.failure.as_deref().unwrap_or_default()
         );
-        let is_idle = batch.is_empty() && self.progress.backlog_bytes == 0 && self.replicator.is_settled();
-        self.replicate(async |replicator, round| replicator.apply(round, batch).await)?;
-        let compared = self.replicate(async |replicator, round| replicator.compare(round).await);
+        let has_backlog = self.progress.backlog_bytes > 0;
+        let applied =
+            self.replicate(async |replicator, round| replicator.apply(round, batch, has_backlog).await)?;
         self.confirm(pages);
-        self.replicate(async |replicator, round| replicator.clear_parking(round, is_idle).await)
-            .context("cannot clear .lockstep-geo-moving")?;
-        Ok(compared.context("cannot compare the volumes")? || self.progress.backlog_bytes > 0)
+        applied.cleared.map_err(|errno| self.explain(errno)).context("cannot clear .lockstep-geo-moving")?;
+        let has_more =
+            applied.compared.map_err(|errno| self.explain(errno)).context("cannot compare the volumes")?;
+        Ok(has_more || has_backlog)
     }
 
     fn take_in(&mut self, volume: &Volume, pages: &Pages) -> Batch {
-        let all = || pages.iter().enumerate().filter_map(|(at, read)| Some((at, &read.as_ref().ok()?.page)));
+        let all = || reading::successful(pages);
         let batch = self.replicator.take_in(all(), volume.geometry.data_bricks().map(|count| count as u64));
         if self.progress.synced_s.is_none()
             && let Some(stored_s) = all().filter_map(|(_, page)| page.next.synced_s).max()
@@ -178,6 +177,27 @@ impl Worker {
         Ok(())
     }
 
+    /// After a failover the secondary has newer files than the primary, and the session would overwrite them.
+    fn check_no_failover(&self) -> anyhow::Result<()> {
+        let secondary = &self.link.as_ref().context("the link is closed")?.sites.secondary;
+        match (self.session.was_read_only, secondary.is_read_only()) {
+            (false, Some(true)) => {
+                // The next round tries again.
+                let _ = self
+                    .supervisor
+                    .consensus
+                    .propose(Change::Geo(GeoChange::NoteReadOnly { id: self.session.id }));
+            }
+            (true, Some(false)) => bail!(
+                "the secondary is no longer read-only, so it may have newer files. After a failover, delete the session. \
+                 To overwrite those files, create it again with force"
+            ),
+            (true, None) => bail!("the secondary's bricks do not say whether it is still read-only"),
+            (false, _) | (true, Some(true)) => {}
+        }
+        Ok(())
+    }
+
     /// Runs a step of the replicator on the link.
     fn replicate<T>(
         &mut self,
@@ -203,7 +223,13 @@ impl Worker {
         let outcome = link.sites.run(step(&mut self.replicator, round));
         self.progress.failure = (self.replicator.failure())
             .map(|(gfid, errno)| format!("gfid {}: {}", Uuid::from_bytes(gfid), describe(errno)));
-        outcome.map_err(|errno| link.check_available().err().unwrap_or_else(|| anyhow!(describe(errno))))
+        outcome.map_err(|errno| self.explain(errno))
+    }
+
+    /// An outage says more than the error that it has caused.
+    fn explain(&self, errno: Errno) -> anyhow::Error {
+        let outage = self.link.as_ref().and_then(|link| link.check_available().err());
+        outage.unwrap_or_else(|| anyhow!(describe(errno)))
     }
 
     /// Moves on past pages whose records have been applied, or are among the failures.

@@ -71,21 +71,20 @@ impl Replica<'_> {
                 found.is_running,
             ));
         }
-        if let Some(own) = self.inspection().filter(|own| own.damaged.count > 0) {
-            return Some((
-                format!(
-                    "has damage in {}, which is repaired only with bitrot detection on",
-                    own.damaged.describe()
-                ),
-                true,
-            ));
-        }
         // No changelog blames a brick that was emptied by hand. A brick that clients emptied blames the
         // bricks that still have files.
         let own = self.inspection().filter(|own| own.is_marked && !own.has_entries)?;
         let (by, found) =
             witnesses().find(|(by, found)| found.has_entries && !own.pending.contains_key(&by.id))?;
         Some((format!("is empty while {by} is not"), found.is_running))
+    }
+
+    /// Why the brick cannot be the only copy, although it is up to date.
+    fn damage(&self) -> Option<Hazard> {
+        let files = self.inspection().filter(|own| own.damaged.count > 0)?.damaged.describe();
+        let reason =
+            format!("{} has damage in {files}, which is repaired only with bitrot detection on", self.brick);
+        Some(Hazard { reason, may_heal: true })
     }
 
     /// Why the brick is not an up-to-date, usable copy, or `None` if it is one.
@@ -132,7 +131,10 @@ pub fn check_removal(set: &[Replica<'_>], leaving: &[&Brick], is_started: bool) 
     }
     check_witnesses(set, |brick| leaving.contains(&brick))?;
     let staying = set.iter().filter(|one| !one.is_arbiter && !leaving.contains(&one.brick));
-    match staying.map(|one| one.defect(set, is_started)).collect::<Option<Vec<Hazard>>>() {
+    match staying
+        .map(|one| one.defect(set, is_started).or_else(|| one.damage()))
+        .collect::<Option<Vec<Hazard>>>()
+    {
         None => Ok(()),
         Some(hazards) if hazards.is_empty() => {
             Err(Hazard { reason: "its files have no replica".into(), may_heal: false })
@@ -268,5 +270,7 @@ mod tests {
             !grows(&[Some(up(&["b"])), Some(up(&[]))]) && !grows(&[Some(stopped(&["b"])), Some(up(&[]))])
         );
         assert!(!grows(&[Some(stopped(&[]))]));
+        let rotten = Inspection { damaged: PendingHeals { count: 1, examples: Vec::new() }, ..up(&[]) };
+        assert!(grows(&[Some(up(&[])), Some(rotten)]), "no copy is lost");
     }
 }
