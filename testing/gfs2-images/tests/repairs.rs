@@ -7,9 +7,9 @@ use std::sync::LazyLock;
 use block::Device;
 use gfs2_check::undo::{self, UndoError};
 use gfs2_check::{Error, Finding, Observer, Plan};
-use gfs2_format::SUPERBLOCK_OFFSET;
-use gfs2_format::dinode::DINODE_BYTES;
+use gfs2_format::dinode::{DINODE_BYTES, Dinode};
 use gfs2_format::directory::{find, replace};
+use gfs2_format::{BlockKind, HEADER_BYTES, SUPERBLOCK_OFFSET, Superblock};
 use gfs2_fs::{FileSystem, FileType, NewInode, OpenError, Options, Timestamp};
 use gfs2_images::{Disk, Image, Inventory, Recipe, Targets};
 use gfs2_tools::reader::Reader;
@@ -108,6 +108,84 @@ fn a_wiped_start_of_the_disk_costs_no_file() {
     assert_eq!(all.survivors_in(&repair(&disk, "")), all.survivors_in(&all));
 }
 
+fn block(disk: &Disk, addr: u64) -> Vec<u8> {
+    let mut block = vec![0; 4096];
+    disk.read_at(&mut block, addr * 4096).map(|()| block).unwrap()
+}
+
+/// The byte offset and the value of the first pointer at each level of an inode's block map.
+fn first_pointers(disk: &Disk, inode: u64) -> Vec<(u64, u64)> {
+    let height = Dinode::from_block(&block(disk, inode)).unwrap().height.get();
+    let follow = |addr: u64, at: usize| {
+        (addr * 4096 + at as u64, u64::from_be_bytes(*block(disk, addr)[at..].first_chunk().unwrap()))
+    };
+    std::iter::successors(Some(follow(inode, DINODE_BYTES)), |(_, addr)| Some(follow(*addr, HEADER_BYTES)))
+        .take(height.into())
+        .collect()
+}
+
+/// The addresses of the regular files that begin with a block of data, at this height of their block maps.
+fn files_of_height(disk: &Disk, height: u16) -> Vec<u64> {
+    let is_wanted = |addr: &u64| {
+        let found = block(disk, *addr);
+        BlockKind::of(&found) == Some(BlockKind::Dinode)
+            && Dinode::from_block(&found).is_ok_and(|it| {
+                (it.num.addr.get(), it.height.get(), it.flags.get()) == (*addr, height, 0) && it.nlink != 0
+            })
+            && first_pointers(disk, *addr).iter().all(|(_, target)| *target != 0)
+    };
+    (0..disk.size_bytes() / 4096).filter(is_wanted).collect()
+}
+
+#[test]
+fn a_copy_of_an_inode_in_the_journal_does_not_decide_the_block_size() {
+    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let inode = *files_of_height(&disk, 1).iter().find(|addr| *addr % 8 == 0).unwrap();
+    zero(&disk, 0..256);
+    disk.write_at(&block(&disk, inode), inode / 8 * 4096).unwrap();
+    assert_eq!(all.survivors_in(&repair(&disk, "")), all.survivors_in(&all));
+}
+
+#[test]
+fn a_journal_that_leads_into_a_file_never_overwrites_it() {
+    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let journal =
+        first_pointers(&disk, Reader::new(&disk).unwrap().system_file("jindex/journal0").unwrap().addr);
+    let (_, data) = first_pointers(&disk, files_of_height(&disk, 1)[0])[0];
+    // Without any log header, the whole journal is written.
+    zero(&disk, journal[1].1..journal[1].1 + 2048);
+    disk.write_at(&data.to_be_bytes(), journal[1].0).unwrap();
+    let (cut, repairs) = (disk.copy(), plan(&disk, ""));
+    for writes in disk.record(|| repairs.write().unwrap()) {
+        writes.iter().for_each(|(offset, bytes)| cut.write_at(bytes, *offset).unwrap());
+        assert_eq!(all.survivors_in(&repair(&cut.copy(), "")), all.survivors_in(&all));
+    }
+}
+
+#[test]
+fn data_below_a_shared_indirect_block_is_not_allocated() {
+    let disk = Recipe { is_full: true, ..Recipe::PLAIN }.make().unwrap().disk;
+    let (small, large) = (files_of_height(&disk, 1)[0], *files_of_height(&disk, 2).last().unwrap());
+    let [(_, indirect), (_, data)] = first_pointers(&disk, large)[..] else { panic!("the height is 2") };
+    assert!(small < large);
+    // These pointers of the small file are unused. Their copies take the last free blocks.
+    disk.write_at(&indirect.to_be_bytes().repeat(400), (small + 1) * 4096 - 8 * 400).unwrap();
+    let before = block(&disk, data);
+    plan(&disk, "").write().unwrap();
+    assert!(block(&disk, data) == before);
+}
+
+#[test]
+fn a_first_look_finds_a_damaged_resource_group() {
+    let (disk, is_clean) =
+        (PLAIN.disk.copy(), |disk: &Disk| gfs2_check::is_clean(disk, &Findings::default()).unwrap());
+    assert!(is_clean(&disk));
+    let is_header = |addr: &u64| BlockKind::of(&block(&disk, *addr)) == Some(BlockKind::ResourceGroup);
+    let last = (0..disk.size_bytes() / 4096).rfind(is_header).unwrap();
+    zero(&disk, last..last + 1);
+    assert!(!is_clean(&disk));
+}
+
 #[test]
 fn a_lost_directory_leaves_its_files_in_lost_and_found() {
     let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
@@ -171,6 +249,7 @@ fn a_short_device_and_a_later_format_are_refused() {
     let (short, later, mut start) = (Disk::new(64 << 20), PLAIN.disk.copy(), vec![0; 64 << 20]);
     later.read_at(&mut start, 0).and_then(|()| short.write_at(&start, 0)).unwrap();
     assert!(matches!(try_plan(&short).0.err(), Some(Error::ShortDevice { .. })));
+    assert!(matches!(gfs2_check::is_clean(&short, &Findings::default()), Err(Error::ShortDevice { .. })));
     later.write_at(&1803_u32.to_be_bytes(), SUPERBLOCK_OFFSET + 24).unwrap();
     assert!(matches!(try_plan(&later).0.err(), Some(Error::LaterFormat(1803))));
     assert!(matches!(try_plan(&Disk::new(1 << 20)).0.err(), Some(Error::NotGfs2)));
@@ -200,6 +279,18 @@ fn an_undo_file_restores_only_the_disk_that_it_was_made_for() {
         .unwrap();
     fs.journal().sync().unwrap();
     assert!(matches!(restore(&file, &repaired.copy()), Err(UndoError::Changed(_))));
+
+    let other = disk.copy();
+    other.write_at(b"other", SUPERBLOCK_OFFSET + std::mem::offset_of!(Superblock, uuid) as u64).unwrap();
+    assert!(matches!(undo::restore(Cursor::new(&file), &other, true), Err(UndoError::OtherFileSystem)));
+
+    let (whole, cut) = (disk.copy(), disk.copy());
+    let writes = whole.record(|| _ = restore(&file, &whole).unwrap()).concat();
+    writes[..writes.len() / 2].iter().for_each(|(offset, bytes)| cut.write_at(bytes, *offset).unwrap());
+    let mounted = FileSystem::open(Box::new(cut.copy()), &Options::default());
+    assert!(matches!(mounted.err(), Some(OpenError::UnderRepair)));
+    restore(&file, &cut).unwrap();
+    assert!(cut.has_content_of(&damaged));
 
     for _ in 0..2 {
         restore(&file, &disk).unwrap();

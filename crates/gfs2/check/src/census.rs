@@ -1,10 +1,10 @@
 //! One pass over all inodes, in the order of the disk. Each claims its blocks, and is repaired as far as that takes no new block.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use gfs2_format::dinode::{DINODE_BYTES, Flags};
 use gfs2_format::resource_group::BlockState;
-use gfs2_format::{BlockKind, HEADER_BYTES, Inum};
+use gfs2_format::{BlockKind, HEADER_BYTES};
 use zerocopy::big_endian::U64;
 
 use crate::block_map::pointers_mut;
@@ -15,6 +15,7 @@ use crate::inode::Inode;
 use crate::ledger::{Ledger, Link};
 use crate::report::Report;
 use crate::space::{Claim, Space};
+use crate::system::{Role, System};
 use crate::xattrs::{Pointer, Xattrs};
 
 /// The number of inodes that the device is asked for ahead of their use.
@@ -32,29 +33,35 @@ pub(crate) struct Census {
     pub shared: Vec<(u64, Pointer)>,
     /// The blocks that were marked as inodes and have a dinode's header, but another address.
     pub misplaced: Vec<u64>,
+    /// The shared indirect blocks, each with the number of levels of indirect blocks below it.
+    pub unwalked: Vec<(u64, u16)>,
     pub ledger: Ledger,
 }
 
-/// `tops` are the directories that have no entry.
 pub(crate) fn take(
     draft: &Draft<'_>,
     report: &Report<'_>,
     space: &mut Space,
-    tops: impl Iterator<Item = Inum>,
+    system: &System,
     allows_trusted: bool,
 ) -> Result<Census> {
     space.forget_claims();
     let mut ledger = Ledger::new(space.blocks().end);
-    tops.for_each(|inum| ledger.add_entry(Link { inum, kind: DIRECTORY, parent: Some(inum) }));
+    system.tops().for_each(|inum| ledger.add_entry(Link { inum, kind: DIRECTORY, parent: Some(inum) }));
     let census = Census {
         directories: Vec::new(),
         damaged: BTreeMap::new(),
         shared: Vec::new(),
         misplaced: Vec::new(),
+        unwalked: Vec::new(),
         ledger,
     };
     let mut pass = Pass { draft, report, space, allows_trusted, census };
     let mut buffer = vec![0; READ_BYTES_MAX];
+    // A journal is cleaned before any copy is made. So of two owners of a block, it must be the one that gets the copy.
+    let journals = BTreeSet::from_iter(
+        system.journal_ids().filter_map(|jid| Some(system.get(Role::Journal(jid))?.addr.get())),
+    );
     let mut batch = pass.request_batch(0);
     while let Some(last) = batch.last() {
         report.progress("Checking the inodes", batch[0], pass.space.blocks().end)?;
@@ -66,9 +73,15 @@ pub(crate) fn take(
             blocks
                 .chunks_mut(draft.block_bytes())
                 .zip(run)
+                .filter(|(_, addr)| !journals.contains(addr))
                 .try_for_each(|(block, addr)| pass.visit(block, *addr))?;
         }
         batch = next;
+    }
+    for addr in journals {
+        if pass.space.marked(addr) == Some(BlockState::Dinode) {
+            pass.visit(&mut draft.read(addr)?, addr)?;
+        }
     }
     Ok(pass.census)
 }
@@ -188,9 +201,9 @@ impl Pass<'_> {
         if BlockKind::of(&block) != Some(BlockKind::Indirect) || !walk.indirect.insert(pointer.target) {
             return Ok(false);
         }
-        if self.claim(walk, pointer)
-            && self.walk(walk, (pointer.target, HEADER_BYTES), &mut block[HEADER_BYTES..], below)?
-        {
+        if !self.claim(walk, pointer) {
+            self.census.unwalked.push((pointer.target, below));
+        } else if self.walk(walk, (pointer.target, HEADER_BYTES), &mut block[HEADER_BYTES..], below)? {
             self.draft.write(Stage::InPlace, pointer.target, &block)?;
         }
         Ok(true)

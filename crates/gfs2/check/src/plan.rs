@@ -36,7 +36,8 @@ impl<'a> Plan<'a> {
         let (device, versions) = (self.draft.device(), self.draft.versions());
         for stage in Stage::ALL {
             for version in versions.iter().filter(|(_, of)| *of == stage) {
-                let block = self.draft.version(*version)?;
+                let block =
+                    self.draft.version(*version).map_err(|why| Error::Write(std::io::Error::other(why)))?;
                 device.write_at(&block, self.draft.offset(version.0)).map_err(Error::Write)?;
             }
             device.flush().map_err(Error::Write)?;

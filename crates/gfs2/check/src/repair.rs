@@ -4,8 +4,10 @@ use std::collections::HashMap;
 
 use block::Device;
 use gfs2_format::dinode::Timestamp;
+use gfs2_format::resource_group::RindexEntry;
 use gfs2_format::{Inum, Superblock};
 
+use crate::bitmaps::Bitmap;
 use crate::census::{self, Census};
 use crate::directory::Listing;
 use crate::discovery::{self, Strays};
@@ -16,7 +18,7 @@ use crate::journal::{self, Ending};
 use crate::links::Links;
 use crate::plan::Plan;
 use crate::report::{Observer, Report};
-use crate::shared_blocks::Copier;
+use crate::shared_blocks::{Copier, reserve_below};
 use crate::space::Space;
 use crate::system::{Rebuilder, Role, System};
 use crate::{bitmaps, groups, statfs, superblock};
@@ -24,7 +26,7 @@ use crate::{bitmaps, groups, statfs, superblock};
 /// Each kind of repair takes a round, and the copy of a shared block map one for each of its levels.
 const ROUNDS_MAX: usize = 40;
 
-/// Whether the superblock, the system files and the journals need nothing. `observer` learns what they do need.
+/// Whether the superblock, the system files, the journals and the resource groups' headers need nothing.
 ///
 /// # Errors
 /// If the device cannot be read, or has no file system that can be checked.
@@ -35,7 +37,21 @@ pub fn is_clean(device: &dyn Device, observer: &dyn Observer) -> Result<bool> {
     let system = System::locate(&draft, &report, &superblock)?;
     recover(&draft, &report, &system)?;
     report_moved_tops(&report, &superblock, &system);
-    Ok(report.count() == 0 && system.is_complete())
+    if report.count() > 0 || !system.is_complete() {
+        return Ok(false);
+    }
+    let index = read_index(&draft, &system)?;
+    let found = groups::locate(&draft, &report, &index)?;
+    for entry in &found {
+        if Bitmap::read(&draft, entry)?.is_damaged() {
+            return Ok(false);
+        }
+    }
+    Ok(found.len() == index.len() && found.iter().zip(&index).all(|(one, other)| groups::is_same(one, other)))
+}
+
+fn read_index(draft: &Draft<'_>, system: &System) -> Result<Vec<RindexEntry>> {
+    system.read(draft, Role::Rindex)?.map_or(Ok(Vec::new()), |it| groups::read_index(draft, &it))
 }
 
 /// Checks a file system, and plans its repair. It writes nothing. New inodes get the time `now`.
@@ -52,8 +68,7 @@ pub fn check<'a>(device: &'a dyn Device, observer: &dyn Observer, now: Timestamp
         system = System::locate(&draft, report, &superblock)?;
     }
     report_moved_tops(report, &superblock, &system);
-    let index =
-        system.read(&draft, Role::Rindex)?.map_or(Ok(Vec::new()), |it| groups::read_index(&draft, &it))?;
+    let index = read_index(&draft, &system)?;
     let space = bitmaps::read(&draft, &groups::locate(&draft, report, &index)?)?;
     let mut repair =
         Repair { draft: &draft, report, space, system, copier: Copier::new(), misplaced: Vec::new(), now };
@@ -105,7 +120,7 @@ impl Repair<'_> {
         }
         for _ in 0..ROUNDS_MAX {
             let census =
-                census::take(self.draft, self.report, &mut self.space, self.system.tops(), allows_trusted)?;
+                census::take(self.draft, self.report, &mut self.space, &self.system, allows_trusted)?;
             if !self.repair_first_fault(&census)? {
                 return if census.ledger.is_balanced() { Ok(()) } else { Err(Error::Endless) };
             }
@@ -123,6 +138,7 @@ impl Repair<'_> {
             return Ok(true);
         }
         if !census.damaged.is_empty() || !census.shared.is_empty() {
+            reserve_below(draft, &mut self.space, &census.unwalked)?;
             self.rebuild_directories(census, &strays)?;
             return self.copier.separate(draft, report, &mut self.space, &census.shared).map(|()| true);
         }

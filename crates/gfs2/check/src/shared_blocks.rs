@@ -1,5 +1,8 @@
 //! Separates inodes that share blocks. Nothing says which of two pointers is the wrong one, so both keep the content.
 
+use std::collections::HashSet;
+
+use gfs2_format::resource_group::BlockState;
 use gfs2_format::{BlockKind, HEADER_BYTES};
 
 use crate::block_map::pointers;
@@ -11,6 +14,23 @@ use crate::xattrs::Pointer;
 
 /// How much one check copies. A single wrong pointer to an indirect block can share terabytes.
 const COPIED_BYTES_MAX: u64 = 1 << 30;
+
+/// Claims all that lies below shared indirect blocks, so that it is not allocated before the next census reaches it. The
+/// other owner may have taken such a block for data.
+pub(crate) fn reserve_below(draft: &Draft<'_>, space: &mut Space, unwalked: &[(u64, u16)]) -> Result {
+    let (mut waiting, mut seen) = (unwalked.to_vec(), HashSet::new());
+    while let Some((addr, levels)) = waiting.pop() {
+        let block = draft.read(addr)?;
+        if BlockKind::of(&block) != Some(BlockKind::Indirect) || !seen.insert(addr) {
+            continue;
+        }
+        for target in pointers(&block[HEADER_BYTES..]).iter().map(|it| it.get()).filter(|it| *it != 0) {
+            space.claim(target, BlockState::Used);
+            waiting.extend(levels.checked_sub(1).map(|levels| (target, levels)));
+        }
+    }
+    Ok(())
+}
 
 pub(crate) struct Copier {
     bytes_left: u64,

@@ -17,6 +17,9 @@ const SEARCH_BYTES_MAX: u64 = 3 << 30;
 const SEARCH_CHUNK_BYTES: u64 = 1 << 20;
 const SECTOR_BYTES: usize = 512;
 
+/// So many inodes settle the block size. The copy of one in a journal can fit a wrong size by chance.
+const WITNESSES: usize = 8;
+
 const PROTOCOLS: [&str; 2] = ["lock_dlm", "lock_nolock"];
 
 /// Returns a valid superblock with all that could be kept of the stored one. Its two directories are not checked.
@@ -40,7 +43,7 @@ pub(crate) fn read(device: &dyn Device, report: &Report<'_>) -> Result<Superbloc
             let format = Some(stored.fs_format.get()).filter(|format| Superblock::FORMATS.contains(format));
             let (block, format) =
                 (find_block_size(device, report)?, format.unwrap_or(*Superblock::FORMATS.end()));
-            report.damage(format_args!("{why}; rebuilding it"));
+            report.damage(format_args!("{why}; rebuilding it, with blocks of {} bytes", block.bytes()));
             let new = Superblock::new(block, format, stored.master_dir, stored.root_dir, stored.uuid);
             Superblock { lock_proto: stored.lock_proto, lock_table: stored.lock_table, ..new }
         }
@@ -65,12 +68,14 @@ pub(crate) fn guarded(protocol: &str) -> String {
 /// An inode records its own block number, and so tells the block size by its place.
 fn find_block_size(device: &dyn Device, report: &Report<'_>) -> Result<BlockSize> {
     let end = device.size_bytes().min(SEARCH_BYTES_MAX);
+    let mut shown: Vec<BlockSize> = Vec::new();
+    let votes = |shown: &[BlockSize], size: BlockSize| shown.iter().filter(|other| **other == size).count();
     for start in (SUPERBLOCK_OFFSET..end).step_by(SEARCH_CHUNK_BYTES as usize) {
         report.progress("Searching for the block size", start, end)?;
         let mut chunk = vec![0; SEARCH_CHUNK_BYTES.min(end - start) as usize];
         let block = start >> BlockSize::DEFAULT.shift();
         device.read_at(&mut chunk, start).map_err(|source| Error::Read { block, source })?;
-        let size = chunk.chunks_exact(SECTOR_BYTES).zip((start..).step_by(SECTOR_BYTES)).find_map(
+        let sizes = chunk.chunks_exact(SECTOR_BYTES).zip((start..).step_by(SECTOR_BYTES)).filter_map(
             |(sector, offset)| {
                 BlockKind::of(sector).filter(|kind| *kind == BlockKind::Dinode)?;
                 let addr = Dinode::from_block(sector).ok()?.num.addr.get();
@@ -78,11 +83,14 @@ fn find_block_size(device: &dyn Device, report: &Report<'_>) -> Result<BlockSize
                 BlockSize::new(bytes.try_into().ok()?).ok()
             },
         );
-        if let Some(size) = size {
-            return Ok(size);
+        for size in sizes {
+            shown.push(size);
+            if votes(&shown, size) == WITNESSES {
+                return Ok(size);
+            }
         }
     }
-    Err(Error::NotGfs2)
+    shown.iter().copied().max_by_key(|size| votes(&shown, *size)).ok_or(Error::NotGfs2)
 }
 
 /// Brackets the repairs with a superblock that keeps nodes from mounting, and the final one.

@@ -6,12 +6,14 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, Write};
 
 use block::Device;
-use gfs2_format::{BlockSize, disk_hash};
+use gfs2_format::{BlockSize, SUPERBLOCK_OFFSET, Superblock, disk_hash};
 use zerocopy::big_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
 use crate::draft::Stage;
+use crate::guard::Guarded;
 use crate::plan::Plan;
+use crate::superblock::guarded;
 
 const MAGIC: [u8; 16] = *b"gfs2 undo file\n\0";
 const VERSION: u32 = 1;
@@ -53,14 +55,16 @@ pub enum UndoError {
     LaterVersion(u32),
     #[error("the undo file is damaged or incomplete")]
     Damaged,
-    #[error(
-        "block {0} is neither as before the repair nor as after it: this is another device, or it has been used since"
-    )]
+    #[error("the undo file is for a file system with another UUID")]
+    OtherFileSystem,
+    #[error("block {0} is neither as before the repair nor as after it: the file system has been used since")]
     Changed(u64),
     #[error("cannot read the undo file: {0}")]
     File(io::Error),
-    #[error("cannot read or write the device: {0}")]
+    #[error("cannot read the device: {0}")]
     Device(io::Error),
+    #[error("cannot write: {0}. Repeat the command, or repair the file system again")]
+    Write(io::Error),
 }
 
 /// Writes the undo file for a plan that has not been written yet.
@@ -93,20 +97,51 @@ pub fn save(plan: &Plan<'_>, mut file: impl Write) -> io::Result<()> {
     file.flush()
 }
 
-/// Puts the old blocks back, and returns their number. It can be repeated after an interruption.
+/// Puts the old blocks back, and returns their number. After an interruption no node mounts the device, and it can be
+/// repeated.
 ///
 /// # Errors
-/// Before it writes anything: if the file is damaged or, unless `is_forced`, does not match the device.
+/// Before it writes anything: if the file is damaged or is for another file system or, unless `is_forced`, if the
+/// device has changed.
 pub fn restore(mut file: impl Read + Seek, device: &dyn Device, is_forced: bool) -> Result<u64, UndoError> {
+    let mut superblock: Option<Vec<u8>> = None;
     for_each_block(&mut file, |record, offset, old| {
         let mut now = vec![0; old.len()];
         device.read_at(&mut now, offset).map_err(UndoError::Device)?;
+        if offset == SUPERBLOCK_OFFSET {
+            // A repair never changes it.
+            let uuid = |block: &[u8]| Superblock::read_from_prefix(block).ok().map(|(it, _)| it.uuid);
+            if uuid(&now) != uuid(old) {
+                return Err(UndoError::OtherFileSystem);
+            }
+            superblock = Some(old.to_vec());
+            if is_guarded_version(&now, old) {
+                return Ok(());
+            }
+        }
         let is_known = is_forced || now == old || record.versions.contains(&U32::new(disk_hash(&now)));
         if is_known { Ok(()) } else { Err(UndoError::Changed(record.addr.get())) }
     })?;
-    let blocks =
-        for_each_block(&mut file, |_, offset, old| device.write_at(old, offset).map_err(UndoError::Device))?;
-    device.flush().map(|()| blocks).map_err(UndoError::Device)
+    let superblock = superblock.ok_or(UndoError::Damaged)?;
+    Guarded::new(device).map_err(UndoError::Write)?;
+    let blocks = for_each_block(&mut file, |_, offset, old| match offset {
+        SUPERBLOCK_OFFSET => Ok(()),
+        _ => device.write_at(old, offset).map_err(UndoError::Write),
+    })?;
+    let finish = || {
+        device
+            .flush()
+            .and_then(|()| device.write_at(&superblock, SUPERBLOCK_OFFSET))
+            .and_then(|()| device.flush())
+    };
+    finish().map(|()| blocks).map_err(UndoError::Write)
+}
+
+fn is_guarded_version(block: &[u8], of: &[u8]) -> bool {
+    Superblock::read(of).is_ok_and(|mut guard| {
+        guard.set_lock_proto(&guarded(&guard.lock_proto()));
+        block.starts_with(guard.as_bytes())
+    })
 }
 
 /// Calls `visit` with each record, its byte offset on the device, and its old content.

@@ -8,7 +8,7 @@ mod undo_file;
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -55,7 +55,7 @@ pub fn fsck_gfs2(args: Vec<OsString>) -> ExitCode {
             .map_err(|(status, text)| (status, format!("fsck.gfs2: {}: {text}", options.device.display())))
     });
     let status = outcome.unwrap_or_else(|(status, text)| {
-        eprintln!("{text}");
+        let _ = writeln!(io::stderr(), "{text}");
         status
     });
     log(&format!("exit: {}", status as u8));
@@ -83,11 +83,12 @@ fn failure(error: Error) -> Failure {
 
 fn run(options: &Options) -> Result<Status, Failure> {
     let device = open(&options.device, options.mode != Mode::No)?;
-    let printer = Printer::new(options.verbosity).map_err(|why| (Status::Failed, strerror(&why)))?;
+    let printer = Printer::new(options.verbosity);
     if let Some(file) = &options.undo {
         ensure_unused(&device, &options.device, &printer)?;
         return restore(file, &device, options.is_forced, &printer);
     }
+    printer.cancel_on_signals().map_err(|why| (Status::Failed, strerror(&why)))?;
     ensure_not_reformatted(&device, &options.device)?;
     if options.mode == Mode::Preen && !options.is_forced {
         if gfs2_check::is_clean(&device, &printer.without_findings()).map_err(failure)? {
@@ -131,7 +132,11 @@ fn repair(device: &FileDevice, options: &Options, printer: &Printer) -> Result<S
     let prepared = check(&device, printer).and_then(|plan| {
         let is_wanted = plan.findings() > 0
             && (options.mode != Mode::Ask || printer.confirm(plan.findings()).map_err(failure)?);
-        undo_file.filter(|_| is_wanted).map(|file| file.save(&plan)).transpose()?;
+        if is_wanted {
+            undo_file.iter().try_for_each(|file| file.save(&plan))?;
+            printer.check_canceled().map_err(failure)?;
+            undo_file.into_iter().for_each(UndoFile::keep);
+        }
         Ok((plan, is_wanted))
     });
     match prepared {

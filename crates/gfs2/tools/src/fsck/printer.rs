@@ -28,20 +28,26 @@ pub struct Printer {
 }
 
 impl Printer {
-    pub fn new(verbosity: i16) -> io::Result<Self> {
-        let is_canceled = Arc::new(AtomicBool::new(false));
-        for signal in [SIGHUP, SIGINT, SIGTERM] {
-            signal_hook::flag::register(signal, Arc::clone(&is_canceled))?;
-        }
-        let (has_bar, drawn) = (verbosity >= 0 && io::stderr().is_terminal(), Cell::new(Instant::now()));
-        Ok(Self {
+    pub fn new(verbosity: i16) -> Self {
+        Self {
             verbosity,
-            is_canceled,
-            has_bar,
+            is_canceled: Arc::default(),
+            has_bar: verbosity >= 0 && io::stderr().is_terminal(),
             is_bar_visible: Cell::new(false),
-            drawn,
+            drawn: Cell::new(Instant::now()),
             step: Cell::new(""),
-        })
+        }
+    }
+
+    pub fn cancel_on_signals(&self) -> io::Result<()> {
+        for signal in [SIGINT, SIGTERM].into_iter().chain((!ignores_hangup()).then_some(SIGHUP)) {
+            signal_hook::flag::register(signal, Arc::clone(&self.is_canceled))?;
+        }
+        Ok(())
+    }
+
+    pub fn check_canceled(&self) -> Result<(), Error> {
+        if self.is_canceled.load(Relaxed) { Err(Error::Canceled) } else { Ok(()) }
     }
 
     /// A closed pipe must not end a repair.
@@ -92,9 +98,7 @@ impl Printer {
             let pause = Timespec::try_from(REDRAW_INTERVAL).ok();
             let is_ready =
                 poll(&mut [PollFd::new(&input, PollFlags::IN)], pause.as_ref()).is_ok_and(|ready| ready > 0);
-            if self.is_canceled.load(Relaxed) {
-                return Err(Error::Canceled);
-            }
+            self.check_canceled()?;
             match is_ready.then(|| rustix::io::read(&input, &mut byte)) {
                 Some(Ok(1)) => line.extend(byte),
                 Some(_) => break,
@@ -121,6 +125,14 @@ impl Observer for Printer {
         }
         if self.is_canceled.load(Relaxed) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
+}
+
+/// Whether the process runs under nohup(1).
+fn ignores_hangup() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (SIGHUP - 1)) != 0)
 }
 
 fn bar(step: &str, done: u64, total: u64) -> String {

@@ -12,23 +12,32 @@ use super::printer::Printer;
 use super::{Failure, Status};
 use crate::strerror;
 
-/// It is created before the check, so that a bad path costs no time, and removed unless it is saved.
+/// It is created before the check, so that a bad path costs no time, and removed unless it is kept.
 pub struct UndoFile<'a> {
     path: &'a Path,
     file: File,
-    is_saved: bool,
+    is_kept: bool,
 }
 
 impl<'a> UndoFile<'a> {
     pub fn create(path: &'a Path) -> Result<Self, Failure> {
+        // A check that was killed leaves an empty one.
+        if path.symlink_metadata().is_ok_and(|found| found.is_file() && found.len() == 0) {
+            let _ = std::fs::remove_file(path);
+        }
         let file = File::options().write(true).create_new(true).mode(0o600).open(path);
-        let failed = |why| {
-            (Status::Usage, format!("cannot create the undo file {}: {}", path.display(), strerror(&why)))
+        let failed = |why: io::Error| {
+            let exists = why.kind() == io::ErrorKind::AlreadyExists;
+            let advice = if exists { ". Keep that of an earlier repair, and give another name" } else { "" };
+            (
+                Status::Usage,
+                format!("cannot create the undo file {}: {}{advice}", path.display(), strerror(&why)),
+            )
         };
-        file.map(|file| Self { path, file, is_saved: false }).map_err(failed)
+        file.map(|file| Self { path, file, is_kept: false }).map_err(failed)
     }
 
-    pub fn save(mut self, plan: &Plan<'_>) -> Result<(), Failure> {
+    pub fn save(&self, plan: &Plan<'_>) -> Result<(), Failure> {
         let save = || {
             undo::save(plan, BufWriter::new(&self.file))?;
             self.file.sync_all()?;
@@ -39,15 +48,17 @@ impl<'a> UndoFile<'a> {
                 Status::Failed,
                 format!("cannot write {}: {}. Nothing was changed", self.path.display(), strerror(&why)),
             )
-        })?;
-        self.is_saved = true;
-        Ok(())
+        })
+    }
+
+    pub fn keep(mut self) {
+        self.is_kept = true;
     }
 }
 
 impl Drop for UndoFile<'_> {
     fn drop(&mut self) {
-        if !self.is_saved {
+        if !self.is_kept {
             let _ = std::fs::remove_file(self.path);
         }
     }

@@ -12,14 +12,18 @@ ends 4 'Repair them' --undo-file undo image <<<n
 ends 16 'cannot create the undo file' -y --undo-file before image
 mkfifo silence
 : >out
-"$0" fsck.gfs2 image <>silence >out 2>&1 &
+nohup "$0" fsck.gfs2 image <>silence >out 2>&1 &
 until grep -q 'Repair them' out; do test -e /proc/$!; sleep 0.1; done
+kill -HUP $!
+sleep 0.5
 "$0" tunegfs2 -l image | grep fsck_nolock
 kill $!
 wait $! && false || test $? = 32
 grep -q canceled out
 cmp image before
 
+"$0" fsck.gfs2 -n missing 2>/dev/full && false || test $? = 16
+: >undo
 ends 1 'Writing changes' --undo-file undo image <<<$'maybe\ny'
 ends 0 complete -n image
 ends 8 'not an undo file' --undo before image
