@@ -76,13 +76,15 @@ pub struct Session {
     pub was_read_only: bool,
 }
 
-/// What was on the secondary when the session got its id.
+/// Where the secondary's files have come from.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SessionOrigin {
     Empty,
     /// Files of which the secondary may have the only copy.
     Filled,
+    /// What the session has copied, since its first comparison is complete.
+    Copied,
     /// What GlusterFS had copied.
     TakenOver,
 }

@@ -16,7 +16,7 @@ pub struct Batch {
     pub(crate) inodes: BTreeMap<Gfid, Vec<Range<u64>>>,
 }
 
-pub(crate) fn add_range(ranges: &mut Vec<Range<u64>>, new: Range<u64>) {
+fn add_range(ranges: &mut Vec<Range<u64>>, new: Range<u64>) {
     if new.is_empty() {
         return;
     }

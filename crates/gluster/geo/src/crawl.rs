@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use gluster_client::{DirStream, Errno};
+use gluster_format::Gfid;
 use gluster_format::rpc::Caller;
-use gluster_format::{Gfid, ROOT};
 use xxhash_rust::xxh64::xxh64;
 
 use crate::mirror::unless_missing;
@@ -29,13 +29,11 @@ pub struct Crawl {
     listing: Option<Listing>,
 }
 
-impl Default for Crawl {
-    fn default() -> Self {
-        Self { waiting: vec![ROOT], listing: None }
-    }
-}
-
 impl Crawl {
+    pub const fn of(directories: Vec<Gfid>) -> Self {
+        Self { waiting: directories, listing: None }
+    }
+
     /// Adds directories that the names so far have led to.
     pub fn extend(&mut self, directories: Vec<Gfid>) {
         self.waiting.extend(directories);

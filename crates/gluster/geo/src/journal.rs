@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use gluster_format::journal::{HEADER, Record, segment_name, segment_number};
@@ -49,6 +50,12 @@ fn list_segments(directory: &Path) -> io::Result<Vec<Position>> {
     let mut all: Vec<Position> = entries.iter().filter_map(describe).collect();
     all.sort_unstable();
     Ok(all)
+}
+
+/// When the brick has last written all its records, if it has a journal.
+pub fn flushed_s(directory: &Path) -> io::Result<Option<u64>> {
+    let Some((newest, _)) = list_segments(directory)?.pop() else { return Ok(None) };
+    Ok(Some(fs::metadata(directory.join(segment_name(newest)))?.mtime().try_into().unwrap_or(0)))
 }
 
 pub fn read_part(path: &Path, offset: u64, size: u64) -> io::Result<Vec<u8>> {

@@ -16,6 +16,7 @@ mod mirror;
 mod replicator;
 mod source;
 mod survey;
+mod unsynced;
 
 pub use batch::Batch;
 pub use journal::Segments;

@@ -3,6 +3,7 @@
 mod contents;
 mod inodes;
 mod names;
+mod partial_copies;
 mod removal;
 
 use std::cell::{Cell, RefCell};
@@ -16,6 +17,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
 use crate::Batch;
+pub use partial_copies::PartialCopies;
 
 type Result<T> = std::result::Result<T, Errno>;
 
@@ -88,6 +90,8 @@ pub struct Options {
     pub copies_xattrs: bool,
     pub copies_acls: bool,
     pub has_shards: bool,
+    /// An interrupted copy of a file loses at most this much.
+    pub durable_bytes: u64,
 }
 
 /// While records are missing, an unchanged range of a file cannot be taken for equal.
@@ -100,12 +104,10 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    pub fn new(suspect_since_s: Option<u64>) -> Self {
-        Self { suspect_since_s, copied: RefCell::default() }
-    }
-
-    pub const fn suspect_since_s(&self) -> Option<u64> {
-        self.suspect_since_s
+    /// Forgets what has been copied, and also suspects the files that have changed since this time.
+    pub fn begin_again(&mut self, suspect_since_s: Option<u64>) {
+        self.suspect_since_s = self.suspect_since_s.into_iter().chain(suspect_since_s).min();
+        self.copied.take();
     }
 }
 
@@ -119,6 +121,8 @@ pub struct Outcome {
     pub directories: Vec<Gfid>,
     /// Those of them that have been created or moved.
     pub placed: Vec<Gfid>,
+    /// A name is in a place that the primary keeps for itself, such as its trash.
+    pub has_met_private: bool,
 }
 
 /// One round. Its futures share it on one thread.
@@ -130,6 +134,7 @@ pub struct Mirror<'a> {
     pub keeps_extras: bool,
     /// Set while inodes may be waiting for their new names. It must begin as true.
     pub has_parked: &'a Cell<bool>,
+    pub partial_copies: &'a PartialCopies,
     pub is_cancelled: &'a dyn Fn() -> bool,
 }
 

@@ -4,14 +4,15 @@ use std::cell::Cell;
 use std::collections::HashSet;
 
 use gluster_client::Errno;
-use gluster_format::Gfid;
 use gluster_format::journal::Record;
+use gluster_format::{Gfid, ROOT};
 
 use crate::crawl::Crawl;
-use crate::mirror::{Comparison, Mirror};
+use crate::mirror::{Comparison, Mirror, PartialCopies};
+use crate::unsynced::{self, UnsyncedMark};
 use crate::{Batch, Cursor, Options, Page, Volumes};
 
-/// What becomes of inodes that only the secondary has, until the first comparison is complete.
+/// What becomes of inodes that only the secondary has, during a comparison.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Extras {
     Removed,
@@ -31,7 +32,10 @@ pub struct Round<'a> {
 
 struct Scan {
     crawl: Crawl,
-    comparison: Comparison,
+    /// `None` if only some new directories are crawled.
+    comparison: Option<Comparison>,
+    /// An earlier session may have left torn files, and its marks have yet to be read.
+    needs_marks: bool,
 }
 
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -61,6 +65,12 @@ pub struct Replicator {
     failed: Batch,
     failure: Option<(Gfid, Errno)>,
     has_parked: Cell<bool>,
+    partial_copies: PartialCopies,
+    /// The last records have named something that is not replicated. The other name of a rename may follow.
+    has_met_private: bool,
+    /// The earliest time of the bricks' places.
+    synced_s: u64,
+    mark: UnsyncedMark,
 }
 
 impl Default for Replicator {
@@ -68,10 +78,14 @@ impl Default for Replicator {
         Self {
             scan: None,
             scanned_for: HashSet::new(),
-            has_compared: false,
+            has_compared: true,
             failed: Batch::default(),
             failure: None,
             has_parked: Cell::new(true),
+            partial_copies: PartialCopies::default(),
+            has_met_private: false,
+            synced_s: 0,
+            mark: UnsyncedMark::default(),
         }
     }
 }
@@ -81,6 +95,8 @@ impl Replicator {
         self.scan.is_some()
     }
 
+    /// Whether a comparison has been completed with all of today's bricks. A new one may replace a lost disk, whose
+    /// files only the secondary still has.
     pub const fn has_compared(&self) -> bool {
         self.has_compared
     }
@@ -107,18 +123,41 @@ impl Replicator {
         pages: impl Iterator<Item = (usize, &'a Page)>,
         data_bricks: Option<u64>,
     ) -> Batch {
-        let mut batch = Batch::default();
+        let (mut batch, mut synced_s) = (Batch::default(), u64::MAX);
         for (position, page) in pages {
-            self.has_compared |= page.next.has_compared;
             let is_first_sight = self.scanned_for.insert(position);
-            if page.records.contains(&Record::Gap) || page.next.needs_crawl && is_first_sight {
-                let earlier = self.scan.take().and_then(|scan| scan.comparison.suspect_since_s());
-                let comparison = Comparison::new(earlier.into_iter().chain(page.next.synced_s).min());
-                self.scan = Some(Scan { crawl: Crawl::default(), comparison });
+            if is_first_sight || page.next.synced_s.is_none() {
+                self.has_compared &= page.next.has_compared;
             }
+            if page.records.contains(&Record::Gap) || page.next.needs_crawl && is_first_sight {
+                self.begin_comparison(page.next.synced_s);
+            }
+            synced_s = synced_s.min(page.next.synced_s.unwrap_or(page.read_until_s));
             page.records.iter().for_each(|record| batch.add(record.clone(), data_bricks));
         }
+        self.synced_s = synced_s;
         batch
+    }
+
+    fn begin_comparison(&mut self, suspect_since_s: Option<u64>) {
+        let mut comparison = self.scan.take().and_then(|scan| scan.comparison).unwrap_or_default();
+        comparison.begin_again(suspect_since_s);
+        self.scan =
+            Some(Scan { crawl: Crawl::of(vec![ROOT]), comparison: Some(comparison), needs_marks: true });
+        self.partial_copies.clear();
+    }
+
+    /// The primary has a mark if it has been a secondary, whose torn files must not pass for those that they came from.
+    async fn read_marks(&mut self, volumes: Volumes<'_>) -> Result<(), Errno> {
+        let Some(scan) = self.scan.as_mut().filter(|scan| scan.needs_marks && !self.has_compared) else {
+            return Ok(());
+        };
+        for volume in [volumes.primary, volumes.secondary] {
+            let since_s = unsynced::read(volume).await?;
+            scan.comparison.iter_mut().for_each(|comparison| comparison.begin_again(since_s));
+        }
+        scan.needs_marks = false;
+        Ok(())
     }
 
     /// Must follow a change of the volumes' clients.
@@ -133,21 +172,35 @@ impl Replicator {
         self.mirror_batch(round, failed, Origin::Crawl).await
     }
 
-    /// Applies the records, and then a part of the comparison if one is due. `has_backlog`: the bricks have more records.
+    /// Applies the records, and then a part of the comparison if one is due. `read_until_s` is the time up to which all
+    /// records have been read, or `None` if there is a backlog.
     ///
     /// # Errors
-    /// ENOTCONN or EINTR, after which the records must be read again.
+    /// If a volume fails, or the round is cancelled. The records must then be read again.
     pub async fn apply(
         &mut self,
         round: Round<'_>,
         batch: Batch,
-        has_backlog: bool,
+        read_until_s: Option<u64>,
     ) -> Result<Applied, Errno> {
-        let is_idle = batch.is_empty() && !has_backlog && self.is_settled();
+        let (secondary, is_settled) = (round.volumes.secondary, self.is_settled());
+        let idle_s = read_until_s.filter(|_| batch.is_empty() && is_settled);
+        self.read_marks(round.volumes).await?;
+        if let Some(idle_s) = idle_s {
+            self.partial_copies.clear();
+            // A mark that stays only makes a later session copy more.
+            let _ = self.mark.clear(secondary, idle_s).await;
+        } else if !batch.is_empty() {
+            match self.mark.set(secondary, self.synced_s, is_settled).await {
+                // A full secondary must still receive removals.
+                Ok(()) | Err(Errno::NOSPC | Errno::DQUOT) => {}
+                Err(errno) => return Err(errno),
+            }
+        }
         self.mirror_batch(round, batch, Origin::Records).await?;
         let compared = self.compare(round).await;
-        let cleared = self.mirror(round, Origin::Records).clear_parking(is_idle).await;
-        Ok(Applied { is_idle, compared, cleared })
+        let cleared = self.mirror(round, Origin::Records).clear_parking(idle_s.is_some()).await;
+        Ok(Applied { is_idle: idle_s.is_some(), compared, cleared })
     }
 
     async fn compare(&mut self, round: Round<'_>) -> Result<bool, Errno> {
@@ -157,7 +210,7 @@ impl Replicator {
         self.mirror_batch(round, batch, Origin::Crawl).await.and(listed)?;
         let has_more = self.scan.as_ref().is_some_and(|scan| !scan.crawl.is_complete());
         if !has_more && self.failed.is_empty() {
-            (self.scan, self.has_compared) = (None, true);
+            self.has_compared |= self.scan.take().is_some_and(|scan| scan.comparison.is_some());
         }
         Ok(has_more)
     }
@@ -186,11 +239,13 @@ impl Replicator {
             Extras::Kept => true,
             Extras::KeptUnlessRecorded => origin == Origin::Crawl,
         };
+        let comparison = self.scan.as_ref().and_then(|scan| scan.comparison.as_ref());
         Mirror {
             volumes: round.volumes,
             options: round.options,
-            comparison: self.scan.as_ref().map(|scan| &scan.comparison),
-            keeps_extras: keeps_extras && !self.has_compared && self.scan.is_some(),
+            comparison,
+            keeps_extras: keeps_extras && comparison.is_some(),
+            partial_copies: &self.partial_copies,
             has_parked: &self.has_parked,
             is_cancelled: round.is_cancelled,
         }
@@ -210,8 +265,20 @@ impl Replicator {
                 return Err(errno);
             }
         };
+        let mut may_come_from_private = false;
+        if origin == Origin::Records {
+            may_come_from_private = outcome.has_met_private || self.has_met_private;
+            self.has_met_private = outcome.has_met_private;
+        }
         if let Some(scan) = &mut self.scan {
             scan.crawl.extend(if origin == Origin::Crawl { outcome.directories } else { outcome.placed });
+        } else if may_come_from_private {
+            // No record names the contents of a directory that has left the trash.
+            self.scan = Some(Scan {
+                crawl: Crawl::of([outcome.directories, outcome.placed].concat()),
+                comparison: None,
+                needs_marks: false,
+            });
         }
         self.failure = outcome.failure.or(self.failure());
         self.failed.absorb(outcome.failed);

@@ -26,7 +26,7 @@ pub struct Cursor {
     pub needs_crawl: bool,
     /// Changes after this time may lack their records, if there is a gap.
     pub synced_s: Option<u64>,
-    /// A comparison of the volumes has been completed, so all that is on the secondary has come from the primary.
+    /// A comparison of the volumes has been completed with this brick, so all that is on the secondary has come from the primary.
     pub has_compared: bool,
 }
 
@@ -114,18 +114,27 @@ impl Source<'_> {
         }
     }
 
+    /// Whether a place may be one of this disk. A session that has compared the volumes has long since stored one here.
+    pub fn may_have(&self, cursor: &Cursor) -> bool {
+        !cursor.has_compared || cursor_path(self.brick, self.session).try_exists().unwrap_or(true)
+    }
+
     /// Reads the records after `from`, or else after the stored place.
     ///
     /// # Errors
     /// If the brick's disk fails.
     pub fn read(&self, from: Option<Cursor>, now_s: u64) -> io::Result<Page> {
-        let mut page =
-            Page::of_journal(&self.brick.join(DIRECTORY), from.or_else(|| self.stored_cursor()), now_s)?;
+        let directory = self.brick.join(DIRECTORY);
+        // A brick whose disk is full or slow has records that it has not written.
+        let flushed_s =
+            journal::flushed_s(&directory)?.filter(|_| !self.runs_glusterfs).unwrap_or(now_s).min(now_s);
+        let mut page = Page::of_journal(&directory, from.or_else(|| self.stored_cursor()), now_s)?;
         let progress =
             changelog::read(self.brick, page.next.changelog, self.runs_glusterfs, &mut page.records)?;
         page.next.changelog = progress.next;
         page.backlog_bytes = page.backlog_bytes.saturating_add(progress.backlog_bytes);
-        page.read_until_s = progress.unread_since_s.unwrap_or(now_s).saturating_sub(FLUSH_DELAY_S);
+        page.read_until_s =
+            progress.unread_since_s.unwrap_or(now_s).min(flushed_s).saturating_sub(FLUSH_DELAY_S);
         Ok(page)
     }
 
@@ -240,6 +249,15 @@ mod tests {
         assert_eq!(drain(&source(brick)), [Record::Gap, many[0].clone()]);
         assert_eq!(drain(&source(brick)), []);
         assert_eq!(brick.join(DIRECTORY).list().unwrap().len(), 1);
+    }
+
+    #[test]
+    fn records_are_complete_only_up_to_the_last_flush() {
+        let brick = tempfile::tempdir().unwrap();
+        write_segment(brick.path(), 0, &[], b"");
+        let segment = fs::File::open(brick.path().join(DIRECTORY).join(segment_name(0))).unwrap();
+        segment.set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(700)).unwrap();
+        assert_eq!(source(brick.path()).read(None, 1000).unwrap().read_until_s, 700 - FLUSH_DELAY_S);
     }
 
     #[test]

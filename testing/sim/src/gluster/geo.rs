@@ -154,6 +154,7 @@ impl<'a> Session<'a> {
                 ignores_deletes: false,
                 copies_xattrs: true,
                 copies_acls: true,
+                durable_bytes: (2 * shape.block_bytes).into(),
                 has_shards: shape.shard_bytes.is_some(),
             },
             extras: Extras::Removed,
@@ -162,7 +163,7 @@ impl<'a> Session<'a> {
         self.mount.world().note(|| format!("== a round of geo-replication: {batch:?}"));
         self.replicator.retry(round).await?;
         let has_backlog = pages.iter().any(|(_, page, _)| page.backlog_bytes > 0);
-        let applied = self.replicator.apply(round, batch, has_backlog).await?;
+        let applied = self.replicator.apply(round, batch, (!has_backlog).then_some(NOW_S)).await?;
         for (brick, page, is_running) in pages {
             self.places[brick] = Some(self.replicator.place_after(page, is_running));
         }

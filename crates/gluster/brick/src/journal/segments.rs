@@ -1,7 +1,7 @@
 //! The files of a journal.
 
 use gluster_format::journal::{CLOSED, DIRECTORY, HEADER, Record, segment_name, segment_number};
-use rustix::fs::{AtFlags, Mode, OFlags};
+use rustix::fs::{AtFlags, Mode, OFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT};
 use rustix::io::{Errno, Result};
 
 use crate::disk::{Fd, SyncScope};
@@ -10,6 +10,11 @@ const SEGMENT_BYTES: u64 = 4 << 20;
 
 /// Older segments are removed even if they have not been read.
 const SEGMENTS_MAX: u64 = 64;
+
+const TOUCH: Timestamps = Timestamps {
+    last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
+    last_modification: Timespec { tv_sec: 0, tv_nsec: UTIME_NOW },
+};
 
 #[derive(Debug)]
 pub struct Segments {
@@ -68,7 +73,10 @@ impl Segments {
                 full.map_or(Ok(()), |(file, _)| file.sync(SyncScope::Data)).and_then(|()| self.begin())?
             }
         };
-        if !bytes.is_empty() && file.write(length, bytes)? < bytes.len() {
+        if bytes.is_empty() {
+            // Readers take the mtime for the time up to which no record is missing. An old one only delays checkpoints.
+            let _ = file.set_times(&TOUCH);
+        } else if file.write(length, bytes)? < bytes.len() {
             return Err(Errno::NOSPC);
         }
         self.current = Some((file, length + bytes.len() as u64));

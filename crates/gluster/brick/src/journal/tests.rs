@@ -32,6 +32,15 @@ fn adjacent_writes_share_a_record_and_a_rebalance_has_none() {
 }
 
 #[test]
+fn an_idle_journal_shows_that_it_is_complete() {
+    let Some(brick) = TestBrick::new("an_idle_journal_shows_that_it_is_complete", policy()) else { return };
+    let segment = std::fs::File::open(brick.path_of(DIRECTORY).join(segment_name(0))).unwrap();
+    segment.set_modified(std::time::UNIX_EPOCH).unwrap();
+    brick.flush_journal();
+    assert!(segment.metadata().unwrap().modified().unwrap().elapsed().unwrap().as_secs() < 60);
+}
+
+#[test]
 fn only_a_journal_that_was_not_closed_has_a_gap() {
     let Some(brick) = TestBrick::new("only_a_journal_that_was_not_closed_has_a_gap", policy()) else {
         return;

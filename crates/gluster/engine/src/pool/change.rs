@@ -195,7 +195,7 @@ impl Pool {
             }
             Change::StopRebalance { volume } => self.change_volume(volume, tasks::stop_rebalance),
             Change::RemoveBricks { volume, bricks, replicas, step, id } => self
-                .change_volume(volume, |volume| tasks::remove_bricks(volume, bricks, *replicas, *step, *id)),
+                .shrink_volume(volume, |volume| tasks::remove_bricks(volume, bricks, *replicas, *step, *id)),
             Change::Quota { volume, change } => self.change_quota(volume, change),
             Change::Bitrot { volume, change } => {
                 self.change_volume(volume, |volume| bitrot::apply(volume, change))

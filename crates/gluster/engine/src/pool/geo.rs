@@ -13,7 +13,7 @@ use crate::store;
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum GeoChange {
-    /// With `force`, an existing session with the same secondary volume gets the new address and port.
+    /// With `force`, an existing session with the same secondary volume gets the new address and port, and compares the volumes.
     Create { session: Box<Session>, force: bool },
     /// `server` runs the session, if the action starts it.
     Act { primary: String, secondary: Secondary, action: SessionAction, server: Uuid },
@@ -23,10 +23,17 @@ pub enum GeoChange {
     Recheck { id: Uuid, new: Uuid },
     /// Sets [`Session::was_read_only`].
     NoteReadOnly { id: Uuid },
+    /// Sets the origin [`SessionOrigin::Copied`].
+    NoteCompared { id: Uuid },
 }
 
 fn recheck(session: &mut Session, id: Uuid) {
     (session.id, session.origin) = (id, SessionOrigin::Filled);
+}
+
+/// A new id that is the same on all servers.
+fn next_id(session: &Session) -> Uuid {
+    Uuid::from_u128(session.id.as_u128().wrapping_add(1))
 }
 
 impl Pool {
@@ -49,6 +56,11 @@ impl Pool {
             GeoChange::Recheck { id, new } => {
                 self.sessions.iter_mut().filter(|it| it.id == *id).for_each(|it| recheck(it, *new))
             }
+            GeoChange::NoteCompared { id } => self
+                .sessions
+                .iter_mut()
+                .filter(|it| it.id == *id)
+                .for_each(|it| it.origin = SessionOrigin::Copied),
             GeoChange::NoteReadOnly { id } => {
                 self.sessions.iter_mut().filter(|it| it.id == *id).for_each(|it| it.was_read_only = true)
             }
@@ -84,10 +96,7 @@ impl Pool {
                 ));
             }
             Some(old) if old.secondary_id == new.secondary_id => {
-                // A secondary that was in use has changes that no journal of the primary names.
-                if old.was_read_only && !new.was_read_only {
-                    recheck(old, new.id);
-                }
+                recheck(old, new.id);
                 (old.secondary, old.was_read_only) = (secondary.clone(), new.was_read_only);
                 new.settings.iter().for_each(|(key, value)| replace(&mut old.settings, key, value));
             }
@@ -144,8 +153,13 @@ impl Pool {
             (SessionAction::Stop { .. }, _) => Stopped,
             (SessionAction::Pause { .. }, _) => Paused,
             (SessionAction::Configure { key, value }, state) => {
+                let ignored_deletes = session.is_on("ignore-deletes");
                 session.settings.retain(|(own, _)| own != key);
                 session.settings.extend(value.iter().map(|value| (key.clone(), value.clone())));
+                // Or some later comparison would remove the only copies of the deleted files.
+                if ignored_deletes && !session.is_on("ignore-deletes") {
+                    recheck(session, next_id(session));
+                }
                 state
             }
             (SessionAction::Delete, Started | Paused) => {
@@ -176,6 +190,20 @@ impl Pool {
             recheck(session, Uuid::from_u128(session.id.as_u128() ^ snapshot.as_u128()));
         }
         self.record_sessions(primary)
+    }
+
+    /// Runs a change that may take bricks from a volume. Their unread records leave with them, and perhaps their files.
+    pub(super) fn shrink_volume(
+        &mut self,
+        name: &str,
+        change: impl FnOnce(&mut Volume) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let before = self.volume(name)?.bricks.len();
+        self.change_volume(name, change)?;
+        if self.volume(name)?.bricks.len() < before {
+            self.sessions.iter_mut().filter(|it| it.primary == name).for_each(|it| recheck(it, next_id(it)));
+        }
+        Ok(())
     }
 
     /// Refuses a change after which a session would miss changes.

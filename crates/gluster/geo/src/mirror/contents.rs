@@ -35,6 +35,20 @@ fn blocks(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
 }
 
 impl Transfer<'_> {
+    /// Where the next fsync is due. A hole at `start` does not count.
+    async fn end_of_part(&self, start: u64, has_holes: bool) -> u64 {
+        let primary = self.mirror.volumes.primary;
+        let data = if has_holes {
+            primary.seek(&Caller::default(), self.from, start, false).await
+        } else {
+            Ok(start)
+        };
+        match data {
+            Err(Errno::NXIO) => u64::MAX,
+            data => data.unwrap_or(start).max(start).saturating_add(self.mirror.options.durable_bytes.max(1)),
+        }
+    }
+
     async fn copy_sparse(&self, range: Range<u64>) -> Result<()> {
         let seek = async |offset: u64, finds_hole: bool| match self
             .mirror
@@ -126,14 +140,14 @@ impl Transfer<'_> {
 }
 
 impl Mirror<'_> {
-    /// Gives `to` these ranges and the size of `model`, durably.
+    /// Gives `to` these ranges, all from the offset `rest` on, and the size of `model`, durably.
     pub(super) async fn copy_contents(
         &self,
         original: &Arc<Inode>,
         model: &Iatt,
         to: &Handle,
         old_size: u64,
-        ranges: &[Range<u64>],
+        (ranges, mut rest): (&[Range<u64>], u64),
     ) -> Result<()> {
         let (volumes, caller) = (self.volumes, &Caller::default());
         let from = volumes.primary.open(caller, Arc::clone(original), OpenFlags::default()).await?;
@@ -141,16 +155,19 @@ impl Mirror<'_> {
             Transfer { mirror: self, from: &from, to, old_size },
             model.blocks.saturating_mul(512) < model.size,
         );
+        let copy = async |range: Range<u64>| {
+            if has_holes { transfer.copy_sparse(range).await } else { transfer.copy_dense(range).await }
+        };
         let copied = async {
-            for range in ranges
-                .iter()
-                .map(|range| range.start..range.end.min(model.size))
-                .filter(|range| !range.is_empty())
-            {
-                if has_holes {
-                    transfer.copy_sparse(range).await?
-                } else {
-                    transfer.copy_dense(range).await?
+            for range in ranges {
+                copy(range.clone()).await?;
+            }
+            while rest < model.size {
+                let end = transfer.end_of_part(rest, has_holes).await.min(model.size);
+                copy(std::mem::replace(&mut rest, end)..end).await?;
+                if end < model.size {
+                    volumes.secondary.fsync(caller, to, true).await?;
+                    self.partial_copies.advance(model.gfid, end);
                 }
             }
             if model.size != old_size {

@@ -15,7 +15,7 @@ use gluster_format::rpc::Caller;
 use rustix::fs::FileType;
 
 use super::{Mirror, Result};
-use crate::batch::add_range;
+use crate::unsynced::XATTR_PREFIX;
 
 const PERMISSIONS: u32 = 0o7777;
 
@@ -48,17 +48,21 @@ impl Mirror<'_> {
             self.copy_metadata(&original, &model, &copy, &found, false).await?;
             return if copy.is_directory() { volumes.secondary.sync_directory(&copy).await } else { Ok(()) };
         }
-        let (mut ranges, is_unknown) = (ranges.to_vec(), self.has_unknown_contents(&model, &found));
+        let resumed = self.partial_copies.offset(gfid).map(|offset| offset.min(found.size));
+        let unknown = resumed.or_else(|| self.has_unknown_contents(&model, &found).then_some(0));
         // Bricks do not note where an append has landed.
-        add_range(&mut ranges, if is_unknown { 0 } else { found.size }..model.size);
-        let has_new_data =
-            ranges.first().is_some_and(|range| range.start < model.size) || model.size != found.size;
+        let (mut ranges, rest) = (ranges.to_vec(), unknown.unwrap_or(found.size));
+        ranges.retain_mut(|range| {
+            range.end = range.end.min(rest).min(model.size);
+            !range.is_empty()
+        });
+        let has_new_data = !ranges.is_empty() || rest < model.size || model.size != found.size;
         let open = async || volumes.secondary.open(caller, Arc::clone(&copy), O_RDWR).await;
         let mut file: Option<Arc<Handle>> = None;
         let copied = async {
             if has_new_data {
                 let file = file.insert(open().await?);
-                self.copy_contents(&original, &model, file, found.size, &ranges).await?;
+                self.copy_contents(&original, &model, file, found.size, (&ranges, rest)).await?;
             }
             if self.copy_metadata(&original, &model, &copy, &found, has_new_data).await? {
                 let opened = match file.take() {
@@ -72,6 +76,9 @@ impl Mirror<'_> {
         let copied: Result<()> = copied.await;
         if let Some(file) = file {
             volumes.secondary.release(&file).await;
+        }
+        if copied.is_ok() {
+            self.partial_copies.forget(gfid);
         }
         if let Some(comparison) =
             self.comparison.filter(|_| copied.is_ok() && model.size >= REMEMBERED_BYTES_MIN)
@@ -152,6 +159,7 @@ impl Mirror<'_> {
         };
         all.retain(|(name, _)| match name {
             _ if name.starts_with(b"system.posix_acl_") => self.options.copies_acls,
+            _ if name.starts_with(XATTR_PREFIX) => false,
             // The bricks' own file systems and translators set these.
             _ if name == b"security.selinux"
                 || name.starts_with(b"trusted.SGI_")

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gluster_client::{Errno, FileSystem, Inode, SetAttributes};
-use gluster_format::brick::{INTERNAL_DIR, TRASH_GFID};
+use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, INTERNAL_DIR, TRASH_GFID};
 use gluster_format::iatt::Iatt;
 use gluster_format::quota::ANCESTRY_PATH;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT, shard};
 use rustix::fs::FileType;
 
-use super::removal::RESERVED_PREFIX;
+use super::removal::{IfDeleted, KEPT, PARKED};
 use super::{Mirror, Outcome, Result, Volumes};
 
 /// The inodes whose attributes and contents must be looked at afterwards.
@@ -28,8 +28,8 @@ type Meanings = [Option<(Arc<Inode>, Iatt)>; 2];
 
 /// Each volume keeps these for itself.
 fn is_private((parent, name): &Entry) -> bool {
-    let is_reserved =
-        [INTERNAL_DIR, RESERVED_PREFIX].iter().any(|prefix| name.starts_with(prefix.as_bytes()));
+    let is_reserved = [INTERNAL_DIR.as_bytes(), KEPT, PARKED].contains(&&name[..])
+        || name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes());
     matches!(&name[..], b"" | b"." | b"..")
         || name.contains(&b'/')
         || *parent == ROOT && is_reserved
@@ -61,7 +61,9 @@ impl Mirror<'_> {
         touched: &Touched,
         outcome: &mut Outcome,
     ) -> Result<()> {
-        let entries: Vec<&Entry> = entries.iter().filter(|entry| !is_private(entry)).collect();
+        let (private, entries): (Vec<&Entry>, Vec<&Entry>) =
+            entries.iter().partition(|entry| is_private(entry));
+        outcome.has_met_private |= private.iter().any(|(parent, _)| *parent != shard::MARKER_DIRECTORY);
         let parents =
             self.find_parents(entries.iter().map(|(parent, _)| *parent).collect(), touched, outcome).await?;
         let pair =
@@ -150,7 +152,10 @@ impl Mirror<'_> {
             let pair = match found {
                 Ok([None, _]) => Ok(None),
                 Ok([Some(primary), Some(secondary)]) => Ok(Some([primary, secondary])),
-                Ok([Some(_), None]) => self.place(gfid, touched, &mut outcome.placed).await,
+                Ok([Some(_), None]) => {
+                    let placed = self.place(gfid, touched, &mut outcome.placed).await;
+                    placed.inspect(|pair| outcome.has_met_private |= pair.is_none())
+                }
                 Err(errno) => Err(errno),
             };
             parents.extend(pair.transpose().map(|pair| (gfid, pair)));
@@ -202,7 +207,12 @@ impl Mirror<'_> {
         touched.borrow_mut().extend(wanted.into_iter().chain([parent[0].gfid]));
         let [wanted, present] = meanings;
         if let Some((_, found)) = present {
-            self.evict(&parent[1], name, &found, wanted.is_none() && self.options.ignores_deletes).await?;
+            let fate = match (self.options.ignores_deletes, &wanted) {
+                (true, None) => IfDeleted::Stays,
+                (true, Some(_)) if FileType::from_raw_mode(found.mode).is_dir() => IfDeleted::IsKept,
+                _ => IfDeleted::Goes,
+            };
+            self.evict(&parent[1], name, &found, fate).await?;
         }
         let Some((original, model)) = wanted else { return Ok(None) };
         self.install(&parent[1], name, &original, &model).await?;
@@ -229,6 +239,7 @@ impl Mirror<'_> {
 
     async fn create(&self, parent: &Inode, name: &[u8], original: &Inode, model: &Iatt) -> Result<()> {
         let (Volumes { primary, secondary }, caller) = (self.volumes, &Caller::default());
+        self.partial_copies.forget(model.gfid);
         let is_link = FileType::from_raw_mode(model.mode).is_symlink();
         let target = if is_link { primary.read_link(caller, original).await? } else { Vec::new() };
         match secondary.create_like(caller, parent, name, model, &target).await {

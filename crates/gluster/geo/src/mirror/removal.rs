@@ -8,15 +8,15 @@ use std::sync::Arc;
 use gluster_client::{Errno, Inode};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_format::shard;
 use rustix::fs::FileType;
 use uuid::Uuid;
 
 use super::{Mirror, Result, unless_missing};
 
-/// How the names of these two directories in the secondary's root begin.
-pub const RESERVED_PREFIX: &str = ".lockstep-geo";
-const PARKED: &[u8] = b".lockstep-geo-moving";
-const KEPT: &[u8] = b".lockstep-geo-kept";
+/// The names of two directories in the secondary's root.
+pub const PARKED: &[u8] = b".lockstep-geo-moving";
+pub const KEPT: &[u8] = b".lockstep-geo-kept";
 
 const NAME_BYTES_MAX: usize = 255;
 
@@ -27,25 +27,53 @@ fn is_directory(found: &Iatt) -> bool {
     FileType::from_raw_mode(found.mode).is_dir()
 }
 
+/// What becomes of a name whose inode the primary no longer has.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub enum IfDeleted {
+    Goes,
+    Stays,
+    /// It moves to [`KEPT`].
+    IsKept,
+}
+
 impl Mirror<'_> {
-    /// With `spares_deleted`, the name stays if its inode has been deleted on the primary.
     pub(super) async fn evict(
         &self,
         parent: &Inode,
         name: &[u8],
         found: &Iatt,
-        spares_deleted: bool,
+        fate: IfDeleted,
     ) -> Result<()> {
         let has_other_name = !is_directory(found) && found.nlink > 1;
         match self.volumes.describe(self.volumes.primary, found.gfid).await? {
-            None if spares_deleted => Ok(()),
-            None if self.keeps_extras => self.set_aside(KEPT, parent, name, found).await,
+            None if fate == IfDeleted::Stays || self.may_belong_to_kept_file(parent, name, found).await? => {
+                Ok(())
+            }
+            None if fate == IfDeleted::IsKept || self.keeps_extras => {
+                self.set_aside(KEPT, parent, name, found).await
+            }
             Some(_) if !has_other_name => {
                 self.has_parked.set(true);
                 self.set_aside(PARKED, parent, name, found).await
             }
             _ => self.remove(parent, name, found).await,
         }
+    }
+
+    /// A file that has been set aside needs its shards where they are. Only a comparison finds those.
+    async fn may_belong_to_kept_file(&self, parent: &Inode, name: &[u8], found: &Iatt) -> Result<bool> {
+        let volumes = self.volumes;
+        let base = shard::base_of(name).filter(|_| parent.gfid == shard::DIRECTORY);
+        if self.comparison.is_none() || base.is_none() && found.gfid != shard::DIRECTORY {
+            return Ok(false);
+        }
+        let root = volumes.secondary.root(&Caller::default()).await?;
+        if !self.keeps_extras && volumes.lookup(volumes.secondary, &root, KEPT).await?.is_none() {
+            return Ok(false);
+        }
+        let Some(base) = base else { return Ok(true) };
+        Ok(volumes.describe(volumes.primary, base).await?.is_none()
+            && volumes.describe(volumes.secondary, base).await?.is_some())
     }
 
     async fn set_aside(&self, place: &[u8], parent: &Inode, name: &[u8], found: &Iatt) -> Result<()> {
@@ -55,7 +83,8 @@ impl Mirror<'_> {
             Err(Errno::EXIST) => secondary.lookup(caller, &root, place).await,
             made => made,
         };
-        let unique = [Uuid::from_bytes(found.gfid).to_string().as_bytes(), b"-", name].concat();
+        let prefix = format!("{}-", Uuid::from_bytes(found.gfid));
+        let unique = [prefix.as_bytes(), name.strip_prefix(prefix.as_bytes()).unwrap_or(name)].concat();
         secondary
             .rename(caller, (parent, name), (&directory?.0, &unique[..unique.len().min(NAME_BYTES_MAX)]))
             .await?;
@@ -73,7 +102,7 @@ impl Mirror<'_> {
         }
         let Some(directory) = volumes.find(volumes.secondary, found.gfid).await? else { return Ok(()) };
         let evict = async |name: &Vec<u8>, found: Iatt| {
-            Box::pin(self.evict(&directory, name, &found, false)).await.map(|()| true)
+            Box::pin(self.evict(&directory, name, &found, IfDeleted::Goes)).await.map(|()| true)
         };
         while self.visit(&directory, evict).await? {}
         volumes.secondary.rmdir(caller, parent, name).await
@@ -135,6 +164,9 @@ impl Mirror<'_> {
                 let is_spare = !is_directory(&found) && (is_idle || found.nlink > 1);
                 if !is_spare && volumes.describe(volumes.primary, found.gfid).await?.is_some() {
                     return Ok(false);
+                }
+                if self.options.ignores_deletes && (is_directory(&found) || found.nlink == 1) {
+                    return self.set_aside(KEPT, &parking, name, &found).await.map(|()| true);
                 }
                 self.remove(&parking, name, &found).await.map(|()| true)
             };

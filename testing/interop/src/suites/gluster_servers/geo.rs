@@ -1,5 +1,6 @@
 //! Geo-replication: what arrives and how soon, faults, a failover, and a session that changes hands.
 
+mod last_copies;
 mod sites;
 
 use std::time::{Duration, Instant};
@@ -35,8 +36,15 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("geo-through-faults-of-fragments", |_| through_faults("disperse 3 redundancy 1", &[])),
     scenario("geo-through-an-account-with-tls", |_| account_and_tls()),
     scenario("geo-failover-and-failback", |_| failover()),
-    scenario("geo-halts-after-a-failover", |_| halts_after_a_failover(Lockstep)),
-    scenario("geo-halts-after-a-failover-to-the-original", |_| halts_after_a_failover(GlusterFs)),
+    scenario("geo-halts-after-a-failover", |_| last_copies::halts_after_a_failover(Lockstep)),
+    scenario("geo-halts-after-a-failover-to-the-original", |_| {
+        last_copies::halts_after_a_failover(GlusterFs)
+    }),
+    scenario("geo-keeps-the-files-of-a-lost-disk", |_| last_copies::lost_disk()),
+    scenario("geo-keeps-what-ignore-deletes-spares", |_| last_copies::ignored_deletes()),
+    scenario("geo-keeps-sharded-files-whole", |_| last_copies::sharded_extras()),
+    scenario("geo-misses-nothing-of-a-removed-brick", |_| removed_brick()),
+    scenario("geo-misses-nothing-of-a-deleted-session", |_| torn_file()),
     scenario("geo-taken-over-and-handed-back", |_| there_and_back()),
 ];
 
@@ -212,29 +220,45 @@ fn failover() -> anyhow::Result<()> {
     without_copying(&sites, || sites.session("create force").and_then(|_| sites.session("start")).map(drop))
 }
 
-/// The primary's site returns with unsent changes, after the secondary has taken its place.
-fn halts_after_a_failover(implementation: Implementation) -> anyhow::Result<()> {
-    let sites = Sites::start(&[Lockstep], implementation, "", &[])?;
-    let (pool, secondary) = (sites.pool(), sites.secondary());
-    change(&sites, "echo first >file")?;
+/// The brick leaves with records that the session has not read.
+fn removed_brick() -> anyhow::Result<()> {
+    let sites = Sites::start(&[Lockstep], Lockstep, "", &[])?;
+    fill(&sites)?;
     sites.begin()?;
     sites.check_arrival()?;
-    pool.stop_glusterd(0)?;
-    change(&sites, "echo unsent >file")?;
-    pool.run(secondary, "gluster volume set s features.read-only off")?;
-    sites.mount_secondary("/mnt/s")?;
-    pool.run_at_client(
-        "set -e; sleep 2; echo newest >/mnt/s/file; echo only there >/mnt/s/new; umount /mnt/s",
+    sites.session("pause")?;
+    change(&sites, "for n in $(seq 20); do echo more >>x/y/$n; echo new >.glusterfs-backup$n; done")?;
+    let remove = "gluster --mode=script volume remove-brick v gluster-00-servers:/srv/b1";
+    sites.pool().run(0, &format!("{remove} start"))?;
+    sites.pool().wait_for(0, &format!("{remove} status | grep -q completed && {remove} commit"))?;
+    sites.session("resume")?;
+    sites.check_arrival()
+}
+
+/// The session ends between the records of two writes, when the copy already has the size and mtime of the second.
+fn torn_file() -> anyhow::Result<()> {
+    let sites = Sites::start(&[Lockstep], Lockstep, "", &[])?;
+    let (pool, secondary) = (sites.pool(), sites.secondary());
+    change(&sites, "yes | head -c 4M >image")?;
+    sites.begin()?;
+    sites.check_arrival()?;
+    sites.session("stop")?;
+    let write =
+        |word: &str, offset: u32| format!("echo {word} | dd of=image bs=1 seek={offset} conv=notrunc,fsync");
+    let filler = "for n in $(seq 1500); do : >$n-$(printf %0200d 0); done";
+    change(
+        &sites,
+        &format!("{}; sleep 1; {filler}; sleep 1; {}", write("first", 0), write("second", 3 << 20)),
     )?;
-
-    pool.start_glusterd(0, Lockstep)?;
-    pool.wait_for(0, &format!("{} status | grep -q 'no longer read-only'", lockstep::path().display()))?;
-    pool.run(secondary, "sleep 5; grep -q newest /srv/b?/file")?;
-
-    sites.session("create force")?;
-    sites.await_checkpoint(0, &sites.command())?;
-    let script = "grep -q unsent /srv/b?/file && grep -q 'only there' /srv/b?/.lockstep-geo-kept/*-new";
-    pool.run(secondary, script).map(drop)
+    sites.session("start")?;
+    pool.wait_for(secondary, "grep -qs first /srv/b?/image")?;
+    sites.session("stop")?;
+    pool.run(secondary, "! grep -qs second /srv/b?/image")
+        .context("the session was not interrupted in time")?;
+    for words in ["delete", "create force", "start"] {
+        sites.session(words)?;
+    }
+    sites.check_arrival()
 }
 
 fn switch_bricks(sites: &Sites, verb: &str) -> anyhow::Result<()> {

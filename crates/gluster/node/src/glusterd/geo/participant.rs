@@ -148,13 +148,14 @@ impl GeoParticipant {
         let running = self.implementation(volume, brick);
         let source = Self::source(session, volume, brick, running);
         let sessions: Vec<Uuid> = pool.sessions_of(&volume.name).map(|session| session.id).collect();
+        let cursor = place.cursor.filter(|cursor| source.may_have(cursor));
         // An older place is safe, so a full disk need not stop the session.
         if let Some(Err(error)) =
-            place.cursor.as_ref().filter(|_| place.is_to_be_stored).map(|it| source.confirm(it, &sessions))
+            cursor.as_ref().filter(|_| place.is_to_be_stored).map(|it| source.confirm(it, &sessions))
         {
             tracing::debug!("brick {brick}: cannot store the place of geo-replication: {error}");
         }
-        let page = source.read(place.cursor, now_s())?;
+        let page = source.read(cursor, now_s())?;
         ensure!(
             page.has_journal || running != Some(Implementation::Lockstep),
             "it keeps no journal: its disk is full, or it runs an earlier release"

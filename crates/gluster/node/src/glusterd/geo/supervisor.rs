@@ -39,6 +39,7 @@ pub struct GeoSupervisor {
 }
 
 struct Running {
+    name: String,
     is_cancelled: Arc<AtomicBool>,
     thread: JoinHandle<()>,
     /// It was still running when the session had another owner.
@@ -69,8 +70,10 @@ impl GeoSupervisor {
                 let owner =
                     started.iter().find(|session| session.id == *id).and_then(|session| session.owner);
                 worker.is_cancelled.fetch_or(!may_run || owner != Some(self.local.id), Ordering::Relaxed);
-                worker.has_overlapped |=
-                    owner.is_some_and(|owner| owner != self.local.id) && !worker.thread.is_finished();
+                // A server that is cut off does not learn of the new owner.
+                let is_replaced =
+                    owner.is_some_and(|owner| owner != self.local.id || had_majority.elapsed() > SILENCE_MAX);
+                worker.has_overlapped |= is_replaced && !worker.thread.is_finished();
             }
             // Two workers may have overwritten each other's newer data.
             let recheck = |id: Uuid| {
@@ -81,7 +84,9 @@ impl GeoSupervisor {
             heard.retain(|id, _| started.iter().any(|session| session.id == *id));
             for session in started.into_iter().filter(|_| may_run && self.consensus.has_leader()) {
                 self.claim_if_orphaned(&pool, session, heard.entry(session.id).or_insert_with(Instant::now));
-                if session.owner == Some(self.local.id) && !running.contains_key(&session.id) {
+                // The session may have had another id a moment ago.
+                let is_running = running.values().any(|worker| worker.name == session.name());
+                if session.owner == Some(self.local.id) && !is_running {
                     running.extend(self.start(session).map(|worker| (session.id, worker)));
                 }
             }
@@ -106,11 +111,11 @@ impl GeoSupervisor {
 
     /// The next round tries again if no thread can be started.
     fn start(self: &Arc<Self>, session: &Session) -> Option<Running> {
-        let is_cancelled = Arc::new(AtomicBool::new(false));
+        let (name, is_cancelled) = (session.name(), Arc::new(AtomicBool::new(false)));
         let (supervisor, session, flag) = (Arc::clone(self), session.clone(), Arc::clone(&is_cancelled));
         let builder = std::thread::Builder::new().name("geo-replication".into()).stack_size(STACK_BYTES);
         let thread = builder.spawn(move || Worker::new(supervisor, session, flag).run()).ok()?;
-        Some(Running { is_cancelled, thread, has_overlapped: false })
+        Some(Running { name, is_cancelled, thread, has_overlapped: false })
     }
 
     /// Ends GlusterFS's monitor, and the workers in its process group. They resume from their marks, as after a crash.

@@ -28,6 +28,8 @@ const FAILED_MAX: usize = 10_000;
 /// GlusterFS's `sync-jobs` counts processes that each have many files on their way.
 const FILES_PER_JOB: usize = 8;
 
+const DURABLE_BYTES: u64 = 64 << 20;
+
 pub struct Worker {
     supervisor: Arc<GeoSupervisor>,
     session: Session,
@@ -43,6 +45,16 @@ pub struct Worker {
 
 fn describe(errno: Errno) -> String {
     std::io::Error::from_raw_os_error(errno.0).to_string()
+}
+
+/// A comparison removes only what cannot be the last copy of a file that nobody has deleted.
+const fn extras(session: &Session, has_compared: bool) -> Extras {
+    match (has_compared, session.origin) {
+        (true, _) if session.was_read_only => Extras::Removed,
+        (false, SessionOrigin::Empty) => Extras::Removed,
+        (false, SessionOrigin::Filled) => Extras::Kept,
+        (true, _) | (false, SessionOrigin::Copied | SessionOrigin::TakenOver) => Extras::KeptUnlessRecorded,
+    }
 }
 
 impl Worker {
@@ -128,9 +140,17 @@ impl Worker {
             self.progress.failure.as_deref().unwrap_or_default()
         );
         let has_backlog = self.progress.backlog_bytes > 0;
+        let times =
+            self.progress.bricks.iter().filter_map(|at| Some(pages[*at].as_ref().ok()?.page.read_until_s));
+        let read_until_s = times.min().filter(|_| !has_backlog);
         let applied =
-            self.replicate(async |replicator, round| replicator.apply(round, batch, has_backlog).await)?;
-        self.confirm(pages);
+            self.replicate(async |replicator, round| replicator.apply(round, batch, read_until_s).await)?;
+        self.confirm(pages, read_until_s);
+        if self.replicator.has_compared()
+            && matches!(self.session.origin, SessionOrigin::Empty | SessionOrigin::Filled)
+        {
+            self.note(GeoChange::NoteCompared { id: self.session.id });
+        }
         applied.cleared.map_err(|errno| self.explain(errno)).context("cannot clear .lockstep-geo-moving")?;
         let has_more =
             applied.compared.map_err(|errno| self.explain(errno)).context("cannot compare the volumes")?;
@@ -177,17 +197,16 @@ impl Worker {
         Ok(())
     }
 
+    /// After a failure, the next round finds the session unchanged and tries again.
+    fn note(&self, change: GeoChange) {
+        let _ = self.supervisor.consensus.propose(Change::Geo(change));
+    }
+
     /// After a failover the secondary has newer files than the primary, and the session would overwrite them.
     fn check_no_failover(&self) -> anyhow::Result<()> {
         let secondary = &self.link.as_ref().context("the link is closed")?.sites.secondary;
         match (self.session.was_read_only, secondary.is_read_only()) {
-            (false, Some(true)) => {
-                // The next round tries again.
-                let _ = self
-                    .supervisor
-                    .consensus
-                    .propose(Change::Geo(GeoChange::NoteReadOnly { id: self.session.id }));
-            }
+            (false, Some(true)) => self.note(GeoChange::NoteReadOnly { id: self.session.id }),
             (true, Some(false)) => bail!(
                 "the secondary is no longer read-only, so it may have newer files. After a failover, delete the session. \
                  To overwrite those files, create it again with force"
@@ -211,13 +230,10 @@ impl Worker {
                 ignores_deletes: session.is_on("ignore-deletes"),
                 copies_xattrs: session.is_on("sync-xattrs"),
                 copies_acls: session.is_on("sync-acls"),
+                durable_bytes: DURABLE_BYTES,
                 has_shards: link.sites.primary.has_shards,
             },
-            extras: match session.origin {
-                SessionOrigin::Empty => Extras::Removed,
-                SessionOrigin::Filled => Extras::Kept,
-                SessionOrigin::TakenOver => Extras::KeptUnlessRecorded,
-            },
+            extras: extras(session, self.replicator.has_compared()),
             is_cancelled: &|| self.is_cancelled.load(Ordering::Relaxed),
         };
         let outcome = link.sites.run(step(&mut self.replicator, round));
@@ -233,13 +249,11 @@ impl Worker {
     }
 
     /// Moves on past pages whose records have been applied, or are among the failures.
-    fn confirm(&mut self, pages: Pages) {
+    fn confirm(&mut self, pages: Pages, read_until_s: Option<u64>) {
         let (progress, replicator) = (&mut self.progress, &self.replicator);
         (progress.failures, progress.is_comparing) =
             (replicator.failures() as u64, replicator.is_comparing());
-        let times = progress.bricks.iter().filter_map(|at| Some(pages[*at].as_ref().ok()?.page.read_until_s));
-        if let Some(synced_s) = times.min().filter(|_| replicator.is_settled() && progress.backlog_bytes == 0)
-        {
+        if let Some(synced_s) = read_until_s.filter(|_| replicator.is_settled()) {
             (progress.synced_s, progress.behind_since_s) = (Some(synced_s), synced_s);
             let reached = self.session.checkpoint_s().filter(|time| *time < synced_s);
             progress.checkpoint = reached.map(|time| {

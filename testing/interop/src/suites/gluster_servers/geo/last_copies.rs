@@ -1,0 +1,101 @@
+//! Situations in which the secondary has the only copy of a file.
+
+use super::{Implementation, Lockstep, SHARDS, Sites, change, fill};
+use crate::lockstep;
+
+/// The primary's site returns with unsent changes, after the secondary has taken its place.
+pub fn halts_after_a_failover(implementation: Implementation) -> anyhow::Result<()> {
+    let sites = Sites::start(&[Lockstep], implementation, "", &[])?;
+    let (pool, secondary) = (sites.pool(), sites.secondary());
+    change(&sites, "echo first >file")?;
+    sites.begin()?;
+    sites.check_arrival()?;
+    pool.stop_glusterd(0)?;
+    change(&sites, "echo unsent >file")?;
+    pool.run(secondary, "gluster volume set s features.read-only off")?;
+    sites.mount_secondary("/mnt/s")?;
+    pool.run_at_client(
+        "set -e; sleep 2; echo newest >/mnt/s/file; echo only there >/mnt/s/new; umount /mnt/s",
+    )?;
+
+    pool.start_glusterd(0, Lockstep)?;
+    pool.wait_for(0, &format!("{} status | grep -q 'no longer read-only'", lockstep::path().display()))?;
+    pool.run(secondary, "sleep 5; grep -q newest /srv/b?/file")?;
+
+    sites.session("create force")?;
+    sites.await_checkpoint(0, &sites.command())?;
+    let script = "grep -q unsent /srv/b?/file && grep -q 'only there' /srv/b?/.lockstep-geo-kept/*-new";
+    pool.run(secondary, script).map(drop)
+}
+
+fn on_secondary(sites: &Sites, script: &str) -> anyhow::Result<()> {
+    sites.await_checkpoint(0, &sites.command())?;
+    sites.pool().run(sites.secondary(), &format!("set -e; {script}")).map(drop)
+}
+
+/// One disk of a distributed primary is replaced by an empty one, and then the other is removed without its files.
+pub fn lost_disk() -> anyhow::Result<()> {
+    const ALL_THERE: &str = "[ $(cat /srv/b?/x/y/* /srv/b?/.lockstep-geo-kept/* | grep -cx 1) = 30 ]";
+    let sites = Sites::start(&[Lockstep], Lockstep, "", &[])?;
+    fill(&sites)?;
+    sites.begin()?;
+    sites.check_arrival()?;
+    let brick = "gluster-00-servers:/srv/b1";
+    sites.pool().run(0, &format!(
+        "set -e; gluster volume reset-brick v {brick} start; rm -r /srv/b1; gluster volume reset-brick v {brick} {brick} commit force"
+    ))?;
+    on_secondary(&sites, &format!("ls /srv/b?/.lockstep-geo-kept/*; {ALL_THERE}"))?;
+    change(&sites, "ls -lR >/dev/null")?;
+    sites.pool().run(0, "gluster --mode=script volume remove-brick v gluster-00-servers:/srv/b0 force")?;
+    on_secondary(
+        &sites,
+        "[ $(find /srv/b?/* /srv/b?/.lockstep-geo-kept -type f -size +0 | xargs cat | grep -acx 30) = 1 ]",
+    )?;
+    on_secondary(&sites, "[ $(find /srv/b?/* /srv/b?/.lockstep-geo-kept -type f -size +0 | wc -l) = 31 ]")
+}
+
+pub fn ignored_deletes() -> anyhow::Result<()> {
+    const ALL_THERE: &str =
+        "for word in replaced trashed spared; do grep -rqs --exclude-dir=.glusterfs $word /srv/b?; done";
+    let sites = Sites::start(&[Lockstep], Lockstep, "", &[])?;
+    change(&sites, "mkdir d; echo replaced >d/file; echo trashed >one; echo spared >two")?;
+    sites.begin()?;
+    sites.check_arrival()?;
+    sites.session("config ignore-deletes true")?;
+    sites.session("pause")?;
+    change(&sites, "rm -r d two; mkdir d")?;
+    sites.pool().run(0, "gluster volume set v features.trash on; sleep 2")?;
+    change(&sites, "rm one")?;
+    sites.session("resume")?;
+    on_secondary(&sites, &format!("sleep 2; {ALL_THERE}"))?;
+    sites.session("config ignore-deletes false")?;
+    sites.pool().run(0, "pkill -9 -x glusterfsd; sleep 2; gluster volume start v force")?;
+    on_secondary(&sites, ALL_THERE)
+}
+
+/// A failback sets a directory aside, the administrator recovers it, and the next session copies it.
+pub fn sharded_extras() -> anyhow::Result<()> {
+    let sites = Sites::start(&[Lockstep], Lockstep, "", SHARDS)?;
+    let (pool, secondary) = (sites.pool(), sites.secondary());
+    let sum = change(&sites, "mkdir d; head -c 10M /dev/urandom >d/image; cksum <d/image")?;
+    let back = "gluster --mode=script volume geo-replication s gluster-00-servers::v";
+    pool.run(
+        secondary,
+        &format!("gluster system:: execute gsec_create && {back} create push-pem force && {back} start"),
+    )?;
+    sites.await_checkpoint(secondary, back)?;
+    sites.mount_secondary("/mnt/s")?;
+    pool.run_at_client("head -c 5M /dev/urandom >/mnt/s/other && umount /mnt/s")?;
+    sites.await_checkpoint(secondary, back)?;
+    // The crash causes a second comparison.
+    pool.run(secondary, "pkill -9 -x glusterfsd; sleep 2; gluster volume start s force")?;
+    sites.await_checkpoint(secondary, back)?;
+    pool.run(secondary, &format!("{back} stop && {back} delete"))?;
+    pool.run(0, "gluster volume set v features.read-only off && gluster system:: execute gsec_create")?;
+    sites.session("create push-pem force")?;
+    sites.session("start")?;
+    sites.await_checkpoint(0, &sites.command())?;
+    let recovered = change(&sites, "mv .lockstep-geo-kept/*-d d; rmdir .lockstep-geo-kept; cksum <d/image")?;
+    anyhow::ensure!(recovered == sum, "the file that was set aside has changed");
+    sites.check_arrival()
+}
