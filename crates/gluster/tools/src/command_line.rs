@@ -50,7 +50,11 @@ const OPTIONS: &[Keyword<Action>] = &[
     Keyword::new("wignore-partition", "Ignored", Action::Ignore),
     Keyword::new("secure-mgmt=BOOL", "Ignored: the CLI uses a local socket", Action::Ignore),
     Keyword::new("inet6", "Ignored", Action::Ignore),
-    Keyword::new("remote-host=HOST", "Refused: glusterd accepts local commands only", Action::RemoteHost),
+    Keyword::new(
+        "remote-host=HOST",
+        "Only localhost: glusterd accepts no commands from other hosts",
+        Action::RemoteHost,
+    ),
 ];
 
 /// The options and commands as a clap definition, for help, the manual page and shell completion.
@@ -133,6 +137,8 @@ impl Options {
                     options.timeout = Some(Duration::from_secs(seconds.ok_or_else(refused)?));
                 }
                 Some(Action::Ignore) => {}
+                // GlusterFS's geo-replication runs this on its secondary.
+                Some(Action::RemoteHost) if matches!(value, "localhost" | "127.0.0.1" | "::1") => {}
                 Some(Action::RemoteHost) => {
                     let text = "--remote-host: glusterd takes commands on its own server only";
                     return Err(Failure::Refused(text.into()));

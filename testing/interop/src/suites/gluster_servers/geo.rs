@@ -45,6 +45,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("geo-keeps-sharded-files-whole", |_| last_copies::sharded_extras()),
     scenario("geo-misses-nothing-of-a-removed-brick", |_| removed_brick()),
     scenario("geo-misses-nothing-of-a-deleted-session", |_| torn_file()),
+    scenario("geo-by-the-original-to-a-secondary-that-is-taken-over", |_| secondary_taken_over()),
     scenario("geo-taken-over-and-handed-back", |_| there_and_back()),
 ];
 
@@ -333,4 +334,42 @@ fn there_and_back() -> anyhow::Result<()> {
     // GlusterFS completes no checkpoint on an idle volume.
     sites.await_arrival().with_context(log).context("by GlusterFS again")?;
     check_sent_since(&sites, before)
+}
+
+/// GlusterFS's session continues through the takeover, and starts again afterwards.
+fn secondary_taken_over() -> anyhow::Result<()> {
+    let sites = Sites::start(&[GlusterFs], GlusterFs, "", &[])?;
+    let (pool, secondary) = (sites.pool(), sites.secondary());
+    let log = || {
+        let tail = |server| pool.run(server, "tail -n 40 /var/log/glusterfs/geo-replication*/*/gsyncd.log");
+        [0, secondary].into_iter().flat_map(tail).collect::<String>()
+    };
+    // A worker of GlusterFS sometimes hears of no new changelog until it is restarted.
+    let await_arrival = || {
+        sites
+            .await_arrival()
+            .or_else(|_| sites.session("stop").and(sites.session("start")).and(sites.await_arrival()))
+    };
+    sites.begin()?;
+    pool.wait_for(0, &format!("sleep 10; [ $({} status | grep -c 'Changelog Crawl') = 2 ]", sites.command()))
+        .with_context(log)?;
+    change(&sites, "mkdir -p x/y/z; for n in $(seq 8); do date +%N >>tick$n; done")?;
+    await_arrival().with_context(log).context("to GlusterFS")?;
+    pool.stop_glusterd(secondary)?;
+    pool.start_glusterd(secondary, Lockstep)?;
+    // As after `lockstep links enable gluster`.
+    pool.run(secondary, "mount --bind /run/bin/gluster /usr/sbin/gluster && gluster adopt")?;
+    pool.run(
+        secondary,
+        "for brick in b0 b1; do gluster adopt gluster-01-servers:/srv/$brick force || exit; done; sleep 5",
+    )?;
+    fill(&sites)?;
+    await_arrival().with_context(log).context("new files")?;
+    sites.session("stop")?;
+    change(
+        &sites,
+        "mv x/y/z z; mv x/large large; ln large link; ln -s z symbolic; rm x/y/3; echo more >>x/y/4; chmod 600 x/y/5",
+    )?;
+    sites.session("start")?;
+    await_arrival().with_context(log).context("after a restart")
 }
