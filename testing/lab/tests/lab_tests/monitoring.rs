@@ -100,7 +100,7 @@ fn with_safeguards(lab: &TestLab, check: impl FnOnce()) {
         "a",
         &format!(
             "set -e; for name in docs copy; do gluster volume create $name 10.1.0.2:/bricks/$name force; gluster volume start $name; done
-             gluster volume bitrot docs enable; gluster snapshot schedule docs every 1h keep 1; {session} create; {session} start"
+             gluster volume bitrot docs enable; gluster snapshot schedule docs every 1h keep 1; {session} create force; {session} start"
         ),
     );
     lab.wait_until(TIMEOUT, "a", &format!("{session} status | grep 'Changelog Crawl'"));
