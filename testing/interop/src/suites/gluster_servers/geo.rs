@@ -301,9 +301,6 @@ fn there_and_back() -> anyhow::Result<()> {
     };
     pool.wait_for(0, &format!("sleep 10; [ $({} status | grep -c 'Changelog Crawl') = 2 ]", sites.command()))
         .with_context(log)?;
-    // GlusterFS has lost one set's files when they came together with their directories.
-    change(&sites, "mkdir -p x/y/z")?;
-    sites.await_arrival().with_context(log).context("by GlusterFS")?;
     fill(&sites)?;
     sites.await_arrival().with_context(log).context("by GlusterFS")?;
     // GlusterFS's mark lies before its last changelog, so either program applies that one again.
@@ -344,17 +341,11 @@ fn secondary_taken_over() -> anyhow::Result<()> {
         let tail = |server| pool.run(server, "tail -n 40 /var/log/glusterfs/geo-replication*/*/gsyncd.log");
         [0, secondary].into_iter().flat_map(tail).collect::<String>()
     };
-    // A worker of GlusterFS sometimes hears of no new changelog until it is restarted.
-    let await_arrival = || {
-        sites
-            .await_arrival()
-            .or_else(|_| sites.session("stop").and(sites.session("start")).and(sites.await_arrival()))
-    };
     sites.begin()?;
     pool.wait_for(0, &format!("sleep 10; [ $({} status | grep -c 'Changelog Crawl') = 2 ]", sites.command()))
         .with_context(log)?;
     change(&sites, "mkdir -p x/y/z; for n in $(seq 8); do date +%N >>tick$n; done")?;
-    await_arrival().with_context(log).context("to GlusterFS")?;
+    sites.await_arrival().with_context(log).context("to GlusterFS")?;
     pool.stop_glusterd(secondary)?;
     pool.start_glusterd(secondary, Lockstep)?;
     // As after `lockstep links enable gluster`.
@@ -364,12 +355,12 @@ fn secondary_taken_over() -> anyhow::Result<()> {
         "for brick in b0 b1; do gluster adopt gluster-01-servers:/srv/$brick force || exit; done; sleep 5",
     )?;
     fill(&sites)?;
-    await_arrival().with_context(log).context("new files")?;
+    sites.await_arrival().with_context(log).context("new files")?;
     sites.session("stop")?;
     change(
         &sites,
         "mv x/y/z z; mv x/large large; ln large link; ln -s z symbolic; rm x/y/3; echo more >>x/y/4; chmod 600 x/y/5",
     )?;
     sites.session("start")?;
-    await_arrival().with_context(log).context("after a restart")
+    sites.await_arrival().with_context(log).context("after a restart")
 }

@@ -20,6 +20,8 @@ pub struct Sites {
     secondary: usize,
     /// GlusterFS begins the session, and copies with tar(1).
     has_whole_seconds: bool,
+    /// All bricks share a file system, so a dispersed primary is larger than the secondary.
+    needs_force: bool,
 }
 
 impl Sites {
@@ -43,7 +45,12 @@ impl Sites {
             pool.run(server, &format!("gluster --mode=script volume create {volume} {layout} force && {settings} gluster volume start {volume}"))?;
         }
         pool.mount("v", primary[0])?;
-        Ok(Self { pool, secondary: count, has_whole_seconds: matches!(primary[0], GlusterFs) })
+        Ok(Self {
+            pool,
+            secondary: count,
+            has_whole_seconds: matches!(primary[0], GlusterFs),
+            needs_force: geometry.starts_with("disperse"),
+        })
     }
 
     pub const fn pool(&self) -> &Pool {
@@ -66,7 +73,7 @@ impl Sites {
 
     pub fn begin(&self) -> anyhow::Result<()> {
         self.pool.run(0, "gluster system:: execute gsec_create")?;
-        self.session("create push-pem")?;
+        self.session(if self.needs_force { "create push-pem force" } else { "create push-pem" })?;
         // GlusterFS pushes the keys from a hook, after the command has returned.
         self.pool.wait_for(self.secondary, "grep -q gsyncd /run/home/.ssh/authorized_keys")?;
         if self.has_whole_seconds {
@@ -123,8 +130,18 @@ impl Sites {
             .map(drop)
     }
 
-    /// GlusterFS can report a checkpoint as completed before the data has arrived.
+    /// For a session that GlusterFS runs. One of its workers sometimes hears of no new changelog until it is restarted.
     pub fn await_arrival(&self) -> anyhow::Result<()> {
+        self.await_equality().or_else(|_| {
+            println!("    restarting GlusterFS's session, which has not caught up");
+            self.session("stop")?;
+            self.session("start")?;
+            self.await_equality()
+        })
+    }
+
+    /// GlusterFS can report a checkpoint as completed before the data has arrived.
+    fn await_equality(&self) -> anyhow::Result<()> {
         let deadline = Instant::now() + ARRIVAL_TIME_MAX;
         loop {
             match self.compare() {
