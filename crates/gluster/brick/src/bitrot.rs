@@ -3,7 +3,8 @@
 //! *Invariant:* a signature that is valid on the disk describes the contents that were written, also after a power
 //! cut. The version rises durably before a signed file changes, and contents are flushed before they are signed.
 //!
-//! *Invariant:* a damaged copy neither serves nor accepts data, until a healer discards it.
+//! *Invariant:* a damaged copy neither serves nor accepts data, until a healer discards it. A discarded replica serves
+//! none until it is healed.
 
 pub mod block_sums;
 mod changes;
@@ -14,6 +15,7 @@ mod marks;
 mod progress;
 mod quarantine;
 mod reads;
+mod refills;
 mod scrubber;
 mod signer;
 #[cfg(test)]

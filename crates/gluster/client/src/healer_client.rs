@@ -108,9 +108,11 @@ impl HealerClient {
         }
     }
 
-    /// Empties a damaged copy, after which the brick accepts data for it again.
-    pub async fn discard_damaged(&self, gfid: Gfid) -> Result<()> {
-        let xdata = Dict::from_iter([(bitrot::DISCARD.as_bytes(), Value::Int(1))]);
+    /// Empties a damaged copy, after which the brick accepts data for it again. It serves none while the changelog
+    /// `pending_key` blames it.
+    pub async fn discard_damaged(&self, gfid: Gfid, pending_key: Option<&str>) -> Result<()> {
+        let xdata =
+            Dict::from_iter([(bitrot::DISCARD.as_bytes(), Value::text(pending_key.unwrap_or_default()))]);
         self.call(Request::FTruncate(FTruncate { gfid, fd: ANONYMOUS_FD, offset: 0, xdata })).await.map(drop)
     }
 

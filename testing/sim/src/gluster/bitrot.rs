@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use gluster_brick::{BitrotPolicy, Brick};
 use gluster_format::bitrot::{BAD_FILE, SIGNATURE, Signature, VERSION, Version};
+use gluster_format::brick::{GFID, handle};
+use rustix::fs::{Mode, OFlags};
 
 use super::disk::{Damage, Image, Ino, Node};
 use super::history::Id;
@@ -66,7 +68,10 @@ impl World {
             served.scrub(&|| now, &mut go_on).expect("a working disk");
         });
         for inode in self.servers[brick].disk.inspect(damaged_files) {
-            assert!(self.rotten.contains(&(brick, inode)), "b{brick} takes #{inode} for damaged");
+            assert!(
+                self.rotten.iter().any(|(on, hit, _)| (*on, *hit) == (brick, inode)),
+                "b{brick} takes #{inode} for damaged"
+            );
         }
     }
 
@@ -89,7 +94,7 @@ impl World {
                         .disk
                         .inspect(|image| signed_files(image).any(|(_, it)| it == inode))
             };
-            self.rotten.iter().all(|(_, hit)| *hit != inode)
+            self.rotten.iter().all(|(_, hit, _)| *hit != inode)
                 && set.clone().all(|other| is_signed_on(other) && !self.marked(other).contains(&inode))
         };
         let mut files: Vec<(Ino, Id)> =
@@ -98,8 +103,33 @@ impl World {
         if !files.is_empty() {
             let (file, inode) = self.rng.pick(&files);
             self.note(|| format!("== {how:?} in #{inode} on b{brick}"));
+            let backup = self.servers[brick].disk.inspect(|image| image.nodes[file].data.clone());
             self.servers[brick].disk.damage(file, how, &mut self.rng);
-            self.rotten.push((brick, inode));
+            self.rotten.push((brick, inode, backup));
+        }
+    }
+
+    /// A removal that has missed the damaged copy can be undone by self-heal. Only a backup can then repair the file.
+    pub fn restore_removed_files(&self, brick: usize) {
+        let (disk, set) = (&self.servers[brick].disk, self.shape.bricks_of(brick / self.shape.replicas()));
+        let copy_on = |other: usize, inode: Id| {
+            let is_it = |node: &&Node| node.names > 1 && id_of(node) == Some(inode) && !node.data.is_empty();
+            self.servers[other]
+                .disk
+                .inspect(|image| Some(handle(image.nodes.iter().find(is_it)?.xattr(GFID)?.try_into().ok()?)))
+        };
+        for (_, inode, backup) in self.rotten.iter().filter(|(on, ..)| *on == brick) {
+            let is_last = set.clone().all(|other| other == brick || copy_on(other, *inode).is_none());
+            if let Some(path) =
+                copy_on(brick, *inode).filter(|_| is_last && !self.history.survivors().contains(inode))
+                && disk.inspect(damaged_files).contains(inode)
+            {
+                let file = disk.mount().open(path.as_bytes(), OFlags::WRONLY, Mode::empty());
+                let restored = file.and_then(|file| {
+                    file.truncate(0).and(file.write(0, backup)).and(file.remove_xattr(b"", BAD_FILE))
+                });
+                restored.expect("a working disk");
+            }
         }
     }
 

@@ -67,6 +67,7 @@ impl Runner {
     fn repair_damage(&mut self) {
         for brick in (0..self.remaining_bricks()).filter(|_| self.shape.has_bitrot).collect::<Vec<usize>>() {
             self.world.lock().scrub(brick);
+            self.world.lock().restore_removed_files(brick);
             for round in 0.. {
                 if !self.world.lock().has_damaged_files(brick) {
                     break;

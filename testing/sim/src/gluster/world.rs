@@ -204,8 +204,8 @@ pub struct World {
     pub uncreated: Vec<Id>,
     /// The blocks of dispersed files whose stripe a client has examined while too few fragments matched.
     pub unconfirmed: BTreeSet<Key>,
-    /// Each brick and inode in whose copy a bit has flipped.
-    pub rotten: Vec<(usize, Id)>,
+    /// Each brick and inode in whose copy a bit has flipped, with the contents before that.
+    pub rotten: Vec<(usize, Id, Vec<u8>)>,
     /// The pairs of simulated client and brick between which the network is cut.
     pub cuts: Vec<(usize, usize)>,
     pub fault_trigger: Option<FaultTrigger>,

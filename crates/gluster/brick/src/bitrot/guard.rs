@@ -11,6 +11,7 @@ use rustix::io::{Errno, Result};
 use super::block_sums;
 use super::marks::is_damaged;
 use super::quarantine::Quarantine;
+use super::refills::Refills;
 use super::verifier::{Verdict, Verifier};
 use super::versioning::Versioning;
 use crate::client::Call;
@@ -18,6 +19,9 @@ use crate::object::Object;
 use crate::outcome::{Outcome, Success, encode_reply};
 use crate::response::{Response, error_response};
 use crate::store::Store;
+
+/// `GF_CLIENT_PID_SELF_HEALD` and `GF_CLIENT_PID_GLFS_HEAL`.
+const HEALER_PIDS: [i32; 2] = [-6, -7];
 
 /// Whether an XATTROP records that another replica has missed a change of data. A damaged copy takes no such change, and its
 /// blame would only disqualify the copy that can repair it.
@@ -35,6 +39,7 @@ pub struct DamageGuard {
     versioning: Arc<Versioning>,
     quarantine: Arc<Quarantine>,
     verifier: Arc<Verifier>,
+    refills: Refills,
 }
 
 impl DamageGuard {
@@ -49,6 +54,7 @@ impl DamageGuard {
             versioning: Arc::clone(versioning),
             quarantine: Arc::clone(quarantine),
             verifier: Arc::clone(verifier),
+            refills: Refills::new(store),
         }
     }
 
@@ -62,6 +68,7 @@ impl DamageGuard {
         let outcome = match request {
             Request::FTruncate(it) if it.xdata.contains(bitrot::DISCARD) => self.discard(call, it, run),
             _ if !self.versioning.is_on() => Ok(run()),
+            _ if self.reads_refill(call, request) => Err(Errno::IO),
             Request::GetXattr(it) if call.caller.pid < 0 => Ok(self.answer_healer(it).unwrap_or_else(run)),
             Request::Unlink(it) => Ok(self.remove_name(&it.parent, &it.name, run)),
             Request::Rename(it) => Ok(self.remove_name(&it.new_parent, &it.new_name, run)),
@@ -82,6 +89,18 @@ impl DamageGuard {
             },
         };
         outcome.unwrap_or_else(|errno| error_response(request, errno))
+    }
+
+    /// Whether the reply would show the contents or the size of a copy that has been emptied for its repair.
+    fn reads_refill(&self, call: &Call<'_>, request: &Request<'_>) -> bool {
+        let gfid = match request {
+            Request::Read(it) => it.gfid,
+            Request::Seek(it) => it.gfid,
+            Request::Stat(it) => it.gfid,
+            Request::FStat(it) => it.gfid,
+            _ => return false,
+        };
+        !HEALER_PIDS.contains(&call.caller.pid) && self.refills.contains(&gfid)
     }
 
     /// Completes the xdata that accompanies a copy's attributes. A client that would not understand it gets EIO.
@@ -188,6 +207,11 @@ impl DamageGuard {
             return Err(Errno::AGAIN);
         }
         self.versioning.outdate(&file)?;
+        if let Some(changelog) =
+            request.xdata.text(bitrot::DISCARD).filter(|it| it.starts_with(b"trusted.afr."))
+        {
+            self.refills.add(request.gfid, String::from_utf8_lossy(changelog).into_owned());
+        }
         let response = run();
         if file.stat()?.st_size == 0 {
             self.quarantine.release(&request.gfid, &file)?;

@@ -68,8 +68,10 @@ fn verify(brick: &TestBrick, file: File) -> Result<i32> {
     brick.call(&Request::GetXattr(GetXattr { gfid: file.gfid, name, ..GetXattr::default() }))
 }
 
+const CHANGELOG: &str = "trusted.afr.v-client-0";
+
 fn discard(brick: &TestBrick, File { gfid, fd }: File) -> Result<i32> {
-    let xdata = Dict::from_iter([(bitrot::DISCARD.as_bytes(), Value::Int(1))]);
+    let xdata = Dict::from_iter([(bitrot::DISCARD.as_bytes(), Value::text(CHANGELOG))]);
     brick.call(&Request::FTruncate(FTruncate { gfid, fd, offset: 0, xdata }))
 }
 
@@ -187,6 +189,27 @@ fn a_damaged_copy_stays_as_it_is_until_a_healer_discards_it() {
     sign(&brick);
     assert!(scrub(&brick).is_empty());
     assert_eq!(brick.scrub_report(0).unwrap().scrubbed_files, 2);
+}
+
+#[test]
+fn an_emptied_replica_serves_nothing_while_it_is_blamed() {
+    let Some(brick) = TestBrick::new("refill", on()) else { return };
+    let file = closed(&brick, "f", b"contents");
+    let blame = |count: u8| {
+        let counters = [0, 0, 0, count, 0, 0, 0, 0, 0, 0, 0, 0];
+        rustix::fs::setxattr(brick.path_of("f"), CHANGELOG, &counters, rustix::fs::XattrFlags::empty())
+            .unwrap();
+    };
+    sign(&brick);
+    on_disk(&brick, "f").write_all_at(b"C", 0).unwrap();
+    assert_eq!(scrub(&brick), ["/f"]);
+    blame(1);
+    brick.caller.set((-6, b""));
+    discard(&brick, file).and_then(|_| brick.write(file, b"cont")).unwrap();
+    brick.caller.set((1, b""));
+    assert_eq!(read(&brick, file, 0, 9), Err(Errno::IO));
+    blame(0);
+    assert_eq!(read(&brick, file, 0, 9), Ok(4));
 }
 
 #[test]

@@ -256,7 +256,7 @@ impl Healer<'_> {
             }
             if fragment.is_quarantined {
                 transaction.heal_brick(brick, flush_version).await?;
-                self.set.brick(brick).discard_damaged(transaction.gfid()).await?;
+                self.set.brick(brick).discard_damaged(transaction.gfid(), None).await?;
             }
         }
         Ok(())

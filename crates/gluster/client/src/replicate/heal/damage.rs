@@ -67,7 +67,7 @@ impl DataHeal<'_> {
         }
         for sink in damaged.iter() {
             job.check_connections()?;
-            self.set.brick(sink).discard_damaged(job.gfid).await?;
+            self.set.brick(sink).discard_damaged(job.gfid, Some(&self.set.bricks[sink].pending_key)).await?;
         }
         job.inspect().await
     }
