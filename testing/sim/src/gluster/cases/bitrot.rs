@@ -52,10 +52,10 @@ fn a_repair_survives_a_crash_at_any_step() {
 #[test]
 fn a_reader_gets_nothing_from_an_emptied_copy() {
     for brick in ["b0", "b1"] {
-        let repair = format!("rot {brick}; scrub {brick}; on c2>{brick} FTruncate: kill c2; c2 heal {brick}");
-        check(
-            &scrubbed(Three),
-            &format!("c0 Write a w0 w1 s; wait 3000; c1 Write a r p r p r &; wait 50 &; {repair}"),
+        let script = format!(
+            "c0 Write a w0 w1 s; wait 3000; on c2>{brick} FTruncate: kill c2
+             c1 Write a r p r p r &; wait 50 &; rot {brick} &; scrub {brick} &; c2 heal {brick}"
         );
+        check(&scrubbed(TwoAuto), &script);
     }
 }
