@@ -10,7 +10,7 @@ use gluster_api::Volume;
 use gluster_conf::options::{self, Default, Release, TABLE};
 use gluster_format::volfile::Volume as Node;
 
-pub use brick::{BrickContext, brick};
+pub use brick::{BrickContext, brick, snapshot_daemon};
 pub use client::{client, quota_daemon, rebalance, self_heal, snapshot_client};
 
 /// Selects which variant of a client volfile to generate.

@@ -51,7 +51,7 @@ pub const COMPANIONS: &[Companion] = &[
     present("groups/*", Implemented),
     present("vols/*/quota.conf", Implemented),
     present("vols/*/quota.cksum", Implemented),
-    present("vols/*/snapd.info", NoEffect("Lockstep's mounts need no snapshot daemon")),
+    present("vols/*/snapd.info", NoEffect("the snapshot daemon gets a free port at each start")),
     present("vols/*/marker.tstamp", class::FOR_CHANGELOG),
     present("vols/*/cksum", NoEffect("GlusterFS computes it again when it starts")),
 ];

@@ -101,11 +101,22 @@ pub(super) fn graph<'a>(volume: &'a Volume, brick: &Brick, context: &BrickContex
         graph.add("features/sdfs", &[("pass-through", "false")]);
     }
     graph.add_as("debug/io-stats", path, &[("unique-id", path), ("volume-id", &id)]);
-    graph.server(brick, context);
+    graph.server(path, context.bind_address.map(|_| brick.host.as_str()));
     graph.insert_debugging();
     graph.apply_io_stats_options(set_options, "brick");
     graph.apply_options(set_options, |_| None);
     graph
+}
+
+/// Generates the volfile of GlusterFS's snapshot daemon, which admits the same clients as the bricks.
+pub fn snapshot_daemon(volume: &Volume, bind_address: Option<&str>) -> String {
+    let (mut graph, name) = (Graph::new(volume), format!("snapd-{}", volume.name));
+    graph.add("features/snapview-server", &[("volname", &volume.name)]);
+    graph.add("performance/io-threads", &[]);
+    graph.add_as("debug/io-stats", &name, &[]);
+    graph.server(&name, bind_address);
+    graph.apply_options(&volume.options, |_| None);
+    graph.text()
 }
 
 impl Graph<'_> {
@@ -124,14 +135,13 @@ impl Graph<'_> {
         }
     }
 
-    /// Adds `protocol/server` with the brick's access rules.
-    fn server(&mut self, brick: &Brick, context: &BrickContext<'_>) {
+    /// Adds `protocol/server` with the volume's access rules for the translator `path`.
+    fn server(&mut self, path: &str, bind_address: Option<&str>) {
         let volume = self.volume;
-        let path = &brick.path;
         let value = |key: &str| options::value(&volume.options, key);
         let node = self.add("protocol/server", &[("transport-type", "tcp")]);
-        if context.bind_address.is_some() {
-            set(node, "transport.socket.bind-address", &brick.host);
+        if let Some(address) = bind_address {
+            set(node, "transport.socket.bind-address", address);
         }
         set_tls(node, volume);
         if let Some(family) = value("transport.address-family") {

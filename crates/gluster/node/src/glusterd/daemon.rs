@@ -76,6 +76,7 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     spawn("server-quorum", move || jobs.bricks.enforce_server_quorum())?;
     let listeners = vec![Listener::Tcp(port), Listener::Unix(local)];
     let server = Arc::new(Server::new(jobs.service, listeners)?);
+    server.service.snapshot_daemons.attach(&server);
     if let Some(path) = &arguments.pid_file {
         std::fs::write(path, format!("{}\n", std::process::id()))
             .with_context(|| path.display().to_string())?;

@@ -40,7 +40,9 @@ use super::secret_path;
 use super::self_heal_daemon::SelfHealDaemon;
 use super::servers::Servers;
 use super::service::ManagementService;
-use super::snapshots::{Housekeeping, Participant, SnapshotAdmin, SnapshotOrders, SnapshotServing};
+use super::snapshots::{
+    Housekeeping, Participant, SnapshotAdmin, SnapshotDaemons, SnapshotOrders, SnapshotServing,
+};
 use super::state_file::StateFile;
 use super::store_writer::StoreWriter;
 use super::volfiles::Volfiles;
@@ -112,6 +114,7 @@ impl Jobs {
             membership: own.membership.clone(),
             volfiles: own.volfiles.clone(),
             snapshots: own.snapshot_serving.clone(),
+            snapshot_daemons: own.snapshot_daemons.clone(),
             snapshot_orders: Arc::new(SnapshotOrders::new(
                 own.local.clone(),
                 own.volfiles.clone(),
@@ -175,6 +178,7 @@ struct LocalJobs {
     marker: Arc<HealMarker>,
     bricks: Arc<BrickSupervisor>,
     snapshot_serving: Arc<SnapshotServing>,
+    snapshot_daemons: Arc<SnapshotDaemons>,
     snapshot_participant: Arc<Participant>,
     geo: Arc<GeoParticipant>,
 }
@@ -216,6 +220,7 @@ impl LocalJobs {
         ));
         let geo = Arc::new(GeoParticipant::new(local.clone(), processes.clone()));
         let snapshot_serving = Arc::new(SnapshotServing::new(local.clone(), processes.clone()));
+        let snapshot_daemons = Arc::new(SnapshotDaemons::new(local.clone(), processes.clone()));
         let snapshot_participant = Arc::new(Participant::new(
             local.clone(),
             processes.clone(),
@@ -243,6 +248,7 @@ impl LocalJobs {
             marker,
             bricks,
             snapshot_serving,
+            snapshot_daemons,
             snapshot_participant,
             geo,
         })
@@ -298,6 +304,7 @@ impl LocalJobs {
             marker: self.marker.clone(),
             bricks: self.bricks.clone(),
             snapshots: self.snapshot_serving.clone(),
+            snapshot_daemons: self.snapshot_daemons.clone(),
             starter,
         }
     }

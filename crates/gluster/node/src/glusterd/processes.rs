@@ -51,7 +51,7 @@ pub struct Processes {
 }
 
 /// Extracts a brick's port from its command line: `--listen` for Lockstep, `--brick-port` for GlusterFS.
-fn port(arguments: &[String]) -> Option<u16> {
+pub fn port(arguments: &[String]) -> Option<u16> {
     let at = arguments.iter().position(|word| word == "--listen" || word == "--brick-port")?;
     arguments.get(at + 1)?.rsplit(':').next()?.parse().ok()
 }
@@ -177,14 +177,17 @@ impl Processes {
         command
     }
 
+    pub fn original_glusterfsd(&self) -> io::Result<Command> {
+        let program = fs::canonicalize(UPSTREAM_GLUSTERFSD).ok().filter(|program| *program != self.program);
+        program
+            .map(Command::new)
+            .ok_or_else(|| io::Error::other("GlusterFS's own glusterfsd is not installed here"))
+    }
+
     /// Builds the command line of GlusterFS's brick as `glusterd_volume_start_glusterfs` does, but in the
     /// foreground. The brick fetches its volfile from this glusterd.
     fn glusterfs_brick_command(&self, volume: &str, brick: &Brick, port: u16) -> io::Result<Command> {
-        let program = fs::canonicalize(UPSTREAM_GLUSTERFSD)
-            .ok()
-            .filter(|program| *program != self.program)
-            .ok_or_else(|| io::Error::other("GlusterFS's own glusterfsd is not installed here"))?;
-        let mut command = Command::new(program);
+        let mut command = self.original_glusterfsd()?;
         command.arg("-N").args(["-s", &brick.host, "--volfile-id", &brick_volfile_id(volume, brick)]);
         command.args(["--brick-name", &brick.path, "--process-name", "brick", "--brick-port"]);
         command.arg(port.to_string()).arg("--xlator-option");
@@ -194,7 +197,7 @@ impl Processes {
     }
 
     /// Picks a free port at random from the configured range, as upstream does.
-    fn free_port(&self) -> io::Result<u16> {
+    pub fn free_port(&self) -> io::Result<u16> {
         let (from, to) = self.settings.brick_ports;
         let mut last = io::Error::other("no port is free");
         for _ in 0..PORTS_TRIED {

@@ -23,7 +23,7 @@ use super::processes::Processes;
 use super::quota_processes::QuotaProcesses;
 use super::raft_transport::RaftTransport;
 use super::self_heal_daemon::SelfHealDaemon;
-use super::snapshots::SnapshotServing;
+use super::snapshots::{SnapshotDaemons, SnapshotServing};
 use super::store_writer::StoreWriter;
 use super::volfiles::Volfiles;
 use super::watchers::Watchers;
@@ -55,6 +55,7 @@ pub struct Reconciler {
     pub(super) marker: Arc<HealMarker>,
     pub(super) bricks: Arc<BrickSupervisor>,
     pub(super) snapshots: Arc<SnapshotServing>,
+    pub(super) snapshot_daemons: Arc<SnapshotDaemons>,
     pub(super) starter: BrickStarter,
 }
 
@@ -124,6 +125,7 @@ impl Reconciler {
                 }
             }
             self.snapshots.reconcile(&before, &pool, &changes, is_replicated);
+            self.snapshot_daemons.reconcile(&before, &pool);
             self.self_heal.reconcile(&pool);
             self.quota.reconcile(&pool);
             self.watchers.notify_changed(|key, is_local| self.volfiles.client_volfile(&pool, key, is_local));

@@ -3,6 +3,7 @@
 
 mod peer_calls;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use gluster_api::VolumeState;
@@ -27,7 +28,7 @@ use super::peer_requests::PeerRequests;
 use super::peers::{self, SessionAuth};
 use super::pool_secret::PoolSecret;
 use super::processes::Processes;
-use super::snapshots::{SnapshotOrders, SnapshotServing};
+use super::snapshots::{SnapshotDaemons, SnapshotOrders, SnapshotServing};
 use super::volfiles::{self, Volfiles};
 use super::watchers::Watchers;
 use super::{holding, local_user, resolve};
@@ -45,13 +46,14 @@ const ENOENT: i32 = 2;
 
 const EACCES: i32 = 13;
 
-/// The authentication state of one connection.
+/// The state of one connection.
 #[derive(Default)]
 pub struct Session {
     /// Authenticates the connection's later calls, and has the UUID that the caller claims. Set by HELLO.
     peer: Mutex<Option<(SessionAuth, Option<Uuid>)>>,
     /// The node's certificate and authorities at the time of STARTTLS.
     context: OnceLock<Arc<tls::Context>>,
+    has_called: AtomicBool,
 }
 
 /// Serves the RPC programs of `glusterd`.
@@ -65,6 +67,7 @@ pub struct ManagementService {
     pub(super) membership: Arc<Membership>,
     pub(super) volfiles: Arc<Volfiles>,
     pub(super) snapshots: Arc<SnapshotServing>,
+    pub(super) snapshot_daemons: Arc<SnapshotDaemons>,
     pub(super) snapshot_orders: Arc<SnapshotOrders>,
     pub(super) peer_requests: Arc<PeerRequests>,
     pub(super) peer_admin: Arc<PeerAdmin>,
@@ -79,6 +82,13 @@ fn reply_with<'a>(value: &impl Xdr<'a>) -> Outcome {
 /// Whether the caller is on this server: it uses the Unix socket or a local address.
 fn is_local(connection: &Connection<Session>) -> bool {
     connection.peer.is_none_or(|peer| resolve::is_local_address(peer.ip()))
+}
+
+/// Whether a process on this server has connected over TCP, and has made no call.
+pub fn is_silent_and_local(connection: &Connection<Session>) -> bool {
+    connection.peer.is_some()
+        && !connection.session().has_called.load(Ordering::Relaxed)
+        && is_local(connection)
 }
 
 /// Whether the caller is root on this server. Only root can open the Unix socket, but any user can connect to
@@ -173,7 +183,7 @@ impl ManagementService {
         Ok(reply_with(&ListSnapshotsReply { dict: dict.serialize().into(), ..ListSnapshotsReply::default() }))
     }
 
-    /// Handles PORTBYBRICK: returns the port of a running brick of this server.
+    /// Handles PORTBYBRICK: returns the port of a running brick or snapshot daemon of this server.
     fn port_by_brick(&self, mut from: Reader<'_>) -> Result<Outcome, Malformed> {
         let path = String::from_utf8_lossy(&PortByBrick::read(&mut from)?.brick).into_owned();
         let pool = self.local.pool();
@@ -181,12 +191,11 @@ impl ManagementService {
             pool.volumes.iter().flat_map(|volume| volume.bricks.iter().map(move |brick| (volume, brick)));
         let mut own = all.filter(|(_, brick)| brick.server == self.local.id && brick.path == path);
         let running = own.find_map(|(volume, brick)| self.processes.brick(&volume.name, brick));
-        Ok(reply_with(
-            &match running.map(|running| running.port).or_else(|| self.snapshots.port(&pool, &path)) {
-                Some(port) => PortByBrickReply { port: port.into(), ..PortByBrickReply::default() },
-                None => PortByBrickReply { result: -1, errno: ENOENT, ..PortByBrickReply::default() },
-            },
-        ))
+        let port = running.map(|running| running.port).or_else(|| self.snapshots.port(&pool, &path));
+        Ok(reply_with(&match port.or_else(|| self.snapshot_daemons.port(&path)) {
+            Some(port) => PortByBrickReply { port: port.into(), ..PortByBrickReply::default() },
+            None => PortByBrickReply { result: -1, errno: ENOENT, ..PortByBrickReply::default() },
+        }))
     }
 }
 
@@ -202,6 +211,7 @@ impl Service for ManagementService {
     }
 
     fn call(&self, connection: &Arc<Connection<Session>>, call: &Call<'_>, mut from: Reader<'_>) -> Outcome {
+        connection.session().has_called.store(true, Ordering::Relaxed);
         let (program, version, procedure) = call.procedure;
         let served = match ((program, version), procedure) {
             (program::DUMP, 1) => Ok(Outcome::Reply(OFFER.dump(), Vec::new())),

@@ -3,6 +3,7 @@
 mod admin;
 mod copies;
 mod copying;
+mod daemons;
 mod housekeeping;
 mod lvm;
 mod orders;
@@ -12,6 +13,7 @@ mod serving;
 
 pub use admin::SnapshotAdmin;
 pub use copies::make_ready;
+pub use daemons::{SnapshotDaemons, wants_snapshot_daemon};
 pub use housekeeping::Housekeeping;
 pub use orders::SnapshotOrders;
 pub use participant::{Participant, SnapshotReply, SnapshotRequest};

@@ -16,6 +16,7 @@ use gluster_rpc::TlsConfig;
 
 use super::consensus::Consensus;
 use super::local_server::LocalServer;
+use super::snapshots::wants_snapshot_daemon;
 use super::{disks, settings, store_files};
 
 /// The name of the volume in the volfile id of a mount.
@@ -53,8 +54,19 @@ impl Volfiles {
             let path = self.local.settings.volume_directory(name).join(format!("{name}-shd.vol"));
             return self.stored_or(volume, &path, || volgen::self_heal(volume));
         }
+        if let Some(name) = key.strip_prefix("snapd/").filter(|_| is_local) {
+            let volume = pool.volume(name).ok().filter(|volume| wants_snapshot_daemon(volume));
+            let bind = self.local.settings.bind.map(|address| address.to_string());
+            if let Some(volume) = volume {
+                let path = self.local.settings.volume_directory(name).join(format!("{name}-snapd.vol"));
+                return self.stored_or(volume, &path, || volgen::snapshot_daemon(volume, bind.as_deref()));
+            }
+        }
         if let Some((name, volume)) = key.strip_prefix("snaps/").and_then(|rest| rest.split_once('/')) {
             let snapshot = pool.snapshot(name).ok()?;
+            // GlusterFS's snapshot daemon names the snapshot's volume twice.
+            let volume =
+                volume.split_once('/').filter(|(one, other)| one == other).map_or(volume, |(one, _)| one);
             let is_meant =
                 [&snapshot.origin, &snapshot.volume.name].iter().any(|own| *own == mounted_volume(volume));
             let trust = if is_local { Trust::Trusted } else { Trust::Untrusted };

@@ -197,11 +197,25 @@ fn for_users() -> anyhow::Result<()> {
          done
          user() { setpriv --reuid $1 --regid $1 --clear-groups cat .snaps/s/d/link; }; user 12; user 13 2>&1 | grep -q denied",
     )?;
-    // GlusterFS's client finds no snapshot daemon, and must serve the volume all the same.
+    // GlusterFS's client serves the volume while it waits for its snapshot daemon.
     pool.mount_at("v", "/mnt/original", GlusterFs)?;
     pool.run_at_client("cmp /mnt/original/d/big /mnt/v/d/big")?;
+    let await_listing = |names: &str| {
+        pool.run_at_client(&format!(
+            "for _ in $(seq 30); do [ \"$(echo $(ls /mnt/original/.snaps || echo failed))\" = '{names}' ] && exit; sleep 1; done; exit 1"
+        ))
+    };
+    await_listing("s")?;
+    let after = pool.run_at_client(&format!("cd /mnt/original/.snaps/s && {DESCRIBE}"))?;
+    ensure!(after == before, "before:\n{before}in .snaps of GlusterFS's client:\n{after}");
+    snapshot(&pool, 0, "activate hidden")?;
+    await_listing("hidden s")?;
+    snapshot(&pool, 0, "deactivate hidden")?;
     snapshot(&pool, 0, "deactivate s")?;
-    pool.run_at_client("sleep 2.5; cd /mnt/v; [ -z \"$(ls .snaps)\" -a ! -e .snaps/s/f ]").map(drop)
+    pool.run_at_client("sleep 2.5; cd /mnt/v; [ -z \"$(ls .snaps)\" -a ! -e .snaps/s/f ]")?;
+    await_listing("")?;
+    pool.run(0, "pgrep -f 'snapd/[v]' && gluster volume set v features.uss off")?;
+    pool.wait_for(0, "! pgrep -f 'snapd/[v]'")
 }
 
 fn interrupted() -> anyhow::Result<()> {
