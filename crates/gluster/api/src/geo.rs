@@ -81,9 +81,11 @@ pub struct Session {
 #[serde(rename_all = "kebab-case")]
 pub enum SessionOrigin {
     Empty,
+    /// What the first comparison has copied so far, from the bricks with which it began.
+    Begun,
     /// Files of which the secondary may have the only copy.
     Filled,
-    /// What the session has copied, since its first comparison is complete.
+    /// What the session has copied, from bricks that may have been replaced since.
     Copied,
     /// What GlusterFS had copied.
     TakenOver,

@@ -52,6 +52,13 @@ impl Batch {
         }
     }
 
+    pub(crate) fn drop_ranges_below(&mut self, file: Gfid, offset: u64) {
+        if let Some(ranges) = self.inodes.get_mut(&file) {
+            ranges.retain(|range| range.end > offset);
+            ranges.iter_mut().for_each(|range| range.start = range.start.max(offset));
+        }
+    }
+
     pub fn len(&self) -> usize {
         self.entries.len() + self.inodes.len()
     }
@@ -78,6 +85,8 @@ mod tests {
             batch.add(Record::Data([1; 16], start, end), None);
         }
         assert_eq!(batch.inodes[&[1; 16]], [0..5, 10..30, 40..60]);
+        batch.drop_ranges_below([1; 16], 25);
+        assert_eq!(batch.inodes[&[1; 16]], [25..30, 40..60]);
         batch.add(Record::Data([2; 16], 1024, u64::MAX), Some(4));
         assert_eq!(batch.inodes[&[2; 16]].first(), Some(&(2048..u64::MAX)));
     }

@@ -244,27 +244,36 @@ impl Replicator {
             volumes: round.volumes,
             options: round.options,
             comparison,
-            keeps_extras: keeps_extras && comparison.is_some(),
+            keeps_extras: keeps_extras && self.scan.is_some(),
             partial_copies: &self.partial_copies,
             has_parked: &self.has_parked,
             is_cancelled: round.is_cancelled,
         }
     }
 
-    async fn mirror_batch(&mut self, round: Round<'_>, batch: Batch, origin: Origin) -> Result<(), Errno> {
+    async fn mirror_batch(
+        &mut self,
+        round: Round<'_>,
+        mut batch: Batch,
+        origin: Origin,
+    ) -> Result<(), Errno> {
         if batch.is_empty() {
             return Ok(());
         }
-        let outcome = match self.mirror(round, origin).apply(&batch).await {
+        let mut outcome = match self.mirror(round, origin).apply(&batch).await {
             Ok(outcome) => outcome,
             Err(errno) => {
-                // Records are read again, but may have moved directories that a crawl has yet to reach.
-                if origin == Origin::Crawl || self.scan.is_some() {
+                // Records that were read again would begin a long copy anew, so the rest of these counts as failed.
+                let keeps_records =
+                    self.partial_copies.subtract_from(&mut batch) && origin == Origin::Records;
+                // Other records are read again, but may have moved directories that a crawl has yet to reach.
+                if keeps_records || origin == Origin::Crawl || self.scan.is_some() {
                     self.failed.absorb(batch);
                 }
-                return Err(errno);
+                return if keeps_records { Ok(()) } else { Err(errno) };
             }
         };
+        self.partial_copies.subtract_from(&mut outcome.failed);
         let mut may_come_from_private = false;
         if origin == Origin::Records {
             may_come_from_private = outcome.has_met_private || self.has_met_private;

@@ -28,6 +28,9 @@ pub struct Cursor {
     pub synced_s: Option<u64>,
     /// A comparison of the volumes has been completed with this brick, so all that is on the secondary has come from the primary.
     pub has_compared: bool,
+    /// The brick has had a stored place of the session.
+    #[serde(default)]
+    was_stored: bool,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -114,9 +117,13 @@ impl Source<'_> {
         }
     }
 
-    /// Whether a place may be one of this disk. A session that has compared the volumes has long since stored one here.
+    fn has_stored_place(&self) -> io::Result<bool> {
+        cursor_path(self.brick, self.session).try_exists()
+    }
+
+    /// Whether a place may be one of this disk, and not of one that it has replaced.
     pub fn may_have(&self, cursor: &Cursor) -> bool {
-        !cursor.has_compared || cursor_path(self.brick, self.session).try_exists().unwrap_or(true)
+        !cursor.was_stored || self.has_stored_place().unwrap_or(true)
     }
 
     /// Reads the records after `from`, or else after the stored place.
@@ -132,6 +139,7 @@ impl Source<'_> {
         let progress =
             changelog::read(self.brick, page.next.changelog, self.runs_glusterfs, &mut page.records)?;
         page.next.changelog = progress.next;
+        page.next.was_stored |= self.has_stored_place()?;
         page.backlog_bytes = page.backlog_bytes.saturating_add(progress.backlog_bytes);
         page.read_until_s =
             progress.unread_since_s.unwrap_or(now_s).min(flushed_s).saturating_sub(FLUSH_DELAY_S);
@@ -187,7 +195,8 @@ impl Source<'_> {
 
     /// Whether GlusterFS would miss nothing if it continued the session.
     pub fn is_ready_for_glusterfs(&self) -> bool {
-        let Some(cursor) = self.stored_cursor() else { return true };
+        // After a new id, the mark may lie before changes that no changelog has.
+        let Some(cursor) = self.stored_cursor() else { return self.mark().is_none() };
         let mut records = Vec::new();
         let rest = journal::read(&self.brick.join(DIRECTORY), cursor.journal, &mut records);
         let can_continue = changelog::history(self.brick)

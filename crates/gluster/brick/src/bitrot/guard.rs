@@ -112,6 +112,11 @@ impl DamageGuard {
         if call.client.knows_damage() { Ok(()) } else { Err(Errno::IO) }
     }
 
+    /// Whether a copy has been emptied for its repair, and is not complete yet.
+    pub fn is_refilling(&self, gfid: &Gfid) -> bool {
+        self.versioning.is_on() && self.refills.contains(gfid)
+    }
+
     pub fn is_damaged(&self, file: &Object) -> bool {
         self.versioning.is_on() && self.quarantine.holds(file)
     }

@@ -88,7 +88,15 @@ impl Brick {
 
         let filler = Arc::new(XdataFiller::new(&store, &quota_xattrs, reads));
         let create = Arc::new(CreateOps::new(&store, &policy, &index, &caches, &retention));
-        let directories = Arc::new(DirectoryOps::new(&store, &index, &caches, &accounting, &leases, &filler));
+        let directories = Arc::new(DirectoryOps::new(
+            &store,
+            &index,
+            &caches,
+            &accounting,
+            &leases,
+            &filler,
+            &bitrot.guard,
+        ));
         let locking = Arc::new(LockOps::new(&store, &policy, &index, &locks, &mandatory));
         let close = Arc::new(CloseOps::new(&store, &policy, &locks, &retention));
         let statements = Arc::new(Statements::new(

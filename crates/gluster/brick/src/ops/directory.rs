@@ -12,6 +12,7 @@ use rustix::io::Errno;
 
 use super::xattr_fill::XdataFiller;
 use crate::attributes;
+use crate::bitrot::DamageGuard;
 use crate::client::Call;
 use crate::credentials::CredentialsGuard;
 use crate::fd_table::{OpenFile, Opener};
@@ -49,6 +50,7 @@ pub struct DirectoryOps {
     accounting: Arc<Accounting>,
     leases: Arc<Leases>,
     filler: Arc<XdataFiller>,
+    guard: Arc<DamageGuard>,
 }
 
 impl DirectoryOps {
@@ -59,6 +61,7 @@ impl DirectoryOps {
         accounting: &Arc<Accounting>,
         leases: &Arc<Leases>,
         filler: &Arc<XdataFiller>,
+        guard: &Arc<DamageGuard>,
     ) -> Self {
         Self {
             store: Arc::clone(store),
@@ -67,6 +70,7 @@ impl DirectoryOps {
             accounting: Arc::clone(accounting),
             leases: Arc::clone(leases),
             filler: Arc::clone(filler),
+            guard: Arc::clone(guard),
         }
     }
 
@@ -182,6 +186,7 @@ impl DirectoryOps {
             rustix::io::Result::Ok((attributes, values))
         })();
         match details {
+            Ok((attributes, _)) if self.guard.is_refilling(&attributes.gfid) => bare,
             Ok((attributes, values)) => EntryPlus { ino: attributes.ino, attributes, values, ..bare },
             Err(_) => bare,
         }

@@ -14,17 +14,36 @@ use crate::store;
 #[serde(rename_all = "kebab-case")]
 pub enum GeoChange {
     /// With `force`, an existing session with the same secondary volume gets the new address and port, and compares the volumes.
-    Create { session: Box<Session>, force: bool },
+    Create {
+        session: Box<Session>,
+        force: bool,
+    },
     /// `server` runs the session, if the action starts it.
-    Act { primary: String, secondary: Secondary, action: SessionAction, server: Uuid },
+    Act {
+        primary: String,
+        secondary: Secondary,
+        action: SessionAction,
+        server: Uuid,
+    },
     /// Moves a session away from the server `from`.
-    Assign { id: Uuid, from: Option<Uuid>, to: Uuid },
+    Assign {
+        id: Uuid,
+        from: Option<Uuid>,
+        to: Uuid,
+    },
     /// Makes a session compare the volumes, by giving it a new id.
-    Recheck { id: Uuid, new: Uuid },
+    Recheck {
+        id: Uuid,
+        new: Uuid,
+    },
     /// Sets [`Session::was_read_only`].
-    NoteReadOnly { id: Uuid },
-    /// Sets the origin [`SessionOrigin::Copied`].
-    NoteCompared { id: Uuid },
+    NoteReadOnly {
+        id: Uuid,
+    },
+    SetOrigin {
+        id: Uuid,
+        origin: SessionOrigin,
+    },
 }
 
 fn recheck(session: &mut Session, id: Uuid) {
@@ -56,11 +75,9 @@ impl Pool {
             GeoChange::Recheck { id, new } => {
                 self.sessions.iter_mut().filter(|it| it.id == *id).for_each(|it| recheck(it, *new))
             }
-            GeoChange::NoteCompared { id } => self
-                .sessions
-                .iter_mut()
-                .filter(|it| it.id == *id)
-                .for_each(|it| it.origin = SessionOrigin::Copied),
+            GeoChange::SetOrigin { id, origin } => {
+                self.sessions.iter_mut().filter(|it| it.id == *id).for_each(|it| it.origin = *origin)
+            }
             GeoChange::NoteReadOnly { id } => {
                 self.sessions.iter_mut().filter(|it| it.id == *id).for_each(|it| it.was_read_only = true)
             }

@@ -35,17 +35,14 @@ fn blocks(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
 }
 
 impl Transfer<'_> {
-    /// Where the next fsync is due. A hole at `start` does not count.
-    async fn end_of_part(&self, start: u64, has_holes: bool) -> u64 {
-        let primary = self.mirror.volumes.primary;
-        let data = if has_holes {
-            primary.seek(&Caller::default(), self.from, start, false).await
-        } else {
-            Ok(start)
-        };
-        match data {
+    /// The end of the hole at `start`, as far as it is known.
+    async fn next_data(&self, start: u64, has_holes: bool) -> u64 {
+        if !has_holes {
+            return start;
+        }
+        match self.mirror.volumes.primary.seek(&Caller::default(), self.from, start, false).await {
             Err(Errno::NXIO) => u64::MAX,
-            data => data.unwrap_or(start).max(start).saturating_add(self.mirror.options.durable_bytes.max(1)),
+            data => data.unwrap_or(start).max(start),
         }
     }
 
@@ -147,7 +144,7 @@ impl Mirror<'_> {
         model: &Iatt,
         to: &Handle,
         old_size: u64,
-        (ranges, mut rest): (&[Range<u64>], u64),
+        (ranges, rest): (&[Range<u64>], u64),
     ) -> Result<()> {
         let (volumes, caller) = (self.volumes, &Caller::default());
         let from = volumes.primary.open(caller, Arc::clone(original), OpenFlags::default()).await?;
@@ -155,19 +152,23 @@ impl Mirror<'_> {
             Transfer { mirror: self, from: &from, to, old_size },
             model.blocks.saturating_mul(512) < model.size,
         );
+        let durable_bytes = self.options.durable_bytes.max(1);
         let copy = async |range: Range<u64>| {
             if has_holes { transfer.copy_sparse(range).await } else { transfer.copy_dense(range).await }
         };
         let copied = async {
-            for range in ranges {
-                copy(range.clone()).await?;
-            }
-            while rest < model.size {
-                let end = transfer.end_of_part(rest, has_holes).await.min(model.size);
-                copy(std::mem::replace(&mut rest, end)..end).await?;
-                if end < model.size {
-                    volumes.secondary.fsync(caller, to, true).await?;
-                    self.partial_copies.advance(model.gfid, end);
+            let mut unsynced_bytes = 0;
+            for mut range in ranges.iter().cloned().chain(std::iter::once(rest..model.size)) {
+                while !range.is_empty() {
+                    let data = transfer.next_data(range.start, has_holes).await.min(range.end);
+                    let end = data.saturating_add(durable_bytes - unsynced_bytes).min(range.end);
+                    copy(std::mem::replace(&mut range.start, end)..end).await?;
+                    unsynced_bytes += end - data;
+                    if unsynced_bytes == durable_bytes && end < model.size {
+                        volumes.secondary.fsync(caller, to, true).await?;
+                        self.partial_copies.advance(model.gfid, end, end > rest);
+                    }
+                    unsynced_bytes %= durable_bytes;
                 }
             }
             if model.size != old_size {

@@ -41,11 +41,13 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
         last_copies::halts_after_a_failover(GlusterFs)
     }),
     scenario("geo-keeps-the-files-of-a-lost-disk", |_| last_copies::lost_disk()),
+    scenario("geo-keeps-the-files-of-a-disk-lost-early", |_| last_copies::disk_lost_early()),
     scenario("geo-keeps-what-ignore-deletes-spares", |_| last_copies::ignored_deletes()),
     scenario("geo-keeps-sharded-files-whole", |_| last_copies::sharded_extras()),
     scenario("geo-misses-nothing-of-a-removed-brick", |_| removed_brick()),
     scenario("geo-misses-nothing-of-a-deleted-session", |_| torn_file()),
     scenario("geo-by-the-original-to-a-secondary-that-is-taken-over", |_| secondary_taken_over()),
+    scenario("geo-continues-a-large-file", |_| large_file()),
     scenario("geo-taken-over-and-handed-back", |_| there_and_back()),
 ];
 
@@ -219,6 +221,37 @@ fn failover() -> anyhow::Result<()> {
         "sleep 2; grep -q 'only here' .lockstep-geo-kept/*-unsent; grep -q new new; rm -r .lockstep-geo-kept; echo again >>new",
     )?;
     without_copying(&sites, || sites.session("create force").and_then(|_| sites.session("start")).map(drop))
+}
+
+/// The link breaks when a new file, and then a change of all its blocks, has mostly arrived.
+fn large_file() -> anyhow::Result<()> {
+    const BYTES: u64 = 400 << 20;
+    let sites = Sites::start(&[Lockstep], Lockstep, "", &[])?;
+    fill(&sites)?;
+    sites.begin()?;
+    sites.check_arrival()?;
+    for word in ["one", "two"] {
+        sites.session("pause")?;
+        change(
+            &sites,
+            &format!(
+                "yes {word} | dd of=image bs=1M count={} iflag=fullblock conv=notrunc,fsync; sleep 1",
+                BYTES >> 20
+            ),
+        )?;
+        let before = sites.received_bytes()?;
+        sites.session("resume")?;
+        let most = before + BYTES / 4 * 3;
+        sites.pool().run(sites.secondary(), &format!(
+            "for _ in $(seq 3000); do [ $(awk '/eth2:/ {{ print $2 }}' /proc/net/dev) -gt {most} ] && exec pkill -9 -f '^sshd: root'; sleep 0.02; done; exit 1"
+        ))?;
+        sites.await_checkpoint(0, &sites.command())?;
+        let sent = sites.received_bytes()? - before;
+        println!("    {} MiB sent for {} MiB", sent >> 20, BYTES >> 20);
+        ensure!(sent < BYTES / 2 * 3, "the copy has begun again");
+        sites.compare()?;
+    }
+    Ok(())
 }
 
 /// The brick leaves with records that the session has not read.

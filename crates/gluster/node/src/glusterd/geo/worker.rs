@@ -51,7 +51,7 @@ fn describe(errno: Errno) -> String {
 const fn extras(session: &Session, has_compared: bool) -> Extras {
     match (has_compared, session.origin) {
         (true, _) if session.was_read_only => Extras::Removed,
-        (false, SessionOrigin::Empty) => Extras::Removed,
+        (false, SessionOrigin::Empty | SessionOrigin::Begun) => Extras::Removed,
         (false, SessionOrigin::Filled) => Extras::Kept,
         (true, _) | (false, SessionOrigin::Copied | SessionOrigin::TakenOver) => Extras::KeptUnlessRecorded,
     }
@@ -118,6 +118,12 @@ impl Worker {
         let batch = self.take_in(volume, &pages);
         self.progress.bricks = reading::covering(volume, &pages)?;
         let first_places = self.replicator.first_places(reading::successful(&pages));
+        // A brick without a place may replace a lost disk, unless nothing has been copied yet.
+        match (self.session.origin, first_places.is_empty()) {
+            (SessionOrigin::Empty, true) => return self.set_origin(SessionOrigin::Begun).map(|()| true),
+            (SessionOrigin::Begun, false) => return self.set_origin(SessionOrigin::Copied).map(|()| true),
+            _ => {}
+        }
         if !first_places.is_empty() {
             first_places.into_iter().for_each(|(position, cursor)| self.places.advance(position, cursor));
             return Ok(true);
@@ -147,9 +153,9 @@ impl Worker {
             self.replicate(async |replicator, round| replicator.apply(round, batch, read_until_s).await)?;
         self.confirm(pages, read_until_s);
         if self.replicator.has_compared()
-            && matches!(self.session.origin, SessionOrigin::Empty | SessionOrigin::Filled)
+            && matches!(self.session.origin, SessionOrigin::Begun | SessionOrigin::Filled)
         {
-            self.note(GeoChange::NoteCompared { id: self.session.id });
+            self.note(GeoChange::SetOrigin { id: self.session.id, origin: SessionOrigin::Copied });
         }
         applied.cleared.map_err(|errno| self.explain(errno)).context("cannot clear .lockstep-geo-moving")?;
         let has_more =
@@ -195,6 +201,13 @@ impl Worker {
         (self.progress.gateway, self.progress.fault) = (Some(link.gateway.clone()), None);
         self.link = Some(link);
         Ok(())
+    }
+
+    fn set_origin(&self, origin: SessionOrigin) -> anyhow::Result<()> {
+        Ok(self
+            .supervisor
+            .consensus
+            .propose(Change::Geo(GeoChange::SetOrigin { id: self.session.id, origin }))?)
     }
 
     /// After a failure, the next round finds the session unchanged and tries again.

@@ -33,6 +33,13 @@ fn on_secondary(sites: &Sites, script: &str) -> anyhow::Result<()> {
     sites.pool().run(sites.secondary(), &format!("set -e; {script}")).map(drop)
 }
 
+fn replace_disk(sites: &Sites) -> anyhow::Result<()> {
+    let brick = "gluster-00-servers:/srv/b1";
+    sites.pool().run(0, &format!(
+        "set -e; gluster volume reset-brick v {brick} start; rm -r /srv/b1; gluster volume reset-brick v {brick} {brick} commit force"
+    )).map(drop)
+}
+
 /// One disk of a distributed primary is replaced by an empty one, and then the other is removed without its files.
 pub fn lost_disk() -> anyhow::Result<()> {
     const ALL_THERE: &str = "[ $(cat /srv/b?/x/y/* /srv/b?/.lockstep-geo-kept/* | grep -cx 1) = 30 ]";
@@ -40,10 +47,7 @@ pub fn lost_disk() -> anyhow::Result<()> {
     fill(&sites)?;
     sites.begin()?;
     sites.check_arrival()?;
-    let brick = "gluster-00-servers:/srv/b1";
-    sites.pool().run(0, &format!(
-        "set -e; gluster volume reset-brick v {brick} start; rm -r /srv/b1; gluster volume reset-brick v {brick} {brick} commit force"
-    ))?;
+    replace_disk(&sites)?;
     on_secondary(&sites, &format!("ls /srv/b?/.lockstep-geo-kept/*; {ALL_THERE}"))?;
     change(&sites, "ls -lR >/dev/null")?;
     sites.pool().run(0, "gluster --mode=script volume remove-brick v gluster-00-servers:/srv/b0 force")?;
@@ -52,6 +56,25 @@ pub fn lost_disk() -> anyhow::Result<()> {
         "[ $(find /srv/b?/* /srv/b?/.lockstep-geo-kept -type f -size +0 | xargs cat | grep -acx 30) = 1 ]",
     )?;
     on_secondary(&sites, "[ $(find /srv/b?/* /srv/b?/.lockstep-geo-kept -type f -size +0 | wc -l) = 31 ]")
+}
+
+/// The same happens to a disk before the first comparison is complete.
+pub fn disk_lost_early() -> anyhow::Result<()> {
+    const COUNT: &str = "find /srv/b?/* /srv/b?/.lockstep-geo-kept -type f -size +0 2>/dev/null | wc -l";
+    let sites = Sites::start(&[Lockstep], Lockstep, "", &[])?;
+    let (pool, secondary) = (sites.pool(), sites.secondary());
+    change(&sites, "for n in $(seq 1000); do echo $n >$n; done")?;
+    sites.begin()?;
+    pool.wait_for(secondary, &format!("[ $({COUNT}) -gt 100 ]"))?;
+    sites.session("stop")?;
+    let copied = pool.run(secondary, "cat /srv/b?/* | sort | tee /run/copied | wc -l")?;
+    anyhow::ensure!(copied.trim() != "1000", "the session was not interrupted in time");
+    replace_disk(&sites)?;
+    sites.session("start")?;
+    on_secondary(
+        &sites,
+        "[ -z \"$(cat /srv/b?/* /srv/b?/.lockstep-geo-kept/* | sort | comm -13 - /run/copied)\" ]",
+    )
 }
 
 pub fn ignored_deletes() -> anyhow::Result<()> {
