@@ -32,6 +32,8 @@ pub const DAMAGED_FILES: &str = "lockstep.damaged-files";
 /// A virtual xattr that makes the brick compare a file with its signature. Reading it fails with EIO if the copy is
 /// damaged, and with EINPROGRESS until a large file has been read.
 pub const VERIFY: &str = "lockstep.verify";
+/// A virtual xattr: the digest that a copy's contents should have, even if it is damaged. ENODATA if it is not signed.
+pub const SIGNED_DIGEST: &str = "lockstep.signed-digest";
 /// The xdata key of an FTRUNCATE to zero that turns a damaged copy into an empty one. Its value is the name of the
 /// changelog that blames this replica, or is empty for a fragment.
 pub const DISCARD: &str = "lockstep.discard-damaged";

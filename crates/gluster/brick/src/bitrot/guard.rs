@@ -186,6 +186,8 @@ impl DamageGuard {
                 Verdict::Damaged => Err(Errno::IO),
                 Verdict::NoFile => Err(Errno::STALE),
             }),
+            bitrot::SIGNED_DIGEST => (self.store.inode(&request.gfid))
+                .and_then(|file| Ok(self.versioning.signature(&file)?.ok_or(Errno::NODATA)?.digest.to_vec())),
             _ => return None,
         };
         let reply = value.map_err(Into::into).map(|bytes| {

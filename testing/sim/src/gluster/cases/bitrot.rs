@@ -28,6 +28,14 @@ fn a_write_that_reaches_only_the_damaged_copy_leaves_the_other_one_good() {
 }
 
 #[test]
+fn the_good_copy_repairs_although_a_dead_writer_has_blamed_it() {
+    check(
+        &scrubbed(Arbiter),
+        "c0 Write a w0 w1 s; wait 3000; rot b1; cut b0 c1; on c1>b2 FXattrOp #1 fd 0 v-client-0: kill c1; c1 Write a w0",
+    );
+}
+
+#[test]
 fn a_copy_that_has_grown_is_no_source() {
     for replication in [TwoAuto, Three, Arbiter] {
         check(

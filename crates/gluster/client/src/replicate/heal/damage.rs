@@ -3,6 +3,8 @@
 //! *Invariant:* a damaged copy is discarded only after a copy with every acknowledged change has been compared with its
 //! signature, and after all bricks have recorded that the discarded one lacks everything.
 
+use gluster_format::bitrot;
+
 use super::{BrickCopy, DataHeal, blamed};
 use crate::brick_set::BrickSet;
 use crate::inode::FILE;
@@ -15,7 +17,10 @@ impl DataHeal<'_> {
     /// while a brick is comparing one with its signature.
     pub(super) async fn discard_damaged(self) -> Result<Vec<BrickCopy>> {
         let job = self.job;
-        let copies = job.inspect().await?;
+        let mut copies = job.inspect().await?;
+        if self.candidates(&copies).is_empty() {
+            copies = job.with_lock(job.range_lock(0, 0), Box::pin(self.acquit_equal_copy())).await?;
+        }
         let source = self.verified_source(&copies).await?;
         // The empty copy will be blamed for its metadata too, so another must have good metadata.
         if !blamed(&copies, TransactionType::Metadata).is_empty() {
@@ -32,6 +37,31 @@ impl DataHeal<'_> {
     fn candidates(self, copies: &[BrickCopy]) -> BrickSet {
         let current = self.job.members.difference(blamed(copies, TransactionType::Data));
         current.intersection(self.set.data_bricks()).filter(|at| !copies[*at].is_damaged)
+    }
+
+    /// A write that only the damaged copy could have taken has failed, but its client may have left the others blamed.
+    /// A copy with the same signature as an unblamed one lacks nothing. Returns the copies as they are afterwards.
+    async fn acquit_equal_copy(self) -> Result<Vec<BrickCopy>> {
+        const DATA: TransactionType = TransactionType::Data;
+        let (job, copies) = (self.job, self.job.inspect().await?);
+        let digest = async |at: usize| self.set.brick(at).xattr(job.gfid, bitrot::SIGNED_DIGEST).await.ok();
+        let (stored, accused) = (job.members.intersection(self.set.data_bricks()), blamed(&copies, DATA));
+        let Some(current) = stored.difference(accused).iter().next() else { return Ok(copies) };
+        let Some(wanted) = digest(current).await else { return Ok(copies) };
+        for other in stored.intersection(accused).filter(|at| !copies[*at].is_damaged).iter() {
+            if digest(other).await.as_ref() != Some(&wanted) {
+                continue;
+            }
+            for accuser in job.members.filter(|by| copies[*by].blames(other, DATA)).iter() {
+                let count = copies[accuser].pending(other)[DATA as usize];
+                job.check_connections()?;
+                self.set
+                    .healer()
+                    .add_blame(accuser, job.gfid, &[DATA], count.wrapping_neg(), BrickSet::one(other))
+                    .await?;
+            }
+        }
+        job.inspect().await
     }
 
     /// Checks all candidates, because data heal may choose any of them. One that turns out to be damaged is discarded
