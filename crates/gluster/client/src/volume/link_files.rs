@@ -175,7 +175,9 @@ impl LinkFiles<'_> {
             }
             create.await
         };
-        let created = created.await;
+        // After the loss of the lock, another client may have removed the link file and created the name anew.
+        let is_exclusive = || at == hashed || self.subvolumes[hashed].still_holds(&guard);
+        let created = created.await.and_then(|made| is_exclusive().then_some(made).ok_or(Errno::NOTCONN));
         if created.as_ref().is_err_and(|errno| *errno != Errno::AGAIN) {
             // If this fails too, the next lookup repairs it.
             let _ = Box::pin(self.repair_locked(parent, name, hashed)).await;

@@ -105,7 +105,12 @@ impl Resolver<'_> {
                 if is_balanced && Box::pin(self.is_absent_elsewhere(caller, place, hashed)).await {
                     return Err(Errno::NOENT);
                 }
-                return elsewhere(false).await;
+                let found = elsewhere(false).await;
+                // A whole migration fits between the replies of the hashed subvolume and of a slow one.
+                let has_arrived = matches!(found, Err(Errno::NOENT))
+                    && layout.is_migrating()
+                    && Box::pin(self.subvolumes[hashed].lookup(caller, place)).await.is_ok();
+                return if has_arrived { Err(Errno::AGAIN) } else { found };
             }
             // Every subvolume has a directory, so the files below it do not depend on where its name hashes to.
             Err(Errno::NOTCONN) if self.volume.is_distributed() && self.volume.health().is_down(hashed) => {
