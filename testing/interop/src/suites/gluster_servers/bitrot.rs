@@ -56,6 +56,10 @@ fn start(
         "cd /mnt/v; fill() {{ head -c $2 /dev/urandom >$1; }}; fill small 3k; fill medium 150k; fill large {large}
          sha256sum {FILES} >/run/sums"
     ))?;
+    if matches!(servers, GlusterFs) && await_signatures(&pool, FILES).is_err() {
+        // Its signer sometimes hears nothing from one brick of a server, but crawls all when it starts.
+        pool.run(0, "pkill -9 -f 'gluster/bit[d]'; sleep 1; gluster volume start v force; sleep 25")?;
+    }
     await_signatures(&pool, FILES).map(|()| pool)
 }
 
