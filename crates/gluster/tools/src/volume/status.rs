@@ -200,6 +200,11 @@ fn select_processes(
         "nfs" => return Err(Failure::Refused(format!("NFS server is disabled for volume {name}"))),
         "quotad" if volume.has_quota() => processes.retain(|status| status.role == ProcessRole::Quota),
         "quotad" => return Err(Failure::Refused(format!("Volume {name} does not have quota enabled"))),
+        "snapd" if gluster_conf::options::is_on(&volume.options, "features.uss") => {
+            let text =
+                "Lockstep does not list snapd, which runs only once a client of GlusterFS has asked for it";
+            return Err(Failure::Refused(text.into()));
+        }
         "snapd" => return Err(Failure::Refused(format!("Volume {name} does not have uss enabled"))),
         "bitd" if volume.has_bitrot() => processes.retain(|status| status.role == ProcessRole::Signer),
         "scrub" if volume.has_bitrot() => processes.retain(|status| status.role == ProcessRole::Scrubber),

@@ -47,7 +47,8 @@ fn describe(errno: Errno) -> String {
     std::io::Error::from_raw_os_error(errno.0).to_string()
 }
 
-/// A comparison removes only what cannot be the last copy of a file that nobody has deleted.
+/// Decides what a geo-replication session does with files that only the secondary volume has. It keeps those that
+/// may be the last copies of files that nobody has deleted on the primary volume.
 const fn extras(session: &Session, has_compared: bool) -> Extras {
     match (has_compared, session.origin) {
         (true, _) if session.was_read_only => Extras::Removed,
