@@ -25,7 +25,7 @@ impl Safeguard {
             Self::Snapshots => "gluster snapshot schedule v every 2s keep 2".to_owned(),
             Self::GeoReplication => format!(
                 "gluster volume create copy s0:/srv/copy force; gluster volume start copy; gluster system:: execute gsec_create
-                gluster volume {SESSION} create push-pem; gluster volume {SESSION} start"
+                gluster --mode=script volume {SESSION} create push-pem force; gluster volume {SESSION} start"
             ),
         };
         pool.server_of(0).run(&script).map(drop)
