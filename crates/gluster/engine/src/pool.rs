@@ -7,6 +7,7 @@ mod create;
 mod geo;
 mod invariants;
 mod proposal;
+mod protocol;
 mod quota;
 mod set;
 mod snapshots;
@@ -25,6 +26,7 @@ use uuid::Uuid;
 pub use change::Change;
 pub use create::{NewBrick, NewVolume};
 pub use geo::GeoChange;
+pub use protocol::PROTOCOL;
 pub use quota::QuotaChange;
 pub use set::check_disperse_option;
 pub use snapshots::{Making, SnapshotChange, UnusedBricks};
@@ -54,6 +56,9 @@ pub struct Pool {
     /// The log has a change that Lockstep 0.2 cannot read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub excludes_second_release: bool,
+    /// The protocol that all servers have confirmed, and that one must understand to join. See [`Pool::protocol`].
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub required_protocol: u32,
     /// The snapshots of all volumes, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub snapshots: Vec<Snapshot>,
@@ -64,6 +69,10 @@ pub struct Pool {
     /// The geo-replication sessions of all volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sessions: Vec<Session>,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 /// A server in the pool.

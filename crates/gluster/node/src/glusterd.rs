@@ -41,6 +41,7 @@ mod peer_client;
 mod peer_monitor;
 mod peer_requests;
 mod peers;
+mod pool_protocol;
 mod pool_secret;
 mod processes;
 mod proposer;

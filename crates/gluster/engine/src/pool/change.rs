@@ -123,6 +123,11 @@ pub enum Change {
     Geo(GeoChange),
     /// Raises the pool's op-version (`volume set all cluster.op-version`).
     RaiseOpVersion(u32),
+    /// Raises the pool's protocol. Refused if the pool has a server that is not among `confirmed`.
+    RaiseProtocol {
+        protocol: u32,
+        confirmed: Vec<Uuid>,
+    },
     /// `gluster hand-back`: freezes the configuration.
     HandBack,
     /// `gluster adopt` on a pool that was handed back: allows changes again.
@@ -176,6 +181,7 @@ impl Pool {
                 Ok(())
             }
             Change::RaiseOpVersion(version) => self.raise_op_version(*version),
+            Change::RaiseProtocol { protocol, confirmed } => self.raise_protocol(*protocol, confirmed),
             Change::AddPeer(peer) => self.add_peer(peer),
             Change::NamePeer { peer, name } => self.name_peer(*peer, name),
             Change::RemovePeer { peer } => self.remove_peer(*peer),

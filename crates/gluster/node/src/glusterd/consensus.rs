@@ -63,7 +63,7 @@ impl Proposal {
     /// leader appends.
     fn decode(entry: &Entry) -> Option<Self> {
         let is_about_members = entry.get_entry_type() == EntryType::EntryConfChangeV2;
-        let bytes = if is_about_members { &entry.context } else { &entry.data };
+        let bytes = if is_about_members || entry.data.is_empty() { &entry.context } else { &entry.data };
         if bytes.is_empty() {
             return None;
         }
@@ -359,6 +359,9 @@ impl RaftDriver {
             Change::RemovePeer { peer } => {
                 self.node.propose_conf_change(bytes, members(ConfChangeType::RemoveNode, *peer))
             }
+            // Servers of protocol 0 ignore the context of an ordinary entry. So one that has just joined can
+            // follow the log, and a pool that has used nothing new can go back to their release.
+            Change::RaiseProtocol { .. } => self.node.propose(bytes, Vec::new()),
             _ => self.node.propose(Vec::new(), bytes),
         };
         if outcome.is_err() {

@@ -73,6 +73,7 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     spawn("self-heal", move || jobs.self_heal.supervise())?;
     let _registration = observe::serve(observe::Program::Glusterd, "", move || jobs.reporter.report());
     spawn("peer-monitor", move || jobs.peer_monitor.run())?;
+    spawn("protocol", move || jobs.protocol.follow_upgrades())?;
     spawn("server-quorum", move || jobs.bricks.enforce_server_quorum())?;
     let listeners = vec![Listener::Tcp(port), Listener::Unix(local)];
     let server = Arc::new(Server::new(jobs.service, listeners)?);

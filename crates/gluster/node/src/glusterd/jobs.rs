@@ -23,6 +23,7 @@ use super::peer_client::PeerClient;
 use super::peer_monitor::PeerMonitor;
 use super::peer_requests::PeerRequests;
 use super::peers::Secret;
+use super::pool_protocol::PoolProtocol;
 use super::pool_secret::PoolSecret;
 use super::processes::Processes;
 use super::proposer::Proposer;
@@ -58,6 +59,7 @@ pub struct Jobs {
     pub reporter: Reporter,
     pub peer_monitor: Arc<PeerMonitor>,
     pub membership: Arc<Membership>,
+    pub protocol: Arc<PoolProtocol>,
     pub rebalance: Arc<RebalanceProcesses>,
     pub self_heal: Arc<SelfHealDaemon>,
     pub quota: Arc<QuotaProcesses>,
@@ -73,7 +75,13 @@ impl Jobs {
         let own = LocalJobs::new(local, consensus, secret)?;
         let peer_requests = own.peer_requests();
         let servers = Arc::new(Servers::new(own.local.clone(), own.client.clone(), peer_requests.clone()));
-        let proposer = Arc::new(Proposer::new(own.local.clone(), own.consensus.clone(), servers.clone()));
+        let protocol = Arc::new(PoolProtocol::new(own.local.clone(), own.consensus.clone(), servers.clone()));
+        let proposer = Arc::new(Proposer::new(
+            own.local.clone(),
+            own.consensus.clone(),
+            servers.clone(),
+            protocol.clone(),
+        ));
         let peer_admin = Arc::new(PeerAdmin::new(
             own.local.clone(),
             own.consensus.clone(),
@@ -144,6 +152,7 @@ impl Jobs {
             reporter,
             peer_monitor,
             membership,
+            protocol,
             rebalance,
             self_heal,
             quota,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gluster_api::Refusal;
+use gluster_engine::pool::PROTOCOL;
 
 use super::brick_access::BrickAccess;
 use super::brick_path;
@@ -68,6 +69,7 @@ impl PeerRequests {
             PeerRequest::Ping | PeerRequest::KnowsAllKeys | PeerRequest::IsAfterSecondRelease => {
                 PeerReply::Done
             }
+            PeerRequest::Protocol => PeerReply::Protocol(PROTOCOL),
             PeerRequest::DownBricks => {
                 PeerReply::Bricks(self.peer_monitor.local_down_bricks(&self.local.pool()))
             }

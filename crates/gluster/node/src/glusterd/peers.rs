@@ -145,6 +145,8 @@ pub enum PeerRequest {
     KnowsAllKeys,
     /// Asks whether the release is later than 0.2. An earlier one does not reply.
     IsAfterSecondRelease,
+    /// Asks for the highest protocol that the server understands. One of protocol 0 does not reply.
+    Protocol,
     /// Lists the bricks that should be running and are not.
     DownBricks,
     /// Creates and validates a brick's directory, and marks it with the volume id.
@@ -300,6 +302,7 @@ pub enum PeerReply {
     /// The other server has carried out the request, which has no result.
     Done,
     Refused(Refusal),
+    Protocol(u32),
     /// The replying server's bricks that should be running and are not, each as `HOST:PATH`.
     Bricks(Vec<String>),
     /// The reply to `InspectBrick`: the heal state that was read from the brick's disk.

@@ -2,7 +2,7 @@
 //!
 //! A pool for which [`Pool::excludes_first_release`] holds has no such server: a change that makes it so needs
 //! every server's confirmation, and so does a server that joins afterwards. The same goes for
-//! [`Pool::excludes_second_release`].
+//! [`Pool::excludes_second_release`]. Everything later is covered by [`Change::protocol`].
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use uuid::Uuid;
 use super::consensus::Consensus;
 use super::local_server::LocalServer;
 use super::peers::{PeerReply, PeerRequest};
+use super::pool_protocol::PoolProtocol;
 use super::servers::Servers;
 
 /// Commits the changes that commands make to the pool's configuration.
@@ -20,11 +21,23 @@ pub struct Proposer {
     local: Arc<LocalServer>,
     consensus: Arc<Consensus>,
     servers: Arc<Servers>,
+    protocol: Arc<PoolProtocol>,
 }
 
 impl Proposer {
-    pub fn new(local: Arc<LocalServer>, consensus: Arc<Consensus>, servers: Arc<Servers>) -> Self {
-        Self { local, consensus, servers }
+    pub fn new(
+        local: Arc<LocalServer>,
+        consensus: Arc<Consensus>,
+        servers: Arc<Servers>,
+        protocol: Arc<PoolProtocol>,
+    ) -> Self {
+        Self { local, consensus, servers, protocol }
+    }
+
+    /// Refuses unless every server understands the protocol `needed`, and names one that does not.
+    pub fn require_protocol(&self, needed: u32) -> Result<(), Refusal> {
+        // The commit explains what a pool that is not adopted yet needs.
+        if self.consensus.is_member() { self.protocol.require(needed) } else { Ok(()) }
     }
 
     /// Returns one of `servers` that is down or does not know the `question`.
@@ -63,6 +76,7 @@ impl Proposer {
         let mut after = pool.clone();
         after.apply(change)?;
         pool.check_proposal(change)?;
+        self.require_protocol(change.protocol())?;
         match change {
             // The commit explains what a pool that is not adopted yet needs.
             _ if !self.consensus.is_member() => Ok(()),
@@ -104,7 +118,10 @@ impl Proposer {
                 peer.name()
             ));
         }
-        self.consensus.propose(Change::AddPeer(peer))
+        self.protocol.check_newcomer(&peer)?;
+        self.consensus.propose(Change::AddPeer(peer))?;
+        self.protocol.try_to_raise();
+        Ok(())
     }
 
     /// Commits a change through Raft. The change is first tried on a copy of `pool`, so that an invalid
@@ -117,6 +134,7 @@ impl Proposer {
     /// Commits a change to the pool's configuration through Raft. Then waits, up to a timeout, until this
     /// server has updated its files and processes to match and has notified its clients.
     pub fn commit(&self, change: Change) -> Result<(), Refusal> {
+        self.require_protocol(change.protocol())?;
         self.consensus.propose(change)?;
         self.local.configuration.wait_until_reconciled();
         Ok(())

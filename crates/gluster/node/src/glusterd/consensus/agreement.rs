@@ -287,6 +287,23 @@ fn a_reinstalled_server_keeps_a_change_that_a_bare_majority_had() {
 }
 
 #[test]
+fn all_servers_apply_a_raise_of_the_protocol_from_an_entry_without_data() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut world = World::new(1, directory.path());
+    let (reply, outcome) = sync_channel(1);
+    let raise = Change::RaiseProtocol { protocol: 1, confirmed: (0..SERVERS).map(id).collect() };
+    world.inject(1, Event::Propose(raise, reply));
+    (0..20).for_each(|_| world.tick());
+    assert_eq!(outcome.try_recv(), Ok(Ok(())));
+    for member in world.members.iter().flatten() {
+        assert_eq!(member.node.store().pool().protocol(), 1);
+        let log = &member.node.raft.raft_log;
+        let last = log.entries(log.last_index(), None, raft::GetEntriesContext::empty(false));
+        assert!(last.expect("an entry")[0].data.is_empty(), "a server of protocol 0 would abort");
+    }
+}
+
+#[test]
 fn a_heartbeat_for_a_lost_log_is_dropped() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut world = World::new(1, directory.path());

@@ -1,0 +1,124 @@
+//! Negotiates the pool's protocol, so that no server gets a change or a request that it would misread.
+
+use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gluster_api::Refusal;
+use gluster_engine::pool::{Change, PROTOCOL, Peer};
+use threads::Instant;
+use uuid::Uuid;
+
+use super::consensus::Consensus;
+use super::local_server::LocalServer;
+use super::peers::{PeerReply, PeerRequest};
+use super::servers::Servers;
+
+/// The interval at which the daemon looks whether the protocol is worth asking for.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The longest interval between two attempts. A server of protocol 0 logs each question as an error.
+const RETRY_MAX: Duration = Duration::from_secs(300);
+
+/// Raises the pool's protocol once every server has confirmed it, and keeps older servers out afterwards.
+pub struct PoolProtocol {
+    local: Arc<LocalServer>,
+    consensus: Arc<Consensus>,
+    servers: Arc<Servers>,
+}
+
+/// Why a server's reply to [`PeerRequest::Protocol`] does not confirm `needed`, as advice that follows its name.
+fn objection(reply: &std::io::Result<PeerReply>, needed: u32) -> Option<&'static str> {
+    const OUTDATED: &str = "runs an earlier release of Lockstep: upgrade it first";
+    match reply {
+        Ok(PeerReply::Protocol(protocol)) if *protocol >= needed => None,
+        Ok(_) => Some(OUTDATED),
+        // A server of protocol 0 closes the connection on an unknown request.
+        Err(error) if matches!(error.kind(), UnexpectedEof | ConnectionReset) => Some(OUTDATED),
+        Err(_) => {
+            Some("does not answer, and may run an earlier release: start it, and upgrade it if it does")
+        }
+    }
+}
+
+impl PoolProtocol {
+    pub fn new(local: Arc<LocalServer>, consensus: Arc<Consensus>, servers: Arc<Servers>) -> Self {
+        Self { local, consensus, servers }
+    }
+
+    /// Makes sure that every server understands `needed`, raising the pool's protocol if it is lower.
+    ///
+    /// # Errors
+    /// Names a server that has not confirmed it.
+    pub fn require(&self, needed: u32) -> Result<(), Refusal> {
+        let pool = self.local.pool();
+        if pool.required_protocol >= needed {
+            return Ok(());
+        }
+        let confirmed: Vec<Uuid> = pool.peers.iter().map(|peer| peer.id).collect();
+        let replies = self.servers.request_all(confirmed.iter().copied(), |_| PeerRequest::Protocol);
+        for (peer, (_, reply)) in pool.peers.iter().zip(&replies) {
+            if let Some(objection) = objection(reply, needed) {
+                return Refusal::new(format!(
+                    "This needs the present release on all servers, and {} {objection}",
+                    peer.name()
+                ));
+            }
+        }
+        self.consensus.propose(Change::RaiseProtocol { protocol: needed, confirmed })
+    }
+
+    /// Refuses a server that wants to join and could not follow the pool.
+    pub fn check_newcomer(&self, peer: &Peer) -> Result<(), Refusal> {
+        let needed = self.local.pool().required_protocol;
+        if needed == 0 {
+            return Ok(());
+        }
+        match objection(&self.servers.request(peer.id, PeerRequest::Protocol), needed) {
+            Some(objection) => Refusal::new(format!("{} {objection}", peer.name())),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the pool could have a higher protocol. A server that is alone does not raise it unasked, so that
+    /// it can still found a pool with older ones.
+    fn is_outdated(&self) -> bool {
+        let pool = self.local.pool();
+        pool.protocol() < PROTOCOL && !pool.is_handed_back && self.consensus.is_member()
+    }
+
+    /// Raises the protocol to this release's if all servers confirm it.
+    pub fn try_to_raise(&self) {
+        if !self.is_outdated() {
+            return;
+        }
+        match self.require(PROTOCOL) {
+            Ok(()) => tracing::info!("all servers understand protocol {PROTOCOL}"),
+            Err(refusal) => tracing::debug!("the pool keeps its protocol: {refusal}"),
+        }
+    }
+
+    /// Raises the protocol as early as possible, so that the later loss of a server blocks no command. The
+    /// server that is upgraded last succeeds at once. Never returns.
+    pub fn follow_upgrades(&self) {
+        let mut peers: Vec<Peer> = Vec::new();
+        let mut delay = CHECK_INTERVAL;
+        let mut due = Instant::now();
+        loop {
+            threads::sleep(CHECK_INTERVAL);
+            if !self.is_outdated() || !self.consensus.has_leader() {
+                continue;
+            }
+            let pool = self.local.pool();
+            if pool.peers != peers {
+                peers.clone_from(&pool.peers);
+                delay = CHECK_INTERVAL;
+            } else if Instant::now() < due {
+                continue;
+            }
+            self.try_to_raise();
+            delay = (delay * 2).min(RETRY_MAX);
+            due = Instant::now() + delay;
+        }
+    }
+}
