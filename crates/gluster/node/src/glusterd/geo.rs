@@ -2,6 +2,7 @@
 
 mod admin;
 mod files;
+mod gateways;
 mod keys;
 mod link;
 mod participant;

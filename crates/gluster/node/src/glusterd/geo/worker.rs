@@ -12,6 +12,7 @@ use gluster_engine::pool::{Change, GeoChange};
 use gluster_geo::{Batch, Extras, Options, Replicator, Round};
 use uuid::Uuid;
 
+use super::gateways::Gateways;
 use super::link::Link;
 use super::now_s;
 use super::reading::{self, Pages, Places};
@@ -37,8 +38,7 @@ pub struct Worker {
     progress: Progress,
     places: Places,
     link: Option<Link>,
-    /// The servers of the secondary's site. The first is tried next.
-    gateways: Vec<String>,
+    gateways: Gateways,
     replicator: Replicator,
     retried: Instant,
 }
@@ -61,8 +61,8 @@ const fn extras(session: &Session, has_compared: bool) -> Extras {
 impl Worker {
     pub fn new(supervisor: Arc<GeoSupervisor>, session: Session, is_cancelled: Arc<AtomicBool>) -> Self {
         Self {
+            gateways: Gateways::new(Arc::clone(&supervisor)),
             supervisor,
-            gateways: vec![session.secondary.host.clone()],
             session,
             is_cancelled,
             progress: Progress { behind_since_s: now_s(), ..Progress::default() },
@@ -186,19 +186,7 @@ impl Worker {
         }
         (self.link, self.progress.gateway) = (None, None);
         self.replicator.rewind();
-        let opened =
-            Link::open(&self.session, &self.supervisor.local.settings.directory, &self.gateways[0], volfile);
-        let link = opened.inspect_err(|_| self.gateways.rotate_left(1))?;
-        if link.sites.secondary.volume_id() != Some(self.session.secondary_id) {
-            bail!(
-                "the secondary is not the volume that the session was created for: create the session again, with force"
-            );
-        }
-        for host in &link.sites.secondary.hosts {
-            if !self.gateways.contains(host) {
-                self.gateways.push(host.clone());
-            }
-        }
+        let link = self.gateways.open(&self.session, volfile)?;
         (self.progress.gateway, self.progress.fault) = (Some(link.gateway.clone()), None);
         self.link = Some(link);
         Ok(())
