@@ -231,6 +231,11 @@ codes! {
         "If the mount fails, old versions fill the root file system instead. Current versions create such a brick only \
          with `force`."
         "put new bricks in a subdirectory of the mount point";
+    GlusterGeoAccess "gluster-geo-access" Note "A geo-replication session needs more of its secondary"
+        "GlusterFS mounts the secondary on one of that site's servers. Lockstep reaches it through SSH forwarding. If the \
+         secondary runs GlusterFS with TLS, the primary's servers then need certificates that it trusts. Lint cannot \
+         see the other site."
+        "allow forwarding in the secondary's sshd; if it uses TLS, take it over first, or exchange certificates with it";
     GlusterPeerRejected "gluster-peer-rejected" Warning "A peer is rejected"
         "The servers disagree on the checksum of a volume's configuration, often after an upgrade."
         "compare the vols directories of both servers, bring the rejected one up to date and restart its glusterd";

@@ -27,6 +27,7 @@ pub fn check(system: &System, report: &mut Report) {
         unsupported(volume, report);
         access(volume, system, report);
         brick_directories(volume, system, report);
+        sessions(volume, report);
     }
     for peer in &system.gluster.peers {
         if let Some(state) = peer.state.as_ref().filter(|state| state.text == PEER_REJECTED) {
@@ -119,6 +120,21 @@ fn access(volume: &Volume, system: &System, report: &mut Report) {
             );
             report.add(Code::GlusterAllowUnknownNetwork, &allow.at, reason).note_if(!is_typo);
         }
+    }
+}
+
+fn sessions(volume: &Volume, report: &mut Report) {
+    // Releases before 10 wrote the second.
+    let is_session = |key: &str| key.starts_with("secondary") || key.starts_with("slave");
+    for (_, value) in volume.settings.iter().filter(|(key, _)| is_session(key)) {
+        let address = value.text.split_once("ssh://").and_then(|(_, rest)| rest.rsplit_once(':'));
+        let Some((secondary, _)) = address else { continue };
+        let reason = format!(
+            "on Lockstep, the session from {} to {secondary} needs SSH forwarding there, and a trusted certificate \
+             if that site runs GlusterFS with TLS",
+            volume.name
+        );
+        report.add(Code::GlusterGeoAccess, &value.at, reason);
     }
 }
 

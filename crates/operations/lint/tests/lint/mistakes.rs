@@ -113,6 +113,7 @@ cases! {
         "replica/info": "10.0.0.*" => "*", Note GlusterOpenVolume "auth.allow";
         "replica/info": "10.0.0.*" => "11.0.0.*", Warning GlusterAllowUnknownNetwork "auth.allow";
         "replica/info": "-bricks-replica" => "/bricks", Note GlusterBrickIsMountPoint "brick-0";
+        "replica/info": "password=" => "secondary1=1:ssh://far::copy:2\npassword=", Note GlusterGeoAccess "secondary1";
         "peers/bob": "state=3" => "state=6", Warning GlusterPeerRejected "state";
         "fstab": "_netdev," => "", Warning FstabNetdevMissing "/srv";
         "fstab": ",backup-volfile-servers=bob:carol" => "", Note GlusterNoBackupServer "/srv";
