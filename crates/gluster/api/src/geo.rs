@@ -74,6 +74,9 @@ pub struct Session {
     /// The secondary has been seen to be read-only. If it is writable later, it has taken the primary's place.
     #[serde(default)]
     pub was_read_only: bool,
+    /// The servers of the secondary, through any of which the session can connect.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gateways: Vec<String>,
 }
 
 /// Where the secondary's files have come from.

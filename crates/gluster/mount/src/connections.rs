@@ -27,10 +27,11 @@ use gluster_rpc::TlsConfig;
 use parking_lot::{Mutex, RwLock};
 
 use crate::reactor::Reactor;
-use crate::tcp::Tunnel;
+use crate::tunnel::Tunnel;
 use connecting::Connecting;
 use connection::Connection;
 pub use connection::uptime;
+pub use handshake::connect_brick;
 use leasing::Leasing;
 use liveness::{Liveness, PeerState};
 pub use times::TimestampMode;

@@ -40,6 +40,7 @@ mod start;
 mod statedump;
 
 mod tcp;
+pub mod tunnel;
 mod volfile;
 mod volfile_servers;
 mod worker;

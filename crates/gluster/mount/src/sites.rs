@@ -10,43 +10,11 @@ use gluster_format::volfile::{self, Volume as Translator};
 use uuid::Uuid;
 
 use crate::blocking::{Executor, Graph};
-use crate::management::{PORT, Server as Glusterd};
-pub use crate::tcp::Tunnel;
-use crate::tcp::ask_through;
+use crate::tunnel::Tunnel;
 
 const SHARD: &str = "features/shard";
 
 const ABSENT_XATTR: &[u8] = b"user.lockstep.never-set";
-
-/// A connection to the `glusterd` at the other end of a tunnel.
-pub struct RemoteVolume {
-    glusterd: Glusterd,
-    name: String,
-}
-
-impl RemoteVolume {
-    /// # Errors
-    /// If the tunnel fails, or there is no such volume.
-    pub fn connect(tunnel: &dyn Tunnel, host: &str, name: &str) -> io::Result<Self> {
-        let open = |stream| {
-            let mut remote = Self { glusterd: Glusterd::on(stream, host), name: name.to_owned() };
-            remote.volfile().map(|_| remote)
-        };
-        // A `glusterd` with a bind address does not listen on the loopback interface.
-        ask_through(tunnel, "localhost", PORT, open).or_else(|why| match why.kind() {
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
-                ask_through(tunnel, host, PORT, open)
-            }
-            _ => Err(why),
-        })
-    }
-
-    /// # Errors
-    /// If the connection is lost, or the volume is gone.
-    pub fn volfile(&mut self) -> io::Result<String> {
-        self.glusterd.volfile(&self.name)
-    }
-}
 
 /// One volume, with its shards as ordinary files.
 pub struct Site {

@@ -32,51 +32,11 @@ pub fn connect_glusterd(host: &str, port: u16, family: Option<Family>) -> io::Re
     connect(host, port, family, is_secure.then(|| &*DEFAULT_FILES))
 }
 
-/// Reaches the servers of another site, as if from one of them.
-pub trait Tunnel: Send + Sync {
-    /// Opens a socket that leads to `port` of `host`. A failure may show only when the socket is used.
-    ///
-    /// # Errors
-    /// If the tunnel cannot be started.
-    fn open(&self, host: &str, port: u16) -> io::Result<TcpStream>;
-}
-
-/// Like [`connect`], through a tunnel.
+/// Sets the options of a connected socket, and completes the TLS handshake if there is a `context`.
 ///
 /// # Errors
-/// If the tunnel or TLS fails.
-pub fn connect_through(
-    tunnel: &dyn Tunnel,
-    host: &str,
-    port: u16,
-    tls: Option<&TlsConfig>,
-) -> io::Result<Stream> {
-    let context = tls.map(TlsConfig::context).transpose()?;
-    prepare(tunnel.open(host, port)?, context.as_ref())
-}
-
-/// Runs `call` on a new connection to a `glusterd` of another site, whose use of TLS need not be this host's.
-///
-/// # Errors
-/// That of the attempt without TLS.
-pub fn ask_through<T>(
-    tunnel: &dyn Tunnel,
-    host: &str,
-    port: u16,
-    call: impl Fn(Stream) -> io::Result<T>,
-) -> io::Result<T> {
-    call(connect_through(tunnel, host, port, None)?).or_else(|why| {
-        let is_closed = matches!(
-            why.kind(),
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::InvalidData
-        );
-        let secure = is_closed
-            .then(|| connect_through(tunnel, host, port, Some(&TlsConfig::default())).and_then(&call).ok());
-        secure.flatten().ok_or(why)
-    })
-}
-
-fn prepare(stream: TcpStream, context: Option<&Arc<tls::Context>>) -> io::Result<Stream> {
+/// If TLS fails.
+pub fn prepare(stream: TcpStream, context: Option<&Arc<tls::Context>>) -> io::Result<Stream> {
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(IO_TIMEOUT))?;
     stream.set_write_timeout(Some(IO_TIMEOUT))?;

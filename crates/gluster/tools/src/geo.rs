@@ -83,7 +83,12 @@ pub fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
             xml::done(vec![xml::group("geoRep", [xml::text("primary", name), xml::text("secondary", to)])])
         }
         Ok(_) if doing.is_empty() => "geo-replication config updated successfully\n".into(),
-        Ok(_) => format!("{doing} geo-replication session between {name} & {to} has been successful\n"),
+        Ok(remark) => {
+            if let Some(remark) = remark {
+                eprintln!("{remark}");
+            }
+            format!("{doing} geo-replication session between {name} & {to} has been successful\n")
+        }
     })
 }
 

@@ -31,6 +31,11 @@ pub enum GeoChange {
         from: Option<Uuid>,
         to: Uuid,
     },
+    /// Sets [`Session::gateways`].
+    SetGateways {
+        id: Uuid,
+        hosts: Vec<String>,
+    },
     /// Makes a session compare the volumes, by giving it a new id.
     Recheck {
         id: Uuid,
@@ -72,6 +77,11 @@ impl Pool {
                     .filter(|it| it.id == *id && it.owner == *from)
                     .for_each(|it| it.owner = Some(*to));
             }
+            GeoChange::SetGateways { id, hosts } => self
+                .sessions
+                .iter_mut()
+                .filter(|it| it.id == *id)
+                .for_each(|it| it.gateways.clone_from(hosts)),
             GeoChange::Recheck { id, new } => {
                 self.sessions.iter_mut().filter(|it| it.id == *id).for_each(|it| recheck(it, *new))
             }

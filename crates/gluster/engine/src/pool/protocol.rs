@@ -8,7 +8,7 @@
 use gluster_api::Refusal;
 use uuid::Uuid;
 
-use super::{Change, Pool};
+use super::{Change, GeoChange, Pool};
 
 /// The highest protocol that this release understands.
 pub const PROTOCOL: u32 = 1;
@@ -44,6 +44,7 @@ impl Change {
 
             Self::Snapshot(_) => 0,
 
+            Self::Geo(GeoChange::SetGateways { .. }) => 1,
             Self::Geo(_) => 0,
         }
     }

@@ -250,8 +250,10 @@ pub fn check_disperse_option(volume: &Volume, key: &str, value: &str) -> Result<
 fn check_values(volume: &Volume) -> Result<(), Refusal> {
     let is_on = |key: &str| options::is_on(&volume.options, key);
     if is_on("features.read-only") && (is_on("features.worm") || is_on("features.worm-file-level")) {
-        // Upstream rejects WORM on a read-only volume, and gives the reason only in its log.
-        return Refusal::new("Error, Validation Failed");
+        // The first line is upstream's, which gives the reason only in its log.
+        return Refusal::new(
+            "Error, Validation Failed\nfeatures.read-only excludes features.worm and features.worm-file-level",
+        );
     }
     let present = volgen::translators(volume);
     let is_validated = |option: &VolumeOption| match option.name {

@@ -51,6 +51,7 @@ pub fn read_sessions(volume: &Volume) -> Result<Vec<Session>, Refusal> {
             owner: None,
             origin,
             was_read_only: false,
+            gateways: Vec::new(),
         })
     };
     let malformed = |key: &str| {
@@ -116,6 +117,7 @@ mod tests {
             owner: None,
             origin: SessionOrigin::TakenOver,
             was_read_only: false,
+            gateways: Vec::new(),
         };
         read_session_files(&mut session, status, conf).map(|()| session).map_err(|why| why.0)
     }

@@ -230,7 +230,11 @@ fn values_are_validated_only_for_translators_in_the_graph() {
         "'4' in 'option heal-timeout 4' is out of range [5 - 2147483647]",
     );
     pool.apply(&set("features.read-only", "on")).expect("set");
-    refused(&mut pool, &set("features.worm", "on"), "Error, Validation Failed");
+    refused(
+        &mut pool,
+        &set("features.worm", "on"),
+        "Error, Validation Failed\nfeatures.read-only excludes features.worm and features.worm-file-level",
+    );
     pool.apply(&new("v2", 1, bricks(0..1, "/a"))).expect("a plain distributed volume is created");
     let options = vec![("cluster.quorum-type".to_owned(), "x".to_owned())];
     pool.apply(&Change::Set { volume: "v2".into(), options }).expect("the translator is not in the graph");

@@ -10,17 +10,18 @@ use gluster_format::handshake::{SUBDIRECTORY_KEY, SetVolume, SetVolumeReply};
 use gluster_format::lease::FEATURE_KEY;
 use gluster_format::ping_timeout;
 use gluster_format::program::{FOP, HANDSHAKE, Handshake};
-use gluster_format::volfile::boolean;
+use gluster_format::volfile::{Volume as Translator, boolean};
 use gluster_format::write_delegation::{reclaim_pair, reclaims};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_mount_options::Family;
+use gluster_rpc::TlsConfig;
 use gluster_rpc::client::{call, protocol_error};
+use tls::Stream;
 
 use super::connection::Connection;
 use super::{BrickConnections, BrickLink, REFUSAL};
-use crate::management::PORT;
 use crate::portmap;
-use crate::tcp::{ask_through, connect, connect_privileged, connect_through, with_tls_advice};
+use crate::tcp::{connect, connect_privileged, with_tls_advice};
 
 const VOLUME_ID_KEY: &str = "volume-id";
 
@@ -39,6 +40,24 @@ pub(super) fn is_failed_authentication(error: &io::Error) -> bool {
         .is_some_and(|it| it.is_of_authentication)
 }
 
+/// Connects to the brick of a `protocol/client` translator, up to the point of SETVOLUME.
+///
+/// # Errors
+/// If the brick's port is not known, or the connection or TLS fails.
+pub fn connect_brick(brick: &Translator, tls: Option<&TlsConfig>) -> io::Result<Stream> {
+    let get = |key: &str| brick.get(key).unwrap_or_default();
+    let host = get("remote-host");
+    let family = Family::named(get("transport.address-family"));
+    let port = match get("remote-port").parse() {
+        Ok(port) => port,
+        Err(_) => portmap::brick_port(host, get("remote-subvolume"), family)?,
+    };
+    match boolean(get("client-bind-insecure")) {
+        Some(false) => connect_privileged(host, port, family, tls),
+        _ => connect(host, port, family, tls),
+    }
+}
+
 impl BrickConnections {
     /// Makes the bricks of any other volume than the first one refuse this client. A mount must not write to a
     /// new volume that has got the name or the bricks of its own.
@@ -48,21 +67,12 @@ impl BrickConnections {
 
     /// Connects to a brick and performs the SETVOLUME handshake.
     pub(super) fn handshake(&self, link: &BrickLink, count: u32) -> io::Result<Arc<Connection>> {
-        let get = |key: &str| link.translator.get(key).unwrap_or_default();
-        let (host, path) = (get("remote-host"), get("remote-subvolume"));
-        let family = Family::named(get("transport.address-family"));
-        let port = match (get("remote-port").parse(), self.tunnel.get()) {
-            (Ok(port), _) => port,
-            (Err(_), Some(tunnel)) => {
-                ask_through(&**tunnel, host, PORT, |stream| portmap::query(stream, host, path))?
+        let mut stream = match self.tunnel.get() {
+            Some(tunnel) => tunnel.connect_brick(&link.translator)?,
+            None => {
+                let tls = link.tls.lock().clone();
+                connect_brick(&link.translator, tls.as_deref())?
             }
-            (Err(_), None) => portmap::brick_port(host, path, family)?,
-        };
-        let tls = link.tls.lock().clone();
-        let mut stream = match (self.tunnel.get(), boolean(get("client-bind-insecure"))) {
-            (Some(tunnel), _) => connect_through(&**tunnel, host, port, tls.as_deref())?,
-            (None, Some(false)) => connect_privileged(host, port, family, tls.as_deref())?,
-            (None, _) => connect(host, port, family, tls.as_deref())?,
         };
         let peer = stream.socket().peer_addr()?.ip();
         link.is_local.store(peer.is_loopback() || peer == stream.socket().local_addr()?.ip(), Relaxed);

@@ -70,6 +70,7 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     spawn("snapshot-schedule", move || scheduler.follow_schedules())?;
     spawn("snapshot-removal", move || jobs.snapshots.remove_unused_bricks())?;
     spawn("geo-sessions", move || jobs.geo.supervise())?;
+    spawn("geo-relays", move || jobs.relays.serve())?;
     spawn("self-heal", move || jobs.self_heal.supervise())?;
     let _registration = observe::serve(observe::Program::Glusterd, "", move || jobs.reporter.report());
     spawn("peer-monitor", move || jobs.peer_monitor.run())?;

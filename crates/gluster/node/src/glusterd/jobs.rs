@@ -9,7 +9,7 @@ use super::brick_changes::BrickChanges;
 use super::brick_supervisor::BrickSupervisor;
 use super::commands::Commands;
 use super::consensus::{Committed, Consensus, Envelope, RaftHost};
-use super::geo::{GeoAdmin, GeoParticipant, GeoSupervisor};
+use super::geo::{GeoAdmin, GeoParticipant, GeoSupervisor, Relays};
 use super::healing::Healing;
 use super::identity::IdentityReset;
 use super::local_server::LocalServer;
@@ -67,6 +67,7 @@ pub struct Jobs {
     pub bricks: Arc<BrickSupervisor>,
     pub snapshots: Arc<Housekeeping>,
     pub geo: Arc<GeoSupervisor>,
+    pub relays: Arc<Relays>,
     pub identity: Arc<IdentityReset>,
 }
 
@@ -100,6 +101,7 @@ impl Jobs {
             servers: servers.clone(),
             participant: own.geo.clone(),
         });
+        let relays = Arc::new(Relays::new(own.local.clone(), own.consensus.clone(), own.volfiles.clone()));
         let snapshots = own.snapshot_housekeeping(&servers, &proposer);
         let commands =
             own.commands(servers, proposer, peer_admin.clone(), identity.clone(), snapshots.admin.clone());
@@ -160,6 +162,7 @@ impl Jobs {
             bricks,
             snapshots,
             geo,
+            relays,
             identity,
         })
     }

@@ -184,7 +184,10 @@ impl PeerRequests {
                 self.local.configuration.wait_until_reconciled();
                 let pool = self.local.pool();
                 match self.store.write(&pool, &pool) {
-                    Ok(()) if pool.is_handed_back => PeerReply::Done,
+                    Ok(()) if pool.is_handed_back => {
+                        super::geo::release_keys(&self.local.settings);
+                        PeerReply::Done
+                    }
                     Ok(()) => {
                         PeerReply::Refused(Refusal("this server has not applied the hand-back yet".into()))
                     }

@@ -38,6 +38,8 @@ pub struct Settings {
     pub tls: ManagementTls,
     /// `transport.address-family` is `inet6`: new volumes get that option. `glusterd` listens on both families.
     pub prefers_ipv6: bool,
+    /// `mountbroker-geo-replication.USER`: pairs of an account and a volume to which it may geo-replicate.
+    pub geo_accounts: Vec<(String, String)>,
     /// The options that Lockstep does not support.
     pub findings: Vec<Finding>,
 }
@@ -56,6 +58,7 @@ impl Default for Settings {
             tls_options: Vec::new(),
             tls: ManagementTls::default(),
             prefers_ipv6: false,
+            geo_accounts: Vec::new(),
             findings: Vec::new(),
         }
     }
@@ -106,6 +109,10 @@ impl Settings {
         }
         if key.starts_with(gluster_rpc::TLS_OPTION_PREFIX) {
             self.tls_options.push((key.to_owned(), value.to_owned()));
+        }
+        if let Some(user) = key.strip_prefix("mountbroker-geo-replication.") {
+            self.geo_accounts
+                .extend(value.split(',').map(|volume| (user.to_owned(), volume.trim().to_owned())));
         }
         if self.brick_ports.0 > self.brick_ports.1 {
             bail!("base-port {} is beyond max-port {}", self.brick_ports.0, self.brick_ports.1);

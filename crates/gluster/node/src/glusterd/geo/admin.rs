@@ -11,9 +11,9 @@ use gluster_api::{Refusal, Response, VolumeState};
 use gluster_engine::pool::{Change, GeoChange, Pool};
 use uuid::Uuid;
 
-use super::link::Link;
 use super::participant::{GeoReply, GeoRequest};
-use super::{DIRECTORY, keys};
+use super::preparation::Preparation;
+use super::{DIRECTORY, RELAY_PROTOCOL, accounts, gateways, keys};
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
 use crate::glusterd::proposer::Proposer;
@@ -58,8 +58,9 @@ impl GeoAdmin {
                     owner: None,
                     origin,
                     was_read_only: false,
+                    gateways: Vec::new(),
                 };
-                self.create(&pool, session, pushes_keys, verifies, force)?;
+                remark = self.create(&pool, session, pushes_keys, verifies, force)?;
             }
             GeoCommand::Act { primary, secondary, action } => self.act(&pool, primary, secondary, action)?,
             GeoCommand::CreateKeys => {
@@ -73,12 +74,33 @@ impl GeoAdmin {
                 let keys = keys::read(&keys::path(directory, &file)?)?;
                 self.ask_all(&pool, &GeoRequest::StoreKeys { file, keys })?;
             }
-            GeoCommand::AuthorizeKeys { user, file } => {
-                let keys = keys::read(&keys::path(directory, &file)?)?;
-                self.ask_all(&pool, &GeoRequest::AuthorizeKeys { user, keys })?;
-            }
+            GeoCommand::AuthorizeKeys { user, file } => remark = self.authorize(&pool, user, &file)?,
         }
         Ok(Response::Done { remark })
+    }
+
+    /// Installs a file of keys on all servers. Its name, which root has typed, decides to which volume the account
+    /// is admitted. Its content may come from that account.
+    fn authorize(&self, pool: &Pool, user: String, file: &str) -> anyhow::Result<Option<String>> {
+        let keys = keys::read(&keys::path(&self.local.settings.directory, file)?)?;
+        let names = pool.volumes.iter().map(|volume| volume.name.as_str());
+        let named: Vec<&str> =
+            names.filter(|name| user != "root" && keys::is_pushed_for(file, name)).collect();
+        let (volume, remark) = match named[..] {
+            [] => (None, None),
+            [volume] => (Some(volume.to_owned()), None),
+            _ => {
+                let remark = format!(
+                    "The keys are installed, but the file's name fits the volumes {}. To admit {user} to one, add \
+                     the line '{user} VOLUME' to {} on each server",
+                    named.join(" and "),
+                    accounts::path(&self.local.settings).display()
+                );
+                (None, Some(remark))
+            }
+        };
+        self.ask_all(pool, &GeoRequest::AuthorizeKeys { user, keys, volume })?;
+        Ok(remark)
     }
 
     fn ask_all(&self, pool: &Pool, request: &GeoRequest) -> anyhow::Result<Vec<GeoReply>> {
@@ -140,6 +162,7 @@ impl GeoAdmin {
         Ok(())
     }
 
+    /// Changes the secondary's site only after all checks. Returns what the administrator still has to know.
     fn create(
         &self,
         pool: &Pool,
@@ -147,7 +170,7 @@ impl GeoAdmin {
         pushes_keys: bool,
         verifies: bool,
         force: bool,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Option<String>> {
         let change =
             |session: &Session| Change::Geo(GeoChange::Create { session: Box::new(session.clone()), force });
         let existing = pool.sessions.iter().find(|old| old.name() == session.name());
@@ -160,19 +183,26 @@ impl GeoAdmin {
                 .collect::<Vec<_>>(),
         );
         self.proposer.check_readable_by_all(pool, &change(&session))?;
-        let (volume, directory) = (pool.primary(&session.primary)?, &self.local.settings.directory);
+        let volume = pool.primary(&session.primary)?;
         ensure!(
             volume.state == VolumeState::Started,
             "Volume {} needs to be started before geo-replication create",
             volume.name
         );
-        if pushes_keys {
-            keys::push(directory, &session)?;
-        }
         let volfile =
             self.volfiles.client_volfile(pool, &volume.name, true).context("the primary has no volfile")?;
-        let link = Link::open(&session, directory, &session.secondary.host, &volfile)
-            .context("Unable to fetch secondary volume details")?;
+        let settings = &self.local.settings;
+        let may_confine = pool.protocol() >= RELAY_PROTOCOL;
+        let preparation =
+            pushes_keys.then(|| Preparation::begin(settings, &session, may_confine)).transpose()?;
+        let opened = match &preparation {
+            Some(preparation) => preparation.open_link(&session, &volfile),
+            None => {
+                let known = existing.map_or(&[][..], |old| &old.gateways);
+                gateways::open_any(settings, &session, known, &volfile)
+            }
+        };
+        let link = opened.context("Unable to fetch secondary volume details")?;
         session.secondary_id =
             link.sites.secondary.volume_id().context("the secondary's bricks do not report their volume")?;
         ensure!(session.secondary_id != volume.id, "The primary and the secondary are the same volume");
@@ -190,9 +220,16 @@ impl GeoAdmin {
         let objections = Vec::from_iter(survey.shortages().into_iter().chain(filled.as_deref()));
         ensure!(force || !verifies || objections.is_empty(), "{}", objections.join("\n"));
         session.was_read_only = link.sites.secondary.is_read_only() == Some(true);
-        if pushes_keys {
-            keys::make_read_only(&session)?;
+        let mut remark = None;
+        if let Some(preparation) = &preparation {
+            self.proposer.check_majority(pool)?;
+            remark = preparation.complete(&session)?;
         }
-        Ok(self.proposer.commit(change(&session))?)
+        self.proposer.commit(change(&session))?;
+        if let Some(change) = gateways::update(&self.local.pool(), session.id, &link.sites.secondary.hosts) {
+            // The session records its gateways too, once it runs.
+            let _ = self.proposer.commit(change);
+        }
+        Ok(remark)
     }
 }

@@ -1,55 +1,43 @@
 //! The SSH keys with which a primary's servers log in to a secondary's, in the places where GlusterFS has them.
 
 use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::os::unix::process::CommandExt;
+use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use gluster_api::geo::Session;
 
-use super::DIRECTORY;
+use super::accounts::{self, Account};
+use super::{DIRECTORY, authorized_keys, shell};
+use crate::glusterd::settings::Settings;
 
 /// The public keys of all servers.
 pub const COMMON_FILE: &str = "common_secret.pem.pub";
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The only program that a key may run. Lockstep only forwards ports, but GlusterFS needs it after a hand-back.
+/// The only program that a key may run. Lockstep runs none, but GlusterFS needs it after a hand-back.
 const GSYNCD: [&str; 3] = [
     "/usr/libexec/glusterfs/gsyncd",
     "/usr/lib/x86_64-linux-gnu/glusterfs/gsyncd",
     "/usr/lib/aarch64-linux-gnu/glusterfs/gsyncd",
 ];
 
-fn run(command: &mut Command, input: &str) -> anyhow::Result<String> {
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .with_context(|| command.get_program().display().to_string())?;
-    // A program that does not read has failed, and says why.
-    let _ = child.stdin.take().map(|mut stdin| stdin.write_all(input.as_bytes()));
-    let output = child.wait_with_output()?;
-    let [stdout, stderr] =
-        [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    ensure!(output.status.success(), "{}", (stderr + &stdout).trim());
-    Ok(stdout)
-}
-
 /// Creates this server's key if it has none, and returns its line for `authorized_keys`.
 pub fn own_key(working_directory: &Path) -> anyhow::Result<String> {
     let secret = working_directory.join(DIRECTORY).join("secret.pem");
     let public = secret.with_extension("pem.pub");
-    if !public.exists() {
-        fs::create_dir_all(working_directory.join(DIRECTORY))?;
-        let _ = fs::remove_file(&secret);
-        run(Command::new("ssh-keygen").args(["-q", "-t", "ecdsa", "-N", "", "-f"]).arg(&secret), "")?;
+    fs::create_dir_all(working_directory.join(DIRECTORY))?;
+    if !secret.exists() {
+        shell::run(Command::new("ssh-keygen").args(["-q", "-t", "ecdsa", "-N", "", "-f"]).arg(&secret), "")?;
+    } else if !public.exists() {
+        // Secondaries may know this key, so it must not be replaced.
+        let derived = shell::run(Command::new("ssh-keygen").args(["-y", "-P", "", "-f"]).arg(&secret), "");
+        fs::write(&public, derived.with_context(|| format!("{} is unusable: remove it", secret.display()))?)?;
     }
     let program = GSYNCD.iter().find(|path| Path::new(path).exists()).unwrap_or(&GSYNCD[0]);
-    Ok(format!("command=\"{program}\" {}\n", fs::read_to_string(public)?.trim()))
+    Ok(format!("command=\"{program}\" {}\n", read(&public)?.trim()))
 }
 
 /// The path of a file of public keys, from its name relative to the working directory.
@@ -69,69 +57,78 @@ pub fn read(path: &Path) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// Adds those of `keys` that are missing to the user's `authorized_keys`.
-pub fn authorize(user: &str, keys: &str) -> anyhow::Result<()> {
-    const SCRIPT: &str = r#"set -e; umask 077; mkdir -p .ssh; file=.ssh/authorized_keys; touch $file
-        [ -z "$(tail -c 1 $file)" ] || echo >>$file
-        while read -r line; do grep -qxF -- "$line" $file || printf '%s\n' "$line" >>$file; done
-        restorecon -R .ssh 2>/dev/null || true"#;
-    let entry = run(Command::new("getent").args(["passwd", "--", user]), "")
-        .with_context(|| format!("there is no user {user}"))?;
-    let [_, _, uid, gid, _, home, ..] = entry.split(':').collect::<Vec<_>>()[..] else {
-        anyhow::bail!("getent has printed {entry:?}")
-    };
-    // The user could have put a symbolic link there, which root must not follow.
-    run(Command::new("sh").args(["-c", SCRIPT]).uid(uid.parse()?).gid(gid.parse()?).current_dir(home), keys)
-        .map(drop)
+/// The name under which `push-pem` leaves the primary's keys at the secondary's site.
+pub fn pushed_name(session: &Session) -> String {
+    format!("{}_{}_{COMMON_FILE}", session.primary, session.secondary.volume)
 }
 
-/// Installs the pool's keys on all servers of the secondary, and makes its volume read-only. Logs in with root's own key.
-pub fn push(working_directory: &Path, session: &Session) -> anyhow::Result<()> {
-    let (secondary, common) = (&session.secondary, working_directory.join(DIRECTORY).join(COMMON_FILE));
-    ensure!(
-        common.exists(),
-        "{} required for push-pem is not present. Please run \"gluster system:: execute gsec_create\"",
-        common.display()
+/// Whether `file` may be the [`pushed_name`] of a session to `volume`. Names with underscores can make it fit several.
+pub fn is_pushed_for(file: &str, volume: &str) -> bool {
+    file.ends_with(&format!("_{volume}_{COMMON_FILE}"))
+}
+
+/// Lets `keys` log in as `user` on this server, and admits that account to `volume`.
+pub fn authorize(settings: &Settings, user: &str, keys: &str, volume: Option<&str>) -> anyhow::Result<()> {
+    let account = Account::find(user)?;
+    authorized_keys::install(&|script, input| account.run(script, input), keys)?;
+    match volume {
+        Some(volume) => accounts::admit(settings, &account.name, volume),
+        None => Ok(()),
+    }
+}
+
+/// Lets the keys that are confined to this server's relays forward ports, because GlusterFS has no relays.
+pub fn release(settings: &Settings) {
+    let files = fs::read_dir(settings.directory.join(DIRECTORY)).into_iter().flatten().flatten();
+    let mut key_files = files.map(|file| file.path()).filter(|path| path.extension() == Some("pub".as_ref()));
+    if !key_files.any(|path| read(&path).is_ok_and(|keys| authorized_keys::has_confined(&keys))) {
+        return;
+    }
+    let users = accounts::admissions(settings).into_iter().map(|(user, _)| user);
+    for user in users.chain(["root".to_owned()]) {
+        let released = Account::find(&user)
+            .and_then(|account| authorized_keys::release(&|script, input| account.run(script, input)));
+        if let Err(error) = released {
+            tracing::warn!("cannot let the geo-replication keys of {user} forward ports: {error:#}");
+        }
+    }
+}
+
+/// Tells how root admits the session's account on all servers of the secondary, once `push-pem` has left the keys.
+pub fn admission(session: &Session) -> String {
+    let user = &session.secondary.user;
+    let name = pushed_name(session);
+    format!(
+        "To admit {user} on all servers, run as root on {}: cp ~{user}/{name} /var/lib/glusterd/{DIRECTORY}/ && \
+         gluster system:: copy file /{DIRECTORY}/{name} && \
+         gluster system:: execute add_secret_pub {user} {DIRECTORY}/{name}",
+        session.secondary.host
+    )
+}
+
+/// Tells what to do if the secondary does not accept the session's `key`.
+pub fn remedy(session: &Session, key: &Path) -> String {
+    let push = format!(
+        "'gluster system:: execute gsec_create', and then 'gluster volume geo-replication {} {} create push-pem', \
+         with 'force' if the session exists",
+        session.primary, session.secondary
     );
-    let name = format!("{}_{}_{COMMON_FILE}", session.primary, secondary.volume);
-    let (volume, file) = (&secondary.volume, format!("{DIRECTORY}/{name}"));
-    let script = if secondary.user == "root" {
-        format!(
-            "set -e; PATH=$PATH:/usr/sbin:/usr/local/sbin; gluster volume info {volume} >/dev/null; cd \"$(gluster system:: getwd)\"
-             mkdir -p {DIRECTORY}; cat >{file}; gluster system:: copy file /{file}; gluster system:: execute add_secret_pub root {file}"
-        )
+    if !key.exists() {
+        format!("This server has no such key. Run {push}")
+    } else if session.secondary.user == "root" {
+        format!("To install the key, run {push}")
     } else {
-        format!("cat >{name}")
-    };
-    log_in(session, &script, &read(&common)?)
+        format!("To install the key, run {push}. {}", admission(session))
+    }
 }
 
-pub fn make_read_only(session: &Session) -> anyhow::Result<()> {
-    let script = format!(
-        "PATH=$PATH:/usr/sbin:/usr/local/sbin; gluster volume set {} features.read-only on",
-        session.secondary.volume
-    );
-    if session.secondary.user == "root" { log_in(session, &script, "") } else { Ok(()) }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn log_in(session: &Session, script: &str, input: &str) -> anyhow::Result<()> {
-    let (user, host) = (&session.secondary.user, &session.secondary.host);
-    ssh(session, "true", "")
-        .with_context(|| format!("push-pem needs a passwordless SSH login from root to {user}@{host}"))?;
-    ssh(session, script, input).with_context(|| format!("Unable to prepare the secondary on {host}"))
-}
-
-fn ssh(session: &Session, script: &str, input: &str) -> anyhow::Result<()> {
-    let (user, host) = (&session.secondary.user, &session.secondary.host);
-    let mut ssh = Command::new("timeout");
-    ssh.args([
-        "50",
-        "ssh",
-        "-oBatchMode=yes",
-        "-oStrictHostKeyChecking=accept-new",
-        "-oConnectTimeout=10",
-        "-oLogLevel=ERROR",
-    ]);
-    ssh.args(["-p", session.setting("ssh-port"), "-l", user, "--", host, script]);
-    run(&mut ssh, input).map(drop)
+    #[test]
+    fn a_file_of_keys_names_its_volume() {
+        let file = "geo-replication/data_copy_common_secret.pem.pub";
+        assert_eq!(["copy", "data", "opy"].map(|volume| is_pushed_for(file, volume)), [true, false, false]);
+    }
 }

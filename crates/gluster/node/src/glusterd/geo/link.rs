@@ -1,50 +1,58 @@
 //! A session's connections to both volumes.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{anyhow, bail};
+use anyhow::{Context, anyhow, bail};
 use gluster_api::geo::Session;
 use gluster_geo::Volumes;
-use gluster_mount::sites::{RemoteVolume, Sites, Tunnel};
+use gluster_mount::sites::Sites;
+use gluster_mount::tunnel::Tunnel;
 
-use super::tunnel::SshTunnel;
+use super::gateways::Recorder;
+use super::login::{Identity, Login};
+use super::tunnel::{self, Route};
+use crate::glusterd::settings::Settings;
 
 pub struct Link {
     pub sites: Sites,
     pub gateway: String,
-    remote: RemoteVolume,
+    tunnel: Arc<dyn Tunnel>,
+    recorder: Option<Recorder>,
 }
 
 impl Link {
-    /// `volfile` is the primary's.
+    /// Logs in to `gateway` with the session's key. `volfile` is the primary's.
     pub fn open(
+        settings: &Settings,
         session: &Session,
-        working_directory: &Path,
         gateway: &str,
         volfile: &str,
     ) -> anyhow::Result<Self> {
-        let (ssh, name) =
-            (Arc::new(SshTunnel::new(session, working_directory, gateway)), &session.secondary.volume);
-        let explain = |error: std::io::Error| match ssh.message() {
-            message if message.is_empty() || error.kind() == std::io::ErrorKind::NotFound => {
-                anyhow!("{gateway}: {error}")
-            }
-            message => anyhow!("{gateway}: {message}"),
-        };
-        let mut remote = RemoteVolume::connect(&*ssh, gateway, name).map_err(explain)?;
-        let tunnel: Arc<dyn Tunnel> = ssh.clone();
-        let sites = Sites::connect(
-            [&session.primary, volfile],
-            [name, &remote.volfile().map_err(explain)?],
-            &tunnel,
-        )?;
-        let link = Self { sites, gateway: gateway.to_owned(), remote };
+        Self::through(&Login::open(settings, session, gateway, Identity::Session)?, session, volfile)
+    }
+
+    pub fn through(login: &Arc<Login>, session: &Session, volfile: &str) -> anyhow::Result<Self> {
+        let gateway = login.gateway.clone();
+        let name = &session.secondary.volume;
+        let Route { tunnel, detour } = tunnel::open(login, session)?;
+        let remote_volfile =
+            tunnel.volfile().with_context(|| format!("cannot fetch the volfile of {name} from {gateway}"))?;
+        let sites = Sites::connect([&session.primary, volfile], [name, &remote_volfile], &tunnel)?;
+        if let (Some(outage), Some(detour)) = (sites.secondary.outage(), detour) {
+            bail!("the secondary is not available: {outage}. {detour}");
+        }
+        let link = Self { sites, gateway, tunnel, recorder: None };
         link.check_available()?;
         if link.sites.primary.has_shards && !link.sites.secondary.has_shards {
             bail!("the primary has features.shard on, and the secondary needs it too");
         }
         Ok(link)
+    }
+
+    /// Has the secondary's servers recorded now and, if that fails, whenever the link is checked.
+    pub fn with_recorder(self, recorder: Recorder) -> Self {
+        recorder.record(&self.sites.secondary.hosts);
+        Self { recorder: Some(recorder), ..self }
     }
 
     pub fn check_available(&self) -> anyhow::Result<()> {
@@ -56,8 +64,11 @@ impl Link {
 
     /// Whether both volumes still have the volfiles of this link.
     pub fn is_current(&mut self, volfile: &str) -> bool {
+        if let Some(recorder) = &self.recorder {
+            recorder.record(&self.sites.secondary.hosts);
+        }
         self.sites.primary.volfile == volfile
-            && self.remote.volfile().is_ok_and(|text| text == self.sites.secondary.volfile)
+            && self.tunnel.volfile().is_ok_and(|text| text == self.sites.secondary.volfile)
     }
 
     pub const fn volumes(&self) -> Volumes<'_> {

@@ -50,6 +50,9 @@ pub enum GeoRequest {
     AuthorizeKeys {
         user: String,
         keys: String,
+        /// The volume to which the account is admitted.
+        #[serde(default)]
+        volume: Option<String>,
     },
 }
 
@@ -117,7 +120,9 @@ impl GeoParticipant {
                 std::fs::create_dir_all(directory.join(super::DIRECTORY))?;
                 store_files::write_if_changed(&path, &keys)?;
             }
-            GeoRequest::AuthorizeKeys { user, keys } => keys::authorize(&user, &keys)?,
+            GeoRequest::AuthorizeKeys { user, keys, volume } => {
+                keys::authorize(&self.local.settings, &user, &keys, volume.as_deref())?;
+            }
         }
         Ok(GeoReply::Done)
     }

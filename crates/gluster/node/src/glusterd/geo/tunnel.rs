@@ -1,85 +1,108 @@
-//! Carries each connection to the secondary's site through an ssh(1) of its own, which forwards one port.
+//! The primary's end of a relay, and the choice between the relay and forwarded ports.
 
-use std::io::{self, Read};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::os::fd::OwnedFd;
-use std::path::Path;
-use std::process::{Command, Stdio};
+use std::io::{self, BufReader, Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use std::time::Duration;
 
+use anyhow::anyhow;
 use gluster_api::geo::Session;
-use gluster_mount::sites::Tunnel;
-use parking_lot::Mutex;
+use gluster_format::volfile::Volume as Translator;
+use gluster_mount::tunnel::{ForwardingTunnel, Tunnel};
+use threads::Mutex;
 
-/// A session's own options come first, and ssh(1) takes the first value of each.
-const OPTIONS: [&str; 6] = [
-    "-oBatchMode=yes",
-    "-oConnectTimeout=8",
-    "-oServerAliveInterval=5",
-    "-oServerAliveCountMax=3",
-    "-oLogLevel=ERROR",
-    "-oControlPath=none",
-];
+use super::login::{Forwarder, Login, socket_pair};
+use super::relay::protocol::{self, REPLY_BYTES_MAX, Reply, Request, socket_path};
+use super::{BUFFER_BYTES, keys};
 
-const MESSAGE_BYTES_MAX: u64 = 1024;
+/// Longer than a relay may need to look up a brick's port, to connect, and to complete TLS.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(45);
 
-pub struct SshTunnel {
-    /// Without the forwarded port and the gateway.
-    words: Vec<String>,
-    gateway: String,
-    /// What the last ssh(1) that failed has printed.
-    message: Arc<Mutex<String>>,
+/// The timeout of the SETVOLUME that follows.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A tunnel through the relay of the secondary's `glusterd`.
+struct RelayTunnel {
+    login: Arc<Login>,
+    /// The connection on which the volfile is fetched. It also keeps the login open.
+    control: Mutex<UnixStream>,
 }
 
-/// Two connected sockets. The client's code needs TCP.
-fn socket_pair() -> io::Result<(TcpStream, TcpStream)> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let own = TcpStream::connect(listener.local_addr()?)?;
-    let (other, from) = listener.accept()?;
-    other.set_nodelay(true)?;
-    if from == own.local_addr()? {
-        Ok((own, other))
-    } else {
-        Err(io::Error::other("another process has connected to the tunnel"))
-    }
+fn ask(stream: &mut UnixStream, request: &Request) -> io::Result<Reply> {
+    stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+    stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
+    protocol::send(stream, request)?;
+    protocol::receive(stream, REPLY_BYTES_MAX)
 }
 
-impl SshTunnel {
-    pub fn new(session: &Session, working_directory: &Path, gateway: &str) -> Self {
-        let own = [session.setting("ssh-command"), session.setting("ssh-options")].join(" ");
-        let expand = |word: &str| word.replace("${glusterd_workdir}", &working_directory.to_string_lossy());
-        let rest = ["-p", session.setting("ssh-port"), "-l", &session.secondary.user];
-        let words = own.split_whitespace().chain(OPTIONS).chain(rest).map(expand).collect();
-        Self { words, gateway: gateway.to_owned(), message: Arc::default() }
-    }
-
-    pub fn message(&self) -> String {
-        self.message.lock().clone()
-    }
+/// The relay's reply to a request for the volfile, or `None` if the login reaches no relay.
+pub fn probe(login: &Login) -> Option<Reply> {
+    ask(&mut login.connect_relay().ok()?, &Request::Volfile).ok()
 }
 
-impl Tunnel for SshTunnel {
-    fn open(&self, host: &str, port: u16) -> io::Result<TcpStream> {
+impl Tunnel for RelayTunnel {
+    fn volfile(&self) -> io::Result<String> {
+        ask(&mut self.control.lock(), &Request::Volfile)?.outcome.map_err(io::Error::other)
+    }
+
+    fn connect_brick(&self, brick: &Translator) -> io::Result<tls::Stream> {
+        let mut relay = self.login.connect_relay()?;
+        let reply = ask(&mut relay, &Request::Brick { translator: brick.name.clone() })?;
+        reply.outcome.map_err(|why| io::Error::other(format!("from {}: {why}", self.login.gateway)))?;
+        relay.set_read_timeout(None)?;
+        relay.set_write_timeout(None)?;
         let (own, other) = socket_pair()?;
-        let mut ssh = Command::new(&self.words[0]);
-        ssh.args(&self.words[1..])
-            .args(["-W", &format!("[{host}]:{port}"), "--", &self.gateway])
-            .stderr(Stdio::piped());
-        let spawned =
-            ssh.stdin(OwnedFd::from(other.try_clone()?)).stdout(OwnedFd::from(other.try_clone()?)).spawn();
-        let mut child =
-            spawned.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", self.words[0])))?;
-        let message = Arc::clone(&self.message);
-        // The socket closes only after the message has been stored. ssh(1) exits when the other end closes.
-        std::thread::Builder::new().name("ssh".into()).spawn(move || {
-            let mut text = String::new();
-            let _ =
-                child.stderr.take().map(|stderr| stderr.take(MESSAGE_BYTES_MAX).read_to_string(&mut text));
-            if !child.wait().is_ok_and(|status| status.success()) {
-                *message.lock() = text.split_whitespace().collect::<Vec<_>>().join(" ");
-            }
-            drop(other);
-        })?;
-        Ok(own)
+        own.set_nodelay(true)?;
+        own.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
+        own.set_write_timeout(Some(HANDSHAKE_TIMEOUT))?;
+        let ends = Arc::new((other, relay));
+        let same_ends = Arc::clone(&ends);
+        threads::spawn_named("geo-tunnel", move || carry(&ends.0, &ends.1, &ends))?;
+        threads::spawn_named("geo-tunnel", move || carry(&same_ends.1, &same_ends.0, &same_ends))?;
+        tls::Stream::new(own, None)
+    }
+}
+
+/// Copies one direction of a connection, and then ends both. The client reports that end, whatever its cause.
+fn carry(from: impl Read, mut to: impl Write, ends: &(TcpStream, UnixStream)) {
+    let _ = io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, from), &mut to);
+    let _ = ends.0.shutdown(Shutdown::Both);
+    let _ = ends.1.shutdown(Shutdown::Both);
+}
+
+pub struct Route {
+    pub tunnel: Arc<dyn Tunnel>,
+    /// Why the tunnel forwards ports, and what follows from that. `None` if it uses the relay.
+    pub detour: Option<String>,
+}
+
+/// Reaches the secondary through its relay. GlusterFS and earlier releases have none, and need forwarded ports.
+pub fn open(login: &Arc<Login>, session: &Session) -> anyhow::Result<Route> {
+    let gateway = &login.gateway;
+    let volume = &session.secondary.volume;
+    let mut control = login.connect_relay()?;
+    let detour = match ask(&mut control, &Request::Volfile).map(|reply| reply.outcome) {
+        Ok(Ok(_)) => {
+            let tunnel = RelayTunnel { login: Arc::clone(login), control: Mutex::new(control) };
+            return Ok(Route { tunnel: Arc::new(tunnel), detour: None });
+        }
+        Ok(Err(refusal)) => {
+            format!("The relay on {gateway} refuses: {refusal}. {}", keys::admission(session))
+        }
+        Err(_) => format!(
+            "No relay for {volume} answers at {gateway}:{}. Without one, a secondary that uses TLS must trust \
+             this server's certificate",
+            socket_path(volume).display()
+        ),
+    };
+    match ForwardingTunnel::connect(Forwarder(Arc::clone(login)), gateway, volume) {
+        Ok(tunnel) => Ok(Route { tunnel: Arc::new(tunnel), detour: Some(detour) }),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(error.into()),
+        Err(_) if login.has_forwarding_failed() => Err(anyhow!(
+            "sshd on {gateway} does not connect to port 24007: glusterd is down there, or AllowTcpForwarding or \
+             the key's permitopen forbids it. {detour}"
+        )),
+        Err(error) => Err(anyhow!("{error}. {detour}")),
     }
 }
