@@ -144,6 +144,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
 /// dependency in the same layer.
 const WITHIN_LAYER: &[(&str, &str)] = &[
     ("cluster-agents", "cluster-cib"),
+    ("cluster-agents", "cluster-conf"),
     ("cluster-node", "cluster-sbd"),
     ("cluster-controller", "cluster-scheduler"),
     ("fuse", "block"),

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
+use cluster_conf::sbd_file;
 use cluster_model::{Agent, Attributes};
+use conf::{FileSystem, Files};
 
 use crate::catalogue::Implementation;
 use crate::subprocess::{ProcessResult, run_to_completion};
@@ -82,6 +84,19 @@ fn name(program: &Path) -> String {
     program.file_name().unwrap_or_default().display().to_string()
 }
 
+/// The variables that pacemaker.service takes from SBD's file. `fence_sbd` needs them if it has no parameter `devices`.
+fn sbd_variables(files: &impl Files) -> Vec<(String, String)> {
+    let Some(path) = sbd_file::path(files) else { return Vec::new() };
+    let variables = sbd_file::read(files, path).unwrap_or_else(|why| {
+        let file = path.display();
+        tracing::warn!(%file, line = why.line, %why, "cannot pass SBD's settings to a fence agent");
+        Vec::new()
+    });
+    // A NUL in the environment would keep every agent from starting.
+    let is_passed = |own: &sbd_file::Variable| own.name.starts_with("SBD_") && !own.value.contains('\0');
+    variables.into_iter().filter(is_passed).map(|own| (own.name, own.value)).collect()
+}
+
 fn spawn(
     program: &Path,
     node: Option<&str>,
@@ -95,6 +110,7 @@ fn spawn(
     tools::prefer(&mut command);
     // With this, the agents drop their own timeouts in favour of the caller's.
     command.env("PCMK_service", "pacemaker-fenced");
+    command.envs(sbd_variables(&FileSystem));
     run_to_completion(&mut command, &input, timeout)
         .map_err(|source| FenceError::Spawn { agent: name(program), source })
 }

@@ -5,7 +5,7 @@
 //! them by multicast, so for its files the nodes come from cluster.conf and their addresses from the
 //! resolver.
 //!
-//! dlm.conf(5) is parsed into [`DlmSettings`].
+//! dlm.conf(5) is parsed into [`DlmSettings`], and [`sbd_file`] reads the variables of /etc/default/sbd.
 
 #![forbid(unsafe_code)]
 
@@ -16,6 +16,7 @@ mod corosync_keys;
 mod dlm;
 mod fencing;
 mod quorum;
+pub mod sbd_file;
 mod section;
 mod settings;
 mod table;

@@ -47,7 +47,9 @@ pub fn feed(mut watchdog: File, is_healthy: impl Fn() -> bool, shutdown: &Shutdo
         }
         threads::sleep(INTERVAL);
     }
-    if is_healthy() {
-        let _ = watchdog.write_all(MAGIC_CLOSE);
+    if is_healthy()
+        && let Err(why) = watchdog.write_all(MAGIC_CLOSE)
+    {
+        tracing::error!(%why, "cannot disarm the watchdog; it is about to reset this node");
     }
 }

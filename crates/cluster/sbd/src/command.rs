@@ -6,14 +6,15 @@ use std::process::ExitCode;
 use clap::CommandFactory;
 
 use crate::background::{self, Outcome};
+use crate::create::create;
 use crate::devices::{self, Results};
 use crate::disk::{Disk, DiskError, Slot};
-use crate::format::{Header, Message, Timeouts};
+use crate::format::{Message, Timeouts};
 use crate::obstacle::Obstacle;
 use crate::settings::{Arguments, Settings, check_name};
 use crate::{watch, watchdog};
 
-const PROGRAM: &str = "sbd";
+pub const PROGRAM: &str = "sbd";
 
 /// The clap definition of `sbd`, for manual pages and completions.
 pub fn command_line() -> clap::Command {
@@ -84,32 +85,8 @@ fn dispatch(arguments: &Arguments) -> Result<ExitCode, String> {
     }
 }
 
-fn report_failures<T>(results: &Results<T>, outcome: &mut Outcome) {
+pub fn report_failures<T>(results: &Results<T>, outcome: &mut Outcome) {
     devices::failures(results).into_iter().for_each(|failure| outcome.fail(PROGRAM, failure));
-}
-
-fn create(settings: &Settings, outcome: &mut Outcome) {
-    let timeouts = settings.timeouts;
-    if timeouts.msgwait_s / 2 < timeouts.watchdog_s {
-        outcome.errors += "sbd: warning: with a msgwait (-4) below twice the watchdog timeout (-1), a node may count as \
-                           fenced before it is reset\n";
-    }
-    let results = devices::all(settings, move |disk| {
-        let header = Header::new(timeouts);
-        disk.create(&header).map(|()| header)
-    });
-    for (path, header) in
-        results.iter().filter_map(|(path, result)| Some((path.display(), result.as_ref().ok()?)))
-    {
-        outcome.output += &format!(
-            "Initializing device {path}\nCreating version {} header on device {path} (uuid: {})\n\
-             Initializing {} slots on device {path}\nDevice {path} is initialized.\n",
-            header.version(),
-            header.uuid,
-            header.slots
-        );
-    }
-    report_failures(&results, outcome);
 }
 
 fn dump(settings: &Settings, outcome: &mut Outcome) {

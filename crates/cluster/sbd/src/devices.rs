@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::disk::{Activity, Disk, DiskError};
 use crate::format::{Message, seconds};
+use crate::obstacle::command;
 use crate::settings::Settings;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -79,10 +80,16 @@ fn on_majority(
     if results.iter().filter(|(_, result)| result.is_ok()).count() >= majority {
         return Ok(());
     }
-    Err(format!(
-        "the message was not delivered on more than half of the devices: {}",
-        failures(&results).join("; ")
-    ))
+    let failures = failures(&results).join("; ");
+    let mut text = format!("the message was not delivered on more than half of the devices: {failures}");
+    // A device without a result is still being written to, or waited for.
+    let unwritten =
+        results.iter().filter(|(_, result)| result.as_ref().is_err_and(DiskError::precedes_writing));
+    if unwritten.count() < settings.devices.len() {
+        let list = command(&settings.devices, &["list"]);
+        text += &format!(". The node may still find it and obey; `{list}` shows where it is");
+    }
+    Err(text)
 }
 
 /// Puts a message into a node's mailboxes, and waits until the node has obeyed it or was reset by its watchdog.
@@ -99,6 +106,9 @@ pub fn send(settings: &Settings, node: &str, message: Message) -> Result<(), Str
         }
         if !matches!(message, Message::Clear | Message::Exit) {
             std::thread::sleep(seconds(header.timeouts.msgwait_s));
+            if disk.header()? != header {
+                return Err(DiskError::MessageErased);
+            }
         }
         Ok(())
     })

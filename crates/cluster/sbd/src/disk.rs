@@ -24,7 +24,7 @@ pub enum DiskError {
     TooSmall,
     #[error(transparent)]
     Header(#[from] HeaderError),
-    #[error("`{0}` has no slot; sbd has never run under that name")]
+    #[error("`{0}` has no slot; no sbd of that name has read the device since it was initialized")]
     NoSlot(String),
     #[error("all slots are in use")]
     Full,
@@ -34,12 +34,25 @@ pub enum DiskError {
     TimedOut(Duration),
     #[error("`{0}` has not cleared the test message")]
     NoAnswer(String),
-    #[error("its timeouts differ from those with which sbd has started")]
-    OtherTimeouts,
+    #[error("its header has a watchdog timeout of 0; write another with `sbd -d DEVICE create`")]
+    NoWatchdogTimeout,
     #[error("its header, or this node's slot, has changed")]
     Changed,
+    #[error("it was initialized again meanwhile, which may have erased the message")]
+    MessageErased,
     #[error("this node was fenced by {0}, and SBD_STARTMODE is clean")]
     Fenced(String),
+}
+
+impl DiskError {
+    /// Whether a message cannot have been written before this error.
+    pub fn precedes_writing(&self) -> bool {
+        match self {
+            Self::NotABlockDevice | Self::Header(_) | Self::NoSlot(_) => true,
+            Self::Io(why) => matches!(why.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied),
+            _ => false,
+        }
+    }
 }
 
 impl From<io::Error> for DiskError {
@@ -71,6 +84,7 @@ impl Activity {
 }
 
 /// A slot that is in use.
+#[derive(Clone)]
 pub struct Slot {
     pub number: u8,
     pub node: String,
@@ -163,6 +177,17 @@ impl<'a> Disk<'a> {
             std::thread::sleep(seconds(header.timeouts.allocate_s));
         }
         Err(DiskError::NotVerified)
+    }
+
+    /// Gives a slot back to its node after `create` has erased it, unless another node has claimed it. Since all nodes
+    /// return to different slots, none has to wait for the allocation timeout.
+    pub fn restore(&self, header: &Header, former: &Slot) -> Result<(), DiskError> {
+        let is_in_the_way =
+            |slot: &Slot| slot.number == former.number || slot.node.eq_ignore_ascii_case(&former.node);
+        if former.number >= header.slots || self.slots(header)?.iter().any(is_in_the_way) {
+            return Ok(());
+        }
+        self.write(slot_sector(former.number), 1, &format::encode_owner(&former.node))
     }
 
     /// Reads a slot's mailbox, and checks that the slot is still its node's.

@@ -3,7 +3,7 @@
 //! - `watch` is the daemon `sbd watch`. It owns the `watchdog`, reads this node's mailboxes, and has `machine` reset
 //!   the node. The cluster daemon reports its health through [`protocol`].
 //! - `format` is the layout of an SBD device, `disk` accesses one, and `devices` all of them under a time limit.
-//! - `command` has the other commands of `sbd`, and `agent` is the fence agent behind `stonith:external/sbd`.
+//! - `create` initializes devices, `command` has the other commands of `sbd`, and `agent` is the fence agent behind `stonith:external/sbd`.
 //! - [`settings`] reads the options and /etc/default/sbd.
 //! - An [`Obstacle`] tells `lockstep status` why the daemon has not started.
 //!
@@ -13,6 +13,7 @@
 mod agent;
 mod background;
 mod command;
+mod create;
 mod devices;
 mod disk;
 mod format;

@@ -1,23 +1,26 @@
 //! The settings of `sbd`. An option takes precedence over the variable with the same meaning.
 
 mod arguments;
-mod file;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Parser;
+use cluster_conf::sbd_file::{self, Variable};
 use conf::{FileSystem, Files};
 
 use crate::format::{NAME_BYTES_MAX, Timeouts, seconds};
 use crate::machine::Reset;
 pub(crate) use arguments::Arguments;
 use arguments::Options;
-use file::Variable;
-pub use file::path as file_path;
+pub use sbd_file::path as file_path;
 
 const DEVICES_MAX: usize = 3;
+
+/// The variables that concern other commands than `watch`. Fence agents pass on the whole file, in which a mistake that
+/// concerns only the daemon must not prevent fencing.
+const COMMAND_VARIABLES: [&str; 2] = ["SBD_DEVICE", "SBD_WATCHDOG_TIMEOUT"];
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
@@ -65,6 +68,12 @@ impl SettingsError {
     }
 }
 
+impl From<sbd_file::Error> for SettingsError {
+    fn from(error: sbd_file::Error) -> Self {
+        Self { file: None, line: error.line, reason: error.reason }
+    }
+}
+
 impl fmt::Display for SettingsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.file, self.line) {
@@ -106,8 +115,9 @@ impl Settings {
     /// # Errors
     /// If the daemon would refuse them.
     pub fn of_service(files: &impl Files) -> Result<Self, SettingsError> {
-        let Some(path) = file::path(files) else { return Ok(Self::default()) };
-        let settings = file::read(files, path).and_then(|variables| Self::of_file(&variables));
+        let Some(path) = sbd_file::path(files) else { return Ok(Self::default()) };
+        let variables = sbd_file::read(files, path).map_err(SettingsError::from);
+        let settings = variables.and_then(|variables| Self::of_file(&variables));
         settings.map_err(|why| SettingsError { file: Some(path), ..why })
     }
 
@@ -131,7 +141,8 @@ impl Settings {
             let name = name.into_string().ok().filter(|name| name.starts_with("SBD_"))?;
             Some(Variable { name, value: value.to_string_lossy().trim().to_owned(), line: None })
         };
-        let variables: Vec<Variable> = std::env::vars_os().filter_map(variable).collect();
+        let mut variables: Vec<Variable> = std::env::vars_os().filter_map(variable).collect();
+        variables.retain(|own| is_daemon || COMMAND_VARIABLES.contains(&own.name.as_str()));
         let is_bare =
             variables.is_empty() && Options { pid_file: None, ..options.clone() } == Options::default();
         let mut settings = if is_daemon && is_bare {

@@ -3,6 +3,7 @@
 pub mod health;
 mod mailbox;
 mod start;
+mod timeouts;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use crate::protocol::{self, Request, Status};
 use crate::settings::Settings;
 use crate::watchdog::Watchdog;
 use health::{Health, Verdict};
+use timeouts::DeviceTimeouts;
 
 const TICK: Duration = Duration::from_millis(100);
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(2);
@@ -32,12 +34,14 @@ const FLUSH_TIME_MAX: Duration = Duration::from_secs(2);
 /// What the daemon's threads share.
 struct Watcher {
     settings: Settings,
-    timeouts: Timeouts,
     state: Mutex<State>,
 }
 
 struct State {
     health: Health,
+    timeouts: DeviceTimeouts,
+    /// When the watchdog resets the node at the latest, if there is one.
+    resets_after: Option<Duration>,
     /// Why each device has failed since it was last read.
     failures: Vec<Option<DiskError>>,
     is_exit_logged: bool,
@@ -66,7 +70,10 @@ fn run_here(settings: &Settings, mut foreground: Option<Foreground>) -> ExitCode
     let why = if Client::connect(&protocol::socket(), seconds(1)).is_ok() {
         "sbd is already running".to_owned()
     } else {
-        let Err(obstacle) = watch(settings, &mut foreground) else { return ExitCode::SUCCESS };
+        let obstacle = match watch(settings, &mut foreground) {
+            Ok(status) => return status,
+            Err(obstacle) => obstacle,
+        };
         obstacle.record();
         let advice = obstacle.remedy.map(|command| format!("; run `{command}`, and start again"));
         obstacle.reason + &advice.unwrap_or_default()
@@ -77,7 +84,7 @@ fn run_here(settings: &Settings, mut foreground: Option<Foreground>) -> ExitCode
     outcome.print()
 }
 
-fn watch(settings: &Settings, foreground: &mut Option<Foreground>) -> Result<(), Obstacle> {
+fn watch(settings: &Settings, foreground: &mut Option<Foreground>) -> Result<ExitCode, Obstacle> {
     Obstacle::clear();
     let timeouts = start::find_timeouts(settings)?;
     if timeouts.watchdog_s == 0 {
@@ -89,8 +96,14 @@ fn watch(settings: &Settings, foreground: &mut Option<Foreground>) -> Result<(),
     }
     let count = settings.devices.len();
     let health = Health::new(seconds(timeouts.watchdog_s), count, settings.trusts_cluster, boottime());
-    let state = State { health, failures: (0..count).map(|_| None).collect(), is_exit_logged: false };
-    let watcher = Arc::new(Watcher { settings: settings.clone(), timeouts, state: Mutex::new(state) });
+    let state = State {
+        health,
+        timeouts: DeviceTimeouts::new(count, timeouts),
+        resets_after: None,
+        failures: (0..count).map(|_| None).collect(),
+        is_exit_logged: false,
+    };
+    let watcher = Arc::new(Watcher { settings: settings.clone(), state: Mutex::new(state) });
     for device in 0..count {
         let watcher = Arc::clone(&watcher);
         std::thread::spawn(move || mailbox::Reader::new(&watcher, device).run());
@@ -100,18 +113,16 @@ fn watch(settings: &Settings, foreground: &mut Option<Foreground>) -> Result<(),
     let directory = control::run_directory();
     control::create_socket_directory(&directory).map_err(|why| format!("{}: {why}", directory.display()))?;
     let server = Server::bind(&protocol::socket()).map_err(|why| why.to_string())?;
+    let timeouts = watcher.state().timeouts.due().unwrap_or(timeouts);
     let result = arm(settings, &timeouts).map(|watchdog| {
-        let timeout = watchdog.as_ref().map(|own| own.timeout().max(seconds(timeouts.watchdog_s)));
-        watcher.state().health.arm(boottime());
+        let timeout = watcher.note_armed(watchdog.as_ref(), timeouts);
         let served = Arc::clone(&watcher);
-        std::thread::spawn(move || {
-            server.serve_with_roles(access, |_, request| served.answer(request, timeout))
-        });
+        std::thread::spawn(move || server.serve_with_roles(access, |_, request| served.answer(request)));
         Obstacle::clear();
         tracing::info!(devices = count, watchdog_timeout_s = timeout.map(|own| own.as_secs()), "watching");
         readiness::notify("READY=1\nSTATUS=Watching");
         foreground.take().into_iter().for_each(|foreground| foreground.finish(&Outcome::default()));
-        watcher.feed(watchdog, &is_signalled);
+        watcher.feed(watchdog, &is_signalled)
     });
     settings.pid_file.iter().chain([&protocol::socket()]).for_each(|path| drop(std::fs::remove_file(path)));
     Ok(result?)
@@ -131,6 +142,19 @@ fn arm(settings: &Settings, timeouts: &Timeouts) -> Result<Option<Watchdog>, Str
             .map_err(|why| format!("watchdog {}: {why}", path.display()))
     };
     settings.watchdog().map(arm).transpose()
+}
+
+/// Returns the daemon's exit status.
+fn disarm(watchdog: Option<Watchdog>) -> ExitCode {
+    let Some(watchdog) = watchdog else { return ExitCode::SUCCESS };
+    let timeout_s = watchdog.timeout().as_secs();
+    match watchdog.disarm() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(why) => {
+            tracing::error!(%why, timeout_s, "cannot disarm the watchdog; it is about to reset this node");
+            ExitCode::FAILURE
+        }
+    }
 }
 
 /// Returns the flag for a request to exit. The signals that would otherwise kill the daemon, and so reset the node, are
@@ -168,10 +192,35 @@ impl Watcher {
         self.state.lock()
     }
 
-    /// Returns when the daemon may exit.
-    fn feed(&self, mut watchdog: Option<Watchdog>, is_signalled: &AtomicBool) {
-        let timeout = seconds(self.timeouts.watchdog_s);
-        let warning_after = self.settings.warning_after.unwrap_or(timeout * 3 / 5);
+    /// Records that the watchdog has just been given `timeouts`. Returns when it resets the node at the latest.
+    fn note_armed(&self, watchdog: Option<&Watchdog>, timeouts: Timeouts) -> Option<Duration> {
+        let timeout = seconds(timeouts.watchdog_s);
+        let mut state = self.state();
+        state.health.arm(timeout, boottime());
+        state.timeouts.note_applied(timeouts);
+        state.resets_after = watchdog.map(|own| own.timeout().max(timeout));
+        state.resets_after
+    }
+
+    /// Takes up the timeouts of changed headers. That feeds the watchdog, so the node must be healthy.
+    fn follow_headers(&self, watchdog: &mut Option<Watchdog>) {
+        let Some(timeouts) = self.state().timeouts.due() else { return };
+        let set = match watchdog {
+            Some(watchdog) if self.settings.sets_watchdog_timeout => {
+                watchdog.set_timeout(timeouts.watchdog_s)
+            }
+            _ => Ok(()),
+        };
+        self.note_armed(watchdog.as_ref(), timeouts);
+        if let Err(why) = set {
+            tracing::warn!(%why, "cannot set the watchdog timeout; it keeps the former one");
+        }
+        let Timeouts { watchdog_s, msgwait_s, .. } = timeouts;
+        tracing::info!(watchdog_s, msgwait_s, "the devices have new timeouts");
+    }
+
+    /// Returns the exit status when the daemon may exit.
+    fn feed(&self, mut watchdog: Option<Watchdog>, is_signalled: &AtomicBool) -> ExitCode {
         let mut has_warned = false;
         loop {
             if is_signalled.swap(false, Relaxed) {
@@ -179,10 +228,13 @@ impl Watcher {
             }
             let (mut state, now) = (self.state(), boottime());
             let (verdict, starved) = (state.health.judge(now), now.saturating_sub(state.health.fed_at()));
+            let timeout = seconds(state.timeouts.in_effect().watchdog_s);
             drop(state);
+            let warning_after = self.settings.warning_after.unwrap_or(timeout * 3 / 5);
             match verdict {
                 Verdict::Feed => {
                     watchdog.iter_mut().for_each(Watchdog::feed);
+                    self.follow_headers(&mut watchdog);
                     has_warned = false;
                 }
                 Verdict::Starve(why)
@@ -195,7 +247,7 @@ impl Watcher {
                 Verdict::Reset(kind, why) => {
                     self.reset(watchdog, kind, &why, timeout.saturating_sub(starved))
                 }
-                Verdict::Exit => return watchdog.into_iter().for_each(Watchdog::disarm),
+                Verdict::Exit => return disarm(watchdog),
             }
             std::thread::sleep(TICK);
         }
@@ -215,7 +267,9 @@ impl Watcher {
         }
         // The watchdog would cut the dump short.
         match (kind, self.settings.crashdump_timeout_s) {
-            (Reset::Crashdump, 0) => watchdog.take().into_iter().for_each(Watchdog::disarm),
+            (Reset::Crashdump, 0) => {
+                disarm(watchdog.take());
+            }
             (Reset::Crashdump, timeout_s) => {
                 watchdog.iter_mut().for_each(|own| drop(own.set_timeout(timeout_s)))
             }
@@ -255,21 +309,25 @@ impl Watcher {
         let problem = |(device, path): (usize, &std::path::PathBuf)| {
             let why = match &state.failures[device] {
                 Some(failure) => failure.to_string(),
-                None if state.health.is_read(device, boottime()) => return None,
-                None => "it does not answer".to_owned(),
+                None if !state.health.is_read(device, boottime()) => "it does not answer".to_owned(),
+                None if state.timeouts.is_overridden(device) => {
+                    "another device has shorter timeouts, which apply; give all the same with `sbd create`"
+                        .to_owned()
+                }
+                None => return None,
             };
             Some((path.display().to_string(), format!("{}: {why}", path.display())))
         };
         self.settings.devices.iter().enumerate().filter_map(problem).collect()
     }
 
-    /// `timeout` is that of the watchdog, if there is one.
-    fn answer(&self, request: Request, timeout: Option<Duration>) -> Status {
+    fn answer(&self, request: Request) -> Status {
         let mut state = self.state();
         state.health.handle(request, boottime());
         let (mut problems, has_devices) = (self.device_problems(&state), !self.settings.devices.is_empty());
-        let msgwait_s = self.timeouts.msgwait_s;
-        let grace = seconds(self.timeouts.loop_s) + self.settings.io_timeout;
+        let timeout = state.resets_after;
+        let Timeouts { msgwait_s, loop_s, .. } = state.timeouts.in_effect();
+        let grace = seconds(loop_s) + self.settings.io_timeout;
         let gap = match timeout {
             None => Some("sbd runs without a watchdog, so a node that hangs is not reset".to_owned()),
             Some(timeout) if has_devices && seconds(msgwait_s) < timeout + grace => Some(format!(

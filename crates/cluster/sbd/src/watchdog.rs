@@ -6,13 +6,16 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustix::io::Errno;
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
 
 use crate::format::seconds;
 
 /// From linux/watchdog.h.
+const WDIOC_SETOPTIONS: Opcode = opcode::read::<i32>(b'W', 4);
 const WDIOC_SETTIMEOUT: Opcode = opcode::read_write::<i32>(b'W', 6);
 const WDIOC_GETTIMEOUT: Opcode = opcode::read::<i32>(b'W', 7);
+const WDIOS_DISABLECARD: i32 = 1;
 
 /// Disarms the watchdog if it is written before the device is closed, unless the driver has `nowayout`.
 const MAGIC_CLOSE: &[u8] = b"V";
@@ -35,11 +38,23 @@ pub enum WatchdogError {
         "cannot set or read its timeout: {0}; choose a timeout that its driver supports, or keep the driver's with -T"
     )]
     Timeout(io::Error),
+    #[error("cannot set or read its timeout: {0}; {1}")]
+    TimeoutAndDisarm(io::Error, DisarmError),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum DisarmError {
+    #[error("the watchdog stays armed, because its driver has `nowayout`")]
+    NoWayOut,
+    #[error("the watchdog stays armed: {0}")]
+    Write(io::Error),
 }
 
 /// An armed watchdog. It stays armed if it is dropped.
 pub struct Watchdog {
     file: File,
+    /// False for the regular file that stands in for a device.
+    is_device: bool,
     timeout: Duration,
 }
 
@@ -56,21 +71,18 @@ impl Watchdog {
             io::ErrorKind::ResourceBusy => WatchdogError::Busy,
             _ => WatchdogError::Open(why),
         })?;
-        let mut watchdog = Self { file, timeout: seconds(timeout_s) };
-        if kind.is_file() {
-            return Ok(watchdog);
-        }
-        let set = if sets_timeout {
+        let mut watchdog = Self { file, is_device: kind.is_char_device(), timeout: seconds(timeout_s) };
+        let set = if sets_timeout || !watchdog.is_device {
             watchdog.set_timeout(timeout_s)
         } else {
             watchdog.exchange::<WDIOC_GETTIMEOUT>(0)
         };
         match set {
             Ok(()) => Ok(watchdog),
-            Err(why) => {
-                watchdog.disarm();
-                Err(WatchdogError::Timeout(why))
-            }
+            Err(why) => match watchdog.disarm() {
+                Ok(()) => Err(WatchdogError::Timeout(why)),
+                Err(armed) => Err(WatchdogError::TimeoutAndDisarm(why, armed)),
+            },
         }
     }
 
@@ -79,7 +91,12 @@ impl Watchdog {
         self.timeout
     }
 
+    /// The driver also restarts its countdown.
     pub fn set_timeout(&mut self, timeout_s: u32) -> io::Result<()> {
+        if !self.is_device {
+            self.timeout = seconds(timeout_s);
+            return Ok(());
+        }
         self.exchange::<WDIOC_SETTIMEOUT>(timeout_s)
     }
 
@@ -96,8 +113,21 @@ impl Watchdog {
         let _ = self.file.write_all(b"\0");
     }
 
-    pub fn disarm(mut self) {
-        let _ = self.file.write_all(MAGIC_CLOSE);
+    /// Tries both ways, because some drivers know only one. Only the ioctl reveals `nowayout`.
+    pub fn disarm(mut self) -> Result<(), DisarmError> {
+        let disabled = if self.is_device { self.disable() } else { Err(Errno::NOTTY) };
+        let written = self.file.write_all(MAGIC_CLOSE);
+        match disabled {
+            Ok(()) => Ok(()),
+            Err(Errno::BUSY) => Err(DisarmError::NoWayOut),
+            Err(_) => written.map_err(DisarmError::Write),
+        }
+    }
+
+    fn disable(&self) -> Result<(), Errno> {
+        let mut options = WDIOS_DISABLECARD;
+        // SAFETY: the request takes a pointer to an `int`.
+        unsafe { ioctl(&self.file, Updater::<WDIOC_SETOPTIONS, i32>::new(&mut options)) }
     }
 }
 
@@ -125,4 +155,20 @@ pub fn describe_all() -> String {
         }
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_magic_close_is_reported() {
+        let watchdog = |path: &str| Watchdog {
+            file: File::options().append(true).open(path).unwrap(),
+            is_device: false,
+            timeout: seconds(5),
+        };
+        assert!(watchdog("/dev/null").disarm().is_ok());
+        assert!(matches!(watchdog("/dev/full").disarm(), Err(DisarmError::Write(_))));
+    }
 }

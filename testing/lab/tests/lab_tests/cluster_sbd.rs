@@ -302,6 +302,44 @@ fn disk_a_node_counts_as_fenced_only_after_msgwait() {
 }
 
 #[test]
+fn disk_the_timeouts_change_while_the_nodes_run() {
+    if !can_run("disk_the_timeouts_change_while_the_nodes_run") {
+        return;
+    }
+    const SBD: &str = "sbd -d /dev/sbd";
+    // Quorum would hide a node that has lost its disk.
+    let lab = prepare("sbd-timeouts", 2, "SBD_DEVICE=/dev/sbd\\nSBD_PACEMAKER=no");
+    let _disk = SharedDisk::attach(&lab, &["a", "b"], "/dev/sbd");
+    lab.inside("a", &format!("{SBD} -1 4 -4 9 create && {SBD} allocate off"));
+    ["a", "b"].into_iter().for_each(|server| start(&lab, server));
+    configure(&lab, "primitive pill stonith:external/sbd");
+    let before = lab.inside("a", &format!("{SBD} dump; {SBD} list"));
+    assert!(lab.expect_status("a", &format!("{SBD} -1 20 create"), 1).contains("add `-4 40`"));
+    assert_eq!(lab.inside("a", &format!("{SBD} dump; {SBD} list")), before);
+
+    // A message that `create` has erased is no fencing.
+    let slots = lab.inside("a", &format!("{SBD} list"));
+    let erased = format!(
+        "{SBD} message off reset & until {SBD} list | grep -q reset; do sleep 0.1; done; {SBD} -1 60 -4 120 create; wait $!"
+    );
+    let output = lab.expect_status("a", &erased, 1);
+    assert!(output.contains("may have erased the message"), "{output}");
+    assert_eq!(output.matches("has not taken up").count(), 1, "{output}");
+    assert_eq!(lab.inside("a", &format!("{SBD} list")), slots);
+    await_health(&lab);
+
+    let output = lab.inside("a", &format!("{SBD} -1 4 -4 9 create 2>&1"));
+    assert!(output.contains("off cannot be fenced without a slot"), "{output}");
+    assert_eq!(lab.inside("a", &format!("{SBD} list | cut -f 2 | sort")), "a\nb\n");
+    await_health(&lab);
+    // With the longer timeout, b would outlast this wait.
+    lab.inside("b", "rm /dev/sbd");
+    lab.inside("a", &format!("{SBD} -1 4 -4 9 create"));
+    lab.wait_until(Duration::from_secs(30), "b", WAS_RESET);
+    lab.inside("a", "test -e /run/watchdog");
+}
+
+#[test]
 fn disk_one_of_three_may_hang_and_the_unit_follows_corosync() {
     if !can_run("disk_one_of_three_may_hang_and_the_unit_follows_corosync") {
         return;
@@ -327,6 +365,15 @@ fn disk_one_of_three_may_hang_and_the_unit_follows_corosync() {
     );
     lab.wait_until(TIMEOUT, "a", "test \"$(tail -c 1 /run/watchdog)\" = V && ! systemctl is-active sbd");
     lab.inside("a", "systemctl start corosync");
+    // fence_sbd without parameters needs the variable and the PID file.
+    let agent =
+        r#"#!/bin/sh\nkill -0 $(cat /run/sbd.pid) && test "$SBD_DEVICE" = "/dev/xvdb;/dev/xvdc;/dev/xvdd"\n"#;
+    lab.inside("a", &format!("printf '{agent}' > /usr/sbin/fence_test; chmod +x /usr/sbin/fence_test"));
+    lab.wait_until(
+        TIMEOUT,
+        "a",
+        "crm configure primitive pill stonith:fence_test && stonith_admin --query pill",
+    );
     lab.fault(&["volume", "xvdb", "hang"]);
     await_reason(&lab, "a", "/dev/xvdb: it does not answer");
     assert!(lab.expect_status("a", &format!("{sbd} list"), 1).contains("/dev/xvdb: no answer for 3 s"));

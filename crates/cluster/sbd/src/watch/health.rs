@@ -45,8 +45,9 @@ impl Health {
         }
     }
 
-    /// Starts the timeout, when the watchdog has been armed.
-    pub fn arm(&mut self, now: Duration) {
+    /// Starts a timeout, when the watchdog has been armed or has been fed with a new one.
+    pub fn arm(&mut self, timeout: Duration, now: Duration) {
+        self.timeout = timeout;
         self.fed_at = now;
     }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use os::clock::boottime;
 
 use super::Watcher;
-use crate::disk::{Activity, Disk, DiskError};
-use crate::format::{Message, seconds};
+use crate::disk::{Activity, Disk, DiskError, Slot};
+use crate::format::{Header, Message, seconds};
 use crate::machine::Reset;
 
 /// Applies if the header asks for no pause at all.
@@ -16,22 +16,60 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 pub struct Reader<'a> {
     watcher: &'a Watcher,
     device: usize,
-    pause: Duration,
-    /// A message from before this start has been removed, so any message is now meant for this node as it runs.
-    is_cleared: bool,
+    /// The slot that this node has had last. Once there is one, a message from before this start has been removed, so
+    /// any message is meant for this node as it runs.
+    slot: Option<Slot>,
 }
 
 impl<'a> Reader<'a> {
     pub fn new(watcher: &'a Watcher, device: usize) -> Self {
-        Self { watcher, device, pause: seconds(watcher.timeouts.loop_s).max(PAUSE_MIN), is_cleared: false }
+        Self { watcher, device, slot: None }
     }
 
     pub fn run(mut self) {
         loop {
             let Err(why) = self.follow();
-            self.watcher.note_failure(self.device, why);
-            std::thread::sleep(self.pause);
+            // `sbd create` is no failure, and the node cannot be fenced until it has a slot again.
+            if matches!(why, DiskError::Changed) {
+                std::thread::sleep(PAUSE_MIN);
+            } else {
+                self.watcher.note_failure(self.device, why);
+                std::thread::sleep(self.pause());
+            }
         }
+    }
+
+    fn pause(&self) -> Duration {
+        seconds(self.watcher.state().timeouts.in_effect().loop_s).max(PAUSE_MIN)
+    }
+
+    /// Records a read that began at `began`, and has missed no message.
+    fn note_read(&self, began: Duration, pause: Duration) {
+        self.watcher.note_read(self.device, began + pause + self.watcher.settings.io_timeout);
+    }
+
+    fn take_slot(&self, disk: &Disk<'_>, header: &Header) -> Result<Slot, DiskError> {
+        let settings = &self.watcher.settings;
+        if let Some(former) = &self.slot {
+            let began = boottime();
+            if matches!(disk.find(header, &settings.node), Err(DiskError::NoSlot(_))) {
+                // Without a slot there is no message to miss.
+                self.note_read(began, PAUSE_MIN);
+                // With a slot, the other nodes rely on this header's msgwait.
+                while self.watcher.state().timeouts.due().is_some() {
+                    std::thread::sleep(PAUSE_MIN);
+                }
+                disk.restore(header, former)?;
+            }
+            return disk.allocate(header, &settings.node, drop);
+        }
+        let slot = disk.allocate(header, &settings.node, drop)?;
+        if settings.needs_clean_start && !matches!(slot.mailbox.message, Some(Message::Clear | Message::Exit))
+        {
+            return Err(DiskError::Fenced(slot.mailbox.sender));
+        }
+        disk.post(&slot, Message::Clear, "")?;
+        Ok(slot)
     }
 
     fn follow(&mut self) -> Result<Infallible, DiskError> {
@@ -39,19 +77,12 @@ impl<'a> Reader<'a> {
         let path = &settings.devices[self.device];
         let disk = Disk::open(path, &activity)?;
         let header = disk.header()?;
-        if header.timeouts != self.watcher.timeouts {
-            return Err(DiskError::OtherTimeouts);
+        if header.timeouts.watchdog_s == 0 {
+            return Err(DiskError::NoWatchdogTimeout);
         }
-        let slot = disk.allocate(&header, &settings.node, drop)?;
-        if !self.is_cleared {
-            if settings.needs_clean_start
-                && !matches!(slot.mailbox.message, Some(Message::Clear | Message::Exit))
-            {
-                return Err(DiskError::Fenced(slot.mailbox.sender));
-            }
-            disk.post(&slot, Message::Clear, "")?;
-            self.is_cleared = true;
-        }
+        self.watcher.state().timeouts.note_header(self.device, header.timeouts);
+        let slot = self.take_slot(&disk, &header)?;
+        self.slot = Some(slot.clone());
         loop {
             let began = boottime();
             if disk.header()? != header {
@@ -75,8 +106,9 @@ impl<'a> Reader<'a> {
                     disk.post(&slot, Message::Clear, "")?;
                 }
             }
-            self.watcher.note_read(self.device, began + self.pause + settings.io_timeout);
-            std::thread::sleep(self.pause);
+            let pause = self.pause();
+            self.note_read(began, pause);
+            std::thread::sleep(pause);
         }
     }
 }

@@ -54,7 +54,8 @@ pub fn delay(settings: &Settings, timeouts: &Timeouts) {
 
 /// Waits until this node has read its mailbox on enough devices.
 pub fn await_mailboxes(watcher: &Watcher) -> Result<(), Obstacle> {
-    let first_read = seconds(watcher.timeouts.allocate_s) * 2 + watcher.settings.io_timeout;
+    let first_read =
+        seconds(watcher.state().timeouts.in_effect().allocate_s) * 2 + watcher.settings.io_timeout;
     let until = boottime() + watcher.settings.start_timeout.max(first_read);
     loop {
         let state = watcher.state();

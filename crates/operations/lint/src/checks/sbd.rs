@@ -1,11 +1,13 @@
 //! Checks SBD's configuration, with the daemon's own parser, against the CIB and the cluster.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use cluster_sbd::settings::{Settings, file_path};
 use conf::Files;
 
 use crate::input::{Location, Root};
+use crate::model::cib::Primitive;
 use crate::model::{System, Value};
 use crate::{Code, Report};
 
@@ -72,6 +74,7 @@ pub fn check(system: &System, root: &Root, lacks: impl Fn(&Path) -> bool, report
                 "with SBD_DEVICE, a node without quorum is not reset, so its watchdog does not fence it";
             fault(&timeout.at, reason, "remove the property, and configure stonith:fence_sbd");
         }
+        disk_device.into_iter().for_each(|device| check_disks(device, &settings, root, report));
         return;
     }
     if let Some(device) = disk_device {
@@ -88,4 +91,24 @@ pub fn check(system: &System, root: &Root, lacks: impl Fn(&Path) -> bool, report
         let reason = format!("stonith-watchdog-timeout is shorter than the watchdog's {} s", own.as_secs());
         fault(&timeout.at, &reason, &format!("set it to {}", own.as_secs() * 2));
     }
+}
+
+/// A message on a disk that its node does not read would count as fencing all the same.
+fn check_disks(device: &Primitive, settings: &Settings, root: &Root, report: &mut Report) {
+    let (parameter, separator) =
+        if device.agent == "fence_sbd" { ("devices", ',') } else { ("sbd_device", ';') };
+    let Some(value) = device.value_of(parameter) else { return };
+    let listed = value.text.split(separator).map(str::trim).filter(|path| !path.is_empty());
+    let written: BTreeSet<PathBuf> = listed.map(|path| root.identity(Path::new(path))).collect();
+    let read: BTreeSet<PathBuf> = settings.devices.iter().map(|path| root.identity(path)).collect();
+    if written.is_empty() || written == read {
+        return;
+    }
+    let reason = format!("{} sends its messages to other disks than those of SBD_DEVICE", device.id);
+    // In a copy of a server's files, two names of one disk cannot be recognized.
+    let is_uncertain = !read.iter().all(|path| root.exists(path));
+    report
+        .add(Code::FencingSbd, &value.at, reason)
+        .mend(format!("list the same disks in `{parameter}`, separated by `{separator}`"))
+        .note_if(is_uncertain);
 }

@@ -457,6 +457,15 @@ fn sbd_must_fit_the_cluster_and_the_host() {
         (three, WATCHDOG, "SBD_DEVICE=/dev/sdb", true, "without quorum is not reset"),
         (three, WATCHDOG, "\nSBD_OPTS=-Z", true, "2: Lockstep's sbd would not start: SBD_OPTS: -Z"),
         (three, PILL, "", true, "no node reads them"),
+        (two, "primitive pill stonith:fence_sbd", "SBD_DEVICE=/dev/sdb", true, ""),
+        (two, "primitive pill stonith:fence_sbd params devices=/dev/sdb", "SBD_DEVICE=/dev/sdb", true, ""),
+        (
+            two,
+            "primitive pill stonith:fence_sbd params devices=/dev/sdc",
+            "SBD_DEVICE=/dev/sdb",
+            true,
+            "other disks",
+        ),
         (two, WATCHDOG, "", true, "both nodes are reset"),
     ] {
         let found = findings(votes, statement, settings, is_enabled);

@@ -101,3 +101,12 @@ fn the_disks_are_not_left_unwatched_after_the_cluster_daemon_has_died() {
     health.request_exit();
     assert_eq!(run(&mut health, 8..13, idle), "....R");
 }
+
+#[test]
+fn a_new_timeout_replaces_the_first() {
+    for (timeout_s, verdicts) in [(2, ".RRRRRRR"), (8, ".......R")] {
+        let mut health = health(1);
+        health.arm(at(timeout_s), at(1));
+        assert_eq!(run(&mut health, 2..10, idle), verdicts);
+    }
+}

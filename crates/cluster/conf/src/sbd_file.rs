@@ -4,8 +4,6 @@ use std::path::Path;
 
 use conf::Files;
 
-use super::SettingsError;
-
 /// The first of these that exists is read.
 const PATHS: [&str; 2] = ["/etc/default/sbd", "/etc/sysconfig/sbd"];
 
@@ -19,23 +17,36 @@ pub struct Variable {
     pub line: Option<usize>,
 }
 
+/// Why the file cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
+pub struct Error {
+    pub line: Option<usize>,
+    pub reason: String,
+}
+
 /// The configuration file, if there is one.
 pub fn path(files: &impl Files) -> Option<&'static Path> {
     PATHS.into_iter().map(Path::new).find(|path| files.exists(path))
 }
 
-pub fn read(files: &impl Files, path: &Path) -> Result<Vec<Variable>, SettingsError> {
-    let bytes = files.read(path, BYTES_MAX + 1).map_err(|why| SettingsError::new(why.to_string()))?;
+/// # Errors
+/// If the file is unreadable, too large or malformed.
+pub fn read(files: &impl Files, path: &Path) -> Result<Vec<Variable>, Error> {
+    let unreadable = |reason: String| Error { line: None, reason };
+    let bytes = files.read(path, BYTES_MAX + 1).map_err(|why| unreadable(why.to_string()))?;
     if bytes.len() as u64 > BYTES_MAX {
-        return Err(SettingsError::new("the file is larger than 64 KiB"));
+        return Err(unreadable("the file is larger than 64 KiB".to_owned()));
     }
     parse(&String::from_utf8_lossy(&bytes))
 }
 
-pub fn parse(text: &str) -> Result<Vec<Variable>, SettingsError> {
+/// # Errors
+/// At the first line that is neither an assignment nor a comment.
+pub fn parse(text: &str) -> Result<Vec<Variable>, Error> {
     let lines = (1..).zip(text.trim_start_matches('\u{feff}').split('\n').map(str::trim));
     let variable = |(line, text): (usize, &str)| {
-        let invalid = |why: String| SettingsError { line: Some(line), ..SettingsError::new(why) };
+        let invalid = |reason: String| Error { line: Some(line), reason };
         let is_name =
             |name: &str| name.trim_end().bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
         let assignment = text.split_once('=').filter(|(name, _)| is_name(name));
