@@ -2,21 +2,33 @@
 
 use crate::draft::{Draft, Stage};
 use crate::error::{Error, Result};
+use crate::report::Report;
 
 pub struct Plan<'a> {
     draft: Draft<'a>,
     findings: u64,
+    has_dirty_journal: bool,
     next_log_blocks: Vec<u64>,
 }
 
 impl<'a> Plan<'a> {
-    pub(crate) fn new(draft: Draft<'a>, findings: u64, next_log_blocks: Vec<u64>) -> Self {
-        Self { draft, findings, next_log_blocks }
+    pub(crate) fn new(draft: Draft<'a>, report: &Report<'_>, next_log_blocks: Vec<u64>) -> Self {
+        Self {
+            draft,
+            findings: report.count(),
+            has_dirty_journal: report.has_dirty_journal(),
+            next_log_blocks,
+        }
     }
 
     /// The number of findings. Without any, the plan changes nothing.
     pub fn findings(&self) -> u64 {
         self.findings
+    }
+
+    /// Whether the plan replays or clears a journal that no unmount has closed.
+    pub fn has_dirty_journal(&self) -> bool {
+        self.has_dirty_journal
     }
 
     pub(crate) fn draft(&self) -> &Draft<'a> {

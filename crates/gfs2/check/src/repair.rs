@@ -74,7 +74,7 @@ pub fn check<'a>(device: &'a dyn Device, observer: &dyn Observer, now: Timestamp
         Repair { draft: &draft, report, space, system, copier: Copier::new(), misplaced: Vec::new(), now };
     repair.run_rounds(superblock.has_trusted_attributes())?;
     let next_log_blocks = repair.finish(&endings, superblock)?;
-    Ok(Plan::new(draft, report.count(), next_log_blocks))
+    Ok(Plan::new(draft, report, next_log_blocks))
 }
 
 /// Replays the journals, and returns what is left to do to each by its inode.

@@ -37,18 +37,26 @@ pub trait Observer {
 pub(crate) struct Report<'a> {
     observer: &'a dyn Observer,
     count: Cell<u64>,
+    has_dirty_journal: Cell<bool>,
 }
 
 impl<'a> Report<'a> {
     pub fn new(observer: &'a dyn Observer) -> Self {
-        Self { observer, count: Cell::new(0) }
+        Self { observer, count: Cell::new(0), has_dirty_journal: Cell::new(false) }
     }
 
     pub fn count(&self) -> u64 {
         self.count.get()
     }
 
+    pub fn has_dirty_journal(&self) -> bool {
+        self.has_dirty_journal.get()
+    }
+
     pub fn found(&self, kind: FindingKind, text: impl Display) {
+        if kind == FindingKind::DirtyJournal {
+            self.has_dirty_journal.set(true);
+        }
         self.count.set(self.count.get() + 1);
         self.observer.found(Finding { kind, text: text.to_string() });
     }

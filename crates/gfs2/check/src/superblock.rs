@@ -54,7 +54,7 @@ pub(crate) fn read(device: &dyn Device, report: &Report<'_>) -> Result<Superbloc
         superblock.set_lock_proto(unguarded);
     } else if !PROTOCOLS.contains(&protocol.as_str()) {
         // With `lock_nolock`, two nodes could mount it at once.
-        report.damage("superblock: the lock protocol is lost; setting lock_dlm. Check it and the lock table with tunegfs2");
+        report.damage("superblock: the lock protocol is lost; setting lock_dlm. Check the lock table with `tunegfs2 -l`");
         superblock.set_lock_proto("lock_dlm");
     }
     Ok(superblock)

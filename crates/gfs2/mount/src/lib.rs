@@ -9,6 +9,7 @@
 mod admin;
 mod append_order;
 mod attributes;
+mod busy_device;
 mod cached_reads;
 mod caller;
 mod dentry_names;

@@ -14,6 +14,7 @@ use supervisor::mount::{
 };
 use supervisor::supervise;
 
+use crate::busy_device::{self, MountedError};
 use crate::low_space::dirty_share;
 use crate::options::MountRequest;
 use crate::remount::remount;
@@ -73,9 +74,7 @@ fn start(request: &MountRequest) -> Result<(), (u8, String)> {
         Ok(found) if found.is_dir() => {}
         Ok(_) => return Err(failed(format!("{directory} is not a directory"))),
         Err(why) if Errno::from_io_error(&why) == Some(Errno::NOTCONN) => {
-            return Err(failed(format!(
-                "the file system mounted on {directory} has lost its daemon; unmount it first"
-            )));
+            return Err(failed(MountedError::Dead(directory.to_string()).to_string()));
         }
         Err(why) => return Err(failed(format!("{directory}: {why}"))),
     }
@@ -91,6 +90,7 @@ fn start(request: &MountRequest) -> Result<(), (u8, String)> {
     if second_mount::attach(request, warn).map_err(|why| failed(why.to_string()))? {
         return Ok(());
     }
+    busy_device::ensure_unmounted(&request.device).map_err(|why| failed(why.to_string()))?;
     let words = request.daemon_arguments().map_err(start_failure)?;
     let mut command = daemon_command(&request.directory).map_err(start_failure)?;
     command.args(["mount.gfs2", SUPERVISOR, &std::process::id().to_string()]).args(words).current_dir("/");

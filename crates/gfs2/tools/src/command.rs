@@ -4,14 +4,13 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use block::FileDevice;
 use clap::{CommandFactory, Parser, Subcommand};
 use gfs2_fs::admin::Request;
 
 use crate::error::CommandError;
 use crate::mounted::{self, MountArgument};
-use crate::quota;
 use crate::show::show;
+use crate::{device_file, quota};
 
 /// Inspect blocks; manage quotas; freeze, thaw or upgrade a mount
 #[derive(Debug, Parser)]
@@ -76,7 +75,7 @@ pub fn gfs2(args: Vec<OsString>) -> ExitCode {
 fn execute(command: &Command) -> Result<String, CommandError> {
     match command {
         Command::Show { device, what, json } => {
-            let opened = FileDevice::open(device, false);
+            let opened = device_file::open(device, false);
             let disk = opened.map_err(|error| CommandError::Io(device.clone(), error))?;
             let page = show(&disk, what.as_deref())?;
             Ok(if *json { format!("{:#}\n", page.json()) } else { page.text() })

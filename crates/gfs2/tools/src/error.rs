@@ -24,6 +24,11 @@ pub enum CommandError {
     NoDaemon(PathBuf),
     #[error("{}: {}", .0.display(), .1)]
     Control(PathBuf, ControlError),
+    /// The request was sent, so the daemon may have carried it out.
+    #[error("{}: the outcome is unknown, because the mount's daemon has not answered: {why}; {check}", place.display())]
+    Unanswered { place: PathBuf, why: ControlError, check: &'static str },
+    #[error("{why}\n{added} of the new journals were added before that, and stay")]
+    SomeJournalsAdded { added: u32, why: Box<CommandError> },
     /// The mount's daemon refused the request, for the given reason.
     #[error("{}: {}", .0.display(), .1)]
     Refused(PathBuf, String),

@@ -2,6 +2,7 @@
 //!
 //! It lists all findings before it changes anything, and so asks one question where upstream asks one for each.
 
+mod exclusion;
 mod options;
 mod printer;
 mod undo_file;
@@ -23,9 +24,9 @@ use rustix::fs::OFlags;
 use rustix::io::Errno;
 use zerocopy::IntoBytes;
 
-use crate::other_nodes::{self, Use};
 use crate::reader::Reader;
-use crate::{contents, strerror};
+use crate::{contents, device_file, strerror};
+use exclusion::{ensure_still_unused, ensure_unused};
 pub use options::command_line;
 use options::{Mode, Options};
 use printer::Printer;
@@ -85,7 +86,7 @@ fn run(options: &Options) -> Result<Status, Failure> {
     let device = open(&options.device, options.mode != Mode::No)?;
     let printer = Printer::new(options.verbosity);
     if let Some(file) = &options.undo {
-        ensure_unused(&device, &options.device, &printer)?;
+        ensure_unused(&device, options, &printer)?;
         return restore(file, &device, options.is_forced, &printer);
     }
     printer.cancel_on_signals().map_err(|why| (Status::Failed, strerror(&why)))?;
@@ -100,7 +101,7 @@ fn run(options: &Options) -> Result<Status, Failure> {
             return Err((Status::Failed, text.to_owned()));
         }
     }
-    ensure_unused(&device, &options.device, &printer)?;
+    ensure_unused(&device, options, &printer)?;
     let status = match options.mode {
         Mode::No => check(&device, &printer).map(|plan| decline(&plan, &printer)),
         _ => repair(&device, options, &printer),
@@ -128,11 +129,12 @@ fn decline(plan: &Plan<'_>, printer: &Printer) -> Status {
 fn repair(device: &FileDevice, options: &Options, printer: &Printer) -> Result<Status, Failure> {
     let undo_file = options.undo_file.as_deref().map(UndoFile::create).transpose()?;
     let unwritable = |why: io::Error| failure(Error::Write(why));
-    let device = Guarded::new(device).map_err(unwritable)?;
-    let prepared = check(&device, printer).and_then(|plan| {
+    let guarded = Guarded::new(device).map_err(unwritable)?;
+    let prepared = check(&guarded, printer).and_then(|plan| {
         let is_wanted = plan.findings() > 0
             && (options.mode != Mode::Ask || printer.confirm(plan.findings()).map_err(failure)?);
         if is_wanted {
+            ensure_still_unused(device, options, &plan)?;
             undo_file.iter().try_for_each(|file| file.save(&plan))?;
             printer.check_canceled().map_err(failure)?;
             undo_file.into_iter().for_each(UndoFile::keep);
@@ -145,7 +147,7 @@ fn repair(device: &FileDevice, options: &Options, printer: &Printer) -> Result<S
             plan.write().map(|()| Status::Repaired).map_err(failure)
         }
         unwritten => {
-            device.release().map_err(unwritable)?;
+            guarded.release().map_err(unwritable)?;
             unwritten.map(|(plan, _)| decline(&plan, printer))
         }
     }
@@ -153,11 +155,9 @@ fn repair(device: &FileDevice, options: &Options, printer: &Printer) -> Result<S
 
 /// `O_EXCL` fails on a block device that this node has mounted, and keeps it from being mounted.
 fn open(path: &Path, is_writable: bool) -> Result<FileDevice, Failure> {
-    let file = File::options()
-        .read(true)
-        .write(is_writable)
-        .custom_flags(OFlags::EXCL.bits().cast_signed())
-        .open(path);
+    let mut options = File::options();
+    options.read(true).write(is_writable).custom_flags(OFlags::EXCL.bits().cast_signed());
+    let file = device_file::check_kind(path).and_then(|()| options.open(path));
     let device = file.and_then(FileDevice::of).map_err(|error| match Errno::from_io_error(&error) {
         Some(Errno::BUSY) => (Status::Usage, "the device is busy. Unmount it on all nodes".to_owned()),
         _ => (Status::Usage, format!("unable to open the device: {}", strerror(&error))),
@@ -205,22 +205,5 @@ fn ensure_not_reformatted(device: &FileDevice, path: &Path) -> Result<(), Failur
             Status::Failed,
             format!("it has no GFS2 superblock, and cannot be probed for another: {why}"),
         )),
-    }
-}
-
-fn ensure_unused(device: &FileDevice, path: &Path, printer: &Printer) -> Result<(), Failure> {
-    match other_nodes::find_use(device, path) {
-        Use::Mounted { why, unless, remedy } => {
-            Err((Status::Usage, format!("{why}. Unmount it on all nodes first. If {unless}, {remedy}")))
-        }
-        Use::Dirty(journal)
-            if stored_superblock(device).is_some_and(|stored| stored.lock_proto() == "lock_dlm") =>
-        {
-            printer.warn(format_args!(
-                "Warning: {journal} is dirty, and no lock manager runs here to tell whether another node has it mounted."
-            ));
-            Ok(())
-        }
-        Use::Dirty(_) | Use::None => Ok(()),
     }
 }

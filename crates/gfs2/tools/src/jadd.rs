@@ -106,15 +106,18 @@ fn add(place: &Path, new: &NewJournals, matches: &ArgMatches) -> Result<String, 
     let mount = mount.ok_or_else(|| CommandError::NotGfs2(place.into()))?;
     let block = check_fit(&mount, new)?;
     let mut journals = 0;
-    for _ in 0..new.journals {
+    for added in 0..new.journals {
         let blocks = (u64::from(new.journal_mib) << 20) >> block.shift();
         let request = Request::AddJournal {
             mib: new.journal_mib,
             quota_change_mib: new.quota_change_mib,
             sequence: fastrand::u64(..blocks),
         };
-        if let Reply::Journals(now) = mounted::call(place, &request)? {
-            journals = now;
+        match mounted::call(place, &request) {
+            Ok(Reply::Journals(now)) => journals = now,
+            Ok(_) => {}
+            Err(why) if added == 0 => return Err(why),
+            Err(why) => return Err(CommandError::SomeJournalsAdded { added, why: Box::new(why) }),
         }
     }
     if matches.get_flag("q") && !matches.get_flag("D") {

@@ -9,6 +9,7 @@
 mod accounts;
 mod command;
 mod contents;
+mod device_file;
 mod error;
 mod fsck;
 mod getopt;

@@ -106,12 +106,14 @@ fn make(options: &Options) -> Result<(), Exit> {
 fn ensure_unused(device: &FileDevice, path: &Path) -> Result<(), Exit> {
     let name = path.display();
     match other_nodes::find_use(device, path) {
-        Use::Mounted { why, unless, .. } => {
-            let text =
-                format!("{name}: {why}. Unmount it there first. If {unless}, run `wipefs --all {name}`.\n");
+        Use::Mounted(evidence) => {
+            let unless = evidence.misleads_if();
+            let text = format!(
+                "{name}: {evidence}. Unmount it there first. If {unless}, run `wipefs --all {name}`.\n"
+            );
             return Err(Exit::Failed(text, Exit::DEVICE));
         }
-        Use::Dirty(journal) => eprintln!(
+        Use::Dirty { journal, .. } => eprintln!(
             "Warning: {journal} on {name} is not clean. A node has crashed, or still has the file system mounted."
         ),
         Use::None => {}
@@ -120,7 +122,8 @@ fn ensure_unused(device: &FileDevice, path: &Path) -> Result<(), Exit> {
 }
 
 fn open(path: &Path) -> Result<FileDevice, Exit> {
-    let device = FileDevice::open_exclusively(path).map_err(|error| match error.kind() {
+    let opened = crate::device_file::check_kind(path).and_then(|()| FileDevice::open_exclusively(path));
+    let device = opened.map_err(|error| match error.kind() {
         std::io::ErrorKind::InvalidInput => {
             let text = format!("'{}' is not a block device or regular file\n", path.display());
             Exit::Failed(text, Exit::DEVICE)

@@ -55,9 +55,26 @@ pub fn call(place: &Path, request: &Request) -> Result<Reply, CommandError> {
             error => CommandError::Control(place.into(), error),
         },
     )?;
-    match client.call(request).map_err(|error| CommandError::Control(place.into(), error))? {
-        Reply::Refused(why) => Err(CommandError::Refused(place.into(), why)),
-        reply => Ok(reply),
+    match (client.call(request), way_to_check(request)) {
+        (Ok(Reply::Refused(why)), _) => Err(CommandError::Refused(place.into(), why)),
+        (Ok(reply), _) => Ok(reply),
+        (Err(why @ (ControlError::Closed { .. } | ControlError::Transfer { .. })), Some(check)) => {
+            Err(CommandError::Unanswered { place: place.into(), why, check })
+        }
+        (Err(why), _) => Err(CommandError::Control(place.into(), why)),
+    }
+}
+
+/// How to find out whether a request has taken effect, if it has any.
+fn way_to_check(request: &Request) -> Option<&'static str> {
+    match request {
+        Request::Quotas | Request::CheckUpgrade | Request::Grow { is_dry_run: true, .. } => None,
+        Request::Limit(..) | Request::Warn(..) | Request::Used(..) => {
+            Some("check with `lockstep gfs2 quota list`")
+        }
+        Request::Grow { .. } => Some("`gfs2_grow -T` shows whether there is still room to grow"),
+        Request::AddJournal { .. } => Some("`lockstep gfs2 show DEVICE jindex` lists the journals"),
+        Request::Freeze | Request::Thaw | Request::Upgrade => Some("check with `lockstep status`"),
     }
 }
 

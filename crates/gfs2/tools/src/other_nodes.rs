@@ -18,49 +18,83 @@ use crate::reader::Reader;
 use live_lock::LiveLock;
 
 /// What is known of other nodes' use of a device.
+#[derive(Debug, Eq, PartialEq)]
 pub enum Use {
     None,
-    /// This journal is dirty, and nothing says whether its node is alive.
-    Dirty(String),
-    Mounted {
-        why: String,
-        /// The case in which the evidence misleads.
-        unless: &'static str,
-        /// What then removes the evidence, and keeps the data.
-        remedy: &'static str,
+    /// This journal is dirty, and its node may be alive. A file system for one node has no `doubt`: after its crash,
+    /// nothing could ever tell.
+    Dirty {
+        journal: String,
+        doubt: Option<Doubt>,
     },
+    Mounted(Evidence),
 }
 
+/// Why the node of a dirty journal may be alive.
+#[derive(Debug, Eq, PartialEq, thiserror::Error)]
+pub enum Doubt {
+    #[error("no lock manager can tell this node whether another has it mounted")]
+    NoLockManager,
+    #[error("the cluster has not seen these nodes leave, nor fenced them: {}", .0.join(", "))]
+    Unfenced(Vec<String>),
+}
+
+/// Why another node has a file system mounted, or seems to.
+#[derive(Debug, Eq, PartialEq, thiserror::Error)]
+pub enum Evidence {
+    #[error("the file system {table} is mounted in the cluster")]
+    LiveLock { table: String },
+    #[error("another node seems to have {table} mounted; its lockspace cannot be joined: {why}")]
+    Lockspace { table: String, why: String },
+    #[error("{journal} is in use and the DRBD peer is Primary, so the peer seems to have it mounted")]
+    PrimaryPeer { journal: String },
+}
+
+impl Evidence {
+    /// The case in which no other node has the device mounted after all.
+    pub fn misleads_if(&self) -> &'static str {
+        match self {
+            Self::LiveLock { .. } => "this device is a copy of it",
+            Self::Lockspace { .. } => "no node has this device mounted",
+            Self::PrimaryPeer { .. } => "a crash has left the journal in that state",
+        }
+    }
+}
+
+/// Looks for a dirty journal by itself. It misses one that damage hides, and ignores those behind a wiped superblock.
 pub fn find_use(device: &FileDevice, path: &Path) -> Use {
-    let Ok(reader) = Reader::new(device) else { return Use::None };
-    if !device.is_block_device() || Superblock::read(reader.superblock.as_bytes()).is_err() {
+    let reader = Reader::new(device).ok().filter(|own| Superblock::read(own.superblock.as_bytes()).is_ok());
+    let journal = reader.as_ref().and_then(journals::first_dirty);
+    find_use_with(device, path, journal)
+}
+
+/// `dirty_journal` names a journal that the caller has found dirty.
+pub fn find_use_with(device: &FileDevice, path: &Path, dirty_journal: Option<String>) -> Use {
+    if !device.is_block_device() {
         return Use::None;
     }
-    let table = reader.superblock.lock_table();
-    let is_shared = reader.superblock.lock_proto() == "lock_dlm";
-    match if is_shared { live_lock::probe(&table) } else { LiveLock::Unknown } {
-        LiveLock::Free => Use::None,
-        LiveLock::Held => Use::Mounted {
-            why: format!("the file system {table} is mounted in the cluster"),
-            unless: "this device is a copy of it",
-            remedy: "run `tunegfs2 -o lockproto=lock_nolock` on the copy",
-        },
-        LiveLock::Refused(why) => Use::Mounted {
-            why: format!("another node seems to have {table} mounted; its lockspace cannot be joined: {why}"),
-            unless: "no node has this device mounted",
-            remedy: "stop the lock manager on this node",
-        },
-        LiveLock::Unknown => match journals::first_dirty(&reader) {
-            None => Use::None,
-            Some(journal) if is_peer_primary(path) => Use::Mounted {
-                why: format!(
-                    "{journal} is in use and the DRBD peer is Primary, so the peer seems to have it mounted"
-                ),
-                unless: "a crash has left the journal in that state",
-                remedy: "make the peer Secondary",
-            },
-            Some(journal) => Use::Dirty(journal),
-        },
+    let stored = Reader::new(device).ok().map(|reader| reader.superblock);
+    let superblock = stored.and_then(|stored| Superblock::read(stored.as_bytes()).ok());
+    // A damaged superblock may have been a shared one, and a repair renames the protocol to `fsck_nolock`.
+    let is_shared = superblock.is_none_or(|own| !own.lock_proto().ends_with("_nolock"));
+    let table = superblock.map(|own| own.lock_table()).unwrap_or_default();
+    let lock = is_shared.then(|| live_lock::probe(&table));
+    judge(table, lock, dirty_journal, is_peer_primary(path))
+}
+
+/// `lock` is `None` for a file system that was made for one node.
+fn judge(table: String, lock: Option<LiveLock>, dirty_journal: Option<String>, is_peer_primary: bool) -> Use {
+    match (lock, dirty_journal) {
+        (Some(LiveLock::Held), _) => Use::Mounted(Evidence::LiveLock { table }),
+        (Some(LiveLock::Refused(why)), _) => Use::Mounted(Evidence::Lockspace { table, why }),
+        (_, None) => Use::None,
+        (Some(LiveLock::Free { unfenced }), Some(_)) if unfenced.is_empty() => Use::None,
+        (_, Some(journal)) if is_peer_primary => Use::Mounted(Evidence::PrimaryPeer { journal }),
+        (Some(LiveLock::Free { unfenced }), Some(journal)) => {
+            Use::Dirty { journal, doubt: Some(Doubt::Unfenced(unfenced)) }
+        }
+        (Some(LiveLock::Unknown), Some(journal)) => Use::Dirty { journal, doubt: Some(Doubt::NoLockManager) },
+        (None, Some(journal)) => Use::Dirty { journal, doubt: None },
     }
 }
 
@@ -83,7 +117,24 @@ fn minor_with_primary_peer(line: &str) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
-    use super::minor_with_primary_peer;
+    use super::*;
+
+    #[test]
+    fn only_a_free_lock_in_a_cluster_without_unfenced_nodes_explains_a_dirty_journal() {
+        let journal = || "journal1".to_owned();
+        let dirty = |lock, is_peer_primary| judge("a:b".to_owned(), lock, Some(journal()), is_peer_primary);
+        let doubted = |doubt| Use::Dirty { journal: journal(), doubt };
+        let lost = || vec!["bravo".to_owned()];
+        assert_eq!(dirty(Some(LiveLock::Free { unfenced: Vec::new() }), true), Use::None);
+        assert_eq!(
+            dirty(Some(LiveLock::Free { unfenced: lost() }), false),
+            doubted(Some(Doubt::Unfenced(lost())))
+        );
+        assert_eq!(dirty(Some(LiveLock::Unknown), false), doubted(Some(Doubt::NoLockManager)));
+        assert_eq!(dirty(None, false), doubted(None));
+        assert_eq!(dirty(None, true), Use::Mounted(Evidence::PrimaryPeer { journal: journal() }));
+        assert_eq!(judge("a:b".to_owned(), Some(LiveLock::Unknown), None, true), Use::None);
+    }
 
     #[test]
     fn only_the_peers_role_counts() {

@@ -14,7 +14,7 @@ use uuid::Uuid;
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::getopt::{self, flag, option, value};
-use crate::{lock_table, strerror};
+use crate::{device_file, lock_table, strerror};
 
 const USAGE: &str =
     "Usage: tunegfs2 [-hlV] [-L <label>] [-U <UUID>] [-o <mount options>] [-r <version>] <device>\n";
@@ -110,7 +110,7 @@ fn run(matches: &ArgMatches) -> Result<String, Failure> {
 }
 
 fn open(path: &Path, writes: bool) -> Result<FileDevice, Failure> {
-    FileDevice::open(path, writes)
+    device_file::open(path, writes)
         .map_err(|error| (format!("Unable to open device {}: {}", path.display(), strerror(&error)), DEVICE))
 }
 

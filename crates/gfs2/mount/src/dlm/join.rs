@@ -19,7 +19,9 @@ const CONNECT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The reason why the mount cannot join its lockspace.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    #[error("the lock table `{0}` is not CLUSTER:NAME; change it with `tunegfs2 -o locktable=CLUSTER:NAME`")]
+    #[error(
+        "the lock table `{0}` is not CLUSTER:NAME; while no node has the file system mounted, change it with `tunegfs2 -o locktable=CLUSTER:NAME`"
+    )]
     InvalidLockTable(String),
     #[error(
         "the file system was made for a cluster, but the cluster daemon is not running on this node, nor is dlm_controld; start one or, if no other node has the file system mounted, use `-o lockproto=lock_nolock`"

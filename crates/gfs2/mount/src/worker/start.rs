@@ -1,8 +1,7 @@
 //! The two ways in which a worker gets its file system and FUSE session: by mounting, or from its predecessor.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::os::fd::AsFd;
-use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 
 use block::Device;
@@ -15,11 +14,11 @@ use super::disk::{Disk, Locking};
 use super::error::{WorkerError, supervisor_failed, system};
 use super::inherited::{Predecessor, REDO};
 use super::{session, shared};
-use crate::dlm;
 use crate::handler::Mounted;
 use crate::kernel_cache::KernelCache;
 use crate::options::MountRequest;
 use crate::start::NOT_RESTARTABLE;
+use crate::{busy_device, dlm};
 
 /// A mount that is ready to be served.
 pub(super) struct Started {
@@ -51,12 +50,10 @@ pub(super) fn mount(
             supervisor.store(REDO, &[], &[redo.as_fd()]).map_err(supervisor_failed)?;
         }
     }
-    // `O_EXCL` fails if the device is mounted.
-    let exclusive_open = OpenOptions::new()
-        .read(true)
-        .custom_flags(libc::O_EXCL)
-        .open(&request.device)
-        .map_err(system("the device is in use"))?;
+    let exclusive_open = busy_device::claim(&request.device).map_err(|why| match why.kind() {
+        std::io::ErrorKind::ResourceBusy => system("the device is in use")(why),
+        _ => system("cannot open the device")(why),
+    })?;
     let disk = Disk::open(request, locking)?;
     disk.drop_cache()?;
     disk.check_sector_size()?;

@@ -8,7 +8,8 @@ use clap::{Arg, ArgAction, Command, ValueHint, value_parser};
 use super::{Failure, Status};
 use crate::getopt::{self, flag};
 
-const USAGE: &str = "Usage: fsck.gfs2 [-afhnpqvVy] [--undo-file <file> | --undo <file>] <device>";
+const USAGE: &str =
+    "Usage: fsck.gfs2 [-afhnpqvVy] [--confirm-off] [--is-copy] [--undo-file <file> | --undo <file>] <device>";
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Mode {
@@ -22,6 +23,10 @@ pub struct Options {
     pub device: PathBuf,
     pub mode: Mode,
     pub is_forced: bool,
+    /// The administrator has confirmed that every other node is off, or has the file system unmounted.
+    pub are_others_off: bool,
+    /// The device is a copy, so a mount with its lock table is one of the original.
+    pub is_copy: bool,
     /// The number of `-v`, less that of `-q`.
     pub verbosity: i16,
     pub undo_file: Option<PathBuf>,
@@ -33,6 +38,9 @@ pub fn command_line() -> Command {
         Arg::new(name).value_parser(value_parser!(PathBuf)).value_hint(ValueHint::AnyPath)
     };
     let file = |name: &'static str, help: &'static str| path(name).long(name).value_name("file").help(help);
+    let switch = |name: &'static str, help: &'static str| {
+        Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
+    };
     getopt::program("fsck.gfs2")
         .about("Check and repair a file system that no node has mounted")
         .after_help(
@@ -47,6 +55,8 @@ pub fn command_line() -> Command {
         .arg(flag("v", "Print each step of the check").action(ArgAction::Count))
         .arg(flag("V", "Print the version"))
         .arg(flag("y", "Repair without asking"))
+        .arg(switch("confirm-off", "Confirm that every other node is off, or has it unmounted. If one has not, a repair destroys the file system"))
+        .arg(switch("is-copy", "Confirm that the device is a copy or a snapshot that no node has mounted, although its original may be"))
         .arg(file("undo-file", "Save what the repair overwrites in this new file").conflicts_with("n"))
         .arg(file("undo", "Take back the repair that has made this file").conflicts_with_all(["undo-file", "a", "n", "p"]))
         .arg(path("device").help("The block device or image file"))
@@ -86,6 +96,8 @@ impl Options {
             device: path("device").ok_or_else(|| usage("No device specified (Please use '-h' for help)"))?,
             mode,
             is_forced: matches.get_flag("f"),
+            are_others_off: matches.get_flag("confirm-off"),
+            is_copy: matches.get_flag("is-copy"),
             verbosity: i16::from(matches.get_count("v")) - i16::from(matches.get_count("q")),
             undo_file: path("undo-file"),
             undo: path("undo"),

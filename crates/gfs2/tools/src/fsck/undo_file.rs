@@ -10,7 +10,7 @@ use gfs2_check::{Plan, undo};
 
 use super::printer::Printer;
 use super::{Failure, Status};
-use crate::strerror;
+use crate::{device_file, strerror};
 
 /// It is created before the check, so that a bad path costs no time, and removed unless it is kept.
 pub struct UndoFile<'a> {
@@ -70,7 +70,8 @@ pub fn restore(
     is_forced: bool,
     printer: &Printer,
 ) -> Result<Status, Failure> {
-    let file = File::open(path)
+    let file = device_file::check_kind(path)
+        .and_then(|()| File::open(path))
         .map_err(|why| (Status::Usage, format!("cannot open {}: {}", path.display(), strerror(&why))))?;
     let blocks = undo::restore(BufReader::new(file), device, is_forced)
         .map_err(|why| (Status::Failed, why.to_string()))?;

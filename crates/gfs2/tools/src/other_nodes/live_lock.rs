@@ -21,7 +21,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const LOCK: u64 = 1;
 
 pub enum LiveLock {
-    Free,
+    /// No member holds the lock. These absent nodes were not fenced, and may still have the file system mounted.
+    Free { unfenced: Vec<String> },
     /// A node holds the lock, or has the lockspace while that cannot grant locks.
     Held,
     /// The lock manager has refused the lockspace for this reason, such as a member that it cannot work with.
@@ -33,7 +34,10 @@ pub enum LiveLock {
 /// Examines the live lock of the file system with the lock table `CLUSTER:NAME`.
 pub fn probe(table: &str) -> LiveLock {
     let Some((cluster, name)) = table.split_once(':') else { return LiveLock::Unknown };
-    let Some(mut stream) = connect_to_lock_manager(cluster) else { return LiveLock::Unknown };
+    if quorate_cluster().is_none_or(|own| own.name != cluster) {
+        return LiveLock::Unknown;
+    }
+    let Some(mut stream) = connect_to_lock_manager() else { return LiveLock::Unknown };
     let joined = call(&mut stream, &ClientRequest::Join(name.to_owned()), |event| match event {
         ClientEvent::Joined { .. } => Some(Ok(())),
         ClientEvent::Refused(why) => Some(Err(why)),
@@ -66,7 +70,8 @@ pub fn probe(table: &str) -> LiveLock {
         &mut stream,
         &ClientRequest::Unlock { lock: LOCK, flags: Flags::default(), lvb: [0; LVB_BYTES] },
     );
-    LiveLock::Free
+    // The lock may have become free because its holder was lost meanwhile.
+    quorate_cluster().map_or(LiveLock::Unknown, |own| LiveLock::Free { unfenced: own.unfenced })
 }
 
 fn connect(socket: PathBuf) -> Option<Client> {
@@ -85,22 +90,47 @@ fn has_other_members(name: &str) -> Option<bool> {
     }
 }
 
-/// The name of this node's cluster if it has quorum, from the cluster daemon or else from `dlm_controld`.
-fn quorate_cluster() -> Option<String> {
+struct Cluster {
+    name: String,
+    /// The absent nodes that have neither left cleanly nor been fenced.
+    unfenced: Vec<String>,
+}
+
+impl From<membership::Status> for Cluster {
+    fn from(status: membership::Status) -> Self {
+        let unfenced = status.nodes.into_iter().filter(|node| !node.is_member && !is_gone(node.times));
+        Self { name: status.cluster, unfenced: unfenced.map(|node| node.name).collect() }
+    }
+}
+
+impl From<admin::ControldStatus> for Cluster {
+    fn from(status: admin::ControldStatus) -> Self {
+        let unfenced =
+            status.nodes.iter().filter(|node| node.fencing.is_unseen || node.fencing.needed_for.is_some());
+        Self { unfenced: unfenced.map(|node| format!("nodeid {}", node.id)).collect(), name: status.cluster }
+    }
+}
+
+/// Whether an absent node's latest departure was clean, or was followed by its fencing.
+fn is_gone(times: membership::NodeTimes) -> bool {
+    times.gone_s > times.lost_s || times.fenced_s > times.joined_s
+}
+
+/// This node's cluster if it has quorum, from the cluster daemon or else from `dlm_controld`.
+fn quorate_cluster() -> Option<Cluster> {
     if let Some(mut daemon) = connect(cluster_conf::socket()) {
         return match daemon.call(&membership::Request::Status).ok()? {
-            membership::Reply::Status(status) => status.write_lease_ms.map(|_| status.cluster),
+            membership::Reply::Status(status) => status.write_lease_ms.is_some().then(|| status.into()),
             _ => None,
         };
     }
     match connect(cluster_conf::dlm_admin_socket())?.call(&admin::Request::Controld).ok()? {
-        admin::Reply::Controld(Some(status)) => status.is_quorate.then_some(status.cluster),
+        admin::Reply::Controld(Some(status)) if status.is_quorate => Some(status.into()),
         _ => None,
     }
 }
 
-fn connect_to_lock_manager(cluster: &str) -> Option<UnixStream> {
-    quorate_cluster().filter(|own| own == cluster)?;
+fn connect_to_lock_manager() -> Option<UnixStream> {
     let stream = Client::connect(&cluster_conf::dlm_client_socket(), ANSWER_TIMEOUT).ok()?.into_stream();
     stream.set_read_timeout(Some(ANSWER_TIMEOUT)).ok()?;
     Some(stream)
