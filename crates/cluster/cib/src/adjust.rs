@@ -13,6 +13,21 @@ pub fn find_resource<'a>(cib: &'a mut Element, id: &str) -> Result<&'a mut Eleme
     crm::find_mut(section(cib, "resources"), id).ok_or_else(|| EditError::NoResource(id.to_owned()))
 }
 
+/// Lists a node of the membership in `<nodes>`, and returns whether it was missing. A node that has replaced another under
+/// the same id takes over its entry, with the attributes.
+pub fn enter_node(cib: &mut Element, id: u32, name: &str) -> bool {
+    let nodes = section(cib, "nodes");
+    if nodes.all("node").any(|node| node.get("uname") == Some(name)) {
+        return false;
+    }
+    let id = id.to_string();
+    match nodes.children.iter_mut().find(|node| node.id() == id) {
+        Some(replaced) => replaced.set("uname", name),
+        None => nodes.children.push(Element::new("node").with("id", id).with("uname", name)),
+    }
+    true
+}
+
 /// Applies `adjustment` to the CIB of a cluster of `nodes`.
 ///
 /// # Errors

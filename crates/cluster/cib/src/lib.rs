@@ -23,7 +23,7 @@ pub mod table;
 mod upgrade;
 mod value;
 
-pub use adjust::{adjust, find_resource};
+pub use adjust::{adjust, enter_node, find_resource};
 pub use dialect::schema;
 pub use element::{Element, NotXml};
 pub use error::{EditError, NewFindings};

@@ -13,6 +13,6 @@ mod status;
 
 pub use history::{absent_status, fingerprint, member_status, results};
 pub use report::{Attribute, Condition, History, Instance, Level, NodeAttributes, OpResult, Report, Verb};
-pub use request::{Adjustment, AttributeUpdate, Move, Reply, Request};
+pub use request::{Adjustment, AttributeUpdate, Move, OUTCOME_UNKNOWN, Reply, Request};
 pub use shutdown_locks::{ShutdownLock, ShutdownLocks, add_shutdown_locks};
 pub use status::{Status, as_scheduled};

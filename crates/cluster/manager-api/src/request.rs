@@ -44,6 +44,21 @@ pub enum Request {
     PrecedeShutdown,
 }
 
+impl Request {
+    /// How to find out whether the request has taken effect. `None` if it has no effect to look for.
+    pub fn way_to_check(&self) -> Option<&'static str> {
+        match self {
+            Self::Status | Self::PrecedeShutdown => None,
+            Self::Configure { .. } | Self::Adjust(_) => Some(
+                "Check with `crm configure show`, and again when all nodes are back: a lost node may bring the change with it",
+            ),
+            Self::CleanUp { .. } | Self::Fail { .. } => Some("Check with `crm status`"),
+            Self::Fence { .. } => Some("Check with `stonith_admin --history '*' --verbose`"),
+            Self::Score { .. } | Self::SetAttribute { .. } => Some("Check with `crm_mon -1A`"),
+        }
+    }
+}
+
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct AttributeUpdate {
     pub name: String,
@@ -77,5 +92,16 @@ pub enum Move {
 pub enum Reply {
     Status(Box<Status>),
     Done,
+    /// The request has had no effect, unless the text says otherwise, as that of [`Reply::unknown`] does.
     Refused(String),
+}
+
+/// How the text of a [`Reply::unknown`] begins. A variant of its own could not be sent to a member of an earlier release.
+pub const OUTCOME_UNKNOWN: &str = "the outcome is unknown";
+
+impl Reply {
+    /// The reply to a request that may have taken effect, or may yet.
+    pub fn unknown(why: &str) -> Self {
+        Self::Refused(format!("{OUTCOME_UNKNOWN}: {why}"))
+    }
 }

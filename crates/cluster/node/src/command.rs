@@ -8,6 +8,8 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 use cluster_api::membership::{Reply, Request};
 use cluster_conf::AUTHKEY;
+use cluster_manager_api::OUTCOME_UNKNOWN;
+use control::ControlError;
 
 use crate::client::{CallError, call_daemon};
 use crate::configured::Configured;
@@ -106,7 +108,7 @@ fn exit_status(name: &str, result: Result<(), impl Display>) -> ExitCode {
     }
 }
 
-/// Confirms nothing unless all of `nodes` are configured.
+/// Confirms nothing unless all of `nodes` are configured. Whether a node is silent shows only in its turn.
 fn confirm_off(nodes: &[String]) -> Result<(), CallError> {
     let Reply::Status(status) = call_daemon(&Request::Status)? else {
         return Err(CallError::UnexpectedReply);
@@ -118,7 +120,22 @@ fn confirm_off(nodes: &[String]) -> Result<(), CallError> {
         status.find(node).map(|found| found.id).ok_or_else(unknown)
     };
     let ids: Vec<u32> = nodes.iter().map(id).collect::<Result<_, _>>()?;
-    ids.into_iter().try_for_each(|id| call_daemon(&Request::Fenced(id)).map(drop))
+    for (count, id) in ids.into_iter().enumerate() {
+        let mut text = match call_daemon(&Request::Fenced(id)) {
+            Ok(_) => continue,
+            Err(CallError::Control(why @ (ControlError::Closed { .. } | ControlError::Transfer { .. }))) => {
+                format!(
+                    "{OUTCOME_UNKNOWN}: the cluster daemon has not answered: {why}. Check with `lockstep status`"
+                )
+            }
+            Err(why) => why.to_string(),
+        };
+        if count > 0 {
+            text += &format!("\nBefore that, these nodes were confirmed: {}", nodes[..count].join(", "));
+        }
+        return Err(CallError::Refused(text));
+    }
+    Ok(())
 }
 
 /// Runs `lockstep cluster` with the arguments that follow the command name.

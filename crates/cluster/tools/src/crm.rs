@@ -15,9 +15,11 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::CommandFactory;
+use cluster_cib::{EditError, Element};
 use cluster_manager_api::Adjustment;
 use jiff::Zoned;
 
+use crate::daemon::RequestError;
 use crate::{CommandResult, manager};
 use arguments::Crm;
 use shell::Shell;
@@ -55,26 +57,59 @@ pub fn crm(args: Vec<OsString>) -> ExitCode {
 /// Waits until the cluster has nothing left to do. A CIB file has no cluster.
 fn settle() -> CommandResult {
     let began = Instant::now();
-    while manager::file().is_none() && !manager::is_settled(&manager::status()?) {
-        if began.elapsed() > SETTLE_TIMEOUT {
-            let seconds = SETTLE_TIMEOUT.as_secs();
-            return Err(format!("the cluster has not settled after {seconds} s; see `crm status`").into());
-        }
-        std::thread::sleep(POLL_INTERVAL);
+    while manager::file().is_none() {
+        let why = match manager::status() {
+            Ok(status) if manager::is_settled(&status) => break,
+            // A refusal means that the coordinator is changing.
+            Ok(_) | Err(RequestError::Refused(_)) if began.elapsed() <= SETTLE_TIMEOUT => {
+                std::thread::sleep(POLL_INTERVAL);
+                continue;
+            }
+            Ok(_) => format!("the cluster has not settled after {} s", SETTLE_TIMEOUT.as_secs()),
+            Err(why) => why.to_string(),
+        };
+        return Err(format!(
+            "the command was accepted, but the wait for its effect has failed: {why}; see `crm status`"
+        )
+        .into());
     }
     Ok(())
 }
 
-/// Makes a change that needs only the role `operate`.
-fn adjust(adjustment: Adjustment) -> CommandResult {
-    if manager::file().is_some() {
-        return Ok(manager::change(|cib| {
-            let nodes = cib.child_mut("configuration").child_mut("nodes").all("node");
-            let nodes: Vec<String> = nodes.filter_map(|node| node.get("uname")).map(str::to_owned).collect();
-            cluster_cib::adjust(cib, &adjustment, &nodes)
-        })?);
+fn apply(cib: &mut Element, adjustments: &[Adjustment]) -> Result<(), EditError> {
+    let nodes = cib.child_mut("configuration").child_mut("nodes").all("node");
+    let nodes: Vec<String> = nodes.filter_map(|node| node.get("uname")).map(str::to_owned).collect();
+    adjustments.iter().try_for_each(|adjustment| cluster_cib::adjust(cib, adjustment, &nodes))
+}
+
+fn subject(adjustment: &Adjustment) -> &str {
+    match adjustment {
+        Adjustment::TargetRole(name, _)
+        | Adjustment::Managed(name, _)
+        | Adjustment::Move(name, _)
+        | Adjustment::Standby(name, _) => name,
     }
-    manager::adjust(adjustment)?;
+}
+
+/// Makes changes that need only the role `operate`. If one of them is invalid, none is made.
+fn adjust(adjustments: impl IntoIterator<Item = Adjustment>) -> CommandResult {
+    let adjustments = Vec::from_iter(adjustments);
+    if manager::file().is_some() {
+        return Ok(manager::change(|cib| apply(cib, &adjustments))?);
+    }
+    if adjustments.len() > 1 {
+        apply(&mut manager::query()?, &adjustments)?;
+    }
+    for (count, adjustment) in adjustments.iter().enumerate() {
+        match manager::adjust(adjustment.clone()) {
+            Ok(()) => {}
+            Err(why) if count == 0 => return Err(why.into()),
+            Err(why) => {
+                let done = Vec::from_iter(adjustments[..count].iter().map(subject)).join(", ");
+                return Err(why.after(format!("the change was made for {done}")).into());
+            }
+        }
+    }
     // The change is stored, but a held resource does not follow it.
     if let Ok(cib) = manager::status().and_then(|status| manager::cib(&status)) {
         manager::findings(&cluster_cib::read(&cib, &Zoned::now()))

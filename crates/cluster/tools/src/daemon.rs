@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use cluster_api::membership;
 use cluster_cib::{EditError, NewFindings};
+use cluster_manager_api::OUTCOME_UNKNOWN;
 use control::{Client, ControlError};
 
 use crate::CONNECT_TIMEOUT;
@@ -17,6 +18,12 @@ pub enum RequestError {
     Control(#[from] ControlError),
     #[error("{0}")]
     Refused(String),
+    /// The request may have taken effect.
+    #[error("{why}. {way_to_check}")]
+    Unknown { why: String, way_to_check: &'static str },
+    /// A command of several requests has failed after its first.
+    #[error("{why}\nBefore that, {done}")]
+    Partial { done: String, why: Box<RequestError> },
     #[error("unexpected reply from the cluster daemon")]
     UnexpectedReply,
     #[error("the cluster is still forming: try again")]
@@ -34,6 +41,25 @@ pub enum RequestError {
 }
 
 impl RequestError {
+    /// Marks the failure of a request that was sent as unknown, unless the daemon has refused it. `way_to_check` is `None`
+    /// for a request without an effect.
+    pub fn after_sending(self, way_to_check: Option<&'static str>) -> Self {
+        let Some(way_to_check) = way_to_check else { return self };
+        let why = match self {
+            Self::Refused(why) if why.starts_with(OUTCOME_UNKNOWN) => why,
+            Self::Control(why @ (ControlError::Closed { .. } | ControlError::Transfer { .. })) => {
+                format!("{OUTCOME_UNKNOWN}: the cluster daemon has not answered: {why}")
+            }
+            refusal => return refusal,
+        };
+        Self::Unknown { why, way_to_check }
+    }
+
+    /// Adds what the command has done before this failure.
+    pub fn after(self, done: impl Into<String>) -> Self {
+        Self::Partial { done: done.into(), why: Box::new(self) }
+    }
+
     /// Whether nothing was changed, and the same change may succeed in a moment. The daemon's refusals carry only text.
     pub fn is_temporary(&self) -> bool {
         match self {
@@ -46,7 +72,8 @@ impl RequestError {
 
 /// Sends a request that returns nothing to the membership socket.
 pub fn change_membership(request: &membership::Request) -> Result<(), RequestError> {
-    match connect(&cluster_conf::socket())?.call(request)? {
+    let reply = connect(&cluster_conf::socket())?.call(request);
+    match reply.map_err(|why| RequestError::from(why).after_sending(Some("Check with `lockstep status`")))? {
         membership::Reply::Done => Ok(()),
         membership::Reply::Refused(why) => Err(RequestError::Refused(why)),
         _ => Err(RequestError::UnexpectedReply),
@@ -58,4 +85,29 @@ pub fn connect(socket: &Path) -> Result<Client, RequestError> {
         ControlError::NotRunning { .. } => RequestError::NotRunning(why),
         why => RequestError::Control(why),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_manager_api::Reply;
+
+    use super::*;
+
+    #[test]
+    fn only_an_unanswered_request_with_an_effect_has_an_unknown_outcome() {
+        let closed = || RequestError::Control(ControlError::Closed { awaited: "answer" });
+        let Reply::Refused(lost) = Reply::unknown("the cluster is still forming") else { unreachable!() };
+        for unanswered in [closed(), RequestError::Refused(lost)] {
+            let error = unanswered.after_sending(Some("Look"));
+            let text = error.to_string();
+            assert!(
+                text.starts_with(OUTCOME_UNKNOWN) && text.ends_with(". Look") && !error.is_temporary(),
+                "{text}"
+            );
+        }
+        assert!(matches!(closed().after_sending(None), RequestError::Control(_)));
+        let refused = RequestError::Refused("no quorum".to_owned());
+        assert_eq!(refused.after_sending(Some("Look")).to_string(), "no quorum");
+        assert!(!RequestError::Forming.after("a is stopped").is_temporary());
+    }
 }

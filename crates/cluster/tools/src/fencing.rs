@@ -12,7 +12,10 @@ pub fn call(request: Request) -> Result<Reply, RequestError> {
     let mut client = daemon::connect(&cluster_conf::socket())?;
     // The daemon limits each agent's time, but only it knows how many agents a request needs.
     let _ = client.set_answer_timeout(None);
-    match client.call(&membership::Request::Fencing(request))? {
+    let has_effect = matches!(request, Request::Fence(_) | Request::CleanUp { .. });
+    let way_to_check = has_effect.then_some("Check with `stonith_admin --history '*' --verbose`");
+    let reply = client.call(&membership::Request::Fencing(request));
+    match reply.map_err(|why| RequestError::from(why).after_sending(way_to_check))? {
         membership::Reply::Fencing(reply) => Ok(reply),
         membership::Reply::Refused(why) => Err(RequestError::Refused(why)),
         _ => Err(RequestError::UnexpectedReply),

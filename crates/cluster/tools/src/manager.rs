@@ -6,7 +6,7 @@ mod status_change;
 
 use std::time::{Duration, Instant};
 
-use cluster_cib::{EditError, Element, Reading, read, repair, validate_change, write_status};
+use cluster_cib::{EditError, Element, Reading, enter_node, read, repair, validate_change, write_status};
 use cluster_manager_api::{Adjustment, Reply, Request, Status};
 use jiff::Zoned;
 
@@ -28,10 +28,12 @@ const STATUS_ATTRIBUTES: [&str; 3] = ["have-quorum", "dc-uuid", "no-quorum-panic
 /// If the daemon is unreachable or refuses the request.
 pub fn call(request: &Request) -> Result<Reply, RequestError> {
     let mut daemon = connect(&cluster_conf::resources_socket())?;
-    match daemon.call(request)? {
-        Reply::Refused(why) => Err(RequestError::Refused(why)),
-        reply => Ok(reply),
-    }
+    let failure = match daemon.call(request) {
+        Ok(Reply::Refused(why)) => RequestError::Refused(why),
+        Ok(reply) => return Ok(reply),
+        Err(why) => why.into(),
+    };
+    Err(failure.after_sending(request.way_to_check()))
 }
 
 /// Fetches the CIB and the resource states of all members.
@@ -64,11 +66,7 @@ pub fn cib_with_status(status: &Status) -> Result<Element, RequestError> {
         |nodes: &Element, name: &str| nodes.all("node").all(|node| node.get("uname") != Some(name));
     if status.nodes.iter().any(|name| is_missing(nodes, name)) {
         for node in crate::status().map(|membership| membership.nodes).unwrap_or_default() {
-            if is_missing(nodes, &node.name) {
-                nodes
-                    .children
-                    .push(Element::new("node").with("id", node.id.to_string()).with("uname", node.name));
-            }
+            enter_node(&mut cib, node.id, &node.name);
         }
     }
     let section = status.section(&read(&cib, &Zoned::now()).configuration);
@@ -183,10 +181,15 @@ fn submit(current: &Element, mut changed: Element, shown: Warnings) -> Result<Ve
     let requests = status_change::requests(current, &changed)?;
     let warnings = check(current, &mut changed, shown)?;
     let (before, after) = (stored(current).to_string(), stored(&changed).to_string());
-    if before != after {
-        call(&Request::Configure { epoch: version(current)[1], cib: after })?;
+    let configure = (before != after).then(|| Request::Configure { epoch: version(current)[1], cib: after });
+    let mut requests = configure.iter().chain(&requests);
+    if let Some(first) = requests.next() {
+        call(first)?;
     }
-    requests.iter().try_for_each(|request| call(request).map(drop))?;
+    for request in requests {
+        with_retries(|| call(request))
+            .map_err(|why| why.after("a part of the change was made; see `cibadmin --query`"))?;
+    }
     Ok(warnings)
 }
 

@@ -141,9 +141,16 @@ fn fence(arguments: &Arguments, target: &str, action: Action) -> Result<(), Fail
         client: format!("{}.{}", arguments.tag.as_deref().unwrap_or(PROGRAM), std::process::id()),
     };
     let verb = if action == Action::On { "unfence" } else { "fence" };
-    ask(Request::Fence(request))
-        .map(drop)
-        .map_err(|why| Failure::new(why.status, format!("cannot {verb} {target}: {why}")))
+    let (status, why) = match fencing::call(Request::Fence(request))? {
+        Reply::Done => return Ok(()),
+        Reply::NoDevice(why) => (NO_SUCH_OBJECT, why),
+        // An agent can fail or time out after its device has acted.
+        Reply::Failed(why) => {
+            (ERROR, format!("{why}. The state of {target} is unknown: check it at the device"))
+        }
+        _ => return Err(RequestError::UnexpectedReply.into()),
+    };
+    Err(Failure::new(status, format!("cannot {verb} {target}: {why}")))
 }
 
 fn find_node(wanted: &str, is_id: bool) -> Result<NodeStatus, Failure> {

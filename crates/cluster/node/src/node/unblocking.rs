@@ -39,6 +39,8 @@ pub(super) enum Refusal {
     TooMany { expected: u32, votes: u32 },
     #[error("cannot fence {0}: {1}. Turn it off yourself, and run `lockstep cluster confirm-off {0}`")]
     NotFenced(String, FencingError),
+    #[error("{why}\nBefore that, these nodes were fenced or confirmed: {}", done.join(", "))]
+    Partial { done: Vec<String>, why: Box<Refusal> },
 }
 
 impl Fencer {
@@ -102,21 +104,31 @@ impl Fencer {
         let (fences, absences) = (state.options.is_fencing_enabled, state.absences.states());
         drop(state);
         absent().try_for_each(|node| self.require_silence(node.id))?;
+        let mut done: Vec<String> = Vec::new();
         for node in absent() {
-            if fences
+            let needs_fencing = fences
                 && absences.get(&node.id) != Some(&AbsenceState::Fenced)
-                && self.node.can_fence(&node.name)
-            {
-                let (target, client) = (node.name.clone(), "corosync-quorumtool".to_owned());
-                let request =
-                    FenceRequest { target, action: Action::Off, delay_ms: None, timeout_ms: None, client };
-                self.direct(&request).map_err(|why| Refusal::NotFenced(request.target.clone(), why))?;
-            } else {
-                self.confirm_off(node.id)?;
+                && self.node.can_fence(&node.name);
+            let result = if needs_fencing { self.turn_off(&node.name) } else { self.confirm_off(node.id) };
+            match result {
+                Ok(()) => done.push(node.name.clone()),
+                Err(why) if done.is_empty() => return Err(why),
+                Err(why) => return Err(Refusal::Partial { done, why: Box::new(why) }),
             }
         }
         self.node.continue_if_others_are_off();
         Ok(())
+    }
+
+    fn turn_off(&self, name: &str) -> Result<(), Refusal> {
+        let request = FenceRequest {
+            target: name.to_owned(),
+            action: Action::Off,
+            delay_ms: None,
+            timeout_ms: None,
+            client: "corosync-quorumtool".to_owned(),
+        };
+        self.direct(&request).map_err(|why| Refusal::NotFenced(name.to_owned(), why))
     }
 }
 

@@ -194,10 +194,10 @@ impl Term<'_> {
     fn reset_follower(&mut self, name: String, to: Option<ChannelSender>) {
         self.lockspaces.reset_member(self.coordinator.id_of(&name));
         self.controller.reset_member(&name);
-        let why = format!("the connection to `{name}` was lost: try again");
+        let unknown = Reply::unknown(&format!("the connection to `{name}` was lost"));
         let earlier = self.followers.insert(name, Follower { to, ..Follower::default() });
         for requester in earlier.into_iter().flat_map(|earlier| earlier.awaiting_report.into_values()) {
-            self.reply(requester, Reply::Refused(why.clone()));
+            self.reply(requester, unknown.clone());
         }
     }
 
@@ -377,17 +377,7 @@ impl Term<'_> {
         let mut is_changed = false;
         for (id, name) in self.coordinator.node.names().filter(|(_, name)| self.followers.contains_key(name))
         {
-            let nodes = cib.child_mut("configuration").child_mut("nodes");
-            if !nodes.all("node").any(|node| node.get("uname") == Some(&name)) {
-                // The node may have replaced another under the same id.
-                match nodes.children.iter_mut().find(|node| node.id() == id.to_string()) {
-                    Some(replaced) => replaced.set("uname", name),
-                    None => nodes
-                        .children
-                        .push(Element::new("node").with("id", id.to_string()).with("uname", name)),
-                }
-                is_changed = true;
-            }
+            is_changed |= cluster_cib::enter_node(cib, id, &name);
         }
         is_changed
     }

@@ -13,7 +13,7 @@ use crate::{CommandResult, crm_attribute, crm_resource, manager, stonith_admin};
 pub fn run(command: &Node, is_forced: bool) -> CommandResult {
     match command {
         Node::Standby(nodes) => standby(&nodes.names),
-        Node::Online(nodes) => or_local(&nodes.names)?.into_iter().try_for_each(online),
+        Node::Online(nodes) => online(&or_local(&nodes.names)?),
         Node::Maintenance(nodes) => set_maintenance(&or_local(&nodes.names)?, "true"),
         Node::Ready(nodes) => set_maintenance(&or_local(&nodes.names)?, "off"),
         Node::Attribute(attribute) => access(attribute, "--type=nodes"),
@@ -57,18 +57,27 @@ fn standby(words: &[String]) -> CommandResult {
         Some((last, names)) if ["reboot", "forever"].contains(&last.as_str()) => (names, last),
         _ => (words, "forever"),
     };
-    or_local(names)?.into_iter().try_for_each(|node| match lifetime {
-        "reboot" => transient_standby(&node, "--update=on"),
-        _ => adjust(Adjustment::Standby(node, true)),
-    })
+    let names = or_local(names)?;
+    if lifetime == "forever" {
+        return adjust(names.into_iter().map(|node| Adjustment::Standby(node, true)));
+    }
+    let snapshot = Snapshot::load()?;
+    let is_online = |name: &String| {
+        snapshot.state().nodes.iter().any(|node| node.name.eq_ignore_ascii_case(name) && node.is_online)
+    };
+    if let Some(absent) = names.iter().find(|name| names.len() > 1 && !is_online(name)) {
+        return Err(format!("`{absent}` is not a cluster member; nothing has changed").into());
+    }
+    names.iter().try_for_each(|node| transient_standby(node, "--update=on"))
 }
 
-fn online(node: String) -> CommandResult {
-    adjust(Adjustment::Standby(node.clone(), false))?;
+fn online(names: &[String]) -> CommandResult {
+    adjust(names.iter().map(|node| Adjustment::Standby(node.clone(), false)))?;
     let snapshot = Snapshot::load()?;
-    let is_transient =
-        snapshot.status().nodes.iter().any(|own| own.name == node && own.attributes.contains_key("standby"));
-    if is_transient { transient_standby(&node, "--delete") } else { Ok(()) }
+    let nodes = snapshot.status().nodes.iter();
+    let mut transient =
+        nodes.filter(|own| names.contains(&own.name) && own.attributes.contains_key("standby"));
+    transient.try_for_each(|node| transient_standby(&node.name, "--delete"))
 }
 
 fn transient_standby(node: &str, action: &str) -> CommandResult {

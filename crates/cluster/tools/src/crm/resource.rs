@@ -12,10 +12,10 @@ use crate::{CommandResult, crm_failcount, crm_resource, manager};
 
 pub fn run(command: &Resource, is_forced: bool) -> CommandResult {
     let target = |ids: &[String], role: &str| {
-        targets(ids)?.into_iter().try_for_each(|id| adjust(Adjustment::TargetRole(id, Some(role.to_owned()))))
+        adjust(targets(ids)?.into_iter().map(|id| Adjustment::TargetRole(id, Some(role.to_owned()))))
     };
     let manage = |ids: &[String], is_managed: bool| {
-        targets(ids)?.into_iter().try_for_each(|id| adjust(Adjustment::Managed(id, is_managed)))
+        adjust(targets(ids)?.into_iter().map(|id| Adjustment::Managed(id, is_managed)))
     };
     match command {
         Resource::Start(named) => target(&named.ids, "Started"),
@@ -28,7 +28,7 @@ pub fn run(command: &Resource, is_forced: bool) -> CommandResult {
         Resource::Maintenance { target, state } => set_maintenance(&target.id, cluster_cib::is_yes(state)),
         Resource::Move(relocation) => relocate(relocation, false),
         Resource::Ban(relocation) => relocate(relocation, true),
-        Resource::Clear(target) => adjust(Adjustment::Move(target.id.clone(), None)),
+        Resource::Clear(target) => adjust([Adjustment::Move(target.id.clone(), None)]),
         Resource::Cleanup(scope) => clean_up(scope),
         Resource::Failcount(attribute) => fail_count(attribute),
         Resource::Param(attribute) => {
@@ -86,11 +86,14 @@ fn restart(ids: &[String]) -> CommandResult {
         };
         roles.extend(restarted.into_iter().map(|own| (own.id().to_owned(), role(own))));
     }
-    roles
-        .iter()
-        .try_for_each(|(id, _)| adjust(Adjustment::TargetRole(id.clone(), Some("Stopped".to_owned()))))?;
+    adjust(roles.iter().map(|(id, _)| Adjustment::TargetRole(id.clone(), Some("Stopped".to_owned()))))?;
     let stopped = settle();
-    roles.into_iter().try_for_each(|(id, role)| adjust(Adjustment::TargetRole(id, role)))?;
+    adjust(roles.into_iter().map(|(id, role)| Adjustment::TargetRole(id, role))).map_err(|why| {
+        format!(
+            "{why}\nThe stop has taken effect; `crm resource start {}` completes the restart",
+            ids.join(" ")
+        )
+    })?;
     stopped
 }
 
@@ -150,7 +153,7 @@ fn relocate(relocation: &Relocation, is_ban: bool) -> CommandResult {
             Move::From(nodes_of(&snapshot, id)?.pop_first().ok_or_else(not_running)?)
         }
     };
-    adjust(Adjustment::Move(id.to_owned(), Some(place)))
+    adjust([Adjustment::Move(id.to_owned(), Some(place))])
 }
 
 fn clean_up(scope: &Scope) -> CommandResult {

@@ -221,6 +221,12 @@ pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure
             find_resource(cib, id)?.set_pair("meta_attributes", "target-role", role.as_deref());
         }
         Ok::<_, Failure>(())
+    })
+    .map_err(|why| {
+        let undo = if ban.is_some() { "clear" } else { "start" };
+        let text =
+            format!("{why}\nThe stop has taken effect; `crm resource {undo} {id}` completes the restart");
+        Failure::new(why.status, text)
     })?;
     stopped?;
     expect(true, "start again")?;

@@ -47,7 +47,10 @@ impl From<RequestError> for Failure {
             RequestError::NotRunning(_) | RequestError::Control(_) | RequestError::Forming => {
                 exit::NOT_CONNECTED
             }
-            RequestError::Refused(_) | RequestError::UnexpectedReply => exit::ERROR,
+            RequestError::Refused(_) | RequestError::Partial { .. } | RequestError::UnexpectedReply => {
+                exit::ERROR
+            }
+            RequestError::Unknown { .. } => exit::TIMEOUT,
             RequestError::Edit(EditError::NoResource(_) | EditError::NoNode(_) | EditError::NoObject(_)) => {
                 exit::NO_SUCH_OBJECT
             }

@@ -143,6 +143,10 @@ impl Term<'_> {
 
     fn adjust(&mut self, member: &str, adjustment: &Adjustment) -> Result<Answer, Refusal> {
         let mut cib = self.cib()?.element().clone();
+        // A new node can be put on standby before it first joins.
+        for (id, name) in self.coordinator.node.names() {
+            cluster_cib::enter_node(&mut cib, id, &name);
+        }
         cluster_cib::adjust(&mut cib, adjustment, &self.node_names())?;
         let [_, epoch, _] = version(&cib);
         self.configure(member, epoch, cib)

@@ -60,6 +60,7 @@ impl ResourceService {
 
     fn forward(&self, request: Request) -> Reply {
         let mut state = self.state();
+        let has_effect = request.way_to_check().is_some();
         let is_new = matches!(request, Request::SetAttribute { .. } | Request::Fail { .. });
         let reply = match (&mut state.session, request) {
             (None, Request::Status) => return Reply::Status(Box::new(self.local_status(&state))),
@@ -73,9 +74,8 @@ impl ResourceService {
         self.changed.notify_all();
         drop(state);
         reply.recv_timeout(REPLY_TIMEOUT).unwrap_or_else(|_| {
-            Reply::Refused(
-                "no reply from the coordinator (DC): it has failed or is waiting for a node; check with `crm status` whether the request took effect".to_owned(),
-            )
+            let why = "no reply from the coordinator (DC): it has failed or is waiting for a node";
+            if has_effect { Reply::unknown(why) } else { Reply::Refused(why.to_owned()) }
         })
     }
 
