@@ -27,7 +27,7 @@ codes! {
         "provide what the finding names";
     DrbdVersion9 "drbd-version-9" Warning "The DRBD configuration is written for DRBD 9"
         "Reported with `--takeover`. Lockstep reads this syntax, but has the meta-data and the protocol of DRBD 8.4, and no \
-         automatic promotion. Handlers for DRBD 9, such as crm-fence-peer.9.sh, do not work."
+         automatic promotion."
         "if DRBD 9 has run here, stop both nodes and convert the meta-data with `drbdadm create-md`";
     TakeoverLimit "takeover-limit" Warning "GFS2 can be taken over, but loses something that the kernel's offers"
         "Reported with `--takeover`. Lockstep's GFS2 is a FUSE file system. It needs a recent kernel for shared mappings \
