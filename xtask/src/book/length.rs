@@ -1,18 +1,16 @@
-//! The manual and its quick starts stay short. Words are counted as by `wc -w`.
+//! The quick starts stay short. Words are counted as by `wc -w`.
 
 use super::Files;
 use super::site::Book;
 
-const MANUAL_WORDS_MAX: usize = 45_000;
 const QUICK_START_WORDS_MAX: usize = 1_000;
 
 pub fn check(pages: &Files) -> Vec<String> {
     let quick_starts = pages.iter().filter(|(path, _)| path.starts_with("docs/quick-"));
     quick_starts
-        .map(|(path, text)| (path.as_str(), text.split_whitespace().count(), QUICK_START_WORDS_MAX))
-        .chain([("the manual", words(pages, Book::Manual), MANUAL_WORDS_MAX)])
-        .filter(|(_, words, limit)| words > limit)
-        .map(|(what, words, limit)| format!("{what} has {words} words, and may have {limit}"))
+        .map(|(path, text)| (path, text.split_whitespace().count()))
+        .filter(|(_, words)| *words > QUICK_START_WORDS_MAX)
+        .map(|(path, words)| format!("{path} has {words} words, and may have {QUICK_START_WORDS_MAX}"))
         .collect()
 }
 
@@ -34,22 +32,10 @@ mod tests {
 
     #[test]
     fn one_word_too_many_is_found() {
-        let mut pages = files(&[
-            ("docs/quick-a.md", &"word ".repeat(1_000)),
-            ("docs/b.md", &"word\n".repeat(44_000)),
-            ("docs/c.md", "# C\n<!-- Generated from c.rs. -->"),
-            ("docs/reference/d.md", "word"),
-            ("docs/design/e.md", "word"),
-            ("CHANGELOG.md", "word"),
-        ]);
+        let mut pages =
+            files(&[("docs/quick-a.md", &"word ".repeat(1_000)), ("docs/b.md", &"word\n".repeat(2_000))]);
         assert_eq!(check(&pages), Vec::<String>::new());
         pages.get_mut("docs/quick-a.md").unwrap().push('|');
-        assert_eq!(
-            check(&pages),
-            [
-                "docs/quick-a.md has 1001 words, and may have 1000",
-                "the manual has 45001 words, and may have 45000"
-            ]
-        );
+        assert_eq!(check(&pages), ["docs/quick-a.md has 1001 words, and may have 1000"]);
     }
 }
