@@ -224,6 +224,12 @@ pub const NEEDS: &[Need] = &[
         includes: &["gluster", "interop-gfs2"],
         crates: &[],
     },
+    Need {
+        what: "interop-drills",
+        packages: &["python3", "xfsprogs", "openssh-server"],
+        includes: &["lab"],
+        crates: &[],
+    },
     // The suite downloads the NFS and SMB servers itself. Installed, they would listen on this machine's networks.
     Need {
         what: "interop-exports",
@@ -233,8 +239,8 @@ pub const NEEDS: &[Need] = &[
     },
     Need {
         what: "interop-release",
-        packages: &["git", "python3", "attr", "curl", "gfs2-utils"],
-        includes: &["lab"],
+        packages: &["git", "python3", "attr", "curl", "gfs2-utils", "socat"],
+        includes: &["interop-drills"],
         crates: &[],
     },
     Need {

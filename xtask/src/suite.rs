@@ -36,6 +36,7 @@ pub const INTEROP: &[(&str, &str)] = &[
     ("kubernetes", "interop-kubernetes"),
     ("fstests", "interop-fstests"),
     ("bad-days", "interop-bad-days"),
+    ("drills", "interop-drills"),
     ("exports", "interop-exports"),
     ("locks", "interop-locks"),
     ("cluster", "interop-cluster"),
@@ -81,7 +82,7 @@ pub struct InteropOptions {
     /// For the suite `release`: regenerate the fixtures that hold each release's on-disk state
     #[arg(long, conflicts_with = "old")]
     write_fixtures: bool,
-    /// For the suites `scheduler`, `bad-days` and `gfs2-fsck`: run this many seeds, instead of the fixed ones
+    /// For the suites `scheduler`, `bad-days`, `drills` and `gfs2-fsck`: run this many seeds, instead of the fixed ones
     #[arg(long, value_name = "COUNT")]
     seeds: Option<u64>,
     /// The first of those seeds

@@ -45,7 +45,7 @@ struct Cli {
     /// Write the earlier release's on-disk state to this directory, as test fixtures
     #[arg(long, value_name = "DIR", requires = "old")]
     write_fixtures: Option<PathBuf>,
-    /// For `scheduler`, `bad-days` and `gfs2-fsck`: run this many seeds, instead of the fixed ones
+    /// For `scheduler`, `bad-days`, `drills` and `gfs2-fsck`: run this many seeds, instead of the fixed ones
     #[arg(long, value_name = "COUNT")]
     seeds: Option<u64>,
     /// The first of those seeds

@@ -111,7 +111,7 @@ pub struct Selection {
     /// The directory to which the suite `release` writes the earlier release's on-disk state, as test
     /// fixtures.
     pub write_fixtures: Option<PathBuf>,
-    /// The seeds that the suites `scheduler` and `bad-days` run instead of their fixed ones.
+    /// The seeds that the suites `scheduler`, `bad-days`, `drills` and `gfs2-fsck` run instead of their fixed ones.
     pub seeds: Option<Range<u64>>,
     /// For the suite `gfs2-mixed`: the one implementation that replaces both in every scenario.
     pub all_nodes: Option<Implementation>,

@@ -35,6 +35,10 @@ const LOGS: &str = "timeout 5 lockstep status; test -d /run/systemd/system && jo
 /// version's daemons.
 pub const OTHER: &str = "/opt/other/lockstep";
 
+/// Starts sshd on a lab server without systemd, unless it is running.
+pub const START_SSHD: &str =
+    "mkdir -p -m 755 /run/sshd; pgrep -fx 'sshd: .*listener.*' > /dev/null || /usr/sbin/sshd";
+
 /// The program that runs as PID 1 in a container of the test lab.
 #[derive(Clone, Copy)]
 pub enum Init {
@@ -109,6 +113,30 @@ impl Site {
     /// Installs the Lockstep executable `program` on all lab servers.
     pub fn install(&self, program: &Path) {
         self.servers().for_each(|server| server.install(program));
+    }
+
+    /// Starts sshd on every server, and lets root log in from each to each.
+    pub fn allow_ssh(&self) {
+        let first = self.server(self.names[0]);
+        let key = first.run("ssh-keygen -q -t ed25519 -N '' -f /run/key; cat /run/key");
+        self.all(&format!(
+            "umask 077; rm -rf /root/.ssh /etc/ssh/ssh_host_*; mkdir /root/.ssh; cd /root/.ssh
+            echo '{key}' > id_ed25519; ssh-keygen -y -f id_ed25519 > authorized_keys
+            echo 'StrictHostKeyChecking accept-new' > config
+            ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
+            {START_SSHD}"
+        ));
+    }
+
+    /// Archives every server's logs in a new directory, for a scenario that has failed. Returns that directory.
+    pub fn save_logs(&self, scenario: &str) -> anyhow::Result<String> {
+        let directory = tempfile::Builder::new().prefix(&format!("lockstep-{scenario}-")).tempdir()?.keep();
+        for server in self.servers() {
+            // A log that grows while tar reads it is no error here.
+            let pack = "tar -c /var/log/{lockstep,glusterfs} /root/writer.log 2> /dev/null || true";
+            server.download(pack, &directory.join(format!("{}.tar", server.name())));
+        }
+        Ok(directory.display().to_string())
     }
 }
 

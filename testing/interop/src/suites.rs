@@ -4,6 +4,7 @@ mod bad_days;
 mod cluster;
 mod drbd;
 mod drbdmeta;
+mod drills;
 mod exports;
 pub mod fstests;
 mod gfs2;
@@ -127,6 +128,11 @@ pub const SUITES: &[Suite] = &[
         name: "bad-days",
         against: "GlusterFS and the kernel's GFS2 under the same faults: no success is lost only with Lockstep",
         run: bad_days::run,
+    },
+    Suite {
+        name: "drills",
+        against: "the disks, after each step of the manual's procedures with faults and mistakes (`--seeds N`)",
+        run: drills::run,
     },
     Suite {
         name: "exports",

@@ -25,6 +25,7 @@ const DEFAULT_INTEROP: &[(&str, &str)] = &[
     ("gluster-disperse", "fragments-2+1-on-theirs"),
     ("gluster-tls", "both-clients-on-our-servers"),
     ("kubernetes", "statuses,outages"),
+    ("drills", ""),
     ("locks", ""),
     ("cluster", "cables-pulled"),
     ("scheduler", ""),

@@ -1,0 +1,172 @@
+//! What the drills on volumes and on geo-replication share: asking a pool where it keeps data, and common steps.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::ensure;
+use regex::Regex;
+
+use super::promise::{Place, Places};
+use super::step::{Action, Step};
+use super::subject::Survey;
+use super::{hardware, load};
+use crate::site::Site;
+
+const SEPARATOR: &str = "=====";
+
+/// Starts `glusterd`, unless it is running.
+pub const START_GLUSTERD: &str = "gluster pool list > /dev/null 2>&1 || glusterd";
+
+/// A pool with one volume, as one of its servers has last described it.
+pub struct Pool {
+    /// The server on which the administrator works.
+    pub server: &'static str,
+    pub volume: &'static str,
+    /// The volume's bricks, in the order of their sets.
+    pub bricks: Vec<Place>,
+    pub replica_count: usize,
+    /// The bricks of each snapshot. A brick stays named while its server does not answer.
+    pub snapshots: BTreeMap<String, BTreeSet<Place>>,
+}
+
+impl Pool {
+    /// Creates and starts the volume.
+    pub fn create(site: &Site, server: &'static str, volume: &'static str, bricks: &str) -> Self {
+        site.server(server).run(&format!(
+            "gluster --mode=script volume create {volume} {bricks} force
+            gluster volume set {volume} network.ping-timeout 10
+            gluster volume start {volume}"
+        ));
+        Self { server, volume, bricks: Vec::new(), replica_count: 1, snapshots: BTreeMap::new() }
+    }
+
+    /// Adds the pool's configuration and its copies to `survey`. Fails if a brick is filled on a root disk.
+    pub fn survey(&mut self, site: &Site, survey: &mut Survey) -> anyhow::Result<()> {
+        let questions = format!(
+            "gluster volume info {}; echo {SEPARATOR}; gluster snapshot list; echo {SEPARATOR}
+            timeout 20 gluster snapshot status || true",
+            self.volume
+        );
+        let answer = site.server(self.server).attempt(&questions);
+        if let [info, list, status] = answer.stdout.split(SEPARATOR).collect::<Vec<_>>()[..] {
+            self.read_info(site, info)?;
+            self.read_snapshots(site, list, status)?;
+            survey.configurations.insert(self.server, format!("{info}{list}"));
+        }
+        let places: Vec<Place> =
+            self.bricks.iter().chain(self.snapshots.values().flatten()).cloned().collect();
+        let copies = load::scan(site, &places);
+        for brick in &self.bricks {
+            if copies.iter().any(|copy| copy.place == *brick) {
+                let mount = site.server(brick.server).attempt(&format!("stat -c %m {}", brick.path)).stdout;
+                ensure!(mount != "/\n", "{}:{} is being filled on the root disk", brick.server, brick.path);
+            }
+        }
+        survey.copies.extend(copies);
+        Ok(())
+    }
+
+    fn read_info(&mut self, site: &Site, info: &str) -> anyhow::Result<()> {
+        let bricks = Regex::new(r"(?m)^Brick\d+: (\S+)")?;
+        self.bricks =
+            bricks.captures_iter(info).filter_map(|line| place(site, self.volume, &line[1])).collect();
+        ensure!(!self.bricks.is_empty(), "no bricks in\n{info}");
+        self.replica_count = match Regex::new(r"Number of Bricks: \d+ x (\d+)")?.captures(info) {
+            Some(line) => line[1].parse()?,
+            None => 1,
+        };
+        Ok(())
+    }
+
+    fn read_snapshots(&mut self, site: &Site, list: &str, status: &str) -> anyhow::Result<()> {
+        self.snapshots.retain(|name, _| list.lines().any(|line| line == name));
+        let mut snapshot = String::new();
+        for line in Regex::new(r"(Snap Name|Brick Path)\s*:\s*(\S+)")?.captures_iter(status) {
+            if &line[1] == "Snap Name" {
+                snapshot = line[2].to_owned();
+            } else {
+                self.snapshots.entry(snapshot.clone()).or_default().extend(place(site, &snapshot, &line[2]));
+            }
+        }
+        Ok(())
+    }
+
+    /// The volume's own bricks, without those of its snapshots.
+    pub fn places(&self) -> Places {
+        Places::OwnedBy(self.volume.to_owned())
+    }
+
+    pub fn gluster(&self, words: impl std::fmt::Display) -> Step {
+        Step::gluster(self.server, words)
+    }
+
+    /// Waits until the rebalance or removal that `task` names has completed on every server.
+    pub fn await_migration(&self, task: &str) -> Step {
+        let script = format!(
+            "gluster volume {task} status | tee /run/status; grep -q completed /run/status; ! grep -q 'in progress' /run/status"
+        );
+        Step::wait(self.server, script)
+    }
+
+    /// A script that mounts the volume at /srv/VOLUME, unless it is mounted.
+    pub fn mount_script(&self) -> String {
+        format!(
+            "grep -q ' /srv/{0} ' /proc/mounts || {{ mkdir -p /srv/{0}; mount -t glusterfs {1}:/{0} /srv/{0}; }}",
+            self.volume, self.server
+        )
+    }
+
+    /// The steps of docs/gluster-bricks.md that replace a disk. The server is off while the disk is swapped.
+    pub fn replace_disk(&self, server: &'static str, disk: u8) -> Vec<Step> {
+        let on_disk = Places::Below(server, format!("/disk{disk}/"));
+        let bricks: Vec<String> =
+            self.bricks.iter().filter(|brick| on_disk.contains(brick)).map(address).collect();
+        let reset = format!("volume reset-brick {}", self.volume);
+        let mut steps: Vec<Step> =
+            bricks.iter().map(|brick| self.gluster(format!("{reset} {brick} start"))).collect();
+        steps.extend(lose_disk(server, disk));
+        steps.push(self.await_peers());
+        steps
+            .extend(bricks.iter().map(|brick| self.gluster(format!("{reset} {brick} {brick} commit force"))));
+        steps
+    }
+
+    pub fn await_peers(&self) -> Step {
+        Step::wait(self.server, "gluster pool list > /run/peers; ! grep Disconnected /run/peers")
+    }
+
+    /// The steps of docs/gluster-snapshots.md that take a snapshot, and restore it after `meanwhile`.
+    pub fn snapshot_and_restore(&self, name: &str, meanwhile: Vec<Step>) -> Vec<Step> {
+        let volume = self.volume;
+        let take = vec![self.gluster(format!("snapshot create {name} {volume} no-timestamp"))];
+        let restore = vec![
+            self.gluster(format!("volume stop {volume}")),
+            self.gluster(format!("snapshot restore {name}")),
+            self.gluster(format!("volume start {volume}")),
+        ];
+        [take, meanwhile, restore].concat()
+    }
+}
+
+/// The steps after which a server runs again, with a blank disk in the place of `disk`.
+pub fn lose_disk(server: &'static str, disk: u8) -> Vec<Step> {
+    vec![
+        Action::PowerCycle(server).into(),
+        hardware::swap_disk(server, disk),
+        hardware::mount_disks(server),
+        Step::run(server, START_GLUSTERD),
+    ]
+}
+
+/// A brick as commands name it.
+pub fn address(brick: &Place) -> String {
+    format!("{}:{}", brick.server, brick.path)
+}
+
+/// Parses `HOST:PATH`, where the host is a server's name or address.
+fn place(site: &Site, owner: &str, brick: &str) -> Option<Place> {
+    let (host, path) = brick.split_once(':')?;
+    let mut numbered = (2..).zip(site.servers());
+    let (_, server) =
+        numbered.find(|(number, server)| host == server.name() || host == format!("10.1.0.{number}"))?;
+    Some(Place { owner: owner.to_owned(), server: server.name(), path: path.to_owned() })
+}
