@@ -3,12 +3,12 @@
 //! All servers are in labs, which have no route out. The scenarios with a cluster share one, and restore what they break.
 
 mod calls;
-mod client;
+pub(super) mod client;
 mod cluster;
 mod crashes;
 mod demo;
 mod manifests;
-mod plugins;
+pub(super) mod plugins;
 mod pods;
 mod programs;
 mod provisioning;

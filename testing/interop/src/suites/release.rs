@@ -27,6 +27,9 @@ const NEEDS: &[Need] = &[
     Need::Program("curl"),
     Need::Program("getfattr"),
     Need::Program("fsck.gfs2"),
+    Need::Program("mkfs.xfs"),
+    Need::Program("socat"),
+    Need::Path("/usr/sbin/sshd"),
 ];
 
 /// The context of the release tests: the old and the current executable, and the directory for fixtures, if
@@ -109,12 +112,23 @@ const SINCE_0_2: &[Scenario<Release>] = &[
     scenario!("stored-tls-and-rules", |r| r.stored(&stored::TLS_AND_RULES)),
 ];
 
+/// The scenarios for formats that release 0.3.0 has added.
+const SINCE_0_3: &[Scenario<Release>] = &[
+    scenario!("stored-snapshots", |r| r.stored(&stored::SNAPSHOTS)),
+    scenario!("stored-bitrot", |r| r.stored(&stored::BITROT)),
+    scenario!("stored-session", |r| r.stored(&stored::SESSION)),
+    scenario!("stored-claims", |r| r.stored(&stored::CLAIMS)),
+    scenario!("stored-sbd", |r| r.stored(&stored::SBD)),
+    scenario!("stored-gfs2-undo", |r| r.stored(&stored::GFS2_UNDO)),
+];
+
 /// Runs the selected scenarios and returns whether none failed.
 pub(super) fn run(selection: &Selection) -> anyhow::Result<bool> {
     let tables = match selection.old.as_deref().map(Version::of).transpose()? {
         Some(Version::V0_1) => vec![SCENARIOS, ONLY_0_1],
         Some(Version::V0_2) => vec![SCENARIOS, SINCE_0_2],
-        None => vec![SCENARIOS, ONLY_0_1, SINCE_0_2],
+        Some(Version::V0_3) => vec![SCENARIOS, SINCE_0_2, SINCE_0_3],
+        None => vec![SCENARIOS, ONLY_0_1, SINCE_0_2, SINCE_0_3],
     };
     scenario::run(tables.into_iter().flatten(), selection, || Release::new(selection))
 }

@@ -115,8 +115,11 @@ pub fn upgrade(old: &Path, current: &Path, version: Version) {
         match version {
             Version::V0_1 => node.prints(3, "lockstep upgrade", &["not upgraded: DRBD daemon"]),
             Version::V0_2 => drbd::upgrade_under_supervisors(node, 3, &["DRBD daemon"]),
+            Version::V0_3 => drbd::upgrade_under_supervisors(node, 0, &["DRBD daemon", "cluster daemon"]),
         }
-        node.prints(3, "lockstep upgrade", &["not upgraded: cluster daemon"]);
+        if version != Version::V0_3 {
+            node.prints(3, "lockstep upgrade", &["not upgraded: cluster daemon"]);
+        }
         // The old daemons now run under the new units, and get their commands from the new tools.
         assert_healthy(&site, node);
         node.reboot();

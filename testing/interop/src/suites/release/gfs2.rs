@@ -90,11 +90,17 @@ pub fn upgrade(old: &Path, current: &Path, version: Version) {
                 "cluster lab: its daemon runs a release without TLS"
             }
             Version::V0_2 => {
-                replace_workers(&site, [node, peer]);
+                replace_workers(&site, [node, peer], 3);
+                "mirror r0/0: no TLS"
+            }
+            Version::V0_3 => {
+                replace_workers(&site, [node, peer], 0);
                 "mirror r0/0: no TLS"
             }
         };
-        node.prints(3, "lockstep upgrade", &["not upgraded: cluster daemon"]);
+        if version != Version::V0_3 {
+            node.prints(3, "lockstep upgrade", &["not upgraded: cluster daemon"]);
+        }
         node.install_certificate(b);
         node.prints(1, "lockstep tls require 2>&1", &[obstacle]);
         assert_shared([a, b]);
@@ -114,12 +120,12 @@ pub fn upgrade(old: &Path, current: &Path, version: Version) {
 }
 
 /// Upgrades the DRBD and GFS2 workers of the first node, which must take over the old ones' devices, open files
-/// and locks.
-fn replace_workers(site: &Site, [node, peer]: [Server<'_>; 2]) {
+/// and locks. `lockstep upgrade` must exit with `status`.
+fn replace_workers(site: &Site, [node, peer]: [Server<'_>; 2], status: i32) {
     let lock = format!("{SHARED}/lock-of-{}", node.name());
     node.run(&format!("systemd-run flock {lock} sh -c 'touch /run/locked; sleep 1d'"));
     node.wait("test -e /run/locked");
-    drbd::upgrade_under_supervisors(node, 3, &["DRBD daemon", "GFS2 on /dev/drbd0"]);
+    drbd::upgrade_under_supervisors(node, status, &["DRBD daemon", "GFS2 on /dev/drbd0"]);
     drbd::await_sync(site);
     assert_shared([node, peer]);
     peer.expect(1, &format!("flock --nonblock {lock} true"));

@@ -136,7 +136,7 @@ pub fn mixed(first: &Path, second: &Path, old: Version) {
     change_options(&site);
     match old {
         Version::V0_1 => refuse_what_one_release_lacks(&site),
-        Version::V0_2 => share_dispersed_and_sharded_files(&site),
+        Version::V0_2 | Version::V0_3 => share_dispersed_and_sharded_files(&site),
     }
     rebalance(&site);
     replace_brick(&site);

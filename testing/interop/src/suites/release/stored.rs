@@ -8,6 +8,8 @@ mod cluster;
 mod drbd;
 mod gfs2;
 mod pool;
+mod safeguards;
+mod sbd;
 mod tls_and_rules;
 mod volumes;
 
@@ -17,8 +19,10 @@ use crate::site::{Init, Server, Site};
 
 pub use cluster::{CIB_UNSUPPORTED, CLUSTER};
 pub use drbd::DRBD;
-pub use gfs2::{GFS2, SHARED_GFS2};
+pub use gfs2::{GFS2, GFS2_UNDO, SHARED_GFS2};
 pub use pool::{POOL, POOL_UNSUPPORTED};
+pub use safeguards::{BITROT, CLAIMS, SESSION, SNAPSHOTS};
+pub use sbd::SBD;
 pub use tls_and_rules::TLS_AND_RULES;
 pub use volumes::VOLUMES;
 

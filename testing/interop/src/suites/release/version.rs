@@ -1,9 +1,11 @@
 //! Which release an executable is, where that decides what a scenario can expect of it.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use anyhow::Context;
+use anyhow::bail;
+
+use crate::subprocess;
 
 /// An earlier release of Lockstep.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -12,17 +14,21 @@ pub enum Version {
     V0_1,
     /// Commit 88b32ef.
     V0_2,
+    /// Commit 2e9bbe6.
+    V0_3,
 }
 
 impl Version {
-    /// Both releases print 0.1.0 as their version, so this looks for a command that only 0.2.0 has.
     pub fn of(program: &Path) -> anyhow::Result<Self> {
-        let status = Command::new(program)
-            .args(["tls", "--help"])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .status()
-            .with_context(|| format!("cannot run {}", program.display()))?;
-        Ok(if status.success() { Self::V0_2 } else { Self::V0_1 })
+        let printed = subprocess::output(Command::new(program).arg("--version"))?;
+        match printed.trim() {
+            "lockstep 0.3.0" => Ok(Self::V0_3),
+            // Release 0.2.0 prints this too, and differs by having the command `tls`.
+            "lockstep 0.1.0" if subprocess::output(Command::new(program).args(["tls", "--help"])).is_ok() => {
+                Ok(Self::V0_2)
+            }
+            "lockstep 0.1.0" => Ok(Self::V0_1),
+            other => bail!("{} is no earlier release: it prints `{other}` as its version", program.display()),
+        }
     }
 }

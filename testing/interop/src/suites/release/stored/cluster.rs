@@ -37,8 +37,10 @@ const STILL_UNSUPPORTED: &str = r#"s/on-fail="standby"/on-fail="restart-containe
 
 /// The highest cluster membership sequence number that this lab server has stored on disk.
 fn last_view(server: Server<'_>) -> u64 {
-    let number =
-        server.run("tail -qn +2 /var/lib/corosync/lockstep-* | cut -d ' ' -f 1 | sort -n | tail -n 1");
+    let file = if server.name() == "w" { "witness" } else { "node" };
+    let number = server.run(&format!(
+        "tail -n +2 /var/lib/corosync/lockstep-{file} | cut -d ' ' -f 1 | sort -n | tail -n 1"
+    ));
     number.trim().parse().expect("a view's number")
 }
 
