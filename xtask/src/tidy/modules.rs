@@ -17,7 +17,7 @@ const ORDERS: &[Order<'_>] = &[(
         // What replication and dispersal share.
         "inode", "delegations", "lock_request", "healer_client", "heal_progress", "heal_queue", "name_decision",
         // The layers.
-        "replicate", "disperse", "subvolume", "volume", "shard", "quick_read",
+        "replicate", "disperse", "subvolume", "volume", "shard", "quick_read", "holds",
         "admission", "write_behind", "deferral", "gate", "tree_removals", "file_system",
     ],
 )];

@@ -34,6 +34,7 @@ pub struct Store {
     policy: Arc<CurrentPolicy>,
     tree: HandleTree,
     inode_locks: StripedLocks,
+    replacement_locks: StripedLocks,
     open_inodes: OpenInodes,
 }
 
@@ -55,9 +56,24 @@ impl Store {
         self.inode_locks.lock(gfid)
     }
 
+    /// Locks a name while its link file is replaced, which takes two steps. A lookup must not see the gap between them.
+    pub fn lock_replacement(&self, directory: &Directory, name: &[u8]) -> MutexGuard<'_, ()> {
+        self.replacement_locks.lock(&(directory.gfid, name))
+    }
+
     /// Resolves a gfid, including an unlinked inode that is still open. Fails with ESTALE if the inode no
     /// longer exists, which makes the client repeat its lookup.
     pub fn inode(&self, gfid: &Gfid) -> Result<Object> {
+        // Unlike the path of the handle, a descriptor stays valid if the file is removed during the request.
+        if let Some(open) = self.open_inodes.object(gfid)
+            && self
+                .tree
+                .handle(gfid)
+                .stat()
+                .is_ok_and(|named| open.stat().is_ok_and(|it| it.st_ino == named.st_ino))
+        {
+            return Ok(open);
+        }
         match self.tree.object(gfid) {
             Err(Errno::NOENT) => self.open_inodes.object(gfid).ok_or(Errno::STALE),
             other => other,

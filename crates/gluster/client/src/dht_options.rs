@@ -82,8 +82,6 @@ pub(crate) struct DhtOptions {
     pub spread: usize,
     /// `ensure-durability`: a rebalance flushes a copy before it removes the source.
     pub flushes_copies: bool,
-    /// `performance.open-behind`: a read-only open need not reach the bricks.
-    pub opens_behind: bool,
     /// `use-readdirp`: listings fetch attributes even if the application needs none, to hide stale link files.
     pub forces_readdirp: bool,
     pub preference: Preference,
@@ -113,7 +111,6 @@ impl DhtOptions {
             optimizes_lookups: is_on("lookup-optimize", true),
             spread: spread.filter(|count| *count > 0).unwrap_or(usize::MAX),
             flushes_copies: is_on("ensure-durability", true),
-            opens_behind: graph.opens_behind,
             forces_readdirp: is_on("use-readdirp", true),
             preference: Preference::of(graph),
             min_free_disk: reserve("min-free-disk", 10.0),

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use crate::admission::ALL;
 use crate::gate::Gate;
+use crate::holds::Holds;
 use crate::quick_read::QuickRead;
 use crate::shard::{Blocks, ShardedFile, Sharding};
 use crate::shard_names::SHARD_DIRECTORY;
@@ -42,6 +43,7 @@ pub struct FileSystem {
     sharding: Option<Arc<Sharding>>,
     gate: Gate,
     quick_read: Option<QuickRead>,
+    holds: Arc<Holds>,
     tree_removals: Mutex<TreeRemovals>,
     keeps_to_scopes: bool,
 }
@@ -60,7 +62,8 @@ impl FileSystem {
             .then(|| QuickRead::new(Arc::clone(&volume), spawner.clone()));
         let keeps_to_scopes =
             resources.defers_after.is_none() && volume.subvolumes().iter().all(|set| !set.hides_bricks());
-        Self { volume, sharding, gate, quick_read, tree_removals: Mutex::default(), keeps_to_scopes }
+        let holds = Holds::new(Arc::clone(&volume), spawner.clone());
+        Self { volume, sharding, gate, quick_read, holds, tree_removals: Mutex::default(), keeps_to_scopes }
     }
 
     /// Whether lookup, create, mkdir, unlink, and operations on an inode's data and attributes, may run as a

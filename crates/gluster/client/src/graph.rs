@@ -51,7 +51,6 @@ pub struct Graph {
     pub distribute: Volume,
     pub(crate) hash: Arc<NameHash>,
     pub(crate) shard: Option<ShardOptions>,
-    pub(crate) opens_behind: bool,
     /// The volfile has `performance/write-behind`, without `pass-through`.
     pub(crate) writes_behind: bool,
     /// The volfile has `performance/quick-read`, and reads do not update the atime.
@@ -153,14 +152,12 @@ impl Graph {
     pub fn of(translators: &[Volume]) -> Result<Self, Unsupported> {
         let mut top =
             Node::last(translators).ok_or_else(|| Unsupported::Below("volume".to_owned()))?.effective()?;
-        let opens_behind = translators.iter().any(|it| it.kind == "performance/open-behind");
         let is_active = |kind: &str| {
             translators.iter().any(|it| it.kind == kind && it.flag("pass-through") != Some(true))
         };
         let stamps_reads =
             translators.iter().any(|it| it.kind == "features/utime" && it.flag("noatime") == Some(false));
         let mut graph = Self {
-            opens_behind,
             prefetches_files: is_active("performance/quick-read") && !stamps_reads,
             writes_behind: is_active("performance/write-behind"),
             ..Self::default()

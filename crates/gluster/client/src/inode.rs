@@ -91,14 +91,19 @@ impl Inode {
         ctx
     }
 
-    /// The descriptors of an inode that this client has unlinked, which alone still reach it.
+    /// The descriptors of an inode that is known to be unlinked. On upstream's bricks they alone still reach it.
     pub(crate) fn unlinked_fds(&self) -> Option<Fds> {
         self.is_unlinked().then(|| self.open_fds())?
     }
 
-    /// The brick descriptors of one of this client's open files, unless all of those use anonymous ones.
+    /// Borrows the brick descriptors of one of this client's open files, which cannot be closed until they are dropped.
     pub(crate) fn open_fds(&self) -> Option<Fds> {
-        self.handles().into_iter().map(|handle| handle.fds()).find(Fds::is_open)
+        self.handles().iter().find_map(|handle| handle.lend_fds())
+    }
+
+    /// Whether this client has the file open on any brick.
+    pub(crate) fn is_open(&self) -> bool {
+        self.handles().iter().any(|handle| handle.has_descriptors())
     }
 
     /// Records that a link was removed. `names` is the link count before the removal.
@@ -200,7 +205,7 @@ impl Inode {
         }
     }
 
-    /// Whether this client has removed the inode's last name.
+    /// Whether this client has removed the inode's last name, or has found it without one.
     pub fn is_unlinked(&self) -> bool {
         self.is_unlinked.load(Acquire)
     }

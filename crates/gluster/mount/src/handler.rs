@@ -22,12 +22,12 @@ mod positions;
 mod removed_directories;
 mod resent;
 mod restart;
+mod second_attempts;
 mod shrinking;
 mod snapshot_requests;
 mod sorted_names;
 mod spreading;
 mod stable_listing;
-mod stat_retries;
 mod timeouts;
 mod xattrs;
 
@@ -37,7 +37,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use async_lock::{RwLock, RwLockReadGuard};
-use fuse::abi::{AttrOut, InitFlags, OpenOut};
+use fuse::abi::{InitFlags, OpenOut};
 use fuse::{Answer, Call, Errno, Operation, Pruning, Request, Server};
 use futures_channel::oneshot;
 use gluster_client::{DirStream, FileSystem, Handle, Inode, WriteFailure};
@@ -64,10 +64,10 @@ use introspection::Introspection;
 use locks::{LockRecords, Waiters};
 use positions::Positions;
 pub use restart::UPGRADE;
+use second_attempts::SecondAttempts;
 use shrinking::Shrinking;
 use snapshot_requests::SnapshotRequests;
 use sorted_names::RecentParts;
-use stat_retries::StatRetries;
 
 type Outcome = Result<Answer, Errno>;
 
@@ -159,7 +159,7 @@ pub struct Handler {
     options: Options,
     introspection: Introspection,
     snapshots: SnapshotRequests,
-    retries: Mutex<StatRetries>,
+    second_attempts: SecondAttempts,
     groups: GroupCache,
 }
 
@@ -222,7 +222,7 @@ impl Handler {
             options,
             introspection: Introspection::new(request),
             snapshots: SnapshotRequests::new(Clients::new(request, connections)),
-            retries: Mutex::default(),
+            second_attempts: SecondAttempts::default(),
             groups: GroupCache::new(options.gid_timeout),
         })
     }
@@ -290,18 +290,13 @@ impl Handler {
         {
             outcome = Box::pin(self.dispatch(&request, &pending)).await;
         }
-        if let (Err(Errno::NOENT), Operation::Open(_) | Operation::Readlink | Operation::Getattr(_)) =
-            (&outcome, request.operation)
+        if matches!(outcome, Err(Errno::NOENT | Errno::STALE)) && second_attempts::needs_only_inode(&request)
         {
-            // The inode is gone, but its name may refer to a new one. ESTALE makes the kernel look it up
-            // again.
-            outcome = Err(Errno::STALE);
+            outcome = Box::pin(self.answer_for_removed_inode(&request, &pending)).await;
         }
+        self.second_attempts.observe(&request, &outcome);
         if matches!(outcome, Err(Errno::NOTCONN)) && file_handles::is_repeated_by_nfs_client(&request) {
             outcome = Err(Errno::TIMEDOUT);
-        }
-        if let Some(attr) = self.retries.lock().observe(&request, &outcome) {
-            return call.answer(Ok(Answer::Attr(AttrOut::new(attr, Duration::ZERO))));
         }
         self.check_pages(&pending, &request, &mut outcome).await;
         let outcome = match meta_requests::meta_directory(&request) {
@@ -376,7 +371,8 @@ impl Handler {
         let made = |(inode, found): (Arc<Inode>, Iatt)| Ok(Answer::Entry(self.entry(inode, &found)));
         match request.operation {
             Operation::Lookup(name) => {
-                made(attributes::lookup(caller, volume, &inode, name.as_bytes()).await?)
+                let holds = self.second_attempts.count_lookup(request.pid);
+                made(attributes::lookup(caller, volume, (&inode, name.as_bytes()), holds).await?)
             }
             Operation::Getattr(args) => {
                 if let Some(checked) = self.checked_mtime(request.node, args)

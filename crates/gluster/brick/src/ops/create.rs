@@ -237,7 +237,11 @@ impl CreateOps {
             self.finish_create(call, &directory, &request.name, gfid, &request.xdata)?;
             Ok(true)
         };
-        if !(make()? || self.store.replace_link_file(&directory, &request.name, &request.xdata)? && make()?) {
+        let replace = || -> Result<bool> {
+            let _replacement = self.store.lock_replacement(&directory, &request.name);
+            Ok(self.store.replace_link_file(&directory, &request.name, &request.xdata)? && make()?)
+        };
+        if !(make()? || replace()?) {
             return Err(Errno::EXIST.into());
         }
         self.create_reply(call, &directory, parent_pre, gfid)

@@ -7,7 +7,7 @@ use gluster_format::fop::{Attributes, FStat, Lookup, PrePost, Stat};
 use gluster_format::iatt::{Iatt, LACKS_STORED_TIMES};
 use gluster_format::{Gfid, brick};
 use rustix::fs::{FileType, XattrFlags};
-use rustix::io::{Errno, Result};
+use rustix::io::Errno;
 
 use super::xattr_fill::XdataFiller;
 use crate::attributes;
@@ -18,11 +18,14 @@ use crate::handle::{Directory, LINKS_OF_ONE_NAME, link_count};
 use crate::index::Index;
 use crate::locks::Locks;
 use crate::object::Object;
-use crate::outcome::{Outcome, Success};
+use crate::outcome::{Failure, Outcome, Success};
 use crate::policy::CurrentPolicy;
 use crate::quota::Accounting;
 use crate::request::gfid_request;
 use crate::store::Store;
+
+/// How often a name is read while it keeps being replaced. A rename takes longer than one attempt.
+const ATTEMPTS_MAX: usize = 64;
 
 #[derive(Debug)]
 pub struct LookupOps {
@@ -89,20 +92,33 @@ impl LookupOps {
             let xdata = self.describe(call, &object, gfid, &stat, &request.xdata)?;
             return Ok(Success::with_xdata(PrePost { pre: inode, post: Iatt::default() }, xdata));
         }
+        // Each system call resolves the name anew, so a rename between two of them would mix two inodes.
+        for _ in 0..ATTEMPTS_MAX {
+            if let Some(found) = self.lookup_name(call, request)? {
+                return Ok(found);
+            }
+        }
+        Err(Errno::STALE.into())
+    }
+
+    /// Returns `None` if the name has been given to another inode meanwhile.
+    fn lookup_name(
+        &self,
+        call: &Call<'_>,
+        request: &Lookup<'_>,
+    ) -> Result<Option<Success<PrePost>>, Failure> {
         let directory = self.store.parent(&request.parent, &request.name)?;
         let parent = self.store.attributes(&directory.object(), directory.gfid)?;
-        let found = {
+        let find = || {
             let _credentials = CredentialsGuard::assume(call.caller);
             directory.fd.stat(&request.name)
         };
-        let (object, gfid) = match found {
-            Ok(_) => self.store.tree().entry(&directory, &request.name)?,
-            Err(errno) => {
-                let mut failed = crate::outcome::Failure::from(errno);
-                failed.xdata = Dict::default();
-                return Err(failed);
-            }
-        };
+        let found = find().or_else(|_| {
+            let _replacement = self.store.lock_replacement(&directory, &request.name);
+            find()
+        });
+        found.map_err(|errno| Failure { errno, xdata: Dict::default() })?;
+        let (object, gfid) = self.store.tree().entry(&directory, &request.name)?;
         let gfid = match gfid {
             Some(gfid) => Some(gfid),
             None => self.assign_gfid(&directory, &request.name, &object, &request.xdata)?,
@@ -123,7 +139,10 @@ impl LookupOps {
             inode.flags |= LACKS_STORED_TIMES;
         }
         let xdata = self.describe(call, &object, gfid.unwrap_or_default(), &stat, &request.xdata)?;
-        Ok(Success::with_xdata(PrePost { pre: inode, post: parent }, xdata))
+        if self.store.tree().entry(&directory, &request.name)?.1 != gfid {
+            return Ok(None);
+        }
+        Ok(Some(Success::with_xdata(PrePost { pre: inode, post: parent }, xdata)))
     }
 
     /// Restores a gfid handle that a power failure left missing or stale. Returns whether a repair was
@@ -135,15 +154,18 @@ impl LookupOps {
         object: &Object,
         gfid: &Gfid,
         stat: &rustix::fs::Stat,
-    ) -> Result<bool> {
+    ) -> Result<bool, Errno> {
         if !FileType::from_raw_mode(stat.st_mode).is_dir() {
             // The handle counts as one link.
-            let is_missing = link_count(stat) < LINKS_OF_ONE_NAME;
-            return if is_missing {
-                self.store.tree().add_file(gfid, &object.pin()?).map(|()| true)
-            } else {
-                Ok(false)
-            };
+            if link_count(stat) >= LINKS_OF_ONE_NAME {
+                return Ok(false);
+            }
+            // A file that is being replaced has one link too, and its successor must not get its handle.
+            let file = object.pin()?;
+            if file.inode()? != stat.st_ino || self.store.tree().entry(directory, name)?.1 != Some(*gfid) {
+                return Ok(false);
+            }
+            return self.store.tree().add_file(gfid, &file).map(|()| true);
         }
         let is_handle_valid =
             || self.store.tree().is_cached(gfid) || self.store.tree().points_to(gfid, &directory.gfid, name);
@@ -166,7 +188,7 @@ impl LookupOps {
         name: &[u8],
         object: &Object,
         request_xdata: &Dict<'_>,
-    ) -> Result<Option<Gfid>> {
+    ) -> Result<Option<Gfid>, Errno> {
         let Some(gfid) = gfid_request(request_xdata) else { return Ok(None) };
         let stat = object.stat()?;
         if FileType::from_raw_mode(stat.st_mode).is_dir() {
@@ -223,7 +245,7 @@ impl LookupOps {
         gfid: Gfid,
         stat: &rustix::fs::Stat,
         request_xdata: &Dict<'_>,
-    ) -> Result<Dict<'static>> {
+    ) -> Result<Dict<'static>, Errno> {
         let mut xdata = self.filler.xattr_fill(object, gfid, stat, request_xdata);
         if FileType::from_raw_mode(stat.st_mode).is_file() {
             self.guard.describe(call, object, &mut xdata)?;

@@ -91,6 +91,7 @@ impl Store {
             policy: Arc::clone(policy),
             tree,
             inode_locks: StripedLocks::default(),
+            replacement_locks: StripedLocks::default(),
             open_inodes: OpenInodes::default(),
         })
     }

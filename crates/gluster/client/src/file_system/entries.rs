@@ -12,8 +12,8 @@ use gluster_format::rpc::Caller;
 
 use super::FileSystem;
 use crate::admission::ALL;
-use crate::volume::Expected;
-use crate::{Errno, Handle, Inode, Result};
+use crate::volume::{Expected, Retries};
+use crate::{Errno, Handle, HeldInode, Inode, Result};
 
 impl FileSystem {
     /// Resolves `name` in `parent`. On a sharded volume `/.shard` fails with EPERM.
@@ -28,6 +28,31 @@ impl FileSystem {
             return Err(Errno::PERM);
         }
         self.gate.lookup(caller, parent, name).await.inspect(|(_, found)| self.note_seen(found))
+    }
+
+    /// Like [`Self::lookup`], and keeps the inode usable for at least [`HOLD_PERIOD`](crate::HOLD_PERIOD), even if
+    /// it is removed: a regular file by all operations, and any inode by [`Self::held_inode`].
+    pub async fn lookup_and_hold(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+    ) -> Result<(Arc<Inode>, Iatt)> {
+        let mut retries = Retries::default();
+        loop {
+            let (inode, attributes) = self.lookup(caller, parent, name).await?;
+            self.gate.drain_deferred(inode.gfid).await;
+            let held = Box::pin(self.holds.take(&inode, &attributes)).await;
+            // Any other error is for the operation that follows to report. A file in split-brain still has a name.
+            let is_removed = matches!(held, Err(Errno::NOENT | Errno::STALE));
+            if !is_removed || !retries.allows_another(Some(inode.gfid)) {
+                return Ok((inode, attributes));
+            }
+        }
+    }
+
+    pub fn held_inode(&self, gfid: &Gfid) -> Option<HeldInode> {
+        self.holds.find(gfid)
     }
 
     /// Creates and opens a regular file. Without `O_EXCL`, opens an existing one.

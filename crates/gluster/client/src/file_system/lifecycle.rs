@@ -33,6 +33,7 @@ impl FileSystem {
     /// nothing open or locked on only some bricks. [`Self::resume_buffering`] and [`Self::resume_deletions`] end that.
     pub async fn quiesce(&self) {
         self.stop_buffering().await;
+        self.holds.release_all().await;
         if let Some(sharding) = &self.sharding {
             sharding.pause_deleter().await;
         }

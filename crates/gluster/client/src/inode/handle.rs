@@ -3,8 +3,9 @@
 use std::ops::{Deref, Index};
 use std::sync::{Arc, Weak};
 
+use async_lock::{RwLock, RwLockReadGuardArc, RwLockWriteGuard};
 use gluster_format::fop::{ANONYMOUS_FD, LockRange};
-use gluster_format::open_flags::{O_ACCMODE, O_DIRECT, OpenFlags};
+use gluster_format::open_flags::{O_ACCMODE, O_DIRECT, O_WRONLY, OpenFlags};
 use gluster_format::rpc::CallTime;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -23,17 +24,24 @@ pub(crate) struct Fds {
     connected: Option<Arc<ConnectionSnapshot>>,
     /// Its address identifies the open file, also after a reopen.
     file: Arc<()>,
+    /// Delays the close of the file from which the descriptors are borrowed.
+    _loan: Option<Arc<RwLockReadGuardArc<()>>>,
 }
 
 impl Fds {
     /// The result counts as a different open file from all existing ones.
     pub fn new(subvolume: usize, numbers: Vec<i64>) -> Self {
-        Self { subvolume, numbers: numbers.into(), connected: None, file: Arc::default() }
+        Self { subvolume, numbers: numbers.into(), connected: None, file: Arc::default(), _loan: None }
     }
 
     /// Ties each descriptor to its brick's current connection, so that it becomes invalid after a reconnect.
     pub fn bound_to(self, connected: &ConnectionSnapshot) -> Self {
         Self { connected: Some(Arc::new(connected.clone())), ..self }
+    }
+
+    /// The same descriptors for another open file. The last one that has a descriptor closes it.
+    pub fn shared(&self) -> Self {
+        Self::new(self.subvolume, (0..self.len()).map(|member| self[member]).collect())
     }
 
     pub fn is_same_file(&self, other: &Self) -> bool {
@@ -75,6 +83,8 @@ pub struct Handle {
     pub(crate) writer: WriterState,
     /// Serializes reopening the file on reconnected bricks.
     pub(crate) reopen_lock: futures_util::lock::Mutex<()>,
+    /// Each borrower of the descriptors has a read lock, and the close has the write lock.
+    loans: Arc<RwLock<()>>,
 }
 
 #[derive(Debug)]
@@ -117,7 +127,7 @@ impl Handle {
             write_time: Weak::new(),
         };
         let (opened, writer, reopen_lock) = (opened.into(), WriterState::default(), ().into());
-        let handle = Arc::new(Self { inode, flags, opened, writer, reopen_lock });
+        let handle = Arc::new(Self { inode, flags, opened, writer, reopen_lock, loans: Arc::default() });
         handle.inode.register_handle(&handle);
         handle
     }
@@ -146,6 +156,10 @@ impl Handle {
         self.flags.intersects(O_ACCMODE)
     }
 
+    pub(crate) fn is_readable(&self) -> bool {
+        self.flags & O_ACCMODE != O_WRONLY
+    }
+
     pub(crate) fn withhold_flags(&self, flags: OpenFlags) {
         self.opened().withheld_flags = flags;
     }
@@ -157,6 +171,23 @@ impl Handle {
 
     pub(crate) fn fds(&self) -> Fds {
         self.opened().fds.clone()
+    }
+
+    /// The descriptors for an operation that does not go through this file, so that nothing else keeps it open. They
+    /// stay valid until they are dropped. Returns `None` if no brick has the file open, or its close has begun.
+    pub(crate) fn lend_fds(&self) -> Option<Fds> {
+        let loan = self.loans.try_read_arc()?;
+        self.has_descriptors().then(|| Fds { _loan: Some(Arc::new(loan)), ..self.fds() })
+    }
+
+    /// Waits until no descriptors are lent, and lends none while the result lives.
+    pub(crate) async fn recall_fds(&self) -> RwLockWriteGuard<'_, ()> {
+        self.loans.write().await
+    }
+
+    pub(crate) fn has_descriptors(&self) -> bool {
+        let opened = self.opened();
+        !opened.is_closed && opened.fds.is_open()
     }
 
     /// Replaces the descriptors. Returns the old ones if they belong to another subvolume, so that the caller

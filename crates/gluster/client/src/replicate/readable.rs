@@ -76,7 +76,7 @@ impl Replicate {
             }
             // The file is unlinked but open. It can be neither looked up nor healed, so the old result stays
             // valid.
-            (Err(Errno::NOENT | Errno::STALE), Some(known)) if inode.open_fds().is_some() => Ok(known),
+            (Err(Errno::NOENT | Errno::STALE), Some(known)) if inode.is_open() => Ok(known),
             (Err(errno), _) => Err(errno),
         }
     }

@@ -46,6 +46,10 @@ impl Reader<'_> {
             match self.measured(replica, self.set.call(one, caller, &[], &request)).await.into_best(one) {
                 Err(Errno::NOTCONN) => members = members.difference(one),
                 Err(Errno::IO) => (members, error) = (members.difference(one), Errno::IO),
+                // A brick loses a removed file that it does not have open, as after an OPEN that the removal has overtaken.
+                Err(errno @ (Errno::NOENT | Errno::STALE)) if inode.is_open() => {
+                    (members, error) = (members.difference(one), error.higher(errno));
+                }
                 answer => return Ok((replica, answer?)),
             }
         }

@@ -98,7 +98,8 @@ impl Metadata<'_> {
             return Self::merge_directory_attributes(inode, results);
         }
         let act = async |at| act(at).await.map(|found| (found.clone(), Some(found)));
-        self.volume.migrations().follow(inode, act).await
+        let follow = async || self.volume.migrations().follow(inode, &act).await;
+        self.volume.descriptors().reach_if_unlinked(inode, follow).await
     }
 
     /// Owner and mode come from the MDS.
@@ -117,8 +118,8 @@ impl Metadata<'_> {
 
     /// Fails with ENOENT or ESTALE if the inode has been removed, and with EIO without a good copy.
     pub async fn attributes(self, caller: &Caller<'_>, inode: &Inode) -> Result<Iatt> {
-        let open = &inode.unlinked_fds();
         let ask = async |at: usize| {
+            let open = &inode.unlinked_fds();
             let counter =
                 if inode.is_directory() { TransactionType::Metadata } else { TransactionType::Data };
             let gfid = inode.gfid;
@@ -173,8 +174,8 @@ impl Metadata<'_> {
         let (attributes, valid) = (&attributes, &(valid | if is_touch { BOTH_NOW } else { 0 }));
         // Bricks derive the ctime of a change of times themselves.
         let caller = &volume.with_own_timestamp(caller, if has_owner || *valid == 0 { CTIME } else { 0 });
-        let open = &inode.unlinked_fds();
         let set = async |at: usize, attributes: &Iatt| {
+            let open = &inode.unlinked_fds();
             let request = |member: usize| {
                 let (gfid, attributes, valid) = (inode.gfid, attributes.clone(), *valid);
                 match open {

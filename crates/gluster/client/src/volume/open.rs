@@ -12,16 +12,29 @@ use crate::inode::{Fds, Handle, Inode};
 use crate::replicate::{Absence, Replicate};
 use crate::{Errno, Result};
 
+/// The members on which an open file of `inode` has the same descriptor as `fds`.
+fn shared_members(inode: &Inode, fds: &Fds) -> BrickSet {
+    let mut shared = BrickSet::NONE;
+    for other in inode.handles().iter().filter(|other| !other.is_closed()).map(|other| other.fds()) {
+        if other.subvolume == fds.subvolume {
+            shared = shared.union((0..fds.len()).filter(|member| other[*member] == fds[*member]).collect());
+        }
+    }
+    shared
+}
+
 impl Descriptors<'_> {
-    /// Opens a file. With `performance.open-behind`, a read-only open calls no brick: it uses anonymous
-    /// descriptors, or a deferred OPEN if there are leases.
-    /// Fails with EIO in split-brain.
+    /// Opens a file on its bricks, which then keep it if any client removes it. Under a lease the session defers
+    /// the OPEN. Fails with EIO in split-brain.
     pub(crate) async fn open(
         self,
         caller: &Caller<'_>,
         inode: Arc<Inode>,
         flags: OpenFlags,
     ) -> Result<Arc<Handle>> {
+        let is_read_only = !flags.intersects(O_ACCMODE | O_TRUNC);
+        // The caller of a read-only open may have only execute permission.
+        let opener = if is_read_only { &Caller::default() } else { caller };
         let open = async |at: usize| {
             if let Some(set) = self.subvolumes[at].replicas()
                 && (flags.intersects(O_TRUNC) || set.split_brain().choice(&inode.gfid).is_none())
@@ -29,27 +42,60 @@ impl Descriptors<'_> {
                 set.healer().refuse_split_brain(&inode).await?;
             }
             let connected = self.subvolumes[at].snapshot_connections();
-            let fds = if flags.intersects(O_ACCMODE | O_TRUNC) {
-                self.open_on_all(caller, at, &inode, flags).await?
-            } else if self.subvolumes[at].has_leases() || !self.volume.options.opens_behind {
-                // An OPEN keeps the file readable if another client unlinks it.
-                // Open as root, like an anonymous descriptor, because the caller may have only execute
-                // permission.
-                self.open_on_all(&Caller::default(), at, &inode, flags).await?
-            } else {
-                vec![ANONYMOUS_FD; self.subvolumes[at].member_count()]
-            };
+            let fds = self.open_on_all(opener, at, &inode, flags).await?;
             Ok(((Fds::new(at, fds), connected), None))
         };
         let (fds, connected) = match self.volume.migrations().follow(&inode, open).await {
-            // Upstream's brick opens no unlinked file, but serves anonymous descriptors while it is open.
-            Err(errno @ (Errno::NOENT | Errno::STALE)) if !flags.intersects(O_ACCMODE | O_TRUNC) => {
-                let at = inode.unlinked_fds().ok_or(errno)?.subvolume;
-                (self.volume.anonymous_fds(at), self.subvolumes[at].snapshot_connections())
+            Err(errno @ (Errno::NOENT | Errno::STALE)) if is_read_only => {
+                let fds = Box::pin(self.fds_of_unlinked(&inode)).await.ok_or(errno)?;
+                let connected = self.subvolumes[fds.subvolume].snapshot_connections();
+                (fds, connected)
             }
             opened => opened?,
         };
         Ok(Handle::new(inode, flags, fds, connected))
+    }
+
+    /// Descriptors for reading a file that is unlinked but open. Upstream's bricks do not open such a file again.
+    async fn fds_of_unlinked(self, inode: &Inode) -> Option<Fds> {
+        if !inode.is_unlinked() && !self.detect_unlink(inode).await {
+            return None;
+        }
+        let mut handles = inode.handles();
+        handles.retain(|handle| handle.has_descriptors());
+        match handles.iter().find(|handle| handle.is_readable() && !handle.is_direct()) {
+            Some(reader) => Some(reader.fds().shared()),
+            // These last only as long as the file is open for others.
+            None => Some(self.volume.anonymous_fds(handles.first()?.fds().subvolume)),
+        }
+    }
+
+    /// Asks an open file's descriptors whether another client has removed its last name, and records that.
+    async fn detect_unlink(self, inode: &Inode) -> bool {
+        let Some(fds) = inode.open_fds() else { return false };
+        let found = self.subvolumes[fds.subvolume].lookup_open(inode.gfid, &fds).await;
+        // A link file is the emptied source of a migration.
+        if found.is_ok_and(|found| found.attributes.nlink == 0 && !found.is_link_file()) {
+            inode.note_unlink(0);
+        }
+        inode.is_unlinked()
+    }
+
+    /// Runs `act`, and again if it has not found a file that turns out to be unlinked but open. Upstream's bricks reach
+    /// such a file only through [`Inode::unlinked_fds`].
+    pub(super) async fn reach_if_unlinked<T>(
+        self,
+        inode: &Inode,
+        act: impl AsyncFn() -> Result<T>,
+    ) -> Result<T> {
+        loop {
+            let was_unlinked = inode.is_unlinked();
+            let outcome = act().await;
+            let is_missing = matches!(outcome, Err(Errno::NOENT | Errno::STALE));
+            if !is_missing || was_unlinked || !Box::pin(self.detect_unlink(inode)).await {
+                return outcome;
+            }
+        }
     }
 
     pub(super) async fn open_on_all(
@@ -69,7 +115,10 @@ impl Descriptors<'_> {
             for (member, answer) in replies.successes() {
                 fds[member] = answer.body::<OpenedFd>()?.fd;
             }
-            if subvolume.has_quorum(replies.succeeded()) {
+            // A removal may have overtaken the OPEN on every good copy.
+            let good = inode.readable(at).map_or(BrickSet::NONE, |readable| readable.data);
+            let has_lost_data = !good.is_empty() && good.difference(replies.absent()).is_empty();
+            if subvolume.has_quorum(replies.succeeded()) && !has_lost_data {
                 return Ok(fds);
             }
             Box::pin(self.close_file(inode, &Fds::new(at, fds).bound_to(&connected))).await;
@@ -101,19 +150,22 @@ impl Descriptors<'_> {
 
     /// Releases the eager lock taken through an open file, and closes its descriptors on the bricks.
     pub(crate) async fn release(self, handle: &Handle) {
+        let _recalled = handle.recall_fds().await;
         // Keep a concurrent reconnect from reopening the file.
         let _guard = handle.reopen_lock.lock().await;
-        let fds = handle.fds();
-        self.close_file(&handle.inode, &fds).await;
         handle.close();
+        self.close_file(&handle.inode, &handle.fds()).await;
     }
 
+    /// Closes those of `fds` that no open file shares.
     pub(super) async fn close_file(self, inode: &Inode, fds: &Fds) {
         let (gfid, subvolume) = (inode.gfid, &self.subvolumes[fds.subvolume]);
+        let shared = shared_members(inode, fds);
         if let Some(set) = subvolume.replicas() {
             set.release_before_close(inode, fds).await;
         }
-        let members: BrickSet = (0..fds.len()).filter(|member| fds[*member] != ANONYMOUS_FD).collect();
+        let members =
+            BrickSet::first(fds.len()).difference(shared).filter(|member| fds[*member] != ANONYMOUS_FD);
         let request =
             |member: usize| Request::Release(Release { gfid, fd: fds[member], ..Release::default() });
         subvolume.send(members, &Caller::default(), request);

@@ -81,7 +81,7 @@ impl Orphans<'_> {
 
     /// Asks every brick for a file. Fails with ENOTCONN if a subvolume has no quorum.
     pub async fn presence(self, gfid: Gfid) -> Result<Presence> {
-        if self.volume.inodes.find(&gfid).is_some_and(|inode| inode.unlinked_fds().is_some()) {
+        if self.volume.inodes.find(&gfid).is_some_and(|inode| inode.is_unlinked() && inode.is_open()) {
             return Ok(Presence::Lingering);
         }
         let mut all: Vec<Presence> = Vec::new();

@@ -43,7 +43,8 @@ impl PosixLocks<'_> {
             let fds = self.volume.descriptors().current_fds(handle).await?;
             self.lock_in_turn(caller, (handle, &fds), command, range).await
         };
-        let answer = self.volume.migrations().follow(&handle.inode, ask).await?;
+        let follow = async || self.volume.migrations().follow(&handle.inode, &ask).await;
+        let answer = self.volume.descriptors().reach_if_unlinked(&handle.inode, follow).await?;
         let found = answer.body::<LockRange<'_>>()?;
         if command != LockCommand::Get && !is_unlock {
             record(handle, range);

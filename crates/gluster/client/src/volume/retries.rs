@@ -1,4 +1,4 @@
-//! Bounds the attempts of a rename whose target other clients keep replacing.
+//! Bounds the attempts of an operation on a name whose file other clients keep replacing.
 
 use gluster_format::Gfid;
 

@@ -185,27 +185,26 @@ impl FileWriter<'_> {
             else {
                 return Ok((changed.clone(), Some(changed.post)));
             };
-            if caller.time.is_some() {
-                self.protect_destination(inode, to).await;
-            }
-            let copy = if handle.is_some_and(|handle| handle.flags.intersects(O_APPEND)) {
+            let mirror = async {
+                if caller.time.is_some() {
+                    self.protect_destination(inode, to).await?;
+                }
+                if !handle.is_some_and(|handle| handle.flags.intersects(O_APPEND)) {
+                    let copy = change(&self.volume.anonymous_fds(to)).await;
+                    // Release at once, because the rebalance process needs this lock for every block.
+                    self.subvolumes[to].finish_writes(inode).await;
+                    return copy;
+                }
                 // The source has ignored the offset (`O_APPEND`), and so must the destination.
-                let append = async {
-                    let connected = self.subvolumes[to].snapshot_connections();
-                    let (descriptors, root) = (self.volume.descriptors(), &Caller::default());
-                    let opened = descriptors.open_on_all(root, to, inode, O_WRONLY | O_APPEND).await?;
-                    let fds = Fds::new(to, opened).bound_to(&connected);
-                    let copy = change(&fds).await;
-                    descriptors.close_file(inode, &fds).await;
-                    copy
-                };
-                Box::pin(append).await
-            } else {
-                let copy = change(&self.volume.anonymous_fds(to)).await;
-                // Release at once, because the rebalance process needs this lock for every block.
-                self.subvolumes[to].finish_writes(inode).await;
+                let connected = self.subvolumes[to].snapshot_connections();
+                let (descriptors, root) = (self.volume.descriptors(), &Caller::default());
+                let opened = descriptors.open_on_all(root, to, inode, O_WRONLY | O_APPEND).await?;
+                let fds = Fds::new(to, opened).bound_to(&connected);
+                let copy = change(&fds).await;
+                descriptors.close_file(inode, &fds).await;
                 copy
             };
+            let copy = Box::pin(mirror).await;
             let Err(errno) = copy else { return Ok((changed, None)) };
             // The failure on the destination does not matter if the migration has been aborted or has
             // finished.
@@ -220,12 +219,11 @@ impl FileWriter<'_> {
 
     /// Marks a migrating file's copy on the destination subvolume `to` as modified, before a write is
     /// repeated there. Upstream's rebalance process then does not overwrite that write with older data.
-    async fn protect_destination(self, inode: &Inode, to: usize) {
+    async fn protect_destination(self, inode: &Inode, to: usize) -> Result<()> {
         let request = |_| {
             let values = Dict::from_iter([(PROTECT_WRITES.as_bytes(), Value::text("1"))]);
             Request::SetXattr(SetXattr { gfid: inode.gfid, values, ..SetXattr::default() })
         };
-        // If the destination is gone, the mirrored write reports that.
-        let _ = self.subvolumes[to].call_quorum(&Caller::default(), request).await;
+        self.subvolumes[to].call_quorum(&Caller::default(), request).await.map(drop)
     }
 }

@@ -61,14 +61,19 @@ pub(super) fn requested_changes(args: &SetattrIn, now: (i64, u32)) -> SetAttribu
     }
 }
 
-/// Resolves a name. An inode from before `features.ctime` gets stored times on this occasion.
+/// Resolves a name, and takes a hold on its inode if `holds`. An inode from before `features.ctime` gets stored times on this occasion.
 pub(super) async fn lookup(
     caller: &Caller<'_>,
     volume: &FileSystem,
-    parent: &Inode,
-    name: &[u8],
+    (parent, name): (&Inode, &[u8]),
+    holds: bool,
 ) -> Result<(Arc<Inode>, Iatt), Errno> {
-    let (inode, found) = volume.lookup(caller, parent, name).await.map_err(to_fuse_errno)?;
+    let found = if holds {
+        Box::pin(volume.lookup_and_hold(caller, parent, name)).await
+    } else {
+        volume.lookup(caller, parent, name).await
+    };
+    let (inode, found) = found.map_err(to_fuse_errno)?;
     if found.flags & LACKS_STORED_TIMES != 0
         && let Err(errno) = Box::pin(volume.store_times(&inode, &found)).await
     {
