@@ -21,6 +21,7 @@ mod history;
 mod locks;
 mod membership;
 mod mount;
+mod path_walk;
 mod replicas;
 mod runner;
 mod scoping;

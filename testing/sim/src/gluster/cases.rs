@@ -9,6 +9,7 @@ mod dispersal;
 mod distribution;
 mod healing;
 mod migrating_xattrs;
+mod open_files;
 mod replication;
 mod sharding;
 mod torn_names;

@@ -250,14 +250,13 @@ impl Mount {
         assert!(world.had_fault || is_refusal, "{errno:?} without a fault");
     }
 
-    /// Asserts that a fault explains an error on an open file. So does the file's removal, if that takes its shards or the
-    /// destination of its migration.
+    /// Asserts that a fault explains an error on an open file. So does the file's removal, if that takes the destination of
+    /// its migration.
     pub fn check_file_error_has_cause(&self, file: Id, errno: Errno) {
         self.check_error_has_cause(errno);
         let world = self.world();
-        let has_other_inodes = world.shape.shard_bytes.is_some() || world.shape.rebalance.is_some();
         assert!(
-            world.had_fault || has_other_inodes && world.history.is_condemned(file),
+            world.had_fault || world.shape.rebalance.is_some() && world.history.is_condemned(file),
             "{errno:?} on the open file #{file} without a fault"
         );
     }
@@ -323,12 +322,24 @@ impl Mount {
     }
 
     pub async fn lookup(&self, parent: &Found, name: char) -> Result<Option<Found>, Errno> {
+        self.resolve(parent, name, false).await
+    }
+
+    pub async fn lookup_and_hold(&self, parent: &Found, name: char) -> Result<Option<Found>, Errno> {
+        self.resolve(parent, name, true).await
+    }
+
+    async fn resolve(&self, parent: &Found, name: char, holds: bool) -> Result<Option<Found>, Errno> {
+        let lookup = async {
+            if holds {
+                self.volume().lookup_and_hold(&self.caller, &parent.inode, &[name as u8]).await
+            } else {
+                self.volume().lookup(&self.caller, &parent.inode, &[name as u8]).await
+            }
+        };
         let at = self.now();
         let (key, view, epoch) = (Key::Name(parent.id(), name), View::since(at), self.transport.epoch());
-        match self
-            .request(&parent.inode, self.volume().lookup(&self.caller, &parent.inode, &[name as u8]))
-            .await
-        {
+        match self.request(&parent.inode, lookup).await {
             Ok((inode, attributes)) => {
                 self.observe("lookup", key, view, id(&inode.gfid));
                 self.observe_attributes("lookup", &inode, view, &attributes);
@@ -414,9 +425,7 @@ impl Mount {
 
     /// Makes a simulated application open, read and close a file.
     pub async fn cat(&self, found: &Found) -> Result<(), Errno> {
-        let handle = self
-            .request(&found.inode, self.volume().open(&self.caller, Arc::clone(&found.inode), O_RDONLY))
-            .await?;
+        let handle = self.open_inode(found, O_RDONLY).await?;
         let read = self.read(found, &handle).await;
         self.request(&found.inode, self.volume().release(&handle)).await;
         read

@@ -7,7 +7,7 @@ use futures_executor::LocalPool;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, Shared};
 use futures_util::task::LocalSpawnExt;
-use gluster_client::{BrickPosition, Errno, Graph, RebalancePlan, RebalanceProgress, Spawner};
+use gluster_client::{BrickPosition, Errno, Graph, HOLD_PERIOD, RebalancePlan, RebalanceProgress, Spawner};
 use gluster_format::ping_timeout::{self, RESUME_MARGIN};
 
 use super::mount::Mount;
@@ -104,11 +104,26 @@ impl Runner {
             self.wait((ping_timeout::DEFAULT + RESUME_MARGIN).as_nanos() as u64);
         }
         self.wait(2 * S + 100 * MS);
+        self.await_freed_files();
         self.world.lock().note(|| "== at rest".into());
 
         self.check_at_rest();
         if self.shape.secondary.is_some() {
             self.check_secondary();
+        }
+    }
+
+    /// Checks that the bricks free every removed file, now that no application has one open.
+    fn await_freed_files(&mut self) {
+        let until = self.world.lock().now + 2 * HOLD_PERIOD.as_nanos() as u64;
+        for brick in 0..self.shape.servers() {
+            while self.world.lock().servers[brick].brick.is_some() {
+                let kept = self.world.lock().unlinked_files(brick);
+                if kept.is_empty() {
+                    break;
+                }
+                assert!(self.step(until), "b{brick} never frees {kept:?}");
+            }
         }
     }
 

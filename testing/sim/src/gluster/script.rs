@@ -9,6 +9,7 @@
 //! | `c0 GetXattr #1` | an action on the inode that operation 1 has created, without a lookup |
 //! | `c0 Write a w0 t1 r s d m` | writes block 0, truncates to one block, reads, calls fsync and fdatasync, changes the mode |
 //! | `c0 Write a p z1` | pauses for 200 ms with the file open; checks that block 1 holds zeros |
+//! | `c0 View a r f` | opens the file only for reading, reads it and calls fstat |
 //! | `c0 Write a l`, `c0 Write a L` | tries to lock the file, or waits for the lock; unlocks it if it is locked |
 //! | `change`, `commit` | the next command of the shape's change of bricks, or `remove-brick commit`, with files open |
 //! | `silence c0 12` | nothing passes between the client and the bricks for 12 s, and no connection closes |
@@ -33,6 +34,7 @@ use std::ops::Range;
 
 use gluster_client::{BrickPosition, Errno};
 use gluster_format::ROOT;
+use gluster_format::open_flags::O_RDONLY;
 use rustix::fs::AtFlags;
 use uuid::Uuid;
 
@@ -286,7 +288,7 @@ impl Mount {
             ["List", path] => {
                 self.list(&self.entry_at(path).await?.found.ok_or(Errno::NOENT)?).await.map(drop)
             }
-            ["Write", path, ref uses @ ..] => {
+            [action @ ("Write" | "View"), path, ref uses @ ..] => {
                 let read = |word: &&str| match &word[..1] {
                     "w" => FileOp::Write(number(word) as u32),
                     "t" => FileOp::Truncate(number(word) as u32),
@@ -295,11 +297,18 @@ impl Mount {
                     "p" => FileOp::Pause,
                     "l" | "L" => FileOp::Lock(LockRequest { is_exclusive: true, waits: *word == "L" }),
                     "m" => FileOp::Metadata(Action::Chmod),
+                    "f" => FileOp::Metadata(Action::Stat),
                     "z" => FileOp::ExpectZeros(number(word) as u32),
                     _ => FileOp::Read,
                 };
                 let uses: Vec<FileOp> = uses.iter().map(read).collect();
-                self.act_on(Action::Write, &self.entry_at(path).await?, None, Some(&uses)).await
+                let entry = self.entry_at(path).await?;
+                if action == "Write" {
+                    return self.act_on(Action::Write, &entry, None, Some(&uses)).await;
+                }
+                let found = entry.found.as_ref().ok_or(Errno::NOENT)?;
+                let (file, handle) = self.open_name(&entry, found, O_RDONLY).await?;
+                self.use_file(&file, handle, Some(&uses)).await
             }
             [action, path, ref second @ ..] => {
                 let action = Action::ALL.into_iter().find(|known| format!("{known:?}") == action);

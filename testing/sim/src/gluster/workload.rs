@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use gluster_client::{Errno, Handle, SetAttributes};
-use gluster_format::open_flags::{O_CREAT, O_EXCL, O_RDWR, OpenFlags};
+use gluster_format::open_flags::{O_CREAT, O_EXCL, O_RDONLY, O_RDWR, OpenFlags};
 
 use super::blocks::{BLOCKS, contents};
 use super::history::{Id, Key, NOTHING, Value, View, id};
@@ -63,8 +63,8 @@ impl Action {
 
 /// A directory entry that was just looked up, and its inode if it exists.
 pub struct Entry {
-    parent: Found,
-    name: [u8; 1],
+    pub parent: Found,
+    pub name: [u8; 1],
     key: Key,
     pub found: Option<Found>,
 }
@@ -197,11 +197,15 @@ impl Mount {
         let removal = vec![(entry.key, Value::Is(NOTHING))];
         match action {
             Action::Write => {
-                let handle =
-                    self.request(&found.inode, volume.open(caller, Arc::clone(&found.inode), O_RDWR)).await?;
-                self.use_file(found, handle, uses).await
+                let (file, handle) = self.open_name(entry, found, O_RDWR).await?;
+                self.use_file(&file, handle, uses).await
             }
-
+            Action::Read => {
+                let (file, handle) = self.open_name(entry, found, O_RDONLY).await?;
+                let read = self.read(&file, &handle).await;
+                self.request(&file.inode, self.volume().release(&handle)).await;
+                read.inspect_err(|errno| self.check_file_error_has_cause(file.id(), *errno))
+            }
             Action::Unlink => {
                 let unlink = volume.unlink(caller, &entry.parent.inode, &entry.name);
                 self.record(removal, async |_| self.request(&entry.parent.inode, unlink).await)
@@ -330,9 +334,7 @@ impl Mount {
         };
         match self.random(10) {
             5.. if action.is_on_xattrs() => FileOp::Metadata(action),
-            7.. if matches!(action, Action::Chmod | Action::Stat) && self.world().shape.buffers_writes() => {
-                FileOp::Metadata(action)
-            }
+            7.. if matches!(action, Action::Chmod | Action::Stat) => FileOp::Metadata(action),
             0 | 1 => FileOp::Read,
             2 => FileOp::Truncate(at),
             3 | 4 => FileOp::Sync { data_only: at == 0 },
@@ -340,7 +342,7 @@ impl Mount {
         }
     }
 
-    async fn use_file(
+    pub async fn use_file(
         &self,
         file: &Found,
         handle: Arc<Handle>,
@@ -357,7 +359,7 @@ impl Mount {
         for turn in 0..uses.map_or_else(|| random_count() as usize, <[FileOp]>::len) {
             let how = uses.map_or_else(|| self.random_use(), |uses| uses[turn]);
             match self.use_once((fd, file.at), how, &mut unconfirmed).await {
-                Err(errno) if matches!(how, FileOp::Metadata(_)) => self.check_error_has_cause(errno),
+                Err(Errno::NODATA | Errno::EXIST) if matches!(how, FileOp::Metadata(_)) => {}
                 Err(errno) => self.check_file_error_has_cause(file.id(), errno),
                 Ok(()) => {}
             }
