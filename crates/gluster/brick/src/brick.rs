@@ -299,8 +299,10 @@ impl Brick {
         }
     }
 
-    /// Rereads the free space and records whether it has fallen to the reserve.
+    /// Rereads the free space and records whether it has fallen to the reserve. Makes up for what a full disk has
+    /// prevented at the start.
     pub fn check_reserve(&self) {
+        self.store.complete_setup();
         self.space.check_reserve();
     }
 

@@ -92,21 +92,18 @@ pub struct Index {
 }
 
 impl Index {
-    /// Opens a brick's heal index, `.glusterfs/indices`, and creates any of its subdirectories that are
-    /// missing.
+    /// Opens a brick's heal index, `.glusterfs/indices`.
     pub fn open(tree: &HandleTree, volume: &str) -> Result<Self> {
         let path = format!("{}/{INDEX_DIRECTORY}", brick::INTERNAL_DIR);
         let root = tree.root.fd.open_directory(path.as_bytes())?;
-        for index_kind in INDEX_KINDS {
-            match root.mkdir(index_kind.directory_name().as_bytes(), Mode::from_raw_mode(0o600)) {
-                Ok(()) | Err(Errno::EXIST) => {}
-                Err(error) => return Err(error),
-            }
-        }
         let mut bases = [Uuid::nil(); 3];
         for (index_kind, base) in INDEX_KINDS.into_iter().zip(&mut bases) {
             let prefix = format!("{}-", index_kind.directory_name());
-            let names = open(&root, index_kind.directory_name())?.names(|_| true, usize::MAX)?;
+            let names = match open(&root, index_kind.directory_name()) {
+                // A full disk has had no room for it.
+                Err(Errno::NOENT) => Vec::new(),
+                opened => opened?.names(|_| true, usize::MAX)?,
+            };
             let old = names
                 .iter()
                 .find_map(|name| Uuid::try_parse_ascii(name.strip_prefix(prefix.as_bytes())?).ok());

@@ -20,7 +20,12 @@ const BATCH: usize = 4096;
 
 /// Stops as soon as `is_needed` holds.
 pub fn clear(tree: &HandleTree, is_needed: &dyn Fn() -> bool) -> Result<()> {
-    match clear_directory(tree, &tree.root.fd.open_directory(LANDFILL)?, None, is_needed) {
+    let landfill = match tree.root.fd.open_directory(LANDFILL) {
+        // A full disk has had no room for it.
+        Err(Errno::NOENT) => return Ok(()),
+        opened => opened?,
+    };
+    match clear_directory(tree, &landfill, None, is_needed) {
         Err(Errno::CANCELED) => Ok(()),
         cleared => cleared,
     }

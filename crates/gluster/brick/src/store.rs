@@ -8,6 +8,7 @@ mod paths;
 mod setup;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use gluster_format::fop::Footprint;
 use gluster_format::iatt::{Iatt, Times};
@@ -25,7 +26,7 @@ use crate::policy::CurrentPolicy;
 use crate::striped_locks::StripedLocks;
 
 pub use names::is_new_link;
-pub use setup::{BrickConfig, SetupError};
+pub use setup::{BrickConfig, SetupError, create_private_directories};
 
 /// The inodes on the disk, and those that exist only because a client has them open.
 #[derive(Debug)]
@@ -36,6 +37,8 @@ pub struct Store {
     inode_locks: StripedLocks,
     replacement_locks: StripedLocks,
     open_inodes: OpenInodes,
+    /// The disk was too full for some of the directories in `.glusterfs`.
+    lacks_directories: AtomicBool,
 }
 
 impl Store {

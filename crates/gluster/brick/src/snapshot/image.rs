@@ -13,6 +13,7 @@ use crate::bitrot::block_sums;
 use crate::disk::{EMPTY_PATH, Fd, SyncScope};
 use crate::handle::{HandleTree, link_count};
 use crate::object::Object;
+use crate::store::create_private_directories;
 
 const STAGING: &str = ".glusterfs/lockstep-staging";
 const PENDING_INDEX: &str = ".glusterfs/indices/xattrop";
@@ -59,9 +60,9 @@ impl Image {
                 target.remove_xattr(EMPTY_PATH, inherited)?;
             }
         }
-        for path in [brick::INTERNAL_DIR, STAGING, ".glusterfs/indices", PENDING_INDEX, DIRTY_INDEX] {
-            target.mkdir(path.as_bytes(), Mode::from_raw_mode(0o600))?;
-        }
+        // The disk may be full by the time that the copy is opened as a brick.
+        create_private_directories(&target)?;
+        target.mkdir(STAGING.as_bytes(), Mode::from_raw_mode(0o600))?;
         let image = Self {
             tree: HandleTree::new(target),
             sums: block_sums::are_kept(source).then(|| source.clone()),

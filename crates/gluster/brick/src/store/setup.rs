@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use gluster_format::{Gfid, ROOT, brick};
 use rustix::fs::{Mode, XattrFlags};
@@ -17,14 +18,28 @@ use crate::policy::CurrentPolicy;
 use crate::striped_locks::StripedLocks;
 
 /// The directories that GlusterFS keeps in a brick's root, with their modes.
-const PRIVATE_DIRECTORIES: [(&str, u32); 6] = [
+const PRIVATE_DIRECTORIES: [(&str, u32); 9] = [
     (brick::INTERNAL_DIR, 0o600),
     (".glusterfs/indices", 0o600),
     (".glusterfs/landfill", 0o755),
     (crate::parked::UNLINK_DIRECTORY, 0o600),
     (".glusterfs/changelogs", 0o600),
     (".glusterfs/changelogs/htime", 0o600),
+    (".glusterfs/indices/xattrop", 0o600),
+    (".glusterfs/indices/dirty", 0o600),
+    (".glusterfs/indices/entry-changes", 0o600),
 ];
+
+/// Creates those of the private directories that are missing below a brick's root.
+pub fn create_private_directories(root: &Fd) -> Result<(), Errno> {
+    for (directory, mode) in PRIVATE_DIRECTORIES {
+        match root.mkdir(directory.as_bytes(), Mode::from_raw_mode(mode)) {
+            Ok(()) | Err(Errno::EXIST) => {}
+            Err(errno) => return Err(errno),
+        }
+    }
+    Ok(())
+}
 
 /// The settings that identify a brick. They are fixed while it is open.
 #[derive(Clone, Debug)]
@@ -67,14 +82,16 @@ impl Store {
         let tree = HandleTree::new(root);
         let root = tree.root.object();
         Self::claim_root(&root, &config, &path)?;
-        for (directory, mode) in PRIVATE_DIRECTORIES {
-            match tree.root.fd.mkdir(directory.as_bytes(), Mode::from_raw_mode(mode)) {
-                Ok(()) | Err(Errno::EXIST) => {}
-                Err(error) => return Err(system("cannot create the .glusterfs directories")(error)),
-            }
+        // A snapshot of an earlier release lacks some of them, and must be readable on a full disk.
+        let lacks_directories = match create_private_directories(&tree.root.fd) {
+            Ok(()) => false,
+            Err(Errno::NOSPC | Errno::DQUOT) => true,
+            Err(error) => return Err(system("cannot create the .glusterfs directories")(error)),
+        };
+        if !lacks_directories || tree.root.fd.stat(crate::parked::UNLINK_DIRECTORY.as_bytes()).is_ok() {
+            tree.finish_moves().map_err(system("cannot complete interrupted directory renames"))?;
+            crate::parked::clear(&tree.root.fd).map_err(system("cannot empty .glusterfs/unlink"))?;
         }
-        tree.finish_moves().map_err(system("cannot complete interrupted directory renames"))?;
-        crate::parked::clear(&tree.root.fd).map_err(system("cannot empty .glusterfs/unlink"))?;
         let handle = brick::handle(&ROOT);
         for length in [brick::INTERNAL_DIR.len() + 3, brick::INTERNAL_DIR.len() + 6] {
             let _ = tree.root.fd.mkdir(&handle.as_bytes()[..length], Mode::RWXU);
@@ -93,7 +110,15 @@ impl Store {
             inode_locks: StripedLocks::default(),
             replacement_locks: StripedLocks::default(),
             open_inodes: OpenInodes::default(),
+            lacks_directories: lacks_directories.into(),
         })
+    }
+
+    /// Creates the private directories for which the disk had no room when the brick was opened.
+    pub fn complete_setup(&self) {
+        if self.lacks_directories.load(Relaxed) && create_private_directories(&self.tree.root.fd).is_ok() {
+            self.lacks_directories.store(false, Relaxed);
+        }
     }
 
     /// Flushes the directory removals that an earlier process had postponed. Flushing a new change commits the file
