@@ -175,10 +175,25 @@ impl SnapshotView {
                 )
             })
         })?;
-        let opened = opened.map_or_else(|| self.clients.list().map(Opened::Snapshots), Ok)?;
+        let opened = match opened {
+            Some(opened) => opened,
+            None => Opened::Snapshots(self.snapshots_with(caller, self.node(id)?.top)?),
+        };
         let handle = self.next_handle.fetch_add(1, Ordering::Relaxed);
         self.opened.lock().insert(handle, Arc::new(opened));
         Ok(handle)
+    }
+
+    /// The activated snapshots, without those that are older than the directory `top`.
+    fn snapshots_with(&self, caller: &Caller<'_>, top: Gfid) -> Result<Vec<SnapshotName>, Errno> {
+        let mut all = self.clients.list()?;
+        if top != ROOT {
+            all.retain(|snapshot| {
+                let found = self.attributes_of(caller, &Node { top, inode: Some((snapshot.clone(), top)) });
+                !matches!(found, Err(Errno::STALE | Errno::NOENT))
+            });
+        }
+        Ok(all)
     }
 
     fn opened(&self, handle: u64) -> Result<Arc<Opened>, Errno> {
