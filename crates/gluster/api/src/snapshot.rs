@@ -16,6 +16,9 @@ pub const ACTIVATE_ON_CREATE: &str = "snap-activate-on-create";
 pub const HARD_LIMIT_MAX: u64 = 256;
 const DEFAULT_SOFT_PERCENT: u64 = 90;
 
+/// The longest name of a snapshot or clone. GlusterFS's buffers hold no more.
+pub const NAME_BYTES_MAX: usize = 254;
+
 /// The directory beside a brick that holds its copies made with reflinks.
 pub const REFLINK_DIRECTORY: &str = ".lockstep-snapshots";
 
@@ -31,9 +34,33 @@ pub struct Snapshot {
     pub origin: String,
     /// Its name is its id without hyphens. It is started while the snapshot is activated.
     pub volume: Volume,
+    /// Set if the bricks are those that a restore has taken from the volume. They keep that volume's id, which this is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_volume_id: Option<Uuid>,
+}
+
+/// Whether a volume's name has the form of a snapshot's volume: an id without hyphens.
+pub fn is_snapshot_volume_name(name: &str) -> bool {
+    Uuid::try_parse(name).is_ok_and(|id| id.simple().to_string() == name)
 }
 
 impl Snapshot {
+    /// Whether a restore has left this snapshot, so that restoring it undoes that restore. It counts against no
+    /// limit, and only a command deletes it.
+    pub const fn is_undo_point(&self) -> bool {
+        self.former_volume_id.is_some()
+    }
+
+    /// Whether GlusterFS could manage the snapshot after a hand-back.
+    pub fn suits_glusterfs(&self) -> bool {
+        !self.uses_reflinks() && !self.is_undo_point()
+    }
+
+    /// The volume id on the roots of its bricks.
+    pub fn brick_mark(&self) -> Uuid {
+        self.former_volume_id.unwrap_or(self.volume.id)
+    }
+
     /// Whether its bricks are directories that share extents, which GlusterFS could not manage.
     pub fn uses_reflinks(&self) -> bool {
         self.volume.bricks.iter().any(Brick::is_reflink_copy)
@@ -54,6 +81,11 @@ impl Brick {
     /// Where `glusterd` mounts the brick's logical volume.
     pub fn mount_point(&self) -> Option<&str> {
         self.path.strip_suffix(self.logical_volume.as_ref()?.mount_directory.trim_end_matches('/'))
+    }
+
+    /// Whether a snapshot or clone has made the brick, rather than an administrator. Only such bricks are ever removed.
+    pub fn is_copy(&self) -> bool {
+        self.logical_volume.is_some() || self.is_reflink_copy()
     }
 
     pub fn is_reflink_copy(&self) -> bool {
@@ -146,8 +178,12 @@ pub enum SnapshotCommand {
         clone: String,
         name: String,
     },
+    /// The response's remark says what has changed.
     Restore {
         name: String,
+        /// Go on without some bricks or servers, if each set still has its files.
+        #[serde(default)]
+        force: bool,
     },
     Delete {
         name: String,
@@ -174,4 +210,7 @@ pub struct SnapshotBrickStatus {
     pub pid: Option<u32>,
     /// The volume group, the share of the data that is allocated, and the size, as lvs(8) prints them.
     pub logical_volume: Option<[String; 3]>,
+    /// Why the brick cannot be relied on: it is lost or damaged, or its server does not answer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<String>,
 }

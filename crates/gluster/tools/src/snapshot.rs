@@ -80,7 +80,8 @@ impl Catalog {
 
     /// How many snapshots a volume has, and how many more it may get.
     fn counts(&self, volume: &str) -> (u64, u64) {
-        let taken = self.snapshots.iter().filter(|it| it.origin == volume).count() as u64;
+        let taken =
+            self.snapshots.iter().filter(|it| it.origin == volume && !it.is_undo_point()).count() as u64;
         (taken, self.limits(volume).hard().saturating_sub(taken))
     }
 }
@@ -108,6 +109,12 @@ type Output = (String, Vec<xml::Node>);
 
 fn execute(gluster: &Cli, command: SnapshotCommand) -> Result<String, Stop> {
     Ok(gluster.execute(&Request::Snapshot(command))??.unwrap_or_default())
+}
+
+/// Prints the remark on standard error, because programs expect only GlusterFS's text on standard output.
+fn execute_with_remark(gluster: &Cli, command: SnapshotCommand) -> Result<(), Stop> {
+    execute(gluster, command)?.lines().for_each(|line| eprintln!("{line}"));
+    Ok(())
 }
 
 fn named(element: &'static str, name: &str, id: impl ToString) -> xml::Node {
@@ -174,7 +181,7 @@ fn create(gluster: &Cli, words: &[&str]) -> Result<Output, Stop> {
 
 fn make_clone(gluster: &Cli, words: &[&str]) -> Result<Output, Stop> {
     let (clone, name) = parse::clone(words)?;
-    execute(
+    execute_with_remark(
         &gluster.without_default_timeout(),
         SnapshotCommand::Clone { clone: clone.into(), name: name.into() },
     )?;
@@ -184,16 +191,15 @@ fn make_clone(gluster: &Cli, words: &[&str]) -> Result<Output, Stop> {
 }
 
 fn restore(gluster: &Cli, words: &[&str]) -> Result<Output, Stop> {
-    let &[name] = words else { return Err(usage_error().into()) };
+    let (&[name] | &[name, "force"]) = words else { return Err(usage_error().into()) };
     gluster.confirm(
         "Restore operation will replace the original volume with the snapshotted volume. Do you still want to continue?",
     )?;
     let before = Catalog::fetch(gluster)?;
-    execute(gluster, SnapshotCommand::Restore { name: name.into() })?;
+    let command = SnapshotCommand::Restore { name: name.into(), force: words.len() > 1 };
+    execute_with_remark(&gluster.without_default_timeout(), command)?;
     let snapshot = before.snapshot(name)?;
     let volume = before.volume(&snapshot.origin)?;
-    let former: Vec<String> = volume.bricks.iter().map(ToString::to_string).collect();
-    eprintln!("The former bricks keep their files until you remove them: {}", former.join(" "));
     let nodes = [named("volume", &volume.name, volume.id), named("snapshot", name, snapshot.id)];
     Ok((
         format!("Snapshot restore: {name}: Snap restored successfully\n"),
@@ -212,7 +218,7 @@ fn switch(gluster: &Cli, words: &[&str], is_on: bool) -> Result<Output, Stop> {
         }
         _ => return Err(usage_error().into()),
     };
-    execute(gluster, command)?;
+    execute_with_remark(gluster, command)?;
     let (verb, element) = if is_on { ("activate", "snapActivate") } else { ("deactivate", "snapDeactivate") };
     let nodes = [named("snapshot", name, Catalog::fetch(gluster)?.snapshot(name)?.id)];
     Ok((format!("Snapshot {verb}: {name}: Snap {verb}d successfully\n"), vec![xml::group(element, nodes)]))
@@ -243,7 +249,7 @@ fn delete(gluster: &Cli, words: &[&str]) -> Result<Output, Stop> {
     let mut nodes =
         Vec::from_iter((!matches!(selection, Selection::Snapshot(_))).then(|| xml::text("snapCount", count)));
     for Snapshot { name, id, .. } in &doomed {
-        execute(gluster, SnapshotCommand::Delete { name: name.clone() })?;
+        execute_with_remark(gluster, SnapshotCommand::Delete { name: name.clone() })?;
         if !gluster.options.is_xml {
             println!("snapshot delete: {name}: snap removed successfully");
         }

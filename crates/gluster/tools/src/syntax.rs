@@ -153,7 +153,10 @@ pub const SNAPSHOT: &[(&str, &str)] = &[
     ("snapshot help", "list these commands"),
     ("snapshot info [(snapname | volume <volname>)]", "describe snapshots"),
     ("snapshot list [volname]", "list snapshots, oldest first"),
-    ("snapshot restore <snapname>", "replace a stopped volume with its snapshot"),
+    (
+        "snapshot restore <snapname> [force]",
+        "take a stopped volume back to a snapshot, and keep its bricks as a new one",
+    ),
     (
         "snapshot schedule [<VOLNAME> [every <interval> keep <count> | off]]",
         "show schedules, or take snapshots regularly and delete the oldest",

@@ -273,6 +273,10 @@ codes! {
         "A brick's copy of a file does not match its signature. If this lasts, no good copy is within reach."
         "Start the volume's other bricks and its self-heal daemon. If that does not help, remove the file and \
          restore it from a backup. `gluster volume bitrot {name} scrub status` lists the files.";
+    VOLUME_SNAPSHOT_DAMAGED: Warning "volume-snapshot-damaged"
+        "A snapshot has lost a brick, or files of one."
+        "Mount the brick's disk if it is only missing. Otherwise take a new snapshot before you delete this one. \
+         `gluster snapshot status volume {name}` shows all bricks.";
     VOLUME_SNAPSHOT_OVERDUE: Warning "volume-snapshot-overdue"
         "The volume has a schedule, but no recent snapshot."
         "`gluster snapshot create NAME {name}` shows the reason. All bricks must be up, and the limit must leave room.";

@@ -26,6 +26,9 @@ pub enum Change {
     /// Removes a peer. Refused while it hosts bricks.
     RemovePeer {
         peer: Uuid,
+        /// Accept the change although snapshots have bricks on the peer. They count as lost from then on.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        keeps_snapshots: bool,
     },
     /// Adds a volume, which is not started yet, to the pool (`volume create`).
     Create(Box<NewVolume>),
@@ -184,7 +187,7 @@ impl Pool {
             Change::RaiseProtocol { protocol, confirmed } => self.raise_protocol(*protocol, confirmed),
             Change::AddPeer(peer) => self.add_peer(peer),
             Change::NamePeer { peer, name } => self.name_peer(*peer, name),
-            Change::RemovePeer { peer } => self.remove_peer(*peer),
+            Change::RemovePeer { peer, keeps_snapshots } => self.remove_peer(*peer, *keeps_snapshots),
             Change::Create(new) => self.create(new),
             Change::Start { volume, force } => self.start(volume, *force),
             Change::Stop { volume, force } => self.stop(volume, *force),
@@ -268,7 +271,7 @@ impl Pool {
         Ok(())
     }
 
-    fn remove_peer(&mut self, id: Uuid) -> Result<(), Refusal> {
+    fn remove_peer(&mut self, id: Uuid, keeps_snapshots: bool) -> Result<(), Refusal> {
         let Some(peer) = self.peer(id) else { return Refusal::new(format!("{id} is not part of cluster")) };
         if self.volumes.iter().flat_map(|volume| &volume.bricks).any(|brick| brick.server == id) {
             return Refusal::new(format!(
@@ -277,9 +280,10 @@ impl Pool {
                 peer.name()
             ));
         }
-        if self.snapshots.iter().flat_map(|it| &it.volume.bricks).any(|brick| brick.server == id) {
+        if !keeps_snapshots && self.snapshots_on(id).next().is_some() {
             return Refusal::new(format!(
-                "{} is part of existing snapshot. Remove those snapshots before proceeding ",
+                "{} is part of existing snapshot. Remove those snapshots before proceeding, or use 'force' to keep \
+                 them without its bricks",
                 peer.name()
             ));
         }
@@ -314,12 +318,14 @@ impl Pool {
                 "Volume {name} has been started.Volume needs to be stopped before deletion."
             ));
         }
-        if let count @ 1.. = self.snapshots_of(name).count() {
+        if let count @ 1.. = self.counted_snapshots_of(name).count() {
             return Refusal::new(format!(
                 "Cannot delete Volume {name} ,as it has {count} snapshots. To delete the volume, first delete all the \
                  snapshots under it."
             ));
         }
+        // Only undo points are left. Their bricks stay on the disks, as the volume's own do.
+        self.snapshots.retain(|snapshot| snapshot.origin != name);
         self.sessions.retain(|session| session.primary != name);
         self.schedules.retain(|schedule| schedule.volume != name);
         self.volumes.retain(|volume| volume.name != name);

@@ -57,10 +57,22 @@ impl Pool {
     ///
     /// # Errors
     /// For the first brick that fails a check.
-    pub(super) fn check_bricks(&self, new: &[NewBrick]) -> Result<(), Refusal> {
+    pub fn check_bricks(&self, new: &[NewBrick]) -> Result<(), Refusal> {
         for (index, brick) in new.iter().enumerate() {
             if self.peer(brick.server).is_none() {
                 return Refusal::new(format!("Host {} is not in 'Peer in Cluster' state", brick.host));
+            }
+            let overlaps = |other: &Brick| {
+                other.server == brick.server
+                    && (is_ancestor_or_same(&other.path, &brick.path)
+                        || is_ancestor_or_same(&brick.path, &other.path))
+            };
+            let mut undo_points = self.snapshots.iter().filter(|snapshot| snapshot.is_undo_point());
+            if let Some(holder) = undo_points.find(|snapshot| snapshot.volume.bricks.iter().any(overlaps)) {
+                return Refusal::new(format!(
+                    "Brick: {brick} not available. Snapshot {} keeps the files there that a restore has replaced.",
+                    holder.name
+                ));
             }
             let known = self
                 .volumes

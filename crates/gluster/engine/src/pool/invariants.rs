@@ -104,7 +104,7 @@ mod tests {
         let (id, force) = (Uuid::from_u128(rng.u128(..)), rng.bool());
         match rng.u8(..20) {
             0 | 1 => Change::AddPeer(Peer { id: server(rng), names: Vec::new() }),
-            2 => Change::RemovePeer { peer: server(rng) },
+            2 => Change::RemovePeer { peer: server(rng), keeps_snapshots: force },
             3..6 => {
                 let dispersed = Geometry::Dispersed { disperse_count: 3, redundancy_count: 1 };
                 let geometry = replicas.map_or(dispersed, Geometry::replicated);

@@ -51,6 +51,7 @@ impl Pool {
                     "A snapshot is being taken or removed. Try again when that has ended on all servers, such as for {brick}"
                 ))
             }
+            Change::HandBack => self.check_snapshot_servers(),
             _ => Ok(()),
         }
     }

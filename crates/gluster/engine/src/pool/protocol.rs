@@ -8,7 +8,7 @@
 use gluster_api::Refusal;
 use uuid::Uuid;
 
-use super::{Change, GeoChange, Pool};
+use super::{Change, GeoChange, Pool, SnapshotChange};
 
 /// The highest protocol that this release understands.
 pub const PROTOCOL: u32 = 1;
@@ -20,6 +20,7 @@ impl Change {
         match self {
             // Servers of protocol 0 skip this entry, which is what a refusal does too.
             Self::RaiseProtocol { .. } => 0,
+            Self::RemovePeer { keeps_snapshots: true, .. } => 1,
             Self::AddPeer(_)
             | Self::NamePeer { .. }
             | Self::RemovePeer { .. }
@@ -42,6 +43,7 @@ impl Change {
             | Self::HandBack
             | Self::Adopt => 0,
 
+            Self::Snapshot(SnapshotChange::Exchange(_)) => 1,
             Self::Snapshot(_) => 0,
 
             Self::Geo(GeoChange::SetGateways { .. }) => 1,

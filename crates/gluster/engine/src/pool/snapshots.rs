@@ -13,8 +13,8 @@ use gluster_conf::options;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::Pool;
 use super::set::replace;
+use super::{Pool, Restoration};
 use crate::store;
 
 /// Copies of bricks that belong to no snapshot or volume.
@@ -55,9 +55,13 @@ pub enum SnapshotChange {
     Delete {
         name: String,
     },
+    /// The restore of protocol 0, which is in old logs. It takes the whole definition from the snapshot, and forgets
+    /// the volume's bricks.
     Restore {
         name: String,
     },
+    /// Restores a snapshot, and makes the volume's bricks an undo point.
+    Exchange(Box<Restoration>),
     Activate {
         name: String,
         force: bool,
@@ -90,6 +94,35 @@ impl Pool {
         self.snapshots.iter().filter(move |snapshot| snapshot.origin == volume)
     }
 
+    /// The snapshots that count against the volume's limits, oldest first.
+    pub fn counted_snapshots_of<'a>(&'a self, volume: &'a str) -> impl Iterator<Item = &'a Snapshot> {
+        self.snapshots_of(volume).filter(|snapshot| !snapshot.is_undo_point())
+    }
+
+    /// The snapshots that have a brick on this server.
+    pub fn snapshots_on(&self, server: Uuid) -> impl Iterator<Item = &Snapshot> {
+        self.snapshots.iter().filter(move |it| it.volume.bricks.iter().any(|brick| brick.server == server))
+    }
+
+    /// A snapshot's bricks whose servers have been detached.
+    pub fn detached_bricks<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a Brick> {
+        snapshot.volume.bricks.iter().filter(|brick| self.peer(brick.server).is_none())
+    }
+
+    /// Refuses a hand-back with a snapshot that names a server which GlusterFS would not know.
+    pub(super) fn check_snapshot_servers(&self) -> Result<(), Refusal> {
+        for snapshot in self.snapshots.iter().filter(|snapshot| snapshot.suits_glusterfs()) {
+            if let Some(brick) = self.detached_bricks(snapshot).next() {
+                return Refusal::new(format!(
+                    "GlusterFS cannot use snapshot {}, because the server of its brick {brick} has been detached. Clone or \
+                     restore the snapshot if you need it, and delete it",
+                    snapshot.name
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Checks that the volume can get a snapshot with this name.
     pub fn check_new_snapshot(&self, name: &str, volume: &str) -> Result<&Volume, Refusal> {
         if self.snapshot(name).is_ok() {
@@ -98,7 +131,7 @@ impl Pool {
         let origin =
             self.volume(volume).map_err(|_| Refusal(format!("Volume ({volume}) does not exist ")))?;
         let limit = Limits::of(&self.options, Some(origin)).hard();
-        if self.snapshots_of(volume).count() as u64 >= limit {
+        if self.counted_snapshots_of(volume).count() as u64 >= limit {
             return Refusal::new(format!(
                 "The number of existing snaps has reached the effective maximum limit of {limit}, for the volume \
                  ({volume}). Please delete few snapshots before taking further snapshots."
@@ -134,6 +167,7 @@ impl Pool {
                 self.delete_snapshot(name);
             }
             SnapshotChange::Restore { name } => self.restore(name)?,
+            SnapshotChange::Exchange(restoration) => self.exchange(restoration)?,
             SnapshotChange::Activate { name, force } => self.switch_snapshot(name, true, *force)?,
             SnapshotChange::Deactivate { name } => self.switch_snapshot(name, false, false)?,
             SnapshotChange::Configure(setting) => self.configure_snapshots(setting)?,
@@ -191,24 +225,28 @@ impl Pool {
     }
 
     fn delete_snapshot(&mut self, name: &str) {
-        for Snapshot { volume, .. } in self.snapshots.extract_if(.., |snapshot| snapshot.name == name) {
-            self.unused_bricks.push(UnusedBricks { id: volume.id, making: None, bricks: volume.bricks });
+        for Snapshot { mut volume, .. } in self.snapshots.extract_if(.., |snapshot| snapshot.name == name) {
+            // A detached server would never report its bricks as removed.
+            volume.bricks.retain(|brick| self.peers.iter().any(|peer| peer.id == brick.server));
+            if !volume.bricks.is_empty() {
+                self.unused_bricks.push(UnusedBricks { id: volume.id, making: None, bricks: volume.bricks });
+            }
         }
     }
 
     /// The snapshot that `auto-delete` would remove for another one of the volume.
     pub fn displaced_snapshot<'a>(&'a self, volume: &'a str) -> Option<&'a Snapshot> {
         let limit = Limits::of(&self.options, self.volume(volume).ok()).soft();
-        let is_full =
-            is_enabled(&self.options, AUTO_DELETE) && self.snapshots_of(volume).count() as u64 >= limit;
-        self.snapshots_of(volume).next().filter(|_| is_full)
+        let is_full = is_enabled(&self.options, AUTO_DELETE)
+            && self.counted_snapshots_of(volume).count() as u64 >= limit;
+        self.counted_snapshots_of(volume).next().filter(|_| is_full)
     }
 
     /// As in GlusterFS, a new snapshot displaces at most one.
     fn delete_beyond_soft_limit(&mut self, new: &Snapshot) {
         let limit = Limits::of(&self.options, self.volume(&new.origin).ok()).soft();
-        let is_beyond = self.snapshots_of(&new.origin).count() as u64 > limit;
-        let oldest = self.snapshots_of(&new.origin).next().filter(|oldest| oldest.id != new.id);
+        let is_beyond = self.counted_snapshots_of(&new.origin).count() as u64 > limit;
+        let oldest = self.counted_snapshots_of(&new.origin).next().filter(|oldest| oldest.id != new.id);
         let oldest =
             oldest.filter(|it| self.check_not_copied(it.volume.id).is_ok()).map(|it| it.name.clone());
         if let Some(name) = oldest.filter(|_| is_beyond && is_enabled(&self.options, AUTO_DELETE)) {
@@ -216,17 +254,25 @@ impl Pool {
         }
     }
 
-    fn restore(&mut self, name: &str) -> Result<(), Refusal> {
-        let snapshot = self.snapshot(name)?.clone();
+    /// Checks that a snapshot can be restored now, and returns it with its volume.
+    pub fn check_restorable(&self, name: &str) -> Result<(&Snapshot, &Volume), Refusal> {
+        let snapshot = self.snapshot(name)?;
         let origin = &snapshot.origin;
-        let id = self.volume(origin).map_err(|_| Refusal(format!("Volume ({origin}) does not exist")))?.id;
-        [id, snapshot.volume.id].into_iter().try_for_each(|id| self.check_not_copied(id))?;
+        let volume = self.volume(origin).map_err(|_| Refusal(format!("Volume ({origin}) does not exist")))?;
+        self.check_not_copied(volume.id)?;
+        self.check_not_copied(snapshot.volume.id)?;
+        if volume.state == VolumeState::Started {
+            return Refusal::new(format!(
+                "Volume ({origin}) has been started. Volume needs to be stopped before restoring a snapshot."
+            ));
+        }
+        Ok((snapshot, volume))
+    }
+
+    fn restore(&mut self, name: &str) -> Result<(), Refusal> {
+        let snapshot = self.check_restorable(name)?.0.clone();
+        let origin = &snapshot.origin;
         self.change_volume(origin, |volume| {
-            if volume.state == VolumeState::Started {
-                return Refusal::new(format!(
-                    "Volume ({origin}) has been started. Volume needs to be stopped before restoring a snapshot."
-                ));
-            }
             let Volume { name, id, user, password, state, version, .. } = volume.clone();
             *volume = Volume { name, id, user, password, state, version, ..store::writable_copy(&snapshot) };
             Ok(())

@@ -13,6 +13,9 @@ use super::{op_versions, preserved_fields, set_sessions, standard_fields};
 const PARENT: &str = "parent_volname";
 const RESTORED_FROM: &str = "restored_from_snap";
 
+/// Lockstep's own key in `snaps/NAME/info`, for [`Snapshot::former_volume_id`].
+const FORMER_VOLUME_ID: &str = "former-volume-id";
+
 /// `GD_SNAP_STATUS_IN_USE`. GlusterFS removes a snapshot in any other state when it starts.
 const IN_USE: &str = "2";
 
@@ -51,13 +54,18 @@ pub fn writable_copy(snapshot: &Snapshot) -> Volume {
     set_sessions(&mut volume, &[]);
     set_field(&mut volume, PARENT, "N/A");
     // This field makes GlusterFS mount the bricks' logical volumes.
-    set_field(&mut volume, RESTORED_FROM, if snapshot.uses_reflinks() { Uuid::nil() } else { snapshot.id });
+    let is_on_lvm = if snapshot.is_undo_point() {
+        volume.bricks.iter().any(|brick| brick.logical_volume.is_some())
+    } else {
+        !snapshot.uses_reflinks()
+    };
+    set_field(&mut volume, RESTORED_FROM, if is_on_lvm { snapshot.id } else { Uuid::nil() });
     volume
 }
 
-/// The snapshot's volume with the options that its volfiles are generated from.
+/// The snapshot's volume with the id and the options that its volfiles are generated from.
 pub fn served_volume(snapshot: &Snapshot) -> Volume {
-    let mut volume = Volume { quota: None, ..snapshot.volume.clone() };
+    let mut volume = Volume { id: snapshot.brick_mark(), quota: None, ..snapshot.volume.clone() };
     let forced = [("features.read-only", "on"), (SCRUB, "pause")];
     let dropped =
         [QUOTA, INODE_QUOTA, DEEM_STATFS, "features.uss", "features.trash", "cluster.server-quorum-type"];
@@ -76,6 +84,9 @@ pub fn snapshot(snapshot: &Snapshot) -> StoreFile {
         file.push("desc", description);
     }
     file.push("time-stamp", snapshot.created_s);
+    if let Some(id) = snapshot.former_volume_id {
+        file.push(FORMER_VOLUME_ID, id);
+    }
     file
 }
 
@@ -91,7 +102,9 @@ pub fn read_snapshot(name: &str, info: &StoreFile, volume: Volume) -> Result<Sna
              GlusterFS's glusterd once, which completes or reverts it"
         ));
     }
+    let former_volume_id = info.get(FORMER_VOLUME_ID).map(Uuid::try_parse).transpose();
     Ok(Snapshot {
+        former_volume_id: former_volume_id.map_err(|_| missing(FORMER_VOLUME_ID))?,
         name: name.to_owned(),
         id: info.get("snap-id").and_then(|id| Uuid::try_parse(id).ok()).ok_or_else(|| missing("snap-id"))?,
         description: info.get("desc").map(str::to_owned),

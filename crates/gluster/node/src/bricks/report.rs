@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gluster_api::snapshot::is_snapshot_volume_name;
 use gluster_brick::Brick;
 use gluster_format::Gfid;
 use gluster_rpc::Server;
@@ -36,7 +37,13 @@ impl BrickService {
     fn report(&self, host: &str) -> Vec<Subject> {
         let served =
             self.bricks.iter().enumerate().filter_map(|(number, entry)| Some((number, entry.brick()?)));
-        served.map(|(number, brick)| self.describe_brick(number, &brick, host)).collect()
+        // A snapshot is no volume of its own, and `glusterd` reports on it with its origin.
+        let is_snapshot =
+            |brick: &Brick| brick.policy().is_read_only && is_snapshot_volume_name(brick.volume());
+        served
+            .filter(|(_, brick)| !is_snapshot(brick))
+            .map(|(number, brick)| self.describe_brick(number, &brick, host))
+            .collect()
     }
 
     fn describe_brick(&self, number: usize, brick: &Brick, host: &str) -> Subject {

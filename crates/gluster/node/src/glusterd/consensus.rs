@@ -356,7 +356,7 @@ impl RaftDriver {
             Change::AddPeer(peer) => {
                 self.node.propose_conf_change(bytes, members(ConfChangeType::AddNode, peer.id))
             }
-            Change::RemovePeer { peer } => {
+            Change::RemovePeer { peer, .. } => {
                 self.node.propose_conf_change(bytes, members(ConfChangeType::RemoveNode, *peer))
             }
             // Servers of protocol 0 ignore the context of an ordinary entry. So one that has just joined can

@@ -69,6 +69,7 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     let scheduler = Arc::clone(&jobs.snapshots);
     spawn("snapshot-schedule", move || scheduler.follow_schedules())?;
     spawn("snapshot-removal", move || jobs.snapshots.remove_unused_bricks())?;
+    spawn("snapshot-watch", move || jobs.snapshot_watch.run())?;
     spawn("geo-sessions", move || jobs.geo.supervise())?;
     spawn("geo-relays", move || jobs.relays.serve())?;
     spawn("self-heal", move || jobs.self_heal.supervise())?;

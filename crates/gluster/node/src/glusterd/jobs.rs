@@ -42,7 +42,7 @@ use super::self_heal_daemon::SelfHealDaemon;
 use super::servers::Servers;
 use super::service::ManagementService;
 use super::snapshots::{
-    Housekeeping, Participant, SnapshotAdmin, SnapshotDaemons, SnapshotOrders, SnapshotServing,
+    Housekeeping, Participant, SnapshotAdmin, SnapshotDaemons, SnapshotOrders, SnapshotServing, SnapshotWatch,
 };
 use super::state_file::StateFile;
 use super::store_writer::StoreWriter;
@@ -66,6 +66,7 @@ pub struct Jobs {
     pub scrubbing: Arc<Scrubbing>,
     pub bricks: Arc<BrickSupervisor>,
     pub snapshots: Arc<Housekeeping>,
+    pub snapshot_watch: Arc<SnapshotWatch>,
     pub geo: Arc<GeoSupervisor>,
     pub relays: Arc<Relays>,
     pub identity: Arc<IdentityReset>,
@@ -106,12 +107,14 @@ impl Jobs {
         let commands =
             own.commands(servers, proposer, peer_admin.clone(), identity.clone(), snapshots.admin.clone());
         let reconciler = own.reconciler();
+        let snapshot_watch = Arc::new(SnapshotWatch::new(own.local.clone()));
         let reporter = Reporter::new(
             own.local.clone(),
             own.consensus.clone(),
             own.peer_monitor.clone(),
             own.rebalance.clone(),
             own.self_heal.clone(),
+            snapshot_watch.clone(),
             own.geo.clone(),
         );
         let service = ManagementService {
@@ -161,6 +164,7 @@ impl Jobs {
             scrubbing,
             bricks,
             snapshots,
+            snapshot_watch,
             geo,
             relays,
             identity,

@@ -126,7 +126,8 @@ impl PeerAdmin {
         if id == self.local.id {
             return Refusal::new(format!("{host} is localhost"));
         }
-        let change = Change::RemovePeer { peer: id };
+        let keeps_snapshots = force && pool.snapshots_on(id).next().is_some();
+        let change = Change::RemovePeer { peer: id, keeps_snapshots };
         let peer = pool.peer(id).cloned();
         (*pool).clone().apply(&change).map_err(|refusal| {
             let name = peer.as_ref().map_or(host, |peer| peer.name());
@@ -135,6 +136,10 @@ impl PeerAdmin {
         if !force && self.servers.peer_status().iter().any(|peer| peer.id != id && !peer.is_connected) {
             return Refusal::new("One of the peers is probably down. Check with 'peer status'");
         }
+        if keeps_snapshots && self.servers.request(id, PeerRequest::Ping).is_ok() {
+            pool.check_snapshots_outlive(id)?;
+        }
+        self.proposer.require_protocol(change.protocol())?;
         self.consensus.propose(change)?;
         for address in peer.iter().flat_map(|peer| &peer.names).flat_map(|name| resolve::addresses(name)) {
             match peers::send_request(

@@ -16,7 +16,9 @@ use super::local_server::LocalServer;
 use super::peers::PeerReply;
 use super::servers::Servers;
 pub use fragments::{Fragment, local_dirty_inodes, local_fragments};
-pub use inspection::{Inspection, blames, changelog_key, is_blank, unlinked_files, unlinked_path};
+pub use inspection::{
+    Inspection, blames, changelog_key, heal_index, is_blank, unlinked_files, unlinked_path,
+};
 pub use inspector::Inspector;
 pub use safety::Replica;
 use safety::{Hazard, check_growth, check_removal};

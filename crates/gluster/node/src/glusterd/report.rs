@@ -22,6 +22,7 @@ use super::local_server::LocalServer;
 use super::peer_monitor::PeerMonitor;
 use super::rebalance_processes::RebalanceProcesses;
 use super::self_heal_daemon::SelfHealDaemon;
+use super::snapshots::SnapshotWatch;
 
 /// Maps the UUID of each reachable server in the trusted pool to those of its bricks that are down.
 type DownBricks = HashMap<Uuid, Vec<String>>;
@@ -33,6 +34,7 @@ pub struct Reporter {
     peer_monitor: Arc<PeerMonitor>,
     rebalance: Arc<RebalanceProcesses>,
     self_heal: Arc<SelfHealDaemon>,
+    snapshots: Arc<SnapshotWatch>,
     geo: Arc<GeoParticipant>,
 }
 
@@ -43,9 +45,10 @@ impl Reporter {
         peer_monitor: Arc<PeerMonitor>,
         rebalance: Arc<RebalanceProcesses>,
         self_heal: Arc<SelfHealDaemon>,
+        snapshots: Arc<SnapshotWatch>,
         geo: Arc<GeoParticipant>,
     ) -> Self {
-        Self { local, consensus, peer_monitor, rebalance, self_heal, geo }
+        Self { local, consensus, peer_monitor, rebalance, self_heal, snapshots, geo }
     }
 
     /// Describes each volume and the pool. Uses cached results, so it never waits for another server.
@@ -118,6 +121,7 @@ impl Reporter {
         subject.set("bricks", Vec::from_iter(volume.bricks.iter().map(ToString::to_string)).join(" "));
         subject.measure(&metric::VOLUME_STARTED, volume.state == VolumeState::Started);
         raise_unsupported_settings(&mut subject, volume.findings(), volume.unknown_keys());
+        self.check_snapshot_bricks(&mut subject, volume);
         if volume.state != VolumeState::Started {
             subject.raise(&condition::VOLUME_STOPPED, "it is not started");
             return subject;
@@ -138,6 +142,16 @@ impl Reporter {
             self.check_rebalance(&mut subject, volume);
         }
         subject
+    }
+
+    fn check_snapshot_bricks(&self, subject: &mut Subject, volume: &Volume) {
+        let pool = self.local.pool();
+        for snapshot in pool.snapshots_of(&volume.name) {
+            if let Some((brick, why)) = self.snapshots.faults(&pool, snapshot).first() {
+                let reason = format!("snapshot {} is not whole. Brick {brick}: {why}", snapshot.name);
+                subject.raise_for(&condition::VOLUME_SNAPSHOT_DAMAGED, &snapshot.name, reason);
+            }
+        }
     }
 
     fn check_rebalance(&self, subject: &mut Subject, volume: &Volume) {
@@ -191,7 +205,7 @@ fn check_data_path(subject: &mut Subject, volume: &Volume) {
 }
 
 fn check_snapshots(subject: &mut Subject, volume: &Volume, pool: &Pool) {
-    let Some(newest) = pool.snapshots_of(&volume.name).map(|it| it.created_s).max().or(pool
+    let Some(newest) = pool.counted_snapshots_of(&volume.name).map(|it| it.created_s).max().or(pool
         .schedules
         .iter()
         .any(|it| it.volume == volume.name)
@@ -199,7 +213,7 @@ fn check_snapshots(subject: &mut Subject, volume: &Volume, pool: &Pool) {
     else {
         return;
     };
-    subject.measure(&metric::VOLUME_SNAPSHOTS, pool.snapshots_of(&volume.name).count() as u64);
+    subject.measure(&metric::VOLUME_SNAPSHOTS, pool.counted_snapshots_of(&volume.name).count() as u64);
     subject.measure(&metric::VOLUME_SNAPSHOT_TIME, newest.max(0) as u64);
     let age_s = jiff::Timestamp::now().as_second().saturating_sub(newest);
     let is_taken =

@@ -4,12 +4,16 @@ mod admin;
 mod copies;
 mod copying;
 mod daemons;
+mod examination;
 mod housekeeping;
 mod lvm;
 mod orders;
 mod participant;
 mod reflinks;
+mod restoring;
 mod serving;
+mod surveying;
+mod watch;
 
 pub use admin::SnapshotAdmin;
 pub use copies::make_ready;
@@ -18,3 +22,8 @@ pub use housekeeping::Housekeeping;
 pub use orders::SnapshotOrders;
 pub use participant::{Participant, SnapshotReply, SnapshotRequest};
 pub use serving::{SnapshotServing, read_stored, stored_directories};
+pub use watch::SnapshotWatch;
+
+fn now() -> jiff::Timestamp {
+    jiff::Timestamp::UNIX_EPOCH.saturating_add(threads::system_time()).unwrap_or_default()
+}

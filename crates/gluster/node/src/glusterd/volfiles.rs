@@ -70,7 +70,13 @@ impl Volfiles {
             let is_meant =
                 [&snapshot.origin, &snapshot.volume.name].iter().any(|own| *own == mounted_volume(volume));
             let trust = if is_local { Trust::Trusted } else { Trust::Untrusted };
-            return is_meant.then(|| volgen::snapshot_client(snapshot, trust, pool.release()));
+            // Until the adoption, the snapshot's bricks have the rules of its time.
+            let served = if self.consensus.is_member() {
+                pool.with_current_access(snapshot)
+            } else {
+                snapshot.clone()
+            };
+            return is_meant.then(|| volgen::snapshot_client(&served, trust, pool.release()));
         }
         let name = mounted_volume(key);
         let volume = pool.volume(name).ok()?;

@@ -1,10 +1,9 @@
 //! Parses the operands of the `snapshot` commands, with GlusterFS's messages.
 
-use gluster_api::snapshot::SnapshotCommand;
+use gluster_api::snapshot::{NAME_BYTES_MAX, SnapshotCommand};
 
 use crate::session::{Failure, usage_error};
 
-const NAME_BYTES_MAX: usize = 254;
 const DESCRIPTION_BYTES_MAX: usize = 1024;
 
 const RESERVED_FOR_SNAPSHOTS: &str = "description force volume all";
@@ -46,7 +45,7 @@ fn new_name<'a, 'w>(
     }
     if name.len() > NAME_BYTES_MAX {
         return usage(&format!(
-            "snapshot {verb}: failed: {} cannot exceed 255 characters.",
+            "snapshot {verb}: failed: {} cannot exceed {NAME_BYTES_MAX} characters.",
             what.to_lowercase()
         ));
     }

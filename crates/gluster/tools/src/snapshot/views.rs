@@ -97,7 +97,7 @@ fn describe_brick(status: SnapshotBrickStatus, is_activated: bool) -> (String, N
         _ if !is_activated => ["N/A (Deactivated Snapshot)".into(), missing(), missing()],
         found => found.unwrap_or_else(|| [missing(), missing(), missing()]),
     };
-    let fields = [
+    let mut fields = vec![
         ("Brick Path", "path", status.brick),
         ("Volume Group", "volumeGroup", group),
         ("Brick Running", "brick_running", if status.pid.is_some() { "Yes" } else { "No" }.into()),
@@ -105,11 +105,12 @@ fn describe_brick(status: SnapshotBrickStatus, is_activated: bool) -> (String, N
         ("Data Percentage", "data_percentage", data),
         ("LV Size", "lvSize", size),
     ];
+    fields.extend(status.fault.map(|why| ("Fault", "fault", why)));
     let lines: String =
         fields.iter().map(|(label, _, value)| format!("\t{label:<17} :   {value}\n")).collect();
     (
         format!("\n{lines}{gap}"),
-        xml::group("brick", fields.map(|(_, element, value)| xml::text(element, value))),
+        xml::group("brick", fields.into_iter().map(|(_, element, value)| xml::text(element, value))),
     )
 }
 

@@ -1,6 +1,7 @@
 //! Snapshots with reflinks. GlusterFS has none, so its client judges what is in them.
 
 mod lvm;
+mod restores;
 
 use anyhow::{Context, ensure};
 
@@ -21,6 +22,12 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
         one_moment("disperse 3 redundancy 1", "xfs", GlusterFs)
     }),
     scenario("snapshots-restored-and-cloned", false, |_| restore_and_clone()),
+    scenario("snapshots-restore-undone", false, |_| restores::undone()),
+    scenario("snapshots-restore-on-a-full-disk", false, |_| restores::on_a_full_disk()),
+    scenario("snapshots-restore-of-lost-bricks", false, |_| restores::of_lost_bricks()),
+    scenario("snapshots-restore-after-a-lost-server", false, |_| restores::after_a_lost_server()),
+    scenario("snapshots-restore-of-a-grown-volume", false, |_| restores::of_a_grown_volume()),
+    scenario("snapshots-without-copy-on-write", false, |_| restores::without_copy_on_write()),
     scenario("snapshots-for-users", false, |_| for_users()),
     scenario("snapshots-interrupted", false, |_| interrupted()),
     scenario("snapshots-on-schedule", false, |_| on_schedule()),
@@ -43,6 +50,13 @@ const GLUSTER: &str = "gluster --mode=script";
 const COPIES: &str = "/mnt/disk/.lockstep-snapshots";
 const PAUSE_MAX_S: f64 = 1.0;
 
+fn make_disk(pool: &Pool, server: usize, file_system: &str) -> anyhow::Result<()> {
+    let script = format!(
+        "truncate -s 2G /run/disk; mkfs.{file_system} -q /run/disk; mkdir /mnt/disk; mount -o loop /run/disk /mnt/disk"
+    );
+    pool.run(server, &script).map(drop)
+}
+
 /// Starts and mounts the volume `v`, with two bricks on each server.
 fn start(
     geometry: &str,
@@ -51,12 +65,7 @@ fn start(
     client: Implementation,
 ) -> anyhow::Result<Pool> {
     let pool = Pool::joined(&[Lockstep; SERVERS])?;
-    for server in 0..SERVERS {
-        pool.run(
-            server,
-            &format!("truncate -s 2G /run/disk; mkfs.{file_system} -q /run/disk; mkdir /mnt/disk; mount -o loop /run/disk /mnt/disk"),
-        )?;
-    }
+    (0..SERVERS).try_for_each(|server| make_disk(&pool, server, file_system))?;
     let bricks: String =
         (0..2 * SERVERS).map(|at| format!("gluster-0{}-servers:/mnt/disk/b{at} ", at % SERVERS)).collect();
     let set: String = options.iter().map(|option| format!("gluster volume set v {option} && ")).collect();
@@ -147,7 +156,7 @@ fn restore_and_clone() -> anyhow::Result<()> {
     )?;
     // One server misses the restore.
     pool.stop_glusterd(2)?;
-    snapshot(&pool, 0, "restore s")?;
+    snapshot(&pool, 0, "restore s force")?;
     pool.start_glusterd(2, Lockstep)?;
     for (name, client) in [("v", GlusterFs), ("c", Lockstep)] {
         pool.wait_for(0, &format!("gluster volume start {name}"))?;
@@ -166,7 +175,7 @@ fn restore_and_clone() -> anyhow::Result<()> {
             "[ $(ls {COPIES}/*/d/e/? | wc -l) = 12 ] && [ -e /mnt/disk/b0/later -o -e /mnt/disk/b3/later ]"
         ),
     )?;
-    pool.run(0, "gluster volume start v force; gluster snapshot list | grep -qx 'No snapshots present'")?;
+    pool.run(0, "gluster volume start v force; [ $(gluster snapshot list) = before-restore-v-1 ]")?;
     snapshot(&pool, 0, "create again v")?;
     pool.run(0, "gluster volume create e gluster-00-servers:/srv/e && gluster volume start e")?;
     let refused = pool.finish(0, "gluster snapshot create s e")?.stderr;
@@ -191,6 +200,7 @@ fn for_users() -> anyhow::Result<()> {
     ensure!(after == before, "before:\n{before}in .snaps:\n{after}");
     pool.run_at_client(
         "set -ex; cd /mnt/v; [ \"$(ls .snaps)\" = s ]; [ -z \"$(ls -a | grep snaps)\" ]; [ ! -e young/.snaps/s ]
+         ls -l young/.snaps; [ -z \"$(ls young/.snaps)\" ]; [ \"$(ls d/.snaps)\" = s ]
          cp -a d/.snaps/s/big d/; cmp d/big .snaps/s/d/big
          for change in 'rm .snaps/s/f' 'touch .snaps/s/f' 'mkdir .snaps/x' 'mv sparse .snaps/s/x' 'ln .snaps/s/f x'; do
              $change 2>&1 | grep -q Read-only

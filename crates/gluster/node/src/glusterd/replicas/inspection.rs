@@ -132,7 +132,7 @@ pub(super) fn damaged_files(root: &Path) -> impl Iterator<Item = Uuid> {
 }
 
 /// Lists the inodes in a brick's heal index, in no order.
-pub(super) fn heal_index(root: &Path) -> io::Result<impl Iterator<Item = io::Result<Uuid>>> {
+pub fn heal_index(root: &Path) -> io::Result<impl Iterator<Item = io::Result<Uuid>>> {
     gfids_in(&root.join(INTERNAL_DIR).join("indices/xattrop"))
 }
 

@@ -1,34 +1,37 @@
 //! Executes the `snapshot` commands.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gluster_api::rebalance::{TaskStatus, aggregate};
-use gluster_api::snapshot::{ACTIVATE_ON_CREATE, Snapshot, SnapshotBrickStatus, SnapshotCommand, is_enabled};
-use gluster_api::{Refusal, Response, Volume, VolumeState};
+use gluster_api::snapshot::{
+    ACTIVATE_ON_CREATE, NAME_BYTES_MAX, Snapshot, SnapshotBrickStatus, SnapshotCommand, is_enabled,
+};
+use gluster_api::{Brick, Refusal, Response, Volume, VolumeState};
 use gluster_conf::findings::Component;
-use gluster_engine::pool::{Change, Pool, SnapshotChange};
+use gluster_engine::pool::{BrickCondition, Change, Layout, Pool, SnapshotChange};
 use gluster_engine::store;
-use jiff::Timestamp;
 use uuid::Uuid;
 
 use super::copying::{Copying, Order};
 use super::participant::{Participant, SnapshotReply, SnapshotRequest};
-use crate::glusterd::holding;
+use super::{restoring, surveying};
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peer_monitor::PeerMonitor;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
 use crate::glusterd::proposer::Proposer;
 use crate::glusterd::queries::Queries;
-use crate::glusterd::servers::Servers;
+use crate::glusterd::servers::{Phase, Servers};
+use crate::glusterd::{brick_directories, holding};
 
-/// Names become those of directories.
-const NAME_BYTES_MAX: usize = 254;
 const DESCRIPTION_BYTES_MAX: usize = 1024;
+
+const CLONE_WHEN_DOWN: &str = "One or more bricks are not running. Please run snapshot status command to see brick status.\nPlease \
+                               start the stopped brick and then issue snapshot clone command ";
 
 fn check_name(what: &str, name: &str, allowed: &str) -> Result<(), Refusal> {
     if name.len() > NAME_BYTES_MAX {
-        return Refusal::new(format!("{what} cannot exceed 255 characters"));
+        return Refusal::new(format!("{what} cannot exceed {NAME_BYTES_MAX} characters"));
     }
     if name.is_empty()
         || !name.chars().all(|letter| letter.is_ascii_alphanumeric() || allowed.contains(letter))
@@ -48,6 +51,17 @@ fn check_description(description: &str) -> Result<(), Refusal> {
         ));
     }
     Ok(())
+}
+
+/// Names the bricks that the deletion of an undo point does not remove.
+fn describe_leftovers(snapshot: &Snapshot) -> Option<String> {
+    let left = restoring::list(snapshot.volume.bricks.iter().filter(|brick| !brick.is_copy()));
+    if !snapshot.is_undo_point() || left.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "These directories are in no volume or snapshot now. They keep the files from before the restore: {left}"
+    ))
 }
 
 pub struct SnapshotAdmin {
@@ -93,12 +107,21 @@ impl SnapshotAdmin {
                 let name = self.create(&pool, &name, &volume, adds_time, description)?;
                 return Ok(Response::Done { remark: Some(name) });
             }
-            SnapshotCommand::Clone { clone, name } => self.make_clone(&pool, &clone, &name)?,
-            SnapshotCommand::Restore { name } => propose(SnapshotChange::Restore { name })?,
-            SnapshotCommand::Delete { name } => propose(SnapshotChange::Delete { name })?,
+            SnapshotCommand::Clone { clone, name } => {
+                return Ok(Response::Done { remark: self.make_clone(&pool, &clone, &name)? });
+            }
+            SnapshotCommand::Restore { name, force } => {
+                let account = restoring::restore(&self.servers, &self.proposer, &pool, &name, force)?;
+                return Ok(Response::Done { remark: Some(account) });
+            }
+            SnapshotCommand::Delete { name } => {
+                let remark = describe_leftovers(pool.snapshot(&name)?);
+                propose(SnapshotChange::Delete { name })?;
+                return Ok(Response::Done { remark });
+            }
             SnapshotCommand::Activate { name, force } => {
                 propose(SnapshotChange::Activate { name: name.clone(), force })?;
-                self.check_running(&name)?;
+                return Ok(Response::Done { remark: self.check_running(&name)? });
             }
             SnapshotCommand::Deactivate { name } => {
                 propose(SnapshotChange::Deactivate { name: name.clone() })?;
@@ -111,34 +134,49 @@ impl SnapshotAdmin {
         Ok(Response::Done { remark: None })
     }
 
-    /// The bricks of the servers that answer, in order, once these have acted on the snapshot's latest change.
-    fn status(&self, name: &str) -> Result<Vec<SnapshotBrickStatus>, Refusal> {
+    /// All bricks in order, once their servers have acted on the snapshot's latest change.
+    pub(super) fn status(&self, name: &str) -> Result<Vec<SnapshotBrickStatus>, Refusal> {
         let pool = self.local.pool();
         let volume = &pool.snapshot(name)?.volume;
-        let servers: BTreeSet<Uuid> = volume.bricks.iter().map(|brick| brick.server).collect();
+        let servers: BTreeSet<Uuid> =
+            volume.bricks.iter().map(|brick| brick.server).filter(|id| pool.peer(*id).is_some()).collect();
         let request = SnapshotRequest::Status { name: name.to_owned(), version: volume.version };
         let replies =
             self.servers.request_all(servers.into_iter(), |_| PeerRequest::Snapshot(request.clone()));
-        let mut all = Vec::new();
+        let mut reported = Vec::new();
         for (_, reply) in replies {
             if let Ok(PeerReply::Snapshot(SnapshotReply::Status(bricks))) = reply {
-                all.extend(bricks);
+                reported.extend(bricks);
             }
         }
-        all.sort_by_key(|status| volume.bricks.iter().position(|brick| brick.to_string() == status.brick));
-        Ok(all)
+        let describe = |brick: &Brick| {
+            let name = brick.to_string();
+            let silence = if pool.peer(brick.server).is_some() {
+                BrickCondition::Unknown
+            } else {
+                BrickCondition::Detached
+            };
+            let found = reported.iter().find(|status| status.brick == name).cloned();
+            found.unwrap_or(SnapshotBrickStatus { brick: name, fault: silence.fault(), ..Default::default() })
+        };
+        Ok(volume.bricks.iter().map(describe).collect())
     }
 
-    fn check_running(&self, name: &str) -> Result<(), Refusal> {
-        let down: Vec<String> =
-            self.status(name)?.into_iter().filter(|it| it.pid.is_none()).map(|it| it.brick).collect();
-        if down.is_empty() {
-            return Ok(());
+    /// Returns a remark on the bricks that the snapshot is served without, because their servers do not answer.
+    fn check_running(&self, name: &str) -> Result<Option<String>, Refusal> {
+        let silences = [BrickCondition::Unknown.fault(), BrickCondition::Detached.fault()];
+        let mut down = self.status(name)?;
+        down.retain(|status| status.pid.is_none());
+        let describe = |status: &SnapshotBrickStatus| {
+            let why = status.fault.as_deref().unwrap_or("see the glusterd log on its server");
+            format!("\nBrick {}: {why}.", status.brick)
+        };
+        let reasons: String = down.iter().map(describe).collect();
+        let text = format!("Snapshot {name} is activated, but these bricks are not running:{reasons}");
+        if down.iter().any(|status| !silences.contains(&status.fault)) {
+            return Refusal::new(text);
         }
-        Refusal::new(format!(
-            "Snapshot {name} is activated, but these bricks are not running: {}. See the glusterd log on their servers",
-            down.join(", ")
-        ))
+        Ok(Some(text).filter(|_| !down.is_empty()))
     }
 
     fn check_origin(&self, origin: &Volume) -> Result<(), Refusal> {
@@ -166,21 +204,23 @@ impl SnapshotAdmin {
         adds_time: bool,
         description: Option<String>,
     ) -> Result<String, Refusal> {
-        let now = Timestamp::now();
+        let now = super::now();
         check_name("snapname", name, "-_")?;
         let name = if adds_time {
             format!("{name}{}", now.strftime("_GMT-%Y.%m.%d-%H.%M.%S"))
         } else {
             name.to_owned()
         };
-        check_name("snapname", &name, "-_.")?;
+        check_name("snapname with its timestamp", &name, "-_.")?;
         description.as_deref().map_or(Ok(()), check_description)?;
         let origin = pool.check_new_snapshot(&name, volume)?;
         self.check_origin(origin)?;
         let when_down = "One or more bricks are not running. Please run volume status command to see brick status.\nAll bricks \
                          have to be online to take a snapshot.Please start the stopped brick and then issue snapshot create command.";
         let is_activated = is_enabled(&pool.options, ACTIVATE_ON_CREATE);
-        self.copying.run(&Order { source: origin, clone: None, when_down }, |id, bricks| {
+        let id = Uuid::new_v4();
+        let order = Order { source: origin, id, clone: None, stand_ins: &BTreeMap::new(), when_down };
+        self.copying.run(&order, |bricks| {
             let mut volume = store::snapshot_volume(origin, id, bricks, pool.release());
             volume.state = if is_activated { VolumeState::Started } else { VolumeState::Stopped };
             let (name, id, origin) = (name.clone(), Uuid::new_v4(), origin.name.clone());
@@ -191,6 +231,7 @@ impl SnapshotAdmin {
                 created_s: now.as_second(),
                 origin,
                 volume,
+                former_volume_id: None,
             }))
         })?;
         if is_activated {
@@ -199,23 +240,54 @@ impl SnapshotAdmin {
         Ok(name)
     }
 
-    fn make_clone(&self, pool: &Pool, clone: &str, name: &str) -> Result<(), Refusal> {
+    /// Finds out which bricks of a snapshot can be copied, and what stands in for the others.
+    fn plan_clone(&self, pool: &Pool, snapshot: &Snapshot) -> Result<Layout, Refusal> {
+        // Servers of protocol 0 cannot examine their bricks, which then all have to run.
+        if pool.protocol() == 0 {
+            return Ok(Layout::of(&snapshot.volume));
+        }
+        let origin = pool.volume(&snapshot.origin)?;
+        let layout = surveying::survey(&self.servers, pool, snapshot, origin).survey.layout_for_clone();
+        layout.map_err(|why| Refusal(format!("{CLONE_WHEN_DOWN}\n{why}")))
+    }
+
+    /// Returns a remark on the clone's bricks that start empty.
+    fn make_clone(&self, pool: &Pool, clone: &str, name: &str) -> Result<Option<String>, Refusal> {
         check_name("clonename", clone, "-_")?;
         pool.check_new_clone(clone)?;
         let snapshot = pool.snapshot(name).map_err(|_| Refusal(format!("Failed to find :{name} snap")))?;
         if snapshot.volume.state != VolumeState::Started {
             return Refusal::new(format!("Snapshot {name} is not activated"));
         }
-        let when_down = "One or more bricks are not running. Please run snapshot status command to see brick status.\nPlease \
-                         start the stopped brick and then issue snapshot clone command ";
-        self.copying.run(&Order { source: &snapshot.volume, clone: Some(clone), when_down }, |id, bricks| {
-            let [user, password] = [(); 2].map(|()| Uuid::new_v4().to_string());
-            let mut volume = store::writable_copy(&Snapshot {
-                volume: Volume { bricks, ..snapshot.volume.clone() },
-                ..snapshot.clone()
-            });
-            (volume.name, volume.state, volume.version) = (clone.to_owned(), VolumeState::Created, 1);
-            SnapshotChange::Clone(Box::new(Volume { id, user, password, ..volume }))
-        })
+        let layout = self.plan_clone(pool, snapshot)?;
+        let stand_ins = layout.empty.iter().map(|at| (*at, layout.bricks[*at].clone())).collect();
+        let id = Uuid::new_v4();
+        let order = Order {
+            source: &snapshot.volume,
+            id,
+            clone: Some(clone),
+            stand_ins: &stand_ins,
+            when_down: CLONE_WHEN_DOWN,
+        };
+        let finish = |bricks| {
+            let mut copy = pool.with_current_access(snapshot);
+            copy.volume.bricks = bricks;
+            SnapshotChange::Clone(Box::new(Volume {
+                name: clone.to_owned(),
+                id,
+                user: Uuid::new_v4().to_string(),
+                password: Uuid::new_v4().to_string(),
+                // The first start of a volume in the state `Created` marks no empty brick for healing.
+                state: if layout.empty.is_empty() { VolumeState::Created } else { VolumeState::Stopped },
+                version: 1,
+                ..store::writable_copy(&copy)
+            }))
+        };
+        let empty = surveying::empty_bricks(&layout);
+        pool.check_bricks(&empty)?;
+        brick_directories::with_prepared(&self.servers, &empty, id, true, Phase::PreValidation, || {
+            self.copying.run(&order, finish)
+        })?;
+        Ok(Some(restoring::describe_empty_bricks(&layout).join("\n")).filter(|remark| !remark.is_empty()))
     }
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::Context;
+use gluster_api::snapshot::REFLINK_DIRECTORY;
 use gluster_api::{Brick, Volume};
 use gluster_format::brick::{GFID, VOLUME_ID, handle};
 use rustix::fs::XattrFlags;
@@ -11,19 +12,41 @@ use rustix::io::Errno;
 use uuid::Uuid;
 
 use super::{lvm, reflinks};
-use crate::glusterd::brick_path;
 use crate::glusterd::replicas::changelog_key;
+use crate::glusterd::{brick_path, disks};
 
 /// Mounts a brick that began as a copy, and marks it as the volume's. Does nothing to other bricks.
 pub fn make_ready(volume: &Volume, brick: &Brick) -> anyhow::Result<()> {
     lvm::mount(brick)?;
-    if (brick.logical_volume.is_some() || brick.is_reflink_copy())
-        && !brick_path::is_marked(&brick.path, volume.id)
-    {
-        rustix::fs::lsetxattr(&brick.path, VOLUME_ID, volume.id.as_bytes(), XattrFlags::REPLACE)
-            .with_context(|| format!("cannot set {VOLUME_ID} of {}", brick.path))?;
+    if brick.is_copy() { mark(brick, volume.id) } else { Ok(()) }
+}
+
+/// Gives a new copy an identity of its own, so that nothing can take it for the brick that it was made from.
+pub fn set_apart(copy: &Brick, id: Uuid) -> anyhow::Result<()> {
+    match &copy.logical_volume {
+        Some(logical_volume) => lvm::set_apart(copy, logical_volume, || mark(copy, id)),
+        None => mark(copy, id),
     }
-    Ok(())
+}
+
+fn mark(copy: &Brick, id: Uuid) -> anyhow::Result<()> {
+    if brick_path::is_marked(&copy.path, id) {
+        return Ok(());
+    }
+    rustix::fs::lsetxattr(&copy.path, VOLUME_ID, id.as_bytes(), XattrFlags::REPLACE)
+        .with_context(|| format!("cannot set {VOLUME_ID} of {}", copy.path))
+}
+
+/// The path for an empty brick `name` on the disk of a volume's brick. There is none if that disk is missing, has
+/// no directory above the brick, or is a logical volume that `glusterd` may remove.
+pub fn place_beside(volume: &Volume, brick: &Brick, name: &str) -> Option<String> {
+    let path = Path::new(&brick.path);
+    let is_present = brick_path::is_marked(&brick.path, volume.id) || (brick.is_copy() && path.is_dir());
+    if brick.logical_volume.is_some() || !is_present || disks::locate(path, 0).mount_directory == "/" {
+        return None;
+    }
+    let parent = path.ancestors().skip(1).find(|parent| !parent.ends_with(REFLINK_DIRECTORY))?;
+    Some(parent.join(name).display().to_string())
 }
 
 pub fn remove(brick: &Brick) -> anyhow::Result<()> {
@@ -32,7 +55,7 @@ pub fn remove(brick: &Brick) -> anyhow::Result<()> {
         None if brick.is_reflink_copy() => {
             reflinks::remove(Path::new(&brick.path)).with_context(|| brick.path.clone())
         }
-        // GlusterFS has skipped this brick, because its server was down.
+        // An administrator has made this brick, or GlusterFS has skipped it because its server was down.
         None => Ok(()),
     }
 }

@@ -1,15 +1,17 @@
 //! Copies all bricks of a volume or snapshot as they are at one moment.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use gluster_api::{Brick, Refusal, Volume};
+use gluster_api::{Brick, Geometry, Refusal, Volume};
 use gluster_engine::pool::{Change, Making, SnapshotChange, UnusedBricks};
 use gluster_format::snapshot::{BrickReply, BrickStep, cut};
+use threads::Instant;
 use uuid::Uuid;
 
 use super::participant::{BrickPlan, CopyStep, Participant, SnapshotReply, SnapshotRequest};
+use super::restoring;
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peer_monitor::PeerMonitor;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
@@ -20,9 +22,12 @@ use crate::glusterd::servers::Servers;
 const HOLD_WITH_REFLINKS: Duration = Duration::from_secs(5);
 const HOLD_ON_LVM: Duration = Duration::from_secs(25);
 
-/// How long a request may take to reach all bricks of a set, and for how long they are given to agree.
+/// How long a request may take to reach all bricks of a set.
 const SETTLE_TIME: Duration = Duration::from_millis(10);
-const SETTLE_MAX: Duration = Duration::from_millis(300);
+
+/// The bricks get this many rounds to agree, however busy the servers are, unless that would outlast the hold.
+const SETTLE_ROUNDS: usize = 30;
+const SETTLE_MAX: Duration = Duration::from_secs(2);
 
 const PROGRESS_POLL: Duration = Duration::from_millis(100);
 
@@ -38,13 +43,28 @@ pub struct Copying {
 struct Job<'a> {
     servers: &'a Servers,
     source: &'a Volume,
+    stand_ins: &'a BTreeMap<usize, Brick>,
     id: Uuid,
 }
 
+/// Whether a copy is right although the bricks that have changes in `passing` still differ from their sets.
+///
+/// A heal writes to some bricks only, and never comes to rest. Changelogs cover the difference between replicas, and
+/// between fragments if enough of them agree.
+fn tolerates(geometry: Geometry, passing: &[Vec<u64>]) -> bool {
+    let Some(needed) = geometry.data_bricks() else { return true };
+    passing.chunks(geometry.set_size()).all(|set| set.iter().filter(|keys| keys.is_empty()).count() >= needed)
+}
+
 impl Job<'_> {
+    /// The bricks that are copied, with their positions.
+    fn copied(&self) -> impl Iterator<Item = (usize, &Brick)> {
+        self.source.bricks.iter().enumerate().filter(|(at, _)| !self.stand_ins.contains_key(at))
+    }
+
     /// Asks the server of every brick. An error names the server.
     fn ask(&self, request: impl Fn(Uuid) -> SnapshotRequest) -> Result<Vec<(Uuid, SnapshotReply)>, Refusal> {
-        let servers: BTreeSet<Uuid> = self.source.bricks.iter().map(|brick| brick.server).collect();
+        let servers: BTreeSet<Uuid> = self.copied().map(|(_, brick)| brick.server).collect();
         let replies =
             self.servers.request_all(servers.into_iter(), |server| PeerRequest::Snapshot(request(server)));
         let host =
@@ -60,13 +80,15 @@ impl Job<'_> {
     /// Executes a step on all bricks at once, and returns their replies in the volume's order.
     fn step(&self, step: impl Fn(usize) -> CopyStep) -> Result<Vec<BrickReply>, Refusal> {
         let bricks = &self.source.bricks;
-        let positions = |server: Uuid| (0..bricks.len()).filter(move |at| bricks[*at].server == server);
+        let positions =
+            |server: Uuid| self.copied().filter(move |(_, it)| it.server == server).map(|(at, _)| at);
         let request = |server| SnapshotRequest::Step {
             source: self.source.id,
             id: self.id,
             steps: positions(server).map(|at| (at, step(at))).collect(),
         };
         let mut all = vec![BrickReply::Failed("its server has not replied".into()); bricks.len()];
+        self.stand_ins.keys().for_each(|at| all[*at] = BrickReply::Done);
         for (server, reply) in self.ask(request)? {
             let SnapshotReply::Steps(replies) = reply else { continue };
             positions(server).zip(replies).for_each(|(at, reply)| all[at] = reply);
@@ -88,8 +110,9 @@ impl Job<'_> {
         let mut plans: Vec<BrickPlan> = plans
             .flat_map(|(_, reply)| if let SnapshotReply::Plans(own) = reply { own } else { Vec::new() })
             .collect();
+        plans.retain(|plan| !self.stand_ins.contains_key(&plan.position));
         plans.sort_by_key(|plan| plan.position);
-        if plans.len() != self.source.bricks.len() || plans.iter().any(|plan| !plan.is_running) {
+        if plans.len() != self.copied().count() || plans.iter().any(|plan| !plan.is_running) {
             return Refusal::new(when_down);
         }
         if let Some(on_lvm) = plans.iter().map(|plan| plan.on_lvm.clone()).collect() {
@@ -104,28 +127,44 @@ impl Job<'_> {
                 ))
             })
         };
-        plans.into_iter().zip(&self.source.bricks).map(explain).collect()
+        plans.into_iter().zip(self.copied().map(|(_, brick)| brick)).map(explain).collect()
     }
 
     /// Lets each brick execute the waiting changes that others of its set have executed.
     fn even_out(&self) -> Result<(), Refusal> {
-        let (deadline, mut passing) =
-            (Instant::now() + SETTLE_MAX, vec![Vec::new(); self.source.bricks.len()]);
+        let deadline = Instant::now() + SETTLE_MAX;
         let pass = |passing: &[Vec<u64>]| {
             self.step(|at| CopyStep::OnBrick(BrickStep::Pass { keys: passing[at].clone() }))
         };
-        loop {
-            std::thread::sleep(SETTLE_TIME);
+        let none = vec![Vec::new(); self.source.bricks.len()];
+        let mut passing = none.clone();
+        for round in 0..SETTLE_ROUNDS {
+            if round > 0 {
+                pass(&passing)?;
+            }
+            threads::sleep(SETTLE_TIME);
             let keys = |reply| if let BrickReply::Waiting(keys) = reply { keys } else { Vec::new() };
-            let waiting: Vec<Vec<u64>> =
-                pass(&vec![Vec::new(); passing.len()])?.into_iter().map(keys).collect();
+            let waiting: Vec<Vec<u64>> = pass(&none)?.into_iter().map(keys).collect();
             passing = waiting.chunks(self.source.geometry.set_size()).flat_map(cut::straddling).collect();
-            // A heal writes to some bricks only, and never comes to rest. Its changelogs cover the difference.
-            if passing.iter().all(Vec::is_empty) || Instant::now() > deadline {
+            if passing.iter().all(Vec::is_empty) {
                 return Ok(());
             }
-            pass(&passing)?;
+            if Instant::now() > deadline {
+                break;
+            }
         }
+        let behind = self.source.bricks.iter().zip(&passing).filter(|(_, keys)| !keys.is_empty());
+        let behind = restoring::list(behind.map(|(brick, _)| brick));
+        if !tolerates(self.source.geometry, &passing) {
+            return Refusal::new(format!(
+                "Changes were still in flight to too many bricks for their fragments to fit together: {behind}. Please try again"
+            ));
+        }
+        tracing::warn!(
+            "a snapshot of volume {} is taken while these bricks are behind their sets: {behind}",
+            self.source.name
+        );
+        Ok(())
     }
 
     /// Fixes the contents of all copies while no brick changes.
@@ -144,7 +183,7 @@ impl Job<'_> {
             .step(|_| CopyStep::Complete { renamed_ids: renamed_ids.to_vec() })?
             .contains(&BrickReply::Copying)
         {
-            std::thread::sleep(PROGRESS_POLL);
+            threads::sleep(PROGRESS_POLL);
         }
         Ok(())
     }
@@ -153,24 +192,29 @@ impl Job<'_> {
 /// What a copy is made of, and what becomes of it.
 pub struct Order<'a> {
     pub source: &'a Volume,
+    /// The volume id of the copies.
+    pub id: Uuid,
     /// The name of the clone. A snapshot keeps the ids of the source's bricks.
     pub clone: Option<&'a str>,
+    /// The empty bricks that take the places of those that cannot be copied, by their positions.
+    pub stand_ins: &'a BTreeMap<usize, Brick>,
     /// The refusal if a brick is not running.
     pub when_down: &'a str,
 }
 
 impl Copying {
-    /// Makes the copies, and commits the change that `finish` builds from their volume id and the bricks.
+    /// Makes the copies, and commits the change that `finish` builds from the bricks.
     pub fn run(
         &self,
         order: &Order<'_>,
-        finish: impl FnOnce(Uuid, Vec<Brick>) -> SnapshotChange,
+        finish: impl FnOnce(Vec<Brick>) -> SnapshotChange,
     ) -> Result<(), Refusal> {
-        let (source, id) = (order.source, Uuid::new_v4());
-        let job = Job { servers: &self.servers, source, id };
+        let (source, id) = (order.source, order.id);
+        let job = Job { servers: &self.servers, source, stand_ins: order.stand_ins, id };
         self.proposer
             .check_readable_by_all(&self.local.pool(), &Change::Snapshot(SnapshotChange::Abandon { id }))?;
         let mut bricks = job.plan(order.when_down)?;
+        order.stand_ins.iter().for_each(|(at, brick)| bricks.insert(*at, brick.clone()));
         let mut renamed_ids = Vec::new();
         for (name, (number, brick)) in order.clone.into_iter().cycle().zip(bricks.iter_mut().enumerate()) {
             let new = format!("{name}-client-{number}");
@@ -196,7 +240,7 @@ impl Copying {
                 return Refusal::new("The volume's bricks have changed meanwhile. Please try again");
             }
             job.complete(&renamed_ids)?;
-            self.proposer.commit(Change::Snapshot(finish(id, bricks)))
+            self.proposer.commit(Change::Snapshot(finish(bricks)))
         })();
         if outcome.is_err() {
             // If these requests fail too, each server finds the copy without a coordinator, and removes it.
@@ -219,5 +263,20 @@ impl Copying {
         let outcome = cut();
         pause(None);
         outcome
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fragments_may_differ_only_within_the_redundancy() {
+        let dispersed = Geometry::Dispersed { disperse_count: 3, redundancy_count: 1 };
+        let one_in_each_set = [vec![1], vec![], vec![], vec![], vec![2, 3], vec![]];
+        let two_in_a_set = [vec![], vec![], vec![], vec![2], vec![2], vec![]];
+        assert!(tolerates(dispersed, &one_in_each_set));
+        assert!(!tolerates(dispersed, &two_in_a_set));
+        assert!(tolerates(Geometry::replicated(3), &two_in_a_set));
     }
 }

@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gluster_api::snapshot::{Schedule, Snapshot};
 use gluster_api::{Refusal, VolumeState};
 use gluster_engine::pool::{Change, Pool, SnapshotChange, UnusedBricks};
-use jiff::Timestamp;
+use threads::Instant;
 use uuid::Uuid;
 
 use super::admin::SnapshotAdmin;
@@ -47,7 +47,7 @@ impl Housekeeping {
         let (mut heard, mut failed) = (HashMap::<Uuid, Instant>::new(), HashMap::<Uuid, Instant>::new());
         let mut attempts = HashMap::<Uuid, u32>::new();
         loop {
-            std::thread::sleep(INTERVAL);
+            threads::sleep(INTERVAL);
             let pool = self.local.pool();
             let is_recorded = |id: &Uuid| pool.unused_bricks.iter().any(|unused| unused.id == *id);
             heard.retain(|id, _| is_recorded(id));
@@ -100,7 +100,7 @@ impl Housekeeping {
     pub fn follow_schedules(&self) {
         let mut failed = HashMap::<String, Instant>::new();
         loop {
-            std::thread::sleep(INTERVAL);
+            threads::sleep(INTERVAL);
             let pool = self.local.pool();
             failed.retain(|_, at| at.elapsed() < RETRY_INTERVAL);
             for schedule in
@@ -110,7 +110,7 @@ impl Housekeeping {
                     && let Err(refusal) = self.follow(schedule)
                 {
                     tracing::warn!(
-                        "cannot take the scheduled snapshot of volume {}: {refusal}",
+                        "cannot follow the snapshot schedule of volume {}: {refusal}",
                         schedule.volume
                     );
                     failed.insert(schedule.volume.clone(), Instant::now());
@@ -129,19 +129,36 @@ impl Housekeeping {
         let pool = self.local.pool();
         let made: Vec<&Snapshot> =
             pool.snapshots.iter().filter(|snapshot| schedule.has_made(snapshot)).collect();
-        if let Some(oldest) = made.first().filter(|_| made.len() > schedule.keep as usize) {
-            return self.commit(SnapshotChange::Delete { name: oldest.name.clone() });
+        let mut obstacle = Ok(());
+        if let [oldest, .., newest] = made[..]
+            && made.len() > schedule.keep as usize
+        {
+            obstacle = self.check_successor(newest);
+            if obstacle.is_ok() {
+                return self.commit(SnapshotChange::Delete { name: oldest.name.clone() });
+            }
         }
         let period = |second: i64| second.div_euclid(schedule.interval_s.max(1).into());
         let is_due =
-            made.iter().all(|snapshot| period(snapshot.created_s) != period(Timestamp::now().as_second()));
+            made.iter().all(|snapshot| period(snapshot.created_s) != period(super::now().as_second()));
         if is_due && pool.volume(&schedule.volume)?.state == VolumeState::Started {
             if let Some(other) = pool.displaced_snapshot(&schedule.volume).filter(|it| !schedule.has_made(it))
             {
                 return Refusal::new(format!("auto-delete would remove the snapshot {}", other.name));
             }
             self.admin.create(&pool, &schedule.snapshot_name(), &schedule.volume, true, None)?;
+            return Ok(());
         }
-        Ok(())
+        obstacle
+    }
+
+    /// An old snapshot goes only when its successor has been seen on the disks.
+    fn check_successor(&self, newest: &Snapshot) -> Result<(), Refusal> {
+        match self.admin.status(&newest.name)?.into_iter().find_map(|it| Some((it.brick, it.fault?))) {
+            None => Ok(()),
+            Some((brick, why)) => Refusal::new(format!(
+                "the oldest snapshot stays, because the newest cannot replace it. Brick {brick}: {why}"
+            )),
+        }
     }
 }

@@ -9,7 +9,7 @@ use gluster_api::{Volume, VolumeState};
 use gluster_conf::options;
 use gluster_engine::pool::Pool;
 use gluster_format::snapshot_order::{NAME_PREFIX, OPTION, Order, OrderReply, PERMITS, permit, state};
-use parking_lot::Mutex;
+use threads::Mutex;
 
 use super::admin::SnapshotAdmin;
 use crate::glusterd::local_server::LocalServer;
@@ -84,7 +84,7 @@ impl Wish {
         // An order must not push out an older snapshot.
         let limits = Limits::of(&pool.options, Some(origin));
         let limit = if is_enabled(&pool.options, AUTO_DELETE) { limits.soft() } else { limits.hard() };
-        (own.is_none() && pool.snapshots_of(volume).count() as u64 >= limit).then(|| {
+        (own.is_none() && pool.counted_snapshots_of(volume).count() as u64 >= limit).then(|| {
             reply(state::AT_LIMIT, format!("the volume {volume} has reached its limit of {limit} snapshots"))
         })
     }
@@ -115,9 +115,7 @@ impl SnapshotOrders {
         }
         if desk.running.is_none() {
             let (orders, job) = (Arc::clone(self), wish.clone());
-            if let Err(error) =
-                std::thread::Builder::new().name("snapshot-order".into()).spawn(move || orders.work(job))
-            {
+            if let Err(error) = threads::spawn_named("snapshot-order", move || orders.work(job)) {
                 return reply(state::FAILED, error.to_string());
             }
             desk.running = Some(wish);

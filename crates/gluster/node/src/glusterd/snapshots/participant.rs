@@ -4,17 +4,19 @@ use std::collections::HashSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use gluster_api::snapshot::SnapshotBrickStatus;
+use gluster_api::snapshot::{Snapshot, SnapshotBrickStatus};
 use gluster_api::{Brick, Implementation, Refusal, Volume};
-use gluster_engine::pool::{Pool, UnusedBricks};
+use gluster_engine::pool::{BrickCondition, Pool, UnusedBricks};
 use gluster_format::snapshot::{BrickReply, BrickRequest, BrickStep};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
+use threads::{Instant, Mutex};
 use uuid::Uuid;
 
+use super::examination::{self, Finding};
 use super::serving::SnapshotServing;
 use super::{copies, lvm, reflinks};
 use crate::glusterd::brick_ops;
@@ -28,6 +30,17 @@ const LAG_POLL: Duration = Duration::from_millis(10);
 
 /// A mount that has not paused by then is passed over. Its synced writes are in the snapshot all the same.
 const MOUNT_PATIENCE: Duration = Duration::from_millis(400);
+
+/// How long one request examines files, which must be well within the time that the coordinator waits.
+const EXAMINATION_SLICE: Duration = Duration::from_secs(2);
+
+/// Where a server's examination of a snapshot continues.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct Cursor {
+    /// The brick's position in the snapshot.
+    position: usize,
+    gfid_prefix: u16,
+}
 
 /// `source` is the id of the volume that is copied, and `id` that of the copy.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -45,6 +58,10 @@ pub enum SnapshotRequest {
     IsCoordinating { id: Uuid },
     /// Returns once this server has acted on the given version of a snapshot, with the state of its bricks.
     Status { name: String, version: u32 },
+    /// Examines this server's bricks of the snapshot with this id, for a while. Needs protocol 1.
+    Examine { id: Uuid, from: Cursor },
+    /// Asks for the path of an empty brick beside each of this server's bricks of a volume. Needs protocol 1.
+    FindPlaces { source: Uuid, version: u32, id: Uuid },
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -77,6 +94,13 @@ pub enum SnapshotReply {
     /// In the order of the steps.
     Steps(Vec<BrickReply>),
     Status(Vec<SnapshotBrickStatus>),
+    /// The bricks that have been examined to their ends, by their positions.
+    Examined {
+        found: Vec<(usize, BrickCondition)>,
+        next: Option<Cursor>,
+    },
+    /// In the order of this server's bricks.
+    Places(Vec<Option<String>>),
 }
 
 /// A volume or an activated snapshot that is copied.
@@ -159,8 +183,46 @@ impl Participant {
                 self.local.configuration.wait_until_reconciled();
                 return Ok(SnapshotReply::Status(self.serving.status(&snapshot)));
             }
+            SnapshotRequest::Examine { id, from } => {
+                let snapshot =
+                    self.await_pool(|pool| pool.snapshots.iter().find(|it| it.id == id).cloned())?;
+                return Ok(self.examine(&snapshot, from));
+            }
+            SnapshotRequest::FindPlaces { source, version, id } => {
+                let volume = self.await_pool(|pool| {
+                    pool.volumes.iter().find(|it| it.id == source && it.version >= version).cloned()
+                })?;
+                let place = |(position, brick)| {
+                    let name = format!("restored-{:08x}-{position}", id.as_fields().0);
+                    copies::place_beside(&volume, brick, &name)
+                };
+                return Ok(SnapshotReply::Places(self.own_bricks(&volume).map(place).collect()));
+            }
         }
         Ok(SnapshotReply::Done)
+    }
+
+    fn examine(&self, snapshot: &Snapshot, from: Cursor) -> SnapshotReply {
+        let deadline = Instant::now() + EXAMINATION_SLICE;
+        let mut found = Vec::new();
+        for (position, brick) in self.own_bricks(&snapshot.volume).filter(|(at, _)| *at >= from.position) {
+            let first = if position == from.position { from.gfid_prefix } else { 0 };
+            let finding = match lvm::mount(brick) {
+                Ok(()) => examination::examine(snapshot, brick, first, || Instant::now() < deadline),
+                Err(error) => Finding::Complete(BrickCondition::Lost(format!("{error:#}"))),
+            };
+            match finding {
+                Finding::Complete(condition) => found.push((position, condition)),
+                Finding::Paused(gfid_prefix) => {
+                    return SnapshotReply::Examined { found, next: Some(Cursor { position, gfid_prefix }) };
+                }
+            }
+            if Instant::now() > deadline {
+                let next = Some(Cursor { position: position + 1, gfid_prefix: 0 });
+                return SnapshotReply::Examined { found, next };
+            }
+        }
+        SnapshotReply::Examined { found, next: None }
     }
 
     fn await_pool<T>(&self, find: impl Fn(&Pool) -> Option<T>) -> anyhow::Result<T> {
@@ -171,7 +233,7 @@ impl Participant {
                 None if Instant::now() > deadline => {
                     bail!("this server's configuration is behind, or has changed")
                 }
-                None => std::thread::sleep(LAG_POLL),
+                None => threads::sleep(LAG_POLL),
             }
         }
     }
@@ -237,8 +299,13 @@ impl Participant {
         for (brick, copy) in
             source.volume.bricks.iter().zip(self.copies(id)?).filter(|(it, _)| it.server == self.local.id)
         {
+            // An empty brick stands in for one that is lost.
+            if !copy.is_copy() {
+                continue;
+            }
             if copy.is_reflink_copy() {
-                reflinks::create(Path::new(&copy.path)).with_context(|| copy.path.clone())?;
+                reflinks::create(Path::new(&copy.path), Path::new(&brick.path))
+                    .with_context(|| copy.path.clone())?;
             }
             // Both kinds of copy wait for dirty pages to be written.
             rustix::fs::syncfs(File::open(&brick.path)?).with_context(|| brick.path.clone())?;
@@ -281,13 +348,15 @@ impl Participant {
         match (&renamed_ids, &copy.logical_volume) {
             (None, None) => return send(BrickStep::Capture { target: copy.path }),
             (None, Some(logical_volume)) => lvm::create(Path::new(&brick.path), logical_volume)?,
-            (Some(_), Some(logical_volume)) => lvm::relabel(logical_volume),
+            (Some(_), Some(_)) => {}
             (Some(_), None) => match send(BrickStep::Progress)? {
                 BrickReply::Done => {}
                 unfinished => return Ok(unfinished),
             },
         }
-        if let Some(ids) = renamed_ids.filter(|ids| !ids.is_empty()) {
+        let Some(ids) = renamed_ids else { return Ok(BrickReply::Done) };
+        copies::set_apart(&copy, id)?;
+        if !ids.is_empty() {
             lvm::mount(&copy)?;
             copies::rename_changelogs(Path::new(&copy.path), &ids)?;
         }
@@ -297,8 +366,21 @@ impl Participant {
     /// Removes this server's bricks among `unused`, which no step may use any more.
     pub(super) fn remove(&self, unused: &UnusedBricks) -> anyhow::Result<()> {
         drop(self.creating.write());
+        let pool = self.local.pool();
+        let volumes = pool.volumes.iter().chain(pool.snapshots.iter().map(|snapshot| &snapshot.volume));
+        let in_use: Vec<&Brick> = volumes.flat_map(|volume| self.local.bricks(volume)).collect();
+        let remove = |brick: &Brick| {
+            // A volume that has lived on a logical volume can have left snapshots or other bricks there.
+            let extent = brick.mount_point().unwrap_or(&brick.path);
+            match in_use.iter().find(|other| Path::new(&other.path).starts_with(extent)) {
+                Some(other) => {
+                    tracing::info!("{extent} stays, because it holds the brick {other}");
+                    Ok(())
+                }
+                None => copies::remove(brick),
+            }
+        };
         let own = unused.bricks.iter().filter(|brick| brick.server == self.local.id);
-        own.map(|brick| copies::remove(brick).with_context(|| format!("brick {brick}")))
-            .fold(Ok(()), Result::and)
+        own.map(|brick| remove(brick).with_context(|| format!("brick {brick}"))).fold(Ok(()), Result::and)
     }
 }

@@ -6,12 +6,24 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use gluster_api::snapshot::REFLINK_DIRECTORY;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{IFlags, Mode, OFlags};
 
 use crate::glusterd::disks;
 
 fn unnamed_file(directory: &Path) -> io::Result<File> {
     Ok(rustix::fs::open(directory, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR)?.into())
+}
+
+/// Btrfs shares extents only between files that agree on `chattr +C`, which new files inherit from their directory.
+fn follow_copy_on_write(source: &File, empty: &File) -> io::Result<()> {
+    let (Ok(wanted), Ok(flags)) = (rustix::fs::ioctl_getflags(source), rustix::fs::ioctl_getflags(empty))
+    else {
+        return Ok(());
+    };
+    if wanted.contains(IFlags::NOCOW) != flags.contains(IFlags::NOCOW) {
+        rustix::fs::ioctl_setflags(empty, flags ^ IFlags::NOCOW)?;
+    }
+    Ok(())
 }
 
 /// The path of the copy `name` of the brick at `path`.
@@ -24,7 +36,9 @@ pub fn plan(path: &Path, name: &str) -> Result<PathBuf, String> {
     let probe = |to: &Path| {
         let mut source = unnamed_file(&real)?;
         source.write_all(&[1])?;
-        io::Result::Ok(rustix::fs::ioctl_ficlone(unnamed_file(to)?, source)?)
+        let copy = unnamed_file(to)?;
+        follow_copy_on_write(&source, &copy)?;
+        io::Result::Ok(rustix::fs::ioctl_ficlone(copy, source)?)
     };
     if let Err(error) = probe(&real) {
         let kind = disks::status(&real).map(|disk| disk.file_system).unwrap_or_default();
@@ -35,17 +49,18 @@ pub fn plan(path: &Path, name: &str) -> Result<PathBuf, String> {
             _ => format!("it cannot be written: {error}"),
         });
     }
-    let is_mount_point = disks::locate(&real, 0).mount_directory == "/";
-    if is_mount_point || probe(parent).is_err() {
+    if disks::locate(&real, 0).mount_directory == "/" {
         return Err("it is a mount point, so its file system has no place for a copy beside it".into());
     }
+    probe(parent)
+        .map_err(|error| format!("its files cannot be cloned into {}: {error}", parent.display()))?;
     let home =
         if parent.ends_with(REFLINK_DIRECTORY) { parent.to_owned() } else { parent.join(REFLINK_DIRECTORY) };
     Ok(home.join(name))
 }
 
-/// Creates the empty directory for a copy.
-pub fn create(path: &Path) -> io::Result<()> {
+/// Creates the empty directory for a copy of the brick at `source`.
+pub fn create(path: &Path, source: &Path) -> io::Result<()> {
     let home = path.parent().unwrap_or(path);
     fs::DirBuilder::new().mode(0o700).recursive(true).create(home)?;
     // The brick's parent may be writable for others.
@@ -53,7 +68,8 @@ pub fn create(path: &Path) -> io::Result<()> {
     if !found.is_dir() || found.uid() != rustix::process::geteuid().as_raw() {
         return Err(io::Error::other(format!("{} is not a directory of root", home.display())));
     }
-    fs::DirBuilder::new().mode(0o700).create(path)
+    fs::DirBuilder::new().mode(0o700).create(path)?;
+    follow_copy_on_write(&File::open(source)?, &File::open(path)?)
 }
 
 /// Removes a copy.

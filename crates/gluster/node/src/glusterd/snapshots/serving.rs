@@ -11,12 +11,13 @@ use gluster_api::{Brick, Implementation, Volume, VolumeState};
 use gluster_engine::pool::{Change, Pool, SnapshotChange};
 use gluster_engine::store;
 use gluster_engine::volgen::{self, BrickContext, Trust};
+use threads::Mutex;
 
-use super::{copies, lvm};
+use super::{copies, examination, lvm};
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::processes::Processes;
 use crate::glusterd::settings::Settings;
-use crate::glusterd::{brick_path, store_files, store_writer, takeover};
+use crate::glusterd::{brick_path, replicas, store_files, store_writer, takeover};
 
 /// Where snapshots are stored in the working directory. GlusterFS does not look in the second place.
 const SHELVES: [&str; 2] = ["snaps", "lockstep/snaps"];
@@ -50,16 +51,18 @@ pub fn read_stored(directory: &Path) -> anyhow::Result<Snapshot> {
 pub struct SnapshotServing {
     local: Arc<LocalServer>,
     processes: Arc<Processes>,
+    /// Whether LVM has been told to leave the copies inactive at boot. `None` until it has been told anything.
+    skips_activation: Mutex<Option<bool>>,
 }
 
 impl SnapshotServing {
     pub fn new(local: Arc<LocalServer>, processes: Arc<Processes>) -> Self {
-        Self { local, processes }
+        Self { local, processes, skips_activation: Mutex::default() }
     }
 
     /// The settings with which paths are those of the snapshot's volume.
     fn settings(&self, snapshot: &Snapshot) -> Settings {
-        let shelf = Path::new(SHELVES[usize::from(snapshot.uses_reflinks())]);
+        let shelf = Path::new(SHELVES[usize::from(!snapshot.suits_glusterfs())]);
         Settings { volumes: shelf.join(&snapshot.name), ..self.local.settings.clone() }
     }
 
@@ -76,10 +79,12 @@ impl SnapshotServing {
     }
 
     pub fn status(&self, snapshot: &Snapshot) -> Vec<SnapshotBrickStatus> {
+        let listing = lvm::Listing::default();
         let describe = |brick: &Brick| SnapshotBrickStatus {
             brick: brick.to_string(),
             pid: self.processes(snapshot).brick(&snapshot.volume.name, brick).map(|running| running.pid),
             logical_volume: brick.logical_volume.as_deref().and_then(lvm::status),
+            fault: examination::glance(snapshot, brick, &listing),
         };
         self.local.bricks(&snapshot.volume).map(describe).collect()
     }
@@ -111,13 +116,18 @@ impl SnapshotServing {
 
     /// Acts on the snapshots that differ from those of `before`. Only an adopted pool's store is written.
     pub fn reconcile(&self, before: &Pool, pool: &Pool, changes: &[Change], is_replicated: bool) {
-        // An adoption changes no snapshot.
-        for snapshot in pool.snapshots.iter().filter(|it| is_replicated && before.snapshots.contains(it)) {
-            if let Err(error) = self.mark_known(snapshot) {
-                tracing::error!("cannot store snapshot {}: {error}", snapshot.name);
+        let earlier: Vec<Snapshot> =
+            before.snapshots.iter().map(|it| before.with_current_access(it)).collect();
+        for stored in &pool.snapshots {
+            let snapshot = &pool.with_current_access(stored);
+            // An adoption changes no snapshot, but GlusterFS has served each with the rules of its time.
+            let has_other_rules = stored.volume.state == VolumeState::Started && snapshot != stored;
+            if earlier.contains(snapshot) && !has_other_rules {
+                if is_replicated && let Err(error) = self.mark_known(snapshot) {
+                    tracing::error!("cannot store snapshot {}: {error}", snapshot.name);
+                }
+                continue;
             }
-        }
-        for snapshot in pool.snapshots.iter().filter(|it| !before.snapshots.contains(it)) {
             if is_replicated && let Err(error) = self.write(snapshot, pool) {
                 tracing::error!("cannot store snapshot {}: {error}", snapshot.name);
             }
@@ -132,6 +142,26 @@ impl SnapshotServing {
                     tracing::info!("snapshot {}: {error:#}", snapshot.name);
                 }
             }
+        }
+        if is_replicated {
+            self.guard_logical_volumes(pool);
+        }
+    }
+
+    /// Keeps all copies on LVM from being activated at boot, where one could be mounted in the place of its origin.
+    /// GlusterFS cannot activate such a copy, so a hand-back ends that.
+    fn guard_logical_volumes(&self, pool: &Pool) {
+        let skips = !pool.is_handed_back;
+        if self.skips_activation.lock().replace(skips) == Some(skips) {
+            return;
+        }
+        let volumes = pool.volumes.iter().chain(pool.snapshots.iter().map(|snapshot| &snapshot.volume));
+        let bricks = volumes.flat_map(|volume| self.local.bricks(volume));
+        if let Err(error) = lvm::skip_activation(bricks.filter_map(|it| it.logical_volume.as_deref()), skips)
+        {
+            tracing::error!(
+                "cannot set whether the logical volumes of snapshots are activated at boot: {error:#}"
+            );
         }
     }
 
@@ -148,12 +178,16 @@ impl SnapshotServing {
     }
 
     fn start(&self, snapshot: &Snapshot) {
-        let (volume, processes) = (&snapshot.volume, self.processes(snapshot));
+        let volume = &store::served_volume(snapshot);
+        let processes = self.processes(snapshot);
         for brick in self.local.bricks(volume).filter(|brick| processes.brick(&volume.name, brick).is_none())
         {
             let start = || {
                 copies::make_ready(volume, brick)?;
                 brick_path::require_mark(&brick.path, volume.id, false)?;
+                // The process would make it look like a replica that has all files.
+                let is_unfilled = volume.is_redundant() && replicas::is_blank(Path::new(&brick.path));
+                anyhow::ensure!(!is_unfilled, "it is empty");
                 anyhow::Ok(processes.start_brick(
                     &volume.name,
                     brick,
@@ -165,6 +199,16 @@ impl SnapshotServing {
             if let Err(error) = start() {
                 tracing::error!("brick {brick} cannot be started: {error:#}");
             }
+        }
+    }
+
+    /// GlusterFS's process does not read the stored volfile, so it makes way for Lockstep's.
+    fn apply_volfile(&self, snapshot: &Snapshot, brick: &Brick) {
+        let processes = self.processes(snapshot);
+        match processes.brick(&snapshot.volume.name, brick) {
+            Some(running) if running.implementation == Implementation::Lockstep => Processes::reload(running),
+            Some(_) => processes.stop_brick(&snapshot.volume.name, brick),
+            None => {}
         }
     }
 
@@ -189,10 +233,13 @@ impl SnapshotServing {
             has_simple_quota: false,
         };
         for brick in &volume.bricks {
-            store_files::write_if_changed(
+            let has_changed = store_files::write_if_changed(
                 &settings.brick_volfile(name, brick),
                 &volgen::brick(&served, brick, &context),
             )?;
+            if has_changed && brick.server == self.local.id {
+                self.apply_volfile(snapshot, brick);
+            }
             let (path, real_path) = (settings.brick_store(name, brick), brick.path.clone());
             if !path.exists() {
                 let local =

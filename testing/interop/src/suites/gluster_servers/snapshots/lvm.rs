@@ -23,6 +23,9 @@ const SETUP: &str = "modprobe -a dm-thin-pool dm-snapshot fuse
 /// Counts the logical volumes of snapshots.
 const COUNT: &str = "lvs --noheadings -o lv_name pool | grep -c _";
 
+/// Counts the logical volumes of snapshots that LVM would activate at boot.
+const ACTIVE_AT_BOOT: &str = "lvs --noheadings -o lv_name -S lv_skip_activation=0 pool | grep -c _";
+
 /// What differs between two runs.
 const PLACEHOLDERS: [(&str, &str); 4] = [
     (r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", "ID"),
@@ -91,6 +94,23 @@ impl Server {
         Ok(outputs)
     }
 
+    /// Checks that no copy can be taken for a brick, and that those which are not in `older` differ from all others.
+    fn check_set_apart(&mut self, older: &str) -> anyhow::Result<()> {
+        self.run(&format!("[ $({ACTIVE_AT_BOOT}) = 0 ]"))?;
+        let all = self.run("lvs --noheadings -o lv_path pool | grep _")?;
+        let new: Vec<&str> = all.split_whitespace().filter(|device| !older.contains(device)).collect();
+        ensure!(new.len() == 4, "the new copies are {new:?}");
+        let new = new.join(" ");
+        self.run(&format!(
+            "[ $(blkid -p -o value -s UUID /dev/pool/a /dev/pool/b {new} | sort -u | wc -l) = 6 ]"
+        ))?;
+        self.run(&format!(
+            "id() {{ getfattr --absolute-names -e hex -n trusted.glusterfs.volume-id $1/data | grep 0x; }}
+             (set -e; for copy in {new}; do mount -o ro $copy /mnt/m; own=$(id /mnt/m); umount /mnt/m; [ $own != $(id /mnt/a) ]; done)"
+        ))
+        .map(drop)
+    }
+
     fn there_and_back(&mut self) -> anyhow::Result<()> {
         let take = |server: &mut Self, name: &str| {
             server.mounted("v", &format!("echo {name} >file; sync file"))?;
@@ -106,8 +126,14 @@ impl Server {
         self.expect("snaps/one/v", "one")?;
         self.run("for n in a b; do g adopt $h:/mnt/$n/data force; done; g snapshot delete three && g snapshot activate two")?;
         self.run(&format!("until [ $({COUNT}) = 4 ]; do sleep 1; done"))?;
+        let older = self.run("lvs --noheadings -o lv_path pool | grep _")?;
         ["four", "five"].iter().try_for_each(|name| take(self, name).map(drop))?;
+        self.check_set_apart(&older)?;
         self.run("g snapshot clone c two && g volume start c && g volume stop v && g snapshot restore one && g volume start v")?;
+        self.run("g volume stop v && g snapshot restore before-restore-v-1 && g volume start v")?;
+        self.expect("v", "five")?;
+        self.run("g volume stop v && g snapshot restore before-restore-v-2 && g volume start v")?;
+        self.run("g snapshot delete before-restore-v-3 && sleep 2 && ls /mnt/a/data/file /mnt/b/data/file")?;
         self.start(true, true)?;
         [("v", "one"), ("c", "two"), ("snaps/two/v", "two")]
             .iter()
