@@ -39,6 +39,15 @@ def is_ours(params, found):
     return set(found) == {kind} and params["label"] in (None, found[kind]["label"])
 
 
+def mount_source(path, uuid):
+    """A snapshot of a logical volume can have its UUID, so only the name is safe for /etc/fstab."""
+    number = os.stat(path).st_rdev
+    mapping = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}/dm")
+    if mapping.exists() and (mapping / "uuid").read_text().startswith("LVM-"):
+        return "/dev/mapper/" + (mapping / "name").read_text().strip()
+    return f"UUID={uuid}"
+
+
 def main():
     module = AnsibleModule(
         dict(path={"required": True}, file_system={"required": True}, label={}, resource_file={}, node={}, format_with={}),
@@ -59,11 +68,13 @@ def main():
     if changed and not module.check_mode:
         module.run_command(shlex.split(command) + [path], check_rc=True)
         found = signatures(module, path)
+    uuid = found.get(kind, {}).get("uuid") or ""
     module.exit_json(
         changed=changed,
         is_blank=is_blank,
         has_file_system=kind in found,
-        uuid=found.get(kind, {}).get("uuid") or "",
+        uuid=uuid,
+        source=mount_source(path, uuid),
         number=os.stat(path).st_rdev,
     )
 

@@ -33,8 +33,9 @@ def main():
     required = {"required": True}
     # Options without which the mount must not be used.
     needs = {"type": "list", "elements": "str", "default": []}
+    # `alias` is another name of the source. An entry that has it gets the source instead.
     module = AnsibleModule(
-        dict(path=required, source=required, file_system=required, options={"default": "defaults"}, needs=needs),
+        dict(path=required, source=required, alias={}, file_system=required, options={"default": "defaults"}, needs=needs),
         supports_check_mode=True,
     )
     path, source = os.path.normpath(module.params["path"]), module.params["source"]
@@ -43,7 +44,7 @@ def main():
     lines = FSTAB.read_text(errors="surrogateescape").splitlines() if FSTAB.exists() else []
     entries = [line for line in lines if is_entry_of(path, line)]
     for line in entries:
-        if line.split()[0] != source:
+        if line.split()[0] not in (source, module.params["alias"]):
             module.fail_json(msg=f"{FSTAB} mounts {line.split()[0]} on {path}: remove that line, or choose another mount point.")
     findmnt = ["findmnt", "--mountpoint", path]
     is_mounted = module.run_command(findmnt + ["--source", source])[0] == 0

@@ -41,9 +41,11 @@
     source: "{{ item[1] }}"
     file_system: "{{ item[2] }}"
     needs: "{{ item[3] | default([]) }}"
+    alias: "{{ item[4] | default(omit) }}"
   loop: >-
     {{ ([[lockstep_mirror_mount, _lockstep_device, lockstep_mirror_file_system, _lockstep_mirror_needs]] if _lockstep_is_mirror else [])
-       + ([[lockstep_brick_mount, 'UUID=' ~ _lockstep_brick_disk.uuid, lockstep_brick_file_system]] if _lockstep_is_brick else [])
+       + ([[lockstep_brick_mount, _lockstep_brick_disk.source, lockstep_brick_file_system, [], 'UUID=' ~ _lockstep_brick_disk.uuid]]
+          if _lockstep_is_brick else [])
        + ([[lockstep_volume_mount, _lockstep_volume_source, 'glusterfs', _lockstep_volume_needs]] if _lockstep_is_client else []) }}
   check_mode: true
   changed_when: false

@@ -38,7 +38,8 @@
     - name: Mount it, now and at boot
       lockstep_mount:
         path: "{{ lockstep_brick_mount }}"
-        source: UUID={{ _lockstep_brick_disk.uuid }}
+        source: "{{ _lockstep_brick_disk.source }}"
+        alias: UUID={{ _lockstep_brick_disk.uuid }}
         file_system: "{{ lockstep_brick_file_system }}"
         options: noatime
 
